@@ -16,13 +16,13 @@ const routes: FastifyPluginAsync<AppDeps> = async (app, { caFiles, gatekeeper, v
     schema: documented('The control plane\'s CA and service account keys, for k0s', ['controller'], { 200: ClusterCa })
   }, async request => {
     const token = tokenOf(request)
-    if (!token.caKeys) {
-      throw new Problem('NoCaKeys', `token ${token.id} does not hand out the keys of the CAs: ` +
-        'for a k0s controller, create one with `lockkeeper token create --with-ca-keys`')
-    }
     const view = await views.recent()
     if (view !== undefined && isTokenSpent(view, token)) {
       throw new Problem('TokenUsedUp', `token ${token.id} has been used for as many members as it allows`)
+    }
+    if (!token.caKeys) {
+      throw new Problem('NoCaKeys', `token ${token.id} does not hand out the keys of the CAs: ` +
+        'for a k0s controller, create one with `lockkeeper token create --with-ca-keys`')
     }
     // k0s up to 1.28, 1.29.12, 1.30.8 and 1.31.4 takes these files as proof that it has joined: refused after that, it
     // begins a cluster of its own at its next start.

@@ -60,6 +60,8 @@ export interface KeyValue {
   readonly value: string
   readonly createRevision: bigint
   readonly modRevision: bigint
+  /** The number of writes since the key was created, starting at 1. Deleting the key resets it. */
+  readonly version: number
   /** Decimal; '0' when the key is bound to none. */
   readonly leaseId: string
 }

@@ -3,21 +3,20 @@
  * about to change something.
  */
 import { whyFailed } from './failures.ts'
+import { createDecoder, parseJoiner, parseLockValue, parsePause, parseReplica } from './memory/codec.ts'
+import type { Decoder } from './memory/codec.ts'
 import { LINE_PREFIX, parseLineEntry } from './memory/line.ts'
-import { parseObject } from './memory/json.ts'
-import { PAUSE_KEY, parsePause } from './memory/pause.ts'
-import { mergeRecords, RECORDS_PREFIX } from './memory/records.ts'
+import { PAUSE_KEY } from './memory/pause.ts'
+import { decodeRecord, mergeRecords, oldestFirst, RECORDS_PREFIX } from './memory/records.ts'
 import { REPLICAS_PREFIX } from './memory/replicas.ts'
 import { NEWCOMER_KEY, SLOT_KEY } from './memory/slot.ts'
 import { parseUnreachable, UNREACHABLE_PREFIX } from './memory/unreachable.ts'
-import type { KeyValue, MemberList, ReadOp, TxnReply, World } from './ports.ts'
+import type { MemberList, ReadOp, TxnReply, World } from './ports.ts'
 import { observe, observed } from './rules/observe.ts'
 import type { Observations } from './rules/observe.ts'
 import { missingVoters } from './rules/quorum.ts'
 import { isPending, mustWait } from './rules/types.ts'
-import type {
-  Alarm, ClusterView, Member, MemberId, Newcomer, ObservedMember, ReplicaInfo, SlotValue, Wait
-} from './rules/types.ts'
+import type { Alarm, ClusterView, Member, MemberId, ObservedMember, Pause, SlotValue, Wait } from './rules/types.ts'
 
 /** Between readings while a member is pending or the slot is held: a join waits for etcd, not for us. */
 const BUSY_MS = 100
@@ -140,6 +139,7 @@ interface Reading {
 /** @returns reads the cluster; `isAsked` when somebody is to act on it, and nothing in it may be older than the call */
 function createReader (world: World): (isAsked: boolean, signal: AbortSignal) => Promise<Reading> {
   const { clock, membership, prober } = world
+  const decode = createDecoder(world.journal)
   let observations: Observations = new Map()
   /** Pending at the last look: one that has become a voter since may not have run then. */
   let joining: ReadonlySet<MemberId> = new Set()
@@ -176,7 +176,7 @@ function createReader (world: World): (isAsked: boolean, signal: AbortSignal) =>
       // An etcd restored from a backup has lower revisions: what is known of its records is worth nothing then.
       const isRestored = reply.revision < readUpTo
       readUpTo = isRestored ? 0n : reply.revision
-      memory = memoryFrom(reply, list.members, isRestored ? new Map() : memory.records)
+      memory = memoryFrom(reply, list.members, isRestored ? new Map() : memory.records, decode)
       const members = await lookAt(list, isAsked)
       return { view: viewOf({ takenAtMs, stale: false, list, members, memory }), trouble: undefined }
     }
@@ -210,29 +210,26 @@ function readsSince (readUpTo: bigint): ReadOp[] {
 
 /** @param records those that are known: the reply has only what has changed since */
 function memoryFrom (
-  { reads: [slot, newcomer, line, unreachable, pause, replicas, joins] }: TxnReply,
+  { reads: [slot = [], newcomer = [], line = [], unreachable = [], pause = [], replicas = [], joins = []] }: TxnReply,
   members: readonly Member[],
-  records: Memory['records']
+  records: Memory['records'],
+  decode: Decoder
 ): Memory {
+  // The join lock and the pause are in effect while their keys exist, even if their values are malformed.
+  const [lockValue = UNREADABLE_SLOT] = decode(slot, ({ value }) => parseLockValue(value))
+  const [pauseValue = UNREADABLE_PAUSE] = decode(pause, ({ value }) => parsePause(value))
   return {
-    slot: parseSlot(slot?.[0]),
-    newcomer: newcomer?.[0] && parseObject<Newcomer>(newcomer[0].value, 'peerAddress'),
-    line: (line ?? []).flatMap(pair => parseLineEntry(pair) ?? [])
-      .sort((a, b) => a.createRevision < b.createRevision ? -1 : 1),
-    unreachable: (unreachable ?? []).flatMap(pair => parseUnreachable(pair) ?? []),
-    pause: parsePause(pause?.[0]),
-    replicas: (replicas ?? []).flatMap(pair => parseObject<ReplicaInfo>(pair.value, 'id') ?? []),
-    records: mergeRecords(records, joins ?? [], members)
+    slot: slot[0] && { value: lockValue, createRevision: slot[0].createRevision },
+    newcomer: decode(newcomer, ({ value }) => parseJoiner(value))[0],
+    line: decode(line, parseLineEntry).sort((a, b) => a.createRevision < b.createRevision ? -1 : 1),
+    unreachable: decode(unreachable, parseUnreachable),
+    pause: pause[0] && pauseValue,
+    replicas: decode(replicas, ({ value }) => parseReplica(value)),
+    records: mergeRecords(records, decode(oldestFirst(joins), decodeRecord), members)
   }
 }
 
-/** A slot whose value cannot be read is held all the same. */
-function parseSlot (pair: KeyValue | undefined): Memory['slot'] {
-  if (pair === undefined) return undefined
-  const { value, createRevision } = pair
-  return { value: parseObject<SlotValue>(value, 'node') ?? UNREADABLE_SLOT, createRevision }
-}
-
+const UNREADABLE_PAUSE: Pause = { who: 'an unknown client', why: 'no reason given', since: '' }
 const UNREADABLE_SLOT: SlotValue = { node: 'an unknown joiner', peerAddress: '', replica: '?', since: '' }
 
 interface Findings extends Pick<ClusterView, 'takenAtMs' | 'stale' | 'members'> {

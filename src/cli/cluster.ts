@@ -2,7 +2,6 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { SILENT } from '../admission/ports.ts'
 import type { World } from '../admission/ports.ts'
 import { missingVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
@@ -16,6 +15,7 @@ import type { PeerCredentials } from '../etcd/peer-port.ts'
 import { readServerFile } from '../server/file.ts'
 import type { ServerFile } from '../server/file.ts'
 import { CommandError } from './command.ts'
+import { WARNINGS_ONLY } from './warnings.ts'
 
 /** A first start takes a few seconds. */
 const FIRST_START_MS = 15_000
@@ -63,7 +63,7 @@ export async function withWorld<T> (flags: StoreFlags, work: (place: ClusterAcce
   const credentials = await readCredentials(access, named === undefined ? server?.peer : undefined)
   const etcd = connectEtcd({ endpoints: access.endpoints, ...credentials })
   try {
-    const world = { ...etcd, clock: systemClock, addressesOf, journal: SILENT }
+    const world = { ...etcd, clock: systemClock, addressesOf, journal: WARNINGS_ONLY }
     return await work({ world, server, ...credentials })
   } finally {
     etcd.close()

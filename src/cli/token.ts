@@ -12,6 +12,7 @@ import { UsageError } from '../usage-error.ts'
 import { findServer, withCluster, withWorld } from './cluster.ts'
 import { columns } from './columns.ts'
 import { CommandError } from './command.ts'
+import { WARNINGS_ONLY } from './warnings.ts'
 
 interface CreateFlags extends StoreFlags {
   readonly role: Role
@@ -123,11 +124,11 @@ function revokeCommand (): Command {
 /** Finds the tokens where this host's server keeps them. */
 export async function withTokens (flags: StoreFlags, work: (access: TokenAccess) => Promise<void>): Promise<void> {
   const server = await findServer(flags)
-  const [{ openTokenStore }, { systemClock }, { SILENT }] =
-    await Promise.all([import('../tokens/open.ts'), import('../system-clock.ts'), import('../admission/ports.ts')])
+  const [{ openTokenStore }, { systemClock }] =
+    await Promise.all([import('../tokens/open.ts'), import('../system-clock.ts')])
 
   async function workIn (location: TokenLocation, hint: string): Promise<void> {
-    const tokens = openTokenStore(location, systemClock, SILENT)
+    const tokens = openTokenStore(location, systemClock, WARNINGS_ONLY)
     try {
       await work({ tokens, hint, url: flags.externalUrl ?? server?.url, caFile: server?.caFile })
     } finally {

@@ -64,6 +64,7 @@ function decodeKeyValue (kv: IKeyValue): KeyValue {
     value: kv.value.toString(),
     createRevision: BigInt(kv.create_revision),
     modRevision: BigInt(kv.mod_revision),
+    version: Number(kv.version),
     leaseId: kv.lease
   }
 }

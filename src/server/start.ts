@@ -21,6 +21,7 @@ import { systemClock } from '../system-clock.ts'
 import { addressesOf } from '../system-names.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
 import { openTokenStore } from '../tokens/open.ts'
+import { retireSpentTokens } from '../tokens/retire.ts'
 import { VERSION } from '../version.ts'
 import { reachableHost, tryAddress } from './address.ts'
 import { apiCertificate, doubtsAbout, trustAnchor } from './certificate.ts'
@@ -100,6 +101,7 @@ async function start (startup: Startup): Promise<Omit<RunningServer, 'close'>> {
   const admission = await startAdmission({ ...world, clock: systemClock, addressesOf, journal }, policy, {
     id: randomUUID(), address: urlAt(listen.port), version: VERSION, caFingerprint: fingerprint(anchor.pem)
   })
+  retireSpentTokens(admission.views, tokens)
   let givingBack: Promise<void> | undefined
   const giveBack = (): Promise<void> => {
     givingBack ??= Promise.race([admission.close(), systemClock.sleep(GIVE_BACK_MS)])

@@ -3,13 +3,12 @@
  * this very moment: requests with one share a reading, and readings keep their distance. A wrong secret waits for it
  * too, or the time of an answer would tell which IDs exist.
  */
+import type { Decoder } from '../admission/memory/codec.ts'
 import { ok } from '../admission/ports.ts'
-import type { Clock, Failure, Result, Store, TxnReply } from '../admission/ports.ts'
-import { parseTokenRecord } from './record.ts'
-import type { TokenRecord } from './record.ts'
+import type { Clock, Failure, Result, Store } from '../admission/ports.ts'
+import { decodeToken, TOKENS_PREFIX } from './record.ts'
+import type { StoredToken, TokenRecord } from './record.ts'
 import { shareReadings } from './shared-reading.ts'
-
-export const TOKENS_PREFIX = 'tokens/'
 
 /** Readings start at least this far apart. */
 const READ_EVERY_MS = 100
@@ -28,21 +27,23 @@ const RETRY_MS = 1_000
 
 /** current: read after the question. local: without a quorum, from one endpoint, which may be behind. */
 export type Lookup =
-  | { readonly kind: 'found', readonly record: TokenRecord }
+  | { readonly kind: 'found', readonly token: StoredToken }
   | { readonly kind: 'absent', readonly source: 'current' | 'local' }
   | { readonly kind: 'failed', readonly failure: Failure }
 
 export interface TokenCache {
   /** @param isRight whether the token shown is the one of this record; where it is not, the answer is `absent` */
   lookUp: (id: string, isRight: (record: TokenRecord) => boolean) => Promise<Lookup>
+  /** Returns the cached tokens without contacting etcd. */
+  snapshot: () => StoredToken[]
   close: () => void
 }
 
 type Reading = Result<'current' | 'local'>
 
-export function createTokenCache (store: Store, clock: Clock): TokenCache {
+export function createTokenCache (store: Store, clock: Clock, decode: Decoder): TokenCache {
   const closed = new AbortController()
-  let records: ReadonlyMap<string, TokenRecord> = new Map()
+  let tokens: ReadonlyMap<string, StoredToken> = new Map()
   let readAtMs = -Infinity
   let isWatching = false
   /** The watch is on, and all that it has told of is read. */
@@ -77,7 +78,7 @@ export function createTokenCache (store: Store, clock: Clock): TokenCache {
     const answer = current.ok ? current : await store.readLocal([range], { timeoutMs: LOCAL_TIMEOUT_MS })
     isSilent = !answer.ok
     if (answer.ok) {
-      records = recordsOf(answer.value)
+      tokens = new Map(decode(answer.value.reads[0] ?? [], decodeToken).map(token => [token.record.id, token]))
       readAtMs = clock.now()
     }
     if (current.ok) {
@@ -88,33 +89,23 @@ export function createTokenCache (store: Store, clock: Clock): TokenCache {
     return answer.ok ? ok('local') : current
   }
 
-  function find (id: string, isRight: (record: TokenRecord) => boolean): TokenRecord | undefined {
-    const record = records.get(id)
-    if (record === undefined || !isRight(record)) return undefined
-    const isDoubtful = !isUpToDate && isSilent
-    const isTooOld = record.role === 'controller' || clock.now() - readAtMs > GOOD_FOR_MS
-    return isDoubtful && isTooOld ? undefined : record
+  function find (id: string, isRight: (record: TokenRecord) => boolean): StoredToken | undefined {
+    const token = tokens.get(id)
+    if (token === undefined || !isRight(token.record)) return undefined
+    const isTooOld = token.record.role === 'controller' || clock.now() - readAtMs > GOOD_FOR_MS
+    return !isUpToDate && isSilent && isTooOld ? undefined : token
   }
 
   return {
     async lookUp (id, isRight) {
       const known = isUpToDate || clock.now() < makeshiftUntilMs ? find(id, isRight) : undefined
-      if (known !== undefined) return { kind: 'found', record: known }
+      if (known !== undefined) return { kind: 'found', token: known }
       const reading = await refresh()
-      const record = find(id, isRight)
-      if (record !== undefined) return { kind: 'found', record }
+      const token = find(id, isRight)
+      if (token !== undefined) return { kind: 'found', token }
       return reading.ok ? { kind: 'absent', source: reading.value } : { kind: 'failed', failure: reading.failure }
     },
+    snapshot: () => [...tokens.values()],
     close () { closed.abort(); off() }
   }
-}
-
-function recordsOf (reply: TxnReply): ReadonlyMap<string, TokenRecord> {
-  const found = new Map<string, TokenRecord>()
-  for (const { key, value } of reply.reads[0] ?? []) {
-    const record = parseTokenRecord(value)
-    // Revoking deletes a key: a record under another one's key could not be revoked.
-    if (record !== undefined && key === TOKENS_PREFIX + record.id) found.set(record.id, record)
-  }
-  return found
 }

@@ -1,10 +1,12 @@
 /** Tokens in the etcd that is served: `tokens/<id>`, secrets hashed, bound to leases that end when they expire. */
+import { createDecoder } from '../admission/memory/codec.ts'
+import type { Decoder } from '../admission/memory/codec.ts'
 import { isOutcomeUnknown, ok } from '../admission/ports.ts'
-import type { Clock, Compare, Failure, KeyValue, Op, Result, Store, TxnReply } from '../admission/ports.ts'
-import { createTokenCache, TOKENS_PREFIX } from './cache.ts'
+import type { Clock, Compare, Failure, Journal, KeyValue, Op, Result, Store, TxnReply } from '../admission/ports.ts'
+import { createTokenCache } from './cache.ts'
 import type { TokenCache } from './cache.ts'
-import { infoOf, joinerHash, parseTokenRecord, sealOf } from './record.ts'
-import type { TokenRecord } from './record.ts'
+import { decodeToken, infoOf, joinerHash, sealOf, TOKENS_PREFIX } from './record.ts'
+import type { StoredToken, TokenRecord } from './record.ts'
 import type { Authentication, MadeToken, NewToken, Redeemed, RevokedToken, TokenList, TokenStore } from './store.ts'
 import { formatToken, hashSecret, isTokenId, newToken, parseToken, secretMatches } from './token.ts'
 
@@ -18,14 +20,20 @@ const MAX_TRIES = 5
 const OVERTIME_MS = 60 * 60_000
 
 /** @param caKey PEM; undefined where tokens cannot be made good for the keys of the CAs */
-export function createEtcdTokenStore (store: Store, clock: Clock, caKey?: string): TokenStore {
-  const cache = createTokenCache(store, clock)
+export function createEtcdTokenStore (store: Store, clock: Clock, logger: Journal, caKey?: string): TokenStore {
+  const decode = createDecoder(logger)
+  const cache = createTokenCache(store, clock, decode)
   return {
     authenticate: async bearer => authenticate(cache, bearer, clock, caKey),
     redeem: async (id, joiner, isTrial) => redeem(store, id, joinerHash(joiner), isTrial),
     create: async wanted => create(store, wanted, clock, caKey),
-    list: async () => list(store, caKey),
+    list: async () => list(store, decode, caKey),
     revoke: async id => revoke(store, id),
+    async retire (isSpent) {
+      for (const token of cache.snapshot()) {
+        if (token.record.caKeySeal !== undefined && isSpent(infoOf(token, undefined))) await unseal(store, token)
+      }
+    },
     close: () => { cache.close() }
   }
 }
@@ -43,7 +51,7 @@ async function authenticate (
       if (found.source === 'current') return { kind: 'unknown' }
       // It may have been made at a member that we cannot reach.
       return { kind: 'unavailable', why: 'etcd has no quorum, and this endpoint does not know the token' }
-    case 'found': return { kind: 'known', token: infoOf(found.record, caKey) }
+    case 'found': return { kind: 'known', token: infoOf(found.token, caKey) }
   }
 }
 
@@ -53,7 +61,7 @@ async function redeem (store: Store, id: string, joiner: string, isTrial: boolea
   for (let tries = 0; tries < MAX_TRIES; tries++) {
     const found = await get(store, id)
     if (!found.ok) return { kind: 'unavailable', why: wordsFor(found.failure) }
-    const record = found.value === undefined ? undefined : parseTokenRecord(found.value.value)
+    const record = found.value === undefined ? undefined : decodeToken(found.value)?.record
     // Revoked or expired since the joiner showed it.
     if (found.value === undefined || record === undefined) return { kind: 'used-up' }
     if (record.uses === undefined || record.usedBy.includes(joiner)) return { kind: 'redeemed' }
@@ -86,22 +94,25 @@ async function create (
     if (!granted.ok) return { ok: false, why: wordsFor(granted.failure) }
     leaseId = granted.value
   }
-  let written: Result<boolean> = ok(false)
+  let written: Result<StoredToken | undefined> = ok(undefined)
   for (let tries = 0; tries < MAX_TRIES && written.ok; tries++) {
     const parts = newToken()
-    const record = newRecord(parts.id, hashSecret(parts.secret), wanted, clock, caKey)
-    written = await putNew(store, record, leaseId)
-    if (written.ok && written.value) return { ok: true, token: formatToken(parts), info: infoOf(record, caKey) }
+    const record = newRecord(parts.id, hashSecret(parts.secret), wanted, clock)
+    written = wanted.caKeys === true && caKey !== undefined
+      ? await putSealed(store, record, leaseId, caKey)
+      : await compareAndPut(store, record, leaseId, 0n)
+    if (written.ok && written.value !== undefined) {
+      return { ok: true, token: formatToken(parts), info: infoOf(written.value, caKey) }
+    }
   }
   if (leaseId !== undefined) await store.leaseRevoke(leaseId, { timeoutMs: CALL_TIMEOUT_MS })
   return { ok: false, why: written.ok ? 'found no free token ID' : wordsFor(written.failure) }
 }
 
-async function list (store: Store, caKey: string | undefined): Promise<TokenList> {
+async function list (store: Store, decode: Decoder, caKey: string | undefined): Promise<TokenList> {
   const read = await call(store, [{ op: 'range', prefix: TOKENS_PREFIX }])
   if (!read.ok) return { ok: false, why: wordsFor(read.failure) }
-  const records = (read.value.reads[0] ?? []).map(({ value }) => parseTokenRecord(value))
-  return { ok: true, tokens: records.flatMap(record => record === undefined ? [] : infoOf(record, caKey)) }
+  return { ok: true, tokens: decode(read.value.reads[0] ?? [], decodeToken).map(token => infoOf(token, caKey)) }
 }
 
 async function revoke (store: Store, id: string): Promise<RevokedToken> {
@@ -126,30 +137,55 @@ async function get (store: Store, id: string): Promise<Result<KeyValue | undefin
   return read.ok ? ok(read.value.reads[0]?.[0]) : read
 }
 
-/** @returns false when the ID is taken */
-async function putNew (store: Store, record: TokenRecord, leaseId: string | undefined): Promise<Result<boolean>> {
+/**
+ * Writes a record if its key is still at `modRevision`, which is 0 for a new key. Reads back after a lost response.
+ * @returns the stored token; undefined if the comparison failed
+ */
+async function compareAndPut (
+  store: Store, record: TokenRecord, leaseId: string | undefined, modRevision: bigint
+): Promise<Result<StoredToken | undefined>> {
   const key = TOKENS_PREFIX + record.id
   const value = JSON.stringify(record)
-  const written = await call(store, [{ op: 'put', key, value, leaseId }], { key, createRevision: 0n })
-  if (written.ok) return ok(written.value.succeeded)
+  const written = await call(store, [{ op: 'put', key, value, leaseId }, { op: 'get', key }], { key, modRevision })
+  if (written.ok) {
+    const pair = written.value.reads[1]?.[0]
+    return ok(pair && { ...pair, record })
+  }
   if (!isOutcomeUnknown(written.failure)) return written
   const found = await get(store, record.id)
-  return found.ok && found.value?.value === value ? ok(true) : written
+  return found.ok && found.value?.value === value ? ok({ ...found.value, record }) : written
 }
 
-function newRecord (
-  id: string, hash: string, wanted: NewToken, clock: Clock, caKey: string | undefined
-): TokenRecord {
-  const { role, ttlMs, node, uses, caKeys, description } = wanted
+/** Reserves the key to learn its create revision, then writes the sealed record. */
+async function putSealed (
+  store: Store, record: TokenRecord, leaseId: string | undefined, caKey: string
+): Promise<Result<StoredToken | undefined>> {
+  // No secret matches an empty hash, so a server that has cached the reservation cannot mistake it for the token.
+  const reserved = await compareAndPut(store, { ...record, hash: '' }, leaseId, 0n)
+  if (!reserved.ok || reserved.value === undefined) return reserved
+  const { key, createRevision } = reserved.value
+  const caKeySeal = sealOf(record, createRevision, caKey)
+  const sealed = await compareAndPut(store, { ...record, caKeySeal }, leaseId, createRevision)
+  if (!sealed.ok) await call(store, [{ op: 'delete', key }], { key, createRevision })
+  return sealed
+}
+
+/** Irreversible: the write advances the key's version, so restoring the seal from history does not make it valid. */
+async function unseal (store: Store, { record, leaseId, modRevision }: StoredToken): Promise<void> {
+  await compareAndPut(store, { ...record, caKeySeal: undefined }, leaseId, modRevision)
+}
+
+function newRecord (id: string, hash: string, wanted: NewToken, clock: Clock): TokenRecord {
+  const { role, ttlMs, node, uses, description } = wanted
   const createdAt = clock.date()
   const expiresAt = ttlMs === undefined ? undefined : new Date(Date.parse(createdAt) + ttlMs).toISOString()
-  const caKeySeal = caKeys === true && caKey !== undefined ? sealOf({ id, hash, role }, caKey) : undefined
-  return { id, hash, role, node, uses, caKeySeal, usedBy: [], createdAt, expiresAt, ttlMs, description }
+  return { id, hash, role, node, uses, usedBy: [], createdAt, expiresAt, description }
 }
 
-function isOverdue ({ expiresAt, ttlMs }: TokenRecord, clock: Clock): boolean {
-  if (expiresAt === undefined || ttlMs === undefined) return false
-  return Date.parse(clock.date()) > Date.parse(expiresAt) + OVERTIME_MS
+function isOverdue ({ expiresAt, caKeySeal }: TokenRecord, clock: Clock): boolean {
+  if (expiresAt === undefined) return false
+  // Any etcd client can keep a lease alive, so a token with CA keys gets no grace period.
+  return Date.parse(clock.date()) > Date.parse(expiresAt) + (caKeySeal === undefined ? OVERTIME_MS : 0)
 }
 
 function wordsFor (failure: Failure): string {

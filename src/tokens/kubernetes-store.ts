@@ -79,6 +79,8 @@ export function createKubernetesTokenStore (secrets: BootstrapSecrets, clock: Cl
     revoke: async id => orWhy(async () => {
       return { ok: true, existed: isTokenId(id) && await secrets.remove(secretName(id)) }
     }),
+    // Kubernetes tokens have no use limit, so they are never spent.
+    retire: async () => undefined,
     close: () => { closed.abort() }
   }
 }

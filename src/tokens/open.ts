@@ -13,5 +13,5 @@ export type TokenLocation =
 export function openTokenStore (location: TokenLocation, clock: Clock, journal: Journal): TokenStore {
   return 'kubeconfig' in location
     ? createKubernetesTokenStore(bootstrapSecrets(location.kubeconfig), clock, journal)
-    : createEtcdTokenStore(location.store, clock, location.caKey)
+    : createEtcdTokenStore(location.store, clock, journal, location.caKey)
 }

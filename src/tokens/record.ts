@@ -1,7 +1,11 @@
 /** A token as it stands in a store: all but the secret. */
 import { createHash, createHmac } from 'node:crypto'
+import type { KeyValue } from '../admission/ports.ts'
+import { FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS } from '../lib/json.ts'
 import type { Joiner, Role, TokenInfo } from './store.ts'
 import { isSame } from './token.ts'
+
+export const TOKENS_PREFIX = 'tokens/'
 
 /** The value of `tokens/<id>`, as JSON. */
 export interface TokenRecord {
@@ -11,52 +15,79 @@ export interface TokenRecord {
   readonly role: Role
   readonly node?: string | undefined
   readonly uses?: number | undefined
-  /**
-   * Says that the token is good for the keys of the CAs. Every member can write to etcd: so only whoever has such a key
-   * can make this.
-   */
+  /** Entitles the token to the CA keys; see {@link sealOf}. */
   readonly caKeySeal?: string | undefined
   /** Hashes of the joiners that have used it. */
   readonly usedBy: readonly string[]
   readonly createdAt: string
   readonly expiresAt?: string | undefined
-  /** Milliseconds. */
-  readonly ttlMs?: number | undefined
   readonly description?: string | undefined
 }
 
-const ROLES: readonly string[] = ['controller', 'viewer', 'admin'] satisfies Role[]
-
-function isRole (text: unknown): text is Role {
-  return typeof text === 'string' && ROLES.includes(text)
+/** A token record with the metadata of its etcd key. */
+export interface StoredToken extends KeyValue {
+  readonly record: TokenRecord
 }
 
-/** undefined for what was written by hand, or by a later version. */
-export function parseTokenRecord (text: string): TokenRecord | undefined {
-  let parsed: unknown
-  try { parsed = JSON.parse(text) } catch { return undefined }
-  if (typeof parsed !== 'object' || parsed === null) return undefined
-  const record = parsed as Partial<TokenRecord>
-  const isSound = typeof record.id === 'string' && typeof record.hash === 'string' &&
-    isRole(record.role) && Array.isArray(record.usedBy)
-  return isSound ? parsed as TokenRecord : undefined
+const parseTokenRecord: (text: string) => TokenRecord | undefined = jsonParser({
+  ...FLAT_OBJECT,
+  properties: {
+    id: { ...STRING, pattern: '^[a-z0-9]{6}$' },
+    hash: STRING,
+    role: { enum: ['controller', 'viewer', 'admin'] },
+    node: STRING,
+    uses: NUMBER,
+    caKeySeal: STRING,
+    usedBy: STRINGS,
+    createdAt: STRING,
+    expiresAt: { ...STRING, maxLength: 40, format: 'date-time' },
+    description: STRING
+  },
+  required: ['id', 'hash', 'role', 'usedBy', 'createdAt']
+})
+
+/** Decodes a token. Returns undefined if it is malformed, or stored under a key that revocation would not delete. */
+export function decodeToken (pair: KeyValue): StoredToken | undefined {
+  const record = parseTokenRecord(pair.value)
+  return record !== undefined && pair.key === TOKENS_PREFIX + record.id ? { ...pair, record } : undefined
 }
 
-/** @param caKey PEM */
-export function sealOf ({ id, hash, role }: Pick<TokenRecord, 'id' | 'hash' | 'role'>, caKey: string): string {
-  return createHmac('sha256', caKey).update(`${id} ${hash} ${role}`).digest('hex')
+/**
+ * Computes the HMAC that entitles a token to the CA keys.
+ *
+ * Every member can write to etcd and read its history. The seal therefore covers the token's limits, and the create
+ * revision of its key: etcd assigns a new one to a record that is written back after revocation or expiry.
+ * @param caKey the CA's private key, PEM
+ */
+export function sealOf (record: TokenRecord, createRevision: bigint, caKey: string): string {
+  const { id, hash, role, node, uses, expiresAt } = record
+  const claims = JSON.stringify({ id, hash, role, node, uses, expiresAt, createRevision: String(createRevision) })
+  return createHmac('sha256', caKey).update(claims).digest('hex')
 }
 
-/** @param caKey undefined where there is none to hand out */
-export function infoOf (record: TokenRecord, caKey: string | undefined): TokenInfo {
-  const { caKeySeal = '' } = record
+/** Creating a sealed token takes two writes, because the seal covers the revision of the first. */
+const SEALED_VERSION = 2
+
+/** After sealing, the only legitimate write is one per use. etcd counts writes, which exposes a rolled-back record. */
+function hasValidSeal ({ record, createRevision, version }: StoredToken, caKey: string): boolean {
+  const { caKeySeal = '', usedBy, uses = 0 } = record
+  return usedBy.length <= uses && version === SEALED_VERSION + usedBy.length &&
+    isSame(sealOf(record, createRevision, caKey), caKeySeal)
+}
+
+/**
+ * Returns the public description of a token.
+ * @param caKey verifies the seal; undefined on a host without CA keys
+ */
+export function infoOf (token: StoredToken, caKey: string | undefined): TokenInfo {
+  const { record } = token
   return {
     id: record.id,
     role: record.role,
     node: record.node,
     uses: record.uses,
     used: record.uses === undefined ? undefined : record.usedBy.length,
-    caKeys: caKey !== undefined && isSame(sealOf(record, caKey), caKeySeal),
+    caKeys: caKey !== undefined && hasValidSeal(token, caKey),
     expiresAt: record.expiresAt,
     createdAt: record.createdAt,
     description: record.description

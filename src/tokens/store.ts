@@ -62,6 +62,8 @@ export interface TokenStore {
   list: () => Promise<TokenList>
   /** Succeeds as well when there is no such token. */
   revoke: (id: string) => Promise<RevokedToken>
+  /** Permanently withdraws the CA keys from spent tokens. Idempotent; the next call retries a failed write. */
+  retire: (isSpent: (token: TokenInfo) => boolean) => Promise<void>
   close: () => void
 }
 

@@ -9,6 +9,7 @@ import type { CaFiles } from '../../src/pki/ca-files.ts'
 import { createCa } from '../../src/pki/certificates.ts'
 import { createEtcdTokenStore } from '../../src/tokens/etcd-store.ts'
 import { encodeJoinToken } from '../../src/tokens/join-token.ts'
+import { retireSpentTokens } from '../../src/tokens/retire.ts'
 import type { NewToken, TokenStore } from '../../src/tokens/store.ts'
 import type { Teardown } from './etcd.ts'
 import { scriptedWorld } from './scripted-world.ts'
@@ -30,7 +31,8 @@ const tls = await createCa('test')
 export async function testApp (t: Teardown, caFiles: Partial<CaFiles> = {}): Promise<TestApp> {
   const world = scriptedWorld([voter('m1')])
   const admission = await startAdmission(world, policy, { id: 'r1', address: '', version: '', caFingerprint: '' })
-  const tokens = createEtcdTokenStore(world.store, world.clock, tls.key)
+  const tokens = createEtcdTokenStore(world.store, world.clock, world.journal, tls.key)
+  retireSpentTokens(admission.views, tokens)
   const log: string[] = []
   const metrics = createMetrics()
   const app = await buildApp({

@@ -73,7 +73,8 @@ export function memoryStore (): MemoryStore {
       if (op.op === 'put') {
         const { key, value, leaseId = '0' } = op
         const createRevision = pairs.get(key)?.createRevision ?? revision
-        pairs.set(key, { key, value, createRevision, modRevision: revision, leaseId })
+        const version = (pairs.get(key)?.version ?? 0) + 1
+        pairs.set(key, { key, value, createRevision, modRevision: revision, version, leaseId })
       }
       if (op.op === 'delete') pairs.delete(op.key)
     }

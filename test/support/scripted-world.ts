@@ -37,6 +37,8 @@ export interface ScriptedWorld extends World {
   removalsPutOff: number
   /** The steps of joins that the core has reported, as `voter ID`. */
   readonly steps: string[]
+  /** The fields of each logged warning. */
+  readonly warnings: Array<Readonly<Record<string, unknown>>>
   /** The membership calls so far, as `add URL`, `promote ID`, `remove ID`. */
   readonly changes: string[]
 }
@@ -65,7 +67,12 @@ export function scriptedWorld (members: readonly Member[]): ScriptedWorld {
     hosts: new Map(),
     addressesOf: async host => host.endsWith('.invalid') ? [] : [world.hosts.get(host) ?? host],
     store,
-    journal: { ...SILENT, step: (step, { member }) => { world.steps.push(`${step} ${member}`) } },
+    journal: {
+      ...SILENT,
+      warn: fields => { world.warnings.push(fields) },
+      step: (step, { member }) => { world.steps.push(`${step} ${member}`) }
+    },
+    warnings: [],
     members: [...members],
     peers: new Map(),
     applied: new Map(),

@@ -9,7 +9,7 @@ import type { KeyValue, Result, TxnReply, World } from '../ports.ts'
 import type { ClusterView, JoinRequest, LineEntry } from '../rules/types.ts'
 import type { Policy } from '../rules/policy.ts'
 import { failuresIn } from '../rules/ownership.ts'
-import { parseObject } from './json.ts'
+import { parseLockValue } from './codec.ts'
 import { revoke } from './lease.ts'
 
 export const LINE_PREFIX = 'line/'
@@ -28,7 +28,7 @@ const RANK_DELAY_MS = 500
 const MAX_RANK_DELAY_MS = 3_000
 
 export function parseLineEntry ({ key, value, createRevision, leaseId }: KeyValue): LineEntry | undefined {
-  const entry = parseObject<LineEntry>(value, 'node')
+  const entry = parseLockValue(value)
   if (entry === undefined) return undefined
   const { node, peerAddress, tokenId, replica, since } = entry
   return { key, node, peerAddress, tokenId, replica, since, createRevision, leaseId }

@@ -1,18 +1,10 @@
 /** The pause: while its key exists, no new joiner is let in. */
 import { ok } from '../ports.ts'
-import type { KeyValue, Op, Result, Store } from '../ports.ts'
+import type { Op, Result, Store } from '../ports.ts'
 import type { Pause } from '../rules/types.ts'
-import { parseObject } from './json.ts'
 
 export const PAUSE_KEY = 'pause'
 const CALL_TIMEOUT_MS = 3_000
-
-/** Stands for a pause that cannot be parsed, which still counts. */
-const UNREADABLE: Pause = { who: 'somebody', why: 'no reason given', since: '' }
-
-export function parsePause (pair: KeyValue | undefined): Pause | undefined {
-  return pair === undefined ? undefined : parseObject<Pause>(pair.value, 'who') ?? UNREADABLE
-}
 
 /** Sets the pause, or ends it if `pause` is undefined. Can be repeated. */
 export async function setPause (store: Store, pause: Pause | undefined): Promise<Result<void>> {

@@ -6,7 +6,7 @@ import { fail, ok } from '../ports.ts'
 import type { Compare, KeyValue, Op, Result, World } from '../ports.ts'
 import { hexId } from '../rules/types.ts'
 import type { JoinRecord, Member, MemberId } from '../rules/types.ts'
-import { parseObject } from './json.ts'
+import { parseJoinRecord } from './codec.ts'
 
 export const RECORDS_PREFIX = 'joins/'
 /** Of those that are no members any more. */
@@ -22,6 +22,17 @@ function recordKey (id: MemberId): string {
   return RECORDS_PREFIX + hexId(id)
 }
 
+/** Decodes a join record. Returns undefined if it is malformed, or stored under another member's key. */
+export function decodeRecord ({ key, value }: KeyValue): JoinRecord | undefined {
+  const record = parseJoinRecord(value)
+  return record !== undefined && key === recordKey(record.memberId) ? record : undefined
+}
+
+/** Sorts key-value pairs by modification revision, oldest first. */
+export function oldestFirst (pairs: readonly KeyValue[]): KeyValue[] {
+  return pairs.toSorted((a, b) => a.modRevision < b.modRevision ? -1 : 1)
+}
+
 /** The record of a member that somebody else has added, or whose record was lost. */
 export function adoptedRecord (
   { id, name, peerUrls }: Pick<Member, 'id' | 'name' | 'peerUrls'>,
@@ -33,14 +44,12 @@ export function adoptedRecord (
 /** Adds newly read records to the known ones, the newest last. */
 export function mergeRecords (
   known: ReadonlyMap<MemberId, JoinRecord>,
-  pairs: readonly KeyValue[],
+  changed: readonly JoinRecord[],
   members: readonly Member[]
 ): ReadonlyMap<MemberId, JoinRecord> {
-  if (pairs.length === 0) return known
+  if (changed.length === 0) return known
   const records = new Map(known)
-  for (const pair of [...pairs].sort((a, b) => a.modRevision < b.modRevision ? -1 : 1)) {
-    const record = parseObject<JoinRecord>(pair.value, 'memberId')
-    if (record === undefined) continue
+  for (const record of changed) {
     // Deleted first, so that it moves to the end.
     records.delete(record.memberId)
     records.set(record.memberId, record)
@@ -88,7 +97,7 @@ export async function changeRecord (
     if (!read.ok) return read
     if (!read.value.succeeded) return fail('invalid', 'the slot is no longer ours')
     const [found] = read.value.reads[0] ?? []
-    const before = found === undefined ? undefined : parseObject<JoinRecord>(found.value, 'memberId')
+    const before = found === undefined ? undefined : decodeRecord(found)
     const after = change(before)
     if (after === undefined) return ok(before)
     const written = await store.txn({
@@ -106,8 +115,7 @@ export async function pruneRecords ({ store }: World, members: readonly Member[]
   const options = { timeoutMs: CALL_TIMEOUT_MS }
   const read = await store.txn({ compare: [], success: [{ op: 'range', prefix: RECORDS_PREFIX }] }, options)
   if (!read.ok) return
-  const newestLast = [...read.value.reads[0] ?? []].sort((a, b) => a.modRevision < b.modRevision ? -1 : 1)
-  const records = newestLast.flatMap(({ value }) => parseObject<JoinRecord>(value, 'memberId') ?? [])
+  const records = oldestFirst(read.value.reads[0] ?? []).flatMap(pair => decodeRecord(pair) ?? [])
   // etcd allows 128 operations in a transaction by default (--max-txn-ops).
   const old = [...outdatedIn(records, members)].slice(0, 100)
   if (old.length === 0) return

@@ -1,7 +1,7 @@
 /** Joiners that the servers do not find at their addresses. Nothing depends on these notes: they are for people. */
 import type { KeyValue, World } from '../ports.ts'
 import type { ClusterView, JoinRequest, UnreachableJoiner } from '../rules/types.ts'
-import { parseObject } from './json.ts'
+import { parseJoiner } from './codec.ts'
 
 export const UNREACHABLE_PREFIX = 'unreachable/'
 
@@ -13,8 +13,8 @@ const MAX_NOTES = 16
 const noted = new WeakSet<ClusterView>()
 
 export function parseUnreachable ({ value, leaseId }: KeyValue): UnreachableJoiner | undefined {
-  const { node, peerAddress = '' } = parseObject<UnreachableJoiner>(value, 'node') ?? {}
-  return node === undefined ? undefined : { node, peerAddress, leaseId }
+  const joiner = parseJoiner(value)
+  return joiner && { node: joiner.node, peerAddress: joiner.peerAddress, leaseId }
 }
 
 /** Never rejects. */

@@ -169,6 +169,8 @@ export interface JoinRecord extends Owner {
   readonly peerAddress: string
   /** request: added through the API. adopted: added by somebody else, or its record was lost. */
   readonly origin: 'request' | 'adopted'
+  /** The IP addresses at which the joiner passed the reachability challenge. */
+  readonly verifiedAddresses?: readonly string[]
   /** When its joiner began to wait. */
   readonly askedAt?: string
   readonly addedAt: string

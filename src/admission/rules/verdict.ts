@@ -49,7 +49,8 @@ export function verdictOn (view: ClusterView, request: JoinRequest, context: Ver
   const former = byUrl && formerOf(view, byUrl, request, context.policy)
 
   // Row 0. First, for it is told nothing else.
-  if (token !== undefined && isTokenSpent(view, token) && former?.claim !== 'proven' && !view.stale) {
+  const isTokensOwnMember = former?.claim === 'proven' && ownerOf(view, former.member)?.tokenId === token?.id
+  if (token !== undefined && isTokenSpent(view, token) && !isTokensOwnMember && !view.stale) {
     return refuse('TokenUsedUp', `token ${token.id} has been used for as many members as it allows: create another one`)
   }
   if (former !== undefined && !isStarted(former.member)) {

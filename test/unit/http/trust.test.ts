@@ -1,5 +1,6 @@
 /** What a token, and the secret of a membership, are good for. */
 import t from 'tap'
+import { changeRecord } from '../../../src/admission/memory/records.ts'
 import { memberIdFromHex } from '../../../src/admission/rules/types.ts'
 import { createCa, isIssuedBy, namesHost, requestCertificate } from '../../../src/pki/certificates.ts'
 import { memberBearer } from '../../../src/tokens/member-secret.ts'
@@ -97,6 +98,39 @@ t.test('a token for one member is good for nothing once that is a voter', async 
   t.match(await app.inject({ url: '/v1beta1/ca', headers }), { statusCode: 403, body: /TokenUsedUp/ })
   t.match(await join(app, 'a', headers), { reason: 'TokenUsedUp' })
   t.match(await join(app, 'a', headers, { dataLost: memberId }), { reason: 'TokenUsedUp' })
+})
+
+t.test('a spent token is refused with the secret of a membership that another token created', async t => {
+  const site = await testApp(t, caFiles)
+  const { app, authorize } = site
+  const spent = await authorize({ uses: 1, caKeys: true })
+  await becomeVoter(site, (await join(app, 'a', spent)).memberId, 'a')
+  const proof = { memberSecret: secretOf('b') }
+  t.match(await join(app, 'b', await authorize(), proof), { status: 200 })
+  t.match(await join(app, 'b', spent, proof), { status: 403, reason: 'TokenUsedUp' })
+})
+
+t.test('a spent token stays without CA keys after its join record is rewritten', async t => {
+  const site = await testApp(t, caFiles)
+  const { app, world, authorize } = site
+  const headers = await authorize({ uses: 1, caKeys: true })
+  const { memberId } = await join(app, 'a', headers)
+  await becomeVoter(site, memberId, 'a')
+  await changeRecord(world, memberIdFromHex(memberId)!, record => ({ ...record!, tokenId: 'other0' }))
+  await world.clock.advance(6_000)
+  t.equal((await app.inject({ url: '/v1beta1/ca', headers })).statusCode, 403)
+})
+
+t.test('a token that is revoked while its request is in progress yields no CA keys', async t => {
+  let duringRequest = async (): Promise<unknown> => undefined
+  const readEtcdCa = async () => duringRequest().then(() => etcdCa)
+  const { app, tokens, authorize } = await testApp(t, { ...caFiles, readEtcdCa })
+  const proof = { memberSecret: secretOf('a') }
+  await join(app, 'a', await authorize(), proof)
+  const withKeys = await authorize({ caKeys: true })
+  duringRequest = async () => tokens.revoke(withKeys.authorization.slice('Bearer '.length).split('.')[0]!)
+  const { ca, clusterCa } = await join(app, 'a', withKeys, proof)
+  t.strictSame([ca.key, clusterCa], [null, undefined])
 })
 
 t.test('a revoked token takes its joiners with it, unless they have started', async t => {

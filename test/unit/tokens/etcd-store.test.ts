@@ -1,6 +1,6 @@
 import t from 'tap'
-import { fail } from '../../../src/admission/ports.ts'
-import type { Clock } from '../../../src/admission/ports.ts'
+import { fail, SILENT } from '../../../src/admission/ports.ts'
+import type { Clock, Txn } from '../../../src/admission/ports.ts'
 import { createEtcdTokenStore } from '../../../src/tokens/etcd-store.ts'
 import type { NewToken, TokenStore } from '../../../src/tokens/store.ts'
 import { systemClock } from '../../../src/system-clock.ts'
@@ -16,7 +16,7 @@ const BOB = { node: 'bob', peerUrl: 'https://192.0.2.2:2380' }
 
 function build (t: Teardown, clock: Clock = systemClock): { store: MemoryStore, tokens: TokenStore } {
   const store = memoryStore()
-  const tokens = createEtcdTokenStore(store, clock)
+  const tokens = createEtcdTokenStore(store, clock, SILENT, 'CA key')
   t.teardown(() => { tokens.close() })
   return { store, tokens }
 }
@@ -86,8 +86,8 @@ t.test('a token made by another replica is known even before the watch tells of 
     ...store,
     onChange: listener => store.onChange(change => { if (change.kind !== 'keys') listener(change) })
   }
-  const here = createEtcdTokenStore(slow, systemClock)
-  const there = createEtcdTokenStore(store, systemClock)
+  const here = createEtcdTokenStore(slow, systemClock, SILENT)
+  const there = createEtcdTokenStore(store, systemClock, SILENT)
   t.teardown(() => { here.close(); there.close() })
   await here.authenticate('aaaaaa.0000000000000000')
   const { token } = await make(there)
@@ -256,4 +256,76 @@ t.test('a record that is none of ours is passed over', async t => {
     ]
   }, { timeoutMs: 1000 })
   t.equal((await tokens.authenticate(token)).kind, 'known')
+})
+
+/** Creates a single-use token with CA keys, and the means of an attacker who can write to etcd. */
+async function sealedToken (t: Teardown, clock?: Clock) {
+  const { tokens, store } = build(t, clock)
+  const { id, token } = await make(tokens, { caKeys: true, uses: 1, node: 'alice', ttlMs: 60_000 })
+  const original = store.keys()[0]!
+  return {
+    tokens,
+    store,
+    id,
+    original,
+    async writeBack (changes: object = {}) {
+      const value = JSON.stringify({ ...JSON.parse(original.value) as object, ...changes })
+      await store.txn({ compare: [], success: [{ op: 'put', key: original.key, value }] }, { timeoutMs: 1_000 })
+    },
+    async hasCaKeys () {
+      const caller = await tokens.authenticate(token)
+      return caller.kind === 'known' && caller.token.caKeys
+    }
+  }
+}
+
+for (const cause of ['revocation', 'expiry']) {
+  t.test(`a record restored from history after ${cause} yields no CA keys`, async t => {
+    const token = await sealedToken(t)
+    t.ok(await token.hasCaKeys())
+    if (cause === 'revocation') await token.tokens.revoke(token.id)
+    else token.store.expire(token.original.leaseId)
+    for (const version of [1, 2, 3]) {
+      await token.writeBack()
+      t.notOk(await token.hasCaKeys(), `at key version ${version}`)
+    }
+  })
+}
+
+t.test('changing a limit invalidates the seal', async t => {
+  for (const change of [{ uses: 9 }, { node: undefined }, { expiresAt: undefined }, { role: 'admin' }]) {
+    const token = await sealedToken(t)
+    // Disguised as a redemption, so that the key's version is plausible.
+    await token.writeBack({ usedBy: ['x'], ...change })
+    t.notOk(await token.hasCaKeys(), Object.keys(change).join())
+  }
+})
+
+t.test('rolling back or padding the use count invalidates the seal', async t => {
+  for (const usedBy of [[], ['x'], ['x', 'y']]) {
+    const token = await sealedToken(t)
+    await token.tokens.redeem(token.id, ALICE, false)
+    t.ok(await token.hasCaKeys(), 'a redemption keeps it valid')
+    await token.writeBack({ usedBy })
+    t.notOk(await token.hasCaKeys())
+  }
+})
+
+t.test('a token with CA keys expires on time even if its lease is kept alive', async t => {
+  let nowMs = Date.parse('2030-01-01T00:00:00Z')
+  const token = await sealedToken(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
+  nowMs += 61_000
+  t.notOk(await token.hasCaKeys())
+})
+
+t.test('sealing survives lost responses, and leaves no record behind when it fails', async t => {
+  const { tokens, store } = build(t)
+  const isPut = (txn: Txn | undefined, text: string): boolean =>
+    txn?.success.some(op => op.op === 'put' && op.value.includes(text)) === true
+  store.disturb((_call, txn) => isPut(txn, 'caKeySeal') ? { failure: NO_ANSWER } : undefined)
+  await t.rejects(make(tokens, { caKeys: true }))
+  t.same(store.keys(), [])
+  store.disturb((_call, txn) => isPut(txn, '') ? { failure: NO_ANSWER, done: true } : undefined)
+  const { token } = await make(tokens, { caKeys: true })
+  t.match(await tokens.authenticate(token), { token: { caKeys: true } })
 })

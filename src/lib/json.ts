@@ -1,0 +1,39 @@
+/** Schema-validated parsing of untrusted JSON. */
+import type { Static } from 'typebox'
+import { Compile } from 'typebox/schema'
+import type { XSchema } from 'typebox/schema'
+
+/**
+ * Compiles a parser for JSON documents that match a JSON Schema.
+ * @returns a function that never throws, and returns undefined for invalid JSON or a schema mismatch
+ */
+export function jsonParser<const Schema extends XSchema & object> (
+  schema: Schema
+): (text: string) => Static<Schema> | undefined {
+  const validator = Compile(schema)
+  return text => {
+    let value: unknown
+    try {
+      value = JSON.parse(text)
+    } catch {
+      return undefined
+    }
+    return validator.Check(value) ? value : undefined
+  }
+}
+
+export const STRING = { type: 'string' } as const
+export const NUMBER = { type: 'number' } as const
+export const BOOLEAN = { type: 'boolean' } as const
+export const STRINGS = { type: 'array', items: STRING } as const
+/** An unsigned 64-bit integer in decimal, such as an etcd member ID. */
+export const UINT64 = { type: 'string', pattern: '^[0-9]{1,20}$' } as const
+
+/**
+ * Base schema of a record that is read, modified and written back. Unknown fields are allowed, since a newer version
+ * may add some, but not nested ones: `JSON.stringify` overflows the stack on nesting that `JSON.parse` accepts.
+ */
+export const FLAT_OBJECT = {
+  type: 'object',
+  additionalProperties: { anyOf: [STRING, NUMBER, BOOLEAN, STRINGS] }
+} as const
