@@ -1,17 +1,20 @@
 /** POST /v1beta1/certificates: signs a member's certificate, so that etcd's CA key stays with the server. */
 import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { hostOf } from '../src/host.ts'
+import { approveNames } from '../src/admission/certificate-names.ts'
 import { requireRole, tokenOf } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { Problem, viewOr503 } from '../src/http/problems.ts'
 import { documented, SignedCertificate } from '../src/http/schemas.ts'
 import { hexId } from '../src/admission/rules/types.ts'
-import { signRequest } from '../src/pki/certificates.ts'
+import { validateCa, validateName } from '../src/pki/authority.ts'
+import { certifiedNames, certify, MEMBER_PROFILE } from '../src/pki/certificates.ts'
+import { parseCsr } from '../src/pki/csr.ts'
+import { namesOfHost } from '../src/pki/leaf.ts'
 
 const Body = Type.Object({ request: Type.String({ description: 'A certificate request (PKCS #10), PEM' }) })
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { addressesOf, caFiles, views }) => {
+const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { addressesOf, caFiles, policy, tls, views }) => {
   app.post('/v1beta1/certificates', {
     onRequest: requireRole('member'),
     schema: {
@@ -21,21 +24,28 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { addressesOf, ca
   }, async request => {
     const ca = await caFiles.readEtcdCa()
     if (ca === undefined) throw new Problem('NotFound', 'this server does not have the key of etcd\'s CA')
-    const { members, replicas } = await viewOr503(views)
+    const csr = await parseCsr(request.body.request)
+    if (!csr.ok) throw new Problem('BadRequest', `invalid certificate request: ${csr.message}`)
+
+    const view = await viewOr503(views)
     const { id } = tokenOf(request)
-    const hostsOf = (isOwn: boolean): string[] => members.filter(member => (hexId(member.id) === id) === isOwn)
-      .flatMap(({ peerUrls, clientUrls }) => [...peerUrls, ...clientUrls].map(hostOf))
-    const [own = ''] = hostsOf(true)
-    const servers = replicas.flatMap(({ address }) => URL.canParse(address) ? hostOf(address) : [])
-    const others = [...hostsOf(false), ...servers]
-    // Of a host that is known by its name, the addresses are no less its own.
-    const [ownAddresses = [], ...theirs] = await Promise.all([own, ...others].map(addressesOf))
-    const taken = theirs.flat().filter(address => !ownAddresses.includes(address))
-    const signed = await signRequest(ca, request.body.request, { own, others: [...others, ...taken] })
-    if (signed === undefined) throw new Problem('BadRequest', 'request: it is not a valid certificate request')
-    request.log.info({ member: id }, 'a certificate was issued')
-    return { certificate: signed, ca: ca.cert }
+    const member = view.members.find(candidate => hexId(candidate.id) === id)
+    if (member === undefined) throw denied('the member has been removed. Join again')
+    const decision = await approveNames(member, csr.names, {
+      view, peerCidr: policy.peerCidr, localNames: namesOfHost([]), apiNames: certifiedNames(tls.cert), addressesOf
+    })
+    if (decision.kind === 'denied') throw denied(decision.message)
+    const caError = validateCa(ca.cert, MEMBER_PROFILE.usages) ?? validateName(ca.cert, decision.host, '--peer-url')
+    if (caError !== undefined) throw denied(caError)
+
+    const certificate = await certify(ca, csr.publicKey, { ...MEMBER_PROFILE, names: decision.names })
+    request.log.info({ member: id, names: certifiedNames(certificate) }, 'issued a member certificate')
+    return { certificate, ca: ca.cert }
   })
+}
+
+function denied (message: string): Problem {
+  return new Problem('CertificateDenied', `cannot issue a certificate: ${message}`)
 }
 
 export default routes

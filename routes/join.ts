@@ -6,6 +6,7 @@ import { isTokenSpent } from '../src/admission/rules/ownership.ts'
 import { canonicalPeerUrl, whyBadNode } from '../src/admission/rules/peer-url.ts'
 import { hexId, memberId, memberIdFromHex, mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest } from '../src/admission/rules/types.ts'
+import { hostOf } from '../src/host.ts'
 import { bearerOf, requireRole, tokenOf } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { base64, encodedCa } from '../src/http/encoded-ca.ts'
@@ -31,8 +32,9 @@ const Body = Type.Object({
   })),
   challenge: Type.Optional(Type.String({
     maxLength: 128,
-    description: 'What the joiner answers to `GET http://HOST:PORT/lockkeeper/joiner` at its peer address until its ' +
-      'etcd starts. With it, the joiner is let in only if it can be reached there'
+    description: 'A random secret. If set, the joiner is admitted only if it responds at its peer address to ' +
+      '`GET http://HOST:PORT/lockkeeper/joiner?nonce=NONCE` with 200 and the HMAC-SHA-256 of NONCE under this ' +
+      'secret, in hexadecimal'
   })),
   waiting: Type.Optional(Type.Boolean({
     description: 'The joiner will ask until it is let in. While it cannot be reached, `lockkeeper status` shows it, ' +
@@ -144,7 +146,8 @@ async function readCa (
 }
 
 /** Also tells whether the joiner can have a certificate of etcd's CA: without one it need not come. */
-async function dryRun (joiner: JoinRequest, token: TokenInfo, { gatekeeper, caFiles }: AppDeps): Promise<object> {
+async function dryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDeps): Promise<object> {
+  const { gatekeeper, caFiles, checkIssuer, views } = deps
   const { verdict, isCertain, retryAfterS, standing, peerUrls, etcd } = await gatekeeper.dryRun(joiner)
   if (verdict.kind === 'refuse') throw new Problem(verdict.reason, verdict.detail, { standing })
   // Otherwise it would find that nothing is in its way, for nobody says what it has to share with the members.
@@ -153,13 +156,15 @@ async function dryRun (joiner: JoinRequest, token: TokenInfo, { gatekeeper, caFi
   }
   // It makes its own with the CA's key, as older joiners do, or shows its secret to have it signed.
   const canHaveCertificate = joiner.secretHash !== undefined || token.caKeys
+  const ca = canHaveCertificate ? await caFiles.readEtcdCa() : undefined
   return {
     verdict: verdict.kind,
     ...verdict.kind === 'wait' ? { reason: verdict.reason, detail: verdict.detail, retryAfter: retryAfterS } : {},
     ...standingBody(standing),
     peerUrls,
     etcd,
-    ca: canHaveCertificate && await caFiles.readEtcdCa() !== undefined
+    ca: ca !== undefined,
+    certificateError: ca && await checkIssuer(ca, views.latest(), hostOf(joiner.peerAddress))
   }
 }
 

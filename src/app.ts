@@ -23,7 +23,7 @@ import { answerWithProblems, sendBadUrl } from './http/problems.ts'
 import { limitGuessing } from './http/rate-limit.ts'
 import { logRequests, requestId } from './http/request-log.ts'
 import { sendSafeHeaders } from './http/safe-headers.ts'
-import { tlsOptions } from './http/tls.ts'
+import { serverTlsOptions } from './pki/tls.ts'
 
 /** A client that trickles bytes must not hold a socket for ever. */
 const REQUEST_TIMEOUT_MS = 15_000
@@ -39,7 +39,7 @@ const BODY_LIMIT = 16 * 1024
 export async function buildApp (deps: AppDeps): Promise<FastifyInstance> {
   const app = fastify({
     https: {
-      ...tlsOptions(deps.tls),
+      ...serverTlsOptions(deps.tls),
       headersTimeout: HEADERS_TIMEOUT_MS,
       connectionsCheckingInterval: CHECK_TIMEOUTS_EVERY_MS
     },

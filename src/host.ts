@@ -1,5 +1,5 @@
 /** Hosts: in a URL an IPv6 address has brackets, and nowhere else. */
-import { BlockList, isIP, isIPv4, isIPv6 } from 'node:net'
+import { BlockList, isIP, isIPv4, isIPv6, SocketAddress } from 'node:net'
 import { networkInterfaces } from 'node:os'
 
 const LOOPBACK = new BlockList()
@@ -19,6 +19,17 @@ export function certifiedName (host: string): string {
   return host.replace(/\.$/, '')
 }
 
+/**
+ * Normalizes a host for comparison: lower case, no trailing dot, compressed IPv6, and plain IPv4 for an IPv4-mapped
+ * address, which Go treats as the same address.
+ * @param host a name, or an address without brackets
+ */
+export function normalizeHost (host: string): string {
+  if (!isIPv6(host)) return certifiedName(host).toLowerCase()
+  const [address = ''] = host.split('%')
+  return plainAddress(new SocketAddress({ address, family: 'ipv6' }).address)
+}
+
 /** @param host a name, or an address without brackets */
 export function urlOf (scheme: 'http' | 'https', host: string, port: number): string {
   return `${scheme}://${isIPv6(host) ? `[${host}]` : host}:${port}`
@@ -36,6 +47,17 @@ export function isLoopback (host: string): boolean {
  */
 export function listenHost (host: string): string | undefined {
   return host === '0.0.0.0' ? undefined : host
+}
+
+/** Builds an address set from CIDR ranges or single addresses. An IPv4 range also matches its IPv4-mapped form. */
+export function blockList (ranges: readonly string[]): BlockList {
+  const list = new BlockList()
+  for (const range of ranges) {
+    const [address = '', bits] = range.split('/')
+    const family = isIPv6(address) ? 'ipv6' : 'ipv4'
+    list.addSubnet(address, Number(bits ?? (family === 'ipv6' ? 128 : 32)), family)
+  }
+  return list
 }
 
 /** @param host with or without brackets; a name is in no list */
@@ -75,5 +97,5 @@ function withoutBrackets (host: string): string {
 
 /** @param address as a socket shows it, which writes IPv4 as `::ffff:192.0.2.1` where it listens for IPv6 too */
 export function plainAddress (address: string): string {
-  return address.replace(/^::ffff:/, '')
+  return address.replace(/^::ffff:(?=\d+\.)/, '')
 }

@@ -7,7 +7,7 @@ import type { HoldOptions } from './answers.ts'
 import type { Joining } from './attendant.ts'
 import type { Core } from './core.ts'
 import { whyFailed } from './failures.ts'
-import { whyNotAt } from './joiner-address.ts'
+import { checkJoinerAddress } from './joiner-address.ts'
 import { changeRecord } from './memory/records.ts'
 import { FORGET_NEWCOMER, takeSlot } from './memory/slot.ts'
 import type { SlotSession } from './memory/slot.ts'
@@ -16,7 +16,7 @@ import type { Failure } from './ports.ts'
 import { FRESH_FOR_MS } from './rules/observe.ts'
 import { missingVoters } from './rules/quorum.ts'
 import { hexId, isStarted, refuse, mustWait } from './rules/types.ts'
-import type { ClusterView, JoinRequest, MemberId, Owner, Refusal, Wait } from './rules/types.ts'
+import type { ClusterView, JoinRecord, JoinRequest, MemberId, Owner, Refusal, Wait } from './rules/types.ts'
 import { notAvailable } from './rules/verdict.ts'
 import type { Verdict } from './rules/verdict.ts'
 
@@ -99,15 +99,16 @@ async function makeRoomAndAdd (turn: Turn): Promise<MemberId | Wait | Refusal> {
   const verdict = visit.judge(view, slot.revision)
   if (verdict.kind !== 'admit' && verdict.kind !== 'replace') return otherwise(verdict)
   if (visit.over.aborted) return mustWait('SlotTaken', 'nobody waits for the answer any more')
-  const obstacle = await whyNotAt(turn.core.world, visit.request, view)
-  if (obstacle !== undefined) return obstacle
-  if (verdict.kind === 'admit') return addAndNote(turn, view)
+  const check = await checkJoinerAddress(turn.core.world, visit.request, view)
+  if (check.kind !== 'passed') return check
+  const { verifiedAddresses } = check
+  if (verdict.kind === 'admit') return addAndNote(turn, view, { verifiedAddresses })
 
   // Once the old member is removed the new one is added in any case, also when the client has hung up.
   const untilMs = clock.now() + REPLACE_MS
   const mayWait = (): boolean => visit.isServed() && clock.now() < untilMs
   const rest = { ...turn, visit: { ...visit, over: NEVER, mayWait } }
-  return await remove(rest, verdict.remove) ?? addAndNote(rest, view, verdict.remove)
+  return await remove(rest, verdict.remove) ?? addAndNote(rest, view, { verifiedAddresses, replaces: verdict.remove })
 }
 
 /** Removes the dead voter whose place is wanted, and waits until its ID cannot come back. */
@@ -141,8 +142,10 @@ async function remove (
   return mustWait('MemberDown', `the former member ${hexId(dead)} is being removed`)
 }
 
-/** @param replaces the dead voter whose place it takes */
-async function addAndNote (turn: Turn, view: ClusterView, replaces?: MemberId): Promise<MemberId | Wait | Refusal> {
+/** Adds the learner and writes its join record. */
+async function addAndNote (
+  turn: Turn, view: ClusterView, details: Pick<JoinRecord, 'verifiedAddresses' | 'replaces'>
+): Promise<MemberId | Wait | Refusal> {
   const { core: { world }, visit, slot } = turn
   const added = await add(turn)
   if (typeof added === 'object') return added
@@ -160,7 +163,7 @@ async function addAndNote (turn: Turn, view: ClusterView, replaces?: MemberId): 
     origin: 'request',
     askedAt: waited?.since ?? visit.askedAt,
     addedAt,
-    ...replaces === undefined ? {} : { replaces },
+    ...details,
     // Its token has expired or been revoked while etcd settled. Its secret would get it a certificate all the same.
     ...refusal?.kind === 'refuse' ? { evictingAt: addedAt, why: refusal.detail, secretHash: undefined } : {}
   }), slot.guard, [slot.note(added), FORGET_NEWCOMER])

@@ -2,7 +2,7 @@
 import { standingIn, whyNoView } from './answers.ts'
 import type { DryRun } from './answers.ts'
 import type { Core } from './core.ts'
-import { whyNotAt } from './joiner-address.ts'
+import { checkJoinerAddress } from './joiner-address.ts'
 import { verdictNow } from './judgement.ts'
 import { retryAfterSeconds } from './rules/estimate.ts'
 import { nameOf } from './rules/quorum.ts'
@@ -18,11 +18,11 @@ export async function dryRun (core: Core, asked: JoinRequest): Promise<DryRun> {
   const now = await verdictNow(core, view => verdictOn(view, request, { policy, mustYield: false }))
   const { view, verdict: first } = now ?? { view: undefined, verdict: whyNoView(views) }
   const mayCome = view !== undefined && first.kind !== 'refuse' && first.kind !== 'resume'
-  const [obstacle, settings] = await Promise.all([
-    mayCome ? whyNotAt(core.world, request, view) : undefined,
+  const [check, settings] = await Promise.all([
+    mayCome ? checkJoinerAddress(core.world, request, view) : undefined,
     core.world.prober.settings(SETTINGS_TIMEOUT_MS)
   ])
-  const verdict = obstacle ?? first
+  const verdict = check === undefined || check.kind === 'passed' ? first : check
   const retryAfterS = verdict.kind === 'wait' ? retryAfterSeconds(verdict.reason, view, undefined) : 0
   const present = view?.members.filter(({ peer }) => peer !== 'silent') ?? []
   return {

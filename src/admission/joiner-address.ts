@@ -9,10 +9,16 @@ const LOOK_TIMEOUT_MS = 1_000
 /** etcd gives no member this ID. */
 const NOBODY = memberId('0')
 
-/** @returns why the joiner is not to be let in at its peer URL; undefined when nothing speaks against it */
-export async function whyNotAt (
+interface Passed {
+  readonly kind: 'passed'
+  /** Where the joiner passed the challenge. Empty if it sent none, or this server is outside the peer network. */
+  readonly verifiedAddresses: readonly string[]
+}
+
+/** Probes the joiner's peer URL, and decides whether the joiner can be admitted at that address. */
+export async function checkJoinerAddress (
   world: World, request: JoinRequest, view: ClusterView
-): Promise<Wait | Refusal | undefined> {
+): Promise<Wait | Refusal | Passed> {
   const { prober } = world
   const { peerUrl, addresses = [], challenge } = request
   const { clusterId, members } = view
@@ -24,7 +30,8 @@ export async function whyNotAt (
     prober.probe({ clusterId, members: [newcomer] }, LOOK_TIMEOUT_MS),
     ...urls.map(async url => challenge !== undefined && prober.isJoinerAt(url, challenge, LOOK_TIMEOUT_MS))
   ])
-  if (found.includes(true)) return undefined
+  const passed: Passed = { kind: 'passed', verifiedAddresses: addresses.filter((_, index) => found[index]) }
+  if (found.includes(true)) return passed
   // A virtual or shared address may lead to a member. The joiner would then count as there, without ever starting.
   if (probes.get(NOBODY)?.peer === 'member') {
     return refuse('PeerURLInUse', `a member of this cluster already answers at ${peerUrl}, which may be a virtual ` +
@@ -32,7 +39,7 @@ export async function whyNotAt (
   }
   // A server that reaches no member at its peer URL is in another network than they are.
   const isAmongThem = members.some(({ peer }) => peer !== 'silent')
-  if (challenge === undefined || !isAmongThem) return undefined
+  if (challenge === undefined || !isAmongThem) return passed
   if (request.isWaiting === true) void noteUnreachable(world, view, request)
   const host = hostOf(peerUrl)
   const others = addresses.filter(address => address !== host)

@@ -1,8 +1,8 @@
 /** Connects to a server's API as joiners do: under the same name, with the same CA. */
 import { readFile } from 'node:fs/promises'
-import { isIP } from 'node:net'
 import { connect } from 'node:tls'
 import { hostOf } from '../host.ts'
+import { clientContext, expectHost } from '../pki/tls.ts'
 import type { ServerFile } from '../server/file.ts'
 
 const TIMEOUT_MS = 2_000
@@ -24,12 +24,9 @@ export async function lookAtApi (server: Pick<ServerFile, 'url' | 'caFile'>): Pr
     const socket = connect({
       host,
       port: Number(new URL(url).port || 443),
-      ca,
-      // TLS allows no IP address here (RFC 6066, 3).
-      servername: isIP(host) === 0 ? host : '',
-      timeout: TIMEOUT_MS,
-      // As for clients written in Go, the CA need not be a root.
-      allowPartialTrustChain: true
+      secureContext: clientContext({ ca }),
+      ...expectHost(host),
+      timeout: TIMEOUT_MS
     })
     const end = (result: ApiCertificates | string): void => {
       socket.destroy()

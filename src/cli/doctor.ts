@@ -15,6 +15,7 @@ import {
   examineCertificates, examineDatabase, examineFlags, examineMembers, examineProxy, examineView
 } from '../doctor.ts'
 import type { Certificate, MemberFacts } from '../doctor.ts'
+import { certificatesOf } from '../etcd/credentials.ts'
 import { readFlags } from '../etcd/flags.ts'
 import { readLearners } from '../etcd/own-member.ts'
 import type { PeerAnswer, PeerPorts } from '../etcd/peer-port.ts'
@@ -48,7 +49,8 @@ function inWords ({ findings }: { readonly findings: readonly Advice[] }): strin
   return paragraphs.join('')
 }
 
-async function examine ({ views, policy, server, credentials, peerCredentials }: Cluster): Promise<Advice[]> {
+async function examine (cluster: Cluster): Promise<Advice[]> {
+  const { views, policy, server, credentials, peerCredentials } = cluster
   const view = await lookTwice(views)
   const { connectPeerPorts } = await import('../etcd/peer-port.ts')
   const asClient = connectPeerPorts(credentials)
@@ -78,11 +80,29 @@ async function examine ({ views, policy, server, credentials, peerCredentials }:
     for (const { name, cert } of members) {
       if (cert !== undefined) certificates.push(certificate(`The certificate of ${name}`, cert))
     }
-    findings.push(...examineCertificates(distinct(certificates), Date.now()))
+    findings.push(...examineCertificates(distinct(certificates), Date.now()), ...await examineIssuer(cluster, view))
     return [...findings, ...examineMembers(members), ...processFindings]
   } finally {
     asClient.close()
     asPeer.close()
+  }
+}
+
+/** Checks that the server can issue certificates that work in this cluster. */
+async function examineIssuer (cluster: Cluster, view: ClusterView | undefined): Promise<Advice[]> {
+  const { etcdCaFile: caFile, caKeyFile } = cluster.server ?? {}
+  if (caFile === undefined || caKeyFile === undefined) return []
+  const { createIssuerCheck } = await import('../diagnostics/issuer.ts')
+  const { PkiError, readPair } = await import('../pki/files.ts')
+  const failure = (message: string): Advice[] => [wrong('Joiners cannot get a working certificate.', message)]
+  try {
+    const ca = await readPair({ cert: caFile, key: caKeyFile })
+    if (ca === undefined) return failure(`${caFile} is missing: restore it`)
+    const error = await createIssuerCheck({ caFile, serverCerts: () => certificatesOf(cluster) })(ca, view)
+    return error === undefined ? [] : failure(error)
+  } catch (error) {
+    if (error instanceof PkiError) return failure(error.message)
+    throw error
   }
 }
 

@@ -104,7 +104,8 @@ export function serveOptions (): Option[] {
       '127.0.0.1:9443'),
     ...storeOptions(),
     option('--pki-dir <dir>', 'directory with the CA files for joiners, as in k0s: ca.{crt,key}, sa.{key,pub}, ' +
-    'etcd/ca.{crt,key} (default: created for an embedded etcd, none for an existing one)', path),
+    'etcd/ca.{crt,key}; the layouts of cfssl and cert-manager also work ' +
+    '(default: created for an embedded etcd, none for an existing one)', path),
     option('--tls-cert <file>', 'certificate of the HTTPS API (default: issued automatically)', path),
     option('--tls-key <file>', 'key of --tls-cert', path),
     option('--san <names>', 'additional names and addresses for the automatic certificate', listOf(hostName)),
@@ -176,7 +177,8 @@ export function joinOptions (): Option[] {
     option('--token-file <file>', 'file with the join token', path),
     option('--timeout <duration>', 'how long to keep asking', duration(1_000, 7 * 24 * HOUR_MS), '30m'),
     option('--cert-dir <dir>', 'directory with the member\'s certificates: ca.crt, server.{crt,key}, ' +
-    'peer.{crt,key} (default: issued automatically from the server\'s CA)', path),
+    'peer.{crt,key}; the layouts of cfssl and cert-manager also work ' +
+    '(default: issued automatically from the server\'s CA)', path),
     // Not --env-file: Node 20 takes that for its own wherever it stands.
     option('--etcd-env-file <file>', 'write etcd\'s settings to this file and exit, for a service manager ' +
     'that starts etcd itself (see deploy/systemd/)', path),

@@ -42,3 +42,8 @@ export async function readOption (option: string, path: string | undefined): Pro
     throw new UsageError(`${option}: ${error instanceof Error ? error.message : String(error)}`)
   }
 }
+
+/** Returns the client certificates, PEM, that are presented to etcd's client and peer ports. */
+export function certificatesOf ({ credentials, peerCredentials }: Credentials): string[] {
+  return [credentials, peerCredentials].flatMap(({ cert }) => cert?.toString() ?? [])
+}

@@ -5,8 +5,6 @@
  * token, and logs in without our connection options.
  */
 import { channel } from 'node:diagnostics_channel'
-import { isIP } from 'node:net'
-import { checkServerIdentity } from 'node:tls'
 import { Channel, credentials as grpcCredentials, Metadata } from '@grpc/grpc-js'
 import type { ClientOptions } from '@grpc/grpc-js'
 import { Etcd3 } from 'etcd3'
@@ -25,7 +23,8 @@ import type {
 } from 'etcd3'
 import { fail, ok } from '../admission/ports.ts'
 import type { CallOptions, FailureKind, Result } from '../admission/ports.ts'
-import { certifiedName, hostOf } from '../host.ts'
+import { hostOf } from '../host.ts'
+import { clientContext, expectHost } from '../pki/tls.ts'
 import { failureOf } from './outcomes.ts'
 
 /** The unary calls in use: request and reply, by service and method as in etcd's rpc.proto. */
@@ -139,7 +138,7 @@ type StreamMethod = (metadata: unknown, options: { deadline?: number }) => unkno
 type Policies = NonNullable<IOptions['faultHandling']>
 const straightThrough = { execute: async (run: () => unknown) => run() } as unknown as NonNullable<Policies['global']>
 
-function connect (url: string, { ca, cert, key }: EtcdCredentials): RawEtcd3 {
+function connect (url: string, credentials: EtcdCredentials): RawEtcd3 {
   const grpcOptions: ClientOptions = {
     'grpc.keepalive_time_ms': KEEPALIVE_MS,
     'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
@@ -153,11 +152,9 @@ function connect (url: string, { ca, cert, key }: EtcdCredentials): RawEtcd3 {
     'grpc.enable_http_proxy': 0
   }
   if (url.startsWith('https:')) {
-    const host = hostOf(url)
-    const secure = grpcCredentials.createSsl(ca ?? null, key ?? null, cert ?? null, {
-      checkServerIdentity: (_name, shown) => checkServerIdentity(host, shown)
-    })
-    grpcOptions['grpc.ssl_target_name_override'] = isIP(host) === 0 ? certifiedName(host) : NAME_OF_AN_ADDRESS
+    const { servername, checkServerIdentity } = expectHost(hostOf(url))
+    const secure = grpcCredentials.createFromSecureContext(clientContext(credentials), { checkServerIdentity })
+    grpcOptions['grpc.ssl_target_name_override'] = servername || NAME_OF_AN_ADDRESS
     grpcOptions.channelFactoryOverride = (address, _credentials, options) => new Channel(address, secure, options)
   }
   const faultHandling = { global: straightThrough, host: () => straightThrough }

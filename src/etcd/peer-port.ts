@@ -1,11 +1,11 @@
 /** Requests to an etcd's peer port, which needs no quorum, no client URL and no user (etcd 3.4 to 3.7). */
 import http from 'node:http'
 import https from 'node:https'
-import { isIP } from 'node:net'
 import type { Socket } from 'node:net'
-import { checkServerIdentity, createSecureContext, TLSSocket } from 'node:tls'
-import type { PeerCertificate, SecureContext } from 'node:tls'
-import { certifiedName, hostOf } from '../host.ts'
+import { TLSSocket } from 'node:tls'
+import { hostOf } from '../host.ts'
+import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../lib/json.ts'
+import { clientContext, expectHost } from '../pki/tls.ts'
 
 export interface PeerCredentials {
   /** PEM; checks the certificates of the members, as they check each other's. */
@@ -55,21 +55,21 @@ export function connectPeerPorts (credentials: PeerCredentials): PeerPorts {
     rejectUnauthorized: false,
     // A resumed TLS session shows no certificate.
     maxCachedSessions: 0,
-    checkServerIdentity: checkNames,
     // Created once: an unstarted member is dialled ten times a second.
-    secureContext: contextOf(credentials)
+    secureContext: clientContext(credentials)
   })
   async function ask (
     peerUrl: string, path: string, body: Buffer | undefined, timeoutMs: number
   ): Promise<PeerAnswer> {
     if (!/^https?:/.test(peerUrl) || !URL.canParse(path, peerUrl)) return undefined
-    const url = new URL(path, peerUrl)
+    // The origin drops any user info, on which http.request throws if it is not valid percent-encoding.
+    const url = new URL(path, new URL(peerUrl).origin)
     return send(url, url.protocol === 'https:' ? tls : plain, body, timeoutMs)
   }
   return {
     get: async (peerUrl, path, timeoutMs) => ask(peerUrl, path, undefined, timeoutMs),
     post: ask,
-    renew (renewed) { tls.options.secureContext = contextOf(renewed) },
+    renew (renewed) { tls.options.secureContext = clientContext(renewed) },
     close () {
       plain.destroy()
       tls.destroy()
@@ -79,11 +79,9 @@ export function connectPeerPorts (credentials: PeerCredentials): PeerPorts {
 
 function send (url: URL, agent: http.Agent, body: Buffer | undefined, timeoutMs: number): Promise<PeerAnswer> {
   return new Promise(resolve => {
-    const host = hostOf(url)
-    const servername = isIP(host) === 0 ? certifiedName(host) : ''
     const method = body === undefined ? 'GET' : 'POST'
     const request = url.protocol === 'https:'
-      ? https.request(url, { method, agent, servername })
+      ? https.request(url, { method, agent, ...expectHost(hostOf(url)) })
       : http.request(url, { method, agent })
     request.end(body)
     // The kernel accepts connections even for an etcd that hangs.
@@ -110,12 +108,6 @@ function send (url: URL, agent: http.Agent, body: Buffer | undefined, timeoutMs:
   })
 }
 
-/** Node takes the common name where there are no other names; Go does not, and nor do etcd's members. */
-function checkNames (host: string, cert: PeerCertificate): Error | undefined {
-  if (cert.subjectaltname !== undefined) return checkServerIdentity(host, cert)
-  return Object.assign(new Error('it has no names'), { code: 'ERR_TLS_CERT_ALTNAME_INVALID' })
-}
-
 function shownCertificate (socket: Socket, host: string): ShownCertificate {
   if (!(socket instanceof TLSSocket)) return { cert: undefined, distrust: undefined }
   const distrust = socket.authorized ? undefined : whyDistrusted(String(socket.authorizationError), host)
@@ -137,6 +129,21 @@ export interface PeerMembers {
   readonly members: readonly PeerMember[]
 }
 
+const parseMembers = jsonParser({
+  anyOf: [
+    // Until etcd has applied the first entries of its log.
+    { type: 'null' },
+    {
+      type: 'array',
+      items: {
+        type: 'object',
+        properties: { id: UINT64, peerURLs: STRINGS, clientURLs: STRINGS, isLearner: BOOLEAN },
+        required: ['id', 'peerURLs']
+      }
+    }
+  ]
+})
+
 /** @returns the cluster as a member knows it; undefined when it does not say. Never rejects. */
 export async function membersAt (
   peerPorts: PeerPorts,
@@ -145,23 +152,9 @@ export async function membersAt (
 ): Promise<PeerMembers | undefined> {
   const answer = await peerPorts.get(peerUrl, '/members', timeoutMs)
   if (answer === undefined || answer === 'opaque' || answer.status !== 200 || answer.clusterId === '') return undefined
-  try {
-    // The IDs are 64-bit numbers, too large for JavaScript's.
-    const members = JSON.parse(answer.text.replace(/"id":(\d+)/g, '"id":"$1"')) as PeerMember[] | null
-    // `null` until etcd has applied the first entries of its log.
-    return { clusterId: answer.clusterId, members: members ?? [] }
-  } catch {
-    return undefined
-  }
-}
-
-function contextOf ({ ca, cert, key }: PeerCredentials): SecureContext {
-  return createSecureContext({
-    // An intermediate CA is enough, as it is for Go.
-    allowPartialTrustChain: true,
-    ...ca === undefined ? {} : { ca },
-    ...cert === undefined || key === undefined ? {} : { cert, key }
-  })
+  // The IDs are 64-bit numbers, too large for JavaScript's.
+  const members = parseMembers(answer.text.replace(/"id":(\d+)/g, '"id":"$1"'))
+  return members === undefined ? undefined : { clusterId: answer.clusterId, members: members ?? [] }
 }
 
 export const OTHER_CA = 'is from another CA'

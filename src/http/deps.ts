@@ -3,6 +3,7 @@ import type { FastifyBaseLogger } from 'fastify'
 import type { ViewSource } from '../admission/answers.ts'
 import type { Admission } from '../admission/start.ts'
 import type { Policy } from '../admission/rules/policy.ts'
+import type { IssuerCheck } from '../diagnostics/issuer.ts'
 import type { Metrics } from '../metrics.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
@@ -16,6 +17,7 @@ export interface AppDeps extends Pick<Admission, FromAdmission> {
   /** Turns a bearer token into one for `lockkeeper join`. */
   readonly joinToken: (bearer: string) => string
   readonly caFiles: CaFiles
+  readonly checkIssuer: IssuerCheck
   readonly policy: Policy
   /** Server key and certificate chain, PEM. */
   readonly tls: CertifiedKey

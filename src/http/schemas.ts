@@ -79,6 +79,7 @@ export const History = Type.Object({
     peerAddress: Text,
     origin: one('request', 'adopted'),
     tokenId: Type.Optional(Text),
+    verifiedAddresses: Type.Optional(Type.Array(Text)),
     replaces: Type.Optional(Id),
     askedAt: Type.Optional(Time),
     addedAt: Time,
@@ -145,7 +146,8 @@ export const Verdict = Type.Object({
     heartbeatMs: Type.Optional(Whole),
     electionMs: Type.Optional(Whole)
   }, { description: 'What the joiner\'s etcd has to get along with, as far as known' }),
-  ca: Type.Boolean({ description: 'Whether the joiner can have a certificate of etcd\'s CA' })
+  ca: Type.Boolean({ description: 'Whether the joiner can have a certificate of etcd\'s CA' }),
+  certificateError: Type.Optional(Type.String({ description: 'Why such a certificate would not work, and the fix' }))
 }, { description: 'With `dryRun`: what the answer would be' })
 
 export const Problem = Type.Object({

@@ -85,7 +85,7 @@ export async function getLetIn (
   try {
     await writeMemberFile(dataDir, admitted)
     tell({ kind: 'admitted', memberId })
-    await keepCas(dataDir, admission)
+    await keepCas(dataDir, admission, dataLost !== undefined)
     return [admitted, initialCluster]
   } catch (error) {
     await giveBack(options, admitted)

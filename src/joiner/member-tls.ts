@@ -8,8 +8,10 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { hostOf, isLoopback } from '../host.ts'
 import type { KeyFiles, MemberTls } from '../etcd/flags.ts'
+import { chainsTo } from '../pki/authority.ts'
 import { writeClusterCa } from '../pki/ca-files.ts'
-import { isIssuedBy, outdated, requestCertificate, whyNotPeer } from '../pki/certificates.ts'
+import { MEMBER_PROFILE, outdated, requestCertificate, whyNotPeer } from '../pki/certificates.ts'
+import { findCaBundle, findPair, pairIn } from '../pki/discovery.ts'
 import { readIfThere, readPair, writePair, writePublic, writeSecret } from '../pki/files.ts'
 import { ensureLeaf, namesOfHost } from '../pki/leaf.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
@@ -23,13 +25,13 @@ import { postCertificateRequest } from './server-client.ts'
 const MAX_TRIES = 5
 const RETRY_MS = 1_000
 
-function pairIn (directory: string, name: string): KeyFiles {
-  return { cert: join(directory, `${name}.crt`), key: join(directory, `${name}.key`) }
-}
-
-/** The layout of kubeadm and k0s: `ca.crt`, `server.{crt,key}`, `peer.{crt,key}`. */
+/** Locates a member's certificates in `--cert-dir`. If there is only one pair, it serves both ports. */
 export function tlsIn (certDir: string): MemberTls {
-  return { ca: join(certDir, 'ca.crt'), server: pairIn(certDir, 'server'), peer: pairIn(certDir, 'peer') }
+  return {
+    ca: findCaBundle(certDir),
+    server: findPair(certDir, 'server', 'peer') ?? pairIn(certDir, 'server'),
+    peer: findPair(certDir, 'peer', 'server') ?? pairIn(certDir, 'peer')
+  }
 }
 
 /** etcd's CA, as the server has handed it out. Its key is there only if the token said so. */
@@ -42,9 +44,17 @@ export function clusterPkiDirOf (dataDir: string): string {
   return join(dataDir, 'pki', 'cluster')
 }
 
-export async function keepCas (dataDir: string, { ca, clusterCa }: Pick<Admission, 'ca' | 'clusterCa'>): Promise<void> {
+/**
+ * Stores the CAs from a join response, replacing those of an earlier membership.
+ * @param isRecovery the member is rejoining after data loss. Its token may be spent and then yields no CA keys, so the
+ * member keeps those it has
+ */
+export async function keepCas (
+  dataDir: string, { ca, clusterCa }: Pick<Admission, 'ca' | 'clusterCa'>, isRecovery = false
+): Promise<void> {
   if (ca === undefined) return
   const files = caFilesOf(dataDir)
+  if (isRecovery && ca.key === undefined && await readIfThere(files.cert) === ca.cert) return
   const clusterPkiDir = clusterPkiDirOf(dataDir)
   // Those of an earlier membership would not match.
   await rm(clusterPkiDir, { recursive: true, force: true })
@@ -72,9 +82,9 @@ export async function ensureTls (
   const names = namesOfHost([host]).filter(name => name === host || isIP(name) !== 0 || isLoopback(name))
   const own = pairIn(join(dataDir, 'pki'), 'etcd')
   const tls = { ca: files.cert, server: own, peer: own }
-  const key = await readIfThere(files.key)
-  if (ca !== undefined && key !== undefined) {
-    await ensureLeaf(own, { cert: ca, key }, { commonName: host, names, usages: ['server', 'client'] })
+  const signer = ca !== undefined && await readIfThere(files.key) !== undefined ? await readPair(files) : undefined
+  if (signer !== undefined) {
+    await ensureLeaf(own, signer, { ...MEMBER_PROFILE, names })
     return tls
   }
 
@@ -91,7 +101,8 @@ export async function ensureTls (
   }
   const why = `${own.cert} has to be renewed (${flaw}), but ${answer.why}`
   if (!isGoodEnough) throw new Error(why + waysOut(member, files))
-  onUnrenewed(why)
+  // The server omits some secondary addresses by policy, so their absence is not worth a warning.
+  if (outdated(kept, ca ?? '', [host]) !== undefined) onUnrenewed(why)
   return tls
 }
 
@@ -114,7 +125,7 @@ async function haveSigned (
   const { certificate: cert, ca: theirs } = reply instanceof Error ? {} : reply.json ?? {}
   if (typeof cert === 'string' && typeof theirs === 'string') {
     // The member may have been started with a token of another cluster.
-    return isIssuedBy(cert, ca ?? theirs) ? { cert, ca: theirs } : { why: `${access.server} has another CA` }
+    return chainsTo(cert, ca ?? theirs) ? { cert, ca: theirs } : { why: `${access.server} has another CA` }
   }
   if (tries <= 1) return { why: reply instanceof Error ? reply.message : `${access.server} says: ${wordsOf(reply)}` }
   await pause(RETRY_MS)

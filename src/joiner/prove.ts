@@ -21,7 +21,7 @@ import type { Reply } from './server-client.ts'
 const TRY_TIMEOUT_MS = 5_000
 
 export interface Proof {
-  /** What this host answers at its peer URL, for the server to compare. */
+  /** The secret that this host proves to know at its peer URL. */
   readonly challenge: string
   /** Frees the port for etcd. */
   readonly end: () => Promise<void>
@@ -80,6 +80,8 @@ export async function whyUnfit ({ json = {}, ...reply }: Reply, args: readonly s
     throw new NotLetIn('this server does not have the key of etcd\'s CA, so it cannot issue certificates: ' +
       'ask one that does (see docs/security.md), or give this member its certificates with --cert-dir')
   }
+  const { certificateError } = json
+  if (typeof certificateError === 'string' && needsCertificate) throw new NotLetIn(certificateError)
   const told = json['peerUrls']
   // Older servers say only the first URL of each member, or nothing.
   const members = Array.isArray(told) ? told.map(urls => [urls].flat().map(String)) : []

@@ -2,6 +2,8 @@
 import { EventEmitter } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
+import { hostOf } from '../host.ts'
+import { clientContext, expectHost } from '../pki/tls.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 
 export interface Reply {
@@ -76,12 +78,11 @@ async function ask (
   body: string | undefined,
   { waitS, signal }: AskOptions
 ): Promise<Reply> {
-  const url = new URL(`${server.replace(/\/+$/, '')}/v1beta1${path}`)
+  const url = new URL(`${server.replace(/(?<!\/)\/+$/, '')}/v1beta1${path}`)
   const request = https.request(url, {
     method,
-    ca,
-    // Trust what the token has even if it is not a root, as Go's clients do: it may be the server's own certificate.
-    allowPartialTrustChain: true,
+    secureContext: clientContext({ ca }),
+    ...expectHost(hostOf(url)),
     agent: false,
     signal,
     timeout: waitS * 1_000 + ANSWER_TIMEOUT_MS,

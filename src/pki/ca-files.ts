@@ -1,6 +1,7 @@
 /** The CA files that joiners are handed. They are read each time, for they may be renewed while the server runs. */
 import type { CertifiedKey } from './certificates.ts'
-import { clusterCaFiles, etcdCaFiles, serviceAccountFiles } from './layout.ts'
+import { clusterCaFiles, serviceAccountFiles } from './layout.ts'
+import type { CaLocations } from './layout.ts'
 import { PkiError, readIfThere, readPair, writePair, writePublic, writeSecret } from './files.ts'
 
 /** PEM, as all keys and certificates here. */
@@ -21,18 +22,19 @@ export interface CaFiles {
 export const NO_CA_FILES: CaFiles = { readEtcdCa: async () => undefined, readClusterCa: async () => undefined }
 
 /**
- * The functions reject with a PkiError when files exist but cannot be used.
- * @param hasEtcdCa whether etcd's CA was there at the start. If so, it must stay: joiners cannot start without it
+ * Returns readers for the CAs that were found at startup. They reject with a PkiError if the files are unusable, or if
+ * etcd's CA has disappeared: joiners cannot start without it.
  */
-export function caFilesIn (pkiDir: string, hasEtcdCa: boolean): CaFiles {
+export function caFilesIn (pkiDir: string, { cluster, etcd }: CaLocations): CaFiles {
   return {
     async readEtcdCa () {
-      const ca = await readPair(etcdCaFiles(pkiDir))
-      if (ca === undefined && hasEtcdCa) throw new PkiError(`${etcdCaFiles(pkiDir).cert} is missing: restore it`)
+      if (etcd === undefined) return undefined
+      const ca = await readPair(etcd)
+      if (ca === undefined) throw new PkiError(`${etcd.cert} is missing: restore it`)
       return ca
     },
     async readClusterCa () {
-      const ca = await readPair(clusterCaFiles(pkiDir))
+      const ca = cluster && await readPair(cluster)
       if (ca === undefined) return undefined
       const files = serviceAccountFiles(pkiDir)
       const [saKey, saPub] = await Promise.all([readIfThere(files.key), readIfThere(files.pub)])

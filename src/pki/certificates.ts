@@ -6,8 +6,10 @@
 import 'reflect-metadata'
 import { createHash, createPrivateKey, KeyObject, webcrypto, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
-import { certifiedName, hostOf, isLoopback } from '../host.ts'
 import * as x509 from '@peculiar/x509'
+import { normalizeHost } from '../host.ts'
+import { allowsUsage, chainsTo, intermediatesOf, permittedBy, subjectKeyId, USAGE_OIDS } from './authority.ts'
+import type { Usage } from './authority.ts'
 
 const DAY_MS = 24 * 3_600_000
 /** Ten years, as k0s and kubeadm have it. */
@@ -30,8 +32,14 @@ export interface LeafRequest {
   /** DNS names and IP addresses. */
   readonly names: readonly string[]
   /** etcd's server certificate needs both: its gRPC gateway dials itself. */
-  readonly usages: ReadonlyArray<'server' | 'client'>
+  readonly usages: readonly Usage[]
 }
+
+/**
+ * The fixed part of a member's certificate, which serves both of etcd's ports. etcd takes the common name as the user
+ * name, so a joiner must have no influence on it.
+ */
+export const MEMBER_PROFILE = { commonName: 'lockkeeper-member', usages: ['server', 'client'] } as const
 
 export async function createCa (commonName: string, now: Date = new Date()): Promise<CertifiedKey> {
   const keys = await newKeys()
@@ -54,7 +62,7 @@ export async function createCa (commonName: string, now: Date = new Date()): Pro
 /** Makes a key and a certificate for it. */
 export async function issue (ca: CertifiedKey, request: LeafRequest, now: Date = new Date()): Promise<CertifiedKey> {
   const keys = await newKeys()
-  return { cert: await certify(ca, keys.publicKey, request, now), key: privatePem(keys.privateKey) }
+  return { cert: await certify(ca, KeyObject.from(keys.publicKey), request, now), key: privatePem(keys.privateKey) }
 }
 
 /** Makes a key and a certificate request for it (PKCS #10), PEM. */
@@ -65,61 +73,44 @@ export async function requestCertificate (
   const request = await x509.Pkcs10CertificateRequestGenerator.create({
     keys,
     signingAlgorithm: { name: 'ECDSA', hash: 'SHA-256' },
-    extensions: [alternativeNames(names)]
+    extensions: [alternativeNames(names.map(normalizeHost))]
   })
   return { request: `${request.toString('pem')}\n`, key: privatePem(keys.privateKey) }
 }
 
 /**
- * Signs the certificate that a member asks for. It is good for both of etcd's ports.
- * @param hosts the member's own host, and those of others, which it gets no certificate for
- * @returns PEM; undefined for what is no valid request
+ * Issues a certificate for a public key. Names that the CA's name constraints forbid are omitted.
+ * @returns PEM: the certificate, followed by any intermediate CAs
  */
-export async function signRequest (
-  ca: CertifiedKey, pem: string, { own, others }: { readonly own: string, readonly others: readonly string[] }
-): Promise<string | undefined> {
-  let request: x509.Pkcs10CertificateRequest
-  try {
-    request = new x509.Pkcs10CertificateRequest(pem)
-    if (!await request.verify()) return undefined
-  } catch {
-    return undefined
-  }
-  const taken = new Set(others.map(canonicalName))
-  // Its addresses, since members look from which one they are called. A DNS name may be anybody's.
-  const wanted = namesIn(request).filter(name => {
-    return isLoopback(name) || (isIP(name) !== 0 && !taken.has(canonicalName(name)))
-  })
-  const names = [...new Set([own, ...wanted].map(canonicalName))]
-  return certify(ca, request.publicKey, { commonName: own, names, usages: ['server', 'client'] }, new Date())
-}
-
-async function certify (
-  ca: CertifiedKey, publicKey: x509.PublicKey | webcrypto.CryptoKey, request: LeafRequest, now: Date
+export async function certify (
+  ca: CertifiedKey, publicKey: KeyObject, request: LeafRequest, now: Date = new Date()
 ): Promise<string> {
-  const { serverAuth, clientAuth } = x509.ExtendedKeyUsage
-  const usages = request.usages.map(usage => usage === 'server' ? serverAuth : clientAuth)
-  const issuer = new x509.X509Certificate(ca.cert)
+  const issuer = new X509Certificate(ca.cert)
+  const { subjectName, notAfter } = new x509.X509Certificate(new Uint8Array(issuer.raw))
+  // Copied, not computed (RFC 5280, 4.2.1.2): Go derives key IDs with SHA-256 since 1.25, and with SHA-1 before.
+  const issuerKeyId = subjectKeyId(issuer)
+  const names = [...new Set(request.names.map(normalizeHost))].filter(permittedBy(ca.cert))
+  const spki = new Uint8Array(publicKey.export({ type: 'spki', format: 'der' }))
   const signer = await signingKey(ca.key)
   const cert = await x509.X509CertificateGenerator.create({
     subject: [{ CN: [request.commonName] }],
-    issuer: issuer.subjectName,
-    publicKey,
+    issuer: subjectName,
+    publicKey: spki,
     signingKey: signer,
     notBefore: new Date(now.getTime() - CLOCK_SKEW_MS),
     // No certificate outlives its CA.
-    notAfter: new Date(Math.min(now.getTime() + LEAF_LIFE_MS, issuer.notAfter.getTime())),
+    notAfter: new Date(Math.min(now.getTime() + LEAF_LIFE_MS, notAfter.getTime())),
     signingAlgorithm: { ...signer.algorithm, hash: 'SHA-256' },
     extensions: [
       new x509.BasicConstraintsExtension(false, undefined, true),
       new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
-      new x509.ExtendedKeyUsageExtension(usages),
-      await x509.AuthorityKeyIdentifierExtension.create(issuer),
-      await x509.SubjectKeyIdentifierExtension.create(publicKey),
-      ...request.names.length === 0 ? [] : [alternativeNames(request.names)]
+      new x509.ExtendedKeyUsageExtension(request.usages.map(usage => USAGE_OIDS[usage])),
+      ...issuerKeyId === undefined ? [] : [new x509.AuthorityKeyIdentifierExtension(issuerKeyId)],
+      await x509.SubjectKeyIdentifierExtension.create(spki),
+      ...names.length === 0 ? [] : [alternativeNames(names)]
     ]
   })
-  return pem(cert)
+  return pem(cert) + intermediatesOf(ca.cert)
 }
 
 function alternativeNames (names: readonly string[]): x509.SubjectAlternativeNameExtension {
@@ -157,41 +148,29 @@ export function outdated (
 ): string | undefined {
   if (mismatch(leaf) !== undefined) return 'it is damaged'
   const certificate = new X509Certificate(leaf.cert)
-  if (!isIssuedBy(leaf.cert, ca)) return 'it is from another CA'
+  if (!chainsTo(leaf.cert, ca)) return 'it is from another CA'
   const [from, to] = [Date.parse(certificate.validFrom), Date.parse(certificate.validTo)]
   if (now.getTime() > from + (to - from) * 2 / 3) return `it expires on ${certificate.validTo}`
   if (now.getTime() < from) return `it is valid only from ${certificate.validFrom} on`
-  const has = certifiedNames(leaf.cert)
-  const missing = names.filter(name => !has.has(canonicalName(name)))
+  const missing = names.filter(name => !namesHost(leaf.cert, name)).filter(permittedBy(ca))
   return missing.length === 0 ? undefined : `it lacks ${missing.join(', ')}`
-}
-
-export function isIssuedBy (cert: string, ca: string): boolean {
-  const certificate = new X509Certificate(cert)
-  const issuer = new X509Certificate(ca)
-  return certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey)
 }
 
 /** Whether the certificate is valid for this host name or IP address. Like Go, it ignores the common name. */
 export function namesHost (cert: string, host: string): boolean {
   const certificate = new X509Certificate(cert)
-  const found = isIP(host) === 0
-    ? certificate.checkHost(certifiedName(host), { subject: 'never' })
-    : certificate.checkIP(host)
+  const name = normalizeHost(host)
+  const found = isIP(name) === 0 ? certificate.checkHost(name, { subject: 'never' }) : certificate.checkIP(name)
   return found !== undefined
 }
 
-const SERVER_AUTH = '1.3.6.1.5.5.7.3.1'
-const CLIENT_AUTH = '1.3.6.1.5.5.7.3.2'
-
 /** @returns what keeps etcd's members from taking it, as the end of "the certificate …"; undefined when they take it */
 export function whyNotPeer (cert: string, host: string, nowMs = Date.now()): string | undefined {
-  const { validFrom, validTo, keyUsage } = new X509Certificate(cert)
+  const certificate = new X509Certificate(cert)
+  const { validFrom, validTo } = certificate
   if (nowMs > Date.parse(validTo)) return `has expired (${validTo})`
   if (nowMs < Date.parse(validFrom)) return `is not valid before ${validFrom}: check the clocks`
-  // Members are servers and clients to each other. Without the extension it is for everything.
-  const usages = keyUsage as readonly string[] | undefined
-  if (usages !== undefined && !(usages.includes(SERVER_AUTH) && usages.includes(CLIENT_AUTH))) {
+  if (!MEMBER_PROFILE.usages.every(usage => allowsUsage(certificate, usage))) {
     return 'is not for both servers and clients (extendedKeyUsage=serverAuth,clientAuth)'
   }
   return namesHost(cert, host) ? undefined : `does not name ${host}, where the other members look for this one`
@@ -202,20 +181,11 @@ export function fingerprint (cert: string): string {
   return createHash('sha256').update(new X509Certificate(cert).raw).digest('hex')
 }
 
-function certifiedNames (cert: string): ReadonlySet<string> {
-  return new Set(namesIn(new x509.X509Certificate(cert)).map(canonicalName))
-}
-
-function namesIn ({ extensions }: Pick<x509.X509Certificate, 'extensions'>): string[] {
-  return extensions.flatMap(extension => {
-    return extension instanceof x509.SubjectAlternativeNameExtension ? extension.names.items : []
-  }).map(({ value }) => value)
-}
-
-/** Lower case, and the shortest form of an IPv6 address. */
-function canonicalName (name: string): string {
-  const url = `http://[${name}]`
-  return isIP(name) === 6 && URL.canParse(url) ? hostOf(url) : certifiedName(name).toLowerCase()
+/** Returns the DNS names and IP addresses among a certificate's subject alternative names. */
+export function certifiedNames (cert: string): string[] {
+  // Node escapes commas within a name, so splitting is safe.
+  const entries = new X509Certificate(cert).subjectAltName?.split(', ') ?? []
+  return entries.flatMap(entry => /^(?:DNS|IP Address):(.+)$/.exec(entry)?.[1] ?? []).map(normalizeHost)
 }
 
 async function newKeys (): Promise<webcrypto.CryptoKeyPair> {
@@ -238,7 +208,7 @@ function algorithmOf (key: KeyObject): { name: string, namedCurve?: string, hash
 }
 
 /** WebCrypto's names of curves by OpenSSL's. */
-const CURVES: Readonly<Record<string, string>> = { prime256v1: 'P-256', secp384r1: 'P-384', secp521r1: 'P-521' }
+export const CURVES: Readonly<Record<string, string>> = { prime256v1: 'P-256', secp384r1: 'P-384', secp521r1: 'P-521' }
 
 function pem (cert: x509.X509Certificate): string {
   return `${cert.toString('pem')}\n`

@@ -1,7 +1,10 @@
 /** Certificates and keys on disk. Files are written atomically; only the owner can read keys. */
+import { createPrivateKey } from 'node:crypto'
+import type { KeyObject } from 'node:crypto'
 import { mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
+import { parseBundle } from './authority.ts'
 import { mismatch } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
 
@@ -30,7 +33,9 @@ export async function readIfThere (path: string): Promise<string | undefined> {
 }
 
 /**
- * @returns a certificate and its key; undefined when both are missing
+ * Reads a certificate file and its key. The file may be a bundle in any order: the key's certificate is moved to the
+ * front, and everything but certificates is dropped, since CA files are sent to joiners.
+ * @returns undefined when both are missing
  * @throws PkiError when only one is missing, or they do not belong together
  */
 export async function readPair (files: PairFiles): Promise<CertifiedKey | undefined> {
@@ -40,9 +45,24 @@ export async function readPair (files: PairFiles): Promise<CertifiedKey | undefi
     const [there, missing] = cert === undefined ? [files.key, files.cert] : [files.cert, files.key]
     throw new PkiError(`${missing} is missing, but ${there} exists: restore it`)
   }
-  const why = mismatch({ cert, key })
+  const pair = { cert: orderBundle(cert, key), key }
+  const why = mismatch(pair)
   if (why !== undefined) throw new PkiError(`${files.cert} and ${files.key}: ${why}`)
-  return { cert, key }
+  return pair
+}
+
+function orderBundle (bundle: string, key: string): string {
+  let privateKey: KeyObject
+  try {
+    privateKey = createPrivateKey(key)
+  } catch {
+    return bundle // `mismatch` reports the invalid key.
+  }
+  const certs = parseBundle(bundle)
+  // A CA that was renewed with the same key may appear twice.
+  const [own] = certs.filter(cert => cert.checkPrivateKey(privateKey))
+    .sort((a, b) => Date.parse(b.validTo) - Date.parse(a.validTo))
+  return own === undefined ? bundle : [own, ...certs.filter(cert => cert !== own)].join('')
 }
 
 /** Writes the key first: a certificate is useless without it. */

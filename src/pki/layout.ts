@@ -6,8 +6,10 @@ import { createPrivateKey, createPublicKey, generateKeyPair } from 'node:crypto'
 import { rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
+import { chainsTo } from './authority.ts'
 import { createCa } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
+import { findPair } from './discovery.ts'
 import { PkiError, readIfThere, readPair, writePair, writePublic, writeSecret } from './files.ts'
 import type { PairFiles } from './files.ts'
 import { UsageError } from '../usage-error.ts'
@@ -55,18 +57,31 @@ async function complete (pkiDir: string): Promise<Pki> {
   return { clusterCa, etcdCa: await ensureCa(etcdCaFiles(pkiDir), 'etcd-ca') }
 }
 
+/** The files of the CAs whose keys are available. */
+export interface CaLocations {
+  readonly cluster: PairFiles | undefined
+  readonly etcd: PairFiles | undefined
+}
+
 /**
- * Reads the PKI of a cluster that somebody else made. Nothing is added: the cluster would not trust a new CA.
- * @throws UsageError when there is none
- * @throws PkiError for half a pair, or a mismatch
+ * Locates the CAs in a directory that another tool manages. A certificate without a key is an external CA, as in
+ * kubeadm. Without an `etcd` subdirectory, the top-level CA also serves as etcd's if it chains to `etcdBundleFile`.
+ * @param etcdBundleFile `--etcd-ca`
+ * @throws UsageError if the directory has no CA key
+ * @throws PkiError if files cannot be read, or a key does not match its certificate
  */
-export async function readPki (pkiDir: string): Promise<Partial<Pki>> {
-  const [clusterCa, etcdCa] = await Promise.all([readPair(clusterCaFiles(pkiDir)), readPair(etcdCaFiles(pkiDir))])
-  if (clusterCa === undefined && etcdCa === undefined) {
-    throw new UsageError(`--pki-dir: ${pkiDir} has no CA: it needs ca.crt and ca.key, ` +
-      'etcd/ca.crt and etcd/ca.key, or both pairs, as in k0s')
+export async function locateCas (pkiDir: string, etcdBundleFile: string | undefined): Promise<CaLocations> {
+  const etcdDir = join(pkiDir, 'etcd')
+  // `findPair` cannot tell a missing file from a directory that may not be searched. This throws for the latter.
+  await isThere(etcdCaFiles(pkiDir).key)
+  const found = { cluster: findPair(pkiDir, 'ca'), etcd: findPair(etcdDir, 'ca') }
+  if (found.cluster === undefined && found.etcd === undefined) {
+    throw new UsageError(`--pki-dir: no CA key (ca.key, ca-key.pem or tls.key) found in ${pkiDir} or ${etcdDir}. ` +
+      'With an external CA, omit --pki-dir and give each joiner its certificates with --cert-dir')
   }
-  return { ...(clusterCa === undefined ? {} : { clusterCa }), ...(etcdCa === undefined ? {} : { etcdCa }) }
+  if (found.cluster === undefined || etcdBundleFile === undefined || await isThere(etcdDir)) return found
+  const [ca, bundle = ''] = await Promise.all([readPair(found.cluster), readIfThere(etcdBundleFile)])
+  return ca !== undefined && chainsTo(ca.cert, bundle) ? { ...found, etcd: found.cluster } : found
 }
 
 /** @throws PkiError for half a pair, a mismatch, or a file that cannot be read or written */

@@ -8,7 +8,7 @@ import type { CaFiles } from './ca-files.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { readPair } from './files.ts'
 import type { PairFiles } from './files.ts'
-import { clusterCaFiles, ensureCa, ensurePki, etcdCaFiles, readPki } from './layout.ts'
+import { clusterCaFiles, ensureCa, ensurePki, etcdCaFiles, locateCas } from './layout.ts'
 
 export interface ServerPki {
   /** Issues our HTTPS certificate, unless one is configured. */
@@ -32,53 +32,53 @@ export interface HandedDown {
 
 /**
  * @param pkiDir `--pki-dir`, if given
- * @param embedded whether the cluster is our own
- * @param joined by a member on this host
+ * @param existing the cluster to serve; undefined for an embedded etcd
  * @throws PkiError
  */
 export async function serverPki (
   dataDir: string,
   pkiDir: string | undefined,
-  embedded: boolean,
-  joined?: HandedDown
+  existing: { readonly access: { readonly ca?: string | undefined }, readonly handedDown?: HandedDown } | undefined
 ): Promise<ServerPki> {
   const ownDir = join(dataDir, 'pki')
   const dir = pkiDir ?? ownDir
   const etcdCaFile = etcdCaFiles(dir).cert
-  if (embedded) {
+  if (existing === undefined) {
     const { clusterCa, etcdCa } = await ensurePki(dir)
     return {
       serverCa: clusterCa,
       serverCaFile: clusterCaFiles(dir).cert,
       etcdCa,
       etcdCaFile,
-      handedOut: caFilesIn(dir, true),
+      handedOut: caFilesIn(dir, { cluster: clusterCaFiles(dir), etcd: etcdCaFiles(dir) }),
       caKeyFile: etcdCaFiles(dir).key
     }
   }
+  const joined = existing.handedDown
   const etcdCa = pkiDir === undefined && joined !== undefined ? await readPair(joined.etcdCa) : undefined
   if (joined !== undefined && etcdCa !== undefined) {
-    const { readClusterCa } = caFilesIn(joined.clusterPkiDir, false)
+    const cluster = clusterCaFiles(joined.clusterPkiDir)
+    const handedOut = caFilesIn(joined.clusterPkiDir, { cluster, etcd: joined.etcdCa })
     // The first server's certificate is from this one: joiners must be able to use either server with one token.
-    const clusterCa = await readClusterCa()
+    const clusterCa = await handedOut.readClusterCa()
     return {
       serverCa: clusterCa ?? etcdCa,
-      serverCaFile: clusterCa === undefined ? joined.etcdCa.cert : clusterCaFiles(joined.clusterPkiDir).cert,
+      serverCaFile: clusterCa === undefined ? joined.etcdCa.cert : cluster.cert,
       etcdCa,
       etcdCaFile: joined.etcdCa.cert,
-      handedOut: { readClusterCa, readEtcdCa: async () => readPair(joined.etcdCa) },
+      handedOut,
       caKeyFile: joined.etcdCa.key
     }
   }
-  const theirs = pkiDir === undefined ? undefined : await readPki(pkiDir)
-  const own = clusterCaFiles(theirs?.clusterCa === undefined ? ownDir : dir)
-  const { key } = theirs?.etcdCa === undefined ? own : etcdCaFiles(dir)
+  const found = pkiDir === undefined ? undefined : await locateCas(pkiDir, existing.access.ca)
+  const serverCaFiles = found?.cluster ?? clusterCaFiles(ownDir)
+  const handedOut = found === undefined ? NO_CA_FILES : caFilesIn(dir, found)
   return {
-    serverCa: theirs?.clusterCa ?? await ensureCa(own, 'lockkeeper-ca'),
-    serverCaFile: own.cert,
-    etcdCa: theirs?.etcdCa,
-    etcdCaFile,
-    handedOut: pkiDir === undefined ? NO_CA_FILES : caFilesIn(pkiDir, theirs?.etcdCa !== undefined),
-    caKeyFile: pkiDir === undefined ? undefined : key
+    serverCa: await ensureCa(serverCaFiles, 'lockkeeper-ca'),
+    serverCaFile: serverCaFiles.cert,
+    etcdCa: await handedOut.readEtcdCa(),
+    etcdCaFile: found?.etcd?.cert ?? etcdCaFile,
+    handedOut,
+    caKeyFile: (found?.etcd ?? found?.cluster)?.key
   }
 }

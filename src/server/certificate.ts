@@ -1,26 +1,35 @@
 /** The certificate of the HTTPS API: given, or issued here and kept. */
+import type { Server } from 'node:http'
 import { join } from 'node:path'
 import { bothOrNone } from '../config/etcd-access.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { readOption } from '../etcd/credentials.ts'
 import { hostOf } from '../host.ts'
-import { isIssuedBy, mismatch, namesHost } from '../pki/certificates.ts'
+import { chainsTo, validateCa, validateName } from '../pki/authority.ts'
+import { mismatch, namesHost } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { ensureLeaf, namesOfHost } from '../pki/leaf.ts'
+import { followRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
+import { renewCertificate } from '../pki/tls.ts'
+import { systemClock } from '../system-clock.ts'
 import { UsageError } from '../usage-error.ts'
+import type { Startup } from './startup.ts'
 
 /**
  * @param host where others reach this one
  * @throws UsageError when what was given is of no use
  */
-export async function apiCertificate (flags: ServeFlags, { serverCa }: ServerPki, host: string): Promise<CertifiedKey> {
+export async function apiCertificate (flags: ServeFlags, pki: ServerPki, host: string): Promise<CertifiedKey> {
   const { dataDir, externalUrl, san, k0s } = flags
   const given = bothOrNone(['--tls-cert', flags.tlsCert], ['--tls-key', flags.tlsKey])
   if (given === undefined) {
     const files = { cert: join(dataDir, 'certs', 'server.crt'), key: join(dataDir, 'certs', 'server.key') }
     const names = namesOfHost([host, ...externalUrl === undefined ? [] : [hostOf(externalUrl)], ...san ?? []])
-    return ensureLeaf(files, serverCa, { commonName: 'lockkeeper', names, usages: ['server'] })
+    const error = validateCa(pki.serverCa.cert, ['server']) ??
+      validateName(pki.serverCa.cert, externalUrl === undefined ? host : hostOf(externalUrl), '--external-url')
+    if (error !== undefined) throw new UsageError(`cannot issue the API certificate from ${pki.serverCaFile}: ${error}`)
+    return ensureLeaf(files, pki.serverCa, { commonName: 'lockkeeper', names, usages: ['server'] })
   }
   if (san !== undefined) {
     const remedy = k0s === undefined
@@ -37,6 +46,20 @@ export async function apiCertificate (flags: ServeFlags, { serverCa }: ServerPki
   return pair
 }
 
+/** Reloads or reissues the API certificate, and exports its expiry, until the server closes. */
+export function followApiCertificate (startup: Startup, pki: ServerPki, server: Server, current: CertifiedKey): void {
+  const { flags, host, metrics, journal, closing } = startup
+  metrics.certificate('api', current.cert)
+  void followRenewals({
+    what: 'the certificate of the API',
+    read: async () => apiCertificate(flags, pki, host),
+    take (pair) {
+      renewCertificate(server, pair)
+      metrics.certificate('api', pair.cert)
+    }
+  }, current, systemClock, journal, closing)
+}
+
 /** What joiners check the API's certificate against. */
 export interface TrustAnchor {
   readonly file: string
@@ -45,7 +68,7 @@ export interface TrustAnchor {
 
 /** Our CA; or a certificate from elsewhere itself. */
 export function trustAnchor ({ cert }: CertifiedKey, { tlsCert }: ServeFlags, pki: ServerPki): TrustAnchor {
-  return tlsCert === undefined || isIssuedBy(cert, pki.serverCa.cert)
+  return tlsCert === undefined || chainsTo(cert, pki.serverCa.cert)
     ? { file: pki.serverCaFile, pem: pki.serverCa.cert }
     : { file: tlsCert, pem: cert }
 }
@@ -59,7 +82,7 @@ export function doubtsAbout ({ cert }: CertifiedKey, flags: ServeFlags, { server
     const remedy = k0s === undefined ? '' : ': add it to spec.api.sans of k0s, and restart k0s'
     doubts.push(`joiners will refuse the certificate, because it does not name ${host} (--external-url)${remedy}`)
   }
-  if (k0s !== undefined && !isIssuedBy(cert, serverCa.cert)) {
+  if (k0s !== undefined && !chainsTo(cert, serverCa.cert)) {
     doubts.push('controllers with a k0s token will refuse the certificate, because it is not from k0s\'s CA')
   }
   return doubts

@@ -1,7 +1,9 @@
 /** The etcd that a server serves, an existing one or its own, and the connection to it. */
 import { bothOrNone } from '../config/etcd-access.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
-import { readCredentials } from '../etcd/credentials.ts'
+import { createIssuerCheck } from '../diagnostics/issuer.ts'
+import type { IssuerCheck } from '../diagnostics/issuer.ts'
+import { certificatesOf, readCredentials } from '../etcd/credentials.ts'
 import type { Credentials } from '../etcd/credentials.ts'
 import type { KeyFiles } from '../etcd/flags.ts'
 import { connectEtcd } from '../etcd/world.ts'
@@ -19,6 +21,7 @@ export interface ServedEtcd {
   /** What is shown to peer ports, where that is something else than to client ports. */
   readonly peer: KeyFiles | undefined
   readonly own: OwnEtcd | undefined
+  readonly checkIssuer: IssuerCheck
 }
 
 /**
@@ -40,10 +43,13 @@ export async function openEtcd (
   const world = connectEtcd({ endpoints: access.endpoints, ...first })
   onClose(world.close)
   metrics.certificate('etcd-client', first.credentials.cert)
+  let current = first
   const take = ({ credentials, peerCredentials }: Credentials): void => {
     world.renew(credentials, peerCredentials)
+    current = { credentials, peerCredentials }
     metrics.certificate('etcd-client', credentials.cert)
   }
   void followRenewals({ what: 'the certificate for etcd', read, take }, first, systemClock, journal, closing)
-  return { world, access, peer, own }
+  const checkIssuer = createIssuerCheck({ caFile: pki.etcdCaFile, serverCerts: () => certificatesOf(current) })
+  return { world, access, peer, own, checkIssuer }
 }

@@ -18,6 +18,8 @@ export interface ServerFile {
   readonly caFile: string
   /** A key that tokens with CA keys hand out. */
   readonly caKeyFile?: string | undefined
+  /** The certificate of the CA that signs member certificates, if any. Its key is `caKeyFile`. */
+  readonly etcdCaFile?: string | undefined
   readonly etcd: EtcdAccess
   /** What it shows to peer ports, where that is something else. */
   readonly peer?: { readonly cert: string, readonly key: string } | undefined

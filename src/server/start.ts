@@ -9,13 +9,10 @@ import { buildApp } from '../app.ts'
 import { policyFrom } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { urlOf } from '../host.ts'
-import { renewCertificate } from '../http/tls.ts'
 import { createJournal } from '../log.ts'
 import { createMetrics } from '../metrics.ts'
 import { fingerprint } from '../pki/certificates.ts'
-import type { CertifiedKey } from '../pki/certificates.ts'
 import { readIfThere } from '../pki/files.ts'
-import { followRenewals } from '../pki/renewal.ts'
 import { serverPki } from '../pki/server-pki.ts'
 import { systemClock } from '../system-clock.ts'
 import { addressesOf } from '../system-names.ts'
@@ -24,7 +21,7 @@ import { openTokenStore } from '../tokens/open.ts'
 import { retireSpentTokens } from '../tokens/retire.ts'
 import { VERSION } from '../version.ts'
 import { reachableHost, tryAddress } from './address.ts'
-import { apiCertificate, doubtsAbout, trustAnchor } from './certificate.ts'
+import { apiCertificate, doubtsAbout, followApiCertificate, trustAnchor } from './certificate.ts'
 import { openEtcd } from './etcd.ts'
 import { writeServerFile } from './file.ts'
 import { existingCluster } from './joined-member.ts'
@@ -84,13 +81,13 @@ async function start (startup: Startup): Promise<Omit<RunningServer, 'close'>> {
   const address = await tryAddress(flags)
 
   const existing = await existingCluster(flags, logger)
-  const pki = await serverPki(dataDir, flags.pkiDir, existing === undefined, existing?.handedDown)
+  const pki = await serverPki(dataDir, flags.pkiDir, existing)
   const tls = await apiCertificate(flags, pki, host)
   const anchor = trustAnchor(tls, flags, pki)
   for (const doubt of doubtsAbout(tls, flags, pki)) logger.warn(doubt)
 
-  const { world, access, peer, own } = await openEtcd(startup, existing?.access, pki)
-  const { caKeyFile } = pki
+  const { world, access, peer, own, checkIssuer } = await openEtcd(startup, existing?.access, pki)
+  const { caKeyFile, handedOut: caFiles } = pki
   const caKey = caKeyFile === undefined ? undefined : await readIfThere(caKeyFile)
   const location = kubeconfig === undefined ? { store: world.store, caKey } : { kubeconfig }
   const tokens = openTokenStore(location, systemClock, journal)
@@ -114,24 +111,19 @@ async function start (startup: Startup): Promise<Omit<RunningServer, 'close'>> {
   const joinToken = (bearer: string): string => encodeJoinToken({ server: urlNow(), ca: anchor.pem, bearer })
   const { hold: holdMs, trustProxy = [] } = flags
   const app = await buildApp({
-    ...admission, tokens, joinToken, caFiles: pki.handedOut, policy, tls, holdMs, trustProxy, logger, metrics
+    ...admission, tokens, joinToken, caFiles, checkIssuer, policy, tls, holdMs, trustProxy, logger, metrics
   })
   onClose(async () => Promise.all([app.close(), giveBack()]))
   await app.listen({ port: listen.port, host: address, listenTextResolver: at => `listening at ${at}` })
   const localUrl = urlOf('https', listen.host ?? '127.0.0.1', (app.server.address() as AddressInfo).port)
-  const file = { url: urlNow(), localUrl, caFile: anchor.file, caKeyFile, etcd: access, peer, policy, kubeconfig }
-  await writeServerFile(dataDir, file)
+  const caPaths = { caFile: anchor.file, caKeyFile, etcdCaFile: pki.etcdCa && pki.etcdCaFile }
+  await writeServerFile(dataDir, { url: urlNow(), localUrl, ...caPaths, etcd: access, peer, policy, kubeconfig })
 
   if (own !== undefined) void pauseForStranger(own, dataDir, admission, logger, closing)
   metrics.certificate('ca', anchor.pem)
-  metrics.certificate('api', tls.cert)
-  const readTls = async (): Promise<CertifiedKey> => apiCertificate(flags, pki, host)
-  const takeTls = (pair: CertifiedKey): void => {
-    renewCertificate(app.server, pair)
-    metrics.certificate('api', pair.cert)
-  }
-  const renewal = { what: 'the certificate of the API', read: readTls, take: takeTls }
-  void followRenewals(renewal, tls, systemClock, journal, closing)
+  followApiCertificate(startup, pki, app.server, tls)
+  const issuerError = pki.etcdCa && await checkIssuer(pki.etcdCa, admission.views.latest())
+  if (issuerError !== undefined) logger.error(issuerError)
   const trouble = admission.views.trouble()
   return {
     url: urlNow(),
@@ -140,7 +132,7 @@ async function start (startup: Startup): Promise<Omit<RunningServer, 'close'>> {
       const made = await tokens.create({ role: 'controller', ttlMs: 3_600_000, description: 'printed at the start' })
       return made.ok ? { token: joinToken(made.token) } : made
     },
-    handsOutCa: await pki.handedOut.readEtcdCa() !== undefined,
+    handsOutCa: pki.etcdCa !== undefined,
     etcd: own === undefined ? access.endpoints.join(', ') : `${own.version}, its own member at ${own.clientUrl}`,
     trouble: trouble && onTrouble(trouble),
     failed: own?.failed ?? new Promise(() => undefined)

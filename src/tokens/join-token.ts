@@ -4,6 +4,7 @@
  */
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { parse, stringify } from 'yaml'
+import { certificatesOnly } from '../pki/pem.ts'
 import { parseToken } from './token.ts'
 
 /** The user that k0s demands in a controller's token (k0s, pkg/token); a worker's says `kubelet-bootstrap`. */
@@ -11,7 +12,7 @@ const CONTROLLER_USER = 'controller-bootstrap'
 const WORKER_USER = 'kubelet-bootstrap'
 const NAME = 'k0s'
 /** One with a long certificate chain has some kilobytes; far more would be a gzip bomb. */
-const MAX_BYTES = 1024 * 1024
+const MAX_BYTES = 256 * 1024
 
 export interface JoinToken {
   /** The server's URL, with or without a path before `/v1beta1`. */
@@ -28,9 +29,10 @@ export type DecodedJoinToken =
   | { readonly ok: false, readonly why: string }
 
 export function encodeJoinToken ({ server, ca, bearer }: JoinToken): string {
+  const caData = Buffer.from(certificatesOnly(ca)).toString('base64')
   const kubeconfig = {
     'apiVersion': 'v1',
-    'clusters': [{ cluster: { 'certificate-authority-data': Buffer.from(ca).toString('base64'), server }, name: NAME }],
+    'clusters': [{ cluster: { 'certificate-authority-data': caData, server }, name: NAME }],
     'contexts': [{ context: { cluster: NAME, user: CONTROLLER_USER }, name: NAME }],
     'current-context': NAME,
     'kind': 'Config',
@@ -54,7 +56,9 @@ export function decodeJoinToken (text: string): DecodedJoinToken {
   let kubeconfig: unknown
   try {
     const unpacked = gunzipSync(Buffer.from(packed, 'base64'), { maxOutputLength: MAX_BYTES })
-    kubeconfig = parse(unpacked.toString('utf8'))
+    // Checking for duplicate keys, resolving aliases and formatting errors can each take quadratic time.
+    const options = { uniqueKeys: false, maxAliasCount: 0, prettyErrors: false, logLevel: 'error' } as const
+    kubeconfig = parse(unpacked.toString('utf8'), options)
   } catch {
     return no('the join token is damaged (base64 of gzipped YAML is expected); was it copied whole?')
   }

@@ -3,6 +3,7 @@ import type { FastifyInstance } from 'fastify'
 import { pino } from 'pino'
 import { startAdmission } from '../../src/admission/start.ts'
 import { buildApp } from '../../src/app.ts'
+import type { AppDeps } from '../../src/http/deps.ts'
 import { LOG_OPTIONS } from '../../src/log.ts'
 import { createMetrics } from '../../src/metrics.ts'
 import type { CaFiles } from '../../src/pki/ca-files.ts'
@@ -28,7 +29,9 @@ export interface TestApp {
 
 const tls = await createCa('test')
 
-export async function testApp (t: Teardown, caFiles: Partial<CaFiles> = {}): Promise<TestApp> {
+export async function testApp (
+  t: Teardown, caFiles: Partial<CaFiles> = {}, overrides: Partial<AppDeps> = {}
+): Promise<TestApp> {
   const world = scriptedWorld([voter('m1')])
   const admission = await startAdmission(world, policy, { id: 'r1', address: '', version: '', caFingerprint: '' })
   const tokens = createEtcdTokenStore(world.store, world.clock, world.journal, tls.key)
@@ -40,12 +43,14 @@ export async function testApp (t: Teardown, caFiles: Partial<CaFiles> = {}): Pro
     tokens,
     joinToken: bearer => encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: tls.cert, bearer }),
     caFiles: { readEtcdCa: async () => tls, readClusterCa: async () => undefined, ...caFiles },
+    checkIssuer: async () => undefined,
     policy,
     tls,
     holdMs: 0,
     trustProxy: [],
     metrics,
-    logger: pino({ ...LOG_OPTIONS, level: 'debug' }, { write: (line: string) => { log.push(line) } })
+    logger: pino({ ...LOG_OPTIONS, level: 'debug' }, { write: (line: string) => { log.push(line) } }),
+    ...overrides
   })
   // Keeps the virtual clock moving, for the timers of the token store and the admission core.
   const over = new AbortController()

@@ -4,8 +4,8 @@
  * etcd finds duplicate peer URLs by comparing strings, so `https://HOST:2380` and `https://host:2380` would be two
  * members to it. Therefore every URL is in one canonical form before it is compared or given to MemberAdd.
  */
-import { BlockList, isIPv4, isIPv6 } from 'node:net'
-import { isIn, isLoopback } from '../../host.ts'
+import { isIPv4, isIPv6 } from 'node:net'
+import { blockList, isIn, isLoopback } from '../../host.ts'
 
 export type PeerUrlResult =
   | { readonly ok: true; readonly url: string }
@@ -117,17 +117,6 @@ export function whyBadNode (node: string): string | undefined {
   return undefined
 }
 
-/** @param ranges such as `10.0.0.0/8`, or single addresses; IPv4 stands for its IPv4-mapped form too */
-function blockList (ranges: readonly string[]): BlockList {
-  const list = new BlockList()
-  for (const range of ranges) {
-    const [address = '', bits] = range.split('/')
-    const family = isIPv6(address) ? 'ipv6' : 'ipv4'
-    list.addSubnet(address, Number(bits ?? (family === 'ipv6' ? 128 : 32)), family)
-  }
-  return list
-}
-
 function canonicalHost (raw: string): string | undefined {
   if (raw.startsWith('[')) {
     const address = raw.slice(1, -1)
@@ -142,7 +131,8 @@ function canonicalHost (raw: string): string | undefined {
   const labels = name.replace(/\.$/, '').split('.')
   const endsInANumber = /^(?:\d+|0x[0-9a-f]*)$/.test(labels.at(-1) ?? '')
   if (name.length > MAX_HOST_LENGTH || endsInANumber) return undefined
-  return labels.every(label => HOST_LABEL.test(label)) ? name : undefined
+  // URL also rejects invalid Punycode, such as `xn--a`.
+  return labels.every(label => HOST_LABEL.test(label)) && URL.canParse(`http://${name}`) ? name : undefined
 }
 
 function whyMalformed (text: string): string {

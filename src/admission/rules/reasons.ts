@@ -50,6 +50,12 @@ export const REASONS = {
     meaning: 'Only k0s controllers, and hosts that run another server, need the keys of the CAs.',
     remedy: 'For those, create a token with `lockkeeper token create --with-ca-keys`.'
   },
+  CertificateDenied: {
+    status: 403,
+    title: 'The certificate cannot be issued',
+    meaning: 'The member\'s peer URL names another host or is outside `--peer-cidr`, or etcd\'s CA cannot sign for it.',
+    remedy: 'Correct the peer URL, `--peer-cidr` or the CA, as the message describes.'
+  },
   WrongNode: {
     status: 403,
     title: 'The token is bound to another node',

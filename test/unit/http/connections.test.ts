@@ -8,7 +8,7 @@ import { connect as connectTls } from 'node:tls'
 import { answerBrokenRequest } from '../../../src/http/broken-request.ts'
 import { limitConnections } from '../../../src/http/connections.ts'
 import { refusePipelining } from '../../../src/http/pipelining.ts'
-import { tlsOptions } from '../../../src/http/tls.ts'
+import { serverTlsOptions } from '../../../src/pki/tls.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import type { Teardown } from '../../support/etcd.ts'
 
@@ -22,7 +22,9 @@ interface Clients {
 
 /** Answers every request at once, but those for `/held` never. */
 async function serve (t: Teardown, limits: Parameters<typeof limitConnections>[1]): Promise<Clients> {
-  const server = createServer(tlsOptions(tls), ({ url }, response) => { if (url !== '/held') response.end('here') })
+  const server = createServer(serverTlsOptions(tls), ({ url }, response) => {
+    if (url !== '/held') response.end('here')
+  })
   refusePipelining(server)
   server.on('clientError', answerBrokenRequest)
   const { cut } = limitConnections(server, limits)

@@ -2,7 +2,7 @@
 import t from 'tap'
 import { changeRecord } from '../../../src/admission/memory/records.ts'
 import { memberIdFromHex } from '../../../src/admission/rules/types.ts'
-import { createCa, isIssuedBy, namesHost, requestCertificate } from '../../../src/pki/certificates.ts'
+import { createCa } from '../../../src/pki/certificates.ts'
 import { memberBearer } from '../../../src/tokens/member-secret.ts'
 import { hashSecret } from '../../../src/tokens/token.ts'
 import { testApp } from '../../support/app.ts'
@@ -186,23 +186,4 @@ t.test('a membership belongs to the node that has its secret', async t => {
   t.ok(world.members.some(({ id }) => id === memberIdFromHex(memberId)), 'nobody else can say that its data is lost')
   t.match(await join(app, 'a', other, { memberSecret: secretOf('a') }), { status: 200, memberId })
   t.match(await join(app, 'a', token, { memberSecret: secretOf('b') }, 0), { reason: 'SlotTaken' }, 'nor take it over')
-})
-
-t.test('a member has its certificate signed, for its own host and for no other member\'s', async t => {
-  const site = await testApp(t, caFiles)
-  const { app, world, authorize } = site
-  world.hosts.set('a.example', '10.0.0.8').set('m1.example', '10.0.0.1')
-  const token = await authorize()
-  const { memberId } = await join(app, 'a', token, { memberSecret: secretOf('a') })
-  const names = ['a.example', '10.0.0.7', '10.0.0.8', 'm1.example', '10.0.0.1', 'lb.example']
-  const { request } = await requestCertificate(names)
-  const sign = async (authorization: string, payload: object) =>
-    app.inject({ method: 'POST', url: '/v1beta1/certificates', headers: { authorization }, payload })
-  const bearer = `Bearer ${memberBearer(memberId, secretOf('a'))}`
-  const { certificate, ca } = (await sign(bearer, { request })).json<{ certificate: string, ca: string }>()
-  t.equal(ca, etcdCa.cert)
-  t.ok(isIssuedBy(certificate, ca))
-  t.same(names.filter(name => namesHost(certificate, name)), ['a.example', '10.0.0.7', '10.0.0.8'])
-  t.equal((await sign(bearer, { request: 'what?' })).statusCode, 400)
-  t.equal((await sign(token.authorization, { request })).statusCode, 403, 'a token is no membership')
 })

@@ -8,7 +8,8 @@ import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import type { MemberFile } from '../../../src/joiner/member-file.ts'
 import { caFilesOf, clusterPkiDirOf, ensureTls, keepCas } from '../../../src/joiner/member-tls.ts'
-import { createCa, issue, signRequest } from '../../../src/pki/certificates.ts'
+import { certify, createCa, issue } from '../../../src/pki/certificates.ts'
+import { parseCsr } from '../../../src/pki/csr.ts'
 import { readPair, writePair } from '../../../src/pki/files.ts'
 import { namesOfHost } from '../../../src/pki/leaf.ts'
 import { serverPki } from '../../../src/pki/server-pki.ts'
@@ -22,7 +23,8 @@ const leaf = { commonName: HOST, names: namesOfHost([HOST]), usages: ['server', 
 async function site (t: Test, ageDays: number) {
   const server = https.createServer(await issue(ca, leaf), (request, response) => {
     void json(request).then(async body => {
-      const certificate = await signRequest(ca, (body as { request: string }).request, { own: HOST, others: [] })
+      const csr = await parseCsr((body as { request: string }).request)
+      const certificate = csr.ok && await certify(ca, csr.publicKey, leaf)
       response.end(JSON.stringify({ certificate, ca: ca.cert }))
     })
   }).listen(0, HOST)
@@ -73,10 +75,10 @@ t.test('a member whose certificate has expired is told how it comes back without
 t.test('a server beside a member that was handed the CAs\' keys has the same ones as the first server', async t => {
   const root = t.testdir()
   const [first, member] = [join(root, 'first'), join(root, 'member')]
-  const { serverCa, handedOut } = await serverPki(first, undefined, true)
+  const { serverCa, handedOut } = await serverPki(first, undefined, undefined)
   const handed = { ca: await handedOut.readEtcdCa(), clusterCa: await handedOut.readClusterCa() }
   const files = { etcdCa: caFilesOf(member), clusterPkiDir: clusterPkiDirOf(member) }
-  const second = async (): ReturnType<typeof serverPki> => serverPki(join(root, 'second'), undefined, false, files)
+  const second = async () => serverPki(join(root, 'second'), undefined, { access: {}, handedDown: files })
 
   await keepCas(member, handed)
   t.match((await second()).serverCa, serverCa, 'joiners can use both with one token')
@@ -85,4 +87,14 @@ t.test('a server beside a member that was handed the CAs\' keys has the same one
 
   await keepCas(member, { ...handed, clusterCa: undefined })
   t.same((await second()).serverCa, handed.ca, 'where the first has no CA for servers, etcd\'s serves')
+})
+
+t.test('a member keeps its CA key when it recovers from data loss, but not when it joins afresh', async t => {
+  const dataDir = t.testdir()
+  const withoutKey = { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined }
+  await keepCas(dataDir, { ca, clusterCa: undefined })
+  await keepCas(dataDir, withoutKey, true)
+  t.same(await readPair(caFilesOf(dataDir)), ca)
+  await keepCas(dataDir, withoutKey)
+  await t.rejects(readPair(caFilesOf(dataDir)), { message: /ca\.key is missing/ })
 })

@@ -27,6 +27,23 @@ t.test('a joiner is found at its peer URL, looks like no etcd, and is gone befor
   t.notOk(await isJoinerAt(peerPorts, url, challenge, 1_000))
 })
 
+t.test('a web server with a predictable response does not pass the challenge', async t => {
+  const body = '404 page not found\n'
+  for (const status of [404, 200]) {
+    const server = createServer((_request, response) => { response.writeHead(status).end(body) }).listen(0, '127.0.0.1')
+    await once(server, 'listening')
+    t.teardown(() => { server.close().closeAllConnections() })
+    t.notOk(await isJoinerAt(peerPorts, `https://127.0.0.1:${(server.address() as AddressInfo).port}`, body, 5_000))
+  }
+})
+
+t.test('preflight fails on the server\'s certificate error, unless the joiner needs no certificate', async t => {
+  const dryRun = trial({ ca: true, certificateError: 'the CA has expired' })
+  const args = ['--initial-advertise-peer-urls=https://a:2380']
+  await t.rejects(whyUnfit(dryRun, args), { message: 'the CA has expired' })
+  t.equal(await whyUnfit(dryRun, [...args, '--peer-auto-tls']), undefined)
+})
+
 t.test('what keeps this host from the members is said, with what to do', async t => {
   const member = createServer((_request, response) => { response.end('{}') }).listen(0, '127.0.0.1')
   await once(member, 'listening')

@@ -5,14 +5,15 @@ import { readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync 
 import { join } from 'node:path'
 import { BasicConstraintsExtension, X509CertificateGenerator } from '@peculiar/x509'
 import {
-  createCa, fingerprint, issue, mismatch, outdated, requestCertificate, signRequest, whyNotPeer
+  createCa, fingerprint, issue, MEMBER_PROFILE, mismatch, outdated, whyNotPeer
 } from '../../../src/pki/certificates.ts'
 import { caFilesIn } from '../../../src/pki/ca-files.ts'
-import { ensurePki } from '../../../src/pki/layout.ts'
+import { ensurePki, locateCas } from '../../../src/pki/layout.ts'
 import { serverPki } from '../../../src/pki/server-pki.ts'
 import { ensureLeaf, namesOfHost } from '../../../src/pki/leaf.ts'
 
 const SERVER = { commonName: 'lockkeeper', names: ['localhost', '127.0.0.1', '::1'], usages: ['server'] } as const
+const ATTACHED = { access: {} }
 const DAY_MS = 24 * 3_600_000
 
 t.test('a certificate that a CA issued verifies against it and has its names', async t => {
@@ -35,11 +36,10 @@ t.test('a member gets the certificate that its peer URL needs, whatever that loo
   const ca = await createCa('test-ca')
   const hosts = [['10.0.0.2', 'fd00::2'], ['fd00::2', '10.0.0.2'], ['M2.example.', 'fd00:0::2']] as const
   for (const [own, asked] of hosts) {
-    const { request, key } = await requestCertificate([own, asked])
-    const cert = await signRequest(ca, request, { own, others: ['m1', 'fd00::1'] })
-    t.equal(whyNotPeer(cert ?? '', own), undefined, own)
-    t.equal(whyNotPeer(cert ?? '', asked), undefined, asked)
-    t.equal(outdated({ cert: cert ?? '', key }, ca.cert, [own, asked]), undefined)
+    const { cert, key } = await issue(ca, { ...MEMBER_PROFILE, names: [own, asked] })
+    t.equal(whyNotPeer(cert, own), undefined, own)
+    t.equal(whyNotPeer(cert, asked), undefined, asked)
+    t.equal(outdated({ cert, key }, ca.cert, [own, asked]), undefined)
   }
 })
 
@@ -113,7 +113,7 @@ t.test('a start that was killed while it made the PKI leaves nothing in the way'
 t.test('joiners of somebody else\'s cluster are handed its PKI or nothing, and nothing is invented there', async t => {
   const root = t.testdir({ theirs: { etcd: {} }, empty: {} })
   const [dataDir, theirs] = [join(root, 'data'), join(root, 'theirs')]
-  const without = await serverPki(dataDir, undefined, false)
+  const without = await serverPki(dataDir, undefined, ATTACHED)
   t.equal(without.serverCaFile, join(dataDir, 'pki', 'ca.crt'), 'our own certificate needs a CA all the same')
   t.equal(await without.handedOut.readClusterCa(), undefined)
   t.equal(await without.handedOut.readEtcdCa(), undefined)
@@ -121,14 +121,14 @@ t.test('joiners of somebody else\'s cluster are handed its PKI or nothing, and n
   const etcdCa = await createCa('etcd-ca')
   writeFileSync(join(theirs, 'etcd', 'ca.crt'), etcdCa.cert)
   writeFileSync(join(theirs, 'etcd', 'ca.key'), etcdCa.key)
-  const partly = await serverPki(dataDir, theirs, false)
+  const partly = await serverPki(dataDir, theirs, ATTACHED)
   t.same(await partly.handedOut.readEtcdCa(), etcdCa)
   t.equal(await partly.handedOut.readClusterCa(), undefined)
   t.same(partly.serverCa, without.serverCa)
   t.same(readdirSync(theirs), ['etcd'])
 
-  const noCa = { name: 'UsageError', message: /^--pki-dir: .* has no CA: it needs/ }
-  for (const dir of ['empty', 'mistyped']) await t.rejects(serverPki(dataDir, join(root, dir), false), noCa)
+  const noCa = { name: 'UsageError', message: /^--pki-dir: no CA key/ }
+  for (const dir of ['empty', 'mistyped']) await t.rejects(serverPki(dataDir, join(root, dir), ATTACHED), noCa)
   t.same(readdirSync(root).sort(), ['data', 'empty', 'theirs'])
 })
 
@@ -185,7 +185,7 @@ t.test('the server is named after its host, its addresses and what was configure
 t.test('joiners are handed the files as they are at that moment', async t => {
   const dir = join(t.testdir(), 'pki')
   const { etcdCa } = await ensurePki(dir)
-  const files = caFilesIn(dir, true)
+  const files = caFilesIn(dir, await locateCas(dir, undefined))
   t.same(await files.readEtcdCa(), etcdCa)
   t.match(await files.readClusterCa(), { saKey: /BEGIN RSA PRIVATE KEY/, saPub: /BEGIN PUBLIC KEY/ })
   rmSync(join(dir, 'etcd', 'ca.key'))

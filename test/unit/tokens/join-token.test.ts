@@ -40,6 +40,11 @@ t.test('the token carries the kubeconfig that k0s expects, field by field', asyn
   t.equal(yaml, k0sYaml().replace('preferences: {}\n', ''))
 })
 
+t.test('a private key in the CA file stays out of the token', async t => {
+  const ca = CA.replaceAll('CERTIFICATE', 'PRIVATE KEY') + CA
+  t.same(decodeJoinToken(encodeJoinToken({ ...TOKEN, ca })), { ok: true, token: TOKEN })
+})
+
 t.test('an encoded token reads back as itself', async t => {
   t.same(decodeJoinToken(encodeJoinToken(TOKEN)), { ok: true, token: TOKEN })
 })

@@ -1,0 +1,88 @@
+/** Decides which names a member's certificate may carry. A member must not be able to impersonate another host. */
+import { isIP } from 'node:net'
+import { hostOf, isLoopback, normalizeHost } from '../host.ts'
+import type { AddressesOf } from './ports.ts'
+import { checkAddresses } from './rules/peer-url.ts'
+import { isPending } from './rules/types.ts'
+import type { ClusterView, Member } from './rules/types.ts'
+
+export interface NamingContext {
+  readonly view: ClusterView
+  /** `--peer-cidr`; empty allows any address. */
+  readonly peerCidr: readonly string[]
+  /** The names and addresses of this server's host. */
+  readonly localNames: readonly string[]
+  /** The names in this server's API certificate, which may include a load balancer's. */
+  readonly apiNames: readonly string[]
+  readonly addressesOf: AddressesOf
+}
+
+export type NameDecision =
+  | { readonly kind: 'approved', readonly host: string, readonly names: readonly string[] }
+  | { readonly kind: 'denied', readonly message: string }
+
+/**
+ * Approves the host of the member's peer URL, loopback, and each requested IP address that is within `--peer-cidr` and
+ * belongs to no other host. Secondary addresses are needed because etcd matches a peer's source address against its
+ * certificate. Other requested names are dropped.
+ *
+ * A member may share a host with another member or a server, if it passed the reachability challenge there.
+ */
+export async function approveNames (
+  member: Member, requested: readonly string[], context: NamingContext
+): Promise<NameDecision> {
+  const { view, peerCidr, addressesOf } = context
+  const record = view.records.get(member.id)
+  const [host] = hostsOf(member.peerUrls)
+  if (host === undefined) return deny('the member has no valid peer URL. Correct it with `etcdctl member update`')
+  if (isPending(member) && record?.evictingAt !== undefined) return deny('the member is being removed. Join again')
+
+  const addresses = (await addressesOf(host)).map(normalizeHost)
+  if (addresses.length === 0 && peerCidr.length > 0) {
+    return deny(`cannot resolve ${host} to check it against --peer-cidr. Add it to the server's DNS or /etc/hosts`)
+  }
+  const addressError = checkAddresses(host, addresses, peerCidr)
+  if (addressError !== undefined) return deny(`${addressError}. Change the peer URL, or the server's --peer-cidr`)
+
+  // A voter has proven its host too: only a learner that responds at its peer URL is promoted.
+  const proven = [...record?.verifiedAddresses ?? [], ...isPending(member) ? [] : [host]].map(normalizeHost)
+  const others = await otherHosts(member, context)
+  const reserved = new Set(others.filter(names => !names.some(name => proven.includes(name))).flat())
+  const ownNames = [host, ...addresses]
+  if (!ownNames.some(name => proven.includes(name)) && ownNames.some(name => reserved.has(name))) {
+    return deny(`${host} belongs to another member or server, and this member has not proven that it runs there. ` +
+      'Join with another peer URL, or run `lockkeeper join` on that host')
+  }
+  const secondary = requested.map(normalizeHost).filter(name => {
+    if (isIP(name) === 0) return name === 'localhost'
+    return isLoopback(name) || (!reserved.has(name) && checkAddresses(name, [name], peerCidr) === undefined)
+  })
+  return { kind: 'approved', host, names: [host, ...secondary] }
+}
+
+/** Lists the names and addresses of each other member and each server. Loopback identifies no host, and is omitted. */
+async function otherHosts (member: Member, context: NamingContext): Promise<string[][]> {
+  const { view, localNames, apiNames, addressesOf } = context
+  const urlsByHost = [
+    ...view.members.filter(({ id }) => id !== member.id).map(other => [...other.peerUrls, ...other.clientUrls]),
+    ...view.replicas.map(({ address }) => [address])
+  ]
+  const resolved = await Promise.all(urlsByHost.map(hostsOf).map(async names => {
+    return [...names, ...(await Promise.all(names.map(addressesOf))).flat()]
+  }))
+  const aliases = apiNames.filter(name => !localNames.includes(name)).map(name => [name])
+  return [localNames, ...aliases, ...resolved].map(names => names.map(normalizeHost).filter(name => !isLoopback(name)))
+}
+
+function hostsOf (urls: readonly string[]): string[] {
+  return urls.filter(url => URL.canParse(url)).map(url => normalizeHost(hostOf(url))).filter(isHost)
+}
+
+/** etcd accepts URLs whose host is empty or a wildcard. */
+function isHost (name: string): boolean {
+  return /^[\w.:-]+$/.test(name)
+}
+
+function deny (message: string): NameDecision {
+  return { kind: 'denied', message }
+}

@@ -1,0 +1,81 @@
+/** Checks, before a member is added, that a certificate from etcd's CA will work in this cluster. */
+import { X509Certificate } from 'node:crypto'
+import { voters } from '../admission/rules/quorum.ts'
+import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
+import { connectPeerPorts, OTHER_CA } from '../etcd/peer-port.ts'
+import type { PeerAnswer } from '../etcd/peer-port.ts'
+import { chainsTo, formatName, validateCa, validateName } from '../pki/authority.ts'
+import { issue, MEMBER_PROFILE } from '../pki/certificates.ts'
+import type { CertifiedKey } from '../pki/certificates.ts'
+import { namesOfHost } from '../pki/leaf.ts'
+
+const PROBE_TIMEOUT_MS = 1_000
+/** Waiting joiners repeat their dry runs, and must not become a load on etcd. */
+const CACHE_TTL_MS = 5_000
+
+export interface IssuerCheckOptions {
+  /** The path of the CA certificate, for messages. */
+  readonly caFile: string
+  /** Returns the certificates, PEM, that this server presents to etcd's client and peer ports. */
+  readonly serverCerts: () => readonly string[]
+}
+
+/**
+ * Returns the cause and the fix if a joiner's certificate would not work; otherwise undefined.
+ * @param host the host of the joiner's peer URL, if known
+ */
+export type IssuerCheck = (
+  ca: CertifiedKey, view: ClusterView | undefined, host?: string
+) => Promise<string | undefined>
+
+/**
+ * Creates a check that validates the CA, then issues a throwaway member certificate and presents it to each voter.
+ * Only a handshake reveals what a voter trusts. A voter that does not respond is not an error here.
+ */
+export function createIssuerCheck ({ caFile, serverCerts }: IssuerCheckOptions): IssuerCheck {
+  let cached: { cert: string, untilMs: number, error: Promise<string | undefined> } | undefined
+  return async (ca, view, host) => {
+    const peers = view === undefined ? [] : voters(view).filter(({ peerUrls }) => peerUrls[0]?.startsWith('https:'))
+    if (peers.length === 0) return undefined
+    if (cached?.cert !== ca.cert || performance.now() > cached.untilMs) {
+      cached = { cert: ca.cert, untilMs: performance.now() + CACHE_TTL_MS, error: findError(ca, peers, serverCerts()) }
+    }
+    const error = await cached.error ?? (host === undefined ? undefined : validateName(ca.cert, host, '--peer-url'))
+    return error && `cannot issue a working member certificate from ${caFile} on the server: ${error}`
+  }
+}
+
+async function findError (
+  ca: CertifiedKey, peers: readonly ObservedMember[], serverCerts: readonly string[]
+): Promise<string | undefined> {
+  const error = validateCa(ca.cert, MEMBER_PROFILE.usages) ?? await probeVoters(ca, peers)
+  if (error !== undefined || serverCerts.some(cert => chainsTo(cert, ca.cert))) return error
+  return 'a joiner would reject this server\'s client certificates, and could not be promoted. ' +
+    'Append their issuer to that file, or set --etcd-peer-cert and --etcd-peer-key to a pair from that CA'
+}
+
+async function probeVoters (ca: CertifiedKey, peers: readonly ObservedMember[]): Promise<string | undefined> {
+  // An opaque peer port may belong to another cluster's etcd, so it counts only if no voter has identified itself.
+  const identified = peers.filter(({ peer }) => peer === 'member')
+  const targets = identified.length > 0 ? identified : peers.filter(({ peer }) => peer === 'opaque')
+  const peerPorts = connectPeerPorts({ ca: ca.cert, ...await issue(ca, { ...MEMBER_PROFILE, names: namesOfHost([]) }) })
+  try {
+    const errors = await Promise.all(targets.map(async ({ peerUrls: [url = ''] }) => {
+      return handshakeError(url, await peerPorts.get(url, '/version', PROBE_TIMEOUT_MS))
+    }))
+    return errors.find(error => error !== undefined)
+  } finally {
+    peerPorts.close()
+  }
+}
+
+function handshakeError (url: string, response: PeerAnswer): string | undefined {
+  if (response === 'opaque') {
+    return `the member at ${url} rejects it. Use a CA from that member's --peer-trusted-ca-file, and if it sets ` +
+      `--peer-cert-allowed-cn, allow ${MEMBER_PROFILE.commonName}; or give joiners their certificates with --cert-dir`
+  }
+  if (response?.distrust !== OTHER_CA || response.cert === undefined) return undefined
+  const issuer = formatName(new X509Certificate(response.cert).issuer)
+  return `a joiner would not trust the member at ${url}, whose certificate was issued by "${issuer}". ` +
+    'Append that CA to the file'
+}

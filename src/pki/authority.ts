@@ -1,0 +1,141 @@
+/**
+ * Inspects CA certificates, following Go's crypto/x509, which etcd uses. A bundle is a PEM file of trusted
+ * certificates; in the bundle of a CA that we sign with, the signing certificate comes first.
+ */
+import { X509Certificate } from 'node:crypto'
+import { isIP } from 'node:net'
+import { AsnConvert } from '@peculiar/asn1-schema'
+import * as asn1 from '@peculiar/asn1-x509'
+import { blockList, isIn, normalizeHost } from '../host.ts'
+import { decodePem } from './pem.ts'
+
+export type Usage = 'server' | 'client'
+
+/** Extended key usages (RFC 5280, 4.2.1.12). */
+export const USAGE_OIDS = { server: asn1.id_kp_serverAuth, client: asn1.id_kp_clientAuth } as const
+
+/** Longer than any real chain. Bounds the work on a hostile one, and ends cycles of cross-signed CAs. */
+const MAX_CHAIN_LENGTH = 10
+
+/** Parses the certificates in a PEM file, skipping invalid ones as Go's `AppendCertsFromPEM` does. */
+export function parseBundle (bundle: string): X509Certificate[] {
+  return decodePem(bundle, 'CERTIFICATE').flatMap(der => {
+    try {
+      return new X509Certificate(der)
+    } catch {
+      return []
+    }
+  })
+}
+
+/** Returns the first certificate of a PEM file, followed by as many of its issuers as the file contains. */
+function chainIn (bundle: string): X509Certificate[] {
+  const [first, ...rest] = parseBundle(bundle)
+  const chain: X509Certificate[] = []
+  for (let next = first; next !== undefined && chain.length < MAX_CHAIN_LENGTH;) {
+    const subject = next
+    chain.push(subject)
+    next = rest.find(issuer => !chain.includes(issuer) && isSignedBy(subject, issuer))
+  }
+  return chain
+}
+
+function isSignedBy (subject: X509Certificate, issuer: X509Certificate): boolean {
+  return subject.checkIssued(issuer) && subject.verify(issuer.publicKey)
+}
+
+/** Returns the intermediates, PEM, that a certificate of this CA must present to peers that trust only the root. */
+export function intermediatesOf (bundle: string): string {
+  return chainIn(bundle).filter(cert => !isSignedBy(cert, cert)).join('')
+}
+
+/**
+ * Reports whether signatures lead from a certificate to a bundle. Ignores validity periods and constraints.
+ * @param cert PEM, optionally followed by intermediates
+ */
+export function chainsTo (cert: string, bundle: string): boolean {
+  const anchors = parseBundle(bundle)
+  return chainIn(cert).some(link => anchors.some(anchor => link.raw.equals(anchor.raw) || isSignedBy(link, anchor)))
+}
+
+/** Returns a CA's subject key ID in hexadecimal, or undefined if it has none. */
+export function subjectKeyId (ca: X509Certificate): string | undefined {
+  const id = extensionOf(ca, asn1.id_ce_subjectKeyIdentifier, asn1.SubjectKeyIdentifier)
+  return id && Buffer.from(id.buffer).toString('hex')
+}
+
+/** Reports whether a certificate's extended key usage allows `usage`. Without the extension, all are allowed. */
+export function allowsUsage (cert: X509Certificate, usage: Usage): boolean {
+  const oids = cert.keyUsage as readonly string[] | undefined
+  return oids === undefined || oids.includes(USAGE_OIDS[usage]) || oids.includes(asn1.anyExtendedKeyUsage)
+}
+
+/**
+ * Checks that a CA can issue a valid certificate for these usages now.
+ * @returns the cause and the fix, naming the CA's subject; undefined if it can
+ */
+export function validateCa (bundle: string, usages: readonly Usage[]): string | undefined {
+  const ca = new X509Certificate(bundle)
+  const name = `the CA certificate "${formatName(ca.subject)}"`
+  if (Date.now() > Date.parse(ca.validTo)) return `${name} expired on ${ca.validTo}. Renew it`
+  if (Date.now() < Date.parse(ca.validFrom)) return `${name} is not valid before ${ca.validFrom}. Check the clock`
+  // Version 1 certificates have no extensions, and Go accepts them as CAs.
+  if (!ca.ca && extensionsOf(ca).length > 0) {
+    return `${name} may not sign certificates. Use one with CA:TRUE and the key usage keyCertSign`
+  }
+  const missing = usages.find(usage => !allowsUsage(ca, usage))
+  return missing && `${name} lacks the extended key usage ${missing}Auth. Reissue it with that usage`
+}
+
+/** Formats a certificate's subject or issuer on one line. Node reports an empty name as undefined. */
+export function formatName (name = ''): string {
+  return name.replaceAll('\n', ', ')
+}
+
+/**
+ * Returns a predicate for the DNS names and IP addresses that a CA's name constraints permit (RFC 5280, 4.2.1.10).
+ * A single forbidden name, such as `localhost`, invalidates the whole certificate.
+ */
+export function permittedBy (bundle: string): (name: string) => boolean {
+  const constraints = chainIn(bundle).flatMap(ca => {
+    return extensionOf(ca, asn1.id_ce_nameConstraints, asn1.NameConstraints) ?? []
+  })
+  return name => constraints.every(({ permittedSubtrees, excludedSubtrees }) => {
+    const permitted = matchSubtrees(normalizeHost(name), permittedSubtrees)
+    const excluded = matchSubtrees(normalizeHost(name), excludedSubtrees)
+    return (permitted.length === 0 || permitted.includes(true)) && !excluded.includes(true)
+  })
+}
+
+/**
+ * Checks that a CA's name constraints permit a host.
+ * @param option the flag that sets the host
+ * @returns the cause and the fix; undefined if the host is permitted
+ */
+export function validateName (bundle: string, host: string, option: string): string | undefined {
+  if (permittedBy(bundle)(host)) return undefined
+  return `the CA's name constraints do not permit ${host}. Choose a permitted name or address with ${option}`
+}
+
+/** Returns one result per subtree of the same type as `name`. Subtrees of other types do not constrain it. */
+function matchSubtrees (name: string, subtrees: readonly asn1.GeneralSubtree[] = []): boolean[] {
+  return [...subtrees].flatMap(({ base: { iPAddress: range, dNSName } }) => {
+    if (isIP(name) !== 0) {
+      return range === undefined ? [] : range.includes(':') === name.includes(':') && isIn(blockList([range]), name)
+    }
+    const domain = dNSName?.toLowerCase()
+    if (domain === undefined) return []
+    // A leading dot matches subdomains only.
+    return domain === '' || name === domain || name.endsWith(domain.startsWith('.') ? domain : `.${domain}`)
+  })
+}
+
+function extensionsOf (cert: X509Certificate): readonly asn1.Extension[] {
+  return AsnConvert.parse(cert.raw, asn1.Certificate).tbsCertificate.extensions ?? []
+}
+
+/** Parses one extension only. @peculiar/x509 parses them all, and throws on name types that it does not know. */
+function extensionOf<T> (cert: X509Certificate, oid: string, type: new () => T): T | undefined {
+  const extension = extensionsOf(cert).find(({ extnID }) => extnID === oid)
+  return extension && AsnConvert.parse(extension.extnValue, type)
+}

@@ -1,0 +1,66 @@
+/** TLS settings for the API server, and for connections to etcd and to the API. */
+import type { Server as HttpServer } from 'node:http'
+import { isIP } from 'node:net'
+import { checkServerIdentity, createSecureContext, DEFAULT_CIPHERS, Server } from 'node:tls'
+import type { SecureContext, TlsOptions } from 'node:tls'
+import { normalizeHost } from '../host.ts'
+import type { CertifiedKey } from './certificates.ts'
+
+/** The cipher suites that k0s allows: only ones with forward secrecy and authenticated encryption. */
+const CIPHERS = [
+  'TLS_AES_128_GCM_SHA256', 'TLS_AES_256_GCM_SHA384', 'TLS_CHACHA20_POLY1305_SHA256',
+  'ECDHE-ECDSA-AES128-GCM-SHA256', 'ECDHE-RSA-AES128-GCM-SHA256',
+  'ECDHE-ECDSA-AES256-GCM-SHA384', 'ECDHE-RSA-AES256-GCM-SHA384',
+  'ECDHE-ECDSA-CHACHA20-POLY1305', 'ECDHE-RSA-CHACHA20-POLY1305'
+].join(':')
+
+/** HTTP/1.1 only: held requests gain nothing from HTTP/2, and its attack surface is large. */
+export function serverTlsOptions ({ cert, key }: CertifiedKey): TlsOptions {
+  return { cert, key, minVersion: 'TLSv1.2', ciphers: CIPHERS, ALPNProtocols: ['http/1.1'] }
+}
+
+/**
+ * New connections get this certificate; open ones keep theirs.
+ * @throws Error when it is not a valid pair
+ */
+export function renewCertificate (server: HttpServer, pair: CertifiedKey): void {
+  if (server instanceof Server) server.setSecureContext(serverTlsOptions(pair))
+}
+
+/** PEM. Without `ca`, Node's built-in roots are trusted. */
+export interface ClientCredentials {
+  readonly ca?: string | Buffer | undefined
+  readonly cert?: string | Buffer | undefined
+  readonly key?: string | Buffer | undefined
+}
+
+/**
+ * Creates a client TLS context that trusts what Go's clients, such as etcdctl, trust.
+ * @throws Error if the certificate or key is invalid
+ */
+export function clientContext ({ ca, cert, key }: ClientCredentials): SecureContext {
+  return createSecureContext({
+    // To Go, every certificate in the bundle is a trust anchor. By default, OpenSSL requires a self-signed root.
+    allowPartialTrustChain: true,
+    // Go accepts RSA-1024 keys. So does OpenSSL at level 1, which was Node's default before version 24.
+    ciphers: `${DEFAULT_CIPHERS}:@SECLEVEL=1`,
+    ...ca === undefined ? {} : { ca },
+    ...cert === undefined || key === undefined ? {} : { cert, key }
+  })
+}
+
+/**
+ * Returns the connection options that verify a server's identity as Go does.
+ * @param host a name, or an address without brackets
+ */
+export function expectHost (host: string): { servername: string, checkServerIdentity: typeof checkServerIdentity } {
+  const name = normalizeHost(host)
+  return {
+    // An IP address may not be sent as the server name (RFC 6066, 3).
+    servername: isIP(name) === 0 ? name : '',
+    checkServerIdentity (_servername, cert) {
+      // Node would fall back to the common name, which Go ignores.
+      return checkServerIdentity(name, { ...cert, subject: { ...cert.subject, CN: '' } })
+    }
+  }
+}

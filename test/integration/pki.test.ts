@@ -1,0 +1,64 @@
+/** Handshakes with a real etcd under other tools' PKIs. test/long/pki.test.ts runs complete joins on the same table. */
+import t from 'tap'
+import { createIssuerCheck } from '../../src/diagnostics/issuer.ts'
+import { certificatesOf, readCredentials } from '../../src/etcd/credentials.ts'
+import { createEndpoint } from '../../src/etcd/endpoint.ts'
+import { connectPeerPorts } from '../../src/etcd/peer-port.ts'
+import { chainsTo } from '../../src/pki/authority.ts'
+import { issue, MEMBER_PROFILE, outdated } from '../../src/pki/certificates.ts'
+import { serverPki } from '../../src/pki/server-pki.ts'
+import type { Teardown } from '../support/etcd.ts'
+import { INVALID_SHAPES, startClusterWith, VALID_SHAPES } from '../support/pki-shapes.ts'
+import type { PkiShape } from '../support/pki-shapes.ts'
+import { temporaryDirectory } from '../support/server.ts'
+import { until } from '../support/until.ts'
+import { view, voter } from '../support/views.ts'
+
+const TIMEOUT_MS = 30_000
+t.jobs = 3
+
+async function attach (t: Teardown, shape: PkiShape) {
+  const { member, tls, pkiDir } = await startClusterWith(t, shape)
+  const { etcdCa, etcdCaFile: caFile } = await serverPki(await temporaryDirectory(t), pkiDir, { access: tls })
+  const credentials = await readCredentials(tls)
+  const cluster = view([voter('m1', { peerUrls: [member.peerUrl] })])
+  const check = async (host = '127.0.0.1', certs = certificatesOf(credentials)) =>
+    createIssuerCheck({ caFile, serverCerts: () => certs })(etcdCa!, cluster, host)
+  return { ...credentials, member, ca: etcdCa!, caFile, check }
+}
+
+for (const [name, shape] of Object.entries(VALID_SHAPES)) {
+  t.test(`works with ${name}`, async t => {
+    const { member, credentials, ca, check } = await attach(t, shape)
+    const endpoint = createEndpoint(member.clientUrl, credentials)
+    t.teardown(endpoint.close)
+    t.match(await endpoint.unary('Maintenance.Status', {}, { timeoutMs: TIMEOUT_MS }), { ok: true })
+    t.equal(await check(), undefined)
+    t.notMatch(ca.cert, 'PRIVATE KEY', 'the bundle is safe to send to joiners')
+
+    const names = ['127.0.0.1', '::1', 'localhost']
+    const leaf = await issue(ca, { ...MEMBER_PROFILE, names })
+    t.ok(chainsTo(leaf.cert, shape.trusted ?? shape.issuer.cert), 'OpenSSL accepts the chain')
+    t.equal(outdated(leaf, ca.cert, names), undefined)
+    const peerPorts = connectPeerPorts(leaf)
+    t.teardown(peerPorts.close)
+    t.match(await peerPorts.get(member.peerUrl, '/version', TIMEOUT_MS), { status: 200 }, 'etcd accepts the chain')
+  })
+}
+
+for (const [name, [shape, diagnosis]] of Object.entries(INVALID_SHAPES)) {
+  t.test(`diagnoses ${name}`, async t => {
+    const { caFile, check } = await attach(t, shape)
+    // A probe that times out on a busy machine is inconclusive.
+    const error = await until('the check fails', async () => check())
+    t.match(error, diagnosis)
+    t.match(error, caFile)
+  })
+}
+
+t.test('diagnoses a forbidden peer name, and a server that joiners would not trust', async t => {
+  const { check } = await attach(t, VALID_SHAPES['Vault intermediate with name constraints']!)
+  t.equal(await check('m2.example.com'), undefined)
+  for (const host of ['notexample.com', '192.0.2.1']) t.match(await check(host), `do not permit ${host}`)
+  t.match(await check('127.0.0.1', []), '--etcd-peer-cert')
+})

@@ -1,0 +1,158 @@
+/** PKIs in the shapes and directory layouts that other tools produce. None of Lockkeeper's PKI code builds them. */
+import 'reflect-metadata'
+import { createHash, KeyObject, webcrypto } from 'node:crypto'
+import { mkdir, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { AsnConvert } from '@peculiar/asn1-schema'
+import * as asn1 from '@peculiar/asn1-x509'
+import * as x509 from '@peculiar/x509'
+import { startCluster } from './etcd.ts'
+import type { Teardown } from './etcd.ts'
+import { temporaryDirectory } from './server.ts'
+
+const DAY_MS = 24 * 3_600_000
+const RSA = { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256', modulusLength: 2_048, publicExponent: Uint8Array.of(1, 0, 1) }
+const { serverAuth, clientAuth } = x509.ExtendedKeyUsage
+
+interface CertOptions {
+  readonly issuer?: TestCert
+  readonly algorithm?: typeof RSA | { name: string, namedCurve?: string }
+  readonly keyFormat?: 'pkcs1' | 'sec1' | 'pkcs8'
+  /** How the subject key ID is derived. The default is what Go uses since 1.25. */
+  readonly keyId?: 'sha256' | 'sha1' | 'none'
+  readonly validDays?: number
+  readonly extensions?: readonly x509.Extension[]
+}
+
+interface TestCert {
+  readonly cert: string
+  readonly key: string
+  readonly subject: x509.Name
+  readonly signingKey: webcrypto.CryptoKey
+}
+
+async function generate (commonName: string, options: CertOptions): Promise<TestCert> {
+  const { issuer, algorithm = { name: 'ECDSA', namedCurve: 'P-256' }, keyFormat = 'pkcs8', keyId = 'sha256' } = options
+  const keys = await webcrypto.subtle.generateKey(algorithm, true, ['sign', 'verify']) as webcrypto.CryptoKeyPair
+  const extensions = [...options.extensions ?? []]
+  if (keyId !== 'none') {
+    const spki = AsnConvert.parse(await webcrypto.subtle.exportKey('spki', keys.publicKey), asn1.SubjectPublicKeyInfo)
+    const digest = createHash(keyId).update(Buffer.from(spki.subjectPublicKey)).digest('hex')
+    extensions.push(new x509.SubjectKeyIdentifierExtension(digest.slice(0, 40)))
+  }
+  const subject = new x509.Name([{ O: ['Müller, Inc.'] }, { CN: [commonName] }])
+  const cert = await x509.X509CertificateGenerator.create({
+    subject,
+    issuer: issuer?.subject ?? subject,
+    publicKey: keys.publicKey,
+    signingKey: issuer?.signingKey ?? keys.privateKey,
+    notBefore: new Date(Date.now() - 10 * DAY_MS),
+    notAfter: new Date(Date.now() + (options.validDays ?? 900) * DAY_MS),
+    extensions
+  })
+  const key = KeyObject.from(keys.privateKey).export({ type: keyFormat, format: 'pem' }).toString()
+  return { cert: `${cert.toString('pem')}\n`, key, subject, signingKey: keys.privateKey }
+}
+
+async function newCa (name: string, { extensions = [], ...options }: CertOptions = {}): Promise<TestCert> {
+  const isCa = new x509.BasicConstraintsExtension(true, undefined, true)
+  const canSign = new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true)
+  return generate(name, { ...options, extensions: [isCa, canSign, ...extensions] })
+}
+
+/** Issues a certificate for an etcd member on loopback. */
+export async function newLeaf (issuer: TestCert): Promise<TestCert> {
+  const names = new x509.SubjectAlternativeNameExtension([{ type: 'ip', value: '127.0.0.1' }])
+  return generate('etcd', { issuer, extensions: [names, new x509.ExtendedKeyUsageExtension([serverAuth, clientAuth])] })
+}
+
+function permitOnly (...names: ReadonlyArray<Partial<asn1.GeneralName>>): x509.Extension {
+  const subtrees = names.map(name => new asn1.GeneralSubtree({ base: new asn1.GeneralName(name) }))
+  const constraints = new asn1.NameConstraints({ permittedSubtrees: new asn1.GeneralSubtrees(subtrees) })
+  return new x509.Extension(asn1.id_ce_nameConstraints, true, AsnConvert.serialize(constraints))
+}
+
+export interface PkiShape {
+  /** The content of `--pki-dir`, by relative path. */
+  readonly files: Readonly<Record<string, string>>
+  /** Issues the existing member's certificate. */
+  readonly issuer: TestCert
+  /** The existing member's CA bundle. Defaults to the issuer; otherwise the member presents the issuer as its chain. */
+  readonly trusted?: string
+  readonly etcdFlags?: readonly string[]
+}
+
+function inEtcdDir (issuer: TestCert, bundle = issuer.cert): PkiShape {
+  return { issuer, files: { 'etcd/ca.crt': bundle, 'etcd/ca.key': issuer.key } }
+}
+
+const root = await newCa('root')
+const intermediate = await newCa('intermediate', { issuer: root })
+const other = await newCa('other')
+const kubeadm = await newCa('etcd-ca', { algorithm: RSA, keyFormat: 'pkcs1' })
+const cfssl = await newCa('cfssl', { keyFormat: 'sec1', keyId: 'sha1' })
+const constrained = await newCa('vault', {
+  issuer: root, extensions: [permitOnly({ dNSName: 'example.com' }, { iPAddress: '127.0.0.0/8' })]
+})
+const p521 = await newCa('p521', { algorithm: { name: 'ECDSA', namedCurve: 'P-521' }, keyId: 'none' })
+
+/** PKIs under which a join must succeed. */
+export const VALID_SHAPES: Readonly<Record<string, PkiShape>> = {
+  'kubeadm built with Go 1.25': {
+    issuer: kubeadm, files: { ...inEtcdDir(kubeadm).files, 'ca.crt': other.cert, 'ca.key': other.key }
+  },
+  'kubeadm with an external cluster CA': {
+    issuer: kubeadm, files: { ...inEtcdDir(kubeadm).files, 'ca.crt': other.cert }
+  },
+  'cfssl': { issuer: cfssl, files: { 'ca.pem': cfssl.cert, 'ca-key.pem': cfssl.key } },
+  'cert-manager, with etcd trusting only the root': {
+    issuer: intermediate,
+    trusted: root.cert,
+    files: { 'ca.crt': root.cert, 'tls.crt': intermediate.cert, 'tls.key': intermediate.key }
+  },
+  'Vault pem_bundle, with the key first and no final newline':
+    inEtcdDir(intermediate, (intermediate.key + intermediate.cert + root.cert).trim()),
+  'Vault intermediate with name constraints': inEtcdDir(constrained),
+  'an intermediate without its root': inEtcdDir(intermediate),
+  'a rotation bundle with the signing CA last': {
+    ...inEtcdDir(root, other.cert + root.cert), issuer: other, trusted: other.cert + root.cert
+  },
+  'P-521 without a key ID, with comments and CRLF': inEtcdDir(p521, `# CA\n${p521.cert}`.replaceAll('\n', '\r\n')),
+  'Ed25519': inEtcdDir(await newCa('ed25519', { algorithm: { name: 'Ed25519' } })),
+  'RSA-1024': inEtcdDir(await newCa('legacy', { algorithm: { ...RSA, modulusLength: 1_024 } }))
+}
+
+const withSigner = (signer: TestCert): PkiShape => ({ ...inEtcdDir(signer), issuer: root })
+const serverOnly = await newCa('web', { extensions: [new x509.ExtendedKeyUsageExtension([serverAuth])] })
+
+/** PKIs under which a joiner's certificate would not work, with the expected diagnosis. */
+export const INVALID_SHAPES: Readonly<Record<string, readonly [PkiShape, RegExp]>> = {
+  'an expired CA': [withSigner(await newCa('old', { validDays: -1 })), /CN=old" expired/],
+  'a certificate that is not a CA': [withSigner(await newLeaf(root)), /CN=etcd" may not sign/],
+  'a CA restricted to servers': [withSigner(serverOnly), /CN=web" lacks .* clientAuth/],
+  'a CA that etcd does not trust': [withSigner(other), /the member at https:\S+ rejects it/],
+  'a bundle without the existing member\'s issuer': [withSigner(intermediate), /would not trust .*CN=root/],
+  '--peer-cert-allowed-cn': [
+    { ...inEtcdDir(root), etcdFlags: ['--peer-cert-allowed-cn=etcd'] }, /rejects it.*allow lockkeeper-member/
+  ]
+}
+
+/** Writes files, given by relative path, to a new temporary directory, and returns its path. */
+export async function writeTree (t: Teardown, files: Readonly<Record<string, string>>): Promise<string> {
+  const directory = await temporaryDirectory(t)
+  for (const [name, content] of Object.entries(files)) {
+    await mkdir(dirname(join(directory, name)), { recursive: true })
+    await writeFile(join(directory, name), content)
+  }
+  return directory
+}
+
+/** Writes a PKI to disk, and starts a one-member cluster that uses it. */
+export async function startClusterWith (t: Teardown, { files, issuer, trusted, etcdFlags = [] }: PkiShape) {
+  const leaf = await newLeaf(issuer)
+  const chain = trusted === undefined ? leaf.cert : leaf.cert + issuer.cert
+  const directory = await writeTree(t, { ca: trusted ?? issuer.cert, cert: chain, key: leaf.key })
+  const tls = { ca: join(directory, 'ca'), cert: join(directory, 'cert'), key: join(directory, 'key') }
+  const { first } = await startCluster(t, { tls, extraArgs: etcdFlags })
+  return { member: first, tls, pkiDir: await writeTree(t, files) }
+}

@@ -1,0 +1,118 @@
+/** POST /v1beta1/certificates: which requests are signed, and with which identity. */
+import 'reflect-metadata'
+import t from 'tap'
+import { webcrypto, X509Certificate } from 'node:crypto'
+import { PemConverter, Pkcs10CertificateRequestGenerator, SubjectAlternativeNameExtension } from '@peculiar/x509'
+import { memberIdFromHex } from '../../../src/admission/rules/types.ts'
+import { chainsTo } from '../../../src/pki/authority.ts'
+import { certifiedNames, createCa, issue, requestCertificate } from '../../../src/pki/certificates.ts'
+import { decodePem } from '../../../src/pki/pem.ts'
+import { memberBearer } from '../../../src/tokens/member-secret.ts'
+import { testApp } from '../../support/app.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { start } from '../../support/scripted-world.ts'
+import { policy } from '../../support/views.ts'
+
+const SECRET = 'a'.repeat(32)
+const VOTER_IP = '198.51.100.1'
+const API_IP = '198.51.100.9'
+const ca = await createCa('etcd-ca')
+const tls = await issue(ca, { commonName: 'lockkeeper', names: [API_IP, 'api.example'], usages: ['server'] })
+
+interface Scenario {
+  /** The joiner listens at its peer URL and passes the reachability challenge. */
+  readonly isListening?: boolean
+  /** Applies to signing only, as if it was set after the join. */
+  readonly peerCidr?: readonly string[]
+}
+
+/** Admits a joiner to a cluster whose voter is m1.example. */
+async function admit (t: Teardown, peerAddress: string, { isListening = false, peerCidr = [] }: Scenario = {}) {
+  const overrides = { tls, policy: { ...policy, peerCidr } }
+  const { app, world, authorize } = await testApp(t, { readEtcdCa: async () => ca }, overrides)
+  world.hosts.set('m1.example', VOTER_IP).set('alias.example', VOTER_IP).set('a.example', '198.51.100.2')
+  if (isListening) world.joiners.set(peerAddress, 'challenge')
+  const token = await authorize()
+  const joined = await app.inject({
+    method: 'POST',
+    url: '/v1beta1/etcd/members',
+    headers: { ...token, prefer: 'wait=30' },
+    payload: { node: 'a', peerAddress, memberSecret: SECRET, challenge: world.joiners.get(peerAddress) }
+  })
+  const { memberId } = joined.json<{ memberId: string }>()
+  async function post (request: string, headers = { authorization: `Bearer ${memberBearer(memberId, SECRET)}` }) {
+    const response = await app.inject({ method: 'POST', url: '/v1beta1/certificates', headers, payload: { request } })
+    return { ...response.json<{ certificate: string, ca: string, reason?: string }>(), status: response.statusCode }
+  }
+  const sign = async (...names: string[]) => post((await requestCertificate(names)).request)
+  return { world, memberId, token, post, sign }
+}
+
+async function rsaRequest (modulusLength: number, ip = '127.0.0.1'): Promise<string> {
+  const signingAlgorithm = { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256' }
+  const parameters = { ...signingAlgorithm, modulusLength, publicExponent: Uint8Array.of(1, 0, 1) }
+  const keys = await webcrypto.subtle.generateKey(parameters, true, ['sign', 'verify'])
+  const extensions = [new SubjectAlternativeNameExtension([{ type: 'ip', value: ip }])]
+  return (await Pkcs10CertificateRequestGenerator.create({ keys, signingAlgorithm, extensions })).toString('pem')
+}
+
+t.test('a certificate carries the member\'s own names, and none of another host', async t => {
+  const { sign, post, token } = await admit(t, 'https://a.example:2380')
+  const own = ['a.example', '198.51.100.2', '203.0.113.7', 'localhost', '127.0.0.1', '::1']
+  const signed = await sign(...own, 'm1.example', VOTER_IP, API_IP, 'lb.example', '*.localhost', '169.254.169.254')
+  t.same(certifiedNames(signed.certificate), own)
+  t.equal(signed.ca, ca.cert)
+  t.ok(chainsTo(signed.certificate, ca.cert))
+  const mapped = await post(await rsaRequest(2_048, '::ffff:c633:6401'))
+  t.same(certifiedNames(mapped.certificate), ['a.example'], 'the voter\'s IPv4-mapped address is dropped')
+  t.match(await post('', token), { status: 403 }, 'a token is not a membership')
+})
+
+t.test('the joiner cannot choose the common name, which is its etcd user name', async t => {
+  const { sign } = await admit(t, 'https://root:2380')
+  t.equal(new X509Certificate((await sign('root')).certificate).subject, 'CN=lockkeeper-member')
+})
+
+t.test('another port on another host yields no certificate', async t => {
+  for (const host of [VOTER_IP, `[::ffff:${VOTER_IP}]`, 'M1.example.', 'alias.example', 'api.example']) {
+    const { sign } = await admit(t, `https://${host}:1`)
+    t.match(await sign('localhost'), { status: 403, reason: 'CertificateDenied' }, host)
+  }
+})
+
+t.test('a joiner that passed the challenge may share a host with another member', async t => {
+  const { sign } = await admit(t, `https://${VOTER_IP}:2382`, { isListening: true })
+  t.same(certifiedNames((await sign(API_IP)).certificate), [VOTER_IP])
+})
+
+t.test('a voter can renew its certificate on a host that it shares with a server', async t => {
+  const { world, memberId, sign } = await admit(t, `https://${API_IP}:2380`)
+  start(world, memberIdFromHex(memberId)!, 'a')
+  while (!world.steps.some(step => step.startsWith('voter'))) await world.clock.advance(100)
+  t.same(certifiedNames((await sign(API_IP)).certificate), [API_IP])
+})
+
+t.test('addresses outside --peer-cidr are not signed', async t => {
+  const peerCidr = ['198.51.100.0/24']
+  const inside = await admit(t, 'https://198.51.100.2:2380', { peerCidr })
+  const { certificate } = await inside.sign('203.0.113.7', '127.0.0.1')
+  t.same(certifiedNames(certificate), ['198.51.100.2', '127.0.0.1'])
+  const outside = await admit(t, 'https://203.0.113.7:2380', { peerCidr })
+  t.match(await outside.sign('localhost'), { reason: 'CertificateDenied' })
+})
+
+t.test('weak, forged and malformed requests get a 400', async t => {
+  const { post } = await admit(t, 'https://a.example:2380')
+  const forged = decodePem((await requestCertificate(['a.example'])).request, 'CERTIFICATE REQUEST')[0]!
+  forged.write('b', forged.indexOf('a.example'))
+  const wrap = (content: Buffer): string => PemConverter.encode(new Uint8Array(content), 'CERTIFICATE REQUEST')
+  const backtracking = `-----BEGIN A-----\n${' a: b\n'.repeat(60)}`
+  for (const [name, request] of Object.entries({
+    'RSA-512': await rsaRequest(512),
+    'RSA-1024': await rsaRequest(1_024),
+    'modified after signing': wrap(forged),
+    'a certificate': ca.cert,
+    'PEM headers that cause exponential backtracking': backtracking,
+    'the same headers, encoded within a valid block': wrap(Buffer.from(backtracking))
+  })) t.match(await post(request), { status: 400, reason: 'BadRequest' }, name)
+})
