@@ -1,4 +1,5 @@
 import stylistic from '@stylistic/eslint-plugin'
+import regexp from 'eslint-plugin-regexp'
 import tseslint from 'typescript-eslint'
 
 export default tseslint.config(
@@ -34,6 +35,12 @@ export default tseslint.config(
     // A function fits on a screen.
     files: ['src/**/*.ts', 'routes/**/*.ts'],
     rules: { 'max-lines-per-function': ['error', { max: 60, skipBlankLines: true, skipComments: true }] }
+  },
+  {
+    // Regular expressions run on untrusted input, on the only thread, so they must match in linear time.
+    files: ['src/**/*.ts', 'routes/**/*.ts'],
+    plugins: { regexp },
+    rules: { 'regexp/no-super-linear-backtracking': 'error', 'regexp/no-super-linear-move': 'error' }
   },
   {
     files: ['**/*.ts'],

@@ -16,7 +16,7 @@ export function parseDuration (text: string): ParsedDuration {
     return { ok: false, why: `${JSON.stringify(text)} ${problem}: write for example 500ms, 90s, 5m or 1h30m` }
   }
   let ms = 0
-  for (const [, count = '', unit = ''] of text.matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h)/g)) {
+  for (const [, count = '', unit = ''] of text.matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h)/gy)) {
     ms += Number(count) * (UNITS_MS[unit] ?? 0)
   }
   if (ms > MAX_MS) return { ok: false, why: `${text} is too long` }

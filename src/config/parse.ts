@@ -65,7 +65,7 @@ export const listenAddress: Parse<ListenAddress> = text => {
 export const httpsUrl: Parse<string> = text => {
   const url = URL.canParse(text) ? new URL(text) : undefined
   const isSound = url?.protocol === 'https:' && url.username === '' && url.search === '' && url.hash === ''
-  return isSound ? text.replace(/\/+$/, '') : invalid('It must be an https URL such as https://join.example:9443.')
+  return isSound ? text.replace(/(?<!\/)\/+$/, '') : invalid('It must be an https URL such as https://join.example:9443.')
 }
 
 export const peerUrl: Parse<string> = text => {

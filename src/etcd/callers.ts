@@ -21,6 +21,8 @@ const MEMBER_REQUEST = /^(\x16|(GET|POST) \/raft)/
 /** What etcd logs when it rejects one, for a certificate of another CA or for another cluster ID (3.4 to 3.7). */
 const REJECTED_MEMBER =
   /"msg":"(?:rejected connection|request cluster ID mismatch).*"remote-(?:addr|peer-server-name)":"(.+?)(?::\d+)?"/
+/** Bounds matching time. The line quotes text that the rejected peer controls. */
+const MAX_LINE_LENGTH = 2_000
 
 /** Finds such members in the log of a running etcd. */
 export function watchForCallers (): { readonly look: (line: string) => void, readonly found: Promise<string> } {
@@ -29,7 +31,7 @@ export function watchForCallers (): { readonly look: (line: string) => void, rea
   let heard: Array<{ readonly from: string, readonly atMs: number }> = []
   return {
     look (line) {
-      const from = REJECTED_MEMBER.exec(line)?.[1]
+      const from = REJECTED_MEMBER.exec(line.slice(0, MAX_LINE_LENGTH))?.[1]
       if (from === undefined || isLoopback(from)) return
       const nowMs = performance.now()
       heard = [...heard.filter(({ atMs }) => nowMs - atMs < CALLS_WITHIN_MS), { from, atMs: nowMs }]

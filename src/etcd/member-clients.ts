@@ -105,7 +105,7 @@ function createPool (configured: ClusterClient, initial: EtcdCredentials): Pool 
   const byUrl = new Map<string, Endpoint>()
   return {
     at (url) {
-      if (!scheme.test(url)) return undefined
+      if (!scheme.test(url) || !URL.canParse(url)) return undefined
       let endpoint = configured.endpoints.find(candidate => candidate.url === url) ?? byUrl.get(url)
       if (endpoint === undefined) {
         endpoint = createEndpoint(url, credentials)

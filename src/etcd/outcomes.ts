@@ -52,21 +52,23 @@ const MESSAGES: ReadonlyMap<string, FailureKind> = new Map<string, FailureKind>(
  * @param details the status text, without gRPC's own "14 UNAVAILABLE:" before it
  */
 export function failureOf (code: number, details: string): Failure {
-  return { kind: kindOf(code, details), message: plainWords(details) }
+  return { kind: kindOf(code, details), message: plainWords(details.slice(0, MAX_DETAILS_LENGTH)) }
 }
 
-const NO_CONNECTION =
-  /^No connection established\. Last error: (?:Error: )?(.*?)\.?\s*(?:\([^()]*Z\))?\.? Resolution note:/s
+/** The status text is untrusted: it comes from any server at a URL that a member advertises. */
+const MAX_DETAILS_LENGTH = 2_000
+const NO_CONNECTION = /^No connection established\. Last error: (?:Error: )?(.*?)\.? Resolution note:/s
+const TIMESTAMP = /\([^()]*Z\)$/
 
 /** The messages of grpc-js 1.14 are long, and do not say what to do. */
 function plainWords (details: string): string {
-  if (/alert (certificate required|bad certificate)/.test(details)) {
+  if (/alert (certificate required|bad certificate|unknown ca)/.test(details)) {
     return 'etcd wants a client certificate that it trusts (--etcd-cert, --etcd-key)'
   }
   if (/unable to (verify|get)|self-signed/.test(details)) {
-    return 'etcd\'s certificate is not from the given CA (--etcd-ca)'
+    return 'cannot verify etcd\'s certificate: add its issuer, and any intermediate CA, to --etcd-ca'
   }
-  const lastError = NO_CONNECTION.exec(details)?.[1]
+  const lastError = NO_CONNECTION.exec(details)?.[1]?.replace(TIMESTAMP, '').trim().replace(/\.$/, '')
   if (lastError === 'Failed to connect') return 'no connection: check whether etcd uses https, not http'
   if (lastError !== undefined) return `no connection: ${lastError}`
   const seconds = /^Deadline exceeded after ([\d.]+)s/.exec(details)?.[1]

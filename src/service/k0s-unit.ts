@@ -16,7 +16,7 @@ const COMMAND = /^(ExecStart=\S.*?["\s]controller"?)(?=\s|$)/m
  * @returns the unit with the flag; undefined when another place sets the command
  */
 export function withoutJoinApi (unit: string, whole: string): string | undefined {
-  if (/^[^#\n]*--disable-components[= ]\S*control-api/m.test(whole)) return unit
+  if (/^(?:(?!#).)*--disable-components[= ]\S*control-api/m.test(whole)) return unit
   const commands = whole.match(/^ExecStart=\S/gm) ?? []
   if (commands.length !== 1 || !COMMAND.test(unit)) return undefined
   return unit.replace(COMMAND, (_line, command: string) => `${NOTE}${command} ${FLAG}`)

@@ -1,0 +1,196 @@
+/**
+ * Fuzzes the parsers of input from clients, peers and etcd. Each must return, without throwing. The seed is fixed;
+ * set FUZZ_SEED and FUZZ_RUNS to explore further.
+ */
+import t from 'tap'
+import fc from 'fast-check'
+import { gunzipSync, gzipSync } from 'node:zlib'
+import { canonicalPeerUrl, whyBadNode } from '../../src/admission/rules/peer-url.ts'
+import { keepView } from '../../src/admission/view.ts'
+import { parseDuration } from '../../src/duration.ts'
+import { watchForCallers } from '../../src/etcd/callers.ts'
+import { connectionReader } from '../../src/etcd/connections.ts'
+import { failureOf } from '../../src/etcd/outcomes.ts'
+import { membersAt } from '../../src/etcd/peer-port.ts'
+import type { PeerPorts } from '../../src/etcd/peer-port.ts'
+import { settingsReader } from '../../src/etcd/settings.ts'
+import { parseVersion } from '../../src/etcd/version.ts'
+import { connectEtcd } from '../../src/etcd/world.ts'
+import { hostOf } from '../../src/host.ts'
+import { preferredWaitS } from '../../src/http/prefer.ts'
+import { retryAfterMs } from '../../src/joiner/server-client.ts'
+import { LOG_OPTIONS } from '../../src/log.ts'
+import { sections } from '../../src/page/sections.ts'
+import { chainsTo } from '../../src/pki/authority.ts'
+import { certify, createCa, MEMBER_PROFILE, requestCertificate } from '../../src/pki/certificates.ts'
+import { parseCsr } from '../../src/pki/csr.ts'
+import { decodePem } from '../../src/pki/pem.ts'
+import { reportAdmission, reportJoins, reportMembers } from '../../src/report.ts'
+import { readSecret } from '../../src/tokens/bootstrap-secret.ts'
+import { createEtcdTokenStore } from '../../src/tokens/etcd-store.ts'
+import { decodeJoinToken, encodeJoinToken } from '../../src/tokens/join-token.ts'
+import { parseToken } from '../../src/tokens/token.ts'
+import { testApp } from '../support/app.ts'
+import { scriptedWorld } from '../support/scripted-world.ts'
+import { policy, voter } from '../support/views.ts'
+
+const RUNS = { seed: Number(process.env['FUZZ_SEED'] ?? 1), numRuns: Number(process.env['FUZZ_RUNS'] ?? 150) }
+const BEARER = 'abcdef.0123456789abcdef'
+const DATE = '2030-01-01T00:00:00Z'
+const ca = await createCa('etcd-ca')
+const { request: csr } = await requestCertificate(['m2.example', '192.0.2.2'])
+const joinToken = encodeJoinToken({ server: 'https://192.0.2.1:9443', ca: ca.cert, bearer: BEARER })
+
+async function fuzz<T> (inputs: fc.Arbitrary<T>, parse: (input: T) => unknown, ...examples: T[]): Promise<void> {
+  const property = fc.asyncProperty(inputs, async input => { await parse(input) })
+  await fc.assert(property, { ...RUNS, examples: examples.map((example): [T] => [example]) })
+}
+
+/** Repeats or deletes a slice of a valid input, then inserts noise: the pattern that provokes backtracking. */
+function pumped (valid: string): fc.Arbitrary<string> {
+  const counts = fc.constantFrom(0, 1, 60, 1_000)
+  const edits = fc.tuple(fc.nat(valid.length), fc.nat(12), counts, fc.string({ unit: 'binary-ascii' }))
+  return edits.map(([start, length, count, noise]) => {
+    const end = start + length
+    return valid.slice(0, start) + valid.slice(start, end).repeat(count) + noise + valid.slice(end)
+  })
+}
+
+/** Overwrites some bytes of the DER within a PEM block. */
+function corrupted (pem: string, label: string): fc.Arbitrary<string> {
+  return fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 3 }).map(edits => {
+    const der = decodePem(pem, label)[0]!
+    for (const [offset, byte] of edits) der[offset % der.length] = byte
+    return `-----BEGIN ${label}-----\n${der.toString('base64')}\n-----END ${label}-----\n`
+  })
+}
+
+/** Serializes a valid object with one field removed or replaced. */
+function mutated (valid: object): fc.Arbitrary<string> {
+  const value = fc.oneof(fc.jsonValue({ maxDepth: 1 }), fc.string(), fc.constantFrom(undefined, { toString: 1 }))
+  return fc.tuple(fc.constantFrom(...Object.keys(valid)), value)
+    .map(([field, replacement]) => JSON.stringify({ ...valid, [field]: replacement }))
+}
+
+function peerResponding (text: string): PeerPorts {
+  const get = async () => ({ status: 200, text, clusterId: '1', date: '', cert: undefined, distrust: undefined })
+  return { get, post: get, renew: () => undefined, close: () => undefined }
+}
+
+const TEXT_PARSERS: Readonly<Record<string, readonly [valid: string, parse: (text: string) => unknown]>> = {
+  'certificate requests': [csr.replace('\n', '\n a: b\n'), parseCsr],
+  'certificates': [ca.cert, text => chainsTo(text, text)],
+  'peer URLs': ['https://xn--mller-kva.example:2380', text => canonicalPeerUrl(text).ok && hostOf(text)],
+  'node names': ['m2', whyBadNode],
+  'Prefer headers': ['respond-async, wait = "10" ; a=b', preferredWaitS],
+  'Retry-After headers': ['Tue, 01 Jan 2030 00:00:00 GMT', retryAfterMs],
+  'durations': ['1h30.5m', parseDuration],
+  'bearer tokens': [BEARER, parseToken],
+  'join tokens': [joinToken, decodeJoinToken],
+  'kubeconfigs in join tokens': [
+    gunzipSync(Buffer.from(joinToken, 'base64')).toString(), text => decodeJoinToken(gzipSync(text).toString('base64'))
+  ],
+  'Kubernetes token expirations': [DATE, expiration => readSecret({
+    name: 'bootstrap-token-abcdef',
+    createdAt: DATE,
+    data: { 'token-id': 'abcdef', 'token-secret': '0123456789abcdef', expiration }
+  })],
+  'etcd versions': ['3.6.0-rc.1', parseVersion],
+  'gRPC status texts': [
+    `No connection established. Last error: Error: refused (${DATE}). Resolution note: `, text => failureOf(14, text)
+  ],
+  'etcd metrics': [
+    'etcd_network_active_peers{Local="a",Remote="b"} 0\n', async text => connectionReader(peerResponding(text))('', 1)
+  ],
+  'etcd command lines': [
+    '{"cmdline":["etcd","--election-timeout=1000"]}', async text => settingsReader(peerResponding(text), () => '')(1)
+  ],
+  'etcd log lines': ['{"msg":"rejected connection","remote-addr":"192.0.2.2:1"}', watchForCallers().look],
+  'text for our own log': [`{"url":"/${BEARER}/H4sIAAAA"}`, LOG_OPTIONS.hooks.streamWrite]
+}
+
+t.test('text parsers survive mutated input', async t => {
+  for (const [name, [valid, parse]] of Object.entries(TEXT_PARSERS)) await t.resolves(fuzz(pumped(valid), parse), name)
+})
+
+t.test('DER parsers survive corrupted input', async t => {
+  await t.resolves(fuzz(corrupted(csr, 'CERTIFICATE REQUEST'), async text => {
+    const parsed = await parseCsr(text)
+    if (parsed.ok) await certify(ca, parsed.publicKey, { ...MEMBER_PROFILE, names: parsed.names })
+  }))
+  await t.resolves(fuzz(corrupted(ca.cert, 'CERTIFICATE'), text => [chainsTo(text, ca.cert), chainsTo(ca.cert, text)]))
+})
+
+t.test('a peer\'s member list is either well-formed or ignored', async t => {
+  const lists = mutated({ id: 1, peerURLs: ['a'], clientURLs: ['b'], isLearner: true }).map(member => `[${member}]`)
+  await t.resolves(fuzz(fc.oneof(lists, fc.json()), async text => {
+    const list = await membersAt(peerResponding(text), '', 1)
+    list?.members.map(({ id, peerURLs }) => [BigInt(id), peerURLs.map(url => url.trim())])
+  }))
+})
+
+t.test('probing survives malformed URLs in the member list', async t => {
+  const etcd = connectEtcd({ endpoints: ['http://127.0.0.1:1'], credentials: {}, peerCredentials: {} })
+  t.teardown(etcd.close)
+  const urls = ['https://[', 'https://:2379', 'http://', 'https://xn--a:1', 'https://%ff@127.0.0.1:1', 'unix://a:1']
+  for (const url of urls) {
+    const members = [voter('m2', { peerUrls: [url], clientUrls: [url] })]
+    await t.resolves(etcd.prober.probe({ clusterId: '1', members }, 100), url)
+  }
+})
+
+t.test('a malformed request body never causes a 500', async t => {
+  const { app, authorize } = await testApp(t)
+  const joinBody = { node: 'a', peerAddress: 'https://a.example:2380', dataLost: 'a', challenge: 'c', waiting: true }
+  for (const [url, role, body] of [
+    ['/v1beta1/etcd/members?dryRun=true', 'controller', joinBody],
+    ['/v1beta1/tokens', 'admin', { role: 'viewer', ttl: '1h', uses: 1, node: 'a', caKeys: false, description: '' }]
+  ] as const) {
+    const headers = { ...await authorize({ role, ttlMs: undefined }), 'content-type': 'application/json' }
+    await t.resolves(fuzz(fc.oneof(mutated(body), pumped(JSON.stringify(body))), async payload => {
+      const { statusCode } = await app.inject({ method: 'POST', url, headers, payload })
+      if (![200, 201, 400, 403, 413].includes(statusCode)) throw new Error(`status ${statusCode}`)
+    }, JSON.stringify({ ...body, peerAddress: 'https://xn--a:2380' })), url)
+  }
+})
+
+const JOINER = { node: 'a', peerAddress: 'https://a.example:2380', tokenId: 'abcdef' }
+const TIMES = { askedAt: DATE, addedAt: DATE, promotedAt: DATE, tookMs: 1 }
+const RECORDS: Readonly<Record<string, object>> = {
+  'slot': { ...JOINER, memberId: '10', replica: 'r', since: DATE, why: 'w' },
+  'newcomer': JOINER,
+  'line/a': { ...JOINER, replica: 'r', since: DATE },
+  'unreachable/a': JOINER,
+  'pause': { who: 'w', why: 'w', since: DATE },
+  'replicas/r': { id: 'r', address: 'https://r.example', version: '1', caFingerprint: 'f' },
+  'joins/a': { ...JOINER, ...TIMES, memberId: '10', origin: 'request', replaces: '9' },
+  'tokens/abcdef': {
+    id: 'abcdef', hash: 'h', role: 'admin', usedBy: [], caKeySeal: 's', createdAt: DATE, expiresAt: DATE
+  }
+}
+
+/** Stores a value in etcd, reads and renders everything twice, and returns the warnings. */
+async function readBack (key: string, value: string): Promise<readonly object[]> {
+  const world = scriptedWorld([voter('m1')])
+  await world.store.txn({ compare: [], success: [{ op: 'put', key, value }] }, { timeoutMs: 1_000 })
+  const views = keepView(world)
+  const tokens = createEtcdTokenStore(world.store, world.clock, world.journal, ca.key)
+  for (let pass = 0; pass < 2; pass++) {
+    const view = (await views.fresh())!
+    JSON.stringify([reportMembers(view), reportAdmission(view, policy), reportJoins(view), await tokens.list()])
+    sections(view, policy)
+  }
+  tokens.close()
+  await views.close()
+  return world.warnings
+}
+
+for (const [key, record] of Object.entries(RECORDS)) {
+  t.test(`a malformed ${key} record causes one warning and no failure`, async t => {
+    const valid = JSON.stringify(record)
+    t.same(await readBack(key, valid), [])
+    t.same(await readBack(key, '{}'), [{ key }])
+    const deeplyNested = valid.replace('{', `{"extra":${'['.repeat(50_000)}${']'.repeat(50_000)},`)
+    await t.resolves(fuzz(mutated(record), async value => readBack(key, value), deeplyNested))
+  })
+}
