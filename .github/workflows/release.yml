@@ -1,4 +1,7 @@
 # A tag such as v0.2.0 makes a release, when all tests pass: executables, npm package and image.
+#
+# Build jobs run dependency code, so they get a read-only token. Publish jobs hold the write permissions, so they never
+# check out, install or build. test/unit/release-workflow.test.ts enforces this.
 name: Release
 on:
   push: { tags: ["v*"] }
@@ -8,40 +11,39 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
-  publish:
+  build:
     needs: test
     runs-on: ubuntu-24.04
-    permissions: { contents: write, id-token: write, attestations: write }
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
-        with: { node-version: 24, registry-url: "https://registry.npmjs.org" }
+        with: { node-version: 24, package-manager-cache: false }
       - name: The tag is the version, and the changelog has it
         run: |
           version=$(node --print 'require("./package.json").version')
           test "v$version" = "$GITHUB_REF_NAME"
-          awk -v heading="## $version" '/^## / { on = index($0, heading) == 1; next } on' CHANGELOG.md > "$RUNNER_TEMP/notes.md"
-          test -s "$RUNNER_TEMP/notes.md"
+          awk -v heading="## $version" '/^## / { on = index($0, heading) == 1; next } on' CHANGELOG.md > notes.md
+          test -s notes.md
       - run: npm ci
       - run: npm run executable
       - run: npm run bundle
-      - uses: actions/attest-build-provenance@e8998f949152b193b063cb0ec769d69d929409be # v2.4.0
-        with: { subject-path: "release/lockkeeper*" }
-      # npm knows this workflow as a trusted publisher, so there is no token to lose.
-      - name: Publish the npm package
+      - name: Pack the npm package
         run: |
-          npm install --global npm@11
           npm pkg set "repository=github:$GITHUB_REPOSITORY"
-          npm publish --provenance --access=public
-      - name: Publish the executables
-        env: { GH_TOKEN: "${{ github.token }}" }
-        run: gh release create "$GITHUB_REF_NAME" release/* --notes-file "$RUNNER_TEMP/notes.md"
+          npm pack
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        with:
+          name: release
+          if-no-files-found: error
+          path: |
+            release/
+            lockkeeper-*.tgz
+            notes.md
 
-  image:
-    needs: publish
+  build-image:
+    needs: test
     runs-on: ${{ matrix.runner }}
-    permissions: { contents: read, packages: write }
     strategy:
       matrix:
         include:
@@ -50,24 +52,52 @@ jobs:
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
-      - name: Build and push
-        env: { GH_TOKEN: "${{ github.token }}" }
+      - name: Build the image
+        env: { ARCHITECTURE: "${{ matrix.architecture }}" }
         run: |
-          image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}-${{ matrix.architecture }}
-          echo "$GH_TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
-          docker build --tag "$image" .
-          docker push "$image"
+          docker build --tag "lockkeeper:$ARCHITECTURE" .
+          docker save --output image.tar "lockkeeper:$ARCHITECTURE"
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        with: { name: "image-${{ matrix.architecture }}", path: image.tar, if-no-files-found: error }
 
-  # One name for both architectures.
-  images:
-    needs: image
+  publish:
+    needs: [build, build-image]
+    runs-on: ubuntu-24.04
+    permissions: { contents: write, id-token: write, attestations: write }
+    steps:
+      # Trusted publishing needs npm 11.5.1, which Node bundles from 24.5.
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with: { node-version: ^24.5, registry-url: "https://registry.npmjs.org", package-manager-cache: false }
+      # Use a subdirectory: in the working directory, npm and gh would read configuration planted in the artifact.
+      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+        with: { name: release, path: artifacts }
+      - uses: actions/attest-build-provenance@e8998f949152b193b063cb0ec769d69d929409be # v2.4.0
+        with: { subject-path: "artifacts/release/lockkeeper*" }
+      # npm knows this workflow as a trusted publisher, so there is no token to lose.
+      - name: Publish the npm package
+        run: >-
+          npm publish --ignore-scripts --provenance --access=public --registry=https://registry.npmjs.org
+          "./artifacts/lockkeeper-${GITHUB_REF_NAME#v}.tgz"
+      - name: Publish the executables
+        env: { GH_TOKEN: "${{ github.token }}" }
+        run: gh release create "$GITHUB_REF_NAME" artifacts/release/* --repo "$GITHUB_REPOSITORY" --notes-file artifacts/notes.md
+
+  publish-image:
+    needs: publish
     runs-on: ubuntu-24.04
     permissions: { packages: write }
     steps:
-      - name: Publish the image
+      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+        with: { pattern: image-*, path: artifacts }
+      - name: Publish the multi-architecture image
         env: { GH_TOKEN: "${{ github.token }}" }
         run: |
           image=ghcr.io/${GITHUB_REPOSITORY,,}
           version=${GITHUB_REF_NAME#v}
           echo "$GH_TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
+          for architecture in amd64 arm64; do
+            docker load --input "artifacts/image-$architecture/image.tar"
+            docker tag "lockkeeper:$architecture" "$image:$version-$architecture"
+            docker push "$image:$version-$architecture"
+          done
           docker buildx imagetools create --tag "$image:$version" --tag "$image:latest" "$image:$version-amd64" "$image:$version-arm64"
