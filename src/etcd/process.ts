@@ -4,9 +4,11 @@
  */
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { createInterface } from 'node:readline'
+import { closeSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
+import { followSpool, openSpool } from './log-spool.ts'
 
 export interface EtcdProcess {
   readonly pid: number
@@ -56,9 +58,12 @@ export async function spawnEtcd ({ binary, args, pidFile, onLine }: EtcdSpawn): 
   const env = etcdEnvironment()
   const hasSetpriv = spawnSync('setpriv', ['--version'], { env, stdio: 'ignore' }).status === 0
   const [file, ...rest] = hasSetpriv ? ['setpriv', '--pdeathsig', 'TERM', '--', binary, ...args] : [binary, ...args]
-  const child = spawn(file, rest, { env, stdio: ['ignore', 'pipe', 'pipe'], detached: true })
+  // Prefer tmpfs: etcd must be able to report that its disk is full.
+  const spool = openSpool(['/dev/shm', tmpdir(), dirname(pidFile)])
+  const child = spawn(file, rest, { env, stdio: ['ignore', spool, spool], detached: true })
   const { pid } = child
   if (pid === undefined) {
+    closeSync(spool)
     await once(child, 'spawn') // Throws the reason.
     throw new Error(`cannot start ${binary}`)
   }
@@ -70,17 +75,14 @@ export async function spawnEtcd ({ binary, args, pidFile, onLine }: EtcdSpawn): 
   }
 
   const lastLines: string[] = []
-  const read = Promise.all([child.stdout, child.stderr].map(async input => {
-    const lines = createInterface({ input, crlfDelay: Infinity })
-    lines.on('line', line => {
-      lastLines.push(line)
-      if (lastLines.length > LAST_LINES) lastLines.shift()
-      onLine(line)
-    })
-    return once(lines, 'close')
-  }))
-  const ended = once(child, 'exit').then(async ([code, signal]): Promise<EtcdEnd> => {
-    await read
+  const exited = once(child, 'exit')
+  const drained = followSpool(spool, exited, line => {
+    lastLines.push(line)
+    if (lastLines.length > LAST_LINES) lastLines.shift()
+    onLine(line)
+  })
+  const ended = exited.then(async ([code, signal]): Promise<EtcdEnd> => {
+    await drained
     rmSync(pidFile, { force: true })
     return { code: code as EtcdEnd['code'], signal: signal as EtcdEnd['signal'], lastLines }
   })
