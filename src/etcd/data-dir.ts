@@ -2,11 +2,22 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
+import { EtcdDataError } from './data-file.ts'
 
-/** A WAL proves a member, as it does for etcd. A `snap/db` does not: etcd creates it before it checks the cluster. */
+/**
+ * Checks for a WAL, which proves a member, as it does for etcd. A `snap/db` does not: etcd creates it before it checks
+ * the cluster.
+ * @throws EtcdDataError if the directory is inaccessible
+ */
 export function hasWal (etcdDir: string): boolean {
   const directory = join(etcdDir, 'member', 'wal')
-  return existsSync(directory) && readdirSync(directory).some(name => name.endsWith('.wal'))
+  try {
+    return readdirSync(directory).some(name => name.endsWith('.wal'))
+  } catch (cause) {
+    const { code, message } = cause as NodeJS.ErrnoException
+    if (code === 'ENOENT' || (code === 'ENOTDIR' && !existsSync(directory))) return false
+    throw new EtcdDataError('DataUnavailable', directory, message, { cause })
+  }
 }
 
 /**

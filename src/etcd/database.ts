@@ -1,14 +1,22 @@
-/** Reads etcd's database, even while etcd runs on it. The file consists of bbolt's pages (internal/common/page.go). */
-import { open } from 'node:fs/promises'
+/**
+ * Reads etcd's database, even while etcd runs on it. The file consists of bbolt's pages (internal/common/page.go).
+ * Only meta pages have a checksum, so other pages are validated by their structure.
+ */
 import type { FileHandle } from 'node:fs/promises'
+import { EtcdDataError, FormatError, readAt, withFile } from './data-file.ts'
 
 const PAGE_HEADER = 16
+const BUCKET_HEADER = 16
 const ELEMENT = 16
 const BRANCH_PAGE = 0x01
+const LEAF_PAGE = 0x02
 const META_MAGIC = 0xed0cdaed
 const META_SIZE = 64
-/** Tells where the second meta page is when the first one is damaged. */
-const USUAL_PAGE_SIZE = 4_096
+/** bbolt uses the page size of the host that created the file. */
+const PAGE_SIZES = [4_096, 8_192, 16_384, 32_768, 65_536]
+/** Only membership buckets are read. This is enough for several hundred thousand removed members. */
+const MAX_BUCKET_BYTES = 32 * 2 ** 20
+const RETRY_TIMEOUT_MS = 5_000
 
 interface Meta {
   readonly pageSize: number
@@ -21,48 +29,73 @@ type PageReader = (id: bigint) => Promise<Buffer>
 
 /**
  * Reads all keys and values of a bucket; a missing bucket has none.
- * @throws Error when the file is missing or damaged
+ * @throws EtcdDataError if the file is missing, corrupt or inaccessible
  */
 export async function readBucket (path: string, name: string): Promise<Items> {
-  return withFile(path, async file => {
-    for (;;) {
+  return withFile(path, async (file, size) => {
+    if (size === 0) throw new FormatError('file is empty')
+    const deadlineMs = performance.now() + RETRY_TIMEOUT_MS
+    do {
       const meta = await readNewestMeta(file)
       const items = await itemsIn(name, file, meta).catch((error: unknown) => error as Error)
       // A running etcd may have reused the pages, which it does from the next transaction but one.
       if ((await readNewestMeta(file)).transaction !== meta.transaction) continue
       if (items instanceof Error) throw items
       return items
-    }
+    } while (performance.now() < deadlineMs)
+    throw new EtcdDataError('DataUnavailable', path, 'it changed during every read. Retry, or stop etcd first')
   })
 }
 
 async function readNewestMeta (file: FileHandle): Promise<Meta> {
   const first = readMeta(await readAt(file, PAGE_HEADER, META_SIZE))
-  const second = readMeta(await readAt(file, (first?.pageSize ?? USUAL_PAGE_SIZE) + PAGE_HEADER, META_SIZE))
+  let second: Meta | undefined
+  for (const pageSize of first === undefined ? PAGE_SIZES : [first.pageSize]) {
+    second ??= readMeta(await readAt(file, pageSize + PAGE_HEADER, META_SIZE))
+  }
   // They are written in turn, so one of them is always intact.
   const meta = first === undefined || (second !== undefined && second.transaction > first.transaction) ? second : first
-  if (meta === undefined) throw new Error('no meta page')
+  if (meta === undefined) throw new FormatError('no valid meta page')
   return meta
 }
 
 async function itemsIn (name: string, file: FileHandle, { pageSize, root }: Meta): Promise<Items> {
-  const pageAt: PageReader = async id => {
-    const start = Number(id) * pageSize
-    const overflow = (await readAt(file, start, PAGE_HEADER)).readUInt32LE(12)
-    return readAt(file, start, (overflow + 1) * pageSize)
-  }
+  const pageAt = createPageReader(file, pageSize)
   const bucket = (await itemsBelow(await pageAt(root), pageAt)).get(name)
   if (bucket === undefined) return new Map()
+  if (bucket.length < BUCKET_HEADER) throw new FormatError(`bucket ${name} is truncated`)
   const bucketRoot = bucket.readBigUInt64LE(0)
   // A small bucket is stored inline, in its parent.
-  return itemsBelow(bucketRoot === 0n ? bucket.subarray(PAGE_HEADER) : await pageAt(bucketRoot), pageAt)
+  return itemsBelow(bucketRoot === 0n ? bucket.subarray(BUCKET_HEADER) : await pageAt(bucketRoot), pageAt)
+}
+
+/** Bounds one traversal: it reads each page at most once, and at most MAX_BUCKET_BYTES in total. */
+function createPageReader (file: FileHandle, pageSize: number): PageReader {
+  const visited = new Set<bigint>()
+  let totalBytes = 0
+  return async id => {
+    if (visited.has(id)) throw new FormatError(`page ${id} is referenced more than once`)
+    visited.add(id)
+    const start = Number(id) * pageSize
+    const read = async (length: number): Promise<Buffer> => {
+      const bytes = Number.isSafeInteger(start) ? await readAt(file, start, length) : undefined
+      if (bytes?.length !== length) throw new FormatError(`page ${id} extends past the end of the file`)
+      return bytes
+    }
+    const page = await read(pageSize)
+    if (page.readBigUInt64LE(0) !== id) throw new FormatError(`page ${id} has an invalid header`)
+    const length = (page.readUInt32LE(12) + 1) * pageSize
+    totalBytes += length
+    if (totalBytes > MAX_BUCKET_BYTES) throw new FormatError(`page ${id} exceeds the bucket size limit`)
+    return length === pageSize ? page : read(length)
+  }
 }
 
 function readMeta (meta: Buffer): Meta | undefined {
   if (meta.length < META_SIZE || meta.readUInt32LE(0) !== META_MAGIC) return undefined
-  const checksum = meta.readBigUInt64LE(56)
-  if (checksum !== fnv1a(meta.subarray(0, 56))) return undefined
-  return { pageSize: meta.readUInt32LE(8), root: meta.readBigUInt64LE(16), transaction: meta.readBigUInt64LE(48) }
+  const pageSize = meta.readUInt32LE(8)
+  if (meta.readBigUInt64LE(56) !== fnv1a(meta.subarray(0, 56)) || !PAGE_SIZES.includes(pageSize)) return undefined
+  return { pageSize, root: meta.readBigUInt64LE(16), transaction: meta.readBigUInt64LE(48) }
 }
 
 function fnv1a (bytes: Buffer): bigint {
@@ -71,34 +104,31 @@ function fnv1a (bytes: Buffer): bigint {
   return hash
 }
 
-/** All keys and values of the tree below a page. */
-async function itemsBelow (page: Buffer, pageAt: PageReader): Promise<Items> {
-  const items = new Map<string, Buffer>()
-  const isBranch = (page.readUInt16LE(8) & BRANCH_PAGE) !== 0
-  for (let number = 0; number < page.readUInt16LE(10); number++) {
-    const at = PAGE_HEADER + number * ELEMENT
+/** Collects all keys and values of the tree below a page. */
+async function itemsBelow (page: Buffer, pageAt: PageReader, items = new Map<string, Buffer>()): Promise<Items> {
+  if (page.length < PAGE_HEADER) throw new FormatError('inline page is truncated')
+  const [id, type, count] = [page.readBigUInt64LE(0), page.readUInt16LE(8), page.readUInt16LE(10)]
+  const label = id === 0n ? 'inline page' : `page ${id}`
+  const elementsEnd = PAGE_HEADER + count * ELEMENT
+  const isBranch = type === BRANCH_PAGE && count > 0
+  if ((!isBranch && type !== LEAF_PAGE) || elementsEnd > page.length) {
+    throw new FormatError(`${label} has an invalid header`)
+  }
+  let dataEnd = elementsEnd
+  for (let at = PAGE_HEADER; at < elementsEnd; at += ELEMENT) {
     if (isBranch) {
-      const child = await pageAt(page.readBigUInt64LE(at + 8))
-      for (const [key, value] of await itemsBelow(child, pageAt)) items.set(key, value)
+      await itemsBelow(await pageAt(page.readBigUInt64LE(at + 8)), pageAt, items)
       continue
     }
-    const start = at + page.readUInt32LE(at + 4)
-    const end = start + page.readUInt32LE(at + 8)
-    items.set(page.toString('utf8', start, end), page.subarray(end, end + page.readUInt32LE(at + 12)))
+    const keyStart = at + page.readUInt32LE(at + 4)
+    const keyEnd = keyStart + page.readUInt32LE(at + 8)
+    const valueEnd = keyEnd + page.readUInt32LE(at + 12)
+    // bbolt packs keys and values back to back. Overlapping keys could multiply the memory that a page needs.
+    if (keyStart !== dataEnd || keyEnd === keyStart || valueEnd > page.length) {
+      throw new FormatError(`${label} has an invalid element`)
+    }
+    items.set(page.toString('utf8', keyStart, keyEnd), page.subarray(keyEnd, valueEnd))
+    dataEnd = valueEnd
   }
   return items
-}
-
-export async function readAt (file: FileHandle, position: number, length: number): Promise<Buffer> {
-  const { buffer, bytesRead } = await file.read(Buffer.alloc(length), 0, length, position)
-  return buffer.subarray(0, bytesRead)
-}
-
-export async function withFile<T> (path: string, work: (file: FileHandle) => Promise<T>): Promise<T> {
-  const file = await open(path)
-  try {
-    return await work(file)
-  } finally {
-    await file.close()
-  }
 }

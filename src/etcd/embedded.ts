@@ -10,7 +10,9 @@ import { createEndpoint } from './endpoint.ts'
 import type { Endpoint } from './endpoint.ts'
 import { memberFlags } from './flags.ts'
 import type { KeyFiles } from './flags.ts'
-import { EmbeddedEtcdError, hasOwnCluster, identify, recordStart, wayBack, writeIdentity } from './identity.ts'
+import {
+  EmbeddedEtcdError, hasOwnCluster, identify, recordStart, verifyEmbeddedData, wayBack, writeIdentity
+} from './identity.ts'
 import type { Identity } from './identity.ts'
 import { moveAddress } from './moved-address.ts'
 import { readDataVersion } from './own-member.ts'
@@ -71,7 +73,7 @@ const MOVE_STOP_MS = 5_000
 const STOP_MS = 800
 const STOPPED = 'stopped before the embedded etcd served'
 
-/** @throws EmbeddedEtcdError */
+/** @throws EmbeddedEtcdError, EtcdDataError */
 export async function startEmbeddedEtcd (options: EmbeddedOptions): Promise<EmbeddedEtcd> {
   const { dataDir, signal } = options
   const etcdDir = join(dataDir, 'etcd')
@@ -84,6 +86,7 @@ export async function startEmbeddedEtcd (options: EmbeddedOptions): Promise<Embe
     )
   }
 
+  await verifyEmbeddedData(dataDir)
   const hasData = await hasOwnCluster(dataDir)
   const identity = await identify(dataDir, options.peerHost, hasData)
   const ranBefore = hasData ? await readDataVersion(etcdDir, identity.etcdVersion) : undefined

@@ -6,6 +6,8 @@ import writeFileAtomic from 'write-file-atomic'
 import { isLoopback, urlOf } from '../host.ts'
 import { portOr } from '../free-port.ts'
 import { hasWal } from './data-dir.ts'
+import { withRemediation } from './data-file.ts'
+import { verifyData } from './own-member.ts'
 
 /** The embedded etcd cannot run. The message says why, with etcd's last output. */
 export class EmbeddedEtcdError extends Error {
@@ -38,6 +40,23 @@ export const OWN_NAME = 'lockkeeper'
 /** Whether a cluster was begun there. A WAL alone does not prove it: etcd may have been stopped before it served. */
 export async function hasOwnCluster (dataDir: string): Promise<boolean> {
   return hasWal(join(dataDir, 'etcd')) && (await readIdentity(dataDir))?.formed !== false
+}
+
+/**
+ * Checks that the embedded member's data, if it has any, is readable.
+ * @throws EtcdDataError with recovery instructions
+ */
+export async function verifyEmbeddedData (dataDir: string): Promise<void> {
+  if (!await hasOwnCluster(dataDir)) return
+  const etcdDir = join(dataDir, 'etcd')
+  try {
+    await verifyData(etcdDir)
+  } catch (error) {
+    const { name = OWN_NAME, peerUrl = 'URL' } = await readIdentity(dataDir) ?? {}
+    throw withRemediation(error,
+      'If the cluster has no quorum without this member, restore a backup (docs/backup.md). ' +
+      `Otherwise run \`mv ${etcdDir} ${etcdDir}.damaged\` and rejoin the cluster. ${wayBack(dataDir, name, peerUrl)}`)
+  }
 }
 
 /**

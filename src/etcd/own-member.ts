@@ -3,11 +3,15 @@
  * write-ahead log begins with the IDs of the member and its cluster. The database has the peer URLs, in the bucket
  * `members`. It also has what changes later: the name, the client URLs and the promotion. Only etcd 3.5.1 to 3.5.19
  * keep these in the log and the snapshots alone (etcd #19557).
+ *
+ * A directory without a WAL holds no member. With a WAL, every reader here throws EtcdDataError on unreadable data.
  */
-import { readFile } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { hasWal } from './data-dir.ts'
+import { EtcdDataError, newestFirst, parseFile } from './data-file.ts'
 import { readBucket } from './database.ts'
-import { newestFirst, readWalMetadata } from './wal.ts'
+import { readLastRole, readWalMetadata } from './wal.ts'
 
 export interface OwnMember {
   /** Hexadecimal, like `clusterId`. */
@@ -28,41 +32,57 @@ interface Attributes {
 
 type StoredMember = Attributes & { readonly peerURLs?: readonly string[], readonly isLearner?: boolean }
 
-/** @returns undefined when the data does not say, or is damaged */
+/**
+ * Checks that the WAL header and the membership buckets are readable. etcd verifies the rest when it starts.
+ * @throws EtcdDataError
+ */
+export async function verifyData (etcdDir: string): Promise<void> {
+  if (!hasWal(etcdDir)) return
+  await readWalMetadata(join(etcdDir, 'member', 'wal'))
+  await readMembers(etcdDir)
+  await readItems(etcdDir, 'members_removed')
+  await readItems(etcdDir, 'cluster')
+}
+
+/**
+ * Reads the identity of the member that owns a data directory.
+ * @returns undefined if there is no data, or the member is not listed with a name
+ */
 export async function readOwnMember (etcdDir: string): Promise<OwnMember | undefined> {
+  if (!hasWal(etcdDir)) return undefined
   const directory = join(etcdDir, 'member')
-  try {
-    const { memberId, clusterId } = await readWalMetadata(join(directory, 'wal'))
-    const members = await readMembers(etcdDir)
-    const own = members.get(memberId)
-    const { name, clientURLs } = own?.clientURLs === undefined
-      ? { ...own, ...await findAttributes(directory, memberId) }
-      : own
-    if (own?.peerURLs === undefined || name === undefined) return undefined
-    const others = othersAmong(members, memberId)
-    return { id: memberId, clusterId, name, peerUrls: own.peerURLs, clientUrls: clientURLs ?? [], others }
-  } catch {
-    return undefined
-  }
+  const { memberId, clusterId } = await readWalMetadata(join(directory, 'wal'))
+  const members = await readMembers(etcdDir)
+  const own = members.get(memberId)
+  if (own?.peerURLs === undefined) return undefined
+  const { name, clientURLs } = own.clientURLs === undefined
+    ? { ...own, ...await findAttributes(directory, memberId) }
+    : own
+  if (name === undefined) return undefined
+  const others = othersAmong(members, memberId)
+  return { id: memberId, clusterId, name, peerUrls: own.peerURLs, clientUrls: clientURLs ?? [], others }
 }
 
 /**
  * Unlike `readOwnMember`, this also works for a member whose etcd ended before it had told the others its name.
  * @param memberId hexadecimal
- * @returns the peer URLs of each other member; none when the data is damaged
+ * @returns the peer URLs of each other member
  */
 export async function readOthers (
   etcdDir: string, memberId: string
 ): Promise<ReadonlyArray<readonly string[]>> {
-  return readMembers(etcdDir).then(members => othersAmong(members, memberId), () => [])
+  return othersAmong(await readMembers(etcdDir), memberId)
 }
 
 /**
- * Whether etcd has ever taken part in a cluster: then its database has the members. Damaged data counts as such, since
- * only an operator may give that up.
+ * Checks whether the etcd that created this WAL has ever participated in a cluster. An empty member list does not
+ * disprove it: bbolt has no page checksums, so corruption can look like an empty bucket. The WAL has to agree.
  */
 export async function hasTakenPart (etcdDir: string): Promise<boolean> {
-  return readMembers(etcdDir).then(members => members.size > 0, () => true)
+  if ((await readMembers(etcdDir)).size > 0) return true
+  const { memberId } = await readWalMetadata(join(etcdDir, 'member', 'wal'))
+  const role = await readLastRole(etcdDir, memberId)
+  return role === 'voter' || role === 'unknown'
 }
 
 /**
@@ -70,8 +90,11 @@ export async function hasTakenPart (etcdDir: string): Promise<boolean> {
  * @param memberId hexadecimal
  */
 export async function isNotedAsRemoved (etcdDir: string, memberId: string): Promise<boolean> {
-  return readBucket(databaseIn(etcdDir), 'members_removed').then(ids => ids.has(memberId), () => false)
+  return (await readItems(etcdDir, 'members_removed')).has(memberId)
 }
+
+/** Far more than any real cluster has. Each learner costs one search of the snapshot. */
+const MAX_LEARNERS = 64
 
 /**
  * Finds the members that etcd 3.6 would take for learners if it started on this data: the learners in the database,
@@ -81,10 +104,14 @@ export async function isNotedAsRemoved (etcdDir: string, memberId: string): Prom
 export async function readLearners (etcdDir: string): Promise<readonly string[]> {
   const directory = join(etcdDir, 'member', 'snap')
   const learners = [...await readMembers(etcdDir)].flatMap(([id, { isLearner }]) => isLearner === true ? [id] : [])
+  if (learners.length === 0) return []
+  if (learners.length > MAX_LEARNERS) throw new EtcdDataError('DataCorrupt', databaseIn(etcdDir), 'too many learners')
   const [snapshot] = await newestFirst(directory, '.snap')
   if (snapshot === undefined) return learners
-  const known = await Promise.all(learners.map(async id => attributesIn(snapshot, `/0/members/${id}/raftAttributes`)))
-  return learners.filter((_, index) => known[index] === undefined || known[index].isLearner === true)
+  return parseFile(snapshot, content => learners.filter(id => {
+    const known = attributesIn(snapshot, content, `/0/members/${id}/raftAttributes`)
+    return known === undefined || known.isLearner === true
+  }))
 }
 
 /** What the member last published about itself, from the newest log that has it, or else the newest snapshot. */
@@ -92,7 +119,12 @@ async function findAttributes (directory: string, memberId: string): Promise<Att
   const logs = await newestFirst(join(directory, 'wal'), '.wal')
   const snapshots = await newestFirst(join(directory, 'snap'), '.snap')
   for (const file of [...logs, ...snapshots]) {
-    const found = await attributesIn(file, `/0/members/${memberId}/attributes`)
+    const found = await parseFile(file, content => attributesIn(file, content, `/0/members/${memberId}/attributes`))
+      .catch((error: unknown) => {
+        // A running etcd may have purged the file since it was listed.
+        if (existsSync(file)) throw error
+        return undefined
+      })
     if (found !== undefined) return found
   }
   return undefined
@@ -101,15 +133,30 @@ async function findAttributes (directory: string, memberId: string): Promise<Att
 /** Bytes to search from the path of the attributes: more than the path and the attributes take. */
 const ATTRIBUTES_WITHIN = 4_096
 
-async function attributesIn (file: string, path: string): Promise<StoredMember | undefined> {
-  const content = await readFile(file)
+/** This is a text search, so a malformed match is no proof of corruption: it may be a torn write, or a user's value. */
+function attributesIn (file: string, content: Buffer, path: string): StoredMember | undefined {
   // In a snapshot the first match is current; the recent changes that follow may have older values.
   const at = file.endsWith('.snap') ? content.indexOf(path) : content.lastIndexOf(path)
   if (at === -1) return undefined
   const text = content.toString('utf8', at, at + ATTRIBUTES_WITHIN)
   // A snapshot has the attributes as JSON in a JSON string, with escaped quotes.
   const json = /\{\\?"(?:name|peerURLs)\\?":.*?\}/s.exec(text)?.[0].replaceAll('\\"', '"')
-  return json === undefined ? undefined : JSON.parse(json) as StoredMember
+  return json === undefined ? undefined : parseMember(json)
+}
+
+/** @returns undefined if the JSON is malformed or a field has the wrong type */
+function parseMember (json: string): StoredMember | undefined {
+  let member: unknown
+  try {
+    member = JSON.parse(json)
+  } catch {
+    return undefined
+  }
+  if (typeof member !== 'object' || member === null) return undefined
+  const { name = '', isLearner = false, peerURLs = [], clientURLs = [] } = member as Record<string, unknown>
+  const isValid = typeof name === 'string' && typeof isLearner === 'boolean' &&
+    [peerURLs, clientURLs].every(urls => Array.isArray(urls) && urls.every(url => typeof url === 'string'))
+  return isValid ? member : undefined
 }
 
 function othersAmong (
@@ -120,8 +167,18 @@ function othersAmong (
 
 /** @returns the members by their hexadecimal IDs */
 async function readMembers (etcdDir: string): Promise<ReadonlyMap<string, StoredMember>> {
-  const items = await readBucket(databaseIn(etcdDir), 'members')
-  return new Map([...items].map(([id, value]) => [id, JSON.parse(value.toString()) as StoredMember]))
+  return new Map([...await readItems(etcdDir, 'members')].map(([id, value]) => {
+    const member = parseMember(value.toString())
+    if (member?.peerURLs === undefined || !/^[0-9a-f]{1,16}$/.test(id)) {
+      throw new EtcdDataError('DataCorrupt', databaseIn(etcdDir), 'invalid record in bucket members')
+    }
+    return [id, member]
+  }))
+}
+
+/** etcd initializes its database before it creates the WAL, so the database must be readable once a WAL exists. */
+async function readItems (etcdDir: string, bucket: string): Promise<ReadonlyMap<string, Buffer>> {
+  return hasWal(etcdDir) ? readBucket(databaseIn(etcdDir), bucket) : new Map()
 }
 
 /**
@@ -131,8 +188,8 @@ async function readMembers (etcdDir: string): Promise<ReadonlyMap<string, Stored
  * @returns the newer of both; undefined when nothing says it
  */
 export async function readDataVersion (etcdDir: string, noted: string | undefined): Promise<string | undefined> {
-  const items = await readBucket(databaseIn(etcdDir), 'cluster').catch(() => undefined)
-  const stored = /^\d+\.\d+/.exec(items?.get('clusterVersion')?.toString() ?? '')?.[0]
+  const items = await readItems(etcdDir, 'cluster')
+  const stored = /^\d+\.\d+/.exec(items.get('clusterVersion')?.toString() ?? '')?.[0]
   const isNoteNewer = (noted ?? '').localeCompare(stored ?? '', 'en', { numeric: true }) > 0
   return isNoteNewer ? noted : stored
 }

@@ -2,33 +2,42 @@
  * Reads etcd's write-ahead log and snapshots (server/storage/wal and server/etcdserver/api/snap in etcd's sources,
  * raftpb/raft.proto in raft's), even while etcd runs on them.
  */
-import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { readAt, withFile } from './database.ts'
+import { EtcdDataError, FormatError, newestFirst, parseFile, readAt, withFile } from './data-file.ts'
+import { decodeMessage } from './protobuf.ts'
 
 /** Bytes that hold the checksum and the metadata at the start of each log file. */
 const HEAD = 256
+const FRAME_HEADER = 8
+const SECTOR = 512
 
 const METADATA_RECORD = 1n
 const ENTRY_RECORD = 2n
+const CRC_RECORD = 4n
+const SNAPSHOT_RECORD = 5n
 
 const CONF_CHANGE_ENTRY = 1n
 /** Adds a voter, or promotes a learner. */
 const ADD_NODE = 0n
 const ADD_LEARNER_NODE = 3n
 
-/** @returns hexadecimal IDs */
+/**
+ * Reads the hexadecimal member and cluster IDs from the newest WAL segment.
+ * @throws EtcdDataError
+ */
 export async function readWalMetadata (
   walDir: string
 ): Promise<{ readonly memberId: string, readonly clusterId: string }> {
-  const [newest = ''] = await newestFirst(walDir, '.wal')
-  const head = await withFile(newest, async file => readAt(file, 0, HEAD))
-  for (const [type, data] of recordsIn(head)) {
-    if (type !== METADATA_RECORD) continue
-    const metadata = new Map(fieldsIn(data))
-    return { memberId: hex(metadata.get(1)), clusterId: hex(metadata.get(2)) }
-  }
-  throw new Error('no metadata')
+  const [newest] = await newestFirst(walDir, '.wal')
+  if (newest === undefined) throw new EtcdDataError('DataCorrupt', walDir, 'no WAL segment')
+  return withFile(newest, async (file, size) => {
+    for (const { type, data } of recordsIn(await readAt(file, 0, Math.min(size, HEAD)), 0, true)) {
+      if (type !== METADATA_RECORD) continue
+      const metadata = decodeMessage(data)
+      return { memberId: metadata.integer(1).toString(16), clusterId: metadata.integer(2).toString(16) }
+    }
+    throw new FormatError('no metadata record')
+  })
 }
 
 /**
@@ -36,20 +45,45 @@ export async function readWalMetadata (
  * forgets members that are removed, and in etcd 3.5.1 to 3.5.19 it has no promotions (etcd #19557).
  * @param memberId hexadecimal
  * @returns false for voters, and where the log and the snapshots do not say
+ * @throws EtcdDataError
  */
 export async function wasLearner (etcdDir: string, memberId: string): Promise<boolean> {
-  const id = BigInt(`0x${memberId}`)
-  const roles: Role[] = []
+  return await readLastRole(etcdDir, memberId) === 'learner'
+}
+
+/**
+ * Reads the last role that the WAL and the snapshots record for a member.
+ * @param memberId hexadecimal
+ * @returns `none` if the log has not reached the member's addition, `unknown` if that may have been compacted away
+ * @throws EtcdDataError
+ */
+export async function readLastRole (
+  etcdDir: string, memberId: string
+): Promise<'voter' | 'learner' | 'none' | 'unknown'> {
+  let last: Role | undefined
+  const observe = (role: Role | undefined): void => {
+    if (role !== undefined && role.index >= (last?.index ?? 0n)) last = role
+  }
+  let snapshotIndex = 0n
+  let crc = 0
+  const segments = await newestFirst(join(etcdDir, 'member', 'wal'), '.wal')
+  for (const path of segments.toReversed()) {
+    await parseFile(path, segment => {
+      for (const record of recordsIn(segment, crc, path === segments[0])) {
+        crc = record.crc
+        if (record.type === ENTRY_RECORD) observe(roleAfterEntry(record.data, memberId))
+        if (record.type === SNAPSHOT_RECORD) snapshotIndex = decodeMessage(record.data).integer(1)
+      }
+    })
+  }
   for (const path of await newestFirst(join(etcdDir, 'member', 'snap'), '.snap')) {
-    roles.push(...roleInSnapshot(await readFile(path), id))
+    // etcd syncs TERM-INDEX.snap before it records it in the WAL. It ignores newer files, which may be incomplete.
+    const index = /-([0-9a-f]{16})\.snap$/.exec(path)?.[1]
+    if (index === undefined || BigInt(`0x${index}`) > snapshotIndex) continue
+    observe(await parseFile(path, snapshot => roleInSnapshot(snapshot, memberId)))
   }
-  for (const path of await newestFirst(join(etcdDir, 'member', 'wal'), '.wal')) {
-    for (const [type, data] of recordsIn(await readFile(path))) {
-      if (type === ENTRY_RECORD) roles.push(...roleAfterEntry(data, id))
-    }
-  }
-  const last = roles.sort((one, other) => Number(one.index - other.index)).at(-1)
-  return last?.isLearner ?? false
+  if (last === undefined) return snapshotIndex === 0n ? 'none' : 'unknown'
+  return last.isLearner ? 'learner' : 'voter'
 }
 
 interface Role {
@@ -58,68 +92,92 @@ interface Role {
   readonly isLearner: boolean
 }
 
-/** @returns nothing when the entry is about something else */
-function roleAfterEntry (data: Buffer, id: bigint): readonly Role[] {
-  const entry = new Map(fieldsIn(data))
-  if (entry.get(1) !== CONF_CHANGE_ENTRY) return []
-  const change = new Map(fieldsIn(entry.get(4) as Buffer))
-  const kind = change.get(2) ?? ADD_NODE
-  if (change.get(3) !== id || (kind !== ADD_NODE && kind !== ADD_LEARNER_NODE)) return []
-  return [{ index: entry.get(3) as bigint, isLearner: kind === ADD_LEARNER_NODE }]
+/** @returns undefined unless the entry adds or promotes the member */
+function roleAfterEntry (data: Buffer, memberId: string): Role | undefined {
+  const entry = decodeMessage(data)
+  if (entry.integer(1) !== CONF_CHANGE_ENTRY) return undefined
+  const change = decodeMessage(entry.bytes(4))
+  const kind = change.integer(2)
+  if (change.integer(3).toString(16) !== memberId || (kind !== ADD_NODE && kind !== ADD_LEARNER_NODE)) return undefined
+  return { index: entry.integer(3), isLearner: kind === ADD_LEARNER_NODE }
 }
 
-/** A member may begin with a snapshot. @returns nothing when it is not in it */
-function roleInSnapshot (file: Buffer, id: bigint): readonly Role[] {
-  const snapshot = new Map(fieldsIn(new Map(fieldsIn(file)).get(2) as Buffer))
-  const metadata = new Map(fieldsIn(snapshot.get(2) as Buffer))
-  const members = fieldsIn(metadata.get(1) as Buffer)
-  return members
-    .filter(([field, member]) => field <= 2 && member === id)
-    .map(([field]) => ({ index: metadata.get(2) as bigint, isLearner: field === 2 }))
+/** @returns undefined if the snapshot does not list the member */
+function roleInSnapshot (file: Buffer, memberId: string): Role | undefined {
+  const envelope = decodeMessage(file)
+  const snapshot = envelope.bytes(2)
+  if (snapshot.length === 0) throw new FormatError('snapshot is empty')
+  if (crc32c(snapshot, 0) !== Number(envelope.integer(1))) throw new FormatError('checksum mismatch')
+  const metadata = decodeMessage(decodeMessage(snapshot).bytes(2))
+  const confState = decodeMessage(metadata.bytes(1))
+  const isListed = (field: number): boolean => confState.integers(field).some(id => id.toString(16) === memberId)
+  const [isVoter, isLearner] = [isListed(1), isListed(2)]
+  return isVoter || isLearner ? { index: metadata.integer(2), isLearner } : undefined
 }
 
-export async function newestFirst (folder: string, ending: string): Promise<string[]> {
-  const names = (await readdir(folder)).filter(name => name.endsWith(ending))
-  return names.sort().reverse().map(name => join(folder, name))
+interface WalRecord {
+  readonly type: bigint
+  readonly data: Buffer
+  /** Running checksum of the data of all records up to this one, across segments. */
+  readonly crc: number
 }
 
-function * recordsIn (log: Buffer): Generator<readonly [type: bigint, data: Buffer]> {
-  for (let at = 0; at + 8 <= log.length;) {
+/**
+ * Yields the verified records of a segment.
+ * @param previousCrc the running checksum at the end of the previous segment; 0 if unknown
+ * @param isLast whether this is the newest segment, the only one that may end in a torn write
+ */
+function * recordsIn (segment: Buffer, previousCrc: number, isLast: boolean): Generator<WalRecord> {
+  let crc = previousCrc
+  for (let at = 0; at + FRAME_HEADER <= segment.length;) {
     // A frame begins with its length in 7 bytes, and one byte for its padding to a multiple of 8.
-    const length = log.readUIntLE(at, 6)
-    const padding = (log[at + 7] ?? 0) & 0x80 ? (log[at + 7] ?? 0) & 0x07 : 0
-    // The rest of the file is for later records.
+    const length = segment.readUIntLE(at, 6)
+    const flags = segment.readUInt8(at + 7)
+    // The rest of the file is preallocated.
     if (length === 0) return
-    const record = new Map(fieldsIn(log.subarray(at + 8, at + 8 + length)))
-    yield [record.get(1) as bigint, record.get(3) as Buffer | undefined ?? Buffer.alloc(0)]
-    at += 8 + length + padding
-  }
-}
-
-type Field = readonly [number: number, value: bigint | Buffer]
-
-/** Reads a Protocol Buffers message of numbers and bytes, which is all that the log uses. */
-function fieldsIn (message: Buffer): readonly Field[] {
-  const fields: Field[] = []
-  let at = 0
-  const varint = (): bigint => {
-    let value = 0n
-    for (let shift = 0n; ; shift += 7n) {
-      const byte = message.readUInt8(at++)
-      value |= BigInt(byte & 0x7f) << shift
-      if (byte < 0x80) return value
+    const start = at + FRAME_HEADER
+    const end = start + length + (flags & 0x80 ? flags & 0x07 : 0)
+    let record: WalRecord
+    try {
+      record = decodeRecord(segment.subarray(start, start + length), crc)
+    } catch (cause) {
+      if (!(cause instanceof FormatError)) throw cause
+      if (isLast && isTornWrite(segment, start, end)) return
+      throw new FormatError(`record at offset ${at}: ${cause.message}`, { cause })
     }
+    yield record
+    crc = record.crc
+    at = end
   }
-  while (at < message.length) {
-    const tag = Number(varint())
-    const value = varint()
-    const isBytes = (tag & 7) === 2
-    fields.push([tag >> 3, isBytes ? message.subarray(at, at + Number(value)) : value])
-    if (isBytes) at += Number(value)
-  }
-  return fields
 }
 
-function hex (id: bigint | Buffer | undefined): string {
-  return (id as bigint).toString(16)
+function decodeRecord (encoded: Buffer, previousCrc: number): WalRecord {
+  const record = decodeMessage(encoded)
+  const [type, crc, data] = [record.integer(1), Number(record.integer(2)), record.bytes(3)]
+  if (type < METADATA_RECORD || type > SNAPSHOT_RECORD) throw new FormatError('unknown record type')
+  const startsChain = type === CRC_RECORD && previousCrc === 0
+  if (!startsChain && crc !== crc32c(data, previousCrc)) throw new FormatError('checksum mismatch')
+  return { type, data, crc }
+}
+
+/** Follows etcd's `isTornEntry`: a record is torn if it is cut short, or if its part of any sector is all zeros. */
+function isTornWrite (segment: Buffer, start: number, end: number): boolean {
+  if (end > segment.length) return true
+  for (let sector = start - start % SECTOR; sector < end; sector += SECTOR) {
+    if (segment.subarray(Math.max(sector, start), Math.min(sector + SECTOR, end)).every(byte => byte === 0)) return true
+  }
+  return false
+}
+
+const CRC_TABLE = Int32Array.from({ length: 256 }, (_, byte) => {
+  let crc = byte
+  for (let bit = 0; bit < 8; bit++) crc = (crc >>> 1) ^ (crc & 1 ? 0x82f63b78 : 0)
+  return crc
+})
+
+/** CRC-32 with the Castagnoli polynomial, which node:zlib does not offer. */
+function crc32c (bytes: Buffer, previous: number): number {
+  let crc = ~previous
+  for (const byte of bytes) crc = (crc >>> 8) ^ (CRC_TABLE[(crc ^ byte) & 0xff] ?? 0)
+  return ~crc >>> 0
 }

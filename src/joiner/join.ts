@@ -9,13 +9,15 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { findEtcd } from '../etcd/binary.ts'
 import type { EtcdBinary } from '../etcd/binary.ts'
 import { hasWal } from '../etcd/data-dir.ts'
-import { hasTakenPart, isNotedAsRemoved, readDataVersion, readOthers } from '../etcd/own-member.ts'
+import { EtcdDataError, withRemediation } from '../etcd/data-file.ts'
+import { hasTakenPart, isNotedAsRemoved, readDataVersion, readOthers, verifyData } from '../etcd/own-member.ts'
 import { endOrphan, tellEnd } from '../etcd/process.ts'
 import type { EtcdEnd } from '../etcd/process.ts'
 import { minorOf } from '../etcd/version.ts'
 import { wasLearner } from '../etcd/wal.ts'
 import { UsageError } from '../usage-error.ts'
 import { NotLetIn, Refused } from './ask.ts'
+import { rejoinRemediation } from './damaged-data.ts'
 import { afterEnd, causeIn, decide } from './decide.ts'
 import type { Aftermath, Next } from './decide.ts'
 import { writeEnvFile } from './env-file.ts'
@@ -72,7 +74,7 @@ const LONGEST_PAUSE_MS = 30_000
 
 /**
  * Resolves when etcd has ended because it was told to, or because its member left the cluster.
- * @throws UsageError, Refused, NotLetIn, EtcdEnded, Error
+ * @throws UsageError, Refused, NotLetIn, EtcdEnded, EtcdDataError, Error
  */
 export async function joinCluster (given: JoinOptions): Promise<void> {
   const options: Options = { ...DEFAULTS, ...given }
@@ -84,6 +86,9 @@ export async function joinCluster (given: JoinOptions): Promise<void> {
     await endOrphan(join(dataDir, 'etcd.pid'), etcdDirIn(dataDir))
     await joinAndRun(options, dataDir, node)
   } catch (error) {
+    if (error instanceof EtcdDataError) {
+      throw withRemediation(error, rejoinRemediation(await readMemberFile(dataDir), 'join'))
+    }
     if (error instanceof Refused) await forgetIntention(dataDir)
     if (options.etcdEnvFile !== undefined) await reserve(dataDir).catch(() => undefined)
     throw error
@@ -116,6 +121,7 @@ async function joinAndRun (options: Options, dataDir: string, node: string): Pro
   for (let failures = 0; ; failures++) {
     const before = await readMemberFile(dataDir)
     const next = decide(hasWal(etcdDirIn(dataDir)), before)
+    if (next.kind !== 'refuse') await verifyData(etcdDirIn(dataDir))
     if (options.etcdEnvFile !== undefined && next.kind === 'start' && await isUnused(dataDir, next.member)) {
       await clear(dataDir, tell)
       continue
@@ -134,8 +140,7 @@ async function joinAndRun (options: Options, dataDir: string, node: string): Pro
     const { member, args } = prepared
     if (options.etcdEnvFile !== undefined) {
       if (await wasRemoved(dataDir, prepared)) {
-        // Damaged data counts as a voter's: only an operator may give that up.
-        const isVoter = !await wasLearner(etcdDirIn(dataDir), member.memberId ?? '').catch(() => false)
+        const isVoter = !await wasLearner(etcdDirIn(dataDir), member.memberId ?? '')
         await tidyUp(dataDir, member, afterEnd('removed', isVoter ? 'joined' : 'started'), tell)
         continue
       }
@@ -175,9 +180,9 @@ async function joinAndRun (options: Options, dataDir: string, node: string): Pro
  * Whether etcd has begun, and never taken part. The server may have given the member up since: then the etcd that
  * somebody else starts would wait for ever, and nobody would see why.
  */
-async function isUnused (dataDir: string, { peerUrl }: MemberFile): Promise<boolean> {
+async function isUnused (dataDir: string, { peerUrl, phase }: MemberFile): Promise<boolean> {
   // One that is running may be about to take part.
-  return !await hasTakenPart(etcdDirIn(dataDir)) && !await isListening(peerUrl)
+  return phase !== 'joined' && !await hasTakenPart(etcdDirIn(dataDir)) && !await isListening(peerUrl)
 }
 
 /**

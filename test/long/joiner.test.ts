@@ -4,7 +4,7 @@ import { spawn, spawnSync } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
-import { cp, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { cp, mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import {
   bearerToken,
@@ -18,6 +18,7 @@ import type { TestServer } from '../support/server.ts'
 import { findEtcd } from '../../src/etcd/binary.ts'
 import { readOwnMember } from '../../src/etcd/own-member.ts'
 import { bareEtcd } from '../support/bare-etcd.ts'
+import { zeroRootPage } from '../support/bbolt.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
 import type { Teardown, TestMember } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
@@ -299,6 +300,67 @@ t.test('one that is removed while its etcd runs joins anew if it was a learner; 
   t.match(await prepare(), { code: 2, stderr: /m2 has left its cluster, or was removed from it;.*--move-aside/ })
 })
 
+/** Lists everything below a directory with its modification time. */
+async function listFiles (directory: string): Promise<string[]> {
+  const names = (await readdir(directory, { recursive: true })).sort()
+  return Promise.all(names.map(async name => `${name} ${(await stat(join(directory, name))).mtimeMs}`))
+}
+
+t.test('join leaves a voter with a zeroed root page untouched, and the suggested remedy works', async t => {
+  const server = await startServer(t)
+  const [token, viewer] = [await joinToken(server), await bearerToken(server, '--role=viewer')]
+  await startJoiner(t, '--json', `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token).said(/"kind":"voter"/)
+  const dataDir = await temporaryDirectory(t)
+  const envFile = join(dataDir, 'etcd.env')
+  const childArgs = ['join', `--data-dir=${dataDir}`, '--name=m3', token]
+  const serviceArgs = [...childArgs, `--etcd-env-file=${envFile}`]
+  t.match(await lockkeeper(...serviceArgs), { code: 0 })
+  const etcd = await startAsService(t, envFile)
+  const id = (await healthyVoters(server, viewer, 3)).find(({ name }) => name === 'm3')?.id ?? ''
+  await killAndWait(etcd)
+  const database = join(dataDir, 'etcd', 'member', 'snap', 'db')
+  await zeroRootPage(database)
+
+  const before = await listFiles(dataDir)
+  for (const args of [serviceArgs, childArgs]) {
+    const stderr = new RegExp(`${database}: page \\d+ has an invalid header.*--move-aside ${id} `)
+    t.match(await lockkeeper(...args), { code: 1, stderr })
+    t.same(await listFiles(dataDir), before)
+  }
+
+  t.match(await lockkeeper(...serviceArgs, `--move-aside=${id}`), { code: 0 })
+  await startAsService(t, envFile)
+  t.notOk((await healthyVoters(server, viewer, 3)).some(member => member.id === id))
+})
+
+t.test('serve leaves a voter with a zeroed root page untouched, and the suggested remedy works', async t => {
+  const first = await startServer(t)
+  const { dataDir } = first
+  const secondDir = await temporaryDirectory(t)
+  const token = await joinToken(first, '--with-ca-keys')
+  for (const [name, host] of [['m2', secondDir], ['m3', await temporaryDirectory(t)]] as const) {
+    const joiner = startJoiner(t, '--json', `--data-dir=${join(host, 'members', name)}`, `--name=${name}`, token)
+    await joiner.said(/"kind":"voter"/)
+  }
+  first.signal('SIGTERM')
+  await first.exited
+  const database = join(dataDir, 'etcd', 'member', 'snap', 'db')
+  await zeroRootPage(database)
+
+  const before = await listFiles(dataDir)
+  const result = await lockkeeper('serve', `--data-dir=${dataDir}`, '--listen=127.0.0.1:0')
+  t.match(result, { code: 1, stderr: `${database}: page` })
+  t.same(await listFiles(dataDir), before)
+
+  const [, from = '', to = '', args = ''] = /`mv (\S+) (\S+)`.*`lockkeeper join (.*) TOKEN`/.exec(result.stderr) ?? []
+  await rename(from, to)
+  const second = await startServer(t, { dataDir: secondDir })
+  const joiner = startJoiner(t, '--json', ...args.split(' '), await joinToken(second, '--node=lockkeeper'))
+  await joiner.said(/"kind":"voter"/)
+  const restarted = await startServer(t, { dataDir })
+  await healthyVoters(restarted, await bearerToken(restarted, '--role=viewer'), 3)
+})
+
 t.test('no data is upgraded to another minor version of etcd before the user names that etcd', async t => {
   const server = await startServer(t)
   const dataDir = await temporaryDirectory(t)
@@ -571,7 +633,7 @@ t.test('a joiner says in one line why it does not join, and with its exit code w
     ['a peer URL that is none', ['--peer-url=m2', token], 2, /--peer-url/],
     ['a peer URL without TLS', [`--peer-url=${await freeUrl('http')}`, token], 3, /BadPeerAddress: .*https/],
     ['a port that is taken', [`--peer-url=https://127.0.0.1:${server.port}`, token], 2, /port \d+ is taken/],
-    ['data of an unknown cluster', [`--data-dir=${foreign}`, token], 2, /it belongs to; .*--move-aside unknown TOKEN/],
+    ['an unreadable WAL', [`--data-dir=${foreign}`, token], 1, /no metadata record.*--move-aside unknown TOKEN/],
     ['a flag unknown to etcd', [free, token, '--', '--snapshot-cuont=5'], 2, /etcd does not take .*snapshot-cuont/],
     ['one that would begin a cluster', [free, token, '--', '--force-new-cluster'], 2, /it would begin another cluster/],
     ['a certificate that cannot be read', [`--cert-dir=${foreign}`, free, token], 2, /--trusted-ca-file: ENOENT/]
