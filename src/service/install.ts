@@ -10,6 +10,7 @@ import { readIfThere } from '../pki/files.ts'
 import { readServerFile } from '../server/file.ts'
 import { serverTrouble } from '../server/health.ts'
 import { UsageError } from '../usage-error.ts'
+import { verifyServiceData } from './data-check.ts'
 import { put } from './files.ts'
 import { planWithJoinApi, planWithoutJoinApi } from './k0s-unit.ts'
 import { INSTALLED, placeEtcd, placeProgram } from './programs.ts'
@@ -49,6 +50,7 @@ export async function install ({ role, options: given, keepsOptions, token }: Wa
   const options = given === '' && keepsOptions ? before?.settings.options ?? '' : given
   // An etcd of somebody else would have the ports of ours.
   if (!servesOthersEtcd(role, options)) await readInstalled('member')
+  if (!servesOthersEtcd(role, options)) await verifyServiceData(role, SERVICES[role].dataDir, options)
   if (given !== options) tell(`the options stay as they are: ${options}`)
   const isK0s = role === 'server' && /(^| )"?--k0s\b/.test(options)
   const turnOffJoinApi = isK0s ? await planWithoutJoinApi() : undefined
