@@ -5,6 +5,11 @@ import { readFlags } from '../etcd/flags.ts'
 /** `--client-cert-auth --name=m2` → the lines `ETCD_CLIENT_CERT_AUTH=true` and `ETCD_NAME=m2` */
 export function envFileFor (args: readonly string[]): string {
   const flags = [...readFlags(args)]
+  // A shell sources the file, and names cannot be quoted.
+  const [invalid] = flags.find(([name]) => !/^[\w-]+$/.test(name)) ?? []
+  if (invalid !== undefined) {
+    throw new Error(`cannot write etcd's settings: ${JSON.stringify(invalid)} is not a valid flag name. Remove it`)
+  }
   const variables = [
     ...flags.map(([name, value]) => [`ETCD_${name.replaceAll('-', '_').toUpperCase()}`, value] as const),
     // Go programs such as etcd would use HTTP_PROXY and HTTPS_PROXY for their peers too.

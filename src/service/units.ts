@@ -49,7 +49,7 @@ export function unitFor (role: Role, program: readonly string[], options: string
   if (etcd !== undefined) {
     unit = unit
       .replace('[Service]\n', () => `[Service]\nEnvironment=${commandLine([`LOCKKEEPER_ETCD_BINARY=${etcd}`])}\n`)
-      .replace(/^ExecStart=\/usr\/bin\/env etcd$/m, () => `ExecStart=${commandLine([etcd])}`)
+      .replace(/^(ExecStart=.*) etcd$/m, (_line, launcher: string) => `${launcher} ${commandLine([etcd])}`)
   }
   return `# Written by \`lockkeeper install ${role}\`. To change its options, run that again.\n${unit}`
 }

@@ -28,3 +28,7 @@ t.test('systemd reads the same', async t => {
   const [line] = envFileFor(['--name=$a `b` "c" \\d !']).split('\n')
   t.equal(line, 'ETCD_NAME="\\$a \\`b\\` \\"c\\" \\\\d !"')
 })
+
+t.test('a flag name that a shell would execute is rejected', async t => {
+  for (const name of ['a;b', 'a\nb', '$(a)', 'a b']) t.throws(() => envFileFor([`--${name}=1`]), /valid flag name/)
+})

@@ -11,7 +11,7 @@ t.test('a unit runs the installed program with the given options, and tells them
   t.equal(settingsIn('server', unitFor('server', program, ''))?.options, '')
   const member = unitFor('member', program, '--name=m2', '/opt/etcd')
   t.match(member, /^ExecStartPre=.*lockkeeper.js join .* --name=m2$/m)
-  t.match(member, /^ExecStart=\/opt\/etcd$/m)
+  t.match(member, /^ExecStart=.* \/opt\/etcd$/m)
   t.match(member, /^Environment=LOCKKEEPER_ETCD_BINARY=\/opt\/etcd$/m)
   t.same(settingsIn('member', member), { options: '--name=m2', etcd: '/opt/etcd' })
 })
@@ -56,4 +56,12 @@ t.test('k0s keeps a flag that its operator has set, and a command that stands el
   t.equal(withJoinApi(unit), unit)
   const plain = 'ExecStart=/usr/local/bin/k0s controller\n'
   t.equal(withoutJoinApi(plain, `${plain}ExecStart=\nExecStart=/usr/local/bin/k0s controller --debug\n`), undefined)
+})
+
+t.test('systemd itself opens no file in a state directory', async t => {
+  for (const role of ['server', 'member'] as const) {
+    const lines = unitFor(role, ['/bin/lockkeeper'], '').split('\n').filter(line => line.includes('/var/lib/'))
+    // A command without a prefix such as `+` runs as the service user.
+    t.same(lines.filter(line => !/^(#|Environment=|ExecStart(Pre)?=\/)/.test(line)), [], role)
+  }
 })
