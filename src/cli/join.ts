@@ -1,8 +1,10 @@
 /** `lockkeeper join` */
+import { statSync } from 'node:fs'
 import { Command } from 'commander'
 import { configOption, joinOptions, membersDir } from '../config/options.ts'
 import type { JoinFlags } from '../config/options.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
+import { droppedUser, isRoot } from '../lib/privileges.ts'
 import { UsageError } from '../usage-error.ts'
 import { CommandError, EXIT } from './command.ts'
 
@@ -34,12 +36,20 @@ async function run (flags: JoinFlags, command: Command): Promise<void> {
   const { Refused } = await import('../joiner/ask.ts')
   const { showProgress } = await import('./progress.ts')
   const { membersIn } = await import('../joiner/member-dir.ts')
+  const { dropPrivilegesForMember } = await import('./privileges.ts')
+  // The default directory depends on the user, and the token file may be readable only by root.
+  const parent = membersDir(process.env)
+  const isTokenInFile = isRoot() && flags.tokenFile !== undefined && isRegularFile(flags.tokenFile)
+  const rootToken = isTokenInFile ? await readToken(argument, flags.tokenFile).catch(() => undefined) : undefined
+  dropPrivilegesForMember(flags, parent)
+
   const stopped = new AbortController()
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => { stopped.abort() })
   const progress = showProgress(process.stdout, flags.json === true)
   const token = async (): Promise<JoinToken> => {
+    if (rootToken !== undefined && droppedUser() !== undefined) return rootToken
     const isNamed = flags.name !== undefined || flags.dataDir !== undefined
-    const others = isNamed ? [] : await membersIn(membersDir(process.env))
+    const others = isNamed ? [] : await membersIn(parent)
     return readToken(argument, flags.tokenFile, others)
   }
   try {
@@ -47,7 +57,7 @@ async function run (flags: JoinFlags, command: Command): Promise<void> {
       name: flags.name,
       peerUrl: flags.peerUrl,
       dataDir: flags.dataDir,
-      membersDir: membersDir(process.env),
+      membersDir: parent,
       token,
       etcdFlags,
       certDir: flags.certDir,
@@ -72,6 +82,11 @@ async function run (flags: JoinFlags, command: Command): Promise<void> {
   } finally {
     progress.end()
   }
+}
+
+/** A pipe can be read only once, and only when a token is needed. */
+function isRegularFile (path: string): boolean {
+  return statSync(path, { throwIfNoEntry: false })?.isFile() === true
 }
 
 interface Operands {

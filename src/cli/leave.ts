@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { Command } from 'commander'
 import { configOption, leaveOptions, membersDir } from '../config/options.ts'
 import type { JoinFlags } from '../config/options.ts'
+import { harmless } from '../harmless.ts'
 import { UsageError } from '../usage-error.ts'
 import { CommandError, EXIT } from './command.ts'
 
@@ -16,14 +17,23 @@ export function leaveCommand (): Command {
     .description('Takes this host\'s member out of its cluster for good, if the others keep the quorum. ' +
       'Its etcd then stops; the data stays. To join again later, run `lockkeeper join --move-aside`.')
   for (const option of [configOption(), ...leaveOptions()]) command.addOption(option)
-  return command.action(async (flags: LeaveFlags) => { await leave(flags) })
+  return command.action(async (flags: LeaveFlags) => {
+    const { dropPrivilegesForMember } = await import('./privileges.ts')
+    // The default directory depends on the user.
+    const parent = membersDir(process.env)
+    dropPrivilegesForMember(flags, parent)
+    await leave(flags, parent)
+  })
 }
 
-/** @throws CommandError, UsageError */
-export async function leave ({ name, dataDir, timeout }: LeaveFlags): Promise<void> {
+/**
+ * Removes this host's member from its cluster. The caller must already run as the owner of the member's directory.
+ * @param parent holds the members that have no `dataDir`
+ * @throws CommandError, UsageError
+ */
+export async function leave ({ name, dataDir, timeout }: LeaveFlags, parent = membersDir(process.env)): Promise<void> {
   const { leaveCluster } = await import('../joiner/leave.ts')
   const { membersIn } = await import('../joiner/member-dir.ts')
-  const parent = membersDir(process.env)
   const members = name === undefined && dataDir === undefined ? await membersIn(parent) : []
   // Where others have left already, a command that is given twice would take out the next one.
   if (members.length > 0 && (await readdir(parent)).length > 1) {
@@ -34,7 +44,8 @@ export async function leave ({ name, dataDir, timeout }: LeaveFlags): Promise<vo
   switch (answer.kind) {
     case 'left': {
       const before = answer.before ? ' before' : ''
-      process.stdout.write(`${answer.member.node} has left the cluster${before}; its data stays in ${place}\n`)
+      const message = `${answer.member.node} has left the cluster${before}; its data stays in ${place}`
+      process.stdout.write(`${harmless(message)}\n`)
       return
     }
     case 'stranger':

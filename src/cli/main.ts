@@ -3,6 +3,8 @@
 import { Command, CommanderError } from 'commander'
 import { harmlessLines } from '../harmless.ts'
 import { defaultDataDir } from '../config/options.ts'
+import { dropPrivilegesFor } from '../lib/privileges.ts'
+import { serverFilePath } from '../server/file.ts'
 import { VERSION } from '../version.ts'
 import { EXIT, explain, remedyFor } from './command.ts'
 import { readConfigFile } from './config-file.ts'
@@ -19,6 +21,9 @@ import { serveCommand } from './serve.ts'
 import { statusCommand } from './status.ts'
 import { tokenCommand } from './token.ts'
 
+/** Their --data-dir is a member's, not the server's. They drop privileges themselves. */
+const MEMBER_COMMANDS = ['join', 'leave']
+
 async function main (): Promise<number> {
   // `LOCKKEEPER_X: ${X:-}` in a compose file means "not set".
   for (const [name, value] of Object.entries(process.env)) {
@@ -33,7 +38,9 @@ async function main (): Promise<number> {
     .hook('preAction', async (_program, command) => {
       await readConfigFile(program, command)
       await followK0s(command)
-      dataDir = command.opts<{ dataDir?: string }>().dataDir ?? dataDir
+      const given = command.opts<{ dataDir?: string }>().dataDir
+      dataDir = given ?? dataDir
+      if (given !== undefined && !MEMBER_COMMANDS.includes(command.name())) dropPrivilegesFor(serverFilePath(given))
     })
   const commands = [
     serveCommand(),

@@ -5,6 +5,7 @@ import { setPause } from '../admission/memory/pause.ts'
 import type { Pause } from '../admission/rules/types.ts'
 import { configOption, storeOptions } from '../config/options.ts'
 import type { StoreFlags } from '../config/options.ts'
+import { droppedUser } from '../lib/privileges.ts'
 import { withWorld } from './cluster.ts'
 import { CommandError } from './command.ts'
 import { confirm } from './confirm.ts'
@@ -17,7 +18,7 @@ export function pauseCommands (): Command[] {
     .option('-y, --yes', 'do not ask for confirmation')
     .action(async (flags: StoreFlags & { readonly reason: string, readonly yes?: true }) => {
       await confirm('Let no new controller in until `lockkeeper resume`?', flags.yes === true)
-      const who = `${userInfo().username}@${hostname()}`
+      const who = `${droppedUser() === undefined ? userInfo().username : 'root'}@${hostname()}`
       await write(flags, { who, why: flags.reason, since: new Date().toISOString() })
       process.stdout.write('paused: nobody new is let in until `lockkeeper resume`\n')
     })

@@ -65,13 +65,13 @@ async function printLink (flags: StatusFlags): Promise<void> {
     }
     const made = await tokens.create({ role: 'viewer', ttlMs: LINK_LIFE_MS, description: 'lockkeeper status --open' })
     if (!made.ok) throw new CommandError(`could not create a token for the page: ${made.why}${hint}`)
-    process.stdout.write(`${url}/#${made.token}\n`)
+    process.stdout.write(`${harmless(url)}/#${made.token}\n`)
     const trouble = caFile === undefined ? undefined : await lookAtApi({ url, caFile })
     if (typeof trouble === 'string') {
       process.stderr.write(`This host cannot reach the server now: ${harmless(trouble)}.\n`)
     }
     process.stderr.write("Your browser will warn about the server's certificate, " +
-      `unless you import its CA: ${caFile ?? '?'}\n`)
+      `unless you import its CA: ${harmless(caFile ?? '?')}\n`)
   })
 }
 

@@ -42,7 +42,8 @@ export interface MemberFile {
   }
 }
 
-function fileIn (dataDir: string): string {
+/** Returns the path of `member.json` in a member's directory. */
+export function memberFilePath (dataDir: string): string {
   return join(dataDir, 'member.json')
 }
 
@@ -50,7 +51,7 @@ function fileIn (dataDir: string): string {
 export async function readMemberFile (dataDir: string): Promise<MemberFile | undefined> {
   let text: string
   try {
-    text = await readFile(fileIn(dataDir), 'utf8')
+    text = await readFile(memberFilePath(dataDir), 'utf8')
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
     throw error
@@ -70,23 +71,23 @@ export async function writeMemberFile (dataDir: string, member: MemberFile): Pro
   // A restart changes nothing here, and must not fail on a full disk.
   if (isDeepStrictEqual(await readMemberFile(dataDir), JSON.parse(JSON.stringify(member)))) return member
   await mkdir(dataDir, { recursive: true, mode: 0o700 })
-  await writeFileAtomic(fileIn(dataDir), `${JSON.stringify(member, undefined, 2)}\n`, { mode: 0o600 })
+  await writeFileAtomic(memberFilePath(dataDir), `${JSON.stringify(member, undefined, 2)}\n`, { mode: 0o600 })
   return member
 }
 
 /** Marks the place of a member that is still to join, so that a server on this host does not begin a cluster. */
 export async function reserve (dataDir: string): Promise<void> {
-  await writeFile(fileIn(dataDir), '{}\n', { flag: 'wx', mode: 0o600 }).catch((error: unknown) => {
+  await writeFile(memberFilePath(dataDir), '{}\n', { flag: 'wx', mode: 0o600 }).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
   })
 }
 
 export function isReserved (dataDir: string): boolean {
-  return existsSync(fileIn(dataDir))
+  return existsSync(memberFilePath(dataDir))
 }
 
 export async function removeMemberFile (dataDir: string): Promise<void> {
-  await rm(fileIn(dataDir), { force: true })
+  await rm(memberFilePath(dataDir), { force: true })
 }
 
 /** The member's name for `--move-aside`. */

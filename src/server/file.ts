@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
+import { droppedUser } from '../lib/privileges.ts'
 import { UsageError } from '../usage-error.ts'
 
 export interface ServerFile {
@@ -28,22 +29,23 @@ export interface ServerFile {
   readonly kubeconfig?: string | undefined
 }
 
-function pathIn (dataDir: string): string {
+/** Returns the path of `server.json` in a data directory. */
+export function serverFilePath (dataDir: string): string {
   return join(dataDir, 'server.json')
 }
 
 export async function writeServerFile (dataDir: string, file: ServerFile): Promise<void> {
   await mkdir(dataDir, { recursive: true, mode: 0o700 })
-  await writeFileAtomic(pathIn(dataDir), `${JSON.stringify(file, undefined, 2)}\n`, { mode: 0o600 })
+  await writeFileAtomic(serverFilePath(dataDir), `${JSON.stringify(file, undefined, 2)}\n`, { mode: 0o600 })
 }
 
 /** @returns undefined when there is none, or a later version has written it */
 export async function readServerFile (dataDir: string): Promise<ServerFile | undefined> {
-  const text = await readFile(pathIn(dataDir), 'utf8').catch((error: unknown) => {
+  const text = await readFile(serverFilePath(dataDir), 'utf8').catch((error: unknown) => {
     const { code } = error as NodeJS.ErrnoException
     if (code === 'ENOENT') return '{}'
-    if (code !== 'EACCES') throw error
-    throw new UsageError(`${pathIn(dataDir)} cannot be read: run this as the server's user, such as root`)
+    if (code !== 'EACCES' || droppedUser() !== undefined) throw error
+    throw new UsageError(`${serverFilePath(dataDir)} cannot be read: run this as the server's user, such as root`)
   })
   const file = JSON.parse(text) as Partial<ServerFile>
   return file.url === undefined || file.etcd === undefined || file.caFile === undefined ? undefined : file as ServerFile

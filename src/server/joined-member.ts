@@ -7,10 +7,13 @@ import { etcdAccess } from '../config/etcd-access.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { hasOwnCluster, OWN_NAME, PEER_PORT, wayBack, wayToBegin } from '../etcd/identity.ts'
-import { idOf, isReserved, readMemberFile } from '../joiner/member-file.ts'
+import { idOf, isReserved, memberFilePath, readMemberFile } from '../joiner/member-file.ts'
+import type { MemberFile } from '../joiner/member-file.ts'
 import { caFilesOf, clusterPkiDirOf } from '../joiner/member-tls.ts'
 import { isClaimed } from '../joiner/member-dir.ts'
 import { urlOf } from '../host.ts'
+import { findPathOwner } from '../lib/path-owner.ts'
+import { isRoot } from '../lib/privileges.ts'
 import type { PairFiles } from '../pki/files.ts'
 import type { HandedDown } from '../pki/server-pki.ts'
 import { readServerFile } from './file.ts'
@@ -55,8 +58,7 @@ export async function joinedMember (dataDir: string): Promise<ExistingCluster | 
   const serviceDir = join(dirname(dataDir), 'etcd')
   let obstacle: string | undefined
   for (const directory of [...names.map(name => join(membersDir, name)), serviceDir]) {
-    // What cannot be read is no joiner's.
-    const member = await readMemberFile(directory).catch(() => undefined)
+    const member = await readTrustedMember(directory)
     // Where systemd runs the etcd, nobody notes that it has become a voter: it stays `started`.
     if (member?.etcd !== undefined && (member.phase === 'started' || member.phase === 'joined')) {
       const { endpoint, ...files } = member.etcd
@@ -80,6 +82,17 @@ export async function joinedMember (dataDir: string): Promise<ExistingCluster | 
   }
   if (obstacle !== undefined) throw new Error(`no cluster is created on this host: ${obstacle}`)
   return undefined
+}
+
+/** Root must not use the keys that another user's member names. Ignoring that member could create a second cluster. */
+async function readTrustedMember (directory: string): Promise<MemberFile | undefined> {
+  if (!isReserved(directory)) return undefined
+  if (isRoot() && findPathOwner(memberFilePath(directory)).kind !== 'root') {
+    throw new Error(`cannot serve the member in ${directory} as root: another user controls its files. ` +
+      'Run the server as that user (`lockkeeper install server` does), or give --etcd-endpoints')
+  }
+  // An unreadable directory belongs to another program.
+  return await readMemberFile(directory).catch(() => undefined)
 }
 
 /**

@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import type { CoreV1Api, V1Secret } from '@kubernetes/client-node'
 import { SECRET_TYPE } from './bootstrap-secret.ts'
+import { droppedUser } from '../lib/privileges.ts'
 import type { BootstrapSecret } from './bootstrap-secret.ts'
 
 const NAMESPACE = 'kube-system'
@@ -30,6 +31,12 @@ export function bootstrapSecrets (kubeconfig: string): BootstrapSecrets {
       config.loadFromFile(kubeconfig)
       const cluster = config.getCurrentCluster()
       if (cluster === null) throw new Error(`${kubeconfig} names no cluster`)
+      // Even without root, a plugin would inherit root's environment and could type into root's terminal (TIOCSTI).
+      const [owner, user] = [droppedUser(), config.getCurrentUser()]
+      if (owner !== undefined && (user?.exec !== undefined || user?.authProvider !== undefined)) {
+        throw new Error(`cannot run the credential plugin in ${kubeconfig} from a root session: user ${owner.name} ` +
+          `controls ${owner.path}. Use a kubeconfig with a certificate or a token`)
+      }
       const answer = run(new CoreV1Api(createConfiguration({
         baseServer: new ServerConfiguration(cluster.server, {}),
         authMethods: { default: config },

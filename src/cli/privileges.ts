@@ -1,0 +1,27 @@
+/** Chooses the state whose owner a command runs as; see src/lib/privileges.ts. */
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { memberFilePath } from '../joiner/member-file.ts'
+import { dropPrivilegesFor } from '../lib/privileges.ts'
+
+interface MemberSelector {
+  readonly name?: string | undefined
+  readonly dataDir?: string | undefined
+}
+
+/** Drops root privileges to the owner of the member directory that `join` or `leave` is going to use. */
+export function dropPrivilegesForMember ({ name, dataDir }: MemberSelector, membersDir: string): void {
+  dropPrivilegesFor(memberFilePath(dataDir ?? join(membersDir, name ?? '')))
+  if (dataDir !== undefined || name !== undefined) return
+  // The command may choose any of the existing members.
+  for (const member of subdirectories(membersDir)) dropPrivilegesFor(memberFilePath(join(membersDir, member)))
+}
+
+function subdirectories (directory: string): string[] {
+  try {
+    return readdirSync(directory, { withFileTypes: true }).filter(entry => !entry.isFile()).map(({ name }) => name)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return []
+    throw error
+  }
+}

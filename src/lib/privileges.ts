@@ -1,0 +1,128 @@
+/**
+ * Keeps root from acting on state that another user can write.
+ *
+ * State files name other files, endpoints and processes, and any of them can be swapped for a link between a check and
+ * its use. So root validates none of them: it becomes the user who controls the state, and the kernel does the checks.
+ */
+import { mkdirSync } from 'node:fs'
+import { userInfo } from 'node:os'
+import { UsageError } from '../usage-error.ts'
+import { findPathOwner } from './path-owner.ts'
+
+export interface Identity {
+  readonly uid: number
+  readonly gid: number
+  /** Supplementary groups. */
+  readonly groups: readonly number[]
+}
+
+export interface StateOwner extends Identity {
+  /** The user name, or the uid if there is no account. */
+  readonly name: string
+  /** The path whose ownership gives this user control. */
+  readonly path: string
+}
+
+const NOGROUP = 65_534
+
+/** Node's types mark the credential functions as optional, for Windows, and omit `initgroups`. */
+const posix = process as Required<NodeJS.Process> & { initgroups: (user: string, extraGroup: number) => void }
+
+let droppedTo: StateOwner | undefined
+
+/** Reports whether the effective user is root. */
+export function isRoot (): boolean {
+  return process.geteuid?.() === 0
+}
+
+/** Returns the user that {@link dropPrivilegesFor} switched to, if it did. */
+export function droppedUser (): StateOwner | undefined {
+  return droppedTo
+}
+
+/**
+ * Permanently switches from root to the user who controls a state file. Call it before using the file's directory.
+ * Does nothing if the process is not root, or if only root controls the file.
+ * @throws UsageError if several users control the file, or the process may not change its user
+ */
+export function dropPrivilegesFor (stateFile: string): void {
+  const owner = findStateOwner(stateFile)
+  if (owner === undefined) return
+  posix.setgroups(owner.groups)
+  posix.setgid(owner.gid)
+  posix.setuid(owner.uid)
+  droppedTo = owner
+}
+
+/**
+ * Runs `work` as the user who controls a state file, for commands that need root again afterwards.
+ * The restrictions of {@link withIdentity} apply.
+ * @throws UsageError as {@link dropPrivilegesFor} does
+ */
+export async function withOwnerOf<T> (stateFile: string, work: () => Promise<T>): Promise<T> {
+  const owner = findStateOwner(stateFile)
+  return owner === undefined ? work() : withIdentity(owner, work)
+}
+
+/**
+ * Runs `work` with another user's file access, if the process is root.
+ * Credentials are process-wide, so calls must not overlap. `work` must not start programs: they could regain root.
+ */
+export async function withIdentity<T> (identity: Identity, work: () => Promise<T>): Promise<T> {
+  if (!isRoot() || identity.uid === 0) return work()
+  const [gid, groups] = [posix.getegid(), posix.getgroups()]
+  try {
+    posix.setgroups(identity.groups)
+    posix.setegid(identity.gid)
+    posix.seteuid(identity.uid)
+    return await work()
+  } finally {
+    posix.seteuid(0)
+    posix.setegid(gid)
+    posix.setgroups(groups)
+  }
+}
+
+function findStateOwner (stateFile: string): StateOwner | undefined {
+  if (!isRoot()) return undefined
+  const owner = findPathOwner(stateFile)
+  switch (owner.kind) {
+    case 'root': return undefined
+    case 'unsafe': throw new UsageError(`cannot use ${stateFile} as root: ${owner.message}`)
+    case 'unclaimed':
+      // Another user could create it after the check. `recursive` tolerates losing that race; the next walk detects it.
+      mkdirSync(owner.path, { recursive: true, mode: 0o700 })
+      return findStateOwner(stateFile)
+    case 'user':
+      try {
+        return { ...lookUpAccount(owner.uid), path: owner.path }
+      } catch (cause) {
+        throw new UsageError(`cannot switch to uid ${owner.uid}, which owns ${owner.path}: ` +
+          `${(cause as Error).message}. Run this command as that user, or use another --data-dir`, { cause })
+      }
+  }
+}
+
+/** Node queries the account databases only for the current credentials, so this assumes them briefly. */
+function lookUpAccount (uid: number): Omit<StateOwner, 'path'> {
+  let account
+  posix.seteuid(uid)
+  try {
+    account = userInfo()
+  } catch {
+    // No account, as for a container's volume. The directory's group is no substitute: it may be root's.
+    return { uid, gid: NOGROUP, groups: [], name: String(uid) }
+  } finally {
+    posix.seteuid(0)
+  }
+  const [gid, groups] = [posix.getegid(), posix.getgroups()]
+  try {
+    // getgroups() includes the effective group.
+    posix.setegid(account.gid)
+    posix.initgroups(account.username, account.gid)
+    return { uid, gid: account.gid, groups: posix.getgroups(), name: account.username }
+  } finally {
+    posix.setegid(gid)
+    posix.setgroups(groups)
+  }
+}
