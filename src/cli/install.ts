@@ -5,6 +5,8 @@ import type { Option } from 'commander'
 import { joinOptions, serveOptions } from '../config/options.ts'
 import type { JoinFlags } from '../config/options.ts'
 import { harmless } from '../harmless.ts'
+import { withOwnerOf } from '../lib/privileges.ts'
+import { serverFilePath } from '../server/file.ts'
 import { requireSystemd } from '../service/systemd.ts'
 import { UsageError } from '../usage-error.ts'
 import { CommandError } from './command.ts'
@@ -91,9 +93,14 @@ Examples:
 
 /** Whether the cluster knows the member of this host. */
 async function hasMember (): Promise<boolean> {
-  const { readMemberFile } = await import('../joiner/member-file.ts')
-  const member = await readMemberFile(MEMBER_DIR)
+  const { memberFilePath, readMemberFile } = await import('../joiner/member-file.ts')
+  const member = await withOwnerOf(memberFilePath(MEMBER_DIR), async () => readMemberFile(MEMBER_DIR))
   return member?.phase === 'started' || member?.phase === 'joined'
+}
+
+async function leaveAsOwner (): Promise<void> {
+  const { memberFilePath } = await import('../joiner/member-file.ts')
+  await withOwnerOf(memberFilePath(MEMBER_DIR), async () => leave({ dataDir: MEMBER_DIR, timeout: LEAVE_WITHIN_MS }))
 }
 
 export function uninstallCommand (): Command {
@@ -108,7 +115,8 @@ export function uninstallCommand (): Command {
         const { readInstalled, uninstall } = await import('../service/install.ts')
         if (await readInstalled('server') === undefined) throw new UsageError('no server is installed on this host')
         const { hasOwnCluster } = await import('../etcd/identity.ts')
-        const runsMember = await hasOwnCluster(SERVER_DIR)
+        const runsMember = await withOwnerOf(serverFilePath(SERVER_DIR), async () => hasOwnCluster(SERVER_DIR))
+          .catch(() => true) // Unreadable state must not prevent the removal, so ask.
         if (runsMember) await confirm('Its own etcd member stops as well. Go on?', yes === true)
         await uninstall('server', tell)
       }))
@@ -121,7 +129,7 @@ export function uninstallCommand (): Command {
         const { readInstalled, uninstall } = await import('../service/install.ts')
         if (await readInstalled('member') === undefined) throw new UsageError('no member is installed on this host')
         if (force !== true && await hasMember()) {
-          await leave({ dataDir: MEMBER_DIR, timeout: LEAVE_WITHIN_MS }).catch((error: unknown) => {
+          await leaveAsOwner().catch((error: unknown) => {
             if (!(error instanceof CommandError)) throw error
             throw new CommandError(`${error.message}. To remove only what is on this host, use --force; the cluster ` +
               'goes on counting the member until you remove it there (`lockkeeper member remove`)', error.exitCode)

@@ -4,7 +4,9 @@ import { verifyEmbeddedData } from '../etcd/identity.ts'
 import { verifyData } from '../etcd/own-member.ts'
 import { rejoinRemediation } from '../joiner/damaged-data.ts'
 import { etcdDirIn } from '../joiner/member-dir.ts'
-import { idOf, readMemberFile } from '../joiner/member-file.ts'
+import { idOf, memberFilePath, readMemberFile } from '../joiner/member-file.ts'
+import { withOwnerOf } from '../lib/privileges.ts'
+import { serverFilePath } from '../server/file.ts'
 import type { Role } from './units.ts'
 
 /**
@@ -13,7 +15,12 @@ import type { Role } from './units.ts'
  * @throws EtcdDataError with recovery instructions
  */
 export async function verifyServiceData (role: Role, dataDir: string, options: string): Promise<void> {
-  if (role === 'server') return verifyEmbeddedData(dataDir)
+  return role === 'server'
+    ? withOwnerOf(serverFilePath(dataDir), async () => verifyEmbeddedData(dataDir))
+    : withOwnerOf(memberFilePath(dataDir), async () => verifyMemberData(dataDir, options))
+}
+
+async function verifyMemberData (dataDir: string, options: string): Promise<void> {
   try {
     await verifyData(etcdDirIn(dataDir))
   } catch (error) {

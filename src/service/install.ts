@@ -6,8 +6,10 @@ import { dirname } from 'node:path'
 import { isSea } from 'node:sea'
 import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
+import { findPathOwner } from '../lib/path-owner.ts'
+import { withOwnerOf } from '../lib/privileges.ts'
 import { readIfThere } from '../pki/files.ts'
-import { readServerFile } from '../server/file.ts'
+import { readServerFile, serverFilePath } from '../server/file.ts'
 import { serverTrouble } from '../server/health.ts'
 import { UsageError } from '../usage-error.ts'
 import { verifyServiceData } from './data-check.ts'
@@ -48,16 +50,20 @@ export async function install ({ role, options: given, keepsOptions, token }: Wa
   const { name } = SERVICES[role]
   const before = await readInstalled(role)
   const options = given === '' && keepsOptions ? before?.settings.options ?? '' : given
-  // An etcd of somebody else would have the ports of ours.
-  if (!servesOthersEtcd(role, options)) await readInstalled('member')
-  if (!servesOthersEtcd(role, options)) await verifyServiceData(role, SERVICES[role].dataDir, options)
+  if (servesOthersEtcd(role, options)) {
+    requireRootOwnedState()
+  } else {
+    // Throws for a foreign etcd.service, which would occupy our ports.
+    await readInstalled('member')
+    await verifyServiceData(role, SERVICES[role].dataDir, options)
+  }
   if (given !== options) tell(`the options stay as they are: ${options}`)
   const isK0s = role === 'server' && /(^| )"?--k0s\b/.test(options)
   const turnOffJoinApi = isK0s ? await planWithoutJoinApi() : undefined
   const etcd = servesOthersEtcd(role, options) ? undefined : await placeEtcd(before?.settings.etcd, tell)
   const program = await placeProgram(tell)
   const unit = unitFor(role, program.command, options, etcd)
-  if (!servesOthersEtcd(role, options)) await makeUser(role)
+  if (!servesOthersEtcd(role, options)) await makeUser()
   if (token !== undefined) await writeToken(token)
 
   const runs = await show(name, 'ActiveState') === 'active'
@@ -91,8 +97,10 @@ export async function install ({ role, options: given, keepsOptions, token }: Wa
 
 async function nextStep (isK0s: boolean): Promise<string> {
   if (isK0s) return 'Next, let controllers join as usual: `k0s token create --role controller`'
-  const server = await readServerFile(SERVICES.server.dataDir)
-  return existsSync(server?.caKeyFile ?? '')
+  const { dataDir } = SERVICES.server
+  const hasCaKey = await withOwnerOf(serverFilePath(dataDir), async () =>
+    existsSync((await readServerFile(dataDir))?.caKeyFile ?? ''))
+  return hasCaKey
     ? 'Next, run `lockkeeper token create`, and `lockkeeper install member TOKEN` on each of the other hosts'
     : 'This server does not have the key of etcd\'s CA, so joiners need certificates of their own (--cert-dir)'
 }
@@ -143,11 +151,20 @@ export async function readInstalled (role: Role): Promise<Installed | undefined>
     `(\`systemctl disable --now ${name}\`)${text === undefined ? '' : ` and move ${unitFile(name)} away`}`)
 }
 
-async function makeUser (role: Role): Promise<void> {
-  const { dataDir } = SERVICES[role]
+/** systemd would chown the directory to root, which would then trust the files and links left by its former owner. */
+function requireRootOwnedState (): void {
+  const { name, dataDir } = SERVICES.server
+  if (findPathOwner(serverFilePath(dataDir)).kind === 'root') return
+  throw new UsageError(`cannot install a server that runs as root: another user controls ${dataDir}. If its keys and ` +
+    `etcd data are no longer in use, run \`systemctl stop ${name}\`, move the directory away, and try again`)
+}
+
+/**
+ * StateDirectory= transfers a directory that has another owner. One that the user already owns must not be chowned
+ * recursively: it may contain hard links to root's files.
+ */
+async function makeUser (): Promise<void> {
   await run('systemd-sysusers', '--inline', `u ${USER} -`)
-  // What root has run there before belongs to root.
-  if (existsSync(dataDir)) await run('chown', '--recursive', `${USER}:`, dataDir)
 }
 
 async function writeToken (token: string): Promise<void> {
@@ -169,7 +186,9 @@ async function startServer (isPatient: boolean, tell: Tell): Promise<void> {
   await systemctl('restart', name)
   const startedAt = performance.now()
   for (let told = ''; ;) {
-    const trouble = await serverTrouble(dataDir)
+    // The directory is unreadable while systemd is changing its owner.
+    const trouble = await withOwnerOf(serverFilePath(dataDir), async () => serverTrouble(dataDir))
+      .catch((error: unknown) => (error as Error).message)
     if (trouble === undefined) return
     const isUp = await show(name, 'ActiveState') === 'active'
     const why = isUp ? trouble : await lastWords(name, sinceMs)
