@@ -1,8 +1,5 @@
 /** `lockkeeper doctor` */
 import { X509Certificate } from 'node:crypto'
-import { existsSync } from 'node:fs'
-import { readdir, readFile, readlink } from 'node:fs/promises'
-import { basename, dirname, join, resolve } from 'node:path'
 import { Command } from 'commander'
 import { advice, onTrouble, wrong } from '../advice.ts'
 import type { Advice } from '../advice.ts'
@@ -11,12 +8,12 @@ import { describe } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { configOption, storeOptions } from '../config/options.ts'
 import type { StoreFlags } from '../config/options.ts'
+import { inspectEtcdProcesses, trustedUids } from '../diagnostics/etcd-processes.ts'
 import {
   examineCertificates, examineDatabase, examineFlags, examineMembers, examineProxy, examineView
 } from '../doctor.ts'
 import type { Certificate, MemberFacts } from '../doctor.ts'
 import { certificatesOf } from '../etcd/credentials.ts'
-import { readFlags } from '../etcd/flags.ts'
 import { readLearners } from '../etcd/own-member.ts'
 import type { PeerAnswer, PeerPorts } from '../etcd/peer-port.ts'
 import { show } from '../harmless.ts'
@@ -56,11 +53,12 @@ async function examine (cluster: Cluster): Promise<Advice[]> {
   const asClient = connectPeerPorts(credentials)
   const asPeer = connectPeerPorts(peerCredentials)
   try {
-    const [api, members, processFindings] = await Promise.all([
+    const [api, members] = await Promise.all([
       server === undefined ? undefined : lookAtApi(server),
-      Promise.all((view?.members ?? []).map(async member => askMember(member, asClient, asPeer))),
-      examineProcesses(view)
+      Promise.all((view?.members ?? []).map(async member => askMember(member, asClient, asPeer)))
     ])
+    // Changes the effective user, so it must not overlap with the file reads above.
+    const processFindings = await examineProcesses(view)
     const findings = view === undefined ? [onTrouble(whyNoView(views))] : examineView(view, policy)
     if (typeof api === 'string') {
       findings.push(wrong(
@@ -155,44 +153,17 @@ function aheadMs (answer: PeerAnswer, askedAtMs: number, answeredAtMs: number): 
 
 /** Examines the etcds of this host, whose flags and databases can be seen nowhere else. */
 async function examineProcesses (view: ClusterView | undefined): Promise<Advice[]> {
-  const entries = await readdir('/proc').catch(() => [])
-  const pids = entries.filter(name => /^\d+$/.test(name))
-  const findings = await Promise.all(pids.map(async pid => examineProcess(pid, view)))
-  return findings.flat()
-}
-
-async function examineProcess (pid: string, view: ClusterView | undefined): Promise<Advice[]> {
-  const [program = '', ...args] = await readStrings(`/proc/${pid}/cmdline`)
-  if (basename(program) !== 'etcd') return []
-  const variables = (await readStrings(`/proc/${pid}/environ`)).filter(line => line.includes('='))
-  const environment = new Map(variables.map(line => {
-    const nameEnd = line.indexOf('=')
-    return [line.slice(0, nameEnd), line.slice(nameEnd + 1)]
-  }))
-  const etcd = `etcd (process ${pid})`
-  const flags = readFlags(args, environment)
-  const findings = [...examineProxy(etcd, environment), ...examineFlags(etcd, flags), ...await examineCaKey(flags)]
-  if (view === undefined) return findings
-  // etcd may run in a container, so its path is looked up in its own file system.
-  const learners = await readlink(`/proc/${pid}/cwd`)
-    .then(async cwd => readLearners(join('/proc', pid, 'root', resolve(cwd, flags.get('data-dir') ?? ''))))
-    .catch(() => [])
-  return [...findings, ...examineDatabase(etcd, learners, view)]
-}
-
-/** Members that an older Lockkeeper let in were handed the key of etcd's CA. */
-async function examineCaKey (flags: ReadonlyMap<string, string>): Promise<Advice[]> {
-  const directory = dirname(flags.get('peer-trusted-ca-file') ?? '')
-  const key = join(directory, 'ca.key')
-  const { readMemberFile } = await import('../joiner/member-file.ts')
-  const member = await readMemberFile(dirname(directory)).catch(() => undefined)
-  if (member === undefined || member.secret !== undefined || !existsSync(key)) return []
-  return [advice(`${member.node} has the key of etcd's CA (${key}): who takes it can join, and read everything`,
-    'Unless a server runs on this host, run `lockkeeper leave` and join again: the new member gets no key.')]
-}
-
-/** Reads NUL-separated strings, as /proc has them. A file that cannot be read counts as empty. */
-async function readStrings (file: string): Promise<string[]> {
-  const text = await readFile(file, 'utf8').catch(() => '')
-  return text.split('\0')
+  const findings: Advice[] = []
+  const skipped = await inspectEtcdProcesses(await trustedUids(), async ({ pid, flags, environment, dataDir }) => {
+    const etcd = `etcd (process ${pid})`
+    findings.push(...examineProxy(etcd, environment), ...examineFlags(etcd, flags))
+    if (view !== undefined) findings.push(...examineDatabase(etcd, await readLearners(dataDir).catch(() => []), view))
+  })
+  if (skipped.length > 0) {
+    findings.push(advice(
+      `Processes named etcd were not checked, because they belong to other users: ${skipped.join(', ')}.`,
+      'If one is a member of this cluster, run `lockkeeper doctor --etcd-endpoints …` as its user.'
+    ))
+  }
+  return findings
 }
