@@ -14,6 +14,7 @@ import {
 } from '../doctor.ts'
 import type { Certificate, MemberFacts } from '../doctor.ts'
 import { certificatesOf } from '../etcd/credentials.ts'
+import { EtcdDataError } from '../etcd/data-file.ts'
 import { readLearners } from '../etcd/own-member.ts'
 import type { PeerAnswer, PeerPorts } from '../etcd/peer-port.ts'
 import { show } from '../harmless.ts'
@@ -157,7 +158,16 @@ async function examineProcesses (view: ClusterView | undefined): Promise<Advice[
   const skipped = await inspectEtcdProcesses(await trustedUids(), async ({ pid, flags, environment, dataDir }) => {
     const etcd = `etcd (process ${pid})`
     findings.push(...examineProxy(etcd, environment), ...examineFlags(etcd, flags))
-    if (view !== undefined) findings.push(...examineDatabase(etcd, await readLearners(dataDir).catch(() => []), view))
+    try {
+      if (view !== undefined) findings.push(...examineDatabase(etcd, await readLearners(dataDir), view))
+    } catch (error) {
+      if (!(error instanceof EtcdDataError)) throw error
+      // Only a warning: the process may belong to another cluster.
+      findings.push(advice(
+        `The database of ${etcd} was not checked: ${error.message.replaceAll(dataDir, flags.get('data-dir') ?? '.')}.`,
+        'If it is a member of this cluster, see "A member\'s data is damaged" in docs/runbooks.md.'
+      ))
+    }
   })
   if (skipped.length > 0) {
     findings.push(advice(
