@@ -8,6 +8,7 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { BOOLEAN, jsonParser, STRING, STRINGS } from '../lib/json.ts'
 import { hasWal } from './data-dir.ts'
 import { EtcdDataError, newestFirst, parseFile } from './data-file.ts'
 import { readBucket } from './database.ts'
@@ -145,19 +146,10 @@ function attributesIn (file: string, content: Buffer, path: string): StoredMembe
 }
 
 /** @returns undefined if the JSON is malformed or a field has the wrong type */
-function parseMember (json: string): StoredMember | undefined {
-  let member: unknown
-  try {
-    member = JSON.parse(json)
-  } catch {
-    return undefined
-  }
-  if (typeof member !== 'object' || member === null) return undefined
-  const { name = '', isLearner = false, peerURLs = [], clientURLs = [] } = member as Record<string, unknown>
-  const isValid = typeof name === 'string' && typeof isLearner === 'boolean' &&
-    [peerURLs, clientURLs].every(urls => Array.isArray(urls) && urls.every(url => typeof url === 'string'))
-  return isValid ? member : undefined
-}
+const parseMember: (json: string) => StoredMember | undefined = jsonParser({
+  type: 'object',
+  properties: { name: STRING, isLearner: BOOLEAN, peerURLs: STRINGS, clientURLs: STRINGS }
+})
 
 function othersAmong (
   members: ReadonlyMap<string, StoredMember>, memberId: string

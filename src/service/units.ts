@@ -22,7 +22,7 @@ export const SERVICES: Readonly<Record<Role, Service>> = {
   member: {
     name: 'etcd',
     template: MEMBER_UNIT,
-    command: /^(ExecStartPre=)(.+?)( join --data-dir=\S+ --token-file=\S+ --etcd-env-file=\S+)(.*)$/m,
+    command: /^(ExecStartPre=)(.+?)( join --data-dir=\S+ --token-file=\S+ --etcd-env-file=\S+)( .*|)$/m,
     dataDir: '/var/lib/etcd'
   }
 }
