@@ -40,14 +40,14 @@ async function run (flags: JoinFlags, command: Command): Promise<void> {
   // The default directory depends on the user, and the token file may be readable only by root.
   const parent = membersDir(process.env)
   const isTokenInFile = isRoot() && flags.tokenFile !== undefined && isRegularFile(flags.tokenFile)
-  const rootToken = isTokenInFile ? await readToken(argument, flags.tokenFile).catch(() => undefined) : undefined
+  const preloadedToken = isTokenInFile ? await readToken(argument, flags.tokenFile).catch(() => undefined) : undefined
   dropPrivilegesForMember(flags, parent)
 
   const stopped = new AbortController()
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => { stopped.abort() })
   const progress = showProgress(process.stdout, flags.json === true)
   const token = async (): Promise<JoinToken> => {
-    if (rootToken !== undefined && droppedUser() !== undefined) return rootToken
+    if (preloadedToken !== undefined && droppedUser() !== undefined) return preloadedToken
     const isNamed = flags.name !== undefined || flags.dataDir !== undefined
     const others = isNamed ? [] : await membersIn(parent)
     return readToken(argument, flags.tokenFile, others)

@@ -28,7 +28,7 @@ export function leaveCommand (): Command {
 
 /**
  * Removes this host's member from its cluster. The caller must already run as the owner of the member's directory.
- * @param parent holds the members that have no `dataDir`
+ * @param parent the directory to search for the member if `dataDir` is not set
  * @throws CommandError, UsageError
  */
 export async function leave ({ name, dataDir, timeout }: LeaveFlags, parent = membersDir(process.env)): Promise<void> {

@@ -1,4 +1,4 @@
-/** Chooses the state whose owner a command runs as; see src/lib/privileges.ts. */
+/** Determines which user `join` and `leave` run as; see src/lib/privileges.ts. */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { memberFilePath } from '../joiner/member-file.ts'

@@ -38,7 +38,7 @@ export async function inspectEtcdProcesses (
     if (handle === undefined) continue
     try {
       const directory = `/proc/self/fd/${handle.fd}`
-      // Unlike `cmdline`, `status` does not touch the process's memory, which its owner can make block.
+      // Read `status` first: `cmdline` accesses the process's memory, so a hostile process can make that read hang.
       const status = await readFile(join(directory, 'status'), 'utf8')
       if (!/^Name:\tetcd$/m.test(status)) continue
       const identity = parseIdentity(status)

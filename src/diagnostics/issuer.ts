@@ -71,7 +71,8 @@ async function probeVoters (ca: CertifiedKey, peers: readonly ObservedMember[]):
 
 function handshakeError (url: string, response: PeerAnswer): string | undefined {
   if (response === 'opaque') {
-    return `the member at ${url} rejects it. Use a CA from that member's --peer-trusted-ca-file, and if it sets ` +
+    return `the member at ${url} rejected a test certificate. ` +
+      'Use a CA from that member\'s --peer-trusted-ca-file, and if it sets ' +
       `--peer-cert-allowed-cn, allow ${MEMBER_PROFILE.commonName}; or give joiners their certificates with --cert-dir`
   }
   if (response?.distrust !== OTHER_CA || response.cert === undefined) return undefined

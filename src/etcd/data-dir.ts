@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { EtcdDataError } from './data-file.ts'
 
 /**
- * Checks for a WAL, which proves a member, as it does for etcd. A `snap/db` does not: etcd creates it before it checks
- * the cluster.
+ * Reports whether a WAL exists. As in etcd, a WAL indicates an initialized member. A `snap/db` does not: etcd creates
+ * it before it checks the cluster.
  * @throws EtcdDataError if the directory is inaccessible
  */
 export function hasWal (etcdDir: string): boolean {

@@ -162,7 +162,7 @@ async function readMembers (etcdDir: string): Promise<ReadonlyMap<string, Stored
   return new Map([...await readItems(etcdDir, 'members')].map(([id, value]) => {
     const member = parseMember(value.toString())
     if (member?.peerURLs === undefined || !/^[0-9a-f]{1,16}$/.test(id)) {
-      throw new EtcdDataError('DataCorrupt', databaseIn(etcdDir), 'invalid record in bucket members')
+      throw new EtcdDataError('DataCorrupt', databaseIn(etcdDir), 'invalid record in the "members" bucket')
     }
     return [id, member]
   }))

@@ -21,7 +21,7 @@ import type { Reply } from './server-client.ts'
 const TRY_TIMEOUT_MS = 5_000
 
 export interface Proof {
-  /** The secret that this host proves to know at its peer URL. */
+  /** The HMAC key for the reachability challenge at this host's peer URL. */
   readonly challenge: string
   /** Frees the port for etcd. */
   readonly end: () => Promise<void>

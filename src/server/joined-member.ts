@@ -84,7 +84,7 @@ export async function joinedMember (dataDir: string): Promise<ExistingCluster | 
   return undefined
 }
 
-/** Root must not use the keys that another user's member names. Ignoring that member could create a second cluster. */
+/** Throws if root would read another user's member.json. Skipping that member could bootstrap a second cluster. */
 async function readTrustedMember (directory: string): Promise<MemberFile | undefined> {
   if (!isReserved(directory)) return undefined
   if (isRoot() && findPathOwner(memberFilePath(directory)).kind !== 'root') {

@@ -160,8 +160,8 @@ function requireRootOwnedState (): void {
 }
 
 /**
- * StateDirectory= transfers a directory that has another owner. One that the user already owns must not be chowned
- * recursively: it may contain hard links to root's files.
+ * Creates the service user. Leaves directory ownership to systemd (StateDirectory=): a recursive chown is unsafe if
+ * the user already owns the directory, which may contain hard links to root's files.
  */
 async function makeUser (): Promise<void> {
   await run('systemd-sysusers', '--inline', `u ${USER} -`)

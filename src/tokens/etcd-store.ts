@@ -31,7 +31,7 @@ export function createEtcdTokenStore (store: Store, clock: Clock, logger: Journa
     revoke: async id => revoke(store, id),
     async retire (isSpent) {
       for (const token of cache.snapshot()) {
-        if (token.record.caKeySeal !== undefined && isSpent(infoOf(token, undefined))) await unseal(store, token)
+        if (token.record.caKeySeal !== undefined && isSpent(infoOf(token, undefined))) await removeSeal(store, token)
       }
     },
     close: () => { cache.close() }
@@ -171,7 +171,7 @@ async function putSealed (
 }
 
 /** Irreversible: the write advances the key's version, so restoring the seal from history does not make it valid. */
-async function unseal (store: Store, { record, leaseId, modRevision }: StoredToken): Promise<void> {
+async function removeSeal (store: Store, { record, leaseId, modRevision }: StoredToken): Promise<void> {
   await compareAndPut(store, { ...record, caKeySeal: undefined }, leaseId, modRevision)
 }
 

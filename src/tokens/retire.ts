@@ -4,8 +4,8 @@ import type { Views } from '../admission/view.ts'
 import type { TokenStore } from './store.ts'
 
 /**
- * Withdraws the CA keys from each token as soon as a cluster view shows it spent. Being spent is derived from the join
- * records, which are pruned over time and which any member can rewrite.
+ * Permanently revokes a token's access to the CA keys as soon as it is spent. Join records alone cannot enforce this:
+ * they are pruned over time, and any member can rewrite them.
  */
 export function retireSpentTokens (views: Views, tokens: TokenStore): void {
   let running: Promise<void> | undefined

@@ -130,10 +130,10 @@ export const INVALID_SHAPES: Readonly<Record<string, readonly [PkiShape, RegExp]
   'an expired CA': [withSigner(await newCa('old', { validDays: -1 })), /CN=old" expired/],
   'a certificate that is not a CA': [withSigner(await newLeaf(root)), /CN=etcd" may not sign/],
   'a CA restricted to servers': [withSigner(serverOnly), /CN=web" lacks .* clientAuth/],
-  'a CA that etcd does not trust': [withSigner(other), /the member at https:\S+ rejects it/],
+  'a CA that etcd does not trust': [withSigner(other), /the member at https:\S+ rejected/],
   'a bundle without the existing member\'s issuer': [withSigner(intermediate), /would not trust .*CN=root/],
   '--peer-cert-allowed-cn': [
-    { ...inEtcdDir(root), etcdFlags: ['--peer-cert-allowed-cn=etcd'] }, /rejects it.*allow lockkeeper-member/
+    { ...inEtcdDir(root), etcdFlags: ['--peer-cert-allowed-cn=etcd'] }, /rejected.*allow lockkeeper-member/
   ]
 }
 
