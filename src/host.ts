@@ -21,12 +21,13 @@ export function certifiedName (host: string): string {
 
 /**
  * Normalizes a host for comparison: lower case, no trailing dot, compressed IPv6, and plain IPv4 for an IPv4-mapped
- * address, which Go treats as the same address.
+ * address, which Go treats as the same address. It must be idempotent, or a name could change after approval.
  * @param host a name, or an address without brackets
  */
 export function normalizeHost (host: string): string {
-  if (!isIPv6(host)) return certifiedName(host).toLowerCase()
-  const [address = ''] = host.split('%')
+  const name = host.toLowerCase().replace(/(?<!\.)\.+$/, '')
+  if (!isIPv6(name)) return name
+  const [address = ''] = name.split('%')
   return plainAddress(new SocketAddress({ address, family: 'ipv6' }).address)
 }
 

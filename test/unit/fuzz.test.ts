@@ -4,6 +4,7 @@
  */
 import t from 'tap'
 import fc from 'fast-check'
+import assert from 'node:assert/strict'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { canonicalPeerUrl, whyBadNode } from '../../src/admission/rules/peer-url.ts'
 import { keepView } from '../../src/admission/view.ts'
@@ -16,7 +17,7 @@ import type { PeerPorts } from '../../src/etcd/peer-port.ts'
 import { settingsReader } from '../../src/etcd/settings.ts'
 import { parseVersion } from '../../src/etcd/version.ts'
 import { connectEtcd } from '../../src/etcd/world.ts'
-import { hostOf } from '../../src/host.ts'
+import { hostOf, normalizeHost } from '../../src/host.ts'
 import { preferredWaitS } from '../../src/http/prefer.ts'
 import { retryAfterMs } from '../../src/joiner/server-client.ts'
 import { LOG_OPTIONS } from '../../src/log.ts'
@@ -81,6 +82,9 @@ const TEXT_PARSERS: Readonly<Record<string, readonly [valid: string, parse: (tex
   'certificate requests': [csr.replace('\n', '\n a: b\n'), parseCsr],
   'certificates': [ca.cert, text => chainsTo(text, text)],
   'peer URLs': ['https://xn--mller-kva.example:2380', text => canonicalPeerUrl(text).ok && hostOf(text)],
+  'requested names': [
+    '::FFFF:192.0.2.1.', text => { assert.equal(normalizeHost(normalizeHost(text)), normalizeHost(text)) }
+  ],
   'node names': ['m2', whyBadNode],
   'Prefer headers': ['respond-async, wait = "10" ; a=b', preferredWaitS],
   'Retry-After headers': ['Tue, 01 Jan 2030 00:00:00 GMT', retryAfterMs],

@@ -3,6 +3,7 @@ import 'reflect-metadata'
 import t from 'tap'
 import { webcrypto, X509Certificate } from 'node:crypto'
 import { PemConverter, Pkcs10CertificateRequestGenerator, SubjectAlternativeNameExtension } from '@peculiar/x509'
+import type { JsonGeneralName } from '@peculiar/x509'
 import { memberIdFromHex } from '../../../src/admission/rules/types.ts'
 import { chainsTo } from '../../../src/pki/authority.ts'
 import { certifiedNames, createCa, issue, requestCertificate } from '../../../src/pki/certificates.ts'
@@ -48,11 +49,11 @@ async function admit (t: Teardown, peerAddress: string, { isListening = false, p
   return { world, memberId, token, post, sign }
 }
 
-async function rsaRequest (modulusLength: number, ip = '127.0.0.1'): Promise<string> {
+async function rsaRequest (modulusLength: number, ...names: JsonGeneralName[]): Promise<string> {
   const signingAlgorithm = { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256' }
   const parameters = { ...signingAlgorithm, modulusLength, publicExponent: Uint8Array.of(1, 0, 1) }
   const keys = await webcrypto.subtle.generateKey(parameters, true, ['sign', 'verify'])
-  const extensions = [new SubjectAlternativeNameExtension([{ type: 'ip', value: ip }])]
+  const extensions = [new SubjectAlternativeNameExtension([{ type: 'dns', value: 'a.example' }, ...names])]
   return (await Pkcs10CertificateRequestGenerator.create({ keys, signingAlgorithm, extensions })).toString('pem')
 }
 
@@ -63,7 +64,8 @@ t.test('a certificate carries the member\'s own names, and none of another host'
   t.same(certifiedNames(signed.certificate), own)
   t.equal(signed.ca, ca.cert)
   t.ok(chainsTo(signed.certificate, ca.cert))
-  const mapped = await post(await rsaRequest(2_048, '::ffff:c633:6401'))
+  const disguised = ['.', '..', '%0'].map(suffix => ({ type: 'dns', value: `::FFFF:${VOTER_IP}${suffix}` }) as const)
+  const mapped = await post(await rsaRequest(2_048, { type: 'ip', value: '::ffff:c633:6401' }, ...disguised))
   t.same(certifiedNames(mapped.certificate), ['a.example'], 'the voter\'s IPv4-mapped address is dropped')
   t.match(await post('', token), { status: 403 }, 'a token is not a membership')
 })
