@@ -290,7 +290,7 @@ async function callOnce<C extends keyof UnaryCalls> (
       if (run === undefined) { settle(fail('invalid', `etcd3 has no ${call}`)); return }
       sent = true
       running = run.call(stub, request, identity.value, { deadline: Date.now() + timeoutMs }, (error, reply) => {
-        if (error === null || error === undefined) { settle(ok(reply as UnaryCalls[C][1])); return }
+        if (error === null || error === undefined) { settle(validateReply(call, reply)); return }
         const { code, details } = statusOf(error)
         settle({ ok: false, failure: failureOf(code, details) })
       })
@@ -298,6 +298,12 @@ async function callOnce<C extends keyof UnaryCalls> (
     // etcd3 throws when its client is closed.
     send().catch((error: unknown) => { settle(fail('never-sent', statusOf(error).details)) })
   })
+}
+
+/** Status is requested at URLs that members advertise, and protobuf decodes an omitted header as null. */
+function validateReply<C extends keyof UnaryCalls> (call: C, reply: unknown): Result<UnaryCalls[C][1]> {
+  const isMalformed = call === 'Maintenance.Status' && (reply as { header: unknown }).header === null
+  return isMalformed ? fail('invalid', 'the Status response has no header') : ok(reply as UnaryCalls[C][1])
 }
 
 async function openStream<Request, Reply> (

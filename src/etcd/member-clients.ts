@@ -19,7 +19,7 @@ import { readStatus } from './status.ts'
 import type { StatusReply } from './status.ts'
 
 /** Members have one or two. Each gets a connection, so a stranger must not name thousands. */
-const MAX_URLS = 4
+export const MAX_URLS = 4
 
 export interface MemberClients {
   /** The member's own Status, or why none of its client URLs gave it. */

@@ -4,6 +4,7 @@ import { memberId } from '../admission/rules/types.ts'
 import type { Member, MemberId, MemberStatus, PeerPort, Probe } from '../admission/rules/types.ts'
 import { isJoinerAt } from './challenge.ts'
 import { knowsLease } from './known-lease.ts'
+import { MAX_URLS } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
 import { membersAt, OTHER_CA } from './peer-port.ts'
 import type { PeerAnswer, PeerPorts } from './peer-port.ts'
@@ -32,7 +33,7 @@ export function createProber (clients: MemberClients, peerPorts: PeerPorts): Pro
         const leftMs = untilMs - performance.now()
         return { reply: status, unconnected: status.ok ? await clients.unconnected(member, leftMs) : undefined }
       }),
-      ...member.peerUrls.map(async url => askPeer(url, clusterId, timeoutMs))
+      ...member.peerUrls.slice(0, MAX_URLS).map(async url => askPeer(url, clusterId, timeoutMs))
     ])
     const [best = SILENT] = BEST_FIRST.flatMap(answer => looks.filter(look => look.peer === answer))
     const { peer, distrust, version: told = reply.ok ? reply.value.version : '' } = best
@@ -62,7 +63,8 @@ export function createProber (clients: MemberClients, peerPorts: PeerPorts): Pro
       }))
     },
     async knowsLease ({ peerUrls }, leaseId, timeoutMs) {
-      const answers = await Promise.all(peerUrls.map(async url => knowsLease(peerPorts, url, leaseId, timeoutMs)))
+      const urls = peerUrls.slice(0, MAX_URLS)
+      const answers = await Promise.all(urls.map(async url => knowsLease(peerPorts, url, leaseId, timeoutMs)))
       return answers.includes(true)
     },
     settings: clients.settings,

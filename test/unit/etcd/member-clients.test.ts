@@ -2,6 +2,8 @@ import t from 'tap'
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
+import { Server, ServerCredentials } from '@grpc/grpc-js'
+import type { sendUnaryData } from '@grpc/grpc-js'
 import { memberId } from '../../../src/admission/rules/types.ts'
 import type { Member } from '../../../src/admission/rules/types.ts'
 import { createClusterClient } from '../../../src/etcd/cluster-client.ts'
@@ -111,4 +113,17 @@ t.test('a member that advertises many URLs is asked at a few', async t => {
   const clients = clientsBeside(t, 'http://127.0.0.1:1')
   t.match(await clients.status(memberAt(...urls), generous), { ok: false })
   t.equal(stranger.calledAt.size, 4)
+})
+
+t.test('an empty Status response is a failure, not a crash', async t => {
+  const server = new Server()
+  const raw = (bytes: Buffer): Buffer => bytes
+  const respond = (_call: unknown, send: sendUnaryData<Buffer>): void => { send(null, Buffer.alloc(0)) }
+  server.register('/etcdserverpb.Maintenance/Status', respond, raw, raw, 'unary')
+  const port = await new Promise<number>(resolve => {
+    server.bindAsync('127.0.0.1:0', ServerCredentials.createInsecure(), (_error, bound) => { resolve(bound) })
+  })
+  t.teardown(() => { server.forceShutdown() })
+  const url = `http://127.0.0.1:${port}`
+  t.match(await clientsBeside(t, url).status(memberAt(url), generous), { failure: { kind: 'invalid' } })
 })
