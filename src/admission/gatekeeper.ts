@@ -4,9 +4,9 @@ import type { Visit } from './admit.ts'
 import { answerOf, whyNoView } from './answers.ts'
 import type { Gatekeeper, HoldOptions, JoinAnswer, Outcome } from './answers.ts'
 import type { Attendant } from './attendant.ts'
+import { recordClaim } from './claim.ts'
 import type { Core } from './core.ts'
 import { dryRun, obstacleAt } from './dry-run.ts'
-import { whyFailed } from './failures.ts'
 import { isToBeNoted, verdictNow } from './judgement.ts'
 import type { Line, Waiter } from './memory/line.ts'
 import { adoptedRecord, changeRecord } from './memory/records.ts'
@@ -231,30 +231,19 @@ async function inTime ({ world: { clock } }: Core, prepare: HoldOptions['prepare
  * Answers with a membership that exists already, from a list that is read for this answer.
  * @param known a view that has it; without a quorum it is good enough, for no membership changes then
  */
-async function resume (core: Core, { judge, waiter, request }: Held, known: ClusterView | undefined): Promise<Outcome> {
+async function resume (core: Core, visit: Held, known: ClusterView | undefined): Promise<Outcome> {
   const { views } = core
+  const { judge, waiter } = visit
   const view = known?.stale === true ? known : await views.fresh()
   if (view === undefined) return whyNoView(views)
   const verdict = judge(view)
   if (verdict.kind === 'wait' || verdict.kind === 'refuse') return verdict
   if (verdict.kind !== 'resume') return mustWait('SlotTaken', 'the membership changed a moment ago')
   // Without a quorum nothing can be noted, and this member's start may bring the quorum back.
-  const failure = view.stale ? undefined : await noteSecret(core, view, verdict.member, request)
+  const failure = view.stale ? undefined : await recordClaim(core, view, verdict.member, visit)
   if (failure !== undefined) return failure
   waiter.leave(view)
   return { kind: 'member', view, id: verdict.member }
-}
-
-/** A joiner whose disk was replaced has another secret than the one that it was let in with. */
-async function noteSecret (
-  { world }: Core, view: ClusterView, id: MemberId, { node, peerAddress, secretHash }: JoinRequest
-): Promise<Wait | undefined> {
-  if (secretHash === undefined || view.records.get(id)?.secretHash === secretHash) return undefined
-  const member = { id, name: node, peerUrls: [peerAddress] }
-  const noted = await changeRecord(world, id, record => {
-    return { ...record ?? adoptedRecord(member, world.clock.date()), secretHash }
-  })
-  return noted.ok ? undefined : whyFailed(noted.failure)
 }
 
 function inLine (waiter: Waiter, view: ClusterView, answer: Wait): Wait {

@@ -22,16 +22,13 @@ export async function checkJoinerAddress (
   const { prober } = world
   const { peerUrl, addresses = [], challenge } = request
   const { clusterId, members } = view
-  const { protocol, port } = new URL(peerUrl)
-  // Not by its name: a joiner whose name server keeps silent must not keep the server from looking for others.
-  const urls = addresses.map(address => urlOf(protocol === 'https:' ? 'https' : 'http', address, Number(port)))
-  const newcomer = { id: NOBODY, name: '', peerUrls: urls, clientUrls: [], isLearner: true }
-  const [probes, ...found] = await Promise.all([
+  const newcomer = { id: NOBODY, name: '', peerUrls: urlsOf(request), clientUrls: [], isLearner: true }
+  const [probes, verifiedAddresses] = await Promise.all([
     prober.probe({ clusterId, members: [newcomer] }, LOOK_TIMEOUT_MS),
-    ...urls.map(async url => challenge !== undefined && prober.isJoinerAt(url, challenge, LOOK_TIMEOUT_MS))
+    runChallenge(world, request)
   ])
-  const passed: Passed = { kind: 'passed', verifiedAddresses: addresses.filter((_, index) => found[index]) }
-  if (found.includes(true)) return passed
+  const passed: Passed = { kind: 'passed', verifiedAddresses }
+  if (verifiedAddresses.length > 0) return passed
   // A virtual or shared address may lead to a member. The joiner would then count as there, without ever starting.
   if (probes.get(NOBODY)?.peer === 'member') {
     return refuse('PeerURLInUse', `a member of this cluster already answers at ${peerUrl}, which may be a virtual ` +
@@ -46,4 +43,18 @@ export async function checkJoinerAddress (
   const leadsTo = others.length === 0 ? '' : `, which leads to ${others.join(' and ')}`
   const why = addresses.length === 0 ? `: the name ${host} is not in its DNS or /etc/hosts` : leadsTo
   return mustWait('JoinerUnreachable', `the server does not find the joiner at ${peerUrl}${why}`)
+}
+
+/** Runs the reachability challenge, and returns the IP addresses at which the joiner passed it. */
+export async function runChallenge ({ prober }: World, request: JoinRequest): Promise<string[]> {
+  const { addresses = [], challenge } = request
+  if (challenge === undefined) return []
+  const passed = await Promise.all(urlsOf(request).map(async url => prober.isJoinerAt(url, challenge, LOOK_TIMEOUT_MS)))
+  return addresses.filter((_, index) => passed[index])
+}
+
+/** Returns one URL per resolved address. Dialing by name would let one joiner's slow DNS delay the others. */
+function urlsOf ({ peerUrl, addresses = [] }: JoinRequest): string[] {
+  const { protocol, port } = new URL(peerUrl)
+  return addresses.map(address => urlOf(protocol === 'https:' ? 'https' : 'http', address, Number(port)))
 }

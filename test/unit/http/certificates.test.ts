@@ -11,7 +11,7 @@ import { decodePem } from '../../../src/pki/pem.ts'
 import { memberBearer } from '../../../src/tokens/member-secret.ts'
 import { testApp } from '../../support/app.ts'
 import type { Teardown } from '../../support/etcd.ts'
-import { start } from '../../support/scripted-world.ts'
+import { addTo, start } from '../../support/scripted-world.ts'
 import { policy } from '../../support/views.ts'
 
 const SECRET = 'a'.repeat(32)
@@ -23,16 +23,20 @@ const tls = await issue(ca, { commonName: 'lockkeeper', names: [API_IP, 'api.exa
 interface Scenario {
   /** The joiner listens at its peer URL and passes the reachability challenge. */
   readonly isListening?: boolean
+  /** An operator has added the member already. */
+  readonly isPreAdded?: boolean
   /** Applies to signing only, as if it was set after the join. */
   readonly peerCidr?: readonly string[]
 }
 
 /** Admits a joiner to a cluster whose voter is m1.example. */
-async function admit (t: Teardown, peerAddress: string, { isListening = false, peerCidr = [] }: Scenario = {}) {
+async function admit (t: Teardown, peerAddress: string, scenario: Scenario = {}) {
+  const { isListening = false, isPreAdded = false, peerCidr = [] } = scenario
   const overrides = { tls, policy: { ...policy, peerCidr } }
   const { app, world, authorize } = await testApp(t, { readEtcdCa: async () => ca }, overrides)
   world.hosts.set('m1.example', VOTER_IP).set('alias.example', VOTER_IP).set('a.example', '198.51.100.2')
   if (isListening) world.joiners.set(peerAddress, 'challenge')
+  if (isPreAdded) addTo(world, peerAddress)
   const token = await authorize()
   const joined = await app.inject({
     method: 'POST',
@@ -83,8 +87,10 @@ t.test('another port on another host yields no certificate', async t => {
 })
 
 t.test('a joiner that passed the challenge may share a host with another member', async t => {
-  const { sign } = await admit(t, `https://${VOTER_IP}:2382`, { isListening: true })
-  t.same(certifiedNames((await sign(API_IP)).certificate), [VOTER_IP])
+  for (const isPreAdded of [false, true]) {
+    const { sign } = await admit(t, `https://${VOTER_IP}:2382`, { isListening: true, isPreAdded })
+    t.same(certifiedNames((await sign(API_IP)).certificate), [VOTER_IP])
+  }
 })
 
 t.test('a voter can renew its certificate on a host that it shares with a server', async t => {

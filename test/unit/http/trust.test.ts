@@ -7,7 +7,7 @@ import { memberBearer } from '../../../src/tokens/member-secret.ts'
 import { hashSecret } from '../../../src/tokens/token.ts'
 import { testApp } from '../../support/app.ts'
 import type { TestApp } from '../../support/app.ts'
-import { start } from '../../support/scripted-world.ts'
+import { addTo, start } from '../../support/scripted-world.ts'
 import { peerUrlOf } from '../../support/views.ts'
 
 const MEMBERS = '/v1beta1/etcd/members'
@@ -131,6 +131,18 @@ t.test('a token that is revoked while its request is in progress yields no CA ke
   duringRequest = async () => tokens.revoke(withKeys.authorization.slice('Bearer '.length).split('.')[0]!)
   const { ca, clusterCa } = await join(app, 'a', withKeys, proof)
   t.strictSame([ca.key, clusterCa], [null, undefined])
+})
+
+t.test('taking over a member that an operator added spends the token', async t => {
+  for (const proof of [{ memberSecret: secretOf('a') }, {}]) {
+    const site = await testApp(t, caFiles)
+    const headers = await site.authorize({ uses: 1, caKeys: true })
+    addTo(site.world, peerUrlOf('a'))
+    await site.world.clock.advance(6_000)
+    await becomeVoter(site, (await join(site.app, 'a', headers, proof)).memberId, 'a')
+    t.match(await site.tokens.list(), { tokens: [{ used: 1 }] })
+    t.match(await site.app.inject({ url: '/v1beta1/ca', headers }), { statusCode: 403, body: /TokenUsedUp/ })
+  }
 })
 
 t.test('a revoked token takes its joiners with it, unless they have started', async t => {

@@ -1,0 +1,39 @@
+/** Bookkeeping for a joiner that takes over a membership which already exists. */
+import type { Visit } from './admit.ts'
+import type { Core } from './core.ts'
+import { whyFailed } from './failures.ts'
+import { runChallenge } from './joiner-address.ts'
+import { adoptedRecord, changeRecord } from './memory/records.ts'
+import { newcomerAt } from './rules/ownership.ts'
+import type { ClusterView, MemberId, Refusal, Wait } from './rules/types.ts'
+
+/**
+ * Redeems the token, runs the reachability challenge and records the owner, as admission does for a new member. This
+ * is needed if an operator added the member, its server crashed before writing the record, or the joiner lost its
+ * secret with its disk. An ordinary retry changes nothing.
+ * @returns undefined on success
+ */
+export async function recordClaim (
+  { world, views }: Core, view: ClusterView, id: MemberId, { request, redeemToken }: Visit
+): Promise<Wait | Refusal | undefined> {
+  const { node, peerAddress, secretHash, token } = request
+  const known = view.records.get(id)
+  const isSameOwner = secretHash === undefined ? known?.tokenId === token?.id : known?.secretHash === secretHash
+  if (isSameOwner && known?.verifiedAddresses !== undefined) return undefined
+
+  const refusal = await redeemToken?.(false)
+  if (refusal !== undefined) return refusal
+  const verifiedAddresses = await runChallenge(world, request)
+  const wasAddedByServer = view.members.some(member => member.id === id && newcomerAt(view, member) !== undefined)
+  const written = await changeRecord(world, id, record => ({
+    ...record ?? adoptedRecord({ id, name: node, peerUrls: [peerAddress] }, world.clock.date()),
+    ...record === undefined && wasAddedByServer ? { origin: 'request' } : {},
+    tokenId: token?.id,
+    secretHash: secretHash ?? record?.secretHash,
+    verifiedAddresses
+  }))
+  if (!written.ok) return whyFailed(written.failure)
+  // The joiner's next request, for its certificate, is checked against the record in the view.
+  await views.fresh()
+  return undefined
+}
