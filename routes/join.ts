@@ -1,18 +1,17 @@
 /** POST /v1beta1/etcd/members: a controller asks to be let in. k0s's contract, with optional extras. */
 import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox, Static } from '@fastify/type-provider-typebox'
-import type { FastifyReply, FastifyRequest } from 'fastify'
-import { isTokenSpent } from '../src/admission/rules/ownership.ts'
+import type { FastifyReply } from 'fastify'
 import { canonicalPeerUrl, whyBadNode } from '../src/admission/rules/peer-url.ts'
 import { hexId, memberId, memberIdFromHex, mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest } from '../src/admission/rules/types.ts'
 import { hostOf } from '../src/host.ts'
-import { bearerOf, requireRole, tokenOf } from '../src/http/auth.ts'
+import { isEntitledToCaKeys, requireRole, tokenOf } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { base64, encodedCa } from '../src/http/encoded-ca.ts'
 import { hangUpSignal } from '../src/http/hang-up.ts'
 import { preferredWaitS } from '../src/http/prefer.ts'
-import { Problem, standingBody, viewOr503 } from '../src/http/problems.ts'
+import { Problem, standingBody } from '../src/http/problems.ts'
 import { documented, Joined, Verdict } from '../src/http/schemas.ts'
 import type { CaFiles } from '../src/pki/ca-files.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
@@ -113,17 +112,6 @@ async function join (joiner: JoinRequest, deps: AppDeps, reply: FastifyReply): P
         role: answer.role
       }
   }
-}
-
-/**
- * Checks the token again just before CA keys are sent. It may have been revoked while the request was held, and a
- * spent token still lets its own member rejoin.
- */
-async function isEntitledToCaKeys (request: FastifyRequest, { tokens, views }: AppDeps): Promise<boolean> {
-  if (!tokenOf(request).caKeys) return false
-  const caller = await tokens.authenticate(bearerOf(request) ?? '')
-  if (caller.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', caller.why)
-  return caller.kind === 'known' && caller.token.caKeys && !isTokenSpent(await viewOr503(views), caller.token)
 }
 
 type HandedOut = Pick<Static<typeof Joined>, 'ca' | 'clusterCa'>

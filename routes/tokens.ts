@@ -1,7 +1,7 @@
 /** /v1beta1/tokens: for administrators who are not on a server's host. */
 import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { requireRole, tokenOf } from '../src/http/auth.ts'
+import { isEntitledToCaKeys, requireRole, tokenOf } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { Problem } from '../src/http/problems.ts'
 import { documented, Gone, MadeToken, Tokens } from '../src/http/schemas.ts'
@@ -27,7 +27,7 @@ const Body = Type.Object({
 })
 const Params = Type.Object({ id: Type.String({ description: 'The part before the dot' }) })
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, joinToken, endJoins }) => {
+const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, joinToken, endJoins }) => {
   const onRequest = requireRole('admin')
 
   app.post('/v1beta1/tokens', {
@@ -36,9 +36,9 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, joinTok
   }, async (request, reply) => {
     const wanted = readWantedToken(request.body)
     if ('field' in wanted) throw new Problem('BadRequest', `${wanted.field}: ${wanted.why}`)
-    const { id, caKeys } = tokenOf(request)
-    if (wanted.caKeys === true && !caKeys) {
-      throw new Problem('NoCaKeys', `token ${id} was not made for that itself: ` +
+    const { id } = tokenOf(request)
+    if (wanted.caKeys === true && !await isEntitledToCaKeys(request, { tokens, views })) {
+      throw new Problem('NoCaKeys', `token ${id} has no access to the CA keys: ` +
         'create one with `lockkeeper token create --role admin --with-ca-keys`')
     }
     const made = await tokens.create(wanted)

@@ -4,9 +4,11 @@
  */
 import type { FastifyInstance, FastifyRequest, onRequestAsyncHookHandler } from 'fastify'
 import type { ViewSource } from '../admission/answers.ts'
+import { isTokenSpent } from '../admission/rules/ownership.ts'
 import { authenticateMember } from '../tokens/member-secret.ts'
 import type { Authentication, TokenInfo, TokenStore } from '../tokens/store.ts'
-import { Problem } from './problems.ts'
+import type { AppDeps } from './deps.ts'
+import { Problem, viewOr503 } from './problems.ts'
 
 /** As k0s has it: one space, and case matters. */
 const BEARER = 'Bearer '
@@ -54,4 +56,18 @@ export function requireRole (...roles: ReadonlyArray<TokenInfo['role']>): onRequ
 export function tokenOf (request: FastifyRequest): TokenInfo {
   if (request.caller?.kind !== 'known') throw new Problem('Unauthorized', 'a valid token is needed')
   return request.caller.token
+}
+
+/**
+ * Checks the token again just before it grants CA keys. It may have been revoked while the request was in progress,
+ * and a spent token still lets its own member rejoin.
+ * @throws Problem, a 503, if the token store or etcd is unavailable
+ */
+export async function isEntitledToCaKeys (
+  request: FastifyRequest, { tokens, views }: Pick<AppDeps, 'tokens' | 'views'>
+): Promise<boolean> {
+  if (!tokenOf(request).caKeys) return false
+  const caller = await tokens.authenticate(bearerOf(request) ?? '')
+  if (caller.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', caller.why)
+  return caller.kind === 'known' && caller.token.caKeys && !isTokenSpent(await viewOr503(views), caller.token)
 }

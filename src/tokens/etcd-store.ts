@@ -5,7 +5,7 @@ import { isOutcomeUnknown, ok } from '../admission/ports.ts'
 import type { Clock, Compare, Failure, Journal, KeyValue, Op, Result, Store, TxnReply } from '../admission/ports.ts'
 import { createTokenCache } from './cache.ts'
 import type { TokenCache } from './cache.ts'
-import { decodeToken, infoOf, joinerHash, sealOf, TOKENS_PREFIX } from './record.ts'
+import { decodeToken, infoOf, joinerHash, SEALED_VERSION, sealOf, TOKENS_PREFIX } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
 import type { Authentication, MadeToken, NewToken, Redeemed, RevokedToken, TokenList, TokenStore } from './store.ts'
 import { formatToken, hashSecret, isTokenId, newToken, parseToken, secretMatches } from './token.ts'
@@ -170,9 +170,15 @@ async function putSealed (
   return sealed
 }
 
-/** Irreversible: the write advances the key's version, so restoring the seal from history does not make it valid. */
-async function removeSeal (store: Store, { record, leaseId, modRevision }: StoredToken): Promise<void> {
-  await compareAndPut(store, { ...record, caKeySeal: undefined }, leaseId, modRevision)
+/**
+ * Advances the key past the last version at which its seal can be valid, so that restoring the seal from history has
+ * no effect. Only the final write removes the seal, which makes an interrupted attempt resumable.
+ */
+async function removeSeal (store: Store, { record, leaseId, modRevision, version }: StoredToken): Promise<void> {
+  const isFinal = version >= SEALED_VERSION + (record.uses ?? 0)
+  const next = isFinal ? { ...record, caKeySeal: undefined } : record
+  const written = await compareAndPut(store, next, leaseId, modRevision)
+  if (!isFinal && written.ok && written.value !== undefined) await removeSeal(store, written.value)
 }
 
 function newRecord (id: string, hash: string, wanted: NewToken, clock: Clock): TokenRecord {

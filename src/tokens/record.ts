@@ -66,7 +66,7 @@ export function sealOf (record: TokenRecord, createRevision: bigint, caKey: stri
 }
 
 /** Creating a sealed token takes two writes, because the seal covers the revision of the first. */
-const SEALED_VERSION = 2
+export const SEALED_VERSION = 2
 
 /** After sealing, the only legitimate write is one per use. etcd counts writes, which exposes a rolled-back record. */
 function hasValidSeal ({ record, createRevision, version }: StoredToken, caKey: string): boolean {

@@ -258,10 +258,10 @@ t.test('a record that is none of ours is passed over', async t => {
   t.equal((await tokens.authenticate(token)).kind, 'known')
 })
 
-/** Creates a single-use token with CA keys, and the means of an attacker who can write to etcd. */
-async function sealedToken (t: Teardown, clock?: Clock) {
+/** Creates a token with CA keys, and the means of an attacker who can write to etcd. */
+async function sealedToken (t: Teardown, clock?: Clock, uses = 1) {
   const { tokens, store } = build(t, clock)
-  const { id, token } = await make(tokens, { caKeys: true, uses: 1, node: 'alice', ttlMs: 60_000 })
+  const { id, token } = await make(tokens, { caKeys: true, uses, node: 'alice', ttlMs: 60_000 })
   const original = store.keys()[0]!
   return {
     tokens,
@@ -328,4 +328,13 @@ t.test('sealing survives lost responses, and leaves no record behind when it fai
   store.disturb((_call, txn) => isPut(txn, '') ? { failure: NO_ANSWER, done: true } : undefined)
   const { token } = await make(tokens, { caKeys: true })
   t.match(await tokens.authenticate(token), { token: { caKeys: true } })
+})
+
+t.test('a retired token cannot be revived, even if some of its uses were never counted', async t => {
+  const token = await sealedToken(t, systemClock, 3)
+  await token.tokens.redeem(token.id, ALICE, false)
+  t.ok(await token.hasCaKeys())
+  await token.tokens.retire(() => true)
+  await token.writeBack({ usedBy: ['x', 'y', 'z'] })
+  t.notOk(await token.hasCaKeys())
 })
