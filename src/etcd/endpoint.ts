@@ -5,7 +5,7 @@
  * token, and logs in without our connection options.
  */
 import { channel } from 'node:diagnostics_channel'
-import { Channel, credentials as grpcCredentials, Metadata } from '@grpc/grpc-js'
+import { Channel, Metadata } from '@grpc/grpc-js'
 import type { ClientOptions } from '@grpc/grpc-js'
 import { Etcd3 } from 'etcd3'
 import type {
@@ -24,7 +24,7 @@ import type {
 import { fail, ok } from '../admission/ports.ts'
 import type { CallOptions, FailureKind, Result } from '../admission/ports.ts'
 import { hostOf } from '../host.ts'
-import { clientContext, expectHost } from '../pki/tls.ts'
+import { EtcdChannelCredentials } from './channel-credentials.ts'
 import { failureOf } from './outcomes.ts'
 
 /** The unary calls in use: request and reply, by service and method as in etcd's rpc.proto. */
@@ -82,12 +82,6 @@ const AUTHENTICATE_TIMEOUT_MS = 2_000
 const OLD_CLIENT_LIVES_MS = 10_000
 /** Our own timer fires this long after gRPC's deadline, so that gRPC's more precise error normally wins. */
 const DEADLINE_GRACE_MS = 100
-
-/**
- * The TLS server name for URLs with an IP address. An address may not be sent as one (RFC 6066, 3), which Node 26
- * enforces, and grpc-js 1.14 can only replace the name, not omit it. etcd ignores it: it has a single certificate.
- */
-const NAME_OF_AN_ADDRESS = 'etcd'
 
 const REFUSED_TOKEN: ReadonlySet<string> = new Set([
   'etcdserver: invalid auth token',
@@ -152,9 +146,7 @@ function connect (url: string, credentials: EtcdCredentials): RawEtcd3 {
     'grpc.enable_http_proxy': 0
   }
   if (url.startsWith('https:')) {
-    const { servername, checkServerIdentity } = expectHost(hostOf(url))
-    const secure = grpcCredentials.createFromSecureContext(clientContext(credentials), { checkServerIdentity })
-    grpcOptions['grpc.ssl_target_name_override'] = servername || NAME_OF_AN_ADDRESS
+    const secure = new EtcdChannelCredentials(hostOf(url), credentials)
     grpcOptions.channelFactoryOverride = (address, _credentials, options) => new Channel(address, secure, options)
   }
   const faultHandling = { global: straightThrough, host: () => straightThrough }

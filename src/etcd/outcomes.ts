@@ -65,9 +65,6 @@ function plainWords (details: string): string {
   if (/alert (certificate required|bad certificate|unknown ca)/.test(details)) {
     return 'etcd wants a client certificate that it trusts (--etcd-cert, --etcd-key)'
   }
-  if (/unable to (verify|get)|self-signed/.test(details)) {
-    return 'cannot verify etcd\'s certificate: add its issuer, and any intermediate CA, to --etcd-ca'
-  }
   const lastError = NO_CONNECTION.exec(details)?.[1]?.replace(TIMESTAMP, '').trim().replace(/\.$/, '')
   if (lastError === 'Failed to connect') return 'no connection: check whether etcd uses https, not http'
   if (lastError !== undefined) return `no connection: ${lastError}`

@@ -5,7 +5,7 @@ import type { Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
 import { hostOf } from '../host.ts'
 import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../lib/json.ts'
-import { clientContext, expectHost } from '../pki/tls.ts'
+import { clientContext, expectHost, isTrustedServer } from '../pki/tls.ts'
 
 export interface PeerCredentials {
   /** PEM; checks the certificates of the members, as they check each other's. */
@@ -46,7 +46,8 @@ export interface PeerPorts {
 /** The longest answers wanted here, etcd's metrics, have some 100 kB. A server that sends much more is not etcd. */
 const MAX_ANSWER = 1024 * 1024
 
-export function connectPeerPorts (credentials: PeerCredentials): PeerPorts {
+export function connectPeerPorts (initial: PeerCredentials): PeerPorts {
+  let credentials = initial
   const plain = new http.Agent({ keepAlive: true, maxSockets: 2 })
   const tls = new https.Agent({
     keepAlive: true,
@@ -64,12 +65,15 @@ export function connectPeerPorts (credentials: PeerCredentials): PeerPorts {
     if (!/^https?:/.test(peerUrl) || !URL.canParse(path, peerUrl)) return undefined
     // The origin drops any user info, on which http.request throws if it is not valid percent-encoding.
     const url = new URL(path, new URL(peerUrl).origin)
-    return send(url, url.protocol === 'https:' ? tls : plain, body, timeoutMs)
+    return send(url, url.protocol === 'https:' ? tls : plain, credentials, body, timeoutMs)
   }
   return {
     get: async (peerUrl, path, timeoutMs) => ask(peerUrl, path, undefined, timeoutMs),
     post: ask,
-    renew (renewed) { tls.options.secureContext = clientContext(renewed) },
+    renew (renewed) {
+      tls.options.secureContext = clientContext(renewed)
+      credentials = renewed
+    },
     close () {
       plain.destroy()
       tls.destroy()
@@ -77,7 +81,9 @@ export function connectPeerPorts (credentials: PeerCredentials): PeerPorts {
   }
 }
 
-function send (url: URL, agent: http.Agent, body: Buffer | undefined, timeoutMs: number): Promise<PeerAnswer> {
+function send (
+  url: URL, agent: http.Agent, credentials: PeerCredentials, body: Buffer | undefined, timeoutMs: number
+): Promise<PeerAnswer> {
   return new Promise(resolve => {
     const method = body === undefined ? 'GET' : 'POST'
     const request = url.protocol === 'https:'
@@ -92,10 +98,11 @@ function send (url: URL, agent: http.Agent, body: Buffer | undefined, timeoutMs:
       if (answer === undefined) request.destroy()
     }
     request.on('error', error => settle(isAlert(error) ? 'opaque' : undefined))
-    request.on('response', response => {
+    request.on('response', response => { read(response).catch(() => settle(undefined)) })
+    async function read (response: http.IncomingMessage): Promise<void> {
       const { statusCode: status = 0, headers } = response
       const clusterId = /^[0-9a-f]{1,16}$/i.exec(String(headers['x-etcd-cluster-id']))?.[0] ?? ''
-      const shown = shownCertificate(response.socket, url.hostname)
+      const shown = await shownCertificate(response.socket, url, credentials)
       // A renewed certificate is only shown on a new connection.
       if (shown.distrust !== undefined) request.shouldKeepAlive = false
       let text = ''
@@ -104,14 +111,15 @@ function send (url: URL, agent: http.Agent, body: Buffer | undefined, timeoutMs:
         if (text.length > MAX_ANSWER) settle(undefined)
       })
       response.on('end', () => settle({ status, text, clusterId, date: headers.date ?? '', ...shown }))
-    })
+    }
   })
 }
 
-function shownCertificate (socket: Socket, host: string): ShownCertificate {
+async function shownCertificate (socket: Socket, url: URL, credentials: PeerCredentials): Promise<ShownCertificate> {
   if (!(socket instanceof TLSSocket)) return { cert: undefined, distrust: undefined }
-  const distrust = socket.authorized ? undefined : whyDistrusted(String(socket.authorizationError), host)
-  return { cert: socket.getPeerCertificate().raw, distrust }
+  const { raw: cert } = socket.getPeerCertificate()
+  const isTrusted = await isTrustedServer(socket, hostOf(url), credentials)
+  return { cert, distrust: isTrusted ? undefined : whyDistrusted(String(socket.authorizationError), url.hostname) }
 }
 
 export interface PeerMember {

@@ -14,6 +14,9 @@ export type Usage = 'server' | 'client'
 /** Extended key usages (RFC 5280, 4.2.1.12). */
 export const USAGE_OIDS = { server: asn1.id_kp_serverAuth, client: asn1.id_kp_clientAuth } as const
 
+/** The supported curves: WebCrypto's names by OpenSSL's. */
+export const CURVES: Readonly<Record<string, string>> = { prime256v1: 'P-256', secp384r1: 'P-384', secp521r1: 'P-521' }
+
 /** Longer than any real chain. Bounds the work on a hostile one, and ends cycles of cross-signed CAs. */
 const MAX_CHAIN_LENGTH = 10
 
@@ -21,7 +24,9 @@ const MAX_CHAIN_LENGTH = 10
 export function parseBundle (bundle: string): X509Certificate[] {
   return decodePem(bundle, 'CERTIFICATE').flatMap(der => {
     try {
-      return new X509Certificate(der)
+      const cert = new X509Certificate(der)
+      // Node decodes the key on first access, and throws if it is malformed.
+      return cert.publicKey.type === 'public' ? cert : []
     } catch {
       return []
     }
@@ -40,8 +45,9 @@ function chainIn (bundle: string): X509Certificate[] {
   return chain
 }
 
-function isSignedBy (subject: X509Certificate, issuer: X509Certificate): boolean {
-  return subject.checkIssued(issuer) && subject.verify(issuer.publicKey)
+/** Checks issuer name and signature. Go, unlike OpenSSL, does not require the key IDs to match. */
+export function isSignedBy (subject: X509Certificate, issuer: X509Certificate): boolean {
+  return subject.issuer === issuer.subject && subject.verify(issuer.publicKey)
 }
 
 /** Returns the intermediates, PEM, that a certificate of this CA must present to peers that trust only the root. */
@@ -56,6 +62,12 @@ export function intermediatesOf (bundle: string): string {
 export function chainsTo (cert: string, bundle: string): boolean {
   const anchors = parseBundle(bundle)
   return chainIn(cert).some(link => anchors.some(anchor => link.raw.equals(anchor.raw) || isSignedBy(link, anchor)))
+}
+
+/** Reports whether OpenSSL, too, recognizes a CA in the bundle as the direct issuer of a PEM certificate. */
+export function isIssuedBy (cert: string, bundle: string): boolean {
+  const leaf = new X509Certificate(cert)
+  return parseBundle(bundle).some(ca => leaf.checkIssued(ca) && isSignedBy(leaf, ca))
 }
 
 /** Returns a CA's subject key ID in hexadecimal, or undefined if it has none. */
@@ -82,6 +94,10 @@ export function validateCa (bundle: string, usages: readonly Usage[]): string | 
   // Version 1 certificates have no extensions, and Go accepts them as CAs.
   if (!ca.ca && extensionsOf(ca).length > 0) {
     return `${name} may not sign certificates. Use one with CA:TRUE and the key usage keyCertSign`
+  }
+  const { asymmetricKeyType: keyType, asymmetricKeyDetails: { namedCurve = '' } = {} } = ca.publicKey
+  if (keyType !== 'rsa' && keyType !== 'ed25519' && !Object.hasOwn(CURVES, namedCurve)) {
+    return `${name} has an unsupported key type. Use RSA, Ed25519, or ECDSA with P-256, P-384 or P-521`
   }
   const missing = usages.find(usage => !allowsUsage(ca, usage))
   return missing && `${name} lacks the extended key usage ${missing}Auth. Reissue it with that usage`

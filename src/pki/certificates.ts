@@ -8,7 +8,7 @@ import { createHash, createPrivateKey, KeyObject, webcrypto, X509Certificate } f
 import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
 import { normalizeHost } from '../host.ts'
-import { allowsUsage, chainsTo, intermediatesOf, permittedBy, subjectKeyId, USAGE_OIDS } from './authority.ts'
+import { allowsUsage, CURVES, intermediatesOf, isIssuedBy, permittedBy, subjectKeyId, USAGE_OIDS } from './authority.ts'
 import type { Usage } from './authority.ts'
 
 const DAY_MS = 24 * 3_600_000
@@ -148,7 +148,7 @@ export function outdated (
 ): string | undefined {
   if (mismatch(leaf) !== undefined) return 'it is damaged'
   const certificate = new X509Certificate(leaf.cert)
-  if (!chainsTo(leaf.cert, ca)) return 'it is from another CA'
+  if (!isIssuedBy(leaf.cert, ca)) return 'it is from another CA'
   const [from, to] = [Date.parse(certificate.validFrom), Date.parse(certificate.validTo)]
   if (now.getTime() > from + (to - from) * 2 / 3) return `it expires on ${certificate.validTo}`
   if (now.getTime() < from) return `it is valid only from ${certificate.validFrom} on`
@@ -206,9 +206,6 @@ function algorithmOf (key: KeyObject): { name: string, namedCurve?: string, hash
     default: return { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256' }
   }
 }
-
-/** WebCrypto's names of curves by OpenSSL's. */
-export const CURVES: Readonly<Record<string, string>> = { prime256v1: 'P-256', secp384r1: 'P-384', secp521r1: 'P-521' }
 
 function pem (cert: x509.X509Certificate): string {
   return `${cert.toString('pem')}\n`

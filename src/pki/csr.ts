@@ -4,7 +4,7 @@ import 'reflect-metadata'
 import { createPublicKey } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
 import { Pkcs10CertificateRequest, SubjectAlternativeNameExtension } from '@peculiar/x509'
-import { CURVES } from './certificates.ts'
+import { CURVES } from './authority.ts'
 import { decodePem } from './pem.ts'
 
 /** `names` are the subject alternative names that were requested. The subject and other extensions are ignored. */

@@ -2,7 +2,7 @@
 import type { Server as HttpServer } from 'node:http'
 import { isIP } from 'node:net'
 import { checkServerIdentity, createSecureContext, DEFAULT_CIPHERS, Server } from 'node:tls'
-import type { SecureContext, TlsOptions } from 'node:tls'
+import type { SecureContext, TlsOptions, TLSSocket } from 'node:tls'
 import { normalizeHost } from '../host.ts'
 import type { CertifiedKey } from './certificates.ts'
 
@@ -63,4 +63,14 @@ export function expectHost (host: string): { servername: string, checkServerIden
       return checkServerIdentity(name, { ...cert, subject: { ...cert.subject, CN: '' } })
     }
   }
+}
+
+/** Reports whether an etcd server is authentic. Call it after a handshake with `rejectUnauthorized: false`. */
+export async function isTrustedServer (socket: TLSSocket, host: string, { ca }: ClientCredentials): Promise<boolean> {
+  if (socket.authorized) return true
+  if (ca === undefined || socket.destroyed) return false
+  const { raw } = socket.getPeerCertificate()
+  // Loaded on demand: it is rarely needed, and the ASN.1 libraries would slow down every command's startup.
+  const { verifyLikeGo } = await import('./verify.ts')
+  return verifyLikeGo(raw, host, ca.toString())
 }

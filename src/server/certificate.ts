@@ -5,7 +5,7 @@ import { bothOrNone } from '../config/etcd-access.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { readOption } from '../etcd/credentials.ts'
 import { hostOf } from '../host.ts'
-import { chainsTo, validateCa, validateName } from '../pki/authority.ts'
+import { isIssuedBy, validateCa, validateName } from '../pki/authority.ts'
 import { mismatch, namesHost } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { ensureLeaf, namesOfHost } from '../pki/leaf.ts'
@@ -68,7 +68,7 @@ export interface TrustAnchor {
 
 /** Our CA; or a certificate from elsewhere itself. */
 export function trustAnchor ({ cert }: CertifiedKey, { tlsCert }: ServeFlags, pki: ServerPki): TrustAnchor {
-  return tlsCert === undefined || chainsTo(cert, pki.serverCa.cert)
+  return tlsCert === undefined || isIssuedBy(cert, pki.serverCa.cert)
     ? { file: pki.serverCaFile, pem: pki.serverCa.cert }
     : { file: tlsCert, pem: cert }
 }
@@ -82,7 +82,7 @@ export function doubtsAbout ({ cert }: CertifiedKey, flags: ServeFlags, { server
     const remedy = k0s === undefined ? '' : ': add it to spec.api.sans of k0s, and restart k0s'
     doubts.push(`joiners will refuse the certificate, because it does not name ${host} (--external-url)${remedy}`)
   }
-  if (k0s !== undefined && !chainsTo(cert, serverCa.cert)) {
+  if (k0s !== undefined && !isIssuedBy(cert, serverCa.cert)) {
     doubts.push('controllers with a k0s token will refuse the certificate, because it is not from k0s\'s CA')
   }
   return doubts

@@ -4,7 +4,7 @@ import { createIssuerCheck } from '../../src/diagnostics/issuer.ts'
 import { certificatesOf, readCredentials } from '../../src/etcd/credentials.ts'
 import { createEndpoint } from '../../src/etcd/endpoint.ts'
 import { connectPeerPorts } from '../../src/etcd/peer-port.ts'
-import { chainsTo } from '../../src/pki/authority.ts'
+import { isIssuedBy } from '../../src/pki/authority.ts'
 import { issue, MEMBER_PROFILE, outdated } from '../../src/pki/certificates.ts'
 import { serverPki } from '../../src/pki/server-pki.ts'
 import type { Teardown } from '../support/etcd.ts'
@@ -38,7 +38,7 @@ for (const [name, shape] of Object.entries(VALID_SHAPES)) {
 
     const names = ['127.0.0.1', '::1', 'localhost']
     const leaf = await issue(ca, { ...MEMBER_PROFILE, names })
-    t.ok(chainsTo(leaf.cert, shape.trusted ?? shape.issuer.cert), 'OpenSSL accepts the chain')
+    t.ok(isIssuedBy(leaf.cert, ca.cert), 'OpenSSL finds the issuer')
     t.equal(outdated(leaf, ca.cert, names), undefined)
     const peerPorts = connectPeerPorts(leaf)
     t.teardown(peerPorts.close)

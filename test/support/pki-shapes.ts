@@ -20,6 +20,7 @@ interface CertOptions {
   readonly keyFormat?: 'pkcs1' | 'sec1' | 'pkcs8'
   /** How the subject key ID is derived. The default is what Go uses since 1.25. */
   readonly keyId?: 'sha256' | 'sha1' | 'none'
+  readonly hash?: string
   readonly validDays?: number
   readonly extensions?: readonly x509.Extension[]
 }
@@ -46,6 +47,7 @@ async function generate (commonName: string, options: CertOptions): Promise<Test
     issuer: issuer?.subject ?? subject,
     publicKey: keys.publicKey,
     signingKey: issuer?.signingKey ?? keys.privateKey,
+    signingAlgorithm: { name: 'ECDSA', hash: options.hash ?? 'SHA-256' },
     notBefore: new Date(Date.now() - 10 * DAY_MS),
     notAfter: new Date(Date.now() + (options.validDays ?? 900) * DAY_MS),
     extensions
@@ -54,19 +56,29 @@ async function generate (commonName: string, options: CertOptions): Promise<Test
   return { cert: `${cert.toString('pem')}\n`, key, subject, signingKey: keys.privateKey }
 }
 
-async function newCa (name: string, { extensions = [], ...options }: CertOptions = {}): Promise<TestCert> {
+/** Creates a CA, which is a root unless it has an issuer. */
+export async function newCa (name: string, { extensions = [], ...options }: CertOptions = {}): Promise<TestCert> {
   const isCa = new x509.BasicConstraintsExtension(true, undefined, true)
   const canSign = new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true)
   return generate(name, { ...options, extensions: [isCa, canSign, ...extensions] })
 }
 
-/** Issues a certificate for an etcd member on loopback. */
-export async function newLeaf (issuer: TestCert): Promise<TestCert> {
-  const names = new x509.SubjectAlternativeNameExtension([{ type: 'ip', value: '127.0.0.1' }])
-  return generate('etcd', { issuer, extensions: [names, new x509.ExtendedKeyUsageExtension([serverAuth, clientAuth])] })
+export interface LeafOptions extends CertOptions {
+  readonly commonName?: string
+  readonly ip?: string
+  readonly usages?: x509.ExtendedKeyUsage[]
 }
 
-function permitOnly (...names: ReadonlyArray<Partial<asn1.GeneralName>>): x509.Extension {
+/** Issues a certificate, by default for an etcd member on loopback. */
+export async function newLeaf (issuer: TestCert, options: LeafOptions = {}): Promise<TestCert> {
+  const { commonName = 'etcd', ip = '127.0.0.1', usages = [serverAuth, clientAuth] } = options
+  const names = new x509.SubjectAlternativeNameExtension([{ type: 'ip', value: ip }])
+  const extensions = [names, new x509.ExtendedKeyUsageExtension(usages), ...options.extensions ?? []]
+  return generate(commonName, { ...options, issuer, extensions })
+}
+
+/** Builds a name constraints extension. */
+export function permitOnly (...names: ReadonlyArray<Partial<asn1.GeneralName>>): x509.Extension {
   const subtrees = names.map(name => new asn1.GeneralSubtree({ base: new asn1.GeneralName(name) }))
   const constraints = new asn1.NameConstraints({ permittedSubtrees: new asn1.GeneralSubtrees(subtrees) })
   return new x509.Extension(asn1.id_ce_nameConstraints, true, AsnConvert.serialize(constraints))
@@ -79,6 +91,7 @@ export interface PkiShape {
   readonly issuer: TestCert
   /** The existing member's CA bundle. Defaults to the issuer; otherwise the member presents the issuer as its chain. */
   readonly trusted?: string
+  readonly leaf?: LeafOptions
   readonly etcdFlags?: readonly string[]
 }
 
@@ -105,6 +118,10 @@ export const VALID_SHAPES: Readonly<Record<string, PkiShape>> = {
     issuer: kubeadm, files: { ...inEtcdDir(kubeadm).files, 'ca.crt': other.cert }
   },
   'cfssl': { issuer: cfssl, files: { 'ca.pem': cfssl.cert, 'ca-key.pem': cfssl.key } },
+  'cfssl, with the same subject for CA and member': { ...inEtcdDir(cfssl), leaf: { commonName: 'cfssl' } },
+  'a member certificate with a wrong authority key ID': {
+    ...inEtcdDir(root), leaf: { extensions: [new x509.AuthorityKeyIdentifierExtension('abcd')] }
+  },
   'cert-manager, with etcd trusting only the root': {
     issuer: intermediate,
     trusted: root.cert,
@@ -112,7 +129,7 @@ export const VALID_SHAPES: Readonly<Record<string, PkiShape>> = {
   },
   'Vault pem_bundle, with the key first and no final newline':
     inEtcdDir(intermediate, (intermediate.key + intermediate.cert + root.cert).trim()),
-  'Vault intermediate with name constraints': inEtcdDir(constrained),
+  'Vault intermediate with name constraints': { ...inEtcdDir(constrained), leaf: { commonName: 'etcd.local' } },
   'an intermediate without its root': inEtcdDir(intermediate),
   'a rotation bundle with the signing CA last': {
     ...inEtcdDir(root, other.cert + root.cert), issuer: other, trusted: other.cert + root.cert
@@ -148,8 +165,9 @@ export async function writeTree (t: Teardown, files: Readonly<Record<string, str
 }
 
 /** Writes a PKI to disk, and starts a one-member cluster that uses it. */
-export async function startClusterWith (t: Teardown, { files, issuer, trusted, etcdFlags = [] }: PkiShape) {
-  const leaf = await newLeaf(issuer)
+export async function startClusterWith (t: Teardown, shape: PkiShape) {
+  const { files, issuer, trusted, etcdFlags = [] } = shape
+  const leaf = await newLeaf(issuer, shape.leaf)
   const chain = trusted === undefined ? leaf.cert : leaf.cert + issuer.cert
   const directory = await writeTree(t, { ca: trusted ?? issuer.cert, cert: chain, key: leaf.key })
   const tls = { ca: join(directory, 'ca'), cert: join(directory, 'cert'), key: join(directory, 'key') }

@@ -1,0 +1,45 @@
+/**
+ * Accepts the server certificates that Go verifies but OpenSSL does not:
+ * - the subject equals the CA's, as when cfssl gets the same names for both. OpenSSL considers it self-signed;
+ * - the authority key ID differs from the CA's subject key ID;
+ * - the common name, which Go ignores, violates a name constraint.
+ */
+import { X509Certificate } from 'node:crypto'
+import { AsnConvert } from '@peculiar/asn1-schema'
+import * as asn1 from '@peculiar/asn1-x509'
+import { allowsUsage, isSignedBy, parseBundle, permittedBy, validateCa } from './authority.ts'
+import { certifiedNames, namesHost } from './certificates.ts'
+
+/** RSA and ECDSA with SHA-256, SHA-384 or SHA-512, and Ed25519 (RFC 4055, 5758 and 8410). */
+const STRONG_SIGNATURES: readonly string[] = [
+  '1.2.840.113549.1.1.11', '1.2.840.113549.1.1.12', '1.2.840.113549.1.1.13',
+  '1.2.840.10045.4.3.2', '1.2.840.10045.4.3.3', '1.2.840.10045.4.3.4',
+  '1.3.101.112'
+]
+const KNOWN_EXTENSIONS: readonly string[] = [
+  asn1.id_ce_basicConstraints, asn1.id_ce_keyUsage, asn1.id_ce_extKeyUsage, asn1.id_ce_subjectAltName
+]
+
+/** Verifies a server's certificate from scratch. Builds no chains: its direct issuer must be in the bundle. */
+export function verifyLikeGo (der: Buffer, host: string, bundle: string): boolean {
+  try {
+    const cert = new X509Certificate(der)
+    return parseBundle(bundle).some(ca => isValidIssuer(ca, cert)) && isValidLeaf(cert, host)
+  } catch {
+    return false // No certificate, or one that cannot be parsed.
+  }
+}
+
+function isValidIssuer (ca: X509Certificate, cert: X509Certificate): boolean {
+  return isSignedBy(cert, ca) && ca.ca && validateCa(ca.toString(), ['server']) === undefined &&
+    certifiedNames(cert.toString()).every(permittedBy(ca.toString()))
+}
+
+function isValidLeaf (cert: X509Certificate, host: string): boolean {
+  const { signatureAlgorithm, tbsCertificate: { extensions } } = AsnConvert.parse(cert.raw, asn1.Certificate)
+  return Date.parse(cert.validFrom) <= Date.now() && Date.now() <= Date.parse(cert.validTo) &&
+    namesHost(cert.toString(), host) &&
+    allowsUsage(cert, 'server') &&
+    STRONG_SIGNATURES.includes(signatureAlgorithm.algorithm) &&
+    extensions?.every(({ critical, extnID }) => !critical || KNOWN_EXTENSIONS.includes(extnID)) === true
+}

@@ -1,0 +1,52 @@
+/** The fallback for certificates that OpenSSL rejects must not accept an invalid one. */
+import 'reflect-metadata'
+import t from 'tap'
+import { once } from 'node:events'
+import { createSecureServer } from 'node:http2'
+import type { AddressInfo } from 'node:net'
+import { ExtendedKeyUsage, Extension } from '@peculiar/x509'
+import { createEndpoint } from '../../../src/etcd/endpoint.ts'
+import { connectPeerPorts } from '../../../src/etcd/peer-port.ts'
+import { newCa, newLeaf, permitOnly } from '../../support/pki-shapes.ts'
+import type { LeafOptions } from '../../support/pki-shapes.ts'
+
+const TIMEOUT_MS = 30_000
+const ca = await newCa('etcd')
+
+/** Reports whether the gRPC client sends a request to, and the peer client trusts, a server with this certificate. */
+async function isAccepted (options: LeafOptions, issuer = ca, trusted = issuer): Promise<boolean[]> {
+  const { cert, key } = await newLeaf(issuer, options)
+  let sawGrpc = false
+  const tls = { cert, key, allowHTTP1: true, ciphers: 'DEFAULT:@SECLEVEL=0' }
+  const server = createSecureServer(tls, (request, response) => {
+    sawGrpc ||= request.method === 'POST'
+    response.end()
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const credentials = { ca: Buffer.from(trusted.cert) }
+  const [endpoint, peerPorts] = [createEndpoint(url, credentials), connectPeerPorts(credentials)]
+  await endpoint.unary('Maintenance.Status', {}, { timeoutMs: TIMEOUT_MS })
+  const response = await peerPorts.get(url, '/', TIMEOUT_MS)
+  for (const resource of [endpoint, peerPorts, server]) resource.close()
+  return [sawGrpc, typeof response === 'object' && response.distrust === undefined]
+}
+
+t.test('a certificate with its CA\'s subject is accepted', async t => {
+  t.same(await isAccepted({}), [true, true])
+})
+
+t.test('the same certificate is rejected if it has any real defect', async t => {
+  const defects: Record<string, Parameters<typeof isAccepted>> = {
+    'signed by another key': [{}, await newCa('etcd'), ca],
+    'for another host': [{ ip: '192.0.2.1' }],
+    'expired': [{ validDays: -1 }],
+    'for clients only': [{ usages: [ExtendedKeyUsage.clientAuth] }],
+    'signed with SHA-1': [{ hash: 'SHA-1' }],
+    'unknown critical extension': [{ extensions: [new Extension('1.2.3.4', true, Uint8Array.of(5, 0))] }],
+    'expired issuer': [{}, await newCa('etcd', { validDays: -1 })],
+    'issuer is not a CA': [{}, await newLeaf(ca)],
+    'outside the name constraints': [{}, await newCa('etcd', { extensions: [permitOnly({ iPAddress: '10.0.0.0/8' })] })]
+  }
+  for (const [name, args] of Object.entries(defects)) t.same(await isAccepted(...args), [false, false], name)
+})
