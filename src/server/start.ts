@@ -105,6 +105,8 @@ async function start (startup: Startup): Promise<Omit<RunningServer, 'close'>> {
     return givingBack
   }
   onClose(giveBack)
+  const issuerError = pki.etcdCa && await checkIssuer(pki.etcdCa, admission.views.latest())
+  if (issuerError !== undefined) logger.error(issuerError)
 
   // Port 0 asks the system to choose one: it is known once the app listens.
   const urlNow = (): string => urlAt((app.server.address() as AddressInfo).port)
@@ -122,8 +124,6 @@ async function start (startup: Startup): Promise<Omit<RunningServer, 'close'>> {
   if (own !== undefined) void pauseForStranger(own, dataDir, admission, logger, closing)
   metrics.certificate('ca', anchor.pem)
   followApiCertificate(startup, pki, app.server, tls)
-  const issuerError = pki.etcdCa && await checkIssuer(pki.etcdCa, admission.views.latest())
-  if (issuerError !== undefined) logger.error(issuerError)
   const trouble = admission.views.trouble()
   return {
     url: urlNow(),
