@@ -43,7 +43,16 @@ export class EtcdChannelCredentials extends ChannelCredentials {
     await once(secure, 'secureConnect')
     if (await isTrustedServer(secure, this.#host, this.#credentials) && !secure.destroyed) return secure
     secure.destroy()
-    throw secure.errored ?? new Error(`cannot verify etcd's certificate (${String(secure.authorizationError)}). ` +
-      `It must be unexpired and name ${this.#host}, and --etcd-ca must contain its issuer`)
+    throw secure.errored ?? new Error(describeFailure(String(secure.authorizationError), this.#host))
+  }
+}
+
+/** @param code from OpenSSL's verification, or from Node's host name check */
+function describeFailure (code: string, host: string): string {
+  switch (code) {
+    case 'CERT_HAS_EXPIRED': return 'etcd\'s certificate has expired, or its CA has. Renew it'
+    case 'CERT_NOT_YET_VALID': return 'etcd\'s certificate is not yet valid. Check the clocks'
+    case 'ERR_TLS_CERT_ALTNAME_INVALID': return `etcd's certificate is not valid for ${host}. Check --etcd-endpoints`
+    default: return `cannot verify etcd's certificate (${code}). Check that --etcd-ca contains its direct issuer`
   }
 }
