@@ -4,10 +4,10 @@ import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { Pause } from '../src/admission/rules/types.ts'
 import { requireRole, tokenOf } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
-import { liveStreams } from '../src/http/live.ts'
+import { liveStreams } from '../src/http/event-stream.ts'
 import { Problem, viewOr503 } from '../src/http/problems.ts'
-import { Admission, documented, Events, Gone, History, Paused } from '../src/http/schemas.ts'
-import { reportAdmission, reportJoins, reportMembers } from '../src/report.ts'
+import { Admission, documented, Events, Gone, History, Paused } from '../src/api/schemas.ts'
+import { reportAdmission, reportJoins, reportMembers } from '../src/diagnostics/status-report.ts'
 
 /** Optional. */
 const PauseBody = Type.Union([

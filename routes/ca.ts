@@ -5,7 +5,7 @@ import { requireRole, tokenOf } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { encodedCa } from '../src/http/encoded-ca.ts'
 import { Problem } from '../src/http/problems.ts'
-import { ClusterCa, documented } from '../src/http/schemas.ts'
+import { ClusterCa, documented } from '../src/api/schemas.ts'
 
 /** k0s retries for ten seconds only; after that it reports a timeout instead of the reason. */
 const RETRY_AFTER_S = 2

@@ -2,7 +2,7 @@
 import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { AppDeps } from '../src/http/deps.ts'
-import { documented, PlainText } from '../src/http/schemas.ts'
+import { documented, PlainText } from '../src/api/schemas.ts'
 
 const Query = Type.Object({ verbose: Type.Optional(Type.String()) })
 

@@ -8,9 +8,9 @@ import { requireRole, tokenOf } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { preferredWaitS } from '../src/http/prefer.ts'
 import { Problem, viewOr503 } from '../src/http/problems.ts'
-import { documented, Gone, Member, Members } from '../src/http/schemas.ts'
+import { documented, Gone, Member, Members } from '../src/api/schemas.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
-import { reportMember, reportMembers } from '../src/report.ts'
+import { reportMember, reportMembers } from '../src/diagnostics/status-report.ts'
 
 const Params = Type.Object({ id: Type.String({ pattern: '^[0-9a-fA-F]{1,16}$', description: 'Hexadecimal' }) })
 

@@ -1,11 +1,11 @@
 /** GET /: the status page, without data. GET /page: the data as HTML, for those with a viewer's token. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { whyNoView } from '../src/admission/answers.ts'
+import { whyNoView } from '../src/admission/responses.ts'
 import { requireRole } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
-import { liveStreams } from '../src/http/live.ts'
-import { sections, unreachable } from '../src/page/sections.ts'
-import { PAGE, PAGE_POLICY } from '../src/page/shell.ts'
+import { liveStreams } from '../src/http/event-stream.ts'
+import { sections, unreachable } from '../src/server/page/sections.ts'
+import { PAGE, PAGE_POLICY } from '../src/server/page/shell.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, tokens }) => {
   app.get('/', { schema: { hide: true } }, async (_request, reply) => reply

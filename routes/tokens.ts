@@ -4,10 +4,10 @@ import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { isEntitledToCaKeys, requireRole, tokenOf } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { Problem } from '../src/http/problems.ts'
-import { documented, Gone, MadeToken, Tokens } from '../src/http/schemas.ts'
+import { documented, Gone, MadeToken, Tokens } from '../src/api/schemas.ts'
 import { isTokenId } from '../src/tokens/token.ts'
 import type { Role } from '../src/tokens/store.ts'
-import { readWantedToken } from '../src/tokens/wanted.ts'
+import { readWantedToken } from '../src/tokens/spec.ts'
 
 const Body = Type.Object({
   role: Type.Optional(Type.Unsafe<Role>({

@@ -13,7 +13,7 @@ const filesInside: Plugin = {
   name: 'files-inside',
   setup (building) {
     // These modules do nothing but read files, so their values can stand in their place.
-    building.onLoad({ filter: /\/src\/(.+\/assets|version)\.ts$/ }, async ({ path }) => {
+    building.onLoad({ filter: /\/src\/.+\/(assets|version)\.ts$/ }, async ({ path }) => {
       const values = Object.entries(await import(path) as Record<string, string>)
       return { contents: values.map(([name, value]) => `export const ${name} = ${JSON.stringify(value)}`).join('\n') }
     })
@@ -44,7 +44,7 @@ const options = {
 export async function bundle (): Promise<void> {
   const { metafile, outputFiles } = await build({
     ...options,
-    entryPoints: { lockkeeper: 'src/cli/main.ts', joiner: 'src/joiner/index.ts' },
+    entryPoints: { lockkeeper: 'src/cli/main.ts', joiner: 'src/member/index.ts' },
     outdir: 'dist',
     chunkNames: 'chunks/[name]-[hash]',
     // What a command does not need is not loaded.

@@ -13,7 +13,7 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { etcdCacheDir, etcdVersion } from '../src/etcd/binary.ts'
+import { etcdCacheDir, etcdVersion } from '../src/etcd/process/binary.ts'
 import { formatVersion } from '../src/etcd/version.ts'
 
 /** The download is executed, so it has to match one of these SHA-256 sums. */

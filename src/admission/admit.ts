@@ -2,15 +2,15 @@
  * Lets one joiner in: takes the slot, looks again while holding it, adds a learner, and writes it down. In the end the
  * slot goes to the attendant with the new member, or is given back.
  */
-import { whyNoView } from './answers.ts'
-import type { HoldOptions } from './answers.ts'
-import type { Joining } from './attendant.ts'
-import type { Core } from './core.ts'
+import { whyNoView } from './responses.ts'
+import type { HoldOptions } from './responses.ts'
+import type { Joining } from './reconciler.ts'
+import type { Core } from './context.ts'
 import { whyFailed } from './failures.ts'
-import { checkJoinerAddress } from './joiner-address.ts'
-import { changeRecord } from './memory/records.ts'
-import { FORGET_NEWCOMER, takeSlot } from './memory/slot.ts'
-import type { SlotSession } from './memory/slot.ts'
+import { checkJoinerAddress } from './reachability.ts'
+import { changeRecord } from './state/records.ts'
+import { FORGET_NEWCOMER, takeSlot } from './state/join-lock.ts'
+import type { SlotSession } from './state/join-lock.ts'
 import { isOutcomeUnknown } from './ports.ts'
 import type { Failure } from './ports.ts'
 import { FRESH_FOR_MS } from './rules/observe.ts'

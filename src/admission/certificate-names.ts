@@ -1,6 +1,6 @@
 /** Decides which names a member's certificate may carry. A member must not be able to impersonate another host. */
 import { isIP } from 'node:net'
-import { hostOf, isLoopback, normalizeHost } from '../host.ts'
+import { hostOf, isLoopback, normalizeHost } from '../lib/net.ts'
 import type { AddressesOf } from './ports.ts'
 import { checkAddresses } from './rules/peer-url.ts'
 import { isPending } from './rules/types.ts'

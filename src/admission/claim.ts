@@ -1,9 +1,9 @@
 /** Bookkeeping for a joiner that takes over a membership which already exists. */
 import type { Visit } from './admit.ts'
-import type { Core } from './core.ts'
+import type { Core } from './context.ts'
 import { whyFailed } from './failures.ts'
-import { runChallenge } from './joiner-address.ts'
-import { adoptedRecord, changeRecord } from './memory/records.ts'
+import { runChallenge } from './reachability.ts'
+import { adoptedRecord, changeRecord } from './state/records.ts'
 import { newcomerAt } from './rules/ownership.ts'
 import type { ClusterView, MemberId, Refusal, Wait } from './rules/types.ts'
 

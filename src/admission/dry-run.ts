@@ -1,14 +1,14 @@
 /** What a joiner is told before it asks to be let in. */
-import { standingIn, whyNoView } from './answers.ts'
-import type { DryRun } from './answers.ts'
-import type { Core } from './core.ts'
-import { checkJoinerAddress } from './joiner-address.ts'
-import { verdictNow } from './judgement.ts'
+import { standingIn, whyNoView } from './responses.ts'
+import type { DryRun } from './responses.ts'
+import type { Core } from './context.ts'
+import { checkJoinerAddress } from './reachability.ts'
+import { verdictNow } from './evaluate.ts'
 import { retryAfterSeconds } from './rules/estimate.ts'
 import { nameOf } from './rules/quorum.ts'
 import type { JoinRequest, Refusal, Wait } from './rules/types.ts'
 import { isLasting, lastingObstacle, verdictOn } from './rules/verdict.ts'
-import { isAt, respelt } from './same-address.ts'
+import { isAt, respelt } from './address-aliases.ts'
 
 const SETTINGS_TIMEOUT_MS = 1_000
 

@@ -6,7 +6,7 @@
 import type { Member, MemberId, Probe } from './rules/types.ts'
 
 /**
- * Every failure that the protocol tells apart. One table (src/etcd/outcomes.ts) maps (gRPC code, message) to these.
+ * Every failure that the protocol tells apart. One table (src/etcd/client/errors.ts) maps (gRPC code, message) to these.
  * never-sent: the request provably never left. ambiguous: it may have been done; only reading back tells.
  */
 export type FailureKind =

@@ -2,8 +2,8 @@
  * Promotes a learner that is in sync and alive at this very moment. etcd itself would promote one that died a moment
  * ago, which may cost the quorum.
  */
-import type { Core } from './core.ts'
-import type { SlotSession } from './memory/slot.ts'
+import type { Core } from './context.ts'
+import type { SlotSession } from './state/join-lock.ts'
 import type { Failure } from './ports.ts'
 import { canSeePeers, FRESH_FOR_MS, isFit } from './rules/observe.ts'
 import { voters, whyNotPromote } from './rules/quorum.ts'

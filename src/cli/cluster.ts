@@ -10,12 +10,12 @@ import type { Policy } from '../admission/rules/policy.ts'
 import type { Views } from '../admission/view.ts'
 import { etcdAccess } from '../config/etcd-access.ts'
 import type { StoreFlags } from '../config/options.ts'
-import type { EtcdCredentials } from '../etcd/endpoint.ts'
-import type { PeerCredentials } from '../etcd/peer-port.ts'
-import { readServerFile } from '../server/file.ts'
-import type { ServerFile } from '../server/file.ts'
-import { CommandError } from './command.ts'
-import { WARNINGS_ONLY } from './warnings.ts'
+import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
+import type { PeerCredentials } from '../etcd/probe/peer-port.ts'
+import { readServerFile } from '../server/state-file.ts'
+import type { ServerFile } from '../server/state-file.ts'
+import { CommandError } from './errors.ts'
+import { WARNINGS_ONLY } from './output/warnings.ts'
 
 /** A first start takes a few seconds. */
 const FIRST_START_MS = 15_000
@@ -56,10 +56,10 @@ export async function withWorld<T> (flags: StoreFlags, work: (place: ClusterAcce
     throw new CommandError(`no server has run with the data directory ${flags.dataDir}: ` +
       'start one with `lockkeeper serve`, or give its --data-dir or the cluster\'s --etcd-endpoints')
   }
-  const { connectEtcd } = await import('../etcd/world.ts')
-  const { readCredentials } = await import('../etcd/credentials.ts')
-  const { systemClock } = await import('../system-clock.ts')
-  const { addressesOf } = await import('../system-names.ts')
+  const { connectEtcd } = await import('../etcd/connect.ts')
+  const { readCredentials } = await import('../etcd/client/credentials.ts')
+  const { systemClock } = await import('../lib/clock.ts')
+  const { addressesOf } = await import('../lib/dns.ts')
   const credentials = await readCredentials(access, named === undefined ? server?.peer : undefined)
   const etcd = connectEtcd({ endpoints: access.endpoints, ...credentials })
   try {

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { InvalidArgumentError } from 'commander'
 import type { Command, Option } from 'commander'
-import { UsageError } from '../usage-error.ts'
+import { UsageError } from '../lib/errors.ts'
 
 /** Sets the options of `command` that are in the file and not set yet. */
 export async function readConfigFile (program: Command, command: Command): Promise<void> {

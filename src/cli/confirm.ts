@@ -1,7 +1,7 @@
 /** Asks before a change that others will feel. */
 import { createInterface } from 'node:readline/promises'
-import { UsageError } from '../usage-error.ts'
-import { CommandError } from './command.ts'
+import { UsageError } from '../lib/errors.ts'
+import { CommandError } from './errors.ts'
 
 /**
  * @param isSure `--yes`

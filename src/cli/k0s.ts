@@ -3,7 +3,7 @@ import { access, constants } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import { K0S_DIR } from '../config/options.ts'
-import { UsageError } from '../usage-error.ts'
+import { UsageError } from '../lib/errors.ts'
 import { fillIn, isSet } from './config-file.ts'
 
 type Values = Readonly<Record<string, string>>

@@ -1,7 +1,7 @@
 /** Determines which user `join` and `leave` run as; see src/lib/privileges.ts. */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { memberFilePath } from '../joiner/member-file.ts'
+import { memberFilePath } from '../member/state-file.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
 
 interface MemberSelector {

@@ -1,5 +1,5 @@
 /** How to reach an existing etcd cluster: the checks that take several options together. */
-import { UsageError } from '../usage-error.ts'
+import { UsageError } from '../lib/errors.ts'
 import type { StoreFlags } from './options.ts'
 
 /** Paths of files, PEM but for the password. */

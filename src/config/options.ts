@@ -7,7 +7,7 @@ import { join, resolve } from 'node:path'
 import { Option } from 'commander'
 import { DEFAULT_POLICY } from '../admission/rules/policy.ts'
 import type { Policy } from '../admission/rules/policy.ts'
-import { formatDuration } from '../duration.ts'
+import { formatDuration } from '../lib/duration.ts'
 import {
   addressRange, anyText, duration, etcdEndpoint, hostName, httpsUrl, invalid, listenAddress, listOf, oneOf, path,
   peerUrl, wholeNumber

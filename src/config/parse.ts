@@ -3,7 +3,7 @@ import { isIP } from 'node:net'
 import { resolve } from 'node:path'
 import { InvalidArgumentError } from 'commander'
 import { canonicalPeerUrl } from '../admission/rules/peer-url.ts'
-import { formatDuration, parseDuration } from '../duration.ts'
+import { formatDuration, parseDuration } from '../lib/duration.ts'
 
 /** @throws InvalidArgumentError with a sentence that says what is expected */
 export type Parse<T> = (text: string) => T

@@ -1,11 +1,11 @@
 /** An etcd member on loopback, without TLS. */
 import { join } from 'node:path'
-import { memberFlags } from '../etcd/flags.ts'
-import { membersAt } from '../etcd/peer-port.ts'
-import type { PeerPorts } from '../etcd/peer-port.ts'
-import type { EtcdEnd } from '../etcd/process.ts'
-import { freePort } from '../free-port.ts'
-import type { Stage } from './stage.ts'
+import { memberFlags } from '../etcd/process/flags.ts'
+import { membersAt } from '../etcd/probe/peer-port.ts'
+import type { PeerPorts } from '../etcd/probe/peer-port.ts'
+import type { EtcdEnd } from '../etcd/process/spawn.ts'
+import { freePort } from '../lib/free-port.ts'
+import type { Stage } from './sandbox.ts'
 
 export interface DemoMember {
   readonly name: string

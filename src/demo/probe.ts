@@ -1,5 +1,5 @@
 /** Reads and writes all the time, as a cluster's users do, and counts the failures that they would notice. */
-import { createEndpoint } from '../etcd/endpoint.ts'
+import { createEndpoint } from '../etcd/client/endpoint.ts'
 
 export interface Availability {
   /** Reads and writes. */

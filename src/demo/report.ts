@@ -1,5 +1,5 @@
 /** Both halves of the demo side by side. */
-import type { JoinerOutcome, HalfOutcome } from './half.ts'
+import type { JoinerOutcome, HalfOutcome } from './scenario.ts'
 import { table } from './table.ts'
 
 export function report (without: HalfOutcome, withLockkeeper: HalfOutcome): string {

@@ -1,7 +1,7 @@
 /** Finds the etcd processes that `doctor` can trust. Any user can start a process named `etcd`, with any flags. */
 import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
-import { readFlags } from '../etcd/flags.ts'
+import { readFlags } from '../etcd/process/flags.ts'
 import { withIdentity } from '../lib/privileges.ts'
 import type { Identity } from '../lib/privileges.ts'
 

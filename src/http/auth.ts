@@ -3,7 +3,7 @@
  * roles they admit.
  */
 import type { FastifyInstance, FastifyRequest, onRequestAsyncHookHandler } from 'fastify'
-import type { ViewSource } from '../admission/answers.ts'
+import type { ViewSource } from '../admission/responses.ts'
 import { isTokenSpent } from '../admission/rules/ownership.ts'
 import { authenticateMember } from '../tokens/member-secret.ts'
 import type { Authentication, TokenInfo, TokenStore } from '../tokens/store.ts'

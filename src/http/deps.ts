@@ -1,10 +1,10 @@
 /** What `src/app.ts` and `routes/` need from the server. */
 import type { FastifyBaseLogger } from 'fastify'
-import type { ViewSource } from '../admission/answers.ts'
+import type { ViewSource } from '../admission/responses.ts'
 import type { Admission } from '../admission/start.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { IssuerCheck } from '../diagnostics/issuer.ts'
-import type { Metrics } from '../metrics.ts'
+import type { Metrics } from '../server/metrics.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import type { TokenStore } from '../tokens/store.ts'

@@ -5,7 +5,7 @@
  * handshake (Node 20 does not count them as idle).
  */
 import type { FastifyInstance } from 'fastify'
-import type { Gatekeeper } from '../admission/answers.ts'
+import type { Gatekeeper } from '../admission/responses.ts'
 import type { Connections } from './connections.ts'
 
 /** Time to write the answers; the whole process has to end within two seconds. */

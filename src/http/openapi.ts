@@ -1,7 +1,7 @@
 /** The OpenAPI document, made from the routes' schemas, and its page. */
 import swagger from '@fastify/swagger'
 import type { FastifyInstance } from 'fastify'
-import { VERSION } from '../version.ts'
+import { VERSION } from '../lib/version.ts'
 import { SWAGGER_SCRIPT, SWAGGER_STYLE } from './assets.ts'
 
 /** Swagger UI's own files, and requests to this server to try it out. */

@@ -3,14 +3,14 @@
  * send exactly `Accept: application/json`, and show an error's text only when it comes as text/plain.
  */
 import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
-import { whyNoView } from '../admission/answers.ts'
-import type { Standing, ViewSource } from '../admission/answers.ts'
+import { whyNoView } from '../admission/responses.ts'
+import type { Standing, ViewSource } from '../admission/responses.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import type { Reason, ReasonCode } from '../admission/rules/reasons.ts'
 import { hexId, memberId as asId } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { REQUEST_ID_HEADER } from './request-log.ts'
-import { SAFE_HEADERS } from './safe-headers.ts'
+import { SAFE_HEADERS } from './security-headers.ts'
 
 const PROBLEM_JSON = 'application/problem+json'
 const TEXT = 'text/plain'

@@ -6,7 +6,7 @@
  */
 import { mkdirSync } from 'node:fs'
 import { userInfo } from 'node:os'
-import { UsageError } from '../usage-error.ts'
+import { UsageError } from './errors.ts'
 import { findPathOwner } from './path-owner.ts'
 
 export interface Identity {

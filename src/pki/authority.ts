@@ -6,7 +6,7 @@ import { X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
-import { blockList, isIn, normalizeHost } from '../host.ts'
+import { blockList, isIn, normalizeHost } from '../lib/net.ts'
 import { decodePem } from './pem.ts'
 
 export type Usage = 'server' | 'client'

@@ -7,7 +7,7 @@ import 'reflect-metadata'
 import { createHash, createPrivateKey, KeyObject, webcrypto, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
-import { normalizeHost } from '../host.ts'
+import { normalizeHost } from '../lib/net.ts'
 import { allowsUsage, CURVES, intermediatesOf, isIssuedBy, permittedBy, subjectKeyId, USAGE_OIDS } from './authority.ts'
 import type { Usage } from './authority.ts'
 

@@ -12,7 +12,7 @@ import type { CertifiedKey } from './certificates.ts'
 import { findPair } from './discovery.ts'
 import { PkiError, readIfThere, readPair, writePair, writePublic, writeSecret } from './files.ts'
 import type { PairFiles } from './files.ts'
-import { UsageError } from '../usage-error.ts'
+import { UsageError } from '../lib/errors.ts'
 
 export function clusterCaFiles (pkiDir: string): PairFiles {
   return { cert: join(pkiDir, 'ca.crt'), key: join(pkiDir, 'ca.key') }

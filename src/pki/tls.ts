@@ -3,7 +3,7 @@ import type { Server as HttpServer } from 'node:http'
 import { isIP } from 'node:net'
 import { checkServerIdentity, createSecureContext, DEFAULT_CIPHERS, Server } from 'node:tls'
 import type { SecureContext, TlsOptions, TLSSocket } from 'node:tls'
-import { normalizeHost } from '../host.ts'
+import { normalizeHost } from '../lib/net.ts'
 import type { CertifiedKey } from './certificates.ts'
 
 /** The cipher suites that k0s allows: only ones with forward secrecy and authenticated encryption. */

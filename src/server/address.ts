@@ -3,9 +3,9 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import type { ServeFlags } from '../config/options.ts'
-import { hostAddresses, hostOf } from '../host.ts'
-import { addressesOf } from '../system-names.ts'
-import { UsageError } from '../usage-error.ts'
+import { hostAddresses, hostOf } from '../lib/net.ts'
+import { addressesOf } from '../lib/dns.ts'
+import { UsageError } from '../lib/errors.ts'
 
 /**
  * The host at which others reach the server and its own member: where it listens; or else, of its addresses, that in

@@ -1,7 +1,7 @@
 /** Asks the server of this host, as a load balancer does. */
 import https from 'node:https'
 import { text } from 'node:stream/consumers'
-import { readServerFile } from './file.ts'
+import { readServerFile } from './state-file.ts'
 
 const TIMEOUT_MS = 3_000
 

@@ -2,7 +2,7 @@
 import type { FastifyBaseLogger } from 'fastify'
 import type { JoinJournal } from '../admission/ports.ts'
 import type { ServeFlags } from '../config/options.ts'
-import type { Metrics } from '../metrics.ts'
+import type { Metrics } from './metrics.ts'
 
 export interface Startup {
   readonly flags: ServeFlags

@@ -3,12 +3,12 @@
  * this very moment: requests with one share a reading, and readings keep their distance. A wrong secret waits for it
  * too, or the time of an answer would tell which IDs exist.
  */
-import type { Decoder } from '../admission/memory/codec.ts'
+import type { Decoder } from '../admission/state/codec.ts'
 import { ok } from '../admission/ports.ts'
 import type { Clock, Failure, Result, Store } from '../admission/ports.ts'
 import { decodeToken, TOKENS_PREFIX } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
-import { shareReadings } from './shared-reading.ts'
+import { shareReadings } from './coalesce.ts'
 
 /** Readings start at least this far apart. */
 const READ_EVERY_MS = 100

@@ -1,6 +1,6 @@
 /** Tokens in the etcd that is served: `tokens/<id>`, secrets hashed, bound to leases that end when they expire. */
-import { createDecoder } from '../admission/memory/codec.ts'
-import type { Decoder } from '../admission/memory/codec.ts'
+import { createDecoder } from '../admission/state/codec.ts'
+import type { Decoder } from '../admission/state/codec.ts'
 import { isOutcomeUnknown, ok } from '../admission/ports.ts'
 import type { Clock, Compare, Failure, Journal, KeyValue, Op, Result, Store, TxnReply } from '../admission/ports.ts'
 import { createTokenCache } from './cache.ts'

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { bareEtcd } from '../support/bare-etcd.ts'
+import { bareEtcd } from '../support/raw-client.ts'
 import { startCluster } from '../support/etcd.ts'
 import { bearerToken, joinLikeK0s, startServer } from '../support/server.ts'
 import { meanwhile, until } from '../support/until.ts'

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { bareEtcd } from '../support/bare-etcd.ts'
+import { bareEtcd } from '../support/raw-client.ts'
 import { joinAsK0s, startK0s } from '../support/k0s.ts'
 import { startServer } from '../support/server.ts'
 import { until } from '../support/until.ts'

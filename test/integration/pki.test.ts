@@ -1,9 +1,9 @@
 /** Handshakes with a real etcd under other tools' PKIs. test/long/pki.test.ts runs complete joins on the same table. */
 import t from 'tap'
 import { createIssuerCheck } from '../../src/diagnostics/issuer.ts'
-import { certificatesOf, readCredentials } from '../../src/etcd/credentials.ts'
-import { createEndpoint } from '../../src/etcd/endpoint.ts'
-import { connectPeerPorts } from '../../src/etcd/peer-port.ts'
+import { certificatesOf, readCredentials } from '../../src/etcd/client/credentials.ts'
+import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
+import { connectPeerPorts } from '../../src/etcd/probe/peer-port.ts'
 import { isIssuedBy } from '../../src/pki/authority.ts'
 import { issue, MEMBER_PROFILE, outdated } from '../../src/pki/certificates.ts'
 import { serverPki } from '../../src/pki/server-pki.ts'

@@ -12,7 +12,7 @@ const core = 'src/admission'
 
 const faults: Readonly<Record<string, readonly Mutation[]>> = {
   'a joiner is added as a voter': [{
-    file: 'src/etcd/membership.ts',
+    file: 'src/etcd/client/membership.ts',
     from: 'peerURLs: [peerUrl], isLearner: true',
     to: 'peerURLs: [peerUrl], isLearner: false'
   }],

@@ -2,7 +2,7 @@
 import t from 'tap'
 import { readdir, readFile } from 'node:fs/promises'
 import { temporaryDirectory, lockkeeper } from '../support/server.ts'
-import type { HalfOutcome } from '../../src/demo/half.ts'
+import type { HalfOutcome } from '../../src/demo/scenario.ts'
 
 t.test('without Lockkeeper the cluster falls apart, with it none notices; and nothing is left behind', async t => {
   // A temporary directory of its own: other programs use the machine's.

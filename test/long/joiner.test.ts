@@ -15,9 +15,9 @@ import {
   upgradesOnlyWhenTold
 } from '../support/server.ts'
 import type { TestServer } from '../support/server.ts'
-import { findEtcd } from '../../src/etcd/binary.ts'
-import { readOwnMember } from '../../src/etcd/own-member.ts'
-import { bareEtcd } from '../support/bare-etcd.ts'
+import { findEtcd } from '../../src/etcd/process/binary.ts'
+import { readOwnMember } from '../../src/etcd/storage/local-member.ts'
+import { bareEtcd } from '../support/raw-client.ts'
 import { zeroRootPage } from '../support/bbolt.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
 import type { Teardown, TestMember } from '../support/etcd.ts'

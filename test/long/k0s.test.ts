@@ -1,7 +1,7 @@
 /** Lockkeeper in the place of a k0s controller's own join API. */
 import t from 'tap'
-import { bareEtcd } from '../support/bare-etcd.ts'
-import type { BareEtcd } from '../support/bare-etcd.ts'
+import { bareEtcd } from '../support/raw-client.ts'
+import type { BareEtcd } from '../support/raw-client.ts'
 import { joinAsK0s, startK0s } from '../support/k0s.ts'
 import type { K0sController } from '../support/k0s.ts'
 import { lockkeeper, startServer } from '../support/server.ts'

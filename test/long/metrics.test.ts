@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { freePort } from '../../src/free-port.ts'
+import { freePort } from '../../src/lib/free-port.ts'
 import { bearerToken, startServer, temporaryDirectory } from '../support/server.ts'
 import { until } from '../support/until.ts'
 

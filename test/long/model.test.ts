@@ -14,11 +14,11 @@
  */
 import t from 'tap'
 import type { Member } from '../../src/admission/rules/types.ts'
-import { findEtcd } from '../../src/etcd/binary.ts'
+import { findEtcd } from '../../src/etcd/process/binary.ts'
 import { formatVersion, needsEveryVoter } from '../../src/etcd/version.ts'
 import { Random } from '../sim/engine.ts'
-import { Twins, UNANSWERED } from '../support/twins.ts'
-import type { Answers, Host } from '../support/twins.ts'
+import { Twins, UNANSWERED } from '../support/differential.ts'
+import type { Answers, Host } from '../support/differential.ts'
 
 const SEQUENCES = Number(process.env['MODEL_SEQUENCES'] ?? 100)
 const FIRST_SEED = Number(process.env['MODEL_SEED'] ?? 1)

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fetchDebian, keep, withDirectory } from '../../scripts/fetch-etcd.ts'
-import { cacheRoot } from '../../src/etcd/binary.ts'
+import { cacheRoot } from '../../src/etcd/process/binary.ts'
 
 // Without tap's own variables: a filter that selects a test of this file would select none in the tests it runs.
 const environment = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('TAP')))

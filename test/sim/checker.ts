@@ -2,12 +2,12 @@
  * Looks at each call, change and answer of a run for a broken promise (docs/protocol.md, "What always holds"). It knows
  * the truth, and forgives what no server could know yet.
  */
-import type { JoinAnswer } from '../../src/admission/answers.ts'
+import type { JoinAnswer } from '../../src/admission/responses.ts'
 import { hexId, isPending, isStarted } from '../../src/admission/rules/types.ts'
 import type { JoinRecord, LineEntry, Member, MemberId } from '../../src/admission/rules/types.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
-import type { UnaryCalls } from '../../src/etcd/endpoint.ts'
-import { PREFIX } from '../../src/etcd/txn-codec.ts'
+import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
+import { PREFIX } from '../../src/etcd/client/txn-codec.ts'
 import { msAt } from './engine.ts'
 import type { Simulation } from './engine.ts'
 import { quorum, votersIn } from './etcd.ts'

@@ -1,13 +1,13 @@
 /**
- * A host that wants its etcd in the cluster. It decides as `lockkeeper join` does (src/joiner/decide.ts), from the disk
+ * A host that wants its etcd in the cluster. It decides as `lockkeeper join` does (src/member/decide.ts), from the disk
  * alone, so that it can die at any moment.
  */
-import type { JoinAnswer } from '../../src/admission/answers.ts'
+import type { JoinAnswer } from '../../src/admission/responses.ts'
 import { hexId, memberIdFromHex } from '../../src/admission/rules/types.ts'
 import type { JoinRequest, MemberId } from '../../src/admission/rules/types.ts'
-import { afterEnd, decide } from '../../src/joiner/decide.ts'
-import { withoutMembership } from '../../src/joiner/member-file.ts'
-import type { MemberFile } from '../../src/joiner/member-file.ts'
+import { afterEnd, decide } from '../../src/member/decide.ts'
+import { withoutMembership } from '../../src/member/state-file.ts'
+import type { MemberFile } from '../../src/member/state-file.ts'
 import type { Environment } from './endpoint.ts'
 import { SimulatedProcess } from './engine.ts'
 import type { End, EtcdNode } from './etcd.ts'
@@ -147,7 +147,7 @@ export class Joiner {
     return { node, peerUrl, clientUrl: '', phase: 'intended', secret }
   }
 
-  /** As src/joiner/join.ts does. */
+  /** As src/member/join.ts does. */
   #tidyAfter (end: End): void {
     this.#court.log(`${this.plan.host}: etcd has ended: ${end}`)
     if (end === 'killed') return
@@ -215,7 +215,7 @@ export class Joiner {
     })
   }
 
-  /** As src/joiner/run.ts does. */
+  /** As src/member/runners/child-process.ts does. */
   async #noteVoter ({ clock }: SimulatedProcess): Promise<void> {
     const { etcd } = this.#environment
     const { node } = this

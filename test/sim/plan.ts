@@ -1,5 +1,5 @@
 /** What happens in a run besides chance: made from a seed, and cut down when a run fails. */
-import type { UnaryCalls } from '../../src/etcd/endpoint.ts'
+import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
 import { Random } from './engine.ts'
 import type { Mishap, Trap } from './endpoint.ts'
 import type { JoinerPlan, Manner, Start } from './joiner.ts'

@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { EventEmitter, once } from 'node:events'
-import { etcdEnvironment } from '../../src/etcd/process.ts'
+import { etcdEnvironment } from '../../src/etcd/process/spawn.ts'
 
 export interface Exit {
   readonly code: number | null

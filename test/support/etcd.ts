@@ -5,10 +5,10 @@
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { findEtcd } from '../../src/etcd/binary.ts'
+import { findEtcd } from '../../src/etcd/process/binary.ts'
 import { EtcdExited, spawnEtcd } from './etcd-process.ts'
 import type { EtcdProcess, Exit } from './etcd-process.ts'
-import { freePort } from '../../src/free-port.ts'
+import { freePort } from '../../src/lib/free-port.ts'
 import { freeUrl } from './free-url.ts'
 import { until } from './until.ts'
 

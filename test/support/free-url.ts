@@ -1,4 +1,4 @@
-import { freePort } from '../../src/free-port.ts'
+import { freePort } from '../../src/lib/free-port.ts'
 
 /** `http://127.0.0.1:<free port>` */
 export async function freeUrl (scheme: 'http' | 'https' = 'http'): Promise<string> {

@@ -5,7 +5,7 @@
 import https from 'node:https'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { hostAddresses } from '../../src/host.ts'
+import { hostAddresses } from '../../src/lib/net.ts'
 import { issue } from '../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../src/pki/certificates.ts'
 import { writePair } from '../../src/pki/files.ts'

@@ -107,7 +107,7 @@ async function bootMachine (t: Teardown, { name, address, home, space }: Host): 
   }
 }
 
-/** Puts {@link file://./k0s-program.ts} there as `k0s`, with an etcd and a Node of its own. */
+/** Puts {@link file://./fake-k0s.ts} there as `k0s`, with an etcd and a Node of its own. */
 export async function addK0s (machine: Machine): Promise<void> {
   await machine.do('mkdir /opt/k0s')
   await machine.copy(await etcdForTests(), '/opt/k0s/etcd')
@@ -115,7 +115,7 @@ export async function addK0s (machine: Machine): Promise<void> {
   await machine.do(`cat > /usr/local/bin/k0s << 'END'
 #!/bin/sh
 cd ${join(import.meta.dirname, '..', '..')}
-LOCKKEEPER_ETCD_BINARY=/opt/k0s/etcd exec /opt/k0s/node --import=tsx test/support/k0s-program.ts "$@"
+LOCKKEEPER_ETCD_BINARY=/opt/k0s/etcd exec /opt/k0s/node --import=tsx test/support/fake-k0s.ts "$@"
 END
 chmod 755 /usr/local/bin/k0s`)
 }

@@ -1,6 +1,6 @@
 /** The admission core over a real etcd, without the HTTP API: to etcd it is a replica of the server. */
 import { randomUUID } from 'node:crypto'
-import type { JoinAnswer, HoldOptions } from '../../src/admission/answers.ts'
+import type { JoinAnswer, HoldOptions } from '../../src/admission/responses.ts'
 import type { World } from '../../src/admission/ports.ts'
 import { canonicalPeerUrl } from '../../src/admission/rules/peer-url.ts'
 import type { JoinRequest, MemberId } from '../../src/admission/rules/types.ts'
@@ -8,9 +8,9 @@ import type { Policy } from '../../src/admission/rules/policy.ts'
 import { startAdmission } from '../../src/admission/start.ts'
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
 import type { Admission } from '../../src/admission/start.ts'
-import { connectEtcd } from '../../src/etcd/world.ts'
-import { systemClock } from '../../src/system-clock.ts'
-import { addressesOf } from '../../src/system-names.ts'
+import { connectEtcd } from '../../src/etcd/connect.ts'
+import { systemClock } from '../../src/lib/clock.ts'
+import { addressesOf } from '../../src/lib/dns.ts'
 import type { Teardown } from './etcd.ts'
 
 export interface Replica extends Admission {

@@ -1,6 +1,6 @@
 /** A clock that stands still until the test moves it. */
 import type { Clock } from '../../src/admission/ports.ts'
-import { sleepBy } from '../../src/system-clock.ts'
+import { sleepBy } from '../../src/lib/clock.ts'
 
 export interface VirtualClock extends Clock {
   /** Moves time on, waking sleepers in order; whatever they set off runs before the next one wakes. Milliseconds. */

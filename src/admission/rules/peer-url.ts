@@ -5,7 +5,7 @@
  * members to it. Therefore every URL is in one canonical form before it is compared or given to MemberAdd.
  */
 import { isIPv4, isIPv6 } from 'node:net'
-import { blockList, isIn, isLoopback } from '../../host.ts'
+import { blockList, isIn, isLoopback } from '../../lib/net.ts'
 
 export type PeerUrlResult =
   | { readonly ok: true; readonly url: string }

@@ -2,7 +2,7 @@
  * The verdict on a join request: a pure function of what is known. Rows are numbered as in the table of
  * docs/protocol.md; the first that matches wins.
  */
-import { formatDuration } from '../../duration.ts'
+import { formatDuration } from '../../lib/duration.ts'
 import { claimOn, isTokenSpent, ownerOf } from './ownership.ts'
 import type { Claim } from './ownership.ts'
 import { checkAddresses, checkAgainstCluster, comparablePeerUrl } from './peer-url.ts'

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { existsSync } from 'node:fs'
-import { bareEtcd } from '../../support/bare-etcd.ts'
+import { bareEtcd } from '../../support/raw-client.ts'
 import { startCluster, startMember } from '../../support/etcd.ts'
 import { EtcdExited } from '../../support/etcd-process.ts'
 import { freeUrl } from '../../support/free-url.ts'

@@ -1,6 +1,6 @@
 /** The gatekeeper and the attendant, over an in-memory etcd and a clock that the test moves. */
 import t from 'tap'
-import type { JoinAnswer, HoldOptions } from '../../../src/admission/answers.ts'
+import type { JoinAnswer, HoldOptions } from '../../../src/admission/responses.ts'
 import { fail, ok } from '../../../src/admission/ports.ts'
 import type { Policy } from '../../../src/admission/rules/policy.ts'
 import { memberId } from '../../../src/admission/rules/types.ts'
@@ -8,8 +8,8 @@ import type { JoinRequest, MemberId, WaitReason } from '../../../src/admission/r
 import { startAdmission } from '../../../src/admission/start.ts'
 import type { Admission } from '../../../src/admission/start.ts'
 import type { Teardown } from '../../support/etcd.ts'
-import { addTo, scriptedWorld, start } from '../../support/scripted-world.ts'
-import type { ScriptedWorld } from '../../support/scripted-world.ts'
+import { addTo, scriptedWorld, start } from '../../support/fake-cluster.ts'
+import type { ScriptedWorld } from '../../support/fake-cluster.ts'
 import { peerUrlOf, policy, request, voter } from '../../support/views.ts'
 import { settle } from '../../support/virtual-clock.ts'
 

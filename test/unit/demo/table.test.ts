@@ -1,6 +1,6 @@
 import t from 'tap'
 import { report } from '../../../src/demo/report.ts'
-import type { HalfOutcome } from '../../../src/demo/half.ts'
+import type { HalfOutcome } from '../../../src/demo/scenario.ts'
 import { table } from '../../../src/demo/table.ts'
 
 const widest = (text: string): number => Math.max(...text.split('\n').map(line => line.length))

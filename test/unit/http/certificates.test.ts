@@ -11,7 +11,7 @@ import { decodePem } from '../../../src/pki/pem.ts'
 import { memberBearer } from '../../../src/tokens/member-secret.ts'
 import { testApp } from '../../support/app.ts'
 import type { Teardown } from '../../support/etcd.ts'
-import { addTo, start } from '../../support/scripted-world.ts'
+import { addTo, start } from '../../support/fake-cluster.ts'
 import { policy } from '../../support/views.ts'
 
 const SECRET = 'a'.repeat(32)

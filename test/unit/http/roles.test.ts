@@ -3,7 +3,7 @@ import { hexId, memberIdFromHex } from '../../../src/admission/rules/types.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { memberBearer } from '../../../src/tokens/member-secret.ts'
 import { testApp } from '../../support/app.ts'
-import { start } from '../../support/scripted-world.ts'
+import { start } from '../../support/fake-cluster.ts'
 import { peerUrlOf } from '../../support/views.ts'
 
 /** elsewhere: made for another node. */

@@ -3,7 +3,7 @@ import { fail } from '../../../src/admission/ports.ts'
 import { hexId, memberIdFromHex } from '../../../src/admission/rules/types.ts'
 import { decodeJoinToken, encodeJoinToken } from '../../../src/tokens/join-token.ts'
 import { testApp } from '../../support/app.ts'
-import { start } from '../../support/scripted-world.ts'
+import { start } from '../../support/fake-cluster.ts'
 import { peerUrlOf, policy, voter } from '../../support/views.ts'
 
 const MEMBERS = '/v1beta1/etcd/members'

@@ -1,13 +1,13 @@
 /** What a token, and the secret of a membership, are good for. */
 import t from 'tap'
-import { changeRecord } from '../../../src/admission/memory/records.ts'
+import { changeRecord } from '../../../src/admission/state/records.ts'
 import { memberIdFromHex } from '../../../src/admission/rules/types.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { memberBearer } from '../../../src/tokens/member-secret.ts'
 import { hashSecret } from '../../../src/tokens/token.ts'
 import { testApp } from '../../support/app.ts'
 import type { TestApp } from '../../support/app.ts'
-import { addTo, start } from '../../support/scripted-world.ts'
+import { addTo, start } from '../../support/fake-cluster.ts'
 import { peerUrlOf } from '../../support/views.ts'
 
 const MEMBERS = '/v1beta1/etcd/members'

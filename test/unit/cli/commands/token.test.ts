@@ -1,0 +1,20 @@
+import t from 'tap'
+import { join } from 'node:path'
+import { createCa } from '../../../../src/pki/certificates.ts'
+import { startKubernetes } from '../../../support/kubernetes.ts'
+import { lockkeeper, temporaryDirectory } from '../../../support/server.ts'
+
+t.test('tokens in Kubernetes are created and revoked where no server has run', async t => {
+  const kubernetes = await startKubernetes(t, await createCa('ca'))
+  const directory = await temporaryDirectory(t)
+  const kubeconfig = join(directory, 'admin.conf')
+  await kubernetes.writeKubeconfig(kubeconfig)
+  const run = async (...args: readonly string[]) =>
+    lockkeeper('token', ...args, `--kubeconfig=${kubeconfig}`, `--data-dir=${join(directory, 'none')}`)
+  const ids: string[] = []
+  for (const role of ['viewer', 'admin']) {
+    ids.push((await run('create', `--role=${role}`)).stdout.split('.')[0] ?? '')
+  }
+  t.match(await run('revoke', ...ids), { code: 0, stdout: ids.map(id => `token ${id} revoked\n`).join('') })
+  t.equal(kubernetes.secrets.size, 0)
+})

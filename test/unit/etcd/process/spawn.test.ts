@@ -1,0 +1,68 @@
+import t from 'tap'
+import { spawnSync } from 'node:child_process'
+import { EventEmitter, once } from 'node:events'
+import { closeSync, existsSync, fstatSync, readdirSync, writeSync } from 'node:fs'
+import { join } from 'node:path'
+import { followSpool, openSpool } from '../../../../src/etcd/process/log-spool.ts'
+import { etcdEnvironment, spawnEtcd, tellEnd } from '../../../../src/etcd/process/spawn.ts'
+import { temporaryDirectory } from '../../../support/server.ts'
+import { until } from '../../../support/until.ts'
+
+t.test('etcd gets no secret, no setting of the shell as a flag, and no proxy for its members', async t => {
+  const kept = { PATH: '/usr/bin', HOME: '/root', GOMAXPROCS: '2', ETCD_UNSUPPORTED_ARCH: 'arm' }
+  t.same(etcdEnvironment({
+    ...kept,
+    LOCKKEEPER_TOKEN: 'secret',
+    ETCDCTL_PASSWORD: 'secret',
+    ETCD_FORCE_NEW_CLUSTER: 'true',
+    HTTPS_PROXY: 'http://proxy:3128'
+  }), kept)
+})
+
+t.test('an etcd that has ended is told in its own words, and in plain ones where those do not help', async t => {
+  const told = (error: string): string => {
+    const lastLine = JSON.stringify({ level: 'fatal', msg: 'discovery failed', error })
+    return tellEnd({ code: 1, signal: null, lastLines: [lastLine] })
+  }
+  t.equal(told('no space left on device'), 'etcd ended (exit code 1): discovery failed: no space left on device')
+  const tooManyLearners = told('membership: too many learner members in cluster')
+  t.match(tooManyLearners, /^etcd ended .*in cluster\. After an upgrade.*--max-learners=9/)
+})
+
+t.test('a child keeps logging while its parent is frozen, and every line is forwarded afterwards', async t => {
+  const directory = await temporaryDirectory(t)
+  const marker = join(directory, 'done')
+  const lines: string[] = []
+  const child = await spawnEtcd({
+    binary: 'sh',
+    args: ['-c', 'seq -f %0100g 20000; printf "panic: disk full" >&2; touch "$0"; exit 2', marker],
+    pidFile: join(directory, 'pid'),
+    onLine: line => { lines.push(line) }
+  })
+  // Blocks the event loop until the child has written far more than a pipe holds.
+  spawnSync('sh', ['-c', 'until [ -e "$0" ]; do sleep 0.02; done', marker], { timeout: 30_000 })
+  t.ok(existsSync(marker))
+  t.equal(tellEnd(await child.ended), 'etcd ended (exit code 2): disk full')
+  t.equal(lines.filter((line, index) => Number(line) === index + 1).length, 20_000)
+})
+
+t.test('the log spool releases forwarded output and keeps following', async t => {
+  const fd = openSpool([await temporaryDirectory(t)])
+  const child = new EventEmitter()
+  const lengths: number[] = []
+  const drained = followSpool(fd, once(child, 'exit'), line => { lengths.push(line.length) })
+  writeSync(fd, 'x'.repeat(2 ** 21))
+  await until('the spool is truncated', () => fstatSync(fd).size === 0)
+  writeSync(fd, 'last\n')
+  child.emit('exit')
+  await drained
+  t.same(lengths, [2 ** 20, 2 ** 20, 4])
+})
+
+t.test('the log spool skips unusable directories and leaves no file behind', async t => {
+  const directory = await temporaryDirectory(t)
+  const missing = join(directory, 'missing')
+  closeSync(openSpool([missing, directory]))
+  t.same(readdirSync(directory), [])
+  t.throws(() => openSpool([missing]), /Set TMPDIR/)
+})
