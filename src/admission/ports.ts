@@ -3,6 +3,8 @@
  * key-value store with leases and transactions. The core gets answers as values: a failure that matters is a case
  * to be handled, not an exception.
  */
+import type { Clock } from '../lib/clock.ts'
+import type { Journal } from '../lib/logger.ts'
 import type { Member, MemberId, Probe } from './rules/types.ts'
 
 /**
@@ -41,18 +43,6 @@ export function isOutcomeUnknown ({ kind }: Failure): boolean {
 export interface CallOptions {
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
-}
-
-/** Monotonic time, and waiting on it. */
-export interface Clock {
-  /** Milliseconds on a clock that no one can set; only differences mean anything. */
-  now: () => number
-  /** RFC 3339 wall-clock time, for people only: nothing is decided from it. */
-  date: () => string
-  /** Does the work after `ms`, unless the function that it returns is called before. */
-  after: (ms: number, work: () => void) => () => void
-  /** Resolves after `ms`, or at once when `signal` aborts; never rejects. */
-  sleep: (ms: number, signal?: AbortSignal) => Promise<void>
 }
 
 export interface KeyValue {
@@ -176,12 +166,6 @@ export interface JoinStepFields {
   readonly why?: string | undefined
   /** From the request that was admitted to voter. Milliseconds. */
   readonly tookMs?: number | undefined
-}
-
-/** What is told to the operator; production writes it to the log. */
-export interface Journal {
-  info: (fields: Readonly<Record<string, unknown>>, message: string) => void
-  warn: (fields: Readonly<Record<string, unknown>>, message: string) => void
 }
 
 /** Of the core: joins step by step, which are counted too. */

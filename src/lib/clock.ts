@@ -1,9 +1,17 @@
-/**
- * The machine's clock. `now` is monotonic (it goes on while the process is stopped, and no administrator sets it);
- * the wall clock is for people only.
- */
-import type { Clock } from '../admission/ports.ts'
+/** Time as an injectable dependency, so that tests and the simulation can run on a virtual clock. */
 
+export interface Clock {
+  /** Returns monotonic time in milliseconds. Only differences between values are meaningful. */
+  now: () => number
+  /** Returns wall-clock time in RFC 3339 format. Admission decisions never depend on it. */
+  date: () => string
+  /** Schedules `callback` to run after `ms`, and returns a function that cancels it. */
+  after: (ms: number, callback: () => void) => () => void
+  /** Resolves after `ms`, or as soon as `signal` aborts. Never rejects. */
+  sleep: (ms: number, signal?: AbortSignal) => Promise<void>
+}
+
+/** The real clock. `now` keeps advancing while the process is suspended with SIGSTOP. */
 export const systemClock: Clock = {
   now: () => performance.now(),
   date: () => new Date().toISOString(),

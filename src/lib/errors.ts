@@ -1,4 +1,42 @@
-/** A mistake in the options, a file that one of them names included: one line that names the option. */
-export class UsageError extends Error {
+/** Error types and helpers shared by all modules. */
+
+export interface LockkeeperErrorOptions extends ErrorOptions {
+  /** A stable PascalCase identifier, such as `ClusterIdMismatch`. */
+  readonly code?: string
+}
+
+/** An expected failure that the operator can resolve. Branch on `code`; the message may change between releases. */
+export class LockkeeperError extends Error {
+  override readonly name: string = 'LockkeeperError'
+  readonly code: string
+
+  constructor (message: string, { code = 'Failed', ...options }: LockkeeperErrorOptions = {}) {
+    super(message, options)
+    this.code = code
+  }
+}
+
+/** An invalid option, or an unusable file that an option refers to. Commands exit with status 2. */
+export class UsageError extends LockkeeperError {
   override readonly name = 'UsageError'
+
+  constructor (message: string, options: LockkeeperErrorOptions = {}) {
+    super(message, { code: 'InvalidUsage', ...options })
+  }
+}
+
+/** Returns the message of a caught value, which need not be an Error. */
+export function errorMessage (error: unknown): string {
+  return error instanceof Error ? error.message : String(error)
+}
+
+/** Reports whether `error` has one of the given codes, such as `ENOENT`. */
+export function hasErrorCode (error: unknown, ...codes: readonly string[]): boolean {
+  return error instanceof Error && 'code' in error && typeof error.code === 'string' && codes.includes(error.code)
+}
+
+/** A rejection handler that turns ENOENT into undefined and rethrows every other error. */
+export function ignoreNotFound (error: unknown): undefined {
+  if (hasErrorCode(error, 'ENOENT')) return undefined
+  throw error
 }

@@ -1,13 +1,14 @@
 /** The log, on stderr: what is on stdout is for people to read or programs to take. */
-import type { FastifyBaseLogger } from 'fastify'
 import { pino } from 'pino'
-import type { Logger } from 'pino'
+import type { Logger as PinoLogger } from 'pino'
 import pretty from 'pino-pretty'
-import { JOIN_STEPS } from '../admission/ports.ts'
-import type { JoinJournal } from '../admission/ports.ts'
-import { hexId } from '../admission/rules/types.ts'
 import { harmless } from './sanitize.ts'
-import type { Metrics } from '../server/metrics.ts'
+
+/** The subset of pino's interface that code outside the HTTP layer depends on. */
+export interface Journal {
+  info: (fields: Readonly<Record<string, unknown>>, message: string) => void
+  warn: (fields: Readonly<Record<string, unknown>>, message: string) => void
+}
 
 /**
  * The secret of a token `<id>.<secret>`, and a join token from its first letters on (those of base64 of gzip). Either
@@ -25,23 +26,10 @@ export const LOG_OPTIONS = {
 } as const
 
 /** @param format pretty or json; undefined for what suits where it goes */
-export function createLogger (level: string, format: string | undefined): Logger {
+export function createLogger (level: string, format: string | undefined): PinoLogger {
   const options = { ...LOG_OPTIONS, level }
   const isPretty = format === undefined ? process.stderr.isTTY : format === 'pretty'
   return isPretty
     ? pino(options, pretty({ destination: 2, sync: true, ignore: 'reqId', translateTime: 'HH:MM:ss' }))
     : pino(options, pino.destination({ dest: 2, sync: true }))
-}
-
-/** What the admission core tells, in the log and as numbers. */
-export function createJournal (logger: FastifyBaseLogger, metrics: Metrics): JoinJournal {
-  return {
-    info: (fields, message) => { logger.info(fields, message) },
-    warn: (fields, message) => { logger.warn(fields, message) },
-    step (step, { member, ...about }) {
-      metrics.step(step, about.tookMs)
-      const level = step === 'evicted' || step === 'replaced' ? 'warn' : 'info'
-      logger[level]({ step, member: hexId(member), ...about }, JOIN_STEPS[step])
-    }
-  }
 }

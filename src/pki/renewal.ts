@@ -3,7 +3,8 @@
  * before ours expire. Files are polled, since that alone works everywhere (mounted Secrets, network file systems).
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Clock, Journal } from '../admission/ports.ts'
+import type { Clock } from '../lib/clock.ts'
+import type { Journal } from '../lib/logger.ts'
 
 const LOOK_EVERY_MS = 30_000
 /** Half a file may look like a whole one (a CA, a chain): a change is taken when a second look finds the same. */

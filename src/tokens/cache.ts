@@ -5,7 +5,8 @@
  */
 import type { Decoder } from '../admission/state/codec.ts'
 import { ok } from '../admission/ports.ts'
-import type { Clock, Failure, Result, Store } from '../admission/ports.ts'
+import type { Failure, Result, Store } from '../admission/ports.ts'
+import type { Clock } from '../lib/clock.ts'
 import { decodeToken, TOKENS_PREFIX } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
 import { shareReadings } from './coalesce.ts'

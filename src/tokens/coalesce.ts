@@ -1,5 +1,5 @@
 /** One reading for all who ask at the same time: neither a crowd nor a guesser becomes a load. */
-import type { Clock } from '../admission/ports.ts'
+import type { Clock } from '../lib/clock.ts'
 
 /**
  * @param everyMs readings start at least this far apart

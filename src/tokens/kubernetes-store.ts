@@ -1,5 +1,6 @@
 /** Tokens in the Kubernetes cluster whose controllers join: those that `k0s token create` makes. */
-import type { Clock, Journal } from '../admission/ports.ts'
+import type { Clock } from '../lib/clock.ts'
+import type { Journal } from '../lib/logger.ts'
 import { readSecret, secretName, writeSecret } from './bootstrap-secret.ts'
 import type { KnownToken } from './bootstrap-secret.ts'
 import type { BootstrapSecrets } from './kubernetes-api.ts'

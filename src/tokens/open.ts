@@ -1,5 +1,7 @@
 /** Where the tokens are: in Kubernetes where a kubeconfig says so, otherwise in the etcd that is served. */
-import type { Clock, Journal, Store } from '../admission/ports.ts'
+import type { Store } from '../admission/ports.ts'
+import type { Clock } from '../lib/clock.ts'
+import type { Journal } from '../lib/logger.ts'
 import { createEtcdTokenStore } from './etcd-store.ts'
 import { bootstrapSecrets } from './kubernetes-api.ts'
 import { createKubernetesTokenStore } from './kubernetes-store.ts'

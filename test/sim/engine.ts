@@ -1,5 +1,5 @@
 /** Virtual time, chance, and processes that die or stand still. Whatever happens is an event of one queue. */
-import type { Clock } from '../../src/admission/ports.ts'
+import type { Clock } from '../../src/lib/clock.ts'
 import { sleepBy } from '../../src/lib/clock.ts'
 
 /** Random numbers that a seed repeats (mulberry32). */

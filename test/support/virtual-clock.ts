@@ -1,5 +1,5 @@
 /** A clock that stands still until the test moves it. */
-import type { Clock } from '../../src/admission/ports.ts'
+import type { Clock } from '../../src/lib/clock.ts'
 import { sleepBy } from '../../src/lib/clock.ts'
 
 export interface VirtualClock extends Clock {

@@ -1,6 +1,7 @@
 /** Decodes the values under Lockkeeper's prefix. Any etcd client can write there, so every field is validated. */
 import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
-import type { Journal, KeyValue } from '../ports.ts'
+import type { KeyValue } from '../ports.ts'
+import type { Journal } from '../../lib/logger.ts'
 import type { JoinRecord, Newcomer, Pause, ReplicaInfo, SlotValue } from '../rules/types.ts'
 
 /** Returns undefined for a malformed value. */

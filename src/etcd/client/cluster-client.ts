@@ -3,7 +3,8 @@
  * done twice, and hedges reads.
  */
 import { ok } from '../../admission/ports.ts'
-import type { CallOptions, Clock, Failure, Result } from '../../admission/ports.ts'
+import type { CallOptions, Failure, Result } from '../../admission/ports.ts'
+import type { Clock } from '../../lib/clock.ts'
 import type { Endpoint, EtcdCredentials } from './endpoint.ts'
 
 /** A read that is not answered within this time is sent to the next endpoint too; the first good answer counts. */

@@ -3,7 +3,8 @@
  */
 import type { IMember } from 'etcd3'
 import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, Clock, MemberList, Membership, Result } from '../../admission/ports.ts'
+import type { CallOptions, MemberList, Membership, Result } from '../../admission/ports.ts'
+import type { Clock } from '../../lib/clock.ts'
 import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberId } from '../../admission/rules/types.ts'
 import type { ClusterClient } from './cluster-client.ts'

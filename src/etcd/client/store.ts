@@ -2,7 +2,8 @@
  * The key-value store under Lockkeeper's prefix in etcd: transactions, leases and notice of changes.
  */
 import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, Change, Clock, ReadOp, Result, Store } from '../../admission/ports.ts'
+import type { CallOptions, Change, ReadOp, Result, Store } from '../../admission/ports.ts'
+import type { Clock } from '../../lib/clock.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { Endpoint } from './endpoint.ts'
 import { decodeTxn, encodeTxn } from './txn-codec.ts'

@@ -3,7 +3,8 @@
  * handler, loses the compact revision and repeats its errors for ever after a close (etcd3 #84, #72). When the stream
  * breaks, a new one starts at the present, and the listener is told that it may have missed changes.
  */
-import type { Change, Clock } from '../../admission/ports.ts'
+import type { Change } from '../../admission/ports.ts'
+import type { Clock } from '../../lib/clock.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { DuplexStream } from './endpoint.ts'
 import { PREFIX, prefixEnd, withoutPrefix } from './txn-codec.ts'

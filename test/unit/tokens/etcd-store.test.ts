@@ -1,6 +1,7 @@
 import t from 'tap'
 import { fail, SILENT } from '../../../src/admission/ports.ts'
-import type { Clock, Txn } from '../../../src/admission/ports.ts'
+import type { Txn } from '../../../src/admission/ports.ts'
+import type { Clock } from '../../../src/lib/clock.ts'
 import { createEtcdTokenStore } from '../../../src/tokens/etcd-store.ts'
 import type { NewToken, TokenStore } from '../../../src/tokens/store.ts'
 import { systemClock } from '../../../src/lib/clock.ts'

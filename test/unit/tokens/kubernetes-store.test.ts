@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import t from 'tap'
-import type { Clock } from '../../../src/admission/ports.ts'
+import type { Clock } from '../../../src/lib/clock.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { systemClock } from '../../../src/lib/clock.ts'
 import { readSecret } from '../../../src/tokens/bootstrap-secret.ts'

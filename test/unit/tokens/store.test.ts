@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import t from 'tap'
 import { fail, SILENT } from '../../../src/admission/ports.ts'
-import type { Clock } from '../../../src/admission/ports.ts'
+import type { Clock } from '../../../src/lib/clock.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { systemClock } from '../../../src/lib/clock.ts'
 import { openTokenStore } from '../../../src/tokens/open.ts'
