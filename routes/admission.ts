@@ -2,17 +2,17 @@
 import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { Pause } from '../src/admission/rules/types.ts'
-import { requireRole, tokenOf } from '../src/http/auth.ts'
+import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
-import { liveStreams } from '../src/http/event-stream.ts'
-import { Problem, viewOr503 } from '../src/http/problems.ts'
-import { Admission, documented, Events, Gone, History, Paused } from '../src/api/schemas.ts'
+import { createEventStreamHandler } from '../src/http/event-stream.ts'
+import { Problem, requireView } from '../src/http/problems.ts'
+import { AdmissionStatus, describeRoute, EventStream, NoContent, JoinHistory, Paused } from '../src/api/schemas.ts'
 import { reportAdmission, reportJoins, reportMembers } from '../src/diagnostics/status-report.ts'
 
 /** Optional. */
 const PauseBody = Type.Union([
   Type.Null(),
-  Type.Object({ why: Type.Optional(Type.String({ maxLength: 500, description: 'Shown to joiners that ask' })) })
+  Type.Object({ message: Type.Optional(Type.String({ maxLength: 500, description: 'Shown to joiners that ask' })) })
 ])
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, setPause, tokens }) => {
@@ -21,18 +21,18 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, 
 
   app.get('/v1beta1/admission', {
     onRequest,
-    schema: documented('Who is joining, who waits, and why', readers, { 200: Admission })
-  }, async () => reportAdmission(await viewOr503(views), policy))
+    schema: describeRoute('Who is joining, who waits, and why', readers, { 200: AdmissionStatus })
+  }, async () => reportAdmission(await requireView(views), policy))
 
   app.get('/v1beta1/admission/history', {
     onRequest,
-    schema: documented('How past joins ended', readers, { 200: History })
-  }, async () => reportJoins(await viewOr503(views)))
+    schema: describeRoute('How past joins ended', readers, { 200: JoinHistory })
+  }, async () => reportJoins(await requireView(views)))
 
-  const live = liveStreams(app, tokens, async () => {
+  const live = createEventStreamHandler(app, tokens, async () => {
     const view = await views.recent()
     // Why the other events may be outdated.
-    const trouble = views.trouble()?.detail ?? null
+    const trouble = views.outage()?.detail ?? null
     if (view === undefined) return { trouble }
     return {
       trouble,
@@ -43,16 +43,16 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, 
   })
   app.get('/v1beta1/admission/events', {
     onRequest,
-    schema: documented('A live stream of members, admission and history', readers, { 200: Events })
+    schema: describeRoute('A live stream of members, admission and history', readers, { 200: EventStream })
   }, async (request, reply) => live(request, reply))
 
   app.put('/v1beta1/admission/pause', {
     onRequest: requireRole('admin'),
-    schema: { ...documented('Let nobody new in, on any server', ['admin'], { 200: Paused }), body: PauseBody }
+    schema: { ...describeRoute('Let nobody new in, on any server', ['admin'], { 200: Paused }), body: PauseBody }
   }, async request => {
     const pause = {
-      who: `token ${tokenOf(request).id}`,
-      why: request.body?.why ?? 'no reason given',
+      user: `token ${requireToken(request).id}`,
+      reason: request.body?.message ?? 'no reason given',
       since: new Date().toISOString()
     }
     await write(pause)
@@ -61,7 +61,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, 
 
   app.delete('/v1beta1/admission/pause', {
     onRequest: requireRole('admin'),
-    schema: documented('Let controllers in again', ['admin'], { 204: Gone })
+    schema: describeRoute('Let controllers in again', ['admin'], { 204: NoContent })
   }, async (_request, reply) => {
     await write(undefined)
     return reply.status(204).send()

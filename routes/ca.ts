@@ -1,11 +1,11 @@
 /** GET /v1beta1/ca: the cluster's CA and service account keys, as a k0s controller fetches them. */
 import type { FastifyPluginAsync } from 'fastify'
-import { isTokenSpent } from '../src/admission/rules/ownership.ts'
-import { requireRole, tokenOf } from '../src/http/auth.ts'
+import { isTokenExhausted } from '../src/admission/rules/ownership.ts'
+import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
-import { encodedCa } from '../src/http/encoded-ca.ts'
+import { encodeClusterCa } from '../src/http/encoded-ca.ts'
 import { Problem } from '../src/http/problems.ts'
-import { ClusterCa, documented } from '../src/api/schemas.ts'
+import { EncodedClusterCa, describeRoute } from '../src/api/schemas.ts'
 
 /** k0s retries for ten seconds only; after that it reports a timeout instead of the reason. */
 const RETRY_AFTER_S = 2
@@ -13,12 +13,12 @@ const RETRY_AFTER_S = 2
 const routes: FastifyPluginAsync<AppDeps> = async (app, { caFiles, gatekeeper, views }) => {
   app.get('/v1beta1/ca', {
     onRequest: requireRole('controller'),
-    schema: documented('The control plane\'s CA and service account keys, for k0s', ['controller'], { 200: ClusterCa })
+    schema: describeRoute('The control plane\'s CA and service account keys, for k0s', ['controller'], { 200: EncodedClusterCa })
   }, async request => {
-    const token = tokenOf(request)
+    const token = requireToken(request)
     const view = await views.recent()
-    if (view !== undefined && isTokenSpent(view, token)) {
-      throw new Problem('TokenUsedUp', `token ${token.id} has been used for as many members as it allows`)
+    if (view !== undefined && isTokenExhausted(view, token)) {
+      throw new Problem('TokenExhausted', `token ${token.id} has been used for as many members as it allows`)
     }
     if (!token.caKeys) {
       throw new Problem('NoCaKeys', `token ${token.id} does not hand out the keys of the CAs: ` +
@@ -26,17 +26,17 @@ const routes: FastifyPluginAsync<AppDeps> = async (app, { caFiles, gatekeeper, v
     }
     // k0s up to 1.28, 1.29.12, 1.30.8 and 1.31.4 takes these files as proof that it has joined: refused after that, it
     // begins a cluster of its own at its next start.
-    const obstacle = await gatekeeper.lastingObstacle(request.ip)
+    const obstacle = await gatekeeper.findPersistentBlocker(request.ip)
     if (obstacle !== undefined) {
       const { kind, reason, detail } = obstacle
-      throw new Problem(reason, detail, kind === 'wait' ? { retryAfterS: RETRY_AFTER_S } : {})
+      throw new Problem(reason, detail, kind === 'wait' ? { retryAfterSeconds: RETRY_AFTER_S } : {})
     }
     const ca = await caFiles.readClusterCa()
     if (ca === undefined) {
       throw new Problem('NotFound', 'this server has no cluster CA to hand out: ' +
         'it was started without a --pki-dir that has ca.crt, ca.key, sa.key and sa.pub')
     }
-    return encodedCa(ca)
+    return encodeClusterCa(ca)
   })
 }
 

@@ -2,23 +2,23 @@
 import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { approveNames } from '../src/admission/certificate-names.ts'
-import { requireRole, tokenOf } from '../src/http/auth.ts'
+import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
-import { Problem, viewOr503 } from '../src/http/problems.ts'
-import { documented, SignedCertificate } from '../src/api/schemas.ts'
+import { Problem, requireView } from '../src/http/problems.ts'
+import { describeRoute, CertificateResponse } from '../src/api/schemas.ts'
 import { hexId } from '../src/admission/rules/types.ts'
 import { validateCa, validateName } from '../src/pki/authority.ts'
-import { certifiedNames, certify, MEMBER_PROFILE } from '../src/pki/certificates.ts'
+import { subjectAltNames, signCertificate, MEMBER_PROFILE } from '../src/pki/certificates.ts'
 import { parseCsr } from '../src/pki/csr.ts'
-import { namesOfHost } from '../src/pki/leaf.ts'
+import { localNames } from '../src/pki/leaf.ts'
 
 const Body = Type.Object({ request: Type.String({ description: 'A certificate request (PKCS #10), PEM' }) })
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { addressesOf, caFiles, policy, tls, views }) => {
+const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { resolveHost: addressesOf, caFiles, policy, tls, views }) => {
   app.post('/v1beta1/certificates', {
     onRequest: requireRole('member'),
     schema: {
-      ...documented('Issue a certificate for etcd\'s ports', ['member'], { 200: SignedCertificate }),
+      ...describeRoute('Issue a certificate for etcd\'s ports', ['member'], { 200: CertificateResponse }),
       body: Body
     }
   }, async request => {
@@ -27,19 +27,19 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { addressesOf, ca
     const csr = await parseCsr(request.body.request)
     if (!csr.ok) throw new Problem('BadRequest', `invalid certificate request: ${csr.message}`)
 
-    const view = await viewOr503(views)
-    const { id } = tokenOf(request)
+    const view = await requireView(views)
+    const { id } = requireToken(request)
     const member = view.members.find(candidate => hexId(candidate.id) === id)
     if (member === undefined) throw denied('the member has been removed. Join again')
     const decision = await approveNames(member, csr.names, {
-      view, peerCidr: policy.peerCidr, localNames: namesOfHost([]), apiNames: certifiedNames(tls.cert), addressesOf
+      view, peerCidr: policy.peerCidr, localNames: localNames([]), apiNames: subjectAltNames(tls.cert), resolveHost: addressesOf
     })
     if (decision.kind === 'denied') throw denied(decision.message)
     const caError = validateCa(ca.cert, MEMBER_PROFILE.usages) ?? validateName(ca.cert, decision.host, '--peer-url')
     if (caError !== undefined) throw denied(caError)
 
-    const certificate = await certify(ca, csr.publicKey, { ...MEMBER_PROFILE, names: decision.names })
-    request.log.info({ member: id, names: certifiedNames(certificate) }, 'issued a member certificate')
+    const certificate = await signCertificate(ca, csr.publicKey, { ...MEMBER_PROFILE, names: decision.names })
+    request.log.info({ member: id, names: subjectAltNames(certificate) }, 'issued a member certificate')
     return { certificate, ca: ca.cert }
   })
 }

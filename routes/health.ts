@@ -2,17 +2,17 @@
 import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { AppDeps } from '../src/http/deps.ts'
-import { documented, PlainText } from '../src/api/schemas.ts'
+import { describeRoute, PlainText } from '../src/api/schemas.ts'
 
 const Query = Type.Object({ verbose: Type.Optional(Type.String()) })
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views }) => {
   for (const [url, asksEtcd] of [['/livez', false], ['/readyz', true], ['/healthz', true]] as const) {
     const summary = asksEtcd ? 'Does this server reach an etcd with a quorum?' : 'Is the process running?'
-    const schema = { ...documented(summary, [], { 200: PlainText, 503: PlainText }), querystring: Query }
+    const schema = { ...describeRoute(summary, [], { 200: PlainText, 503: PlainText }), querystring: Query }
     // Ready even with a full line, a pause or an alarm: joiners must reach this server to be told the reason.
     app.get(url, { schema }, async (request, reply) => {
-      const trouble = asksEtcd ? views.trouble()?.detail : undefined
+      const trouble = asksEtcd ? views.outage()?.detail : undefined
       void reply.status(trouble === undefined ? 200 : 503).type('text/plain')
       if (trouble === undefined && request.query.verbose === undefined) return 'ok'
       const lines = ['[+]process ok']

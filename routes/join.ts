@@ -2,17 +2,17 @@
 import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox, Static } from '@fastify/type-provider-typebox'
 import type { FastifyReply } from 'fastify'
-import { canonicalPeerUrl, whyBadNode } from '../src/admission/rules/peer-url.ts'
+import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
 import { hexId, memberId, memberIdFromHex, mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest } from '../src/admission/rules/types.ts'
-import { hostOf } from '../src/lib/net.ts'
-import { isEntitledToCaKeys, requireRole, tokenOf } from '../src/http/auth.ts'
+import { urlHost } from '../src/lib/net.ts'
+import { isEntitledToCaKeys, requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
-import { base64, encodedCa } from '../src/http/encoded-ca.ts'
-import { hangUpSignal } from '../src/http/disconnect.ts'
-import { preferredWaitS } from '../src/http/prefer.ts'
-import { Problem, standingBody } from '../src/http/problems.ts'
-import { documented, Joined, Verdict } from '../src/api/schemas.ts'
+import { encodeBase64, encodeClusterCa } from '../src/http/encoded-ca.ts'
+import { createDisconnectSignal } from '../src/http/disconnect.ts'
+import { parsePreferWait } from '../src/http/prefer.ts'
+import { Problem, encodeJoinStatus } from '../src/http/problems.ts'
+import { describeRoute, JoinResponse, DryRunResponse } from '../src/api/schemas.ts'
 import type { CaFiles } from '../src/pki/ca-files.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
@@ -49,7 +49,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
 
   app.post('/v1beta1/etcd/members', {
     schema: {
-      ...documented('Join the cluster', ['controller'], { 200: Type.Union([Joined, Verdict]) }),
+      ...describeRoute('Join the cluster', ['controller'], { 200: Type.Union([JoinResponse, DryRunResponse]) }),
       body: Body,
       querystring: Query
     },
@@ -59,27 +59,27 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
       async request => { request.raw.headers['content-type'] = 'application/json' }
     ],
     onResponse: async (request, reply) => {
-      if (!isDryRun(request)) deps.metrics.answered(request.problem?.reason ?? 'admitted', reply.elapsedTime)
+      if (!isDryRun(request)) deps.metrics.recordJoinRequest(request.problem?.reason ?? 'admitted', reply.elapsedTime)
     }
   }, async (request, reply) => {
-    const joiner = readRequest(request.body, tokenOf(request))
+    const joiner = readRequest(request.body, requireToken(request))
     // With these two a joiner can be followed through the log until it is a voter.
     request.log = request.log.child({ node: joiner.node, peerUrl: joiner.peerUrl })
-    return isDryRun(request) ? dryRun(joiner, tokenOf(request), deps) : join(joiner, deps, reply)
+    return isDryRun(request) ? dryRun(joiner, requireToken(request), deps) : join(joiner, deps, reply)
   })
 }
 
 async function join (joiner: JoinRequest, deps: AppDeps, reply: FastifyReply): Promise<unknown> {
   const { gatekeeper, tokens, caFiles, holdMs, metrics } = deps
   const { request } = reply
-  const token = tokenOf(request)
-  const waitS = preferredWaitS(request.headers['prefer'])
+  const token = requireToken(request)
+  const waitS = parsePreferWait(request.headers['prefer'])
   if (waitS !== undefined) void reply.header('preference-applied', `wait=${waitS}`)
   let ca: HandedOut | undefined
   const answer = await gatekeeper.join(joiner, {
     // A k0s client waits for ten seconds in all, and checking its token may have taken some of them.
     holdMs: waitS === undefined ? Math.max(0, holdMs - reply.elapsedTime) : waitS * 1_000,
-    hangUp: hangUpSignal(reply),
+    signal: createDisconnectSignal(reply),
     async prepare () {
       // Read before the member is added: k0s does so afterwards, and leaves a member behind when that fails.
       ca = await readCa(joiner, token, caFiles)
@@ -87,21 +87,21 @@ async function join (joiner: JoinRequest, deps: AppDeps, reply: FastifyReply): P
     async redeemToken (isTrial) {
       const redeemed = await tokens.redeem(token.id, joiner, isTrial)
       if (redeemed.kind === 'redeemed') return undefined
-      if (redeemed.kind === 'unavailable') return mustWait('TokenStoreUnavailable', redeemed.why)
-      return refuse('TokenUsedUp', `token ${token.id} has been used for as many members as it allows, ` +
+      if (redeemed.kind === 'unavailable') return mustWait('TokenStoreUnavailable', redeemed.message)
+      return refuse('TokenExhausted', `token ${token.id} has been used for as many members as it allows, ` +
         'or has expired or been revoked')
     }
   })
   switch (answer.kind) {
-    case 'gone':
+    case 'disconnected':
       // Nothing is sent, so onResponse does not run.
-      metrics.answered('gone', reply.elapsedTime)
+      metrics.recordJoinRequest('disconnected', reply.elapsedTime)
       request.log.info({ ms: Math.round(reply.elapsedTime) }, 'the joiner has hung up')
       return reply.hijack()
     case 'refuse':
-      throw new Problem(answer.reason, answer.detail, { standing: answer.standing })
+      throw new Problem(answer.reason, answer.detail, { joinStatus: answer.joinStatus })
     case 'wait':
-      throw new Problem(answer.reason, answer.detail, { retryAfterS: answer.retryAfterS, standing: answer.standing })
+      throw new Problem(answer.reason, answer.detail, { retryAfterSeconds: answer.retryAfterSeconds, joinStatus: answer.joinStatus })
     case 'member':
       ca ??= await readCa(joiner, token, caFiles)
       return {
@@ -114,7 +114,7 @@ async function join (joiner: JoinRequest, deps: AppDeps, reply: FastifyReply): P
   }
 }
 
-type HandedOut = Pick<Static<typeof Joined>, 'ca' | 'clusterCa'>
+type HandedOut = Pick<Static<typeof JoinResponse>, 'ca' | 'clusterCa'>
 
 async function readCa (
   { secretHash }: JoinRequest, { caKeys }: TokenInfo, { readEtcdCa, readClusterCa }: CaFiles
@@ -124,23 +124,23 @@ async function readCa (
   const clusterCa = caKeys && secretHash !== undefined ? await readClusterCa() : undefined
   return {
     ca: {
-      key: caKeys && etcdCa !== undefined ? base64(etcdCa.key) : null,
-      cert: etcdCa === undefined ? null : base64(etcdCa.cert),
+      key: caKeys && etcdCa !== undefined ? encodeBase64(etcdCa.key) : null,
+      cert: etcdCa === undefined ? null : encodeBase64(etcdCa.cert),
       saKey: null,
       saPub: null
     },
-    ...clusterCa === undefined ? {} : { clusterCa: encodedCa(clusterCa) }
+    ...clusterCa === undefined ? {} : { clusterCa: encodeClusterCa(clusterCa) }
   }
 }
 
 /** Also tells whether the joiner can have a certificate of etcd's CA: without one it need not come. */
 async function dryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDeps): Promise<object> {
   const { gatekeeper, caFiles, checkIssuer, views } = deps
-  const { verdict, isCertain, retryAfterS, standing, peerUrls, etcd } = await gatekeeper.dryRun(joiner)
-  if (verdict.kind === 'refuse') throw new Problem(verdict.reason, verdict.detail, { standing })
+  const { verdict, isAuthoritative: isCertain, retryAfterSeconds: retryAfterS, joinStatus: standing, peerUrls, etcd } = await gatekeeper.dryRun(joiner)
+  if (verdict.kind === 'refuse') throw new Problem(verdict.reason, verdict.detail, { joinStatus: standing })
   // Otherwise it would find that nothing is in its way, for nobody says what it has to share with the members.
   if (verdict.kind === 'wait' && !isCertain) {
-    throw new Problem(verdict.reason, verdict.detail, { retryAfterS, standing })
+    throw new Problem(verdict.reason, verdict.detail, { retryAfterSeconds: retryAfterS, joinStatus: standing })
   }
   // It makes its own with the CA's key, as older joiners do, or shows its secret to have it signed.
   const canHaveCertificate = joiner.secretHash !== undefined || token.caKeys
@@ -148,11 +148,11 @@ async function dryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDeps): Pr
   return {
     verdict: verdict.kind,
     ...verdict.kind === 'wait' ? { reason: verdict.reason, detail: verdict.detail, retryAfter: retryAfterS } : {},
-    ...standingBody(standing),
+    ...encodeJoinStatus(standing),
     peerUrls,
     etcd,
     ca: ca !== undefined,
-    certificateError: ca && await checkIssuer(ca, views.latest(), hostOf(joiner.peerAddress))
+    certificateError: ca && await checkIssuer(ca, views.latest(), urlHost(joiner.peerAddress))
   }
 }
 
@@ -163,10 +163,10 @@ function isDryRun ({ query }: { readonly query: unknown }): boolean {
 
 function readRequest (body: Static<typeof Body>, token: TokenInfo): JoinRequest {
   const { node, peerAddress, dataLost, memberSecret, challenge, waiting = false } = body
-  const badNode = whyBadNode(node)
+  const badNode = validateNodeName(node)
   if (badNode !== undefined) throw new Problem('BadRequest', badNode)
-  const canonical = canonicalPeerUrl(peerAddress)
-  if (!canonical.ok) throw new Problem('BadPeerAddress', `peerAddress: ${canonical.why}`)
+  const canonical = parsePeerUrl(peerAddress)
+  if (!canonical.ok) throw new Problem('BadPeerAddress', `peerAddress: ${canonical.message}`)
   if (token.node !== undefined && token.node !== node) {
     throw new Problem('WrongNode', `token ${token.id} is bound to the node ${token.node}, not ${node}`)
   }

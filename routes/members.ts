@@ -4,11 +4,11 @@ import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { retryAfterSeconds } from '../src/admission/rules/estimate.ts'
 import { hexId, isPending, memberIdFromHex } from '../src/admission/rules/types.ts'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
-import { requireRole, tokenOf } from '../src/http/auth.ts'
+import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
-import { preferredWaitS } from '../src/http/prefer.ts'
-import { Problem, viewOr503 } from '../src/http/problems.ts'
-import { documented, Gone, Member, Members } from '../src/api/schemas.ts'
+import { parsePreferWait } from '../src/http/prefer.ts'
+import { Problem, requireView } from '../src/http/problems.ts'
+import { describeRoute, NoContent, MemberSummary, MembershipStatus } from '../src/api/schemas.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 import { reportMember, reportMembers } from '../src/diagnostics/status-report.ts'
 
@@ -20,14 +20,14 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, removeMe
 
   app.get('/v1beta1/etcd/members', {
     onRequest,
-    schema: documented('The members and their health', readers, { 200: Members })
-  }, async () => reportMembers(await viewOr503(views)))
+    schema: describeRoute('The members and their health', readers, { 200: MembershipStatus })
+  }, async () => reportMembers(await requireView(views)))
 
   app.get('/v1beta1/etcd/members/:id', {
     onRequest,
-    schema: { ...documented('One member', readers, { 200: Member }), params: Params }
+    schema: { ...describeRoute('One member', readers, { 200: MemberSummary }), params: Params }
   }, async ({ params }) => {
-    const view = await viewOr503(views)
+    const view = await requireView(views)
     return reportMember(view, memberIn(view, params.id))
   })
 
@@ -35,12 +35,12 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, removeMe
   app.delete('/v1beta1/etcd/members/:id', {
     onRequest: requireRole(...removers),
     schema: {
-      ...documented('Remove a member, if the others keep the quorum', removers, { 204: Gone }),
+      ...describeRoute('Remove a member, if the others keep the quorum', removers, { 204: NoContent }),
       params: Params
     }
   }, async (request, reply) => {
-    const token = tokenOf(request)
-    const view = await viewOr503(views)
+    const token = requireToken(request)
+    const view = await requireView(views)
     const member = memberIn(view, request.params.id)
     if (token.role !== 'admin' && !isPending(member)) {
       throw new Problem('WrongRole', `${request.params.id} is a voter: use an admin's token, ` +
@@ -49,7 +49,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, removeMe
     if (token.role !== 'admin' && !isOwn(token, view, member)) {
       throw new Problem('WrongRole', `${token.id} can remove only its own member; for others, use an admin's token`)
     }
-    const waitS = preferredWaitS(request.headers['prefer'])
+    const waitS = parsePreferWait(request.headers['prefer'])
     if (waitS !== undefined) void reply.header('preference-applied', `wait=${waitS}`)
     const patienceMs = waitS === undefined ? holdMs : waitS * 1_000
     const why = `requested with token ${token.id}`
@@ -57,7 +57,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, removeMe
     if (obstacle?.kind === 'refuse') throw new Problem(obstacle.reason, obstacle.detail)
     if (obstacle?.kind === 'wait') {
       const retryAfterS = retryAfterSeconds(obstacle.reason, views.latest(), 0)
-      throw new Problem(obstacle.reason, obstacle.detail, { retryAfterS })
+      throw new Problem(obstacle.reason, obstacle.detail, { retryAfterSeconds: retryAfterS })
     }
     return reply.status(204).send()
   })

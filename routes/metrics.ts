@@ -2,15 +2,15 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { requireRole } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
-import { documented, PlainText } from '../src/api/schemas.ts'
+import { describeRoute, PlainText } from '../src/api/schemas.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { metrics, views }) => {
-  metrics.watch(views)
+  metrics.setViewSource(views)
   const readers = ['viewer', 'admin'] as const
   app.get('/metrics', {
     onRequest: requireRole(...readers),
-    schema: documented('For Prometheus', readers, { 200: PlainText })
-  }, async (_request, reply) => reply.type(metrics.contentType).send(await metrics.text()))
+    schema: describeRoute('For Prometheus', readers, { 200: PlainText })
+  }, async (_request, reply) => reply.type(metrics.contentType).send(await metrics.render()))
 }
 
 export default routes

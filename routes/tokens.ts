@@ -1,13 +1,13 @@
 /** /v1beta1/tokens: for administrators who are not on a server's host. */
 import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { isEntitledToCaKeys, requireRole, tokenOf } from '../src/http/auth.ts'
+import { isEntitledToCaKeys, requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { Problem } from '../src/http/problems.ts'
-import { documented, Gone, MadeToken, Tokens } from '../src/api/schemas.ts'
+import { describeRoute, NoContent, CreateTokenResponse, TokenList } from '../src/api/schemas.ts'
 import { isTokenId } from '../src/tokens/token.ts'
 import type { Role } from '../src/tokens/store.ts'
-import { readWantedToken } from '../src/tokens/spec.ts'
+import { parseTokenRequest } from '../src/tokens/spec.ts'
 
 const Body = Type.Object({
   role: Type.Optional(Type.Unsafe<Role>({
@@ -27,22 +27,22 @@ const Body = Type.Object({
 })
 const Params = Type.Object({ id: Type.String({ description: 'The part before the dot' }) })
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, joinToken, endJoins }) => {
+const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, toJoinToken: joinToken, cancelJoins: endJoins }) => {
   const onRequest = requireRole('admin')
 
   app.post('/v1beta1/tokens', {
     onRequest,
-    schema: { ...documented('Create a token', ['admin'], { 201: MadeToken }), body: Body }
+    schema: { ...describeRoute('Create a token', ['admin'], { 201: CreateTokenResponse }), body: Body }
   }, async (request, reply) => {
-    const wanted = readWantedToken(request.body)
-    if ('field' in wanted) throw new Problem('BadRequest', `${wanted.field}: ${wanted.why}`)
-    const { id } = tokenOf(request)
+    const wanted = parseTokenRequest(request.body)
+    if ('field' in wanted) throw new Problem('BadRequest', `${wanted.field}: ${wanted.message}`)
+    const { id } = requireToken(request)
     if (wanted.caKeys === true && !await isEntitledToCaKeys(request, { tokens, views })) {
       throw new Problem('NoCaKeys', `token ${id} has no access to the CA keys: ` +
         'create one with `lockkeeper token create --role admin --with-ca-keys`')
     }
     const made = await tokens.create(wanted)
-    if (!made.ok) throw unavailable(made.why)
+    if (!made.ok) throw unavailable(made.message)
     return reply.status(201).send({
       ...made.info,
       token: made.token,
@@ -52,22 +52,22 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, 
 
   app.get('/v1beta1/tokens', {
     onRequest,
-    schema: documented('The tokens, without their secrets', ['admin'], { 200: Tokens })
+    schema: describeRoute('The tokens, without their secrets', ['admin'], { 200: TokenList })
   }, async () => {
     const found = await tokens.list()
-    if (!found.ok) throw unavailable(found.why)
+    if (!found.ok) throw unavailable(found.message)
     return { tokens: found.tokens }
   })
 
   app.delete('/v1beta1/tokens/:id', {
     onRequest,
     schema: {
-      ...documented('Revoke a token; its joiners that have not started are removed', ['admin'], { 204: Gone }),
+      ...describeRoute('Revoke a token; its joiners that have not started are removed', ['admin'], { 204: NoContent }),
       params: Params
     }
   }, async ({ params: { id } }, reply) => {
     const revoked = isTokenId(id) ? await tokens.revoke(id) : { ok: true as const, existed: false }
-    if (!revoked.ok) throw unavailable(revoked.why)
+    if (!revoked.ok) throw unavailable(revoked.message)
     // The ID is not repeated: somebody may have sent a whole token, with its secret.
     if (!revoked.existed) throw new Problem('NotFound', 'there is no token with this ID')
     await endJoins(id)

@@ -10,12 +10,12 @@ export const PAGES = ['docs/reference.md', 'docs/metrics.md'].map(name => join(i
 
 const metrics = createMetrics()
 /** Name, type and help text of each metric of our own. */
-const metricRows = [...(await metrics.text()).matchAll(/^# HELP (lockkeeper_\S+) (.*)\n# TYPE \S+ (\S+)/gm)]
+const metricRows = [...(await metrics.render()).matchAll(/^# HELP (lockkeeper_\S+) (.*)\n# TYPE \S+ (\S+)/gm)]
   .map(([, name, help, type]) => [`\`${name}\``, String(type), String(help)])
 metrics.close()
 
 const reasonRows = Object.entries(REASONS)
-  .map(([code, { status, meaning, remedy }]) => [String(status), `\`${code}\``, meaning, remedy])
+  .map(([code, { status, meaning, remediation: remedy }]) => [String(status), `\`${code}\``, meaning, remedy])
 
 const tables: Readonly<Record<string, () => string>> = {
   'reasons': () => table(['status', 'reason', 'what it means', 'what to do'], reasonRows),

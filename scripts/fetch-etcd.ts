@@ -13,7 +13,7 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { etcdCacheDir, etcdVersion } from '../src/etcd/process/binary.ts'
+import { etcdCacheDir, readBinaryVersion } from '../src/etcd/process/binary.ts'
 import { formatVersion } from '../src/etcd/version.ts'
 
 /** The download is executed, so it has to match one of these SHA-256 sums. */
@@ -96,7 +96,7 @@ export async function withDirectory<T> (work: (directory: string) => Promise<T>)
 
 /** Copies a binary to `<cache>/<version>/etcd`, atomically. @throws when it does not run on this machine */
 export async function keep (cache: string, binary: string): Promise<string> {
-  const version = await etcdVersion(binary)
+  const version = await readBinaryVersion(binary)
   if (version === undefined) throw new Error('the etcd that was fetched does not run on this machine')
   const directory = join(cache, formatVersion(version))
   const path = join(directory, 'etcd')

@@ -34,7 +34,7 @@ if (!found.ok && !usesExistingEtcd && event !== 'preexecutable' && event !== 'pr
   const isNamed = (process.env[ETCD_BINARY_VARIABLE] ?? '') !== ''
   const { fetchEtcd } = await import('./fetch-etcd.ts')
   if (isNamed || !await fetchEtcd()) {
-    console.error(`setup: ${found.why}`)
+    console.error(`setup: ${found.message}`)
     process.exit(1)
   }
 }

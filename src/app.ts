@@ -11,18 +11,18 @@ import memberRoutes from '../routes/members.ts'
 import metricsRoutes from '../routes/metrics.ts'
 import pageRoutes from '../routes/page.ts'
 import tokenRoutes from '../routes/tokens.ts'
-import { identifyCallers } from './http/auth.ts'
-import { answerBrokenRequest } from './http/client-error.ts'
+import { registerAuthentication } from './http/auth.ts'
+import { handleClientError } from './http/client-error.ts'
 import { limitConnections } from './http/connections.ts'
 import type { AppDeps } from './http/deps.ts'
 import { drainOnClose } from './http/draining.ts'
-import { refuseOtherMethods } from './http/methods.ts'
-import { describeRoutes } from './http/openapi.ts'
-import { refusePipelining } from './http/pipelining.ts'
-import { answerWithProblems, sendBadUrl } from './http/problems.ts'
-import { limitGuessing } from './http/rate-limit.ts'
-import { logRequests, requestId } from './http/request-log.ts'
-import { sendSafeHeaders } from './http/security-headers.ts'
+import { trackAllowedMethods } from './http/methods.ts'
+import { registerOpenApi } from './http/openapi.ts'
+import { rejectPipelining } from './http/pipelining.ts'
+import { registerErrorHandlers, sendBadUrl } from './http/problems.ts'
+import { limitAuthFailures } from './http/rate-limit.ts'
+import { logRequests, generateRequestId } from './http/request-log.ts'
+import { registerSecurityHeaders } from './http/security-headers.ts'
 import { serverTlsOptions } from './pki/tls.ts'
 
 /** A client that trickles bytes must not hold a socket for ever. */
@@ -45,7 +45,7 @@ export async function buildApp (deps: AppDeps): Promise<FastifyInstance> {
     },
     loggerInstance: deps.logger,
     logController: new LogController({ disableRequestLogging: true }),
-    genReqId: requestId,
+    genReqId: generateRequestId,
     requestIdHeader: false,
     trustProxy: deps.trustProxy.length === 0 ? false : [...deps.trustProxy],
     bodyLimit: BODY_LIMIT,
@@ -56,19 +56,19 @@ export async function buildApp (deps: AppDeps): Promise<FastifyInstance> {
     return503OnClosing: false,
     routerOptions: { ignoreDuplicateSlashes: true },
     ajv: { customOptions: { coerceTypes: false, removeAdditional: false } },
-    clientErrorHandler: answerBrokenRequest,
+    clientErrorHandler: handleClientError,
     frameworkErrors: (error, request, reply) => { sendBadUrl(request, reply, error.message) }
   })
-  refusePipelining(app.server)
+  rejectPipelining(app.server)
   await app.register(accepts)
   drainOnClose(app, deps.gatekeeper, limitConnections(app.server))
   logRequests(app)
-  sendSafeHeaders(app)
-  answerWithProblems(app)
-  identifyCallers(app, deps.tokens, deps.views)
-  await limitGuessing(app)
-  await describeRoutes(app)
-  const complete = refuseOtherMethods(app)
+  registerSecurityHeaders(app)
+  registerErrorHandlers(app)
+  registerAuthentication(app, deps.tokens, deps.views)
+  await limitAuthFailures(app)
+  await registerOpenApi(app)
+  const complete = trackAllowedMethods(app)
   await app.register(joinRoutes, deps)
   await app.register(memberRoutes, deps)
   await app.register(caRoutes, deps)

@@ -19,7 +19,7 @@ groups:
           description: Other servers take over, if there are any. Its log says why it stopped.
 
       - alert: LockkeeperNoFailureAllowed
-        expr: min by (job) (lockkeeper_fault_tolerance) < 1 and max by (job) (sum by (job, instance) (lockkeeper_members{role="voter"})) > 2
+        expr: min by (job) (lockkeeper_failure_tolerance) < 1 and max by (job) (sum by (job, instance) (lockkeeper_members{role="voter"})) > 2
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -35,7 +35,7 @@ groups:
           description: "Run `lockkeeper status` to see which. etcd up to 3.5.29 and 3.6.10 lets nobody new in while a voter is down."
 
       - alert: LockkeeperJoinStuck
-        expr: max by (job) ((time() - lockkeeper_slot_taken_timestamp_seconds) and lockkeeper_slot_taken_timestamp_seconds > 0) > 900
+        expr: max by (job) ((time() - lockkeeper_join_lock_acquired_timestamp_seconds) and lockkeeper_join_lock_acquired_timestamp_seconds > 0) > 900
         labels: { severity: warning }
         annotations:
           summary: A controller has been joining for {{ $value | humanizeDuration }}

@@ -2,22 +2,22 @@
  * Lets one joiner in: takes the slot, looks again while holding it, adds a learner, and writes it down. In the end the
  * slot goes to the attendant with the new member, or is given back.
  */
-import { whyNoView } from './responses.ts'
+import { describeOutage } from './responses.ts'
 import type { HoldOptions } from './responses.ts'
-import type { Joining } from './reconciler.ts'
-import type { Core } from './context.ts'
-import { whyFailed } from './failures.ts'
+import type { ActiveJoin } from './reconciler.ts'
+import type { AdmissionContext } from './context.ts'
+import { failureToWait } from './failures.ts'
 import { checkJoinerAddress } from './reachability.ts'
-import { changeRecord } from './state/records.ts'
-import { FORGET_NEWCOMER, takeSlot } from './state/join-lock.ts'
-import type { SlotSession } from './state/join-lock.ts'
+import { updateRecord } from './state/records.ts'
+import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
+import type { JoinLock } from './state/join-lock.ts'
 import { isOutcomeUnknown } from './ports.ts'
-import type { Failure } from './ports.ts'
-import { FRESH_FOR_MS } from './rules/observe.ts'
+import type { EtcdFailure } from './ports.ts'
+import { PROBE_TTL_MS } from './rules/observe.ts'
 import { missingVoters } from './rules/quorum.ts'
 import { hexId, isStarted, refuse, mustWait } from './rules/types.ts'
 import type { ClusterView, JoinRecord, JoinRequest, MemberId, Owner, Refusal, Wait } from './rules/types.ts'
-import { notAvailable } from './rules/verdict.ts'
+import { missingVotersSuffix } from './rules/verdict.ts'
 import type { Verdict } from './rules/verdict.ts'
 
 /** etcd's settling rule takes 5 s: after this time something else is in the way. */
@@ -38,46 +38,46 @@ const NEXT_SECOND_MS = 1_100
 const NEVER = new AbortController().signal
 
 /** One request while it is being dealt with. */
-export interface Visit extends Pick<HoldOptions, 'redeemToken'> {
+export interface RequestContext extends Pick<HoldOptions, 'redeemToken'> {
   /** Its peer URL is spelt as in the member list, if it is there: `matchSpelling` sees to that. */
   request: JoinRequest
   /** RFC 3339. */
-  readonly askedAt: string
+  readonly requestedAt: string
   /** Aborts when nobody waits for the answer any more: a MemberAdd that was not sent yet is not sent then. */
-  readonly over: AbortSignal
+  readonly signal: AbortSignal
   /** True while the request may still be held. */
-  mayWait: () => boolean
+  canWait: () => boolean
   /** False once this server shuts down. */
   isServed: () => boolean
   /** Looks again whether a member has the joiner's address in another spelling: it may have been let in meanwhile. */
   matchSpelling: (view: ClusterView | undefined) => Promise<void>
-  judge: (view: ClusterView, ownSlot?: bigint) => Verdict
+  evaluate: (view: ClusterView, ownSlot?: bigint) => Verdict
 }
 
 /** A joiner whose turn it is, and the slot that is held for it. */
 interface Turn {
-  readonly core: Core
-  readonly visit: Visit
-  readonly slot: SlotSession
+  readonly core: AdmissionContext
+  readonly visit: RequestContext
+  readonly slot: JoinLock
 }
 
 /** @returns the member that was added, for the attendant; or why there is none */
-export async function admit (core: Core, visit: Visit): Promise<Joining | Wait | Refusal> {
-  const { world, policy, replica } = core
+export async function admit (core: AdmissionContext, visit: RequestContext): Promise<ActiveJoin | Wait | Refusal> {
+  const { deps: world, policy, replicaId: replica } = core
   const { node, peerAddress } = visit.request
   const beganAtMs = world.clock.now()
   const newcomer = { ...ownerIn(visit.request), peerAddress }
   const value = { ...newcomer, replica, since: world.clock.date() }
-  const taken = await takeSlot(world, value, policy.slotTtlMs, newcomer)
-  if (!taken.ok) return whyFailed(taken.failure)
-  if (taken.value === undefined) return mustWait('SlotTaken', 'another controller was faster')
+  const taken = await tryAcquireLock(world, value, policy.lockTtlMs, newcomer)
+  if (!taken.ok) return failureToWait(taken.failure)
+  if (taken.value === undefined) return mustWait('JoinInProgress', 'another controller was faster')
   const slot = taken.value
   let added: MemberId | Wait | Refusal | undefined
   try {
     added = await makeRoomAndAdd({ core, visit, slot })
     if (typeof added === 'object') return added
     const { peerUrl } = visit.request
-    world.journal.step('admitted', { node, peerUrl, member: added })
+    world.logger.step('admitted', { node, peerUrl, member: added })
     return { slot, memberId: added, node, peerUrl, beganAtMs }
   } finally {
     if (typeof added !== 'string') await slot.release()
@@ -89,17 +89,17 @@ function ownerIn ({ node, token, secretHash }: JoinRequest): Owner {
 }
 
 async function makeRoomAndAdd (turn: Turn): Promise<MemberId | Wait | Refusal> {
-  const { core: { views, world: { clock } }, visit, slot } = turn
+  const { core: { views, deps: { clock } }, visit, slot } = turn
   const tokenRefusal = await visit.redeemToken?.(true)
   if (tokenRefusal !== undefined) return tokenRefusal
   // Judged again right before anything is changed.
-  const view = await views.fresh()
-  if (view === undefined) return whyNoView(views)
+  const view = await views.refresh()
+  if (view === undefined) return describeOutage(views)
   await visit.matchSpelling(view)
-  const verdict = visit.judge(view, slot.revision)
+  const verdict = visit.evaluate(view, slot.revision)
   if (verdict.kind !== 'admit' && verdict.kind !== 'replace') return otherwise(verdict)
-  if (visit.over.aborted) return mustWait('SlotTaken', 'nobody waits for the answer any more')
-  const check = await checkJoinerAddress(turn.core.world, visit.request, view)
+  if (visit.signal.aborted) return mustWait('JoinInProgress', 'nobody waits for the answer any more')
+  const check = await checkJoinerAddress(turn.core.deps, visit.request, view)
   if (check.kind !== 'passed') return check
   const { verifiedAddresses } = check
   if (verdict.kind === 'admit') return addAndNote(turn, view, { verifiedAddresses })
@@ -107,27 +107,27 @@ async function makeRoomAndAdd (turn: Turn): Promise<MemberId | Wait | Refusal> {
   // Once the old member is removed the new one is added in any case, also when the client has hung up.
   const untilMs = clock.now() + REPLACE_MS
   const mayWait = (): boolean => visit.isServed() && clock.now() < untilMs
-  const rest = { ...turn, visit: { ...visit, over: NEVER, mayWait } }
+  const rest = { ...turn, visit: { ...visit, signal: NEVER, canWait: mayWait } }
   return await remove(rest, verdict.remove) ?? addAndNote(rest, view, { verifiedAddresses, replaces: verdict.remove })
 }
 
 /** Removes the dead voter whose place is wanted, and waits until its ID cannot come back. */
 async function remove (
-  { core: { world, views }, visit, slot }: Turn, dead: MemberId
+  { core: { deps: world, views }, visit, slot }: Turn, dead: MemberId
 ): Promise<Wait | Refusal | undefined> {
-  const { clock, journal, membership } = world
+  const { clock, logger: journal, membership } = world
   // The look for the joiner has taken up to a second, and the others must be a quorum without the dead one now.
-  const latest = await views.fresh()
-  if (latest === undefined) return whyNoView(views)
-  const verdict = visit.judge(latest, slot.revision)
+  const latest = await views.refresh()
+  if (latest === undefined) return describeOutage(views)
+  const verdict = visit.evaluate(latest, slot.revision)
   if (verdict.kind !== 'replace' || verdict.remove !== dead) return otherwise(verdict)
-  if (!slot.live()) return mustWait('SlotTaken', 'the slot was lost')
+  if (!slot.isHeld()) return mustWait('JoinInProgress', 'the slot was lost')
   journal.step('replaced', { node: visit.request.node, peerUrl: visit.request.peerUrl, member: dead })
-  const removed = await membership.remove(dead, slot.callOptions(FRESH_FOR_MS))
+  const removed = await membership.remove(dead, slot.callOptions(PROBE_TTL_MS))
   slot.isUnsettled = !removed.ok && isOutcomeUnknown(removed.failure)
   const untilMs = clock.now() + REMOVAL_MS
-  while (slot.live()) {
-    const view = await views.fresh()
+  while (slot.isHeld()) {
+    const view = await views.refresh()
     if (view?.members.some(member => member.id === dead) === false && !view.stale) {
       slot.isUnsettled = false
       await clock.sleep(NEXT_SECOND_MS, slot.signal)
@@ -136,7 +136,7 @@ async function remove (
     if (!removed.ok && !isOutcomeUnknown(removed.failure)) {
       return mustWait('MemberDown', `etcd refuses to remove ${hexId(dead)}: ${removed.failure.message}`)
     }
-    if (!visit.mayWait() || clock.now() >= untilMs) break
+    if (!visit.canWait() || clock.now() >= untilMs) break
     await clock.sleep(SETTLING_RETRY_MS, slot.signal)
   }
   return mustWait('MemberDown', `the former member ${hexId(dead)} is being removed`)
@@ -146,54 +146,54 @@ async function remove (
 async function addAndNote (
   turn: Turn, view: ClusterView, details: Pick<JoinRecord, 'verifiedAddresses' | 'replaces'>
 ): Promise<MemberId | Wait | Refusal> {
-  const { core: { world }, visit, slot } = turn
+  const { core: { deps: world }, visit, slot } = turn
   const added = await add(turn)
   if (typeof added === 'object') return added
   // Only now: a joiner that etcd has refused has used up nothing. The slot keeps others from using it meanwhile.
   const refusal = await visit.redeemToken?.(false)
   const { node, peerAddress } = visit.request
-  const waited = view.line.find(entry => entry.node === node && entry.peerAddress === peerAddress)
+  const waited = view.queue.find(entry => entry.node === node && entry.peerAddress === peerAddress)
   const addedAt = world.clock.date()
   // If this fails, whichever server adopts the member does it.
-  await changeRecord(world, added, before => ({
+  await updateRecord(world, added, before => ({
     ...before,
     ...ownerIn(visit.request),
     memberId: added,
     peerAddress,
     origin: 'request',
-    askedAt: waited?.since ?? visit.askedAt,
+    requestedAt: waited?.since ?? visit.requestedAt,
     addedAt,
     ...details,
     // Its token has expired or been revoked while etcd settled. Its secret would get it a certificate all the same.
-    ...refusal?.kind === 'refuse' ? { evictingAt: addedAt, why: refusal.detail, secretHash: undefined } : {}
-  }), slot.guard, [slot.note(added), FORGET_NEWCOMER])
+    ...refusal?.kind === 'refuse' ? { evictingAt: addedAt, message: refusal.detail, secretHash: undefined } : {}
+  }), slot.guard, [slot.note(added), DELETE_PENDING_OWNER])
   return added
 }
 
 /** Tries again only what etcd has surely refused, or what the member list shows not to have been done. */
 async function add ({ core, visit, slot }: Turn): Promise<MemberId | Wait | Refusal> {
-  const { world: { clock, membership }, views } = core
+  const { deps: { clock, membership }, views } = core
   const { peerUrl } = visit.request
   const sinceMs = clock.now()
   for (;;) {
-    if (visit.over.aborted) return mustWait('SlotTaken', 'nobody waits for the answer any more')
-    if (!slot.live()) return mustWait('SlotTaken', 'the slot was lost')
+    if (visit.signal.aborted) return mustWait('JoinInProgress', 'nobody waits for the answer any more')
+    if (!slot.isHeld()) return mustWait('JoinInProgress', 'the slot was lost')
     const added = await membership.addLearner(peerUrl, slot.callOptions())
     // Once its outcome was unknown, only the member in the list settles that.
     slot.isUnsettled = !added.ok && (slot.isUnsettled || isOutcomeUnknown(added.failure))
     if (added.ok) return added.value
     const { kind, message } = added.failure
     if (kind === 'invalid') return refuse('BadPeerAddress', `etcd does not accept ${peerUrl}: ${message}`)
-    if (kind === 'auth') return whyFailed(added.failure)
+    if (kind === 'auth') return failureToWait(added.failure)
     const isIdTaken = kind === 'member-not-found' || kind === 'member-id-exists'
     await clock.sleep(isIdTaken ? NEXT_SECOND_MS : SETTLING_RETRY_MS, slot.signal)
 
     // Read after the pause: this process may have been frozen in it. Unless etcd has refused, only the list tells
     // whether the member was added.
     const isRefused = kind === 'unhealthy' || kind === 'not-enough-started' || kind === 'overloaded'
-    const view = isRefused ? views.latest() : await views.fresh()
-    if (view === undefined) return whyNoView(views)
-    const verdict = visit.judge(view, slot.revision)
+    const view = isRefused ? views.latest() : await views.refresh()
+    if (view === undefined) return describeOutage(views)
+    const verdict = visit.evaluate(view, slot.revision)
     if (verdict.kind === 'resume' && isUnstartedLearner(view, verdict.member)) {
       slot.isUnsettled = false
       return verdict.member
@@ -201,7 +201,7 @@ async function add ({ core, visit, slot }: Turn): Promise<MemberId | Wait | Refu
     if (verdict.kind !== 'admit') return otherwise(verdict)
     // Give the slot back instead of waiting: the missing voter may need it to join again.
     const isVoterMissing = isRefused && kind !== 'overloaded' && missingVoters(view).length > 0
-    if (!visit.mayWait() || isVoterMissing) return whyNotAdded(added.failure, view, clock.now() - sinceMs)
+    if (!visit.canWait() || isVoterMissing) return whyNotAdded(added.failure, view, clock.now() - sinceMs)
   }
 }
 
@@ -209,17 +209,17 @@ function isUnstartedLearner (view: ClusterView, id: MemberId): boolean {
   return view.members.some(member => member.id === id && member.isLearner && !isStarted(member))
 }
 
-function whyNotAdded (failure: Failure, view: ClusterView, triedForMs: number): Wait {
+function whyNotAdded (failure: EtcdFailure, view: ClusterView, triedForMs: number): Wait {
   const { kind, message } = failure
-  if (kind === 'overloaded' || kind === 'never-sent') return whyFailed(failure)
+  if (kind === 'overloaded' || kind === 'never-sent') return failureToWait(failure)
   if (kind !== 'unhealthy' && kind !== 'not-enough-started') {
     return mustWait('EtcdBusy', `etcd has not added the member in time: ${message}`)
   }
   if (missingVoters(view).length > 0) {
-    return mustWait('MemberDown', `etcd accepts no new member (${message})${notAvailable(view)}`)
+    return mustWait('MemberDown', `etcd accepts no new member (${message})${missingVotersSuffix(view)}`)
   }
   if (triedForMs <= SETTLED_MS) {
-    return mustWait('Settling', `etcd accepts no new member until its voters were connected for 5 s (${message})`)
+    return mustWait('Stabilizing', `etcd accepts no new member until its voters were connected for 5 s (${message})`)
   }
   return mustWait('MemberDown', 'etcd accepts no new member, because a voter is not connected to the others ' +
     `(${message}); this server reaches them all, so read their logs`)
@@ -227,5 +227,5 @@ function whyNotAdded (failure: Failure, view: ClusterView, triedForMs: number): 
 
 function otherwise (verdict: Verdict): Wait | Refusal {
   if (verdict.kind === 'wait' || verdict.kind === 'refuse') return verdict
-  return mustWait('SlotTaken', 'the membership changed a moment ago')
+  return mustWait('JoinInProgress', 'the membership changed a moment ago')
 }

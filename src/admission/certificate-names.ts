@@ -1,8 +1,8 @@
 /** Decides which names a member's certificate may carry. A member must not be able to impersonate another host. */
 import { isIP } from 'node:net'
-import { hostOf, isLoopback, normalizeHost } from '../lib/net.ts'
-import type { AddressesOf } from './ports.ts'
-import { checkAddresses } from './rules/peer-url.ts'
+import { urlHost, isLoopback, normalizeHost } from '../lib/net.ts'
+import type { HostResolver } from './ports.ts'
+import { validatePeerAddresses } from './rules/peer-url.ts'
 import { isPending } from './rules/types.ts'
 import type { ClusterView, Member } from './rules/types.ts'
 
@@ -14,7 +14,7 @@ export interface NamingContext {
   readonly localNames: readonly string[]
   /** The names in this server's API certificate, which may include a load balancer's. */
   readonly apiNames: readonly string[]
-  readonly addressesOf: AddressesOf
+  readonly resolveHost: HostResolver
 }
 
 export type NameDecision =
@@ -31,7 +31,7 @@ export type NameDecision =
 export async function approveNames (
   member: Member, requested: readonly string[], context: NamingContext
 ): Promise<NameDecision> {
-  const { view, peerCidr, addressesOf } = context
+  const { view, peerCidr, resolveHost: addressesOf } = context
   const record = view.records.get(member.id)
   const [host] = hostsOf(member.peerUrls)
   if (host === undefined) return deny('the member has no valid peer URL. Correct it with `etcdctl member update`')
@@ -41,7 +41,7 @@ export async function approveNames (
   if (addresses.length === 0 && peerCidr.length > 0) {
     return deny(`cannot resolve ${host} to check it against --peer-cidr. Add it to the server's DNS or /etc/hosts`)
   }
-  const addressError = checkAddresses(host, addresses, peerCidr)
+  const addressError = validatePeerAddresses(host, addresses, peerCidr)
   if (addressError !== undefined) return deny(`${addressError}. Change the peer URL, or the server's --peer-cidr`)
 
   // A voter has proven its host too: only a learner that responds at its peer URL is promoted.
@@ -55,14 +55,14 @@ export async function approveNames (
   }
   const secondary = requested.map(normalizeHost).filter(name => {
     if (isIP(name) === 0) return name === 'localhost'
-    return isLoopback(name) || (!reserved.has(name) && checkAddresses(name, [name], peerCidr) === undefined)
+    return isLoopback(name) || (!reserved.has(name) && validatePeerAddresses(name, [name], peerCidr) === undefined)
   })
   return { kind: 'approved', host, names: [host, ...secondary] }
 }
 
 /** Lists the names and addresses of each other member and each server. Loopback identifies no host, and is omitted. */
 async function otherHosts (member: Member, context: NamingContext): Promise<string[][]> {
-  const { view, localNames, apiNames, addressesOf } = context
+  const { view, localNames, apiNames, resolveHost: addressesOf } = context
   const urlsByHost = [
     ...view.members.filter(({ id }) => id !== member.id).map(other => [...other.peerUrls, ...other.clientUrls]),
     ...view.replicas.map(({ address }) => [address])
@@ -75,7 +75,7 @@ async function otherHosts (member: Member, context: NamingContext): Promise<stri
 }
 
 function hostsOf (urls: readonly string[]): string[] {
-  return urls.filter(url => URL.canParse(url)).map(url => normalizeHost(hostOf(url))).filter(isHost)
+  return urls.filter(url => URL.canParse(url)).map(url => normalizeHost(urlHost(url))).filter(isHost)
 }
 
 /** etcd accepts URLs whose host is empty or a wildcard. */

@@ -1,10 +1,10 @@
 /** Bookkeeping for a joiner that takes over a membership which already exists. */
-import type { Visit } from './admit.ts'
-import type { Core } from './context.ts'
-import { whyFailed } from './failures.ts'
+import type { RequestContext } from './admit.ts'
+import type { AdmissionContext } from './context.ts'
+import { failureToWait } from './failures.ts'
 import { runChallenge } from './reachability.ts'
-import { adoptedRecord, changeRecord } from './state/records.ts'
-import { newcomerAt } from './rules/ownership.ts'
+import { createAdoptedRecord, updateRecord } from './state/records.ts'
+import { findPendingOwner } from './rules/ownership.ts'
 import type { ClusterView, MemberId, Refusal, Wait } from './rules/types.ts'
 
 /**
@@ -14,7 +14,7 @@ import type { ClusterView, MemberId, Refusal, Wait } from './rules/types.ts'
  * @returns undefined on success
  */
 export async function recordClaim (
-  { world, views }: Core, view: ClusterView, id: MemberId, { request, redeemToken }: Visit
+  { deps: world, views }: AdmissionContext, view: ClusterView, id: MemberId, { request, redeemToken }: RequestContext
 ): Promise<Wait | Refusal | undefined> {
   const { node, peerAddress, secretHash, token } = request
   const known = view.records.get(id)
@@ -24,16 +24,16 @@ export async function recordClaim (
   const refusal = await redeemToken?.(false)
   if (refusal !== undefined) return refusal
   const verifiedAddresses = await runChallenge(world, request)
-  const wasAddedByServer = view.members.some(member => member.id === id && newcomerAt(view, member) !== undefined)
-  const written = await changeRecord(world, id, record => ({
-    ...record ?? adoptedRecord({ id, name: node, peerUrls: [peerAddress] }, world.clock.date()),
+  const wasAddedByServer = view.members.some(member => member.id === id && findPendingOwner(view, member) !== undefined)
+  const written = await updateRecord(world, id, record => ({
+    ...record ?? createAdoptedRecord({ id, name: node, peerUrls: [peerAddress] }, world.clock.date()),
     ...record === undefined && wasAddedByServer ? { origin: 'request' } : {},
     tokenId: token?.id,
     secretHash: secretHash ?? record?.secretHash,
     verifiedAddresses
   }))
-  if (!written.ok) return whyFailed(written.failure)
+  if (!written.ok) return failureToWait(written.failure)
   // The joiner's next request, for its certificate, is checked against the record in the view.
-  await views.fresh()
+  await views.refresh()
   return undefined
 }

@@ -1,12 +1,12 @@
 /** What all parts of one server's admission core work with. */
-import type { World } from './ports.ts'
+import type { AdmissionDeps } from './ports.ts'
 import type { Policy } from './rules/policy.ts'
-import type { Views } from './view.ts'
+import type { ViewCache } from './view.ts'
 
-export interface Core {
-  readonly world: World
-  readonly views: Views
+export interface AdmissionContext {
+  readonly deps: AdmissionDeps
+  readonly views: ViewCache
   readonly policy: Policy
   /** The ID of this server among its replicas. */
-  readonly replica: string
+  readonly replicaId: string
 }

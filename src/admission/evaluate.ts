@@ -1,5 +1,5 @@
 /** A verdict on the cluster as it is now. */
-import type { Core } from './context.ts'
+import type { AdmissionContext } from './context.ts'
 import type { ClusterView, MemberId, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
 
@@ -13,13 +13,13 @@ interface Judgement {
  * disk) wakes up with an old one.
  */
 export async function verdictNow (
-  { views }: Core, judge: (view: ClusterView) => Verdict
+  { views }: AdmissionContext, judge: (view: ClusterView) => Verdict
 ): Promise<Judgement | undefined> {
   const latest = views.latest()
   if (latest === undefined) return undefined
   const verdict = judge(latest)
   if (verdict.kind !== 'refuse' && !isToBeNoted(verdict, latest)) return { view: latest, verdict }
-  const view = await views.fresh()
+  const view = await views.refresh()
   return view === undefined ? undefined : { view, verdict: judge(view) }
 }
 

@@ -1,5 +1,5 @@
 /** What a failure of etcd means for those who have to wait until it is over. */
-import type { Failure, FailureKind } from './ports.ts'
+import type { EtcdFailure, FailureKind } from './ports.ts'
 import { mustWait } from './rules/types.ts'
 import type { Wait, WaitReason } from './rules/types.ts'
 
@@ -8,10 +8,10 @@ const MEANINGS: Readonly<Partial<Record<FailureKind, readonly [WaitReason, strin
   'no-space': ['Alarm', 'etcd is out of space (NOSPACE) and takes no writes'],
   'corrupt': ['Alarm', 'etcd has raised a CORRUPT alarm'],
   'overloaded': ['EtcdBusy', 'etcd is overloaded'],
-  'auth': ['EtcdDenied', 'etcd has authentication enabled, and denies this server access (--etcd-username)']
+  'auth': ['EtcdPermissionDenied', 'etcd has authentication enabled, and denies this server access (--etcd-username)']
 }
 
-export function whyFailed ({ kind, message }: Failure): Wait {
+export function failureToWait ({ kind, message }: EtcdFailure): Wait {
   const [reason, words] = MEANINGS[kind] ?? ['EtcdUnreachable', 'etcd cannot be reached']
   return mustWait(reason, `${words}: ${message}`)
 }

@@ -1,21 +1,21 @@
 /** Where join requests come in: holds those that must wait, and lets in the one whose turn it is. */
 import { admit } from './admit.ts'
-import type { Visit } from './admit.ts'
-import { answerOf, whyNoView } from './responses.ts'
-import type { Gatekeeper, HoldOptions, JoinAnswer, Outcome } from './responses.ts'
-import type { Attendant } from './reconciler.ts'
+import type { RequestContext } from './admit.ts'
+import { buildJoinResult, describeOutage } from './responses.ts'
+import type { Gatekeeper, HoldOptions, JoinResult, Outcome } from './responses.ts'
+import type { Reconciler } from './reconciler.ts'
 import { recordClaim } from './claim.ts'
-import type { Core } from './context.ts'
+import type { AdmissionContext } from './context.ts'
 import { dryRun, obstacleAt } from './dry-run.ts'
 import { isToBeNoted, verdictNow } from './evaluate.ts'
-import type { Line, Waiter } from './state/queue.ts'
-import { adoptedRecord, changeRecord } from './state/records.ts'
-import { SLOT_KEY } from './state/join-lock.ts'
+import type { JoinQueue, Waiter } from './state/queue.ts'
+import { createAdoptedRecord, updateRecord } from './state/records.ts'
+import { LOCK_KEY } from './state/join-lock.ts'
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, JoinRequest, MemberId, Refusal, Wait, WaitReason } from './rules/types.ts'
-import { verdictOn } from './rules/verdict.ts'
+import { decideJoin } from './rules/verdict.ts'
 import type { Verdict } from './rules/verdict.ts'
-import { respelt } from './address-aliases.ts'
+import { resolvePeerUrl } from './address-aliases.ts'
 
 /**
  * After holding ends, an answer is given within this time, whatever etcd does. A k0s client waits 10 s in all, and is
@@ -30,16 +30,16 @@ const PREPARE_TIMEOUT_MS = 5_000
  * in first.
  */
 const REFUSED_FOR_MS: Readonly<Partial<Record<WaitReason, number>>> = {
-  Settling: 100, EtcdBusy: 400, MemberDown: 400, EtcdDenied: 5_000
+  Stabilizing: 100, EtcdBusy: 400, MemberDown: 400, EtcdPermissionDenied: 5_000
 }
 
 /** Whoever waits for these is not held, and has no place in the line, where it would keep others out. */
-const NOT_HELD: ReadonlySet<WaitReason> = new Set(['LineFull', 'JoinerUnreachable'])
+const NOT_HELD: ReadonlySet<WaitReason> = new Set(['QueueFull', 'JoinerUnreachable'])
 
 /** What all requests to this server share. */
-interface Gate extends Core {
-  readonly attendant: Attendant
-  readonly line: Line
+interface Gate extends AdmissionContext {
+  readonly attendant: Reconciler
+  readonly line: JoinQueue
   isDraining: boolean
   /** Only one request at a time tries for the slot: the others would lose the race anyway. */
   isAdmitting: boolean
@@ -56,11 +56,11 @@ interface Gate extends Core {
 }
 
 /** A join request while it is held. */
-interface Held extends Visit, Pick<HoldOptions, 'prepare'> {
+interface Held extends RequestContext, Pick<HoldOptions, 'prepare'> {
   readonly waiter: Waiter
 }
 
-export function createGatekeeper (core: Core, attendant: Attendant, line: Line): Gatekeeper {
+export function createGatekeeper (core: AdmissionContext, attendant: Reconciler, line: JoinQueue): Gatekeeper {
   const gate: Gate = {
     ...core,
     attendant,
@@ -77,19 +77,19 @@ export function createGatekeeper (core: Core, attendant: Attendant, line: Line):
     },
     cancelTurn: () => undefined
   }
-  core.views.onReading(() => {
-    if (core.views.latest()?.slot !== undefined) gate.slotFreeSinceMs = undefined
-    else gate.slotFreeSinceMs ??= core.world.clock.now()
+  core.views.onRefresh(() => {
+    if (core.views.latest()?.lock !== undefined) gate.slotFreeSinceMs = undefined
+    else gate.slotFreeSinceMs ??= core.deps.clock.now()
     gate.ring()
   })
   // Taken and given back between two readings, it is free since the next one.
-  core.world.store.onChange(change => {
-    if (change.kind === 'keys' && change.keys.includes(SLOT_KEY)) gate.slotFreeSinceMs = undefined
+  core.deps.store.onChange(change => {
+    if (change.kind === 'keys' && change.keys.includes(LOCK_KEY)) gate.slotFreeSinceMs = undefined
   })
   return {
     join: async (request, options) => join(gate, request, options),
     dryRun: async request => dryRun(core, request),
-    lastingObstacle: async address => obstacleAt(core, address),
+    findPersistentBlocker: async address => obstacleAt(core, address),
     drain () {
       gate.isDraining = true
       gate.ring()
@@ -97,9 +97,9 @@ export function createGatekeeper (core: Core, attendant: Attendant, line: Line):
   }
 }
 
-async function join (gate: Gate, asked: JoinRequest, options: HoldOptions): Promise<JoinAnswer> {
-  const { holdMs, hangUp, prepare, redeemToken } = options
-  const { world: { clock }, views, policy } = gate
+async function join (gate: Gate, asked: JoinRequest, options: HoldOptions): Promise<JoinResult> {
+  const { holdMs, signal: hangUp, prepare, redeemToken } = options
+  const { deps: { clock }, views, policy } = gate
   const waiter = gate.line.hold(asked)
   const over = new AbortController()
   // The timer decides, for it may fire a moment before the clock shows that time.
@@ -108,19 +108,19 @@ async function join (gate: Gate, asked: JoinRequest, options: HoldOptions): Prom
   const visit: Held = {
     request: asked,
     waiter,
-    async matchSpelling (view) { visit.request = await respelt(asked, view, gate.world.addressesOf) },
-    askedAt: clock.date(),
+    async matchSpelling (view) { visit.request = await resolvePeerUrl(asked, view, gate.deps.resolveHost) },
+    requestedAt: clock.date(),
     prepare,
     redeemToken,
-    over: over.signal,
-    mayWait: () => !gate.isDraining && !over.signal.aborted && !isTimeUp,
+    signal: over.signal,
+    canWait: () => !gate.isDraining && !over.signal.aborted && !isTimeUp,
     isServed: () => !gate.isDraining,
-    judge: (view, ownSlot) =>
-      verdictOn(view, visit.request, { policy, mustYield: waiter.mustYield(view), ownSlot })
+    evaluate: (view, ownSlot) =>
+      decideJoin(view, visit.request, { policy, mustYield: waiter.mustYield(view), heldLockRevision: ownSlot })
   }
-  const gone = new Promise<'gone'>(resolve => {
-    if (hangUp.aborted) resolve('gone')
-    else hangUp.addEventListener('abort', () => resolve('gone'), { once: true })
+  const gone = new Promise<'disconnected'>(resolve => {
+    if (hangUp.aborted) resolve('disconnected')
+    else hangUp.addEventListener('abort', () => resolve('disconnected'), { once: true })
   })
   const late = clock.sleep(holdMs + ANSWER_GRACE_MS, over.signal).then(() => 'late' as const)
   const answered = hold(gate, visit, holdEnds)
@@ -128,17 +128,17 @@ async function join (gate: Gate, asked: JoinRequest, options: HoldOptions): Prom
     over.abort('over') // Without a reason Node makes an exception, with its stack, each time.
     waiter.letGo()
   })
-  if (outcome === 'gone') return { kind: 'gone' }
+  if (outcome === 'disconnected') return { kind: 'disconnected' }
   const view = views.latest()
   const position = view === undefined ? undefined : waiter.position(view)
   const answer = outcome === 'late' ? whyLate(gate, visit, view) : outcome
-  return answerOf(answer, asked, { view, position, isDraining: gate.isDraining })
+  return buildJoinResult(answer, asked, { view, position, isDraining: gate.isDraining })
 }
 
-function whyLate ({ policy, views }: Core, { request }: Visit, view: ClusterView | undefined): Wait {
-  const verdict = view === undefined ? whyNoView(views) : verdictOn(view, request, { policy, mustYield: false })
+function whyLate ({ policy, views }: AdmissionContext, { request }: RequestContext, view: ClusterView | undefined): Wait {
+  const verdict = view === undefined ? describeOutage(views) : decideJoin(view, request, { policy, mustYield: false })
   if (verdict.kind === 'wait') return verdict
-  return mustWait('SlotTaken', 'this join takes longer than the request may wait: ask again')
+  return mustWait('JoinInProgress', 'this join takes longer than the request may wait: ask again')
 }
 
 /** Looks again after each reading, until there is an answer or the request can be held no longer. */
@@ -147,7 +147,7 @@ async function hold (gate: Gate, visit: Held, holdEnds: Promise<void>): Promise<
   for (;;) {
     const next = gate.bell.rung
     const outcome = await look(gate, visit)
-    if (outcome.kind !== 'wait' || NOT_HELD.has(outcome.reason) || !visit.mayWait()) return outcome
+    if (outcome.kind !== 'wait' || NOT_HELD.has(outcome.reason) || !visit.canWait()) return outcome
     await Promise.race([next, holdEnds])
   }
 }
@@ -155,8 +155,8 @@ async function hold (gate: Gate, visit: Held, holdEnds: Promise<void>): Promise<
 /** Judges the request once, and acts on the verdict. */
 async function look (gate: Gate, visit: Held): Promise<Outcome> {
   const { waiter } = visit
-  const now = await verdictNow(gate, visit.judge)
-  if (now === undefined) return whyNoView(gate.views)
+  const now = await verdictNow(gate, visit.evaluate)
+  if (now === undefined) return describeOutage(gate.views)
   const { view, verdict } = now
   switch (verdict.kind) {
     case 'refuse':
@@ -180,8 +180,8 @@ async function look (gate: Gate, visit: Held): Promise<Outcome> {
 async function tryTurn (
   gate: Gate, visit: Held, view: ClusterView, { kind }: Verdict
 ): Promise<Wait | Refusal | undefined> {
-  const { clock } = gate.world
-  if (gate.isAdmitting) return mustWait('SlotTaken', 'another controller is joining')
+  const { clock } = gate.deps
+  if (gate.isAdmitting) return mustWait('JoinInProgress', 'another controller is joining')
   const { lastRefusal } = gate
   if (kind === 'admit' && lastRefusal !== undefined && clock.now() < lastRefusal.untilMs) return lastRefusal.answer
   // Older joiners get a head start when the slot becomes free: they may be at other servers, or on their way here.
@@ -190,12 +190,12 @@ async function tryTurn (
   gate.cancelTurn()
   if (headStartMs > 0) {
     gate.cancelTurn = clock.after(headStartMs, gate.ring)
-    return mustWait('NotYourTurn', 'another joiner has waited longer')
+    return mustWait('Queued', 'another joiner has waited longer')
   }
   gate.isAdmitting = true
   try {
     await inTime(gate, visit.prepare)
-    if (visit.over.aborted) return mustWait('SlotTaken', 'nobody waits for the answer any more')
+    if (visit.signal.aborted) return mustWait('JoinInProgress', 'nobody waits for the answer any more')
     const admitted = await admit(gate, visit)
     if ('slot' in admitted) {
       gate.attendant.attend(admitted)
@@ -214,7 +214,7 @@ async function tryTurn (
 }
 
 /** Called before the slot is taken: a file system that hangs must keep nobody else out. */
-async function inTime ({ world: { clock } }: Core, prepare: HoldOptions['prepare']): Promise<void> {
+async function inTime ({ deps: { clock } }: AdmissionContext, prepare: HoldOptions['prepare']): Promise<void> {
   if (prepare === undefined) return
   const done = new AbortController()
   const late = clock.sleep(PREPARE_TIMEOUT_MS, done.signal).then(() => {
@@ -231,14 +231,14 @@ async function inTime ({ world: { clock } }: Core, prepare: HoldOptions['prepare
  * Answers with a membership that exists already, from a list that is read for this answer.
  * @param known a view that has it; without a quorum it is good enough, for no membership changes then
  */
-async function resume (core: Core, visit: Held, known: ClusterView | undefined): Promise<Outcome> {
+async function resume (core: AdmissionContext, visit: Held, known: ClusterView | undefined): Promise<Outcome> {
   const { views } = core
-  const { judge, waiter } = visit
-  const view = known?.stale === true ? known : await views.fresh()
-  if (view === undefined) return whyNoView(views)
+  const { evaluate: judge, waiter } = visit
+  const view = known?.stale === true ? known : await views.refresh()
+  if (view === undefined) return describeOutage(views)
   const verdict = judge(view)
   if (verdict.kind === 'wait' || verdict.kind === 'refuse') return verdict
-  if (verdict.kind !== 'resume') return mustWait('SlotTaken', 'the membership changed a moment ago')
+  if (verdict.kind !== 'resume') return mustWait('JoinInProgress', 'the membership changed a moment ago')
   // Without a quorum nothing can be noted, and this member's start may bring the quorum back.
   const failure = view.stale ? undefined : await recordClaim(core, view, verdict.member, visit)
   if (failure !== undefined) return failure
@@ -247,18 +247,18 @@ async function resume (core: Core, visit: Held, known: ClusterView | undefined):
 }
 
 function inLine (waiter: Waiter, view: ClusterView, answer: Wait): Wait {
-  if (answer.isOwn === true || NOT_HELD.has(answer.reason)) {
+  if (answer.isJoinerSpecific === true || NOT_HELD.has(answer.reason)) {
     waiter.leave(view)
     return answer
   }
   if (view.stale || waiter.enter(view)) return answer
-  return mustWait('LineFull', `the line is full: ${view.line.length} joiners are waiting already`)
+  return mustWait('QueueFull', `the line is full: ${view.queue.length} joiners are waiting already`)
 }
 
 /** The attendant finds the note, and evicts the member. */
-async function noteDataLost ({ world }: Core, id: MemberId, { node: name, peerAddress }: JoinRequest): Promise<void> {
+async function noteDataLost ({ deps: world }: AdmissionContext, id: MemberId, { node: name, peerAddress }: JoinRequest): Promise<void> {
   const former = { id, name, peerUrls: [peerAddress] }
-  await changeRecord(world, id, record => ({ ...record ?? adoptedRecord(former, world.clock.date()), dataLost: true }))
+  await updateRecord(world, id, record => ({ ...record ?? createAdoptedRecord(former, world.clock.date()), dataLost: true }))
 }
 
 interface Bell {

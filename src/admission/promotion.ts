@@ -2,11 +2,11 @@
  * Promotes a learner that is in sync and alive at this very moment. etcd itself would promote one that died a moment
  * ago, which may cost the quorum.
  */
-import type { Core } from './context.ts'
-import type { SlotSession } from './state/join-lock.ts'
-import type { Failure } from './ports.ts'
-import { canSeePeers, FRESH_FOR_MS, isFit } from './rules/observe.ts'
-import { voters, whyNotPromote } from './rules/quorum.ts'
+import type { AdmissionContext } from './context.ts'
+import type { JoinLock } from './state/join-lock.ts'
+import type { EtcdFailure } from './ports.ts'
+import { canReachPeerPorts, PROBE_TTL_MS, isReady } from './rules/observe.ts'
+import { voters, promotionBlocker } from './rules/quorum.ts'
 import type { ClusterView, MemberId, ObservedMember, Probe } from './rules/types.ts'
 
 const PROBE_TIMEOUT_MS = 500
@@ -24,7 +24,7 @@ interface Mark {
 
 /** What is kept from one attempt to the next. */
 export interface Promotion {
-  readonly slot: SlotSession
+  readonly slot: JoinLock
   mark?: Mark | undefined
   /** Why the last attempt failed, which no view shows. */
   obstacle?: string | undefined
@@ -32,7 +32,7 @@ export interface Promotion {
 
 /** @returns what stands in the way; undefined when it may be a voter now, and is to be looked at again at once */
 export async function promote (
-  { world }: Core, join: Promotion, view: ClusterView, learner: ObservedMember
+  { deps: world }: AdmissionContext, join: Promotion, view: ClusterView, learner: ObservedMember
 ): Promise<string | undefined> {
   const { clock, membership, prober, store } = world
   const { slot } = join
@@ -52,21 +52,21 @@ export async function promote (
   const askedAtMs = clock.now()
   const [probes, knowsLease] = await Promise.all([
     prober.probe(view, PROBE_TIMEOUT_MS),
-    leaseId !== undefined && prober.knowsLease(learner, leaseId, PROBE_TIMEOUT_MS)
+    leaseId !== undefined && prober.hasLease(learner, leaseId, PROBE_TIMEOUT_MS)
   ])
   const mark = join.mark = known ?? { atMs: askedAtMs, index: highestIndex(view, probes), leaseId }
   const seen = withProbes(view, probes)
   const self = seen.members.find(({ id }) => id === learner.id) ?? learner
-  const why = whyNotPromote(seen, self) ?? whyUnproven(self)
+  const why = promotionBlocker(seen, self) ?? whyUnproven(self)
   if (why !== undefined) return why
   // It may answer us and be cut off from the voters, which etcd does not check: our entry must have reached it.
   if (self.status === undefined ? !knowsLease : self.status.raftAppliedIndex < mark.index) {
     return known === undefined ? undefined : 'it does not receive what the voters write: check the network between them'
   }
   // This process may have been frozen since it looked.
-  const freshForMs = askedAtMs + FRESH_FOR_MS - clock.now()
+  const freshForMs = askedAtMs + PROBE_TTL_MS - clock.now()
   if (freshForMs <= 0) return 'this server is too slow to check it: look at the load of the server\'s host'
-  if (!slot.live()) return undefined
+  if (!slot.isHeld()) return undefined
   const leader = view.members.find(({ id }) => id === view.leader)
   // Nor is it to be sent later, when a connection is there at last or another endpoint's turn has come.
   const promoted = await membership.promote(learner.id, leader, slot.callOptions(freshForMs))
@@ -75,10 +75,10 @@ export async function promote (
 }
 
 function withProbes (view: ClusterView, probes: ReadonlyMap<MemberId, Probe>): ClusterView {
-  const seesPeers = canSeePeers(view.members, probes)
+  const seesPeers = canReachPeerPorts(view.members, probes)
   const members = view.members.map(member => {
     const probe = probes.get(member.id)
-    return { ...member, ...probe, fit: probe !== undefined && isFit(probe, seesPeers) }
+    return { ...member, ...probe, ready: probe !== undefined && isReady(probe, seesPeers) }
   })
   return { ...view, members }
 }
@@ -89,7 +89,7 @@ function whyUnproven ({ status, peer }: ObservedMember): string | undefined {
   return 'its peer port refuses this server: give the server --etcd-peer-cert and --etcd-peer-key'
 }
 
-function whyRefused ({ kind, message }: Failure): string {
+function whyRefused ({ kind, message }: EtcdFailure): string {
   switch (kind) {
     case 'not-in-sync': return 'it is still catching up with the leader'
     // All of them have started, or we would not have asked.

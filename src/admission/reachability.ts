@@ -1,7 +1,7 @@
 /** A look at a joiner's address before it is let in: one that cannot be reached there would never start. */
-import { hostOf, urlOf } from '../lib/net.ts'
+import { urlHost, formatUrl } from '../lib/net.ts'
 import { noteUnreachable } from './state/unreachable.ts'
-import type { World } from './ports.ts'
+import type { AdmissionDeps } from './ports.ts'
 import { memberId, mustWait, refuse } from './rules/types.ts'
 import type { ClusterView, JoinRequest, Refusal, Wait } from './rules/types.ts'
 
@@ -17,7 +17,7 @@ interface Passed {
 
 /** Probes the joiner's peer URL, and decides whether the joiner can be admitted at that address. */
 export async function checkJoinerAddress (
-  world: World, request: JoinRequest, view: ClusterView
+  world: AdmissionDeps, request: JoinRequest, view: ClusterView
 ): Promise<Wait | Refusal | Passed> {
   const { prober } = world
   const { peerUrl, addresses = [], challenge } = request
@@ -35,10 +35,10 @@ export async function checkJoinerAddress (
       'address or one behind NAT: give the joiner an address that leads only to its own host')
   }
   // A server that reaches no member at its peer URL is in another network than they are.
-  const isAmongThem = members.some(({ peer }) => peer !== 'silent')
+  const isAmongThem = members.some(({ peer }) => peer !== 'unreachable')
   if (challenge === undefined || !isAmongThem) return passed
   if (request.isWaiting === true) void noteUnreachable(world, view, request)
-  const host = hostOf(peerUrl)
+  const host = urlHost(peerUrl)
   const others = addresses.filter(address => address !== host)
   const leadsTo = others.length === 0 ? '' : `, which leads to ${others.join(' and ')}`
   const why = addresses.length === 0 ? `: the name ${host} is not in its DNS or /etc/hosts` : leadsTo
@@ -46,15 +46,15 @@ export async function checkJoinerAddress (
 }
 
 /** Runs the reachability challenge, and returns the IP addresses at which the joiner passed it. */
-export async function runChallenge ({ prober }: World, request: JoinRequest): Promise<string[]> {
+export async function runChallenge ({ prober }: AdmissionDeps, request: JoinRequest): Promise<string[]> {
   const { addresses = [], challenge } = request
   if (challenge === undefined) return []
-  const passed = await Promise.all(urlsOf(request).map(async url => prober.isJoinerAt(url, challenge, LOOK_TIMEOUT_MS)))
+  const passed = await Promise.all(urlsOf(request).map(async url => prober.verifyJoiner(url, challenge, LOOK_TIMEOUT_MS)))
   return addresses.filter((_, index) => passed[index])
 }
 
 /** Returns one URL per resolved address. Dialing by name would let one joiner's slow DNS delay the others. */
 function urlsOf ({ peerUrl, addresses = [] }: JoinRequest): string[] {
   const { protocol, port } = new URL(peerUrl)
-  return addresses.map(address => urlOf(protocol === 'https:' ? 'https' : 'http', address, Number(port)))
+  return addresses.map(address => formatUrl(protocol === 'https:' ? 'https' : 'http', address, Number(port)))
 }

@@ -1,15 +1,15 @@
 /** Removes a member on request: like every change of membership, while holding the slot. */
-import { whyNoView } from './responses.ts'
-import type { Core } from './context.ts'
-import { whyFailed } from './failures.ts'
-import { revoke } from './state/lease.ts'
-import { adoptedRecord, changeRecord } from './state/records.ts'
-import { takeSlot } from './state/join-lock.ts'
-import type { SlotSession } from './state/join-lock.ts'
+import { describeOutage } from './responses.ts'
+import type { AdmissionContext } from './context.ts'
+import { failureToWait } from './failures.ts'
+import { revokeLease } from './state/lease.ts'
+import { createAdoptedRecord, updateRecord } from './state/records.ts'
+import { tryAcquireLock } from './state/join-lock.ts'
+import type { JoinLock } from './state/join-lock.ts'
 import { isOutcomeUnknown } from './ports.ts'
-import { FRESH_FOR_MS } from './rules/observe.ts'
-import { ownerOf } from './rules/ownership.ts'
-import { verdictOnRemoval } from './rules/removal.ts'
+import { PROBE_TTL_MS } from './rules/observe.ts'
+import { findOwner } from './rules/ownership.ts'
+import { decideRemoval } from './rules/removal.ts'
 import { hexId, isStarted, mustWait } from './rules/types.ts'
 import type { ClusterView, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
 
@@ -21,34 +21,34 @@ const AGAIN_MS = 200
  * @returns what stands in the way; undefined when the member is gone, also when it was before
  */
 export async function removeMember (
-  core: Core, id: MemberId, why: string, patienceMs: number
+  core: AdmissionContext, id: MemberId, why: string, patienceMs: number
 ): Promise<Wait | Refusal | undefined> {
-  const { world: { clock, journal }, views } = core
+  const { deps: { clock, logger: journal }, views } = core
   const untilMs = clock.now() + patienceMs
-  let slot: SlotSession | undefined
+  let slot: JoinLock | undefined
   let asked: ObservedMember | undefined
   let isHandedOver = false
   try {
     for (;;) {
-      const view = await views.fresh()
-      if (view === undefined) return whyNoView(views)
+      const view = await views.refresh()
+      if (view === undefined) return describeOutage(views)
       const member = view.members.find(candidate => candidate.id === id)
       if (member === undefined) {
         if (view.stale) return mustWait('NoQuorum', 'etcd has no quorum')
         if (slot !== undefined) slot.isUnsettled = false
         if (asked !== undefined) {
-          journal.step('removed', { node: asked.name, peerUrl: asked.peerUrls[0] ?? '', member: id, why })
+          journal.step('removed', { node: asked.name, peerUrl: asked.peerUrls[0] ?? '', member: id, message: why })
         }
         return undefined
       }
 
       /** Undefined after a step: the next look tells what came of it. */
       let answer: Wait | undefined
-      const verdict = verdictOnRemoval(view, member, slot?.revision)
+      const verdict = decideRemoval(view, member, slot?.revision)
       if (verdict.kind === 'refuse') return verdict
       if (verdict.kind === 'wait') answer = verdict
       else if (verdict.kind === 'evict') answer = await haveEvicted(core, member, why)
-      else if (slot?.live() === true) {
+      else if (slot?.isHeld() === true) {
         if (view.leader !== id || isHandedOver) answer = await removeVoter(core, asked = member, slot)
         else {
           await handOver(core, view, member, slot)
@@ -58,7 +58,7 @@ export async function removeMember (
         await slot?.release()
         const taken = await claimSlot(core, member)
         if (taken.ok) slot = taken.value
-        else answer = whyFailed(taken.failure)
+        else answer = failureToWait(taken.failure)
       }
 
       if (answer === undefined) continue
@@ -74,33 +74,33 @@ export async function removeMember (
  * For a token that was revoked: its joiners lose their places in the line, and its member is removed unless it has
  * started.
  */
-export async function endJoins (core: Core, tokenId: string): Promise<void> {
-  const { world, views } = core
-  const view = await views.fresh()
+export async function cancelJoins (core: AdmissionContext, tokenId: string): Promise<void> {
+  const { deps: world, views } = core
+  const view = await views.refresh()
   if (view === undefined) return
-  const members = view.members.filter(member => !isStarted(member) && ownerOf(view, member)?.tokenId === tokenId)
-  const places = view.line.filter(entry => entry.tokenId === tokenId)
+  const members = view.members.filter(member => !isStarted(member) && findOwner(view, member)?.tokenId === tokenId)
+  const places = view.queue.filter(entry => entry.tokenId === tokenId)
   await Promise.all([
     ...members.map(async member => haveEvicted(core, member, `token ${tokenId} was revoked`)),
-    ...places.map(async ({ leaseId }) => revoke(world, leaseId))
+    ...places.map(async ({ leaseId }) => revokeLease(world, leaseId))
   ])
 }
 
 /** Leaves a note for the attendant of the server that holds the slot. */
-async function haveEvicted ({ world }: Core, member: ObservedMember, why: string): Promise<Wait> {
+async function haveEvicted ({ deps: world }: AdmissionContext, member: ObservedMember, why: string): Promise<Wait> {
   const now = world.clock.date()
-  const noted = await changeRecord(world, member.id, record => {
+  const noted = await updateRecord(world, member.id, record => {
     if (record?.evictingAt !== undefined) return undefined
-    return { ...record ?? adoptedRecord(member, now), evictingAt: now, dataLost: true, why }
+    return { ...record ?? createAdoptedRecord(member, now), evictingAt: now, dataLost: true, message: why }
   })
-  if (!noted.ok) return whyFailed(noted.failure)
-  return mustWait('SlotTaken', `${hexId(member.id)} is being removed`)
+  if (!noted.ok) return failureToWait(noted.failure)
+  return mustWait('JoinInProgress', `${hexId(member.id)} is being removed`)
 }
 
-async function claimSlot (core: Core, { id, name, peerUrls }: ObservedMember): ReturnType<typeof takeSlot> {
-  const { world, policy, replica } = core
+async function claimSlot (core: AdmissionContext, { id, name, peerUrls }: ObservedMember): ReturnType<typeof tryAcquireLock> {
+  const { deps: world, policy, replicaId: replica } = core
   const value = { node: name, peerAddress: peerUrls[0] ?? '', memberId: id, replica, since: world.clock.date() }
-  return takeSlot(world, value, policy.slotTtlMs)
+  return tryAcquireLock(world, value, policy.lockTtlMs)
 }
 
 /**
@@ -108,7 +108,7 @@ async function claimSlot (core: Core, { id, name, peerUrls }: ObservedMember): R
  * may take longer, and fail, so the voters are looked at again afterwards.
  */
 async function handOver (
-  { world: { membership } }: Core, view: ClusterView, leader: ObservedMember, slot: SlotSession
+  { deps: { membership } }: AdmissionContext, view: ClusterView, leader: ObservedMember, slot: JoinLock
 ): Promise<void> {
   const heir = view.members.find(({ id, isLearner, health }) =>
     id !== leader.id && !isLearner && health !== 'unreachable')
@@ -116,9 +116,9 @@ async function handOver (
 }
 
 async function removeVoter (
-  { world: { membership } }: Core, { id }: ObservedMember, slot: SlotSession
+  { deps: { membership } }: AdmissionContext, { id }: ObservedMember, slot: JoinLock
 ): Promise<Wait | undefined> {
-  const removed = await membership.remove(id, slot.callOptions(FRESH_FOR_MS))
+  const removed = await membership.remove(id, slot.callOptions(PROBE_TTL_MS))
   slot.isUnsettled = !removed.ok && (slot.isUnsettled || isOutcomeUnknown(removed.failure))
   // After a failure too, the next look tells whether it is gone.
   if (removed.ok) return undefined

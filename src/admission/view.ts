@@ -2,21 +2,21 @@
  * The one view of the cluster that all requests share. It is read again in the background, and anew for whoever is
  * about to change something.
  */
-import { whyFailed } from './failures.ts'
+import { failureToWait } from './failures.ts'
 import { createDecoder, parseJoiner, parseLockValue, parsePause, parseReplica } from './state/codec.ts'
 import type { Decoder } from './state/codec.ts'
-import { LINE_PREFIX, parseLineEntry } from './state/queue.ts'
+import { QUEUE_PREFIX, decodeQueueEntry } from './state/queue.ts'
 import { PAUSE_KEY } from './state/pause.ts'
-import { decodeRecord, mergeRecords, oldestFirst, RECORDS_PREFIX } from './state/records.ts'
+import { decodeRecord, mergeRecords, sortByModRevision, RECORDS_PREFIX } from './state/records.ts'
 import { REPLICAS_PREFIX } from './state/replicas.ts'
-import { NEWCOMER_KEY, SLOT_KEY } from './state/join-lock.ts'
+import { PENDING_OWNER_KEY, LOCK_KEY } from './state/join-lock.ts'
 import { parseUnreachable, UNREACHABLE_PREFIX } from './state/unreachable.ts'
-import type { MemberList, ReadOp, TxnReply, World } from './ports.ts'
-import { observe, observed } from './rules/observe.ts'
+import type { MemberList, ReadOp, TxnReply, AdmissionDeps } from './ports.ts'
+import { observe, toObservedMembers } from './rules/observe.ts'
 import type { Observations } from './rules/observe.ts'
 import { missingVoters } from './rules/quorum.ts'
 import { isPending, mustWait } from './rules/types.ts'
-import type { Alarm, ClusterView, Member, MemberId, ObservedMember, Pause, SlotValue, Wait } from './rules/types.ts'
+import type { Alarm, ClusterView, Member, MemberId, ObservedMember, Pause, LockValue, Wait } from './rules/types.ts'
 
 /** Between readings while a member is pending or the slot is held: a join waits for etcd, not for us. */
 const BUSY_MS = 100
@@ -37,24 +37,24 @@ const PROBE_EVERY_MS = 300
 
 const STOPPED_ANSWERING = mustWait('EtcdUnreachable', 'etcd has stopped answering')
 
-export interface Views {
+export interface ViewCache {
   /** The newest view; undefined when the last reading found no etcd that answers. */
   latest: () => ClusterView | undefined
   /** As `latest`, read again if that is older than a second while nothing happens. */
   recent: () => Promise<ClusterView | undefined>
   /** Why the latest view is not to be relied upon; undefined when etcd answered with a quorum a moment ago. */
-  trouble: () => Wait | undefined
+  outage: () => Wait | undefined
   /** A view whose reading, and whose look at each member, began after this call; undefined when no etcd answers. */
-  fresh: () => Promise<ClusterView | undefined>
+  refresh: () => Promise<ClusterView | undefined>
   /** Calls back after every reading, a failed one too. */
-  onReading: (listener: () => void) => void
+  onRefresh: (listener: () => void) => void
   close: () => Promise<void>
 }
 
 /** What Lockkeeper keeps in etcd. */
-type Memory = Pick<ClusterView, 'slot' | 'newcomer' | 'line' | 'unreachable' | 'pause' | 'replicas' | 'records'>
+type Memory = Pick<ClusterView, 'lock' | 'pendingOwner' | 'queue' | 'unreachable' | 'pause' | 'replicas' | 'records'>
 
-export function keepView (world: World): Views {
+export function startViewCache (world: AdmissionDeps): ViewCache {
   const { clock, store } = world
   const read = createReader(world)
   const closed = new AbortController()
@@ -63,7 +63,7 @@ export function keepView (world: World): Views {
   let pauseAbort = new AbortController()
   let isResting = false
   /** What has changed in etcd since the last reading began: the slot, or only something else that we keep there. */
-  let changed: 'slot' | 'other' | undefined
+  let changed: 'lock' | 'other' | undefined
   /** A new one for each reading: AbortSignal.any leaks memory into a signal that lives on (Node 20). */
   let readAbort = new AbortController()
   let latest: ClusterView | undefined
@@ -95,8 +95,8 @@ export function keepView (world: World): Views {
   }
   const running = run()
   const off = store.onChange(change => {
-    const isSlot = change.kind === 'keys' && change.keys.includes(SLOT_KEY)
-    changed = isSlot ? 'slot' : changed ?? 'other'
+    const isSlot = change.kind === 'keys' && change.keys.includes(LOCK_KEY)
+    changed = isSlot ? 'lock' : changed ?? 'other'
     // Whoever is next must not lose its turn because its server looks later than the others.
     if (isResting || isSlot) pauseAbort.abort('changed')
   })
@@ -106,14 +106,14 @@ export function keepView (world: World): Views {
     pauseAbort.abort('asked')
   })
 
-  const ageMs = (): number => latest === undefined ? Infinity : clock.now() - latest.takenAtMs
+  const ageMs = (): number => latest === undefined ? Infinity : clock.now() - latest.readAtMs
 
   return {
     latest: () => latest,
     recent: async () => isResting && ageMs() > WATCHFUL_MS ? fresh() : latest,
-    trouble: () => trouble ?? (ageMs() > GOOD_FOR_MS ? STOPPED_ANSWERING : undefined),
-    fresh,
-    onReading: listener => { listeners.push(listener) },
+    outage: () => trouble ?? (ageMs() > GOOD_FOR_MS ? STOPPED_ANSWERING : undefined),
+    refresh: fresh,
+    onRefresh: listener => { listeners.push(listener) },
     async close () {
       off()
       for (const controller of [closed, readAbort, pauseAbort]) controller.abort()
@@ -122,11 +122,11 @@ export function keepView (world: World): Views {
   }
 }
 
-function pauseAfter ({ view, trouble }: Reading, changed: 'slot' | 'other' | undefined): number {
-  if (changed === 'slot') return 0
-  if (view?.slot !== undefined || view?.members.some(isPending) === true) return BUSY_MS
+function pauseAfter ({ view, trouble }: Reading, changed: 'lock' | 'other' | undefined): number {
+  if (changed === 'lock') return 0
+  if (view?.lock !== undefined || view?.members.some(isPending) === true) return BUSY_MS
   const isFine = trouble === undefined && view?.alarms.length === 0 && missingVoters(view).length === 0
-  return isFine && view.line.length === 0 && changed === undefined ? RESTING_MS : WATCHFUL_MS
+  return isFine && view.queue.length === 0 && changed === undefined ? RESTING_MS : WATCHFUL_MS
 }
 
 interface Reading {
@@ -137,16 +137,16 @@ interface Reading {
 }
 
 /** @returns reads the cluster; `isAsked` when somebody is to act on it, and nothing in it may be older than the call */
-function createReader (world: World): (isAsked: boolean, signal: AbortSignal) => Promise<Reading> {
+function createReader (world: AdmissionDeps): (isAsked: boolean, signal: AbortSignal) => Promise<Reading> {
   const { clock, membership, prober } = world
-  const decode = createDecoder(world.journal)
+  const decode = createDecoder(world.logger)
   let observations: Observations = new Map()
   /** Pending at the last look: one that has become a voter since may not have run then. */
   let joining: ReadonlySet<MemberId> = new Set()
   let memory: Memory = {
-    slot: undefined,
-    newcomer: undefined,
-    line: [],
+    lock: undefined,
+    pendingOwner: undefined,
+    queue: [],
     unreachable: [],
     pause: undefined,
     replicas: [],
@@ -158,13 +158,13 @@ function createReader (world: World): (isAsked: boolean, signal: AbortSignal) =>
     // A member was alive when it was asked, not when its answer was read: this process may have been frozen in between.
     const askedAtMs = clock.now()
     const isDue = (member: Member): boolean => {
-      const probedAtMs = observations.get(member.id)?.probedAtMs ?? -Infinity
+      const probedAtMs = observations.get(member.id)?.lastProbeMs ?? -Infinity
       return isAsked || isPending(member) || joining.has(member.id) || askedAtMs - probedAtMs >= PROBE_EVERY_MS
     }
     const probes = await prober.probe({ ...list, members: list.members.filter(isDue) }, PROBE_TIMEOUT_MS)
     joining = new Set(list.members.filter(isPending).map(({ id }) => id))
     observations = observe(observations, list.members, probes, askedAtMs)
-    return observed(list.members, observations, clock.now())
+    return toObservedMembers(list.members, observations, clock.now())
   }
 
   return async (isAsked, signal) => {
@@ -178,9 +178,9 @@ function createReader (world: World): (isAsked: boolean, signal: AbortSignal) =>
       readUpTo = isRestored ? 0n : reply.revision
       memory = memoryFrom(reply, list.members, isRestored ? new Map() : memory.records, decode)
       const members = await lookAt(list, isAsked)
-      return { view: viewOf({ takenAtMs, stale: false, list, members, memory }), trouble: undefined }
+      return { view: viewOf({ readAtMs: takenAtMs, stale: false, list, members, memory }), trouble: undefined }
     }
-    const trouble = whyFailed(reading.failure)
+    const trouble = failureToWait(reading.failure)
     // It may well have a quorum, and does not say so to strangers.
     if (reading.failure.kind === 'auth') return { view: undefined, trouble }
     const local = await membership.readLocal({ timeoutMs: LOCAL_TIMEOUT_MS, signal })
@@ -188,7 +188,7 @@ function createReader (world: World): (isAsked: boolean, signal: AbortSignal) =>
     const members = await lookAt(local.value, isAsked)
     const isCorrupt = reading.failure.kind === 'corrupt'
     return {
-      view: viewOf({ takenAtMs, stale: true, list: local.value, members, memory, isCorrupt }),
+      view: viewOf({ readAtMs: takenAtMs, stale: true, list: local.value, members, memory, isCorrupt }),
       trouble: trouble.reason === 'EtcdUnreachable'
         ? mustWait('NoQuorum', `etcd has no quorum: ${reading.failure.message}`)
         : trouble
@@ -198,9 +198,9 @@ function createReader (world: World): (isAsked: boolean, signal: AbortSignal) =>
 
 function readsSince (readUpTo: bigint): ReadOp[] {
   return [
-    { op: 'get', key: SLOT_KEY },
-    { op: 'get', key: NEWCOMER_KEY },
-    { op: 'range', prefix: LINE_PREFIX },
+    { op: 'get', key: LOCK_KEY },
+    { op: 'get', key: PENDING_OWNER_KEY },
+    { op: 'range', prefix: QUEUE_PREFIX },
     { op: 'range', prefix: UNREACHABLE_PREFIX },
     { op: 'get', key: PAUSE_KEY },
     { op: 'range', prefix: REPLICAS_PREFIX },
@@ -219,33 +219,33 @@ function memoryFrom (
   const [lockValue = UNREADABLE_SLOT] = decode(slot, ({ value }) => parseLockValue(value))
   const [pauseValue = UNREADABLE_PAUSE] = decode(pause, ({ value }) => parsePause(value))
   return {
-    slot: slot[0] && { value: lockValue, createRevision: slot[0].createRevision },
-    newcomer: decode(newcomer, ({ value }) => parseJoiner(value))[0],
-    line: decode(line, parseLineEntry).sort((a, b) => a.createRevision < b.createRevision ? -1 : 1),
+    lock: slot[0] && { value: lockValue, createRevision: slot[0].createRevision },
+    pendingOwner: decode(newcomer, ({ value }) => parseJoiner(value))[0],
+    queue: decode(line, decodeQueueEntry).sort((a, b) => a.createRevision < b.createRevision ? -1 : 1),
     unreachable: decode(unreachable, parseUnreachable),
     pause: pause[0] && pauseValue,
     replicas: decode(replicas, ({ value }) => parseReplica(value)),
-    records: mergeRecords(records, decode(oldestFirst(joins), decodeRecord), members)
+    records: mergeRecords(records, decode(sortByModRevision(joins), decodeRecord), members)
   }
 }
 
-const UNREADABLE_PAUSE: Pause = { who: 'an unknown client', why: 'no reason given', since: '' }
-const UNREADABLE_SLOT: SlotValue = { node: 'an unknown joiner', peerAddress: '', replica: '?', since: '' }
+const UNREADABLE_PAUSE: Pause = { user: 'an unknown client', reason: 'no reason given', since: '' }
+const UNREADABLE_SLOT: LockValue = { node: 'an unknown joiner', peerAddress: '', replica: '?', since: '' }
 
-interface Findings extends Pick<ClusterView, 'takenAtMs' | 'stale' | 'members'> {
+interface Findings extends Pick<ClusterView, 'readAtMs' | 'stale' | 'members'> {
   readonly list: MemberList
   readonly memory: Memory
   /** etcd answers nothing else for it. */
   readonly isCorrupt?: boolean
 }
 
-function viewOf ({ takenAtMs, stale, list, members, memory, isCorrupt = false }: Findings): ClusterView {
+function viewOf ({ readAtMs: takenAtMs, stale, list, members, memory, isCorrupt = false }: Findings): ClusterView {
   const errors = members.flatMap(({ status }) => status?.errors ?? [])
   const isRaised = (alarm: Alarm): boolean => errors.some(error => error.includes(`alarm:${alarm}`))
   // A learner goes on naming a leader that is gone.
   const leaders = members.flatMap(({ status, isLearner }) => isLearner ? [] : status?.leader ?? [])
   return {
-    takenAtMs,
+    readAtMs: takenAtMs,
     stale,
     clusterId: list.clusterId,
     members,

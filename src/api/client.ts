@@ -2,7 +2,7 @@
 import { EventEmitter } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
-import { hostOf } from '../lib/net.ts'
+import { urlHost } from '../lib/net.ts'
 import { clientContext, expectHost } from '../pki/tls.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 
@@ -82,7 +82,7 @@ async function ask (
   const request = https.request(url, {
     method,
     secureContext: clientContext({ ca }),
-    ...expectHost(hostOf(url)),
+    ...expectHost(urlHost(url)),
     agent: false,
     signal,
     timeout: waitS * 1_000 + ANSWER_TIMEOUT_MS,
@@ -106,7 +106,7 @@ async function ask (
       status: response.statusCode ?? 0,
       json: parse(text),
       text,
-      retryAfterMs: retryAfterMs(response.headers['retry-after']),
+      retryAfterMs: parseRetryAfterMs(response.headers['retry-after']),
       clockAheadMs: (Date.parse(response.headers.date ?? '') || Date.now()) - Date.now()
     }
   } catch (error) {
@@ -124,7 +124,7 @@ function parse (text: string): Readonly<Record<string, unknown>> | undefined {
 }
 
 /** @param header whole seconds or a date (RFC 9110, 10.2.3) */
-export function retryAfterMs (header: string | undefined, nowMs: number = Date.now()): number | undefined {
+export function parseRetryAfterMs (header: string | undefined, nowMs: number = Date.now()): number | undefined {
   if (header === undefined) return undefined
   if (/^\d{1,6}$/.test(header.trim())) return Number(header) * 1_000
   const date = Date.parse(header)

@@ -13,9 +13,9 @@ const Id = Type.String({ description: 'An etcd member ID, hexadecimal', examples
 const orNull = <T extends Parameters<typeof Type.Union>[0][number]>(type: T) => Type.Union([type, Type.Null()])
 const one = (...values: readonly string[]) => Type.Unsafe<string>({ type: 'string', enum: values })
 
-const Pause = Type.Object({ who: Text, why: Text, since: Time })
+const Pause = Type.Object({ user: Text, reason: Text, since: Time })
 
-export const Member = Type.Object({
+export const MemberSummary = Type.Object({
   id: Id,
   name: Text,
   peerURLs: Type.Array(Text),
@@ -29,21 +29,21 @@ export const Member = Type.Object({
   raftLag: orNull(Type.Integer({ description: 'Log entries behind the leader' }))
 })
 
-export const Members = Type.Object({
-  members: Type.Array(Member),
+export const MembershipStatus = Type.Object({
+  members: Type.Array(MemberSummary),
   quorum: Whole,
   tolerance: Type.Integer({ description: 'How many more voters may fail; negative without a quorum' }),
   stale: Type.Boolean({ description: 'There is no quorum, so this is what a single member reports' })
 })
 
-export const Admission = Type.Object({
+export const AdmissionStatus = Type.Object({
   slot: orNull(Type.Object({
     node: Text,
     peerAddress: Text,
     memberId: orNull(Id),
     replica: Text,
     since: Time,
-    why: orNull(Text)
+    message: orNull(Text)
   }, { description: 'Who is joining, and why it is not a voter yet' })),
   line: Type.Array(Type.Object({
     position: Whole,
@@ -57,22 +57,22 @@ export const Admission = Type.Object({
   obstacle: orNull(Type.Object({
     reason: Text,
     detail: Text,
-    remedy: Text
+    remediation: Text
   }, { description: 'Why a new joiner would not be let in now' })),
   advice: Type.Array(Type.Object({
-    level: one('wrong', 'advice'),
+    level: one('error', 'warning'),
     what: Text,
-    todo: Text
+    remediation: Text
   }), { description: 'Problems, and what to do about them' }),
   policy: Type.Record(Text, Type.Union([Type.Number(), Type.Array(Text)]), {
     description: 'Timeouts in milliseconds; maxMembers and maxLine are numbers, peerCidr is a list of ranges'
   }),
-  estimate: Type.Object({ medianJoinSeconds: Seconds, settlingSeconds: Seconds, retryAfter: Seconds }),
+  estimate: Type.Object({ medianJoinSeconds: Seconds, stabilizationSeconds: Seconds, retryAfter: Seconds }),
   replicas: Type.Array(Type.Object({ id: Text, address: Text, version: Text, caFingerprint: Text })),
   stale: Type.Boolean()
 })
 
-export const History = Type.Object({
+export const JoinHistory = Type.Object({
   joins: Type.Array(Type.Object({
     memberId: Id,
     node: Text,
@@ -81,15 +81,15 @@ export const History = Type.Object({
     tokenId: Type.Optional(Text),
     verifiedAddresses: Type.Optional(Type.Array(Text)),
     replaces: Type.Optional(Id),
-    askedAt: Type.Optional(Time),
+    requestedAt: Type.Optional(Time),
     addedAt: Time,
     startedAt: Type.Optional(Time),
     promotedAt: Type.Optional(Time),
     evictingAt: Type.Optional(Time),
     evictedAt: Type.Optional(Time),
     dataLost: Type.Optional(Type.Boolean()),
-    why: Type.Optional(Text),
-    tookMs: Type.Optional(Whole)
+    message: Type.Optional(Text),
+    durationMs: Type.Optional(Whole)
   }), { description: 'Newest first' })
 })
 
@@ -105,18 +105,18 @@ const Missing = Type.Array(Id, { description: 'Missing voters' })
 
 const Base64 = Type.String({ description: 'Base64 of a PEM file' })
 
-export const ClusterCa = Type.Object({ key: Base64, cert: Base64, saKey: Base64, saPub: Base64 }, {
+export const EncodedClusterCa = Type.Object({ key: Base64, cert: Base64, saKey: Base64, saPub: Base64 }, {
   description: 'The cluster\'s CA and service account keys. Only for tokens made with `--with-ca-keys`'
 })
 
-export const Joined = Type.Object({
+export const JoinResponse = Type.Object({
   ca: Type.Object({
     key: orNull(Base64),
     cert: orNull(Base64),
     saKey: Type.Null(),
     saPub: Type.Null()
   }, { description: 'etcd\'s CA' }),
-  clusterCa: Type.Optional(ClusterCa),
+  clusterCa: Type.Optional(EncodedClusterCa),
   initialCluster: Type.Array(Text, {
     description: 'For etcd\'s --initial-cluster, with --initial-cluster-state=existing',
     examples: [['m1=https://10.0.0.1:2380', 'm2=https://10.0.0.2:2380']]
@@ -127,7 +127,7 @@ export const Joined = Type.Object({
 })
 
 /** The answer to a dry run. */
-export const Verdict = Type.Object({
+export const DryRunResponse = Type.Object({
   verdict: one('admit', 'resume', 'replace', 'wait'),
   reason: Type.Optional(Text),
   detail: Type.Optional(Text),
@@ -150,7 +150,7 @@ export const Verdict = Type.Object({
   certificateError: Type.Optional(Type.String({ description: 'Why such a certificate would not work, and the fix' }))
 }, { description: 'With `dryRun`: what the answer would be' })
 
-export const Problem = Type.Object({
+export const ProblemDetails = Type.Object({
   type: Text,
   title: Text,
   status: Whole,
@@ -163,7 +163,7 @@ export const Problem = Type.Object({
   members: Type.Optional(Missing)
 }, { description: 'Why the request failed (RFC 9457)' })
 
-export const SignedCertificate = Type.Object({
+export const CertificateResponse = Type.Object({
   certificate: Type.String({ description: 'PEM' }),
   ca: Type.String({ description: 'etcd\'s CA, PEM' })
 })
@@ -180,17 +180,17 @@ const token = {
   description: Type.Optional(Text)
 }
 
-export const Tokens = Type.Object({ tokens: Type.Array(Type.Object(token)) })
+export const TokenList = Type.Object({ tokens: Type.Array(Type.Object(token)) })
 
-export const MadeToken = Type.Object({
+export const CreateTokenResponse = Type.Object({
   ...token,
   token: Type.String({ description: 'For the Authorization header; shown only once' }),
   joinToken: Type.Optional(Type.String({ description: 'For `lockkeeper join` and `k0s controller`' }))
 })
 
-export const Gone = { description: 'Done', type: 'null' }
+export const NoContent = { description: 'Done', type: 'null' }
 export const PlainText = { description: 'Text', content: { 'text/plain': { schema: Text } } }
-export const Events = {
+export const EventStream = {
   description: 'Server-sent events, sent at each change. `members`, `admission` and `history` have the content ' +
     'of the GET routes of those names. `trouble` says why they may be outdated.',
   content: { 'text/event-stream': { schema: Text } }
@@ -201,7 +201,7 @@ export const Events = {
  * @param roles whose tokens are accepted; empty for a route that needs no token
  * @param success the responses of successful requests, by status
  */
-export function documented (summary: string, roles: readonly string[], success: object): FastifySchema {
+export function describeRoute (summary: string, roles: readonly string[], success: object): FastifySchema {
   if (roles.length === 0) return { summary, response: success }
   return {
     summary,
@@ -211,4 +211,4 @@ export function documented (summary: string, roles: readonly string[], success: 
   }
 }
 
-const problem = { description: 'Refused, or not now', content: { 'application/problem+json': { schema: Problem } } }
+const problem = { description: 'Refused, or not now', content: { 'application/problem+json': { schema: ProblemDetails } } }

@@ -1,7 +1,7 @@
 /** Connects to a server's API as joiners do: under the same name, with the same CA. */
 import { readFile } from 'node:fs/promises'
 import { connect } from 'node:tls'
-import { hostOf } from '../lib/net.ts'
+import { urlHost } from '../lib/net.ts'
 import { clientContext, expectHost } from '../pki/tls.ts'
 import type { ServerFile } from '../server/state-file.ts'
 
@@ -15,11 +15,11 @@ interface ApiCertificates {
 }
 
 /** @returns the certificates, or why joiners cannot use the API */
-export async function lookAtApi (server: Pick<ServerFile, 'url' | 'caFile'>): Promise<ApiCertificates | string> {
+export async function probeApi (server: Pick<ServerFile, 'url' | 'caFile'>): Promise<ApiCertificates | string> {
   const { url, caFile } = server
   const ca = await readFile(caFile).catch((error: unknown) => String(error))
   if (typeof ca === 'string') return ca
-  const host = hostOf(url)
+  const host = urlHost(url)
   return await new Promise(resolve => {
     const socket = connect({
       host,

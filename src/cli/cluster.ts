@@ -2,14 +2,14 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import type { World } from '../admission/ports.ts'
+import type { AdmissionDeps } from '../admission/ports.ts'
 import { missingVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { DEFAULT_POLICY } from '../admission/rules/policy.ts'
 import type { Policy } from '../admission/rules/policy.ts'
-import type { Views } from '../admission/view.ts'
-import { etcdAccess } from '../config/etcd-access.ts'
-import type { StoreFlags } from '../config/options.ts'
+import type { ViewCache } from '../admission/view.ts'
+import { parseEtcdAccess } from '../config/etcd-access.ts'
+import type { ClusterFlags } from '../config/options.ts'
 import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
 import type { PeerCredentials } from '../etcd/probe/peer-port.ts'
 import { readServerFile } from '../server/state-file.ts'
@@ -22,7 +22,7 @@ const FIRST_START_MS = 15_000
 const LOOK_EVERY_MS = 200
 
 export interface ClusterAccess {
-  readonly world: World
+  readonly deps: AdmissionDeps
   /** Undefined where no server has run and the flags name the cluster. */
   readonly server: ServerFile | undefined
   readonly credentials: EtcdCredentials
@@ -30,12 +30,12 @@ export interface ClusterAccess {
 }
 
 export interface Cluster extends ClusterAccess {
-  readonly views: Views
+  readonly views: ViewCache
   readonly policy: Policy
 }
 
 /** @returns what this host's server has written down; waits for one that is just making its first start */
-export async function findServer ({ dataDir, etcdEndpoints }: StoreFlags): Promise<ServerFile | undefined> {
+export async function findServer ({ dataDir, etcdEndpoints }: ClusterFlags): Promise<ServerFile | undefined> {
   for (let isTold = false; ; isTold = true) {
     const server = await readServerFile(dataDir)
     // It makes the PKI first, and this file when it serves.
@@ -48,9 +48,9 @@ export async function findServer ({ dataDir, etcdEndpoints }: StoreFlags): Promi
 }
 
 /** @throws CommandError when neither the flags nor a server say where etcd is */
-export async function withWorld<T> (flags: StoreFlags, work: (place: ClusterAccess) => Promise<T>): Promise<T> {
+export async function withClusterAccess<T> (flags: ClusterFlags, work: (place: ClusterAccess) => Promise<T>): Promise<T> {
   const server = await findServer(flags)
-  const named = etcdAccess(flags)
+  const named = parseEtcdAccess(flags)
   const access = named ?? server?.etcd
   if (access === undefined) {
     throw new CommandError(`no server has run with the data directory ${flags.dataDir}: ` +
@@ -59,12 +59,12 @@ export async function withWorld<T> (flags: StoreFlags, work: (place: ClusterAcce
   const { connectEtcd } = await import('../etcd/connect.ts')
   const { readCredentials } = await import('../etcd/client/credentials.ts')
   const { systemClock } = await import('../lib/clock.ts')
-  const { addressesOf } = await import('../lib/dns.ts')
+  const { resolveHost } = await import('../lib/dns.ts')
   const credentials = await readCredentials(access, named === undefined ? server?.peer : undefined)
   const etcd = connectEtcd({ endpoints: access.endpoints, ...credentials })
   try {
-    const world = { ...etcd, clock: systemClock, addressesOf, journal: WARNINGS_ONLY }
-    return await work({ world, server, ...credentials })
+    const world = { ...etcd, clock: systemClock, resolveHost, logger: WARNINGS_ONLY }
+    return await work({ deps: world, server, ...credentials })
   } finally {
     etcd.close()
   }
@@ -74,16 +74,16 @@ export async function withWorld<T> (flags: StoreFlags, work: (place: ClusterAcce
  * The cluster as a command shows it. Looks again when a voter seems to be missing: on a busy host the first connections
  * may take too long.
  */
-export async function lookTwice (views: Views): Promise<ClusterView | undefined> {
-  const view = await views.fresh()
+export async function readConfirmedView (views: ViewCache): Promise<ClusterView | undefined> {
+  const view = await views.refresh()
   const isFine = view === undefined || (!view.stale && missingVoters(view).length === 0)
-  return isFine ? view : views.fresh()
+  return isFine ? view : views.refresh()
 }
 
-export async function withCluster<T> (flags: StoreFlags, work: (cluster: Cluster) => Promise<T>): Promise<T> {
-  const { keepView } = await import('../admission/view.ts')
-  return await withWorld(flags, async place => {
-    const views = keepView(place.world)
+export async function withCluster<T> (flags: ClusterFlags, work: (cluster: Cluster) => Promise<T>): Promise<T> {
+  const { startViewCache } = await import('../admission/view.ts')
+  return await withClusterAccess(flags, async place => {
+    const views = startViewCache(place.deps)
     try {
       return await work({ ...place, views, policy: { ...DEFAULT_POLICY, ...place.server?.policy } })
     } finally {

@@ -5,7 +5,7 @@ import type { Command, Option } from 'commander'
 import { UsageError } from '../lib/errors.ts'
 
 /** Sets the options of `command` that are in the file and not set yet. */
-export async function readConfigFile (program: Command, command: Command): Promise<void> {
+export async function applyConfigFile (program: Command, command: Command): Promise<void> {
   const path = command.getOptionValue('config') as string | undefined
   if (path === undefined) return
   // One file serves all commands, so it may hold options that this one lacks.
@@ -13,7 +13,7 @@ export async function readConfigFile (program: Command, command: Command): Promi
   for (const [key, value] of Object.entries(await read(path))) {
     if (!known.has(key)) throw new UsageError(`--config: ${path}: there is no option ${JSON.stringify(key)}`)
     try {
-      fillIn(command, key, value, 'config')
+      setOptionIfUnset(command, key, value, 'config')
     } catch (error) {
       if (error instanceof InvalidArgumentError) throw new UsageError(`--config: ${path}: ${key}: ${error.message}`)
       throw error
@@ -22,7 +22,7 @@ export async function readConfigFile (program: Command, command: Command): Promi
 }
 
 /** Whether an option has more than its default. */
-export function isSet (command: Command, option: Option): boolean {
+export function isOptionSet (command: Command, option: Option): boolean {
   const source = command.getOptionValueSource(option.attributeName())
   return source !== undefined && source !== 'default'
 }
@@ -32,9 +32,9 @@ export function isSet (command: Command, option: Option): boolean {
  * @param source where the value comes from
  * @throws InvalidArgumentError
  */
-export function fillIn (command: Command, name: string, value: unknown, source: string): void {
+export function setOptionIfUnset (command: Command, name: string, value: unknown, source: string): void {
   const option = command.options.find(candidate => candidate.name() === name)
-  if (option === undefined || isSet(command, option)) return
+  if (option === undefined || isOptionSet(command, option)) return
   const parseText = option.parseArg as ((text: string) => unknown) | undefined
   // Parsers take the text of a flag, where a list has commas.
   const parsed = parseText === undefined ? value : parseText([value].flat().join(','))

@@ -20,7 +20,7 @@ export class CommandError extends Error {
  * @param text an error message
  * @returns the end of that message; empty where the disk is not the problem
  */
-export function remedyFor (text: string, dataDir: string, asRoot = isRoot()): string {
+export function fileErrorRemediation (text: string, dataDir: string, asRoot = isRoot()): string {
   if (text.includes('ENOSPC')) return '. Make room on that disk'
   // Node says ENOENT where it cannot create a directory on a read-only file system.
   if (/EROFS|ENOENT.* mkdir /.test(text)) return '. The file system is read-only: choose another place with --data-dir'
@@ -38,7 +38,7 @@ export function remedyFor (text: string, dataDir: string, asRoot = isRoot()): st
 }
 
 /** Errors that a user can resolve show their message; bugs of Lockkeeper show their stack. */
-export function explain (error: unknown): { readonly text: string, readonly exitCode: number } {
+export function describeError (error: unknown): { readonly text: string, readonly exitCode: number } {
   if (error instanceof UsageError) return { text: error.message, exitCode: EXIT.usage }
   if (error instanceof CommandError) return { text: error.message, exitCode: error.exitCode }
   const isBug = error instanceof TypeError || error instanceof ReferenceError || error instanceof RangeError

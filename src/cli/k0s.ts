@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { Command } from 'commander'
 import { K0S_DIR } from '../config/options.ts'
 import { UsageError } from '../lib/errors.ts'
-import { fillIn, isSet } from './config-file.ts'
+import { setOptionIfUnset, isOptionSet } from './config-file.ts'
 
 type Values = Readonly<Record<string, string>>
 
@@ -39,16 +39,16 @@ const HANDED_OUT = ['ca.crt', 'ca.key', 'sa.key', 'sa.pub', 'etcd/ca.crt', 'etcd
  * Sets the options that `--k0s` stands for, except those that are set already.
  * @throws UsageError that names the first missing file and what to do about it
  */
-export async function followK0s (command: Command): Promise<void> {
+export async function applyK0sDefaults (command: Command): Promise<void> {
   const given = command.getOptionValue('k0s') as string | true | undefined
   if (given === undefined) return
   const dir = given === true ? K0S_DIR : given
   command.setOptionValue('k0s', dir === '' ? undefined : dir)
   if (dir === '') return
   for (const group of optionsFor(dir)) {
-    if (command.options.some(option => option.name() in group && isSet(command, option))) continue
+    if (command.options.some(option => option.name() in group && isOptionSet(command, option))) continue
     for (const [name, value] of Object.entries(group)) {
-      fillIn(command, name, value, 'k0s')
+      setOptionIfUnset(command, name, value, 'k0s')
       if (name === 'pki-dir') {
         for (const file of HANDED_OUT) await demand(join(value, file))
       } else if (value.startsWith(dir)) {

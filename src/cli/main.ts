@@ -1,19 +1,19 @@
 #!/usr/bin/env node
 /** The command line. Each command has a module of its own. */
 import { Command, CommanderError } from 'commander'
-import { harmlessLines } from '../lib/sanitize.ts'
+import { sanitizeLines } from '../lib/sanitize.ts'
 import { defaultDataDir } from '../config/options.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { serverFilePath } from '../server/state-file.ts'
 import { VERSION } from '../lib/version.ts'
-import { EXIT, explain, remedyFor } from './errors.ts'
-import { readConfigFile } from './config-file.ts'
+import { EXIT, describeError, fileErrorRemediation } from './errors.ts'
+import { applyConfigFile } from './config-file.ts'
 import { demoCommand } from './commands/demo.ts'
 import { doctorCommand } from './commands/doctor.ts'
 import { healthCommand } from './commands/health.ts'
 import { installCommand, uninstallCommand } from './commands/install.ts'
 import { joinCommand } from './commands/join.ts'
-import { followK0s } from './k0s.ts'
+import { applyK0sDefaults } from './k0s.ts'
 import { leaveCommand } from './commands/leave.ts'
 import { memberCommand } from './commands/member.ts'
 import { pauseCommands } from './commands/pause.ts'
@@ -36,8 +36,8 @@ async function main (): Promise<number> {
     .version(VERSION)
     .configureHelp({ showGlobalOptions: true })
     .hook('preAction', async (_program, command) => {
-      await readConfigFile(program, command)
-      await followK0s(command)
+      await applyConfigFile(program, command)
+      await applyK0sDefaults(command)
       const given = command.opts<{ dataDir?: string }>().dataDir
       dataDir = given ?? dataDir
       if (given !== undefined && !MEMBER_COMMANDS.includes(command.name())) dropPrivilegesFor(serverFilePath(given))
@@ -64,8 +64,8 @@ async function main (): Promise<number> {
   } catch (error) {
     // commander has printed the message already. --help and --version end here too, with 0.
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.done : EXIT.usage
-    const { text, exitCode } = explain(error)
-    process.stderr.write(`lockkeeper: ${harmlessLines(text + remedyFor(text, dataDir))}\n`)
+    const { text, exitCode } = describeError(error)
+    process.stderr.write(`lockkeeper: ${sanitizeLines(text + fileErrorRemediation(text, dataDir))}\n`)
     return exitCode
   }
 }

@@ -1,6 +1,6 @@
 /** How to reach an existing etcd cluster: the checks that take several options together. */
 import { UsageError } from '../lib/errors.ts'
-import type { StoreFlags } from './options.ts'
+import type { ClusterFlags } from './options.ts'
 
 /** Paths of files, PEM but for the password. */
 export interface EtcdAccess {
@@ -16,10 +16,10 @@ export interface EtcdAccess {
  * @returns undefined where no cluster was named
  * @throws UsageError for options that do not go together
  */
-export function etcdAccess (flags: StoreFlags): EtcdAccess | undefined {
+export function parseEtcdAccess (flags: ClusterFlags): EtcdAccess | undefined {
   const { etcdEndpoints: endpoints, etcdCa: ca, etcdUsername: username, etcdPasswordFile: passwordFile } = flags
-  const pair = bothOrNone(['--etcd-cert', flags.etcdCert], ['--etcd-key', flags.etcdKey])
-  bothOrNone(['--etcd-username', username], ['--etcd-password-file', passwordFile])
+  const pair = requireBothOrNeither(['--etcd-cert', flags.etcdCert], ['--etcd-key', flags.etcdKey])
+  requireBothOrNeither(['--etcd-username', username], ['--etcd-password-file', passwordFile])
   if (endpoints === undefined) {
     const given: NamedValue[] = [['--etcd-ca', ca], ['--etcd-cert', pair?.cert], ['--etcd-username', username]]
     const [stray] = given.find(([, value]) => value !== undefined) ?? []
@@ -51,7 +51,7 @@ export interface KeyPair {
  * Two options of which one is of no use without the other, such as a certificate and its key.
  * @throws UsageError that names the missing one
  */
-export function bothOrNone ([certFlag, cert]: NamedValue, [keyFlag, key]: NamedValue): KeyPair | undefined {
+export function requireBothOrNeither ([certFlag, cert]: NamedValue, [keyFlag, key]: NamedValue): KeyPair | undefined {
   if (cert !== undefined && key !== undefined) return { cert, key }
   if (cert !== undefined) throw new UsageError(`${certFlag}: ${keyFlag} is missing`)
   if (key !== undefined) throw new UsageError(`${keyFlag}: ${certFlag} is missing`)

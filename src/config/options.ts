@@ -9,13 +9,13 @@ import { DEFAULT_POLICY } from '../admission/rules/policy.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import { formatDuration } from '../lib/duration.ts'
 import {
-  addressRange, anyText, duration, etcdEndpoint, hostName, httpsUrl, invalid, listenAddress, listOf, oneOf, path,
-  peerUrl, wholeNumber
+  addressRange, anyText, duration, etcdEndpoint, hostName, httpsUrl, rejectValue, listenAddress, listOf, oneOf, path,
+  peerUrl, integer
 } from './parse.ts'
-import type { ListenAddress, Parse } from './parse.ts'
+import type { ListenAddress, OptionParser } from './parse.ts'
 
 /** Where a server's data and its etcd are: what the commands that need a running server's etcd take too. */
-export interface StoreFlags {
+export interface ClusterFlags {
   readonly dataDir: string
   readonly externalUrl?: string
   readonly etcdEndpoints?: readonly string[]
@@ -27,8 +27,8 @@ export interface StoreFlags {
   readonly kubeconfig?: string
 }
 
-/** The options of the policy are read by {@link policyFrom}. */
-export interface ServeFlags extends StoreFlags {
+/** The options of the policy are read by {@link policyFromFlags}. */
+export interface ServeFlags extends ClusterFlags {
   readonly listen: ListenAddress
   /** The options that it stands for are set already (src/cli/k0s.ts). */
   readonly k0s?: string
@@ -76,7 +76,7 @@ export function dataDirOption (env: Environment = process.env): Option {
     defaultDataDir(env))
 }
 
-export function storeOptions (env: Environment = process.env): Option[] {
+export function clusterOptions (env: Environment = process.env): Option[] {
   return [
     dataDirOption(env),
     option('--external-url <url>',
@@ -102,7 +102,7 @@ export function serveOptions (): Option[] {
     k0sDir),
     option('--listen <host:port>', 'address of the HTTPS API; :9443 listens on all addresses', listenAddress,
       '127.0.0.1:9443'),
-    ...storeOptions(),
+    ...clusterOptions(),
     option('--pki-dir <dir>', 'directory with the CA files for joiners, as in k0s: ca.{crt,key}, sa.{key,pub}, ' +
     'etcd/ca.{crt,key}; the layouts of cfssl and cert-manager also work ' +
     '(default: created for an embedded etcd, none for an existing one)', path),
@@ -126,14 +126,14 @@ export function serveOptions (): Option[] {
 }
 
 /** What an operator can change of the policy. */
-type Adjustable = Exclude<keyof Policy, 'maxLine' | 'lineTtlMs'>
+type Adjustable = Exclude<keyof Policy, 'maxQueueLength' | 'queueTtlMs'>
 
 function policyOptions (): Readonly<Record<Adjustable, Option>> {
   const read = duration(1_000, 24 * HOUR_MS)
   const time = (flags: string, help: string, of: Exclude<Adjustable, 'peerCidr'>, parse = read): Option =>
     option(flags, help, parse, formatDuration(DEFAULT_POLICY[of]))
   return {
-    maxMembers: option('--max-members <n>', 'let nobody in once the cluster has this many members', wholeNumber(1, 50),
+    maxMembers: option('--max-members <n>', 'let nobody in once the cluster has this many members', integer(1, 50),
       String(DEFAULT_POLICY.maxMembers)),
     peerCidr: option('--peer-cidr <ranges>', 'let in only joiners whose peer URL leads to these addresses or ranges',
       listOf(addressRange)).default(DEFAULT_POLICY.peerCidr, 'any'),
@@ -144,8 +144,8 @@ function policyOptions (): Readonly<Record<Adjustable, Option>> {
       'replace a silent voter after this time by a joiner with its name and address that cannot prove to be the same ' +
       'node',
       'replaceAfterMs'),
-    slotTtlMs: time('--slot-ttl <duration>',
-      'how soon another server takes over from one that died', 'slotTtlMs', duration(3_000, 5 * 60_000)),
+    lockTtlMs: time('--lock-ttl <duration>',
+      'how soon another server takes over from one that died', 'lockTtlMs', duration(3_000, 5 * 60_000)),
     stallTimeoutMs: time('--stall-timeout <duration>',
       'remove a learner that answers but makes no progress for this long', 'stallTimeoutMs'),
     catchUpTimeoutMs: time('--catch-up-timeout <duration>',
@@ -153,7 +153,7 @@ function policyOptions (): Readonly<Record<Adjustable, Option>> {
   }
 }
 
-export function policyFrom (flags: ServeFlags): Policy {
+export function policyFromFlags (flags: ServeFlags): Policy {
   const values = new Map<string, unknown>(Object.entries(flags))
   const chosen = Object.entries(policyOptions()).map(([field, option]) => [field, values.get(option.attributeName())])
   return { ...DEFAULT_POLICY, ...Object.fromEntries(chosen) as Pick<Policy, Adjustable> }
@@ -190,11 +190,11 @@ export function joinOptions (): Option[] {
 }
 
 export function leaveOptions (): Option[] {
-  return [...memberOptions(), timeoutOption('1m')]
+  return [...memberOptions(), removalTimeoutOption('1m')]
 }
 
 /** For removing a member. */
-export function timeoutOption (fallback: string): Option {
+export function removalTimeoutOption (fallback: string): Option {
   return option('--timeout <duration>', 'how long to retry while the others cannot spare the member',
     duration(1_000, HOUR_MS), fallback)
 }
@@ -212,10 +212,10 @@ export function membersDir (env: Environment): string {
 }
 
 /** @param fallback as one would write it */
-function option<T> (flags: string, help: string, parse: Parse<T>, fallback?: string): Option {
+function option<T> (flags: string, help: string, parse: OptionParser<T>, fallback?: string): Option {
   const made = new Option(flags, help)
   made.env(`LOCKKEEPER_${made.name().replaceAll('-', '_').toUpperCase()}`).argParser((text, before: unknown) => {
-    if (text.trim() === '') return invalid('It must not be empty.')
+    if (text.trim() === '') return rejectValue('It must not be empty.')
     const value = parse(text)
     // A list may be given piece by piece.
     return Array.isArray(value) && Array.isArray(before) ? [...before as unknown[], ...value as unknown[]] : value
@@ -229,7 +229,7 @@ function grouped (heading: string, options: readonly Option[]): Option[] {
 }
 
 /** In a variable, or in the file, one may write `true` or `false`. Not undefined: commander makes that true. */
-const k0sDir: Parse<string> = text => {
+const k0sDir: OptionParser<string> = text => {
   if (/^(false|no|off|0)$/i.test(text)) return ''
   return path(/^(true|yes|on|1)$/i.test(text) ? K0S_DIR : text)
 }

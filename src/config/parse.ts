@@ -2,11 +2,11 @@
 import { isIP } from 'node:net'
 import { resolve } from 'node:path'
 import { InvalidArgumentError } from 'commander'
-import { canonicalPeerUrl } from '../admission/rules/peer-url.ts'
+import { parsePeerUrl } from '../admission/rules/peer-url.ts'
 import { formatDuration, parseDuration } from '../lib/duration.ts'
 
 /** @throws InvalidArgumentError with a sentence that says what is expected */
-export type Parse<T> = (text: string) => T
+export type OptionParser<T> = (text: string) => T
 
 /** A host to listen on, undefined for all addresses, and a port. */
 export interface ListenAddress {
@@ -14,78 +14,78 @@ export interface ListenAddress {
   readonly port: number
 }
 
-export function invalid (why: string): never {
+export function rejectValue (why: string): never {
   throw new InvalidArgumentError(why)
 }
 
-export const anyText: Parse<string> = text => text
+export const anyText: OptionParser<string> = text => text
 
 /** Absolute: a server tells other commands, which run elsewhere, where its files are. */
-export const path: Parse<string> = text => resolve(text)
+export const path: OptionParser<string> = text => resolve(text)
 
-export function listOf<T> (parse: Parse<T>): Parse<readonly T[]> {
+export function listOf<T> (parse: OptionParser<T>): OptionParser<readonly T[]> {
   return text => {
     const parts = text.split(',').map(part => part.trim()).filter(part => part !== '')
-    return parts.length === 0 ? invalid('It must not be empty.') : parts.map(parse)
+    return parts.length === 0 ? rejectValue('It must not be empty.') : parts.map(parse)
   }
 }
 
 /** Both ends allowed. Milliseconds. */
-export function duration (leastMs: number, mostMs: number): Parse<number> {
+export function duration (leastMs: number, mostMs: number): OptionParser<number> {
   return text => {
     const parsed = parseDuration(text)
-    if (!parsed.ok) return invalid(`${parsed.why}.`)
+    if (!parsed.ok) return rejectValue(`${parsed.message}.`)
     if (parsed.ms >= leastMs && parsed.ms <= mostMs) return parsed.ms
-    return invalid(`It must be from ${formatDuration(leastMs)} to ${formatDuration(mostMs)}.`)
+    return rejectValue(`It must be from ${formatDuration(leastMs)} to ${formatDuration(mostMs)}.`)
   }
 }
 
-export function wholeNumber (least: number, most: number): Parse<number> {
+export function integer (least: number, most: number): OptionParser<number> {
   return text => {
     const value = /^\d{1,9}$/.test(text) ? Number(text) : NaN
-    return value >= least && value <= most ? value : invalid(`It must be a whole number from ${least} to ${most}.`)
+    return value >= least && value <= most ? value : rejectValue(`It must be a whole number from ${least} to ${most}.`)
   }
 }
 
-export function oneOf (...choices: readonly string[]): Parse<string> {
-  return text => choices.includes(text) ? text : invalid(`It must be one of ${choices.join(', ')}.`)
+export function oneOf (...choices: readonly string[]): OptionParser<string> {
+  return text => choices.includes(text) ? text : rejectValue(`It must be one of ${choices.join(', ')}.`)
 }
 
-export const listenAddress: Parse<ListenAddress> = text => {
+export const listenAddress: OptionParser<ListenAddress> = text => {
   const [, bracketed, bare, port] = /^(?:\[([^\]]*)\]|([^:[\]]*)):(\d{1,5})$/.exec(text) ?? []
   if (port === undefined || Number(port) > 65_535) {
-    return invalid('Write host:port, [IPv6]:port, or :port for all addresses.')
+    return rejectValue('Write host:port, [IPv6]:port, or :port for all addresses.')
   }
-  if (bracketed !== undefined && isIP(bracketed) !== 6) return invalid(`${bracketed} is not an IPv6 address.`)
+  if (bracketed !== undefined && isIP(bracketed) !== 6) return rejectValue(`${bracketed} is not an IPv6 address.`)
   const host = bracketed ?? bare ?? ''
   const isAny = host === '' || host === '0.0.0.0' || host === '::'
   return { host: isAny ? undefined : host, port: Number(port) }
 }
 
-export const httpsUrl: Parse<string> = text => {
+export const httpsUrl: OptionParser<string> = text => {
   const url = URL.canParse(text) ? new URL(text) : undefined
   const isSound = url?.protocol === 'https:' && url.username === '' && url.search === '' && url.hash === ''
-  return isSound ? text.replace(/(?<!\/)\/+$/, '') : invalid('It must be an https URL such as https://join.example:9443.')
+  return isSound ? text.replace(/(?<!\/)\/+$/, '') : rejectValue('It must be an https URL such as https://join.example:9443.')
 }
 
-export const peerUrl: Parse<string> = text => {
-  const canonical = canonicalPeerUrl(text)
-  return canonical.ok ? text : invalid(`${canonical.why}.`)
+export const peerUrl: OptionParser<string> = text => {
+  const canonical = parsePeerUrl(text)
+  return canonical.ok ? text : rejectValue(`${canonical.message}.`)
 }
 
-export const etcdEndpoint: Parse<string> = text => {
+export const etcdEndpoint: OptionParser<string> = text => {
   const isSound = /^https?:\/\/[^/?#@]+:\d+\/?$/.test(text) && URL.canParse(text)
-  return isSound ? text.replace(/\/$/, '') : invalid(`${text} is not an etcd client URL (https://192.0.2.1:2379).`)
+  return isSound ? text.replace(/\/$/, '') : rejectValue(`${text} is not an etcd client URL (https://192.0.2.1:2379).`)
 }
 
-export const hostName: Parse<string> = text => {
+export const hostName: OptionParser<string> = text => {
   const isName = /^(\*\.)?[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/i.test(text)
-  return isName || isIP(text) !== 0 ? text : invalid(`${text} is neither a host name nor an IP address.`)
+  return isName || isIP(text) !== 0 ? text : rejectValue(`${text} is neither a host name nor an IP address.`)
 }
 
-export const addressRange: Parse<string> = text => {
+export const addressRange: OptionParser<string> = text => {
   const [address = '', bits = '0', ...more] = text.split('/')
   const mostBits = isIP(address) === 4 ? 32 : 128
   const isSound = isIP(address) !== 0 && more.length === 0 && /^\d{1,3}$/.test(bits) && Number(bits) <= mostBits
-  return isSound ? text : invalid(`${text} is neither an IP address nor a range such as 10.0.0.0/8.`)
+  return isSound ? text : rejectValue(`${text} is neither an IP address nor a range such as 10.0.0.0/8.`)
 }

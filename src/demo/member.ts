@@ -1,10 +1,10 @@
 /** An etcd member on loopback, without TLS. */
 import { join } from 'node:path'
-import { memberFlags } from '../etcd/process/flags.ts'
-import { membersAt } from '../etcd/probe/peer-port.ts'
-import type { PeerPorts } from '../etcd/probe/peer-port.ts'
-import type { EtcdEnd } from '../etcd/process/spawn.ts'
-import { freePort } from '../lib/free-port.ts'
+import { buildMemberArgs } from '../etcd/process/flags.ts'
+import { fetchPeerMembers } from '../etcd/probe/peer-port.ts'
+import type { EtcdHttpClient } from '../etcd/probe/peer-port.ts'
+import type { EtcdExit } from '../etcd/process/spawn.ts'
+import { findFreePort } from '../lib/free-port.ts'
 import type { Stage } from './sandbox.ts'
 
 export interface DemoMember {
@@ -16,8 +16,8 @@ export interface DemoMember {
 export async function newMember (name: string): Promise<DemoMember> {
   return {
     name,
-    peerUrl: `http://127.0.0.1:${await freePort()}`,
-    clientUrl: `http://127.0.0.1:${await freePort()}`
+    peerUrl: `http://127.0.0.1:${await findFreePort()}`,
+    clientUrl: `http://127.0.0.1:${await findFreePort()}`
   }
 }
 
@@ -29,17 +29,17 @@ export async function runMember (
   { folder, etcd, run }: Stage,
   member: DemoMember,
   initialCluster?: readonly string[]
-): Promise<EtcdEnd> {
+): Promise<EtcdExit> {
   return run(member.name, [
     etcd,
-    ...memberFlags({ ...member, dataDir: join(folder, member.name), tls: undefined }),
+    ...buildMemberArgs({ ...member, dataDir: join(folder, member.name), tls: undefined }),
     `--initial-cluster=${(initialCluster ?? [`${member.name}=${member.peerUrl}`]).join(',')}`,
     `--initial-cluster-state=${initialCluster === undefined ? 'new' : 'existing'}`
   ], 'SIGKILL')
 }
 
 /** Just the error if etcd logs JSON, which is the default from 3.5 on; else the whole last line. */
-export function whyEnded ({ lastLines }: EtcdEnd): string {
+export function whyEnded ({ lastLines }: EtcdExit): string {
   const last = lastLines.at(-1) ?? ''
   return /"error":"(?:[^"]*: )?([^"]+)"/.exec(last)?.[1] ?? last
 }
@@ -55,8 +55,8 @@ export interface Sight {
 const LOOK_TIMEOUT_MS = 500
 
 /** @returns undefined while the member is in no cluster */
-export async function look (peerPorts: PeerPorts, { peerUrl }: DemoMember): Promise<Sight | undefined> {
-  const seen = await membersAt(peerPorts, peerUrl, LOOK_TIMEOUT_MS)
+export async function look (peerPorts: EtcdHttpClient, { peerUrl }: DemoMember): Promise<Sight | undefined> {
+  const seen = await fetchPeerMembers(peerPorts, peerUrl, LOOK_TIMEOUT_MS)
   if (seen === undefined) return undefined
   const voters = seen.members.filter(({ isLearner }) => isLearner !== true)
   // A member that lags behind the cluster's log takes itself for a voter. Its client URLs come with that log.

@@ -3,7 +3,7 @@ import { createEndpoint } from '../etcd/client/endpoint.ts'
 
 export interface Availability {
   /** Reads and writes. */
-  readonly tries: number
+  readonly requests: number
   readonly failures: number
   /** The longest time without a success. */
   readonly longestOutageMs: number
@@ -58,6 +58,6 @@ export function startProbe (
     clearInterval(timer)
     noteSilence()
     await Promise.all(tries)
-    return { tries: tries.length, failures, longestOutageMs }
+    return { requests: tries.length, failures, longestOutageMs }
   }
 }

@@ -1,15 +1,15 @@
 /** Both halves of the demo side by side. */
-import type { JoinerOutcome, HalfOutcome } from './scenario.ts'
-import { table } from './table.ts'
+import type { JoinerOutcome, ScenarioResult } from './scenario.ts'
+import { formatWrappedTable } from './table.ts'
 
-export function report (without: HalfOutcome, withLockkeeper: HalfOutcome): string {
-  const both = (label: string, tell: (outcome: HalfOutcome) => string): string[] =>
+export function formatComparison (without: ScenarioResult, withLockkeeper: ScenarioResult): string {
+  const both = (label: string, tell: (outcome: ScenarioResult) => string): string[] =>
     [label, tell(without), tell(withLockkeeper)]
-  return table([
+  return formatWrappedTable([
     ['', 'WITHOUT LOCKKEEPER', 'WITH LOCKKEEPER'],
     both('clusters at the end', ({ clusters }) => String(clusters)),
     both('voters in the first one', ({ voters }) => String(voters)),
-    both('reads and writes failed', ({ failures, tries }) => `${failures} of ${tries}`),
+    both('reads and writes failed', ({ failures, requests: tries }) => `${failures} of ${tries}`),
     both('longest outage', ({ longestOutageMs }) => seconds(longestOutageMs)),
     ...without.joiners.map(({ name }, at) => both(name, outcome => wordsFor(outcome.joiners[at], outcome.clusterId)))
   ])
@@ -21,7 +21,7 @@ export function seconds (ms: number): string {
 
 function wordsFor (joiner: JoinerOutcome | undefined, firstCluster: string): string {
   if (joiner === undefined) return ''
-  const { clusterId, voterAfterMs, said } = joiner
+  const { clusterId, voterAfterMs, lastMessage: said } = joiner
   if (voterAfterMs === null) return said ?? 'no voter yet'
   if (clusterId === firstCluster) return `voter after ${seconds(voterAfterMs)}`
   return `${said ?? 'said nothing'}; began a cluster of its own`

@@ -4,7 +4,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { spawnEtcd } from '../etcd/process/spawn.ts'
-import type { EtcdEnd, EtcdProcess } from '../etcd/process/spawn.ts'
+import type { EtcdExit, EtcdProcess } from '../etcd/process/spawn.ts'
 
 export interface Stage {
   readonly folder: string
@@ -20,7 +20,7 @@ export interface Stage {
     name: string,
     command: readonly [string, ...string[]],
     endBy: 'SIGTERM' | 'SIGKILL'
-  ) => Promise<EtcdEnd>
+  ) => Promise<EtcdExit>
   /** For work that goes on until the stage closes. If it fails before, the whole half fails. */
   readonly keepUp: (work: Promise<unknown>) => void
 }
@@ -39,7 +39,7 @@ export async function onStage<T> (etcd: string, stopped: AbortSignal, play: (sta
     const starting = spawnEtcd({ binary, args, pidFile: join(folder, `${name}.pid`), onLine: () => undefined })
     running.set(starting, endBy)
     try {
-      const end = await (await starting).ended
+      const end = await (await starting).exited
       signal.throwIfAborted()
       return end
     } finally {
@@ -61,7 +61,7 @@ export async function onStage<T> (etcd: string, stopped: AbortSignal, play: (sta
     await Promise.allSettled([...running].map(async ([starting, endBy]) => {
       const child = await starting
       child.signal(endBy)
-      await child.ended
+      await child.exited
     }))
     await rm(folder, { recursive: true, force: true })
   }

@@ -1,7 +1,7 @@
 /** What both halves of the demo share: a one-member cluster in use, joiners that all come at once, and the results. */
 import { setTimeout as pause } from 'node:timers/promises'
-import { connectPeerPorts } from '../etcd/probe/peer-port.ts'
-import type { PeerPorts } from '../etcd/probe/peer-port.ts'
+import { createEtcdHttpClient } from '../etcd/probe/peer-port.ts'
+import type { EtcdHttpClient } from '../etcd/probe/peer-port.ts'
 import { look, newMember, runMember, whyEnded } from './member.ts'
 import type { DemoMember, Sight } from './member.ts'
 import { startProbe } from './probe.ts'
@@ -28,7 +28,7 @@ export interface HalfOptions {
   readonly tell: (afterMs: number, words: string) => void
 }
 
-export interface HalfOutcome extends Availability {
+export interface ScenarioResult extends Availability {
   /** The ID of the first cluster. */
   readonly clusterId: string
   readonly voters: number
@@ -43,14 +43,14 @@ export interface JoinerOutcome {
   readonly clusterId: string | null
   readonly voterAfterMs: number | null
   /** The last thing that it reported. */
-  readonly said: string | null
+  readonly lastMessage: string | null
 }
 
 const LOOK_EVERY_MS = 100
 
-export async function playHalf ({ openJoinApi, patienceMs }: Half, options: HalfOptions): Promise<HalfOutcome> {
+export async function playHalf ({ openJoinApi, patienceMs }: Half, options: HalfOptions): Promise<ScenarioResult> {
   const { etcd, joiners: count, stopped, tell } = options
-  const peerPorts = connectPeerPorts({})
+  const peerPorts = createEtcdHttpClient({})
   try {
     return await onStage(etcd, stopped, async stage => {
       const { signal, keepUp } = stage
@@ -76,11 +76,11 @@ export async function playHalf ({ openJoinApi, patienceMs }: Half, options: Half
           said = words
         }))
         const voter = await untilVoter(peerPorts, joiner, beganMs + patienceMs, signal)
-        if (voter === undefined) return { name: joiner.name, clusterId: null, voterAfterMs: null, said }
+        if (voter === undefined) return { name: joiner.name, clusterId: null, voterAfterMs: null, lastMessage: said }
         const voterAfterMs = sinceMs()
         const isIn = voter.clusterId === clusterId
         report(`${joiner.name} ${isIn ? `runs as a voter, one of ${voter.voters}` : 'has begun a cluster of its own'}`)
-        return { name: joiner.name, clusterId: voter.clusterId, voterAfterMs, said }
+        return { name: joiner.name, clusterId: voter.clusterId, voterAfterMs, lastMessage: said }
       }))
       return {
         clusterId,
@@ -97,7 +97,7 @@ export async function playHalf ({ openJoinApi, patienceMs }: Half, options: Half
 
 /** @returns undefined when the member has not become a voter of any cluster in time */
 async function untilVoter (
-  peerPorts: PeerPorts,
+  peerPorts: EtcdHttpClient,
   member: DemoMember,
   deadlineMs: number,
   signal: AbortSignal

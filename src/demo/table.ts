@@ -3,7 +3,7 @@ const WIDTH = 80
 const GAP = 2
 
 /** The first column is as wide as its longest text. The others share the rest, and wrap. */
-export function table (rows: ReadonlyArray<readonly string[]>): string {
+export function formatWrappedTable (rows: ReadonlyArray<readonly string[]>): string {
   const first = Math.max(...rows.map(([label = '']) => label.length))
   const others = Math.max(...rows.map(row => row.length)) - 1
   const rest = Math.floor((WIDTH - first) / others) - GAP

@@ -1,9 +1,9 @@
 /** The half with Lockkeeper: runs the same commands as a user would. */
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import type { EtcdEnd } from '../etcd/process/spawn.ts'
-import { freePort } from '../lib/free-port.ts'
-import { PROGRAM } from '../lib/program.ts'
+import type { EtcdExit } from '../etcd/process/spawn.ts'
+import { findFreePort } from '../lib/free-port.ts'
+import { SELF_COMMAND } from '../lib/program.ts'
 import { readServerFile } from '../server/state-file.ts'
 import type { Half } from './scenario.ts'
 
@@ -12,14 +12,14 @@ const LOOK_EVERY_MS = 50
 export const withLockkeeper: Half = {
   patienceMs: 60_000,
   async openJoinApi ({ folder, signal, run, keepUp }, first) {
-    const lockkeeper = async (name: string, ...args: readonly string[]): Promise<EtcdEnd> =>
-      run(name, [...PROGRAM, ...args], 'SIGTERM')
+    const lockkeeper = async (name: string, ...args: readonly string[]): Promise<EtcdExit> =>
+      run(name, [...SELF_COMMAND, ...args], 'SIGTERM')
 
     const dataDir = join(folder, 'server')
     const serving = lockkeeper(
       'serve',
       'serve',
-      `--listen=127.0.0.1:${await freePort()}`,
+      `--listen=127.0.0.1:${await findFreePort()}`,
       `--data-dir=${dataDir}`,
       `--etcd-endpoints=${first.clientUrl}`
     )
@@ -44,6 +44,6 @@ export const withLockkeeper: Half = {
   }
 }
 
-function hasEnded (command: string): (end: EtcdEnd) => never {
+function hasEnded (command: string): (end: EtcdExit) => never {
   return ({ lastLines }) => { throw new Error(`lockkeeper ${command} has ended: ${lastLines.at(-1) ?? ''}`) }
 }

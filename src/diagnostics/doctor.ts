@@ -1,46 +1,46 @@
 /** The checks of `lockkeeper doctor`, as pure functions. */
-import { advice, advise, wrong } from './findings.ts'
-import type { Advice } from './findings.ts'
-import { describe, voters } from '../admission/rules/quorum.ts'
+import { warningFinding, collectFindings, errorFinding } from './findings.ts'
+import type { Finding } from './findings.ts'
+import { formatMember, voters } from '../admission/rules/quorum.ts'
 import { hexId } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { Policy } from '../admission/rules/policy.ts'
-import { compareVersions, needsEveryVoter, OLDEST_ETCD, parseVersion } from '../etcd/version.ts'
-import { sizeInWords } from '../lib/size.ts'
+import { compareVersions, requiresAllVoters, MIN_ETCD_VERSION, parseVersion } from '../etcd/version.ts'
+import { formatSize } from '../lib/size.ts'
 
 /** What a member says about itself; absent where it could not be asked. */
 export interface MemberFacts {
   readonly name: string
   /** How far its clock is ahead of this host's. Milliseconds. */
-  readonly aheadMs?: number | undefined
-  readonly dbSize?: number | undefined
+  readonly clockSkewMs?: number | undefined
+  readonly dbSizeBytes?: number | undefined
   /** `--quota-backend-bytes` */
-  readonly quota?: number | undefined
+  readonly quotaBytes?: number | undefined
   /**
    * Listed as a voter, but a learner by its own metric `etcd_server_is_learner`, which follows Raft.
    * The fault cannot be seen after a snapshot: the metric is 0 in any case then (3.4.23, 3.5.16).
    */
-  readonly hasNoVote?: boolean
+  readonly hasRoleMismatch?: boolean
 }
 
-export interface Certificate {
+export interface CertificateValidity {
   readonly name: string
-  readonly startsAtMs: number
-  readonly expiresAtMs: number
+  readonly notBeforeMs: number
+  readonly notAfterMs: number
 }
 
 /** Bugs of etcd that concern membership. The version `to` has the fix. */
-const FAULTS: ReadonlyArray<readonly [from: string, to: string, level: Advice['level'], what: string]> = [
-  ['3.4.0', '3.4.4', 'wrong', 'never lets the second member of a cluster vote (etcd #11633)'],
-  ['3.4.0', '3.4.24', 'advice', 'promotes a learner that has not caught up'],
-  ['3.5.0', '3.5.7', 'advice', 'promotes a learner that has not caught up'],
+const FAULTS: ReadonlyArray<readonly [from: string, to: string, level: Finding['severity'], what: string]> = [
+  ['3.4.0', '3.4.4', 'error', 'never lets the second member of a cluster vote (etcd #11633)'],
+  ['3.4.0', '3.4.24', 'warning', 'promotes a learner that has not caught up'],
+  ['3.5.0', '3.5.7', 'warning', 'promotes a learner that has not caught up'],
   [
-    '3.5.1', '3.5.26', 'advice',
+    '3.5.1', '3.5.26', 'warning',
     'may not save promotions and removals (etcd #19557, #20793, #20995), ' +
     'which causes trouble after an upgrade to 3.6'
   ],
   [
-    '3.6.0', '3.6.4', 'wrong',
+    '3.6.0', '3.6.4', 'error',
     'may refuse to start with "too many learner members" after an upgrade from 3.5 (etcd #20387)'
   ]
 ]
@@ -56,17 +56,17 @@ const SOON_MS = 30 * 24 * 3_600_000
 const LATE_IN_LIFE = 0.25
 const MOST_VOTERS = 7
 
-export function examineView (view: ClusterView, policy: Policy): Advice[] {
-  const found = advise(view, policy)
+export function diagnoseCluster (view: ClusterView, policy: Policy): Finding[] {
+  const found = collectFindings(view, policy)
   const number = voters(view).length
   if (number === 1) {
-    found.push(advice('There is one voter: if it fails, the cluster is down.', 'Let two more join; then one may fail.'))
+    found.push(warningFinding('There is one voter: if it fails, the cluster is down.', 'Let two more join; then one may fail.'))
   }
   if (number % 2 === 0) {
-    found.push(advice(`${number} voters tolerate no more failures than ${number - 1}.`, 'Let one more join.'))
+    found.push(warningFinding(`${number} voters tolerate no more failures than ${number - 1}.`, 'Let one more join.'))
   }
   if (number > MOST_VOTERS) {
-    found.push(advice(
+    found.push(warningFinding(
       `${number} voters make every write slow.`,
       `etcd's documentation advises against more than ${MOST_VOTERS}: remove some.`
     ))
@@ -75,21 +75,21 @@ export function examineView (view: ClusterView, policy: Policy): Advice[] {
   const versions = [...new Set(view.members.flatMap(({ version }) => version ?? []))]
   const minorVersions = new Set(versions.map(version => version.split('.').slice(0, 2).join('.')))
   if (minorVersions.size > 1) {
-    found.push(advice(
+    found.push(warningFinding(
       `The members run different versions of etcd: ${versions.join(', ')}.`,
       'Finish the upgrade.'
     ))
   }
-  return [...found, ...versions.flatMap(version => examineVersion(version, number))]
+  return [...found, ...versions.flatMap(version => diagnoseVersion(version, number))]
 }
 
-function examineNames ({ members }: ClusterView): Advice[] {
+function examineNames ({ members }: ClusterView): Finding[] {
   // A member has no name until it starts.
   const names = new Set(members.map(({ name }) => name).filter(name => name !== ''))
   return [...names].flatMap(name => {
     const ids = members.filter(member => member.name === name).map(({ id }) => hexId(id))
     if (ids.length === 1) return []
-    return advice(
+    return warningFinding(
       `${ids.length} members are called ${name} (${ids.join(', ')}): etcd's \`--initial-cluster\` mixes them up.`,
       'Restart all but one with another `--name`. ' +
       'If `lockkeeper join` runs the member, let it leave (`lockkeeper leave`) and join under another name.'
@@ -97,18 +97,18 @@ function examineNames ({ members }: ClusterView): Advice[] {
   })
 }
 
-export function examineVersion (text: string, voters: number): Advice[] {
+export function diagnoseVersion (text: string, voters: number): Finding[] {
   const version = parseVersion(text)
   if (version === undefined) return []
-  const isBefore = (other: string): boolean => compareVersions(version, parseVersion(other) ?? OLDEST_ETCD) < 0
-  if (compareVersions(version, OLDEST_ETCD) < 0) {
-    return [wrong(`etcd ${text} has no learners.`, 'Upgrade it to 3.5 or later.')]
+  const isBefore = (other: string): boolean => compareVersions(version, parseVersion(other) ?? MIN_ETCD_VERSION) < 0
+  if (compareVersions(version, MIN_ETCD_VERSION) < 0) {
+    return [errorFinding(`etcd ${text} has no learners.`, 'Upgrade it to 3.5 or later.')]
   }
-  const found: Advice[] = FAULTS.filter(([from, to]) => !isBefore(from) && isBefore(to))
-    .map(([, to, level, what]) => ({ level, what: `etcd ${text} ${what}.`, todo: `Upgrade it to ${to} or later.` }))
-  if (voters > 1 && needsEveryVoter(text)) {
+  const found: Finding[] = FAULTS.filter(([from, to]) => !isBefore(from) && isBefore(to))
+    .map(([, to, level, what]) => ({ severity: level, message: `etcd ${text} ${what}.`, remediation: `Upgrade it to ${to} or later.` }))
+  if (voters > 1 && requiresAllVoters(text)) {
     const fixedIn = isBefore('3.6.0') ? '3.5.30' : '3.6.11'
-    found.push(advice(
+    found.push(warningFinding(
       `etcd ${text} lets nobody join while any voter is down.`,
       `${fixedIn} and later allow it, if enough other voters run.`
     ))
@@ -116,12 +116,12 @@ export function examineVersion (text: string, voters: number): Advice[] {
   return found
 }
 
-export function examineMembers (members: readonly MemberFacts[]): Advice[] {
-  return members.flatMap(({ name, aheadMs = 0, dbSize = 0, quota, hasNoVote = false }) => {
-    const found: Advice[] = []
+export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
+  return members.flatMap(({ name, clockSkewMs: aheadMs = 0, dbSizeBytes: dbSize = 0, quotaBytes: quota, hasRoleMismatch: hasNoVote = false }) => {
+    const found: Finding[] = []
     if (hasNoVote) {
       // Such a member can still be removed, but not promoted (seen on 3.5.30).
-      found.push(wrong(
+      found.push(errorFinding(
         `${name} is listed as a voter, but is a learner and has no vote. ` +
         'Before etcd 3.5.31 and 3.6.12, `etcdctl member update` does this to learners (etcd #21694).',
         'Run `lockkeeper member remove` with its ID, then let it join again.'
@@ -130,14 +130,14 @@ export function examineMembers (members: readonly MemberFacts[]): Advice[] {
     const skewMs = Math.abs(aheadMs)
     if (skewMs > MAX_SKEW_MS) {
       const direction = aheadMs > 0 ? 'ahead of' : 'behind'
-      found.push(wrong(
+      found.push(errorFinding(
         `The clock of ${name} is ${(skewMs / 1_000).toFixed(0)} s ${direction} this host's.`,
         'Let both follow a time server: certificates and tokens depend on the clock.'
       ))
     }
     if (quota !== undefined && dbSize >= quota * FULL) {
-      found.push(wrong(
-        `The database of ${name} uses ${sizeInWords(dbSize)} of its quota of ${sizeInWords(quota)}.`,
+      found.push(errorFinding(
+        `The database of ${name} uses ${formatSize(dbSize)} of its quota of ${formatSize(quota)}.`,
         'Compact and defragment it, or raise etcd\'s `--quota-backend-bytes`: ' +
         'when it is full, the cluster takes no writes.'
       ))
@@ -146,12 +146,12 @@ export function examineMembers (members: readonly MemberFacts[]): Advice[] {
   })
 }
 
-export function examineCertificates (certificates: readonly Certificate[], nowMs: number): Advice[] {
-  return certificates.flatMap(({ name, startsAtMs, expiresAtMs }) => {
+export function diagnoseCertificates (certificates: readonly CertificateValidity[], nowMs: number): Finding[] {
+  return certificates.flatMap(({ name, notBeforeMs: startsAtMs, notAfterMs: expiresAtMs }) => {
     const leftMs = expiresAtMs - nowMs
     if (leftMs >= Math.min(SOON_MS, (expiresAtMs - startsAtMs) * LATE_IN_LIFE)) return []
     const date = new Date(expiresAtMs).toISOString().slice(0, 10)
-    return wrong(
+    return errorFinding(
       `${name} ${leftMs < 0 ? 'has expired' : 'expires'} on ${date}.`,
       'Renew it where it was issued. Running processes pick up the new one by themselves.'
     )
@@ -162,17 +162,17 @@ export function examineCertificates (certificates: readonly Certificate[], nowMs
 const FALSE = /^(0|f|F|false|FALSE|False)$/
 
 /** @param flags of an etcd on this host, by its command line and environment */
-export function examineFlags (etcd: string, flags: ReadonlyMap<string, string>): Advice[] {
-  const found: Advice[] = []
+export function diagnoseFlags (etcd: string, flags: ReadonlyMap<string, string>): Finding[] {
+  const found: Finding[] = []
   if (FALSE.test(flags.get('strict-reconfig-check') ?? '')) {
-    found.push(wrong(
+    found.push(errorFinding(
       `${etcd} runs with --strict-reconfig-check=false: it accepts membership changes that cost the quorum.`,
       'Start it without that flag.'
     ))
   }
   const maxLearners = flags.get('max-learners') ?? flags.get('experimental-max-learners') ?? 1
   if (Number(maxLearners) > 1) {
-    found.push(advice(
+    found.push(warningFinding(
       `${etcd} accepts several learners at once (--max-learners).`,
       'Set it to 1: this is the last protection against two joins at the same time.'
     ))
@@ -186,12 +186,12 @@ export function examineFlags (etcd: string, flags: ReadonlyMap<string, string>):
  * those that were upgraded before it.
  * @param learners hexadecimal IDs, from the database of an etcd on this host
  */
-export function examineDatabase (etcd: string, learners: readonly string[], view: ClusterView): Advice[] {
+export function diagnoseDatabase (etcd: string, learners: readonly string[], view: ClusterView): Finding[] {
   const promoted = voters(view).filter(({ id }) => learners.includes(hexId(id)))
   // With a single one, 3.6 starts and corrects it.
   if (promoted.length < 2) return []
-  return [wrong(
-    `The database of ${etcd} lists ${promoted.map(describe).join(' and ')} as learners, though they are voters: ` +
+  return [errorFinding(
+    `The database of ${etcd} lists ${promoted.map(formatMember).join(' and ')} as learners, though they are voters: ` +
     'after an upgrade to 3.6, it would not start.',
     'Before you upgrade to 3.6, upgrade all members to 3.5.26 or later, restart each of them once more, ' +
     'and run this command again on every host.'
@@ -202,18 +202,18 @@ export function examineDatabase (etcd: string, learners: readonly string[], view
  * Go programs use the proxy of their environment for every host that NO_PROXY does not name.
  * @param environment of an etcd on this host
  */
-export function examineProxy (etcd: string, environment: ReadonlyMap<string, string>): Advice[] {
+export function diagnoseProxy (etcd: string, environment: ReadonlyMap<string, string>): Finding[] {
   const names = ['HTTPS_PROXY', 'https_proxy', 'HTTP_PROXY', 'http_proxy']
   const proxy = names.find(name => (environment.get(name) ?? '') !== '')
   const exceptions = environment.get('NO_PROXY') ?? environment.get('no_proxy') ?? ''
   if (proxy === undefined || exceptions.split(',').some(host => host.trim() === '*')) return []
   if (exceptions === '') {
-    return [wrong(
+    return [errorFinding(
       `${etcd} was started with ${proxy}, so its traffic to the other members goes through that proxy.`,
       'Restart it without that variable, or with NO_PROXY=*.'
     )]
   }
-  return [advice(
+  return [warningFinding(
     `${etcd} was started with ${proxy}, so its traffic to members not in NO_PROXY goes through that proxy.`,
     'Restart it with NO_PROXY=*.'
   )]

@@ -1,9 +1,9 @@
 /** Finds the etcd processes that `doctor` can trust. Any user can start a process named `etcd`, with any flags. */
 import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
-import { readFlags } from '../etcd/process/flags.ts'
+import { parseFlags } from '../etcd/process/flags.ts'
 import { withIdentity } from '../lib/privileges.ts'
-import type { Identity } from '../lib/privileges.ts'
+import type { UserIdentity } from '../lib/privileges.ts'
 
 /** The accounts that run etcd under our units, and under k0s and distribution packages. */
 const ETCD_ACCOUNTS = ['lockkeeper', 'etcd']
@@ -63,7 +63,7 @@ export async function inspectEtcdProcesses (
 }
 
 /** Parses the real IDs from proc_pid_status(5). */
-function parseIdentity (status: string): Identity {
+function parseIdentity (status: string): UserIdentity {
   const numbers = (field: string): number[] =>
     status.split('\n').find(line => line.startsWith(`${field}:`))?.match(/\d+/g)?.map(Number) ?? []
   return { uid: numbers('Uid')[0] ?? NaN, gid: numbers('Gid')[0] ?? NaN, groups: numbers('Groups') }
@@ -77,7 +77,7 @@ async function readProcess (pid: string, directory: string): Promise<LocalEtcd |
     const nameEnd = line.indexOf('=')
     return [line.slice(0, nameEnd), line.slice(nameEnd + 1)]
   }))
-  const flags = readFlags(args, environment)
+  const flags = parseFlags(args, environment)
   const cwd = await readlink(join(directory, 'cwd'))
   return { pid, flags, environment, dataDir: join(directory, 'root', resolve(cwd, flags.get('data-dir') ?? '')) }
 }

@@ -1,29 +1,29 @@
 /** What is wrong with a cluster, or could be better, and what to do about it. */
 import {
-  areApart, describe, missingVoters, nameOf, pendingMembers, whyElsewhere, whyPending
+  areDisconnected, formatMember, missingVoters, displayName, pendingMembers, explainForeignPeer, explainPending
 } from '../admission/rules/quorum.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
 import type { Alarm, ClusterView, ObservedMember, Wait } from '../admission/rules/types.ts'
 import type { Policy } from '../admission/rules/policy.ts'
-import { outlook } from '../admission/rules/verdict.ts'
+import { admissionBlocker } from '../admission/rules/verdict.ts'
 import { formatDuration } from '../lib/duration.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 
-export interface Advice {
+export interface Finding {
   /** wrong: something does not work, or soon will not. advice: it works, as somebody wants it, or could be better. */
-  readonly level: 'wrong' | 'advice'
+  readonly severity: 'error' | 'warning'
   /** A sentence. */
-  readonly what: string
+  readonly message: string
   /** Commands are in backticks. */
-  readonly todo: string
+  readonly remediation: string
 }
 
-export function wrong (what: string, todo: string): Advice {
-  return { level: 'wrong', what, todo }
+export function errorFinding (what: string, todo: string): Finding {
+  return { severity: 'error', message: what, remediation: todo }
 }
 
-export function advice (what: string, todo: string): Advice {
-  return { level: 'advice', what, todo }
+export function warningFinding (what: string, todo: string): Finding {
+  return { severity: 'warning', message: what, remediation: todo }
 }
 
 const ON_ALARM: Readonly<Record<Alarm, string>> = {
@@ -39,17 +39,17 @@ const SETTLED_MS = 20_000
 const TOLD_FOR_MS = 3_600_000
 
 /** For when there is no view of the cluster. */
-export function onTrouble ({ reason, detail }: Wait): Advice {
-  return wrong(`${detail}.`, REASONS[reason].remedy)
+export function unavailableFinding ({ reason, detail }: Wait): Finding {
+  return errorFinding(`${detail}.`, REASONS[reason].remediation)
 }
 
 /** @param nowMs wall clock, which is good enough for ages that are only shown */
-export function advise (view: ClusterView, policy: Policy, nowMs = Date.now()): Advice[] {
-  const obstacle = outlook(view, policy)
+export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date.now()): Finding[] {
+  const obstacle = admissionBlocker(view, policy)
   const missing = missingVoters(view)
-  const found = view.alarms.map(alarm => wrong(`etcd has raised the alarm ${alarm}.`, ON_ALARM[alarm]))
+  const found = view.alarms.map(alarm => errorFinding(`etcd has raised the alarm ${alarm}.`, ON_ALARM[alarm]))
   if (view.stale && missing.length === 0 && view.alarms.length === 0) {
-    found.push(wrong('etcd has no quorum, though its voters answer.', 'Check that they can reach each other.'))
+    found.push(errorFinding('etcd has no quorum, though its voters answer.', 'Check that they can reach each other.'))
   }
   found.push(
     ...missing.map(member => onMissing(view, member, obstacle?.reason === 'MemberDown')),
@@ -60,101 +60,101 @@ export function advise (view: ClusterView, policy: Policy, nowMs = Date.now()): 
   )
   const casByAddress = new Map(view.replicas.map(({ address, caFingerprint }) => [address, caFingerprint]))
   if (view.replicas.some(({ address, caFingerprint }) => caFingerprint !== casByAddress.get(address))) {
-    found.push(wrong(
+    found.push(errorFinding(
       'Servers behind one address have different CAs, so joiners trust only some of them.',
       'Give all of them the same `--pki-dir`.'
     ))
   }
   if (view.pause !== undefined) {
-    const { who, why } = view.pause
-    found.push(advice(`Nobody is let in: admission is paused by ${who}: ${why}.`, REASONS.Paused.remedy))
+    const { user: who, reason: why } = view.pause
+    found.push(warningFinding(`Nobody is let in: admission is paused by ${who}: ${why}.`, REASONS.Paused.remediation))
   }
   if (obstacle?.reason === 'ClusterFull') {
-    found.push(advice(`Nobody is let in: ${obstacle.detail}.`, REASONS.ClusterFull.remedy))
+    found.push(warningFinding(`Nobody is let in: ${obstacle.detail}.`, REASONS.ClusterFull.remediation))
   }
   return found
 }
 
 /** @param blocksOthers nobody is let in while this voter is missing */
-function onMissing (view: ClusterView, member: ObservedMember, blocksOthers: boolean): Advice {
-  const title = describe(member)
-  if (member.there && member.cutOffForMs > 0) {
-    return wrong(
+function onMissing (view: ClusterView, member: ObservedMember, blocksOthers: boolean): Finding {
+  const title = formatMember(member)
+  if (member.alive && member.peerUnreachableForMs > 0) {
+    return errorFinding(
       `${title} answers its clients, but cannot be reached at its peer URL, ${member.peerUrls.join(', ')}.`,
       'Open that port to the other members: etcd lets nobody in while one of them cannot reach it.'
     )
   }
   // By ID: the name is a joiner's own choice, and not safe to paste into a shell.
   const remove = `\`lockkeeper member remove ${hexId(member.id)}\``
-  if (member.peer === 'elsewhere') {
-    const what = `${title} is missing: ${whyElsewhere(member)}.`
-    return wrong(what, `To let it join again, first run ${remove}.`)
+  if (member.peer === 'foreign') {
+    const what = `${title} is missing: ${explainForeignPeer(member)}.`
+    return errorFinding(what, `To let it join again, first run ${remove}.`)
   }
   const what = isStarted(member) ? `${title} does not answer.` : `${title} counts as a voter, but does not run.`
   if (view.stale) {
-    return wrong(what, 'Start it: without a quorum it cannot be removed. ' +
+    return errorFinding(what, 'Start it: without a quorum it cannot be removed. ' +
       'If most voters are gone for good, follow etcd\'s documentation on disaster recovery.')
   }
-  return wrong(what, `Start it. If it is gone for good, run ${remove} and let a new member join.` +
+  return errorFinding(what, `Start it. If it is gone for good, run ${remove} and let a new member join.` +
     (blocksOthers ? ' Until then, nobody can join.' : ''))
 }
 
 /** Two that both reach the leader go on, but may elect no other one when that fails. */
-function onDisconnected ({ members }: ClusterView): Advice[] {
+function onDisconnected ({ members }: ClusterView): Finding[] {
   // A member that was seen to start may not be connected yet.
-  const settled = members.filter(({ fit, fitForMs, seenForMs }) => fit && fitForMs >= Math.min(SETTLED_MS, seenForMs))
+  const settled = members.filter(({ ready: fit, readyForMs: fitForMs, observedForMs: seenForMs }) => fit && fitForMs >= Math.min(SETTLED_MS, seenForMs))
   return settled.flatMap((one, at) => settled.slice(at + 1).flatMap(other => {
-    if (!areApart(one, other)) return []
+    if (!areDisconnected(one, other)) return []
     const ports = [...one.peerUrls, ...other.peerUrls].join(' and ')
-    return wrong(
-      `${describe(one)} and ${describe(other)} run, but have no connection to each other.`,
+    return errorFinding(
+      `${formatMember(one)} and ${formatMember(other)} run, but have no connection to each other.`,
       `Open the way between them, at ${ports}: until then the cluster may not survive the loss of another member.`
     )
   }))
 }
 
 /** Members that are not voters yet, and keep everybody else out for longer than a join takes. */
-function onPending (view: ClusterView, policy: Policy, nowMs: number): Advice[] {
+function onPending (view: ClusterView, policy: Policy, nowMs: number): Finding[] {
   return pendingMembers(view).filter(({ isLearner }) => isLearner).flatMap(member => {
-    const why = whyPending(view, member)
-    const addedAt = view.records.get(member.id)?.addedAt ?? view.slot?.value.since ?? ''
-    const isLate = member.silentForMs >= LATE_MS || nowMs - Date.parse(addedAt) >= LATE_MS
-    const hasProblem = member.cutOffForMs > 0 || member.distrust !== undefined
+    const why = explainPending(view, member)
+    const addedAt = view.records.get(member.id)?.addedAt ?? view.lock?.value.since ?? ''
+    const isLate = member.unreachableForMs >= LATE_MS || nowMs - Date.parse(addedAt) >= LATE_MS
+    const hasProblem = member.peerUnreachableForMs > 0 || member.tlsError !== undefined
     if (why === undefined || !(isLate || hasProblem)) return []
-    const what = `${nameOf(view, member)} was let in, but is not a voter yet: ${why}.`
-    if (view.slot === undefined && view.replicas.length === 0) {
-      return wrong(what, 'No server is running to finish the join. Start one: `lockkeeper serve`.')
+    const what = `${displayName(view, member)} was let in, but is not a voter yet: ${why}.`
+    if (view.lock === undefined && view.replicas.length === 0) {
+      return errorFinding(what, 'No server is running to finish the join. Start one: `lockkeeper serve`.')
     }
     const remedy = remedyFor(member)
-    if (remedy === undefined) return advice(what, 'All others wait for it. A large database takes longer.')
+    if (remedy === undefined) return warningFinding(what, 'All others wait for it. A large database takes longer.')
     const limit = formatDuration(policy.startTimeoutMs)
-    return wrong(what, `${remedy}All others wait for it. If this lasts for ${limit}, it is removed.`)
+    return errorFinding(what, `${remedy}All others wait for it. If this lasts for ${limit}, it is removed.`)
   })
 }
 
 /** @returns undefined when the member only needs time, and '' when `whyPending` says it all */
-function remedyFor ({ there, peer, peerUrls, cutOffForMs, distrust }: ObservedMember): string | undefined {
-  if (peer === 'elsewhere' || distrust !== undefined) return ''
+function remedyFor ({ alive: there, peer, peerUrls, peerUnreachableForMs: cutOffForMs, tlsError: distrust }: ObservedMember): string | undefined {
+  if (peer === 'foreign' || distrust !== undefined) return ''
   if (cutOffForMs > 0) return 'Open that port to the other members, or let it join with the right `--peer-url`. '
   return there ? undefined : `Read its log, and check that the others can reach ${peerUrls.join(', ')}. `
 }
 
-function onUnreachable (view: ClusterView): Advice[] {
-  const members = new Set(view.members.map(member => nameOf(view, member)))
+function onUnreachable (view: ClusterView): Finding[] {
+  const members = new Set(view.members.map(member => displayName(view, member)))
   return view.unreachable.filter(({ node }) => !members.has(node)).map(({ node, peerAddress }) => {
-    return advice(`${node} wants to join, but cannot be reached at ${peerAddress}.`, REASONS.JoinerUnreachable.remedy)
+    return warningFinding(`${node} wants to join, but cannot be reached at ${peerAddress}.`, REASONS.JoinerUnreachable.remediation)
   })
 }
 
 /** Members that were let in and removed again within the last hour, and have not come back. */
-function onGivenUp (view: ClusterView, nowMs: number): Advice[] {
-  const members = new Set(view.members.map(member => nameOf(view, member)))
+function onGivenUp (view: ClusterView, nowMs: number): Finding[] {
+  const members = new Set(view.members.map(member => displayName(view, member)))
   // Records are sorted by age, so the last one of each node stays.
   const lastOf = new Map([...view.records.values()].map(record => [record.node, record]))
-  return [...lastOf.values()].flatMap(({ node, evictingAt, evictedAt, dataLost, why }) => {
+  return [...lastOf.values()].flatMap(({ node, evictingAt, evictedAt, dataLost, message: why }) => {
     const isRecent = evictedAt !== undefined && nowMs - Date.parse(evictedAt) < TOLD_FOR_MS
     if (!isRecent || evictingAt === undefined || dataLost === true || members.has(node)) return []
     const what = `${node} was let in, and removed again: ${why ?? 'it never became a voter'}.`
-    return wrong(what, 'Fix that, then let it join again.')
+    return errorFinding(what, 'Fix that, then let it join again.')
   })
 }

@@ -2,12 +2,12 @@
 import { X509Certificate } from 'node:crypto'
 import { voters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
-import { connectPeerPorts, OTHER_CA } from '../etcd/probe/peer-port.ts'
-import type { PeerAnswer } from '../etcd/probe/peer-port.ts'
+import { createEtcdHttpClient, UNKNOWN_CA_ERROR } from '../etcd/probe/peer-port.ts'
+import type { EtcdHttpResult } from '../etcd/probe/peer-port.ts'
 import { chainsTo, formatName, validateCa, validateName } from '../pki/authority.ts'
-import { issue, MEMBER_PROFILE } from '../pki/certificates.ts'
+import { issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
-import { namesOfHost } from '../pki/leaf.ts'
+import { localNames } from '../pki/leaf.ts'
 
 const PROBE_TIMEOUT_MS = 1_000
 /** Waiting joiners repeat their dry runs, and must not become a load on etcd. */
@@ -57,8 +57,8 @@ async function findError (
 async function probeVoters (ca: CertifiedKey, peers: readonly ObservedMember[]): Promise<string | undefined> {
   // An opaque peer port may belong to another cluster's etcd, so it counts only if no voter has identified itself.
   const identified = peers.filter(({ peer }) => peer === 'member')
-  const targets = identified.length > 0 ? identified : peers.filter(({ peer }) => peer === 'opaque')
-  const peerPorts = connectPeerPorts({ ca: ca.cert, ...await issue(ca, { ...MEMBER_PROFILE, names: namesOfHost([]) }) })
+  const targets = identified.length > 0 ? identified : peers.filter(({ peer }) => peer === 'unidentified')
+  const peerPorts = createEtcdHttpClient({ ca: ca.cert, ...await issueCertificate(ca, { ...MEMBER_PROFILE, names: localNames([]) }) })
   try {
     const errors = await Promise.all(targets.map(async ({ peerUrls: [url = ''] }) => {
       return handshakeError(url, await peerPorts.get(url, '/version', PROBE_TIMEOUT_MS))
@@ -69,13 +69,13 @@ async function probeVoters (ca: CertifiedKey, peers: readonly ObservedMember[]):
   }
 }
 
-function handshakeError (url: string, response: PeerAnswer): string | undefined {
-  if (response === 'opaque') {
+function handshakeError (url: string, response: EtcdHttpResult): string | undefined {
+  if (response === 'unidentified') {
     return `the member at ${url} rejected a test certificate. ` +
       'Use a CA from that member\'s --peer-trusted-ca-file, and if it sets ' +
       `--peer-cert-allowed-cn, allow ${MEMBER_PROFILE.commonName}; or give joiners their certificates with --cert-dir`
   }
-  if (response?.distrust !== OTHER_CA || response.cert === undefined) return undefined
+  if (response?.tlsError !== UNKNOWN_CA_ERROR || response.cert === undefined) return undefined
   const issuer = formatName(new X509Certificate(response.cert).issuer)
   return `a joiner would not trust the member at ${url}, whose certificate was issued by "${issuer}". ` +
     'Append that CA to the file'

@@ -1,16 +1,16 @@
 /** The state of the cluster in the one form that the API, the command line and the page share. */
-import { advise } from './findings.ts'
-import type { Advice } from './findings.ts'
-import { expectedSeconds, medianJoinMs, retryAfterSeconds, settlingLeftMs } from '../admission/rules/estimate.ts'
-import { fitVoters, nameOf, pendingMembers, quorum, voters, whyPending } from '../admission/rules/quorum.ts'
+import { collectFindings } from './findings.ts'
+import type { Finding } from './findings.ts'
+import { estimateWaitSeconds, medianJoinMs, retryAfterSeconds, remainingStabilizationMs } from '../admission/rules/estimate.ts'
+import { readyVoters, displayName, pendingMembers, quorum, voters, explainPending } from '../admission/rules/quorum.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
 import type { ClusterView, Health, JoinRecord, ObservedMember, Pause, ReplicaInfo } from '../admission/rules/types.ts'
 import type { Policy } from '../admission/rules/policy.ts'
-import { outlook } from '../admission/rules/verdict.ts'
+import { admissionBlocker } from '../admission/rules/verdict.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import type { ReasonCode } from '../admission/rules/reasons.ts'
 
-export interface MemberReport {
+export interface MemberSummary {
   /** Hexadecimal, like all member IDs here. */
   readonly id: string
   readonly name: string
@@ -27,11 +27,11 @@ export interface MemberReport {
   readonly raftLag: number | null
 }
 
-export interface MembersReport {
-  readonly members: readonly MemberReport[]
+export interface MembershipStatus {
+  readonly members: readonly MemberSummary[]
   readonly quorum: number
   /** How many more voters may fail; negative without a quorum. */
-  readonly tolerance: number
+  readonly failureTolerance: number
   /** There is no quorum, and this is what one member knows. */
   readonly stale: boolean
 }
@@ -43,7 +43,7 @@ interface SlotReport {
   readonly replica: string
   readonly since: string
   /** Why it is no voter yet. */
-  readonly why: string | null
+  readonly message: string | null
 }
 
 interface LineReport {
@@ -53,22 +53,22 @@ interface LineReport {
   readonly replica: string
   readonly since: string
   /** In how many seconds its turn may come. */
-  readonly expected: number
+  readonly estimatedWaitSeconds: number
 }
 
-export interface AdmissionReport {
+export interface AdmissionStatus {
   /** Who is being let in. */
-  readonly slot: SlotReport | null
+  readonly lock: SlotReport | null
   /** Who waits, in the order of their turns. */
-  readonly line: readonly LineReport[]
+  readonly queue: readonly LineReport[]
   readonly pause: Pause | null
   /** Why a newcomer would not be let in now, and what to do; null if it would be. */
-  readonly obstacle: { readonly reason: ReasonCode, readonly detail: string, readonly remedy: string } | null
-  readonly advice: readonly Advice[]
+  readonly blocker: { readonly reason: ReasonCode, readonly detail: string, readonly remediation: string } | null
+  readonly findings: readonly Finding[]
   readonly policy: Policy
   readonly estimate: {
     readonly medianJoinSeconds: number
-    readonly settlingSeconds: number
+    readonly stabilizationSeconds: number
     /** What a joiner that asked now would be told. Seconds. */
     readonly retryAfter: number
   }
@@ -76,17 +76,17 @@ export interface AdmissionReport {
   readonly stale: boolean
 }
 
-export interface JoinReport extends Omit<JoinRecord, 'memberId' | 'replaces'> {
+export interface JoinHistoryEntry extends Omit<JoinRecord, 'memberId' | 'replaces'> {
   readonly memberId: string
   readonly replaces?: string
 }
 
-export function reportMember (view: ClusterView, member: ObservedMember): MemberReport {
+export function reportMember (view: ClusterView, member: ObservedMember): MemberSummary {
   const leader = view.members.find(({ id }) => id === view.leader)?.status
   const { status } = member
   return {
     id: hexId(member.id),
-    name: nameOf(view, member),
+    name: displayName(view, member),
     peerURLs: member.peerUrls,
     clientURLs: member.clientUrls,
     role: member.isLearner ? 'learner' : 'voter',
@@ -101,18 +101,18 @@ export function reportMember (view: ClusterView, member: ObservedMember): Member
   }
 }
 
-export function reportMembers (view: ClusterView): MembersReport {
+export function reportMembers (view: ClusterView): MembershipStatus {
   const needed = quorum(voters(view).length)
   return {
     members: view.members.map(member => reportMember(view, member)),
     quorum: needed,
-    tolerance: fitVoters(view).length - needed,
+    failureTolerance: readyVoters(view).length - needed,
     stale: view.stale
   }
 }
 
 /** How many voters may still fail, as a sentence. */
-export function toleranceInWords ({ members, quorum: needed, tolerance, stale }: MembersReport): string {
+export function formatFailureTolerance ({ members, quorum: needed, failureTolerance: tolerance, stale }: MembershipStatus): string {
   const all = members.filter(({ role }) => role === 'voter').length
   const count = `${all} voter${all === 1 ? '' : 's'}`
   if (stale) return `No quorum: ${needed} of ${count} must be alive. etcd takes no writes.`
@@ -122,41 +122,41 @@ export function toleranceInWords ({ members, quorum: needed, tolerance, stale }:
   return `${count}: none of ${needed === all ? 'them' : 'those alive'} may fail.`
 }
 
-export function reportAdmission (view: ClusterView, policy: Policy): AdmissionReport {
-  const slot = view.slot?.value
+export function reportAdmission (view: ClusterView, policy: Policy): AdmissionStatus {
+  const slot = view.lock?.value
   const pending = pendingMembers(view).find(({ id }) => slot?.memberId === undefined || id === slot.memberId)
-  const verdict = outlook(view, policy)
+  const verdict = admissionBlocker(view, policy)
   return {
-    slot: slot === undefined ? null : {
+    lock: slot === undefined ? null : {
       node: slot.node,
       peerAddress: slot.peerAddress,
       replica: slot.replica,
       since: slot.since,
       memberId: slot.memberId === undefined ? null : hexId(slot.memberId),
-      why: (pending && whyPending(view, pending)) ?? null
+      message: (pending && explainPending(view, pending)) ?? null
     },
-    line: view.line.map(({ node, peerAddress, replica, since }, position) => ({
+    queue: view.queue.map(({ node, peerAddress, replica, since }, position) => ({
       position,
       node,
       peerAddress,
       replica,
       since,
-      expected: expectedSeconds(view, position)
+      estimatedWaitSeconds: estimateWaitSeconds(view, position)
     })),
     pause: view.pause ?? null,
-    obstacle: verdict === undefined ? null : {
+    blocker: verdict === undefined ? null : {
       reason: verdict.reason,
       detail: verdict.detail,
-      remedy: REASONS[verdict.reason].remedy
+      remediation: REASONS[verdict.reason].remediation
     },
-    advice: advise(view, policy),
+    findings: collectFindings(view, policy),
     policy,
     estimate: {
       medianJoinSeconds: medianJoinMs(view) / 1_000,
-      settlingSeconds: settlingLeftMs(view) / 1_000,
+      stabilizationSeconds: remainingStabilizationMs(view) / 1_000,
       retryAfter: verdict?.kind === 'wait'
         ? retryAfterSeconds(verdict.reason, view, undefined)
-        : expectedSeconds(view, undefined)
+        : estimateWaitSeconds(view, undefined)
     },
     replicas: view.replicas,
     stale: view.stale
@@ -164,7 +164,7 @@ export function reportAdmission (view: ClusterView, policy: Policy): AdmissionRe
 }
 
 /** What has become of the members that were let in, the newest first. */
-export function reportJoins (view: ClusterView): { readonly joins: readonly JoinReport[] } {
+export function reportJoins (view: ClusterView): { readonly joins: readonly JoinHistoryEntry[] } {
   return {
     joins: [...view.records.values()].reverse().map(({ memberId, replaces, ...record }) => ({
       memberId: hexId(memberId),

@@ -6,7 +6,7 @@ import { createEndpoint } from './client/endpoint.ts'
 import type { EtcdCredentials } from './client/endpoint.ts'
 import { createMemberClients } from './probe/member-clients.ts'
 import { createMembership } from './client/membership.ts'
-import { connectPeerPorts } from './probe/peer-port.ts'
+import { createEtcdHttpClient } from './probe/peer-port.ts'
 import type { PeerCredentials } from './probe/peer-port.ts'
 import { createProber } from './probe/prober.ts'
 import { createStore } from './client/store.ts'
@@ -18,7 +18,7 @@ export interface EtcdOptions {
   readonly peerCredentials: PeerCredentials
 }
 
-export interface EtcdWorld {
+export interface EtcdConnection {
   readonly store: Store
   readonly membership: Membership
   readonly prober: Prober
@@ -32,10 +32,10 @@ export interface EtcdWorld {
 }
 
 /** @throws Error when a certificate or key is invalid */
-export function connectEtcd ({ endpoints, credentials, peerCredentials }: EtcdOptions): EtcdWorld {
+export function connectEtcd ({ endpoints, credentials, peerCredentials }: EtcdOptions): EtcdConnection {
   const client = createClusterClient(endpoints.map(url => createEndpoint(url, credentials)), systemClock)
   const members = createMemberClients(client, credentials)
-  const peerPorts = connectPeerPorts(peerCredentials)
+  const peerPorts = createEtcdHttpClient(peerCredentials)
   const store = createStore(client, systemClock)
   return {
     store,

@@ -11,7 +11,7 @@ export interface EtcdVersion {
 /**
  * The oldest etcd that Lockkeeper works with: learners, on which every admission rests, came with 3.4.
  */
-export const OLDEST_ETCD: EtcdVersion = { major: 3, minor: 4, patch: 0, preRelease: '' }
+export const MIN_ETCD_VERSION: EtcdVersion = { major: 3, minor: 4, patch: 0, preRelease: '' }
 
 /** Anybody may answer at a joiner's address, with a megabyte. */
 const MAX_LENGTH = 64
@@ -38,7 +38,7 @@ export function formatVersion (version: EtcdVersion): string {
 }
 
 /** The version without its patch number, such as `3.5`. Data is compatible within it. */
-export function minorOf ({ major, minor }: EtcdVersion): string {
+export function formatMinorVersion ({ major, minor }: EtcdVersion): string {
   return `${major}.${minor}`
 }
 
@@ -55,7 +55,7 @@ export function compareVersions (a: EtcdVersion, b: EtcdVersion): number {
  * Whether this etcd admits no member while any voter is down. Newer ones do, as long as the other voters are enough
  * (etcd #21640, fixed in 3.5.30, 3.6.11 and 3.7.0).
  */
-export function needsEveryVoter (text: string): boolean {
+export function requiresAllVoters (text: string): boolean {
   const version = parseVersion(text)
   if (version === undefined) return false
   const { major, minor, patch } = version

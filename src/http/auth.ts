@@ -4,11 +4,11 @@
  */
 import type { FastifyInstance, FastifyRequest, onRequestAsyncHookHandler } from 'fastify'
 import type { ViewSource } from '../admission/responses.ts'
-import { isTokenSpent } from '../admission/rules/ownership.ts'
+import { isTokenExhausted } from '../admission/rules/ownership.ts'
 import { authenticateMember } from '../tokens/member-secret.ts'
 import type { Authentication, TokenInfo, TokenStore } from '../tokens/store.ts'
 import type { AppDeps } from './deps.ts'
-import { Problem, viewOr503 } from './problems.ts'
+import { Problem, requireView } from './problems.ts'
 
 /** As k0s has it: one space, and case matters. */
 const BEARER = 'Bearer '
@@ -20,16 +20,16 @@ declare module 'fastify' {
   }
 }
 
-export function identifyCallers (app: FastifyInstance, tokens: TokenStore, views: ViewSource): void {
+export function registerAuthentication (app: FastifyInstance, tokens: TokenStore, views: ViewSource): void {
   app.decorateRequest('caller')
   app.addHook('onRequest', async request => {
-    const bearer = bearerOf(request)
+    const bearer = getBearerToken(request)
     if (bearer === undefined) return
     request.caller = await authenticateMember(bearer, views.recent) ?? await tokens.authenticate(bearer)
   })
 }
 
-export function bearerOf ({ headers: { authorization } }: FastifyRequest): string | undefined {
+export function getBearerToken ({ headers: { authorization } }: FastifyRequest): string | undefined {
   return authorization?.startsWith(BEARER) === true ? authorization.slice(BEARER.length) : undefined
 }
 
@@ -40,7 +40,7 @@ export function requireRole (...roles: ReadonlyArray<TokenInfo['role']>): onRequ
       throw new Problem('Unauthorized', 'a bearer token is needed: Authorization: Bearer <id>.<secret>')
     }
     if (caller.kind === 'unavailable') {
-      throw new Problem('TokenStoreUnavailable', `the token cannot be checked: ${caller.why}`)
+      throw new Problem('TokenStoreUnavailable', `the token cannot be checked: ${caller.message}`)
     }
     if (caller.kind === 'unknown') {
       throw new Problem('Unauthorized', 'the token is not known: it is wrong, has expired or was revoked')
@@ -53,7 +53,7 @@ export function requireRole (...roles: ReadonlyArray<TokenInfo['role']>): onRequ
 }
 
 /** The token of a request that has passed {@link requireRole}. */
-export function tokenOf (request: FastifyRequest): TokenInfo {
+export function requireToken (request: FastifyRequest): TokenInfo {
   if (request.caller?.kind !== 'known') throw new Problem('Unauthorized', 'a valid token is needed')
   return request.caller.token
 }
@@ -66,8 +66,8 @@ export function tokenOf (request: FastifyRequest): TokenInfo {
 export async function isEntitledToCaKeys (
   request: FastifyRequest, { tokens, views }: Pick<AppDeps, 'tokens' | 'views'>
 ): Promise<boolean> {
-  if (!tokenOf(request).caKeys) return false
-  const caller = await tokens.authenticate(bearerOf(request) ?? '')
-  if (caller.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', caller.why)
-  return caller.kind === 'known' && caller.token.caKeys && !isTokenSpent(await viewOr503(views), caller.token)
+  if (!requireToken(request).caKeys) return false
+  const caller = await tokens.authenticate(getBearerToken(request) ?? '')
+  if (caller.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', caller.message)
+  return caller.kind === 'known' && caller.token.caKeys && !isTokenExhausted(await requireView(views), caller.token)
 }

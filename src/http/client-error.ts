@@ -8,7 +8,7 @@ const STATUS: Readonly<Record<string, string>> = {
   HPE_HEADER_OVERFLOW: '431 Request Header Fields Too Large'
 }
 
-export function answerBrokenRequest ({ code = '' }: Error & { code?: string }, socket: Socket): void {
+export function handleClientError ({ code = '' }: Error & { code?: string }, socket: Socket): void {
   // After a failed handshake nothing can be written, and the socket would stay open.
   if (!socket.writable || !/^(HPE|ERR_HTTP)_/.test(code)) {
     socket.destroy()

@@ -14,7 +14,7 @@ const MAX_CONNECTIONS = 4_096
 
 export interface Connections {
   /** Ends them all at once. */
-  cut: () => void
+  destroyAll: () => void
 }
 
 /** @param limits only tests give their own: how many connections may be open at once, and the time for a handshake */
@@ -61,7 +61,7 @@ export function limitConnections (server: Server, limits: { max?: number, handsh
   }
 
   return {
-    cut () {
+    destroyAll () {
       for (const sockets of open.values()) for (const socket of sockets) socket.destroy()
     }
   }

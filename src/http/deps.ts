@@ -1,7 +1,7 @@
 /** What `src/app.ts` and `routes/` need from the server. */
 import type { FastifyBaseLogger } from 'fastify'
 import type { ViewSource } from '../admission/responses.ts'
-import type { Admission } from '../admission/start.ts'
+import type { AdmissionService } from '../admission/start.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { IssuerCheck } from '../diagnostics/issuer.ts'
 import type { Metrics } from '../server/metrics.ts'
@@ -9,13 +9,13 @@ import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import type { TokenStore } from '../tokens/store.ts'
 
-type FromAdmission = 'gatekeeper' | 'addressesOf' | 'removeMember' | 'endJoins' | 'setPause'
+type FromAdmission = 'gatekeeper' | 'resolveHost' | 'removeMember' | 'cancelJoins' | 'setPause'
 
-export interface AppDeps extends Pick<Admission, FromAdmission> {
+export interface AppDeps extends Pick<AdmissionService, FromAdmission> {
   readonly views: ViewSource
   readonly tokens: TokenStore
   /** Turns a bearer token into one for `lockkeeper join`. */
-  readonly joinToken: (bearer: string) => string
+  readonly toJoinToken: (bearer: string) => string
   readonly caFiles: CaFiles
   readonly checkIssuer: IssuerCheck
   readonly policy: Policy

@@ -5,7 +5,7 @@
  */
 import type { FastifyReply } from 'fastify'
 
-export function hangUpSignal (reply: FastifyReply): AbortSignal {
+export function createDisconnectSignal (reply: FastifyReply): AbortSignal {
   const hungUp = new AbortController()
   const { raw } = reply
   if (raw.destroyed) hungUp.abort()

@@ -16,7 +16,7 @@ export function drainOnClose (app: FastifyInstance, gatekeeper: Gatekeeper, conn
   app.addHook('preClose', async () => {
     closing = true
     gatekeeper.drain()
-    const cut = setTimeout(connections.cut, GRACE_MS)
+    const cut = setTimeout(connections.destroyAll, GRACE_MS)
     app.server.once('close', () => clearTimeout(cut))
   })
   app.addHook('onSend', async (_request, reply) => {

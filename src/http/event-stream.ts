@@ -4,7 +4,7 @@ import { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import type { TokenStore } from '../tokens/store.ts'
-import { bearerOf, tokenOf } from './auth.ts'
+import { getBearerToken, requireToken } from './auth.ts'
 import { Problem } from './problems.ts'
 
 const LOOK_EVERY_MS = 500
@@ -23,7 +23,7 @@ type Look = () => Promise<Readonly<Record<string, unknown>>>
  * @returns a function that answers a request with a stream. It sends each entry of what `look` returns as an event with
  * JSON data, and again when that has changed, until the server closes or the token is no longer valid.
  */
-export function liveStreams (
+export function createEventStreamHandler (
   app: FastifyInstance,
   tokens: TokenStore,
   look: Look
@@ -59,12 +59,12 @@ export function liveStreams (
   }
 
   return (request, reply) => {
-    const { id } = tokenOf(request)
+    const { id } = requireToken(request)
     if ([...streams.values()].filter(owner => owner === id).length >= MAX_STREAMS) {
       const detail = `${MAX_STREAMS} live streams are open with token ${id}: close some`
-      throw new Problem('TooManyRequests', detail, { retryAfterS: RETRY_AFTER_S })
+      throw new Problem('TooManyRequests', detail, { retryAfterSeconds: RETRY_AFTER_S })
     }
-    const stream = Readable.from(events(bearerOf(request) ?? ''))
+    const stream = Readable.from(events(getBearerToken(request) ?? ''))
     streams.set(stream, id)
     stream.once('close', () => streams.delete(stream))
     return reply.type('text/event-stream').send(stream)

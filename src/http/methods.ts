@@ -6,7 +6,7 @@ import { Problem } from './problems.ts'
  * Notes every route that is registered after this call.
  * @returns a function to call once all routes are registered
  */
-export function refuseOtherMethods (app: FastifyInstance): () => void {
+export function trackAllowedMethods (app: FastifyInstance): () => void {
   const known = new Map<string, Set<string>>()
   app.addHook('onRoute', ({ url, method }) => {
     const methods = known.get(url) ?? new Set()

@@ -38,7 +38,7 @@ const DOCS = [
 ] as const
 
 /** Call it before the routes are registered, or they will be missing. */
-export async function describeRoutes (app: FastifyInstance): Promise<void> {
+export async function registerOpenApi (app: FastifyInstance): Promise<void> {
   // Response schemas only document: Fastify would otherwise drop the fields that they do not have.
   app.setSerializerCompiler(() => data => JSON.stringify(data))
   await app.register(swagger, {

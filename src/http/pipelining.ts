@@ -7,7 +7,7 @@ import type { RequestListener, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 
 /** Call it when the server has its listeners for requests. */
-export function refusePipelining (server: Server): void {
+export function rejectPipelining (server: Server): void {
   const handlers = server.listeners('request') as RequestListener[]
   const latest = new WeakMap<Socket, ServerResponse>()
   server.removeAllListeners('request')

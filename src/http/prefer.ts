@@ -7,7 +7,7 @@ const MAX_WAIT_S = 60
  * @param header as Node gives it
  * @returns how long the client wants to wait, in whole seconds from 0 to 60; undefined without a valid preference
  */
-export function preferredWaitS (header: string | readonly string[] | undefined): number | undefined {
+export function parsePreferWait (header: string | readonly string[] | undefined): number | undefined {
   const preferences = (typeof header === 'string' ? [header] : header ?? []).flatMap(value => value.split(','))
   for (const preference of preferences) {
     // RFC 7240, 2: names are case-insensitive, values may be quoted, parameters follow a semicolon, the first wins.

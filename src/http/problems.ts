@@ -3,14 +3,14 @@
  * send exactly `Accept: application/json`, and show an error's text only when it comes as text/plain.
  */
 import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
-import { whyNoView } from '../admission/responses.ts'
-import type { Standing, ViewSource } from '../admission/responses.ts'
+import { describeOutage } from '../admission/responses.ts'
+import type { JoinStatus, ViewSource } from '../admission/responses.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import type { Reason, ReasonCode } from '../admission/rules/reasons.ts'
 import { hexId, memberId as asId } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { REQUEST_ID_HEADER } from './request-log.ts'
-import { SAFE_HEADERS } from './security-headers.ts'
+import { SECURITY_HEADERS } from './security-headers.ts'
 
 const PROBLEM_JSON = 'application/problem+json'
 const TEXT = 'text/plain'
@@ -20,8 +20,8 @@ const MAX_TEXT = 2_000
 const GO_AWAY = 'go away'
 
 export interface ProblemFields {
-  readonly retryAfterS?: number
-  readonly standing?: Standing
+  readonly retryAfterSeconds?: number
+  readonly joinStatus?: JoinStatus
   readonly headers?: Readonly<Record<string, string>>
 }
 
@@ -33,7 +33,7 @@ export class Problem extends Error {
     super(detail)
     this.reason = reason
     const { retryAfter }: Reason = REASONS[reason]
-    this.fields = typeof retryAfter === 'number' ? { retryAfterS: retryAfter, ...fields } : fields
+    this.fields = typeof retryAfter === 'number' ? { retryAfterSeconds: retryAfter, ...fields } : fields
   }
 }
 
@@ -59,7 +59,7 @@ function problemOf (error: FastifyError | Problem): Problem {
 }
 
 /** A standing as response bodies show it. JSON leaves out what is undefined. */
-export function standingBody ({ clusterId, pending, line, members }: Standing): Record<string, unknown> {
+export function encodeJoinStatus ({ clusterId, pending, queue: line, missingVoters: members }: JoinStatus): Record<string, unknown> {
   const pendingId = pending?.memberId
   return {
     clusterId: clusterId === undefined ? undefined : hexId(asId(clusterId)),
@@ -69,7 +69,7 @@ export function standingBody ({ clusterId, pending, line, members }: Standing): 
   }
 }
 
-function bodyOf ({ reason, message, fields: { retryAfterS, standing } }: Problem): string {
+function bodyOf ({ reason, message, fields: { retryAfterSeconds: retryAfterS, joinStatus: standing } }: Problem): string {
   const { status, title } = REASONS[reason]
   return JSON.stringify({
     type: `urn:lockkeeper:reason:${reason}`,
@@ -78,12 +78,12 @@ function bodyOf ({ reason, message, fields: { retryAfterS, standing } }: Problem
     detail: message,
     reason,
     retryAfter: retryAfterS,
-    ...standing === undefined ? {} : standingBody(standing)
+    ...standing === undefined ? {} : encodeJoinStatus(standing)
   })
 }
 
 function sendProblem (request: FastifyRequest, reply: FastifyReply, problem: Problem): FastifyReply {
-  const { reason, message, fields: { retryAfterS, headers = {} } } = problem
+  const { reason, message, fields: { retryAfterSeconds: retryAfterS, headers = {} } } = problem
   request.problem = problem
   void reply.status(REASONS[reason].status).headers(headers)
   if (retryAfterS !== undefined) void reply.header('retry-after', retryAfterS)
@@ -98,7 +98,7 @@ function sendProblem (request: FastifyRequest, reply: FastifyReply, problem: Pro
 /** For a URL that cannot be decoded: no hook or handler sees such a request, and no k0s client sends one. */
 export function sendBadUrl (request: FastifyRequest, { raw }: FastifyReply, message: string): void {
   raw.writeHead(REASONS.BadRequest.status, {
-    ...SAFE_HEADERS,
+    ...SECURITY_HEADERS,
     'content-type': PROBLEM_JSON,
     [REQUEST_ID_HEADER]: request.id
   })
@@ -106,7 +106,7 @@ export function sendBadUrl (request: FastifyRequest, { raw }: FastifyReply, mess
 }
 
 /** Every error and every unknown route ends here. */
-export function answerWithProblems (app: FastifyInstance): void {
+export function registerErrorHandlers (app: FastifyInstance): void {
   app.decorateRequest('problem')
   app.setErrorHandler((error: FastifyError | Problem, request, reply) => {
     const problem = problemOf(error)
@@ -120,9 +120,9 @@ export function answerWithProblems (app: FastifyInstance): void {
 }
 
 /** @throws Problem, a 503, while no etcd answers */
-export async function viewOr503 (views: ViewSource): Promise<ClusterView> {
+export async function requireView (views: ViewSource): Promise<ClusterView> {
   const view = await views.recent()
   if (view !== undefined) return view
-  const { reason, detail } = whyNoView(views)
+  const { reason, detail } = describeOutage(views)
   throw new Problem(reason, detail)
 }

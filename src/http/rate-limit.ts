@@ -17,7 +17,7 @@ const WINDOW_MS = 60_000
 const ADDRESSES = 10_000
 const NO_HEADERS = { 'x-ratelimit-limit': false, 'x-ratelimit-remaining': false, 'x-ratelimit-reset': false }
 
-export async function limitGuessing (app: FastifyInstance): Promise<void> {
+export async function limitAuthFailures (app: FastifyInstance): Promise<void> {
   await app.register(fastifyRateLimit, {
     global: false,
     max: MAX_A_WINDOW,
@@ -29,7 +29,7 @@ export async function limitGuessing (app: FastifyInstance): Promise<void> {
     addHeadersOnExceeding: NO_HEADERS,
     errorResponseBuilder: (_request, { ttl }) => {
       const retryAfterS = Math.max(1, Math.ceil(ttl / 1000))
-      return new Problem('TooManyRequests', `more than ${MAX_A_WINDOW} wrong tokens a minute`, { retryAfterS })
+      return new Problem('TooManyRequests', `more than ${MAX_A_WINDOW} wrong tokens a minute`, { retryAfterSeconds: retryAfterS })
     }
   })
   app.addHook('onRequest', app.rateLimit())

@@ -9,7 +9,7 @@ export const REQUEST_ID_HEADER = 'x-request-id'
 const HARMLESS = /^[A-Za-z0-9._-]{1,128}$/
 
 /** The client's own ID if it is harmless, else a new one. */
-export function requestId (request: Pick<IncomingMessage, 'headers'>): string {
+export function generateRequestId (request: Pick<IncomingMessage, 'headers'>): string {
   const given = request.headers[REQUEST_ID_HEADER]
   return typeof given === 'string' && HARMLESS.test(given) ? given : randomUUID()
 }
@@ -25,7 +25,7 @@ export function logRequests (app: FastifyInstance): void {
       ms: Math.round(reply.elapsedTime),
       from: request.ip,
       ...request.caller?.kind === 'known' ? { token: request.caller.token.id } : {},
-      ...request.problem === undefined ? {} : { reason: request.problem.reason, why: request.problem.message }
+      ...request.problem === undefined ? {} : { reason: request.problem.reason, message: request.problem.message }
     }, 'answered')
   })
 }

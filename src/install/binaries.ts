@@ -3,9 +3,9 @@ import { realpathSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { isSea } from 'node:sea'
 import { ETCD_BINARY_VARIABLE, findEtcd } from '../etcd/process/binary.ts'
-import { PROGRAM } from '../lib/program.ts'
+import { SELF_COMMAND } from '../lib/program.ts'
 import { UsageError } from '../lib/errors.ts'
-import { put } from './files.ts'
+import { replaceFile } from './files.ts'
 
 const PROGRAMS = '/usr/local/bin'
 export const INSTALLED = `${PROGRAMS}/lockkeeper`
@@ -26,9 +26,9 @@ export interface PlacedProgram {
 
 export async function placeProgram (tell: Tell): Promise<PlacedProgram> {
   if (isSea()) return { command: [INSTALLED], isNew: await place(process.execPath, INSTALLED, tell) }
-  const hidden = PROGRAM.find(part => part.startsWith('/') && HIDDEN.test(realpathSync(part)))
+  const hidden = SELF_COMMAND.find(part => part.startsWith('/') && HIDDEN.test(realpathSync(part)))
   // npm may have replaced its files.
-  if (hidden === undefined) return { command: PROGRAM, isNew: true }
+  if (hidden === undefined) return { command: SELF_COMMAND, isNew: true }
   throw new UsageError(`a service cannot read ${realpathSync(hidden)}: run the executable instead ` +
     '(`npm run executable`)')
 }
@@ -39,7 +39,7 @@ export async function placeProgram (tell: Tell): Promise<PlacedProgram> {
  */
 export async function placeEtcd (before: string | undefined, tell: Tell): Promise<string | undefined> {
   const found = await findEtcd({ env: { [ETCD_BINARY_VARIABLE]: before, ...process.env } })
-  if (!found.ok) throw new UsageError(found.why)
+  if (!found.ok) throw new UsageError(found.message)
   const { path } = found.etcd
   if (ON_PATH.test(path)) return undefined
   if (!HIDDEN.test(realpathSync(path))) return path
@@ -52,7 +52,7 @@ async function place (file: string, target: string, tell: Tell): Promise<boolean
   const program = await readFile(file)
   const isThere = await readFile(target).then(old => old.equals(program), () => false)
   if (isThere && realpathSync(target) === target) return false
-  await put(target, program, 0o755)
+  await replaceFile(target, program, 0o755)
   tell(`copied ${file} to ${target}`)
   return true
 }

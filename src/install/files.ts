@@ -5,7 +5,7 @@ import { rename, rm, writeFile } from 'node:fs/promises'
  * Replaces a file once all of the new one is on the disk. Whoever runs the old one goes on with it. A link is replaced
  * itself, not what it leads to: that may be `/dev/null`.
  */
-export async function put (path: string, content: string | Buffer, mode: number): Promise<void> {
+export async function replaceFile (path: string, content: string | Buffer, mode: number): Promise<void> {
   const fresh = `${path}.new`
   try {
     await rm(fresh, { force: true })

@@ -8,17 +8,17 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { findPathOwner } from '../lib/path-owner.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
-import { readIfThere } from '../pki/files.ts'
+import { readFileIfExists } from '../pki/files.ts'
 import { readServerFile, serverFilePath } from '../server/state-file.ts'
-import { serverTrouble } from '../server/health.ts'
+import { checkServerReady } from '../server/health.ts'
 import { UsageError } from '../lib/errors.ts'
 import { verifyServiceData } from './data-check.ts'
-import { put } from './files.ts'
+import { replaceFile } from './files.ts'
 import { planWithJoinApi, planWithoutJoinApi } from './k0s-unit.ts'
 import { INSTALLED, placeEtcd, placeProgram } from './binaries.ts'
 import { lastWords, listening, readUnit, requireSystemd, show, systemctl, unitFile } from './systemd.ts'
-import { servesOthersEtcd, SERVICES, settingsIn, unitFor } from './units.ts'
-import type { Role, Settings } from './units.ts'
+import { isAttachedServer, SERVICES, parseUnitSettings, renderUnit } from './units.ts'
+import type { ServiceRole, UnitSettings } from './units.ts'
 
 type Tell = (line: string) => void
 
@@ -32,7 +32,7 @@ const USUAL_START_MS = 10_000
 const LOOK_EVERY_MS = 500
 
 interface Wanted {
-  readonly role: Role
+  readonly role: ServiceRole
   /** As `commandLine` writes them. */
   readonly options: string
   /** Without options, a service that is there keeps its own. */
@@ -50,7 +50,7 @@ export async function install ({ role, options: given, keepsOptions, token }: Wa
   const { name } = SERVICES[role]
   const before = await readInstalled(role)
   const options = given === '' && keepsOptions ? before?.settings.options ?? '' : given
-  if (servesOthersEtcd(role, options)) {
+  if (isAttachedServer(role, options)) {
     requireRootOwnedState()
   } else {
     // Throws for a foreign etcd.service, which would occupy our ports.
@@ -60,10 +60,10 @@ export async function install ({ role, options: given, keepsOptions, token }: Wa
   if (given !== options) tell(`the options stay as they are: ${options}`)
   const isK0s = role === 'server' && /(^| )"?--k0s\b/.test(options)
   const turnOffJoinApi = isK0s ? await planWithoutJoinApi() : undefined
-  const etcd = servesOthersEtcd(role, options) ? undefined : await placeEtcd(before?.settings.etcd, tell)
+  const etcd = isAttachedServer(role, options) ? undefined : await placeEtcd(before?.settings.etcd, tell)
   const program = await placeProgram(tell)
-  const unit = unitFor(role, program.command, options, etcd)
-  if (!servesOthersEtcd(role, options)) await makeUser()
+  const unit = renderUnit(role, program.command, options, etcd)
+  if (!isAttachedServer(role, options)) await makeUser()
   if (token !== undefined) await writeToken(token)
 
   const runs = await show(name, 'ActiveState') === 'active'
@@ -109,7 +109,7 @@ async function nextStep (isK0s: boolean): Promise<string> {
  * Stops the service and removes what `install` has put on this host, except data.
  * @throws Error
  */
-export async function uninstall (role: Role, tell: Tell): Promise<void> {
+export async function uninstall (role: ServiceRole, tell: Tell): Promise<void> {
   const { name, dataDir } = SERVICES[role]
   await systemctl('disable', '--now', '--quiet', name)
   await rm(unitFile(name))
@@ -120,29 +120,29 @@ export async function uninstall (role: Role, tell: Tell): Promise<void> {
     tell('restarting k0s with its own join API')
     await turnOnJoinApi()
   }
-  const units = await Promise.all(Object.values(SERVICES).map(async other => readIfThere(unitFile(other.name))))
+  const units = await Promise.all(Object.values(SERVICES).map(async other => readFileIfExists(unitFile(other.name))))
   if (isSea() && units.every(unit => unit?.includes(INSTALLED) !== true)) await rm(INSTALLED, { force: true })
   tell(`${name}.service is gone; its data stays in ${dataDir}`)
 }
 
 interface Installed {
   readonly text: string
-  readonly settings: Settings
+  readonly settings: UnitSettings
 }
 
 /**
  * @returns undefined where there is none
  * @throws UsageError when the service of that name is another program's, or the operator has masked it
  */
-export async function readInstalled (role: Role): Promise<Installed | undefined> {
+export async function readInstalled (role: ServiceRole): Promise<Installed | undefined> {
   requireSystemd()
   const { name } = SERVICES[role]
   if (await show(name, 'LoadState') === 'masked') {
     throw new UsageError(`somebody has masked ${name}.service: run \`systemctl unmask ${name}\` first`)
   }
-  const text = await readIfThere(unitFile(name))
+  const text = await readFileIfExists(unitFile(name))
   const whole = await readUnit(name)
-  const settings = settingsIn(role, whole ?? '')
+  const settings = parseUnitSettings(role, whole ?? '')
   if (text !== undefined && settings !== undefined) return { text, settings }
   // A package brings its unit along, whether anybody uses it or not.
   const isUnused = text === undefined && /^(inactive|failed)$/.test(await show(name, 'ActiveState'))
@@ -169,12 +169,12 @@ async function makeUser (): Promise<void> {
 
 async function writeToken (token: string): Promise<void> {
   await mkdir(dirname(TOKEN_FILE), { recursive: true })
-  await put(TOKEN_FILE, `${token}\n`, 0o600)
+  await replaceFile(TOKEN_FILE, `${token}\n`, 0o600)
   await run('chown', `${USER}:`, TOKEN_FILE)
 }
 
 async function writeUnit (name: string, text: string): Promise<void> {
-  await put(unitFile(name), text, 0o644)
+  await replaceFile(unitFile(name), text, 0o644)
   await systemctl('daemon-reload')
   await systemctl('enable', '--quiet', name)
 }
@@ -187,7 +187,7 @@ async function startServer (isPatient: boolean, tell: Tell): Promise<void> {
   const startedAt = performance.now()
   for (let told = ''; ;) {
     // The directory is unreadable while systemd is changing its owner.
-    const trouble = await withOwnerOf(serverFilePath(dataDir), async () => serverTrouble(dataDir))
+    const trouble = await withOwnerOf(serverFilePath(dataDir), async () => checkServerReady(dataDir))
       .catch((error: unknown) => (error as Error).message)
     if (trouble === undefined) return
     const isUp = await show(name, 'ActiveState') === 'active'

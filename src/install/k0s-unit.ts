@@ -1,7 +1,7 @@
 /** Turns k0s's own join API off, which listens where Lockkeeper does, and on again. */
 import { UsageError } from '../lib/errors.ts'
-import { readIfThere } from '../pki/files.ts'
-import { put } from './files.ts'
+import { readFileIfExists } from '../pki/files.ts'
+import { replaceFile } from './files.ts'
 import { readUnit, systemctl, unitFile } from './systemd.ts'
 
 const NAME = 'k0scontroller'
@@ -15,7 +15,7 @@ const COMMAND = /^(ExecStart=\S.*?["\s]controller"?)(?=\s|$)/m
  * @param whole the same with its drop-ins
  * @returns the unit with the flag; undefined when another place sets the command
  */
-export function withoutJoinApi (unit: string, whole: string): string | undefined {
+export function disableJoinApi (unit: string, whole: string): string | undefined {
   if (/^(?:(?!#).)*--disable-components[= ]\S*control-api/m.test(whole)) return unit
   const commands = whole.match(/^ExecStart=\S/gm) ?? []
   if (commands.length !== 1 || !COMMAND.test(unit)) return undefined
@@ -23,7 +23,7 @@ export function withoutJoinApi (unit: string, whole: string): string | undefined
 }
 
 /** The way back. */
-export function withJoinApi (unit: string): string {
+export function restoreJoinApi (unit: string): string {
   return unit.includes(NOTE) ? unit.replace(NOTE, '').replace(` ${FLAG}`, '') : unit
 }
 
@@ -34,8 +34,8 @@ export function withJoinApi (unit: string): string {
 export async function planWithoutJoinApi (): Promise<(() => Promise<void>) | undefined> {
   const whole = await readUnit(NAME)
   if (whole === undefined) return undefined
-  const unit = await readIfThere(unitFile(NAME)) ?? ''
-  const changed = withoutJoinApi(unit, whole)
+  const unit = await readFileIfExists(unitFile(NAME)) ?? ''
+  const changed = disableJoinApi(unit, whole)
   if (changed === undefined) {
     throw new UsageError(`add ${FLAG} to the command in ${NAME}.service, then run this again: ` +
       'k0s\'s own join API has to make room')
@@ -45,13 +45,13 @@ export async function planWithoutJoinApi (): Promise<(() => Promise<void>) | und
 
 /** @returns what turns it on again, if Lockkeeper has turned it off */
 export async function planWithJoinApi (): Promise<(() => Promise<void>) | undefined> {
-  const unit = await readIfThere(unitFile(NAME)) ?? ''
-  const changed = withJoinApi(unit)
+  const unit = await readFileIfExists(unitFile(NAME)) ?? ''
+  const changed = restoreJoinApi(unit)
   return changed === unit ? undefined : async () => restartWith(changed)
 }
 
 async function restartWith (unit: string): Promise<void> {
-  await put(unitFile(NAME), unit, 0o644)
+  await replaceFile(unitFile(NAME), unit, 0o644)
   await systemctl('daemon-reload')
   await systemctl('restart', NAME)
 }

@@ -3,7 +3,7 @@ import { execFile, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { promisify } from 'node:util'
-import { gravest } from '../etcd/process/spawn.ts'
+import { findFatalMessage } from '../etcd/process/spawn.ts'
 import { UsageError } from '../lib/errors.ts'
 
 const UNITS = '/etc/systemd/system'
@@ -56,7 +56,7 @@ export async function lastWords (name: string, sinceMs: number): Promise<string>
   const own = await read(ofService(name))
   const complaint = own.findLastIndex(line => line.startsWith('lockkeeper: '))
   if (complaint !== -1) return own.slice(complaint).filter(isForPeople).join('\n').replace('lockkeeper: ', '')
-  return gravest(own) ?? (await read('--unit', name)).slice(-3).join('\n')
+  return findFatalMessage(own) ?? (await read('--unit', name)).slice(-3).join('\n')
 }
 
 /** Passes on what a service says to people while `work` goes on. */

@@ -1,7 +1,7 @@
 /** The units of deploy/systemd/, with the program and the options of this host in them. */
 import { MEMBER_UNIT, SERVER_UNIT } from './assets.ts'
 
-export type Role = 'server' | 'member'
+export type ServiceRole = 'server' | 'member'
 
 interface Service {
   /** The name of its unit. */
@@ -12,7 +12,7 @@ interface Service {
   readonly dataDir: string
 }
 
-export const SERVICES: Readonly<Record<Role, Service>> = {
+export const SERVICES: Readonly<Record<ServiceRole, Service>> = {
   server: {
     name: 'lockkeeper',
     template: SERVER_UNIT,
@@ -33,14 +33,14 @@ User=root`
 
 /**
  * @param program what starts Lockkeeper
- * @param options as {@link commandLine} writes them
+ * @param options as {@link quoteCommandLine} writes them
  * @param etcd the etcd to run, unless it is the one on the PATH
  */
-export function unitFor (role: Role, program: readonly string[], options: string, etcd?: string): string {
+export function renderUnit (role: ServiceRole, program: readonly string[], options: string, etcd?: string): string {
   const { template, command } = SERVICES[role]
   let unit = template.slice(template.indexOf('[Unit]')).replace(command, (_line, start: string, _, verb: string) =>
-    `${start}${commandLine(program)}${verb}${options === '' ? '' : ` ${options}`}`)
-  if (servesOthersEtcd(role, options)) {
+    `${start}${quoteCommandLine(program)}${verb}${options === '' ? '' : ` ${options}`}`)
+  if (isAttachedServer(role, options)) {
     unit = unit
       .replace('User=lockkeeper', ROOT)
       .replace(/^CapabilityBoundingSet=$/m, 'CapabilityBoundingSet=CAP_DAC_READ_SEARCH')
@@ -48,33 +48,33 @@ export function unitFor (role: Role, program: readonly string[], options: string
   }
   if (etcd !== undefined) {
     unit = unit
-      .replace('[Service]\n', () => `[Service]\nEnvironment=${commandLine([`LOCKKEEPER_ETCD_BINARY=${etcd}`])}\n`)
-      .replace(/^(ExecStart=.*) etcd$/m, (_line, launcher: string) => `${launcher} ${commandLine([etcd])}`)
+      .replace('[Service]\n', () => `[Service]\nEnvironment=${quoteCommandLine([`LOCKKEEPER_ETCD_BINARY=${etcd}`])}\n`)
+      .replace(/^(ExecStart=.*) etcd$/m, (_line, launcher: string) => `${launcher} ${quoteCommandLine([etcd])}`)
   }
   return `# Written by \`lockkeeper install ${role}\`. To change its options, run that again.\n${unit}`
 }
 
 /** Whether a server with these options uses an etcd that is not Lockkeeper's, and its keys. */
-export function servesOthersEtcd (role: Role, options: string): boolean {
+export function isAttachedServer (role: ServiceRole, options: string): boolean {
   return role === 'server' && /(^| )"?--(k0s|etcd-endpoints)\b/.test(options)
 }
 
 /** What a unit was installed with. */
-export interface Settings {
-  /** As {@link commandLine} writes them. */
+export interface UnitSettings {
+  /** As {@link quoteCommandLine} writes them. */
   readonly options: string
   readonly etcd: string | undefined
 }
 
 /** @returns undefined for a unit that is not Lockkeeper's */
-export function settingsIn (role: Role, unit: string): Settings | undefined {
+export function parseUnitSettings (role: ServiceRole, unit: string): UnitSettings | undefined {
   const options = SERVICES[role].command.exec(unit)?.[4]?.trim()
   const etcd = /^Environment="?LOCKKEEPER_ETCD_BINARY=([^"\n]+)/m.exec(unit)?.[1]?.replaceAll('%%', '%')
   return options === undefined ? undefined : { options, etcd }
 }
 
 /** Quotes for systemd, which reads a dollar and a percent sign as the beginning of something. */
-export function commandLine (args: readonly string[]): string {
+export function quoteCommandLine (args: readonly string[]): string {
   return args.map(arg => {
     const text = arg.replaceAll('%', '%%').replaceAll('$', '$$$$')
     return /^[^\s"'\\;]+$/.test(text) ? text : `"${text.replace(/["\\]/g, '\\$&')}"`

@@ -16,7 +16,7 @@ export const systemClock: Clock = {
   now: () => performance.now(),
   date: () => new Date().toISOString(),
   after,
-  sleep: sleepBy(after)
+  sleep: createSleep(after)
 }
 
 function after (ms: number, work: () => void): () => void {
@@ -25,7 +25,7 @@ function after (ms: number, work: () => void): () => void {
 }
 
 /** Makes a clock's `sleep` of its `after`. */
-export function sleepBy (after: Clock['after']): Clock['sleep'] {
+export function createSleep (after: Clock['after']): Clock['sleep'] {
   return async (ms, signal) => {
     if (signal?.aborted === true) return
     await new Promise<void>(resolve => {

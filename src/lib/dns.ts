@@ -21,7 +21,7 @@ interface Known {
 const known = new Map<string, Known>()
 
 /** @returns none for a name that leads nowhere, or that nobody has answered for yet; never rejects */
-export async function addressesOf (host: string): Promise<readonly string[]> {
+export async function resolveHost (host: string): Promise<readonly string[]> {
   if (isIP(host) !== 0) return [host]
   const entry = known.get(host) ?? { addresses: [], lookup: Promise.resolve(), staleAtMs: 0, askedAtMs: 0 }
   entry.askedAtMs = performance.now()

@@ -6,20 +6,20 @@ const MAX_MS = 100 * 365 * 24 * 3_600_000
 
 export type ParsedDuration =
   | { readonly ok: true, readonly ms: number }
-  | { readonly ok: false, readonly why: string }
+  | { readonly ok: false, readonly message: string }
 
 /** @returns whole milliseconds, or what is wrong with the text. `0` needs no unit. */
 export function parseDuration (text: string): ParsedDuration {
   if (text === '0') return { ok: true, ms: 0 }
   if (!/^(\d+(\.\d+)?(ms|s|m|h))+$/.test(text)) {
     const problem = /^\d+(\.\d+)?$/.test(text) ? 'has no unit' : 'is not a duration'
-    return { ok: false, why: `${JSON.stringify(text)} ${problem}: write for example 500ms, 90s, 5m or 1h30m` }
+    return { ok: false, message: `${JSON.stringify(text)} ${problem}: write for example 500ms, 90s, 5m or 1h30m` }
   }
   let ms = 0
   for (const [, count = '', unit = ''] of text.matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h)/gy)) {
     ms += Number(count) * (UNITS_MS[unit] ?? 0)
   }
-  if (ms > MAX_MS) return { ok: false, why: `${text} is too long` }
+  if (ms > MAX_MS) return { ok: false, message: `${text} is too long` }
   return { ok: true, ms: Math.round(ms) }
 }
 

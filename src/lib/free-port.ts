@@ -27,7 +27,7 @@ const guards: Server[] = []
 let claiming: Promise<void> | undefined
 
 /** @returns a port on which nobody listens, and which nobody else gets who asks here, in this process or another */
-export async function freePort (): Promise<number> {
+export async function findFreePort (): Promise<number> {
   for (;;) {
     const port = unused.pop()
     if (port === undefined) {
@@ -42,22 +42,22 @@ export async function freePort (): Promise<number> {
   }
 }
 
-/** The ports that {@link portOr} has reserved for this process, each with its lock. */
+/** The ports that {@link preferPort} has reserved for this process, each with its lock. */
 const wantedHere = new Map<number, Server>()
 
 /**
  * @returns the wanted port if nobody listens on it and no other process has reserved it here, else a free one. Without
  * the reservation, several members that start at once would all find 2379 free.
  */
-export async function portOr (wanted: number): Promise<number> {
+export async function preferPort (wanted: number): Promise<number> {
   if (!wantedHere.has(wanted)) {
     // An abstract Unix socket (unix(7)): the kernel releases it however the process ends.
     const lock = await listen(`\0lockkeeper/port/${wanted}`)
-    if (lock === undefined) return freePort()
+    if (lock === undefined) return findFreePort()
     wantedHere.set(wanted, lock.unref())
   }
   const server = await listen(wanted)
-  if (server === undefined) return freePort()
+  if (server === undefined) return findFreePort()
   await new Promise(resolve => { server.close(resolve) })
   return wanted
 }

@@ -2,10 +2,10 @@
 import { pino } from 'pino'
 import type { Logger as PinoLogger } from 'pino'
 import pretty from 'pino-pretty'
-import { harmless } from './sanitize.ts'
+import { sanitize } from './sanitize.ts'
 
 /** The subset of pino's interface that code outside the HTTP layer depends on. */
-export interface Journal {
+export interface Logger {
   info: (fields: Readonly<Record<string, unknown>>, message: string) => void
   warn: (fields: Readonly<Record<string, unknown>>, message: string) => void
 }
@@ -21,7 +21,7 @@ export const LOG_OPTIONS = {
   base: null,
   hooks: {
     // pino-pretty shows what is in the JSON, and removes only some characters: hence the two backslashes.
-    streamWrite: (line: string) => `${harmless(line.trimEnd(), '\\\\u').replace(SECRETS, '[secret]')}\n`
+    streamWrite: (line: string) => `${sanitize(line.trimEnd(), '\\\\u').replace(SECRETS, '[secret]')}\n`
   }
 } as const
 

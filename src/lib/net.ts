@@ -7,7 +7,7 @@ LOOPBACK.addSubnet('127.0.0.0', 8, 'ipv4')
 LOOPBACK.addAddress('::1', 'ipv6')
 
 /** The host of a URL: a name, or an address without brackets. */
-export function hostOf (url: string | URL): string {
+export function urlHost (url: string | URL): string {
   return withoutBrackets(new URL(url).hostname)
 }
 
@@ -15,7 +15,7 @@ export function hostOf (url: string | URL): string {
  * A name as TLS has it. The dot at the end, which makes it absolute for resolvers, is refused by Go's servers.
  * @param host a name, or an address without brackets
  */
-export function certifiedName (host: string): string {
+export function stripTrailingDot (host: string): string {
   return host.replace(/\.$/, '')
 }
 
@@ -28,18 +28,18 @@ export function normalizeHost (host: string): string {
   const name = host.toLowerCase().replace(/(?<!\.)\.+$/, '')
   if (!isIPv6(name)) return name
   const [address = ''] = name.split('%')
-  return plainAddress(new SocketAddress({ address, family: 'ipv6' }).address)
+  return unmapIPv4(new SocketAddress({ address, family: 'ipv6' }).address)
 }
 
 /** @param host a name, or an address without brackets */
-export function urlOf (scheme: 'http' | 'https', host: string, port: number): string {
+export function formatUrl (scheme: 'http' | 'https', host: string, port: number): string {
   return `${scheme}://${isIPv6(host) ? `[${host}]` : host}:${port}`
 }
 
 /** @param host with or without brackets */
 export function isLoopback (host: string): boolean {
-  const name = certifiedName(host)
-  return name === 'localhost' || name.endsWith('.localhost') || isIn(LOOPBACK, host)
+  const name = stripTrailingDot(host)
+  return name === 'localhost' || name.endsWith('.localhost') || containsAddress(LOOPBACK, host)
 }
 
 /**
@@ -51,7 +51,7 @@ export function listenHost (host: string): string | undefined {
 }
 
 /** Builds an address set from CIDR ranges or single addresses. An IPv4 range also matches its IPv4-mapped form. */
-export function blockList (ranges: readonly string[]): BlockList {
+export function createAddressSet (ranges: readonly string[]): BlockList {
   const list = new BlockList()
   for (const range of ranges) {
     const [address = '', bits] = range.split('/')
@@ -62,14 +62,14 @@ export function blockList (ranges: readonly string[]): BlockList {
 }
 
 /** @param host with or without brackets; a name is in no list */
-export function isIn (list: BlockList, host: string): boolean {
+export function containsAddress (list: BlockList, host: string): boolean {
   if (isIPv4(host)) return list.check(host, 'ipv4')
   const address = withoutBrackets(host)
   return isIPv6(address) && list.check(address, 'ipv6')
 }
 
 /** @param host without brackets; a name counts as ours, for nobody knows where it will lead */
-export function isOwnAddress (host: string): boolean {
+export function isLocalAddress (host: string): boolean {
   if (isIP(host) === 0 || isLoopback(host)) return true
   return Object.values(networkInterfaces()).some(addresses => addresses?.some(({ address }) => address === host))
 }
@@ -97,6 +97,6 @@ function withoutBrackets (host: string): string {
 }
 
 /** @param address as a socket shows it, which writes IPv4 as `::ffff:192.0.2.1` where it listens for IPv6 too */
-export function plainAddress (address: string): string {
+export function unmapIPv4 (address: string): string {
   return address.replace(/^::ffff:(?=\d+\.)/, '')
 }

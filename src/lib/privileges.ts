@@ -9,14 +9,14 @@ import { userInfo } from 'node:os'
 import { UsageError } from './errors.ts'
 import { findPathOwner } from './path-owner.ts'
 
-export interface Identity {
+export interface UserIdentity {
   readonly uid: number
   readonly gid: number
   /** Supplementary groups. */
   readonly groups: readonly number[]
 }
 
-export interface StateOwner extends Identity {
+export interface StateOwner extends UserIdentity {
   /** The user name, or the uid if there is no account. */
   readonly name: string
   /** The path whose ownership gives this user control. */
@@ -68,7 +68,7 @@ export async function withOwnerOf<T> (stateFile: string, work: () => Promise<T>)
  * Runs `work` with another user's file access, if the process is root.
  * Credentials are process-wide, so calls must not overlap. `work` must not start programs: they could regain root.
  */
-export async function withIdentity<T> (identity: Identity, work: () => Promise<T>): Promise<T> {
+export async function withIdentity<T> (identity: UserIdentity, work: () => Promise<T>): Promise<T> {
   if (!isRoot() || identity.uid === 0) return work()
   const [gid, groups] = [posix.getegid(), posix.getgroups()]
   try {

@@ -1,6 +1,6 @@
 /** Sizes of databases and disks, for people. */
 
-export function sizeInWords (bytes: number): string {
+export function formatSize (bytes: number): string {
   if (bytes < 1e6) return inUnit(bytes / 1e3, 'kB')
   if (bytes < 1e9) return inUnit(bytes / 1e6, 'MB')
   return inUnit(bytes / 1e9, 'GB')

@@ -4,12 +4,12 @@
  */
 import { readCredentials } from '../etcd/client/credentials.ts'
 import { createEndpoint } from '../etcd/client/endpoint.ts'
-import { readFlags } from '../etcd/process/flags.ts'
-import { tellPeerUrl } from '../etcd/process/address-change.ts'
-import { readOwnMember } from '../etcd/storage/local-member.ts'
-import type { OwnMember } from '../etcd/storage/local-member.ts'
-import { connectPeerPorts, membersAt } from '../etcd/probe/peer-port.ts'
-import { hostOf, isLoopback, isOwnAddress, urlOf } from '../lib/net.ts'
+import { parseFlags } from '../etcd/process/flags.ts'
+import { ensurePeerUrl } from '../etcd/process/address-change.ts'
+import { readLocalMember } from '../etcd/storage/local-member.ts'
+import type { LocalMember } from '../etcd/storage/local-member.ts'
+import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/peer-port.ts'
+import { urlHost, isLoopback, isLocalAddress, formatUrl } from '../lib/net.ts'
 import { memberIdFromHex } from '../admission/rules/types.ts'
 import { UsageError } from '../lib/errors.ts'
 import type { JoinEvent } from './events.ts'
@@ -27,7 +27,7 @@ interface Options {
 
 /** Whether etcd can listen for the URL. Behind NAT that is no address of this host, and the user says where it does. */
 export function isHere (url: string, etcdFlags: readonly string[]): boolean {
-  return isOwnAddress(hostOf(url)) || readFlags(etcdFlags).has('listen-peer-urls')
+  return isLocalAddress(urlHost(url)) || parseFlags(etcdFlags).has('listen-peer-urls')
 }
 
 /** @returns the member with the URLs at which its etcd can listen now */
@@ -35,7 +35,7 @@ export async function followAddress (
   { peerUrl: wanted, etcdFlags, tell }: Options, member: MemberFile, etcdDir: string
 ): Promise<MemberFile> {
   // The data counts, not the note: somebody may have run `etcdctl member update`.
-  const known = (await readOwnMember(etcdDir))?.peerUrls ?? [member.peerUrl]
+  const known = (await readLocalMember(etcdDir))?.peerUrls ?? [member.peerUrl]
   const usable = known.filter(url => isHere(url, etcdFlags))
   const [peerUrl] = usable
   if (peerUrl !== undefined) return usable.includes(member.peerUrl) ? member : { ...member, peerUrl }
@@ -45,11 +45,11 @@ export async function followAddress (
   const [found = from] = wanted !== undefined ? [wanted] : await possiblePeerUrls(server?.url ?? from, undefined)
   const moved = (url: string): string => {
     const { protocol, port } = new URL(url)
-    return urlOf(protocol === 'https:' ? 'https' : 'http', hostOf(found), Number(port))
+    return formatUrl(protocol === 'https:' ? 'https' : 'http', urlHost(found), Number(port))
   }
   const to = wanted ?? moved(from)
   tell({ kind: 'new-address', node, from, to })
-  return { ...member, peerUrl: to, clientUrl: isLoopback(hostOf(clientUrl)) ? clientUrl : moved(clientUrl) }
+  return { ...member, peerUrl: to, clientUrl: isLoopback(urlHost(clientUrl)) ? clientUrl : moved(clientUrl) }
 }
 
 /**
@@ -58,16 +58,16 @@ export async function followAddress (
  * @param args the flags that etcd will be started with
  * @throws UsageError when the member still runs where the cluster knows it
  */
-export async function refuseCopy (own: OwnMember, args: readonly string[]): Promise<void> {
-  const flags = readFlags(args)
+export async function refuseCopy (own: LocalMember, args: readonly string[]): Promise<void> {
+  const flags = parseFlags(args)
   const [ca, cert, key] = ['peer-trusted-ca-file', 'peer-cert-file', 'peer-key-file'].map(name => flags.get(name))
   const { credentials } = await readCredentials({ ca, cert, key })
-  const peerPorts = connectPeerPorts(credentials)
-  const clients = own.clientUrls.filter(url => !isLoopback(hostOf(url))).map(url => createEndpoint(url, credentials))
+  const peerPorts = createEtcdHttpClient(credentials)
+  const clients = own.clientUrls.filter(url => !isLoopback(urlHost(url))).map(url => createEndpoint(url, credentials))
   try {
     const call = { timeoutMs: LOOK_TIMEOUT_MS }
     const [lists, statuses] = await Promise.all([
-      Promise.all(own.peerUrls.map(async url => membersAt(peerPorts, url, LOOK_TIMEOUT_MS))),
+      Promise.all(own.peerUrls.map(async url => fetchPeerMembers(peerPorts, url, LOOK_TIMEOUT_MS))),
       Promise.all(clients.map(async client => client.unary('Maintenance.Status', {}, call)))
     ])
     // Another member may have got the address. Where its client port does not say so, it counts as this one.
@@ -93,7 +93,7 @@ export async function tellAddress ({ peerUrl, etcd }: MemberFile): Promise<boole
   const { endpoint: url, ...files } = etcd
   const endpoint = createEndpoint(url, (await readCredentials(files)).credentials)
   try {
-    return await tellPeerUrl(endpoint, peerUrl, { timeoutMs: TELL_TIMEOUT_MS })
+    return await ensurePeerUrl(endpoint, peerUrl, { timeoutMs: TELL_TIMEOUT_MS })
   } finally {
     endpoint.close()
   }

@@ -1,14 +1,14 @@
 /** Takes over the data of a member that somebody else ran on this host, or whose note was lost. */
-import { canonicalPeerUrl } from '../admission/rules/peer-url.ts'
-import { readFlags } from '../etcd/process/flags.ts'
-import { readOwnMember } from '../etcd/storage/local-member.ts'
+import { parsePeerUrl } from '../admission/rules/peer-url.ts'
+import { parseFlags } from '../etcd/process/flags.ts'
+import { readLocalMember } from '../etcd/storage/local-member.ts'
 import { UsageError } from '../lib/errors.ts'
 import type { JoinAsk } from './request.ts'
 import type { LetInOptions } from './membership.ts'
 import { wayToJoinAnew } from './state-file.ts'
 import type { MemberFile } from './state-file.ts'
 import { ensureTls, tlsIn } from './certificates.ts'
-import { etcdDirIn } from './directory.ts'
+import { findEtcdDataDir } from './directory.ts'
 import { chooseClientUrl } from './urls.ts'
 import { checkStart } from './preflight/etcd-config.ts'
 import { argsFor } from './runners/child-process.ts'
@@ -17,7 +17,7 @@ import { postJoin } from '../api/client.ts'
 /** @throws UsageError when the data does not say which member it is, or cannot be used here */
 export async function takeOverData (options: LetInOptions, dataDir: string): Promise<MemberFile> {
   const { name, peerUrl, binary, etcdFlags, certDir, tell } = options
-  const own = await readOwnMember(etcdDirIn(dataDir))
+  const own = await readLocalMember(findEtcdDataDir(dataDir))
   const [knownUrl] = own?.peerUrls ?? []
   const wayOut = wayToJoinAnew(undefined)
   if (own === undefined || knownUrl === undefined) {
@@ -36,7 +36,7 @@ export async function takeOverData (options: LetInOptions, dataDir: string): Pro
       `than the token's (${wanted}); ${wayOut}`)
   }
   // A single member is its own quorum, and would run as a second cluster (k0s #5149).
-  if (wanted === undefined && own.others.length === 0) {
+  if (wanted === undefined && own.otherPeerUrls.length === 0) {
     throw new UsageError(`${dataDir} has the data of a cluster that has no other member, ` +
       'and no server confirms that it is the one to join: ' +
       `give a token, and make sure that its server can be reached; or, ${wayOut}`)
@@ -51,9 +51,9 @@ export async function takeOverData (options: LetInOptions, dataDir: string): Pro
     memberId: own.id,
     clusterId: own.clusterId
   }
-  const onUnrenewed = (why: string): void => { tell({ kind: 'warning', why }) }
+  const onUnrenewed = (why: string): void => { tell({ kind: 'warning', message: why }) }
   const tls = certDir === undefined ? await ensureTls(dataDir, member, onUnrenewed) : tlsIn(certDir)
-  if (knownUrl.startsWith('https:') && tls === undefined && !readFlags(etcdFlags).has('peer-cert-file')) {
+  if (knownUrl.startsWith('https:') && tls === undefined && !parseFlags(etcdFlags).has('peer-cert-file')) {
     throw new UsageError(`${own.name} uses TLS between members: ` +
       'give its certificates with --cert-dir, such as /etc/kubernetes/pki/etcd')
   }
@@ -76,6 +76,6 @@ async function clusterOfToken ({ token, signal }: LetInOptions, ask: JoinAsk): P
 }
 
 function isSame (a: string, b: string): boolean {
-  const [one, other] = [canonicalPeerUrl(a), canonicalPeerUrl(b)]
+  const [one, other] = [parsePeerUrl(a), parsePeerUrl(b)]
   return one.ok && other.ok && one.url === other.url
 }

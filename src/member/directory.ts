@@ -18,7 +18,7 @@ export interface MemberDirOptions {
 }
 
 /** etcd's data directory: the subdirectory `etcd`, or `dataDir` itself where another program ran etcd right in it. */
-export function etcdDirIn (dataDir: string): string {
+export function findEtcdDataDir (dataDir: string): string {
   const below = join(dataDir, 'etcd')
   return !hasWal(below) && hasWal(dataDir) ? dataDir : below
 }
@@ -28,7 +28,7 @@ export function etcdDirIn (dataDir: string): string {
  * `host-3` and so on that no running joiner has.
  * @throws Error when another joiner has the directory that the user wants
  */
-export async function claimMemberDir (
+export async function lockMemberDir (
   { name, dataDir, membersDir }: MemberDirOptions
 ): Promise<{ readonly dataDir: string, readonly node: string, readonly release: () => void }> {
   const parent = dataDir ?? membersDir
@@ -46,7 +46,7 @@ export async function claimMemberDir (
 }
 
 /** The names of the members in `membersDir` that have not left their cluster. */
-export async function membersIn (membersDir: string): Promise<string[]> {
+export async function listLocalMembers (membersDir: string): Promise<string[]> {
   const names = await readdir(membersDir).catch(() => [])
   const members = await Promise.all(names.map(async name => {
     const member = await readMemberFile(join(membersDir, name)).catch(() => undefined)
@@ -74,7 +74,7 @@ async function claim (directory: string): Promise<(() => void) | undefined> {
 }
 
 /** Whether a joiner runs with this directory right now. */
-export async function isClaimed (directory: string): Promise<boolean> {
+export async function isMemberDirLocked (directory: string): Promise<boolean> {
   const release = await claim(directory)
   release?.()
   return release === undefined

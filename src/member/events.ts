@@ -11,7 +11,7 @@ export type JoinEvent =
     readonly dataLost?: string | undefined
   }
   /** It could join. `why`: it would have to wait now. */
-  | { readonly kind: 'checked', readonly node: string, readonly peerUrl: string, readonly why: string | undefined }
+  | { readonly kind: 'checked', readonly node: string, readonly peerUrl: string, readonly message: string | undefined }
   | { readonly kind: 'waiting' } & Waiting
   /** The data of a member that somebody else ran is here: it goes on as that member. */
   | { readonly kind: 'taken-over'; readonly node: string; readonly memberId: string; readonly peerUrl: string }
@@ -34,12 +34,12 @@ export type JoinEvent =
     readonly clientUrl: string
   }
   /** All is well, but will not be for ever. */
-  | { readonly kind: 'warning'; readonly why: string }
+  | { readonly kind: 'warning'; readonly message: string }
   | { readonly kind: 'prepared'; readonly node: string; readonly etcdEnvFile: string }
   /** Old data was renamed to `path`. */
   | { readonly kind: 'set-aside'; readonly path: string }
   /** etcd ended, and the joiner tries again. */
-  | { readonly kind: 'retrying'; readonly why: string }
+  | { readonly kind: 'retrying'; readonly message: string }
   /** `voters` includes this one; undefined when etcd did not say. */
   | { readonly kind: 'stopping'; readonly voters: number | undefined }
   /** It is no longer in the cluster. */

@@ -17,9 +17,9 @@
  *
  * It resolves when etcd has ended because `signal` was aborted, or because the member has left.
  */
-export { NotLetIn, Refused } from './request.ts'
+export { JoinError, JoinRefusedError } from './request.ts'
 export type { JoinEvent } from './events.ts'
-export { EtcdEnded, joinCluster } from './join.ts'
+export { EtcdExitError, joinCluster } from './join.ts'
 export type { JoinOptions } from './join.ts'
 export { leaveCluster } from './leave.ts'
 export { EtcdDataError } from '../etcd/storage/data-file.ts'

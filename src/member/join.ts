@@ -10,24 +10,24 @@ import { findEtcd } from '../etcd/process/binary.ts'
 import type { EtcdBinary } from '../etcd/process/binary.ts'
 import { hasWal } from '../etcd/storage/data-dir.ts'
 import { EtcdDataError, withRemediation } from '../etcd/storage/data-file.ts'
-import { hasTakenPart, isNotedAsRemoved, readDataVersion, readOthers, verifyData } from '../etcd/storage/local-member.ts'
-import { endOrphan, tellEnd } from '../etcd/process/spawn.ts'
-import type { EtcdEnd } from '../etcd/process/spawn.ts'
-import { minorOf } from '../etcd/version.ts'
-import { wasLearner } from '../etcd/storage/wal.ts'
+import { hasParticipated, isMarkedRemoved, readDataVersion, readOtherPeerUrls, verifyData } from '../etcd/storage/local-member.ts'
+import { stopOrphan, describeExit } from '../etcd/process/spawn.ts'
+import type { EtcdExit } from '../etcd/process/spawn.ts'
+import { formatMinorVersion } from '../etcd/version.ts'
+import { wasNeverPromoted } from '../etcd/storage/wal.ts'
 import { UsageError } from '../lib/errors.ts'
-import { NotLetIn, Refused } from './request.ts'
+import { JoinError, JoinRefusedError } from './request.ts'
 import { rejoinRemediation } from './damaged-data.ts'
-import { afterEnd, causeIn, decide } from './decide.ts'
-import type { Aftermath, Next } from './decide.ts'
+import { planRecovery, findExitCause, decideNextStep } from './decide.ts'
+import type { RecoveryPlan, NextStep } from './decide.ts'
 import { writeEnvFile } from './runners/systemd.ts'
 import { checkJoin, getLetIn, giveBack } from './membership.ts'
 import type { Candidate, LetInOptions } from './membership.ts'
 import {
-  idOf,
+  moveAsideId,
   readMemberFile,
   removeMemberFile,
-  reserve,
+  reserveMemberDir,
   wayToJoinAnew,
   withoutMembership,
   writeMemberFile
@@ -36,7 +36,7 @@ import type { MemberFile } from './state-file.ts'
 import { followAddress, isHere, wayToTell } from './address-change.ts'
 import { isRemoved, othersIn, whyDistrusted } from './peers.ts'
 import { takeOverData } from './adopt.ts'
-import { claimMemberDir, etcdDirIn } from './directory.ts'
+import { lockMemberDir, findEtcdDataDir } from './directory.ts'
 import type { MemberDirOptions } from './directory.ts'
 import { isListening } from './urls.ts'
 import { checkFlags } from './preflight/etcd-config.ts'
@@ -60,11 +60,11 @@ const DEFAULTS = { isCheck: false, etcdFlags: [], timeoutMs: 30 * 60_000, onEtcd
 export type JoinOptions = Omit<Options, keyof typeof DEFAULTS> & Partial<Pick<Options, keyof typeof DEFAULTS>>
 
 /** etcd ended without being told to. */
-export class EtcdEnded extends Error {
+export class EtcdExitError extends Error {
   /** etcd's own, or 128 plus the signal's number, as in shells. */
   readonly exitCode: number
-  constructor (end: EtcdEnd, advice: string) {
-    super(tellEnd(end) + advice)
+  constructor (end: EtcdExit, advice: string) {
+    super(describeExit(end) + advice)
     this.exitCode = end.code ?? 128 + (end.signal === null ? 0 : constants.signals[end.signal])
   }
 }
@@ -79,18 +79,18 @@ const LONGEST_PAUSE_MS = 30_000
 export async function joinCluster (given: JoinOptions): Promise<void> {
   const options: Options = { ...DEFAULTS, ...given }
   checkFlags(options.etcdFlags)
-  const { dataDir, node, release } = await claimMemberDir(options)
+  const { dataDir, node, release } = await lockMemberDir(options)
   if (options.isCheck) return check(options, dataDir, node).finally(async () => { await free(dataDir, release) })
   try {
-    if (options.etcdEnvFile !== undefined) await reserve(dataDir)
-    await endOrphan(join(dataDir, 'etcd.pid'), etcdDirIn(dataDir))
+    if (options.etcdEnvFile !== undefined) await reserveMemberDir(dataDir)
+    await stopOrphan(join(dataDir, 'etcd.pid'), findEtcdDataDir(dataDir))
     await joinAndRun(options, dataDir, node)
   } catch (error) {
     if (error instanceof EtcdDataError) {
       throw withRemediation(error, rejoinRemediation(await readMemberFile(dataDir), 'join'))
     }
-    if (error instanceof Refused) await forgetIntention(dataDir)
-    if (options.etcdEnvFile !== undefined) await reserve(dataDir).catch(() => undefined)
+    if (error instanceof JoinRefusedError) await forgetIntention(dataDir)
+    if (options.etcdEnvFile !== undefined) await reserveMemberDir(dataDir).catch(() => undefined)
     throw error
   } finally {
     // Must not hide the error above. The next start finds out what could not be written now.
@@ -106,8 +106,8 @@ async function free (dataDir: string, release: () => void): Promise<void> {
 
 async function check (options: Options, dataDir: string, node: string): Promise<void> {
   const before = await readMemberFile(dataDir)
-  const next = decide(hasWal(etcdDirIn(dataDir)), before)
-  if (next.kind !== 'ask') throw new UsageError(`${dataDir} has a member's data already: nothing is left to check`)
+  const next = decideNextStep(hasWal(findEtcdDataDir(dataDir)), before)
+  if (next.kind !== 'request') throw new UsageError(`${dataDir} has a member's data already: nothing is left to check`)
   const { path: binary, version } = await etcdFor(undefined)
   const candidate = { dataDir, before, node: before?.node ?? node, dataLost: next.dataLost }
   await checkJoin({ ...options, binary, version }, candidate)
@@ -120,40 +120,40 @@ async function joinAndRun (options: Options, dataDir: string, node: string): Pro
   let untilMs = performance.now() + timeoutMs
   for (let failures = 0; ; failures++) {
     const before = await readMemberFile(dataDir)
-    const next = decide(hasWal(etcdDirIn(dataDir)), before)
-    if (next.kind !== 'refuse') await verifyData(etcdDirIn(dataDir))
+    const next = decideNextStep(hasWal(findEtcdDataDir(dataDir)), before)
+    if (next.kind !== 'refuse') await verifyData(findEtcdDataDir(dataDir))
     if (options.etcdEnvFile !== undefined && next.kind === 'start' && await isUnused(dataDir, next.member)) {
       await clear(dataDir, tell)
       continue
     }
-    if (next.kind === 'refuse') throw new UsageError(`${dataDir}: ${next.why}; ${wayToJoinAnew(before)}`)
-    const ranBefore = next.kind === 'ask'
+    if (next.kind === 'refuse') throw new UsageError(`${dataDir}: ${next.message}; ${wayToJoinAnew(before)}`)
+    const ranBefore = next.kind === 'request'
       ? undefined
-      : await readDataVersion(etcdDirIn(dataDir), before?.etcdVersion)
+      : await readDataVersion(findEtcdDataDir(dataDir), before?.etcdVersion)
     const { path: binary, version } = await etcdFor(ranBefore)
     const candidate = { dataDir, before, node: before?.node ?? node }
     const [noted, initialCluster] = await memberFor(next, { ...options, binary, version }, candidate, untilMs)
     // Over existing data it is noted once etcd works, for an upgrade may fail. Somebody else's etcd we do not see work.
     const isNotedNow = initialCluster !== undefined || options.etcdEnvFile !== undefined
-    const etcdVersion = isNotedNow ? minorOf(version) : noted.etcdVersion
+    const etcdVersion = isNotedNow ? formatMinorVersion(version) : noted.etcdVersion
     const prepared = await prepare(options, dataDir, { ...noted, etcdVersion }, initialCluster)
     const { member, args } = prepared
     if (options.etcdEnvFile !== undefined) {
       if (await wasRemoved(dataDir, prepared)) {
-        const isVoter = !await wasLearner(etcdDirIn(dataDir), member.memberId ?? '')
-        await tidyUp(dataDir, member, afterEnd('removed', isVoter ? 'joined' : 'started'), tell)
+        const isVoter = !await wasNeverPromoted(findEtcdDataDir(dataDir), member.memberId ?? '')
+        await tidyUp(dataDir, member, planRecovery('removed', isVoter ? 'joined' : 'started'), tell)
         continue
       }
       await handOver(options.etcdEnvFile, prepared, tell)
       return
     }
-    const running = { ...prepared, member: { ...member, etcdVersion: minorOf(version) } }
+    const running = { ...prepared, member: { ...member, etcdVersion: formatMinorVersion(version) } }
     const end = await run({ ...options, binary }, dataDir, running)
     if (signal.aborted) return
 
     const after = await readMemberFile(dataDir) ?? member
-    const cause = causeIn(end.lastLines)
-    const aftermath = afterEnd(cause, after.phase)
+    const cause = findExitCause(end.lastLines)
+    const aftermath = planRecovery(cause, after.phase)
     await tidyUp(dataDir, after, aftermath, tell)
     if (aftermath.phase === 'left') {
       tell({ kind: 'left', node: after.node })
@@ -164,12 +164,12 @@ async function joinAndRun (options: Options, dataDir: string, node: string): Pro
       failures = 0
     }
     const distrust = cause === 'unanswered' ? await whyDistrusted(args, othersIn(args)) : undefined
-    if (distrust !== undefined) throw new NotLetIn(`etcd cannot join: ${distrust}`)
-    if (!aftermath.again || performance.now() >= untilMs) {
-      const mayBeItsData = cause === undefined && hasWal(etcdDirIn(dataDir))
-      throw new EtcdEnded(end, mayBeItsData ? `. If this happens at every start: ${wayToJoinAnew(after)}` : '')
+    if (distrust !== undefined) throw new JoinError(`etcd cannot join: ${distrust}`)
+    if (!aftermath.retry || performance.now() >= untilMs) {
+      const mayBeItsData = cause === undefined && hasWal(findEtcdDataDir(dataDir))
+      throw new EtcdExitError(end, mayBeItsData ? `. If this happens at every start: ${wayToJoinAnew(after)}` : '')
     }
-    tell({ kind: 'retrying', why: tellEnd(end) })
+    tell({ kind: 'retrying', message: describeExit(end) })
     const pauseMs = Math.min(LONGEST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** failures)
     const isStopped = await pause(pauseMs, false, { signal }).catch(() => true)
     if (isStopped) return
@@ -182,7 +182,7 @@ async function joinAndRun (options: Options, dataDir: string, node: string): Pro
  */
 async function isUnused (dataDir: string, { peerUrl, phase }: MemberFile): Promise<boolean> {
   // One that is running may be about to take part.
-  return phase !== 'joined' && !await hasTakenPart(etcdDirIn(dataDir)) && !await isListening(peerUrl)
+  return phase !== 'joined' && !await hasParticipated(findEtcdDataDir(dataDir)) && !await isListening(peerUrl)
 }
 
 /**
@@ -190,8 +190,8 @@ async function isUnused (dataDir: string, { peerUrl, phase }: MemberFile): Promi
  * @throws Error when no etcd fits
  */
 async function etcdFor (ranBefore: string | undefined): Promise<EtcdBinary> {
-  const found = await findEtcd({ ranBefore })
-  if (!found.ok) throw new Error(found.why)
+  const found = await findEtcd({ dataVersion: ranBefore })
+  if (!found.ok) throw new Error(found.message)
   return found.etcd
 }
 
@@ -201,18 +201,18 @@ async function handOver (
 ): Promise<void> {
   await writeEnvFile(etcdEnvFile, args)
   tell({ kind: 'prepared', node: member.node, etcdEnvFile })
-  if (isNewAddress) tell({ kind: 'warning', why: wayToTell(member) })
+  if (isNewAddress) tell({ kind: 'warning', message: wayToTell(member) })
 }
 
 /** Somebody else's etcd ends unseen. If its member was removed, it would do so at every start. */
 async function wasRemoved (dataDir: string, { member, args }: Prepared): Promise<boolean> {
-  const [etcdDir, memberId = ''] = [etcdDirIn(dataDir), member.memberId]
-  if (await isNotedAsRemoved(etcdDir, memberId)) return true
-  return await isRemoved(member, args, await readOthers(etcdDir, memberId)) && !await isListening(member.peerUrl)
+  const [etcdDir, memberId = ''] = [findEtcdDataDir(dataDir), member.memberId]
+  if (await isMarkedRemoved(etcdDir, memberId)) return true
+  return await isRemoved(member, args, await readOtherPeerUrls(etcdDir, memberId)) && !await isListening(member.peerUrl)
 }
 
 async function tidyUp (
-  dataDir: string, member: MemberFile, { isUseless, phase }: Aftermath, tell: Options['tell']
+  dataDir: string, member: MemberFile, { moveDataAside: isUseless, phase }: RecoveryPlan, tell: Options['tell']
 ): Promise<void> {
   if (isUseless) await clear(dataDir, tell)
   await writeMemberFile(dataDir, phase === 'intended' ? withoutMembership(member) : { ...member, phase })
@@ -220,18 +220,18 @@ async function tidyUp (
 
 /** @returns the member to run, and the initial cluster if a server was asked */
 async function memberFor (
-  next: Exclude<Next, { readonly kind: 'refuse' }>,
+  next: Exclude<NextStep, { readonly kind: 'refuse' }>,
   options: WithBinary,
   candidate: Omit<Candidate, 'dataLost'>,
   untilMs: number
 ): Promise<readonly [member: MemberFile, initialCluster?: readonly string[]]> {
   switch (next.kind) {
     case 'start': {
-      const member = await followAddress(options, next.member, etcdDirIn(candidate.dataDir))
+      const member = await followAddress(options, next.member, findEtcdDataDir(candidate.dataDir))
       return [await followServer(options, member)]
     }
-    case 'take-over': return [await takeOverData(options, candidate.dataDir)]
-    case 'ask':
+    case 'adopt': return [await takeOverData(options, candidate.dataDir)]
+    case 'request':
       await clear(candidate.dataDir, options.tell)
       return getLetIn(options, { ...candidate, dataLost: next.dataLost }, untilMs)
   }
@@ -249,7 +249,7 @@ async function followServer ({ token }: Options, member: MemberFile): Promise<Me
  */
 async function makeWay (options: Options, dataDir: string): Promise<void> {
   const member = await readMemberFile(dataDir)
-  if (options.moveAside === undefined || options.moveAside !== idOf(member)) return
+  if (options.moveAside === undefined || options.moveAside !== moveAsideId(member)) return
   await options.token() // Throws without a token, before anything is touched.
   const isOurs = member === undefined || isHere(member.peerUrl, options.etcdFlags)
   if (member !== undefined && isOurs && await isListening(member.peerUrl)) {

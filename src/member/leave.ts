@@ -1,16 +1,16 @@
 /** Takes this host's member out of its cluster, while the others keep the quorum. */
 import { connectEtcd } from '../etcd/connect.ts'
 import { readCredentials } from '../etcd/client/credentials.ts'
-import { connectPeerPorts, membersAt } from '../etcd/probe/peer-port.ts'
+import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/peer-port.ts'
 import type { PeerCredentials } from '../etcd/probe/peer-port.ts'
-import { SILENT } from '../admission/ports.ts'
+import { NOOP_LOGGER } from '../admission/ports.ts'
 import { removeMember } from '../admission/removal.ts'
 import { memberIdFromHex } from '../admission/rules/types.ts'
 import type { Refusal, Wait } from '../admission/rules/types.ts'
 import { DEFAULT_POLICY } from '../admission/rules/policy.ts'
-import { keepView } from '../admission/view.ts'
+import { startViewCache } from '../admission/view.ts'
 import { systemClock } from '../lib/clock.ts'
-import { addressesOf } from '../lib/dns.ts'
+import { resolveHost } from '../lib/dns.ts'
 import { readMemberFile, writeMemberFile } from './state-file.ts'
 import type { MemberFile } from './state-file.ts'
 import { LOOK_TIMEOUT_MS } from './peers.ts'
@@ -39,13 +39,13 @@ export async function leaveCluster (dataDir: string, timeoutMs: number): Promise
   const { endpoint, ...files } = member.etcd
   const credentials = await readCredentials(files)
   const etcd = connectEtcd({ endpoints: [endpoint], ...credentials })
-  const world = { ...etcd, clock: systemClock, addressesOf, journal: SILENT }
-  const views = keepView(world)
+  const world = { ...etcd, clock: systemClock, resolveHost, logger: NOOP_LOGGER }
+  const views = startViewCache(world)
   try {
-    const members = (await views.fresh())?.members ?? []
+    const members = (await views.refresh())?.members ?? []
     const otherUrls = members.filter(other => other.id !== id).flatMap(({ peerUrls }) => peerUrls)
-    const policy = { ...DEFAULT_POLICY, slotTtlMs: SLOT_TTL_MS }
-    const failure = await removeMember({ world, views, policy, replica: 'leave' }, id, 'it is leaving', timeoutMs)
+    const policy = { ...DEFAULT_POLICY, lockTtlMs: SLOT_TTL_MS }
+    const failure = await removeMember({ deps: world, views, policy, replicaId: 'leave' }, id, 'it is leaving', timeoutMs)
     if (failure !== undefined) {
       // An etcd that removed itself may stop before it says so, or find no quorum (seen on 3.5.16: "server stopped").
       const mayBeOut = failure.reason === 'EtcdUnreachable' || failure.reason === 'NoQuorum'
@@ -64,9 +64,9 @@ async function isUnknownTo (
   { peerUrl }: MemberFile,
   credentials: PeerCredentials
 ): Promise<boolean> {
-  const peerPorts = connectPeerPorts(credentials)
+  const peerPorts = createEtcdHttpClient(credentials)
   try {
-    const lists = await Promise.all(peerUrls.map(async url => membersAt(peerPorts, url, LOOK_TIMEOUT_MS)))
+    const lists = await Promise.all(peerUrls.map(async url => fetchPeerMembers(peerPorts, url, LOOK_TIMEOUT_MS)))
     const known = lists.filter(list => list !== undefined && list.members.length > 0)
     return known.length > 0 && known.every(list => list?.members.every(({ peerURLs }) => !peerURLs.includes(peerUrl)))
   } finally {

@@ -2,13 +2,13 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { EtcdVersion } from '../etcd/version.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
-import { newMemberSecret } from '../tokens/member-secret.ts'
+import { generateMemberSecret } from '../tokens/member-secret.ts'
 import { UsageError } from '../lib/errors.ts'
-import { askUntilLetIn, NotLetIn, refuseFinally, wordsOf } from './request.ts'
+import { askUntilLetIn, JoinError, refuseFinally, wordsOf } from './request.ts'
 import type { JoinAsk } from './request.ts'
 import { agreeWith } from './preflight/compatibility.ts'
 import type { JoinEvent } from './events.ts'
-import { accessOf, writeMemberFile } from './state-file.ts'
+import { memberCredentials, writeMemberFile } from './state-file.ts'
 import type { MemberFile } from './state-file.ts'
 import { keepCas, tlsIn } from './certificates.ts'
 import { chooseClientUrl } from './urls.ts'
@@ -106,9 +106,9 @@ export async function checkJoin (options: LetInOptions, candidate: Candidate): P
     refuseFinally(trial)
     agreeWith(trial, options)
     const flaw = trial.status === 200 ? await whyUnfit(trial, args) : wordsOf(trial)
-    if (flaw !== undefined) throw new NotLetIn(flaw)
+    if (flaw !== undefined) throw new JoinError(flaw)
     const why = trial.json?.['verdict'] === 'wait' ? wordsOf(trial) : undefined
-    options.tell({ kind: 'checked', node: member.node, peerUrl: member.peerUrl, why })
+    options.tell({ kind: 'checked', node: member.node, peerUrl: member.peerUrl, message: why })
   } finally {
     await end()
   }
@@ -167,7 +167,7 @@ async function intend (
     phase: 'intended',
     ...before,
     ...wanted,
-    secret: before?.secret ?? newMemberSecret(),
+    secret: before?.secret ?? generateMemberSecret(),
     server: { url: token.server, ca: token.ca },
     etcdVersion: undefined,
     clientUrl
@@ -187,7 +187,7 @@ export async function giveBack (
   const { memberId = '' } = member
   const signal = AbortSignal.timeout(GIVE_BACK_MS)
   // A member that an older Lockkeeper let in has no secret: there the token counts.
-  const access = accessOf(member) ?? await token().catch(() => undefined)
+  const access = memberCredentials(member) ?? await token().catch(() => undefined)
   const reply = access === undefined
     ? undefined
     : await deleteMember(access, memberId, { waitS: GIVE_BACK_MS / 2_000, signal }).catch(() => undefined)

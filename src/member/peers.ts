@@ -2,9 +2,9 @@
 import { readFile } from 'node:fs/promises'
 import { quorum } from '../admission/rules/quorum.ts'
 import { memberIdFromHex } from '../admission/rules/types.ts'
-import { readFlags } from '../etcd/process/flags.ts'
-import { connectPeerPorts, membersAt } from '../etcd/probe/peer-port.ts'
-import type { PeerMembers, PeerPorts } from '../etcd/probe/peer-port.ts'
+import { parseFlags } from '../etcd/process/flags.ts'
+import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/peer-port.ts'
+import type { PeerMembers, EtcdHttpClient } from '../etcd/probe/peer-port.ts'
 import { wayToJoinAnew } from './state-file.ts'
 import type { MemberFile } from './state-file.ts'
 
@@ -12,13 +12,13 @@ import type { MemberFile } from './state-file.ts'
 export const LOOK_TIMEOUT_MS = 1_000
 
 /** @param args etcd's flags: the other members' peer ports accept its certificate */
-export async function connectAs (args: readonly string[]): Promise<PeerPorts> {
-  const flags = readFlags(args)
+export async function connectAs (args: readonly string[]): Promise<EtcdHttpClient> {
+  const flags = parseFlags(args)
   const files = ['peer-trusted-ca-file', 'peer-cert-file', 'peer-key-file'].map(name => flags.get(name))
   const [ca, cert, key] = await Promise.all(files.map(async file => {
     return file === undefined ? undefined : readFile(file, 'utf8')
   }))
-  return connectPeerPorts({ ca, cert, key })
+  return createEtcdHttpClient({ ca, cert, key })
 }
 
 /**
@@ -30,18 +30,18 @@ export async function connectAs (args: readonly string[]): Promise<PeerPorts> {
 export async function whyDistrusted (
   args: readonly string[], urls: readonly string[]
 ): Promise<string | undefined> {
-  const flags = readFlags(args)
+  const flags = parseFlags(args)
   const ownCert = flags.get('peer-cert-file') ?? 'which has none'
   const ownCa = flags.get('peer-trusted-ca-file') ?? 'the CAs of this host'
   const peerPorts = await connectAs(args)
   try {
     const problems = await Promise.all(urls.map(async url => {
       const answer = await peerPorts.get(url, '/version', LOOK_TIMEOUT_MS)
-      if (answer === 'opaque') {
+      if (answer === 'unidentified') {
         return `${url} does not take the certificate of this member, ${ownCert}: ` +
           'it must be from the cluster\'s CA, and name this host'
       }
-      const { distrust } = answer ?? {}
+      const { tlsError: distrust } = answer ?? {}
       return distrust === undefined ? undefined : `the certificate of ${url} ${distrust} (checked against ${ownCa})`
     }))
     // etcd needs one answer only. A member without a certificate problem may give it next time.
@@ -53,7 +53,7 @@ export async function whyDistrusted (
 
 /** @returns the peer URLs of the initial cluster in etcd's flags, without its own */
 export function othersIn (args: readonly string[]): string[] {
-  const flags = readFlags(args)
+  const flags = parseFlags(args)
   const own = flags.get('initial-advertise-peer-urls')
   const entries = (flags.get('initial-cluster') ?? '').split(',')
   return entries.map(entry => entry.slice(entry.indexOf('=') + 1)).filter(url => url !== own)
@@ -64,10 +64,10 @@ export function othersIn (args: readonly string[]): string[] {
  * @returns the cluster as each of them knows it; undefined for those that do not answer
  */
 export async function askOthers (
-  peerPorts: PeerPorts, others: ReadonlyArray<readonly string[]>
+  peerPorts: EtcdHttpClient, others: ReadonlyArray<readonly string[]>
 ): Promise<Array<PeerMembers | undefined>> {
   return Promise.all(others.map(async urls => {
-    const answers = await Promise.all(urls.map(async url => membersAt(peerPorts, url, LOOK_TIMEOUT_MS)))
+    const answers = await Promise.all(urls.map(async url => fetchPeerMembers(peerPorts, url, LOOK_TIMEOUT_MS)))
     return answers.find(answer => answer !== undefined)
   }))
 }

@@ -18,7 +18,7 @@ export interface JoinAsk {
 }
 
 /** The server's answer to a join. IDs are hexadecimal. */
-export interface Admission {
+export interface MembershipGrant {
   readonly memberId: string
   readonly clusterId: string
   /** One `name=url` for each member. */
@@ -36,18 +36,18 @@ export interface Waiting {
   /** Place in the line; 0 is next. */
   readonly position: number | undefined
   /** The server's estimate in milliseconds; undefined when the wait is not a matter of time. */
-  readonly expectedInMs: number | undefined
+  readonly estimatedWaitMs: number | undefined
 }
 
 /** The server refuses this request: asking again does not help. */
-export class Refused extends Error {}
+export class JoinRefusedError extends Error {}
 /** Not let in for any other reason, such as a timeout or the wrong server. */
-export class NotLetIn extends Error {}
+export class JoinError extends Error {}
 
 /** Balancers cut silent connections after 30 to 60 s by default. */
 const HOLD_S = 25
 /** Reasons that pass by themselves. With any other, somebody has to act first. */
-const PASSING: ReadonlySet<unknown> = new Set(['SlotTaken', 'NotYourTurn', 'Settling'])
+const PASSING: ReadonlySet<unknown> = new Set(['JoinInProgress', 'Queued', 'Stabilizing'])
 /** Used when the server does not say when to come back. */
 const FIRST_PAUSE_MS = 1_000
 const LONGEST_PAUSE_MS = 5_000
@@ -65,7 +65,7 @@ export interface AskOptions {
 }
 
 /** @throws Refused, NotLetIn */
-export async function askUntilLetIn (token: JoinToken, ask: JoinAsk, options: AskOptions): Promise<Admission> {
+export async function askUntilLetIn (token: JoinToken, ask: JoinAsk, options: AskOptions): Promise<MembershipGrant> {
   const { untilMs, signal, onWaiting, whyUnfit } = options
   const body = { ...ask, waiting: true }
   let isTrial = true
@@ -75,7 +75,7 @@ export async function askUntilLetIn (token: JoinToken, ask: JoinAsk, options: As
     const sentAtMs = performance.now()
     const reply = await postJoin(token, body, { waitS, dryRun: isTrial, signal }).catch((error: unknown) => {
       if (error instanceof NoAnswer && !error.isHopeless && !signal.aborted) return error
-      throw new NotLetIn(error instanceof Error ? error.message : String(error))
+      throw new JoinError(error instanceof Error ? error.message : String(error))
     })
     const answer = reply instanceof NoAnswer ? undefined : reply
     if (answer !== undefined) refuseFinally(answer)
@@ -96,7 +96,7 @@ export async function askUntilLetIn (token: JoinToken, ask: JoinAsk, options: As
     const pauseMs = wasHeld && retryAfterMs !== undefined ? 0 : jitter(retryAfterMs ?? backoffMs)
     const waiting = readWaiting(reply, flaw)
     if (performance.now() + pauseMs >= untilMs) {
-      throw new NotLetIn(`not let in within --timeout: ${waiting.detail}`)
+      throw new JoinError(`not let in within --timeout: ${waiting.detail}`)
     }
     onWaiting(waiting)
     await pause(pauseMs, undefined, { signal })
@@ -113,10 +113,10 @@ function jitter (ms: number): number {
 export function refuseFinally (reply: Reply): void {
   const { status } = reply
   if (status >= 300 && status < 400) {
-    throw new NotLetIn('the server redirects, but a token is never sent elsewhere: ' +
+    throw new JoinError('the server redirects, but a token is never sent elsewhere: ' +
       'create one with the right --external-url')
   }
-  if (status >= 400 && status < 500 && ![408, 425, 429].includes(status)) throw new Refused(wordsOf(reply))
+  if (status >= 400 && status < 500 && ![408, 425, 429].includes(status)) throw new JoinRefusedError(wordsOf(reply))
 }
 
 /** Safe to show on a terminal: one line, without control characters. */
@@ -134,7 +134,7 @@ function readWaiting (reply: Reply | NoAnswer, flaw: string | undefined): Waitin
   return {
     detail: flaw ?? (reply instanceof NoAnswer ? reply.message : wordsOf(reply)),
     position: typeof position === 'number' ? position : undefined,
-    expectedInMs: PASSING.has(json?.['reason']) ? retryAfterMs : undefined
+    estimatedWaitMs: PASSING.has(json?.['reason']) ? retryAfterMs : undefined
   }
 }
 
@@ -144,7 +144,7 @@ function isId (value: unknown): value is string {
 }
 
 /** @returns undefined when this does not answer the request, such as a proxy's page */
-function readAdmission ({ json }: Reply, { node, peerAddress }: JoinAsk): Admission | undefined {
+function readAdmission ({ json }: Reply, { node, peerAddress }: JoinAsk): MembershipGrant | undefined {
   const { memberId, clusterId, initialCluster, ca, clusterCa } = json ?? {}
   if (!isId(memberId) || !isId(clusterId)) return undefined
   if (!Array.isArray(initialCluster) || !initialCluster.includes(`${node}=${peerAddress}`)) return undefined

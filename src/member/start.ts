@@ -1,12 +1,12 @@
 /** Gets a member's etcd ready to start, and runs it: its certificates, its flags, and what is noted of it. */
-import { hasWal, setAside } from '../etcd/storage/data-dir.ts'
-import { readFlags } from '../etcd/process/flags.ts'
-import { readOwnMember } from '../etcd/storage/local-member.ts'
-import type { EtcdEnd } from '../etcd/process/spawn.ts'
+import { hasWal, moveDataAside } from '../etcd/storage/data-dir.ts'
+import { parseFlags } from '../etcd/process/flags.ts'
+import { readLocalMember } from '../etcd/storage/local-member.ts'
+import type { EtcdExit } from '../etcd/process/spawn.ts'
 import { leaveCluster } from './leave.ts'
 import { giveBack } from './membership.ts'
 import type { LetInOptions } from './membership.ts'
-import { etcdDirIn } from './directory.ts'
+import { findEtcdDataDir } from './directory.ts'
 import { withoutMembership, writeMemberFile } from './state-file.ts'
 import type { MemberFile } from './state-file.ts'
 import { ensureTls, tlsIn } from './certificates.ts'
@@ -49,13 +49,13 @@ export async function prepare (
   const clientUrl = etcdEnvFile === undefined ? await chooseClientUrl(peerUrl, oldClientUrl) : oldClientUrl
   if (noted.etcd !== undefined && clientUrl !== oldClientUrl) tell({ kind: 'moved', from: oldClientUrl, to: clientUrl })
   const tls = certDir === undefined
-    ? await ensureTls(dataDir, noted, why => { tell({ kind: 'warning', why }) })
+    ? await ensureTls(dataDir, noted, why => { tell({ kind: 'warning', message: why }) })
     : tlsIn(certDir)
   const args = argsFor({ ...noted, clientUrl }, { dataDir, tls, initialCluster, etcdFlags })
-  const own = await readOwnMember(etcdDirIn(dataDir))
+  const own = await readLocalMember(findEtcdDataDir(dataDir))
   const isNewAddress = own !== undefined && !own.peerUrls.includes(peerUrl)
   if (isNewAddress) await refuseCopy(own, args)
-  const flags = readFlags(args)
+  const flags = parseFlags(args)
   const member = await writeMemberFile(dataDir, {
     ...noted,
     clientUrl,
@@ -74,11 +74,11 @@ export async function run (
   options: StartOptions,
   dataDir: string,
   { member, args, isNewAddress }: Prepared
-): Promise<EtcdEnd> {
+): Promise<EtcdExit> {
   let isVoter = member.phase === 'joined'
   let isGivenBack = Promise.resolve(false)
   // etcd may outlive its certificates. It reads them anew for each connection.
-  const onUnrenewed = (why: string): void => { options.tell({ kind: 'warning', why }) }
+  const onUnrenewed = (why: string): void => { options.tell({ kind: 'warning', message: why }) }
   const renewal = setInterval(() => {
     if (options.certDir !== undefined) return
     ensureTls(dataDir, member, onUnrenewed).catch((error: unknown) => { onUnrenewed((error as Error).message) })
@@ -93,7 +93,7 @@ export async function run (
       await writeMemberFile(dataDir, { ...member, phase: 'joined' }).catch(() => undefined)
     },
     async onLeader () {
-      if (isNewAddress && !await tellAddress(member)) options.tell({ kind: 'warning', why: wayToTell(member) })
+      if (isNewAddress && !await tellAddress(member)) options.tell({ kind: 'warning', message: wayToTell(member) })
     },
     // A stopped learner keeps everybody else out, so its membership is given back. If it was promoted a moment ago, the
     // server does not take it back, and stopping it may cost the quorum: then it leaves by itself.
@@ -109,7 +109,7 @@ export async function run (
   if (await isGivenBack) {
     await clear(dataDir, options.tell)
     await writeMemberFile(dataDir, withoutMembership(member))
-  } else if (member.phase === 'started' && !hasWal(etcdDirIn(dataDir))) {
+  } else if (member.phase === 'started' && !hasWal(findEtcdDataDir(dataDir))) {
     // Without a WAL it never took part, so the membership is still unused.
     await writeMemberFile(dataDir, { ...member, phase: 'admitted' })
   }
@@ -118,6 +118,6 @@ export async function run (
 
 /** Renames etcd's data, if there is any. */
 export async function clear (dataDir: string, tell: LetInOptions['tell']): Promise<void> {
-  const path = await setAside(etcdDirIn(dataDir))
+  const path = await moveDataAside(findEtcdDataDir(dataDir))
   if (path !== undefined) tell({ kind: 'set-aside', path })
 }

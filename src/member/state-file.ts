@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import writeFileAtomic from 'write-file-atomic'
 import type { JoinToken } from '../tokens/join-token.ts'
-import { memberBearer } from '../tokens/member-secret.ts'
+import { formatMemberToken } from '../tokens/member-secret.ts'
 
 /**
  * How far the member has come.
@@ -15,13 +15,13 @@ import { memberBearer } from '../tokens/member-secret.ts'
  * - joined: it has been a voter.
  * - left: it was taken out of the cluster on purpose.
  */
-export type Phase = 'intended' | 'admitted' | 'started' | 'joined' | 'left'
+export type MemberPhase = 'intended' | 'admitted' | 'started' | 'joined' | 'left'
 
 export interface MemberFile {
   readonly node: string
   readonly peerUrl: string
   readonly clientUrl: string
-  readonly phase: Phase
+  readonly phase: MemberPhase
   /** Both IDs are hexadecimal, and known once it was let in. */
   readonly memberId?: string
   readonly clusterId?: string
@@ -76,13 +76,13 @@ export async function writeMemberFile (dataDir: string, member: MemberFile): Pro
 }
 
 /** Marks the place of a member that is still to join, so that a server on this host does not begin a cluster. */
-export async function reserve (dataDir: string): Promise<void> {
+export async function reserveMemberDir (dataDir: string): Promise<void> {
   await writeFile(memberFilePath(dataDir), '{}\n', { flag: 'wx', mode: 0o600 }).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
   })
 }
 
-export function isReserved (dataDir: string): boolean {
+export function isMemberDirReserved (dataDir: string): boolean {
   return existsSync(memberFilePath(dataDir))
 }
 
@@ -91,12 +91,12 @@ export async function removeMemberFile (dataDir: string): Promise<void> {
 }
 
 /** The member's name for `--move-aside`. */
-export function idOf (member: MemberFile | undefined): string {
+export function moveAsideId (member: MemberFile | undefined): string {
   return member?.memberId ?? 'unknown'
 }
 
 export function wayToJoinAnew (member: MemberFile | undefined): string {
-  return `to join again, run \`lockkeeper join --move-aside ${idOf(member)} TOKEN\` (it renames the old data)`
+  return `to join again, run \`lockkeeper join --move-aside ${moveAsideId(member)} TOKEN\` (it renames the old data)`
 }
 
 /** The same node at the same URLs, without a membership. */
@@ -105,7 +105,7 @@ export function withoutMembership ({ node, peerUrl, clientUrl, secret }: MemberF
 }
 
 /** With what the member itself asks the server; undefined before it was let in, and where it has no secret. */
-export function accessOf ({ server, secret, memberId }: MemberFile): JoinToken | undefined {
+export function memberCredentials ({ server, secret, memberId }: MemberFile): JoinToken | undefined {
   if (server === undefined || secret === undefined || memberId === undefined) return undefined
-  return { server: server.url, ca: server.ca, bearer: memberBearer(memberId, secret) }
+  return { server: server.url, ca: server.ca, bearer: formatMemberToken(memberId, secret) }
 }

@@ -2,8 +2,8 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect, isIPv6 } from 'node:net'
-import { freePort, portOr } from '../lib/free-port.ts'
-import { hostAddresses, hostOf, isLoopback, urlOf } from '../lib/net.ts'
+import { findFreePort, preferPort } from '../lib/free-port.ts'
+import { hostAddresses, urlHost, isLoopback, formatUrl } from '../lib/net.ts'
 import { UsageError } from '../lib/errors.ts'
 
 const PEER_PORT = 2380
@@ -13,7 +13,7 @@ const LOOK_TIMEOUT_MS = 1_000
 
 /** Whether any program accepts connections there. */
 export async function isListening (url: string): Promise<boolean> {
-  const socket = connect({ host: hostOf(url), port: Number(new URL(url).port), timeout: LOOK_TIMEOUT_MS })
+  const socket = connect({ host: urlHost(url), port: Number(new URL(url).port), timeout: LOOK_TIMEOUT_MS })
   try {
     return await Promise.race([once(socket, 'connect').then(() => true), once(socket, 'timeout').then(() => false)])
   } catch {
@@ -29,11 +29,11 @@ export async function isListening (url: string): Promise<boolean> {
  * @param before the member's client URL so far
  */
 export async function chooseClientUrl (peerUrl: string, before: string | undefined): Promise<string> {
-  if (before !== undefined && !isLoopback(hostOf(before))) return before
-  const host = hostOf(peerUrl)
-  const port = await portOr(before === undefined ? CLIENT_PORT : Number(new URL(before).port))
-  if (peerUrl.startsWith('http:')) return urlOf('http', '127.0.0.1', port)
-  return urlOf('https', isLoopback(host) ? '127.0.0.1' : host, port)
+  if (before !== undefined && !isLoopback(urlHost(before))) return before
+  const host = urlHost(peerUrl)
+  const port = await preferPort(before === undefined ? CLIENT_PORT : Number(new URL(before).port))
+  if (peerUrl.startsWith('http:')) return formatUrl('http', '127.0.0.1', port)
+  return formatUrl('https', isLoopback(host) ? '127.0.0.1' : host, port)
 }
 
 /**
@@ -44,19 +44,19 @@ export async function chooseClientUrl (peerUrl: string, before: string | undefin
 export async function possiblePeerUrls (server: string, before: string | undefined): Promise<readonly string[]> {
   const address = await addressTowards(server)
   if (isLoopback(address)) {
-    return [before !== undefined && isLoopback(hostOf(before)) ? before : urlOf('https', address, await freePort())]
+    return [before !== undefined && isLoopback(urlHost(before)) ? before : formatUrl('https', address, await findFreePort())]
   }
   // Firewalls are open for the usual port. On the server's own host, which is for trying it out, that may be taken.
-  const port = address === hostOf(server) ? await portOr(PEER_PORT) : PEER_PORT
+  const port = address === urlHost(server) ? await preferPort(PEER_PORT) : PEER_PORT
   const own = hostAddresses()
   const hosts = own.includes(address) ? [address, ...own] : [...own, address]
-  const urls = hosts.map(host => urlOf('https', host, port))
+  const urls = hosts.map(host => formatUrl('https', host, port))
   return [...new Set(before === undefined ? urls : [before, ...urls])]
 }
 
 /** This host's address on the route to another host. Connecting a UDP socket finds it, and sends nothing. */
 async function addressTowards (url: string): Promise<string> {
-  const host = hostOf(url)
+  const host = urlHost(url)
   const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
   try {
     socket.connect(Number(new URL(url).port || 443), host)

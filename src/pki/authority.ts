@@ -6,7 +6,7 @@ import { X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
-import { blockList, isIn, normalizeHost } from '../lib/net.ts'
+import { createAddressSet, containsAddress, normalizeHost } from '../lib/net.ts'
 import { decodePem } from './pem.ts'
 
 export type Usage = 'server' | 'client'
@@ -34,7 +34,7 @@ export function parseBundle (bundle: string): X509Certificate[] {
 }
 
 /** Returns the first certificate of a PEM file, followed by as many of its issuers as the file contains. */
-function chainIn (bundle: string): X509Certificate[] {
+function buildChain (bundle: string): X509Certificate[] {
   const [first, ...rest] = parseBundle(bundle)
   const chain: X509Certificate[] = []
   for (let next = first; next !== undefined && chain.length < MAX_CHAIN_LENGTH;) {
@@ -51,8 +51,8 @@ export function isSignedBy (subject: X509Certificate, issuer: X509Certificate): 
 }
 
 /** Returns the intermediates, PEM, that a certificate of this CA must present to peers that trust only the root. */
-export function intermediatesOf (bundle: string): string {
-  return chainIn(bundle).filter(cert => !isSignedBy(cert, cert)).join('')
+export function extractIntermediates (bundle: string): string {
+  return buildChain(bundle).filter(cert => !isSignedBy(cert, cert)).join('')
 }
 
 /**
@@ -61,7 +61,7 @@ export function intermediatesOf (bundle: string): string {
  */
 export function chainsTo (cert: string, bundle: string): boolean {
   const anchors = parseBundle(bundle)
-  return chainIn(cert).some(link => anchors.some(anchor => link.raw.equals(anchor.raw) || isSignedBy(link, anchor)))
+  return buildChain(cert).some(link => anchors.some(anchor => link.raw.equals(anchor.raw) || isSignedBy(link, anchor)))
 }
 
 /** Reports whether OpenSSL, too, recognizes a CA in the bundle as the direct issuer of a PEM certificate. */
@@ -72,7 +72,7 @@ export function isIssuedBy (cert: string, bundle: string): boolean {
 
 /** Returns a CA's subject key ID in hexadecimal, or undefined if it has none. */
 export function subjectKeyId (ca: X509Certificate): string | undefined {
-  const id = extensionOf(ca, asn1.id_ce_subjectKeyIdentifier, asn1.SubjectKeyIdentifier)
+  const id = parseExtension(ca, asn1.id_ce_subjectKeyIdentifier, asn1.SubjectKeyIdentifier)
   return id && Buffer.from(id.buffer).toString('hex')
 }
 
@@ -92,7 +92,7 @@ export function validateCa (bundle: string, usages: readonly Usage[]): string | 
   if (Date.now() > Date.parse(ca.validTo)) return `${name} expired on ${ca.validTo}. Renew it`
   if (Date.now() < Date.parse(ca.validFrom)) return `${name} is not valid before ${ca.validFrom}. Check the clock`
   // Version 1 certificates have no extensions, and Go accepts them as CAs.
-  if (!ca.ca && extensionsOf(ca).length > 0) {
+  if (!ca.ca && parseExtensions(ca).length > 0) {
     return `${name} may not sign certificates. Use one with CA:TRUE and the key usage keyCertSign`
   }
   const { asymmetricKeyType: keyType, asymmetricKeyDetails: { namedCurve = '' } = {} } = ca.publicKey
@@ -113,8 +113,8 @@ export function formatName (name = ''): string {
  * A single forbidden name, such as `localhost`, invalidates the whole certificate.
  */
 export function permittedBy (bundle: string): (name: string) => boolean {
-  const constraints = chainIn(bundle).flatMap(ca => {
-    return extensionOf(ca, asn1.id_ce_nameConstraints, asn1.NameConstraints) ?? []
+  const constraints = buildChain(bundle).flatMap(ca => {
+    return parseExtension(ca, asn1.id_ce_nameConstraints, asn1.NameConstraints) ?? []
   })
   return name => constraints.every(({ permittedSubtrees, excludedSubtrees }) => {
     const permitted = matchSubtrees(normalizeHost(name), permittedSubtrees)
@@ -137,7 +137,7 @@ export function validateName (bundle: string, host: string, option: string): str
 function matchSubtrees (name: string, subtrees: readonly asn1.GeneralSubtree[] = []): boolean[] {
   return [...subtrees].flatMap(({ base: { iPAddress: range, dNSName } }) => {
     if (isIP(name) !== 0) {
-      return range === undefined ? [] : range.includes(':') === name.includes(':') && isIn(blockList([range]), name)
+      return range === undefined ? [] : range.includes(':') === name.includes(':') && containsAddress(createAddressSet([range]), name)
     }
     const domain = dNSName?.toLowerCase()
     if (domain === undefined) return []
@@ -146,12 +146,12 @@ function matchSubtrees (name: string, subtrees: readonly asn1.GeneralSubtree[] =
   })
 }
 
-function extensionsOf (cert: X509Certificate): readonly asn1.Extension[] {
+function parseExtensions (cert: X509Certificate): readonly asn1.Extension[] {
   return AsnConvert.parse(cert.raw, asn1.Certificate).tbsCertificate.extensions ?? []
 }
 
 /** Parses one extension only. @peculiar/x509 parses them all, and throws on name types that it does not know. */
-function extensionOf<T> (cert: X509Certificate, oid: string, type: new () => T): T | undefined {
-  const extension = extensionsOf(cert).find(({ extnID }) => extnID === oid)
+function parseExtension<T> (cert: X509Certificate, oid: string, type: new () => T): T | undefined {
+  const extension = parseExtensions(cert).find(({ extnID }) => extnID === oid)
   return extension && AsnConvert.parse(extension.extnValue, type)
 }

@@ -2,7 +2,7 @@
 import type { CertifiedKey } from './certificates.ts'
 import { clusterCaFiles, serviceAccountFiles } from './layout.ts'
 import type { CaLocations } from './layout.ts'
-import { PkiError, readIfThere, readPair, writePair, writePublic, writeSecret } from './files.ts'
+import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from './files.ts'
 
 /** PEM, as all keys and certificates here. */
 export interface ClusterCa extends CertifiedKey {
@@ -25,7 +25,7 @@ export const NO_CA_FILES: CaFiles = { readEtcdCa: async () => undefined, readClu
  * Returns readers for the CAs that were found at startup. They reject with a PkiError if the files are unusable, or if
  * etcd's CA has disappeared: joiners cannot start without it.
  */
-export function caFilesIn (pkiDir: string, { cluster, etcd }: CaLocations): CaFiles {
+export function openCaFiles (pkiDir: string, { cluster, etcd }: CaLocations): CaFiles {
   return {
     async readEtcdCa () {
       if (etcd === undefined) return undefined
@@ -37,7 +37,7 @@ export function caFilesIn (pkiDir: string, { cluster, etcd }: CaLocations): CaFi
       const ca = cluster && await readPair(cluster)
       if (ca === undefined) return undefined
       const files = serviceAccountFiles(pkiDir)
-      const [saKey, saPub] = await Promise.all([readIfThere(files.key), readIfThere(files.pub)])
+      const [saKey, saPub] = await Promise.all([readFileIfExists(files.key), readFileIfExists(files.pub)])
       return saKey === undefined || saPub === undefined ? undefined : { ...ca, saKey, saPub }
     }
   }

@@ -8,18 +8,18 @@ import { createHash, createPrivateKey, KeyObject, webcrypto, X509Certificate } f
 import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
 import { normalizeHost } from '../lib/net.ts'
-import { allowsUsage, CURVES, intermediatesOf, isIssuedBy, permittedBy, subjectKeyId, USAGE_OIDS } from './authority.ts'
+import { allowsUsage, CURVES, extractIntermediates, isIssuedBy, permittedBy, subjectKeyId, USAGE_OIDS } from './authority.ts'
 import type { Usage } from './authority.ts'
 
 const DAY_MS = 24 * 3_600_000
 /** Ten years, as k0s and kubeadm have it. */
-const CA_LIFE_MS = 10 * 365 * DAY_MS
+const CA_LIFETIME_MS = 10 * 365 * DAY_MS
 /** As k0s and kubeadm have it. Renewed at a start in the last third. */
-const LEAF_LIFE_MS = 365 * DAY_MS
+const LEAF_LIFETIME_MS = 365 * DAY_MS
 /** Certificates are backdated for machines whose clocks are slow. */
 export const CLOCK_SKEW_MS = 5 * 60_000
 
-const NEW_KEYS = { name: 'ECDSA', namedCurve: 'P-256' } as const
+const KEY_ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256' } as const
 
 /** A certificate and its key, PEM. */
 export interface CertifiedKey {
@@ -42,13 +42,13 @@ export interface LeafRequest {
 export const MEMBER_PROFILE = { commonName: 'lockkeeper-member', usages: ['server', 'client'] } as const
 
 export async function createCa (commonName: string, now: Date = new Date()): Promise<CertifiedKey> {
-  const keys = await newKeys()
+  const keys = await generateKeys()
   const { keyCertSign, cRLSign, digitalSignature } = x509.KeyUsageFlags
   const cert = await x509.X509CertificateGenerator.createSelfSigned({
     name: [{ CN: [commonName] }],
     keys,
     notBefore: new Date(now.getTime() - CLOCK_SKEW_MS),
-    notAfter: new Date(now.getTime() + CA_LIFE_MS),
+    notAfter: new Date(now.getTime() + CA_LIFETIME_MS),
     signingAlgorithm: { name: 'ECDSA', hash: 'SHA-256' },
     extensions: [
       new x509.BasicConstraintsExtension(true, undefined, true),
@@ -60,20 +60,20 @@ export async function createCa (commonName: string, now: Date = new Date()): Pro
 }
 
 /** Makes a key and a certificate for it. */
-export async function issue (ca: CertifiedKey, request: LeafRequest, now: Date = new Date()): Promise<CertifiedKey> {
-  const keys = await newKeys()
-  return { cert: await certify(ca, KeyObject.from(keys.publicKey), request, now), key: privatePem(keys.privateKey) }
+export async function issueCertificate (ca: CertifiedKey, request: LeafRequest, now: Date = new Date()): Promise<CertifiedKey> {
+  const keys = await generateKeys()
+  return { cert: await signCertificate(ca, KeyObject.from(keys.publicKey), request, now), key: privatePem(keys.privateKey) }
 }
 
 /** Makes a key and a certificate request for it (PKCS #10), PEM. */
-export async function requestCertificate (
+export async function createCsr (
   names: readonly string[]
 ): Promise<{ readonly request: string, readonly key: string }> {
-  const keys = await newKeys()
+  const keys = await generateKeys()
   const request = await x509.Pkcs10CertificateRequestGenerator.create({
     keys,
     signingAlgorithm: { name: 'ECDSA', hash: 'SHA-256' },
-    extensions: [alternativeNames(names.map(normalizeHost))]
+    extensions: [createSanExtension(names.map(normalizeHost))]
   })
   return { request: `${request.toString('pem')}\n`, key: privatePem(keys.privateKey) }
 }
@@ -82,7 +82,7 @@ export async function requestCertificate (
  * Issues a certificate for a public key. Names that the CA's name constraints forbid are omitted.
  * @returns PEM: the certificate, followed by any intermediate CAs
  */
-export async function certify (
+export async function signCertificate (
   ca: CertifiedKey, publicKey: KeyObject, request: LeafRequest, now: Date = new Date()
 ): Promise<string> {
   const issuer = new X509Certificate(ca.cert)
@@ -91,7 +91,7 @@ export async function certify (
   const issuerKeyId = subjectKeyId(issuer)
   const names = [...new Set(request.names.map(normalizeHost))].filter(permittedBy(ca.cert))
   const spki = new Uint8Array(publicKey.export({ type: 'spki', format: 'der' }))
-  const signer = await signingKey(ca.key)
+  const signer = await importSigningKey(ca.key)
   const cert = await x509.X509CertificateGenerator.create({
     subject: [{ CN: [request.commonName] }],
     issuer: subjectName,
@@ -99,7 +99,7 @@ export async function certify (
     signingKey: signer,
     notBefore: new Date(now.getTime() - CLOCK_SKEW_MS),
     // No certificate outlives its CA.
-    notAfter: new Date(Math.min(now.getTime() + LEAF_LIFE_MS, notAfter.getTime())),
+    notAfter: new Date(Math.min(now.getTime() + LEAF_LIFETIME_MS, notAfter.getTime())),
     signingAlgorithm: { ...signer.algorithm, hash: 'SHA-256' },
     extensions: [
       new x509.BasicConstraintsExtension(false, undefined, true),
@@ -107,20 +107,20 @@ export async function certify (
       new x509.ExtendedKeyUsageExtension(request.usages.map(usage => USAGE_OIDS[usage])),
       ...issuerKeyId === undefined ? [] : [new x509.AuthorityKeyIdentifierExtension(issuerKeyId)],
       await x509.SubjectKeyIdentifierExtension.create(spki),
-      ...names.length === 0 ? [] : [alternativeNames(names)]
+      ...names.length === 0 ? [] : [createSanExtension(names)]
     ]
   })
-  return pem(cert) + intermediatesOf(ca.cert)
+  return pem(cert) + extractIntermediates(ca.cert)
 }
 
-function alternativeNames (names: readonly string[]): x509.SubjectAlternativeNameExtension {
+function createSanExtension (names: readonly string[]): x509.SubjectAlternativeNameExtension {
   return new x509.SubjectAlternativeNameExtension(names.map(name => {
     return { type: isIP(name) === 0 ? 'dns' : 'ip', value: name }
   }))
 }
 
 /** @returns why the two are invalid or do not belong together; undefined when all is well */
-export function mismatch ({ cert, key }: CertifiedKey): string | undefined {
+export function validateKeyPair ({ cert, key }: CertifiedKey): string | undefined {
   let certificate: X509Certificate
   try {
     certificate = new X509Certificate(cert)
@@ -140,24 +140,24 @@ export function mismatch ({ cert, key }: CertifiedKey): string | undefined {
  * @param names that the certificate must have
  * @returns why a new certificate is needed; undefined when this one is still good
  */
-export function outdated (
+export function renewalCause (
   leaf: CertifiedKey,
   ca: string,
   names: readonly string[],
   now: Date = new Date()
 ): string | undefined {
-  if (mismatch(leaf) !== undefined) return 'it is damaged'
+  if (validateKeyPair(leaf) !== undefined) return 'it is damaged'
   const certificate = new X509Certificate(leaf.cert)
   if (!isIssuedBy(leaf.cert, ca)) return 'it is from another CA'
   const [from, to] = [Date.parse(certificate.validFrom), Date.parse(certificate.validTo)]
   if (now.getTime() > from + (to - from) * 2 / 3) return `it expires on ${certificate.validTo}`
   if (now.getTime() < from) return `it is valid only from ${certificate.validFrom} on`
-  const missing = names.filter(name => !namesHost(leaf.cert, name)).filter(permittedBy(ca))
+  const missing = names.filter(name => !isValidForHost(leaf.cert, name)).filter(permittedBy(ca))
   return missing.length === 0 ? undefined : `it lacks ${missing.join(', ')}`
 }
 
 /** Whether the certificate is valid for this host name or IP address. Like Go, it ignores the common name. */
-export function namesHost (cert: string, host: string): boolean {
+export function isValidForHost (cert: string, host: string): boolean {
   const certificate = new X509Certificate(cert)
   const name = normalizeHost(host)
   const found = isIP(name) === 0 ? certificate.checkHost(name, { subject: 'never' }) : certificate.checkIP(name)
@@ -165,7 +165,7 @@ export function namesHost (cert: string, host: string): boolean {
 }
 
 /** @returns what keeps etcd's members from taking it, as the end of "the certificate …"; undefined when they take it */
-export function whyNotPeer (cert: string, host: string, nowMs = Date.now()): string | undefined {
+export function validatePeerCertificate (cert: string, host: string, nowMs = Date.now()): string | undefined {
   const certificate = new X509Certificate(cert)
   const { validFrom, validTo } = certificate
   if (nowMs > Date.parse(validTo)) return `has expired (${validTo})`
@@ -173,7 +173,7 @@ export function whyNotPeer (cert: string, host: string, nowMs = Date.now()): str
   if (!MEMBER_PROFILE.usages.every(usage => allowsUsage(certificate, usage))) {
     return 'is not for both servers and clients (extendedKeyUsage=serverAuth,clientAuth)'
   }
-  return namesHost(cert, host) ? undefined : `does not name ${host}, where the other members look for this one`
+  return isValidForHost(cert, host) ? undefined : `does not name ${host}, where the other members look for this one`
 }
 
 /** As `openssl x509 -fingerprint -sha256` shows it, but in lower case and without colons. */
@@ -182,24 +182,24 @@ export function fingerprint (cert: string): string {
 }
 
 /** Returns the DNS names and IP addresses among a certificate's subject alternative names. */
-export function certifiedNames (cert: string): string[] {
+export function subjectAltNames (cert: string): string[] {
   // Node escapes commas within a name, so splitting is safe.
   const entries = new X509Certificate(cert).subjectAltName?.split(', ') ?? []
   return entries.flatMap(entry => /^(?:DNS|IP Address):(.+)$/.exec(entry)?.[1] ?? []).map(normalizeHost)
 }
 
-async function newKeys (): Promise<webcrypto.CryptoKeyPair> {
-  return await webcrypto.subtle.generateKey(NEW_KEYS, true, ['sign', 'verify'])
+async function generateKeys (): Promise<webcrypto.CryptoKeyPair> {
+  return await webcrypto.subtle.generateKey(KEY_ALGORITHM, true, ['sign', 'verify'])
 }
 
 /** Imports a CA's key from PKCS #8, PKCS #1 or SEC 1 PEM. */
-async function signingKey (caKey: string): Promise<webcrypto.CryptoKey> {
+async function importSigningKey (caKey: string): Promise<webcrypto.CryptoKey> {
   const key = createPrivateKey(caKey)
   const der = key.export({ type: 'pkcs8', format: 'der' })
-  return await webcrypto.subtle.importKey('pkcs8', der, algorithmOf(key), false, ['sign'])
+  return await webcrypto.subtle.importKey('pkcs8', der, signatureAlgorithm(key), false, ['sign'])
 }
 
-function algorithmOf (key: KeyObject): { name: string, namedCurve?: string, hash?: string } {
+function signatureAlgorithm (key: KeyObject): { name: string, namedCurve?: string, hash?: string } {
   switch (key.asymmetricKeyType) {
     case 'ec': return { name: 'ECDSA', namedCurve: CURVES[key.asymmetricKeyDetails?.namedCurve ?? ''] ?? 'P-256' }
     case 'ed25519': return { name: 'Ed25519' }

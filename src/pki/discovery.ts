@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { PairFiles } from './files.ts'
 
 /** Returns the paths that kubeadm and k0s use: `NAME.crt` and `NAME.key`. */
-export function pairIn (directory: string, name: string): PairFiles {
+export function pairPaths (directory: string, name: string): PairFiles {
   return { cert: join(directory, `${name}.crt`), key: join(directory, `${name}.key`) }
 }
 
@@ -14,7 +14,7 @@ export function pairIn (directory: string, name: string): PairFiles {
  */
 export function findPair (directory: string, ...names: readonly string[]): PairFiles | undefined {
   return [...names, 'tls'].flatMap(name => [
-    pairIn(directory, name),
+    pairPaths(directory, name),
     { cert: join(directory, `${name}.pem`), key: join(directory, `${name}-key.pem`) }
   ]).find(({ key }) => existsSync(key))
 }

@@ -5,7 +5,7 @@ import { mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import { parseBundle } from './authority.ts'
-import { mismatch } from './certificates.ts'
+import { validateKeyPair } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
 
 const KEY_MODE = 0o600
@@ -23,7 +23,7 @@ export interface PairFiles {
 }
 
 /** @returns the file's text; undefined when there is no such file */
-export async function readIfThere (path: string): Promise<string | undefined> {
+export async function readFileIfExists (path: string): Promise<string | undefined> {
   try {
     return await readFile(path, 'utf8')
   } catch (error) {
@@ -39,14 +39,14 @@ export async function readIfThere (path: string): Promise<string | undefined> {
  * @throws PkiError when only one is missing, or they do not belong together
  */
 export async function readPair (files: PairFiles): Promise<CertifiedKey | undefined> {
-  const [cert, key] = await Promise.all([readIfThere(files.cert), readIfThere(files.key)])
+  const [cert, key] = await Promise.all([readFileIfExists(files.cert), readFileIfExists(files.key)])
   if (cert === undefined && key === undefined) return undefined
   if (cert === undefined || key === undefined) {
     const [there, missing] = cert === undefined ? [files.key, files.cert] : [files.cert, files.key]
     throw new PkiError(`${missing} is missing, but ${there} exists: restore it`)
   }
   const pair = { cert: orderBundle(cert, key), key }
-  const why = mismatch(pair)
+  const why = validateKeyPair(pair)
   if (why !== undefined) throw new PkiError(`${files.cert} and ${files.key}: ${why}`)
   return pair
 }

@@ -10,7 +10,7 @@ import { chainsTo } from './authority.ts'
 import { createCa } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { findPair } from './discovery.ts'
-import { PkiError, readIfThere, readPair, writePair, writePublic, writeSecret } from './files.ts'
+import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from './files.ts'
 import type { PairFiles } from './files.ts'
 import { UsageError } from '../lib/errors.ts'
 
@@ -36,12 +36,12 @@ export interface Pki {
  * @throws PkiError for half a pair, a mismatch, or a file that cannot be read or written
  */
 export async function ensurePki (pkiDir: string): Promise<Pki> {
-  if (await isThere(pkiDir)) return await complete(pkiDir)
+  if (await pathExists(pkiDir)) return await ensureFiles(pkiDir)
   // Made elsewhere and then renamed: a start that is killed half-way must not leave half a PKI.
   const aside = `${pkiDir}.new`
   try {
     await rm(aside, { recursive: true, force: true })
-    const pki = await complete(aside)
+    const pki = await ensureFiles(aside)
     await rename(aside, pkiDir)
     return pki
   } catch (error) {
@@ -51,7 +51,7 @@ export async function ensurePki (pkiDir: string): Promise<Pki> {
   }
 }
 
-async function complete (pkiDir: string): Promise<Pki> {
+async function ensureFiles (pkiDir: string): Promise<Pki> {
   const clusterCa = await ensureCa(clusterCaFiles(pkiDir), 'kubernetes-ca')
   await ensureServiceAccountKey(pkiDir)
   return { clusterCa, etcdCa: await ensureCa(etcdCaFiles(pkiDir), 'etcd-ca') }
@@ -73,14 +73,14 @@ export interface CaLocations {
 export async function locateCas (pkiDir: string, etcdBundleFile: string | undefined): Promise<CaLocations> {
   const etcdDir = join(pkiDir, 'etcd')
   // `findPair` cannot tell a missing file from a directory that may not be searched. This throws for the latter.
-  await isThere(etcdCaFiles(pkiDir).key)
+  await pathExists(etcdCaFiles(pkiDir).key)
   const found = { cluster: findPair(pkiDir, 'ca'), etcd: findPair(etcdDir, 'ca') }
   if (found.cluster === undefined && found.etcd === undefined) {
     throw new UsageError(`--pki-dir: no CA key (ca.key, ca-key.pem or tls.key) found in ${pkiDir} or ${etcdDir}. ` +
       'With an external CA, omit --pki-dir and give each joiner its certificates with --cert-dir')
   }
-  if (found.cluster === undefined || etcdBundleFile === undefined || await isThere(etcdDir)) return found
-  const [ca, bundle = ''] = await Promise.all([readPair(found.cluster), readIfThere(etcdBundleFile)])
+  if (found.cluster === undefined || etcdBundleFile === undefined || await pathExists(etcdDir)) return found
+  const [ca, bundle = ''] = await Promise.all([readPair(found.cluster), readFileIfExists(etcdBundleFile)])
   return ca !== undefined && chainsTo(ca.cert, bundle) ? { ...found, etcd: found.cluster } : found
 }
 
@@ -96,9 +96,9 @@ export async function ensureCa (files: PairFiles, commonName: string): Promise<C
 /** Kubernetes signs service account tokens with this key. RSA, as k0s and kubeadm make it. */
 async function ensureServiceAccountKey (pkiDir: string): Promise<void> {
   const files = serviceAccountFiles(pkiDir)
-  const [key, pub] = await Promise.all([readIfThere(files.key), readIfThere(files.pub)])
+  const [key, pub] = await Promise.all([readFileIfExists(files.key), readFileIfExists(files.pub)])
   if (key !== undefined && pub !== undefined) {
-    if (belongTogether(key, pub)) return
+    if (keysMatch(key, pub)) return
     throw new PkiError(`${files.pub} and ${files.key}: the public key does not match the private key`)
   }
   if (pub !== undefined) {
@@ -107,7 +107,7 @@ async function ensureServiceAccountKey (pkiDir: string): Promise<void> {
   }
   // The public key can be derived from the private one.
   if (key !== undefined) {
-    await writePublic(files.pub, publicHalf(key))
+    await writePublic(files.pub, derivePublicKey(key))
     return
   }
   const made = await promisify(generateKeyPair)('rsa', {
@@ -119,7 +119,7 @@ async function ensureServiceAccountKey (pkiDir: string): Promise<void> {
   await writePublic(files.pub, made.publicKey)
 }
 
-function publicHalf (key: string): string {
+function derivePublicKey (key: string): string {
   try {
     return createPublicKey(createPrivateKey(key)).export({ type: 'spki', format: 'pem' }).toString()
   } catch {
@@ -127,7 +127,7 @@ function publicHalf (key: string): string {
   }
 }
 
-function belongTogether (key: string, pub: string): boolean {
+function keysMatch (key: string, pub: string): boolean {
   try {
     return createPublicKey(pub).equals(createPublicKey(createPrivateKey(key)))
   } catch {
@@ -135,7 +135,7 @@ function belongTogether (key: string, pub: string): boolean {
   }
 }
 
-async function isThere (path: string): Promise<boolean> {
+async function pathExists (path: string): Promise<boolean> {
   try {
     await stat(path)
     return true

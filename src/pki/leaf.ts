@@ -1,6 +1,6 @@
 /** Certificates that are issued here, kept on disk, and replaced when they are outdated. */
 import { hostname, networkInterfaces } from 'node:os'
-import { issue, outdated } from './certificates.ts'
+import { issueCertificate, renewalCause } from './certificates.ts'
 import type { CertifiedKey, LeafRequest } from './certificates.ts'
 import { PkiError, readPair, writePair } from './files.ts'
 import type { PairFiles } from './files.ts'
@@ -17,23 +17,23 @@ export async function ensureLeaf (files: PairFiles, ca: CertifiedKey, request: L
     // Unlike a CA, a broken pair is simply replaced.
     if (!(error instanceof PkiError)) throw error
   }
-  if (kept !== undefined && outdated(kept, ca.cert, request.names) === undefined) return kept
-  const made = await issue(ca, request)
+  if (kept !== undefined && renewalCause(kept, ca.cert, request.names) === undefined) return kept
+  const made = await issueCertificate(ca, request)
   await writePair(files, made)
   return made
 }
 
 /** The names and addresses of this machine, and those configured. */
-export function namesOfHost (configured: readonly string[]): string[] {
+export function localNames (configured: readonly string[]): string[] {
   const addresses = Object.values(networkInterfaces()).flatMap(list => list ?? [])
     // Link-local addresses need a zone, which a certificate cannot hold.
     .filter(({ address }) => !address.toLowerCase().startsWith('fe80:'))
     .map(({ address }) => address)
   const names = ['localhost', '127.0.0.1', '::1', hostname().toLowerCase(), ...addresses, ...configured]
-  return [...new Set(names.filter(isName))]
+  return [...new Set(names.filter(isValidSan))]
 }
 
 /** A host name may contain characters that a certificate's names must not. */
-function isName (name: string): boolean {
+function isValidSan (name: string): boolean {
   return /^[\w.:*-]+$/.test(name)
 }

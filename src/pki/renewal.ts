@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../lib/clock.ts'
-import type { Journal } from '../lib/logger.ts'
+import type { Logger } from '../lib/logger.ts'
 
 const LOOK_EVERY_MS = 30_000
 /** Half a file may look like a whole one (a CA, a chain): a change is taken when a second look finds the same. */
@@ -12,22 +12,22 @@ const LOOK_AGAIN_MS = 2_000
 
 export interface Renewable<T> {
   /** For the log. */
-  readonly what: string
+  readonly description: string
   /** May reject while a pair of files is half written. */
   readonly read: () => Promise<T>
   /** Puts it to use; throws when it is invalid. */
-  readonly take: (renewed: T) => void
+  readonly apply: (renewed: T) => void
 }
 
 /**
  * Runs until the signal aborts.
  * @param current what is in use
  */
-export async function followRenewals<T> (
-  { what, read, take }: Renewable<T>,
+export async function watchRenewals<T> (
+  { description: what, read, apply: take }: Renewable<T>,
   current: T,
   clock: Clock,
-  journal: Journal,
+  journal: Logger,
   signal: AbortSignal
 ): Promise<void> {
   let inUse = current
@@ -53,7 +53,7 @@ export async function followRenewals<T> (
       const why = error instanceof Error ? error.message : String(error)
       if (why === trouble && why !== told) {
         told = why
-        journal.warn({ why }, `${what} cannot be renewed; the old one stays in use`)
+        journal.warn({ message: why }, `${what} cannot be renewed; the old one stays in use`)
       }
       trouble = why
     }

@@ -8,7 +8,7 @@ import { X509Certificate } from 'node:crypto'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
 import { allowsUsage, isSignedBy, parseBundle, permittedBy, validateCa } from './authority.ts'
-import { certifiedNames, namesHost } from './certificates.ts'
+import { subjectAltNames, isValidForHost } from './certificates.ts'
 
 /** RSA and ECDSA with SHA-256, SHA-384 or SHA-512, and Ed25519 (RFC 4055, 5758 and 8410). */
 const STRONG_SIGNATURES: readonly string[] = [
@@ -32,13 +32,13 @@ export function verifyLikeGo (der: Buffer, host: string, bundle: string): boolea
 
 function isValidIssuer (ca: X509Certificate, cert: X509Certificate): boolean {
   return isSignedBy(cert, ca) && ca.ca && validateCa(ca.toString(), ['server']) === undefined &&
-    certifiedNames(cert.toString()).every(permittedBy(ca.toString()))
+    subjectAltNames(cert.toString()).every(permittedBy(ca.toString()))
 }
 
 function isValidLeaf (cert: X509Certificate, host: string): boolean {
   const { signatureAlgorithm, tbsCertificate: { extensions } } = AsnConvert.parse(cert.raw, asn1.Certificate)
   return Date.parse(cert.validFrom) <= Date.now() && Date.now() <= Date.parse(cert.validTo) &&
-    namesHost(cert.toString(), host) &&
+    isValidForHost(cert.toString(), host) &&
     allowsUsage(cert, 'server') &&
     STRONG_SIGNATURES.includes(signatureAlgorithm.algorithm) &&
     extensions?.every(({ critical, extnID }) => !critical || KNOWN_EXTENSIONS.includes(extnID)) === true

@@ -3,18 +3,18 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import type { ServeFlags } from '../config/options.ts'
-import { hostAddresses, hostOf } from '../lib/net.ts'
-import { addressesOf } from '../lib/dns.ts'
+import { hostAddresses, urlHost } from '../lib/net.ts'
+import { resolveHost } from '../lib/dns.ts'
 import { UsageError } from '../lib/errors.ts'
 
 /**
  * The host at which others reach the server and its own member: where it listens; or else, of its addresses, that in
  * `--external-url`, which may also be a balancer's, or the likeliest.
  */
-export async function reachableHost ({ listen, externalUrl }: ServeFlags): Promise<string> {
+export async function chooseAdvertiseHost ({ listen, externalUrl }: ServeFlags): Promise<string> {
   if (listen.host !== undefined) return listen.host
   const own = hostAddresses()
-  const named = externalUrl === undefined ? [] : await addressesOf(hostOf(externalUrl))
+  const named = externalUrl === undefined ? [] : await resolveHost(urlHost(externalUrl))
   return named.find(address => own.includes(address)) ?? own[0] ?? '127.0.0.1'
 }
 
@@ -22,7 +22,7 @@ export async function reachableHost ({ listen, externalUrl }: ServeFlags): Promi
  * @returns where to listen: for all addresses those of IPv6 too, where the machine has any
  * @throws UsageError when nobody can listen there
  */
-export async function tryAddress ({ listen: { host, port }, k0s }: ServeFlags): Promise<string> {
+export async function checkListenAddress ({ listen: { host, port }, k0s }: ServeFlags): Promise<string> {
   const server = createServer()
   try {
     server.listen(port, host)

@@ -6,7 +6,7 @@ import { readServerFile } from './state-file.ts'
 const TIMEOUT_MS = 3_000
 
 /** @returns why joiners cannot use it; undefined when they can */
-export async function serverTrouble (dataDir: string): Promise<string | undefined> {
+export async function checkServerReady (dataDir: string): Promise<string | undefined> {
   const server = await readServerFile(dataDir)
   if (server === undefined) return `no server has run with the data directory ${dataDir}`
   const url = server.localUrl ?? server.url

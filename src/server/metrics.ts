@@ -6,7 +6,7 @@ import type { ViewSource } from '../admission/responses.ts'
 import { JOIN_STEPS } from '../admission/ports.ts'
 import type { JoinStep } from '../admission/ports.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
-import { ETCD_CALLS } from '../etcd/client/endpoint.ts'
+import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
 import type { EtcdCall } from '../etcd/client/endpoint.ts'
 import { reportMembers } from '../diagnostics/status-report.ts'
 
@@ -24,15 +24,15 @@ const ALARMS = ['NOSPACE', 'CORRUPT'] as const
 export interface Metrics {
   readonly contentType: string
   /** All metrics in Prometheus's text format. */
-  text: () => Promise<string>
+  render: () => Promise<string>
   /** Counts a step of a join that this server attends. */
-  step: (step: JoinStep, tookMs?: number) => void
+  recordJoinStep: (step: JoinStep, tookMs?: number) => void
   /** Counts an answered join request. */
-  answered: (reason: string, heldMs: number) => void
+  recordJoinRequest: (reason: string, heldMs: number) => void
   /** Notes the validity of a certificate that is now in use. */
-  certificate: (name: string, pem: string | Buffer | undefined) => void
+  recordCertificate: (name: string, pem: string | Buffer | undefined) => void
   /** Sets where the state of the cluster is read from. */
-  watch: (views: ViewSource) => void
+  setViewSource: (views: ViewSource) => void
   close: () => void
 }
 
@@ -49,10 +49,10 @@ export function createMetrics (): Metrics {
   const watch = showCluster([registry])
   return {
     contentType: registry.contentType,
-    text: async () => registry.metrics(),
+    render: async () => registry.metrics(),
     ...joins,
-    certificate,
-    watch,
+    recordCertificate: certificate,
+    setViewSource: watch,
     close () {
       stopTiming()
       registry.clear()
@@ -60,7 +60,7 @@ export function createMetrics (): Metrics {
   }
 }
 
-function countJoins (registers: Registry[]): Pick<Metrics, 'answered' | 'step'> {
+function countJoins (registers: Registry[]): Pick<Metrics, 'recordJoinRequest' | 'recordJoinStep'> {
   const requests = new Histogram({
     name: 'lockkeeper_join_request_duration_seconds',
     help: 'How long join requests were held, by answer (`admitted`, or the reason)',
@@ -82,8 +82,8 @@ function countJoins (registers: Registry[]): Pick<Metrics, 'answered' | 'step'> 
     registers
   })
   return {
-    answered: (reason, heldMs) => { requests.observe({ reason }, heldMs / 1_000) },
-    step (step, tookMs) {
+    recordJoinRequest: (reason, heldMs) => { requests.observe({ reason }, heldMs / 1_000) },
+    recordJoinStep (step, tookMs) {
       steps.inc({ step })
       if (tookMs !== undefined) joins.observe(tookMs / 1_000)
     }
@@ -100,14 +100,14 @@ function timeEtcdCalls (registers: Registry[]): () => void {
     registers
   })
   const onCall = (message: unknown): void => {
-    const { method, outcome, ms } = message as EtcdCall
+    const { method, outcome, durationMs: ms } = message as EtcdCall
     calls.observe({ method, outcome }, ms / 1_000)
   }
-  subscribe(ETCD_CALLS, onCall)
-  return () => { unsubscribe(ETCD_CALLS, onCall) }
+  subscribe(ETCD_CALL_CHANNEL, onCall)
+  return () => { unsubscribe(ETCD_CALL_CHANNEL, onCall) }
 }
 
-function dateCertificates (registers: Registry[]): Metrics['certificate'] {
+function dateCertificates (registers: Registry[]): Metrics['recordCertificate'] {
   const expiry = new Gauge({
     name: 'lockkeeper_certificate_expiry_timestamp_seconds',
     help: 'When the certificates in use expire',
@@ -129,13 +129,13 @@ function dateCertificates (registers: Registry[]): Metrics['certificate'] {
 }
 
 /** Gauges of the latest view, read at each scrape. What is unknown is left out: an old number would mislead. */
-function showCluster (registers: Registry[]): Metrics['watch'] {
+function showCluster (registers: Registry[]): Metrics['setViewSource'] {
   let views: ViewSource | undefined
   new Gauge({
     name: 'lockkeeper_ready',
     help: '1 while this server reaches an etcd with a quorum',
     registers,
-    collect () { this.set(views !== undefined && views.trouble() === undefined ? 1 : 0) }
+    collect () { this.set(views !== undefined && views.outage() === undefined ? 1 : 0) }
   })
   const gauge = (name: string, help: string, read: (view: ClusterView) => number): void => {
     new Gauge({
@@ -149,11 +149,11 @@ function showCluster (registers: Registry[]): Metrics['watch'] {
       }
     })
   }
-  gauge('lockkeeper_fault_tolerance', 'How many more voters may fail; negative without a quorum',
-    view => reportMembers(view).tolerance)
-  gauge('lockkeeper_line_length', 'Number of waiting joiners', ({ line }) => line.length)
-  gauge('lockkeeper_slot_taken_timestamp_seconds', 'When the current join began; 0 while nobody is joining',
-    ({ slot }) => slot === undefined ? 0 : Date.parse(slot.value.since) / 1_000 || 0)
+  gauge('lockkeeper_failure_tolerance', 'How many more voters may fail; negative without a quorum',
+    view => reportMembers(view).failureTolerance)
+  gauge('lockkeeper_queue_length', 'Number of waiting joiners', ({ queue: line }) => line.length)
+  gauge('lockkeeper_join_lock_acquired_timestamp_seconds', 'When the current join began; 0 while nobody is joining',
+    ({ lock: slot }) => slot === undefined ? 0 : Date.parse(slot.value.since) / 1_000 || 0)
   gauge('lockkeeper_paused', '1 while admission is paused', ({ pause }) => pause === undefined ? 0 : 1)
   new Gauge({
     name: 'lockkeeper_members',

@@ -1,31 +1,31 @@
 /** The embedded default: an etcd member of the server's own, with certificates from a PKI of its own. */
 import { join } from 'node:path'
 import type { FastifyBaseLogger } from 'fastify'
-import type { Admission } from '../admission/start.ts'
+import type { AdmissionService } from '../admission/start.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import { startEmbeddedEtcd } from '../etcd/process/embedded.ts'
 import type { EmbeddedEtcd, EmbeddedFiles } from '../etcd/process/embedded.ts'
-import { hostOf, isLoopback } from '../lib/net.ts'
+import { urlHost, isLoopback } from '../lib/net.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
-import { ensureLeaf, namesOfHost } from '../pki/leaf.ts'
+import { ensureLeaf, localNames } from '../pki/leaf.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
 import { systemClock } from '../lib/clock.ts'
-import { joinedMember, ownClientFiles, refuseAnother } from './existing-cluster.ts'
-import type { Startup } from './startup.ts'
+import { findJoinedCluster, embeddedClientFiles, requireNoPreviousCluster } from './existing-cluster.ts'
+import type { StartupContext } from './startup.ts'
 
 const PAUSE_RETRY_MS = 1_000
 /** Closing a server takes two seconds at most. */
 const STOP_MS = 800
 
-export interface OwnEtcd extends EmbeddedEtcd {
+export interface EmbeddedMember extends EmbeddedEtcd {
   /** Issues them anew when they are about to expire; etcd reads the files for each connection. */
   readonly renewCertificates: () => Promise<void>
 }
 
 /** @throws Error that says why it does not run, and what to do */
-export async function startOwnEtcd (
-  { flags: { dataDir }, host, logger, signal, onClose }: Startup, { etcdCa, etcdCaFile }: ServerPki
-): Promise<{ readonly access: EtcdAccess, readonly own: OwnEtcd }> {
+export async function startEmbeddedMember (
+  { flags: { dataDir }, host, logger, signal, onClose }: StartupContext, { etcdCa, etcdCaFile }: ServerPki
+): Promise<{ readonly access: EtcdAccess, readonly own: EmbeddedMember }> {
   if (etcdCa === undefined) throw new Error(`${etcdCaFile} is missing`)
   const files = filesIn(dataDir, etcdCaFile)
   const renewCertificates = async (): Promise<void> => issueCertificates(files, etcdCa, host)
@@ -37,18 +37,18 @@ export async function startOwnEtcd (
     peerHost: host,
     signal,
     // A joiner may have started at the same time, and only now got somewhere.
-    async onBegin () {
-      if (await joinedMember(dataDir) !== undefined) {
+    async onBootstrap () {
+      if (await findJoinedCluster(dataDir) !== undefined) {
         throw new Error('a member has joined from this host in the meantime: ' +
           'start the server again to serve that member\'s cluster')
       }
-      await refuseAnother(dataDir, host)
+      await requireNoPreviousCluster(dataDir, host)
     },
     log: line => { log.debug(line) },
-    onDelay: why => { logger.warn({ why }, 'the embedded etcd does not serve yet') }
+    onDelay: why => { logger.warn({ message: why }, 'the embedded etcd does not serve yet') }
   })
   onClose(async () => etcd.stop(STOP_MS))
-  if (!isLoopback(host) && isLoopback(hostOf(etcd.peerUrl))) {
+  if (!isLoopback(host) && isLoopback(urlHost(etcd.peerUrl))) {
     logger.warn(`the embedded etcd is on loopback (${etcd.peerUrl}), so joiners on other hosts will be refused. ` +
       `To move it to ${host}, take the other members out (\`lockkeeper leave\`), free port 2380, ` +
       'and start the server again.')
@@ -61,12 +61,12 @@ function filesIn (dataDir: string, ca: string): EmbeddedFiles {
     cert: join(dataDir, 'certs', `${name}.crt`),
     key: join(dataDir, 'certs', `${name}.key`)
   })
-  return { ca, server: pair('etcd-server'), peer: pair('etcd-peer'), client: ownClientFiles(dataDir) }
+  return { ca, server: pair('etcd-server'), peer: pair('etcd-peer'), client: embeddedClientFiles(dataDir) }
 }
 
 async function issueCertificates (files: EmbeddedFiles, ca: CertifiedKey, host: string): Promise<void> {
   // With all addresses of this host: the other members check from which one it calls them.
-  const names = namesOfHost([host])
+  const names = localNames([host])
   // etcd's gRPC gateway is a client of its own server.
   await ensureLeaf(files.server, ca, { commonName: 'etcd-server', names, usages: ['server', 'client'] })
   await ensureLeaf(files.peer, ca, { commonName: 'etcd-peer', names, usages: ['server', 'client'] })
@@ -78,12 +78,12 @@ async function issueCertificates (files: EmbeddedFiles, ca: CertifiedKey, host: 
  * one was begun.
  * @param over aborts when the server ends
  */
-export async function pauseForStranger (
-  { stranger }: OwnEtcd, dataDir: string, { views, setPause }: Admission, logger: FastifyBaseLogger, over: AbortSignal
+export async function pauseOnForeignPeer (
+  { foreignPeer: stranger }: EmbeddedMember, dataDir: string, { views, setPause }: AdmissionService, logger: FastifyBaseLogger, over: AbortSignal
 ): Promise<void> {
   const why = `${await stranger}, a member of another cluster, expects this host in that cluster`
   for (let isTold = false; !over.aborted; isTold = true) {
-    const view = await views.fresh()
+    const view = await views.refresh()
     // Also after a write whose answer was lost.
     if (view !== undefined && (view.members.length > 1 || view.pause !== undefined)) return
     if (!isTold) {
@@ -91,7 +91,7 @@ export async function pauseForStranger (
         `${join(dataDir, 'etcd')} and ${join(dataDir, 'etcd.json')} away, and start it: it prints what to do next. ` +
         'To keep this cluster instead, stop that member, then run `lockkeeper resume`.')
     }
-    if (view !== undefined) await setPause({ who: 'lockkeeper serve', why, since: systemClock.date() })
+    if (view !== undefined) await setPause({ user: 'lockkeeper serve', reason: why, since: systemClock.date() })
     await systemClock.sleep(PAUSE_RETRY_MS, over)
   }
 }

@@ -3,30 +3,30 @@ import { randomUUID } from 'node:crypto'
 import type { AddressInfo } from 'node:net'
 import type { FastifyBaseLogger } from 'fastify'
 import { startAdmission } from '../admission/start.ts'
-import { onTrouble } from '../diagnostics/findings.ts'
-import type { Advice } from '../diagnostics/findings.ts'
+import { unavailableFinding } from '../diagnostics/findings.ts'
+import type { Finding } from '../diagnostics/findings.ts'
 import { buildApp } from '../app.ts'
-import { policyFrom } from '../config/options.ts'
+import { policyFromFlags } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
-import { urlOf } from '../lib/net.ts'
-import { createJournal } from './admission-logger.ts'
+import { formatUrl } from '../lib/net.ts'
+import { createAdmissionLogger } from './admission-logger.ts'
 import { createMetrics } from './metrics.ts'
 import { fingerprint } from '../pki/certificates.ts'
-import { readIfThere } from '../pki/files.ts'
-import { serverPki } from '../pki/server-pki.ts'
+import { readFileIfExists } from '../pki/files.ts'
+import { loadServerPki } from '../pki/server-pki.ts'
 import { systemClock } from '../lib/clock.ts'
-import { addressesOf } from '../lib/dns.ts'
+import { resolveHost } from '../lib/dns.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
 import { openTokenStore } from '../tokens/open.ts'
-import { retireSpentTokens } from '../tokens/retire.ts'
+import { retireExhaustedTokens } from '../tokens/retire.ts'
 import { VERSION } from '../lib/version.ts'
-import { reachableHost, tryAddress } from './address.ts'
-import { apiCertificate, doubtsAbout, followApiCertificate, trustAnchor } from './certificate.ts'
+import { chooseAdvertiseHost, checkListenAddress } from './address.ts'
+import { loadApiCertificate, certificateWarnings, watchApiCertificate, chooseTrustAnchor } from './certificate.ts'
 import { openEtcd } from './etcd.ts'
 import { writeServerFile } from './state-file.ts'
-import { existingCluster } from './existing-cluster.ts'
-import { pauseForStranger } from './own-etcd.ts'
-import type { Startup } from './startup.ts'
+import { findExistingCluster } from './existing-cluster.ts'
+import { pauseOnForeignPeer } from './own-etcd.ts'
+import type { StartupContext } from './startup.ts'
 
 /** Closing takes two seconds at most. Leases that are not given back by then end by themselves. */
 const GIVE_BACK_MS = 500
@@ -35,13 +35,13 @@ export interface RunningServer {
   readonly url: string
   readonly caFile: string
   /** Joiners get etcd's CA, and make their certificates from it. */
-  readonly handsOutCa: boolean
+  readonly hasEtcdCaKey: boolean
   /** Creates a token, and says why not when that fails. */
-  readonly createJoinToken: () => Promise<{ readonly token: string } | { readonly why: string }>
+  readonly createJoinToken: () => Promise<{ readonly token: string } | { readonly message: string }>
   /** What runs, for people. */
-  readonly etcd: string
+  readonly etcdDescription: string
   /** Why etcd cannot be used yet. */
-  readonly trouble: Advice | undefined
+  readonly etcdFinding: Finding | undefined
   /** Resolves with the reason when it cannot go on: its own etcd has ended. */
   readonly failed: Promise<string>
   /** Answers held requests, gives back what it holds, and ends within two seconds. */
@@ -64,10 +64,10 @@ export async function startServer (
   }
   const metrics = createMetrics()
   onClose(metrics.close)
-  const journal = createJournal(logger, metrics)
+  const journal = createAdmissionLogger(logger, metrics)
   try {
-    const host = await reachableHost(flags)
-    const server = await start({ flags, logger, journal, metrics, host, signal, closing: closing.signal, onClose })
+    const host = await chooseAdvertiseHost(flags)
+    const server = await start({ flags, logger, admissionLogger: journal, metrics, host, signal, closing: closing.signal, onClose })
     return { ...server, close }
   } catch (error) {
     await close()
@@ -75,30 +75,30 @@ export async function startServer (
   }
 }
 
-async function start (startup: Startup): Promise<Omit<RunningServer, 'close'>> {
-  const { flags, flags: { dataDir, kubeconfig, listen }, logger, journal, metrics, host, closing, onClose } = startup
+async function start (startup: StartupContext): Promise<Omit<RunningServer, 'close'>> {
+  const { flags, flags: { dataDir, kubeconfig, listen }, logger, admissionLogger: journal, metrics, host, closing, onClose } = startup
   // First of all: an etcd that is started in vain may let a joiner in, and drop it.
-  const address = await tryAddress(flags)
+  const address = await checkListenAddress(flags)
 
-  const existing = await existingCluster(flags, logger)
-  const pki = await serverPki(dataDir, flags.pkiDir, existing)
-  const tls = await apiCertificate(flags, pki, host)
-  const anchor = trustAnchor(tls, flags, pki)
-  for (const doubt of doubtsAbout(tls, flags, pki)) logger.warn(doubt)
+  const existing = await findExistingCluster(flags, logger)
+  const pki = await loadServerPki(dataDir, flags.pkiDir, existing)
+  const tls = await loadApiCertificate(flags, pki, host)
+  const anchor = chooseTrustAnchor(tls, flags, pki)
+  for (const doubt of certificateWarnings(tls, flags, pki)) logger.warn(doubt)
 
-  const { world, access, peer, own, checkIssuer } = await openEtcd(startup, existing?.access, pki)
-  const { caKeyFile, handedOut: caFiles } = pki
-  const caKey = caKeyFile === undefined ? undefined : await readIfThere(caKeyFile)
+  const { connection: world, access, peer, embedded: own, checkIssuer } = await openEtcd(startup, existing?.access, pki)
+  const { caKeyFile, caFiles: caFiles } = pki
+  const caKey = caKeyFile === undefined ? undefined : await readFileIfExists(caKeyFile)
   const location = kubeconfig === undefined ? { store: world.store, caKey } : { kubeconfig }
   const tokens = openTokenStore(location, systemClock, journal)
   onClose(tokens.close)
 
-  const policy = policyFrom(flags)
-  const urlAt = (port: number): string => flags.externalUrl ?? urlOf('https', host, port)
-  const admission = await startAdmission({ ...world, clock: systemClock, addressesOf, journal }, policy, {
+  const policy = policyFromFlags(flags)
+  const urlAt = (port: number): string => flags.externalUrl ?? formatUrl('https', host, port)
+  const admission = await startAdmission({ ...world, clock: systemClock, resolveHost, logger: journal }, policy, {
     id: randomUUID(), address: urlAt(listen.port), version: VERSION, caFingerprint: fingerprint(anchor.pem)
   })
-  retireSpentTokens(admission.views, tokens)
+  retireExhaustedTokens(admission.views, tokens)
   let givingBack: Promise<void> | undefined
   const giveBack = (): Promise<void> => {
     givingBack ??= Promise.race([admission.close(), systemClock.sleep(GIVE_BACK_MS)])
@@ -113,18 +113,18 @@ async function start (startup: Startup): Promise<Omit<RunningServer, 'close'>> {
   const joinToken = (bearer: string): string => encodeJoinToken({ server: urlNow(), ca: anchor.pem, bearer })
   const { hold: holdMs, trustProxy = [] } = flags
   const app = await buildApp({
-    ...admission, tokens, joinToken, caFiles, checkIssuer, policy, tls, holdMs, trustProxy, logger, metrics
+    ...admission, tokens, toJoinToken: joinToken, caFiles, checkIssuer, policy, tls, holdMs, trustProxy, logger, metrics
   })
   onClose(async () => Promise.all([app.close(), giveBack()]))
   await app.listen({ port: listen.port, host: address, listenTextResolver: at => `listening at ${at}` })
-  const localUrl = urlOf('https', listen.host ?? '127.0.0.1', (app.server.address() as AddressInfo).port)
+  const localUrl = formatUrl('https', listen.host ?? '127.0.0.1', (app.server.address() as AddressInfo).port)
   const caPaths = { caFile: anchor.file, caKeyFile, etcdCaFile: pki.etcdCa && pki.etcdCaFile }
   await writeServerFile(dataDir, { url: urlNow(), localUrl, ...caPaths, etcd: access, peer, policy, kubeconfig })
 
-  if (own !== undefined) void pauseForStranger(own, dataDir, admission, logger, closing)
-  metrics.certificate('ca', anchor.pem)
-  followApiCertificate(startup, pki, app.server, tls)
-  const trouble = admission.views.trouble()
+  if (own !== undefined) void pauseOnForeignPeer(own, dataDir, admission, logger, closing)
+  metrics.recordCertificate('ca', anchor.pem)
+  watchApiCertificate(startup, pki, app.server, tls)
+  const trouble = admission.views.outage()
   return {
     url: urlNow(),
     caFile: anchor.file,
@@ -132,9 +132,9 @@ async function start (startup: Startup): Promise<Omit<RunningServer, 'close'>> {
       const made = await tokens.create({ role: 'controller', ttlMs: 3_600_000, description: 'printed at the start' })
       return made.ok ? { token: joinToken(made.token) } : made
     },
-    handsOutCa: pki.etcdCa !== undefined,
-    etcd: own === undefined ? access.endpoints.join(', ') : `${own.version}, its own member at ${own.clientUrl}`,
-    trouble: trouble && onTrouble(trouble),
+    hasEtcdCaKey: pki.etcdCa !== undefined,
+    etcdDescription: own === undefined ? access.endpoints.join(', ') : `${own.version}, its own member at ${own.clientUrl}`,
+    etcdFinding: trouble && unavailableFinding(trouble),
     failed: own?.failed ?? new Promise(() => undefined)
   }
 }

@@ -1,13 +1,13 @@
 /** What each part of a server is given when it is started. */
 import type { FastifyBaseLogger } from 'fastify'
-import type { JoinJournal } from '../admission/ports.ts'
+import type { AdmissionLogger } from '../admission/ports.ts'
 import type { ServeFlags } from '../config/options.ts'
 import type { Metrics } from './metrics.ts'
 
-export interface Startup {
+export interface StartupContext {
   readonly flags: ServeFlags
   readonly logger: FastifyBaseLogger
-  readonly journal: JoinJournal
+  readonly admissionLogger: AdmissionLogger
   readonly metrics: Metrics
   /** Where others reach this host. */
   readonly host: string

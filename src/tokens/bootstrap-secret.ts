@@ -32,14 +32,14 @@ export function secretName (id: string): string {
   return NAME_PREFIX + id
 }
 
-export interface KnownToken {
+export interface HashedToken {
   readonly info: TokenInfo
   /** Of its secret. */
   readonly hash: string
 }
 
 /** @returns why it is no token, as a sentence, when it is none */
-export function readSecret ({ name, createdAt, data }: BootstrapSecret): KnownToken | string {
+export function decodeSecret ({ name, createdAt, data }: BootstrapSecret): HashedToken | string {
   const { 'token-id': id = '', 'token-secret': secret = '', expiration = '', description } = data
   if (!isTokenId(id)) return 'its token-id is not six of a-z and 0-9'
   if (name !== secretName(id)) return `its name does not match its token-id, ${id}`
@@ -65,7 +65,7 @@ export function readSecret ({ name, createdAt, data }: BootstrapSecret): KnownTo
 }
 
 /** A controller's is what `k0s token create --role controller` makes. */
-export function writeSecret (
+export function encodeSecret (
   { id, secret }: TokenParts, role: Role, expiresAtMs: number | undefined, description: string
 ): Omit<BootstrapSecret, 'createdAt'> {
   return {

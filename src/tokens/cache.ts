@@ -5,11 +5,11 @@
  */
 import type { Decoder } from '../admission/state/codec.ts'
 import { ok } from '../admission/ports.ts'
-import type { Failure, Result, Store } from '../admission/ports.ts'
+import type { EtcdFailure, EtcdResult, Store } from '../admission/ports.ts'
 import type { Clock } from '../lib/clock.ts'
 import { decodeToken, TOKENS_PREFIX } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
-import { shareReadings } from './coalesce.ts'
+import { coalesceReads } from './coalesce.ts'
 
 /** Readings start at least this far apart. */
 const READ_EVERY_MS = 100
@@ -30,7 +30,7 @@ const RETRY_MS = 1_000
 export type Lookup =
   | { readonly kind: 'found', readonly token: StoredToken }
   | { readonly kind: 'absent', readonly source: 'current' | 'local' }
-  | { readonly kind: 'failed', readonly failure: Failure }
+  | { readonly kind: 'failed', readonly failure: EtcdFailure }
 
 export interface TokenCache {
   /** @param isRight whether the token shown is the one of this record; where it is not, the answer is `absent` */
@@ -40,7 +40,7 @@ export interface TokenCache {
   close: () => void
 }
 
-type Reading = Result<'current' | 'local'>
+type Reading = EtcdResult<'current' | 'local'>
 
 export function createTokenCache (store: Store, clock: Clock, decode: Decoder): TokenCache {
   const closed = new AbortController()
@@ -54,7 +54,7 @@ export function createTokenCache (store: Store, clock: Clock, decode: Decoder): 
   /** Not even one endpoint has answered the last reading. */
   let isSilent = false
 
-  const refresh = shareReadings(read, READ_EVERY_MS, clock, closed.signal)
+  const refresh = coalesceReads(read, READ_EVERY_MS, clock, closed.signal)
 
   const off = store.onChange(change => {
     if (change.kind === 'keys' && !change.keys.some(key => key.startsWith(TOKENS_PREFIX))) return

@@ -5,7 +5,7 @@ import type { Clock } from '../lib/clock.ts'
  * @param everyMs readings start at least this far apart
  * @returns a reading that begins after the call, shared by all calls until it begins
  */
-export function shareReadings<T> (
+export function coalesceReads<T> (
   read: () => Promise<T>, everyMs: number, clock: Clock, signal: AbortSignal
 ): () => Promise<T> {
   let running: Promise<T> | undefined

@@ -26,7 +26,7 @@ export interface JoinToken {
 export type DecodedJoinToken =
   | { readonly ok: true, readonly token: JoinToken }
   /** One sentence that says what is wrong and what to do; never part of the token. */
-  | { readonly ok: false, readonly why: string }
+  | { readonly ok: false, readonly message: string }
 
 export function encodeJoinToken ({ server, ca, bearer }: JoinToken): string {
   const caData = Buffer.from(certificatesOnly(ca)).toString('base64')
@@ -98,7 +98,7 @@ function fromKubeconfig (kubeconfig: unknown): DecodedJoinToken {
 }
 
 function no (why: string): DecodedJoinToken {
-  return { ok: false, why }
+  return { ok: false, message: why }
 }
 
 function field (of: unknown, name: string): unknown {

@@ -10,7 +10,7 @@ const NAMESPACE = 'kube-system'
 const TIMEOUT_MS = 3_000
 
 /** Its functions reject with an Error whose message is for the operator. */
-export interface BootstrapSecrets {
+export interface SecretsClient {
   list: () => Promise<readonly BootstrapSecret[]>
   /** @returns false when the name is taken */
   create: (secret: Omit<BootstrapSecret, 'createdAt'>) => Promise<boolean>
@@ -19,7 +19,7 @@ export interface BootstrapSecrets {
 }
 
 /** @param kubeconfig is read for each call: k0s writes it anew, with a new certificate, whenever it starts */
-export function bootstrapSecrets (kubeconfig: string): BootstrapSecrets {
+export function createSecretsClient (kubeconfig: string): SecretsClient {
   /** @param expected a status that is no error: the answer is undefined then */
   async function call<T> (run: (api: CoreV1Api) => Promise<T>, expected?: number): Promise<T | undefined> {
     // Loaded when it is needed: it takes half a second, and most servers have no Kubernetes.

@@ -1,12 +1,12 @@
 /** Tokens in the Kubernetes cluster whose controllers join: those that `k0s token create` makes. */
 import type { Clock } from '../lib/clock.ts'
-import type { Journal } from '../lib/logger.ts'
-import { readSecret, secretName, writeSecret } from './bootstrap-secret.ts'
-import type { KnownToken } from './bootstrap-secret.ts'
-import type { BootstrapSecrets } from './kubernetes-api.ts'
-import { shareReadings } from './coalesce.ts'
-import type { MadeToken, NewToken, TokenInfo, TokenStore } from './store.ts'
-import { formatToken, isTokenId, newToken, parseToken, secretMatches } from './token.ts'
+import type { Logger } from '../lib/logger.ts'
+import { decodeSecret, secretName, encodeSecret } from './bootstrap-secret.ts'
+import type { HashedToken } from './bootstrap-secret.ts'
+import type { SecretsClient } from './kubernetes-api.ts'
+import { coalesceReads } from './coalesce.ts'
+import type { CreateTokenResult, TokenSpec, TokenInfo, TokenStore } from './store.ts'
+import { formatToken, isTokenId, generateToken, parseToken, secretMatches } from './token.ts'
 import type { TokenParts } from './token.ts'
 
 /** While Kubernetes answers, a revoked token is accepted no longer than this. */
@@ -18,9 +18,9 @@ const GOOD_FOR_MS = 10 * 60_000
 /** For a token ID that is taken. */
 const MAX_TRIES = 5
 
-type Tokens = ReadonlyMap<string, KnownToken>
+type Tokens = ReadonlyMap<string, HashedToken>
 
-export function createKubernetesTokenStore (secrets: BootstrapSecrets, clock: Clock, journal: Journal): TokenStore {
+export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock, journal: Logger): TokenStore {
   const closed = new AbortController()
   const read = createReader(secrets, journal)
   let known: Tokens = new Map()
@@ -28,7 +28,7 @@ export function createKubernetesTokenStore (secrets: BootstrapSecrets, clock: Cl
   let trouble: string | undefined
 
   /** @returns why it could not be read; undefined when it was */
-  const refresh = shareReadings(async () => {
+  const refresh = coalesceReads(async () => {
     const beganAtMs = clock.now()
     try {
       known = await read()
@@ -38,7 +38,7 @@ export function createKubernetesTokenStore (secrets: BootstrapSecrets, clock: Cl
     } catch (error) {
       const why = messageOf(error)
       if (trouble === undefined) {
-        journal.warn({ why }, 'tokens cannot be checked: ' +
+        journal.warn({ message: why }, 'tokens cannot be checked: ' +
         'joiners with a new token are told to come back')
       }
       trouble = why
@@ -61,7 +61,7 @@ export function createKubernetesTokenStore (secrets: BootstrapSecrets, clock: Cl
       if (find(known, parts, clock) === undefined || clock.now() - readAtMs > GOOD_FOR_MS) {
         const why = await refresh()
         if (why !== undefined) {
-          return { kind: 'unavailable', why: `the token store (Kubernetes) cannot be read: ${why}` }
+          return { kind: 'unavailable', message: `the token store (Kubernetes) cannot be read: ${why}` }
         }
       }
       const token = find(known, parts, clock)
@@ -70,7 +70,7 @@ export function createKubernetesTokenStore (secrets: BootstrapSecrets, clock: Cl
     // Nobody counts uses in Kubernetes: a token is good until it expires or is revoked.
     redeem: async id => {
       const token = known.get(id)
-      return { kind: token === undefined || isOver(token.info, clock) ? 'used-up' : 'redeemed' }
+      return { kind: token === undefined || isOver(token.info, clock) ? 'exhausted' : 'redeemed' }
     },
     create: async wanted => orWhy(async () => create(secrets, wanted, clock)),
     list: async () => orWhy(async () => {
@@ -87,53 +87,53 @@ export function createKubernetesTokenStore (secrets: BootstrapSecrets, clock: Cl
 }
 
 /** @returns reads all tokens, and tells once of each Secret that is none */
-function createReader (secrets: BootstrapSecrets, journal: Journal): () => Promise<Tokens> {
+function createReader (secrets: SecretsClient, journal: Logger): () => Promise<Tokens> {
   const told = new Set<string>()
   return async () => {
-    const found = new Map<string, KnownToken>()
+    const found = new Map<string, HashedToken>()
     for (const secret of await secrets.list()) {
-      const read = readSecret(secret)
+      const read = decodeSecret(secret)
       if (typeof read !== 'string') {
         found.set(read.info.id, read)
       } else if (!told.has(`${secret.name} ${read}`)) {
         told.add(`${secret.name} ${read}`)
-        journal.warn({ secret: secret.name, why: read }, 'ignoring a Secret in kube-system that is not a valid token')
+        journal.warn({ secret: secret.name, message: read }, 'ignoring a Secret in kube-system that is not a valid token')
       }
     }
     return found
   }
 }
 
-async function create (secrets: BootstrapSecrets, wanted: NewToken, clock: Clock): Promise<MadeToken> {
+async function create (secrets: SecretsClient, wanted: TokenSpec, clock: Clock): Promise<CreateTokenResult> {
   const { role, ttlMs, node, uses } = wanted
   if (node !== undefined || uses !== undefined) {
     const why = 'tokens in Kubernetes support neither --node nor --uses: omit them'
-    return { ok: false, why }
+    return { ok: false, message: why }
   }
   const kind = role === 'controller' ? 'Controller bootstrap' : `Lockkeeper ${role}`
   const description = wanted.description ?? `${kind} token generated by Lockkeeper`
   const expiresAtMs = ttlMs === undefined ? undefined : Date.parse(clock.date()) + ttlMs
   for (let tries = 0; tries < MAX_TRIES; tries++) {
-    const parts = newToken()
-    const secret = writeSecret(parts, role, expiresAtMs, description)
-    const made = readSecret({ ...secret, createdAt: clock.date() })
+    const parts = generateToken()
+    const secret = encodeSecret(parts, role, expiresAtMs, description)
+    const made = decodeSecret({ ...secret, createdAt: clock.date() })
     if (typeof made !== 'string' && await secrets.create(secret)) {
       return { ok: true, token: formatToken(parts), info: made.info }
     }
   }
-  return { ok: false, why: 'found no free token ID' }
+  return { ok: false, message: 'found no free token ID' }
 }
 
-async function orWhy<T> (work: () => Promise<T>): Promise<T | { readonly ok: false, readonly why: string }> {
+async function orWhy<T> (work: () => Promise<T>): Promise<T | { readonly ok: false, readonly message: string }> {
   try {
     return await work()
   } catch (error) {
-    return { ok: false, why: messageOf(error) }
+    return { ok: false, message: messageOf(error) }
   }
 }
 
 /** @returns undefined also for one whose secret is another, or that has expired */
-function find (known: Tokens, { id, secret }: TokenParts, clock: Clock): KnownToken | undefined {
+function find (known: Tokens, { id, secret }: TokenParts, clock: Clock): HashedToken | undefined {
   const token = known.get(id)
   return token !== undefined && secretMatches(secret, token.hash) && !isOver(token.info, clock) ? token : undefined
 }

@@ -9,12 +9,12 @@ import { randomText, secretMatches } from './token.ts'
 
 const SECRET_LENGTH = 32
 
-export function newMemberSecret (): string {
+export function generateMemberSecret (): string {
   return randomText(SECRET_LENGTH)
 }
 
 /** @param memberId hexadecimal */
-export function memberBearer (memberId: string, secret: string): string {
+export function formatMemberToken (memberId: string, secret: string): string {
   return `${memberId}.${secret}`
 }
 
@@ -29,7 +29,7 @@ export async function authenticateMember (
   const id = memberIdFromHex(hex)
   if (id === undefined) return undefined
   const view = await readView()
-  if (view === undefined) return { kind: 'unavailable', why: 'etcd does not answer' }
+  if (view === undefined) return { kind: 'unavailable', message: 'etcd does not answer' }
   const record = view.records.get(id)
   const isMember = view.members.some(member => member.id === id)
   if (!isMember || record?.secretHash === undefined || !secretMatches(secret, record.secretHash)) {

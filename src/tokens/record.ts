@@ -2,8 +2,8 @@
 import { createHash, createHmac } from 'node:crypto'
 import type { KeyValue } from '../admission/ports.ts'
 import { FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS } from '../lib/json.ts'
-import type { Joiner, Role, TokenInfo } from './store.ts'
-import { isSame } from './token.ts'
+import type { Redeemer, Role, TokenInfo } from './store.ts'
+import { constantTimeEqual } from './token.ts'
 
 export const TOKENS_PREFIX = 'tokens/'
 
@@ -15,7 +15,7 @@ export interface TokenRecord {
   readonly role: Role
   readonly node?: string | undefined
   readonly uses?: number | undefined
-  /** Entitles the token to the CA keys; see {@link sealOf}. */
+  /** Entitles the token to the CA keys; see {@link computeSeal}. */
   readonly caKeySeal?: string | undefined
   /** Hashes of the joiners that have used it. */
   readonly usedBy: readonly string[]
@@ -59,7 +59,7 @@ export function decodeToken (pair: KeyValue): StoredToken | undefined {
  * revision of its key: etcd assigns a new one to a record that is written back after revocation or expiry.
  * @param caKey the CA's private key, PEM
  */
-export function sealOf (record: TokenRecord, createRevision: bigint, caKey: string): string {
+export function computeSeal (record: TokenRecord, createRevision: bigint, caKey: string): string {
   const { id, hash, role, node, uses, expiresAt } = record
   const claims = JSON.stringify({ id, hash, role, node, uses, expiresAt, createRevision: String(createRevision) })
   return createHmac('sha256', caKey).update(claims).digest('hex')
@@ -72,14 +72,14 @@ export const SEALED_VERSION = 2
 function hasValidSeal ({ record, createRevision, version }: StoredToken, caKey: string): boolean {
   const { caKeySeal = '', usedBy, uses = 0 } = record
   return usedBy.length <= uses && version === SEALED_VERSION + usedBy.length &&
-    isSame(sealOf(record, createRevision, caKey), caKeySeal)
+    constantTimeEqual(computeSeal(record, createRevision, caKey), caKeySeal)
 }
 
 /**
  * Returns the public description of a token.
  * @param caKey verifies the seal; undefined on a host without CA keys
  */
-export function infoOf (token: StoredToken, caKey: string | undefined): TokenInfo {
+export function toTokenInfo (token: StoredToken, caKey: string | undefined): TokenInfo {
   const { record } = token
   return {
     id: record.id,
@@ -95,6 +95,6 @@ export function infoOf (token: StoredToken, caKey: string | undefined): TokenInf
 }
 
 /** Stands for a joiner in a token's record, which stays small however long the names are. */
-export function joinerHash ({ node, peerUrl }: Joiner): string {
+export function hashJoiner ({ node, peerUrl }: Redeemer): string {
   return createHash('sha256').update(`${node}\n${peerUrl}`).digest('base64url').slice(0, 22)
 }

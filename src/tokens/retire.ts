@@ -1,17 +1,17 @@
 /** Makes the exhaustion of a token permanent. */
-import { isTokenSpent } from '../admission/rules/ownership.ts'
-import type { Views } from '../admission/view.ts'
+import { isTokenExhausted } from '../admission/rules/ownership.ts'
+import type { ViewCache } from '../admission/view.ts'
 import type { TokenStore } from './store.ts'
 
 /**
  * Permanently revokes a token's access to the CA keys as soon as it is spent. Join records alone cannot enforce this:
  * they are pruned over time, and any member can rewrite them.
  */
-export function retireSpentTokens (views: Views, tokens: TokenStore): void {
+export function retireExhaustedTokens (views: ViewCache, tokens: TokenStore): void {
   let running: Promise<void> | undefined
-  views.onReading(() => {
+  views.onRefresh(() => {
     const view = views.latest()
     if (view === undefined || view.stale) return
-    running ??= tokens.retire(token => isTokenSpent(view, token)).finally(() => { running = undefined })
+    running ??= tokens.retire(token => isTokenExhausted(view, token)).finally(() => { running = undefined })
   })
 }

@@ -26,21 +26,21 @@ export interface TokenInfo {
 export type Authentication =
   | { readonly kind: 'known', readonly token: TokenInfo }
   | { readonly kind: 'unknown' }
-  | { readonly kind: 'unavailable', readonly why: string }
+  | { readonly kind: 'unavailable', readonly message: string }
 
 /** used-up: or revoked, or expired, since it was shown. */
-export type Redeemed =
-  | { readonly kind: 'redeemed' | 'used-up' }
-  | { readonly kind: 'unavailable', readonly why: string }
+export type RedeemResult =
+  | { readonly kind: 'redeemed' | 'exhausted' }
+  | { readonly kind: 'unavailable', readonly message: string }
 
-type Failed = { readonly ok: false, readonly why: string }
+type Failed = { readonly ok: false, readonly message: string }
 
 /** `token` is the whole of it, `id.secret`, and is seen this once. */
-export type MadeToken = { readonly ok: true, readonly token: string, readonly info: TokenInfo } | Failed
-export type TokenList = { readonly ok: true, readonly tokens: readonly TokenInfo[] } | Failed
-export type RevokedToken = { readonly ok: true, readonly existed: boolean } | Failed
+export type CreateTokenResult = { readonly ok: true, readonly token: string, readonly info: TokenInfo } | Failed
+export type ListTokensResult = { readonly ok: true, readonly tokens: readonly TokenInfo[] } | Failed
+export type RevokeTokenResult = { readonly ok: true, readonly existed: boolean } | Failed
 
-export interface NewToken {
+export interface TokenSpec {
   readonly role: Role
   /** Milliseconds; undefined for a token that does not expire. */
   readonly ttlMs: number | undefined
@@ -57,17 +57,17 @@ export interface TokenStore {
    * Counts one use for this joiner; asking again costs it none, for one use is one membership.
    * @param isTrial says what would be, and counts nothing
    */
-  redeem: (id: string, joiner: Joiner, isTrial: boolean) => Promise<Redeemed>
-  create: (token: NewToken) => Promise<MadeToken>
-  list: () => Promise<TokenList>
+  redeem: (id: string, joiner: Redeemer, isTrial: boolean) => Promise<RedeemResult>
+  create: (token: TokenSpec) => Promise<CreateTokenResult>
+  list: () => Promise<ListTokensResult>
   /** Succeeds as well when there is no such token. */
-  revoke: (id: string) => Promise<RevokedToken>
+  revoke: (id: string) => Promise<RevokeTokenResult>
   /** Permanently withdraws the CA keys from spent tokens. Idempotent; the next call retries a failed write. */
   retire: (isSpent: (token: TokenInfo) => boolean) => Promise<void>
   close: () => void
 }
 
-export interface Joiner {
+export interface Redeemer {
   readonly node: string
   readonly peerUrl: string
 }

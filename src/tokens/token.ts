@@ -30,7 +30,7 @@ export function randomText (length: number, random: (bytes: number) => Uint8Arra
 }
 
 /** A secret has 82 bits, which nobody guesses: a plain SHA-256 of it is safe to store, without a password hash. */
-export function newToken (): TokenParts {
+export function generateToken (): TokenParts {
   return { id: randomText(ID_LENGTH), secret: randomText(SECRET_LENGTH) }
 }
 
@@ -54,11 +54,11 @@ export function hashSecret (secret: string): string {
 }
 
 export function secretMatches (secret: string, hash: string): boolean {
-  return isSame(hashSecret(secret), hash)
+  return constantTimeEqual(hashSecret(secret), hash)
 }
 
 /** In constant time, which tells nobody how much was right. */
-export function isSame (expected: string, given: string): boolean {
+export function constantTimeEqual (expected: string, given: string): boolean {
   const [a, b] = [Buffer.from(expected), Buffer.from(given)]
   return a.length === b.length && timingSafeEqual(a, b)
 }

@@ -7,14 +7,14 @@ import type { FileHandle } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import fc from 'fast-check'
 import { hasWal } from '../../src/etcd/storage/data-dir.ts'
-import { EtcdDataError, newestFirst } from '../../src/etcd/storage/data-file.ts'
+import { EtcdDataError, listNewestFirst } from '../../src/etcd/storage/data-file.ts'
 import { readBucket } from '../../src/etcd/storage/database.ts'
 import {
-  hasTakenPart, isNotedAsRemoved, readDataVersion, readLearners, readOthers, readOwnMember, verifyData
+  hasParticipated, isMarkedRemoved, readDataVersion, readLearners, readOtherPeerUrls, readLocalMember, verifyData
 } from '../../src/etcd/storage/local-member.ts'
 import { readLastRole, readWalMetadata } from '../../src/etcd/storage/wal.ts'
 import { verifyServiceData } from '../../src/install/data-check.ts'
-import { bareEtcd } from '../support/raw-client.ts'
+import { createRawClient } from '../support/raw-client.ts'
 import { rootPage } from '../support/bbolt.ts'
 import { startCluster } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
@@ -22,15 +22,15 @@ import { temporaryDirectory } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
 const { first } = await startCluster(t, { extraArgs: ['--snapshot-count=5'] })
-const etcd = bareEtcd(t, first.clientUrl)
+const etcd = createRawClient(t, first.clientUrl)
 const learnerId = BigInt((await etcd.addLearner(await freeUrl())).id).toString(16)
 const snapshotSource = await until('etcd has written a snapshot', async () => {
   await etcd.client.put('key').value('value')
-  return (await newestFirst(join(first.dataDir, 'member/snap'), '.snap'))[0]
+  return (await listNewestFirst(join(first.dataDir, 'member/snap'), '.snap'))[0]
 })
 await etcd.client.put('last').value('x'.repeat(2_000))
 await first.stop()
-const [walSource = ''] = await newestFirst(join(first.dataDir, 'member/wal'), '.wal')
+const [walSource = ''] = await listNewestFirst(join(first.dataDir, 'member/wal'), '.wal')
 const { memberId } = await readWalMetadata(dirname(walSource))
 
 const dataDir = await temporaryDirectory(t)
@@ -62,10 +62,10 @@ function writeBranch (page: Buffer, children: readonly bigint[]): void {
 
 const databaseReaders: ReadonlyArray<() => Promise<unknown>> = [
   async () => verifyData(etcdDir),
-  async () => hasTakenPart(etcdDir),
-  async () => readOwnMember(etcdDir),
-  async () => readOthers(etcdDir, memberId),
-  async () => isNotedAsRemoved(etcdDir, memberId),
+  async () => hasParticipated(etcdDir),
+  async () => readLocalMember(etcdDir),
+  async () => readOtherPeerUrls(etcdDir, memberId),
+  async () => isMarkedRemoved(etcdDir, memberId),
   async () => readLearners(etcdDir),
   async () => readDataVersion(etcdDir, undefined)
 ]
@@ -171,14 +171,14 @@ t.test('an incomplete snapshot that the WAL does not record is ignored', async t
 
 t.test('an empty database counts as unused only if the WAL agrees', async t => {
   corrupt(db, copy => rootPage(copy).writeUInt16LE(0, 10))
-  t.equal(await hasTakenPart(etcdDir), true, 'voter')
+  t.equal(await hasParticipated(etcdDir), true, 'voter')
   // A new WAL has three records: checksum, metadata and an empty snapshot.
   let end = 0
   for (let record = 0; record < 3; record++) end += 8 + Math.ceil(wal.content.readUInt32LE(end) / 8) * 8
   corrupt(wal, copy => copy.fill(0, end))
   rmSync(snapshot.path)
   await verifyData(etcdDir)
-  t.equal(await hasTakenPart(etcdDir), false, 'learner that crashed before its first write')
+  t.equal(await hasParticipated(etcdDir), false, 'learner that crashed before its first write')
 })
 
 t.test('install refuses damaged data unless --move-aside names its member', async t => {
@@ -205,7 +205,7 @@ for (const [name, file] of Object.entries(files)) {
       })
       truncateSync(file.path, size)
       await Promise.all([...databaseReaders, readRole].map(async read => read().catch(allowDataError)))
-      return await hasTakenPart(etcdDir).catch(allowDataError) !== false
+      return await hasParticipated(etcdDir).catch(allowDataError) !== false
     }), { seed: 37, numRuns: Number(process.env['FUZZ_RUNS'] ?? 50) })
   })
 }

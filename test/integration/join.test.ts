@@ -1,7 +1,7 @@
 import t from 'tap'
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { bearerToken, lockkeeper, startJoiner, startServer, temporaryDirectory } from '../support/server.ts'
+import { createBearerToken, lockkeeper, startJoiner, startServer, temporaryDirectory } from '../support/server.ts'
 import type { TestServer } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
@@ -13,7 +13,7 @@ interface Member {
 }
 
 async function members (server: TestServer, viewer: string): Promise<readonly Member[]> {
-  const { text } = await server.ask('GET', '/v1beta1/etcd/members', viewer)
+  const { text } = await server.request('GET', '/v1beta1/etcd/members', viewer)
   return (JSON.parse(text) as { members: Member[] }).members
 }
 
@@ -23,7 +23,7 @@ async function joinToken ({ dataDir }: TestServer): Promise<string> {
 
 t.test('the README\'s tour: a second voter joins, restarts as the same member, and leaves for good', async t => {
   const server = await startServer(t)
-  const viewer = await bearerToken(server, '--role=viewer')
+  const viewer = await createBearerToken(server, '--role=viewer')
   const place = `--data-dir=${await temporaryDirectory(t)}`
   const twoVoters = async (): Promise<string[]> => {
     const voters = await until('the server sees two healthy voters', async () => {
@@ -35,10 +35,10 @@ t.test('the README\'s tour: a second voter joins, restarts as the same member, a
 
   const token = await joinToken(server)
   const first = startJoiner(t, place, '--name=m2', token)
-  await first.said(/m2 is a voter now, one of 2 members/)
+  await first.waitForOutput(/m2 is a voter now, one of 2 members/)
   t.notOk((await readFile(`/proc/${first.pid}/cmdline`, 'utf8')).includes(token), 'ps does not show the token')
   const before = await twoVoters()
-  await server.said(/"step":"voter"/) // The log follows a moment after the change in etcd.
+  await server.waitForOutput(/"step":"voter"/) // The log follows a moment after the change in etcd.
   const [, peerUrl = ''] = /"peerUrl":"([^"]+)"/.exec(server.output()) ?? []
   const found = server.output().split('\n').filter(line => line.includes(`"peerUrl":"${peerUrl}"`)).join('\n')
   const wholeJoin = /"msg":"answered".*"step":"admitted".*"step":"started".*"step":"voter"/s
@@ -48,7 +48,7 @@ t.test('the README\'s tour: a second voter joins, restarts as the same member, a
   t.match(first.output(), /Of two voters the other one has no quorum/)
 
   const again = startJoiner(t, place)
-  await again.said(/m2 is a voter now/)
+  await again.waitForOutput(/m2 is a voter now/)
   t.same(await twoVoters(), before)
 
   t.match(await lockkeeper('leave', place), { code: 0, stdout: /^m2 has left the cluster/ })
@@ -65,13 +65,13 @@ t.test('k0s #5149: a failed start left a database but no WAL; the restart joins 
     await writeFile(join(dataDir, leftover), 'leftovers')
   }
   const joiner = startJoiner(t, `--data-dir=${dataDir}`, '--name=m2', await joinToken(server))
-  await joiner.said(/m2 is a voter now, one of 2 members/)
+  await joiner.waitForOutput(/m2 is a voter now, one of 2 members/)
 })
 
 t.test('a first host that has lost its disk hears that the others miss it, and begins no second cluster', async t => {
   const server = await startServer(t)
   const joiner = startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', await joinToken(server))
-  await joiner.said(/m2 is a voter now/)
+  await joiner.waitForOutput(/m2 is a voter now/)
   const { peerUrl } = JSON.parse(await readFile(join(server.dataDir, 'etcd.json'), 'utf8')) as { peerUrl: string }
   server.signal('SIGKILL')
   await server.exited

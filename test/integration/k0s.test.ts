@@ -1,5 +1,5 @@
 import t from 'tap'
-import { bareEtcd } from '../support/raw-client.ts'
+import { createRawClient } from '../support/raw-client.ts'
 import { joinAsK0s, startK0s } from '../support/k0s.ts'
 import { startServer } from '../support/server.ts'
 import { until } from '../support/until.ts'
@@ -9,7 +9,7 @@ t.test('a k0s controller\'s folder is all that `serve --k0s` needs to let others
   const server = await startServer(t, { flags: [`--k0s=${k0s.dir}`, `--etcd-endpoints=${k0s.etcd.clientUrl}`] })
   const token = k0s.createToken(`https://127.0.0.1:${server.port}`)
   await Promise.all(['controller-2', 'controller-3'].map(async node => joinAsK0s(t, k0s, token, node)))
-  const etcd = bareEtcd(t, k0s.etcd.clientUrl, k0s.etcdTls)
+  const etcd = createRawClient(t, k0s.etcd.clientUrl, k0s.etcdTls)
   const members = await until('all are voters', async () => {
     const found = await etcd.list()
     return found.length === 3 && found.every(({ isLearner }) => !isLearner) && found

@@ -1,12 +1,12 @@
 /** Handshakes with a real etcd under other tools' PKIs. test/long/pki.test.ts runs complete joins on the same table. */
 import t from 'tap'
 import { createIssuerCheck } from '../../src/diagnostics/issuer.ts'
-import { certificatesOf, readCredentials } from '../../src/etcd/client/credentials.ts'
+import { listClientCertificates, readCredentials } from '../../src/etcd/client/credentials.ts'
 import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
-import { connectPeerPorts } from '../../src/etcd/probe/peer-port.ts'
+import { createEtcdHttpClient } from '../../src/etcd/probe/peer-port.ts'
 import { isIssuedBy } from '../../src/pki/authority.ts'
-import { issue, MEMBER_PROFILE, outdated } from '../../src/pki/certificates.ts'
-import { serverPki } from '../../src/pki/server-pki.ts'
+import { issueCertificate, MEMBER_PROFILE, renewalCause } from '../../src/pki/certificates.ts'
+import { loadServerPki } from '../../src/pki/server-pki.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { INVALID_SHAPES, startClusterWith, VALID_SHAPES } from '../support/pki-shapes.ts'
 import type { PkiShape } from '../support/pki-shapes.ts'
@@ -19,10 +19,10 @@ t.jobs = 3
 
 async function attach (t: Teardown, shape: PkiShape) {
   const { member, tls, pkiDir } = await startClusterWith(t, shape)
-  const { etcdCa, etcdCaFile: caFile } = await serverPki(await temporaryDirectory(t), pkiDir, { access: tls })
+  const { etcdCa, etcdCaFile: caFile } = await loadServerPki(await temporaryDirectory(t), pkiDir, { access: tls })
   const credentials = await readCredentials(tls)
   const cluster = view([voter('m1', { peerUrls: [member.peerUrl] })])
-  const check = async (host = '127.0.0.1', certs = certificatesOf(credentials)) =>
+  const check = async (host = '127.0.0.1', certs = listClientCertificates(credentials)) =>
     createIssuerCheck({ caFile, serverCerts: () => certs })(etcdCa!, cluster, host)
   return { ...credentials, member, ca: etcdCa!, caFile, check }
 }
@@ -37,10 +37,10 @@ for (const [name, shape] of Object.entries(VALID_SHAPES)) {
     t.notMatch(ca.cert, 'PRIVATE KEY', 'the bundle is safe to send to joiners')
 
     const names = ['127.0.0.1', '::1', 'localhost']
-    const leaf = await issue(ca, { ...MEMBER_PROFILE, names })
+    const leaf = await issueCertificate(ca, { ...MEMBER_PROFILE, names })
     t.ok(isIssuedBy(leaf.cert, ca.cert), 'OpenSSL finds the issuer')
-    t.equal(outdated(leaf, ca.cert, names), undefined)
-    const peerPorts = connectPeerPorts(leaf)
+    t.equal(renewalCause(leaf, ca.cert, names), undefined)
+    const peerPorts = createEtcdHttpClient(leaf)
     t.teardown(peerPorts.close)
     t.match(await peerPorts.get(member.peerUrl, '/version', TIMEOUT_MS), { status: 200 }, 'etcd accepts the chain')
   })

@@ -10,9 +10,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { readWalMetadata } from '../../src/etcd/storage/wal.ts'
-import type { AdmissionReport, MembersReport } from '../../src/diagnostics/status-report.ts'
+import type { AdmissionStatus, MembershipStatus } from '../../src/diagnostics/status-report.ts'
 import { decodeJoinToken } from '../../src/tokens/join-token.ts'
-import { etcdForTests } from '../support/etcd.ts'
+import { findTestEtcd } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { bootMachines } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
@@ -67,14 +67,14 @@ const FAULTS = {
   async goDeaf (host: Machine, { forMs, other }: Fault) {
     // The kernel asks its table of local addresses first, unless that rule comes later.
     await host.run('ip rule add pref 20 table local && ip rule delete pref 0')
-    await host.do(`ip rule add from ${other.address} pref 10 blackhole`)
+    await host.mustRun(`ip rule add from ${other.address} pref 10 blackhole`)
     await pause(forMs)
-    await host.do('ip rule delete pref 10')
+    await host.mustRun('ip rule delete pref 10')
   },
   async fillDisk (host: Machine, { forMs }: Fault) {
     await host.run('cat /dev/zero > /fill')
     await pause(forMs)
-    await host.do('rm /fill')
+    await host.mustRun('rm /fill')
   },
   async dieForGood (host: Machine) { await host.cutPower() }
 }
@@ -104,7 +104,7 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
     }
     const installing = joiners.map(async host => host.run(`./lockkeeper install member ${token}`))
     for (const host of joiners) {
-      await until(`systemd runs the joiner on ${host.name}`, async () => host.do('systemctl is-enabled etcd'))
+      await until(`systemd runs the joiner on ${host.name}`, async () => host.mustRun('systemctl is-enabled etcd'))
     }
     await Promise.all([...plan].map(async ([host, faults]) => {
       for (const fault of faults) {
@@ -116,19 +116,19 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
 
     const survivors = hosts.filter(host => plan.get(host)?.at(-1)?.kind !== 'dieForGood')
     await until('every survivor is a voter, and nobody else is pending', async () => {
-      const report = await first.do('sleep 1; lockkeeper status --json 2> /dev/null')
-      const { members, stale, admission } = JSON.parse(report) as MembersReport & { admission: AdmissionReport }
+      const report = await first.mustRun('sleep 1; lockkeeper status --json 2> /dev/null')
+      const { members, stale, admission } = JSON.parse(report) as MembershipStatus & { admission: AdmissionStatus }
       const isIn = ({ address }: Machine): boolean => members.some(({ peerURLs, role, health }) =>
         peerURLs.includes(`https://${address}:2380`) && role === 'voter' && health === 'healthy')
       return !stale && survivors.every(isIn) && members.every(({ role }) => role === 'voter') &&
-        admission.slot === null && admission.line.length === 0
+        admission.lock === null && admission.queue.length === 0
     }, RECOVERY_MS)
     await Promise.all(installing)
     for (const host of servers) {
-      await until(`the server on ${host.name} is ready`, async () => host.do('lockkeeper health'))
+      await until(`the server on ${host.name} is ready`, async () => host.mustRun('lockkeeper health'))
     }
-    const written = (await first.do('lockkeeper token create --format=bearer')).trim()
-    t.match(await second.do('lockkeeper token list'), written.split('.')[0], 'what one writes, another one reads')
+    const written = (await first.mustRun('lockkeeper token create --format=bearer')).trim()
+    t.match(await second.mustRun('lockkeeper token list'), written.split('.')[0], 'what one writes, another one reads')
 
     const clusters = (await Promise.all(hosts.map(async host => clustersOn(host)))).flat()
     t.same(clusters, clusters.map(() => clusters[0]), 'all data is from one cluster')
@@ -153,24 +153,24 @@ async function build (t: Teardown, joinerCount: number): Promise<Site> {
   const [balancer, ...hosts] = machines as [Machine, ...Machine[]]
   for (const host of hosts) {
     await host.copy(EXECUTABLE, '/root/lockkeeper')
-    await host.copy(await etcdForTests(), '/usr/bin/etcd')
+    await host.copy(await findTestEtcd(), '/usr/bin/etcd')
   }
   const [first, ...others] = hosts.slice(0, 3) as [Machine, Machine, Machine]
   const addresses = [first, ...others].map(({ address }) => address)
   const program = [process.execPath, '--import=tsx', 'test/support/balancer.ts', ...addresses]
-  const balancing = spawn('setpriv', ['--pdeathsig=KILL', 'ip', 'netns', 'exec', balancer.space, ...program], {
+  const balancing = spawn('setpriv', ['--pdeathsig=KILL', 'ip', 'netns', 'exec', balancer.namespace, ...program], {
     cwd: ROOT, stdio: 'inherit'
   })
   t.teardown(() => balancing.kill())
 
   // Shorter than many faults, so that joiners are given up, and come back.
   const install = `./lockkeeper install server --external-url=https://${balancer.address}:9443 --start-timeout=10s`
-  await first.do(install)
-  const token = (await first.do('lockkeeper token create')).trim()
-  const withKeys = (await first.do('lockkeeper token create --with-ca-keys')).trim()
+  await first.mustRun(install)
+  const token = (await first.mustRun('lockkeeper token create')).trim()
+  const withKeys = (await first.mustRun('lockkeeper token create --with-ca-keys')).trim()
   await Promise.all(others.map(async host => {
-    await host.do(`./lockkeeper install member ${withKeys}`)
-    await host.do(install)
+    await host.mustRun(`./lockkeeper install member ${withKeys}`)
+    await host.mustRun(install)
   }))
   return { servers: [first, ...others], joiners: hosts.slice(3), token }
 }
@@ -196,7 +196,7 @@ function makePlan ({ servers, joiners }: Site, random: (below: number) => number
   return plan
 }
 
-function filesOn ({ disk }: Machine, name: RegExp): string[] {
+function filesOn ({ diskDir: disk }: Machine, name: RegExp): string[] {
   const files = readdirSync(join(disk, 'var/lib'), { recursive: true, encoding: 'utf8' })
   return files.filter(file => name.test(file)).map(file => join(disk, 'var/lib', file))
 }
@@ -209,7 +209,7 @@ async function clustersOn (host: Machine): Promise<string[]> {
 /** The token, and the secret that is packed into it. */
 function secretsIn (joinToken: string): string[] {
   const decoded = decodeJoinToken(joinToken)
-  if (!decoded.ok) throw new Error(decoded.why)
+  if (!decoded.ok) throw new Error(decoded.message)
   return [joinToken, decoded.token.bearer.split('.')[1] as string]
 }
 
@@ -221,7 +221,7 @@ function secretsOn (host: Machine): string[] {
 }
 
 /** The host may be off. */
-function journalOf ({ disk }: Machine, ...args: readonly string[]): string {
+function journalOf ({ diskDir: disk }: Machine, ...args: readonly string[]): string {
   const from = `--directory=${join(disk, 'var/log/journal')}`
   return execFileSync('journalctl', [from, '--quiet', '--all', ...args], { encoding: 'utf8', maxBuffer: 1e9 })
 }

@@ -79,9 +79,9 @@ t.test('a cluster grows from three to five, whatever fails and restarts', { time
       ask('/v1beta1/etcd/members', viewer),
       ask('/metrics', viewer)
     ])
-    const [seen, told] = [status, api].map(json => JSON.parse(json) as { members: Member[], tolerance: number })
+    const [seen, told] = [status, api].map(json => JSON.parse(json) as { members: Member[], failureTolerance: number })
     t.same(await voters(), five)
-    return seen?.tolerance === 2 && told?.tolerance === 2 && /^lockkeeper_fault_tolerance 2$/m.test(metrics) &&
+    return seen?.failureTolerance === 2 && told?.failureTolerance === 2 && /^lockkeeper_failure_tolerance 2$/m.test(metrics) &&
       [seen, told].every(({ members }) => members.map(({ name }) => name).sort().join() === five.join())
   })
 })

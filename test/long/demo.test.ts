@@ -2,7 +2,7 @@
 import t from 'tap'
 import { readdir, readFile } from 'node:fs/promises'
 import { temporaryDirectory, lockkeeper } from '../support/server.ts'
-import type { HalfOutcome } from '../../src/demo/scenario.ts'
+import type { ScenarioResult } from '../../src/demo/scenario.ts'
 
 t.test('without Lockkeeper the cluster falls apart, with it none notices; and nothing is left behind', async t => {
   // A temporary directory of its own: other programs use the machine's.
@@ -10,7 +10,7 @@ t.test('without Lockkeeper the cluster falls apart, with it none notices; and no
   process.env['TMPDIR'] = folder
   const { code, stdout, stderr } = await lockkeeper('demo', '--json')
   if (code !== 0) throw new Error(stderr)
-  const { without, with: withIt } = JSON.parse(stdout) as { readonly without: HalfOutcome, readonly with: HalfOutcome }
+  const { without, with: withIt } = JSON.parse(stdout) as { readonly without: ScenarioResult, readonly with: ScenarioResult }
 
   t.ok(without.clusters > 1 || without.failures > 0)
   t.match(withIt, { clusters: 1, voters: 5, failures: 0 })

@@ -3,9 +3,9 @@ import t from 'tap'
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { etcdForTests } from '../support/etcd.ts'
+import { findTestEtcd } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
-import { addK0s, bootMachines } from '../support/machines.ts'
+import { installFakeK0s, bootMachines } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { temporaryDirectory } from '../support/server.ts'
 import { until } from '../support/until.ts'
@@ -43,7 +43,7 @@ async function boot (t: Teardown, count: number): Promise<Machine[]> {
   const machines = await bootMachines(t, count)
   for (const machine of machines) {
     await machine.copy(EXECUTABLE, '/root/lockkeeper')
-    await machine.copy(await etcdForTests(), '/usr/bin/etcd')
+    await machine.copy(await findTestEtcd(), '/usr/bin/etcd')
     for (const name of ['etcdctl', 'etcdutl']) await machine.copy(tools, `/usr/bin/${name}`)
   }
   return machines
@@ -69,7 +69,7 @@ async function follow (page: string, [first, ...others]: readonly Machine[], sec
     await Promise.all(machines.map(async machine => {
       if (machine === undefined) return
       const id = /"memberId": "(\w+)"/.exec((await machine.run('cat /var/lib/etcd/member.json')).output)?.[1] ?? ''
-      const output = await machine.do(`set -e; ${commands
+      const output = await machine.mustRun(`set -e; ${commands
         .replaceAll('TOKEN', token).replaceAll('ADDRESS', machine.address).replaceAll(/\bID\b/g, id)}`)
       if (commands.includes('token create')) token = output.trim().split('\n').at(-1) ?? ''
     }))
@@ -96,18 +96,18 @@ t.test('backup.md: all is lost, and comes back', async t => {
   await waitForVoters(machines[0], 2)
   const etcdctl = 'cd /var/lib/lockkeeper; etcdctl --endpoints https://127.0.0.1:2379 --cacert pki/etcd/ca.crt ' +
     '--cert certs/etcd-client.crt --key certs/etcd-client.key'
-  await machines[0]?.do(`${etcdctl} put /registry/pods/a 1`)
+  await machines[0]?.mustRun(`${etcdctl} put /registry/pods/a 1`)
   await follow('backup.md', machines)
   await waitForVoters(machines[0], 2)
-  t.match(await machines[0]?.do(`${etcdctl} get /registry/pods/a`), /1/)
+  t.match(await machines[0]?.mustRun(`${etcdctl} get /registry/pods/a`), /1/)
 })
 
 t.test('existing-etcd.md: a cluster of kubeadm grows', async t => {
   const machines = await boot(t, 2)
   const [first] = machines as [Machine]
-  await addK0s(first)
+  await installFakeK0s(first)
   // It names its files as kubeadm does.
-  await first.do(`systemd-run --setenv=K0S_DIR=/etc/kubernetes --setenv=K0S_HOST=${first.address} k0s controller ` +
+  await first.mustRun(`systemd-run --setenv=K0S_DIR=/etc/kubernetes --setenv=K0S_HOST=${first.address} k0s controller ` +
     '--disable-components=control-api')
   await until('its etcd runs', async () => (await first.run('ls /etc/kubernetes/token')).code === 0)
   await follow('existing-etcd.md', machines)

@@ -7,11 +7,11 @@ import type { ClusterClient } from '../../src/etcd/client/cluster-client.ts'
 import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
 import type { EtcdCredentials } from '../../src/etcd/client/endpoint.ts'
 import { createStore } from '../../src/etcd/client/store.ts'
-import type { Change } from '../../src/admission/ports.ts'
-import { bareEtcd } from '../support/raw-client.ts'
+import type { WatchEvent } from '../../src/admission/ports.ts'
+import { createRawClient } from '../support/raw-client.ts'
 import { startCluster } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
-import { freePort } from '../../src/lib/free-port.ts'
+import { findFreePort } from '../../src/lib/free-port.ts'
 import { systemClock } from '../../src/lib/clock.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { startProxy } from '../support/proxy.ts'
@@ -30,7 +30,7 @@ const generous = { timeoutMs: 20_000 }
 
 t.test('a request that never left goes to the next endpoint, a write too', async t => {
   const cluster = await startCluster(t)
-  const client = clientOf(t, [`http://127.0.0.1:${await freePort()}`, cluster.first.clientUrl])
+  const client = clientOf(t, [`http://127.0.0.1:${await findFreePort()}`, cluster.first.clientUrl])
   const learner = { peerURLs: [await freeUrl('http')], isLearner: true }
   const added = await client.unary('Cluster.MemberAdd', learner, generous)
   t.ok(added.ok)
@@ -46,7 +46,7 @@ t.test('a write whose answer is lost is ambiguous, was done, and is not repeated
   const learner = { peerURLs: [await freeUrl('http')], isLearner: true }
   const added = await client.unary('Cluster.MemberAdd', learner, { timeoutMs: 1_000 })
   t.match(added, { ok: false, failure: { kind: 'ambiguous' } })
-  t.equal((await bareEtcd(t, cluster.first.clientUrl).list(true)).length, 2, 'added, once')
+  t.equal((await createRawClient(t, cluster.first.clientUrl).list(true)).length, 2, 'added, once')
 })
 
 t.test('a host that hangs keeps a write no longer than its deadline, and it is not sent elsewhere', async t => {
@@ -57,7 +57,7 @@ t.test('a host that hangs keeps a write no longer than its deadline, and it is n
   proxy.freeze()
   const put = await client.unary('Lease.LeaseGrant', { ID: '77', TTL: '60' }, { timeoutMs: 500 })
   t.match(put, { ok: false, failure: { kind: 'ambiguous' } })
-  const leases = await bareEtcd(t, cluster.first.clientUrl).client.leaseClient.leaseLeases()
+  const leases = await createRawClient(t, cluster.first.clientUrl).client.leaseClient.leaseLeases()
   t.same(leases.leases, [])
 })
 
@@ -88,7 +88,7 @@ t.test('all endpoints fail: what etcd said goes before what the network said', a
   const cluster = await startCluster(t, { size: 3 })
   await cluster.members[1]!.kill9()
   await cluster.members[2]!.kill9()
-  const client = clientOf(t, [`http://127.0.0.1:${await freePort()}`, cluster.first.clientUrl])
+  const client = clientOf(t, [`http://127.0.0.1:${await findFreePort()}`, cluster.first.clientUrl])
   await until('it has noticed', async () => {
     const status = await client.unary('Maintenance.Status', {}, generous)
     return status.ok && status.value.leader === '0'
@@ -108,7 +108,7 @@ t.test('a call that is given up is ambiguous once it was sent, and never-sent be
   const options = { ...generous, signal: giveUp.signal }
   const first = { peerURLs: [await freeUrl('http')], isLearner: true }
   const pending = client.unary('Cluster.MemberAdd', first, options)
-  await until('it was done', async () => (await bareEtcd(t, cluster.first.clientUrl).list(true)).length === 2)
+  await until('it was done', async () => (await createRawClient(t, cluster.first.clientUrl).list(true)).length === 2)
   giveUp.abort()
   t.match(await pending, { ok: false, failure: { kind: 'ambiguous' } })
   const second = { peerURLs: [await freeUrl('http')], isLearner: true }
@@ -134,14 +134,14 @@ t.test('a watch that broke is opened again, and says that something may have bee
   const proxy = await startProxy(t, cluster.first.clientUrl)
   const store = createStore(clientOf(t, [proxy.url]), systemClock)
   t.teardown(() => store.close())
-  const seen: Change[] = []
+  const seen: WatchEvent[] = []
   const wasTold = (key: string): boolean => seen.some(change => change.kind === 'keys' && change.keys.includes(key))
   store.onChange(change => seen.push(change))
   await until('it is on', async () => seen.some(change => change.kind === 'resync'))
   await store.txn({ compare: [], success: [{ op: 'put', key: 'a', value: '1' }] }, generous)
   await until('the key was told', () => wasTold('a'))
   seen.length = 0
-  proxy.cut()
+  proxy.resetConnections()
   await until('off and on again', async () => seen.some(change => change.kind === 'resync'))
   t.equal(seen[0]?.kind, 'lost')
   await store.txn({ compare: [], success: [{ op: 'put', key: 'b', value: '1' }] }, generous)
@@ -152,7 +152,7 @@ t.test('a watch on a member that has lost the others says so, and does not just 
   const cluster = await startCluster(t, { size: 3 })
   const store = createStore(clientOf(t, [cluster.first.clientUrl]), systemClock)
   t.teardown(() => { store.close() })
-  const seen: Change[] = []
+  const seen: WatchEvent[] = []
   store.onChange(change => seen.push(change))
   await until('it is on', () => seen.some(({ kind }) => kind === 'resync'))
   await Promise.all(cluster.members.slice(1).map(async member => member.kill9()))
@@ -161,7 +161,7 @@ t.test('a watch on a member that has lost the others says so, and does not just 
 
 t.test('a cluster with passwords: an expired token is renewed, and a wrong password is reported as such', async t => {
   const cluster = await startCluster(t)
-  const admin = bareEtcd(t, cluster.first.clientUrl).client
+  const admin = createRawClient(t, cluster.first.clientUrl).client
   await admin.role('root').create()
   await admin.user('root').create('secret')
   await admin.user('root').addRole('root')

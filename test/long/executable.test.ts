@@ -4,7 +4,7 @@ import { execFile } from 'node:child_process'
 import { cp, mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { etcdForTests } from '../support/etcd.ts'
+import { findTestEtcd } from '../support/etcd.ts'
 import { temporaryDirectory } from '../support/server.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
@@ -34,7 +34,7 @@ t.test('all fits into one file for Node, too', async t => {
 t.test('it needs nothing but glibc and an etcd', async t => {
   const root = await temporaryDirectory(t)
   await cp(EXECUTABLE, join(root, 'bin/lockkeeper'))
-  await cp(await etcdForTests(), join(root, 'bin/etcd'))
+  await cp(await findTestEtcd(), join(root, 'bin/etcd'))
   for (const library of (await run('ldd', [EXECUTABLE])).match(/\/lib\S+/g) ?? []) {
     await cp(library, join(root, library), { dereference: true })
   }

@@ -7,22 +7,22 @@ import { existsSync, readFileSync } from 'node:fs'
 import { cp, mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import {
-  bearerToken,
+  createBearerToken,
   lockkeeper,
   startJoiner,
   startServer,
   temporaryDirectory,
-  upgradesOnlyWhenTold
+  assertUpgradeRequiresOptIn
 } from '../support/server.ts'
 import type { TestServer } from '../support/server.ts'
 import { findEtcd } from '../../src/etcd/process/binary.ts'
-import { readOwnMember } from '../../src/etcd/storage/local-member.ts'
-import { bareEtcd } from '../support/raw-client.ts'
+import { readLocalMember } from '../../src/etcd/storage/local-member.ts'
+import { createRawClient } from '../support/raw-client.ts'
 import { zeroRootPage } from '../support/bbolt.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
 import type { Teardown, TestMember } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
-import { createCa, issue } from '../../src/pki/certificates.ts'
+import { createCa, issueCertificate } from '../../src/pki/certificates.ts'
 import { writePair } from '../../src/pki/files.ts'
 import { until } from '../support/until.ts'
 
@@ -34,7 +34,7 @@ async function joinToken ({ dataDir }: Pick<TestServer, 'dataDir'>, ...options: 
 
 async function healthyVoters (server: TestServer, viewer: string, number: number): Promise<readonly Member[]> {
   return until(`there are ${number} healthy voters`, async () => {
-    const { text } = await server.ask('GET', '/v1beta1/etcd/members', viewer)
+    const { text } = await server.request('GET', '/v1beta1/etcd/members', viewer)
     const { members } = JSON.parse(text) as { members: Member[] }
     const areHealthy = members.every(({ role, health }) => role === 'voter' && health === 'healthy')
     return members.length === number && areHealthy && members
@@ -52,16 +52,16 @@ async function etcdIsGone (dataDir: string): Promise<void> {
 
 t.test('a joiner killed at any point, wiped or not, is one voter of the one cluster after its restart', async t => {
   const server = await startServer(t)
-  const [token, viewer] = [await joinToken(server), await bearerToken(server, '--role=viewer')]
+  const [token, viewer] = [await joinToken(server), await createBearerToken(server, '--role=viewer')]
   // A voter that loses its data can be replaced only beside two others.
-  await startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token).said(/is a voter now/)
+  await startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token).waitForOutput(/is a voter now/)
 
   for (const point of ['asking', 'admitted', 'started', 'voter']) {
     for (const isWiped of [false, true]) {
       const dataDir = await temporaryDirectory(t)
       const args = ['--json', `--data-dir=${dataDir}`, '--name=m3', token]
       const first = startJoiner(t, ...args)
-      await first.said(new RegExp(`"kind":"${point}"`))
+      await first.waitForOutput(new RegExp(`"kind":"${point}"`))
       first.signal('SIGKILL')
       await first.exited
       if (isWiped) {
@@ -69,7 +69,7 @@ t.test('a joiner killed at any point, wiped or not, is one voter of the one clus
         await rm(join(dataDir, 'etcd'), { recursive: true, force: true })
       }
       const second = startJoiner(t, ...args)
-      await second.said(/"kind":"voter"/)
+      await second.waitForOutput(/"kind":"voter"/)
       const names = (await healthyVoters(server, viewer, 3)).map(({ name }) => name).sort()
       t.same(names, ['lockkeeper', 'm2', 'm3'], `killed at ${point}${isWiped ? ', wiped' : ''}`)
       t.equal((await lockkeeper('leave', `--data-dir=${dataDir}`)).code, 0)
@@ -80,10 +80,10 @@ t.test('a joiner killed at any point, wiped or not, is one voter of the one clus
 
 t.test('a joiner that is stopped before it is a voter keeps nobody else out', async t => {
   const server = await startServer(t)
-  const [token, viewer] = [await joinToken(server), await bearerToken(server, '--role=viewer')]
+  const [token, viewer] = [await joinToken(server), await createBearerToken(server, '--role=viewer')]
   for (const point of ['asking', 'admitted', 'started']) {
     const joiner = startJoiner(t, '--json', `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token)
-    await joiner.said(new RegExp(`"kind":"${point}"`))
+    await joiner.waitForOutput(new RegExp(`"kind":"${point}"`))
     joiner.signal('SIGINT')
     await joiner.exited
     const [only] = await healthyVoters(server, viewer, 1)
@@ -91,7 +91,7 @@ t.test('a joiner that is stopped before it is a voter keeps nobody else out', as
   }
 
   const joiner = startJoiner(t, '--json', `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token)
-  await joiner.said(/"kind":"started"/)
+  await joiner.waitForOutput(/"kind":"started"/)
   joiner.signal('SIGSTOP')
   await healthyVoters(server, viewer, 2)
   joiner.signal('SIGINT')
@@ -105,22 +105,22 @@ t.test('a member that leaves while its joiner hangs stays away when that wakes',
   const server = await startServer(t)
   const place = `--data-dir=${await temporaryDirectory(t)}`
   const joiner = startJoiner(t, place, '--name=m2', await joinToken(server))
-  await joiner.said(/is a voter now/)
+  await joiner.waitForOutput(/is a voter now/)
   joiner.signal('SIGSTOP')
   t.equal((await lockkeeper('leave', place)).code, 0)
   joiner.signal('SIGCONT')
   t.equal(await joiner.exited, 0)
-  t.equal((await healthyVoters(server, await bearerToken(server, '--role=viewer'), 1)).length, 1)
+  t.equal((await healthyVoters(server, await createBearerToken(server, '--role=viewer'), 1)).length, 1)
 })
 
 t.test('a voter whose data is damaged says how it joins anew, and does so once, however often it is said', async t => {
   const server = await startServer(t)
-  const [token, viewer] = [await joinToken(server), await bearerToken(server, '--role=viewer')]
+  const [token, viewer] = [await joinToken(server), await createBearerToken(server, '--role=viewer')]
   const dataDir = await temporaryDirectory(t)
-  await startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token).said(/is a voter now/)
+  await startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token).waitForOutput(/is a voter now/)
   const args = [`--data-dir=${dataDir}`, '--name=m3', token]
   const first = startJoiner(t, ...args)
-  await first.said(/is a voter now/)
+  await first.waitForOutput(/is a voter now/)
   first.signal('SIGTERM')
   await first.exited
   const wal = join(dataDir, 'etcd', 'member', 'wal')
@@ -133,12 +133,12 @@ t.test('a voter whose data is damaged says how it joins anew, and does so once, 
   t.not(code, 0)
   const [, id = ''] = /--move-aside (\w+) TOKEN/.exec(stderr) ?? []
   const second = startJoiner(t, ...args, `--move-aside=${id}`)
-  await second.said(/is a voter now/)
+  await second.waitForOutput(/is a voter now/)
   const ids = async (): Promise<string[]> => (await healthyVoters(server, viewer, 3)).map(member => member.id).sort()
   const before = await ids()
   second.signal('SIGTERM')
   await second.exited
-  await startJoiner(t, ...args, `--move-aside=${id}`).said(/is a voter now/)
+  await startJoiner(t, ...args, `--move-aside=${id}`).waitForOutput(/is a voter now/)
   t.same(await ids(), before)
 })
 
@@ -147,7 +147,7 @@ t.test('a member with its own certificates joins and leaves a cluster whose serv
   const ca = await createCa('etcd')
   await writeFile(join(certDir, 'ca.crt'), ca.cert)
   for (const name of ['server', 'peer']) {
-    const { cert, key } = await issue(ca, { commonName: name, names: ['127.0.0.1'], usages: ['server', 'client'] })
+    const { cert, key } = await issueCertificate(ca, { commonName: name, names: ['127.0.0.1'], usages: ['server', 'client'] })
     await writeFile(join(certDir, `${name}.crt`), cert)
     await writeFile(join(certDir, `${name}.key`), key)
   }
@@ -164,7 +164,7 @@ t.test('a member with its own certificates joins and leaves a cluster whose serv
   const [token, place] = [await joinToken(server), `--data-dir=${await temporaryDirectory(t)}`]
   t.match(await lockkeeper('join', place, token), { code: 1, stderr: /does not have the key .* --cert-dir/ })
   const joiner = startJoiner(t, place, `--cert-dir=${certDir}`, token)
-  await joiner.said(/is a voter now, one of 2/)
+  await joiner.waitForOutput(/is a voter now, one of 2/)
   t.equal((await lockkeeper('leave', place)).code, 0)
   t.equal(await joiner.exited, 0)
 })
@@ -176,7 +176,7 @@ t.test('a joiner whose certificates the cluster does not take says so, and keeps
     const ca = await createCa('another')
     await writeFile(join(certDir, 'ca.crt'), ca.cert)
     for (const name of ['server', 'peer']) {
-      const pair = await issue(ca, { commonName: name, names, usages: ['server', 'client'] })
+      const pair = await issueCertificate(ca, { commonName: name, names, usages: ['server', 'client'] })
       await writePair({ cert: join(certDir, `${name}.crt`), key: join(certDir, `${name}.key`) }, pair)
     }
   }
@@ -188,13 +188,13 @@ t.test('a joiner whose certificates the cluster does not take says so, and keeps
   const refused = await tryToJoin()
   t.match(refused, { code: 1, stderr: /https:\S+ does not take the certificate of this member, \S+peer\.crt/ })
   t.notMatch(refused.stdout, /let in/)
-  await startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, token).said(/is a voter now, one of 2/)
+  await startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, token).waitForOutput(/is a voter now, one of 2/)
 })
 
 /** Starts etcd with the settings that `join` has written, as systemd does. */
 async function startAsService (t: Teardown, envFile: string): Promise<ChildProcess> {
   const found = await findEtcd()
-  if (!found.ok) throw new Error(found.why)
+  if (!found.ok) throw new Error(found.message)
   const lines = (await readFile(envFile, 'utf8')).split('\n').filter(line => line.startsWith('ETCD_'))
   const settings = lines.map(line => [line.slice(0, line.indexOf('=')), line.slice(line.indexOf('=') + 1)])
   const etcd = spawn(found.etcd.path, { env: Object.fromEntries(settings) as NodeJS.ProcessEnv, stdio: 'ignore' })
@@ -210,9 +210,9 @@ async function killAndWait (etcd: ChildProcess): Promise<void> {
 
 t.test('an etcd that others start with the joiner\'s settings becomes a voter, also after a data loss', async t => {
   const server = await startServer(t)
-  const [token, viewer] = [await joinToken(server), await bearerToken(server, '--role=viewer')]
+  const [token, viewer] = [await joinToken(server), await createBearerToken(server, '--role=viewer')]
   const dataDir = await temporaryDirectory(t)
-  await startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token).said(/is a voter now/)
+  await startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token).waitForOutput(/is a voter now/)
   const file = join(dataDir, 'etcd.env')
   for (const round of ['first', 'second']) {
     const joined = await lockkeeper('join', `--data-dir=${dataDir}`, '--name=m3', `--etcd-env-file=${file}`, token)
@@ -226,7 +226,7 @@ t.test('an etcd that others start with the joiner\'s settings becomes a voter, a
 
 t.test('so does one whose host was off for so long, before it was a voter, that the server gave it up', async t => {
   const server = await startServer(t, { flags: ['--start-timeout=3s'] })
-  const [token, viewer] = [await joinToken(server), await bearerToken(server, '--role=viewer')]
+  const [token, viewer] = [await joinToken(server), await createBearerToken(server, '--role=viewer')]
   const dataDir = await temporaryDirectory(t)
   const file = join(dataDir, 'etcd.env')
   const args = ['join', `--data-dir=${dataDir}`, '--name=m2', `--etcd-env-file=${file}`, token]
@@ -254,15 +254,15 @@ t.test('and one that had the cluster\'s data already', async t => {
   server.signal('SIGKILL')
   await server.exited
   const etcd = await startAsService(t, file)
-  await until('it has the members', async () => (await readOwnMember(join(dataDir, 'etcd')))?.others.length === 1)
+  await until('it has the members', async () => (await readLocalMember(join(dataDir, 'etcd')))?.otherPeerUrls.length === 1)
   await killAndWait(etcd)
   // As on a disk that was full before etcd had told the others its name.
   const database = join(dataDir, 'etcd', 'member', 'snap', 'db')
   await writeFile(database, (await readFile(database, 'latin1')).replaceAll('"name":"m2"', '"gone":"m2"'), 'latin1')
-  t.equal(await readOwnMember(join(dataDir, 'etcd')), undefined)
+  t.equal(await readLocalMember(join(dataDir, 'etcd')), undefined)
 
   const next = await startServer(t, { flags, dataDir: server.dataDir })
-  const viewer = await bearerToken(next, '--role=viewer')
+  const viewer = await createBearerToken(next, '--role=viewer')
   await healthyVoters(next, viewer, 1)
   t.match(await prepare(await joinToken(next)), { code: 0 })
   await startAsService(t, file)
@@ -277,7 +277,7 @@ t.test('one that is removed while its etcd runs joins anew if it was a learner; 
   const file = join(dataDir, 'etcd.env')
   const args = [`--data-dir=${dataDir}`, '--name=m2', `--peer-url=${await freeUrl()}`, `--etcd-env-file=${file}`]
   const prepare = async (): ReturnType<typeof lockkeeper> => lockkeeper('join', ...args, await joinToken(server))
-  const etcd = bareEtcd(t, first.clientUrl)
+  const etcd = createRawClient(t, first.clientUrl)
   const removeAndWait = async (running: ChildProcess): Promise<void> => {
     const ended = once(running, 'exit')
     const { id = '' } = (await etcd.list()).find(({ name }) => name === 'm2') ?? {}
@@ -295,7 +295,7 @@ t.test('one that is removed while its etcd runs joins anew if it was a learner; 
   const next = await startServer(t, { flags, dataDir: server.dataDir })
   t.match(await prepare(), { code: 0 })
   const voter = await startAsService(t, file)
-  await healthyVoters(next, await bearerToken(next, '--role=viewer'), 2)
+  await healthyVoters(next, await createBearerToken(next, '--role=viewer'), 2)
   await removeAndWait(voter)
   t.match(await prepare(), { code: 2, stderr: /m2 has left its cluster, or was removed from it;.*--move-aside/ })
 })
@@ -308,8 +308,8 @@ async function listFiles (directory: string): Promise<string[]> {
 
 t.test('join leaves a voter with a zeroed root page untouched, and the suggested remedy works', async t => {
   const server = await startServer(t)
-  const [token, viewer] = [await joinToken(server), await bearerToken(server, '--role=viewer')]
-  await startJoiner(t, '--json', `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token).said(/"kind":"voter"/)
+  const [token, viewer] = [await joinToken(server), await createBearerToken(server, '--role=viewer')]
+  await startJoiner(t, '--json', `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token).waitForOutput(/"kind":"voter"/)
   const dataDir = await temporaryDirectory(t)
   const envFile = join(dataDir, 'etcd.env')
   const childArgs = ['join', `--data-dir=${dataDir}`, '--name=m3', token]
@@ -340,7 +340,7 @@ t.test('serve leaves a voter with a zeroed root page untouched, and the suggeste
   const token = await joinToken(first, '--with-ca-keys')
   for (const [name, host] of [['m2', secondDir], ['m3', await temporaryDirectory(t)]] as const) {
     const joiner = startJoiner(t, '--json', `--data-dir=${join(host, 'members', name)}`, `--name=${name}`, token)
-    await joiner.said(/"kind":"voter"/)
+    await joiner.waitForOutput(/"kind":"voter"/)
   }
   first.signal('SIGTERM')
   await first.exited
@@ -356,43 +356,43 @@ t.test('serve leaves a voter with a zeroed root page untouched, and the suggeste
   await rename(from, to)
   const second = await startServer(t, { dataDir: secondDir })
   const joiner = startJoiner(t, '--json', ...args.split(' '), await joinToken(second, '--node=lockkeeper'))
-  await joiner.said(/"kind":"voter"/)
+  await joiner.waitForOutput(/"kind":"voter"/)
   const restarted = await startServer(t, { dataDir })
-  await healthyVoters(restarted, await bearerToken(restarted, '--role=viewer'), 3)
+  await healthyVoters(restarted, await createBearerToken(restarted, '--role=viewer'), 3)
 })
 
 t.test('no data is upgraded to another minor version of etcd before the user names that etcd', async t => {
   const server = await startServer(t)
   const dataDir = await temporaryDirectory(t)
   const joiner = startJoiner(t, `--data-dir=${dataDir}`, await joinToken(server))
-  await joiner.said(/is a voter now/)
+  await joiner.waitForOutput(/is a voter now/)
   joiner.signal('SIGTERM')
   await joiner.exited
-  await upgradesOnlyWhenTold(t, ['join', `--data-dir=${dataDir}`], /is a voter now, one of 2/)
+  await assertUpgradeRequiresOptIn(t, ['join', `--data-dir=${dataDir}`], /is a voter now, one of 2/)
 
   server.signal('SIGTERM')
   await server.exited
-  await upgradesOnlyWhenTold(t, ['serve', '--listen=127.0.0.1:0', `--data-dir=${server.dataDir}`], /Ctrl-C stops/)
+  await assertUpgradeRequiresOptIn(t, ['serve', '--listen=127.0.0.1:0', `--data-dir=${server.dataDir}`], /Ctrl-C stops/)
 })
 
 t.test('a voter whose etcd is killed ends with etcd\'s exit code, and is back after a restart', async t => {
   const server = await startServer(t)
   const dataDir = await temporaryDirectory(t)
   const first = startJoiner(t, `--data-dir=${dataDir}`, '--name=m2', await joinToken(server))
-  await first.said(/is a voter now/)
+  await first.waitForOutput(/is a voter now/)
   process.kill(Number(readFileSync(join(dataDir, 'etcd.pid'), 'utf8').split(' ')[0]), 'SIGKILL')
   t.equal(await first.exited, 137)
-  await startJoiner(t, `--data-dir=${dataDir}`).said(/is a voter now/)
+  await startJoiner(t, `--data-dir=${dataDir}`).waitForOutput(/is a voter now/)
 })
 
 t.test('a voter whose disk was reset to an older state, so that etcd panics, replaces itself', async t => {
   const server = await startServer(t)
-  const [token, viewer] = [await joinToken(server), await bearerToken(server, '--role=viewer')]
+  const [token, viewer] = [await joinToken(server), await createBearerToken(server, '--role=viewer')]
   const dataDir = await temporaryDirectory(t)
-  await startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token).said(/is a voter now/)
+  await startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token).waitForOutput(/is a voter now/)
   const run = async (): Promise<ReturnType<typeof startJoiner>> => {
     const joiner = startJoiner(t, `--data-dir=${dataDir}`, '--name=m3', token)
-    await joiner.said(/is a voter now/)
+    await joiner.waitForOutput(/is a voter now/)
     return joiner
   }
   const stop = async (joiner: ReturnType<typeof startJoiner>): Promise<void> => {
@@ -421,19 +421,19 @@ t.test('six joiners become voters while the server is killed and restarted; one 
     const place = `--data-dir=${await temporaryDirectory(t)}`
     return { place, joiner: startJoiner(t, place, `--name=${name}`, token) }
   }))
-  await Promise.race(joiners.map(async ({ joiner }) => joiner.said(/is a voter now/)))
+  await Promise.race(joiners.map(async ({ joiner }) => joiner.waitForOutput(/is a voter now/)))
   server.signal('SIGKILL')
   await server.exited
   const again = await startServer(t, server)
-  await Promise.all(joiners.map(async ({ joiner }) => joiner.said(/is a voter now/)))
-  await healthyVoters(again, await bearerToken(again, '--role=viewer'), 7)
+  await Promise.all(joiners.map(async ({ joiner }) => joiner.waitForOutput(/is a voter now/)))
+  await healthyVoters(again, await createBearerToken(again, '--role=viewer'), 7)
 
   again.signal('SIGTERM')
   await again.exited
   const [first] = joiners
   first?.joiner.signal('SIGTERM')
   t.equal(await first?.joiner.exited, 0)
-  await startJoiner(t, first?.place ?? '').said(/is a voter now/)
+  await startJoiner(t, first?.place ?? '').waitForOutput(/is a voter now/)
 })
 
 t.test('a server first started for its own host alone moves to a reachable address, and lets others in', async t => {
@@ -450,7 +450,7 @@ t.test('a server first started for its own host alone moves to a reachable addre
   await writeFile(file, before)
   const server = await startServer(t, { ...first, flags })
   const joiner = startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, await joinToken(server))
-  await joiner.said(/is a voter now/)
+  await joiner.waitForOutput(/is a voter now/)
   const { stdout } = await lockkeeper('member', 'list', `--data-dir=${server.dataDir}`)
   t.equal(stdout.match(/ https:\/\/(?!127)/g)?.length, 2, stdout)
 })
@@ -461,7 +461,7 @@ t.test('a first host that has lost its disk is let in again by a server that run
   const token = await joinToken(first, '--with-ca-keys')
   for (const [name, dataDir] of [['m2', other], ['m3', another]] as const) {
     const joiner = startJoiner(t, `--data-dir=${join(dataDir, 'members', name)}`, `--name=${name}`, token)
-    await joiner.said(/is a voter now/)
+    await joiner.waitForOutput(/is a voter now/)
   }
   const { peerUrl } = JSON.parse(await readFile(join(first.dataDir, 'etcd.json'), 'utf8')) as { peerUrl: string }
   first.signal('SIGTERM')
@@ -472,8 +472,8 @@ t.test('a first host that has lost its disk is let in again by a server that run
   const again = startJoiner(t, place, '--name=lockkeeper', `--peer-url=${peerUrl}`,
     // At once: without it the lost voter has to be silent for minutes.
     await joinToken(second, '--node=lockkeeper'))
-  await again.said(/is a voter now, one of 3 members/)
-  const members = await healthyVoters(second, await bearerToken(second, '--role=viewer'), 3)
+  await again.waitForOutput(/is a voter now, one of 3 members/)
+  const members = await healthyVoters(second, await createBearerToken(second, '--role=viewer'), 3)
   t.same(members.map(({ name }) => name).sort(), ['lockkeeper', 'm2', 'm3'])
 })
 
@@ -503,16 +503,16 @@ t.test('a voter without a leader says so, and is called a voter only when it has
   const server = await startServer(t)
   const dataDir = await temporaryDirectory(t)
   const joiner = startJoiner(t, `--data-dir=${dataDir}`, await joinToken(server))
-  await joiner.said(/is a voter now/)
+  await joiner.waitForOutput(/is a voter now/)
   joiner.signal('SIGTERM')
   await joiner.exited
   server.signal('SIGTERM')
   await server.exited
   const alone = startJoiner(t, `--data-dir=${dataDir}`)
-  await alone.said(/has no leader: most of the voters have to run/)
+  await alone.waitForOutput(/has no leader: most of the voters have to run/)
   t.notMatch(alone.output(), /is a voter now/)
   await startServer(t, { dataDir: server.dataDir })
-  await alone.said(/is a voter now, one of 2 members/)
+  await alone.waitForOutput(/is a voter now, one of 2 members/)
 })
 
 t.test('data that others have run goes on as the same member, and that of another cluster is refused', async t => {
@@ -520,7 +520,7 @@ t.test('data that others have run goes on as the same member, and that of anothe
   const third = cluster.members[2]!
   const place = `--data-dir=${third.dataDir}`
   const ids = async (): Promise<readonly string[]> => {
-    const members = await bareEtcd(t, cluster.first.clientUrl).list(true)
+    const members = await createRawClient(t, cluster.first.clientUrl).list(true)
     return members.map(({ id }) => id).sort()
   }
   const before = await ids()
@@ -535,7 +535,7 @@ t.test('data that others have run goes on as the same member, and that of anothe
   t.match(await lockkeeper('join', place, '--name=m9'), { code: 2, stderr: /has the data of m3 at http/ })
 
   const joiner = startJoiner(t, place)
-  await joiner.said(/found the data of m3, .*m3 is a voter now, one of 3 members/s)
+  await joiner.waitForOutput(/found the data of m3, .*m3 is a voter now, one of 3 members/s)
   t.same(await ids(), before)
 })
 
@@ -545,10 +545,10 @@ t.test('or is set aside when its user says so, and the host joins anew in the sa
   const token = await joinToken(await startServer(t))
   const place = `--data-dir=${first.dataDir}`
   const joiner = startJoiner(t, place, '--name=m9', '--move-aside=unknown', token)
-  await joiner.said(/m9 is a voter now, one of 2 members/)
+  await joiner.waitForOutput(/m9 is a voter now, one of 2 members/)
   joiner.signal('SIGKILL')
   await joiner.exited
-  await startJoiner(t, place, '--move-aside=unknown', token).said(/m9 is a voter now, one of 2 members/)
+  await startJoiner(t, place, '--move-aside=unknown', token).waitForOutput(/m9 is a voter now, one of 2 members/)
 })
 
 t.test('a member whose cluster was restored from a backup without it says so, and how it joins anew', async t => {
@@ -595,24 +595,24 @@ t.test('a member listens for clients where its user says, gRPC and HTTP apart, a
   const httpFlags = help.includes('--listen-client-http-urls') ? [`--listen-client-http-urls=${http}`] : []
   const flags = ['--', `--listen-client-urls=${one},${other}`, ...httpFlags]
   const joiner = startJoiner(t, `--data-dir=${dataDir}`, await joinToken(server), ...flags)
-  await joiner.said(new RegExp(`is a voter now.*clients reach it at ${one},${other}`))
+  await joiner.waitForOutput(new RegExp(`is a voter now.*clients reach it at ${one},${other}`))
   joiner.signal('SIGTERM')
   t.equal(await joiner.exited, 0)
-  await startJoiner(t, `--data-dir=${dataDir}`, ...flags).said(/is a voter now, one of 2 members/)
+  await startJoiner(t, `--data-dir=${dataDir}`, ...flags).waitForOutput(/is a voter now, one of 2 members/)
 })
 
 t.test('a member follows its server to another address when it is started with a new token', async t => {
   const { dataDir, signal, exited } = await startServer(t)
   const place = await temporaryDirectory(t)
   const first = startJoiner(t, `--data-dir=${place}`, '--name=m2', await joinToken({ dataDir }))
-  await first.said(/m2 is a voter now/)
+  await first.waitForOutput(/m2 is a voter now/)
   signal('SIGTERM')
   await exited
   const moved = await startServer(t, { dataDir })
   const token = await joinToken(moved)
   first.signal('SIGTERM')
   await first.exited
-  await startJoiner(t, `--data-dir=${place}`, token).said(/m2 is a voter now/)
+  await startJoiner(t, `--data-dir=${place}`, token).waitForOutput(/m2 is a voter now/)
   t.match(JSON.parse(await readFile(join(place, 'member.json'), 'utf8')), {
     server: { url: `https://127.0.0.1:${moved.port}` }
   })
@@ -620,7 +620,7 @@ t.test('a member follows its server to another address when it is started with a
 
 t.test('a joiner says in one line why it does not join, and with its exit code whose fault it is', async t => {
   const server = await startServer(t)
-  const [token, bearer] = [await joinToken(server), await bearerToken(server)]
+  const [token, bearer] = [await joinToken(server), await createBearerToken(server)]
   const [dataDir, foreign] = [await temporaryDirectory(t), await temporaryDirectory(t)]
   await mkdir(join(foreign, 'etcd', 'member', 'wal'), { recursive: true })
   await writeFile(join(foreign, 'etcd', 'member', 'wal', '0-0.wal'), '')
@@ -643,5 +643,5 @@ t.test('a joiner says in one line why it does not join, and with its exit code w
     t.match(answer, { code, stderr }, what)
     t.match(answer.stderr, /^(lockkeeper|error): .*\n$/, 'in one line')
   }))
-  await healthyVoters(server, await bearerToken(server, '--role=viewer'), 1)
+  await healthyVoters(server, await createBearerToken(server, '--role=viewer'), 1)
 })

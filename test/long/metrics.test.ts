@@ -5,8 +5,8 @@ import { once } from 'node:events'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { freePort } from '../../src/lib/free-port.ts'
-import { bearerToken, startServer, temporaryDirectory } from '../support/server.ts'
+import { findFreePort } from '../../src/lib/free-port.ts'
+import { createBearerToken, startServer, temporaryDirectory } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
 if (spawnSync('promtool', ['--version']).error !== undefined) {
@@ -26,17 +26,17 @@ const cases: ReadonlyArray<readonly [alert: string, minutes: number, series: Rea
   ['LockkeeperNoQuorum', 3, { 'up{job="lockkeeper",instance="a"}': '0x10' }],
   ['LockkeeperServerDown', 8, { 'up{job="lockkeeper"}': '0x10' }],
   ['LockkeeperNoFailureAllowed', 8, {
-    'lockkeeper_fault_tolerance': '0x10',
+    'lockkeeper_failure_tolerance': '0x10',
     'lockkeeper_members{role="voter",health="healthy"}': '2x10',
     'lockkeeper_members{role="voter",health="unreachable"}': '1x10'
   }],
   ['LockkeeperNoFailureAllowed', -8, {
-    'lockkeeper_fault_tolerance': '0x10',
+    'lockkeeper_failure_tolerance': '0x10',
     'lockkeeper_members{role="voter",health="healthy"}': '1x10'
   }],
   ['LockkeeperMemberDown', 8, { 'lockkeeper_members{role="voter",health="unreachable"}': '1x10' }],
-  ['LockkeeperJoinStuck', 20, { lockkeeper_slot_taken_timestamp_seconds: '1x30' }],
-  ['LockkeeperJoinStuck', -20, { lockkeeper_slot_taken_timestamp_seconds: '0x30' }],
+  ['LockkeeperJoinStuck', 20, { lockkeeper_join_lock_acquired_timestamp_seconds: '1x30' }],
+  ['LockkeeperJoinStuck', -20, { lockkeeper_join_lock_acquired_timestamp_seconds: '0x30' }],
   ['LockkeeperJoinersRemoved', 59, { 'lockkeeper_join_steps_total{step="evicted"}': '0+1x60' }],
   ['LockkeeperEtcdAlarm', 1, { 'lockkeeper_etcd_alarm{alarm="NOSPACE"}': '1x10' }],
   ['LockkeeperPaused', 250, { lockkeeper_paused: '1x300' }],
@@ -96,8 +96,8 @@ interface Dashboard {
 t.test('Prometheus reads a server as docs/metrics.md says, and can answer all that the dashboard asks', async t => {
   const server = await startServer(t)
   const directory = await temporaryDirectory(t)
-  const port = await freePort()
-  await writeFile(join(directory, 'lockkeeper.token'), await bearerToken(server, '--role=viewer'))
+  const port = await findFreePort()
+  await writeFile(join(directory, 'lockkeeper.token'), await createBearerToken(server, '--role=viewer'))
   const page = await readFile(join(DEPLOY, '..', 'docs', 'metrics.md'), 'utf8')
   const [, documented = ''] = /```yaml\n([^]*?)```/.exec(page) ?? []
   const config = documented

@@ -15,7 +15,7 @@
 import t from 'tap'
 import type { Member } from '../../src/admission/rules/types.ts'
 import { findEtcd } from '../../src/etcd/process/binary.ts'
-import { formatVersion, needsEveryVoter } from '../../src/etcd/version.ts'
+import { formatVersion, requiresAllVoters } from '../../src/etcd/version.ts'
 import { Random } from '../sim/engine.ts'
 import { Twins, UNANSWERED } from '../support/differential.ts'
 import type { Answers, Host } from '../support/differential.ts'
@@ -95,7 +95,7 @@ async function runSequence (binary: string, everyVoter: boolean, seed: number): 
   let twins: Twins | undefined
   try {
     const address = `127.${1 + process.pid % 250}.${Math.floor(seed / 250) % 250}.${1 + seed % 250}`
-    twins = await Twins.start({ binary, needsEveryVoter: everyVoter, voters, address, seed })
+    twins = await Twins.start({ binary, requiresAllVoters: everyVoter, voters, address, seed })
     for (let count = 0; count < STEPS; count++) {
       const { text, run } = draw(random, twins)
       // Otherwise most changes of the members are refused.
@@ -119,14 +119,14 @@ async function runSequence (binary: string, everyVoter: boolean, seed: number): 
 
 t.test('the model of etcd answers as etcd does', async t => {
   const found = await findEtcd()
-  if (!found.ok) throw new Error(found.why)
+  if (!found.ok) throw new Error(found.message)
   const version = formatVersion(found.etcd.version)
   const beganAtMs = performance.now()
   let next = FIRST_SEED
   let alike = 0
   const work = async (): Promise<void> => {
     while (next < FIRST_SEED + SEQUENCES) {
-      const problem = await runSequence(found.etcd.path, needsEveryVoter(version), next++)
+      const problem = await runSequence(found.etcd.path, requiresAllVoters(version), next++)
       if (problem === undefined) alike++
       else t.fail(problem)
     }

@@ -5,15 +5,15 @@ import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { parse } from 'yaml'
-import { freePort } from '../../src/lib/free-port.ts'
+import { findFreePort } from '../../src/lib/free-port.ts'
 import { startK0s } from '../support/k0s.ts'
-import { bearerToken, lockkeeper, startServer } from '../support/server.ts'
+import { createBearerToken, lockkeeper, startServer } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
 const URL = '/v1beta1/etcd/members'
 
 t.test('--listen :PORT means all addresses', async t => {
-  const port = await freePort()
+  const port = await findFreePort()
   const server = await startServer(t, { port, flags: [`--listen=:${port}`] })
   // A loopback address other than localhost's.
   const connection = connect(port, '127.0.0.2')
@@ -27,15 +27,15 @@ t.test('on the host of a server an operator needs no token to see, pause and cha
   const run = async (...args: readonly string[]): ReturnType<typeof lockkeeper> =>
     lockkeeper(...args, `--data-dir=${server.dataDir}`)
   const joinRequest = { node: 'a', peerAddress: 'https://127.0.0.1:1' }
-  const tryToJoin = async (): ReturnType<typeof server.ask> =>
-    server.ask('POST', `${URL}?dryRun=true`, await bearerToken(server), joinRequest)
+  const tryToJoin = async (): ReturnType<typeof server.request> =>
+    server.request('POST', `${URL}?dryRun=true`, await createBearerToken(server), joinRequest)
   t.match(await run('status'), { code: 0, stdout: /1 voter: it must not fail[^]*leader[^]*is let in/ })
   t.match(await run('doctor'), { code: 0, stdout: /^ADVICE {2}There is one voter/ })
   t.match(await run('pause'), { code: 2, stderr: /--yes/ })
   t.equal((await run('pause', '--yes', '--reason=an upgrade')).code, 0)
   await until('joiners are told of the pause', async () => (await tryToJoin()).text.includes('an upgrade'))
   const status = await run('status', '--json')
-  t.match(JSON.parse(status.stdout), { tolerance: 0, admission: { obstacle: { reason: 'Paused' } } })
+  t.match(JSON.parse(status.stdout), { failureTolerance: 0, admission: { blocker: { reason: 'Paused' } } })
   t.equal((await run('resume')).code, 0)
   await until('joiners are let in again', async () => (await tryToJoin()).text.includes('admit'))
   const list = await run('member', 'list', '--json')
@@ -56,5 +56,5 @@ t.test('the static pod serves an etcd with certificates as kubeadm makes them', 
       .replace('https://127.0.0.1:2379', etcd.clientUrl))
   })
   t.match(await lockkeeper('doctor', `--data-dir=${server.dataDir}`), { code: 0 })
-  t.match((await server.ask('GET', '/v1beta1/ca', await bearerToken(server))).text, /saKey|NoCaKeys/)
+  t.match((await server.request('GET', '/v1beta1/ca', await createBearerToken(server))).text, /saKey|NoCaKeys/)
 })

@@ -3,9 +3,9 @@ import t from 'tap'
 import https from 'node:https'
 import { setTimeout as pause } from 'node:timers/promises'
 import { freeUrl } from '../support/free-url.ts'
-import { bareEtcd } from '../support/raw-client.ts'
+import { createRawClient } from '../support/raw-client.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
-import { bearerToken, joinLikeK0s, startServer } from '../support/server.ts'
+import { createBearerToken, joinByPolling, startServer } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
 const NODES = ['a', 'b', 'c', 'd']
@@ -19,7 +19,7 @@ async function insist<T> (work: () => Promise<T>): Promise<T> {
 
 t.test('growing from one voter to five takes at most a tenth longer than etcd itself needs', async t => {
   const bare = await startCluster(t)
-  const etcd = bareEtcd(t, bare.first.clientUrl)
+  const etcd = createRawClient(t, bare.first.clientUrl)
   const initialCluster = [...bare.initialCluster]
   const bareBeganMs = performance.now()
   for (const name of NODES) {
@@ -33,10 +33,10 @@ t.test('growing from one voter to five takes at most a tenth longer than etcd it
 
   const { first } = await startCluster(t)
   const server = await startServer(t, { flags: [`--etcd-endpoints=${first.clientUrl}`] })
-  const token = await bearerToken(server)
-  const truth = bareEtcd(t, first.clientUrl)
+  const token = await createBearerToken(server)
+  const truth = createRawClient(t, first.clientUrl)
   const beganMs = performance.now()
-  await Promise.all(NODES.map(async node => joinLikeK0s(t, server, token, node)))
+  await Promise.all(NODES.map(async node => joinByPolling(t, server, token, node)))
   await until('there are five voters', async () => {
     const members = await truth.list(true)
     return members.filter(({ isLearner, name }) => !isLearner && name !== '').length === 5
@@ -48,7 +48,7 @@ t.test('growing from one voter to five takes at most a tenth longer than etcd it
 
 t.test('of a thousand joiners that poll, 99 of 100 are answered within 50 ms', async t => {
   const server = await startServer(t)
-  const token = await bearerToken(server)
+  const token = await createBearerToken(server)
   const agent = new https.Agent({ keepAlive: true, maxSockets: 16, rejectUnauthorized: false })
   t.teardown(() => { agent.destroy() })
   const ask = async (node: string): Promise<number> => new Promise((resolve, reject) => {

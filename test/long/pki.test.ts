@@ -15,7 +15,7 @@ async function attach (t: Teardown, shape: PkiShape) {
   const token = async (...args: string[]): Promise<string> => (await run('token', 'create', ...args)).stdout.trim()
   async function join (name: string, ...args: string[]): Promise<void> {
     await startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, `--name=${name}`, '--json', ...args)
-      .said(/"voter"/)
+      .waitForOutput(/"voter"/)
   }
   async function awaitHealthy (count: number): Promise<void> {
     await until(`${count} members are healthy`, async () => {

@@ -2,7 +2,7 @@
 import t from 'tap'
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
-import { etcdForTests } from '../support/etcd.ts'
+import { findTestEtcd } from '../support/etcd.ts'
 import { bootMachines } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { until } from '../support/until.ts'
@@ -15,23 +15,23 @@ const MEMBER_FILE = '/var/lib/etcd/member.json'
 execFileSync('npm', ['run', 'executable', process.arch], { cwd: ROOT, stdio: 'pipe' })
 
 async function writeJson (machine: Machine, path: string, content: object): Promise<void> {
-  await machine.do(`cat > ${path} << 'END'\n${JSON.stringify(content)}\nEND`)
+  await machine.mustRun(`cat > ${path} << 'END'\n${JSON.stringify(content)}\nEND`)
 }
 
 t.test('on an installed cluster', async t => {
   const [server, member] = await bootMachines(t, 2) as [Machine, Machine]
   for (const machine of [server, member]) {
     await machine.copy(EXECUTABLE, '/root/lockkeeper')
-    await machine.copy(await etcdForTests(), '/usr/bin/etcd')
+    await machine.copy(await findTestEtcd(), '/usr/bin/etcd')
     // Group-readable, to detect a switch that keeps root's group.
-    await machine.do('echo SECRET=of-root > /etc/secret; chmod 640 /etc/secret')
+    await machine.mustRun('echo SECRET=of-root > /etc/secret; chmod 640 /etc/secret')
   }
-  await server.do('./lockkeeper install server')
-  await member.do(`./lockkeeper install member ${await server.do('lockkeeper token create')}`)
+  await server.mustRun('./lockkeeper install server')
+  await member.mustRun(`./lockkeeper install member ${await server.mustRun('lockkeeper token create')}`)
   const awaitVoters = async (): Promise<unknown> =>
     until('there are two voters', async () => /^2 voters/.test((await server.run('lockkeeper status')).output))
   await awaitVoters()
-  const state = JSON.parse(await server.do(`cat ${SERVER_FILE}`)) as { etcd: object }
+  const state = JSON.parse(await server.mustRun(`cat ${SERVER_FILE}`)) as { etcd: object }
   t.afterEach(async () => writeJson(server, SERVER_FILE, state))
 
   await t.test('a credential plugin named by server.json is not run', async t => {
@@ -58,28 +58,28 @@ t.test('on an installed cluster', async t => {
   })
 
   await t.test('install does not give a hard-linked file to the service user', async t => {
-    await server.do('touch /var/lib/victim; ln /var/lib/victim /var/lib/lockkeeper/link; ./lockkeeper install server')
-    t.equal(await server.do('stat -c %U /var/lib/victim'), 'root\n')
+    await server.mustRun('touch /var/lib/victim; ln /var/lib/victim /var/lib/lockkeeper/link; ./lockkeeper install server')
+    t.equal(await server.mustRun('stat -c %U /var/lib/victim'), 'root\n')
   })
 
   /** Runs `doctor` beside a fake etcd that has an unsafe flag. */
   async function runDoctor (user: string, dataDir: string, stateDir = '/root/state'): ReturnType<Machine['run']> {
-    await server.do(`cp /bin/sh /tmp/etcd; systemd-run --unit=fake-${user} --service-type=exec --uid=${user} ` +
+    await server.mustRun(`cp /bin/sh /tmp/etcd; systemd-run --unit=fake-${user} --service-type=exec --uid=${user} ` +
       `/tmp/etcd -c 'sleep 600; :' x --strict-reconfig-check=false --data-dir=${dataDir}`)
     // With state that root owns, doctor stays root.
-    await server.do(`mkdir -p /root/state; cp ${SERVER_FILE} /root/state`)
+    await server.mustRun(`mkdir -p /root/state; cp ${SERVER_FILE} /root/state`)
     const result = await server.run(`timeout -s KILL 30 lockkeeper doctor --data-dir=${stateDir} || exit`)
-    await server.do(`systemctl stop fake-${user}`)
+    await server.mustRun(`systemctl stop fake-${user}`)
     return result
   }
 
   await t.test('doctor skips a process named etcd that an ordinary user runs', async t => {
-    await server.do('mkdir -p /tmp/fake/member/snap; mkfifo /tmp/fake/member/snap/db')
+    await server.mustRun('mkdir -p /tmp/fake/member/snap; mkfifo /tmp/fake/member/snap/db')
     t.match(await runDoctor('nobody', '/tmp/fake'), { code: 0, output: /were not checked/ })
   })
 
   await t.test('doctor checks the etcd account\'s process without root\'s file access', async t => {
-    await server.do('systemd-sysusers --inline "u etcd -"; mkdir -p /tmp/private/member/snap; ' +
+    await server.mustRun('systemd-sysusers --inline "u etcd -"; mkdir -p /tmp/private/member/snap; ' +
       'mkfifo -m 600 /tmp/private/member/snap/db')
     t.match(await runDoctor('etcd', '/tmp/private'), { code: 1, output: /strict-reconfig-check/ })
   })
@@ -91,16 +91,16 @@ t.test('on an installed cluster', async t => {
   })
 
   await t.test('join reads a token file that only root can read', async t => {
-    await server.do('umask 077; lockkeeper token create > /root/token')
+    await server.mustRun('umask 077; lockkeeper token create > /root/token')
     const options = `--token-file=/root/token --name=extra --peer-url=https://${server.address}:2480`
     t.match(await server.run(`lockkeeper join --check ${options}`), { code: 0 })
   })
 
   await t.test('serve does not write through a symlinked directory', async t => {
-    await server.do('mkdir /srv/state /etc/victim; ln -s /etc/victim /srv/state/pki; chown -h 4242 /srv/state')
+    await server.mustRun('mkdir /srv/state /etc/victim; ln -s /etc/victim /srv/state/pki; chown -h 4242 /srv/state')
     const { output } = await server.run('timeout 20 lockkeeper serve --data-dir=/srv/state --listen=127.0.0.1:0')
     t.match(output, /EACCES.*as user 4242/)
-    t.equal(await server.do('ls /etc/victim'), '')
+    t.equal(await server.mustRun('ls /etc/victim'), '')
   })
 
   await t.test('a root server refuses the service user\'s member', async t => {
@@ -109,34 +109,34 @@ t.test('on an installed cluster', async t => {
 
   await t.test('systemd does not read a symlinked etcd.env as root', async t => {
     // Stands in for a process of the service user that swaps the file after `join` has written it.
-    await member.do('mkdir /run/systemd/system/etcd.service.d; cd /run/systemd/system/etcd.service.d; ' +
+    await member.mustRun('mkdir /run/systemd/system/etcd.service.d; cd /run/systemd/system/etcd.service.d; ' +
       'printf "%s\\n" [Service] "ExecStartPre=ln -sf /etc/secret /var/lib/etcd/etcd.env" ' +
       '"ExecStartPre=cp /proc/self/environ /var/lib/etcd/stolen" > attack.conf; systemctl daemon-reload')
     await member.run('systemctl restart etcd')
-    t.notMatch(await member.do('cat /var/lib/etcd/stolen'), /of-root/)
-    await member.do('rm -r /run/systemd/system/etcd.service.d /var/lib/etcd/etcd.env; ' +
+    t.notMatch(await member.mustRun('cat /var/lib/etcd/stolen'), /of-root/)
+    await member.mustRun('rm -r /run/systemd/system/etcd.service.d /var/lib/etcd/etcd.env; ' +
       'systemctl daemon-reload; systemctl restart etcd')
     await awaitVoters()
   })
 
   await t.test('a symlinked member.json is not followed as root', async t => {
-    await member.do(`cp ${MEMBER_FILE} /etc/member.json; mv ${MEMBER_FILE} /root`)
-    await member.do(`ln -s /etc/member.json ${MEMBER_FILE}`)
+    await member.mustRun(`cp ${MEMBER_FILE} /etc/member.json; mv ${MEMBER_FILE} /root`)
+    await member.mustRun(`ln -s /etc/member.json ${MEMBER_FILE}`)
     for (const command of ['leave --data-dir=/var/lib/etcd', 'join --data-dir=/var/lib/etcd', 'uninstall member']) {
       t.match((await member.run(`lockkeeper ${command}`)).output, /EACCES.*member\.json/, command)
     }
     t.equal((await member.run('cmp /etc/member.json /root/member.json')).code, 0)
-    await member.do(`mv /root/member.json ${MEMBER_FILE}`)
+    await member.mustRun(`mv /root/member.json ${MEMBER_FILE}`)
   })
 
   await t.test('root can take the service user\'s member out of the cluster', async t => {
     t.match(await member.run('./lockkeeper leave --data-dir=/var/lib/etcd'), { code: 0 })
-    t.equal(await member.do(`stat -c %U:%G ${MEMBER_FILE}`), 'lockkeeper:lockkeeper\n')
+    t.equal(await member.mustRun(`stat -c %U:%G ${MEMBER_FILE}`), 'lockkeeper:lockkeeper\n')
   })
 
   await t.test('state that root created is transferred to the service user', async t => {
-    await server.do('systemctl stop lockkeeper; chown -R root: /var/lib/lockkeeper; ./lockkeeper install server')
-    t.equal(await server.do('find /var/lib/lockkeeper ! -user lockkeeper'), '')
+    await server.mustRun('systemctl stop lockkeeper; chown -R root: /var/lib/lockkeeper; ./lockkeeper install server')
+    t.equal(await server.mustRun('find /var/lib/lockkeeper ! -user lockkeeper'), '')
   })
 
   await t.test('a root service does not inherit the service user\'s directory', async t => {

@@ -2,12 +2,12 @@
  * Looks at each call, change and answer of a run for a broken promise (docs/protocol.md, "What always holds"). It knows
  * the truth, and forgives what no server could know yet.
  */
-import type { JoinAnswer } from '../../src/admission/responses.ts'
+import type { JoinResult } from '../../src/admission/responses.ts'
 import { hexId, isPending, isStarted } from '../../src/admission/rules/types.ts'
-import type { JoinRecord, LineEntry, Member, MemberId } from '../../src/admission/rules/types.ts'
+import type { JoinRecord, QueueEntry, Member, MemberId } from '../../src/admission/rules/types.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
-import { PREFIX } from '../../src/etcd/client/txn-codec.ts'
+import { KEY_PREFIX } from '../../src/etcd/client/txn-codec.ts'
 import { msAt } from './engine.ts'
 import type { Simulation } from './engine.ts'
 import { quorum, votersIn } from './etcd.ts'
@@ -188,7 +188,7 @@ export class Checker {
 
   /** Its removal was recorded before anybody could see it work: then it goes on. */
   #wasGivenUp (id: MemberId, beforeMs: number): boolean {
-    const pair = this.#etcd.store.pairs.get(`${PREFIX}joins/${hexId(id)}`)
+    const pair = this.#etcd.store.pairs.get(`${KEY_PREFIX}joins/${hexId(id)}`)
     const { evictingAt } = JSON.parse(pair?.value.toString() ?? '{}') as Partial<JoinRecord>
     return evictingAt !== undefined && msAt(evictingAt) < beforeMs + MISTAKEN_CLOCK_MS
   }
@@ -196,7 +196,7 @@ export class Checker {
   /** Has an older joiner waited, which could have been let in? */
   #checkOrder (server: SimulatedServer, peerUrl: string): void {
     // Its first call decides: it may have to be repeated for some time.
-    const slot = this.#etcd.store.pairs.get(`${PREFIX}slot`)?.create_revision
+    const slot = this.#etcd.store.pairs.get(`${KEY_PREFIX}slot`)?.create_revision
     if (slot === this.#slot) return
     this.#slot = slot
     const { nowMs } = this.#simulation
@@ -229,11 +229,11 @@ export class Checker {
     return sinceMs === undefined ? 0 : this.#simulation.nowMs - sinceMs
   }
 
-  #line (): ReadonlyArray<Pick<LineEntry, 'node' | 'peerAddress'>> {
+  #line (): ReadonlyArray<Pick<QueueEntry, 'node' | 'peerAddress'>> {
     return [...this.#etcd.store.pairs]
-      .filter(([key]) => key.startsWith(`${PREFIX}line/`))
+      .filter(([key]) => key.startsWith(`${KEY_PREFIX}line/`))
       .sort(([, a], [, b]) => Number(a.create_revision) - Number(b.create_revision))
-      .map(([, { value }]) => JSON.parse(value.toString()) as LineEntry)
+      .map(([, { value }]) => JSON.parse(value.toString()) as QueueEntry)
   }
 
   #isMember (peerUrl: string): boolean {
@@ -267,8 +267,8 @@ export class Checker {
     else this.violated('the quorum is kept', `the promotion of ${this.#nameOf(id)} lowers how many voters may fail`)
   }
 
-  onAnswer (joiner: Joiner, { name }: SimulatedServer, answer: JoinAnswer): void {
-    if (answer.kind === 'gone') return
+  onAnswer (joiner: Joiner, { name }: SimulatedServer, answer: JoinResult): void {
+    if (answer.kind === 'disconnected') return
     if (answer.kind !== 'wait') this.#waitsSinceMs.delete(joiner)
     const { host, node } = joiner.plan
     const what = answer.kind === 'member' ? hexId(answer.memberId) : `${answer.reason}: ${answer.detail}`
@@ -283,8 +283,8 @@ export class Checker {
         return
       }
       case 'wait':
-        if (answer.detail === '' || answer.retryAfterS < 1 || answer.retryAfterS > 60) {
-          this.violated('whoever waits is told why', `${host} is told ${answer.retryAfterS} s, ${answer.detail}`)
+        if (answer.detail === '' || answer.retryAfterSeconds < 1 || answer.retryAfterSeconds > 60) {
+          this.violated('whoever waits is told why', `${host} is told ${answer.retryAfterSeconds} s, ${answer.detail}`)
         }
         return
       case 'refuse': {

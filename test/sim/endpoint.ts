@@ -1,9 +1,9 @@
 /** A server's connection to one etcd: the network may lose a request or its answer, and a trap may wait in between. */
 import { EventEmitter } from 'node:events'
 import { fail } from '../../src/admission/ports.ts'
-import type { CallOptions, Result } from '../../src/admission/ports.ts'
+import type { CallOptions, EtcdResult } from '../../src/admission/ports.ts'
 import type { DuplexStream, Endpoint, UnaryCalls } from '../../src/etcd/client/endpoint.ts'
-import { failureOf } from '../../src/etcd/client/errors.ts'
+import { classifyGrpcError } from '../../src/etcd/client/errors.ts'
 import type { Random, Simulation, SimulatedProcess } from './engine.ts'
 import type { EtcdCluster, EtcdNode } from './etcd.ts'
 import type { Network } from './network.ts'
@@ -43,7 +43,7 @@ export interface Caller extends Environment {
   readonly onCall: (call: keyof UnaryCalls, request: object) => void
 }
 
-const REFUSED = failureOf(14, 'No connection established. Last error: connect ECONNREFUSED. Resolution note: ')
+const REFUSED = classifyGrpcError(14, 'No connection established. Last error: connect ECONNREFUSED. Resolution note: ')
 
 export function simulatedEndpoint (caller: Caller, node: EtcdNode): Endpoint {
   return {
@@ -59,16 +59,16 @@ export function simulatedEndpoint (caller: Caller, node: EtcdNode): Endpoint {
 
 async function unary<C extends keyof UnaryCalls> (
   caller: Caller, node: EtcdNode, call: C, request: UnaryCalls[C][0], { timeoutMs, signal }: CallOptions
-): Promise<Result<UnaryCalls[C][1]>> {
+): Promise<EtcdResult<UnaryCalls[C][1]>> {
   const { name, process, simulation, random, network, etcd, latencyMs } = caller
   if (signal?.aborted === true) return fail('never-sent', 'given up before it was sent')
   const found = caller.mishapOf(call)
   const mishap = found?.mishap
   return new Promise(resolve => {
-    const settle = (result: Result<unknown>): void => {
+    const settle = (result: EtcdResult<unknown>): void => {
       cancelTimeout()
       signal?.removeEventListener('abort', onAbort)
-      resolve(result as Result<UnaryCalls[C][1]>)
+      resolve(result as EtcdResult<UnaryCalls[C][1]>)
     }
     const onAbort = (): void => { settle(fail('ambiguous', 'given up while the answer was outstanding')) }
     let isTaken = true
@@ -78,7 +78,7 @@ async function unary<C extends keyof UnaryCalls> (
       }, true)
     })
     signal?.addEventListener('abort', onAbort, { once: true })
-    const answer = (result: Result<unknown>): void => {
+    const answer = (result: EtcdResult<unknown>): void => {
       simulation.after(random.between(...latencyMs), () => {
         if (network.isOpen(node.host, name)) process.deliver(() => { settle(result) })
       })

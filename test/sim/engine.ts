@@ -1,6 +1,6 @@
 /** Virtual time, chance, and processes that die or stand still. Whatever happens is an event of one queue. */
 import type { Clock } from '../../src/lib/clock.ts'
-import { sleepBy } from '../../src/lib/clock.ts'
+import { createSleep } from '../../src/lib/clock.ts'
 
 /** Random numbers that a seed repeats (mulberry32). */
 export class Random {
@@ -128,7 +128,7 @@ export class SimulatedProcess {
       now: () => simulation.nowMs + startedMs,
       date: () => dateAt(simulation.nowMs + isAheadMs),
       after,
-      sleep: sleepBy(after)
+      sleep: createSleep(after)
     }
   }
 

@@ -6,11 +6,11 @@
 import { createHash } from 'node:crypto'
 import type { ITxnRequest } from 'etcd3'
 import { ok } from '../../src/admission/ports.ts'
-import type { Result } from '../../src/admission/ports.ts'
+import type { EtcdResult } from '../../src/admission/ports.ts'
 import { isStarted, memberId } from '../../src/admission/rules/types.ts'
 import type { Member, MemberId } from '../../src/admission/rules/types.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
-import { failureOf } from '../../src/etcd/client/errors.ts'
+import { classifyGrpcError } from '../../src/etcd/client/errors.ts'
 import type { Random, Simulation } from './engine.ts'
 import { KeyValues } from './key-values.ts'
 import type { Network } from './network.ts'
@@ -54,7 +54,7 @@ export interface EtcdNode {
 
 export interface Rules {
   /** Adds no member while any voter is down, as etcd does up to 3.5.29 and 3.6.10. */
-  readonly needsEveryVoter: boolean
+  readonly requiresAllVoters: boolean
   readonly maxLearners: number
   /** For how long voters must have been connected before members are added or removed. 5 s in etcd. */
   readonly settlingMs: number
@@ -77,7 +77,7 @@ export interface Watcher {
   readonly onBroken: () => void
 }
 
-type Reply = (result: Result<unknown>) => void
+type Reply = (result: EtcdResult<unknown>) => void
 type Call = keyof UnaryCalls
 
 /** etcd's own time-out for what clients ask: 5 s and two elections. */
@@ -89,7 +89,7 @@ const MIN_LEASE_MS = 2_000
 /** A removed member ends itself after this time. */
 const REMOVED_END_MS = 1_000
 
-const refused = (message: string): Result<never> => ({ ok: false, failure: failureOf(14, message) })
+const refused = (message: string): EtcdResult<never> => ({ ok: false, failure: classifyGrpcError(14, message) })
 const TIMED_OUT = refused('etcdserver: request timed out')
 const NOT_FOR_LEARNERS = refused('etcdserver: rpc not supported for learner')
 const NOT_FOUND = refused('etcdserver: member not found')
@@ -454,16 +454,16 @@ export class EtcdCluster {
     }
   }
 
-  #whyNotAdd (node: EtcdNode, isLearner: boolean): Result<never> | undefined {
+  #whyNotAdd (node: EtcdNode, isLearner: boolean): EtcdResult<never> | undefined {
     const { voters, rules } = this
     const started = voters.filter(isStarted).length
     const mayBeSecond = started === 1 && voters.length === 1
     if (!isLearner && !mayBeSecond && started < quorum(voters.length + 1)) return NOT_STARTED
-    const needed = rules.needsEveryVoter ? voters.length : quorum(voters.length + 1)
+    const needed = rules.requiresAllVoters ? voters.length : quorum(voters.length + 1)
     return voters.length > 1 && this.#settledFor(node).length < needed ? UNHEALTHY : undefined
   }
 
-  #whyNotAdded ({ id, peerUrls, isLearner }: Member): Result<never> | undefined {
+  #whyNotAdded ({ id, peerUrls, isLearner }: Member): EtcdResult<never> | undefined {
     const { members, rules } = this
     if (this.#removed.has(id)) return NOT_FOUND
     if (members.some(member => member.id === id)) return refused('etcdserver: member ID already exist')
@@ -476,7 +476,7 @@ export class EtcdCluster {
   }
 
   /** The leader knows how far a learner has come, whether that lives or not. */
-  #whyNotPromote (id: string): Result<never> | undefined {
+  #whyNotPromote (id: string): EtcdResult<never> | undefined {
     const member = this.members.find(each => each.id === id)
     if (member === undefined) return NOT_FOUND
     const node = this.nodeOf(id)
@@ -488,7 +488,7 @@ export class EtcdCluster {
     return voters.filter(isStarted).length + 1 < quorum(voters.length + 1) ? NOT_STARTED : undefined
   }
 
-  #whyNotRemove (node: EtcdNode, id: string): Result<never> | undefined {
+  #whyNotRemove (node: EtcdNode, id: string): EtcdResult<never> | undefined {
     const member = this.membersAt(node).find(each => each.id === id)
     if (member?.isLearner === true) return undefined
     const others = this.voters.filter(voter => voter.id !== id)
@@ -538,7 +538,7 @@ export class EtcdCluster {
   }
 
   /** raft drops a change of the members while the one before is not applied yet, and its client waits in vain. */
-  #reconfigure (node: EtcdNode, untilMs: number, reply: Reply, work: () => Result<unknown>): void {
+  #reconfigure (node: EtcdNode, untilMs: number, reply: Reply, work: () => EtcdResult<unknown>): void {
     this.#withLeader(node, untilMs, reply, () => {
       if (this.#isChanging) return
       this.#isChanging = true

@@ -2,10 +2,10 @@
  * A host that wants its etcd in the cluster. It decides as `lockkeeper join` does (src/member/decide.ts), from the disk
  * alone, so that it can die at any moment.
  */
-import type { JoinAnswer } from '../../src/admission/responses.ts'
+import type { JoinResult } from '../../src/admission/responses.ts'
 import { hexId, memberIdFromHex } from '../../src/admission/rules/types.ts'
 import type { JoinRequest, MemberId } from '../../src/admission/rules/types.ts'
-import { afterEnd, decide } from '../../src/member/decide.ts'
+import { planRecovery, decideNextStep } from '../../src/member/decide.ts'
 import { withoutMembership } from '../../src/member/state-file.ts'
 import type { MemberFile } from '../../src/member/state-file.ts'
 import type { Environment } from './endpoint.ts'
@@ -47,11 +47,11 @@ export interface JoinerPlan {
 /** Hears what joiners do. */
 export interface Court {
   readonly onAsk: (joiner: Joiner, dataLost: MemberId | undefined) => void
-  readonly onAnswer: (joiner: Joiner, server: SimulatedServer, answer: JoinAnswer) => void
+  readonly onAnswer: (joiner: Joiner, server: SimulatedServer, answer: JoinResult) => void
   readonly log: (line: string) => void
 }
 
-type Admitted = JoinAnswer & { readonly kind: 'member' }
+type Admitted = JoinResult & { readonly kind: 'member' }
 
 const HOLD_MS = 25_000
 const K0S_HOLD_MS = 8_000
@@ -134,9 +134,9 @@ export class Joiner {
         this.#tidyAfter(ended)
         await clock.sleep(random.between(500, 2_000))
       }
-      const next = decide(this.node.hasData, this.note)
-      if (next.kind === 'refuse') this.givenUp = next.why
-      else if (next.kind === 'ask') await this.#join(next.dataLost)
+      const next = decideNextStep(this.node.hasData, this.note)
+      if (next.kind === 'refuse') this.givenUp = next.message
+      else if (next.kind === 'request') await this.#join(next.dataLost)
     }
   }
 
@@ -153,7 +153,7 @@ export class Joiner {
     if (end === 'killed') return
     const note = this.note ?? this.#newNote()
     const reached = note.phase === 'started' && !this.node.hasData && end !== 'log-lost' ? 'admitted' : note.phase
-    const { isUseless, phase } = afterEnd(end, reached)
+    const { moveDataAside: isUseless, phase } = planRecovery(end, reached)
     if (isUseless) this.node.hasData = false
     this.note = phase === 'intended' ? withoutMembership(note) : { ...note, phase }
   }
@@ -227,7 +227,7 @@ export class Joiner {
     this.note = { ...this.note, phase: 'joined' }
   }
 
-  async #untilAnswered (dataLost: MemberId | undefined): Promise<JoinAnswer & { readonly kind: 'member' | 'refuse' }> {
+  async #untilAnswered (dataLost: MemberId | undefined): Promise<JoinResult & { readonly kind: 'member' | 'refuse' }> {
     const { clock } = this.#process
     const { random } = this.#environment
     for (let tries = 0; ; tries++) {
@@ -246,14 +246,14 @@ export class Joiner {
       if (final?.kind === 'member' || final?.kind === 'refuse') return final
       const [answer] = answers
       const wasHeld = holdMs > 0 && answer !== undefined && clock.now() - sentAtMs >= holdMs
-      const retryAfterMs = answer?.kind === 'wait' ? answer.retryAfterS * 1_000 : Math.min(5_000, 1_000 * 2 ** tries)
+      const retryAfterMs = answer?.kind === 'wait' ? answer.retryAfterSeconds * 1_000 : Math.min(5_000, 1_000 * 2 ** tries)
       const pauseMs = wasHeld ? 1 : retryAfterMs * (1 + random.next() / 4)
       await clock.sleep(isK0s ? Math.min(LONGEST_SLEEP_MS, 1_000 * 2 ** tries) : pauseMs)
     }
   }
 
   /** One request to a server that the balancer chooses; undefined when no answer comes. */
-  async #ask (holdMs: number, patienceMs: number, dataLost: MemberId | undefined): Promise<JoinAnswer | undefined> {
+  async #ask (holdMs: number, patienceMs: number, dataLost: MemberId | undefined): Promise<JoinResult | undefined> {
     const { simulation, random, network, latencyMs } = this.#environment
     const process = this.#process
     const { plan: { host }, held } = this
@@ -269,7 +269,7 @@ export class Joiner {
         if (!held.delete(request)) return
         serving.deliver(() => { hangUp.abort() })
       }
-      const finish = (answer: JoinAnswer | undefined): void => {
+      const finish = (answer: JoinResult | undefined): void => {
         cancelTimeout()
         process.deliver(() => { resolve(answer) })
       }
@@ -286,11 +286,11 @@ export class Joiner {
           const reset = (): void => { held.delete(request); passOn(() => { finish(undefined) }) }
           server.held.add(reset)
           held.set(request, { server, sinceMs: simulation.nowMs })
-          void admission.gatekeeper.join(this.#request(dataLost), { holdMs, hangUp: hangUp.signal }).then(answer => {
+          void admission.gatekeeper.join(this.#request(dataLost), { holdMs, signal: hangUp.signal }).then(answer => {
             held.delete(request)
             server.held.delete(reset)
             this.#court.onAnswer(this, server, answer)
-            if (answer.kind === 'gone') return
+            if (answer.kind === 'disconnected') return
             passOn(() => { if (network.isOpen(server.name, host)) finish(answer) })
           })
         })
@@ -307,4 +307,4 @@ export class Joiner {
   }
 }
 
-function isAdmitted (answer: JoinAnswer | undefined): answer is Admitted { return answer?.kind === 'member' }
+function isAdmitted (answer: JoinResult | undefined): answer is Admitted { return answer?.kind === 'member' }

@@ -60,7 +60,7 @@ async function runMany (from: number, wanted: number): Promise<number> {
   let count = 0
   for (let seed = from; count < wanted && !(values.first && broken.size > 0); seed++) {
     count++
-    const { violations, steps, tookMs, counts, unavoidable } = await run(planFor(seed))
+    const { violations, steps, durationMs: tookMs, counts, unavoidable } = await run(planFor(seed))
     total.steps += steps
     total.virtualMs += tookMs
     total.unavoidable += unavoidable

@@ -33,7 +33,7 @@ export interface Plan {
   readonly servers: number
   /** Each server uses the etcd on one host, not all. */
   readonly hasOwnEndpoint: boolean
-  readonly needsEveryVoter: boolean
+  readonly requiresAllVoters: boolean
   readonly hasClientUrls: boolean
   /** As etcd's flag since 3.6; before, there can only be one. */
   readonly maxLearners: number
@@ -82,7 +82,7 @@ export function planFor (seed: number): Plan {
     voters,
     servers,
     hasOwnEndpoint: random.chance(0.3),
-    needsEveryVoter: random.chance(0.5),
+    requiresAllVoters: random.chance(0.5),
     hasClientUrls: random.chance(0.8),
     maxLearners: random.pick([1, 3]),
     firstIndex: random.pick([12, 60, 5_000]),
@@ -165,7 +165,7 @@ export function * smaller (plan: Plan): Generator<Plan> {
       }
     }
   }
-  const simplest = { mishapRate: 0, hasClientUrls: true, hasOwnEndpoint: false, needsEveryVoter: false, maxLearners: 1 }
+  const simplest = { mishapRate: 0, hasClientUrls: true, hasOwnEndpoint: false, requiresAllVoters: false, maxLearners: 1 }
   for (const [key, value] of Object.entries(simplest)) {
     if (plan[key as keyof typeof simplest] !== value) yield { ...plan, [key]: value }
   }

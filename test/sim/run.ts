@@ -3,7 +3,7 @@ import type { IRequestOp, ITxnRequest } from 'etcd3'
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
-import { PREFIX } from '../../src/etcd/client/txn-codec.ts'
+import { KEY_PREFIX } from '../../src/etcd/client/txn-codec.ts'
 import { Checker } from './checker.ts'
 import type { Violation } from './checker.ts'
 import type { Environment } from './endpoint.ts'
@@ -19,7 +19,7 @@ export interface Report {
   readonly violations: readonly Violation[]
   readonly unavoidable: number
   readonly steps: number
-  readonly tookMs: number
+  readonly durationMs: number
   readonly counts: Checker['counts']
 }
 
@@ -41,9 +41,9 @@ export async function run (plan: Plan, log?: (line: string) => void): Promise<Re
   const simulation = new Simulation()
   const random = new Random(plan.seed * 7 + 1)
   const network = new Network(simulation)
-  const { needsEveryVoter, maxLearners, settlingMs, loadingMs, firstIndex, latencyMs, healAtMs } = plan
+  const { requiresAllVoters: needsEveryVoter, maxLearners, settlingMs, loadingMs, firstIndex, latencyMs, healAtMs } = plan
   const etcd = new EtcdCluster(simulation, random, network, {
-    needsEveryVoter, maxLearners, settlingMs, loadingMs, firstIndex
+    requiresAllVoters: needsEveryVoter, maxLearners, settlingMs, loadingMs, firstIndex
   })
   const say = (line: string): void => { log?.(`${(simulation.nowMs / 1_000).toFixed(3).padStart(9)} ${line}`) }
   const checker = new Checker(simulation, network, etcd, POLICY, say)
@@ -110,7 +110,7 @@ export async function run (plan: Plan, log?: (line: string) => void): Promise<Re
     return true
   })
   const { violations, unavoidable, counts } = checker
-  return { violations, unavoidable, counts, steps: simulation.steps, tookMs: simulation.nowMs }
+  return { violations, unavoidable, counts, steps: simulation.steps, durationMs: simulation.nowMs }
 }
 
 /** @returns nothing for a call that only reads */
@@ -119,7 +119,7 @@ function describeWrite (call: keyof UnaryCalls, request: object): string {
   if (call !== 'KV.Txn') return `${call} ${JSON.stringify(request)}`
   const { success = [], failure = [] } = request as ITxnRequest
   const puts = [...success, ...failure].flatMap(({ request_put: put }: Partial<IRequestOp>) => put ?? [])
-  return puts.map(({ key, value }) => `put ${String(key).slice(PREFIX.length)} ${String(value)}`).join('; ')
+  return puts.map(({ key, value }) => `put ${String(key).slice(KEY_PREFIX.length)} ${String(value)}`).join('; ')
 }
 
 interface Site {

@@ -1,10 +1,10 @@
 /** A Lockkeeper server: its own admission core and etcd clients, over simulated connections. */
-import { SILENT } from '../../src/admission/ports.ts'
-import type { Prober, World } from '../../src/admission/ports.ts'
+import { NOOP_LOGGER } from '../../src/admission/ports.ts'
+import type { Prober, AdmissionDeps } from '../../src/admission/ports.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { Member, MemberId, Probe } from '../../src/admission/rules/types.ts'
 import { startAdmission } from '../../src/admission/start.ts'
-import type { Admission } from '../../src/admission/start.ts'
+import type { AdmissionService } from '../../src/admission/start.ts'
 import { createClusterClient } from '../../src/etcd/client/cluster-client.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
 import { createMembership } from '../../src/etcd/client/membership.ts'
@@ -38,7 +38,7 @@ export class SimulatedServer {
   readonly options: ServerOptions
   process: SimulatedProcess
   /** Undefined until it has started. */
-  admission: Admission | undefined
+  admission: AdmissionService | undefined
   /** When it last looked at each member, whether that then had the cluster's data, and when it last had. */
   readonly looks = new Map<MemberId, { readonly atMs: number, readonly hasData: boolean, readonly hadAtMs: number }>()
   /** Called when it has looked at the member on this host, before it reads what it saw. */
@@ -57,7 +57,7 @@ export class SimulatedServer {
   }
 
   get name (): string { return this.options.name }
-  get isReady (): boolean { return this.process.isAlive && this.admission?.views.trouble() === undefined }
+  get isReady (): boolean { return this.process.isAlive && this.admission?.views.outage() === undefined }
 
   start (): void {
     const { simulation, random } = this.#environment
@@ -98,7 +98,7 @@ export class SimulatedServer {
     this.#environment.simulation.after(ms, () => { process.thaw() })
   }
 
-  #world (): World {
+  #world (): AdmissionDeps {
     const { clock } = this.process
     const { name, options } = this
     const caller: Caller = {
@@ -123,10 +123,10 @@ export class SimulatedServer {
     return {
       clock,
       store: createStore(client, clock),
-      membership: createMembership(client, { verified, keepOnly: () => undefined }, clock),
+      membership: createMembership(client, { verifiedEndpoint: verified, retainOnly: () => undefined }, clock),
       prober: this.#prober(caller),
-      addressesOf: async host => [host],
-      journal: { ...SILENT, warn: log, step: (step, about) => { log(about, step) } }
+      resolveHost: async host => [host],
+      logger: { ...NOOP_LOGGER, warn: log, step: (step, about) => { log(about, step) } }
     }
   }
 
@@ -152,10 +152,10 @@ export class SimulatedServer {
     const node = etcd.nodeAt(peerUrls[0])
     const isHeard = node !== undefined && network.isOpen(name, node.host) && network.isOpen(node.host, name)
     if (!isHeard || (mishapRate > 0 && canFail() && random.chance(mishapRate))) return undefined
-    if (!node.isUp) return { status: undefined, peer: 'silent' }
+    if (!node.isUp) return { status: undefined, peer: 'unreachable' }
     this.onLook.get(node.host)?.()
-    const { needsEveryVoter, loadingMs: [, longestMs] } = etcd.rules
-    const known = { version: needsEveryVoter ? '3.5.16' : '3.6.17', needsEveryVoter }
+    const { requiresAllVoters: needsEveryVoter, loadingMs: [, longestMs] } = etcd.rules
+    const known = { version: needsEveryVoter ? '3.5.16' : '3.6.17', requiresAllVoters: needsEveryVoter }
     const applied = BigInt(etcd.appliedBy(node))
     const isSeen = hasClientUrls && node.answersClients && node.id === id && clientUrls.length > 0
     const isApart = (other: Member): boolean => {
@@ -165,8 +165,8 @@ export class SimulatedServer {
     return {
       ...known,
       // Real ones notice it some seconds later.
-      unconnected: isSeen ? etcd.members.filter(isApart).map(other => other.id) : undefined,
-      peer: node.hasData ? 'member' : 'undecided',
+      disconnectedPeers: isSeen ? etcd.members.filter(isApart).map(other => other.id) : undefined,
+      peer: node.hasData ? 'member' : 'uninitialized',
       status: isSeen
         ? {
             // At the slowest rate that servers expect, in bytes a millisecond.
@@ -197,7 +197,7 @@ export class SimulatedServer {
     return {
       probe: async ({ members }, timeoutMs) => {
         const atMs = simulation.nowMs
-        const silent: Probe = { status: undefined, peer: 'silent' }
+        const silent: Probe = { status: undefined, peer: 'unreachable' }
         if (members.length === 0) return new Map()
         const probes = new Map<MemberId, Probe>()
         await ask(timeoutMs, () => {
@@ -211,18 +211,18 @@ export class SimulatedServer {
         }
         return probes
       },
-      knowsLease: async ({ id, peerUrls }, leaseId, timeoutMs) => ask(timeoutMs, () => {
+      hasLease: async ({ id, peerUrls }, leaseId, timeoutMs) => ask(timeoutMs, () => {
         const node = etcd.nodeAt(peerUrls[0])
         if (node?.isUp !== true || !isHeard(node)) return undefined
         const lease = etcd.store.leases.get(leaseId)
         return node.id === id && node.hasData && lease !== undefined && lease.index <= etcd.appliedBy(node)
       }, false),
-      isJoinerAt: async (peerUrl, challenge, timeoutMs) => ask(timeoutMs, () => {
+      verifyJoiner: async (peerUrl, challenge, timeoutMs) => ask(timeoutMs, () => {
         const node = etcd.nodeAt(peerUrl)
         if (node === undefined || !isHeard(node)) return undefined
         return this.options.challengeAt(peerUrl) === challenge
       }, false),
-      settings: async () => ({})
+      readSettings: async () => ({})
     }
   }
 }

@@ -10,38 +10,38 @@ import type { CaFiles } from '../../src/pki/ca-files.ts'
 import { createCa } from '../../src/pki/certificates.ts'
 import { createEtcdTokenStore } from '../../src/tokens/etcd-store.ts'
 import { encodeJoinToken } from '../../src/tokens/join-token.ts'
-import { retireSpentTokens } from '../../src/tokens/retire.ts'
-import type { NewToken, TokenStore } from '../../src/tokens/store.ts'
+import { retireExhaustedTokens } from '../../src/tokens/retire.ts'
+import type { TokenSpec, TokenStore } from '../../src/tokens/store.ts'
 import type { Teardown } from './etcd.ts'
-import { scriptedWorld } from './fake-cluster.ts'
-import type { ScriptedWorld } from './fake-cluster.ts'
+import { createFakeCluster } from './fake-cluster.ts'
+import type { FakeCluster } from './fake-cluster.ts'
 import { policy, voter } from './views.ts'
 
 export interface TestApp {
   readonly app: FastifyInstance
-  readonly world: ScriptedWorld
+  readonly deps: FakeCluster
   readonly tokens: TokenStore
   /** Creates a token, and returns the header that carries it. */
-  authorize: (token?: Partial<NewToken>) => Promise<{ authorization: string }>
+  authorize: (token?: Partial<TokenSpec>) => Promise<{ authorization: string }>
   /** The lines of the log. */
   readonly log: readonly string[]
 }
 
 const tls = await createCa('test')
 
-export async function testApp (
+export async function createTestApp (
   t: Teardown, caFiles: Partial<CaFiles> = {}, overrides: Partial<AppDeps> = {}
 ): Promise<TestApp> {
-  const world = scriptedWorld([voter('m1')])
+  const world = createFakeCluster([voter('m1')])
   const admission = await startAdmission(world, policy, { id: 'r1', address: '', version: '', caFingerprint: '' })
-  const tokens = createEtcdTokenStore(world.store, world.clock, world.journal, tls.key)
-  retireSpentTokens(admission.views, tokens)
+  const tokens = createEtcdTokenStore(world.store, world.clock, world.logger, tls.key)
+  retireExhaustedTokens(admission.views, tokens)
   const log: string[] = []
   const metrics = createMetrics()
   const app = await buildApp({
     ...admission,
     tokens,
-    joinToken: bearer => encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: tls.cert, bearer }),
+    toJoinToken: bearer => encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: tls.cert, bearer }),
     caFiles: { readEtcdCa: async () => tls, readClusterCa: async () => undefined, ...caFiles },
     checkIssuer: async () => undefined,
     policy,
@@ -65,11 +65,11 @@ export async function testApp (
   })
   return {
     app,
-    world,
+    deps: world,
     tokens,
     async authorize (token) {
       const made = await tokens.create({ role: 'controller', ttlMs: 3_600_000, ...token })
-      if (!made.ok) throw new Error(made.why)
+      if (!made.ok) throw new Error(made.message)
       return { authorization: `Bearer ${made.token}` }
     },
     log

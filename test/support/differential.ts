@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { fail, isOutcomeUnknown } from '../../src/admission/ports.ts'
-import type { Result } from '../../src/admission/ports.ts'
+import type { EtcdResult } from '../../src/admission/ports.ts'
 import { isStarted } from '../../src/admission/rules/types.ts'
 import type { Member } from '../../src/admission/rules/types.ts'
 import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
@@ -41,7 +41,7 @@ export interface Answers {
 
 export interface TwinsOptions {
   readonly binary: string
-  readonly needsEveryVoter: boolean
+  readonly requiresAllVoters: boolean
   readonly voters: number
   /** On loopback, and used by no other cluster: all ports of it are free. */
   readonly address: string
@@ -89,7 +89,7 @@ export class Twins {
     this.#options = options
     this.#directory = directory
     this.model = new EtcdCluster(this.#simulation, new Random(options.seed), new Network(this.#simulation), {
-      needsEveryVoter: options.needsEveryVoter,
+      requiresAllVoters: options.requiresAllVoters,
       maxLearners: 1,
       settlingMs: SETTLING_MS,
       loadingMs: [50, 300],
@@ -149,7 +149,7 @@ export class Twins {
   ): Promise<Answers> {
     await this.#untilNoDoubt()
     await this.#catchUp()
-    let simulated: Result<unknown> | undefined
+    let simulated: EtcdResult<unknown> | undefined
     const untilMs = this.#simulation.nowMs + limit.timeoutMs
     const request = requestFor(({ ids }) => ids.simulated)
     this.model.ask(via.node, call, request, untilMs, result => { simulated ??= result })
@@ -183,7 +183,7 @@ export class Twins {
     return answers
   }
 
-  #noteIds (simulated: Result<unknown>, real: Result<unknown>): void {
+  #noteIds (simulated: EtcdResult<unknown>, real: EtcdResult<unknown>): void {
     if (!simulated.ok || !real.ok) return
     const [ours, theirs] = [simulated, real].map(({ value }) => {
       return (value as { member: { ID: string, peerURLs: string[] } }).member
@@ -364,7 +364,7 @@ function describe (name: string, { leader, peers, members }: View): string {
 }
 
 /** Whether etcd's own time-out or the client's comes first is chance. */
-function kindOf (result: Result<unknown>): string {
+function kindOf (result: EtcdResult<unknown>): string {
   if (result.ok) return 'ok'
   return isOutcomeUnknown(result.failure) ? UNANSWERED : result.failure.kind
 }

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { EventEmitter, once } from 'node:events'
 import { etcdEnvironment } from '../../src/etcd/process/spawn.ts'
 
-export interface Exit {
+export interface ExitStatus {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
 }
@@ -12,20 +12,20 @@ export interface Exit {
 export interface EtcdProcess {
   readonly pid: number
   readonly running: boolean
-  readonly exited: Promise<Exit>
+  readonly exited: Promise<ExitStatus>
   ready: () => Promise<void>
   /** Ends the process, frozen or not, and waits until it has exited. Does nothing when it has exited already. */
-  end: (signal: 'SIGTERM' | 'SIGKILL') => Promise<Exit>
+  terminate: (signal: 'SIGTERM' | 'SIGKILL') => Promise<ExitStatus>
   signal: (signal: NodeJS.Signals) => void
   log: () => string
-  logged: (pattern: RegExp) => Promise<string>
+  waitForLog: (pattern: RegExp) => Promise<string>
 }
 
 /** etcd exited before it logged the awaited line. */
-export class EtcdExited extends Error {
+export class UnexpectedExitError extends Error {
   readonly log: string
 
-  constructor (exit: Exit, log: string) {
+  constructor (exit: ExitStatus, log: string) {
     const lastLines = log.split('\n').slice(-15).join('\n')
     super(`etcd ended (${exit.signal ?? `code ${exit.code ?? '?'}`}); its last words:\n${lastLines}`)
     this.name = 'EtcdExited'
@@ -40,13 +40,13 @@ const SERVES_CLIENTS = /ready to serve client requests/
  * The command that runs `file` so that the kernel kills it when this process dies. Needs setpriv; without it a crash
  * leaves the process behind. SIGKILL, because it ends a frozen process too.
  */
-export function killedWithParent (file: string, args: readonly string[]): [file: string, ...args: string[]] {
+export function withParentDeathSignal (file: string, args: readonly string[]): [file: string, ...args: string[]] {
   return SETPRIV === undefined ? [file, ...args] : [SETPRIV, '--pdeathsig', 'KILL', '--', file, ...args]
 }
 
 /** Starts etcd, which dies with this process. */
 export function spawnEtcd (binary: string, args: readonly string[]): EtcdProcess {
-  const [file, ...rest] = killedWithParent(binary, args)
+  const [file, ...rest] = withParentDeathSignal(binary, args)
   const child = spawn(file, rest, { env: etcdEnvironment(), stdio: ['ignore', 'pipe', 'pipe'] })
   const { pid } = child
   if (pid === undefined) throw new Error(`cannot start ${file}`)
@@ -66,10 +66,10 @@ export function spawnEtcd (binary: string, args: readonly string[]): EtcdProcess
 
   let running = true
   // 'close' and not 'exit': only then has all of its output been read.
-  const exited = once(child, 'close').then(([code, signal]): Exit => {
+  const exited = once(child, 'close').then(([code, signal]): ExitStatus => {
     running = false
     lines.emit('end')
-    return { code: code as Exit['code'], signal: signal as Exit['signal'] }
+    return { code: code as ExitStatus['code'], signal: signal as ExitStatus['signal'] }
   })
 
   const log = (): string => chunks.join('')
@@ -78,7 +78,7 @@ export function spawnEtcd (binary: string, args: readonly string[]): EtcdProcess
     if (written !== undefined) { resolve(written); return }
     const settle = (): void => { lines.off('line', look); lines.off('end', gone) }
     const look = (line: string): void => { if (pattern.test(line)) { settle(); resolve(line) } }
-    const gone = (): void => { settle(); void exited.then(exit => { reject(new EtcdExited(exit, log())) }) }
+    const gone = (): void => { settle(); void exited.then(exit => { reject(new UnexpectedExitError(exit, log())) }) }
     if (!running) { gone(); return }
     lines.on('line', look)
     lines.on('end', gone)
@@ -89,7 +89,7 @@ export function spawnEtcd (binary: string, args: readonly string[]): EtcdProcess
     get running () { return running },
     exited,
     ready: async () => { await logged(SERVES_CLIENTS) },
-    end: async signal => {
+    terminate: async signal => {
       if (running) {
         child.kill(signal)
         child.kill('SIGCONT') // A frozen process handles SIGTERM only once it continues.
@@ -98,7 +98,7 @@ export function spawnEtcd (binary: string, args: readonly string[]): EtcdProcess
     },
     signal: signal => { child.kill(signal) },
     log,
-    logged
+    waitForLog: logged
   }
 }
 

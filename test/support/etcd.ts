@@ -6,9 +6,9 @@ import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { findEtcd } from '../../src/etcd/process/binary.ts'
-import { EtcdExited, spawnEtcd } from './etcd-process.ts'
-import type { EtcdProcess, Exit } from './etcd-process.ts'
-import { freePort } from '../../src/lib/free-port.ts'
+import { UnexpectedExitError, spawnEtcd } from './etcd-process.ts'
+import type { EtcdProcess, ExitStatus } from './etcd-process.ts'
+import { findFreePort } from '../../src/lib/free-port.ts'
 import { freeUrl } from './free-url.ts'
 import { until } from './until.ts'
 
@@ -57,13 +57,13 @@ export interface TestMember {
   readonly pid: number
   readonly running: boolean
   /** Settles when the process that ran last is gone. */
-  readonly exited: Promise<Exit>
+  readonly exited: Promise<ExitStatus>
   /** Resolves once it has published its name and serves clients; rejects with its log when it exits before. */
   ready: () => Promise<void>
   /** Ends it by SIGTERM and waits until it is gone. */
-  stop: () => Promise<Exit>
+  stop: () => Promise<ExitStatus>
   /** Ends it by SIGKILL and waits until it is gone. */
-  kill9: () => Promise<Exit>
+  kill9: () => Promise<ExitStatus>
   /** Sends SIGSTOP and waits until it has stopped: it answers nothing any more, but its connections stay open. */
   freeze: () => Promise<void>
   thaw: () => void
@@ -74,7 +74,7 @@ export interface TestMember {
   /** Everything that it has written since the first start. */
   log: () => string
   /** Resolves with the line when a line that matches has been or is written. */
-  logged: (pattern: RegExp) => Promise<string>
+  waitForLog: (pattern: RegExp) => Promise<string>
 }
 
 export interface ClusterOptions {
@@ -104,9 +104,9 @@ const PEERS_TOO_SLOW =
   /cannot fetch cluster info from peer urls|could not retrieve cluster information from the given URLs/
 
 /** The etcd that the tests run: what `serve` would run. */
-export async function etcdForTests (): Promise<string> {
+export async function findTestEtcd (): Promise<string> {
   const found = await findEtcd()
-  if (!found.ok) throw new Error(found.why)
+  if (!found.ok) throw new Error(found.message)
   return found.etcd.path
 }
 
@@ -157,8 +157,8 @@ export async function startMember (t: Teardown, options: MemberOptions): Promise
   const { name } = options
   const scheme = options.tls === undefined ? 'http' : 'https'
   const peerUrl = options.peerUrl ?? await freeUrl(scheme)
-  const clientUrl = options.clientUrl ?? `${scheme}://127.0.0.1:${await freePort()}`
-  const binary = options.binary ?? await etcdForTests()
+  const clientUrl = options.clientUrl ?? `${scheme}://127.0.0.1:${await findFreePort()}`
+  const binary = options.binary ?? await findTestEtcd()
   const dataDir = options.dataDir ?? await mkdtemp(join(tmpdir(), 'lockkeeper-etcd-'))
   const entry = `${name}=${peerUrl}`
   const args = [
@@ -188,9 +188,9 @@ export async function startMember (t: Teardown, options: MemberOptions): Promise
     earlier.push(current)
     current = launch()
   }
-  async function end (signal: 'SIGTERM' | 'SIGKILL'): Promise<Exit> {
+  async function end (signal: 'SIGTERM' | 'SIGKILL'): Promise<ExitStatus> {
     ended = true
-    return await current.end(signal)
+    return await current.terminate(signal)
   }
   async function ready (): Promise<void> {
     const process = current
@@ -233,7 +233,7 @@ export async function startMember (t: Teardown, options: MemberOptions): Promise
       await rm(dataDir, { recursive: true, force: true })
     },
     log: () => [...earlier, current].map(process => process.log()).join(''),
-    logged: pattern => current.logged(pattern)
+    waitForLog: pattern => current.waitForLog(pattern)
   }
 }
 
@@ -258,5 +258,5 @@ function tlsFlags (tls: EtcdTls): string[] {
 }
 
 function portWasTaken (reason: unknown): boolean {
-  return reason instanceof EtcdExited && reason.log.includes('address already in use')
+  return reason instanceof UnexpectedExitError && reason.log.includes('address already in use')
 }

@@ -6,7 +6,7 @@ import { execFile } from 'node:child_process'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { etcdForTests } from './etcd.ts'
+import { findTestEtcd } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
 import { startCommand, temporaryDirectory } from './server.ts'
 import type { Command } from './server.ts'
@@ -16,23 +16,23 @@ export interface Host {
   /** Its first one. */
   readonly address: string
   /** What it has as /var/lib. */
-  readonly home: string
+  readonly varLibDir: string
   /** The name of its network namespace. */
-  readonly space: string
+  readonly namespace: string
   /** Starts a command of `lockkeeper` there. */
   start: (args: readonly string[], env?: NodeJS.ProcessEnv) => Command
   /** Runs one to its end. */
   run: (...args: readonly string[]) => Promise<{ readonly code: number | string, readonly output: string }>
   /** From now on, neither host reaches that TCP port of the other one. */
-  cut: (other: Pick<Host, 'address'>, port: number) => Promise<void>
+  blockPort: (other: Pick<Host, 'address'>, port: number) => Promise<void>
   /** All ways are open again. */
-  mend: () => Promise<void>
+  unblockAll: () => Promise<void>
   /** Gives it another address, such as `10.98.0.100/32`, which another host may have too. */
   addAddress: (address: string) => Promise<void>
   /** As when DHCP gives it another one. */
   changeAddress: (to: string) => Promise<void>
   /** What it knows beside its own name. */
-  know: (names: Readonly<Record<string, string>>) => Promise<void>
+  setHostsEntries: (names: Readonly<Record<string, string>>) => Promise<void>
 }
 
 async function ip (...args: readonly string[]): Promise<void> {
@@ -40,7 +40,7 @@ async function ip (...args: readonly string[]): Promise<void> {
 }
 
 /** @returns `host-1`, `host-2` and so on, at 10.98.0.11, 10.98.0.12 and so on */
-export async function bootHosts (t: Teardown, count: number): Promise<Host[]> {
+export async function createHosts (t: Teardown, count: number): Promise<Host[]> {
   const bridge = `lk-${process.pid}`
   await ip('netns', 'add', bridge)
   t.teardown(() => ip('netns', 'delete', bridge))
@@ -66,7 +66,7 @@ async function boot (t: Teardown, bridge: string, number: number): Promise<Host>
   const directory = join('/etc/netns', space)
   await mkdir(directory, { recursive: true })
   t.teardown(() => rm(directory, { recursive: true }))
-  const know: Host['know'] = async names => {
+  const know: Host['setHostsEntries'] = async names => {
     const lines = Object.entries({ localhost: '127.0.0.1', [name]: address, ...names })
     await writeFile(join(directory, 'hosts'), lines.map(([host, at]) => `${at} ${host}\n`).join(''))
   }
@@ -75,26 +75,26 @@ async function boot (t: Teardown, bridge: string, number: number): Promise<Host>
   // `ip netns exec` has a mount namespace of its own, so nobody else sees this /var/lib.
   const enter = `mount --bind ${home} /var/lib && hostname ${name} && exec "$0" "$@"`
   const via = ['ip', 'netns', 'exec', space, 'unshare', '--uts', 'sh', '-c', enter]
-  const etcd = await etcdForTests()
+  const etcd = await findTestEtcd()
   const start: Host['start'] = (args, env) =>
     startCommand(t, args, { LOCKKEEPER_ETCD_BINARY: etcd, ...env }, via)
   return {
     name,
     address,
-    home,
-    space,
+    varLibDir: home,
+    namespace: space,
     start,
     async run (...args) {
       const command = start(args)
       return { code: await command.exited, output: command.output().trim() }
     },
-    async cut (other, port) {
+    async blockPort (other, port) {
       for (const end of ['sport', 'dport']) {
         const packets = ['to', other.address, 'ipproto', 'tcp', end, String(port)]
         await ip('-n', space, 'rule', 'add', ...packets, 'pref', '10', 'prohibit')
       }
     },
-    async mend () {
+    async unblockAll () {
       while (await ip('-n', space, 'rule', 'delete', 'pref', '10').then(() => true, () => false));
     },
     // Without a look for duplicates, which an IPv6 address would wait for.
@@ -104,6 +104,6 @@ async function boot (t: Teardown, bridge: string, number: number): Promise<Host>
       await ip('-n', space, 'address', 'add', `${to}/24`, 'dev', 'eth0')
       await know({ [name]: to })
     },
-    know
+    setHostsEntries: know
   }
 }

@@ -6,7 +6,7 @@ import https from 'node:https'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { hostAddresses } from '../../src/lib/net.ts'
-import { issue } from '../../src/pki/certificates.ts'
+import { issueCertificate } from '../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../src/pki/certificates.ts'
 import { writePair } from '../../src/pki/files.ts'
 import { ensurePki } from '../../src/pki/layout.ts'
@@ -42,7 +42,7 @@ export async function startK0s (
   async function renewCertificates (now?: Date): Promise<void> {
     const write = async (name: string, ca: CertifiedKey, usages: Array<'server' | 'client'>): Promise<void> => {
       const names = [...LOCAL, ...hostAddresses()]
-      const pair = await issue(ca, { commonName: name.replace('/', '-'), names, usages }, now)
+      const pair = await issueCertificate(ca, { commonName: name.replace('/', '-'), names, usages }, now)
       await writePair({ cert: join(pkiDir, `${name}.crt`), key: join(pkiDir, `${name}.key`) }, pair)
     }
     await write('k0s-api', clusterCa, ['server'])
@@ -101,7 +101,7 @@ export async function joinAsK0s (
   node: string
 ): Promise<K0sJoiner> {
   const decoded = decodeJoinToken(joinToken)
-  if (!decoded.ok) throw new Error(decoded.why)
+  if (!decoded.ok) throw new Error(decoded.message)
   const { server, ca, bearer } = decoded.token
   const ask = async (method: string, path: string, body?: object): Promise<string> => new Promise((resolve, reject) => {
     // k0s sends no Content-Type, and ignores Retry-After.
@@ -129,7 +129,7 @@ export async function joinAsK0s (
   const files = { cert: join(dir, 'server.crt'), key: join(dir, 'server.key') }
   const etcdCa: CertifiedKey = { cert: pem(answer.ca.cert), key: pem(answer.ca.key) }
   await writePair({ cert: join(dir, 'ca.crt'), key: join(dir, 'ca.key') }, etcdCa)
-  await writePair(files, await issue(etcdCa, { commonName: 'etcd-server', names: LOCAL, usages: ['server', 'client'] }))
+  await writePair(files, await issueCertificate(etcdCa, { commonName: 'etcd-server', names: LOCAL, usages: ['server', 'client'] }))
   const member = await startMember(t, {
     name: node,
     peerUrl,

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
 import https from 'node:https'
 import type { AddressInfo } from 'node:net'
-import { issue } from '../../src/pki/certificates.ts'
+import { issueCertificate } from '../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../src/pki/certificates.ts'
 import type { Teardown } from './etcd.ts'
 
@@ -15,7 +15,7 @@ export interface TestKubernetes {
   /** One `GET /api/…` for each call. */
   readonly calls: readonly string[]
   /** The HTTP status of its answers: any other than 200 refuses the call, and 0 leaves it unanswered. */
-  answer: number
+  responseStatus: number
 }
 
 const SECRETS = '/api/v1/namespaces/kube-system/secrets'
@@ -26,9 +26,9 @@ export async function startKubernetes (t: Teardown, ca: CertifiedKey): Promise<T
   const kubernetes: TestKubernetes = {
     secrets: new Map(),
     calls,
-    answer: 200,
+    responseStatus: 200,
     async writeKubeconfig (file) {
-      const { cert, key } = await issue(ca, { commonName: 'kubernetes-admin', names: [], usages: ['client'] })
+      const { cert, key } = await issueCertificate(ca, { commonName: 'kubernetes-admin', names: [], usages: ['client'] })
       const data = (pem: string): string => Buffer.from(pem).toString('base64')
       await writeFile(file, `apiVersion: v1
 clusters:
@@ -50,17 +50,17 @@ users:
 `, { mode: 0o600 })
     }
   }
-  const certificate = await issue(ca, { commonName: 'kubernetes', names: ['localhost'], usages: ['server'] })
+  const certificate = await issueCertificate(ca, { commonName: 'kubernetes', names: ['localhost'], usages: ['server'] })
   const tls = { ...certificate, ca: ca.cert, requestCert: true, rejectUnauthorized: true }
   const server = https.createServer(tls, (request, response) => {
     calls.push(`${request.method} ${request.url}`)
     let body = ''
     request.setEncoding('utf8').on('data', (chunk: string) => { body += chunk }).on('end', () => {
-      if (kubernetes.answer === 0) return
+      if (kubernetes.responseStatus === 0) return
       const url = new URL(request.url ?? '', 'https://localhost')
-      const { status, content } = kubernetes.answer === 200
+      const { status, content } = kubernetes.responseStatus === 200
         ? serve(kubernetes.secrets, request.method ?? '', url, body)
-        : refusal(kubernetes.answer)
+        : refusal(kubernetes.responseStatus)
       response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(content))
     })
   })

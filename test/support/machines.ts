@@ -5,9 +5,9 @@ import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { etcdForTests } from './etcd.ts'
+import { findTestEtcd } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
-import { bootHosts } from './hosts.ts'
+import { createHosts } from './hosts.ts'
 import type { Host } from './hosts.ts'
 import { until } from './until.ts'
 
@@ -15,7 +15,7 @@ export interface Machine extends Pick<Host, 'name' | 'address'> {
   /** Runs a shell command there as root. Its output has stderr too. */
   run: (command: string) => Promise<{ readonly code: number, readonly output: string }>
   /** As {@link run}, for a command that must succeed. */
-  do: (command: string) => Promise<string>
+  mustRun: (command: string) => Promise<string>
   /** Puts a program there. */
   copy: (file: string, to: string) => Promise<void>
   /** Cuts the power, and boots it again. */
@@ -25,9 +25,9 @@ export interface Machine extends Pick<Host, 'name' | 'address'> {
   /** Resolves when systemd runs. Its services may still be starting. */
   boot: () => Promise<void>
   /** The name of its network namespace. */
-  readonly space: string
+  readonly namespace: string
   /** What it has written, as a folder here. It can be read without power too. */
-  readonly disk: string
+  readonly diskDir: string
 }
 
 const BOOT = join(import.meta.dirname, 'boot.sh')
@@ -35,17 +35,17 @@ const IN_ALL = ['--mount', '--uts', '--ipc', '--pid', '--cgroup', '--root', '--w
 
 /** @param diskSize such as `1G`; without it, a disk is as large as this machine's */
 export async function bootMachines (t: Teardown, count: number, diskSize?: string): Promise<Machine[]> {
-  const hosts = await bootHosts(t, count)
+  const hosts = await createHosts(t, count)
   return await Promise.all(hosts.map(async host => {
     if (diskSize !== undefined) {
-      await promisify(execFile)('mount', ['-t', 'tmpfs', '-o', `size=${diskSize}`, 'tmpfs', host.home])
-      t.teardown(async () => promisify(execFile)('umount', ['--lazy', host.home]))
+      await promisify(execFile)('mount', ['-t', 'tmpfs', '-o', `size=${diskSize}`, 'tmpfs', host.varLibDir])
+      t.teardown(async () => promisify(execFile)('umount', ['--lazy', host.varLibDir]))
     }
     return await bootMachine(t, host)
   }))
 }
 
-async function bootMachine (t: Teardown, { name, address, home, space }: Host): Promise<Machine> {
+async function bootMachine (t: Teardown, { name, address, varLibDir: home, namespace: space }: Host): Promise<Machine> {
   const inNetwork = `--net=/run/netns/${space}`
   let power: ChildProcess
   let pid = ''
@@ -88,7 +88,7 @@ async function bootMachine (t: Teardown, { name, address, home, space }: Host): 
     name,
     address,
     run,
-    async do (command) {
+    async mustRun (command) {
       const { code, output } = await run(command)
       if (code !== 0) throw new Error(`${name}: ${command}: ${code}: ${output}`)
       return output
@@ -102,17 +102,17 @@ async function bootMachine (t: Teardown, { name, address, home, space }: Host): 
     },
     cutPower,
     boot: async () => boot(),
-    space,
-    disk: join(home, 'changes')
+    namespace: space,
+    diskDir: join(home, 'changes')
   }
 }
 
 /** Puts {@link file://./fake-k0s.ts} there as `k0s`, with an etcd and a Node of its own. */
-export async function addK0s (machine: Machine): Promise<void> {
-  await machine.do('mkdir /opt/k0s')
-  await machine.copy(await etcdForTests(), '/opt/k0s/etcd')
+export async function installFakeK0s (machine: Machine): Promise<void> {
+  await machine.mustRun('mkdir /opt/k0s')
+  await machine.copy(await findTestEtcd(), '/opt/k0s/etcd')
   await machine.copy(process.execPath, '/opt/k0s/node')
-  await machine.do(`cat > /usr/local/bin/k0s << 'END'
+  await machine.mustRun(`cat > /usr/local/bin/k0s << 'END'
 #!/bin/sh
 cd ${join(import.meta.dirname, '..', '..')}
 LOCKKEEPER_ETCD_BINARY=/opt/k0s/etcd exec /opt/k0s/node --import=tsx test/support/fake-k0s.ts "$@"

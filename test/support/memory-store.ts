@@ -3,7 +3,7 @@
  * etcd's. Leases expire only when the test says so.
  */
 import { fail, ok } from '../../src/admission/ports.ts'
-import type { Change, Compare, Failure, KeyValue, Op, Result, Store, Txn, TxnReply } from '../../src/admission/ports.ts'
+import type { WatchEvent, Compare, EtcdFailure, KeyValue, Op, EtcdResult, Store, Txn, TxnReply } from '../../src/admission/ports.ts'
 
 export interface MemoryStore extends Store {
   /** Ends a lease as etcd does when it expires: its keys are deleted. */
@@ -12,34 +12,34 @@ export interface MemoryStore extends Store {
    * Called before each call: a failure it returns is the answer. With `done` the call has its effect all the same,
    * as when only the reply was lost.
    */
-  disturb: (hook: Disturb | undefined) => void
+  injectFaults: (hook: Disturb | undefined) => void
   /** The names of all calls so far. */
   readonly calls: readonly Call[]
   readonly keys: () => readonly KeyValue[]
   /** Tells the listeners, as the watch does. */
-  tell: (change: Change) => void
+  emit: (change: WatchEvent) => void
 }
 
 export type Call = 'txn' | 'leaseGrant' | 'leaseKeepAlive' | 'leaseRevoke' | 'readLocal'
 
-type Disturb = (call: Call, txn?: Txn) => { readonly failure: Failure, readonly done?: boolean } | undefined
+type Disturb = (call: Call, txn?: Txn) => { readonly failure: EtcdFailure, readonly applied?: boolean } | undefined
 
-export function memoryStore (): MemoryStore {
+export function createMemoryStore (): MemoryStore {
   const pairs = new Map<string, KeyValue>()
   const leases = new Set<string>()
-  const listeners = new Set<(change: Change) => void>()
+  const listeners = new Set<(change: WatchEvent) => void>()
   const calls: Call[] = []
   let revision = 1n
   let nextLease = 100n
   let hook: Disturb | undefined
 
-  const tell = (change: Change): void => { for (const listener of [...listeners]) listener(change) }
+  const tell = (change: WatchEvent): void => { for (const listener of [...listeners]) listener(change) }
 
-  async function run <T> (call: Call, work: () => Result<T>, txn?: Txn): Promise<Result<T>> {
+  async function run <T> (call: Call, work: () => EtcdResult<T>, txn?: Txn): Promise<EtcdResult<T>> {
     calls.push(call)
     const disturbance = hook?.(call, txn)
     await Promise.resolve()
-    if (disturbance !== undefined && disturbance.done !== true) return { ok: false, failure: disturbance.failure }
+    if (disturbance !== undefined && disturbance.applied !== true) return { ok: false, failure: disturbance.failure }
     const result = work()
     return disturbance === undefined ? result : { ok: false, failure: disturbance.failure }
   }
@@ -59,7 +59,7 @@ export function memoryStore (): MemoryStore {
       .sort((a, b) => a.key < b.key ? -1 : 1)
   }
 
-  function apply (txn: Txn): Result<TxnReply> {
+  function apply (txn: Txn): EtcdResult<TxnReply> {
     const succeeded = txn.compare.every(holds)
     const ops = succeeded ? txn.success : txn.failure ?? []
     if (ops.some(op => op.op === 'put' && op.leaseId !== undefined && op.leaseId !== '0' && !leases.has(op.leaseId))) {
@@ -110,9 +110,9 @@ export function memoryStore (): MemoryStore {
       return () => { listeners.delete(listener) }
     },
     expire: end,
-    disturb (next) { hook = next },
+    injectFaults (next) { hook = next },
     calls,
     keys: () => [...pairs.values()],
-    tell
+    emit: tell
   }
 }

@@ -32,7 +32,7 @@ export interface Proxy {
   /** Requests reach the target and are carried out; no answer comes back. */
   dropReplies: () => void
   /** Open connections are reset. */
-  cut: () => void
+  resetConnections: () => void
   /** New connections are refused until `accept`. Open ones are left alone: see `cut`. */
   refuse: () => Promise<void>
   accept: () => Promise<void>
@@ -125,7 +125,7 @@ export async function startProxy (t: Teardown, ...targets: readonly [string, ...
     pass: () => { set('toTarget', 'pass'); set('toClient', 'pass') },
     freeze: () => { set('toTarget', 'freeze'); set('toClient', 'freeze') },
     dropReplies: () => { set('toClient', 'drop') },
-    cut,
+    resetConnections: cut,
     refuse,
     accept: () => accept(port),
     nextBytes: async direction => { await once(seen, direction) }

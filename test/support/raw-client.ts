@@ -7,7 +7,7 @@ import { Etcd3 } from 'etcd3'
 import type { IMember, IOptions } from 'etcd3'
 import type { EtcdTls, Teardown } from './etcd.ts'
 
-export interface BareMember {
+export interface RawMember {
   /** Decimal. */
   readonly id: string
   readonly name: string
@@ -16,12 +16,12 @@ export interface BareMember {
   readonly isLearner: boolean
 }
 
-export interface BareEtcd {
+export interface RawClient {
   readonly client: Etcd3
   /** What the endpoint believes; on 3.5 and newer `linearizable` asks the quorum. */
-  list: (linearizable?: boolean) => Promise<BareMember[]>
-  addLearner: (peerUrl: string) => Promise<BareMember>
-  addVoter: (peerUrl: string) => Promise<BareMember>
+  list: (linearizable?: boolean) => Promise<RawMember[]>
+  addLearner: (peerUrl: string) => Promise<RawMember>
+  addVoter: (peerUrl: string) => Promise<RawMember>
   /** By decimal ID. */
   promote: (id: string) => Promise<void>
   remove: (id: string) => Promise<void>
@@ -37,7 +37,7 @@ const RECONNECT_MAX_MS = 1_000
  * @param endpoint - a client URL
  * @param timeoutMs - of each call
  */
-export function bareEtcd (t: Teardown, endpoint: string, tls?: EtcdTls, timeoutMs: number = CALL_TIMEOUT_MS): BareEtcd {
+export function createRawClient (t: Teardown, endpoint: string, tls?: EtcdTls, timeoutMs: number = CALL_TIMEOUT_MS): RawClient {
   const once = { execute: <T> (work: (context: never) => T): T => work(undefined as never) }
   const credentials = tls && {
     rootCertificate: readFileSync(tls.ca),
@@ -59,7 +59,7 @@ export function bareEtcd (t: Teardown, endpoint: string, tls?: EtcdTls, timeoutM
   const client = new Etcd3(options)
   t.teardown(() => { client.close() })
 
-  const add = async (peerUrl: string, isLearner: boolean): Promise<BareMember> => {
+  const add = async (peerUrl: string, isLearner: boolean): Promise<RawMember> => {
     const { member } = await client.cluster.memberAdd({ peerURLs: [peerUrl], isLearner })
     return bareMember(member)
   }
@@ -76,6 +76,6 @@ export function bareEtcd (t: Teardown, endpoint: string, tls?: EtcdTls, timeoutM
   }
 }
 
-function bareMember ({ ID: id, name, peerURLs: peerUrls, clientURLs: clientUrls, isLearner }: IMember): BareMember {
+function bareMember ({ ID: id, name, peerURLs: peerUrls, clientURLs: clientUrls, isLearner }: IMember): RawMember {
   return { id, name, peerUrls, clientUrls, isLearner }
 }

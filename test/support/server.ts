@@ -7,9 +7,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import { freePort } from '../../src/lib/free-port.ts'
+import { findFreePort } from '../../src/lib/free-port.ts'
 import { freeUrl } from './free-url.ts'
-import { etcdForTests, startMember } from './etcd.ts'
+import { findTestEtcd, startMember } from './etcd.ts'
 import type { MemberOptions, Teardown, TestMember } from './etcd.ts'
 import { until } from './until.ts'
 
@@ -18,7 +18,7 @@ const PROGRAM = process.env['TEST_EXECUTABLE'] === undefined
   ? [process.execPath, join(import.meta.dirname, '..', '..', 'dist', 'lockkeeper.js')]
   : [process.env['TEST_EXECUTABLE']]
 
-export interface Answer {
+export interface HttpResponse {
   readonly status: number
   readonly headers: Readonly<Record<string, string | string[] | undefined>>
   readonly text: string
@@ -28,7 +28,7 @@ export interface TestServer extends Command {
   readonly port: number
   readonly dataDir: string
   /** One request, as a k0s client sends it. */
-  ask: (method: string, path: string, token?: string, body?: object) => Promise<Answer>
+  request: (method: string, path: string, token?: string, body?: object) => Promise<HttpResponse>
 }
 
 export async function temporaryDirectory (t: Teardown): Promise<string> {
@@ -61,7 +61,7 @@ export interface Command {
   readonly exited: Promise<number | string>
   output: () => string
   /** Resolves once its output matches; rejects when it ends without. */
-  said: (pattern: RegExp) => Promise<void>
+  waitForOutput: (pattern: RegExp) => Promise<void>
   signal: (signal: NodeJS.Signals) => void
 }
 
@@ -94,7 +94,7 @@ export function startCommand (
     pid: child.pid ?? 0,
     exited,
     output: () => output,
-    said: async pattern => {
+    waitForOutput: async pattern => {
       await until(`it says ${String(pattern)}`, () => pattern.test(output) || isGone)
       if (!pattern.test(output)) throw new Error(`it has ended: ${output}`)
     },
@@ -106,9 +106,9 @@ export function startCommand (
  * Starts a command on existing data, on a host whose only etcd has another minor version (the same etcd, reporting a
  * false version). The command has to refuse it, to accept it once the user names it, and to keep to it from then on.
  */
-export async function upgradesOnlyWhenTold (t: Teardown, args: readonly string[], running: RegExp): Promise<void> {
+export async function assertUpgradeRequiresOptIn (t: Teardown, args: readonly string[], running: RegExp): Promise<void> {
   const directory = await temporaryDirectory(t)
-  const etcd = await etcdForTests()
+  const etcd = await findTestEtcd()
   const script = `#!/bin/sh\ncase "$*" in *--version*) echo "etcd Version: 3.99.0" ;; *) exec ${etcd} "$@" ;; esac\n`
   await writeFile(join(directory, 'etcd'), script, { mode: 0o755 })
   const start = (named: string): Command =>
@@ -119,10 +119,10 @@ export async function upgradesOnlyWhenTold (t: Teardown, args: readonly string[]
   const [, named = ''] = advice.exec(refused.output()) ?? []
   if (named === '') throw new Error(`it does not say how to upgrade: ${refused.output()}`)
   const upgraded = start(named)
-  await upgraded.said(running)
+  await upgraded.waitForOutput(running)
   upgraded.signal('SIGTERM')
   await upgraded.exited
-  await start('').said(running)
+  await start('').waitForOutput(running)
 }
 
 /** Starts `lockkeeper join`. */
@@ -141,14 +141,14 @@ export interface ServerOptions {
 /** Starts `lockkeeper serve`, and waits until it is ready. */
 export async function startServer (t: Teardown, options: ServerOptions = {}): Promise<TestServer> {
   const { dataDir, port, flags = [] } = options
-  const place = { dataDir: dataDir ?? await temporaryDirectory(t), port: port ?? await freePort() }
+  const place = { dataDir: dataDir ?? await temporaryDirectory(t), port: port ?? await findFreePort() }
   if (dataDir === undefined) await avoidKnownPorts(place.dataDir)
   const args = ['serve', `--listen=127.0.0.1:${place.port}`, `--data-dir=${place.dataDir}`, ...flags]
   const command = startCommand(t, args)
   const server: TestServer = {
     ...place,
     ...command,
-    ask: (method, path, token, body) => new Promise((resolve, reject) => {
+    request: (method, path, token, body) => new Promise((resolve, reject) => {
       const request = https.request({
         host: '127.0.0.1',
         port: place.port,
@@ -167,8 +167,8 @@ export async function startServer (t: Teardown, options: ServerOptions = {}): Pr
       request.end(body === undefined ? undefined : `${JSON.stringify(body)}\n`)
     })
   }
-  await command.said(/Ctrl-C stops/)
-  await until('the server is ready', async () => (await server.ask('GET', '/readyz')).status === 200)
+  await command.waitForOutput(/Ctrl-C stops/)
+  await until('the server is ready', async () => (await server.request('GET', '/readyz')).status === 200)
   return server
 }
 
@@ -177,11 +177,11 @@ export async function startServer (t: Teardown, options: ServerOptions = {}): Pr
  * take them, and this server could not start again.
  */
 async function avoidKnownPorts (dataDir: string): Promise<void> {
-  const settings = { peerUrl: await freeUrl('https'), clientPort: await freePort(), formed: false }
+  const settings = { peerUrl: await freeUrl('https'), clientPort: await findFreePort(), formed: false }
   await writeFile(join(dataDir, 'etcd.json'), JSON.stringify(settings))
 }
 
-export async function bearerToken (server: Pick<TestServer, 'dataDir'>, ...flags: readonly string[]): Promise<string> {
+export async function createBearerToken (server: Pick<TestServer, 'dataDir'>, ...flags: readonly string[]): Promise<string> {
   const args = ['--format=bearer', `--data-dir=${server.dataDir}`, ...flags]
   const { code, stdout, stderr } = await lockkeeper('token', 'create', ...args)
   if (code !== 0) throw new Error(stderr)
@@ -189,7 +189,7 @@ export async function bearerToken (server: Pick<TestServer, 'dataDir'>, ...flags
 }
 
 /** Asks every second, as a k0s controller does, until it is let in, and then starts etcd as the answer says. */
-export async function joinLikeK0s (
+export async function joinByPolling (
   t: Teardown,
   server: TestServer,
   token: string,
@@ -198,7 +198,7 @@ export async function joinLikeK0s (
 ): Promise<TestMember> {
   const peerUrl = await freeUrl(options.tls === undefined ? 'http' : 'https')
   for (;;) {
-    const answer = await server.ask('POST', '/v1beta1/etcd/members', token, { node, peerAddress: peerUrl })
+    const answer = await server.request('POST', '/v1beta1/etcd/members', token, { node, peerAddress: peerUrl })
       .catch((error: unknown) => ({ status: 0, text: String(error) }))
     if (answer.status !== 200) {
       if (answer.status >= 400 && answer.status < 500) throw new Error(answer.text)

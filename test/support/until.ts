@@ -25,7 +25,7 @@ export async function until <T> (
 }
 
 /** Repeats `work` every 50 ms until stopped; `stop` resolves when the last round is over. */
-export function meanwhile (work: () => Promise<void>): { stop: () => Promise<void> } {
+export function repeatInBackground (work: () => Promise<void>): { stop: () => Promise<void> } {
   const stopped = new AbortController()
   const running = (async () => {
     while (!stopped.signal.aborted) {

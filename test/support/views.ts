@@ -1,6 +1,6 @@
 /** Hand-made views for tests of the pure decisions: everything is healthy unless a test says otherwise. */
 import { createHash } from 'node:crypto'
-import { comparablePeerUrl } from '../../src/admission/rules/peer-url.ts'
+import { normalizePeerUrl } from '../../src/admission/rules/peer-url.ts'
 import { memberId } from '../../src/admission/rules/types.ts'
 import type { ClusterView, JoinRecord, JoinRequest, MemberId, ObservedMember } from '../../src/admission/rules/types.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
@@ -8,32 +8,32 @@ import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
 
 export const policy: Policy = DEFAULT_POLICY
 
-export function peerUrlOf (node: string): string {
+export function fakePeerUrl (node: string): string {
   return `https://${node}.example:2380`
 }
 
 /** A stable member ID for a name. */
-export function idOf (node: string): MemberId {
+export function fakeMemberId (node: string): MemberId {
   return memberId(BigInt(`0x${createHash('sha256').update(node).digest('hex').slice(0, 16)}`).toString())
 }
 
 /** A living voter, healthy for a minute. */
 export function voter (name: string, change: Partial<ObservedMember> = {}): ObservedMember {
-  const peerUrls = change.peerUrls ?? [peerUrlOf(name)]
+  const peerUrls = change.peerUrls ?? [fakePeerUrl(name)]
   return {
-    id: idOf(name),
+    id: fakeMemberId(name),
     name,
     peerUrls,
-    comparableUrls: peerUrls.map(comparablePeerUrl),
+    normalizedPeerUrls: peerUrls.map(normalizePeerUrl),
     clientUrls: [`https://${name}.example:2379`],
     isLearner: false,
     health: 'healthy',
-    there: true,
-    fit: true,
-    fitForMs: 60_000,
-    silentForMs: 0,
-    cutOffForMs: 0,
-    seenForMs: 60_000,
+    alive: true,
+    ready: true,
+    readyForMs: 60_000,
+    unreachableForMs: 0,
+    peerUnreachableForMs: 0,
+    observedForMs: 60_000,
     stalledForMs: 0,
     status: undefined,
     peer: 'member',
@@ -52,33 +52,33 @@ export function unstarted (node: string, change: Partial<ObservedMember> = {}): 
     clientUrls: [],
     isLearner: true,
     health: 'unstarted',
-    there: false,
-    fit: false,
-    fitForMs: 0,
-    silentForMs: 1_000,
-    seenForMs: 1_000,
-    peer: 'silent',
+    alive: false,
+    ready: false,
+    readyForMs: 0,
+    unreachableForMs: 1_000,
+    observedForMs: 1_000,
+    peer: 'unreachable',
     ...change
   })
 }
 
 /** The same member, when it has not answered for this long. */
 export function dead (member: ObservedMember, silentForMs = 60_000): ObservedMember {
-  return { ...member, health: 'unreachable', there: false, fit: false, fitForMs: 0, silentForMs, peer: 'silent' }
+  return { ...member, health: 'unreachable', alive: false, ready: false, readyForMs: 0, unreachableForMs: silentForMs, peer: 'unreachable' }
 }
 
 export function view (members: readonly ObservedMember[], change: Partial<ClusterView> = {}): ClusterView {
   return {
-    takenAtMs: 0,
+    readAtMs: 0,
     stale: false,
     clusterId: '1',
     members,
     leader: members.find(member => !member.isLearner)?.id,
     alarms: [],
-    slot: undefined,
-    newcomer: undefined,
+    lock: undefined,
+    pendingOwner: undefined,
     unreachable: [],
-    line: [],
+    queue: [],
     pause: undefined,
     records: new Map(),
     replicas: [],
@@ -86,18 +86,18 @@ export function view (members: readonly ObservedMember[], change: Partial<Cluste
   }
 }
 
-export function slotOf (node: string, createRevision = 5n): NonNullable<ClusterView['slot']> {
-  return { value: { node, peerAddress: peerUrlOf(node), replica: 'r1', since: '' }, createRevision }
+export function lockHeldFor (node: string, createRevision = 5n): NonNullable<ClusterView['lock']> {
+  return { value: { node, peerAddress: fakePeerUrl(node), replica: 'r1', since: '' }, createRevision }
 }
 
 export function request (node: string, change: Partial<JoinRequest> = {}): JoinRequest {
-  return { node, peerUrl: peerUrlOf(node), peerAddress: peerUrlOf(node), ...change }
+  return { node, peerUrl: fakePeerUrl(node), peerAddress: fakePeerUrl(node), ...change }
 }
 
 /** Records by the name of their member. */
 export function records (byName: Readonly<Record<string, Partial<JoinRecord>>>): ClusterView['records'] {
   return new Map(Object.entries(byName).map(([node, change]) => {
-    const id = idOf(node)
-    return [id, { memberId: id, node, peerAddress: peerUrlOf(node), origin: 'request', addedAt: '', ...change }]
+    const id = fakeMemberId(node)
+    return [id, { memberId: id, node, peerAddress: fakePeerUrl(node), origin: 'request', addedAt: '', ...change }]
   }))
 }

@@ -1,6 +1,6 @@
 /** A clock that stands still until the test moves it. */
 import type { Clock } from '../../src/lib/clock.ts'
-import { sleepBy } from '../../src/lib/clock.ts'
+import { createSleep } from '../../src/lib/clock.ts'
 
 export interface VirtualClock extends Clock {
   /** Moves time on, waking sleepers in order; whatever they set off runs before the next one wakes. Milliseconds. */
@@ -15,11 +15,11 @@ interface Timer {
 }
 
 /** Lets everything run that only waits for other promises. */
-export async function settle (): Promise<void> {
+export async function flushPromises (): Promise<void> {
   await new Promise<void>(resolve => { setImmediate(resolve) })
 }
 
-export function virtualClock (): VirtualClock {
+export function createVirtualClock (): VirtualClock {
   let nowMs = 1_000_000
   const timers = new Set<Timer>()
   const after: Clock['after'] = (ms, work) => {
@@ -31,20 +31,20 @@ export function virtualClock (): VirtualClock {
     now: () => nowMs,
     date: () => new Date(nowMs).toISOString(),
     after,
-    sleep: sleepBy(after),
+    sleep: createSleep(after),
     async advance (ms) {
       const untilMs = nowMs + ms
-      await settle()
+      await flushPromises()
       for (;;) {
         const [next] = [...timers].sort((a, b) => a.atMs - b.atMs)
         if (next === undefined || next.atMs > untilMs) break
         nowMs = Math.max(nowMs, next.atMs)
         timers.delete(next)
         next.work()
-        await settle()
+        await flushPromises()
       }
       nowMs = Math.max(nowMs, untilMs)
-      await settle()
+      await flushPromises()
     },
     freeze (ms) { nowMs += ms }
   }

@@ -6,40 +6,40 @@ import t from 'tap'
 import fc from 'fast-check'
 import assert from 'node:assert/strict'
 import { gunzipSync, gzipSync } from 'node:zlib'
-import { canonicalPeerUrl, whyBadNode } from '../../src/admission/rules/peer-url.ts'
-import { keepView } from '../../src/admission/view.ts'
+import { parsePeerUrl, validateNodeName } from '../../src/admission/rules/peer-url.ts'
+import { startViewCache } from '../../src/admission/view.ts'
 import { parseDuration } from '../../src/lib/duration.ts'
-import { watchForCallers } from '../../src/etcd/probe/former-peers.ts'
-import { connectionReader } from '../../src/etcd/probe/connections.ts'
-import { failureOf } from '../../src/etcd/client/errors.ts'
-import { membersAt } from '../../src/etcd/probe/peer-port.ts'
-import type { PeerPorts } from '../../src/etcd/probe/peer-port.ts'
-import { settingsReader } from '../../src/etcd/probe/settings.ts'
+import { createFormerPeerDetector } from '../../src/etcd/probe/former-peers.ts'
+import { createDisconnectedPeersReader } from '../../src/etcd/probe/connections.ts'
+import { classifyGrpcError } from '../../src/etcd/client/errors.ts'
+import { fetchPeerMembers } from '../../src/etcd/probe/peer-port.ts'
+import type { EtcdHttpClient } from '../../src/etcd/probe/peer-port.ts'
+import { createSettingsReader } from '../../src/etcd/probe/settings.ts'
 import { parseVersion } from '../../src/etcd/version.ts'
 import { connectEtcd } from '../../src/etcd/connect.ts'
-import { hostOf, normalizeHost } from '../../src/lib/net.ts'
-import { preferredWaitS } from '../../src/http/prefer.ts'
-import { retryAfterMs } from '../../src/api/client.ts'
+import { urlHost, normalizeHost } from '../../src/lib/net.ts'
+import { parsePreferWait } from '../../src/http/prefer.ts'
+import { parseRetryAfterMs } from '../../src/api/client.ts'
 import { LOG_OPTIONS } from '../../src/lib/logger.ts'
-import { sections } from '../../src/server/page/sections.ts'
+import { renderSections } from '../../src/server/page/sections.ts'
 import { chainsTo } from '../../src/pki/authority.ts'
-import { certify, createCa, MEMBER_PROFILE, requestCertificate } from '../../src/pki/certificates.ts'
+import { signCertificate, createCa, MEMBER_PROFILE, createCsr } from '../../src/pki/certificates.ts'
 import { parseCsr } from '../../src/pki/csr.ts'
 import { decodePem } from '../../src/pki/pem.ts'
 import { reportAdmission, reportJoins, reportMembers } from '../../src/diagnostics/status-report.ts'
-import { readSecret } from '../../src/tokens/bootstrap-secret.ts'
+import { decodeSecret } from '../../src/tokens/bootstrap-secret.ts'
 import { createEtcdTokenStore } from '../../src/tokens/etcd-store.ts'
 import { decodeJoinToken, encodeJoinToken } from '../../src/tokens/join-token.ts'
 import { parseToken } from '../../src/tokens/token.ts'
-import { testApp } from '../support/app.ts'
-import { scriptedWorld } from '../support/fake-cluster.ts'
+import { createTestApp } from '../support/app.ts'
+import { createFakeCluster } from '../support/fake-cluster.ts'
 import { policy, voter } from '../support/views.ts'
 
 const RUNS = { seed: Number(process.env['FUZZ_SEED'] ?? 1), numRuns: Number(process.env['FUZZ_RUNS'] ?? 150) }
 const BEARER = 'abcdef.0123456789abcdef'
 const DATE = '2030-01-01T00:00:00Z'
 const ca = await createCa('etcd-ca')
-const { request: csr } = await requestCertificate(['m2.example', '192.0.2.2'])
+const { request: csr } = await createCsr(['m2.example', '192.0.2.2'])
 const joinToken = encodeJoinToken({ server: 'https://192.0.2.1:9443', ca: ca.cert, bearer: BEARER })
 
 async function fuzz<T> (inputs: fc.Arbitrary<T>, parse: (input: T) => unknown, ...examples: T[]): Promise<void> {
@@ -73,43 +73,43 @@ function mutated (valid: object): fc.Arbitrary<string> {
     .map(([field, replacement]) => JSON.stringify({ ...valid, [field]: replacement }))
 }
 
-function peerResponding (text: string): PeerPorts {
-  const get = async () => ({ status: 200, text, clusterId: '1', date: '', cert: undefined, distrust: undefined })
+function peerResponding (text: string): EtcdHttpClient {
+  const get = async () => ({ status: 200, text, clusterId: '1', date: '', cert: undefined, tlsError: undefined })
   return { get, post: get, renew: () => undefined, close: () => undefined }
 }
 
 const TEXT_PARSERS: Readonly<Record<string, readonly [valid: string, parse: (text: string) => unknown]>> = {
   'certificate requests': [csr.replace('\n', '\n a: b\n'), parseCsr],
   'certificates': [ca.cert, text => chainsTo(text, text)],
-  'peer URLs': ['https://xn--mller-kva.example:2380', text => canonicalPeerUrl(text).ok && hostOf(text)],
+  'peer URLs': ['https://xn--mller-kva.example:2380', text => parsePeerUrl(text).ok && urlHost(text)],
   'requested names': [
     '::FFFF:192.0.2.1.', text => { assert.equal(normalizeHost(normalizeHost(text)), normalizeHost(text)) }
   ],
-  'node names': ['m2', whyBadNode],
-  'Prefer headers': ['respond-async, wait = "10" ; a=b', preferredWaitS],
-  'Retry-After headers': ['Tue, 01 Jan 2030 00:00:00 GMT', retryAfterMs],
+  'node names': ['m2', validateNodeName],
+  'Prefer headers': ['respond-async, wait = "10" ; a=b', parsePreferWait],
+  'Retry-After headers': ['Tue, 01 Jan 2030 00:00:00 GMT', parseRetryAfterMs],
   'durations': ['1h30.5m', parseDuration],
   'bearer tokens': [BEARER, parseToken],
   'join tokens': [joinToken, decodeJoinToken],
   'kubeconfigs in join tokens': [
     gunzipSync(Buffer.from(joinToken, 'base64')).toString(), text => decodeJoinToken(gzipSync(text).toString('base64'))
   ],
-  'Kubernetes token expirations': [DATE, expiration => readSecret({
+  'Kubernetes token expirations': [DATE, expiration => decodeSecret({
     name: 'bootstrap-token-abcdef',
     createdAt: DATE,
     data: { 'token-id': 'abcdef', 'token-secret': '0123456789abcdef', expiration }
   })],
   'etcd versions': ['3.6.0-rc.1', parseVersion],
   'gRPC status texts': [
-    `No connection established. Last error: Error: refused (${DATE}). Resolution note: `, text => failureOf(14, text)
+    `No connection established. Last error: Error: refused (${DATE}). Resolution note: `, text => classifyGrpcError(14, text)
   ],
   'etcd metrics': [
-    'etcd_network_active_peers{Local="a",Remote="b"} 0\n', async text => connectionReader(peerResponding(text))('', 1)
+    'etcd_network_active_peers{Local="a",Remote="b"} 0\n', async text => createDisconnectedPeersReader(peerResponding(text))('', 1)
   ],
   'etcd command lines': [
-    '{"cmdline":["etcd","--election-timeout=1000"]}', async text => settingsReader(peerResponding(text), () => '')(1)
+    '{"cmdline":["etcd","--election-timeout=1000"]}', async text => createSettingsReader(peerResponding(text), () => '')(1)
   ],
-  'etcd log lines': ['{"msg":"rejected connection","remote-addr":"192.0.2.2:1"}', watchForCallers().look],
+  'etcd log lines': ['{"msg":"rejected connection","remote-addr":"192.0.2.2:1"}', createFormerPeerDetector().scanLine],
   'text for our own log': [`{"url":"/${BEARER}/H4sIAAAA"}`, LOG_OPTIONS.hooks.streamWrite]
 }
 
@@ -120,7 +120,7 @@ t.test('text parsers survive mutated input', async t => {
 t.test('DER parsers survive corrupted input', async t => {
   await t.resolves(fuzz(corrupted(csr, 'CERTIFICATE REQUEST'), async text => {
     const parsed = await parseCsr(text)
-    if (parsed.ok) await certify(ca, parsed.publicKey, { ...MEMBER_PROFILE, names: parsed.names })
+    if (parsed.ok) await signCertificate(ca, parsed.publicKey, { ...MEMBER_PROFILE, names: parsed.names })
   }))
   await t.resolves(fuzz(corrupted(ca.cert, 'CERTIFICATE'), text => [chainsTo(text, ca.cert), chainsTo(ca.cert, text)]))
 })
@@ -128,7 +128,7 @@ t.test('DER parsers survive corrupted input', async t => {
 t.test('a peer\'s member list is either well-formed or ignored', async t => {
   const lists = mutated({ id: 1, peerURLs: ['a'], clientURLs: ['b'], isLearner: true }).map(member => `[${member}]`)
   await t.resolves(fuzz(fc.oneof(lists, fc.json()), async text => {
-    const list = await membersAt(peerResponding(text), '', 1)
+    const list = await fetchPeerMembers(peerResponding(text), '', 1)
     list?.members.map(({ id, peerURLs }) => [BigInt(id), peerURLs.map(url => url.trim())])
   }))
 })
@@ -144,7 +144,7 @@ t.test('probing survives malformed URLs in the member list', async t => {
 })
 
 t.test('a malformed request body never causes a 500', async t => {
-  const { app, authorize } = await testApp(t)
+  const { app, authorize } = await createTestApp(t)
   const joinBody = { node: 'a', peerAddress: 'https://a.example:2380', dataLost: 'a', challenge: 'c', waiting: true }
   for (const [url, role, body] of [
     ['/v1beta1/etcd/members?dryRun=true', 'controller', joinBody],
@@ -159,13 +159,13 @@ t.test('a malformed request body never causes a 500', async t => {
 })
 
 const JOINER = { node: 'a', peerAddress: 'https://a.example:2380', tokenId: 'abcdef' }
-const TIMES = { askedAt: DATE, addedAt: DATE, promotedAt: DATE, tookMs: 1 }
+const TIMES = { requestedAt: DATE, addedAt: DATE, promotedAt: DATE, durationMs: 1 }
 const RECORDS: Readonly<Record<string, object>> = {
-  'slot': { ...JOINER, memberId: '10', replica: 'r', since: DATE, why: 'w' },
+  'slot': { ...JOINER, memberId: '10', replica: 'r', since: DATE, message: 'w' },
   'newcomer': JOINER,
   'line/a': { ...JOINER, replica: 'r', since: DATE },
   'unreachable/a': JOINER,
-  'pause': { who: 'w', why: 'w', since: DATE },
+  'pause': { user: 'w', reason: 'w', since: DATE },
   'replicas/r': { id: 'r', address: 'https://r.example', version: '1', caFingerprint: 'f' },
   'joins/a': { ...JOINER, ...TIMES, memberId: '10', origin: 'request', replaces: '9' },
   'tokens/abcdef': {
@@ -175,14 +175,14 @@ const RECORDS: Readonly<Record<string, object>> = {
 
 /** Stores a value in etcd, reads and renders everything twice, and returns the warnings. */
 async function readBack (key: string, value: string): Promise<readonly object[]> {
-  const world = scriptedWorld([voter('m1')])
+  const world = createFakeCluster([voter('m1')])
   await world.store.txn({ compare: [], success: [{ op: 'put', key, value }] }, { timeoutMs: 1_000 })
-  const views = keepView(world)
-  const tokens = createEtcdTokenStore(world.store, world.clock, world.journal, ca.key)
+  const views = startViewCache(world)
+  const tokens = createEtcdTokenStore(world.store, world.clock, world.logger, ca.key)
   for (let pass = 0; pass < 2; pass++) {
-    const view = (await views.fresh())!
+    const view = (await views.refresh())!
     JSON.stringify([reportMembers(view), reportAdmission(view, policy), reportJoins(view), await tokens.list()])
-    sections(view, policy)
+    renderSections(view, policy)
   }
   tokens.close()
   await views.close()

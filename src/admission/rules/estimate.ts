@@ -15,18 +15,18 @@ const MAX_WAIT_S = 60
 
 /** The median time from admission to voter of the newest joins. Milliseconds. */
 export function medianJoinMs (view: ClusterView): number {
-  const times = [...view.records.values()].flatMap(({ tookMs }) => tookMs ?? []).slice(-RECENT_JOINS)
+  const times = [...view.records.values()].flatMap(({ durationMs: tookMs }) => tookMs ?? []).slice(-RECENT_JOINS)
   times.sort((a, b) => a - b)
   return times[Math.floor(times.length / 2)] ?? USUAL_JOIN_MS
 }
 
 /** How long until etcd has settled and adds a member, as far as this replica can tell. Milliseconds. */
-export function settlingLeftMs (view: ClusterView): number {
+export function remainingStabilizationMs (view: ClusterView): number {
   const all = voters(view)
-  return all.length < 2 ? 0 : Math.max(0, SETTLING_MS - Math.min(...all.map(voter => voter.fitForMs)))
+  return all.length < 2 ? 0 : Math.max(0, SETTLING_MS - Math.min(...all.map(voter => voter.readyForMs)))
 }
 
-/** Retry-After for this reason. `position` is as for {@link expectedSeconds}. */
+/** Retry-After for this reason. `position` is as for {@link estimateWaitSeconds}. */
 export function retryAfterSeconds (
   reason: WaitReason,
   view: ClusterView | undefined,
@@ -34,7 +34,7 @@ export function retryAfterSeconds (
 ): number {
   const { retryAfter } = REASONS[reason]
   if (retryAfter !== 'estimate') return retryAfter
-  return view === undefined ? REASONS.EtcdUnreachable.retryAfter : expectedSeconds(view, position)
+  return view === undefined ? REASONS.EtcdUnreachable.retryAfter : estimateWaitSeconds(view, position)
 }
 
 /**
@@ -45,11 +45,11 @@ export function retryAfterSeconds (
  * @param position the joiner's place in the line, 0 for the next; undefined if it has none
  * @returns whole seconds, 1 to 60
  */
-export function expectedSeconds (view: ClusterView, position: number | undefined): number {
+export function estimateWaitSeconds (view: ClusterView, position: number | undefined): number {
   const median = medianJoinMs(view)
   const [pending] = pendingMembers(view)
-  const isRunning = pending !== undefined || view.slot !== undefined
-  const runningLeftMs = isRunning ? Math.abs(median - (pending?.seenForMs ?? 0)) : 0
-  const waitMs = Math.max((position ?? view.line.length) * median + runningLeftMs, settlingLeftMs(view))
+  const isRunning = pending !== undefined || view.lock !== undefined
+  const runningLeftMs = isRunning ? Math.abs(median - (pending?.observedForMs ?? 0)) : 0
+  const waitMs = Math.max((position ?? view.queue.length) * median + runningLeftMs, remainingStabilizationMs(view))
   return Math.min(MAX_WAIT_S, Math.max(MIN_WAIT_S, Math.ceil(waitMs / 1000)))
 }

@@ -2,14 +2,14 @@
  * What this replica has observed of each member over time, on its own monotonic clock. Pure: a fold over probes.
  * Every duration that decides something comes from here. Another replica starts counting anew.
  */
-import { comparablePeerUrl } from './peer-url.ts'
+import { normalizePeerUrl } from './peer-url.ts'
 import { isStarted } from './types.ts'
 import type { Health, Member, MemberId, ObservedMember, Probe } from './types.ts'
 
 /**
  * What was seen longer ago than this says nothing of now. Shorter, and one lost probe would make a member dead.
  */
-export const FRESH_FOR_MS = 1_000
+export const PROBE_TTL_MS = 1_000
 /** A peer port that answered within this time counts as reachable from here, even if a probe has failed since. */
 const REACHED_MS = 10_000
 
@@ -18,29 +18,29 @@ const NOT_LOOKED_MS = 6_000
 
 export interface Observation {
   readonly firstSeenMs: number
-  readonly probedAtMs: number
+  readonly lastProbeMs: number
   /** The last sign of life, and since when every probe has found one. */
-  readonly heardAtMs: number | undefined
-  readonly heardSinceMs: number | undefined
+  readonly lastContactMs: number | undefined
+  readonly aliveSinceMs: number | undefined
   /** Since when it has given no sign of life. */
-  readonly silentSinceMs: number | undefined
+  readonly unreachableSinceMs: number | undefined
   /** When it was last found fit, and since when every probe has found it so. */
-  readonly fitAtMs: number | undefined
-  readonly fitSinceMs: number | undefined
+  readonly lastReadyMs: number | undefined
+  readonly readySinceMs: number | undefined
   /** Since when it has answered clients, but not at its peer URL. */
-  readonly cutOffSinceMs: number | undefined
+  readonly peerUnreachableSinceMs: number | undefined
   /** When its peer port last answered. */
-  readonly reachedAtMs: number | undefined
+  readonly lastPeerContactMs: number | undefined
   /** It has had the cluster's data at some time. */
   readonly hadData: boolean
   /** When its applied index last grew or equalled the leader's, or when it last answered if that cannot be read. */
-  readonly progressAtMs: number
+  readonly lastProgressMs: number
   readonly probe: Probe
 }
 
 export type Observations = ReadonlyMap<MemberId, Observation>
 
-const NOT_PROBED: Probe = { status: undefined, peer: 'silent' }
+const NOT_PROBED: Probe = { status: undefined, peer: 'unreachable' }
 
 /**
  * Any sign of life. A member is `undecided` while it loads the cluster's data, which may take hours, even after it has
@@ -48,7 +48,7 @@ const NOT_PROBED: Probe = { status: undefined, peer: 'silent' }
  * soon as the leader contacts it. A new leader gives it the data again, but what it has voted for is forgotten.
  */
 function isThere (probe: Probe, hadData: boolean): boolean {
-  return hasData(probe) || (probe.peer === 'undecided' && !hadData)
+  return hasData(probe) || (probe.peer === 'uninitialized' && !hadData)
 }
 
 /**
@@ -57,20 +57,20 @@ function isThere (probe: Probe, hadData: boolean): boolean {
  *
  * @param seesPeers false if this replica reaches no voter at its peer URL, and so cannot tell
  */
-export function isFit (probe: Probe, seesPeers: boolean): boolean {
+export function isReady (probe: Probe, seesPeers: boolean): boolean {
   return hasData(probe) && (isReached(probe) || !seesPeers)
 }
 
 function isReached ({ peer }: Probe): boolean {
-  return peer !== 'silent' && peer !== 'elsewhere'
+  return peer !== 'unreachable' && peer !== 'foreign'
 }
 
 function hasData ({ status, peer }: Probe): boolean {
-  return status !== undefined || peer === 'member' || peer === 'opaque'
+  return status !== undefined || peer === 'member' || peer === 'unidentified'
 }
 
 /** Does this replica reach any voter at its peer URL? A firewall may let it reach client ports only. */
-export function canSeePeers (
+export function canReachPeerPorts (
   members: readonly Member[],
   probes: ReadonlyMap<MemberId, Probe>,
   wasReached: (id: MemberId) => boolean = () => false
@@ -86,39 +86,39 @@ export function observe (
   nowMs: number
 ): Observations {
   const leaderIndex = leadersIndex(probes, before)
-  const seesPeers = canSeePeers(members, probes, id => isRecent(before.get(id)?.reachedAtMs, nowMs, REACHED_MS))
+  const seesPeers = canReachPeerPorts(members, probes, id => isRecent(before.get(id)?.lastPeerContactMs, nowMs, REACHED_MS))
   return new Map(members.map(member => {
     const last = before.get(member.id)
     const probe = probes.get(member.id)
     if (probe === undefined) return [member.id, last ?? unseen(nowMs)]
-    const old = last === undefined || nowMs - last.probedAtMs <= NOT_LOOKED_MS ? last : withoutSilence(last, nowMs)
+    const old = last === undefined || nowMs - last.lastProbeMs <= NOT_LOOKED_MS ? last : withoutSilence(last, nowMs)
     const hadData = old?.hadData === true
     const there = isThere(probe, hadData)
-    const heardSinceMs = there ? old?.heardSinceMs ?? nowMs : undefined
-    const fit = isFit(probe, seesPeers)
+    const heardSinceMs = there ? old?.aliveSinceMs ?? nowMs : undefined
+    const fit = isReady(probe, seesPeers)
 
     // Without data it has to answer for a while: an etcd that keeps exiting at once counts as silent throughout.
-    let silentSinceMs = old?.silentSinceMs
+    let silentSinceMs = old?.unreachableSinceMs
     if (heardSinceMs === undefined) silentSinceMs ??= nowMs
-    else if (hasData(probe) || nowMs - heardSinceMs >= FRESH_FOR_MS) silentSinceMs = undefined
+    else if (hasData(probe) || nowMs - heardSinceMs >= PROBE_TTL_MS) silentSinceMs = undefined
 
     // If neither port answers, this stays as it was.
-    let cutOffSinceMs = old?.cutOffSinceMs
+    let cutOffSinceMs = old?.peerUnreachableSinceMs
     if (fit || isReached(probe)) cutOffSinceMs = undefined
     else if (probe.status !== undefined) cutOffSinceMs ??= nowMs
 
     return [member.id, {
       firstSeenMs: old?.firstSeenMs ?? nowMs,
-      probedAtMs: nowMs,
-      heardAtMs: there ? nowMs : old?.heardAtMs,
-      heardSinceMs,
-      silentSinceMs,
-      fitAtMs: fit ? nowMs : old?.fitAtMs,
-      fitSinceMs: fit ? old?.fitSinceMs ?? nowMs : undefined,
-      cutOffSinceMs,
-      reachedAtMs: isReached(probe) ? nowMs : old?.reachedAtMs,
+      lastProbeMs: nowMs,
+      lastContactMs: there ? nowMs : old?.lastContactMs,
+      aliveSinceMs: heardSinceMs,
+      unreachableSinceMs: silentSinceMs,
+      lastReadyMs: fit ? nowMs : old?.lastReadyMs,
+      readySinceMs: fit ? old?.readySinceMs ?? nowMs : undefined,
+      peerUnreachableSinceMs: cutOffSinceMs,
+      lastPeerContactMs: isReached(probe) ? nowMs : old?.lastPeerContactMs,
       hadData: hadData || probe.status !== undefined || probe.peer === 'member',
-      progressAtMs: there && hasProgress(old?.probe, probe, leaderIndex) ? nowMs : old?.progressAtMs ?? nowMs,
+      lastProgressMs: there && hasProgress(old?.probe, probe, leaderIndex) ? nowMs : old?.lastProgressMs ?? nowMs,
       probe
     }]
   }))
@@ -126,52 +126,52 @@ export function observe (
 
 /** Nobody has seen what the member did meanwhile, so no silence counts that began before. */
 function withoutSilence (last: Observation, nowMs: number): Observation {
-  return { ...last, silentSinceMs: undefined, cutOffSinceMs: undefined, progressAtMs: nowMs }
+  return { ...last, unreachableSinceMs: undefined, peerUnreachableSinceMs: undefined, lastProgressMs: nowMs }
 }
 
 /** The members for a view, each with what is known of it at `nowMs`. */
-export function observed (members: readonly Member[], observations: Observations, nowMs: number): ObservedMember[] {
+export function toObservedMembers (members: readonly Member[], observations: Observations, nowMs: number): ObservedMember[] {
   return members.map(member => {
     const seen = observations.get(member.id) ?? unseen(nowMs)
-    const there = isRecent(seen.heardAtMs, nowMs)
-    const fit = isRecent(seen.fitAtMs, nowMs)
+    const there = isRecent(seen.lastContactMs, nowMs)
+    const fit = isRecent(seen.lastReadyMs, nowMs)
     // Up to the last look: this process may have stood still since.
-    const lastedMs = (sinceMs = Infinity): number => Math.max(0, seen.probedAtMs - sinceMs)
-    const cutOffForMs = fit ? 0 : lastedMs(seen.cutOffSinceMs)
+    const lastedMs = (sinceMs = Infinity): number => Math.max(0, seen.lastProbeMs - sinceMs)
+    const cutOffForMs = fit ? 0 : lastedMs(seen.peerUnreachableSinceMs)
     const { id, name, peerUrls, clientUrls, isLearner } = member
-    const { status, unconnected, peer, version, needsEveryVoter, distrust } = seen.probe
+    const { status, disconnectedPeers: unconnected, peer, version, requiresAllVoters: needsEveryVoter, tlsError: distrust } = seen.probe
     return {
-      id, name, peerUrls, clientUrls, isLearner, status, unconnected, peer, version, needsEveryVoter, distrust,
-      comparableUrls: member.peerUrls.map(comparablePeerUrl),
+      id, name, peerUrls, clientUrls, isLearner, status, disconnectedPeers: unconnected, peer, version, requiresAllVoters: needsEveryVoter, tlsError: distrust,
+      normalizedPeerUrls: member.peerUrls.map(normalizePeerUrl),
       health: healthOf(member, seen.probe, there && cutOffForMs === 0),
-      there,
-      fit,
-      fitForMs: fit && seen.fitSinceMs !== undefined ? nowMs - seen.fitSinceMs : 0,
-      silentForMs: there ? 0 : lastedMs(seen.silentSinceMs),
-      cutOffForMs,
-      seenForMs: nowMs - seen.firstSeenMs,
-      stalledForMs: lastedMs(seen.progressAtMs)
+      alive: there,
+      ready: fit,
+      readyForMs: fit && seen.readySinceMs !== undefined ? nowMs - seen.readySinceMs : 0,
+      unreachableForMs: there ? 0 : lastedMs(seen.unreachableSinceMs),
+      peerUnreachableForMs: cutOffForMs,
+      observedForMs: nowMs - seen.firstSeenMs,
+      stalledForMs: lastedMs(seen.lastProgressMs)
     }
   })
 }
 
-function isRecent (atMs: number | undefined, nowMs: number, windowMs = FRESH_FOR_MS): boolean {
+function isRecent (atMs: number | undefined, nowMs: number, windowMs = PROBE_TTL_MS): boolean {
   return atMs !== undefined && nowMs - atMs <= windowMs
 }
 
 function unseen (nowMs: number): Observation {
   return {
     firstSeenMs: nowMs,
-    probedAtMs: Number.NEGATIVE_INFINITY,
-    heardAtMs: undefined,
-    heardSinceMs: undefined,
-    silentSinceMs: undefined,
-    fitAtMs: undefined,
-    fitSinceMs: undefined,
-    cutOffSinceMs: undefined,
-    reachedAtMs: undefined,
+    lastProbeMs: Number.NEGATIVE_INFINITY,
+    lastContactMs: undefined,
+    aliveSinceMs: undefined,
+    unreachableSinceMs: undefined,
+    lastReadyMs: undefined,
+    readySinceMs: undefined,
+    peerUnreachableSinceMs: undefined,
+    lastPeerContactMs: undefined,
     hadData: false,
-    progressAtMs: nowMs,
+    lastProgressMs: nowMs,
     probe: NOT_PROBED
   }
 }

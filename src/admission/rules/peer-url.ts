@@ -5,11 +5,11 @@
  * members to it. Therefore every URL is in one canonical form before it is compared or given to MemberAdd.
  */
 import { isIPv4, isIPv6 } from 'node:net'
-import { blockList, isIn, isLoopback } from '../../lib/net.ts'
+import { createAddressSet, containsAddress, isLoopback } from '../../lib/net.ts'
 
 export type PeerUrlResult =
   | { readonly ok: true; readonly url: string }
-  | { readonly ok: false; readonly why: string }
+  | { readonly ok: false; readonly message: string }
 
 /** RFC 1035, 2.3.4 */
 const MAX_HOST_LENGTH = 253
@@ -24,7 +24,7 @@ const HOST_LABEL = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/
 const NOT_IN_A_NODE_NAME = /[=,\p{Cc}\p{Cs}\p{Zl}\p{Zp}]/u
 
 /** Unspecified, link-local, multicast and broadcast addresses, and those where clouds tell a host its secrets. */
-const NEVER_A_PEER = blockList([
+const NEVER_A_PEER = createAddressSet([
   '0.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '255.255.255.255',
   '::', 'fe80::/10', 'ff00::/8', 'fd00:ec2::254', 'fd20:ce::254',
   // Alibaba, Azure, Oracle
@@ -38,17 +38,17 @@ const WHY_NEVER = 'link-local, multicast and unspecified addresses, and those of
  *
  * Addresses at which no peer can be are refused: the server would call whatever is there.
  */
-export function canonicalPeerUrl (text: string): PeerUrlResult {
+export function parsePeerUrl (text: string): PeerUrlResult {
   const parts = URL_PARTS.exec(text)?.groups
-  if (parts === undefined) return { ok: false, why: whyMalformed(text) }
+  if (parts === undefined) return { ok: false, message: whyMalformed(text) }
   const { scheme = '', host: rawHost = '', port: rawPort = '' } = parts
 
   const port = Number(rawPort)
-  if (port < 1 || port > MAX_PORT) return { ok: false, why: `port ${rawPort} is not between 1 and ${MAX_PORT}` }
+  if (port < 1 || port > MAX_PORT) return { ok: false, message: `port ${rawPort} is not between 1 and ${MAX_PORT}` }
 
   const host = canonicalHost(rawHost)
-  if (host === undefined) return { ok: false, why: `"${rawHost}" is neither a host name nor an IP address` }
-  if (isIn(NEVER_A_PEER, host)) return { ok: false, why: `${host} is no address of a peer: ${WHY_NEVER}` }
+  if (host === undefined) return { ok: false, message: `"${rawHost}" is neither a host name nor an IP address` }
+  if (containsAddress(NEVER_A_PEER, host)) return { ok: false, message: `${host} is no address of a peer: ${WHY_NEVER}` }
 
   return { ok: true, url: `${scheme.toLowerCase()}://${host}:${port}` }
 }
@@ -56,10 +56,10 @@ export function canonicalPeerUrl (text: string): PeerUrlResult {
 /**
  * Why a joiner at `url` cannot join a cluster whose members are at `clusterPeerUrls`; undefined if it can.
  *
- * @param url in canonical form, from {@link canonicalPeerUrl}
+ * @param url in canonical form, from {@link parsePeerUrl}
  * @param clusterPeerUrls as they are in etcd, in any form; those that cannot be parsed are ignored
  */
-export function checkAgainstCluster (url: string, clusterPeerUrls: readonly string[]): string | undefined {
+export function validatePeerUrlForCluster (url: string, clusterPeerUrls: readonly string[]): string | undefined {
   const peers = clusterPeerUrls.map(split).filter(peer => peer !== undefined)
   const joiner = split(url)
   if (joiner === undefined || peers.length === 0) return undefined
@@ -89,14 +89,14 @@ export function checkAgainstCluster (url: string, clusterPeerUrls: readonly stri
  *
  * @param ranges `--peer-cidr`; none for any address
  */
-export function checkAddresses (
+export function validatePeerAddresses (
   url: string, addresses: readonly string[], ranges: readonly string[]
 ): string | undefined {
-  const isRefused = addresses.some(address => isIn(NEVER_A_PEER, address))
+  const isRefused = addresses.some(address => containsAddress(NEVER_A_PEER, address))
   if (isRefused) return `${url} leads to no address of a peer: ${WHY_NEVER}`
   if (ranges.length === 0) return undefined
-  const allowed = blockList(ranges)
-  const isAllowed = addresses.every(address => isIn(allowed, address))
+  const allowed = createAddressSet(ranges)
+  const isAllowed = addresses.every(address => containsAddress(allowed, address))
   return isAllowed ? undefined : `${url} does not lead to the addresses that may join (${ranges.join(', ')})`
 }
 
@@ -104,13 +104,13 @@ export function checkAddresses (
  * A peer URL from etcd, for comparison with canonical ones. One that we would not accept (somebody may have added it by
  * hand) is returned as it is.
  */
-export function comparablePeerUrl (text: string): string {
-  const canonical = canonicalPeerUrl(text)
+export function normalizePeerUrl (text: string): string {
+  const canonical = parsePeerUrl(text)
   return canonical.ok ? canonical.url : text
 }
 
 /** Why `node` cannot be a member's name; undefined if it can. */
-export function whyBadNode (node: string): string | undefined {
+export function validateNodeName (node: string): string | undefined {
   if (node === '') return 'node cannot be empty'
   if (node.length > MAX_NODE_LENGTH) return `node is longer than ${MAX_NODE_LENGTH} characters`
   if (NOT_IN_A_NODE_NAME.test(node)) return 'node must not contain "=", "," or control characters'

@@ -1,5 +1,5 @@
 /** The attendant's next step for the member that it attends: a pure function of what is known. */
-import { canSpare, whyElsewhere, whyNotPromote, whyUnfit } from './quorum.ts'
+import { canRemoveSafely, explainForeignPeer, promotionBlocker, explainNotReady } from './quorum.ts'
 import { isPending, isStarted } from './types.ts'
 import type { ClusterView, MemberId, ObservedMember } from './types.ts'
 import type { Policy } from './policy.ts'
@@ -10,40 +10,40 @@ const ELSEWHERE_MS = 30_000
 /** 1 MB/s: a slow line between two sites. */
 const SLOWEST_BYTES_PER_MS = 1_000
 
-export type Step =
-  | { readonly kind: 'wait'; readonly why: string }
+export type ReconcileStep =
+  | { readonly kind: 'wait'; readonly message: string }
   | { readonly kind: 'promote'; readonly member: ObservedMember }
-  | { readonly kind: 'evict'; readonly member: ObservedMember; readonly why: string }
+  | { readonly kind: 'evict'; readonly member: ObservedMember; readonly message: string }
   /** The join is over: the member is a voter, or it has been removed. */
-  | { readonly kind: 'finish'; readonly outcome: 'voter' | 'gone' }
+  | { readonly kind: 'finish'; readonly outcome: 'promoted' | 'abandoned' }
 
 /** @param attendedForMs how long this replica has attended the member */
-export function planFor (view: ClusterView, id: MemberId, attendedForMs: number, policy: Policy): Step {
-  if (view.stale) return { kind: 'wait', why: 'etcd has no quorum' }
+export function planNextStep (view: ClusterView, id: MemberId, attendedForMs: number, policy: Policy): ReconcileStep {
+  if (view.stale) return { kind: 'wait', message: 'etcd has no quorum' }
   const member = view.members.find(candidate => candidate.id === id)
-  if (member === undefined) return { kind: 'finish', outcome: 'gone' }
-  if (!isPending(member)) return { kind: 'finish', outcome: 'voter' }
+  if (member === undefined) return { kind: 'finish', outcome: 'abandoned' }
+  if (!isPending(member)) return { kind: 'finish', outcome: 'promoted' }
 
   const record = view.records.get(id)
-  const isLost = record?.dataLost === true && (!member.there || attendedForMs >= policy.startTimeoutMs)
+  const isLost = record?.dataLost === true && (!member.alive || attendedForMs >= policy.startTimeoutMs)
   if (!member.isLearner) {
     // Added by hand or by an older join API. Removed only if its own joiner reports that the data is lost.
-    return isLost && canSpare(view, member)
-      ? { kind: 'evict', member, why: 'its data is lost' }
-      : { kind: 'wait', why: 'it is a voter, but has not started' }
+    return isLost && canRemoveSafely(view, member)
+      ? { kind: 'evict', member, message: 'its data is lost' }
+      : { kind: 'wait', message: 'it is a voter, but has not started' }
   }
-  if (record?.evictingAt !== undefined) return { kind: 'evict', member, why: record.why ?? 'it is being removed' }
-  if (isLost) return { kind: 'evict', member, why: 'its data is lost' }
+  if (record?.evictingAt !== undefined) return { kind: 'evict', member, message: record.message ?? 'it is being removed' }
+  if (isLost) return { kind: 'evict', member, message: 'its data is lost' }
   // With the data of another cluster it can never join, so the others need not wait for the usual time-out.
-  if (member.peer === 'elsewhere' && Math.min(member.silentForMs, attendedForMs) >= ELSEWHERE_MS) {
-    return { kind: 'evict', member, why: whyElsewhere(member) }
+  if (member.peer === 'foreign' && Math.min(member.unreachableForMs, attendedForMs) >= ELSEWHERE_MS) {
+    return { kind: 'evict', member, message: explainForeignPeer(member) }
   }
   const overdue = isStarted(member)
     ? startedOverdue(member, attendedForMs, policy)
     : unstartedOverdue(view, member, attendedForMs, policy)
-  if (overdue !== undefined) return { kind: 'evict', member, why: overdue }
-  const obstacle = whyNotPromote(view, member)
-  return obstacle === undefined ? { kind: 'promote', member } : { kind: 'wait', why: obstacle }
+  if (overdue !== undefined) return { kind: 'evict', member, message: overdue }
+  const obstacle = promotionBlocker(view, member)
+  return obstacle === undefined ? { kind: 'promote', member } : { kind: 'wait', message: obstacle }
 }
 
 /**
@@ -53,7 +53,7 @@ export function planFor (view: ClusterView, id: MemberId, attendedForMs: number,
 function unstartedOverdue (
   view: ClusterView, member: ObservedMember, attendedForMs: number, policy: Policy
 ): string | undefined {
-  const silentForMs = member.there ? 0 : Math.min(attendedForMs, member.silentForMs)
+  const silentForMs = member.alive ? 0 : Math.min(attendedForMs, member.unreachableForMs)
   if (silentForMs >= policy.startTimeoutMs) {
     return `it never started, and gave no sign of life for ${seconds(silentForMs)}`
   }
@@ -67,15 +67,15 @@ function unstartedOverdue (
 }
 
 function startedOverdue (member: ObservedMember, attendedForMs: number, policy: Policy): string | undefined {
-  const silentForMs = Math.min(member.silentForMs, attendedForMs)
+  const silentForMs = Math.min(member.unreachableForMs, attendedForMs)
   if (silentForMs >= policy.startTimeoutMs) return `it started, but has not answered for ${seconds(silentForMs)}`
-  const cutOffForMs = Math.min(member.cutOffForMs, attendedForMs)
-  if (cutOffForMs >= policy.startTimeoutMs) return `${whyUnfit(member)}, for ${seconds(cutOffForMs)}`
-  if (member.distrust !== undefined && attendedForMs >= policy.startTimeoutMs) {
-    return `its certificate ${member.distrust}`
+  const cutOffForMs = Math.min(member.peerUnreachableForMs, attendedForMs)
+  if (cutOffForMs >= policy.startTimeoutMs) return `${explainNotReady(member)}, for ${seconds(cutOffForMs)}`
+  if (member.tlsError !== undefined && attendedForMs >= policy.startTimeoutMs) {
+    return `its certificate ${member.tlsError}`
   }
   const stalledForMs = Math.min(member.stalledForMs, attendedForMs)
-  if (member.there && stalledForMs >= policy.stallTimeoutMs) {
+  if (member.alive && stalledForMs >= policy.stallTimeoutMs) {
     return `it has made no progress for ${seconds(stalledForMs)}`
   }
   if (member.status === undefined && attendedForMs >= policy.catchUpTimeoutMs) {

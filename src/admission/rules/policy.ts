@@ -1,7 +1,7 @@
 /** The limits that decide, and their defaults. Some of them are options of `serve`. */
 export interface Policy {
   /** How long until another server takes over the join that a dead one attended. */
-  readonly slotTtlMs: number
+  readonly lockTtlMs: number
   /** How long a joiner may give no sign of life, or be unreachable at its peer URL. */
   readonly startTimeoutMs: number
   /** How long a learner that answers may make no progress. */
@@ -16,20 +16,20 @@ export interface Policy {
   readonly maxMembers: number
   /** Where a newcomer's peer URL may lead, as ranges such as `10.0.0.0/8`; none for any address. */
   readonly peerCidr: readonly string[]
-  readonly maxLine: number
+  readonly maxQueueLength: number
   /** How long a joiner keeps its place in the line without asking again. */
-  readonly lineTtlMs: number
+  readonly queueTtlMs: number
 }
 
 export const DEFAULT_POLICY: Policy = {
-  slotTtlMs: 10_000,
+  lockTtlMs: 10_000,
   startTimeoutMs: 5 * 60_000,
   stallTimeoutMs: 5 * 60_000,
   catchUpTimeoutMs: 60 * 60_000,
   replaceAfterMs: 5 * 60_000,
   maxMembers: 7,
   peerCidr: [],
-  maxLine: 64,
+  maxQueueLength: 64,
   // Longer than a k0s joiner ever sleeps between requests (60 s), so that it keeps its place.
-  lineTtlMs: 90_000
+  queueTtlMs: 90_000
 }

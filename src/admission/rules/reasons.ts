@@ -8,7 +8,7 @@ export interface Reason {
   /** What it means, for the page and the documentation. */
   readonly meaning: string
   /** What to do about it. */
-  readonly remedy: string
+  readonly remediation: string
   /** Whole seconds, or `estimate` if it depends on the joins before. Absent if asking again does not help. */
   readonly retryAfter?: number | 'estimate'
 }
@@ -23,105 +23,105 @@ export const REASONS = {
     status: 400,
     title: 'The request cannot be understood',
     meaning: 'The body is not a JSON object with `node` and `peerAddress`, or a parameter has the wrong type.',
-    remedy: 'Send what the detail asks for.'
+    remediation: 'Send what the detail asks for.'
   },
   BadPeerAddress: {
     status: 400,
     title: 'The peer address cannot be used',
     meaning: 'The peer URL is not of the form `http(s)://host:port`, its scheme differs from the cluster\'s, ' +
       'the other members cannot reach it, or it leads to an address that may not join (`--peer-cidr`).',
-    remedy: 'Use a peer URL that every member can reach, with the cluster\'s scheme.'
+    remediation: 'Use a peer URL that every member can reach, with the cluster\'s scheme.'
   },
   Unauthorized: {
     status: 401,
     title: 'A valid token is needed',
     meaning: 'The bearer token is missing, wrong, expired or revoked.',
-    remedy: 'Create a new one: `lockkeeper token create`.'
+    remediation: 'Create a new one: `lockkeeper token create`.'
   },
   WrongRole: {
     status: 403,
     title: 'The token has another role',
     meaning: 'Controller tokens join, viewer tokens read, admin tokens make changes.',
-    remedy: 'Create a token with the role that the detail names.'
+    remediation: 'Create a token with the role that the detail names.'
   },
   NoCaKeys: {
     status: 403,
     title: 'The token hands out no CA keys',
     meaning: 'Only k0s controllers, and hosts that run another server, need the keys of the CAs.',
-    remedy: 'For those, create a token with `lockkeeper token create --with-ca-keys`.'
+    remediation: 'For those, create a token with `lockkeeper token create --with-ca-keys`.'
   },
   CertificateDenied: {
     status: 403,
     title: 'The certificate cannot be issued',
     meaning: 'The member\'s peer URL names another host or is outside `--peer-cidr`, or etcd\'s CA cannot sign for it.',
-    remedy: 'Correct the peer URL, `--peer-cidr` or the CA, as the message describes.'
+    remediation: 'Correct the peer URL, `--peer-cidr` or the CA, as the message describes.'
   },
   WrongNode: {
     status: 403,
     title: 'The token is bound to another node',
     meaning: 'The token was created with `--node` for another node.',
-    remedy: 'Use it on that node, or create another one.'
+    remediation: 'Use it on that node, or create another one.'
   },
-  TokenUsedUp: {
+  TokenExhausted: {
     status: 403,
     title: 'The token has been used up',
     meaning: 'The token was created with `--uses`, and that many members have joined with it; ' +
       'or it was revoked while the joiner waited.',
-    remedy: 'Create a new one: `lockkeeper token create`.'
+    remediation: 'Create a new one: `lockkeeper token create`.'
   },
   NotFound: {
     status: 404,
     title: 'Not found',
     meaning: 'There is no such route or member.',
-    remedy: 'See the routes at `/docs`, or `lockkeeper member list`.'
+    remediation: 'See the routes at `/docs`, or `lockkeeper member list`.'
   },
   MethodNotAllowed: {
     status: 405,
     title: 'Method not allowed',
     meaning: 'The route exists, but not for this method.',
-    remedy: 'Use one of the methods in the Allow header.'
+    remediation: 'Use one of the methods in the Allow header.'
   },
   AlreadyMember: {
     status: 409,
     title: 'This node is a member already',
     meaning: 'A running voter has this name and peer URL.',
-    remedy: 'If it is the same node, nothing. If its data is lost, stop its old process and join again.'
+    remediation: 'If it is the same node, nothing. If its data is lost, stop its old process and join again.'
   },
   PeerURLInUse: {
     status: 409,
     title: 'The peer URL belongs to another member',
     meaning: 'Another member has this peer URL.',
-    remedy: 'Give the joiner another peer URL, or remove the other member with the command in the detail.'
+    remediation: 'Give the joiner another peer URL, or remove the other member with the command in the detail.'
   },
   NameInUse: {
     status: 409,
     title: 'The name belongs to another member',
     meaning: 'A member at another peer URL has this name.',
-    remedy: 'Give the joiner another name, or remove the other member with the command in the detail.'
+    remediation: 'Give the joiner another name, or remove the other member with the command in the detail.'
   },
   ClusterFull: {
     status: 409,
     title: 'The cluster is full',
     meaning: 'The cluster has `--max-members` members.',
-    remedy: 'Remove a member, or raise `--max-members` (etcd\'s documentation advises against more than 7).'
+    remediation: 'Remove a member, or raise `--max-members` (etcd\'s documentation advises against more than 7).'
   },
   LastVoter: {
     status: 409,
     title: 'This is the last voter',
     meaning: 'Without its last voter, the cluster would be gone.',
-    remedy: 'Let another member join first. To end the cluster, stop etcd and delete its data.'
+    remediation: 'Let another member join first. To end the cluster, stop etcd and delete its data.'
   },
   PayloadTooLarge: {
     status: 413,
     title: 'The body is too large',
     meaning: 'A join request has only a few hundred bytes.',
-    remedy: 'Send only the documented fields.'
+    remediation: 'Send only the documented fields.'
   },
   UnsupportedMediaType: {
     status: 415,
     title: 'The body cannot be decoded',
     meaning: 'The body has a Content-Encoding.',
-    remedy: 'Send it uncompressed.'
+    remediation: 'Send it uncompressed.'
   },
   TooManyRequests: {
     status: 429,
@@ -129,21 +129,21 @@ export const REASONS = {
     meaning: 'This address has sent too many wrong tokens (valid ones still work), or a token has too many live ' +
       'streams open.',
     retryAfter: 'estimate',
-    remedy: 'Check the token, or close some streams. Then try again after Retry-After.'
+    remediation: 'Check the token, or close some streams. Then try again after Retry-After.'
   },
-  SlotTaken: {
+  JoinInProgress: {
     status: 503,
     title: 'Another controller is joining',
     meaning: 'Controllers join one at a time, and the previous one is not a voter yet.',
     retryAfter: 'estimate',
-    remedy: AGAIN
+    remediation: AGAIN
   },
-  NotYourTurn: {
+  Queued: {
     status: 503,
     title: 'Others are first',
     meaning: 'Another joiner has waited longer.',
     retryAfter: 'estimate',
-    remedy: AGAIN
+    remediation: AGAIN
   },
   JoinerUnreachable: {
     status: 503,
@@ -151,14 +151,14 @@ export const REASONS = {
     meaning: 'The server does not find the joiner at its peer URL, so the members would not find it either. ' +
       'Others are let in meanwhile.',
     retryAfter: 5,
-    remedy: 'Open the port in the firewalls between them, or give the joiner a `--peer-url` that leads to its host.'
+    remediation: 'Open the port in the firewalls between them, or give the joiner a `--peer-url` that leads to its host.'
   },
-  Settling: {
+  Stabilizing: {
     status: 503,
     title: 'etcd is settling',
     meaning: 'etcd accepts a new member only when its voters have been connected for 5 s.',
     retryAfter: 'estimate',
-    remedy: AGAIN
+    remediation: AGAIN
   },
   MemberDown: {
     status: 503,
@@ -167,21 +167,21 @@ export const REASONS = {
       'or a voter is down, and this etcd then accepts no new member (up to 3.5.29 and 3.6.10); ' +
       'or the member to be replaced may still be alive.',
     retryAfter: 10,
-    remedy: 'Start the member that the detail names, or remove it.'
+    remediation: 'Start the member that the detail names, or remove it.'
   },
   NoQuorum: {
     status: 503,
     title: 'etcd has no quorum',
     meaning: 'Too many voters are down or cannot reach each other.',
     retryAfter: 5,
-    remedy: 'Start the members that are down. More than half of the voters must run and reach each other.'
+    remediation: 'Start the members that are down. More than half of the voters must run and reach each other.'
   },
   Alarm: {
     status: 503,
     title: 'etcd has raised an alarm',
     meaning: 'NOSPACE: the database is full. CORRUPT: the members\' data differs.',
     retryAfter: 60,
-    remedy: 'NOSPACE: compact and defragment the database, then run `etcdctl alarm disarm`. ' +
+    remediation: 'NOSPACE: compact and defragment the database, then run `etcdctl alarm disarm`. ' +
       'CORRUPT: see etcd\'s documentation on data corruption.'
   },
   EtcdUnreachable: {
@@ -189,48 +189,48 @@ export const REASONS = {
     title: 'etcd cannot be reached',
     meaning: 'No endpoint answers, or the only one is a learner or was removed.',
     retryAfter: 5,
-    remedy: 'Check that etcd runs, and that the server has the right endpoints.'
+    remediation: 'Check that etcd runs, and that the server has the right endpoints.'
   },
-  EtcdDenied: {
+  EtcdPermissionDenied: {
     status: 503,
     title: 'etcd denies the server access',
     meaning: 'etcd has authentication enabled, and the server has no user with enough rights.',
     retryAfter: 30,
-    remedy: 'Give the server `--etcd-username` and `--etcd-password-file` of a user with the role `root`.'
+    remediation: 'Give the server `--etcd-username` and `--etcd-password-file` of a user with the role `root`.'
   },
   EtcdBusy: {
     status: 503,
     title: 'etcd is overloaded',
     meaning: 'etcd did not make a change in time, or answered "too many requests".',
     retryAfter: 5,
-    remedy: 'Wait. If it lasts, check the members\' disks, and which client writes so much.'
+    remediation: 'Wait. If it lasts, check the members\' disks, and which client writes so much.'
   },
   Paused: {
     status: 503,
     title: 'Admission is paused',
     meaning: 'Usually somebody ran `lockkeeper pause`; the detail says why.',
     retryAfter: 30,
-    remedy: 'Wait, or run `lockkeeper resume`.'
+    remediation: 'Wait, or run `lockkeeper resume`.'
   },
-  LineFull: {
+  QueueFull: {
     status: 503,
     title: 'The line is full',
     meaning: '64 joiners are waiting already, or 32 with the same token.',
     retryAfter: 60,
-    remedy: AGAIN
+    remediation: AGAIN
   },
   TokenStoreUnavailable: {
     status: 503,
     title: 'The token cannot be checked',
     meaning: 'The token store does not answer, so the token may be valid.',
     retryAfter: 5,
-    remedy: 'Check etcd at the server, or Kubernetes if the tokens are kept there.'
+    remediation: 'Check etcd at the server, or Kubernetes if the tokens are kept there.'
   },
   InternalError: {
     status: 500,
     title: 'Internal error',
     meaning: 'The server has a bug. Its log has the details under the request ID.',
-    remedy: 'Report it with the log.'
+    remediation: 'Report it with the log.'
   }
 } as const satisfies Record<string, Reason> & Waits
 

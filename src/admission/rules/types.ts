@@ -62,21 +62,21 @@ export interface MemberStatus {
  * - member: it names the cluster's version, so it has the cluster's data.
  * - elsewhere: an etcd of another cluster.
  */
-export type PeerPort = 'silent' | 'opaque' | 'undecided' | 'member' | 'elsewhere'
+export type PeerPortState = 'unreachable' | 'unidentified' | 'uninitialized' | 'member' | 'foreign'
 
 /** The result of probing one member once. */
 export interface Probe {
   /** Undefined if none of its client URLs returned this member's Status. */
   readonly status: MemberStatus | undefined
-  readonly peer: PeerPort
+  readonly peer: PeerPortState
   /** The members to which it says that it has no connection; undefined when it says nothing. */
-  readonly unconnected?: readonly MemberId[] | undefined
+  readonly disconnectedPeers?: readonly MemberId[] | undefined
   /** The version of its etcd, if known. */
   readonly version?: string | undefined
   /** This version of etcd adds no member while any voter is down. */
-  readonly needsEveryVoter?: boolean | undefined
+  readonly requiresAllVoters?: boolean | undefined
   /** Why the other members reject its certificate, as the end of "its certificate …"; undefined if they accept it. */
-  readonly distrust?: string | undefined
+  readonly tlsError?: string | undefined
 }
 
 /**
@@ -90,20 +90,20 @@ export type Health = 'healthy' | 'reachable' | 'unreachable' | 'unstarted'
 /** A member, its last probe, and what this replica has observed of it over time, on its own monotonic clock. */
 export interface ObservedMember extends Member, Probe {
   /** Its peer URLs in canonical form, for comparisons. */
-  readonly comparableUrls: readonly string[]
+  readonly normalizedPeerUrls: readonly string[]
   readonly health: Health
   /** Its process gave any sign of life within the last second. Such a member is not replaced. */
-  readonly there: boolean
+  readonly alive: boolean
   /** Within the last second it had the cluster's data and answered at its peer URL: it can vote, or be promoted. */
-  readonly fit: boolean
+  readonly ready: boolean
   /** For how long every probe has found it fit; 0 if the last one did not. Milliseconds. */
-  readonly fitForMs: number
+  readonly readyForMs: number
   /** For how long it has given no sign of life; 0 while it is `there`. Milliseconds. */
-  readonly silentForMs: number
+  readonly unreachableForMs: number
   /** For how long it has answered clients, but not at its peer URL; else 0. Milliseconds. */
-  readonly cutOffForMs: number
+  readonly peerUnreachableForMs: number
   /** For how long this replica has seen it in the member list. Milliseconds. */
-  readonly seenForMs: number
+  readonly observedForMs: number
   /** For how long its applied index has neither grown nor equalled the leader's; 0 if unreadable. Milliseconds. */
   readonly stalledForMs: number
 }
@@ -119,28 +119,28 @@ export interface Owner {
 }
 
 /** Whoever is being let in. */
-export interface Newcomer extends Owner {
+export interface JoinerIdentity extends Owner {
   readonly peerAddress: string
 }
 
 /** The value of the slot key: which node is joining, and which replica attends it. */
-export interface SlotValue extends Newcomer {
+export interface LockValue extends JoinerIdentity {
   /** Absent until MemberAdd has answered. */
   readonly memberId?: MemberId
   readonly replica: string
   /** RFC 3339, for people only. */
   readonly since: string
   /** Why the member is not a voter yet, if only the replica that attends it can know. */
-  readonly why?: string | undefined
+  readonly message?: string | undefined
 }
 
-export interface SlotState {
-  readonly value: SlotValue
+export interface LockState {
+  readonly value: LockValue
   readonly createRevision: bigint
 }
 
 /** A waiting joiner. Its place in the line follows from the key's create revision, not from a clock. */
-export interface LineEntry extends Omit<Owner, 'secretHash'> {
+export interface QueueEntry extends Omit<Owner, 'secretHash'> {
   readonly key: string
   readonly peerAddress: string
   readonly replica: string
@@ -158,8 +158,8 @@ export interface UnreachableJoiner {
 }
 
 export interface Pause {
-  readonly who: string
-  readonly why: string
+  readonly user: string
+  readonly reason: string
   readonly since: string
 }
 
@@ -172,7 +172,7 @@ export interface JoinRecord extends Owner {
   /** The IP addresses at which the joiner passed the reachability challenge. */
   readonly verifiedAddresses?: readonly string[]
   /** When its joiner began to wait. */
-  readonly askedAt?: string
+  readonly requestedAt?: string
   readonly addedAt: string
   readonly startedAt?: string
   readonly promotedAt?: string
@@ -183,9 +183,9 @@ export interface JoinRecord extends Owner {
   /** Written before the removal. From then on the member is never resumed or promoted. */
   readonly evictingAt?: string
   readonly evictedAt?: string
-  readonly why?: string
+  readonly message?: string
   /** From the admitted request until it was a voter, on a monotonic clock. Milliseconds. */
-  readonly tookMs?: number
+  readonly durationMs?: number
 }
 
 /** What a replica of the server announces about itself, under a lease. */
@@ -199,7 +199,7 @@ export interface ReplicaInfo {
 /** The state of the cluster at one moment. All verdicts and plans are based on one. */
 export interface ClusterView {
   /** When reading it began, on this replica's monotonic clock. Milliseconds. */
-  readonly takenAtMs: number
+  readonly readAtMs: number
   /** No linearizable read succeeded: `members` is one endpoint's local belief, the rest is the last known state. */
   readonly stale: boolean
   /** etcd's cluster ID, decimal. */
@@ -207,11 +207,11 @@ export interface ClusterView {
   readonly members: readonly ObservedMember[]
   readonly leader: MemberId | undefined
   readonly alarms: readonly Alarm[]
-  readonly slot: SlotState | undefined
+  readonly lock: LockState | undefined
   /** Whose the member is that has no record yet. */
-  readonly newcomer: Newcomer | undefined
+  readonly pendingOwner: JoinerIdentity | undefined
   /** Oldest first. */
-  readonly line: readonly LineEntry[]
+  readonly queue: readonly QueueEntry[]
   readonly unreachable: readonly UnreachableJoiner[]
   readonly pause: Pause | undefined
   /** Oldest first. */
@@ -220,7 +220,7 @@ export interface ClusterView {
 }
 
 /** The token that a joiner has shown. */
-export interface TokenUse {
+export interface TokenScope {
   readonly id: string
   /** The only node that may use it; undefined for any. */
   readonly node: string | undefined
@@ -242,7 +242,7 @@ export interface JoinRequest {
    * is the new one.
    */
   readonly dataLost?: MemberId | undefined
-  readonly token?: TokenUse
+  readonly token?: TokenScope
   /** SHA-256 of the secret that proves a membership to be the joiner's own, hexadecimal. k0s sends none. */
   readonly secretHash?: string | undefined
   /** What the joiner answers at its peer URL until its etcd starts. k0s answers nothing there. */
@@ -253,25 +253,25 @@ export interface JoinRequest {
 
 /** Why a joiner has to wait. Each is answered as 503 with Retry-After. */
 export type WaitReason =
-  | 'SlotTaken' | 'NotYourTurn' | 'JoinerUnreachable' | 'Settling' | 'MemberDown' | 'NoQuorum' | 'Alarm'
-  | 'EtcdUnreachable' | 'EtcdDenied' | 'EtcdBusy' | 'Paused' | 'LineFull' | 'TokenStoreUnavailable'
+  | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
+  | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
 
 /** Why a joiner is refused. Asking again does not help. */
-export type RefuseReason =
+export type RefusalReason =
   | 'BadPeerAddress' | 'AlreadyMember' | 'PeerURLInUse' | 'NameInUse'
-  | 'ClusterFull' | 'TokenUsedUp' | 'LastVoter'
+  | 'ClusterFull' | 'TokenExhausted' | 'LastVoter'
 
 export interface Wait {
   readonly kind: 'wait'
   readonly reason: WaitReason
   readonly detail: string
   /** It is about this joiner, not the cluster: whoever waits for it keeps nobody else out. */
-  readonly isOwn?: true
+  readonly isJoinerSpecific?: true
 }
 
 export interface Refusal {
   readonly kind: 'refuse'
-  readonly reason: RefuseReason
+  readonly reason: RefusalReason
   readonly detail: string
 }
 
@@ -279,6 +279,6 @@ export function mustWait (reason: WaitReason, detail: string): Wait {
   return { kind: 'wait', reason, detail }
 }
 
-export function refuse (reason: RefuseReason, detail: string): Refusal {
+export function refuse (reason: RefusalReason, detail: string): Refusal {
   return { kind: 'refuse', reason, detail }
 }

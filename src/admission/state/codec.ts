@@ -1,15 +1,15 @@
 /** Decodes the values under Lockkeeper's prefix. Any etcd client can write there, so every field is validated. */
 import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
 import type { KeyValue } from '../ports.ts'
-import type { Journal } from '../../lib/logger.ts'
-import type { JoinRecord, Newcomer, Pause, ReplicaInfo, SlotValue } from '../rules/types.ts'
+import type { Logger } from '../../lib/logger.ts'
+import type { JoinRecord, JoinerIdentity, Pause, ReplicaInfo, LockValue } from '../rules/types.ts'
 
 /** Returns undefined for a malformed value. */
 type Parser<T> = (text: string) => T | undefined
 
 const JOINER = { node: STRING, peerAddress: STRING, tokenId: STRING, secretHash: STRING } as const
 
-export const parseJoiner: Parser<Newcomer> = jsonParser({
+export const parseJoiner: Parser<JoinerIdentity> = jsonParser({
   ...FLAT_OBJECT,
   properties: JOINER,
   required: ['node', 'peerAddress']
@@ -18,14 +18,14 @@ export const parseJoiner: Parser<Newcomer> = jsonParser({
 /** Parses the value of the join lock, or of a queue entry, which has a subset of its fields. */
 export const parseLockValue = jsonParser({
   ...FLAT_OBJECT,
-  properties: { ...JOINER, memberId: UINT64, replica: STRING, since: STRING, why: STRING },
+  properties: { ...JOINER, memberId: UINT64, replica: STRING, since: STRING, message: STRING },
   required: ['node', 'peerAddress', 'replica', 'since']
-}) as Parser<SlotValue>
+}) as Parser<LockValue>
 
 export const parsePause: Parser<Pause> = jsonParser({
   ...FLAT_OBJECT,
-  properties: { who: STRING, why: STRING, since: STRING },
-  required: ['who', 'why', 'since']
+  properties: { user: STRING, reason: STRING, since: STRING },
+  required: ['user', 'reason', 'since']
 })
 
 export const parseReplica: Parser<ReplicaInfo> = jsonParser({
@@ -41,7 +41,7 @@ export const parseJoinRecord = jsonParser({
     memberId: UINT64,
     origin: { enum: ['request', 'adopted'] },
     verifiedAddresses: STRINGS,
-    askedAt: STRING,
+    requestedAt: STRING,
     addedAt: STRING,
     startedAt: STRING,
     promotedAt: STRING,
@@ -49,8 +49,8 @@ export const parseJoinRecord = jsonParser({
     dataLost: BOOLEAN,
     evictingAt: STRING,
     evictedAt: STRING,
-    why: STRING,
-    tookMs: NUMBER
+    message: STRING,
+    durationMs: NUMBER
   } satisfies Record<keyof JoinRecord, object>,
   required: ['memberId', 'node', 'peerAddress', 'origin', 'addedAt']
 }) as Parser<JoinRecord>
@@ -62,7 +62,7 @@ export type Decoder = <T>(pairs: readonly KeyValue[], parse: (pair: KeyValue) =>
 const MAX_WARNINGS = 1_000
 
 /** Creates a decoder that logs one warning per malformed key, however often the key is read. */
-export function createDecoder (logger: Journal): Decoder {
+export function createDecoder (logger: Logger): Decoder {
   const reported = new Set<string>()
   return (pairs, parse) => pairs.flatMap(pair => {
     const value = parse(pair)

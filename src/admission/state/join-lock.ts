@@ -1,20 +1,20 @@
 /** The slot: the one place for a pending member. It is a single key, bound to a lease. */
 import { ok } from '../ports.ts'
-import type { CallOptions, Compare, Op, Result, World } from '../ports.ts'
-import type { MemberId, Newcomer, SlotValue } from '../rules/types.ts'
-import { putLeased } from './lease.ts'
+import type { CallOptions, Compare, Op, EtcdResult, AdmissionDeps } from '../ports.ts'
+import type { MemberId, JoinerIdentity, LockValue } from '../rules/types.ts'
+import { createLeasedKey } from './lease.ts'
 import type { HeldLease } from './lease.ts'
 
-export const SLOT_KEY = 'slot'
+export const LOCK_KEY = 'lock'
 /** For whom the slot was last taken. It outlives the slot: a server may die before it writes the member's record. */
-export const NEWCOMER_KEY = 'newcomer'
+export const PENDING_OWNER_KEY = 'pending-owner'
 /** For the transaction that writes the record. */
-export const FORGET_NEWCOMER: Op = { op: 'delete', key: NEWCOMER_KEY }
+export const DELETE_PENDING_OWNER: Op = { op: 'delete', key: PENDING_OWNER_KEY }
 
 /** For a membership change. etcd itself may take 7 s, its own time-out, while another change is not applied yet. */
 const CALL_TIMEOUT_MS = 3_000
 
-export interface SlotSession extends HeldLease {
+export interface JoinLock extends HeldLease {
   /** The key's create revision, which tells this slot from another one in a view. */
   readonly revision: bigint
   /** True while the slot is ours. Every write that depends on the slot has this condition. */
@@ -37,29 +37,29 @@ export interface SlotSession extends HeldLease {
  * @param newcomer whoever is let in with it
  * @returns `value` is undefined if somebody else has the slot
  */
-export async function takeSlot (
-  world: World,
-  value: SlotValue,
+export async function tryAcquireLock (
+  world: AdmissionDeps,
+  value: LockValue,
   ttlMs: number,
-  newcomer?: Newcomer
-): Promise<Result<SlotSession | undefined>> {
+  newcomer?: JoinerIdentity
+): Promise<EtcdResult<JoinLock | undefined>> {
   const also: Op[] = newcomer === undefined
     ? []
-    : [{ op: 'put', key: NEWCOMER_KEY, value: JSON.stringify(newcomer) }]
-  const held = await putLeased(world, SLOT_KEY, JSON.stringify(value), ttlMs, also)
-  if (!held.ok || held.value === undefined) return held as Result<undefined>
+    : [{ op: 'put', key: PENDING_OWNER_KEY, value: JSON.stringify(newcomer) }]
+  const held = await createLeasedKey(world, LOCK_KEY, JSON.stringify(value), ttlMs, also)
+  if (!held.ok || held.value === undefined) return held as EtcdResult<undefined>
   const { leaseId, revision, remainingMs, abandon, release } = held.value
-  const session: SlotSession = {
+  const session: JoinLock = {
     ...held.value,
     isUnsettled: false,
     async release () {
       if (session.isUnsettled) abandon()
       else await release()
     },
-    guard: { key: SLOT_KEY, createRevision: revision },
+    guard: { key: LOCK_KEY, createRevision: revision },
     note: (memberId, why) => {
-      const noted = JSON.stringify({ ...value, memberId, why })
-      return { op: 'put', key: SLOT_KEY, value: noted, leaseId }
+      const noted = JSON.stringify({ ...value, memberId, message: why })
+      return { op: 'put', key: LOCK_KEY, value: noted, leaseId }
     },
     callOptions: (longestMs = CALL_TIMEOUT_MS) => ({ timeoutMs: Math.max(1, Math.min(longestMs, remainingMs())) })
   }

@@ -3,7 +3,7 @@
  * only after 2 × TTL, when somebody else may have taken the lock (etcd3 #155). Here trust ends 0.8 × TTL after the last
  * answered keep-alive was *sent*, and etcd counts the TTL from a later moment.
  */
-import type { Op, Result, World } from '../ports.ts'
+import type { Op, EtcdResult, AdmissionDeps } from '../ports.ts'
 
 /** The share of the TTL for which a lease is trusted. The rest covers clock drift and calls under way. */
 const TRUSTED_SHARE = 0.8
@@ -17,7 +17,7 @@ export interface HeldLease {
   /** Aborts when the lease is released, lost, or can no longer be trusted. */
   readonly signal: AbortSignal
   /** False once the lease can no longer be trusted, even before `signal` can fire (after a frozen process wakes). */
-  live: () => boolean
+  isHeld: () => boolean
   /** How long the lease can be trusted without another keep-alive; 0 when it is over. Milliseconds. */
   remainingMs: () => number
   /** Revokes the lease. If that fails repeatedly, it expires by itself. */
@@ -40,13 +40,13 @@ interface KeyLease extends HeldLease {
  * @param also what is done with it, in the same transaction
  * @returns `value` is undefined if the key already exists
  */
-export async function putLeased (
-  world: World,
+export async function createLeasedKey (
+  world: AdmissionDeps,
   key: string,
   value: string,
   ttlMs: number,
   also: readonly Op[] = []
-): Promise<Result<KeyLease | undefined>> {
+): Promise<EtcdResult<KeyLease | undefined>> {
   const sentAtMs = world.clock.now()
   const granted = await world.store.leaseGrant(ttlMs, { timeoutMs: CALL_TIMEOUT_MS })
   if (!granted.ok) return granted
@@ -59,12 +59,12 @@ export async function putLeased (
     const { revision } = written.value
     return { ok: true, value: { ...holdLease(world, leaseId, sentAtMs, ttlMs), leaseId, revision } }
   }
-  await revoke(world, leaseId)
+  await revokeLease(world, leaseId)
   return written.ok ? { ok: true, value: undefined } : written
 }
 
 /** @param sentAtMs when the grant was sent, on the world's clock */
-function holdLease ({ clock, store, journal }: World, leaseId: string, sentAtMs: number, ttlMs: number): HeldLease {
+function holdLease ({ clock, store, logger: journal }: AdmissionDeps, leaseId: string, sentAtMs: number, ttlMs: number): HeldLease {
   const over = new AbortController()
   const intervalMs = ttlMs / KEEPALIVES_PER_TTL
   let trustedUntilMs = sentAtMs + TRUSTED_SHARE * ttlMs
@@ -87,12 +87,12 @@ function holdLease ({ clock, store, journal }: World, leaseId: string, sentAtMs:
 
   return {
     signal: over.signal,
-    live: () => remainingMs() > 0,
+    isHeld: () => remainingMs() > 0,
     remainingMs,
     abandon () { over.abort() },
     async release () {
       over.abort()
-      await revoke({ clock, store, journal }, leaseId)
+      await revokeLease({ clock, store, logger: journal }, leaseId)
     }
   }
 }
@@ -102,8 +102,8 @@ const REVOKE_TRIES = 3
 const REVOKE_TIMEOUT_MS = 1_000
 
 /** Revokes a lease. A failed try is repeated, since revoking twice does no harm. */
-export async function revoke (
-  { clock, store, journal }: Pick<World, 'clock' | 'store' | 'journal'>,
+export async function revokeLease (
+  { clock, store, logger: journal }: Pick<AdmissionDeps, 'clock' | 'store' | 'logger'>,
   leaseId: string
 ): Promise<void> {
   for (let tries = 0; tries < REVOKE_TRIES; tries++) {

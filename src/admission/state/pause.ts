@@ -1,13 +1,13 @@
 /** The pause: while its key exists, no new joiner is let in. */
 import { ok } from '../ports.ts'
-import type { Op, Result, Store } from '../ports.ts'
+import type { Op, EtcdResult, Store } from '../ports.ts'
 import type { Pause } from '../rules/types.ts'
 
 export const PAUSE_KEY = 'pause'
 const CALL_TIMEOUT_MS = 3_000
 
 /** Sets the pause, or ends it if `pause` is undefined. Can be repeated. */
-export async function setPause (store: Store, pause: Pause | undefined): Promise<Result<void>> {
+export async function setPause (store: Store, pause: Pause | undefined): Promise<EtcdResult<void>> {
   const op: Op = pause === undefined
     ? { op: 'delete', key: PAUSE_KEY }
     : { op: 'put', key: PAUSE_KEY, value: JSON.stringify(pause) }

@@ -5,14 +5,14 @@
  * waits for the writing.
  */
 import { createHash } from 'node:crypto'
-import type { KeyValue, Result, TxnReply, World } from '../ports.ts'
-import type { ClusterView, JoinRequest, LineEntry } from '../rules/types.ts'
+import type { KeyValue, EtcdResult, TxnReply, AdmissionDeps } from '../ports.ts'
+import type { ClusterView, JoinRequest, QueueEntry } from '../rules/types.ts'
 import type { Policy } from '../rules/policy.ts'
-import { failuresIn } from '../rules/ownership.ts'
+import { summarizeFailedJoins } from '../rules/ownership.ts'
 import { parseLockValue } from './codec.ts'
-import { revoke } from './lease.ts'
+import { revokeLease } from './lease.ts'
 
-export const LINE_PREFIX = 'line/'
+export const QUEUE_PREFIX = 'queue/'
 
 const CALL_TIMEOUT_MS = 2_000
 /** A place is renewed up to this often a TTL, whenever its joiner asks. */
@@ -27,7 +27,7 @@ const RETRY_AFTER_FAILURE_MS = 1_000
 const RANK_DELAY_MS = 500
 const MAX_RANK_DELAY_MS = 3_000
 
-export function parseLineEntry ({ key, value, createRevision, leaseId }: KeyValue): LineEntry | undefined {
+export function decodeQueueEntry ({ key, value, createRevision, leaseId }: KeyValue): QueueEntry | undefined {
   const entry = parseLockValue(value)
   if (entry === undefined) return undefined
   const { node, peerAddress, tokenId, replica, since } = entry
@@ -50,7 +50,7 @@ export interface Waiter {
   letGo: () => void
 }
 
-export interface Line {
+export interface JoinQueue {
   hold: (request: JoinRequest) => Waiter
 }
 
@@ -66,7 +66,7 @@ interface Place {
 
 /** The line as this replica knows it. All maps are by the key of the entry. */
 interface State {
-  readonly world: World
+  readonly world: AdmissionDeps
   readonly policy: Policy
   readonly replica: string
   /** All places: those of the last view, and those taken here since. */
@@ -83,7 +83,7 @@ interface State {
   failedAtMs: number
 }
 
-export function createLine (world: World, policy: Policy, replica: string): Line {
+export function createQueue (world: AdmissionDeps, policy: Policy, replica: string): JoinQueue {
   const state: State = {
     world,
     policy,
@@ -106,7 +106,7 @@ function hold (state: State, request: JoinRequest): Waiter {
   const before = (view: ClusterView): (other: string) => boolean => {
     follow(state, view)
     const own = places.get(key)?.revision
-    const failed = failuresIn(view).byToken
+    const failed = summarizeFailedJoins(view).countByToken
     const ownFailed = failed.get(request.token?.id) ?? 0
     return other => {
       const place = places.get(other)
@@ -128,7 +128,7 @@ function hold (state: State, request: JoinRequest): Waiter {
     },
     mustYield (view) {
       // Joiners may sleep for a minute between their requests, and one that never starts asks again at once.
-      if (failuresIn(view).addresses.has(request.peerUrl)) return older(view).length > 0
+      if (summarizeFailedJoins(view).peerUrls.has(request.peerUrl)) return older(view).length > 0
       // Any other yields only to joiners that are present, since their requests are held here.
       return [...held.keys()].some(before(view))
     },
@@ -141,7 +141,7 @@ function hold (state: State, request: JoinRequest): Waiter {
       taking.delete(key)
       const place = places.get(key)
       places.delete(key)
-      if (place !== undefined) void revoke(world, place.leaseId)
+      if (place !== undefined) void revokeLease(world, place.leaseId)
     },
     letGo () {
       const left = (held.get(key) ?? 1) - 1
@@ -152,11 +152,11 @@ function hold (state: State, request: JoinRequest): Waiter {
 }
 
 function keyOf ({ node, peerUrl }: JoinRequest): string {
-  return LINE_PREFIX + createHash('sha256').update(`${node}\n${peerUrl}`).digest('hex').slice(0, 32)
+  return QUEUE_PREFIX + createHash('sha256').update(`${node}\n${peerUrl}`).digest('hex').slice(0, 32)
 }
 
 /** Places are taken, and given up, through other servers too. */
-function follow (state: State, { line, takenAtMs, stale }: ClusterView): void {
+function follow (state: State, { queue: line, readAtMs: takenAtMs, stale }: ClusterView): void {
   const { places, viewedAtMs } = state
   if (stale || takenAtMs <= viewedAtMs) return
   state.viewedAtMs = takenAtMs
@@ -175,7 +175,7 @@ function enter (state: State, key: string, request: JoinRequest, view: ClusterVi
   follow(state, view)
   const place = places.get(key)
   if (place !== undefined) {
-    const isDue = clock.now() - place.renewedAtMs >= policy.lineTtlMs / RENEWALS_PER_TTL
+    const isDue = clock.now() - place.renewedAtMs >= policy.queueTtlMs / RENEWALS_PER_TTL
     if (isDue) void renew(state, key, place)
     return true
   }
@@ -183,8 +183,8 @@ function enter (state: State, key: string, request: JoinRequest, view: ClusterVi
   const tokens = [...[...places.values()].map(({ tokenId }) => tokenId), ...taking.values()]
   const tokenId = request.token?.id
   // The other half is for joiners with other tokens.
-  const isTokenFull = tokenId !== undefined && tokens.filter(id => id === tokenId).length >= policy.maxLine / 2
-  if (tokens.length >= policy.maxLine || isTokenFull) return false
+  const isTokenFull = tokenId !== undefined && tokens.filter(id => id === tokenId).length >= policy.maxQueueLength / 2
+  if (tokens.length >= policy.maxQueueLength || isTokenFull) return false
   void take(state, key, request)
   return true
 }
@@ -200,7 +200,7 @@ async function take (state: State, key: string, request: JoinRequest): Promise<v
   const tokenId = request.token?.id
   taking.set(key, tokenId)
   const renewedAtMs = clock.now()
-  const granted = await store.leaseGrant(policy.lineTtlMs, { timeoutMs: CALL_TIMEOUT_MS })
+  const granted = await store.leaseGrant(policy.queueTtlMs, { timeoutMs: CALL_TIMEOUT_MS })
   const written = granted.ok ? await writeEntry(state, key, request, granted.value) : granted
   const isStillWanted = taking.has(key)
   taking.delete(key)
@@ -210,7 +210,7 @@ async function take (state: State, key: string, request: JoinRequest): Promise<v
     return
   }
   // The entry may stand there all the same. Without its lease it goes.
-  if (granted.ok) void revoke(world, granted.value)
+  if (granted.ok) void revokeLease(world, granted.value)
   const [other] = written.ok ? written.value.reads[0] ?? [] : []
   if (other !== undefined) {
     const { leaseId, createRevision: revision } = other
@@ -223,7 +223,7 @@ async function take (state: State, key: string, request: JoinRequest): Promise<v
 /** Succeeds where there is none yet, and reads the one that there is otherwise. */
 async function writeEntry (
   { world: { clock, store }, replica }: State, key: string, { node, peerAddress, token }: JoinRequest, leaseId: string
-): Promise<Result<TxnReply>> {
+): Promise<EtcdResult<TxnReply>> {
   const value = JSON.stringify({ node, peerAddress, tokenId: token?.id, replica, since: clock.date() })
   return store.txn({
     compare: [{ key, createRevision: 0n }],

@@ -3,7 +3,7 @@
  * replicas do not overwrite each other's changes.
  */
 import { fail, ok } from '../ports.ts'
-import type { Compare, KeyValue, Op, Result, World } from '../ports.ts'
+import type { Compare, KeyValue, Op, EtcdResult, AdmissionDeps } from '../ports.ts'
 import { hexId } from '../rules/types.ts'
 import type { JoinRecord, Member, MemberId } from '../rules/types.ts'
 import { parseJoinRecord } from './codec.ts'
@@ -29,12 +29,12 @@ export function decodeRecord ({ key, value }: KeyValue): JoinRecord | undefined 
 }
 
 /** Sorts key-value pairs by modification revision, oldest first. */
-export function oldestFirst (pairs: readonly KeyValue[]): KeyValue[] {
+export function sortByModRevision (pairs: readonly KeyValue[]): KeyValue[] {
   return pairs.toSorted((a, b) => a.modRevision < b.modRevision ? -1 : 1)
 }
 
 /** The record of a member that somebody else has added, or whose record was lost. */
-export function adoptedRecord (
+export function createAdoptedRecord (
   { id, name, peerUrls }: Pick<Member, 'id' | 'name' | 'peerUrls'>,
   addedAt: string
 ): JoinRecord {
@@ -82,13 +82,13 @@ function outdatedIn (records: readonly JoinRecord[], members: readonly Member[])
  * @param also further operations for the same transaction
  * @returns the record as it is now, or the failure `invalid` if the guard does not hold
  */
-export async function changeRecord (
-  { store }: World,
+export async function updateRecord (
+  { store }: AdmissionDeps,
   id: MemberId,
   change: (record: JoinRecord | undefined) => JoinRecord | undefined,
   guard?: Compare,
   also: readonly Op[] = []
-): Promise<Result<JoinRecord | undefined>> {
+): Promise<EtcdResult<JoinRecord | undefined>> {
   const key = recordKey(id)
   const guards = guard === undefined ? [] : [guard]
   const options = { timeoutMs: CALL_TIMEOUT_MS }
@@ -111,11 +111,11 @@ export async function changeRecord (
 }
 
 /** Deletes the records that are not kept. */
-export async function pruneRecords ({ store }: World, members: readonly Member[]): Promise<void> {
+export async function pruneRecords ({ store }: AdmissionDeps, members: readonly Member[]): Promise<void> {
   const options = { timeoutMs: CALL_TIMEOUT_MS }
   const read = await store.txn({ compare: [], success: [{ op: 'range', prefix: RECORDS_PREFIX }] }, options)
   if (!read.ok) return
-  const records = oldestFirst(read.value.reads[0] ?? []).flatMap(pair => decodeRecord(pair) ?? [])
+  const records = sortByModRevision(read.value.reads[0] ?? []).flatMap(pair => decodeRecord(pair) ?? [])
   // etcd allows 128 operations in a transaction by default (--max-txn-ops).
   const old = [...outdatedIn(records, members)].slice(0, 100)
   if (old.length === 0) return

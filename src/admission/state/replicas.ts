@@ -3,9 +3,9 @@
  * about one with another CA: its joiners would get certificates that the other members reject.
  */
 import { once } from 'node:events'
-import type { World } from '../ports.ts'
+import type { AdmissionDeps } from '../ports.ts'
 import type { ClusterView, ReplicaInfo } from '../rules/types.ts'
-import { putLeased } from './lease.ts'
+import { createLeasedKey } from './lease.ts'
 
 export const REPLICAS_PREFIX = 'replicas/'
 
@@ -19,13 +19,13 @@ export interface Announcement {
   close: () => Promise<void>
 }
 
-export function announce (world: World, own: ReplicaInfo): Announcement {
+export function announce (world: AdmissionDeps, own: ReplicaInfo): Announcement {
   const closed = new AbortController()
   const warned = new Set<string>()
 
   async function run (): Promise<void> {
     while (!closed.signal.aborted) {
-      const held = await putLeased(world, REPLICAS_PREFIX + own.id, JSON.stringify(own), TTL_MS)
+      const held = await createLeasedKey(world, REPLICAS_PREFIX + own.id, JSON.stringify(own), TTL_MS)
       if (!held.ok || held.value === undefined) {
         await world.clock.sleep(RETRY_MS, closed.signal)
         continue
@@ -45,7 +45,7 @@ export function announce (world: World, own: ReplicaInfo): Announcement {
         if (address !== own.address || caFingerprint === own.caFingerprint || warned.has(id)) continue
         warned.add(id)
         const details = { replica: id, address, theirs: caFingerprint, ours: own.caFingerprint }
-        world.journal.warn(details, 'another server has a different CA: give all servers the same --pki-dir')
+        world.logger.warn(details, 'another server has a different CA: give all servers the same --pki-dir')
       }
     },
     async close () {

@@ -1,5 +1,5 @@
 /** Joiners that the servers do not find at their addresses. Nothing depends on these notes: they are for people. */
-import type { KeyValue, World } from '../ports.ts'
+import type { KeyValue, AdmissionDeps } from '../ports.ts'
 import type { ClusterView, JoinRequest, UnreachableJoiner } from '../rules/types.ts'
 import { parseJoiner } from './codec.ts'
 
@@ -19,7 +19,7 @@ export function parseUnreachable ({ value, leaseId }: KeyValue): UnreachableJoin
 
 /** Never rejects. */
 export async function noteUnreachable (
-  { store }: World, view: ClusterView, { node, peerAddress }: JoinRequest
+  { store }: AdmissionDeps, view: ClusterView, { node, peerAddress }: JoinRequest
 ): Promise<void> {
   const call = { timeoutMs: CALL_TIMEOUT_MS }
   const before = view.unreachable.find(joiner => joiner.node === node && joiner.peerAddress === peerAddress)

@@ -31,9 +31,9 @@ async function run ({ joiners, json }: DemoFlags): Promise<void> {
   const { playHalf } = await import('../../demo/scenario.ts')
   const { withoutLockkeeper } = await import('../../demo/without-lockkeeper.ts')
   const { withLockkeeper } = await import('../../demo/with-lockkeeper.ts')
-  const { report, seconds } = await import('../../demo/report.ts')
+  const { formatComparison, seconds } = await import('../../demo/report.ts')
   const found = await findEtcd()
-  if (!found.ok) throw new CommandError(found.why)
+  if (!found.ok) throw new CommandError(found.message)
   // The demo runs lockkeeper commands, which must not read settings meant for the user's own cluster.
   for (const name of Object.keys(process.env)) {
     if (name.startsWith('LOCKKEEPER_') && name !== ETCD_BINARY_VARIABLE) Reflect.deleteProperty(process.env, name)
@@ -75,7 +75,7 @@ etcd ${version} processes on this machine. It takes less than a minute.
     const withIt = await playHalf(withLockkeeper, options)
     const result = json === true
       ? JSON.stringify({ etcd: version, without, with: withIt }, undefined, 2)
-      : `\n${report(without, withIt)}`
+      : `\n${formatComparison(without, withIt)}`
     process.stdout.write(`${result}\n`)
   } catch (error) {
     if (stopped.signal.aborted) throw new CommandError('stopped; nothing is left behind')

@@ -1,7 +1,7 @@
 /** `lockkeeper health` */
 import { Command } from 'commander'
 import { configOption, dataDirOption } from '../../config/options.ts'
-import { serverTrouble } from '../../server/health.ts'
+import { checkServerReady } from '../../server/health.ts'
 import { CommandError } from '../errors.ts'
 
 export function healthCommand (): Command {
@@ -12,7 +12,7 @@ export function healthCommand (): Command {
     .addOption(configOption())
     .addOption(dataDirOption())
     .action(async ({ dataDir }: { readonly dataDir: string }) => {
-      const trouble = await serverTrouble(dataDir)
+      const trouble = await checkServerReady(dataDir)
       if (trouble !== undefined) throw new CommandError(trouble)
       process.stdout.write('ok\n')
     })

@@ -4,14 +4,14 @@ import { Command } from 'commander'
 import type { Option } from 'commander'
 import { joinOptions, serveOptions } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
-import { harmless } from '../../lib/sanitize.ts'
+import { sanitize } from '../../lib/sanitize.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { serverFilePath } from '../../server/state-file.ts'
 import { requireSystemd } from '../../install/systemd.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { CommandError } from '../errors.ts'
 import { confirm } from '../confirm.ts'
-import { operandsOf, readToken } from './join.ts'
+import { parseOperands, readToken } from './join.ts'
 import { leave } from './leave.ts'
 
 /** What the units say themselves, and what is of no use in a service. */
@@ -24,7 +24,7 @@ const MEMBER_DIR = '/var/lib/etcd'
 const LEAVE_WITHIN_MS = 60_000
 
 function tell (line: string): void {
-  process.stdout.write(`${harmless(line)}\n`)
+  process.stdout.write(`${sanitize(line)}\n`)
 }
 
 export function installCommand (): Command {
@@ -53,8 +53,8 @@ Examples:
   const given = addServiceOptions(command, options)
   return command.action(async ({ defaults }: { readonly defaults?: true }) => {
     const { install } = await import('../../install/install.ts')
-    const { commandLine } = await import('../../install/units.ts')
-    await install({ role: 'server', options: commandLine(given()), keepsOptions: defaults !== true }, tell)
+    const { quoteCommandLine } = await import('../../install/units.ts')
+    await install({ role: 'server', options: quoteCommandLine(given()), keepsOptions: defaults !== true }, tell)
   })
 }
 
@@ -79,15 +79,15 @@ Examples:
     process.title = 'lockkeeper install'
     requireSystemd()
     const { install, TOKEN_FILE } = await import('../../install/install.ts')
-    const { commandLine } = await import('../../install/units.ts')
+    const { quoteCommandLine } = await import('../../install/units.ts')
     const { encodeJoinToken } = await import('../../tokens/join-token.ts')
-    const { argument, etcdFlags } = operandsOf(command)
+    const { tokenArgument: argument, etcdFlags } = parseOperands(command)
     const options = given().filter(option => !option.startsWith('--token-file='))
     if (etcdFlags.length > 0) options.push('--', ...etcdFlags)
     const isGiven = (argument ?? tokenFile ?? process.env['LOCKKEEPER_TOKEN']) !== undefined
     const needsToken = isGiven || (!existsSync(TOKEN_FILE) && !await hasMember())
     const token = needsToken ? encodeJoinToken(await readToken(argument, tokenFile)) : undefined
-    await install({ role: 'member', options: commandLine(options), keepsOptions: defaults !== true, token }, tell)
+    await install({ role: 'member', options: quoteCommandLine(options), keepsOptions: defaults !== true, token }, tell)
   })
 }
 
@@ -114,8 +114,8 @@ export function uninstallCommand (): Command {
       .action(async ({ yes }: { readonly yes?: true }) => {
         const { readInstalled, uninstall } = await import('../../install/install.ts')
         if (await readInstalled('server') === undefined) throw new UsageError('no server is installed on this host')
-        const { hasOwnCluster } = await import('../../etcd/process/identity.ts')
-        const runsMember = await withOwnerOf(serverFilePath(SERVER_DIR), async () => hasOwnCluster(SERVER_DIR))
+        const { hasEmbeddedCluster } = await import('../../etcd/process/identity.ts')
+        const runsMember = await withOwnerOf(serverFilePath(SERVER_DIR), async () => hasEmbeddedCluster(SERVER_DIR))
           .catch(() => true) // Unreadable state must not prevent the removal, so ask.
         if (runsMember) await confirm('Its own etcd member stops as well. Go on?', yes === true)
         await uninstall('server', tell)

@@ -30,12 +30,12 @@ Examples:
 async function run (flags: JoinFlags, command: Command): Promise<void> {
   // Hides the token from `ps`.
   process.title = 'lockkeeper join'
-  const { argument, etcdFlags } = operandsOf(command)
+  const { tokenArgument: argument, etcdFlags } = parseOperands(command)
 
-  const { EtcdEnded, joinCluster } = await import('../../member/join.ts')
-  const { Refused } = await import('../../member/request.ts')
+  const { EtcdExitError, joinCluster } = await import('../../member/join.ts')
+  const { JoinRefusedError } = await import('../../member/request.ts')
   const { showProgress } = await import('../output/progress.ts')
-  const { membersIn } = await import('../../member/directory.ts')
+  const { listLocalMembers } = await import('../../member/directory.ts')
   const { dropPrivilegesForMember } = await import('../privileges.ts')
   // The default directory depends on the user, and the token file may be readable only by root.
   const parent = membersDir(process.env)
@@ -49,7 +49,7 @@ async function run (flags: JoinFlags, command: Command): Promise<void> {
   const token = async (): Promise<JoinToken> => {
     if (preloadedToken !== undefined && droppedUser() !== undefined) return preloadedToken
     const isNamed = flags.name !== undefined || flags.dataDir !== undefined
-    const others = isNamed ? [] : await membersIn(parent)
+    const others = isNamed ? [] : await listLocalMembers(parent)
     return readToken(argument, flags.tokenFile, others)
   }
   try {
@@ -76,8 +76,8 @@ async function run (flags: JoinFlags, command: Command): Promise<void> {
       error.message = error.message.replace('lockkeeper join --move-aside', 'lockkeeper install member --move-aside')
     }
     if (stopped.signal.aborted) throw new CommandError('stopped before it was let in')
-    if (error instanceof Refused) throw new CommandError(error.message, EXIT.refused)
-    if (error instanceof EtcdEnded) throw new CommandError(error.message, error.exitCode)
+    if (error instanceof JoinRefusedError) throw new CommandError(error.message, EXIT.refused)
+    if (error instanceof EtcdExitError) throw new CommandError(error.message, error.exitCode)
     throw error
   } finally {
     progress.end()
@@ -91,17 +91,17 @@ function isRegularFile (path: string): boolean {
 
 interface Operands {
   /** The token, if it was given there. */
-  readonly argument: string | undefined
+  readonly tokenArgument: string | undefined
   readonly etcdFlags: readonly string[]
 }
 
 /** @throws UsageError */
-export function operandsOf (command: Command): Operands {
+export function parseOperands (command: Command): Operands {
   const dashes = process.argv.indexOf('--')
   const etcdFlags = dashes === -1 ? [] : process.argv.slice(dashes + 1)
   const [argument, ...more] = command.args.slice(0, command.args.length - etcdFlags.length)
   if (more.length > 0) throw new UsageError('one token is enough; put flags for etcd after --')
-  return { argument, etcdFlags }
+  return { tokenArgument: argument, etcdFlags }
 }
 
 /**
@@ -121,9 +121,9 @@ export async function readToken (
       (others.length === 0 ? '' : `. To restart a member of this host, give its --name: ${others.join(' or ')}`))
   }
   const { decodeJoinToken } = await import('../../tokens/join-token.ts')
-  const { readOption } = await import('../../etcd/client/credentials.ts')
-  const text = file === undefined ? argument ?? variable ?? '' : String(await readOption('--token-file', file))
+  const { readOptionFile } = await import('../../etcd/client/credentials.ts')
+  const text = file === undefined ? argument ?? variable ?? '' : String(await readOptionFile('--token-file', file))
   const decoded = decodeJoinToken(text)
-  if (!decoded.ok) throw new UsageError(decoded.why)
+  if (!decoded.ok) throw new UsageError(decoded.message)
   return decoded.token
 }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { Command } from 'commander'
 import { configOption, leaveOptions, membersDir } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
-import { harmless } from '../../lib/sanitize.ts'
+import { sanitize } from '../../lib/sanitize.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { CommandError, EXIT } from '../errors.ts'
 
@@ -33,8 +33,8 @@ export function leaveCommand (): Command {
  */
 export async function leave ({ name, dataDir, timeout }: LeaveFlags, parent = membersDir(process.env)): Promise<void> {
   const { leaveCluster } = await import('../../member/leave.ts')
-  const { membersIn } = await import('../../member/directory.ts')
-  const members = name === undefined && dataDir === undefined ? await membersIn(parent) : []
+  const { listLocalMembers } = await import('../../member/directory.ts')
+  const members = name === undefined && dataDir === undefined ? await listLocalMembers(parent) : []
   // Where others have left already, a command that is given twice would take out the next one.
   if (members.length > 0 && (await readdir(parent)).length > 1) {
     throw new UsageError(`there are several members here: choose one with --name: ${members.join(' or ')}`)
@@ -45,7 +45,7 @@ export async function leave ({ name, dataDir, timeout }: LeaveFlags, parent = me
     case 'left': {
       const before = answer.before ? ' before' : ''
       const message = `${answer.member.node} has left the cluster${before}; its data stays in ${place}`
-      process.stdout.write(`${harmless(message)}\n`)
+      process.stdout.write(`${sanitize(message)}\n`)
       return
     }
     case 'stranger':

@@ -1,21 +1,21 @@
 /** `lockkeeper member list|remove` */
 import { Command } from 'commander'
-import { whyNoView } from '../../admission/responses.ts'
-import { nameOf } from '../../admission/rules/quorum.ts'
+import { describeOutage } from '../../admission/responses.ts'
+import { displayName } from '../../admission/rules/quorum.ts'
 import { hexId } from '../../admission/rules/types.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
-import { configOption, storeOptions, timeoutOption } from '../../config/options.ts'
-import type { StoreFlags } from '../../config/options.ts'
-import { harmless, show } from '../../lib/sanitize.ts'
-import { reportMembers, toleranceInWords } from '../../diagnostics/status-report.ts'
+import { configOption, clusterOptions, removalTimeoutOption } from '../../config/options.ts'
+import type { ClusterFlags } from '../../config/options.ts'
+import { sanitize, formatOutput } from '../../lib/sanitize.ts'
+import { reportMembers, formatFailureTolerance } from '../../diagnostics/status-report.ts'
 import { UsageError } from '../../lib/errors.ts'
-import { lookTwice, withCluster } from '../cluster.ts'
+import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { CommandError, EXIT } from '../errors.ts'
 import { confirm } from '../confirm.ts'
-import { memberTable } from './status.ts'
+import { formatMemberTable } from './status.ts'
 
-interface RemoveFlags extends StoreFlags {
+interface RemoveFlags extends ClusterFlags {
   readonly yes?: true
   readonly timeout: number
 }
@@ -23,9 +23,9 @@ interface RemoveFlags extends StoreFlags {
 export function memberCommand (): Command {
   const list = new Command('list').summary('list the members')
     .option('--json', 'as JSON')
-    .action(async (flags: StoreFlags & { readonly json?: true }) => withCluster(flags, async cluster => {
+    .action(async (flags: ClusterFlags & { readonly json?: true }) => withCluster(flags, async cluster => {
       const report = reportMembers(await look(cluster))
-      process.stdout.write(`${show(report, flags.json === true, ({ members }) => memberTable(members))}\n`)
+      process.stdout.write(`${formatOutput(report, flags.json === true, ({ members }) => formatMemberTable(members))}\n`)
     }))
 
   const remove = new Command('remove').summary('take a member out, if the others can spare it')
@@ -34,14 +34,14 @@ export function memberCommand (): Command {
       'On the member\'s own host, run `lockkeeper leave` instead.')
     .argument('<member>', 'its name or ID')
     .option('-y, --yes', 'do not ask for confirmation')
-    .addOption(timeoutOption('1m'))
+    .addOption(removalTimeoutOption('1m'))
     .action(async (wanted: string, flags: RemoveFlags) => {
       await withCluster(flags, async cluster => { await removeFrom(cluster, wanted, flags) })
     })
 
   const command = new Command('member').summary('list and remove members')
   for (const child of [list, remove]) {
-    for (const option of [configOption(), ...storeOptions()]) child.addOption(option)
+    for (const option of [configOption(), ...clusterOptions()]) child.addOption(option)
     command.addCommand(child)
   }
   return command
@@ -51,18 +51,18 @@ async function removeFrom (cluster: Cluster, wanted: string, { yes, timeout }: R
   const { removeMember } = await import('../../admission/removal.ts')
   const member = findMember(await look(cluster), wanted)
   const name = member.name === '' ? 'the member' : member.name
-  const title = harmless(`${name} (${hexId(member.id)}, ${member.peerUrls.join(', ')})`)
-  await confirm(`Remove ${title}${member.there ? ', which is alive' : ''}?`, yes === true)
-  const context = { ...cluster, replica: 'command line' }
+  const title = sanitize(`${name} (${hexId(member.id)}, ${member.peerUrls.join(', ')})`)
+  await confirm(`Remove ${title}${member.alive ? ', which is alive' : ''}?`, yes === true)
+  const context = { ...cluster, replicaId: 'command line' }
   const obstacle = await removeMember(context, member.id, 'requested by an operator', timeout)
   if (obstacle?.kind === 'refuse') throw new CommandError(obstacle.detail, EXIT.refused)
   if (obstacle !== undefined) throw new CommandError(`the member was not removed: ${obstacle.detail}`)
-  process.stdout.write(`removed ${title}\n${toleranceInWords(reportMembers(await look(cluster)))}\n`)
+  process.stdout.write(`removed ${title}\n${formatFailureTolerance(reportMembers(await look(cluster)))}\n`)
 }
 
 async function look ({ views }: Cluster): Promise<ClusterView> {
-  const view = await lookTwice(views)
-  if (view === undefined) throw new CommandError(whyNoView(views).detail)
+  const view = await readConfirmedView(views)
+  if (view === undefined) throw new CommandError(describeOutage(views).detail)
   return view
 }
 
@@ -73,7 +73,7 @@ async function look ({ views }: Cluster): Promise<ClusterView> {
 export function findMember (view: ClusterView, wanted: string): ObservedMember {
   const byId = view.members.find(({ id }) => hexId(id) === wanted.toLowerCase())
   if (byId !== undefined) return byId
-  const [member, another] = view.members.filter(member => nameOf(view, member) === wanted)
+  const [member, another] = view.members.filter(member => displayName(view, member) === wanted)
   if (member === undefined) throw new UsageError(`there is no member ${wanted}; see \`lockkeeper member list\``)
   if (another !== undefined) throw new UsageError(`several members are called ${wanted}: give the ID`)
   return member

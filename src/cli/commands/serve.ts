@@ -4,10 +4,10 @@ import { isIP } from 'node:net'
 import { Command } from 'commander'
 import { configOption, defaultDataDir, serveOptions } from '../../config/options.ts'
 import type { ServeFlags } from '../../config/options.ts'
-import { harmless } from '../../lib/sanitize.ts'
-import { typedName } from '../../lib/program.ts'
+import { sanitize } from '../../lib/sanitize.ts'
+import { commandName } from '../../lib/program.ts'
 import type { RunningServer } from '../../server/start.ts'
-import { hostAddresses, hostOf, isLoopback } from '../../lib/net.ts'
+import { hostAddresses, urlHost, isLoopback } from '../../lib/net.ts'
 import { VERSION } from '../../lib/version.ts'
 import { CommandError, EXIT } from '../errors.ts'
 
@@ -61,10 +61,10 @@ async function serve (flags: ServeFlags): Promise<void> {
 }
 
 async function welcome (server: RunningServer, flags: ServeFlags): Promise<string> {
-  const { url, caFile, etcd, trouble } = server
+  const { url, caFile, etcdDescription: etcd, etcdFinding: trouble } = server
   const next = trouble === undefined
     ? await nextStep(server, flags)
-    : `But nobody can join yet: ${harmless(trouble.what)}\n${trouble.todo}`
+    : `But nobody can join yet: ${sanitize(trouble.message)}\n${trouble.remediation}`
   return `
 Lockkeeper ${VERSION} lets controllers into etcd, one at a time.
 
@@ -89,20 +89,20 @@ function otherAddresses ({ listen, externalUrl }: ServeFlags, chosen: string): s
 
 async function nextStep (server: RunningServer, flags: ServeFlags): Promise<string> {
   const { dataDir, k0s } = flags
-  const { url, handsOutCa, createJoinToken } = server
+  const { url, hasEtcdCaKey: handsOutCa, createJoinToken } = server
   if (k0s !== undefined) return 'Next, let controllers join as usual:\n\n  k0s token create --role controller'
   const isUsualDir = dataDir === (process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
-  const lockkeeper = typedName()
+  const lockkeeper = commandName()
   const createToken = `${lockkeeper} token create${isUsualDir ? '' : ` --data-dir ${dataDir}`}`
   if (!handsOutCa) {
     return 'Next, create a join token. This server does not have the key of etcd\'s CA (see --pki-dir), ' +
       `so give each joiner its certificates with --cert-dir:\n\n  ${createToken}`
   }
-  if (isLoopback(hostOf(url))) {
+  if (isLoopback(urlHost(url))) {
     return `Next, in another terminal, let another member in:\n\n  ${lockkeeper} join $(${createToken})`
   }
   const needs = `The hosts must reach each other at port 2380, and this one at port ${new URL(url).port || 443}.` +
-    otherAddresses(flags, hostOf(url))
+    otherAddresses(flags, urlHost(url))
   // Not in the journal of a service, which others may read.
   const made = process.stdout.isTTY ? await createJoinToken() : undefined
   const step = made !== undefined && 'token' in made

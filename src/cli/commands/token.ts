@@ -1,20 +1,20 @@
 /** `lockkeeper token create|list|revoke` */
 import { readFile } from 'node:fs/promises'
 import { Command, Option } from 'commander'
-import { configOption, storeOptions } from '../../config/options.ts'
-import type { StoreFlags } from '../../config/options.ts'
-import { show } from '../../lib/sanitize.ts'
+import { configOption, clusterOptions } from '../../config/options.ts'
+import type { ClusterFlags } from '../../config/options.ts'
+import { formatOutput } from '../../lib/sanitize.ts'
 import type { TokenLocation } from '../../tokens/open.ts'
-import type { NewToken, Role, TokenInfo, TokenStore } from '../../tokens/store.ts'
+import type { TokenSpec, Role, TokenInfo, TokenStore } from '../../tokens/store.ts'
 import { isTokenId } from '../../tokens/token.ts'
-import { DEFAULT_TTL, readWantedToken } from '../../tokens/spec.ts'
+import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
 import { UsageError } from '../../lib/errors.ts'
-import { findServer, withCluster, withWorld } from '../cluster.ts'
-import { columns } from '../output/columns.ts'
+import { findServer, withCluster, withClusterAccess } from '../cluster.ts'
+import { formatColumns } from '../output/columns.ts'
 import { CommandError } from '../errors.ts'
 import { WARNINGS_ONLY } from '../output/warnings.ts'
 
-interface CreateFlags extends StoreFlags {
+interface CreateFlags extends ClusterFlags {
   readonly role: Role
   readonly ttl: string
   readonly format?: 'join' | 'bearer'
@@ -39,7 +39,7 @@ export function tokenCommand (): Command {
     .description('Tokens are stored in the server\'s etcd, hashed. ' +
       'Run these commands on the host of a server: they find its etcd by themselves.')
   for (const child of [createCommand(), listCommand(), revokeCommand()]) {
-    for (const option of [configOption(), ...storeOptions()]) child.addOption(option)
+    for (const option of [configOption(), ...clusterOptions()]) child.addOption(option)
     command.addCommand(child)
   }
   return command
@@ -78,7 +78,7 @@ Examples:
     })
 }
 
-async function create (access: TokenAccess, wanted: NewToken, format: 'join' | 'bearer'): Promise<string> {
+async function create (access: TokenAccess, wanted: TokenSpec, format: 'join' | 'bearer'): Promise<string> {
   const { tokens, url, caFile, hint } = access
   if (format === 'join' && (url === undefined || caFile === undefined)) {
     throw new CommandError('a join token contains the server\'s URL, but no server has run with this data directory: ' +
@@ -86,7 +86,7 @@ async function create (access: TokenAccess, wanted: NewToken, format: 'join' | '
   }
   const ca = caFile === undefined ? '' : await readFile(caFile, 'utf8')
   const made = await tokens.create(wanted)
-  if (!made.ok) throw new CommandError(`the token could not be created: ${made.why}${hint}`)
+  if (!made.ok) throw new CommandError(`the token could not be created: ${made.message}${hint}`)
   if (format === 'bearer') return made.token
   const { encodeJoinToken } = await import('../../tokens/join-token.ts')
   return encodeJoinToken({ server: url ?? '', ca, bearer: made.token })
@@ -95,25 +95,25 @@ async function create (access: TokenAccess, wanted: NewToken, format: 'join' | '
 function listCommand (): Command {
   return new Command('list').summary('list the tokens, without their secrets')
     .option('--json', 'as JSON')
-    .action(async (flags: StoreFlags & { readonly json?: true }) => withTokens(flags, async ({ tokens, hint }) => {
+    .action(async (flags: ClusterFlags & { readonly json?: true }) => withTokens(flags, async ({ tokens, hint }) => {
       const found = await tokens.list()
-      if (!found.ok) throw new CommandError(`the tokens could not be read: ${found.why}${hint}`)
-      process.stdout.write(`${show(found.tokens, flags.json === true, table)}\n`)
+      if (!found.ok) throw new CommandError(`the tokens could not be read: ${found.message}${hint}`)
+      process.stdout.write(`${formatOutput(found.tokens, flags.json === true, table)}\n`)
     }))
 }
 
 function revokeCommand (): Command {
   return new Command('revoke').argument('<id...>')
     .summary('revoke tokens by ID; joiners that have not started are removed')
-    .action(async (ids: readonly string[], flags: StoreFlags) => withTokens(flags, async ({ tokens, hint }) => {
-      const { endJoins } = await import('../../admission/removal.ts')
+    .action(async (ids: readonly string[], flags: ClusterFlags) => withTokens(flags, async ({ tokens, hint }) => {
+      const { cancelJoins } = await import('../../admission/removal.ts')
       // Somebody may paste the whole token, or the name of its Secret. The secret must not be repeated.
       for (const id of ids.map(given => given.replace(/^bootstrap-token-/, '').split('.')[0] ?? '')) {
         if (!isTokenId(id)) throw new UsageError(`${id} is not a token ID; see \`lockkeeper token list\``)
         const revoked = await tokens.revoke(id)
-        if (!revoked.ok) throw new CommandError(`token ${id} could not be revoked: ${revoked.why}${hint}`)
+        if (!revoked.ok) throw new CommandError(`token ${id} could not be revoked: ${revoked.message}${hint}`)
         process.stdout.write(revoked.existed ? `token ${id} revoked\n` : `there is no token ${id}\n`)
-        await withCluster(flags, async cluster => endJoins({ ...cluster, replica: 'command line' }, id)).catch(() => {
+        await withCluster(flags, async cluster => cancelJoins({ ...cluster, replicaId: 'command line' }, id)).catch(() => {
           // Tokens in Kubernetes can be revoked from anywhere, also where etcd cannot be reached.
           process.stderr.write('joiners that it let in and that never start are removed after --start-timeout\n')
         })
@@ -122,7 +122,7 @@ function revokeCommand (): Command {
 }
 
 /** Finds the tokens where this host's server keeps them. */
-export async function withTokens (flags: StoreFlags, work: (access: TokenAccess) => Promise<void>): Promise<void> {
+export async function withTokens (flags: ClusterFlags, work: (access: TokenAccess) => Promise<void>): Promise<void> {
   const server = await findServer(flags)
   const [{ openTokenStore }, { systemClock }] =
     await Promise.all([import('../../tokens/open.ts'), import('../../lib/clock.ts')])
@@ -139,13 +139,13 @@ export async function withTokens (flags: StoreFlags, work: (access: TokenAccess)
   if (kubeconfig !== undefined) return workIn({ kubeconfig }, '')
   const hint = '. The server must run, and its etcd must have a quorum'
   const caKey = await readFile(server?.caKeyFile ?? '', 'utf8').catch(() => undefined)
-  return withWorld(flags, async ({ world: { store } }) => workIn({ store, caKey }, hint))
+  return withClusterAccess(flags, async ({ deps: { store } }) => workIn({ store, caKey }, hint))
 }
 
-function newToken ({ uses, withCaKeys: caKeys, ...wanted }: CreateFlags): NewToken {
+function newToken ({ uses, withCaKeys: caKeys, ...wanted }: CreateFlags): TokenSpec {
   const count = /^\d+$/.test(uses ?? '') ? Number(uses) : NaN
-  const read = readWantedToken({ ...wanted, caKeys: caKeys === true, ...uses === undefined ? {} : { uses: count } })
-  if ('field' in read) throw new UsageError(`--${read.field}: ${read.why}`)
+  const read = parseTokenRequest({ ...wanted, caKeys: caKeys === true, ...uses === undefined ? {} : { uses: count } })
+  if ('field' in read) throw new UsageError(`--${read.field}: ${read.message}`)
   return read
 }
 
@@ -155,5 +155,5 @@ function table (tokens: readonly TokenInfo[]): string {
     const count = uses === undefined ? 'any' : `${used ?? 0} of ${uses}`
     return [id, role, expiresAt ?? 'never', count, node ?? 'any', caKeys ? 'yes' : 'no', description ?? '']
   })
-  return columns([['ID', 'ROLE', 'EXPIRES', 'USES', 'NODE', 'CA KEYS', 'DESCRIPTION'], ...rows])
+  return formatColumns([['ID', 'ROLE', 'EXPIRES', 'USES', 'NODE', 'CA KEYS', 'DESCRIPTION'], ...rows])
 }

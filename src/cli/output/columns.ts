@@ -1,5 +1,5 @@
 /** Aligns rows in columns, as `kubectl get` does; the first row is the head. */
-export function columns (rows: ReadonlyArray<readonly string[]>): string {
+export function formatColumns (rows: ReadonlyArray<readonly string[]>): string {
   const widths = rows[0]?.map((_, column) => Math.max(...rows.map(row => row[column]?.length ?? 0))) ?? []
   const lines = rows.map(row => row.map((cell, column) => cell.padEnd(widths[column] ?? 0)).join('   ').trimEnd())
   return lines.map(line => `${line}\n`).join('')

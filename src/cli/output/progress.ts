@@ -1,6 +1,6 @@
 /** Prints a joiner's steps, one a line, or as JSON. A terminal also shows how long the current step has taken. */
 import { createLogUpdate } from 'log-update'
-import { show } from '../../lib/sanitize.ts'
+import { formatOutput } from '../../lib/sanitize.ts'
 import type { Waiting } from '../../member/request.ts'
 import type { JoinEvent } from '../../member/events.ts'
 
@@ -16,7 +16,7 @@ export function showProgress (stream: NodeJS.WriteStream, isJson: boolean): Prog
   let last = ''
   return {
     tell (event) {
-      const line = show(event, isJson, wordsFor, 0)
+      const line = formatOutput(event, isJson, wordsFor, 0)
       if (line !== last) stream.write(`${line}\n`)
       last = line
     },
@@ -44,7 +44,7 @@ function showLive (stream: NodeJS.WriteStream): Progress {
       // While it waits, the text may change, but the time goes on.
       const waitingSinceMs = current?.kind === 'waiting' && event.kind === 'waiting' ? current.sinceMs : undefined
       if (waitingSinceMs === undefined) settle()
-      current = { kind: event.kind, words: show(event, false, wordsFor), sinceMs: waitingSinceMs ?? performance.now() }
+      current = { kind: event.kind, words: formatOutput(event, false, wordsFor), sinceMs: waitingSinceMs ?? performance.now() }
       draw()
       if (isLasting(event)) settle()
     },
@@ -68,7 +68,7 @@ function wordsFor (event: JoinEvent): string {
     }
     case 'checked':
       return `${event.node} can join at ${event.peerUrl}${
-        event.why === undefined ? '' : `, but would have to wait now: ${event.why}`}`
+        event.message === undefined ? '' : `, but would have to wait now: ${event.message}`}`
     case 'waiting':
       return `waiting${placeIn(event)}: ${event.detail}`
     case 'taken-over':
@@ -85,14 +85,14 @@ function wordsFor (event: JoinEvent): string {
       return `${event.node} is a voter now, one of ${event.members} members; ` +
         `clients reach it at ${event.clientUrl}. Ctrl-C stops it.`
     case 'warning':
-      return `warning: ${event.why}`
+      return `warning: ${event.message}`
     case 'prepared':
       return `etcd can start as ${event.node}, with the settings in ${event.etcdEnvFile}. ` +
         'A new member must start within minutes (the server\'s --start-timeout)'
     case 'set-aside':
       return `renamed the old data to ${event.path}`
     case 'retrying':
-      return `trying again: ${event.why}`
+      return `trying again: ${event.message}`
     case 'stopping':
       if (event.voters !== 2) return 'stopping etcd'
       return 'stopping etcd. Of two voters the other one has no quorum alone: start this one again soon. ' +
@@ -107,7 +107,7 @@ function wordsFor (event: JoinEvent): string {
   }
 }
 
-function placeIn ({ position, expectedInMs }: Waiting): string {
+function placeIn ({ position, estimatedWaitMs: expectedInMs }: Waiting): string {
   if (position === undefined) return ''
   const estimate = expectedInMs === undefined ? '' : `, about ${Math.max(1, Math.round(expectedInMs / 1_000))} s`
   return ` (place ${position + 1} in the line${estimate})`

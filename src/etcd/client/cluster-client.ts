@@ -3,14 +3,14 @@
  * done twice, and hedges reads.
  */
 import { ok } from '../../admission/ports.ts'
-import type { CallOptions, Failure, Result } from '../../admission/ports.ts'
+import type { CallOptions, EtcdFailure, EtcdResult } from '../../admission/ports.ts'
 import type { Clock } from '../../lib/clock.ts'
 import type { Endpoint, EtcdCredentials } from './endpoint.ts'
 
 /** A read that is not answered within this time is sent to the next endpoint too; the first good answer counts. */
 const HEDGE_AFTER_MS = 300
 
-type Read<T> = (endpoint: Endpoint, options: CallOptions) => Promise<Result<T>>
+type Read<T> = (endpoint: Endpoint, options: CallOptions) => Promise<EtcdResult<T>>
 
 export interface ClusterClient {
   readonly endpoints: readonly Endpoint[]
@@ -22,27 +22,27 @@ export interface ClusterClient {
    * Runs a read on the preferred endpoint, and on the next ones when it fails or does not answer. The first good answer
    * wins, and its endpoint becomes the preferred one. When all fail, returns the failure that says most about etcd.
    */
-  read: <T>(run: Read<T>, options: CallOptions) => Promise<Result<T>>
+  read: <T>(run: Read<T>, options: CallOptions) => Promise<EtcdResult<T>>
   /** @throws Error as {@link Endpoint.renew} */
   renew: (credentials: EtcdCredentials) => void
   close: () => void
 }
 
 /** Nothing was done, and another endpoint may answer: the request was never sent, or a learner refused it. */
-function isSafeElsewhere (failure: Failure): boolean {
+function isSafeElsewhere (failure: EtcdFailure): boolean {
   return failure.kind === 'never-sent' || failure.kind === 'learner-endpoint'
 }
 
 /** What etcd said itself tells more than what only the network said. */
-function moreTelling (a: Failure | undefined, b: Failure): Failure {
+function moreTelling (a: EtcdFailure | undefined, b: EtcdFailure): EtcdFailure {
   return a === undefined || rank(b) > rank(a) ? b : a
 }
 
-function rank ({ kind }: Failure): number {
+function rank ({ kind }: EtcdFailure): number {
   switch (kind) {
     case 'never-sent': return 0
     case 'ambiguous':
-    case 'cancelled': return 1
+    case 'canceled': return 1
     case 'learner-endpoint': return 2
     default: return 3
   }
@@ -64,7 +64,7 @@ export function createClusterClient (endpoints: readonly Endpoint[], clock: Cloc
     preferred: () => preferred,
     async unary (call, request, options) {
       const untilMs = clock.now() + options.timeoutMs
-      let worst: Failure | undefined
+      let worst: EtcdFailure | undefined
       for (const endpoint of inOrder()) {
         const left = untilMs - clock.now()
         if (left <= 0 || options.signal?.aborted === true) break
@@ -95,13 +95,13 @@ async function readHedged<T> (
   run: Read<T>,
   options: CallOptions,
   onAnswer: (endpoint: Endpoint) => void
-): Promise<Result<T>> {
+): Promise<EtcdResult<T>> {
   const queue = [...endpoints]
   const others = new AbortController()
   const signal = options.signal === undefined ? others.signal : AbortSignal.any([options.signal, others.signal])
   const untilMs = clock.now() + options.timeoutMs
   return new Promise(resolve => {
-    let worst: Failure | undefined
+    let worst: EtcdFailure | undefined
     let running = 0
     let stopHedge = (): void => undefined
     const startNext = (): void => {

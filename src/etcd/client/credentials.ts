@@ -14,11 +14,11 @@ export type Credentials = Pick<EtcdOptions, 'credentials' | 'peerCredentials'>
 export async function readCredentials (
   { ca, cert, key, username, passwordFile }: Omit<EtcdAccess, 'endpoints'>, peer?: KeyFiles
 ): Promise<Credentials> {
-  const password = await readOption('--etcd-password-file', passwordFile)
+  const password = await readOptionFile('--etcd-password-file', passwordFile)
   const credentials = {
-    ca: await readOption('--etcd-ca', ca),
-    cert: await readOption('--etcd-cert', cert),
-    key: await readOption('--etcd-key', key),
+    ca: await readOptionFile('--etcd-ca', ca),
+    cert: await readOptionFile('--etcd-cert', cert),
+    key: await readOptionFile('--etcd-key', key),
     username,
     password: password?.toString().replace(/\r?\n$/, '')
   }
@@ -27,14 +27,14 @@ export async function readCredentials (
     credentials,
     peerCredentials: {
       ca: credentials.ca,
-      cert: await readOption('--etcd-peer-cert', peer.cert),
-      key: await readOption('--etcd-peer-key', peer.key)
+      cert: await readOptionFile('--etcd-peer-cert', peer.cert),
+      key: await readOptionFile('--etcd-peer-key', peer.key)
     }
   }
 }
 
 /** @throws UsageError that names the option and the file */
-export async function readOption (option: string, path: string | undefined): Promise<Buffer | undefined> {
+export async function readOptionFile (option: string, path: string | undefined): Promise<Buffer | undefined> {
   if (path === undefined) return undefined
   try {
     return await readFile(path)
@@ -44,6 +44,6 @@ export async function readOption (option: string, path: string | undefined): Pro
 }
 
 /** Returns the client certificates, PEM, that are presented to etcd's client and peer ports. */
-export function certificatesOf ({ credentials, peerCredentials }: Credentials): string[] {
+export function listClientCertificates ({ credentials, peerCredentials }: Credentials): string[] {
   return [credentials, peerCredentials].flatMap(({ cert }) => cert?.toString() ?? [])
 }

@@ -22,10 +22,10 @@ import type {
   ITxnRequest, ITxnResponse
 } from 'etcd3'
 import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, FailureKind, Result } from '../../admission/ports.ts'
-import { hostOf } from '../../lib/net.ts'
+import type { CallOptions, FailureKind, EtcdResult } from '../../admission/ports.ts'
+import { urlHost } from '../../lib/net.ts'
 import { EtcdChannelCredentials } from './channel-credentials.ts'
-import { failureOf } from './errors.ts'
+import { classifyGrpcError } from './errors.ts'
 
 /** The unary calls in use: request and reply, by service and method as in etcd's rpc.proto. */
 export interface UnaryCalls {
@@ -42,12 +42,12 @@ export interface UnaryCalls {
 }
 
 /** The diagnostics channel (node:diagnostics_channel) that gets an {@link EtcdCall} at the end of every unary call. */
-export const ETCD_CALLS = 'lockkeeper:etcd-call'
+export const ETCD_CALL_CHANNEL = 'lockkeeper:etcd-call'
 
 export interface EtcdCall {
   readonly method: keyof UnaryCalls
   readonly outcome: 'ok' | FailureKind
-  readonly ms: number
+  readonly durationMs: number
 }
 
 type ServiceName = Parameters<Etcd3['pool']['withConnection']>[0]
@@ -98,13 +98,13 @@ export interface Endpoint {
     call: C,
     request: UnaryCalls[C][0],
     options: CallOptions
-  ) => Promise<Result<UnaryCalls[C][1]>>
+  ) => Promise<EtcdResult<UnaryCalls[C][1]>>
   /** Opens a stream, whose errors come as events. It ends after `deadlineMs`, or stays open when that is undefined. */
   stream: <Request, Reply>(
     service: 'Watch' | 'Lease',
     method: string,
     deadlineMs?: number
-  ) => Promise<Result<DuplexStream<Request, Reply>>>
+  ) => Promise<EtcdResult<DuplexStream<Request, Reply>>>
   /**
    * Uses these credentials from now on; running calls may finish with the old ones.
    * @throws Error when a certificate or key is invalid; the old credentials stay in use then
@@ -118,7 +118,7 @@ class RawEtcd3 extends Etcd3 {
   get connections (): Etcd3['pool'] { return this.pool }
 }
 
-const calls = channel(ETCD_CALLS)
+const calls = channel(ETCD_CALL_CHANNEL)
 
 type UnaryMethod = (
   request: unknown,
@@ -146,7 +146,7 @@ function connect (url: string, credentials: EtcdCredentials): RawEtcd3 {
     'grpc.enable_http_proxy': 0
   }
   if (url.startsWith('https:')) {
-    const secure = new EtcdChannelCredentials(hostOf(url), credentials)
+    const secure = new EtcdChannelCredentials(urlHost(url), credentials)
     grpcOptions.channelFactoryOverride = (address, _credentials, options) => new Channel(address, secure, options)
   }
   const faultHandling = { global: straightThrough, host: () => straightThrough }
@@ -166,7 +166,7 @@ interface Session {
   credentials: EtcdCredentials
   client: RawEtcd3
   /** The metadata that identifies us to etcd, with a token where a password is used. Undefined until needed. */
-  identity: Promise<Result<Metadata>> | undefined
+  identity: Promise<EtcdResult<Metadata>> | undefined
   closed: boolean
 }
 
@@ -207,7 +207,7 @@ async function stubOf ({ client }: Session, service: ServiceName): Promise<unkno
 }
 
 /** Logs in once for all calls, until etcd refuses the token. */
-async function identify (session: Session): Promise<Result<Metadata>> {
+async function identify (session: Session): Promise<EtcdResult<Metadata>> {
   session.identity ??= login(session).then(result => {
     if (!result.ok) session.identity = undefined
     return result
@@ -215,7 +215,7 @@ async function identify (session: Session): Promise<Result<Metadata>> {
   return session.identity
 }
 
-async function login (session: Session): Promise<Result<Metadata>> {
+async function login (session: Session): Promise<EtcdResult<Metadata>> {
   const { username, password } = session.credentials
   const metadata = new Metadata()
   if (username === undefined || password === undefined) return ok(metadata)
@@ -234,7 +234,7 @@ async function login (session: Session): Promise<Result<Metadata>> {
         return
       }
       // Whatever became of the login, the call that needed it was never sent.
-      const isRefused = failureOf(code, details).kind === 'auth'
+      const isRefused = classifyGrpcError(code, details).kind === 'auth'
       resolve(fail(isRefused ? 'auth' : 'never-sent', details))
     })
   })
@@ -245,7 +245,7 @@ async function callOnce<C extends keyof UnaryCalls> (
   call: C,
   request: UnaryCalls[C][0],
   { timeoutMs, signal }: CallOptions
-): Promise<Result<UnaryCalls[C][1]>> {
+): Promise<EtcdResult<UnaryCalls[C][1]>> {
   if (session.closed) return fail('never-sent', 'the client is closed')
   if (signal?.aborted === true) return fail('never-sent', 'given up before it was sent')
   const [service, method] = call.split('.') as [ServiceName, string]
@@ -254,14 +254,14 @@ async function callOnce<C extends keyof UnaryCalls> (
     let running: { cancel: () => void } | undefined
     let sent = false
     let settled = false
-    const settle = (result: Result<UnaryCalls[C][1]>): void => {
+    const settle = (result: EtcdResult<UnaryCalls[C][1]>): void => {
       // gRPC reports a call that was cancelled here once more.
       if (settled) return
       settled = true
       clearTimeout(timer)
       signal?.removeEventListener('abort', onAbort)
       const outcome = result.ok ? 'ok' : result.failure.kind
-      calls.publish({ method: call, outcome, ms: performance.now() - beganAtMs } satisfies EtcdCall)
+      calls.publish({ method: call, outcome, durationMs: performance.now() - beganAtMs } satisfies EtcdCall)
       resolve(result)
     }
     const giveUp = (message: string): void => {
@@ -284,7 +284,7 @@ async function callOnce<C extends keyof UnaryCalls> (
       running = run.call(stub, request, identity.value, { deadline: Date.now() + timeoutMs }, (error, reply) => {
         if (error === null || error === undefined) { settle(validateReply(call, reply)); return }
         const { code, details } = statusOf(error)
-        settle({ ok: false, failure: failureOf(code, details) })
+        settle({ ok: false, failure: classifyGrpcError(code, details) })
       })
     }
     // etcd3 throws when its client is closed.
@@ -293,7 +293,7 @@ async function callOnce<C extends keyof UnaryCalls> (
 }
 
 /** Status is requested at URLs that members advertise, and protobuf decodes an omitted header as null. */
-function validateReply<C extends keyof UnaryCalls> (call: C, reply: unknown): Result<UnaryCalls[C][1]> {
+function validateReply<C extends keyof UnaryCalls> (call: C, reply: unknown): EtcdResult<UnaryCalls[C][1]> {
   const isMalformed = call === 'Maintenance.Status' && (reply as { header: unknown }).header === null
   return isMalformed ? fail('invalid', 'the Status response has no header') : ok(reply as UnaryCalls[C][1])
 }
@@ -303,7 +303,7 @@ async function openStream<Request, Reply> (
   service: 'Watch' | 'Lease',
   method: string,
   deadlineMs: number | undefined
-): Promise<Result<DuplexStream<Request, Reply>>> {
+): Promise<EtcdResult<DuplexStream<Request, Reply>>> {
   if (session.closed) return fail('never-sent', 'the client is closed')
   const identity = await identify(session)
   if (!identity.ok) return identity
@@ -318,6 +318,6 @@ async function openStream<Request, Reply> (
     return ok(opened as DuplexStream<Request, Reply>)
   } catch (error) {
     const { code, details } = statusOf(error)
-    return { ok: false, failure: failureOf(code, details) }
+    return { ok: false, failure: classifyGrpcError(code, details) }
   }
 }

@@ -3,7 +3,7 @@
  * two have code 2 although etcd's own table says 9 (etcd 3.4 to 3.7, `toGRPCError`). Whole messages are compared, for
  * one is the beginning of another ("can only promote a learner member").
  */
-import type { Failure, FailureKind } from '../../admission/ports.ts'
+import type { EtcdFailure, FailureKind } from '../../admission/ports.ts'
 
 /** gRPC status codes that mean something here. */
 const CANCELLED = 1
@@ -51,7 +51,7 @@ const MESSAGES: ReadonlyMap<string, FailureKind> = new Map<string, FailureKind>(
  * @param code numeric gRPC status code
  * @param details the status text, without gRPC's own "14 UNAVAILABLE:" before it
  */
-export function failureOf (code: number, details: string): Failure {
+export function classifyGrpcError (code: number, details: string): EtcdFailure {
   return { kind: kindOf(code, details), message: plainWords(details.slice(0, MAX_DETAILS_LENGTH)) }
 }
 
@@ -79,7 +79,7 @@ function kindOf (code: number, details: string): FailureKind {
   if (/^(No connection established|Name resolution failed)/.test(details)) return 'never-sent'
   // grpc-js 1.14: the deadline passed while the call still waited for a connection.
   if (code === DEADLINE_EXCEEDED && details.includes('Waiting for LB pick')) return 'never-sent'
-  if (code === CANCELLED) return 'cancelled'
+  if (code === CANCELLED) return 'canceled'
   if (code === UNAUTHENTICATED || code === PERMISSION_DENIED) return 'auth'
   if (code === INVALID_ARGUMENT || code === UNIMPLEMENTED) return 'invalid'
   return 'ambiguous'

@@ -3,7 +3,7 @@
  */
 import type { IMember } from 'etcd3'
 import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, MemberList, Membership, Result } from '../../admission/ports.ts'
+import type { CallOptions, MemberList, Membership, EtcdResult } from '../../admission/ports.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberId } from '../../admission/rules/types.ts'
@@ -23,7 +23,7 @@ function toMember (member: IMember): Member {
   }
 }
 
-async function listOn (endpoint: Endpoint, linearizable: boolean, options: CallOptions): Promise<Result<MemberList>> {
+async function listOn (endpoint: Endpoint, linearizable: boolean, options: CallOptions): Promise<EtcdResult<MemberList>> {
   const result = await endpoint.unary('Cluster.MemberList', { linearizable }, options)
   if (!result.ok) return result
   return ok({ clusterId: result.value.header.cluster_id, members: result.value.members.map(toMember) })
@@ -39,7 +39,7 @@ async function bringLeader (leader: Endpoint, client: ClusterClient, options: ()
 }
 
 export function createMembership (
-  client: ClusterClient, members: Pick<MemberClients, 'verified' | 'keepOnly'>, clock: Clock
+  client: ClusterClient, members: Pick<MemberClients, 'verifiedEndpoint' | 'retainOnly'>, clock: Clock
 ): Membership {
   return {
     async read (txn, options) {
@@ -52,7 +52,7 @@ export function createMembership (
         if (left <= 0) return fail('ambiguous', `${endpoint.url} left no time for the member list`)
         const list = await listOn(endpoint, true, { ...opts, timeoutMs: left })
         if (!list.ok) return list
-        members.keepOnly(list.value.members)
+        members.retainOnly(list.value.members)
         return ok({ reply: decodeTxn(reply.value), list: list.value })
       }, options)
     },
@@ -65,7 +65,7 @@ export function createMembership (
     async promote (id: MemberId, leader: Member | undefined, options: CallOptions) {
       const untilMs = clock.now() + options.timeoutMs
       const rest = (): CallOptions => ({ ...options, timeoutMs: Math.max(1, untilMs - clock.now()) })
-      const direct = leader === undefined ? undefined : members.verified(leader)
+      const direct = leader === undefined ? undefined : members.verifiedEndpoint(leader)
       if (direct !== undefined) {
         const result = await direct.unary('Cluster.MemberPromote', { ID: id }, options)
         if (result.ok) return ok(undefined)
@@ -77,7 +77,7 @@ export function createMembership (
       return result.ok ? ok(undefined) : result
     },
     async moveLeader (leader, to, options) {
-      const result = await members.verified(leader)?.unary('Maintenance.MoveLeader', { targetID: to }, options)
+      const result = await members.verifiedEndpoint(leader)?.unary('Maintenance.MoveLeader', { targetID: to }, options)
       if (result === undefined) return fail('never-sent', 'the leader cannot be reached at a client URL of its own')
       return result.ok ? ok(undefined) : result
     },

@@ -2,7 +2,7 @@
  * The key-value store under Lockkeeper's prefix in etcd: transactions, leases and notice of changes.
  */
 import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, Change, ReadOp, Result, Store } from '../../admission/ports.ts'
+import type { CallOptions, WatchEvent, ReadOp, EtcdResult, Store } from '../../admission/ports.ts'
 import type { Clock } from '../../lib/clock.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { Endpoint } from './endpoint.ts'
@@ -13,7 +13,7 @@ interface KeepAliveRequest { ID: string }
 interface KeepAliveReply { ID: string; TTL: string }
 
 export function createStore (client: ClusterClient, clock: Clock): Store & { close: () => void } {
-  const listeners = new Set<(change: Change) => void>()
+  const listeners = new Set<(change: WatchEvent) => void>()
   let watching = false
   const watch = watchKeys(client, clock, change => {
     watching = change.kind !== 'lost'
@@ -60,7 +60,7 @@ export function createStore (client: ClusterClient, clock: Clock): Store & { clo
 
 async function keepAliveOnce (
   clock: Clock, endpoint: Endpoint, leaseId: string, timeoutMs: number
-): Promise<Result<void>> {
+): Promise<EtcdResult<void>> {
   const opened = await endpoint.stream<KeepAliveRequest, KeepAliveReply>('Lease', 'LeaseKeepAlive', timeoutMs)
   if (!opened.ok) return opened
   const stream = opened.value
@@ -69,7 +69,7 @@ async function keepAliveOnce (
       stream.cancel()
       resolve(fail('ambiguous', `no keep-alive answer within ${timeoutMs} ms`))
     })
-    const settle = (result: Result<void>): void => {
+    const settle = (result: EtcdResult<void>): void => {
       stopTimer()
       resolve(result)
       stream.cancel()

@@ -6,10 +6,10 @@ import type { ICompare, IKeyValue, IRangeRequest, IRequestOp, IResponseOp, ITxnR
 import type { Compare, KeyValue, Op, Txn, TxnReply } from '../../admission/ports.ts'
 
 /** Not configurable: servers with different prefixes would not exclude each other. */
-export const PREFIX = '/lockkeeper/'
+export const KEY_PREFIX = '/lockkeeper/'
 
 /** The end of the range of all keys with this prefix: its last byte one higher (etcd API, RangeRequest.range_end). */
-export function prefixEnd (prefix: string): Buffer {
+export function prefixRangeEnd (prefix: string): Buffer {
   const end = Buffer.from(prefix)
   const last = end.length - 1
   end.writeUInt8(end.readUInt8(last) + 1, last)
@@ -34,8 +34,8 @@ export function decodeTxn ({ header, succeeded, responses }: ITxnResponse): TxnR
   }
 }
 
-export function withoutPrefix (key: Buffer): string {
-  return key.toString().slice(PREFIX.length)
+export function decodeKey (key: Buffer): string {
+  return key.toString().slice(KEY_PREFIX.length)
 }
 
 function encodeCompare (compare: Compare): ICompare {
@@ -49,7 +49,7 @@ function encodeOp (op: Op, serializable: boolean): IRequestOp {
   switch (op.op) {
     case 'get': return { request_range: { key: keyOf(op.key), serializable } }
     case 'range': {
-      const range: IRangeRequest = { key: keyOf(op.prefix), range_end: prefixEnd(PREFIX + op.prefix), serializable }
+      const range: IRangeRequest = { key: keyOf(op.prefix), range_end: prefixRangeEnd(KEY_PREFIX + op.prefix), serializable }
       if (op.minModRevision !== undefined) range.min_mod_revision = op.minModRevision.toString()
       return { request_range: range }
     }
@@ -60,7 +60,7 @@ function encodeOp (op: Op, serializable: boolean): IRequestOp {
 
 function decodeKeyValue (kv: IKeyValue): KeyValue {
   return {
-    key: withoutPrefix(kv.key),
+    key: decodeKey(kv.key),
     value: kv.value.toString(),
     createRevision: BigInt(kv.create_revision),
     modRevision: BigInt(kv.mod_revision),
@@ -70,5 +70,5 @@ function decodeKeyValue (kv: IKeyValue): KeyValue {
 }
 
 function keyOf (key: string): Buffer {
-  return Buffer.from(PREFIX + key)
+  return Buffer.from(KEY_PREFIX + key)
 }

@@ -3,11 +3,11 @@
  * handler, loses the compact revision and repeats its errors for ever after a close (etcd3 #84, #72). When the stream
  * breaks, a new one starts at the present, and the listener is told that it may have missed changes.
  */
-import type { Change } from '../../admission/ports.ts'
+import type { WatchEvent } from '../../admission/ports.ts'
 import type { Clock } from '../../lib/clock.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { DuplexStream } from './endpoint.ts'
-import { PREFIX, prefixEnd, withoutPrefix } from './txn-codec.ts'
+import { KEY_PREFIX, prefixRangeEnd, decodeKey } from './txn-codec.ts'
 
 interface WatchRequest { create_request: { key: Buffer; range_end: Buffer; progress_notify: boolean } }
 interface WatchReply { created: boolean; canceled: boolean; events: ReadonlyArray<{ kv: { key: Buffer } }> }
@@ -22,7 +22,7 @@ const CONFIRM_WITHIN_MS = 2_000
  * @param listener gets the changed keys without the prefix, `resync` when the watch is (back) on, `lost` when it breaks
  */
 export function watchKeys (
-  client: ClusterClient, clock: Clock, listener: (change: Change) => void
+  client: ClusterClient, clock: Clock, listener: (change: WatchEvent) => void
 ): { stop: () => void } {
   let stopped = false
   let stream: DuplexStream<WatchRequest, WatchReply> | undefined
@@ -60,11 +60,11 @@ export function watchKeys (
         listener({ kind: 'resync' })
       }
       if (reply.events.length > 0) {
-        listener({ kind: 'keys', keys: [...new Set(reply.events.map(event => withoutPrefix(event.kv.key)))] })
+        listener({ kind: 'keys', keys: [...new Set(reply.events.map(event => decodeKey(event.kv.key)))] })
       }
     })
     if (isStopped()) { broken(); return }
-    mine.write({ create_request: { key: Buffer.from(PREFIX), range_end: prefixEnd(PREFIX), progress_notify: false } })
+    mine.write({ create_request: { key: Buffer.from(KEY_PREFIX), range_end: prefixRangeEnd(KEY_PREFIX), progress_notify: false } })
   }
 
   function isStopped (): boolean { return stopped }

@@ -5,8 +5,8 @@
 import { createHmac, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import { hostOf, listenHost } from '../../lib/net.ts'
-import type { PeerPorts } from './peer-port.ts'
+import { urlHost, listenHost } from '../../lib/net.ts'
+import type { EtcdHttpClient } from './peer-port.ts'
 
 const PATH = '/lockkeeper/joiner?nonce='
 
@@ -19,8 +19,8 @@ function proofOf (challenge: string, nonce: string): string {
  * Reports whether the process listening at a peer URL is the joiner. Never rejects.
  * @param challenge the secret from the join request
  */
-export async function isJoinerAt (
-  peerPorts: PeerPorts, peerUrl: string, challenge: string, timeoutMs: number
+export async function verifyChallenge (
+  peerPorts: EtcdHttpClient, peerUrl: string, challenge: string, timeoutMs: number
 ): Promise<boolean> {
   const nonce = randomUUID()
   const answer = await peerPorts.get(peerUrl.replace(/^https:/, 'http:'), PATH + nonce, timeoutMs)
@@ -32,13 +32,13 @@ export async function isJoinerAt (
  * @returns frees the port
  * @throws Error when it is taken
  */
-export async function answerAt (listenUrl: string, challenge: string): Promise<() => Promise<void>> {
+export async function serveChallenge (listenUrl: string, challenge: string): Promise<() => Promise<void>> {
   // Whoever asks for anything else looks for an etcd, and must find none.
   const server = createServer(({ url = '', socket }, response) => {
     if (url.startsWith(PATH)) response.end(proofOf(challenge, url.slice(PATH.length)))
     else socket.destroy()
   }).on('clientError', (_error, socket) => { socket.destroy() })
-  server.listen(Number(new URL(listenUrl).port), listenHost(hostOf(listenUrl)))
+  server.listen(Number(new URL(listenUrl).port), listenHost(urlHost(listenUrl)))
   await once(server, 'listening')
   return async () => new Promise(resolve => {
     server.close(() => { resolve() })

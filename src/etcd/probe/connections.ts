@@ -1,7 +1,7 @@
 /** Which members have no connection to each other, by their own metrics (the same from etcd 3.4 to 3.7). */
 import { memberId } from '../../admission/rules/types.ts'
 import type { MemberId } from '../../admission/rules/types.ts'
-import type { PeerPorts } from './peer-port.ts'
+import type { EtcdHttpClient } from './peer-port.ts'
 
 /** The metrics are long, and a network changes seldom. */
 const READ_EVERY_MS = 10_000
@@ -12,9 +12,9 @@ const CONNECTION = /^etcd_network_active_peers\{Local="[0-9a-f]+",Remote="([0-9a
  * Tells to whom the member at a client URL has lost its connection; undefined when it does not say. Only the first
  * answer takes time.
  */
-export type ConnectionReader = (clientUrl: string, timeoutMs: number) => Promise<readonly MemberId[] | undefined>
+export type DisconnectedPeersReader = (clientUrl: string, timeoutMs: number) => Promise<readonly MemberId[] | undefined>
 
-export function connectionReader (web: PeerPorts): ConnectionReader {
+export function createDisconnectedPeersReader (web: EtcdHttpClient): DisconnectedPeersReader {
   const known = new Map<string, { readonly atMs: number, readonly lost: Promise<readonly MemberId[] | undefined> }>()
   return async (clientUrl, timeoutMs) => {
     const atMs = performance.now()

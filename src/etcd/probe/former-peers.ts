@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { Server } from 'node:net'
 import { setTimeout as pause } from 'node:timers/promises'
-import { hostOf, isLoopback, plainAddress } from '../../lib/net.ts'
+import { urlHost, isLoopback, unmapIPv4 } from '../../lib/net.ts'
 
 /** Other members on this host are refused at once, and dial again within a tenth of this time. */
 const LISTEN_AT_HOME_MS = 1_000
@@ -25,19 +25,19 @@ const REJECTED_MEMBER =
 const MAX_LINE_LENGTH = 2_000
 
 /** Finds such members in the log of a running etcd. */
-export function watchForCallers (): { readonly look: (line: string) => void, readonly found: Promise<string> } {
+export function createFormerPeerDetector (): { readonly scanLine: (line: string) => void, readonly detected: Promise<string> } {
   let find: (caller: string) => void
   const found = new Promise<string>(resolve => { find = resolve })
   let heard: Array<{ readonly from: string, readonly atMs: number }> = []
   return {
-    look (line) {
+    scanLine (line) {
       const from = REJECTED_MEMBER.exec(line.slice(0, MAX_LINE_LENGTH))?.[1]
       if (from === undefined || isLoopback(from)) return
       const nowMs = performance.now()
       heard = [...heard.filter(({ atMs }) => nowMs - atMs < CALLS_WITHIN_MS), { from, atMs: nowMs }]
       if (heard.filter(call => call.from === from).length >= CALLS_OF_A_MEMBER) find(from)
     },
-    found
+    detected: found
   }
 }
 
@@ -48,13 +48,13 @@ export function watchForCallers (): { readonly look: (line: string) => void, rea
  * @returns the addresses of the members
  * @throws Error when it cannot listen there; the code is EADDRINUSE when another program does
  */
-export async function callersOf (peerUrl: string, signal: AbortSignal): Promise<readonly string[]> {
+export async function listenForFormerPeers (peerUrl: string, signal: AbortSignal): Promise<readonly string[]> {
   const { port } = new URL(peerUrl)
-  const own = hostOf(peerUrl)
+  const own = urlHost(peerUrl)
   const isAtHome = isLoopback(own)
   const calls = new Map<string, number>()
   const server = createServer(socket => {
-    const from = plainAddress(socket.remoteAddress ?? '')
+    const from = unmapIPv4(socket.remoteAddress ?? '')
     socket.on('error', () => undefined)
     socket.once('data', data => {
       if (MEMBER_REQUEST.test(data.toString('latin1'))) calls.set(from, (calls.get(from) ?? 0) + 1)

@@ -2,15 +2,15 @@
  * Whether a member has applied the grant of a lease. Members ask each other about leases at their peer ports
  * (`leasehttp`, etcd 3.4 to 3.7), so this needs no Status, which a k0s controller gives to its own host only.
  */
-import type { PeerPorts } from './peer-port.ts'
+import type { EtcdHttpClient } from './peer-port.ts'
 
 const PATH = '/leases/internal'
 /** Only the leader counts how long a lease still lives. Any other member that knows it says this. */
 const KNOWN = 'not a primary lessor'
 
 /** @param leaseId decimal */
-export async function knowsLease (
-  peerPorts: PeerPorts, peerUrl: string, leaseId: string, timeoutMs: number
+export async function hasAppliedLease (
+  peerPorts: EtcdHttpClient, peerUrl: string, leaseId: string, timeoutMs: number
 ): Promise<boolean> {
   const answer = await peerPorts.post(peerUrl, PATH, requestFor(leaseId), timeoutMs)
   return typeof answer === 'object' && (answer.status === 200 || answer.text.trim() === KNOWN)

@@ -7,31 +7,31 @@
  * configured endpoints. A client certificate may be shown to anybody: TLS proves its key without revealing it.
  */
 import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, EtcdSettings, Result } from '../../admission/ports.ts'
+import type { CallOptions, EtcdSettings, EtcdResult } from '../../admission/ports.ts'
 import type { Member, MemberId } from '../../admission/rules/types.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
-import { connectionReader } from './connections.ts'
+import { createDisconnectedPeersReader } from './connections.ts'
 import { createEndpoint } from '../client/endpoint.ts'
 import type { Endpoint, EtcdCredentials } from '../client/endpoint.ts'
-import { connectPeerPorts } from './peer-port.ts'
-import { settingsReader } from './settings.ts'
+import { createEtcdHttpClient } from './peer-port.ts'
+import { createSettingsReader } from './settings.ts'
 import { readStatus } from './status.ts'
 import type { StatusReply } from './status.ts'
 
 /** Members have one or two. Each gets a connection, so a stranger must not name thousands. */
-export const MAX_URLS = 4
+export const MAX_URLS_PER_MEMBER = 4
 
 export interface MemberClients {
   /** The member's own Status, or why none of its client URLs gave it. */
-  status: (member: Member, options: CallOptions) => Promise<Result<StatusReply>>
+  status: (member: Member, options: CallOptions) => Promise<EtcdResult<StatusReply>>
   /** The client of a member whose Status has been verified at its present client URLs; undefined when there is none. */
-  verified: (member: Member) => Endpoint | undefined
+  verifiedEndpoint: (member: Member) => Endpoint | undefined
   /** The members to which this one, whose Status has been verified, has no connection. */
-  unconnected: (member: Member, timeoutMs: number) => Promise<readonly MemberId[] | undefined>
+  disconnectedPeers: (member: Member, timeoutMs: number) => Promise<readonly MemberId[] | undefined>
   /** Those of the endpoint that serves us. */
   settings: (timeoutMs: number) => Promise<EtcdSettings>
   /** Closes the clients of URLs that no member advertises any more. */
-  keepOnly: (members: readonly Member[]) => void
+  retainOnly: (members: readonly Member[]) => void
   /** @throws Error as {@link Endpoint.renew} */
   renew: (credentials: EtcdCredentials) => void
   close: () => void
@@ -39,10 +39,10 @@ export interface MemberClients {
 
 /** @param configured the only endpoints that get the password */
 export function createMemberClients (configured: ClusterClient, initial: EtcdCredentials): MemberClients {
-  const web = connectPeerPorts(withoutLogin(initial))
+  const web = createEtcdHttpClient(withoutLogin(initial))
   const pool = createPool(configured, withoutLogin(initial))
   const owner = new Map<string, MemberId>()
-  const lostAt = connectionReader(web)
+  const lostAt = createDisconnectedPeersReader(web)
 
   function verified (member: Member): Endpoint | undefined {
     const url = member.clientUrls.find(candidate => owner.get(candidate) === member.id)
@@ -52,8 +52,8 @@ export function createMemberClients (configured: ClusterClient, initial: EtcdCre
   return {
     async status (member, options) {
       const started = performance.now()
-      let last: Result<StatusReply> = fail('never-sent', 'the member advertises no client URL')
-      for (const url of member.clientUrls.slice(0, MAX_URLS)) {
+      let last: EtcdResult<StatusReply> = fail('never-sent', 'the member advertises no client URL')
+      for (const url of member.clientUrls.slice(0, MAX_URLS_PER_MEMBER)) {
         const endpoint = pool.at(url)
         const left = options.timeoutMs - (performance.now() - started)
         if (endpoint === undefined || left <= 0) continue
@@ -68,15 +68,15 @@ export function createMemberClients (configured: ClusterClient, initial: EtcdCre
       }
       return last
     },
-    verified,
-    async unconnected (member, timeoutMs) {
+    verifiedEndpoint: verified,
+    async disconnectedPeers (member, timeoutMs) {
       const url = verified(member)?.url
       return url === undefined ? undefined : lostAt(url, timeoutMs)
     },
-    settings: settingsReader(web, () => configured.preferred().url),
-    keepOnly (members) {
+    settings: createSettingsReader(web, () => configured.preferred().url),
+    retainOnly (members) {
       const used = new Set(members.flatMap(member => member.clientUrls))
-      pool.keepOnly(used)
+      pool.retainOnly(used)
       for (const url of owner.keys()) if (!used.has(url)) owner.delete(url)
     },
     renew (renewed) {
@@ -85,7 +85,7 @@ export function createMemberClients (configured: ClusterClient, initial: EtcdCre
     },
     close () {
       web.close()
-      pool.keepOnly(new Set())
+      pool.retainOnly(new Set())
     }
   }
 }
@@ -93,7 +93,7 @@ export function createMemberClients (configured: ClusterClient, initial: EtcdCre
 interface Pool {
   /** Undefined for a URL that proves nothing. */
   readonly at: (url: string) => Endpoint | undefined
-  readonly keepOnly: (urls: ReadonlySet<string>) => void
+  readonly retainOnly: (urls: ReadonlySet<string>) => void
   readonly renew: (credentials: EtcdCredentials) => void
 }
 
@@ -113,7 +113,7 @@ function createPool (configured: ClusterClient, initial: EtcdCredentials): Pool 
       }
       return endpoint
     },
-    keepOnly (urls) {
+    retainOnly (urls) {
       for (const [url, endpoint] of byUrl) {
         if (urls.has(url)) continue
         endpoint.close()

@@ -3,7 +3,7 @@ import http from 'node:http'
 import https from 'node:https'
 import type { Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
-import { hostOf } from '../../lib/net.ts'
+import { urlHost } from '../../lib/net.ts'
 import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../../lib/json.ts'
 import { clientContext, expectHost, isTrustedServer } from '../../pki/tls.ts'
 
@@ -16,9 +16,9 @@ export interface PeerCredentials {
 }
 
 /** undefined: nobody answers. opaque: somebody does, but ends the handshake because we have no accepted certificate. */
-export type PeerAnswer = PeerReply | 'opaque' | undefined
+export type EtcdHttpResult = EtcdHttpResponse | 'unidentified' | undefined
 
-interface PeerReply extends ShownCertificate {
+interface EtcdHttpResponse extends ShownCertificate {
   readonly status: number
   readonly text: string
   /** Hexadecimal; empty when the header is missing. */
@@ -30,14 +30,14 @@ interface ShownCertificate {
   /** DER; undefined over plain http. */
   readonly cert: Buffer | undefined
   /** What is wrong with it, as the end of "its certificate …"; undefined when the other members would accept it. */
-  readonly distrust: string | undefined
+  readonly tlsError: string | undefined
 }
 
-export interface PeerPorts {
+export interface EtcdHttpClient {
   /** @param path such as `/version`; never rejects */
-  get: (peerUrl: string, path: string, timeoutMs: number) => Promise<PeerAnswer>
+  get: (peerUrl: string, path: string, timeoutMs: number) => Promise<EtcdHttpResult>
   /** As `get`. */
-  post: (peerUrl: string, path: string, body: Buffer, timeoutMs: number) => Promise<PeerAnswer>
+  post: (peerUrl: string, path: string, body: Buffer, timeoutMs: number) => Promise<EtcdHttpResult>
   /** @throws Error when the certificate or key is invalid */
   renew: (credentials: PeerCredentials) => void
   close: () => void
@@ -46,7 +46,7 @@ export interface PeerPorts {
 /** The longest answers wanted here, etcd's metrics, have some 100 kB. A server that sends much more is not etcd. */
 const MAX_ANSWER = 1024 * 1024
 
-export function connectPeerPorts (initial: PeerCredentials): PeerPorts {
+export function createEtcdHttpClient (initial: PeerCredentials): EtcdHttpClient {
   let credentials = initial
   const plain = new http.Agent({ keepAlive: true, maxSockets: 2 })
   const tls = new https.Agent({
@@ -61,7 +61,7 @@ export function connectPeerPorts (initial: PeerCredentials): PeerPorts {
   })
   async function ask (
     peerUrl: string, path: string, body: Buffer | undefined, timeoutMs: number
-  ): Promise<PeerAnswer> {
+  ): Promise<EtcdHttpResult> {
     if (!/^https?:/.test(peerUrl) || !URL.canParse(path, peerUrl)) return undefined
     // The origin drops any user info, on which http.request throws if it is not valid percent-encoding.
     const url = new URL(path, new URL(peerUrl).origin)
@@ -83,28 +83,28 @@ export function connectPeerPorts (initial: PeerCredentials): PeerPorts {
 
 function send (
   url: URL, agent: http.Agent, credentials: PeerCredentials, body: Buffer | undefined, timeoutMs: number
-): Promise<PeerAnswer> {
+): Promise<EtcdHttpResult> {
   return new Promise(resolve => {
     const method = body === undefined ? 'GET' : 'POST'
     const request = url.protocol === 'https:'
-      ? https.request(url, { method, agent, ...expectHost(hostOf(url)) })
+      ? https.request(url, { method, agent, ...expectHost(urlHost(url)) })
       : http.request(url, { method, agent })
     request.end(body)
     // The kernel accepts connections even for an etcd that hangs.
     const timer = setTimeout(() => settle(undefined), timeoutMs)
-    function settle (answer: PeerAnswer): void {
+    function settle (answer: EtcdHttpResult): void {
       clearTimeout(timer)
       resolve(answer)
       if (answer === undefined) request.destroy()
     }
-    request.on('error', error => settle(isAlert(error) ? 'opaque' : undefined))
+    request.on('error', error => settle(isAlert(error) ? 'unidentified' : undefined))
     request.on('response', response => { read(response).catch(() => settle(undefined)) })
     async function read (response: http.IncomingMessage): Promise<void> {
       const { statusCode: status = 0, headers } = response
       const clusterId = /^[0-9a-f]{1,16}$/i.exec(String(headers['x-etcd-cluster-id']))?.[0] ?? ''
       const shown = await shownCertificate(response.socket, url, credentials)
       // A renewed certificate is only shown on a new connection.
-      if (shown.distrust !== undefined) request.shouldKeepAlive = false
+      if (shown.tlsError !== undefined) request.shouldKeepAlive = false
       let text = ''
       response.setEncoding('utf8').on('data', (chunk: string) => {
         text += chunk
@@ -116,10 +116,10 @@ function send (
 }
 
 async function shownCertificate (socket: Socket, url: URL, credentials: PeerCredentials): Promise<ShownCertificate> {
-  if (!(socket instanceof TLSSocket)) return { cert: undefined, distrust: undefined }
+  if (!(socket instanceof TLSSocket)) return { cert: undefined, tlsError: undefined }
   const { raw: cert } = socket.getPeerCertificate()
-  const isTrusted = await isTrustedServer(socket, hostOf(url), credentials)
-  return { cert, distrust: isTrusted ? undefined : whyDistrusted(String(socket.authorizationError), url.hostname) }
+  const isTrusted = await isTrustedServer(socket, urlHost(url), credentials)
+  return { cert, tlsError: isTrusted ? undefined : whyDistrusted(String(socket.authorizationError), url.hostname) }
 }
 
 export interface PeerMember {
@@ -153,19 +153,19 @@ const parseMembers = jsonParser({
 })
 
 /** @returns the cluster as a member knows it; undefined when it does not say. Never rejects. */
-export async function membersAt (
-  peerPorts: PeerPorts,
+export async function fetchPeerMembers (
+  peerPorts: EtcdHttpClient,
   peerUrl: string,
   timeoutMs: number
 ): Promise<PeerMembers | undefined> {
   const answer = await peerPorts.get(peerUrl, '/members', timeoutMs)
-  if (answer === undefined || answer === 'opaque' || answer.status !== 200 || answer.clusterId === '') return undefined
+  if (answer === undefined || answer === 'unidentified' || answer.status !== 200 || answer.clusterId === '') return undefined
   // The IDs are 64-bit numbers, too large for JavaScript's.
   const members = parseMembers(answer.text.replace(/"id":(\d+)/g, '"id":"$1"'))
   return members === undefined ? undefined : { clusterId: answer.clusterId, members: members ?? [] }
 }
 
-export const OTHER_CA = 'is from another CA'
+export const UNKNOWN_CA_ERROR = 'is from another CA'
 
 /** @param code from OpenSSL's verification, or from Node's check of the names */
 function whyDistrusted (code: string, host: string): string {
@@ -174,7 +174,7 @@ function whyDistrusted (code: string, host: string): string {
     case 'CERT_HAS_EXPIRED': return 'has expired: renew it'
     case 'CERT_NOT_YET_VALID': return 'is not valid yet: check the clocks'
     case 'INVALID_PURPOSE': return 'is not for servers (extendedKeyUsage=serverAuth)'
-    default: return OTHER_CA
+    default: return UNKNOWN_CA_ERROR
   }
 }
 

@@ -1,7 +1,7 @@
 /** Settings that a joiner has to share, read at a member's client port (the same from etcd 3.4 to 3.7). */
 import type { EtcdSettings } from '../../admission/ports.ts'
-import { readFlags } from '../process/flags.ts'
-import type { PeerPorts } from './peer-port.ts'
+import { parseFlags } from '../process/flags.ts'
+import type { EtcdHttpClient } from './peer-port.ts'
 
 /** A thousand joiners may ask at once. */
 const GOOD_FOR_MS = 5_000
@@ -9,7 +9,7 @@ const GOOD_FOR_MS = 5_000
 const AGAIN_MS = 1_000
 
 /** @param clientUrl the URL of a member that is known to be one */
-export function settingsReader (web: PeerPorts, clientUrl: () => string): (timeoutMs: number) => Promise<EtcdSettings> {
+export function createSettingsReader (web: EtcdHttpClient, clientUrl: () => string): (timeoutMs: number) => Promise<EtcdSettings> {
   let known: EtcdSettings = {}
   let reading: Promise<void> | undefined
   let staleAtMs = 0
@@ -28,12 +28,12 @@ export function settingsReader (web: PeerPorts, clientUrl: () => string): (timeo
 }
 
 /** @returns nothing of what the member does not say: its times are known only if they are flags. Never rejects. */
-async function readSettings (web: PeerPorts, clientUrl: string, timeoutMs: number): Promise<EtcdSettings> {
+async function readSettings (web: EtcdHttpClient, clientUrl: string, timeoutMs: number): Promise<EtcdSettings> {
   const [metrics, variables] = await Promise.all(['/metrics', '/debug/vars'].map(async path => {
     const answer = await web.get(clientUrl, path, timeoutMs)
     return typeof answer === 'object' ? answer.text : ''
   }))
-  const flags = readFlags(commandLineIn(variables ?? ''))
+  const flags = parseFlags(commandLineIn(variables ?? ''))
   return {
     quotaBytes: positive(/^etcd_server_quota_backend_bytes (\S+)$/m.exec(metrics ?? '')?.[1]),
     heartbeatMs: positive(flags.get('heartbeat-interval')),

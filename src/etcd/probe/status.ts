@@ -1,10 +1,10 @@
 /** A member's Status. Newer etcds give it to users only (3.5.30 does, 3.5.27 does not), their metrics to everybody. */
 import type { IStatusResponse } from 'etcd3'
 import { ok } from '../../admission/ports.ts'
-import type { CallOptions, Result } from '../../admission/ports.ts'
+import type { CallOptions, EtcdResult } from '../../admission/ports.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
 import type { Endpoint } from '../client/endpoint.ts'
-import type { PeerPorts } from './peer-port.ts'
+import type { EtcdHttpClient } from './peer-port.ts'
 
 /** The fields in use. */
 export interface StatusReply extends Pick<
@@ -18,8 +18,8 @@ export interface StatusReply extends Pick<
  * @param web asks for the metrics
  */
 export async function readStatus (
-  endpoint: Endpoint, configured: ClusterClient, web: PeerPorts, options: CallOptions
-): Promise<Result<StatusReply>> {
+  endpoint: Endpoint, configured: ClusterClient, web: EtcdHttpClient, options: CallOptions
+): Promise<EtcdResult<StatusReply>> {
   const started = performance.now()
   const reply = await endpoint.unary('Maintenance.Status', {}, options)
   if (reply.ok || reply.failure.kind !== 'auth') return reply
@@ -28,7 +28,7 @@ export async function readStatus (
     web.get(endpoint.url, '/metrics', timeoutMs),
     configured.unary('Maintenance.Status', {}, { ...options, timeoutMs })
   ])
-  if (typeof answer !== 'object' || answer.distrust !== undefined) return reply
+  if (typeof answer !== 'object' || answer.tlsError !== undefined) return reply
   const told = general.ok ? statusFromMetrics(answer.text, general.value) : undefined
   return told === undefined ? reply : ok(told)
 }

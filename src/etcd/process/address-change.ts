@@ -1,7 +1,7 @@
 /** Keeps the embedded member's peer URL in the membership true when other hosts reach this one at a new address. */
 import type { CallOptions } from '../../admission/ports.ts'
-import { portOr } from '../../lib/free-port.ts'
-import { hostOf, isLoopback, isOwnAddress, urlOf } from '../../lib/net.ts'
+import { preferPort } from '../../lib/free-port.ts'
+import { urlHost, isLoopback, isLocalAddress, formatUrl } from '../../lib/net.ts'
 import type { Endpoint } from '../client/endpoint.ts'
 import { PEER_PORT } from './identity.ts'
 
@@ -27,21 +27,21 @@ interface MoveOptions {
  * it.
  * @returns the new peer URL, at which etcd listens after a restart; undefined when nothing has changed
  */
-export async function moveAddress (options: MoveOptions): Promise<string | undefined> {
+export async function migratePeerUrl (options: MoveOptions): Promise<string | undefined> {
   const { peerHost, call } = options
   const port = Number(new URL(options.peerUrl).port)
-  const oldHost = hostOf(options.peerUrl)
-  const isLost = !isOwnAddress(oldHost)
+  const oldHost = urlHost(options.peerUrl)
+  const isLost = !isLocalAddress(oldHost)
   if (!isLost && (isLoopback(peerHost) || !isLoopback(oldHost))) return undefined
-  if (!isLost && port !== PEER_PORT && await portOr(PEER_PORT) !== PEER_PORT) return undefined
+  if (!isLost && port !== PEER_PORT && await preferPort(PEER_PORT) !== PEER_PORT) return undefined
 
-  const peerUrl = urlOf('https', peerHost, isLost ? port : PEER_PORT)
+  const peerUrl = formatUrl('https', peerHost, isLost ? port : PEER_PORT)
   const endpoint = await options.connect()
   try {
     const own = await readOwn(endpoint, call)
     const canOthersFollow = own?.isAlone === true || (isLost && !isLoopback(peerHost))
     if (own === undefined || !canOthersFollow) return undefined
-    return await tellPeerUrl(endpoint, peerUrl, call) ? peerUrl : undefined
+    return await ensurePeerUrl(endpoint, peerUrl, call) ? peerUrl : undefined
   } finally {
     endpoint.close()
   }
@@ -51,7 +51,7 @@ export async function moveAddress (options: MoveOptions): Promise<string | undef
  * Puts the peer URL of the member behind the endpoint into the membership, unless it is there.
  * @returns whether it is there now
  */
-export async function tellPeerUrl (endpoint: Endpoint, peerUrl: string, call: CallOptions): Promise<boolean> {
+export async function ensurePeerUrl (endpoint: Endpoint, peerUrl: string, call: CallOptions): Promise<boolean> {
   const own = await readOwn(endpoint, call)
   if (own === undefined || own.peerUrl === peerUrl) return own !== undefined
   await endpoint.unary('Cluster.MemberUpdate', { ID: own.id, peerURLs: [peerUrl] }, call)

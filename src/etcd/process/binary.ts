@@ -5,7 +5,7 @@ import { access, readdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { delimiter, join, resolve } from 'node:path'
 import { etcdEnvironment } from './spawn.ts'
-import { compareVersions, formatVersion, minorOf, OLDEST_ETCD, parseVersion, parseVersionOutput } from '../version.ts'
+import { compareVersions, formatVersion, formatMinorVersion, MIN_ETCD_VERSION, parseVersion, parseVersionOutput } from '../version.ts'
 import type { EtcdVersion } from '../version.ts'
 
 /** `etcd --version` answers within milliseconds; anything slower is not etcd, or its disk hangs. */
@@ -21,22 +21,22 @@ export interface EtcdBinary {
   readonly source: 'environment' | 'path' | 'cache'
 }
 
-export type FoundEtcd =
+export type FindEtcdResult =
   | { readonly ok: true; readonly etcd: EtcdBinary }
-  | { readonly ok: false; readonly why: string }
+  | { readonly ok: false; readonly message: string }
 
 type Environment = Readonly<Record<string, string | undefined>>
 
 export interface FindEtcdOptions {
   /** Defaults to `process.env`. */
   readonly env?: Environment
-  /** Returns the version of an executable, or undefined when it is not etcd. Defaults to {@link etcdVersion}. */
-  readonly askVersion?: typeof etcdVersion
+  /** Returns the version of an executable, or undefined when it is not etcd. Defaults to {@link readBinaryVersion}. */
+  readonly readVersion?: typeof readBinaryVersion
   /**
    * The minor version, such as `3.5`, that last ran on the existing data. Another one would be an upgrade, perhaps with
    * no way back, so an operator has to ask for it by naming the binary.
    */
-  readonly ranBefore?: string | undefined
+  readonly dataVersion?: string | undefined
 }
 
 /**
@@ -46,35 +46,35 @@ export interface FindEtcdOptions {
  *
  * @returns the etcd, or a message that says why none was found and what the choices are. Never rejects.
  */
-export async function findEtcd (options: FindEtcdOptions = {}): Promise<FoundEtcd> {
-  const { env = process.env, askVersion = etcdVersion, ranBefore } = options
+export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcdResult> {
+  const { env = process.env, readVersion: askVersion = readBinaryVersion, dataVersion: ranBefore } = options
 
   const named = env[ETCD_BINARY_VARIABLE] ?? ''
   if (named !== '') {
     const path = resolve(named)
     const version = await executable(path) ? await askVersion(path) : undefined
     if (version === undefined) {
-      return { ok: false, why: `${ETCD_BINARY_VARIABLE}: ${named} is not an etcd that runs here` }
+      return { ok: false, message: `${ETCD_BINARY_VARIABLE}: ${named} is not an etcd that runs here` }
     }
     if (isTooOld(version)) {
       const why = `${ETCD_BINARY_VARIABLE}: ${named} is etcd ${formatVersion(version)}; 3.4 or newer is needed`
-      return { ok: false, why }
+      return { ok: false, message: why }
     }
     return { ok: true, etcd: { path, version, source: 'environment' } }
   }
 
   let other: EtcdBinary | undefined
   for await (const etcd of candidates(env, askVersion)) {
-    if (ranBefore === undefined || ranBefore === minorOf(etcd.version)) return { ok: true, etcd }
+    if (ranBefore === undefined || ranBefore === formatMinorVersion(etcd.version)) return { ok: true, etcd }
     other ??= etcd
   }
   const cache = etcdCacheDir(env)
-  if (ranBefore === undefined || other === undefined) return { ok: false, why: noEtcdMessage(cache) }
-  return { ok: false, why: otherMinorMessage(ranBefore, other, cache) }
+  if (ranBefore === undefined || other === undefined) return { ok: false, message: noEtcdMessage(cache) }
+  return { ok: false, message: otherMinorMessage(ranBefore, other, cache) }
 }
 
 /** In order of preference. */
-async function * candidates (env: Environment, askVersion: typeof etcdVersion): AsyncGenerator<EtcdBinary> {
+async function * candidates (env: Environment, askVersion: typeof readBinaryVersion): AsyncGenerator<EtcdBinary> {
   for (const path of pathCandidates(env['PATH'] ?? '')) {
     if (!await executable(path)) continue
     const version = await askVersion(path)
@@ -116,20 +116,20 @@ function noEtcdMessage (cache: string): string {
 }
 
 function otherMinorMessage (ranBefore: string, { path, version }: EtcdBinary, cache: string): string {
-  const isNewer = compareVersions(version, parseVersion(`${ranBefore}.0`) ?? OLDEST_ETCD) > 0
-  const upgrade = `  - to upgrade to ${minorOf(version)}, start once with ${ETCD_BINARY_VARIABLE}=${path}; ` +
+  const isNewer = compareVersions(version, parseVersion(`${ranBefore}.0`) ?? MIN_ETCD_VERSION) > 0
+  const upgrade = `  - to upgrade to ${formatMinorVersion(version)}, start once with ${ETCD_BINARY_VARIABLE}=${path}; ` +
     'first read https://etcd.io/docs/latest/upgrades/'
   return [
     `The data is of etcd ${ranBefore}, but the etcd found here is ${formatVersion(version)} (${path}). ` +
     'Lockkeeper does not upgrade data by itself.',
     `  - to stay on ${ranBefore}, put its binary at ${join(cache, `${ranBefore}.N`, 'etcd')}, ` +
     'where N is the patch version (https://github.com/etcd-io/etcd/releases)',
-    isNewer ? upgrade : `  - etcd ${minorOf(version)} cannot read newer data`
+    isNewer ? upgrade : `  - etcd ${formatMinorVersion(version)} cannot read newer data`
   ].join('\n')
 }
 
 function isTooOld (version: EtcdVersion): boolean {
-  return compareVersions(version, OLDEST_ETCD) < 0
+  return compareVersions(version, MIN_ETCD_VERSION) < 0
 }
 
 /** Leaves out empty entries of PATH: they mean the current directory, from which nothing should be run by accident. */
@@ -162,7 +162,7 @@ async function executable (path: string): Promise<boolean> {
 }
 
 /** Asks an executable for its version. @returns undefined when it is not etcd, or does not run on this machine */
-export function etcdVersion (path: string): Promise<EtcdVersion | undefined> {
+export function readBinaryVersion (path: string): Promise<EtcdVersion | undefined> {
   return new Promise(resolve => {
     execFile(path, ['--version'], { timeout: VERSION_TIMEOUT_MS, env: etcdEnvironment() }, (error, stdout) => {
       resolve(error === null ? parseVersionOutput(stdout) : undefined)

@@ -1,24 +1,24 @@
 /** The embedded default: an etcd member of our own, run as a child process with mutual TLS on both ports. */
 import { mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hostOf, isLoopback, isOwnAddress, urlOf } from '../../lib/net.ts'
+import { urlHost, isLoopback, isLocalAddress, formatUrl } from '../../lib/net.ts'
 import { findEtcd } from './binary.ts'
 import type { EtcdBinary } from './binary.ts'
-import { callersOf, watchForCallers } from '../probe/former-peers.ts'
-import { setAside } from '../storage/data-dir.ts'
+import { listenForFormerPeers, createFormerPeerDetector } from '../probe/former-peers.ts'
+import { moveDataAside } from '../storage/data-dir.ts'
 import { createEndpoint } from '../client/endpoint.ts'
 import type { Endpoint } from '../client/endpoint.ts'
-import { memberFlags } from './flags.ts'
+import { buildMemberArgs } from './flags.ts'
 import type { KeyFiles } from './flags.ts'
 import {
-  EmbeddedEtcdError, hasOwnCluster, identify, recordStart, verifyEmbeddedData, wayBack, writeIdentity
+  EmbeddedEtcdError, hasEmbeddedCluster, loadOrCreateIdentity, recordStart, verifyEmbeddedData, formatRejoinHint, writeIdentity
 } from './identity.ts'
 import type { Identity } from './identity.ts'
-import { moveAddress } from './address-change.ts'
+import { migratePeerUrl } from './address-change.ts'
 import { readDataVersion } from '../storage/local-member.ts'
-import { spawnEtcd, takenPort, endOrphan, tellEnd } from './spawn.ts'
-import type { EtcdEnd, EtcdProcess } from './spawn.ts'
-import { formatVersion, minorOf } from '../version.ts'
+import { spawnEtcd, findConflictingPort, stopOrphan, describeExit } from './spawn.ts'
+import type { EtcdExit, EtcdProcess } from './spawn.ts'
+import { formatVersion, formatMinorVersion } from '../version.ts'
 
 /** PEM files. */
 export interface EmbeddedFiles {
@@ -36,7 +36,7 @@ export interface EmbeddedOptions {
   /** Aborts the start. */
   readonly signal: AbortSignal
   /** Called right before a new cluster is begun; an error prevents that. */
-  readonly onBegin: () => Promise<void>
+  readonly onBootstrap: () => Promise<void>
   /** Gets each line that etcd writes. */
   readonly log: (line: string) => void
   /** Gets the reason for a delay, at the start and every few seconds until etcd serves. */
@@ -52,7 +52,7 @@ export interface EmbeddedEtcd {
   /** Resolves with the reason when it ends by itself. */
   readonly failed: Promise<string>
   /** Resolves with the address or ID of a member of another cluster that takes this member for one of its own. */
-  readonly stranger: Promise<string>
+  readonly foreignPeer: Promise<string>
   /** Stops it, with SIGKILL after `patienceMs`. That loses nothing: what etcd has acknowledged is on disk. */
   stop: (patienceMs: number) => Promise<void>
 }
@@ -78,7 +78,7 @@ export async function startEmbeddedEtcd (options: EmbeddedOptions): Promise<Embe
   const { dataDir, signal } = options
   const etcdDir = join(dataDir, 'etcd')
   await mkdir(etcdDir, { recursive: true, mode: 0o700 })
-  const owner = await endOrphan(pidFile(dataDir), etcdDir)
+  const owner = await stopOrphan(pidFile(dataDir), etcdDir)
   if (owner !== undefined) {
     throw new EmbeddedEtcdError(
       `a server (process ${owner}) runs with this data directory already: ${dataDir}; ` +
@@ -87,17 +87,17 @@ export async function startEmbeddedEtcd (options: EmbeddedOptions): Promise<Embe
   }
 
   await verifyEmbeddedData(dataDir)
-  const hasData = await hasOwnCluster(dataDir)
-  const identity = await identify(dataDir, options.peerHost, hasData)
+  const hasData = await hasEmbeddedCluster(dataDir)
+  const identity = await loadOrCreateIdentity(dataDir, options.peerHost, hasData)
   const ranBefore = hasData ? await readDataVersion(etcdDir, identity.etcdVersion) : undefined
-  const found = await findEtcd({ ranBefore })
-  if (!found.ok) throw new EmbeddedEtcdError(found.why)
+  const found = await findEtcd({ dataVersion: ranBefore })
+  if (!found.ok) throw new EmbeddedEtcdError(found.message)
   if (!hasData) {
     const { peerUrl } = identity
-    await setAside(etcdDir) // What a failed start has left would be taken for data.
+    await moveDataAside(etcdDir) // What a failed start has left would be taken for data.
     if (isFixed(peerUrl)) options.onDelay(`first checking at ${peerUrl} whether an existing cluster expects this host`)
     await refuseSecondCluster(dataDir, peerUrl, signal)
-    await options.onBegin()
+    await options.onBootstrap()
   }
   return runMember(options, found.etcd, identity, hasData)
 }
@@ -110,10 +110,10 @@ async function runMember (
   hasData: boolean
 ): Promise<EmbeddedEtcd> {
   const { dataDir, signal } = options
-  const callers = watchForCallers()
+  const callers = createFormerPeerDetector()
   const onLine = (line: string): void => {
     options.log(line)
-    callers.look(line)
+    callers.scanLine(line)
   }
   let identity = firstIdentity
   for (let tries = 1; ; tries++) {
@@ -121,8 +121,8 @@ async function runMember (
     const clientUrl = `https://127.0.0.1:${identity.clientPort}`
     const args = flags(identity, clientUrl, options, hasData)
     const child = await spawnEtcd({ binary, args, pidFile: pidFile(dataDir), onLine })
-    let end: EtcdEnd | undefined
-    void child.ended.then(how => { end = how })
+    let end: EtcdExit | undefined
+    void child.exited.then(how => { end = how })
     const limitMs = performance.now() + (hasData ? RESTART_MS : FIRST_START_MS)
     const serving = await serves(clientUrl, options, limitMs, () => end !== undefined)
     if (signal.aborted) {
@@ -131,8 +131,8 @@ async function runMember (
     }
     if (serving || (end === undefined && hasData)) {
       // Only now: after an upgrade that fails, the former version must still be accepted.
-      identity = await recordStart(dataDir, identity, minorOf(version))
-      const movedTo = serving ? await moveAddress({
+      identity = await recordStart(dataDir, identity, formatMinorVersion(version))
+      const movedTo = serving ? await migratePeerUrl({
         peerUrl,
         peerHost: options.peerHost,
         connect: async () => connect(clientUrl, options.files),
@@ -148,26 +148,26 @@ async function runMember (
         clientUrl,
         peerUrl,
         serving,
-        stranger: callers.found,
+        foreignPeer: callers.detected,
         ...supervise(child)
       }
     }
     child.signal('SIGKILL')
-    const how = await child.ended
-    const taken = takenPort(how)
+    const how = await child.exited
+    const taken = findConflictingPort(how)
     const needsPeerPort = hasData || isFixed(peerUrl)
     if (needsPeerPort && taken === new URL(peerUrl).port) throw new EmbeddedEtcdError(whoHas(peerUrl))
     // A taken port was free when we chose it: choose again.
     if (tries === MAX_TRIES || taken === undefined) {
-      throw new EmbeddedEtcdError(`the embedded etcd did not start: ${tellEnd(how)}`)
+      throw new EmbeddedEtcdError(`the embedded etcd did not start: ${describeExit(how)}`)
     }
-    identity = await identify(dataDir, options.peerHost, hasData)
+    identity = await loadOrCreateIdentity(dataDir, options.peerHost, hasData)
   }
 }
 
 /** @throws EmbeddedEtcdError when an existing cluster misses this host, or that cannot be checked */
 async function refuseSecondCluster (dataDir: string, peerUrl: string, signal: AbortSignal): Promise<void> {
-  const others = await callersOf(peerUrl, signal).catch((error: unknown) => {
+  const others = await listenForFormerPeers(peerUrl, signal).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).code !== 'EADDRINUSE') throw error
     if (isFixed(peerUrl)) throw new EmbeddedEtcdError(whoHas(peerUrl))
     return [] // Taken since we chose it; etcd will get another one.
@@ -177,7 +177,7 @@ async function refuseSecondCluster (dataDir: string, peerUrl: string, signal: Ab
   throw new EmbeddedEtcdError(
     'no second cluster is created: there is no data here, ' +
     `but an existing cluster (members at ${others.join(', ')}) expects this host as a member. ` +
-    `${wayBack(dataDir, 'NAME', peerUrl)} For NAME, see \`lockkeeper status\` there: it is the member at ${peerUrl}. ` +
+    `${formatRejoinHint(dataDir, 'NAME', peerUrl)} For NAME, see \`lockkeeper status\` there: it is the member at ${peerUrl}. ` +
     'If you no longer need that cluster, stop its members first.'
   )
 }
@@ -189,7 +189,7 @@ async function connect (clientUrl: string, { ca, client }: EmbeddedFiles): Promi
 
 /** An address on loopback may get another port; one that other hosts know may not. */
 function isFixed (peerUrl: string): boolean {
-  return !isLoopback(hostOf(peerUrl))
+  return !isLoopback(urlHost(peerUrl))
 }
 
 function whoHas (peerUrl: string): string {
@@ -201,13 +201,13 @@ function supervise (child: EtcdProcess): Pick<EmbeddedEtcd, 'failed' | 'stop'> {
   let isStopping = false
   return {
     failed: new Promise(resolve => {
-      void child.ended.then(end => { if (!isStopping) resolve(tellEnd(end)) })
+      void child.exited.then(end => { if (!isStopping) resolve(describeExit(end)) })
     }),
     async stop (patienceMs) {
       isStopping = true
       child.signal('SIGTERM')
       const impatience = setTimeout(() => child.signal('SIGKILL'), patienceMs)
-      await child.ended
+      await child.exited
       clearTimeout(impatience)
     }
   }
@@ -219,13 +219,13 @@ function pidFile (dataDir: string): string {
 
 function flags (identity: Identity, clientUrl: string, options: EmbeddedOptions, hasData: boolean): string[] {
   const { name, peerUrl, clusterToken, clientPort } = identity
-  const host = hostOf(peerUrl)
-  const isHere = isOwnAddress(host)
+  const host = urlHost(peerUrl)
+  const isHere = isLocalAddress(host)
   // Clients on other hosts use the member's address; it also listens on loopback.
-  const advertised = isHere ? urlOf('https', host, clientPort) : clientUrl
+  const advertised = isHere ? formatUrl('https', host, clientPort) : clientUrl
   const dataDir = join(options.dataDir, 'etcd')
   return [
-    ...memberFlags({ name, dataDir, peerUrl, clientUrl: advertised, tls: options.files }),
+    ...buildMemberArgs({ name, dataDir, peerUrl, clientUrl: advertised, tls: options.files }),
     // It has to run before the membership can be told of its new address.
     ...isHere ? [] : [`--listen-peer-urls=https://0.0.0.0:${new URL(peerUrl).port}`],
     `--initial-cluster=${name}=${peerUrl}`,

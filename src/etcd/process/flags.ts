@@ -23,7 +23,7 @@ export interface MemberSpec {
   readonly tls: MemberTls | undefined
 }
 
-export function memberFlags ({ name, dataDir, peerUrl, clientUrl, tls }: MemberSpec): string[] {
+export function buildMemberArgs ({ name, dataDir, peerUrl, clientUrl, tls }: MemberSpec): string[] {
   return [
     `--name=${name}`,
     `--data-dir=${dataDir}`,
@@ -62,7 +62,7 @@ function listenUrl (url: string): string {
  * Reads flags as Go does: `-a`, `--a`, `--a=b` and `--a b`. The last one wins; a flag without a value is `true`.
  * @param environment its `ETCD_*` variables are flags too; those in `args` take precedence
  */
-export function readFlags (
+export function parseFlags (
   args: readonly string[],
   environment: ReadonlyMap<string, string> = new Map()
 ): ReadonlyMap<string, string> {

@@ -3,8 +3,8 @@ import { readFile } from 'node:fs/promises'
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
-import { isLoopback, urlOf } from '../../lib/net.ts'
-import { portOr } from '../../lib/free-port.ts'
+import { isLoopback, formatUrl } from '../../lib/net.ts'
+import { preferPort } from '../../lib/free-port.ts'
 import { hasWal } from '../storage/data-dir.ts'
 import { withRemediation } from '../storage/data-file.ts'
 import { verifyData } from '../storage/local-member.ts'
@@ -35,10 +35,10 @@ export interface Identity {
 const CLIENT_PORT = 2379
 export const PEER_PORT = 2380
 /** The name of the first member of a new cluster. */
-export const OWN_NAME = 'lockkeeper'
+export const EMBEDDED_MEMBER_NAME = 'lockkeeper'
 
 /** Whether a cluster was begun there. A WAL alone does not prove it: etcd may have been stopped before it served. */
-export async function hasOwnCluster (dataDir: string): Promise<boolean> {
+export async function hasEmbeddedCluster (dataDir: string): Promise<boolean> {
   return hasWal(join(dataDir, 'etcd')) && (await readIdentity(dataDir))?.formed !== false
 }
 
@@ -47,15 +47,15 @@ export async function hasOwnCluster (dataDir: string): Promise<boolean> {
  * @throws EtcdDataError with recovery instructions
  */
 export async function verifyEmbeddedData (dataDir: string): Promise<void> {
-  if (!await hasOwnCluster(dataDir)) return
+  if (!await hasEmbeddedCluster(dataDir)) return
   const etcdDir = join(dataDir, 'etcd')
   try {
     await verifyData(etcdDir)
   } catch (error) {
-    const { name = OWN_NAME, peerUrl = 'URL' } = await readIdentity(dataDir) ?? {}
+    const { name = EMBEDDED_MEMBER_NAME, peerUrl = 'URL' } = await readIdentity(dataDir) ?? {}
     throw withRemediation(error,
       'If the cluster has no quorum without this member, restore a backup (docs/backup.md). ' +
-      `Otherwise run \`mv ${etcdDir} ${etcdDir}.damaged\` and rejoin the cluster. ${wayBack(dataDir, name, peerUrl)}`)
+      `Otherwise run \`mv ${etcdDir} ${etcdDir}.damaged\` and rejoin the cluster. ${formatRejoinHint(dataDir, name, peerUrl)}`)
   }
 }
 
@@ -64,27 +64,27 @@ export async function verifyEmbeddedData (dataDir: string): Promise<void> {
  * @param peerHost where other members reach this host
  * @throws EmbeddedEtcdError when the data or the identity was lost
  */
-export async function identify (dataDir: string, peerHost: string, hasData: boolean): Promise<Identity> {
+export async function loadOrCreateIdentity (dataDir: string, peerHost: string, hasData: boolean): Promise<Identity> {
   const etcdDir = join(dataDir, 'etcd')
   const known = await readIdentity(dataDir)
   if (hasData && known === undefined) {
     throw new EmbeddedEtcdError(
-      `${identityFile(dataDir)} is missing or damaged, but ${etcdDir} has data: restore it. ${wayToBegin(dataDir)}`
+      `${identityFile(dataDir)} is missing or damaged, but ${etcdDir} has data: restore it. ${formatBootstrapHint(dataDir)}`
     )
   }
   if (!hasData && known?.formed === true) {
     throw new EmbeddedEtcdError(
       `${etcdDir} has lost its data, but its cluster may still run: restore the data. ` +
-      `${wayBack(dataDir, known.name, known.peerUrl)} ${wayToBegin(dataDir)}`
+      `${formatRejoinHint(dataDir, known.name, known.peerUrl)} ${formatBootstrapHint(dataDir)}`
     )
   }
-  const clientPort = await portOr(known?.clientPort ?? CLIENT_PORT)
+  const clientPort = await preferPort(known?.clientPort ?? CLIENT_PORT)
   // The client port may change, for only we know it. The peer port may not: it is recorded in the membership.
   const identity = hasData && known !== undefined
     ? { ...known, clientPort }
     : {
-        name: OWN_NAME,
-        peerUrl: urlOf('https', peerHost, await choosePeerPort(peerHost, known)),
+        name: EMBEDDED_MEMBER_NAME,
+        peerUrl: formatUrl('https', peerHost, await choosePeerPort(peerHost, known)),
         clientPort,
         clusterToken: `lockkeeper-${randomUUID()}`,
         formed: false
@@ -96,7 +96,7 @@ export async function identify (dataDir: string, peerHost: string, hasData: bool
 /** Other hosts expect a member at etcd's usual port, even after its disk was replaced. On loopback each has its own. */
 async function choosePeerPort (peerHost: string, known: Identity | undefined): Promise<number> {
   if (!isLoopback(peerHost)) return PEER_PORT
-  return portOr(known === undefined ? PEER_PORT : Number(new URL(known.peerUrl).port))
+  return preferPort(known === undefined ? PEER_PORT : Number(new URL(known.peerUrl).port))
 }
 
 /** Notes that etcd runs on the data, and which version: from now on its loss is noticed, and so is an upgrade. */
@@ -108,7 +108,7 @@ export async function recordStart (dataDir: string, identity: Identity, etcdVers
 }
 
 /** Tells how a host that has lost its data rejoins its cluster as the same member, and its server finds that member. */
-export function wayBack (dataDir: string, name: string, peerUrl: string): string {
+export function formatRejoinHint (dataDir: string, name: string, peerUrl: string): string {
   const memberDir = join(dataDir, 'members', name)
   return 'To join it again: (1) Stop this server. (2) On the host of another member, ' +
     'run `lockkeeper serve --listen :9443`, unless a server runs there, and ' +
@@ -119,7 +119,7 @@ export function wayBack (dataDir: string, name: string, peerUrl: string): string
 }
 
 /** Names the whole directory: users need not know which of the files keep a new cluster from being begun. */
-export function wayToBegin (dataDir: string): string {
+export function formatBootstrapHint (dataDir: string): string {
   return `Only if that cluster is gone for good: to create a new one, move everything in ${dataDir} away.`
 }
 

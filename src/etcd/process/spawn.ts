@@ -13,20 +13,20 @@ import { followSpool, openSpool } from './log-spool.ts'
 export interface EtcdProcess {
   readonly pid: number
   /** Resolves when it has ended and all its output has been passed on. */
-  readonly ended: Promise<EtcdEnd>
+  readonly exited: Promise<EtcdExit>
   /** Does nothing once it has ended. */
   signal: (signal: NodeJS.Signals) => void
 }
 
-export interface EtcdEnd {
+export interface EtcdExit {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
   readonly lastLines: readonly string[]
 }
 
-export interface EtcdSpawn {
+export interface SpawnEtcdOptions {
   readonly binary: string
-  /** With `--data-dir=<absolute path>`, by which {@link endOrphan} recognises it. */
+  /** With `--data-dir=<absolute path>`, by which {@link stopOrphan} recognises it. */
   readonly args: readonly string[]
   /** Gets its process ID and that of its parent. */
   readonly pidFile: string
@@ -54,7 +54,7 @@ const FOR_ETCD: ReadonlySet<string> = new Set([
  * Starts etcd in a session of its own, so that Ctrl-C in the terminal reaches only the parent, which stops etcd.
  * @throws Error when the process cannot be started at all
  */
-export async function spawnEtcd ({ binary, args, pidFile, onLine }: EtcdSpawn): Promise<EtcdProcess> {
+export async function spawnEtcd ({ binary, args, pidFile, onLine }: SpawnEtcdOptions): Promise<EtcdProcess> {
   const env = etcdEnvironment()
   const hasSetpriv = spawnSync('setpriv', ['--version'], { env, stdio: 'ignore' }).status === 0
   const [file, ...rest] = hasSetpriv ? ['setpriv', '--pdeathsig', 'TERM', '--', binary, ...args] : [binary, ...args]
@@ -81,12 +81,12 @@ export async function spawnEtcd ({ binary, args, pidFile, onLine }: EtcdSpawn): 
     if (lastLines.length > LAST_LINES) lastLines.shift()
     onLine(line)
   })
-  const ended = exited.then(async ([code, signal]): Promise<EtcdEnd> => {
+  const ended = exited.then(async ([code, signal]): Promise<EtcdExit> => {
     await drained
     rmSync(pidFile, { force: true })
-    return { code: code as EtcdEnd['code'], signal: signal as EtcdEnd['signal'], lastLines }
+    return { code: code as EtcdExit['code'], signal: signal as EtcdExit['signal'], lastLines }
   })
-  return { pid, ended, signal: signal => { child.kill(signal) } }
+  return { pid, exited: ended, signal: signal => { child.kill(signal) } }
 }
 
 /** Explains errors of etcd that do not say what to do. */
@@ -103,16 +103,16 @@ const IN_PLAIN_WORDS: ReadonlyArray<readonly [RegExp, string]> = [
 ]
 
 /** Says how etcd ended and, in its own words, why. */
-export function tellEnd ({ code, signal, lastLines }: EtcdEnd): string {
+export function describeExit ({ code, signal, lastLines }: EtcdExit): string {
   const how = `etcd ended (${signal ?? `exit code ${code ?? '?'}`})`
-  const why = gravest(lastLines)
+  const why = findFatalMessage(lastLines)
   if (why === undefined) return [`${how}; its last output:`, ...lastLines.slice(-TOLD_LINES)].join('\n')
   const meanings = IN_PLAIN_WORDS.flatMap(([words, meaning]) => words.test(why) ? [meaning] : [])
   return [`${how}: ${why}`, ...meanings].join('. ')
 }
 
 /** The fatal message. etcd logs JSON (default since 3.5) or `date time C | package: words`; Go panics are neither. */
-export function gravest (lines: readonly string[]): string | undefined {
+export function findFatalMessage (lines: readonly string[]): string | undefined {
   return lines.map(line => {
     const [, plain] = /^panic: (.*)/.exec(line) ?? / C \| [\w/]+: (.*)/.exec(line) ?? []
     if (plain !== undefined || !line.startsWith('{')) return plain
@@ -127,7 +127,7 @@ export function gravest (lines: readonly string[]): string | undefined {
 }
 
 /** @returns why etcd rejects these arguments, or undefined when it accepts them. Does not start a member. */
-export function complaintAbout (binary: string, args: readonly string[]): string | undefined {
+export function validateEtcdArgs (binary: string, args: readonly string[]): string | undefined {
   // etcd checks all flags before it prints its version (3.4 to 3.6).
   const { status, stdout, stderr, error } = spawnSync(binary, [...args, '--version'], {
     env: etcdEnvironment(),
@@ -140,7 +140,7 @@ export function complaintAbout (binary: string, args: readonly string[]): string
 }
 
 /** @returns the port that another program had taken, or undefined when etcd ended for another reason */
-export function takenPort ({ lastLines }: EtcdEnd): string | undefined {
+export function findConflictingPort ({ lastLines }: EtcdExit): string | undefined {
   return lastLines.map(line => /:(\d+): bind: address already in use/.exec(line)?.[1]).find(port => port !== undefined)
 }
 
@@ -157,7 +157,7 @@ export function etcdEnvironment (env: NodeJS.ProcessEnv = process.env): NodeJS.P
  * Ends the etcd that a killed parent left behind on this data directory.
  * @returns the parent's process ID when it is still alive; its etcd is left running then
  */
-export async function endOrphan (pidFile: string, dataDir: string): Promise<number | undefined> {
+export async function stopOrphan (pidFile: string, dataDir: string): Promise<number | undefined> {
   const [pid = NaN, owner = NaN] = readPids(pidFile)
   if (!isEtcdOn(pid, dataDir)) return undefined
   // An orphan has a new parent.

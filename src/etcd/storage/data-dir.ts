@@ -24,7 +24,7 @@ export function hasWal (etcdDir: string): boolean {
  * Renames a member's data, never deleting any. It stays inside the directory, which may be a mount point.
  * @returns the new path, or undefined when there was no data
  */
-export async function setAside (etcdDir: string): Promise<string | undefined> {
+export async function moveDataAside (etcdDir: string): Promise<string | undefined> {
   const member = join(etcdDir, 'member')
   if (!existsSync(member)) return undefined
   const aside = `${member}.aside-${new Date().toISOString().replaceAll(':', '')}`

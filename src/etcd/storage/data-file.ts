@@ -75,7 +75,7 @@ export async function readAt (file: FileHandle, position: number, length: number
  * Lists the paths of the WAL segments or snapshots in a directory, newest first.
  * @throws EtcdDataError
  */
-export async function newestFirst (directory: string, extension: '.wal' | '.snap'): Promise<string[]> {
+export async function listNewestFirst (directory: string, extension: '.wal' | '.snap'): Promise<string[]> {
   const names = await readdir(directory).catch((error: unknown) => { throw toDataError(directory, error) })
   return names.filter(name => name.endsWith(extension)).sort().reverse().map(name => join(directory, name))
 }

@@ -10,11 +10,11 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { BOOLEAN, jsonParser, STRING, STRINGS } from '../../lib/json.ts'
 import { hasWal } from './data-dir.ts'
-import { EtcdDataError, newestFirst, parseFile } from './data-file.ts'
+import { EtcdDataError, listNewestFirst, parseFile } from './data-file.ts'
 import { readBucket } from './database.ts'
 import { readLastRole, readWalMetadata } from './wal.ts'
 
-export interface OwnMember {
+export interface LocalMember {
   /** Hexadecimal, like `clusterId`. */
   readonly id: string
   readonly clusterId: string
@@ -22,7 +22,7 @@ export interface OwnMember {
   readonly peerUrls: readonly string[]
   readonly clientUrls: readonly string[]
   /** The peer URLs of each other member. */
-  readonly others: ReadonlyArray<readonly string[]>
+  readonly otherPeerUrls: ReadonlyArray<readonly string[]>
 }
 
 /** As etcd stores them. */
@@ -49,7 +49,7 @@ export async function verifyData (etcdDir: string): Promise<void> {
  * Reads the identity of the member that owns a data directory.
  * @returns undefined if there is no data, or the member is not listed with a name
  */
-export async function readOwnMember (etcdDir: string): Promise<OwnMember | undefined> {
+export async function readLocalMember (etcdDir: string): Promise<LocalMember | undefined> {
   if (!hasWal(etcdDir)) return undefined
   const directory = join(etcdDir, 'member')
   const { memberId, clusterId } = await readWalMetadata(join(directory, 'wal'))
@@ -61,7 +61,7 @@ export async function readOwnMember (etcdDir: string): Promise<OwnMember | undef
     : own
   if (name === undefined) return undefined
   const others = othersAmong(members, memberId)
-  return { id: memberId, clusterId, name, peerUrls: own.peerURLs, clientUrls: clientURLs ?? [], others }
+  return { id: memberId, clusterId, name, peerUrls: own.peerURLs, clientUrls: clientURLs ?? [], otherPeerUrls: others }
 }
 
 /**
@@ -69,7 +69,7 @@ export async function readOwnMember (etcdDir: string): Promise<OwnMember | undef
  * @param memberId hexadecimal
  * @returns the peer URLs of each other member
  */
-export async function readOthers (
+export async function readOtherPeerUrls (
   etcdDir: string, memberId: string
 ): Promise<ReadonlyArray<readonly string[]>> {
   return othersAmong(await readMembers(etcdDir), memberId)
@@ -79,7 +79,7 @@ export async function readOthers (
  * Checks whether the etcd that created this WAL has ever participated in a cluster. An empty member list does not
  * disprove it: bbolt has no page checksums, so corruption can look like an empty bucket. The WAL has to agree.
  */
-export async function hasTakenPart (etcdDir: string): Promise<boolean> {
+export async function hasParticipated (etcdDir: string): Promise<boolean> {
   if ((await readMembers(etcdDir)).size > 0) return true
   const { memberId } = await readWalMetadata(join(etcdDir, 'member', 'wal'))
   const role = await readLastRole(etcdDir, memberId)
@@ -90,7 +90,7 @@ export async function hasTakenPart (etcdDir: string): Promise<boolean> {
  * Whether the data says that a member was removed from its cluster, which is for good.
  * @param memberId hexadecimal
  */
-export async function isNotedAsRemoved (etcdDir: string, memberId: string): Promise<boolean> {
+export async function isMarkedRemoved (etcdDir: string, memberId: string): Promise<boolean> {
   return (await readItems(etcdDir, 'members_removed')).has(memberId)
 }
 
@@ -107,7 +107,7 @@ export async function readLearners (etcdDir: string): Promise<readonly string[]>
   const learners = [...await readMembers(etcdDir)].flatMap(([id, { isLearner }]) => isLearner === true ? [id] : [])
   if (learners.length === 0) return []
   if (learners.length > MAX_LEARNERS) throw new EtcdDataError('DataCorrupt', databaseIn(etcdDir), 'too many learners')
-  const [snapshot] = await newestFirst(directory, '.snap')
+  const [snapshot] = await listNewestFirst(directory, '.snap')
   if (snapshot === undefined) return learners
   return parseFile(snapshot, content => learners.filter(id => {
     const known = attributesIn(snapshot, content, `/0/members/${id}/raftAttributes`)
@@ -117,8 +117,8 @@ export async function readLearners (etcdDir: string): Promise<readonly string[]>
 
 /** What the member last published about itself, from the newest log that has it, or else the newest snapshot. */
 async function findAttributes (directory: string, memberId: string): Promise<Attributes | undefined> {
-  const logs = await newestFirst(join(directory, 'wal'), '.wal')
-  const snapshots = await newestFirst(join(directory, 'snap'), '.snap')
+  const logs = await listNewestFirst(join(directory, 'wal'), '.wal')
+  const snapshots = await listNewestFirst(join(directory, 'snap'), '.snap')
   for (const file of [...logs, ...snapshots]) {
     const found = await parseFile(file, content => attributesIn(file, content, `/0/members/${memberId}/attributes`))
       .catch((error: unknown) => {

@@ -3,7 +3,7 @@
  * raftpb/raft.proto in raft's), even while etcd runs on them.
  */
 import { join } from 'node:path'
-import { EtcdDataError, FormatError, newestFirst, parseFile, readAt, withFile } from './data-file.ts'
+import { EtcdDataError, FormatError, listNewestFirst, parseFile, readAt, withFile } from './data-file.ts'
 import { decodeMessage } from './protobuf.ts'
 
 /** Bytes that hold the checksum and the metadata at the start of each log file. */
@@ -28,7 +28,7 @@ const ADD_LEARNER_NODE = 3n
 export async function readWalMetadata (
   walDir: string
 ): Promise<{ readonly memberId: string, readonly clusterId: string }> {
-  const [newest] = await newestFirst(walDir, '.wal')
+  const [newest] = await listNewestFirst(walDir, '.wal')
   if (newest === undefined) throw new EtcdDataError('DataCorrupt', walDir, 'no WAL segment')
   return withFile(newest, async (file, size) => {
     for (const { type, data } of recordsIn(await readAt(file, 0, Math.min(size, HEAD)), 0, true)) {
@@ -47,7 +47,7 @@ export async function readWalMetadata (
  * @returns false for voters, and where the log and the snapshots do not say
  * @throws EtcdDataError
  */
-export async function wasLearner (etcdDir: string, memberId: string): Promise<boolean> {
+export async function wasNeverPromoted (etcdDir: string, memberId: string): Promise<boolean> {
   return await readLastRole(etcdDir, memberId) === 'learner'
 }
 
@@ -66,7 +66,7 @@ export async function readLastRole (
   }
   let snapshotIndex = 0n
   let crc = 0
-  const segments = await newestFirst(join(etcdDir, 'member', 'wal'), '.wal')
+  const segments = await listNewestFirst(join(etcdDir, 'member', 'wal'), '.wal')
   for (const path of segments.toReversed()) {
     await parseFile(path, segment => {
       for (const record of recordsIn(segment, crc, path === segments[0])) {
@@ -76,7 +76,7 @@ export async function readLastRole (
       }
     })
   }
-  for (const path of await newestFirst(join(etcdDir, 'member', 'snap'), '.snap')) {
+  for (const path of await listNewestFirst(join(etcdDir, 'member', 'snap'), '.snap')) {
     // etcd syncs TERM-INDEX.snap before it records it in the WAL. It ignores newer files, which may be incomplete.
     const index = /-([0-9a-f]{16})\.snap$/.exec(path)?.[1]
     if (index === undefined || BigInt(`0x${index}`) > snapshotIndex) continue

@@ -1,9 +1,9 @@
 /** What this host must have in common with the cluster: the time, etcd's version, and some of its settings. */
-import { readFlags } from '../../etcd/process/flags.ts'
+import { parseFlags } from '../../etcd/process/flags.ts'
 import { compareVersions, formatVersion, parseVersion } from '../../etcd/version.ts'
 import type { EtcdVersion } from '../../etcd/version.ts'
 import { CLOCK_SKEW_MS } from '../../pki/certificates.ts'
-import { NotLetIn } from '../request.ts'
+import { JoinError } from '../request.ts'
 import type { Reply } from '../../api/client.ts'
 
 /** etcd's own: 2 GiB. */
@@ -24,9 +24,9 @@ export function agreeWith (trial: Reply, { version, etcdFlags }: Ours): string[]
   const { versions, ...settings } = (trial.json?.['etcd'] ?? {}) as Readonly<Record<string, unknown>>
   const difference = clockDifference(trial) ??
     (Array.isArray(versions) ? versionDifference(version, versions.map(String)) : undefined)
-  if (difference !== undefined) throw new NotLetIn(difference)
+  if (difference !== undefined) throw new JoinError(difference)
 
-  const given = readFlags(etcdFlags)
+  const given = parseFlags(etcdFlags)
   const wanted = [
     ['quota-backend-bytes', settings['quotaBytes']],
     ['heartbeat-interval', settings['heartbeatMs']],
@@ -42,7 +42,7 @@ export function agreeWith (trial: Reply, { version, etcdFlags }: Ours): string[]
     const harm = flag === 'quota-backend-bytes'
       ? 'once this member is full, nobody can write any more'
       : 'the members would disagree on whether the leader is alive'
-    throw new NotLetIn(`--${flag}=${own} cannot be used here, because the other members have ${theirs}: ${harm}. ` +
+    throw new JoinError(`--${flag}=${own} cannot be used here, because the other members have ${theirs}: ${harm}. ` +
       'Omit the flag')
   })
 }

@@ -6,10 +6,10 @@ import { once } from 'node:events'
 import { constants } from 'node:fs'
 import { access, readFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
-import { readFlags } from '../../etcd/process/flags.ts'
-import { complaintAbout } from '../../etcd/process/spawn.ts'
-import { hostOf, listenHost } from '../../lib/net.ts'
-import { whyNotPeer } from '../../pki/certificates.ts'
+import { parseFlags } from '../../etcd/process/flags.ts'
+import { validateEtcdArgs } from '../../etcd/process/spawn.ts'
+import { urlHost, listenHost } from '../../lib/net.ts'
+import { validatePeerCertificate } from '../../pki/certificates.ts'
 import { UsageError } from '../../lib/errors.ts'
 
 const NOT_TO_BE_GIVEN: ReadonlyArray<readonly [RegExp, string]> = [
@@ -25,7 +25,7 @@ const TOO_QUIET = /^(error|dpanic|panic|fatal)$/
 
 /** @throws UsageError for an etcd flag that the joiner sets itself, or cannot work with */
 export function checkFlags (etcdFlags: readonly string[]): void {
-  for (const [name, value] of readFlags(etcdFlags)) {
+  for (const [name, value] of parseFlags(etcdFlags)) {
     if (name === 'log-level' && TOO_QUIET.test(value)) {
       throw new UsageError(`--log-level=${value} cannot be used here: ` +
         'the joiner needs the warnings in etcd\'s log')
@@ -40,9 +40,9 @@ export function checkFlags (etcdFlags: readonly string[]): void {
  * @throws UsageError
  */
 export async function checkStart (binary: string, args: readonly string[]): Promise<void> {
-  const complaint = complaintAbout(binary, args)
+  const complaint = validateEtcdArgs(binary, args)
   if (complaint !== undefined) throw new UsageError(`etcd does not take the flags after --: ${complaint}`)
-  const flags = readFlags(args)
+  const flags = parseFlags(args)
   for (const [name, value] of flags) {
     if (!/-file$/.test(name) || value === '') continue
     await access(value, constants.R_OK).catch((error: unknown) => {
@@ -55,7 +55,7 @@ export async function checkStart (binary: string, args: readonly string[]): Prom
     const text = await readFile(certFile, 'utf8')
     let why: string | undefined
     try {
-      why = whyNotPeer(text, hostOf(peerUrl))
+      why = validatePeerCertificate(text, urlHost(peerUrl))
     } catch (error) {
       throw new UsageError(`${certFile}: ${error instanceof Error ? error.message : String(error)}`)
     }
@@ -73,7 +73,7 @@ export async function checkStart (binary: string, args: readonly string[]): Prom
 async function checkListen (flag: string, url: string): Promise<void> {
   const { port, protocol } = new URL(url)
   if (!protocol.startsWith('http')) return
-  const host = hostOf(url)
+  const host = urlHost(url)
   const server = createServer()
   try {
     server.listen(Number(port), listenHost(host))

@@ -5,13 +5,13 @@
 import { randomUUID } from 'node:crypto'
 import { statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { answerAt } from '../../etcd/probe/challenge.ts'
-import { readFlags } from '../../etcd/process/flags.ts'
-import { hostAddresses, hostOf } from '../../lib/net.ts'
-import { addressesOf } from '../../lib/dns.ts'
-import { sizeInWords } from '../../lib/size.ts'
+import { serveChallenge } from '../../etcd/probe/challenge.ts'
+import { parseFlags } from '../../etcd/process/flags.ts'
+import { hostAddresses, urlHost } from '../../lib/net.ts'
+import { resolveHost } from '../../lib/dns.ts'
+import { formatSize } from '../../lib/size.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
-import { NotLetIn, wordsOf } from '../request.ts'
+import { JoinError, wordsOf } from '../request.ts'
 import { possiblePeerUrls } from '../urls.ts'
 import { connectAs, whyDistrusted } from '../peers.ts'
 import { postJoin } from '../../api/client.ts'
@@ -34,8 +34,8 @@ export interface Proof {
  */
 export async function beginProof (args: readonly string[]): Promise<Proof> {
   const challenge = randomUUID()
-  const urls = (readFlags(args).get('listen-peer-urls') ?? '').split(',')
-  const ends = await Promise.all(urls.map(async url => answerAt(url, challenge)))
+  const urls = (parseFlags(args).get('listen-peer-urls') ?? '').split(',')
+  const ends = await Promise.all(urls.map(async url => serveChallenge(url, challenge)))
   return { challenge, async end () { await Promise.all(ends.map(async end => end())) } }
 }
 
@@ -71,17 +71,17 @@ export async function choosePeerUrl (token: JoinToken, node: string, before: str
  * @throws NotLetIn when it will not pass
  */
 export async function whyUnfit ({ json = {}, ...reply }: Reply, args: readonly string[]): Promise<string | undefined> {
-  const flags = readFlags(args)
+  const flags = parseFlags(args)
   const peerUrl = flags.get('initial-advertise-peer-urls') ?? ''
   if (json['reason'] === 'JoinerUnreachable') return `${wordsOf({ json, ...reply })}: ${waysToBeFound(peerUrl)}`
   const hasCertificate = flags.has('peer-cert-file')
   const needsCertificate = peerUrl.startsWith('https:') && !hasCertificate && flags.get('peer-auto-tls') !== 'true'
   if (json['ca'] === false && needsCertificate) {
-    throw new NotLetIn('this server does not have the key of etcd\'s CA, so it cannot issue certificates: ' +
+    throw new JoinError('this server does not have the key of etcd\'s CA, so it cannot issue certificates: ' +
       'ask one that does (see docs/security.md), or give this member its certificates with --cert-dir')
   }
   const { certificateError } = json
-  if (typeof certificateError === 'string' && needsCertificate) throw new NotLetIn(certificateError)
+  if (typeof certificateError === 'string' && needsCertificate) throw new JoinError(certificateError)
   const told = json['peerUrls']
   // Older servers say only the first URL of each member, or nothing.
   const members = Array.isArray(told) ? told.map(urls => [urls].flat().map(String)) : []
@@ -89,7 +89,7 @@ export async function whyUnfit ({ json = {}, ...reply }: Reply, args: readonly s
   const full = await whyNoRoom(flags.get('data-dir'), typeof databaseBytes === 'number' ? databaseBytes : 0)
   if (full !== undefined) return full
   const distrust = hasCertificate ? await whyDistrusted(args, members.flat()) : undefined
-  if (distrust !== undefined) throw new NotLetIn(distrust)
+  if (distrust !== undefined) throw new JoinError(distrust)
   return whyOutOfReach(members, args)
 }
 
@@ -106,7 +106,7 @@ async function whyNoRoom (etcdDir: string | undefined, databaseBytes: number): P
   const { bavail, bsize } = await statfs(directory)
   const [free, needed] = [bavail * bsize, LOG_BYTES + databaseBytes]
   if (free >= needed) return undefined
-  return `only ${sizeInWords(free)} are free in ${directory}, and etcd needs ${sizeInWords(needed)} to begin with: ` +
+  return `only ${formatSize(free)} are free in ${directory}, and etcd needs ${formatSize(needed)} to begin with: ` +
     'make room, or use another --data-dir'
 }
 
@@ -125,8 +125,8 @@ async function whyOutOfReach (
     const reasons = await Promise.all(members.map(async urls => {
       const answers = urls.map(async url => peerPorts.get(url, '/version', TRY_TIMEOUT_MS))
       if ((await Promise.all(answers)).some(answer => answer !== undefined)) return undefined
-      const hosts = urls.map(hostOf)
-      const isKnown = (await Promise.all(hosts.map(addressesOf))).flat().length > 0
+      const hosts = urls.map(urlHost)
+      const isKnown = (await Promise.all(hosts.map(resolveHost))).flat().length > 0
       return isKnown
         ? `this host does not reach the member at ${urls.join(' or ')}, though the server does: ` +
         'open that port in the firewalls'

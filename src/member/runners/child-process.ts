@@ -2,16 +2,16 @@
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { memberIdFromHex } from '../../admission/rules/types.ts'
-import { memberFlags, readFlags } from '../../etcd/process/flags.ts'
+import { buildMemberArgs, parseFlags } from '../../etcd/process/flags.ts'
 import type { MemberTls } from '../../etcd/process/flags.ts'
-import { membersAt } from '../../etcd/probe/peer-port.ts'
-import type { PeerPorts } from '../../etcd/probe/peer-port.ts'
+import { fetchPeerMembers } from '../../etcd/probe/peer-port.ts'
+import type { EtcdHttpClient } from '../../etcd/probe/peer-port.ts'
 import { spawnEtcd } from '../../etcd/process/spawn.ts'
-import type { EtcdEnd } from '../../etcd/process/spawn.ts'
+import type { EtcdExit } from '../../etcd/process/spawn.ts'
 import type { JoinEvent } from '../events.ts'
 import type { MemberFile } from '../state-file.ts'
 import { askOthers, connectAs, LOOK_TIMEOUT_MS, whyStrayed } from '../peers.ts'
-import { etcdDirIn } from '../directory.ts'
+import { findEtcdDataDir } from '../directory.ts'
 
 const LOOK_EVERY_MS = 100
 /** How often the other members are asked for their cluster, until this one is a voter with a leader. */
@@ -50,10 +50,10 @@ export function argsFor (member: MemberFile, options: ArgsOptions): string[] {
   const { node, peerUrl, clientUrl, clusterFlags = [] } = member
   const { dataDir, tls, initialCluster, etcdFlags } = options
   // Clients are sent to the user's listen URLs, unless `etcdFlags` also has URLs to advertise.
-  const listenUrls = readFlags(etcdFlags).get('listen-client-urls')
+  const listenUrls = parseFlags(etcdFlags).get('listen-client-urls')
   const advertised = listenUrls?.replaceAll(/\/\/(0\.0\.0\.0|\[::\]):/g, `//${new URL(peerUrl).hostname}:`)
   return [
-    ...memberFlags({ name: node, dataDir: etcdDirIn(dataDir), peerUrl, clientUrl, tls }),
+    ...buildMemberArgs({ name: node, dataDir: findEtcdDataDir(dataDir), peerUrl, clientUrl, tls }),
     ...advertised === undefined ? [] : [`--advertise-client-urls=${advertised}`],
     // Even when there is a WAL: should etcd find its directory empty, it would begin a cluster of its own without this.
     '--initial-cluster-state=existing',
@@ -64,9 +64,9 @@ export function argsFor (member: MemberFile, options: ArgsOptions): string[] {
 }
 
 /** @throws Error when etcd was stopped because it is in the wrong cluster */
-export async function runEtcd (member: MemberFile, options: RunOptions): Promise<EtcdEnd> {
+export async function runEtcd (member: MemberFile, options: RunOptions): Promise<EtcdExit> {
   const { binary, args, dataDir, signal, tell } = options
-  const flags = readFlags(args)
+  const flags = parseFlags(args)
   const clientUrl = flags.get('advertise-client-urls') ?? member.clientUrl
   const listenUrls = flags.get('listen-client-http-urls') ?? flags.get('listen-client-urls') ?? clientUrl
   const peerPorts = await connectAs(args)
@@ -77,7 +77,7 @@ export async function runEtcd (member: MemberFile, options: RunOptions): Promise
       setTimeout(() => { etcd.signal('SIGKILL') }, TERM_MS).unref()
     }
     const stop = (): void => {
-      void options.onStop().then(async () => membersAt(peerPorts, member.peerUrl, LOOK_TIMEOUT_MS)).then(seen => {
+      void options.onStop().then(async () => fetchPeerMembers(peerPorts, member.peerUrl, LOOK_TIMEOUT_MS)).then(seen => {
         const voters = seen?.members.filter(({ isLearner }) => isLearner !== true)
         tell({ kind: 'stopping', voters: voters?.length })
         terminate()
@@ -87,13 +87,13 @@ export async function runEtcd (member: MemberFile, options: RunOptions): Promise
     if (signal.aborted) stop()
     tell({ kind: 'started', pid: etcd.pid, dataDir })
     const isOver = new AbortController()
-    void etcd.ended.then(() => { isOver.abort() })
+    void etcd.exited.then(() => { isOver.abort() })
     const strayed = await untilVoter(peerPorts, member, isOver.signal, {
       hasLeader: async () => hasLeader(peerPorts, listenUrls),
       onLeaderless (others) {
         const detail = 'etcd runs, but has no leader: most of the voters have to run, ' +
           `and this one cannot reach enough of them (${others.join(', ')})`
-        tell({ kind: 'waiting', detail, position: undefined, expectedInMs: undefined })
+        tell({ kind: 'waiting', detail, position: undefined, estimatedWaitMs: undefined })
       },
       onVoter: options.onVoter,
       onLeader (members) {
@@ -102,7 +102,7 @@ export async function runEtcd (member: MemberFile, options: RunOptions): Promise
       }
     })
     if (strayed !== undefined) terminate()
-    const end = await etcd.ended
+    const end = await etcd.exited
     signal.removeEventListener('abort', stop)
     if (strayed !== undefined) throw new Error(strayed)
     return end
@@ -125,7 +125,7 @@ interface Watching {
  * @returns why etcd must be stopped, when it is in the wrong cluster
  */
 async function untilVoter (
-  peerPorts: PeerPorts,
+  peerPorts: EtcdHttpClient,
   member: MemberFile,
   over: AbortSignal,
   { hasLeader, onLeaderless, onVoter, onLeader }: Watching
@@ -136,7 +136,7 @@ async function untilVoter (
   let isTold = false
   let isNoted = false
   while (!over.aborted) {
-    const seen = await membersAt(peerPorts, peerUrl, LOOK_TIMEOUT_MS)
+    const seen = await fetchPeerMembers(peerPorts, peerUrl, LOOK_TIMEOUT_MS)
     // etcd itself only logs "request cluster ID mismatch", and goes on serving.
     if (seen !== undefined && clusterId !== undefined && seen.clusterId !== clusterId) {
       return `etcd was stopped, because it is in the cluster ${seen.clusterId} ` +
@@ -177,11 +177,11 @@ async function untilVoter (
  * leader.
  * @param listenUrls where etcd listens for clients over HTTP, separated by commas
  */
-async function hasLeader (peerPorts: PeerPorts, listenUrls: string): Promise<boolean> {
+async function hasLeader (peerPorts: EtcdHttpClient, listenUrls: string): Promise<boolean> {
   const listenUrl = listenUrls.split(',').find(each => /^https?:/.test(each))
   if (listenUrl === undefined) return true
   const url = listenUrl.replace('//0.0.0.0:', '//127.0.0.1:').replace('//[::]:', '//[::1]:')
   const answer = await peerPorts.get(url, '/metrics', LOOK_TIMEOUT_MS)
   // An etcd that rejects our certificate does answer.
-  return answer === 'opaque' || (answer !== undefined && !/^etcd_server_has_leader 0$/m.test(answer.text))
+  return answer === 'unidentified' || (answer !== undefined && !/^etcd_server_has_leader 0$/m.test(answer.text))
 }

@@ -1,10 +1,10 @@
 /** etcd's flags as environment variables, for a service manager that starts etcd itself. */
 import writeFileAtomic from 'write-file-atomic'
-import { readFlags } from '../../etcd/process/flags.ts'
+import { parseFlags } from '../../etcd/process/flags.ts'
 
 /** `--client-cert-auth --name=m2` → the lines `ETCD_CLIENT_CERT_AUTH=true` and `ETCD_NAME=m2` */
 export function envFileFor (args: readonly string[]): string {
-  const flags = [...readFlags(args)]
+  const flags = [...parseFlags(args)]
   // A shell sources the file, and names cannot be quoted.
   const [invalid] = flags.find(([name]) => !/^[\w-]+$/.test(name)) ?? []
   if (invalid !== undefined) {

@@ -1,20 +1,20 @@
 /** The status page's sections as HTML. `html` escapes all that comes from outside. */
 import { html } from 'ghtml'
-import { onTrouble } from '../../diagnostics/findings.ts'
-import { nameOf, pendingMembers } from '../../admission/rules/quorum.ts'
+import { unavailableFinding } from '../../diagnostics/findings.ts'
+import { displayName, pendingMembers } from '../../admission/rules/quorum.ts'
 import { hexId } from '../../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
 import type { Policy } from '../../admission/rules/policy.ts'
-import { reportAdmission, reportJoins, reportMembers, toleranceInWords } from '../../diagnostics/status-report.ts'
-import type { AdmissionReport, JoinReport, MemberReport, MembersReport } from '../../diagnostics/status-report.ts'
-import { sizeInWords } from '../../lib/size.ts'
+import { reportAdmission, reportJoins, reportMembers, formatFailureTolerance } from '../../diagnostics/status-report.ts'
+import type { AdmissionStatus, JoinHistoryEntry, MemberSummary, MembershipStatus } from '../../diagnostics/status-report.ts'
+import { formatSize } from '../../lib/size.ts'
 
 const JOINS_SHOWN = 12
 
 /** By the ID of the element that each one fills. */
 export type Sections = Readonly<Record<'state' | 'members' | 'gate' | 'joins' | 'servers', string>>
 
-export function sections (view: ClusterView, policy: Policy): Sections {
+export function renderSections (view: ClusterView, policy: Policy): Sections {
   const members = reportMembers(view)
   const admission = reportAdmission(view, policy)
   return {
@@ -27,27 +27,27 @@ export function sections (view: ClusterView, policy: Policy): Sections {
 }
 
 /** While no etcd answers: the other sections stay as they were. */
-export function unreachable (trouble: Wait): Pick<Sections, 'state'> {
-  return { state: verdict('bad', 'This server cannot see the cluster.', [onTrouble(trouble)]) }
+export function renderUnavailable (trouble: Wait): Pick<Sections, 'state'> {
+  return { state: verdict('bad', 'This server cannot see the cluster.', [unavailableFinding(trouble)]) }
 }
 
-function state (members: MembersReport, { advice, obstacle }: AdmissionReport, isAlarmed: boolean): string {
-  const { quorum, tolerance, stale } = members
+function state (members: MembershipStatus, { findings: advice, blocker: obstacle }: AdmissionStatus, isAlarmed: boolean): string {
+  const { quorum, failureTolerance: tolerance, stale } = members
   let mood: Mood = 'good'
   if (isAlarmed || (tolerance === 0 && quorum > 1)) mood = 'warn'
   if (stale || tolerance < 0) mood = 'bad'
   let next = ''
   if (obstacle === null) next = 'The next controller that asks is let in.'
   else if (advice.length === 0) next = 'One controller is joining; the others wait for their turn.'
-  return verdict(mood, toleranceInWords(members), advice, next)
+  return verdict(mood, formatFailureTolerance(members), advice, next)
 }
 
 type Mood = 'good' | 'warn' | 'bad'
 
 /** The sign and the words show the mood, not the colour alone. */
-function verdict (mood: Mood, headline: string, advice: AdmissionReport['advice'], next = ''): string {
+function verdict (mood: Mood, headline: string, advice: AdmissionStatus['findings'], next = ''): string {
   const sign = { good: 'M4 10.5 8.5 15 16 6', warn: 'M10 4v8m0 3v1.5', bad: 'M5 5l10 10M15 5 5 15' }[mood]
-  const items = advice.map(({ level, what, todo }) =>
+  const items = advice.map(({ severity: level, message: what, remediation: todo }) =>
     html`<li class="${level}"><strong>${what}</strong> !${prose(todo)}</li>`)
   return html`<div class="verdict ${mood}">
   <svg viewBox="0 0 20 20" aria-hidden="true"><path d="${sign}"/></svg>
@@ -62,7 +62,7 @@ function prose (text: string): string {
 }
 
 /** A bar with a place for each voter, those alive first, and a mark at the quorum. */
-function quorumPicture ({ members, quorum, tolerance }: MembersReport): string {
+function quorumPicture ({ members, quorum, failureTolerance: tolerance }: MembershipStatus): string {
   const voters = members.filter(({ role }) => role === 'voter').length
   const alive = quorum + tolerance
   const width = 100 / Math.max(1, voters)
@@ -78,13 +78,13 @@ function quorumPicture ({ members, quorum, tolerance }: MembersReport): string {
 </figure>`
 }
 
-function memberList (view: ClusterView, { members }: MembersReport): string {
+function memberList (view: ClusterView, { members }: MembershipStatus): string {
   return html`<ul class="members">!${members.map(member => {
     const kind = member.leader ? 'leader' : member.role
     const caughtUp = progress(view, member)
     const facts = [
       member.version === null ? '' : `etcd ${member.version}`,
-      member.dbSize === null ? '' : sizeInWords(member.dbSize),
+      member.dbSize === null ? '' : formatSize(member.dbSize),
       member.raftLag === null || member.raftLag < 100 ? '' : `${member.raftLag} entries behind`
     ]
     return html`<li class="${member.health} ${member.role}">
@@ -107,7 +107,7 @@ const HEALTH = {
 } as const
 
 /** Full for a voter, filling up for a learner, crossed out for a member that does not answer. */
-function ring ({ role, health }: MemberReport, caughtUp: number | undefined): string {
+function ring ({ role, health }: MemberSummary, caughtUp: number | undefined): string {
   const filled = role === 'voter' ? 100 : caughtUp ?? 0
   const circle = 'cx="20" cy="20" r="16"'
   let centre = ''
@@ -121,23 +121,23 @@ function ring ({ role, health }: MemberReport, caughtUp: number | undefined): st
 }
 
 /** How much of the leader's log a learner has applied, in percent; undefined for a voter, or where it is unknown. */
-function progress (view: ClusterView, { id, role }: MemberReport): number | undefined {
+function progress (view: ClusterView, { id, role }: MemberSummary): number | undefined {
   const own = view.members.find(member => hexId(member.id) === id)?.status
   const leader = view.members.find(member => member.id === view.leader)?.status
   if (role === 'voter' || own === undefined || leader === undefined || leader.raftIndex === 0n) return undefined
   return Math.min(100, Number(own.raftAppliedIndex * 100n / leader.raftIndex))
 }
 
-function gate (view: ClusterView, { slot, line }: AdmissionReport): string {
+function gate (view: ClusterView, { lock: slot, queue: line }: AdmissionStatus): string {
   return html`!${joining(view, slot)}
 <h3 class="line">Waiting</h3>
 !${waiting(line)}`
 }
 
 /** Who is being let in, and how far that is. */
-function joining (view: ClusterView, slot: AdmissionReport['slot']): string {
+function joining (view: ClusterView, slot: AdmissionStatus['lock']): string {
   const [pending] = pendingMembers(view)
-  const node = pending === undefined ? slot?.node : nameOf(view, pending)
+  const node = pending === undefined ? slot?.node : displayName(view, pending)
   if (node === undefined) return html`<p class="none">Nobody is joining.</p>`
   const record = pending === undefined ? undefined : view.records.get(pending.id)
   const since = record?.addedAt ?? slot?.since ?? ''
@@ -154,13 +154,13 @@ function joining (view: ClusterView, slot: AdmissionReport['slot']): string {
   return html`<div class="joining">
   <h3>${node}</h3> !${since === '' ? '' : html`<p>for !${clock(since)}</p>`}
   <ol class="steps">!${items}</ol>
-  !${slot?.why ? html`<p class="facts">!${prose(slot.why)}</p>` : ''}
+  !${slot?.message ? html`<p class="facts">!${prose(slot.message)}</p>` : ''}
 </div>`
 }
 
-function waiting (line: AdmissionReport['line']): string {
+function waiting (line: AdmissionStatus['queue']): string {
   if (line.length === 0) return html`<p class="none">Nobody is waiting.</p>`
-  return html`<ol class="line">!${line.map(({ node, since, expected }) => {
+  return html`<ol class="line">!${line.map(({ node, since, estimatedWaitSeconds: expected }) => {
     const soFar = since === '' ? '' : html`waiting for !${clock(since)}, `
     return html`<li><span>${node}</span> <span class="facts">!${soFar}its turn in about ${expected} s</span></li>`
   })}</ol>`
@@ -172,7 +172,7 @@ function clock (since: string): string {
 }
 
 /** The last joins, each with a bar of its phases, on a scale that fits the longest successful one. */
-function joins (last: readonly JoinReport[]): string {
+function joins (last: readonly JoinHistoryEntry[]): string {
   if (last.length === 0) return html`<p class="none">Nobody has joined yet.</p>`
   const spans = last.map(spansOf)
   const successful = spans.filter((_, at) => last[at]?.promotedAt !== undefined)
@@ -205,8 +205,8 @@ const SPAN: Readonly<Record<Span, string>> = {
 }
 
 /** How long each phase took. Milliseconds; 0 for one that has not ended. */
-function spansOf (join: JoinReport): ReadonlyArray<readonly [Span, number]> {
-  const { askedAt, addedAt, startedAt, promotedAt, evictedAt } = join
+function spansOf (join: JoinHistoryEntry): ReadonlyArray<readonly [Span, number]> {
+  const { requestedAt: askedAt, addedAt, startedAt, promotedAt, evictedAt } = join
   return [
     ['waited', between(askedAt, addedAt)],
     ['starting', between(addedAt, startedAt)],
@@ -220,14 +220,14 @@ function between (from: string | undefined, to: string | undefined): number {
   return from === undefined || to === undefined ? 0 : Math.max(0, Date.parse(to) - Date.parse(from)) || 0
 }
 
-function outcome ({ promotedAt, evictedAt, evictingAt, why, origin }: JoinReport): string {
+function outcome ({ promotedAt, evictedAt, evictingAt, message: why, origin }: JoinHistoryEntry): string {
   const by = origin === 'adopted' ? ' (added by somebody else)' : ''
   if (promotedAt !== undefined) return `became a voter${by}`
   if (evictedAt !== undefined || evictingAt !== undefined) return `removed${why === undefined ? '' : `: ${why}`}${by}`
   return `is joining${by}`
 }
 
-function servers ({ replicas }: AdmissionReport): string {
+function servers ({ replicas }: AdmissionStatus): string {
   const items = replicas.map(({ address, version }) =>
     html`<li>${address} <span class="facts">${version}</span></li>`)
   return html`<ul>!${items}</ul>`

@@ -9,7 +9,7 @@ const TOKEN_HINT = 'On a server\'s host, run <code>lockkeeper status --open</cod
   'it prints a link that contains a token. Or enter a viewer\'s token:'
 const TOKEN_INPUT = '<input id="token" type="password" autocomplete="off" spellcheck="false" required>'
 
-export const PAGE = html`<!doctype html>
+export const PAGE_HTML = html`<!doctype html>
 <html lang="en">
 <head>
 <meta charset="utf-8">
@@ -47,7 +47,7 @@ export const PAGE = html`<!doctype html>
 `
 
 /** Only the document's own style and script run, and they can reach only its own server. */
-export const PAGE_POLICY = [
+export const PAGE_CSP = [
   "default-src 'none'",
   "connect-src 'self'",
   'img-src data:',

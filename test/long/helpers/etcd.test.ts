@@ -1,27 +1,27 @@
 import t from 'tap'
 import { existsSync } from 'node:fs'
-import { bareEtcd } from '../../support/raw-client.ts'
+import { createRawClient } from '../../support/raw-client.ts'
 import { startCluster, startMember } from '../../support/etcd.ts'
-import { EtcdExited } from '../../support/etcd-process.ts'
+import { UnexpectedExitError } from '../../support/etcd-process.ts'
 import { freeUrl } from '../../support/free-url.ts'
 import { until } from '../../support/until.ts'
 
 t.test('a cluster of three started at once serves and has three voters', async t => {
   const cluster = await startCluster(t, { size: 3 })
-  const members = await bareEtcd(t, cluster.first.clientUrl).list(true)
+  const members = await createRawClient(t, cluster.first.clientUrl).list(true)
   t.same(members.map(member => member.name).sort(), ['m1', 'm2', 'm3'])
   t.notOk(members.some(member => member.isLearner))
 })
 
 t.test('members can all advertise one client URL, as in a k0s cluster', async t => {
   const cluster = await startCluster(t, { size: 3, advertiseSameClientUrl: true })
-  const members = await bareEtcd(t, cluster.first.clientUrl).list(true)
+  const members = await createRawClient(t, cluster.first.clientUrl).list(true)
   for (const member of members) t.same(member.clientUrls, [cluster.first.clientUrl])
 })
 
 t.test('a learner is added, started with the cluster as it is, and promoted', async t => {
   const { first, initialCluster } = await startCluster(t)
-  const etcd = bareEtcd(t, first.clientUrl)
+  const etcd = createRawClient(t, first.clientUrl)
   const peerUrl = await freeUrl()
   const added = await etcd.addLearner(peerUrl)
   t.equal(added.name, '')
@@ -43,7 +43,7 @@ t.test('a learner is added, started with the cluster as it is, and promoted', as
 
 t.test('a killed member has gone, and starts again with what it had', async t => {
   const { first } = await startCluster(t)
-  await bareEtcd(t, first.clientUrl).client.put('boat').value('in the lock')
+  await createRawClient(t, first.clientUrl).client.put('boat').value('in the lock')
   const { pid } = first
   t.same(await first.kill9(), { code: null, signal: 'SIGKILL' })
   t.notOk(first.running)
@@ -51,12 +51,12 @@ t.test('a killed member has gone, and starts again with what it had', async t =>
   first.restart()
   await first.ready()
   t.not(first.pid, pid)
-  t.equal(await bareEtcd(t, first.clientUrl).client.get('boat').string(), 'in the lock')
+  t.equal(await createRawClient(t, first.clientUrl).client.get('boat').string(), 'in the lock')
 })
 
 t.test('a frozen member answers nothing until it is thawed', async t => {
   const { first } = await startCluster(t)
-  const { client } = bareEtcd(t, first.clientUrl)
+  const { client } = createRawClient(t, first.clientUrl)
   await first.freeze()
   await t.rejects(client.get('boat').options({ deadline: Date.now() + 300 }).string())
   first.thaw()
@@ -73,7 +73,7 @@ t.test('a frozen member can be stopped', async t => {
 t.test('a member that cannot start says why', async t => {
   const { first } = await startCluster(t)
   const second = await startMember(t, { name: 'late', peerUrl: first.peerUrl })
-  await t.rejects(second.ready(), EtcdExited)
+  await t.rejects(second.ready(), UnexpectedExitError)
   t.match(second.log(), /address already in use/)
 })
 

@@ -90,7 +90,7 @@ t.test('cut resets what stands, and new connections are still taken', async t =>
   await reply(socket)
   socket.on('error', () => {})
   const broken = new Promise(resolve => { socket.once('close', resolve) })
-  proxy.cut()
+  proxy.resetConnections()
   await broken
   await until('no connection stands', () => proxy.connections === 0)
   const again = await dial()

@@ -1,36 +1,36 @@
 /** The gatekeeper and the attendant, over an in-memory etcd and a clock that the test moves. */
 import t from 'tap'
-import type { JoinAnswer, HoldOptions } from '../../../src/admission/responses.ts'
+import type { JoinResult, HoldOptions } from '../../../src/admission/responses.ts'
 import { fail, ok } from '../../../src/admission/ports.ts'
 import type { Policy } from '../../../src/admission/rules/policy.ts'
 import { memberId } from '../../../src/admission/rules/types.ts'
 import type { JoinRequest, MemberId, WaitReason } from '../../../src/admission/rules/types.ts'
 import { startAdmission } from '../../../src/admission/start.ts'
-import type { Admission } from '../../../src/admission/start.ts'
+import type { AdmissionService } from '../../../src/admission/start.ts'
 import type { Teardown } from '../../support/etcd.ts'
-import { addTo, scriptedWorld, start } from '../../support/fake-cluster.ts'
-import type { ScriptedWorld } from '../../support/fake-cluster.ts'
-import { peerUrlOf, policy, request, voter } from '../../support/views.ts'
-import { settle } from '../../support/virtual-clock.ts'
+import { insertLearner, createFakeCluster, markStarted } from '../../support/fake-cluster.ts'
+import type { FakeCluster } from '../../support/fake-cluster.ts'
+import { fakePeerUrl, policy, request, voter } from '../../support/views.ts'
+import { flushPromises } from '../../support/virtual-clock.ts'
 
 interface Asked {
-  answer: JoinAnswer | undefined
+  answer: JoinResult | undefined
   failure?: unknown
 }
 
 interface Site {
-  readonly world: ScriptedWorld
-  readonly admission: Admission
+  readonly world: FakeCluster
+  readonly admission: AdmissionService
   /** Asks, and keeps the answer when it comes. */
   ask: (joiner: string | JoinRequest, options?: Partial<HoldOptions>) => Asked
 }
 
 async function site (t: Teardown, chosen: Partial<Policy> = {}): Promise<Site> {
-  return serve(t, 'r1', scriptedWorld([voter('m1')]), chosen)
+  return serve(t, 'r1', createFakeCluster([voter('m1')]), chosen)
 }
 
 /** A server of this world. */
-async function serve (t: Teardown, id: string, world: ScriptedWorld, chosen: Partial<Policy> = {}): Promise<Site> {
+async function serve (t: Teardown, id: string, world: FakeCluster, chosen: Partial<Policy> = {}): Promise<Site> {
   const replica = { id, address: '', version: '', caFingerprint: '' }
   const admission = await startAdmission(world, { ...policy, ...chosen }, replica)
   t.teardown(async () => {
@@ -46,7 +46,7 @@ async function serve (t: Teardown, id: string, world: ScriptedWorld, chosen: Par
       const asked: Asked = { answer: undefined }
       const joinRequest = typeof joiner === 'string' ? request(joiner) : joiner
       const hangUp = new AbortController().signal
-      void admission.gatekeeper.join(joinRequest, { holdMs: 8_000, hangUp, ...options }).then(
+      void admission.gatekeeper.join(joinRequest, { holdMs: 8_000, signal: hangUp, ...options }).then(
         answer => { asked.answer = answer },
         (error: unknown) => { asked.failure = error }
       )
@@ -66,7 +66,7 @@ async function siteOfThree (t: Teardown): Promise<Site & { readonly third: Membe
 /** m3 has been silent for long enough to be replaced. */
 async function siteWithDeadVoter (t: Teardown): ReturnType<typeof siteOfThree> {
   const found = await siteOfThree(t)
-  found.world.peers.set(found.third, 'silent')
+  found.world.peerPorts.set(found.third, 'unreachable')
   await found.world.clock.advance(policy.replaceAfterMs + 7_000)
   return found
 }
@@ -91,13 +91,13 @@ t.test('the next joiner is let in when the one before has become a voter, and no
   t.match(first.answer, {
     kind: 'member',
     role: 'learner',
-    initialCluster: [`m1=${peerUrlOf('m1')}`, `a=${peerUrlOf('a')}`]
+    initialCluster: [`m1=${fakePeerUrl('m1')}`, `a=${fakePeerUrl('a')}`]
   })
   t.equal(second.answer, undefined, 'held')
-  start(world, idIn(first), 'a')
+  markStarted(world, idIn(first), 'a')
   await world.clock.advance(1_000)
   t.match(second.answer, { kind: 'member' })
-  t.same(world.changes, [`add ${peerUrlOf('a')}`, `promote ${idIn(first)}`, `add ${peerUrlOf('b')}`])
+  t.same(world.changes, [`add ${fakePeerUrl('a')}`, `promote ${idIn(first)}`, `add ${fakePeerUrl('b')}`])
 })
 
 t.test('one that must wait is told so when its time is over, by whom, and when to come back', async t => {
@@ -108,20 +108,20 @@ t.test('one that must wait is told so when its time is over, by whom, and when t
   await world.clock.advance(1)
   t.match(quick.answer, {
     kind: 'wait',
-    reason: 'SlotTaken',
-    retryAfterS: Number,
-    standing: { pending: { node: 'a' }, line: { position: 1, length: 2 } }
+    reason: 'JoinInProgress',
+    retryAfterSeconds: Number,
+    joinStatus: { pending: { node: 'a' }, line: { position: 1, length: 2 } }
   })
   await world.clock.advance(7_990)
   t.equal(held.answer, undefined)
   await world.clock.advance(10)
-  t.match(held.answer, { kind: 'wait', reason: 'SlotTaken' })
+  t.match(held.answer, { kind: 'wait', reason: 'JoinInProgress' })
 })
 
 t.test('a lost reply of MemberAdd is resolved from the member list: one joiner, one membership', async t => {
   const { world, ask } = await site(t)
   world.addLearner = async peerUrl => {
-    addTo(world, peerUrl)
+    insertLearner(world, peerUrl)
     return fail('ambiguous', 'no answer')
   }
   const first = ask('a')
@@ -136,13 +136,13 @@ t.test('a client that hangs up while etcd settles leaves nothing behind', async 
   const { world, ask } = await site(t)
   world.addLearner = async () => fail('unhealthy', 'etcdserver: unhealthy cluster')
   const client = new AbortController()
-  const asked = ask('a', { hangUp: client.signal })
+  const asked = ask('a', { signal: client.signal })
   await world.clock.advance(500)
   client.abort()
   await world.clock.advance(500)
-  t.match(asked.answer, { kind: 'gone' })
+  t.match(asked.answer, { kind: 'disconnected' })
   t.notOk(world.store.keys().some(({ key }) => key === 'slot'), 'the slot is free')
-  world.addLearner = async peerUrl => ok(addTo(world, peerUrl))
+  world.addLearner = async peerUrl => ok(insertLearner(world, peerUrl))
   await world.clock.advance(10_000)
   t.equal(world.members.length, 1)
 })
@@ -151,10 +151,10 @@ t.test('a client that hangs up before MemberAdd was sent adds nothing', async t 
   const { world, ask } = await site(t)
   const client = new AbortController()
   ask('a', {
-    hangUp: client.signal,
+    signal: client.signal,
     redeemToken: async () => {
       client.abort()
-      await settle()
+      await flushPromises()
       return undefined
     }
   })
@@ -167,9 +167,9 @@ t.test('a client that hangs up when the member is there already finds it again',
   const client = new AbortController()
   world.addLearner = async peerUrl => {
     client.abort()
-    return ok(addTo(world, peerUrl))
+    return ok(insertLearner(world, peerUrl))
   }
-  t.same(ask('a', { hangUp: client.signal }).answer, undefined)
+  t.same(ask('a', { signal: client.signal }).answer, undefined)
   await world.clock.advance(1_000)
   const again = ask('a')
   await world.clock.advance(100)
@@ -183,7 +183,7 @@ t.test('an etcd that answers nothing keeps no client longer than a second over i
   world.addLearner = () => silence
   const asked = ask('a')
   await world.clock.advance(9_000)
-  t.match(asked.answer, { kind: 'wait', retryAfterS: Number })
+  t.match(asked.answer, { kind: 'wait', retryAfterSeconds: Number })
 })
 
 t.test('a shutdown answers held requests at once', async t => {
@@ -194,7 +194,7 @@ t.test('a shutdown answers held requests at once', async t => {
   await world.clock.advance(100)
   admission.gatekeeper.drain()
   await world.clock.advance(0)
-  t.match(held.answer, { kind: 'wait', reason: 'SlotTaken', retryAfterS: 1 })
+  t.match(held.answer, { kind: 'wait', reason: 'JoinInProgress', retryAfterSeconds: 1 })
 })
 
 t.test('and tells them what kept them waiting, though it cuts a reading short', async t => {
@@ -202,13 +202,13 @@ t.test('and tells them what kept them waiting, though it cuts a reading short', 
   ask('a')
   await world.clock.advance(10)
   const held = ask('b')
-  world.readingTakesMs = 60_000
+  world.readLatencyMs = 60_000
   await world.clock.advance(200)
   const closing = admission.close()
-  await settle()
+  await flushPromises()
   admission.gatekeeper.drain()
   await world.clock.advance(0)
-  t.match(held.answer, { kind: 'wait', reason: 'SlotTaken' })
+  t.match(held.answer, { kind: 'wait', reason: 'JoinInProgress' })
   await closing
 })
 
@@ -221,13 +221,13 @@ t.test('of those that wait the oldest is next, whoever asked last', async t => {
     waiting.push(ask(node, { holdMs: 60_000 }))
     await world.clock.advance(200)
   }
-  start(world, idIn(first), 'a')
+  markStarted(world, idIn(first), 'a')
   for (const asked of waiting) {
     await world.clock.advance(2_000)
-    start(world, idIn(asked), 'x')
+    markStarted(world, idIn(asked), 'x')
   }
   const added = world.changes.filter(change => change.startsWith('add'))
-  t.same(added, ['a', 'b', 'c', 'd'].map(node => `add ${peerUrlOf(node)}`))
+  t.same(added, ['a', 'b', 'c', 'd'].map(node => `add ${fakePeerUrl(node)}`))
 })
 
 t.test('also where the others wait at another server', async t => {
@@ -239,7 +239,7 @@ t.test('also where the others wait at another server', async t => {
   await world.clock.advance(200)
   const younger = ask('c', { holdMs: 60_000 })
   await world.clock.advance(200)
-  start(world, idIn(first), 'a')
+  markStarted(world, idIn(first), 'a')
   await world.clock.advance(2_000)
   t.match(older.answer, { kind: 'member' })
   t.equal(younger.answer, undefined)
@@ -280,14 +280,14 @@ t.test('a token whose joiners never start does not keep those with other tokens 
   const other = ask(withToken('c', 'good'), { holdMs })
   await world.clock.advance(policy.startTimeoutMs + 10_000)
   t.match(other.answer, { kind: 'member' })
-  start(world, idIn(other), 'c')
+  markStarted(world, idIn(other), 'c')
   await world.clock.advance(5_000)
   t.match(more.answer, { kind: 'member' })
 })
 
 t.test('whoever names the address of another host keeps that out only until its own join has failed', async t => {
   const { world, ask } = await site(t)
-  ask(request('thief', { peerUrl: peerUrlOf('a'), peerAddress: peerUrlOf('a') }))
+  ask(request('thief', { peerUrl: fakePeerUrl('a'), peerAddress: fakePeerUrl('a') }))
   await world.clock.advance(100)
   const owner = ask('a', { holdMs: 2 * policy.startTimeoutMs })
   await world.clock.advance(policy.startTimeoutMs + 10_000)
@@ -296,7 +296,7 @@ t.test('whoever names the address of another host keeps that out only until its 
 
 t.test('an unattended member is adopted; one that never starts is evicted, and the next one comes in', async t => {
   const { world, ask } = await site(t)
-  const orphan = addTo(world, peerUrlOf('orphan'))
+  const orphan = insertLearner(world, fakePeerUrl('orphan'))
   await world.clock.advance(6_000)
   t.ok(world.store.keys().some(({ key }) => key === 'slot'), 'it is attended')
   await world.clock.advance(policy.startTimeoutMs - 10_000)
@@ -309,28 +309,28 @@ t.test('an unattended member is adopted; one that never starts is evicted, and t
 
 t.test('the time in which its server stood still is not held against a joiner', async t => {
   const { world, ask } = await site(t, { startTimeoutMs: 9_000 })
-  world.applied.set(world.members[0]!.id, 1n)
+  world.appliedIndexes.set(world.members[0]!.id, 1n)
   const asked = ask('m2')
   await world.clock.advance(1_000)
   const id = idIn(asked)
-  world.peers.set(id, 'undecided')
-  world.readingTakesMs = 8_000
+  world.peerPorts.set(id, 'uninitialized')
+  world.readLatencyMs = 8_000
   await world.clock.advance(1_000)
-  world.readingTakesMs = 0
+  world.readLatencyMs = 0
   await world.clock.advance(8_000)
-  t.same(world.changes, [`add ${peerUrlOf('m2')}`])
+  t.same(world.changes, [`add ${fakePeerUrl('m2')}`])
   await world.clock.advance(6_000)
   t.equal(world.changes.at(-1), `remove ${id}`, 'but what it had of it does count')
 })
 
 // It may be on a wiped disk, and about to panic.
 t.test('a learner that answers without proof that it has the cluster\'s data is not promoted', async t => {
-  for (const peer of ['undecided', 'opaque'] as const) {
+  for (const peer of ['uninitialized', 'unidentified'] as const) {
     const { world, ask } = await site(t)
     const asked = ask('a')
     await world.clock.advance(100)
-    world.peers.set(idIn(asked), peer)
-    start(world, idIn(asked), 'a')
+    world.peerPorts.set(idIn(asked), peer)
+    markStarted(world, idIn(asked), 'a')
     const before = world.store.keys().find(({ key }) => key === 'slot')!.modRevision
     await world.clock.advance(10_000)
     t.notOk(world.changes.some(change => change.startsWith('promote')), peer)
@@ -342,11 +342,11 @@ t.test('nor one to which no entry could be sent', async t => {
   const { world, ask } = await site(t)
   const asked = ask('a')
   await world.clock.advance(100)
-  world.store.disturb((_call, txn) => {
+  world.store.injectFaults((_call, txn) => {
     const putsSlot = txn?.success.some(op => op.op === 'put' && op.key === 'slot') === true
     return putsSlot ? fail('ambiguous', 'no answer') : undefined
   })
-  start(world, idIn(asked), 'a')
+  markStarted(world, idIn(asked), 'a')
   await world.clock.advance(5_000)
   t.notOk(world.changes.some(change => change.startsWith('promote')))
 })
@@ -355,11 +355,11 @@ t.test('nor one that answers us, but that no entry of the voters reaches any mor
   const { world, ask } = await site(t)
   const asked = ask('a')
   await world.clock.advance(100)
-  world.applied.set(world.members[0]!.id, 308n).set(idIn(asked), 306n)
-  start(world, idIn(asked), 'a')
+  world.appliedIndexes.set(world.members[0]!.id, 308n).set(idIn(asked), 306n)
+  markStarted(world, idIn(asked), 'a')
   await world.clock.advance(10_000)
   t.notOk(world.changes.some(change => change.startsWith('promote')))
-  world.applied.set(idIn(asked), 400n)
+  world.appliedIndexes.set(idIn(asked), 400n)
   await world.clock.advance(3_000)
   t.ok(world.changes.some(change => change.startsWith('promote')), 'once it is back')
 })
@@ -368,11 +368,11 @@ t.test('nor one that answers us, but hears nothing of the voters, where its Stat
   const { world, ask } = await site(t)
   const asked = ask('a')
   await world.clock.advance(100)
-  world.cutOff.add(idIn(asked))
-  start(world, idIn(asked), 'a')
+  world.partitioned.add(idIn(asked))
+  markStarted(world, idIn(asked), 'a')
   await world.clock.advance(10_000)
   t.notOk(world.changes.some(change => change.startsWith('promote')))
-  world.cutOff.clear()
+  world.partitioned.clear()
   await world.clock.advance(3_000)
   t.ok(world.changes.some(change => change.startsWith('promote')), 'once it is back')
 })
@@ -387,22 +387,22 @@ t.test('whoever waits is told why the one before it is no voter yet', async t =>
   } as const
   const first = ask('a')
   await world.clock.advance(100)
-  start(world, idIn(first), 'a')
+  markStarted(world, idIn(first), 'a')
   for (const [message, [kind, told]] of Object.entries(refusals)) {
     world.promote = async () => fail(kind, message)
     await world.clock.advance(5_000)
     const next = ask('b', { holdMs: 0 })
     await world.clock.advance(1)
-    t.match(next.answer, { kind: 'wait', reason: 'SlotTaken', detail: told })
+    t.match(next.answer, { kind: 'wait', reason: 'JoinInProgress', detail: told })
   }
 })
 
 t.test('a refusal of etcd is called what it is', async t => {
   const refusals = [
-    ['unhealthy', 'etcdserver: unhealthy cluster', 1_000, 'Settling'],
+    ['unhealthy', 'etcdserver: unhealthy cluster', 1_000, 'Stabilizing'],
     ['unhealthy', 'etcdserver: unhealthy cluster', 8_000, 'MemberDown'],
     ['overloaded', 'etcdserver: too many requests', 1_000, 'EtcdBusy'],
-    ['auth', 'etcdserver: permission denied', 1_000, 'EtcdDenied']
+    ['auth', 'etcdserver: permission denied', 1_000, 'EtcdPermissionDenied']
   ] as const
   for (const [kind, message, holdMs, reason] of refusals) {
     const { world, ask } = await siteOfThree(t)
@@ -416,12 +416,12 @@ t.test('a refusal of etcd is called what it is', async t => {
 
 t.test('an etcd that wants a user is not said to have no quorum', async t => {
   const { world, ask, admission } = await site(t)
-  world.denied = 'etcdserver: user name is empty'
+  world.authError = 'etcdserver: user name is empty'
   await world.clock.advance(2_000)
   const asked = ask('a', { holdMs: 0 })
   await world.clock.advance(1)
-  t.match(asked.answer, { kind: 'wait', reason: 'EtcdDenied', detail: /--etcd-username/ })
-  t.match(admission.views.trouble(), { reason: 'EtcdDenied' })
+  t.match(asked.answer, { kind: 'wait', reason: 'EtcdPermissionDenied', detail: /--etcd-username/ })
+  t.match(admission.views.outage(), { reason: 'EtcdPermissionDenied' })
 })
 
 t.test('files that cannot be read keep nobody else out', async t => {
@@ -443,7 +443,7 @@ t.test('a dead voter that comes back to life before its removal is not removed',
   const { world, ask, third } = await siteWithDeadVoter(t)
   const asked = ask('m3', {
     redeemToken: async () => {
-      world.peers.set(third, 'member')
+      world.peerPorts.set(third, 'member')
       await world.clock.sleep(1_000)
       return undefined
     }
@@ -455,8 +455,8 @@ t.test('a dead voter that comes back to life before its removal is not removed',
 
 t.test('nor one that comes back while the server looks for the joiner', async t => {
   const { world, ask, third } = await siteWithDeadVoter(t)
-  world.joiners.get = () => {
-    world.peers.set(third, 'member')
+  world.challenges.get = () => {
+    world.peerPorts.set(third, 'member')
     return 'mine'
   }
   const asked = ask({ ...request('m3'), challenge: 'mine' })
@@ -467,12 +467,12 @@ t.test('nor one that comes back while the server looks for the joiner', async t 
 
 t.test('a reading that was under way when the member was added does not end its join', async t => {
   const { world, admission, ask } = await site(t)
-  world.readingTakesMs = 90
+  world.readLatencyMs = 90
   // A reading begins as the member is being added, and its answer comes afterwards.
   world.addLearner = async peerUrl => {
-    void admission.views.fresh()
+    void admission.views.refresh()
     for (let turn = 0; turn < 20; turn++) await Promise.resolve()
-    return ok(addTo(world, peerUrl))
+    return ok(insertLearner(world, peerUrl))
   }
   const asked = ask('a')
   await world.clock.advance(5_000)
@@ -483,18 +483,18 @@ t.test('a reading that was under way when the member was added does not end its 
 t.test('a change that comes while the cluster is read does not wait until a resting server looks again', async t => {
   const { world, admission } = await site(t)
   await world.clock.advance(6_000)
-  world.readingTakesMs = 90
-  void admission.views.fresh()
+  world.readLatencyMs = 90
+  void admission.views.refresh()
   await world.clock.advance(50)
-  const value = JSON.stringify({ node: 'a', peerAddress: peerUrlOf('a'), replica: 'other', since: '' })
+  const value = JSON.stringify({ node: 'a', peerAddress: fakePeerUrl('a'), replica: 'other', since: '' })
   await world.store.txn({ compare: [], success: [{ op: 'put', key: 'line/a', value }] }, { timeoutMs: 1_000 })
   await world.clock.advance(1_500)
-  t.equal(admission.views.latest()?.line.length, 1)
+  t.equal(admission.views.latest()?.queue.length, 1)
 })
 
 t.test('nobody is let in at an address where a member answers already', async t => {
   const { world, ask } = await site(t)
-  world.peers.set(memberId('0'), 'member')
+  world.peerPorts.set(memberId('0'), 'member')
   const asked = ask('a')
   await world.clock.advance(100)
   t.match(asked.answer, { kind: 'refuse', reason: 'PeerURLInUse', detail: /virtual address/ })
@@ -507,24 +507,24 @@ t.test('a joiner whose data is lost gets a new membership', async t => {
   const asked = ask(request('a', { secretHash }))
   await world.clock.advance(100)
   const old = idIn(asked)
-  world.peers.set(old, 'silent')
-  start(world, old, 'a')
+  world.peerPorts.set(old, 'unreachable')
+  markStarted(world, old, 'a')
   await world.clock.advance(2_000)
   const again = ask(request('a', { dataLost: old, secretHash }))
   await world.clock.advance(5_000)
   t.match(again.answer, { kind: 'member' })
   t.not(idIn(again), old)
-  t.same(world.changes, [`add ${peerUrlOf('a')}`, `remove ${old}`, `add ${peerUrlOf('a')}`])
+  t.same(world.changes, [`add ${fakePeerUrl('a')}`, `remove ${old}`, `add ${fakePeerUrl('a')}`])
 })
 
 t.test('a replica whose lease may be over does nothing more, and whoever takes the slot next goes on', async t => {
   const { world, ask } = await site(t)
   const asked = ask('a')
   await world.clock.advance(100)
-  world.store.disturb(call => call === 'leaseKeepAlive' ? fail('ambiguous', 'cut off') : undefined)
-  await world.clock.advance(policy.slotTtlMs)
-  start(world, idIn(asked), 'a')
-  world.store.disturb(undefined)
+  world.store.injectFaults(call => call === 'leaseKeepAlive' ? fail('ambiguous', 'cut off') : undefined)
+  await world.clock.advance(policy.lockTtlMs)
+  markStarted(world, idIn(asked), 'a')
+  world.store.injectFaults(undefined)
   await world.clock.advance(3_000)
   t.same(world.changes.slice(1), [`promote ${idIn(asked)}`])
 })
@@ -532,7 +532,7 @@ t.test('a replica whose lease may be over does nothing more, and whoever takes t
 t.test('an admission frozen for longer than its lease leaves the member to whoever has adopted it', async t => {
   const { world, ask } = await site(t)
   world.addLearner = async peerUrl => {
-    const id = addTo(world, peerUrl)
+    const id = insertLearner(world, peerUrl)
     world.clock.freeze(13_000)
     world.store.expire(world.store.keys().find(({ key }) => key === 'slot')!.leaseId)
     // The answer is read after the view that shows the member without a slot.
@@ -542,8 +542,8 @@ t.test('an admission frozen for longer than its lease leaves the member to whoev
   ask(request('a', { token: { id: 'first', node: undefined, uses: 1 } }))
   await world.clock.advance(100)
   await world.clock.advance(2_000)
-  world.addLearner = async peerUrl => ok(addTo(world, peerUrl))
-  start(world, world.members[1]!.id, 'a')
+  world.addLearner = async peerUrl => ok(insertLearner(world, peerUrl))
+  markStarted(world, world.members[1]!.id, 'a')
   await world.clock.advance(2_000)
   const next = ask('b')
   await world.clock.advance(1_000)
@@ -555,7 +555,7 @@ t.test('an admission frozen for longer than its lease leaves the member to whoev
 t.test('nobody is refused for good from what a process that stood still knew before', async t => {
   const { world, admission, ask, third } = await siteOfThree(t)
   await world.clock.advance(2_000)
-  world.peers.set(third, 'undecided')
+  world.peerPorts.set(third, 'uninitialized')
   world.clock.freeze(13_000)
   const trial = admission.gatekeeper.dryRun(request('m3'))
   const asked = ask('m3', { holdMs: 0 })
@@ -567,7 +567,7 @@ t.test('nobody is refused for good from what a process that stood still knew bef
 t.test('nor is a voter that has ended this very second', async t => {
   const { world, ask, third } = await siteOfThree(t)
   await world.clock.advance(5_000)
-  world.peers.set(third, 'silent')
+  world.peerPorts.set(third, 'unreachable')
   await world.clock.advance(900)
   const asked = ask('m3', { holdMs: 0 })
   await world.clock.advance(20)
@@ -578,7 +578,7 @@ t.test('a voter whose place was freed for it gets that place, also when it does 
   const { world, ask, third } = await siteWithDeadVoter(t)
   ask('m3', { holdMs: 0 })
   await world.clock.advance(5_000)
-  t.same(world.changes, [`remove ${third}`, `add ${peerUrlOf('m3')}`])
+  t.same(world.changes, [`remove ${third}`, `add ${fakePeerUrl('m3')}`])
 })
 
 t.test('nor does it keep everybody else out for ever, should etcd never take it', async t => {
@@ -596,8 +596,8 @@ t.test('an address is the same whether it is spelt as a name or as a number: one
   await world.clock.advance(100)
   const { gatekeeper } = admission
   const [a, b] = [requestFrom('a', '10.0.0.7'), requestFrom('b', '10.0.0.7')]
-  const now = { holdMs: 0, hangUp: new AbortController().signal }
-  t.match(await gatekeeper.join(b, now), { kind: 'wait', reason: 'SlotTaken', detail: /belongs to a,/ })
+  const now = { holdMs: 0, signal: new AbortController().signal }
+  t.match(await gatekeeper.join(b, now), { kind: 'wait', reason: 'JoinInProgress', detail: /belongs to a,/ })
   t.match(await gatekeeper.join(a, now), {
     kind: 'member',
     memberId: idIn(first),
@@ -610,7 +610,7 @@ t.test('an address is the same whether it is spelt as a name or as a number: one
 t.test('a name is refused where it leads to an address that would be', async t => {
   const { world, admission: { gatekeeper } } = await site(t)
   world.hosts.set('a.example', '169.254.169.254')
-  const now = { holdMs: 0, hangUp: new AbortController().signal }
+  const now = { holdMs: 0, signal: new AbortController().signal }
   t.match(await gatekeeper.join(request('a'), now), { kind: 'refuse', reason: 'BadPeerAddress' })
   t.match(await gatekeeper.dryRun(request('a')), { verdict: { kind: 'refuse', reason: 'BadPeerAddress' } })
   t.same(world.changes, [])
@@ -635,13 +635,13 @@ t.test('a joiner that cannot be found at its address waits, keeps nobody else ou
   await world.clock.advance(100)
   t.match(asked.answer, { kind: 'wait', ...answer })
   t.same([world.changes, world.store.keys().filter(({ key }) => /^(slot|line)/.test(key))], [[], []])
-  t.match((await views.fresh())?.unreachable, [{ node: 'a' }])
+  t.match((await views.refresh())?.unreachable, [{ node: 'a' }])
   const other = ask('b')
   await world.clock.advance(100)
   t.match(other.answer, { kind: 'member' })
 
   world.members = world.members.map(member => ({ ...member, name: member.name || 'b', isLearner: false }))
-  world.joiners.set(peerUrlOf('a'), 'a?')
+  world.challenges.set(fakePeerUrl('a'), 'a?')
   const found = ask(lost)
   await world.clock.advance(10_000)
   t.match(found.answer, { kind: 'member' })
@@ -649,8 +649,8 @@ t.test('a joiner that cannot be found at its address waits, keeps nobody else ou
 
 t.test('a server in another network than the members does not judge where a joiner can be reached', async t => {
   const { world, ask } = await site(t)
-  world.peers.set(world.members[0]!.id, 'silent')
-  world.applied.set(world.members[0]!.id, 1n)
+  world.peerPorts.set(world.members[0]!.id, 'unreachable')
+  world.appliedIndexes.set(world.members[0]!.id, 1n)
   await world.clock.advance(5_000)
   const asked = ask({ ...request('a'), challenge: 'a?' })
   await world.clock.advance(100)
@@ -660,7 +660,7 @@ t.test('a server in another network than the members does not judge where a join
 t.test('a voter that asks to join again, and may only be restarting, keeps nobody else out', async t => {
   const { world, third, admission: { gatekeeper }, ask } = await siteOfThree(t)
   world.members.push(voter('m4'))
-  world.peers.set(third, 'silent')
+  world.peerPorts.set(third, 'unreachable')
   await world.clock.advance(5_000)
   t.match((await gatekeeper.dryRun(request('m3'))).verdict, { reason: 'MemberDown', detail: /may only be restarting/ })
   const again = ask('m3')
@@ -687,7 +687,7 @@ t.test('two that ask for one address at the same moment do not both get it', asy
   const [letIn, held] = a.answer?.kind === 'member' ? [a, b] : [b, a]
   t.match(letIn.answer, { kind: 'member' })
   t.equal(held.answer, undefined, 'it was held')
-  start(world, idIn(letIn), 'x')
+  markStarted(world, idIn(letIn), 'x')
   await world.clock.advance(5_000)
   t.match(held.answer, { kind: 'refuse', reason: 'PeerURLInUse' })
   t.equal(world.members.length, 2)
@@ -697,7 +697,7 @@ t.test('without a quorum everybody waits, but for the voter whose start would br
   const { world, ask } = await site(t)
   world.members.push({ ...voter('m2'), name: '', clientUrls: [] })
   world.noQuorum = true
-  world.store.disturb(() => ({ failure: { kind: 'no-quorum', message: 'etcdserver: request timed out' } }))
+  world.store.injectFaults(() => ({ failure: { kind: 'no-quorum', message: 'etcdserver: request timed out' } }))
   await world.clock.advance(2_000)
   const [other, missing] = [ask('b', { holdMs: 0 }), ask({ ...request('m2'), secretHash: 'm2\'s' }, { holdMs: 0 })]
   await world.clock.advance(1)
@@ -715,11 +715,11 @@ t.test('a thousand joiners that only ask cost etcd no more than their 64 places'
   await world.clock.advance(1)
   const told = (reason: WaitReason): number =>
     crowd.filter(({ answer }) => answer?.kind === 'wait' && answer.reason === reason).length
-  t.equal(told('SlotTaken'), policy.maxLine)
-  t.equal(told('LineFull'), 1_000 - policy.maxLine)
+  t.equal(told('JoinInProgress'), policy.maxQueueLength)
+  t.equal(told('QueueFull'), 1_000 - policy.maxQueueLength)
   for (let round = 0; round < 10; round++) {
-    for (let at = 0; at < policy.maxLine; at++) ask(`n${at}`, { holdMs: 0 })
+    for (let at = 0; at < policy.maxQueueLength; at++) ask(`n${at}`, { holdMs: 0 })
     await world.clock.advance(500)
   }
-  t.equal(besidesTxns() - before, policy.maxLine + 1, 'a lease each, and the slot kept alive')
+  t.equal(besidesTxns() - before, policy.maxQueueLength + 1, 'a lease each, and the slot kept alive')
 })

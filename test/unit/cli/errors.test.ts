@@ -1,5 +1,5 @@
 import t from 'tap'
-import { remedyFor } from '../../../src/cli/errors.ts'
+import { fileErrorRemediation } from '../../../src/cli/errors.ts'
 
 t.test('an error of the disk says what to do about it', async t => {
   const dataDir = t.testdir()
@@ -11,10 +11,10 @@ t.test('an error of the disk says what to do about it', async t => {
     ['EACCES: permission denied, open \'/elsewhere\'', /^$/],
     [`ENOENT: no such file or directory, open '${dataDir}/token'`, /^$/]
   ] as const
-  for (const [text, remedy, directory = dataDir] of table) t.match(remedyFor(text, directory, false), remedy, text)
+  for (const [text, remedy, directory = dataDir] of table) t.match(fileErrorRemediation(text, directory, false), remedy, text)
 })
 
 t.test('root is not advised to take over another user\'s directory', async t => {
   const dataDir = t.testdir()
-  t.equal(remedyFor(`EACCES: permission denied, open '${dataDir}/server.json'`, dataDir, true), '')
+  t.equal(fileErrorRemediation(`EACCES: permission denied, open '${dataDir}/server.json'`, dataDir, true), '')
 })

@@ -2,7 +2,7 @@ import { Command, CommanderError } from 'commander'
 import t from 'tap'
 import { DEFAULT_POLICY } from '../../../src/admission/rules/policy.ts'
 import {
-  configOption, defaultDataDir, joinOptions, leaveOptions, membersDir, policyFrom, serveOptions
+  configOption, defaultDataDir, joinOptions, leaveOptions, membersDir, policyFromFlags, serveOptions
 } from '../../../src/config/options.ts'
 import type { ServeFlags } from '../../../src/config/options.ts'
 
@@ -61,7 +61,7 @@ const SERVE: Readonly<Record<string, Case>> = {
   'log-format': { text: 'json', value: 'json', wrong: ['xml'] },
   'etcd-peer-cert': FILE,
   'etcd-peer-key': FILE,
-  'slot-ttl': { text: '3s', value: 3_000, wrong: ['2s', '6m'] },
+  'lock-ttl': { text: '3s', value: 3_000, wrong: ['2s', '6m'] },
   'stall-timeout': { text: '24h', value: 86_400_000, wrong: ['0'] },
   'catch-up-timeout': { text: '2h', value: 7_200_000, wrong: ['0'] }
 }
@@ -121,9 +121,9 @@ t.test('each option is a variable too, and no variable means two things', async 
 t.test('the policy is what the options say, and the defaults are the policy\'s own', async t => {
   const command = new Command()
   for (const option of serveOptions()) command.addOption(option)
-  t.same(policyFrom(command.opts<ServeFlags>()), DEFAULT_POLICY)
+  t.same(policyFromFlags(command.opts<ServeFlags>()), DEFAULT_POLICY)
   command.parse(['--max-members', '9', '--catch-up-timeout', '2h'], { from: 'user' })
-  t.same(policyFrom(command.opts<ServeFlags>()), { ...DEFAULT_POLICY, maxMembers: 9, catchUpTimeoutMs: 7_200_000 })
+  t.same(policyFromFlags(command.opts<ServeFlags>()), { ...DEFAULT_POLICY, maxMembers: 9, catchUpTimeoutMs: 7_200_000 })
 })
 
 t.test('data is kept in the system\'s directory for root, and in the user\'s own otherwise', async t => {

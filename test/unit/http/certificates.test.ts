@@ -6,19 +6,19 @@ import { PemConverter, Pkcs10CertificateRequestGenerator, SubjectAlternativeName
 import type { JsonGeneralName } from '@peculiar/x509'
 import { memberIdFromHex } from '../../../src/admission/rules/types.ts'
 import { chainsTo } from '../../../src/pki/authority.ts'
-import { certifiedNames, createCa, issue, requestCertificate } from '../../../src/pki/certificates.ts'
+import { subjectAltNames, createCa, issueCertificate, createCsr } from '../../../src/pki/certificates.ts'
 import { decodePem } from '../../../src/pki/pem.ts'
-import { memberBearer } from '../../../src/tokens/member-secret.ts'
-import { testApp } from '../../support/app.ts'
+import { formatMemberToken } from '../../../src/tokens/member-secret.ts'
+import { createTestApp } from '../../support/app.ts'
 import type { Teardown } from '../../support/etcd.ts'
-import { addTo, start } from '../../support/fake-cluster.ts'
+import { insertLearner, markStarted } from '../../support/fake-cluster.ts'
 import { policy } from '../../support/views.ts'
 
 const SECRET = 'a'.repeat(32)
 const VOTER_IP = '198.51.100.1'
 const API_IP = '198.51.100.9'
 const ca = await createCa('etcd-ca')
-const tls = await issue(ca, { commonName: 'lockkeeper', names: [API_IP, 'api.example'], usages: ['server'] })
+const tls = await issueCertificate(ca, { commonName: 'lockkeeper', names: [API_IP, 'api.example'], usages: ['server'] })
 
 interface Scenario {
   /** The joiner listens at its peer URL and passes the reachability challenge. */
@@ -33,23 +33,23 @@ interface Scenario {
 async function admit (t: Teardown, peerAddress: string, scenario: Scenario = {}) {
   const { isListening = false, isPreAdded = false, peerCidr = [] } = scenario
   const overrides = { tls, policy: { ...policy, peerCidr } }
-  const { app, world, authorize } = await testApp(t, { readEtcdCa: async () => ca }, overrides)
+  const { app, deps: world, authorize } = await createTestApp(t, { readEtcdCa: async () => ca }, overrides)
   world.hosts.set('m1.example', VOTER_IP).set('alias.example', VOTER_IP).set('a.example', '198.51.100.2')
-  if (isListening) world.joiners.set(peerAddress, 'challenge')
-  if (isPreAdded) addTo(world, peerAddress)
+  if (isListening) world.challenges.set(peerAddress, 'challenge')
+  if (isPreAdded) insertLearner(world, peerAddress)
   const token = await authorize()
   const joined = await app.inject({
     method: 'POST',
     url: '/v1beta1/etcd/members',
     headers: { ...token, prefer: 'wait=30' },
-    payload: { node: 'a', peerAddress, memberSecret: SECRET, challenge: world.joiners.get(peerAddress) }
+    payload: { node: 'a', peerAddress, memberSecret: SECRET, challenge: world.challenges.get(peerAddress) }
   })
   const { memberId } = joined.json<{ memberId: string }>()
-  async function post (request: string, headers = { authorization: `Bearer ${memberBearer(memberId, SECRET)}` }) {
+  async function post (request: string, headers = { authorization: `Bearer ${formatMemberToken(memberId, SECRET)}` }) {
     const response = await app.inject({ method: 'POST', url: '/v1beta1/certificates', headers, payload: { request } })
     return { ...response.json<{ certificate: string, ca: string, reason?: string }>(), status: response.statusCode }
   }
-  const sign = async (...names: string[]) => post((await requestCertificate(names)).request)
+  const sign = async (...names: string[]) => post((await createCsr(names)).request)
   return { world, memberId, token, post, sign }
 }
 
@@ -65,12 +65,12 @@ t.test('a certificate carries the member\'s own names, and none of another host'
   const { sign, post, token } = await admit(t, 'https://a.example:2380')
   const own = ['a.example', '198.51.100.2', '203.0.113.7', 'localhost', '127.0.0.1', '::1']
   const signed = await sign(...own, 'm1.example', VOTER_IP, API_IP, 'lb.example', '*.localhost', '169.254.169.254')
-  t.same(certifiedNames(signed.certificate), own)
+  t.same(subjectAltNames(signed.certificate), own)
   t.equal(signed.ca, ca.cert)
   t.ok(chainsTo(signed.certificate, ca.cert))
   const disguised = ['.', '..', '%0'].map(suffix => ({ type: 'dns', value: `::FFFF:${VOTER_IP}${suffix}` }) as const)
   const mapped = await post(await rsaRequest(2_048, { type: 'ip', value: '::ffff:c633:6401' }, ...disguised))
-  t.same(certifiedNames(mapped.certificate), ['a.example'], 'the voter\'s IPv4-mapped address is dropped')
+  t.same(subjectAltNames(mapped.certificate), ['a.example'], 'the voter\'s IPv4-mapped address is dropped')
   t.match(await post('', token), { status: 403 }, 'a token is not a membership')
 })
 
@@ -89,29 +89,29 @@ t.test('another port on another host yields no certificate', async t => {
 t.test('a joiner that passed the challenge may share a host with another member', async t => {
   for (const isPreAdded of [false, true]) {
     const { sign } = await admit(t, `https://${VOTER_IP}:2382`, { isListening: true, isPreAdded })
-    t.same(certifiedNames((await sign(API_IP)).certificate), [VOTER_IP])
+    t.same(subjectAltNames((await sign(API_IP)).certificate), [VOTER_IP])
   }
 })
 
 t.test('a voter can renew its certificate on a host that it shares with a server', async t => {
   const { world, memberId, sign } = await admit(t, `https://${API_IP}:2380`)
-  start(world, memberIdFromHex(memberId)!, 'a')
-  while (!world.steps.some(step => step.startsWith('voter'))) await world.clock.advance(100)
-  t.same(certifiedNames((await sign(API_IP)).certificate), [API_IP])
+  markStarted(world, memberIdFromHex(memberId)!, 'a')
+  while (!world.steps.some(step => step.startsWith('promoted'))) await world.clock.advance(100)
+  t.same(subjectAltNames((await sign(API_IP)).certificate), [API_IP])
 })
 
 t.test('addresses outside --peer-cidr are not signed', async t => {
   const peerCidr = ['198.51.100.0/24']
   const inside = await admit(t, 'https://198.51.100.2:2380', { peerCidr })
   const { certificate } = await inside.sign('203.0.113.7', '127.0.0.1')
-  t.same(certifiedNames(certificate), ['198.51.100.2', '127.0.0.1'])
+  t.same(subjectAltNames(certificate), ['198.51.100.2', '127.0.0.1'])
   const outside = await admit(t, 'https://203.0.113.7:2380', { peerCidr })
   t.match(await outside.sign('localhost'), { reason: 'CertificateDenied' })
 })
 
 t.test('weak, forged and malformed requests get a 400', async t => {
   const { post } = await admit(t, 'https://a.example:2380')
-  const forged = decodePem((await requestCertificate(['a.example'])).request, 'CERTIFICATE REQUEST')[0]!
+  const forged = decodePem((await createCsr(['a.example'])).request, 'CERTIFICATE REQUEST')[0]!
   forged.write('b', forged.indexOf('a.example'))
   const wrap = (content: Buffer): string => PemConverter.encode(new Uint8Array(content), 'CERTIFICATE REQUEST')
   const backtracking = `-----BEGIN A-----\n${' a: b\n'.repeat(60)}`

@@ -5,9 +5,9 @@ import { connect } from 'node:net'
 import type { AddressInfo, Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { connect as connectTls } from 'node:tls'
-import { answerBrokenRequest } from '../../../src/http/client-error.ts'
+import { handleClientError } from '../../../src/http/client-error.ts'
 import { limitConnections } from '../../../src/http/connections.ts'
-import { refusePipelining } from '../../../src/http/pipelining.ts'
+import { rejectPipelining } from '../../../src/http/pipelining.ts'
 import { serverTlsOptions } from '../../../src/pki/tls.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import type { Teardown } from '../../support/etcd.ts'
@@ -25,9 +25,9 @@ async function serve (t: Teardown, limits: Parameters<typeof limitConnections>[1
   const server = createServer(serverTlsOptions(tls), ({ url }, response) => {
     if (url !== '/held') response.end('here')
   })
-  refusePipelining(server)
-  server.on('clientError', answerBrokenRequest)
-  const { cut } = limitConnections(server, limits)
+  rejectPipelining(server)
+  server.on('clientError', handleClientError)
+  const { destroyAll: cut } = limitConnections(server, limits)
   t.teardown(() => { server.close(); cut() })
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')

@@ -1,10 +1,10 @@
 import t from 'tap'
 import type { Problem } from '../../../src/http/problems.ts'
-import { testApp } from '../../support/app.ts'
-import { peerUrlOf } from '../../support/views.ts'
+import { createTestApp } from '../../support/app.ts'
+import { fakePeerUrl } from '../../support/views.ts'
 
 const URL = '/v1beta1/etcd/members'
-const sound = JSON.stringify({ node: 'n', peerAddress: peerUrlOf('n') })
+const sound = JSON.stringify({ node: 'n', peerAddress: fakePeerUrl('n') })
 
 const WRONG_TOKEN = { authorization: 'Bearer abcdef.0123456789abcdef' }
 
@@ -15,21 +15,21 @@ interface Answer {
 }
 
 t.test('what is wrong with a request is said, and nothing is added', async t => {
-  const { app, world, authorize } = await testApp(t)
+  const { app, deps: world, authorize } = await createTestApp(t)
   const headers = await authorize()
   const from = (peerAddress: unknown, node: unknown = 'n'): string => JSON.stringify({ node, peerAddress })
-  const former = JSON.stringify({ node: 'n', peerAddress: peerUrlOf('n'), dataLost: 'yes' })
+  const former = JSON.stringify({ node: 'n', peerAddress: fakePeerUrl('n'), dataLost: 'yes' })
   const table: Record<string, readonly [payload: string, status: number, reason: string, detail: RegExp]> = {
     'no body': ['', 400, 'BadRequest', /empty/],
     'malformed JSON': ['{"node":', 400, 'BadRequest', /JSON/],
     'a list': ['[]', 400, 'BadRequest', /object/],
     'a missing field': ['{"node":"n"}', 400, 'BadRequest', /peerAddress/],
-    'a number for a name': [from(peerUrlOf('n'), 5), 400, 'BadRequest', /node must be string/],
-    'an empty name': [from(peerUrlOf('n'), ''), 400, 'BadRequest', /node cannot be empty/],
-    'a name with =': [from(peerUrlOf('n'), 'a=b'), 400, 'BadRequest', /"="/],
-    'a name with a comma': [from(peerUrlOf('n'), 'a,b'), 400, 'BadRequest', /","/],
-    'a name with a line break': [from(peerUrlOf('n'), 'a\nb'), 400, 'BadRequest', /control/],
-    'a megabyte': [from(peerUrlOf('n'), 'x'.repeat(1_000_000)), 413, 'PayloadTooLarge', /./],
+    'a number for a name': [from(fakePeerUrl('n'), 5), 400, 'BadRequest', /node must be string/],
+    'an empty name': [from(fakePeerUrl('n'), ''), 400, 'BadRequest', /node cannot be empty/],
+    'a name with =': [from(fakePeerUrl('n'), 'a=b'), 400, 'BadRequest', /"="/],
+    'a name with a comma': [from(fakePeerUrl('n'), 'a,b'), 400, 'BadRequest', /","/],
+    'a name with a line break': [from(fakePeerUrl('n'), 'a\nb'), 400, 'BadRequest', /control/],
+    'a megabyte': [from(fakePeerUrl('n'), 'x'.repeat(1_000_000)), 413, 'PayloadTooLarge', /./],
     'no scheme': [from('n.example:2380'), 400, 'BadPeerAddress', /https:/],
     'no port': [from('https://n.example'), 400, 'BadPeerAddress', /port/],
     'a path': [from('https://n.example:2380/x'), 400, 'BadPeerAddress', /path/],
@@ -51,7 +51,7 @@ t.test('what is wrong with a request is said, and nothing is added', async t => 
 })
 
 t.test('any Content-Type will do, unknown fields are ignored, and the own entry comes back as it was sent', async t => {
-  const { app, authorize } = await testApp(t)
+  const { app, authorize } = await createTestApp(t)
   const headers = await authorize()
   const peerAddress = 'https://N.Example:2380'
   for (const type of [undefined, 'application/x-www-form-urlencoded', ';;;', 'text/plain; charset=latin1']) {
@@ -62,12 +62,12 @@ t.test('any Content-Type will do, unknown fields are ignored, and the own entry 
       payload: JSON.stringify({ node: 'n', peerAddress, zone: 'b' })
     })
     t.equal(answer.statusCode, 200, String(type))
-    t.same(answer.json<Answer>().initialCluster, [`m1=${peerUrlOf('m1')}`, `n=${peerAddress}`])
+    t.same(answer.json<Answer>().initialCluster, [`m1=${fakePeerUrl('m1')}`, `n=${peerAddress}`])
   }
 })
 
 t.test('a dry run says what would be, and changes nothing', async t => {
-  const { app, world, authorize } = await testApp(t)
+  const { app, deps: world, authorize } = await createTestApp(t)
   const headers = await authorize()
   const ask = async (payload: string) =>
     (await app.inject({ method: 'POST', url: `${URL}?dryRun=true`, headers, payload })).json<object>()
@@ -82,7 +82,7 @@ t.test('a dry run says what would be, and changes nothing', async t => {
 })
 
 t.test('a dry run tells a joiner that it was let in, though it has not heard so', async t => {
-  const { app, authorize } = await testApp(t)
+  const { app, authorize } = await createTestApp(t)
   const headers = await authorize()
   const payload = sound.replace('}', ',"memberSecret":"0123456789abcdef"}')
   await app.inject({ method: 'POST', url: URL, headers, payload })
@@ -91,7 +91,7 @@ t.test('a dry run tells a joiner that it was let in, though it has not heard so'
 })
 
 t.test('who asks without a good token is told so, and never that a store out of reach makes it a bad one', async t => {
-  const { app, world, tokens, authorize } = await testApp(t)
+  const { app, deps: world, tokens, authorize } = await createTestApp(t)
   const ask = async (headers: Record<string, string>): Promise<{ status: number, reason: string | undefined }> => {
     const answer = await app.inject({ method: 'POST', url: URL, headers, payload: sound })
     return { status: answer.statusCode, reason: answer.json<Answer>().reason }
@@ -109,18 +109,18 @@ t.test('who asks without a good token is told so, and never that a store out of 
   world.store.expire(world.store.keys().find(({ key }) => key.endsWith(id))!.leaseId)
   t.same(await ask(expired), { status: 401, reason: 'Unauthorized' })
 
-  world.store.disturb(() => ({ failure: { kind: 'ambiguous', message: 'no answer' } }))
+  world.store.injectFaults(() => ({ failure: { kind: 'ambiguous', message: 'no answer' } }))
   const unread = { authorization: 'Bearer zzzzzz.0123456789abcdef' }
   t.same(await ask(unread), { status: 503, reason: 'TokenStoreUnavailable' })
-  world.store.disturb(undefined)
+  world.store.injectFaults(undefined)
   t.same(world.changes, [])
 })
 
 t.test('a token for one use makes one member, however often that asks', async t => {
-  const { app, world, authorize } = await testApp(t)
+  const { app, deps: world, authorize } = await createTestApp(t)
   const headers = await authorize({ uses: 1 })
   const ask = async (node: string): Promise<number> => {
-    const payload = JSON.stringify({ node, peerAddress: peerUrlOf(node) })
+    const payload = JSON.stringify({ node, peerAddress: fakePeerUrl(node) })
     return (await app.inject({ method: 'POST', url: URL, headers, payload })).statusCode
   }
   t.same([await ask('a'), await ask('a')], [200, 200])
@@ -130,7 +130,7 @@ t.test('a token for one use makes one member, however often that asks', async t 
 })
 
 t.test('guessing is limited by address, and a good token from the same address is served all the same', async t => {
-  const { app, authorize } = await testApp(t)
+  const { app, authorize } = await createTestApp(t)
   const headers = await authorize()
   const statuses = new Set<number>()
   for (let guess = 0; guess < 100; guess++) {
@@ -145,7 +145,7 @@ t.test('guessing is limited by address, and a good token from the same address i
 })
 
 t.test('no secret reaches the log', async t => {
-  const { app, authorize, log } = await testApp(t)
+  const { app, authorize, log } = await createTestApp(t)
   const headers = await authorize()
   const { authorization } = headers
   await app.inject({ method: 'POST', url: `${URL}?token=${authorization.slice(7)}`, headers, payload: sound })

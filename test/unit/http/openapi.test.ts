@@ -1,7 +1,7 @@
 import t from 'tap'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import type { Role } from '../../../src/tokens/store.ts'
-import { testApp } from '../../support/app.ts'
+import { createTestApp } from '../../support/app.ts'
 
 interface Schema {
   readonly [key: string]: unknown
@@ -34,7 +34,7 @@ function exampleOf ({ properties = {} }: Schema): Record<string, unknown> {
 }
 
 t.test('what the OpenAPI document has as an example is taken, and answered with what it describes', async t => {
-  const { app, authorize } = await testApp(t, {
+  const { app, authorize } = await createTestApp(t, {
     readClusterCa: async () => ({ key: 'k', cert: 'c', saKey: 's', saPub: 'p' })
   })
   const document = (await app.inject({ url: '/openapi.json' })).json<Document>()

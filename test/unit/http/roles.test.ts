@@ -1,10 +1,10 @@
 import t from 'tap'
 import { hexId, memberIdFromHex } from '../../../src/admission/rules/types.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
-import { memberBearer } from '../../../src/tokens/member-secret.ts'
-import { testApp } from '../../support/app.ts'
-import { start } from '../../support/fake-cluster.ts'
-import { peerUrlOf } from '../../support/views.ts'
+import { formatMemberToken } from '../../../src/tokens/member-secret.ts'
+import { createTestApp } from '../../support/app.ts'
+import { markStarted } from '../../support/fake-cluster.ts'
+import { fakePeerUrl } from '../../support/views.ts'
 
 /** elsewhere: made for another node. */
 const useless = ['nobody', 'spent', 'revoked', 'expired', 'elsewhere']
@@ -41,20 +41,20 @@ function idIn ({ authorization }: { readonly authorization: string }): string {
 
 t.test('each route takes the tokens that it is meant for, and no other', async t => {
   const ca = await createCa('ca')
-  const site = await testApp(t, {
+  const site = await createTestApp(t, {
     readEtcdCa: async () => ca,
     readClusterCa: async () => ({ ...ca, saKey: '', saPub: '' })
   })
-  const { app, world, tokens, authorize } = site
+  const { app, deps: world, tokens, authorize } = site
   const spent = await authorize({ uses: 1, caKeys: true })
   const joined = await app.inject({
     method: 'POST',
     url: '/v1beta1/etcd/members',
     headers: { ...spent, prefer: 'wait=30' },
-    payload: { node: 'a', peerAddress: peerUrlOf('a'), memberSecret: SECRET }
+    payload: { node: 'a', peerAddress: fakePeerUrl('a'), memberSecret: SECRET }
   })
   const { memberId } = joined.json<{ memberId: string }>()
-  start(world, memberIdFromHex(memberId)!, 'a')
+  markStarted(world, memberIdFromHex(memberId)!, 'a')
   while (world.members.some(({ isLearner }) => isLearner)) await world.clock.advance(100)
   const [expired, revoked] = [await authorize(), await authorize({ caKeys: true })]
   await tokens.revoke(idIn(revoked))
@@ -67,7 +67,7 @@ t.test('each route takes the tokens that it is meant for, and no other', async t
     k0s: await authorize({ caKeys: true }),
     viewer: await authorize({ role: 'viewer' }),
     admin: await authorize({ role: 'admin' }),
-    member: { authorization: `Bearer ${memberBearer(memberId, SECRET)}` },
+    member: { authorization: `Bearer ${formatMemberToken(memberId, SECRET)}` },
     nobody: {},
     spent,
     revoked,
@@ -82,7 +82,7 @@ t.test('each route takes the tokens that it is meant for, and no other', async t
   for (const [route, allowed] of Object.entries(routes)) {
     const [method, path] = route.split(' ') as ['GET' | 'POST' | 'PUT' | 'DELETE', string]
     const url = path.replace('/members/{id}', `/members/${hexId(world.members[0]!.id)}`).replace('{id}', 'abcdef')
-    const payload = method === 'POST' ? { payload: { node: 'b', peerAddress: peerUrlOf('b') } } : {}
+    const payload = method === 'POST' ? { payload: { node: 'b', peerAddress: fakePeerUrl('b') } } : {}
     const passed = []
     for (const [who, headers] of Object.entries(headersOf)) {
       const { statusCode } = await app.inject({ method, url, headers, ...payload, payloadAsStream: true })

@@ -2,9 +2,9 @@ import t from 'tap'
 import { fail } from '../../../src/admission/ports.ts'
 import { hexId, memberIdFromHex } from '../../../src/admission/rules/types.ts'
 import { decodeJoinToken, encodeJoinToken } from '../../../src/tokens/join-token.ts'
-import { testApp } from '../../support/app.ts'
-import { start } from '../../support/fake-cluster.ts'
-import { peerUrlOf, policy, voter } from '../../support/views.ts'
+import { createTestApp } from '../../support/app.ts'
+import { markStarted } from '../../support/fake-cluster.ts'
+import { fakePeerUrl, policy, voter } from '../../support/views.ts'
 
 const MEMBERS = '/v1beta1/etcd/members'
 const PAUSE = '/v1beta1/admission/pause'
@@ -12,11 +12,11 @@ const caFiles = { readClusterCa: async () => ({ key: 'k', cert: 'c', saKey: 's',
 
 /** What a node sends to join. */
 function joinRequest (node: string, headers: Record<string, string>) {
-  return { method: 'POST', url: MEMBERS, headers, payload: { node, peerAddress: peerUrlOf(node) } } as const
+  return { method: 'POST', url: MEMBERS, headers, payload: { node, peerAddress: fakePeerUrl(node) } } as const
 }
 
 t.test('k0s\'s order of checks: path, method, token', async t => {
-  const { app } = await testApp(t)
+  const { app } = await createTestApp(t)
   t.equal((await app.inject({ url: '/nothing' })).statusCode, 404)
   t.match(await app.inject({ method: 'PUT', url: MEMBERS }), { statusCode: 405, headers: { allow: /POST/ } })
   t.match(await app.inject({ url: '/v1beta1/ca', headers: { accept: 'application/json' } }), {
@@ -28,7 +28,7 @@ t.test('k0s\'s order of checks: path, method, token', async t => {
 })
 
 t.test('a k0s client gets the reason as a line of text, everybody else as problem+json', async t => {
-  const { app, authorize } = await testApp(t)
+  const { app, authorize } = await createTestApp(t)
   const headers = await authorize()
   const ask = async (accept: string): Promise<string | undefined> =>
     (await app.inject({ url: '/v1beta1/ca', headers: { ...headers, accept } })).headers['content-type']?.toString()
@@ -39,13 +39,13 @@ t.test('a k0s client gets the reason as a line of text, everybody else as proble
 })
 
 t.test('the cluster\'s CA is handed out in base64, as Go writes it', async t => {
-  const { app, authorize } = await testApp(t, caFiles)
+  const { app, authorize } = await createTestApp(t, caFiles)
   const answer = await app.inject({ url: '/v1beta1/ca', headers: await authorize({ caKeys: true }) })
   t.same(answer.json(), { key: 'aw==', cert: 'Yw==', saKey: 'cw==', saPub: 'cA==' })
 })
 
 t.test('nor while a joiner would be refused for longer than it waits: old k0s takes it for a membership', async t => {
-  const { app, authorize, world } = await testApp(t, caFiles)
+  const { app, authorize, deps: world } = await createTestApp(t, caFiles)
   const [headers, admin] = [await authorize({ caKeys: true }), await authorize({ role: 'admin' })]
   const ask = async (): Promise<number> => (await app.inject({ url: '/v1beta1/ca', headers })).statusCode
   await app.inject(joinRequest('a', headers))
@@ -59,7 +59,7 @@ t.test('nor while a joiner would be refused for longer than it waits: old k0s ta
   })
   await app.inject({ method: 'DELETE', url: PAUSE, headers: admin })
   world.members = ['m1', 'm2', 'm3'].map(name => voter(name))
-  world.peers.set(voter('m3').id, 'silent')
+  world.peerPorts.set(voter('m3').id, 'unreachable')
   await world.clock.advance(policy.replaceAfterMs + 3_000)
   t.equal(await ask(), 503, 'while a voter is down')
   world.hosts.set('m3.example', '127.0.0.1')
@@ -67,19 +67,19 @@ t.test('nor while a joiner would be refused for longer than it waits: old k0s ta
 })
 
 t.test('viewers see members and admission; controllers do not', async t => {
-  const { app, world, authorize } = await testApp(t)
+  const { app, deps: world, authorize } = await createTestApp(t)
   const viewer = await authorize({ role: 'viewer' })
   const get = async (url: string) => app.inject({ url, headers: viewer })
   const list = (await get(MEMBERS)).json<{ members: Array<{ id: string }> }>()
   t.match(list, {
     members: [{ name: 'm1', role: 'voter', started: true, health: 'reachable' }],
     quorum: 1,
-    tolerance: 0,
+    failureTolerance: 0,
     stale: false
   })
   t.match((await get(`${MEMBERS}/${list.members[0]!.id}`)).json(), { name: 'm1' })
   t.equal((await get(`${MEMBERS}/1`)).statusCode, 404)
-  t.match((await get('/v1beta1/admission')).json(), { slot: null, line: [], pause: null, estimate: { retryAfter: 1 } })
+  t.match((await get('/v1beta1/admission')).json(), { lock: null, queue: [], pause: null, estimate: { retryAfter: 1 } })
   t.equal((await app.inject({ url: '/v1beta1/admission', headers: await authorize() })).statusCode, 403)
   world.noQuorum = true
   await world.clock.advance(8_000)
@@ -87,7 +87,7 @@ t.test('viewers see members and admission; controllers do not', async t => {
 })
 
 t.test('admins remove members; a controller only the one its token let in, before that has started', async t => {
-  const { app, world, authorize } = await testApp(t)
+  const { app, deps: world, authorize } = await createTestApp(t)
   const [admin, joiner, other] = [await authorize({ role: 'admin' }), await authorize(), await authorize()]
   const join = async (): Promise<string> => {
     const answer = await app.inject(joinRequest('m2', { ...joiner, prefer: 'wait=30' }))
@@ -104,14 +104,14 @@ t.test('admins remove members; a controller only the one its token let in, befor
   t.equal(await remove(id, { ...joiner, prefer: 'wait=30' }), 204)
   t.same(world.members, [first])
   const again = await join()
-  start(world, memberIdFromHex(again)!, 'm2')
+  markStarted(world, memberIdFromHex(again)!, 'm2')
   await world.clock.advance(2_000)
   t.equal(await remove(again, joiner), 403, 'it has started')
   t.equal(await remove(again, { ...admin, prefer: 'wait=30' }), 204)
 })
 
 t.test('readyz tells whether etcd has a quorum, livez only of the process', async t => {
-  const { app, world } = await testApp(t)
+  const { app, deps: world } = await createTestApp(t)
   t.equal((await app.inject({ url: '/readyz' })).body, 'ok')
   world.noQuorum = true
   await world.clock.advance(8_000)
@@ -120,18 +120,18 @@ t.test('readyz tells whether etcd has a quorum, livez only of the process', asyn
 })
 
 t.test('an admin pauses admission for everybody, and ends it', async t => {
-  const { app, world, authorize } = await testApp(t)
+  const { app, deps: world, authorize } = await createTestApp(t)
   const admin = await authorize({ role: 'admin' })
   const viewer = await authorize({ role: 'viewer' })
   const join = joinRequest('m2', await authorize())
   t.equal((await app.inject({ method: 'PUT', url: PAUSE, headers: viewer, payload: {} })).statusCode, 403)
-  const paused = await app.inject({ method: 'PUT', url: PAUSE, headers: admin, payload: { why: 'an upgrade' } })
-  t.match(paused.json(), { who: /^token /, why: 'an upgrade' })
+  const paused = await app.inject({ method: 'PUT', url: PAUSE, headers: admin, payload: { message: 'an upgrade' } })
+  t.match(paused.json(), { user: /^token /, reason: 'an upgrade' })
   await world.clock.advance(2_000)
   t.match((await app.inject(join)).json(), { reason: 'Paused', detail: /an upgrade/ })
   t.match((await app.inject({ url: '/v1beta1/admission', headers: viewer })).json(), {
-    pause: { why: 'an upgrade' },
-    obstacle: { reason: 'Paused', remedy: /lockkeeper resume/ }
+    pause: { message: 'an upgrade' },
+    blocker: { reason: 'Paused', remediation: /lockkeeper resume/ }
   })
   t.equal((await app.inject({ method: 'DELETE', url: PAUSE, headers: admin })).statusCode, 204)
   await world.clock.advance(2_000)
@@ -140,14 +140,14 @@ t.test('an admin pauses admission for everybody, and ends it', async t => {
 })
 
 t.test('the live stream tells what the GETs answer, again when it has changed, and ends with the server', async t => {
-  const { app, authorize } = await testApp(t)
+  const { app, authorize } = await createTestApp(t)
   const admin = await authorize({ role: 'admin' })
   const answer = await app.inject({ url: '/v1beta1/admission/events', headers: admin, payloadAsStream: true })
   t.match(answer.headers, { 'content-type': 'text/event-stream' })
   let told = ''
   for await (const chunk of answer.stream()) {
     // The first chunk has everything, the second only what is new.
-    if (told === '') await app.inject({ method: 'PUT', url: PAUSE, headers: admin, payload: { why: 'an upgrade' } })
+    if (told === '') await app.inject({ method: 'PUT', url: PAUSE, headers: admin, payload: { message: 'an upgrade' } })
     // Not awaited: closing waits for this very stream to end.
     else void app.close()
     told += String(chunk)
@@ -162,7 +162,7 @@ t.test('the live stream tells what the GETs answer, again when it has changed, a
 })
 
 t.test('Prometheus gets what is known, and nothing for what is not', async t => {
-  const { app, world, authorize } = await testApp(t)
+  const { app, deps: world, authorize } = await createTestApp(t)
   const [viewer, controller] = [await authorize({ role: 'viewer' }), await authorize()]
   const scrape = async (): Promise<string> => (await app.inject({ url: '/metrics', headers: viewer })).body
   t.equal((await app.inject({ url: '/metrics' })).statusCode, 401)
@@ -171,7 +171,7 @@ t.test('Prometheus gets what is known, and nothing for what is not', async t => 
   const text = await scrape()
   const lines = [
     'lockkeeper_ready 1',
-    'lockkeeper_fault_tolerance 0',
+    'lockkeeper_failure_tolerance 0',
     'lockkeeper_members{role="voter",health="reachable"} 1',
     'lockkeeper_members{role="learner",health="unstarted"} 1',
     'lockkeeper_join_request_duration_seconds_count{reason="admitted"} 1'
@@ -179,13 +179,13 @@ t.test('Prometheus gets what is known, and nothing for what is not', async t => 
   for (const line of lines) t.ok(text.includes(`${line}\n`), line)
   // Metrics matter most while etcd does not answer.
   world.noQuorum = true
-  world.store.disturb(() => fail('ambiguous', 'no answer'))
+  world.store.injectFaults(() => fail('ambiguous', 'no answer'))
   await world.clock.advance(60_000)
   t.match(await scrape(), /lockkeeper_ready 0\n/)
 })
 
 t.test('no answer and no line of the log has a secret in it', async t => {
-  const { app, world, authorize, log } = await testApp(t)
+  const { app, deps: world, authorize, log } = await createTestApp(t)
   const tokens = await Promise.all((['controller', 'viewer', 'admin'] as const).map(async role => authorize({ role })))
   const stranger = { authorization: 'Bearer abcdef.0123456789abcdef' }
   const document = await app.inject({ url: '/openapi.json' })
@@ -208,7 +208,7 @@ t.test('no answer and no line of the log has a secret in it', async t => {
 })
 
 t.test('a token in a path is not logged, whatever is at that path', async t => {
-  const { app, authorize, log } = await testApp(t)
+  const { app, authorize, log } = await createTestApp(t)
   const headers = await authorize({ role: 'admin' })
   const token = 'abcdef.0123456789abcdef'
   const joinToken = encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: 'ca', bearer: token })
@@ -223,7 +223,7 @@ t.test('a token in a path is not logged, whatever is at that path', async t => {
 })
 
 t.test('no answer is kept, sniffed or framed, whatever it is', async t => {
-  const { app, authorize } = await testApp(t, caFiles)
+  const { app, authorize } = await createTestApp(t, caFiles)
   const headers = await authorize()
   const pages = ['/', '/docs/', '/docs/swagger-ui.css']
   const urls = [...pages, '/openapi.json', '/v1beta1/ca', '/v1beta1/tokens', '/livez', '/nothing', '/%zz']
@@ -240,7 +240,7 @@ t.test('no answer is kept, sniffed or framed, whatever it is', async t => {
 })
 
 t.test('an admin makes, lists and revokes tokens from afar', async t => {
-  const { app, authorize } = await testApp(t)
+  const { app, authorize } = await createTestApp(t)
   const headers = await authorize({ role: 'admin' })
   const url = '/v1beta1/tokens'
   const answer = await app.inject({ method: 'POST', url, headers, payload: { ttl: '30m', node: 'm2', uses: 1 } })
@@ -256,7 +256,7 @@ t.test('an admin makes, lists and revokes tokens from afar', async t => {
 })
 
 t.test('a token can open a hundred live streams, and another one its own', async t => {
-  const { app, authorize } = await testApp(t)
+  const { app, authorize } = await createTestApp(t)
   const [mine, other] = [await authorize({ role: 'viewer' }), await authorize({ role: 'viewer' })]
   const open = async (headers: Record<string, string>) =>
     app.inject({ url: '/v1beta1/admission/events', headers, payloadAsStream: true })

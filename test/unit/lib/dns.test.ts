@@ -4,7 +4,7 @@ import { EventEmitter, once } from 'node:events'
 t.test('a name that nobody answers for leaves lookups to others, and a late answer is not lost', async t => {
   const asked: string[] = []
   const answers = new EventEmitter()
-  const { addressesOf } = await t.mockImport<typeof import('../../../src/lib/dns.ts')>('../../../src/lib/dns.ts', {
+  const { resolveHost: addressesOf } = await t.mockImport<typeof import('../../../src/lib/dns.ts')>('../../../src/lib/dns.ts', {
     'node:dns/promises': {
       async lookup (host: string) {
         asked.push(host)

@@ -4,12 +4,12 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { createServer } from 'node:net'
-import { freePort, portOr } from '../../../src/lib/free-port.ts'
+import { findFreePort, preferPort } from '../../../src/lib/free-port.ts'
 
 t.test('a wanted port is given to one process, and to nobody while somebody listens there', async t => {
-  const wanted = await freePort()
-  t.equal(await portOr(wanted), wanted)
-  t.equal(await portOr(wanted), wanted, 'asked for again, as when etcd is started again')
+  const wanted = await findFreePort()
+  t.equal(await preferPort(wanted), wanted)
+  t.equal(await preferPort(wanted), wanted, 'asked for again, as when etcd is started again')
   const source = JSON.stringify(join(import.meta.dirname, '../../../src/lib/free-port.ts'))
   const script = `import { portOr } from ${source}; console.log(await portOr(${wanted}))`
   const flags = ['--import=tsx', '--input-type=module', '--eval', script]
@@ -18,6 +18,6 @@ t.test('a wanted port is given to one process, and to nobody while somebody list
   t.ok(Number(stdout) > 1_000)
   const server = createServer().listen(wanted, '127.0.0.1')
   await once(server, 'listening')
-  t.not(await portOr(wanted), wanted)
+  t.not(await preferPort(wanted), wanted)
   server.close()
 })

@@ -7,24 +7,24 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import type { MemberFile } from '../../../src/member/state-file.ts'
-import { caFilesOf, clusterPkiDirOf, ensureTls, keepCas } from '../../../src/member/certificates.ts'
-import { certify, createCa, issue } from '../../../src/pki/certificates.ts'
+import { memberCaFiles, clusterPkiPath, ensureTls, keepCas } from '../../../src/member/certificates.ts'
+import { signCertificate, createCa, issueCertificate } from '../../../src/pki/certificates.ts'
 import { parseCsr } from '../../../src/pki/csr.ts'
 import { readPair, writePair } from '../../../src/pki/files.ts'
-import { namesOfHost } from '../../../src/pki/leaf.ts'
-import { serverPki } from '../../../src/pki/server-pki.ts'
+import { localNames } from '../../../src/pki/leaf.ts'
+import { loadServerPki } from '../../../src/pki/server-pki.ts'
 
 const DAY_MS = 24 * 3_600_000
 const HOST = '127.0.0.1'
 const ca = await createCa('etcd-ca', new Date(Date.now() - 500 * DAY_MS))
-const leaf = { commonName: HOST, names: namesOfHost([HOST]), usages: ['server', 'client'] } as const
+const leaf = { commonName: HOST, names: localNames([HOST]), usages: ['server', 'client'] } as const
 
 /** A member whose certificate was issued so many days ago, and a server that signs until it is closed. */
 async function site (t: Test, ageDays: number) {
-  const server = https.createServer(await issue(ca, leaf), (request, response) => {
+  const server = https.createServer(await issueCertificate(ca, leaf), (request, response) => {
     void json(request).then(async body => {
       const csr = await parseCsr((body as { request: string }).request)
-      const certificate = csr.ok && await certify(ca, csr.publicKey, leaf)
+      const certificate = csr.ok && await signCertificate(ca, csr.publicKey, leaf)
       response.end(JSON.stringify({ certificate, ca: ca.cert }))
     })
   }).listen(0, HOST)
@@ -34,7 +34,7 @@ async function site (t: Test, ageDays: number) {
   const pki = join(dataDir, 'pki')
   const pair = { cert: join(pki, 'etcd.crt'), key: join(pki, 'etcd.key') }
   await keepCas(dataDir, { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined })
-  await writePair(pair, await issue(ca, leaf, new Date(Date.now() - ageDays * DAY_MS)))
+  await writePair(pair, await issueCertificate(ca, leaf, new Date(Date.now() - ageDays * DAY_MS)))
   const member: MemberFile = {
     node: 'a',
     peerUrl: `https://${HOST}:2380`,
@@ -75,15 +75,15 @@ t.test('a member whose certificate has expired is told how it comes back without
 t.test('a server beside a member that was handed the CAs\' keys has the same ones as the first server', async t => {
   const root = t.testdir()
   const [first, member] = [join(root, 'first'), join(root, 'member')]
-  const { serverCa, handedOut } = await serverPki(first, undefined, undefined)
+  const { serverCa, caFiles: handedOut } = await loadServerPki(first, undefined, undefined)
   const handed = { ca: await handedOut.readEtcdCa(), clusterCa: await handedOut.readClusterCa() }
-  const files = { etcdCa: caFilesOf(member), clusterPkiDir: clusterPkiDirOf(member) }
-  const second = async () => serverPki(join(root, 'second'), undefined, { access: {}, handedDown: files })
+  const files = { etcdCa: memberCaFiles(member), clusterPkiDir: clusterPkiPath(member) }
+  const second = async () => loadServerPki(join(root, 'second'), undefined, { access: {}, receivedCas: files })
 
   await keepCas(member, handed)
   t.match((await second()).serverCa, serverCa, 'joiners can use both with one token')
-  t.same(await (await second()).handedOut.readClusterCa(), handed.clusterCa)
-  t.same(await (await second()).handedOut.readEtcdCa(), handed.ca)
+  t.same(await (await second()).caFiles.readClusterCa(), handed.clusterCa)
+  t.same(await (await second()).caFiles.readEtcdCa(), handed.ca)
 
   await keepCas(member, { ...handed, clusterCa: undefined })
   t.same((await second()).serverCa, handed.ca, 'where the first has no CA for servers, etcd\'s serves')
@@ -94,7 +94,7 @@ t.test('a member keeps its CA key when it recovers from data loss, but not when 
   const withoutKey = { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined }
   await keepCas(dataDir, { ca, clusterCa: undefined })
   await keepCas(dataDir, withoutKey, true)
-  t.same(await readPair(caFilesOf(dataDir)), ca)
+  t.same(await readPair(memberCaFiles(dataDir)), ca)
   await keepCas(dataDir, withoutKey)
-  await t.rejects(readPair(caFilesOf(dataDir)), { message: /ca\.key is missing/ })
+  await t.rejects(readPair(memberCaFiles(dataDir)), { message: /ca\.key is missing/ })
 })

@@ -3,10 +3,10 @@ import t from 'tap'
 import { once } from 'node:events'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
-import { askUntilLetIn, NotLetIn, Refused } from '../../../src/member/request.ts'
+import { askUntilLetIn, JoinError, JoinRefusedError } from '../../../src/member/request.ts'
 import type { AskOptions } from '../../../src/member/request.ts'
-import { retryAfterMs } from '../../../src/api/client.ts'
-import { createCa, issue } from '../../../src/pki/certificates.ts'
+import { parseRetryAfterMs } from '../../../src/api/client.ts'
+import { createCa, issueCertificate } from '../../../src/pki/certificates.ts'
 import type { Teardown } from '../../support/etcd.ts'
 
 type Scripted = readonly [status: number, headers: Record<string, string>, body: string]
@@ -21,7 +21,7 @@ const MEMBER = {
 const LET_IN: Scripted = [200, { 'content-type': 'application/json' }, JSON.stringify(MEMBER)]
 
 const ca = await createCa('test')
-const leaf = await issue(ca, { commonName: 'test', names: ['127.0.0.1'], usages: ['server'] })
+const leaf = await issueCertificate(ca, { commonName: 'test', names: ['127.0.0.1'], usages: ['server'] })
 
 interface ScriptedServer {
   readonly url: string
@@ -64,7 +64,7 @@ const problem = (reason: string, detail: string): string => JSON.stringify({ rea
 
 const SOON = { 'retry-after': '0' }
 const passing: ReadonlyArray<readonly [name: string, first: Scripted]> = [
-  ['503 with Retry-After', [503, SOON, problem('SlotTaken', 'b is joining')]],
+  ['503 with Retry-After', [503, SOON, problem('JoinInProgress', 'b is joining')]],
   ['503 without', [503, {}, '']],
   ['503 with a date', [503, { 'retry-after': new Date(0).toUTCString() }, 'busy']],
   ['429', [429, SOON, '']],
@@ -97,17 +97,17 @@ t.test('it is let in only once nothing on its own host is in the way', async t =
   t.equal(asked(), 1)
 })
 
-type Final = readonly [name: string, answer: Scripted, error: typeof Refused | typeof NotLetIn, message: RegExp]
+type Final = readonly [name: string, answer: Scripted, error: typeof JoinRefusedError | typeof JoinError, message: RegExp]
 
 const final: readonly Final[] = [
-  ['400', [400, {}, problem('BadPeerAddress', 'it is loopback')], Refused, /^BadPeerAddress: it is loopback$/],
-  ['401', [401, {}, 'go away'], Refused, /401: go away$/],
-  ['403', [403, {}, problem('TokenUsedUp', 'used up')], Refused, /^TokenUsedUp: used up$/],
-  ['409', [409, {}, problem('NameInUse', 'm2 is\n\u001b[31mthere')], Refused, /^NameInUse: m2 is \[31mthere$/],
+  ['400', [400, {}, problem('BadPeerAddress', 'it is loopback')], JoinRefusedError, /^BadPeerAddress: it is loopback$/],
+  ['401', [401, {}, 'go away'], JoinRefusedError, /401: go away$/],
+  ['403', [403, {}, problem('TokenExhausted', 'used up')], JoinRefusedError, /^TokenExhausted: used up$/],
+  ['409', [409, {}, problem('NameInUse', 'm2 is\n\u001b[31mthere')], JoinRefusedError, /^NameInUse: m2 is \[31mthere$/],
   [
     'a redirect, to which no token is carried',
     [302, { location: 'https://elsewhere.example' }, ''],
-    NotLetIn,
+    JoinError,
     /redirects/
   ]
 ]
@@ -130,8 +130,8 @@ t.test('a server with another CA is not told the token; one that is not there is
 })
 
 t.test('Retry-After is seconds or a date', async t => {
-  t.equal(retryAfterMs('7'), 7_000)
-  t.equal(retryAfterMs(new Date(5_000).toUTCString(), 1_000), 4_000)
-  t.equal(retryAfterMs('soon'), undefined)
-  t.equal(retryAfterMs(undefined), undefined)
+  t.equal(parseRetryAfterMs('7'), 7_000)
+  t.equal(parseRetryAfterMs(new Date(5_000).toUTCString(), 1_000), 4_000)
+  t.equal(parseRetryAfterMs('soon'), undefined)
+  t.equal(parseRetryAfterMs(undefined), undefined)
 })

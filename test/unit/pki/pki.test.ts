@@ -5,12 +5,12 @@ import { readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync 
 import { join } from 'node:path'
 import { BasicConstraintsExtension, X509CertificateGenerator } from '@peculiar/x509'
 import {
-  createCa, fingerprint, issue, MEMBER_PROFILE, mismatch, outdated, whyNotPeer
+  createCa, fingerprint, issueCertificate, MEMBER_PROFILE, validateKeyPair, renewalCause, validatePeerCertificate
 } from '../../../src/pki/certificates.ts'
-import { caFilesIn } from '../../../src/pki/ca-files.ts'
+import { openCaFiles } from '../../../src/pki/ca-files.ts'
 import { ensurePki, locateCas } from '../../../src/pki/layout.ts'
-import { serverPki } from '../../../src/pki/server-pki.ts'
-import { ensureLeaf, namesOfHost } from '../../../src/pki/leaf.ts'
+import { loadServerPki } from '../../../src/pki/server-pki.ts'
+import { ensureLeaf, localNames } from '../../../src/pki/leaf.ts'
 
 const SERVER = { commonName: 'lockkeeper', names: ['localhost', '127.0.0.1', '::1'], usages: ['server'] } as const
 const ATTACHED = { access: {} }
@@ -18,7 +18,7 @@ const DAY_MS = 24 * 3_600_000
 
 t.test('a certificate that a CA issued verifies against it and has its names', async t => {
   const ca = await createCa('test-ca')
-  const leaf = await issue(ca, SERVER)
+  const leaf = await issueCertificate(ca, SERVER)
   const certificate = new X509Certificate(leaf.cert)
   t.ok(certificate.verify(createPublicKey(ca.cert)))
   t.ok(certificate.checkHost('localhost'))
@@ -26,20 +26,20 @@ t.test('a certificate that a CA issued verifies against it and has its names', a
   t.ok(certificate.checkIP('::1'))
   t.notOk(certificate.ca)
   t.ok(new X509Certificate(ca.cert).ca)
-  t.equal(mismatch(leaf), undefined)
-  t.match(mismatch({ ...leaf, key: ca.key }), 'does not match the certificate')
-  t.match(mismatch({ ...leaf, key: 'x' }), 'not a PEM private key')
-  t.match(mismatch({ ...leaf, cert: 'x' }), 'not a PEM certificate')
+  t.equal(validateKeyPair(leaf), undefined)
+  t.match(validateKeyPair({ ...leaf, key: ca.key }), 'does not match the certificate')
+  t.match(validateKeyPair({ ...leaf, key: 'x' }), 'not a PEM private key')
+  t.match(validateKeyPair({ ...leaf, cert: 'x' }), 'not a PEM certificate')
 })
 
 t.test('a member gets the certificate that its peer URL needs, whatever that looks like', async t => {
   const ca = await createCa('test-ca')
   const hosts = [['10.0.0.2', 'fd00::2'], ['fd00::2', '10.0.0.2'], ['M2.example.', 'fd00:0::2']] as const
   for (const [own, asked] of hosts) {
-    const { cert, key } = await issue(ca, { ...MEMBER_PROFILE, names: [own, asked] })
-    t.equal(whyNotPeer(cert, own), undefined, own)
-    t.equal(whyNotPeer(cert, asked), undefined, asked)
-    t.equal(outdated({ cert, key }, ca.cert, [own, asked]), undefined)
+    const { cert, key } = await issueCertificate(ca, { ...MEMBER_PROFILE, names: [own, asked] })
+    t.equal(validatePeerCertificate(cert, own), undefined, own)
+    t.equal(validatePeerCertificate(cert, asked), undefined, asked)
+    t.equal(renewalCause({ cert, key }, ca.cert, [own, asked]), undefined)
   }
 })
 
@@ -50,35 +50,35 @@ t.test('the fingerprint is the one that openssl shows', async t => {
 
 t.test('a certificate is outdated when it lacks a name, nears its end, or is another CA\'s', async t => {
   const ca = await createCa('test-ca')
-  const leaf = await issue(ca, SERVER)
+  const leaf = await issueCertificate(ca, SERVER)
   const respelt = ['LOCALHOST', '0:0:0:0:0:0:0:1']
-  t.equal(outdated(leaf, ca.cert, respelt), undefined, 'names are compared as such, not as texts')
-  t.match(outdated(leaf, ca.cert, ['localhost', 'lock.example']), 'lacks lock.example')
-  t.equal(outdated(leaf, ca.cert, [], new Date(Date.now() + 200 * DAY_MS)), undefined)
-  t.match(outdated(leaf, ca.cert, [], new Date(Date.now() + 300 * DAY_MS)), 'expires on')
-  t.match(outdated(leaf, ca.cert, [], new Date(Date.now() - DAY_MS)), 'valid only from')
-  t.match(outdated(leaf, (await createCa('test-ca')).cert, []), 'another CA')
-  t.match(outdated({ ...leaf, cert: 'x' }, ca.cert, []), 'damaged')
+  t.equal(renewalCause(leaf, ca.cert, respelt), undefined, 'names are compared as such, not as texts')
+  t.match(renewalCause(leaf, ca.cert, ['localhost', 'lock.example']), 'lacks lock.example')
+  t.equal(renewalCause(leaf, ca.cert, [], new Date(Date.now() + 200 * DAY_MS)), undefined)
+  t.match(renewalCause(leaf, ca.cert, [], new Date(Date.now() + 300 * DAY_MS)), 'expires on')
+  t.match(renewalCause(leaf, ca.cert, [], new Date(Date.now() - DAY_MS)), 'valid only from')
+  t.match(renewalCause(leaf, (await createCa('test-ca')).cert, []), 'another CA')
+  t.match(renewalCause({ ...leaf, cert: 'x' }, ca.cert, []), 'damaged')
 })
 
 t.test('a member\'s certificate is refused with the reason for which the other members would refuse it', async t => {
   const ca = await createCa('etcd-ca')
   const good = { commonName: 'm1', names: ['m1.example', '10.0.0.1'], usages: ['server', 'client'] } as const
-  const { cert } = await issue(ca, good)
-  t.equal(whyNotPeer(cert, '10.0.0.1'), undefined)
-  t.equal(whyNotPeer(cert, 'm1.example'), undefined)
-  t.match(whyNotPeer(cert, '10.0.0.2'), /does not name 10\.0\.0\.2/)
-  t.match(whyNotPeer(cert, 'm1.example', Date.now() + 20 * 365 * 86_400_000), /has expired/)
-  t.match(whyNotPeer(cert, 'm1.example', 0), /not valid before/)
-  const nameless = await issue(ca, { ...good, commonName: 'm1.example', names: [] })
-  t.match(whyNotPeer(nameless.cert, 'm1.example'), /does not name m1\.example/, 'a common name is not enough for Go')
-  const forServers = await issue(ca, { ...good, usages: ['server'] })
-  t.match(whyNotPeer(forServers.cert, 'm1.example'), /serverAuth,clientAuth/)
+  const { cert } = await issueCertificate(ca, good)
+  t.equal(validatePeerCertificate(cert, '10.0.0.1'), undefined)
+  t.equal(validatePeerCertificate(cert, 'm1.example'), undefined)
+  t.match(validatePeerCertificate(cert, '10.0.0.2'), /does not name 10\.0\.0\.2/)
+  t.match(validatePeerCertificate(cert, 'm1.example', Date.now() + 20 * 365 * 86_400_000), /has expired/)
+  t.match(validatePeerCertificate(cert, 'm1.example', 0), /not valid before/)
+  const nameless = await issueCertificate(ca, { ...good, commonName: 'm1.example', names: [] })
+  t.match(validatePeerCertificate(nameless.cert, 'm1.example'), /does not name m1\.example/, 'a common name is not enough for Go')
+  const forServers = await issueCertificate(ca, { ...good, usages: ['server'] })
+  t.match(validatePeerCertificate(forServers.cert, 'm1.example'), /serverAuth,clientAuth/)
 })
 
 t.test('no certificate outlives its CA', async t => {
   const ca = await createCa('test-ca', new Date(Date.now() - 9.9 * 365 * DAY_MS))
-  const leaf = new X509Certificate((await issue(ca, SERVER)).cert)
+  const leaf = new X509Certificate((await issueCertificate(ca, SERVER)).cert)
   t.equal(leaf.validTo, new X509Certificate(ca.cert).validTo)
 })
 
@@ -113,22 +113,22 @@ t.test('a start that was killed while it made the PKI leaves nothing in the way'
 t.test('joiners of somebody else\'s cluster are handed its PKI or nothing, and nothing is invented there', async t => {
   const root = t.testdir({ theirs: { etcd: {} }, empty: {} })
   const [dataDir, theirs] = [join(root, 'data'), join(root, 'theirs')]
-  const without = await serverPki(dataDir, undefined, ATTACHED)
+  const without = await loadServerPki(dataDir, undefined, ATTACHED)
   t.equal(without.serverCaFile, join(dataDir, 'pki', 'ca.crt'), 'our own certificate needs a CA all the same')
-  t.equal(await without.handedOut.readClusterCa(), undefined)
-  t.equal(await without.handedOut.readEtcdCa(), undefined)
+  t.equal(await without.caFiles.readClusterCa(), undefined)
+  t.equal(await without.caFiles.readEtcdCa(), undefined)
 
   const etcdCa = await createCa('etcd-ca')
   writeFileSync(join(theirs, 'etcd', 'ca.crt'), etcdCa.cert)
   writeFileSync(join(theirs, 'etcd', 'ca.key'), etcdCa.key)
-  const partly = await serverPki(dataDir, theirs, ATTACHED)
-  t.same(await partly.handedOut.readEtcdCa(), etcdCa)
-  t.equal(await partly.handedOut.readClusterCa(), undefined)
+  const partly = await loadServerPki(dataDir, theirs, ATTACHED)
+  t.same(await partly.caFiles.readEtcdCa(), etcdCa)
+  t.equal(await partly.caFiles.readClusterCa(), undefined)
   t.same(partly.serverCa, without.serverCa)
   t.same(readdirSync(theirs), ['etcd'])
 
   const noCa = { name: 'UsageError', message: /^--pki-dir: no CA key/ }
-  for (const dir of ['empty', 'mistyped']) await t.rejects(serverPki(dataDir, join(root, dir), ATTACHED), noCa)
+  for (const dir of ['empty', 'mistyped']) await t.rejects(loadServerPki(dataDir, join(root, dir), ATTACHED), noCa)
   t.same(readdirSync(root).sort(), ['data', 'empty', 'theirs'])
 })
 
@@ -159,8 +159,8 @@ t.test('halves and strangers are refused by name, and nothing is overwritten', a
 
 t.test('a server certificate can be issued from an RSA CA in PKCS #1, as k0s makes it', async t => {
   const ca = await rsaCa()
-  const leaf = await issue(ca, SERVER)
-  t.equal(outdated(leaf, ca.cert, SERVER.names), undefined)
+  const leaf = await issueCertificate(ca, SERVER)
+  t.equal(renewalCause(leaf, ca.cert, SERVER.names), undefined)
 })
 
 t.test('the server certificate is kept while it does, and issued anew for a new name', async t => {
@@ -176,7 +176,7 @@ t.test('the server certificate is kept while it does, and issued anew for a new 
 })
 
 t.test('the server is named after its host, its addresses and what was configured', async t => {
-  const names = namesOfHost(['2001:db8::1', 'lock.example'])
+  const names = localNames(['2001:db8::1', 'lock.example'])
   for (const name of ['localhost', '127.0.0.1', '::1', '2001:db8::1', 'lock.example']) t.ok(names.includes(name), name)
   t.equal(new Set(names).size, names.length)
   t.notOk(names.some(name => name.startsWith('fe80')))
@@ -185,7 +185,7 @@ t.test('the server is named after its host, its addresses and what was configure
 t.test('joiners are handed the files as they are at that moment', async t => {
   const dir = join(t.testdir(), 'pki')
   const { etcdCa } = await ensurePki(dir)
-  const files = caFilesIn(dir, await locateCas(dir, undefined))
+  const files = openCaFiles(dir, await locateCas(dir, undefined))
   t.same(await files.readEtcdCa(), etcdCa)
   t.match(await files.readClusterCa(), { saKey: /BEGIN RSA PRIVATE KEY/, saPub: /BEGIN PUBLIC KEY/ })
   rmSync(join(dir, 'etcd', 'ca.key'))

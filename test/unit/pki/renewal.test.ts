@@ -1,18 +1,18 @@
 import t from 'tap'
-import { followRenewals } from '../../../src/pki/renewal.ts'
-import { virtualClock } from '../../support/virtual-clock.ts'
+import { watchRenewals } from '../../../src/pki/renewal.ts'
+import { createVirtualClock } from '../../support/virtual-clock.ts'
 
 t.test('what is renewed is taken over; halves on the way there are no trouble, what stays wrong is', async t => {
-  const clock = virtualClock()
+  const clock = createVirtualClock()
   const log: string[] = []
   const taken: string[] = []
   const over = new AbortController()
   const note = (fields: object, message: string): void => { log.push(message + JSON.stringify(fields)) }
   let onDisk: string | undefined = 'a'
-  const following = followRenewals({
-    what: 'the certificate',
+  const following = watchRenewals({
+    description: 'the certificate',
     read: async () => { if (onDisk === undefined) throw new Error('the key is not the certificate\'s'); return onDisk },
-    take: found => { if (found === 'useless') throw new Error('no certificate'); taken.push(found) }
+    apply: found => { if (found === 'useless') throw new Error('no certificate'); taken.push(found) }
   }, 'a', clock, { info: note, warn: note }, over.signal)
   await clock.advance(60_000)
   t.same([taken, log], [[], []], 'nothing has changed')

@@ -6,7 +6,7 @@ import { createSecureServer } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import { ExtendedKeyUsage, Extension } from '@peculiar/x509'
 import { createEndpoint } from '../../../src/etcd/client/endpoint.ts'
-import { connectPeerPorts } from '../../../src/etcd/probe/peer-port.ts'
+import { createEtcdHttpClient } from '../../../src/etcd/probe/peer-port.ts'
 import { newCa, newLeaf, permitOnly } from '../../support/pki-shapes.ts'
 import type { LeafOptions } from '../../support/pki-shapes.ts'
 
@@ -25,11 +25,11 @@ async function isAccepted (options: LeafOptions, issuer = ca, trusted = issuer):
   await once(server, 'listening')
   const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`
   const credentials = { ca: Buffer.from(trusted.cert) }
-  const [endpoint, peerPorts] = [createEndpoint(url, credentials), connectPeerPorts(credentials)]
+  const [endpoint, peerPorts] = [createEndpoint(url, credentials), createEtcdHttpClient(credentials)]
   await endpoint.unary('Maintenance.Status', {}, { timeoutMs: TIMEOUT_MS })
   const response = await peerPorts.get(url, '/', TIMEOUT_MS)
   for (const resource of [endpoint, peerPorts, server]) resource.close()
-  return [sawGrpc, typeof response === 'object' && response.distrust === undefined]
+  return [sawGrpc, typeof response === 'object' && response.tlsError === undefined]
 }
 
 t.test('a certificate with its CA\'s subject is accepted', async t => {

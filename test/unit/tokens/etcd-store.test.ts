@@ -1,14 +1,14 @@
 import t from 'tap'
-import { fail, SILENT } from '../../../src/admission/ports.ts'
+import { fail, NOOP_LOGGER } from '../../../src/admission/ports.ts'
 import type { Txn } from '../../../src/admission/ports.ts'
 import type { Clock } from '../../../src/lib/clock.ts'
 import { createEtcdTokenStore } from '../../../src/tokens/etcd-store.ts'
-import type { NewToken, TokenStore } from '../../../src/tokens/store.ts'
+import type { TokenSpec, TokenStore } from '../../../src/tokens/store.ts'
 import { systemClock } from '../../../src/lib/clock.ts'
-import { memoryStore } from '../../support/memory-store.ts'
+import { createMemoryStore } from '../../support/memory-store.ts'
 import type { MemoryStore } from '../../support/memory-store.ts'
 import type { Teardown } from '../../support/etcd.ts'
-import { virtualClock } from '../../support/virtual-clock.ts'
+import { createVirtualClock } from '../../support/virtual-clock.ts'
 
 const { failure: NO_ANSWER } = fail('ambiguous', 'no answer within 2000 ms')
 const { failure: NO_QUORUM } = fail('no-quorum', 'etcdserver: request timed out')
@@ -16,15 +16,15 @@ const ALICE = { node: 'alice', peerUrl: 'https://192.0.2.1:2380' }
 const BOB = { node: 'bob', peerUrl: 'https://192.0.2.2:2380' }
 
 function build (t: Teardown, clock: Clock = systemClock): { store: MemoryStore, tokens: TokenStore } {
-  const store = memoryStore()
-  const tokens = createEtcdTokenStore(store, clock, SILENT, 'CA key')
+  const store = createMemoryStore()
+  const tokens = createEtcdTokenStore(store, clock, NOOP_LOGGER, 'CA key')
   t.teardown(() => { tokens.close() })
   return { store, tokens }
 }
 
-async function make (tokens: TokenStore, wanted: Partial<NewToken> = {}): Promise<{ id: string, token: string }> {
+async function make (tokens: TokenStore, wanted: Partial<TokenSpec> = {}): Promise<{ id: string, token: string }> {
   const made = await tokens.create({ role: 'controller', ttlMs: undefined, ...wanted })
-  if (!made.ok) throw new Error(made.why)
+  if (!made.ok) throw new Error(made.message)
   return { id: made.info.id, token: made.token }
 }
 
@@ -66,8 +66,8 @@ t.test('nobody can tell by the time or the answer which IDs exist', async t => {
   }
   await ask(expired.token)
   for (const token of wrong) t.same(await ask(token), ['unknown', 1], token)
-  store.tell({ kind: 'lost' })
-  store.disturb(call => call === 'txn' ? { failure: NO_QUORUM } : undefined)
+  store.emit({ kind: 'lost' })
+  store.injectFaults(call => call === 'txn' ? { failure: NO_QUORUM } : undefined)
   for (const token of wrong) t.same(await ask(token), ['unavailable', 2], token)
 })
 
@@ -82,13 +82,13 @@ t.test('a hundred unknown tokens at once share a reading', async t => {
 })
 
 t.test('a token made by another replica is known even before the watch tells of it', async t => {
-  const store = memoryStore()
+  const store = createMemoryStore()
   const slow: MemoryStore = {
     ...store,
     onChange: listener => store.onChange(change => { if (change.kind !== 'keys') listener(change) })
   }
-  const here = createEtcdTokenStore(slow, systemClock, SILENT)
-  const there = createEtcdTokenStore(store, systemClock, SILENT)
+  const here = createEtcdTokenStore(slow, systemClock, NOOP_LOGGER)
+  const there = createEtcdTokenStore(store, systemClock, NOOP_LOGGER)
   t.teardown(() => { here.close(); there.close() })
   await here.authenticate('aaaaaa.0000000000000000')
   const { token } = await make(there)
@@ -139,7 +139,7 @@ t.test('a clock that jumps by an hour leaves tokens valid, however short their l
 
 t.test('a store that does not answer makes tokens unavailable, never unknown', async t => {
   const { tokens, store } = build(t)
-  store.disturb(() => ({ failure: NO_ANSWER }))
+  store.injectFaults(() => ({ failure: NO_ANSWER }))
   t.equal((await tokens.authenticate('aaaaaa.0000000000000000')).kind, 'unavailable')
   t.match(await tokens.create({ role: 'viewer', ttlMs: undefined }), { ok: false })
   t.match(await tokens.list(), { ok: false })
@@ -150,12 +150,12 @@ t.test('a known token stays known while the store does not answer', async t => {
   const { tokens, store } = build(t)
   const { token } = await make(tokens)
   await tokens.authenticate(token)
-  store.disturb(() => ({ failure: NO_ANSWER }))
+  store.injectFaults(() => ({ failure: NO_ANSWER }))
   t.equal((await tokens.authenticate(token)).kind, 'known')
 })
 
 t.test('without the watch tokens are read anew; while etcd is silent, viewers are known for ten minutes', async t => {
-  const clock = virtualClock()
+  const clock = createVirtualClock()
   const { tokens, store } = build(t, clock)
   const ask = async (bearer = token): Promise<string> => {
     const answer = tokens.authenticate(bearer)
@@ -165,13 +165,13 @@ t.test('without the watch tokens are read anew; while etcd is silent, viewers ar
   const [{ token, id }, controller] = [await make(tokens, { role: 'viewer' }), await make(tokens)]
   t.equal(await ask(), 'known')
   t.equal(await ask(controller.token), 'known')
-  store.tell({ kind: 'lost' })
-  store.disturb(() => ({ failure: NO_ANSWER }))
+  store.emit({ kind: 'lost' })
+  store.injectFaults(() => ({ failure: NO_ANSWER }))
   t.equal(await ask(), 'known')
   t.equal(await ask(controller.token), 'unavailable', 'it is handed keys, and may have been revoked')
   await clock.advance(11 * 60_000)
   t.equal(await ask(), 'unavailable')
-  store.disturb(undefined)
+  store.injectFaults(undefined)
   t.equal(await ask(), 'known')
   await tokens.revoke(id)
   t.equal(await ask(), 'unknown', 'revoked meanwhile')
@@ -181,8 +181,8 @@ t.test('without a quorum a serializable read vouches for a token, and not agains
   const { tokens, store } = build(t)
   const { token } = await make(tokens)
   await tokens.authenticate(token)
-  store.tell({ kind: 'lost' })
-  store.disturb(call => call === 'txn' ? { failure: NO_QUORUM } : undefined)
+  store.emit({ kind: 'lost' })
+  store.injectFaults(call => call === 'txn' ? { failure: NO_QUORUM } : undefined)
   t.equal((await tokens.authenticate(token)).kind, 'known')
   t.equal((await tokens.authenticate('zzzzzz.0000000000000000')).kind, 'unavailable')
 })
@@ -193,7 +193,7 @@ t.test('one use is one membership, however often the same joiner asks', async t 
   t.same(await tokens.redeem(id, BOB, true), { kind: 'redeemed' }, 'a trial counts nothing')
   t.same(await tokens.redeem(id, ALICE, false), { kind: 'redeemed' })
   t.same(await tokens.redeem(id, ALICE, false), { kind: 'redeemed' })
-  t.same(await tokens.redeem(id, BOB, false), { kind: 'used-up' })
+  t.same(await tokens.redeem(id, BOB, false), { kind: 'exhausted' })
   t.match(await tokens.list(), { ok: true, tokens: [{ id, used: 1 }] })
 })
 
@@ -202,16 +202,16 @@ t.test('the last use goes to one of many who want it at once', async t => {
   const { id } = await make(tokens, { uses: 1 })
   const joiners = [ALICE, BOB, { ...BOB, node: 'carol' }]
   const answers = await Promise.all(joiners.map(joiner => tokens.redeem(id, joiner, false)))
-  t.same(answers.map(({ kind }) => kind).sort(), ['redeemed', 'used-up', 'used-up'])
+  t.same(answers.map(({ kind }) => kind).sort(), ['redeemed', 'exhausted', 'exhausted'])
 })
 
 t.test('a redemption whose reply was lost is found again and counted once', async t => {
   const { tokens, store } = build(t)
   const { id } = await make(tokens, { uses: 2 })
   let txns = 0
-  store.disturb(call => call === 'txn' && ++txns === 2 ? { failure: NO_ANSWER, done: true } : undefined)
+  store.injectFaults(call => call === 'txn' && ++txns === 2 ? { failure: NO_ANSWER, applied: true } : undefined)
   t.same(await tokens.redeem(id, ALICE, false), { kind: 'redeemed' })
-  store.disturb(undefined)
+  store.injectFaults(undefined)
   t.match(await tokens.list(), { ok: true, tokens: [{ used: 1 }] })
 })
 
@@ -226,21 +226,21 @@ t.test('a redemption keeps the token\'s lease', async t => {
 t.test('a revoked token makes no membership, and an unreachable store says so', async t => {
   const { tokens, store } = build(t)
   const { id } = await make(tokens, { uses: 1 })
-  store.disturb(() => ({ failure: NO_ANSWER }))
+  store.injectFaults(() => ({ failure: NO_ANSWER }))
   t.equal((await tokens.redeem(id, ALICE, false)).kind, 'unavailable')
-  store.disturb(undefined)
+  store.injectFaults(undefined)
   await tokens.revoke(id)
-  t.same(await tokens.redeem(id, ALICE, false), { kind: 'used-up' })
+  t.same(await tokens.redeem(id, ALICE, false), { kind: 'exhausted' })
 })
 
 t.test('a token whose creation got no answer is handed out only if it stands there', async t => {
   const { tokens, store } = build(t)
   let txns = 0
-  store.disturb(call => call === 'txn' && ++txns === 1 ? { failure: NO_ANSWER, done: true } : undefined)
+  store.injectFaults(call => call === 'txn' && ++txns === 1 ? { failure: NO_ANSWER, applied: true } : undefined)
   const made = await make(tokens)
   t.equal((await tokens.authenticate(made.token)).kind, 'known')
   txns = 0
-  store.disturb(call => call === 'txn' && ++txns === 1 ? { failure: NO_ANSWER } : undefined)
+  store.injectFaults(call => call === 'txn' && ++txns === 1 ? { failure: NO_ANSWER } : undefined)
   t.match(await tokens.create({ role: 'viewer', ttlMs: 60_000 }), { ok: false })
 })
 
@@ -323,10 +323,10 @@ t.test('sealing survives lost responses, and leaves no record behind when it fai
   const { tokens, store } = build(t)
   const isPut = (txn: Txn | undefined, text: string): boolean =>
     txn?.success.some(op => op.op === 'put' && op.value.includes(text)) === true
-  store.disturb((_call, txn) => isPut(txn, 'caKeySeal') ? { failure: NO_ANSWER } : undefined)
+  store.injectFaults((_call, txn) => isPut(txn, 'caKeySeal') ? { failure: NO_ANSWER } : undefined)
   await t.rejects(make(tokens, { caKeys: true }))
   t.same(store.keys(), [])
-  store.disturb((_call, txn) => isPut(txn, '') ? { failure: NO_ANSWER, done: true } : undefined)
+  store.injectFaults((_call, txn) => isPut(txn, '') ? { failure: NO_ANSWER, applied: true } : undefined)
   const { token } = await make(tokens, { caKeys: true })
   t.match(await tokens.authenticate(token), { token: { caKeys: true } })
 })

@@ -32,7 +32,7 @@ users:
 
 function refusal (text: string): string {
   const decoded = decodeJoinToken(text)
-  return decoded.ok ? 'accepted' : decoded.why
+  return decoded.ok ? 'accepted' : decoded.message
 }
 
 t.test('the token carries the kubeconfig that k0s expects, field by field', async t => {

@@ -3,8 +3,8 @@ import t from 'tap'
 import type { Clock } from '../../../src/lib/clock.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { systemClock } from '../../../src/lib/clock.ts'
-import { readSecret } from '../../../src/tokens/bootstrap-secret.ts'
-import { bootstrapSecrets } from '../../../src/tokens/kubernetes-api.ts'
+import { decodeSecret } from '../../../src/tokens/bootstrap-secret.ts'
+import { createSecretsClient } from '../../../src/tokens/kubernetes-api.ts'
 import { createKubernetesTokenStore } from '../../../src/tokens/kubernetes-store.ts'
 import type { TokenStore } from '../../../src/tokens/store.ts'
 import type { Teardown } from '../../support/etcd.ts'
@@ -44,7 +44,7 @@ async function build (t: Teardown, clock: Clock = hasty): Promise<Stage> {
   await kubernetes.writeKubeconfig(kubeconfig)
   const log: string[] = []
   const note = (fields: object, message: string): void => { log.push(`${message} ${JSON.stringify(fields)}`) }
-  const tokens = createKubernetesTokenStore(bootstrapSecrets(kubeconfig), clock, { info: note, warn: note })
+  const tokens = createKubernetesTokenStore(createSecretsClient(kubeconfig), clock, { info: note, warn: note })
   t.teardown(() => { tokens.close() })
   return { kubernetes, tokens, log }
 }
@@ -69,7 +69,7 @@ t.test('the Secrets of k0s, k0smotron and others are read by k0s\'s rules', asyn
   }
   for (const [what, [change, found]] of Object.entries(cases)) {
     const secret = { name: 'bootstrap-token-abc123', createdAt: '', data: { ...SECRET, ...change } }
-    t.match(readSecret(secret), found, what)
+    t.match(decodeSecret(secret), found, what)
   }
 })
 
@@ -98,15 +98,15 @@ t.test('a Kubernetes that does not answer makes nobody\'s token wrong', async t 
   const { kubernetes, tokens, log } = await build(t)
   kubernetes.secrets.set('bootstrap-token-abc123', SECRET)
   t.equal((await tokens.authenticate(TOKEN)).kind, 'known')
-  kubernetes.answer = 403
+  kubernetes.responseStatus = 403
   t.match(await tokens.authenticate(UNKNOWN), {
     kind: 'unavailable',
-    why: /Kubernetes answers 403: secrets is refused/
+    message: /Kubernetes answers 403: secrets is refused/
   })
   t.equal((await tokens.authenticate(TOKEN)).kind, 'known', 'what was read a moment ago counts')
-  kubernetes.answer = 0
-  t.match(await tokens.authenticate(UNKNOWN), { kind: 'unavailable', why: /has not answered within 3 s/ })
-  kubernetes.answer = 200
+  kubernetes.responseStatus = 0
+  t.match(await tokens.authenticate(UNKNOWN), { kind: 'unavailable', message: /has not answered within 3 s/ })
+  kubernetes.responseStatus = 200
   t.equal((await tokens.authenticate(UNKNOWN)).kind, 'unknown')
   t.match(log, [/tokens cannot be checked.*403/, /answers again/])
 })
@@ -114,7 +114,7 @@ t.test('a Kubernetes that does not answer makes nobody\'s token wrong', async t 
 t.test('a token is made as k0s makes it', async t => {
   const { kubernetes, tokens } = await build(t)
   const made = await tokens.create({ role: 'controller', ttlMs: 3_600_000 })
-  if (!made.ok) throw new Error(made.why)
+  if (!made.ok) throw new Error(made.message)
   const [[name, data] = ['', {}]] = [...kubernetes.secrets]
   t.equal(name, `bootstrap-token-${made.info.id}`)
   t.match(data, {
@@ -124,5 +124,5 @@ t.test('a token is made as k0s makes it', async t => {
     'usage-bootstrap-controller-join': 'true',
     'usage-controller-join': 'true'
   })
-  t.match(await tokens.create({ role: 'controller', ttlMs: undefined, uses: 1 }), { ok: false, why: /--uses/ })
+  t.match(await tokens.create({ role: 'controller', ttlMs: undefined, uses: 1 }), { ok: false, message: /--uses/ })
 })

@@ -1,15 +1,15 @@
 /** What every token store does, wherever it keeps the tokens. */
 import { join } from 'node:path'
 import t from 'tap'
-import { fail, SILENT } from '../../../src/admission/ports.ts'
+import { fail, NOOP_LOGGER } from '../../../src/admission/ports.ts'
 import type { Clock } from '../../../src/lib/clock.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { systemClock } from '../../../src/lib/clock.ts'
 import { openTokenStore } from '../../../src/tokens/open.ts'
-import type { NewToken, TokenStore } from '../../../src/tokens/store.ts'
+import type { TokenSpec, TokenStore } from '../../../src/tokens/store.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import { startKubernetes } from '../../support/kubernetes.ts'
-import { memoryStore } from '../../support/memory-store.ts'
+import { createMemoryStore } from '../../support/memory-store.ts'
 import { temporaryDirectory } from '../../support/server.ts'
 
 interface Opened {
@@ -22,17 +22,17 @@ const ca = await createCa('kubernetes-ca')
 
 const STORES: Readonly<Record<string, (t: Teardown, clock: Clock) => Promise<Opened>>> = {
   async 'etcd' (_, clock) {
-    const store = memoryStore()
+    const store = createMemoryStore()
     return {
-      tokens: openTokenStore({ store, caKey: ca.key }, clock, SILENT),
-      silence: () => { store.disturb(() => fail('ambiguous', 'no answer within 2000 ms')) }
+      tokens: openTokenStore({ store, caKey: ca.key }, clock, NOOP_LOGGER),
+      silence: () => { store.injectFaults(() => fail('ambiguous', 'no answer within 2000 ms')) }
     }
   },
   async 'Kubernetes' (t, clock) {
     const kubernetes = await startKubernetes(t, ca)
     const kubeconfig = join(await temporaryDirectory(t), 'admin.conf')
     await kubernetes.writeKubeconfig(kubeconfig)
-    return { tokens: openTokenStore({ kubeconfig }, clock, SILENT), silence: () => { kubernetes.answer = 503 } }
+    return { tokens: openTokenStore({ kubeconfig }, clock, NOOP_LOGGER), silence: () => { kubernetes.responseStatus = 503 } }
   }
 }
 
@@ -46,9 +46,9 @@ function hasty (date: () => string): Clock {
   }
 }
 
-async function make (tokens: TokenStore, wanted: Partial<NewToken> = {}): Promise<{ id: string, token: string }> {
+async function make (tokens: TokenStore, wanted: Partial<TokenSpec> = {}): Promise<{ id: string, token: string }> {
   const made = await tokens.create({ role: 'controller', ttlMs: undefined, ...wanted })
-  if (!made.ok) throw new Error(made.why)
+  if (!made.ok) throw new Error(made.message)
   return { id: made.info.id, token: made.token }
 }
 
@@ -100,10 +100,10 @@ for (const [name, open] of Object.entries(STORES)) {
       t.equal((await tokens.authenticate(token)).kind, 'known')
       silence()
       t.equal((await tokens.authenticate(token)).kind, 'known', 'what was read a moment ago counts')
-      t.match(await tokens.authenticate('new000.0000000000000000'), { kind: 'unavailable', why: /\w/ })
-      t.match(await tokens.create({ role: 'viewer', ttlMs: undefined }), { ok: false, why: /\w/ })
-      t.match(await tokens.list(), { ok: false, why: /\w/ })
-      t.match(await tokens.revoke('aaaaaa'), { ok: false, why: /\w/ })
+      t.match(await tokens.authenticate('new000.0000000000000000'), { kind: 'unavailable', message: /\w/ })
+      t.match(await tokens.create({ role: 'viewer', ttlMs: undefined }), { ok: false, message: /\w/ })
+      t.match(await tokens.list(), { ok: false, message: /\w/ })
+      t.match(await tokens.revoke('aaaaaa'), { ok: false, message: /\w/ })
     })
   })
 }

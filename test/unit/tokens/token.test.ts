@@ -1,8 +1,8 @@
 import t from 'tap'
-import { formatToken, hashSecret, newToken, parseToken, randomText, secretMatches } from '../../../src/tokens/token.ts'
+import { formatToken, hashSecret, generateToken, parseToken, randomText, secretMatches } from '../../../src/tokens/token.ts'
 
 t.test('a new token reads back as itself', async t => {
-  const parts = newToken()
+  const parts = generateToken()
   t.match(formatToken(parts), /^[a-z0-9]{6}\.[a-z0-9]{16}$/)
   t.same(parseToken(formatToken(parts)), parts)
 })

@@ -1,15 +1,15 @@
 import t from 'tap'
 import {
-  expectedSeconds, medianJoinMs, retryAfterSeconds, settlingLeftMs
+  estimateWaitSeconds, medianJoinMs, retryAfterSeconds, remainingStabilizationMs
 } from '../../../../src/admission/rules/estimate.ts'
-import type { ClusterView, LineEntry } from '../../../../src/admission/rules/types.ts'
-import { learner, peerUrlOf, records, slotOf, view, voter } from '../../../support/views.ts'
+import type { ClusterView, QueueEntry } from '../../../../src/admission/rules/types.ts'
+import { learner, fakePeerUrl, records, lockHeldFor, view, voter } from '../../../support/views.ts'
 
-function line (...nodes: string[]): LineEntry[] {
+function line (...nodes: string[]): QueueEntry[] {
   return nodes.map((node, at) => ({
     key: `line/${node}`,
     node,
-    peerAddress: peerUrlOf(node),
+    peerAddress: fakePeerUrl(node),
     replica: 'r1',
     since: '',
     createRevision: BigInt(at + 10),
@@ -22,7 +22,7 @@ const tenSeconds = took(10_000)
 
 /** Joins that took so long, the oldest first. Milliseconds. */
 function took (...times: number[]): ClusterView['records'] {
-  return records(Object.fromEntries(times.map((tookMs, at) => [`n${at}`, { tookMs }])))
+  return records(Object.fromEntries(times.map((tookMs, at) => [`n${at}`, { durationMs: tookMs }])))
 }
 
 t.test('the median is that of the newest nine joins, and 6 s where none has been measured', async t => {
@@ -33,33 +33,33 @@ t.test('the median is that of the newest nine joins, and 6 s where none has been
 })
 
 t.test('settling: 5 s from when the youngest connection between voters began, none for one voter', async t => {
-  t.equal(settlingLeftMs(view([voter('m1', { fitForMs: 0 })])), 0)
-  t.equal(settlingLeftMs(view([voter('m1'), voter('m2', { fitForMs: 1_500 })])), 3_500)
-  t.equal(settlingLeftMs(view(settled)), 0)
+  t.equal(remainingStabilizationMs(view([voter('m1', { readyForMs: 0 })])), 0)
+  t.equal(remainingStabilizationMs(view([voter('m1'), voter('m2', { readyForMs: 1_500 })])), 3_500)
+  t.equal(remainingStabilizationMs(view(settled)), 0)
 })
 
 t.test('its turn comes after the place in the line times the median, less what the running join has used', async t => {
   const idle = view(settled, { records: tenSeconds })
-  t.equal(expectedSeconds(idle, 0), 1, 'the next one, with nobody joining')
-  t.equal(expectedSeconds({ ...idle, line: line('a', 'b') }, 1), 10, 'one before it')
-  const joining = (seenForMs: number): ClusterView => ({ ...idle, members: [...settled, learner('x', { seenForMs })] })
-  t.equal(expectedSeconds(joining(4_000), 0), 6, 'a join that has run for 4 s')
-  t.equal(expectedSeconds(joining(10_000), 0), 1, 'a join that is due')
-  t.equal(expectedSeconds(joining(40_000), 0), 30, 'one that is overdue by 30 s')
-  t.equal(expectedSeconds({ ...idle, slot: slotOf('x') }, 0), 10, 'a slot that was taken this moment')
-  t.equal(expectedSeconds({ ...idle, line: line('a', 'b', 'c') }, undefined), 30, 'one without a place comes last')
+  t.equal(estimateWaitSeconds(idle, 0), 1, 'the next one, with nobody joining')
+  t.equal(estimateWaitSeconds({ ...idle, queue: line('a', 'b') }, 1), 10, 'one before it')
+  const joining = (seenForMs: number): ClusterView => ({ ...idle, members: [...settled, learner('x', { observedForMs: seenForMs })] })
+  t.equal(estimateWaitSeconds(joining(4_000), 0), 6, 'a join that has run for 4 s')
+  t.equal(estimateWaitSeconds(joining(10_000), 0), 1, 'a join that is due')
+  t.equal(estimateWaitSeconds(joining(40_000), 0), 30, 'one that is overdue by 30 s')
+  t.equal(estimateWaitSeconds({ ...idle, lock: lockHeldFor('x') }, 0), 10, 'a slot that was taken this moment')
+  t.equal(estimateWaitSeconds({ ...idle, queue: line('a', 'b', 'c') }, undefined), 30, 'one without a place comes last')
 })
 
 t.test('it is at least what settling still needs, 1 s at least, and 60 s at most', async t => {
-  t.equal(expectedSeconds(view([voter('m1'), voter('m2', { fitForMs: 1_000 })]), 0), 4)
-  t.equal(expectedSeconds(view(settled), 0), 1)
-  t.equal(expectedSeconds(view(settled, { records: tenSeconds }), 40), 60)
+  t.equal(estimateWaitSeconds(view([voter('m1'), voter('m2', { readyForMs: 1_000 })]), 0), 4)
+  t.equal(estimateWaitSeconds(view(settled), 0), 1)
+  t.equal(estimateWaitSeconds(view(settled, { records: tenSeconds }), 40), 60)
 })
 
 t.test('Retry-After goes by the reason: a pause is not over in a second', async t => {
   const seen = view(settled, { records: tenSeconds })
-  t.equal(retryAfterSeconds('SlotTaken', seen, 1), expectedSeconds(seen, 1))
+  t.equal(retryAfterSeconds('JoinInProgress', seen, 1), estimateWaitSeconds(seen, 1))
   t.equal(retryAfterSeconds('Paused', seen, 0), 30)
   t.equal(retryAfterSeconds('NoQuorum', seen, 0), 5)
-  t.equal(retryAfterSeconds('SlotTaken', undefined, 0), 5, 'where nothing is known')
+  t.equal(retryAfterSeconds('JoinInProgress', undefined, 0), 5, 'where nothing is known')
 })

@@ -1,20 +1,20 @@
 import fc from 'fast-check'
 import t from 'tap'
 import {
-  canonicalPeerUrl, checkAddresses, checkAgainstCluster, comparablePeerUrl, whyBadNode
+  parsePeerUrl, validatePeerAddresses, validatePeerUrlForCluster, normalizePeerUrl, validateNodeName
 } from '../../../../src/admission/rules/peer-url.ts'
 
 const hostName = fc.domain()
 const port = fc.integer({ min: 1, max: 65_535 })
 const scheme = fc.constantFrom('http', 'https')
-const dialable = (address: string) => canonicalPeerUrl(`http://${address}:1`).ok
+const dialable = (address: string) => parsePeerUrl(`http://${address}:1`).ok
 const host = fc.oneof(hostName, fc.ipV4().filter(dialable), fc.ipV6().map(ip => `[${ip}]`).filter(dialable))
 const mixedCase = (text: string, upper: readonly boolean[]) =>
   text.replace(/./g, (char, i: number) => upper[i % upper.length] === true ? char.toUpperCase() : char)
 
 t.test('an accepted URL is the same as the platform reads it, its port spelled out', async t => {
   fc.assert(fc.property(scheme, host, port, (scheme, host, port) => {
-    const result = canonicalPeerUrl(`${scheme}://${host}:${port}`)
+    const result = parsePeerUrl(`${scheme}://${host}:${port}`)
     const platform = new URL(`${scheme}://${host}:${port}`)
     return result.ok && result.url === `${scheme}://${platform.hostname}:${port}`
   }))
@@ -24,7 +24,7 @@ t.test('an accepted URL is the same as the platform reads it, its port spelled o
 t.test('the canonical form does not depend on the case that was used', async t => {
   fc.assert(fc.property(scheme, host, port, fc.array(fc.boolean(), { minLength: 1 }), (scheme, host, port, upper) => {
     const text = `${scheme}://${host}:${port}`
-    t.same(canonicalPeerUrl(mixedCase(text, upper)), canonicalPeerUrl(text))
+    t.same(parsePeerUrl(mixedCase(text, upper)), parsePeerUrl(text))
   }))
 })
 
@@ -32,15 +32,15 @@ t.test('the canonical form of a canonical form is itself', async t => {
   const peerUrl = fc.tuple(scheme, host, port).map(([s, h, p]) => `${s}://${h}:${p}`)
   const anyText = fc.oneof(fc.webUrl({ withQueryParameters: true }), fc.string(), peerUrl)
   fc.assert(fc.property(anyText, text => {
-    const once = canonicalPeerUrl(text)
-    return !once.ok || comparablePeerUrl(once.url) === once.url
+    const once = parsePeerUrl(text)
+    return !once.ok || normalizePeerUrl(once.url) === once.url
   }))
   t.pass()
 })
 
 t.test('whatever is accepted can stand in --initial-cluster', async t => {
   fc.assert(fc.property(fc.string(), host, port, (noise, host, port) => {
-    const result = canonicalPeerUrl(`https://${host}${noise}:${port}`)
+    const result = parsePeerUrl(`https://${host}${noise}:${port}`)
     return !result.ok || !/[,=\s]/.test(result.url)
   }))
   t.pass()
@@ -58,7 +58,7 @@ const CANONICAL = [
 ] as const
 for (const [sent, canonical] of CANONICAL) {
   t.test(`${sent} is ${canonical}`, async t => {
-    t.same(canonicalPeerUrl(sent), { ok: true, url: canonical })
+    t.same(parsePeerUrl(sent), { ok: true, url: canonical })
   })
 }
 
@@ -103,14 +103,14 @@ const REFUSED = [
 ] as const
 for (const [sent, why] of REFUSED) {
   t.test(`${JSON.stringify(sent)} is refused`, async t => {
-    const result = canonicalPeerUrl(sent)
-    t.match(result, { ok: false, why })
+    const result = parsePeerUrl(sent)
+    t.match(result, { ok: false, message: why })
   })
 }
 
 t.test('a URL in etcd that we would not accept is compared as it stands', async t => {
-  t.equal(comparablePeerUrl('http://Host'), 'http://Host')
-  t.equal(comparablePeerUrl('http://Host:80'), 'http://host:80')
+  t.equal(normalizePeerUrl('http://Host'), 'http://Host')
+  t.equal(normalizePeerUrl('http://Host:80'), 'http://host:80')
 })
 
 const AGAINST = [
@@ -138,7 +138,7 @@ const AGAINST = [
 for (const [url, cluster, why] of AGAINST) {
   const outcome = why === undefined ? 'may join' : 'may not join'
   t.test(`${url} ${outcome} ${cluster.join(', ') || 'a cluster without peer URLs'}`, async t => {
-    const found = checkAgainstCluster(url, cluster)
+    const found = validatePeerUrlForCluster(url, cluster)
     if (why === undefined) t.equal(found, undefined)
     else t.match(found, why)
   })
@@ -158,7 +158,7 @@ const LED_TO = [
 for (const [addresses, ranges, why] of LED_TO) {
   const outcome = why === undefined ? 'may join' : 'may not join'
   t.test(`who is at ${addresses.join(' and ') || 'an unknown address'} ${outcome} ${ranges.join(', ')}`, async t => {
-    const found = checkAddresses('https://n:2380', addresses, ranges)
+    const found = validatePeerAddresses('https://n:2380', addresses, ranges)
     if (why === undefined) t.equal(found, undefined)
     else t.match(found, why)
   })
@@ -167,9 +167,9 @@ for (const [addresses, ranges, why] of LED_TO) {
 t.test('a node name is opaque, but must fit into --initial-cluster and a line of a log', async t => {
   const printable = (text: string) => encodeURI(text.replace(/\p{Cs}/u, '?'))
   for (const good of ['a', 'Controller 1', 'caf\u00e9', '\u{1f600}', 'x'.repeat(255)]) {
-    t.equal(whyBadNode(good), undefined, printable(good))
+    t.equal(validateNodeName(good), undefined, printable(good))
   }
   for (const bad of ['', 'a=b', 'a,b', 'a\nb', 'a\u0000', 'a\u2028b', '\ud800', 'x'.repeat(256)]) {
-    t.type(whyBadNode(bad), 'string', printable(bad))
+    t.type(validateNodeName(bad), 'string', printable(bad))
   }
 })

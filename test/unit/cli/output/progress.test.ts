@@ -5,9 +5,9 @@ import type { JoinEvent } from '../../../../src/member/events.ts'
 
 const waiting = (position: number): JoinEvent => ({
   kind: 'waiting',
-  detail: 'SlotTaken: b is joining',
+  detail: 'JoinInProgress: b is joining',
   position,
-  expectedInMs: 6_000
+  estimatedWaitMs: 6_000
 })
 const steps: readonly JoinEvent[] = [waiting(1), waiting(1), waiting(0), { kind: 'admitted', memberId: 'ab' }]
 
@@ -24,8 +24,8 @@ function show (terminal: object, isJson = false): string {
 
 t.test('off a terminal, and on one without a size, each step is a line, told once', async t => {
   const lines = [
-    'waiting (place 2 in the line, about 6 s): SlotTaken: b is joining',
-    'waiting (place 1 in the line, about 6 s): SlotTaken: b is joining',
+    'waiting (place 2 in the line, about 6 s): JoinInProgress: b is joining',
+    'waiting (place 1 in the line, about 6 s): JoinInProgress: b is joining',
     'let in as member ab',
     ''
   ].join('\n')

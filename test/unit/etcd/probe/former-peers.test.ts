@@ -3,8 +3,8 @@ import { mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { freePort } from '../../../../src/lib/free-port.ts'
-import { callersOf, watchForCallers } from '../../../../src/etcd/probe/former-peers.ts'
+import { findFreePort } from '../../../../src/lib/free-port.ts'
+import { listenForFormerPeers, createFormerPeerDetector } from '../../../../src/etcd/probe/former-peers.ts'
 import { startEmbeddedEtcd } from '../../../../src/etcd/process/embedded.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 
@@ -30,14 +30,14 @@ t.test('the members of another cluster that call a running etcd are found in its
     [mismatch, '2943212f5e2cf73']
   ] as const
   for (const [line, caller] of callers) {
-    const { look, found } = watchForCallers()
+    const { scanLine: look, detected: found } = createFormerPeerDetector()
     for (let call = 0; call < 5; call++) look(line)
     t.equal(await found, caller)
   }
 })
 
 t.test('a scanner that looks in once is none of them, nor is a program of this host', async t => {
-  const { look, found } = watchForCallers()
+  const { scanLine: look, detected: found } = createFormerPeerDetector()
   look(refused('10.0.0.1:1'))
   for (let call = 0; call < 9; call++) look(refused('127.0.0.1:2'))
   look('{"level":"info","msg":"ready to serve client requests"}')
@@ -47,7 +47,7 @@ t.test('a scanner that looks in once is none of them, nor is a program of this h
 t.test('listening for callers ends also when Node collects garbage meanwhile', async t => {
   setFlagsFromString('--expose-gc')
   const collectGarbage = runInNewContext('gc') as () => void
-  const listening = callersOf(`https://127.0.0.1:${await freePort()}`, new AbortController().signal)
+  const listening = listenForFormerPeers(`https://127.0.0.1:${await findFreePort()}`, new AbortController().signal)
   const collecting = setInterval(collectGarbage, 50)
   t.teardown(() => { clearInterval(collecting) })
   t.same(await listening, [])
@@ -71,7 +71,7 @@ t.test('a server stopped while it listens for callers begins no cluster, and set
     files,
     peerHost: '127.0.0.1',
     signal: AbortSignal.abort(),
-    onBegin: async () => undefined,
+    onBootstrap: async () => undefined,
     log: () => undefined,
     onDelay: () => undefined
   })

@@ -11,9 +11,9 @@ import { createEndpoint } from '../../../../src/etcd/client/endpoint.ts'
 import { createMemberClients } from '../../../../src/etcd/probe/member-clients.ts'
 import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts'
 import { connectEtcd } from '../../../../src/etcd/connect.ts'
-import { freePort } from '../../../../src/lib/free-port.ts'
+import { findFreePort } from '../../../../src/lib/free-port.ts'
 import { systemClock } from '../../../../src/lib/clock.ts'
-import { bareEtcd } from '../../../support/raw-client.ts'
+import { createRawClient } from '../../../support/raw-client.ts'
 import { startMember } from '../../../support/etcd.ts'
 import type { Teardown } from '../../../support/etcd.ts'
 
@@ -67,17 +67,17 @@ t.test('a member tells the settings that a joiner has to share', async t => {
   t.same(await clientsBeside(t, clientUrl).settings(20_000), {
     quotaBytes: 3_000_000_000, heartbeatMs: undefined, electionMs: 2_000
   })
-  t.same(await clientsBeside(t, `http://127.0.0.1:${await freePort()}`).settings(20_000), {})
+  t.same(await clientsBeside(t, `http://127.0.0.1:${await findFreePort()}`).settings(20_000), {})
 })
 
 t.test('the password goes to the configured endpoint, and not to the URL that a member advertises', async t => {
-  const port = await freePort()
+  const port = await findFreePort()
   const clientUrl = `http://127.0.0.1:${port}`
   const stranger = await startStranger(t, port)
   const advertiseClientUrl = `http://127.0.0.1:${stranger.port}`
   const etcd = await startMember(t, { name: 'm1', clientUrl, advertiseClientUrl })
   await etcd.ready()
-  const admin = bareEtcd(t, clientUrl).client
+  const admin = createRawClient(t, clientUrl).client
   await admin.role('root').create()
   await admin.user('root').create(PASSWORD)
   await admin.user('root').addRole('root')

@@ -1,6 +1,6 @@
 import t from 'tap'
-import type { PeerPorts } from '../../../../src/etcd/probe/peer-port.ts'
-import { settingsReader } from '../../../../src/etcd/probe/settings.ts'
+import type { EtcdHttpClient } from '../../../../src/etcd/probe/peer-port.ts'
+import { createSettingsReader } from '../../../../src/etcd/probe/settings.ts'
 
 t.test('a member that is too busy to tell its settings has those that it had before', async t => {
   let now = 0
@@ -11,7 +11,7 @@ t.test('a member that is too busy to tell its settings has those that it had bef
     if (path === '/metrics') asked++
     return text === undefined ? undefined : { text }
   }
-  const read = settingsReader({ get } as unknown as PeerPorts, () => 'https://m1:2379')
+  const read = createSettingsReader({ get } as unknown as EtcdHttpClient, () => 'https://m1:2379')
   const later = async (ms: number): Promise<unknown> => { now += ms; return read(1_000) }
   t.same(await later(0), {})
   t.same([await later(999), asked], [{}, 1], 'a crowd of joiners is no crowd of questions')

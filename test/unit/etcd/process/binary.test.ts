@@ -15,7 +15,7 @@ async function fakeEtcd (path: string, version: string): Promise<string> {
 
 async function found (env: Record<string, string>): Promise<string> {
   const result = await findEtcd({ env })
-  return result.ok ? `${result.etcd.source} ${formatVersion(result.etcd.version)} ${result.etcd.path}` : result.why
+  return result.ok ? `${result.etcd.source} ${formatVersion(result.etcd.version)} ${result.etcd.path}` : result.message
 }
 
 t.test('the named etcd comes before the one on PATH, and that before the cache', async t => {
@@ -88,7 +88,7 @@ t.test('the cache is read without running anything', async t => {
   await fakeEtcd(join(dir, 'lockkeeper', 'etcd', '3.5.27', 'etcd'), 'broken')
   const asked: string[] = []
   const askVersion = async (path: string): Promise<EtcdVersion | undefined> => { asked.push(path); return undefined }
-  const result = await findEtcd({ env: { PATH: '', XDG_CACHE_HOME: dir }, askVersion })
+  const result = await findEtcd({ env: { PATH: '', XDG_CACHE_HOME: dir }, readVersion: askVersion })
   t.ok(result.ok)
   t.same(asked, [])
 })
@@ -99,15 +99,15 @@ t.test('data stays with the minor version that has run on it, unless the user na
   const cached = await fakeEtcd(join(dir, 'lockkeeper', 'etcd', '3.5.9', 'etcd'), '3.5.9')
   const env = { PATH: join(dir, 'bin'), XDG_CACHE_HOME: dir }
   t.match(await findEtcd({ env }), { etcd: { path: onPath } })
-  t.match(await findEtcd({ env, ranBefore: '3.6' }), { etcd: { path: onPath } })
-  t.match(await findEtcd({ env, ranBefore: '3.5' }), { etcd: { path: cached } })
+  t.match(await findEtcd({ env, dataVersion: '3.6' }), { etcd: { path: onPath } })
+  t.match(await findEtcd({ env, dataVersion: '3.5' }), { etcd: { path: cached } })
   const named = { ...env, LOCKKEEPER_ETCD_BINARY: onPath }
-  t.match(await findEtcd({ env: named, ranBefore: '3.5' }), { etcd: { path: onPath } })
+  t.match(await findEtcd({ env: named, dataVersion: '3.5' }), { etcd: { path: onPath } })
 
   const wanted = join(dir, 'lockkeeper', 'etcd', '3.4.N', 'etcd')
   const upgrade = new RegExp(`of etcd 3\\.4, .* 3\\.6\\.1 .*${wanted}.*LOCKKEEPER_ETCD_BINARY=${onPath}`, 's')
-  t.match(await findEtcd({ env, ranBefore: '3.4' }), { ok: false, why: upgrade })
-  t.match(await findEtcd({ env, ranBefore: '3.7' }), { ok: false, why: /cannot read newer data/ })
+  t.match(await findEtcd({ env, dataVersion: '3.4' }), { ok: false, message: upgrade })
+  t.match(await findEtcd({ env, dataVersion: '3.7' }), { ok: false, message: /cannot read newer data/ })
   const empty = { PATH: '', XDG_CACHE_HOME: join(dir, 'bin') }
-  t.match(await findEtcd({ env: empty, ranBefore: '3.7' }), { ok: false, why: /^No etcd/ })
+  t.match(await findEtcd({ env: empty, dataVersion: '3.7' }), { ok: false, message: /^No etcd/ })
 })

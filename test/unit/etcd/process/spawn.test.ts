@@ -4,7 +4,7 @@ import { EventEmitter, once } from 'node:events'
 import { closeSync, existsSync, fstatSync, readdirSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { followSpool, openSpool } from '../../../../src/etcd/process/log-spool.ts'
-import { etcdEnvironment, spawnEtcd, tellEnd } from '../../../../src/etcd/process/spawn.ts'
+import { etcdEnvironment, spawnEtcd, describeExit } from '../../../../src/etcd/process/spawn.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 import { until } from '../../../support/until.ts'
 
@@ -22,7 +22,7 @@ t.test('etcd gets no secret, no setting of the shell as a flag, and no proxy for
 t.test('an etcd that has ended is told in its own words, and in plain ones where those do not help', async t => {
   const told = (error: string): string => {
     const lastLine = JSON.stringify({ level: 'fatal', msg: 'discovery failed', error })
-    return tellEnd({ code: 1, signal: null, lastLines: [lastLine] })
+    return describeExit({ code: 1, signal: null, lastLines: [lastLine] })
   }
   t.equal(told('no space left on device'), 'etcd ended (exit code 1): discovery failed: no space left on device')
   const tooManyLearners = told('membership: too many learner members in cluster')
@@ -42,7 +42,7 @@ t.test('a child keeps logging while its parent is frozen, and every line is forw
   // Blocks the event loop until the child has written far more than a pipe holds.
   spawnSync('sh', ['-c', 'until [ -e "$0" ]; do sleep 0.02; done', marker], { timeout: 30_000 })
   t.ok(existsSync(marker))
-  t.equal(tellEnd(await child.ended), 'etcd ended (exit code 2): disk full')
+  t.equal(describeExit(await child.exited), 'etcd ended (exit code 2): disk full')
   t.equal(lines.filter((line, index) => Number(line) === index + 1).length, 20_000)
 })
 

@@ -3,12 +3,12 @@ import t from 'tap'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { isJoinerAt } from '../../../../src/etcd/probe/challenge.ts'
-import { connectPeerPorts } from '../../../../src/etcd/probe/peer-port.ts'
-import { freePort } from '../../../../src/lib/free-port.ts'
+import { verifyChallenge } from '../../../../src/etcd/probe/challenge.ts'
+import { createEtcdHttpClient } from '../../../../src/etcd/probe/peer-port.ts'
+import { findFreePort } from '../../../../src/lib/free-port.ts'
 import { beginProof, whyUnfit } from '../../../../src/member/preflight/reachability.ts'
 
-const peerPorts = connectPeerPorts({})
+const peerPorts = createEtcdHttpClient({})
 t.teardown(() => { peerPorts.close() })
 
 const trial = (json: object): Parameters<typeof whyUnfit>[0] => {
@@ -16,15 +16,15 @@ const trial = (json: object): Parameters<typeof whyUnfit>[0] => {
 }
 
 t.test('a joiner is found at its peer URL, looks like no etcd, and is gone before its etcd starts', async t => {
-  const url = `https://127.0.0.1:${await freePort()}`
+  const url = `https://127.0.0.1:${await findFreePort()}`
   const { challenge, end } = await beginProof([`--listen-peer-urls=${url}`])
-  t.ok(await isJoinerAt(peerPorts, url, challenge, 1_000))
-  t.notOk(await isJoinerAt(peerPorts, url, 'another joiner\'s', 1_000))
+  t.ok(await verifyChallenge(peerPorts, url, challenge, 1_000))
+  t.notOk(await verifyChallenge(peerPorts, url, 'another joiner\'s', 1_000))
   for (const scheme of ['http', 'https']) {
     t.equal(await peerPorts.get(url.replace('https', scheme), '/version', 1_000), undefined, scheme)
   }
   await end()
-  t.notOk(await isJoinerAt(peerPorts, url, challenge, 1_000))
+  t.notOk(await verifyChallenge(peerPorts, url, challenge, 1_000))
 })
 
 t.test('a web server with a predictable response does not pass the challenge', async t => {
@@ -33,7 +33,7 @@ t.test('a web server with a predictable response does not pass the challenge', a
     const server = createServer((_request, response) => { response.writeHead(status).end(body) }).listen(0, '127.0.0.1')
     await once(server, 'listening')
     t.teardown(() => { server.close().closeAllConnections() })
-    t.notOk(await isJoinerAt(peerPorts, `https://127.0.0.1:${(server.address() as AddressInfo).port}`, body, 5_000))
+    t.notOk(await verifyChallenge(peerPorts, `https://127.0.0.1:${(server.address() as AddressInfo).port}`, body, 5_000))
   }
 })
 
@@ -49,7 +49,7 @@ t.test('what keeps this host from the members is said, with what to do', async t
   await once(member, 'listening')
   t.teardown(() => { member.close() })
   const peerUrl = `http://127.0.0.1:${(member.address() as AddressInfo).port}`
-  const closed = `https://127.0.0.1:${await freePort()}`
+  const closed = `https://127.0.0.1:${await findFreePort()}`
   t.equal(await whyUnfit(trial({ peerUrls: [peerUrl] }), []), undefined)
   t.equal(await whyUnfit(trial({}), []), undefined, 'an older server says nothing')
   t.match(await whyUnfit(trial({ peerUrls: [peerUrl, closed] }), []), /does not reach the member at https:.*open that/)

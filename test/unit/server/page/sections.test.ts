@@ -1,8 +1,8 @@
 import t from 'tap'
 import { mustWait } from '../../../../src/admission/rules/types.ts'
 import type { ClusterView } from '../../../../src/admission/rules/types.ts'
-import { sections, unreachable } from '../../../../src/server/page/sections.ts'
-import { dead, idOf, policy, records, slotOf, unstarted, view, voter } from '../../../support/views.ts'
+import { renderSections, renderUnavailable } from '../../../../src/server/page/sections.ts'
+import { dead, fakeMemberId, policy, records, lockHeldFor, unstarted, view, voter } from '../../../support/views.ts'
 
 const m1 = voter('m1')
 const m2 = voter('m2')
@@ -10,8 +10,8 @@ const m3 = voter('m3')
 const three = [m1, m2, m3]
 
 t.test('the page alone says what is wrong, and what to do', async t => {
-  const neverStarts = view([...three, unstarted('m4', { silentForMs: 60_000 })], {
-    slot: slotOf('m4'),
+  const neverStarts = view([...three, unstarted('m4', { unreachableForMs: 60_000 })], {
+    lock: lockHeldFor('m4'),
     records: records({ m4: {} })
   })
   const table: Record<string, readonly [now: ClusterView, says: RegExp]> = {
@@ -31,26 +31,26 @@ t.test('the page alone says what is wrong, and what to do', async t => {
     ],
     'NOSPACE': [view(three, { alarms: ['NOSPACE'] }), /alarm NOSPACE.*defragment.*<code>etcdctl alarm disarm/s],
     'paused': [
-      view(three, { pause: { who: 'me', why: 'an upgrade', since: '' } }),
+      view(three, { pause: { user: 'me', reason: 'an upgrade', since: '' } }),
       /paused by me: an upgrade.*<code>lockkeeper resume/s
     ],
     'a full cluster':
       [view(['1', '2', '3', '4', '5', '6', '7'].map(name => voter(name))), /the limit is 7.*Remove a member/s]
   }
-  for (const [what, [now, says]] of Object.entries(table)) t.match(sections(now, policy).state, says, what)
+  for (const [what, [now, says]] of Object.entries(table)) t.match(renderSections(now, policy).state, says, what)
 })
 
 t.test('what comes from others is text, whatever it is, and ends no attribute', async t => {
   const name = '"\' onload=alert(1) `><img src=x onerror=alert(1)>'
   const hostile = { node: name, peerAddress: name, replica: name, since: name }
   const now = view([voter(name, { peerUrls: [name], version: name }), dead(voter(name)), unstarted('n')], {
-    records: records({ [name]: { why: name, addedAt: name, evictedAt: name }, n: { node: name, addedAt: name } }),
-    slot: { value: { ...hostile, memberId: idOf('n'), why: name }, createRevision: 5n },
-    line: [{ ...hostile, key: name, createRevision: 6n, leaseId: '1' }],
+    records: records({ [name]: { message: name, addedAt: name, evictedAt: name }, n: { node: name, addedAt: name } }),
+    lock: { value: { ...hostile, memberId: fakeMemberId('n'), message: name }, createRevision: 5n },
+    queue: [{ ...hostile, key: name, createRevision: 6n, leaseId: '1' }],
     replicas: [{ id: name, address: name, version: name, caFingerprint: name }],
-    pause: { who: name, why: name, since: name }
+    pause: { user: name, reason: name, since: name }
   })
-  for (const [id, part] of Object.entries({ ...sections(now, policy), ...unreachable(mustWait('NoQuorum', name)) })) {
+  for (const [id, part] of Object.entries({ ...renderSections(now, policy), ...renderUnavailable(mustWait('NoQuorum', name)) })) {
     t.match(part, /onload/, `${id} has it`)
     t.notMatch(part, /<img|onload=/, id)
   }
