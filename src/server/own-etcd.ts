@@ -45,7 +45,7 @@ export async function startEmbeddedMember (
       await requireNoPreviousCluster(dataDir, host)
     },
     log: line => { log.debug(line) },
-    onDelay: why => { logger.warn({ message: why }, 'the embedded etcd does not serve yet') }
+    onDelay: message => { logger.warn({ event: 'etcd-not-ready', message }, 'waiting for the embedded etcd') }
   })
   onClose(async () => etcd.stop(STOP_MS))
   if (!isLoopback(host) && isLoopback(urlHost(etcd.peerUrl))) {

@@ -53,6 +53,7 @@ async function serve (flags: ServeFlags): Promise<void> {
   })
   if (server === undefined) return
   process.stdout.write(await welcome(server, flags))
+  logger.info({ event: 'ready', url: server.url }, 'server started')
   const failed = server.failed.then(why => new CommandError(`stopped, because its own etcd stopped: ${why}`))
   const reason = await Promise.race([stopped, failed])
   logger.info({ signal: reason instanceof CommandError ? undefined : reason }, 'stopping')
