@@ -2,15 +2,18 @@
 import { existsSync } from 'node:fs'
 import { userInfo } from 'node:os'
 import { droppedUser, isRoot } from '../lib/privileges.ts'
-import { UsageError } from '../lib/errors.ts'
+import { LockkeeperError, UsageError } from '../lib/errors.ts'
+import type { LockkeeperErrorOptions } from '../lib/errors.ts'
 
 export const EXIT = { done: 0, failed: 1, usage: 2, refused: 3 } as const
 
-/** Ends the command with one line for the user and an exit code. */
-export class CommandError extends Error {
+/** A failure that terminates the command with a specific exit code. */
+export class CommandError extends LockkeeperError {
+  override readonly name = 'CommandError'
   readonly exitCode: number
-  constructor (message: string, exitCode: number = EXIT.failed) {
-    super(message)
+
+  constructor (message: string, exitCode: number = EXIT.failed, options: LockkeeperErrorOptions = {}) {
+    super(message, options)
     this.exitCode = exitCode
   }
 }
