@@ -1,0 +1,111 @@
+/** The errors of `join` and `leave`. Codes are stable and appear in `join --json`; messages may change. */
+import { constants } from 'node:os'
+import { describeExit } from '../etcd/process/spawn.ts'
+import type { EtcdExit } from '../etcd/process/spawn.ts'
+import { EtcdDataError } from '../etcd/storage/data-file.ts'
+import { LockkeeperError, UsageError } from '../lib/errors.ts'
+
+/** The options are invalid, or conflict with the state of this host. The CLI exits with status 2. */
+export type MemberUsageCode =
+  | 'TokenMissing' // A join token is required, but none was given.
+  | 'MultipleTokens' // There is more than one token argument or token source.
+  | 'TokenMalformed' // The token cannot be decoded, or is not a join token.
+  | 'EtcdFlagForbidden' // An extra etcd flag is unsafe, or is managed by the joiner.
+  | 'EtcdFlagInvalid' // etcd rejects the extra flags.
+  | 'FileUnreadable' // An etcd flag refers to a file that cannot be read.
+  | 'CertificateInvalid' // The peer certificate is malformed, has expired, or is not valid for the peer URL.
+  | 'CertificateRequired' // The adopted member uses peer TLS, but no certificate was given.
+  | 'PortInUse' // Another process listens on one of etcd's ports.
+  | 'ListenFailed' // A listen URL cannot be bound for any other reason.
+  | 'PeerURLRequired' // There is no route to the server from which to derive a default peer URL.
+  | 'IdentityMismatch' // --name or --peer-url differs from the member in the data directory.
+  | 'MemberRemoved' // The member left its cluster or was removed from it.
+  | 'MemberRunning' // --move-aside names a member whose etcd is still running.
+  | 'MemberAmbiguous' // `leave` found several members on this host.
+  | 'DataExists' // --check was run on a data directory that already holds a member.
+  | 'DataUnidentified' // The etcd data does not identify its member.
+  | 'DataForeign' // The etcd data belongs to a different cluster than the token.
+  | 'DataCloned' // The etcd data is a copy of a member that is running on another host.
+  | 'ClusterUnconfirmed' // The etcd data is from a single-member cluster whose ID no server has confirmed.
+
+/** A condition that may clear. `join` reports it in `waiting` events and retries; `join --check` fails with it. */
+export type TransientCode =
+  | 'ServerUnreachable' // The join server did not respond.
+  | 'UnexpectedResponse' // The response is not usable and has no reason, such as a proxy's error page.
+  | 'JoinerUnreachable' // The server cannot reach this host at its peer URL.
+  | 'PeerUnreachable' // This host cannot connect to a member.
+  | 'PeerUnresolvable' // This host cannot resolve a member's host name.
+  | 'InsufficientDiskSpace' // The data directory has no room for the WAL and the database.
+
+/** Any other failure that the joiner detects. The CLI exits with status 1. */
+export type JoinErrorCode =
+  | TransientCode
+  | 'Timeout' // The joiner was not admitted within --timeout.
+  | 'Interrupted' // A signal stopped the CLI before the join completed.
+  | 'DataDirLocked' // Another joiner is using the data directory.
+  | 'EtcdNotFound' // No etcd binary is installed, or none is suitable for the existing data.
+  | 'ServerUntrusted' // The server's certificate does not match the token.
+  | 'ServerRedirected' // The server responded with a redirect.
+  | 'ServerUnavailable' // The server could not evaluate the dry run of --check.
+  | 'ClockSkew' // The clocks of this host and the server differ too much.
+  | 'VersionMismatch' // The local etcd version cannot join the cluster.
+  | 'SettingMismatch' // An extra etcd flag conflicts with the cluster's quota or Raft timing.
+  | 'CaKeyUnavailable' // The server does not have the etcd CA key, so it cannot issue certificates.
+  | 'CaUnusable' // The server reports that a certificate from its etcd CA would not work.
+  | 'CertificateRenewalFailed' // The member has no valid certificate and cannot obtain one.
+  | 'CertificateRejected' // The other members reject this member's certificate.
+  | 'PeerUntrusted' // The other members' certificates fail verification.
+  | 'ClusterIdMismatch' // The local etcd is not in the cluster that admitted it.
+  | 'ClusterSuperseded' // The other voters now belong to a different cluster, as after a restore.
+  | 'MemberNotFound' // `leave` found no member that was started from the data directory.
+
+/** A usage error of `join` or `leave`. */
+export class MemberUsageError extends UsageError {
+  declare readonly code: MemberUsageCode
+
+  constructor (code: MemberUsageCode, message: string, options?: ErrorOptions) {
+    super(message, { ...options, code })
+  }
+}
+
+/** A failure other than a usage error, a refusal or an etcd exit. */
+export class JoinError extends LockkeeperError {
+  override readonly name = 'JoinError'
+  declare readonly code: JoinErrorCode
+
+  constructor (code: JoinErrorCode, message: string, options?: ErrorOptions) {
+    super(message, { ...options, code })
+  }
+}
+
+/**
+ * The server refused the request, and retrying will not help. The code is the server's reason, or `Refused` if the
+ * response has none. The CLI exits with status 3.
+ */
+export class JoinRefusedError extends LockkeeperError {
+  override readonly name = 'JoinRefusedError'
+
+  constructor (reason: string | undefined, message: string) {
+    super(message, { code: reason ?? 'Refused' })
+  }
+}
+
+/** etcd exited unexpectedly. The code is `EtcdExited`, and the CLI exits with `exitCode`. */
+export class EtcdExitError extends LockkeeperError {
+  override readonly name = 'EtcdExitError'
+  /** etcd's exit code, or 128 plus the signal number, as in a shell. */
+  readonly exitCode: number
+
+  constructor (exit: EtcdExit, remediation?: string) {
+    super(describeExit(exit) + (remediation === undefined ? '' : `. ${remediation}`), { code: 'EtcdExited' })
+    this.exitCode = exit.code ?? 128 + (exit.signal === null ? 0 : constants.signals[exit.signal])
+  }
+}
+
+/**
+ * Returns the stable code of any error that `join` throws. In addition to the codes above, unreadable etcd data yields
+ * `DataCorrupt` or `DataUnavailable`, other usage errors yield `InvalidUsage`, and unclassified errors yield `Failed`.
+ */
+export function joinErrorCode (error: unknown): string {
+  return error instanceof LockkeeperError || error instanceof EtcdDataError ? error.code : 'Failed'
+}
