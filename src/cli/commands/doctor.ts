@@ -14,6 +14,7 @@ import {
 } from '../../diagnostics/doctor.ts'
 import type { CertificateValidity, MemberFacts } from '../../diagnostics/doctor.ts'
 import { listClientCertificates } from '../../etcd/client/credentials.ts'
+import { fetchMetrics } from '../../etcd/probe/metrics.ts'
 import { EtcdDataError } from '../../etcd/storage/data-file.ts'
 import { readLearners } from '../../etcd/storage/local-member.ts'
 import type { EtcdHttpResult, EtcdHttpClient } from '../../etcd/probe/peer-port.ts'
@@ -129,16 +130,14 @@ async function askMember (member: ObservedMember, asClient: EtcdHttpClient, asPe
   const version = await asPeer.get(peerUrl, '/version', ASK_TIMEOUT_MS)
   const answeredAtMs = Date.now()
   // A status proves that the client URL leads to this member: in a k0s cluster all members have the same one.
-  const answer = member.status === undefined ? undefined : await asClient.get(clientUrl, '/metrics', ASK_TIMEOUT_MS)
-  const metrics = typeof answer === 'object' ? answer.text : ''
-  const [, quota] = /^etcd_server_quota_backend_bytes (\S+)/m.exec(metrics) ?? []
+  const metrics = member.status === undefined ? undefined : await fetchMetrics(asClient, clientUrl, ASK_TIMEOUT_MS)
   return {
     name: formatMember(member),
     cert: typeof version === 'object' ? version.cert : undefined,
     clockSkewMs: aheadMs(version, askedAtMs, answeredAtMs),
     dbSizeBytes: member.status?.dbSizeBytes,
-    hasRoleMismatch: !member.isLearner && /^etcd_server_is_learner 1$/m.test(metrics),
-    quotaBytes: Number(quota) || undefined
+    hasRoleMismatch: !member.isLearner && metrics?.isLearner === true,
+    quotaBytes: metrics?.quotaBytes
   }
 }
 

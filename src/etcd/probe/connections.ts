@@ -1,34 +1,28 @@
-/** Which members have no connection to each other, by their own metrics (the same from etcd 3.4 to 3.7). */
-import { memberId } from '../../admission/rules/types.ts'
+/** Detects broken peer connections from each member's metrics. */
 import type { MemberId } from '../../admission/rules/types.ts'
+import { fetchMetrics } from './metrics.ts'
 import type { EtcdHttpClient } from './peer-port.ts'
 
-/** The metrics are long, and a network changes seldom. */
-const READ_EVERY_MS = 10_000
+/** The metrics response is large, and connectivity rarely changes. */
+const CACHE_TTL_MS = 10_000
 
-const CONNECTION = /^etcd_network_active_peers\{Local="[0-9a-f]+",Remote="([0-9a-f]{1,16})"\} (\S+)$/gm
-
-/**
- * Tells to whom the member at a client URL has lost its connection; undefined when it does not say. Only the first
- * answer takes time.
- */
+/** Returns the peers that the member at a client URL is disconnected from, or undefined if it does not respond. */
 export type DisconnectedPeersReader = (clientUrl: string, timeoutMs: number) => Promise<readonly MemberId[] | undefined>
 
-export function createDisconnectedPeersReader (web: EtcdHttpClient): DisconnectedPeersReader {
-  const known = new Map<string, { readonly atMs: number, readonly lost: Promise<readonly MemberId[] | undefined> }>()
-  return async (clientUrl, timeoutMs) => {
-    const atMs = performance.now()
-    const last = known.get(clientUrl)
-    if (last !== undefined && atMs - last.atMs < READ_EVERY_MS) return last.lost
-    const lost = web.get(clientUrl, '/metrics', timeoutMs).then(answer => {
-      return typeof answer === 'object' ? lostIn(answer.text) : undefined
-    })
-    known.set(clientUrl, { atMs, lost })
-    return last?.lost ?? lost
-  }
+interface CacheEntry {
+  readonly fetchedAtMs: number
+  readonly peers: Promise<readonly MemberId[] | undefined>
 }
 
-function lostIn (metrics: string): MemberId[] {
-  return [...metrics.matchAll(CONNECTION)].filter(([, , value]) => value === '0')
-    .map(([, id]) => memberId(BigInt(`0x${id}`).toString()))
+/** Creates a caching reader. A call that finds a stale entry returns it and starts a refresh in the background. */
+export function createDisconnectedPeersReader (httpClient: EtcdHttpClient): DisconnectedPeersReader {
+  const cache = new Map<string, CacheEntry>()
+  return async (clientUrl, timeoutMs) => {
+    const nowMs = performance.now()
+    const cached = cache.get(clientUrl)
+    if (cached !== undefined && nowMs - cached.fetchedAtMs < CACHE_TTL_MS) return cached.peers
+    const peers = fetchMetrics(httpClient, clientUrl, timeoutMs).then(metrics => metrics?.disconnectedPeers)
+    cache.set(clientUrl, { fetchedAtMs: nowMs, peers })
+    return cached?.peers ?? peers
+  }
 }

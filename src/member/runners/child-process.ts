@@ -4,6 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { memberIdFromHex } from '../../admission/rules/types.ts'
 import { buildMemberArgs, parseFlags } from '../../etcd/process/flags.ts'
 import type { MemberTls } from '../../etcd/process/flags.ts'
+import { parseMetrics } from '../../etcd/probe/metrics.ts'
 import { fetchPeerMembers } from '../../etcd/probe/peer-port.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/peer-port.ts'
 import { spawnEtcd } from '../../etcd/process/spawn.ts'
@@ -183,5 +184,5 @@ async function hasLeader (peerPorts: EtcdHttpClient, listenUrls: string): Promis
   const url = listenUrl.replace('//0.0.0.0:', '//127.0.0.1:').replace('//[::]:', '//[::1]:')
   const answer = await peerPorts.get(url, '/metrics', LOOK_TIMEOUT_MS)
   // An etcd that rejects our certificate does answer.
-  return answer === 'unidentified' || (answer !== undefined && !/^etcd_server_has_leader 0$/m.test(answer.text))
+  return answer === 'unidentified' || (answer !== undefined && parseMetrics(answer.text).hasLeader !== false)
 }

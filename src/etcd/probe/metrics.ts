@@ -1,0 +1,83 @@
+/** Reads etcd's Prometheus metrics. The metrics used here are the same in etcd 3.4 to 3.7. */
+import { memberId } from '../../admission/rules/types.ts'
+import type { MemberId } from '../../admission/rules/types.ts'
+import type { EtcdHttpClient } from './peer-port.ts'
+
+/** A member's own view of its state. A field is undefined if its metric is missing or malformed. */
+export interface EtcdMetrics {
+  readonly memberId: MemberId | undefined
+  /** Untrusted text. Validate it before displaying it. */
+  readonly version: string | undefined
+  readonly hasLeader: boolean | undefined
+  readonly isLearner: boolean | undefined
+  readonly dbSizeBytes: number | undefined
+  readonly quotaBytes: number | undefined
+  readonly committedIndex: number | undefined
+  readonly appliedIndex: number | undefined
+  /** The peers that this member has lost its connection to. */
+  readonly disconnectedPeers: readonly MemberId[]
+}
+
+interface Sample {
+  readonly name: string
+  /** The text between the braces, such as `Local="a",Remote="b"`. */
+  readonly labels: string
+  readonly value: number
+}
+
+/** Anchored and applied to one line at a time, which keeps matching linear on hostile input. */
+const SAMPLE_LINE = /^(etcd_\w+)(?:\{([^}]*)\})? (\S+)$/
+
+/**
+ * Fetches and parses the metrics at a member's client URL. Never rejects.
+ * @returns undefined if there is no HTTP response
+ */
+export async function fetchMetrics (
+  httpClient: EtcdHttpClient, clientUrl: string, timeoutMs: number
+): Promise<EtcdMetrics | undefined> {
+  const response = await httpClient.get(clientUrl, '/metrics', timeoutMs)
+  return typeof response === 'object' ? parseMetrics(response.text) : undefined
+}
+
+/** Parses the body of a `/metrics` response in linear time, skipping malformed lines. Never throws. */
+export function parseMetrics (text: string): EtcdMetrics {
+  const samples = text.split('\n').flatMap(line => parseSample(line) ?? [])
+  const integer = (name: string): number | undefined => samples.find(sample => sample.name === name)?.value
+  const boolean = (name: string): boolean | undefined => {
+    const value = integer(name)
+    return value === undefined ? undefined : value === 1
+  }
+  const labelValues = (name: string, label: string, value: number): string[] => samples
+    .filter(sample => sample.name === name && sample.value === value)
+    .flatMap(sample => findLabel(sample, label) ?? [])
+
+  const quotaBytes = integer('etcd_server_quota_backend_bytes') ?? 0
+  return {
+    memberId: parseMemberIds(labelValues('etcd_server_id', 'server_id', 1))[0],
+    version: labelValues('etcd_server_version', 'server_version', 1)[0],
+    hasLeader: boolean('etcd_server_has_leader'),
+    isLearner: boolean('etcd_server_is_learner'),
+    dbSizeBytes: integer('etcd_mvcc_db_total_size_in_bytes'),
+    quotaBytes: quotaBytes > 0 ? quotaBytes : undefined,
+    committedIndex: integer('etcd_server_proposals_committed_total'),
+    appliedIndex: integer('etcd_server_proposals_applied_total'),
+    disconnectedPeers: parseMemberIds(labelValues('etcd_network_active_peers', 'Remote', 0))
+  }
+}
+
+/** Parses a sample with an integer value. etcd writes large integers in exponent notation, such as `1.234567e+06`. */
+function parseSample (line: string): Sample | undefined {
+  const [, name, labels = '', valueText] = SAMPLE_LINE.exec(line) ?? []
+  const value = Number(valueText)
+  return name !== undefined && Number.isSafeInteger(value) ? { name, labels, value } : undefined
+}
+
+/** Returns the value of a label. The IDs and versions read here contain no commas or escape sequences. */
+function findLabel ({ labels }: Sample, label: string): string | undefined {
+  const prefix = `${label}="`
+  return labels.split(',').find(pair => pair.startsWith(prefix) && pair.endsWith('"'))?.slice(prefix.length, -1)
+}
+
+function parseMemberIds (hexIds: readonly string[]): MemberId[] {
+  return hexIds.filter(id => /^[0-9a-f]{1,16}$/.test(id)).map(id => memberId(BigInt(`0x${id}`).toString()))
+}
