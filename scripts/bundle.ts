@@ -13,7 +13,7 @@ const filesInside: Plugin = {
   name: 'files-inside',
   setup (building) {
     // These modules do nothing but read files, so their values can stand in their place.
-    building.onLoad({ filter: /\/src\/.+\/(assets|version)\.ts$/ }, async ({ path }) => {
+    building.onLoad({ filter: /\/src\/(.+\/assets|lib\/version)\.ts$/ }, async ({ path }) => {
       const values = Object.entries(await import(path) as Record<string, string>)
       return { contents: values.map(([name, value]) => `export const ${name} = ${JSON.stringify(value)}`).join('\n') }
     })
