@@ -1,19 +1,13 @@
 /** /v1beta1/admission: who is being let in, who waits, past joins, a live stream of all that, and the pause. */
-import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { Pause } from '../src/admission/rules/types.ts'
 import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { createEventStreamHandler } from '../src/http/event-stream.ts'
 import { Problem, requireView } from '../src/http/problems.ts'
-import { AdmissionStatus, describeRoute, EventStream, NoContent, JoinHistory, Paused } from '../src/api/schemas.ts'
+import { AdmissionStatus, JoinHistory, PauseStatus, PauseRequestBody } from '../src/api/schemas.ts'
+import { describeRoute, EventStream, NoContent } from '../src/http/route-schema.ts'
 import { reportAdmission, reportJoins, reportMembers } from '../src/diagnostics/status-report.ts'
-
-/** Optional. */
-const PauseBody = Type.Union([
-  Type.Null(),
-  Type.Object({ message: Type.Optional(Type.String({ maxLength: 500, description: 'Shown to joiners that ask' })) })
-])
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, setPause, tokens }) => {
   const readers = ['viewer', 'admin'] as const
@@ -32,10 +26,10 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, 
   const live = createEventStreamHandler(app, tokens, async () => {
     const view = await views.recent()
     // Why the other events may be outdated.
-    const trouble = views.outage()?.detail ?? null
-    if (view === undefined) return { trouble }
+    const unavailable = views.outage()?.detail ?? null
+    if (view === undefined) return { unavailable }
     return {
-      trouble,
+      unavailable,
       members: reportMembers(view),
       admission: reportAdmission(view, policy),
       history: reportJoins(view)
@@ -48,11 +42,11 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, 
 
   app.put('/v1beta1/admission/pause', {
     onRequest: requireRole('admin'),
-    schema: { ...describeRoute('Let nobody new in, on any server', ['admin'], { 200: Paused }), body: PauseBody }
+    schema: { ...describeRoute('Let nobody new in, on any server', ['admin'], { 200: PauseStatus }), body: PauseRequestBody }
   }, async request => {
-    const pause = {
+    const pause: PauseStatus = {
       user: `token ${requireToken(request).id}`,
-      reason: request.body?.message ?? 'no reason given',
+      reason: request.body?.reason ?? 'no reason given',
       since: new Date().toISOString()
     }
     await write(pause)

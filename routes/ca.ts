@@ -5,7 +5,8 @@ import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { encodeClusterCa } from '../src/http/encoded-ca.ts'
 import { Problem } from '../src/http/problems.ts'
-import { EncodedClusterCa, describeRoute } from '../src/api/schemas.ts'
+import { EncodedClusterCa } from '../src/api/schemas.ts'
+import { describeRoute } from '../src/http/route-schema.ts'
 
 /** k0s retries for ten seconds only; after that it reports a timeout instead of the reason. */
 const RETRY_AFTER_S = 2

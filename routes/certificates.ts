@@ -1,27 +1,25 @@
 /** POST /v1beta1/certificates: signs a member's certificate, so that etcd's CA key stays with the server. */
-import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { approveNames } from '../src/admission/certificate-names.ts'
 import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { Problem, requireView } from '../src/http/problems.ts'
-import { describeRoute, CertificateResponse } from '../src/api/schemas.ts'
+import { CertificateResponse, CertificateRequestBody } from '../src/api/schemas.ts'
+import { describeRoute } from '../src/http/route-schema.ts'
 import { hexId } from '../src/admission/rules/types.ts'
 import { validateCa, validateName } from '../src/pki/authority.ts'
 import { subjectAltNames, signCertificate, MEMBER_PROFILE } from '../src/pki/certificates.ts'
 import { parseCsr } from '../src/pki/csr.ts'
 import { localNames } from '../src/pki/leaf.ts'
 
-const Body = Type.Object({ request: Type.String({ description: 'A certificate request (PKCS #10), PEM' }) })
-
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { resolveHost: addressesOf, caFiles, policy, tls, views }) => {
   app.post('/v1beta1/certificates', {
     onRequest: requireRole('member'),
     schema: {
       ...describeRoute('Issue a certificate for etcd\'s ports', ['member'], { 200: CertificateResponse }),
-      body: Body
+      body: CertificateRequestBody
     }
-  }, async request => {
+  }, async (request): Promise<CertificateResponse> => {
     const ca = await caFiles.readEtcdCa()
     if (ca === undefined) throw new Problem('NotFound', 'this server does not have the key of etcd\'s CA')
     const csr = await parseCsr(request.body.request)

@@ -1,15 +1,13 @@
 /** GET /livez, /readyz, /healthz: for load balancers. */
-import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { AppDeps } from '../src/http/deps.ts'
-import { describeRoute, PlainText } from '../src/api/schemas.ts'
-
-const Query = Type.Object({ verbose: Type.Optional(Type.String()) })
+import { HealthQuery } from '../src/api/schemas.ts'
+import { describeRoute, PlainText } from '../src/http/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views }) => {
   for (const [url, asksEtcd] of [['/livez', false], ['/readyz', true], ['/healthz', true]] as const) {
     const summary = asksEtcd ? 'Does this server reach an etcd with a quorum?' : 'Is the process running?'
-    const schema = { ...describeRoute(summary, [], { 200: PlainText, 503: PlainText }), querystring: Query }
+    const schema = { ...describeRoute(summary, [], { 200: PlainText, 503: PlainText }), querystring: HealthQuery }
     // Ready even with a full line, a pause or an alarm: joiners must reach this server to be told the reason.
     app.get(url, { schema }, async (request, reply) => {
       const trouble = asksEtcd ? views.outage()?.detail : undefined

@@ -1,6 +1,6 @@
 /** POST /v1beta1/etcd/members: a controller asks to be let in. k0s's contract, with optional extras. */
-import { Type } from '@fastify/type-provider-typebox'
-import type { FastifyPluginAsyncTypebox, Static } from '@fastify/type-provider-typebox'
+import { Type } from 'typebox'
+import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { FastifyReply } from 'fastify'
 import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
 import { hexId, memberId, memberIdFromHex, mustWait, refuse } from '../src/admission/rules/types.ts'
@@ -12,35 +12,11 @@ import { encodeBase64, encodeClusterCa } from '../src/http/encoded-ca.ts'
 import { createDisconnectSignal } from '../src/http/disconnect.ts'
 import { parsePreferWait } from '../src/http/prefer.ts'
 import { Problem, encodeJoinStatus } from '../src/http/problems.ts'
-import { describeRoute, JoinResponse, DryRunResponse } from '../src/api/schemas.ts'
+import { JoinResponse, DryRunResponse, JoinQuery, JoinRequestBody } from '../src/api/schemas.ts'
+import { describeRoute } from '../src/http/route-schema.ts'
 import type { CaFiles } from '../src/pki/ca-files.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
-
-const Body = Type.Object({
-  node: Type.String({ description: 'The etcd member name', examples: ['m2'] }),
-  peerAddress: Type.String({ description: 'The peer URL', examples: ['https://10.0.0.2:2380'] }),
-  dataLost: Type.Optional(Type.String({
-    pattern: '^[0-9a-fA-F]{1,16}$',
-    description: 'The joiner\'s former member ID, if its data is lost'
-  })),
-  memberSecret: Type.Optional(Type.String({
-    minLength: 16,
-    maxLength: 128,
-    description: 'Chosen at random by the joiner. It proves later that the membership is its own'
-  })),
-  challenge: Type.Optional(Type.String({
-    maxLength: 128,
-    description: 'A random secret. If set, the joiner is admitted only if it responds at its peer address to ' +
-      '`GET http://HOST:PORT/lockkeeper/joiner?nonce=NONCE` with 200 and the HMAC-SHA-256 of NONCE under this ' +
-      'secret, in hexadecimal'
-  })),
-  waiting: Type.Optional(Type.Boolean({
-    description: 'The joiner will ask until it is let in. While it cannot be reached, `lockkeeper status` shows it, ' +
-      'also if it asks with `dryRun`'
-  }))
-})
-const Query = Type.Object({ dryRun: Type.Optional(Type.Enum(['true', 'false', ''])) })
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
   // k0s sends no Content-Type, and its own API decodes JSON whatever that says.
@@ -50,8 +26,8 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
   app.post('/v1beta1/etcd/members', {
     schema: {
       ...describeRoute('Join the cluster', ['controller'], { 200: Type.Union([JoinResponse, DryRunResponse]) }),
-      body: Body,
-      querystring: Query
+      body: JoinRequestBody,
+      querystring: JoinQuery
     },
     onRequest: [
       requireRole('controller'),
@@ -69,7 +45,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
   })
 }
 
-async function join (joiner: JoinRequest, deps: AppDeps, reply: FastifyReply): Promise<unknown> {
+async function join (joiner: JoinRequest, deps: AppDeps, reply: FastifyReply): Promise<JoinResponse | FastifyReply> {
   const { gatekeeper, tokens, caFiles, holdMs, metrics } = deps
   const { request } = reply
   const token = requireToken(request)
@@ -114,7 +90,7 @@ async function join (joiner: JoinRequest, deps: AppDeps, reply: FastifyReply): P
   }
 }
 
-type HandedOut = Pick<Static<typeof JoinResponse>, 'ca' | 'clusterCa'>
+type HandedOut = Pick<JoinResponse, 'ca' | 'clusterCa'>
 
 async function readCa (
   { secretHash }: JoinRequest, { caKeys }: TokenInfo, { readEtcdCa, readClusterCa }: CaFiles
@@ -134,7 +110,7 @@ async function readCa (
 }
 
 /** Also tells whether the joiner can have a certificate of etcd's CA: without one it need not come. */
-async function dryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDeps): Promise<object> {
+async function dryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDeps): Promise<DryRunResponse> {
   const { gatekeeper, caFiles, checkIssuer, views } = deps
   const { verdict, isAuthoritative: isCertain, retryAfterSeconds: retryAfterS, joinStatus: standing, peerUrls, etcd } = await gatekeeper.dryRun(joiner)
   if (verdict.kind === 'refuse') throw new Problem(verdict.reason, verdict.detail, { joinStatus: standing })
@@ -157,11 +133,11 @@ async function dryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDeps): Pr
 }
 
 function isDryRun ({ query }: { readonly query: unknown }): boolean {
-  const { dryRun = 'false' } = query as Static<typeof Query>
+  const { dryRun = 'false' } = query as JoinQuery
   return dryRun !== 'false'
 }
 
-function readRequest (body: Static<typeof Body>, token: TokenInfo): JoinRequest {
+function readRequest (body: JoinRequestBody, token: TokenInfo): JoinRequest {
   const { node, peerAddress, dataLost, memberSecret, challenge, waiting = false } = body
   const badNode = validateNodeName(node)
   if (badNode !== undefined) throw new Problem('BadRequest', badNode)

@@ -1,5 +1,4 @@
 /** /v1beta1/etcd/members: the cluster's members and their health, and how to remove one. */
-import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { retryAfterSeconds } from '../src/admission/rules/estimate.ts'
 import { hexId, isPending, memberIdFromHex } from '../src/admission/rules/types.ts'
@@ -8,11 +7,10 @@ import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { parsePreferWait } from '../src/http/prefer.ts'
 import { Problem, requireView } from '../src/http/problems.ts'
-import { describeRoute, NoContent, MemberSummary, MembershipStatus } from '../src/api/schemas.ts'
+import { MemberSummary, MembershipStatus, MemberParams } from '../src/api/schemas.ts'
+import { describeRoute, NoContent } from '../src/http/route-schema.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 import { reportMember, reportMembers } from '../src/diagnostics/status-report.ts'
-
-const Params = Type.Object({ id: Type.String({ pattern: '^[0-9a-fA-F]{1,16}$', description: 'Hexadecimal' }) })
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, removeMember, holdMs }) => {
   const readers = ['viewer', 'admin'] as const
@@ -25,7 +23,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, removeMe
 
   app.get('/v1beta1/etcd/members/:id', {
     onRequest,
-    schema: { ...describeRoute('One member', readers, { 200: MemberSummary }), params: Params }
+    schema: { ...describeRoute('One member', readers, { 200: MemberSummary }), params: MemberParams }
   }, async ({ params }) => {
     const view = await requireView(views)
     return reportMember(view, memberIn(view, params.id))
@@ -36,7 +34,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, removeMe
     onRequest: requireRole(...removers),
     schema: {
       ...describeRoute('Remove a member, if the others keep the quorum', removers, { 204: NoContent }),
-      params: Params
+      params: MemberParams
     }
   }, async (request, reply) => {
     const token = requireToken(request)

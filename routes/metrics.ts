@@ -2,7 +2,7 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { requireRole } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
-import { describeRoute, PlainText } from '../src/api/schemas.ts'
+import { describeRoute, PlainText } from '../src/http/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { metrics, views }) => {
   metrics.setViewSource(views)

@@ -1,38 +1,19 @@
 /** /v1beta1/tokens: for administrators who are not on a server's host. */
-import { Type } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { isEntitledToCaKeys, requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { Problem } from '../src/http/problems.ts'
-import { describeRoute, NoContent, CreateTokenResponse, TokenList } from '../src/api/schemas.ts'
+import { CreateTokenResponse, TokenList, CreateTokenRequestBody, TokenParams } from '../src/api/schemas.ts'
+import { describeRoute, NoContent } from '../src/http/route-schema.ts'
 import { isTokenId } from '../src/tokens/token.ts'
-import type { Role } from '../src/tokens/store.ts'
 import { parseTokenRequest } from '../src/tokens/spec.ts'
-
-const Body = Type.Object({
-  role: Type.Optional(Type.Unsafe<Role>({
-    type: 'string',
-    enum: ['controller', 'viewer', 'admin'],
-    default: 'controller'
-  })),
-  ttl: Type.Optional(Type.String({
-    description: 'Lifetime, such as 30m or 12h; 0 means it never expires',
-    examples: ['30m'],
-    default: '1h'
-  })),
-  uses: Type.Optional(Type.Integer({ description: 'How many members may join with it' })),
-  node: Type.Optional(Type.String({ description: 'The only node that may use it' })),
-  caKeys: Type.Optional(Type.Boolean({ description: 'Hand out the keys of the CAs, as k0s controllers need them' })),
-  description: Type.Optional(Type.String({ maxLength: 500 }))
-})
-const Params = Type.Object({ id: Type.String({ description: 'The part before the dot' }) })
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, toJoinToken: joinToken, cancelJoins: endJoins }) => {
   const onRequest = requireRole('admin')
 
   app.post('/v1beta1/tokens', {
     onRequest,
-    schema: { ...describeRoute('Create a token', ['admin'], { 201: CreateTokenResponse }), body: Body }
+    schema: { ...describeRoute('Create a token', ['admin'], { 201: CreateTokenResponse }), body: CreateTokenRequestBody }
   }, async (request, reply) => {
     const wanted = parseTokenRequest(request.body)
     if ('field' in wanted) throw new Problem('BadRequest', `${wanted.field}: ${wanted.message}`)
@@ -47,13 +28,13 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, 
       ...made.info,
       token: made.token,
       ...wanted.role === 'controller' ? { joinToken: joinToken(made.token) } : {}
-    })
+    } satisfies CreateTokenResponse)
   })
 
   app.get('/v1beta1/tokens', {
     onRequest,
     schema: describeRoute('The tokens, without their secrets', ['admin'], { 200: TokenList })
-  }, async () => {
+  }, async (): Promise<TokenList> => {
     const found = await tokens.list()
     if (!found.ok) throw unavailable(found.message)
     return { tokens: found.tokens }
@@ -63,7 +44,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, 
     onRequest,
     schema: {
       ...describeRoute('Revoke a token; its joiners that have not started are removed', ['admin'], { 204: NoContent }),
-      params: Params
+      params: TokenParams
     }
   }, async ({ params: { id } }, reply) => {
     const revoked = isTokenId(id) ? await tokens.revoke(id) : { ok: true as const, existed: false }

@@ -1,214 +1,313 @@
-/** Schemas of the responses, for the OpenAPI document. A test checks the real responses against them. */
-import { Type } from '@fastify/type-provider-typebox'
-// Adds OpenAPI's fields to the type FastifySchema.
-import type {} from '@fastify/swagger'
-import type { FastifySchema } from 'fastify'
+/**
+ * The wire format of the HTTP API. These schemas validate requests, generate the OpenAPI document, and provide the
+ * types that the routes and the client share.
+ */
+import { Type } from 'typebox'
+import type { Static, TArrayOptions, TSchema, TSchemaOptions } from 'typebox'
 import { REASONS } from '../admission/rules/reasons.ts'
+import type { ReasonCode } from '../admission/rules/reasons.ts'
+
+const nullable = <T extends TSchema>(schema: T) => Type.Union([schema, Type.Null()])
+/** Like Type.Optional, but the static type also accepts an explicit undefined, which JSON.stringify omits. */
+const optional = <T extends TSchema>(schema: T) => Type.Optional(Type.Unsafe<Static<T> | undefined>(schema))
+const readonlyArray = <T extends TSchema>(items: T, options: TArrayOptions = {}) =>
+  Type.Unsafe<ReadonlyArray<Static<T>>>(Type.Array(items, options))
+const stringEnum = <const T extends string>(values: readonly T[], options: TSchemaOptions = {}) =>
+  Type.Unsafe<T>(Type.String({ ...options, enum: values }))
+
+const HEX_ID_PATTERN = '^[0-9a-fA-F]{1,16}$'
 
 const Text = Type.String()
-const Whole = Type.Integer({ minimum: 0 })
-const Seconds = Type.Number({ description: 'Seconds' })
-const Time = Type.String({ description: 'RFC 3339' })
-const Id = Type.String({ description: 'An etcd member ID, hexadecimal', examples: ['8e9e05c52164694d'] })
-const orNull = <T extends Parameters<typeof Type.Union>[0][number]>(type: T) => Type.Union([type, Type.Null()])
-const one = (...values: readonly string[]) => Type.Unsafe<string>({ type: 'string', enum: values })
+const Unsigned = Type.Integer({ minimum: 0 })
+const Seconds = Type.Number({ description: 'A duration in seconds' })
+const Timestamp = Type.String({ description: 'An RFC 3339 timestamp' })
+const HexId = Type.String({ description: 'An etcd member or cluster ID, in hex', examples: ['8e9e05c52164694d'] })
+const Base64Pem = Type.String({ description: 'A base64-encoded PEM file' })
+const MemberRole = stringEnum(['learner', 'voter'])
+const Reason = stringEnum(Object.keys(REASONS) as ReasonCode[])
+const Stale = Type.Boolean({ description: 'True if etcd has no quorum, so the data comes from a single member' })
 
-const Pause = Type.Object({ user: Text, reason: Text, since: Time })
+// Joining
 
-export const MemberSummary = Type.Object({
-  id: Id,
-  name: Text,
-  peerURLs: Type.Array(Text),
-  clientURLs: Type.Array(Text),
-  role: one('learner', 'voter'),
-  started: Type.Boolean(),
-  health: one('healthy', 'reachable', 'unreachable', 'unstarted'),
-  leader: Type.Boolean(),
-  version: orNull(Text),
-  dbSize: orNull(Type.Integer({ description: 'Bytes' })),
-  raftLag: orNull(Type.Integer({ description: 'Log entries behind the leader' }))
-})
-
-export const MembershipStatus = Type.Object({
-  members: Type.Array(MemberSummary),
-  quorum: Whole,
-  tolerance: Type.Integer({ description: 'How many more voters may fail; negative without a quorum' }),
-  stale: Type.Boolean({ description: 'There is no quorum, so this is what a single member reports' })
-})
-
-export const AdmissionStatus = Type.Object({
-  slot: orNull(Type.Object({
-    node: Text,
-    peerAddress: Text,
-    memberId: orNull(Id),
-    replica: Text,
-    since: Time,
-    message: orNull(Text)
-  }, { description: 'Who is joining, and why it is not a voter yet' })),
-  line: Type.Array(Type.Object({
-    position: Whole,
-    node: Text,
-    peerAddress: Text,
-    replica: Text,
-    since: Time,
-    expected: Seconds
+export const JoinRequestBody = Type.Object({
+  node: Type.String({ description: 'The etcd member name', examples: ['m2'] }),
+  peerAddress: Type.String({ description: 'The peer URL', examples: ['https://10.0.0.2:2380'] }),
+  dataLost: optional(Type.String({
+    pattern: HEX_ID_PATTERN,
+    description: "The joiner's previous member ID, if it has lost that member's data"
   })),
-  pause: orNull(Pause),
-  obstacle: orNull(Type.Object({
-    reason: Text,
-    detail: Text,
-    remediation: Text
-  }, { description: 'Why a new joiner would not be let in now' })),
-  advice: Type.Array(Type.Object({
-    level: one('error', 'warning'),
-    what: Text,
-    remediation: Text
-  }), { description: 'Problems, and what to do about them' }),
-  policy: Type.Record(Text, Type.Union([Type.Number(), Type.Array(Text)]), {
-    description: 'Timeouts in milliseconds; maxMembers and maxLine are numbers, peerCidr is a list of ranges'
-  }),
-  estimate: Type.Object({ medianJoinSeconds: Seconds, stabilizationSeconds: Seconds, retryAfter: Seconds }),
-  replicas: Type.Array(Type.Object({ id: Text, address: Text, version: Text, caFingerprint: Text })),
-  stale: Type.Boolean()
+  memberSecret: optional(Type.String({
+    minLength: 16,
+    maxLength: 128,
+    description: 'A random secret that the joiner presents later to prove that it owns the membership'
+  })),
+  challenge: optional(Type.String({
+    maxLength: 128,
+    description: 'A random key for the reachability check. If set, the server sends ' +
+      '`GET http://HOST:PORT/lockkeeper/joiner?nonce=NONCE` to the peer address, and admits the joiner only if the ' +
+      'response is a 200 with the hex-encoded HMAC-SHA-256 of NONCE under this key'
+  })),
+  waiting: optional(Type.Boolean({
+    description: 'True if the joiner will retry until it is admitted. `lockkeeper status` then reports the joiner ' +
+      'while it is unreachable, even if its requests are dry runs'
+  }))
 })
+export type JoinRequestBody = Static<typeof JoinRequestBody>
 
-export const JoinHistory = Type.Object({
-  joins: Type.Array(Type.Object({
-    memberId: Id,
-    node: Text,
-    peerAddress: Text,
-    origin: one('request', 'adopted'),
-    tokenId: Type.Optional(Text),
-    verifiedAddresses: Type.Optional(Type.Array(Text)),
-    replaces: Type.Optional(Id),
-    requestedAt: Type.Optional(Time),
-    addedAt: Time,
-    startedAt: Type.Optional(Time),
-    promotedAt: Type.Optional(Time),
-    evictingAt: Type.Optional(Time),
-    evictedAt: Type.Optional(Time),
-    dataLost: Type.Optional(Type.Boolean()),
-    message: Type.Optional(Text),
-    durationMs: Type.Optional(Whole)
-  }), { description: 'Newest first' })
+export const JoinQuery = Type.Object({
+  dryRun: optional(stringEnum(['true', 'false', ''], { description: 'Return the verdict without adding a member' }))
 })
+export type JoinQuery = Static<typeof JoinQuery>
 
-export const Paused = Pause
-
-const Pending = Type.Object({
-  node: Text,
-  peerAddress: Text,
-  memberId: Type.Optional(Id)
-}, { description: 'Who is joining' })
-const Line = Type.Object({ position: Type.Optional(Whole), length: Whole })
-const Missing = Type.Array(Id, { description: 'Missing voters' })
-
-const Base64 = Type.String({ description: 'Base64 of a PEM file' })
-
-export const EncodedClusterCa = Type.Object({ key: Base64, cert: Base64, saKey: Base64, saPub: Base64 }, {
-  description: 'The cluster\'s CA and service account keys. Only for tokens made with `--with-ca-keys`'
+export const EncodedClusterCa = Type.Object({ key: Base64Pem, cert: Base64Pem, saKey: Base64Pem, saPub: Base64Pem }, {
+  description: 'The cluster CA and service account keys. Requires a token created with `--with-ca-keys`'
 })
+export type EncodedClusterCa = Static<typeof EncodedClusterCa>
 
 export const JoinResponse = Type.Object({
   ca: Type.Object({
-    key: orNull(Base64),
-    cert: orNull(Base64),
+    key: nullable(Base64Pem),
+    cert: nullable(Base64Pem),
     saKey: Type.Null(),
     saPub: Type.Null()
-  }, { description: 'etcd\'s CA' }),
-  clusterCa: Type.Optional(EncodedClusterCa),
-  initialCluster: Type.Array(Text, {
-    description: 'For etcd\'s --initial-cluster, with --initial-cluster-state=existing',
+  }, { description: 'The etcd CA' }),
+  clusterCa: optional(EncodedClusterCa),
+  initialCluster: readonlyArray(Text, {
+    description: "The entries of etcd's `--initial-cluster`. Use them with `--initial-cluster-state=existing`",
     examples: [['m1=https://10.0.0.1:2380', 'm2=https://10.0.0.2:2380']]
   }),
-  memberId: Id,
-  clusterId: Text,
-  role: one('learner', 'voter')
+  memberId: HexId,
+  clusterId: HexId,
+  role: MemberRole
+}, { description: 'The membership granted to the joiner' })
+export type JoinResponse = Static<typeof JoinResponse>
+
+const QueuePosition = Type.Object({
+  position: optional(Type.Integer({ minimum: 0, description: 'Zero-based. Absent if the joiner is not queued' })),
+  length: Unsigned
 })
 
-/** The answer to a dry run. */
+/** The admission state reported to a joiner, in both dry runs and error responses. */
+export const EncodedJoinStatus = Type.Object({
+  clusterId: optional(HexId),
+  pending: optional(Type.Object({
+    node: Text,
+    peerAddress: Text,
+    memberId: optional(HexId)
+  }, { description: 'The join in progress' })),
+  queue: QueuePosition,
+  missingVoters: optional(readonlyArray(HexId))
+})
+export type EncodedJoinStatus = Static<typeof EncodedJoinStatus>
+
 export const DryRunResponse = Type.Object({
-  verdict: one('admit', 'resume', 'replace', 'wait'),
-  reason: Type.Optional(Text),
-  detail: Type.Optional(Text),
-  retryAfter: Type.Optional(Seconds),
-  clusterId: Type.Optional(Id),
-  pending: Type.Optional(Pending),
-  line: Line,
-  members: Type.Optional(Missing),
-  peerUrls: Type.Array(Type.Array(Text), {
-    description: 'Of each member that answers this server: the joiner must reach it too, at one of them'
+  verdict: stringEnum(['admit', 'resume', 'replace', 'wait']),
+  reason: optional(Reason),
+  detail: optional(Text),
+  retryAfter: optional(Seconds),
+  ...EncodedJoinStatus.properties,
+  peerUrls: readonlyArray(readonlyArray(Text), {
+    description: 'The peer URLs of each member that this server can reach. The joiner must reach one URL per member'
   }),
   etcd: Type.Object({
-    versions: Type.Array(Text, { description: 'Of the members' }),
-    databaseBytes: Whole,
-    quotaBytes: Type.Optional(Whole),
-    heartbeatMs: Type.Optional(Whole),
-    electionMs: Type.Optional(Whole)
-  }, { description: 'What the joiner\'s etcd has to get along with, as far as known' }),
-  ca: Type.Boolean({ description: 'Whether the joiner can have a certificate of etcd\'s CA' }),
-  certificateError: Type.Optional(Type.String({ description: 'Why such a certificate would not work, and the fix' }))
-}, { description: 'With `dryRun`: what the answer would be' })
+    versions: readonlyArray(Text, { description: 'The etcd versions that the members run' }),
+    databaseBytes: Unsigned,
+    quotaBytes: optional(Unsigned),
+    heartbeatMs: optional(Unsigned),
+    electionMs: optional(Unsigned)
+  }, { description: "The cluster's versions and settings, for compatibility checks. Unknown settings are omitted" }),
+  ca: Type.Boolean({ description: 'True if the joiner can obtain a certificate signed by the etcd CA' }),
+  certificateError: optional(Type.String({
+    description: 'Present if a certificate signed by the etcd CA would not work. Gives the cause and the fix'
+  }))
+}, { description: 'The result of a dry run' })
+export type DryRunResponse = Static<typeof DryRunResponse>
+
+// Errors
 
 export const ProblemDetails = Type.Object({
   type: Text,
   title: Text,
-  status: Whole,
+  status: Unsigned,
   detail: Text,
-  reason: one(...Object.keys(REASONS)),
-  retryAfter: Type.Optional(Type.Integer({ description: 'Seconds; the Retry-After header says the same' })),
-  clusterId: Type.Optional(Id),
-  pending: Type.Optional(Pending),
-  line: Type.Optional(Line),
-  members: Type.Optional(Missing)
-}, { description: 'Why the request failed (RFC 9457)' })
+  reason: Reason,
+  retryAfter: optional(Type.Integer({ description: 'The value of the Retry-After header, in seconds' })),
+  ...EncodedJoinStatus.properties,
+  queue: optional(QueuePosition)
+}, { description: 'An error response (RFC 9457)' })
+export type ProblemDetails = Static<typeof ProblemDetails>
+
+// Certificates
+
+export const CertificateRequestBody = Type.Object({
+  request: Type.String({ description: 'A PEM-encoded certificate signing request (PKCS #10)' })
+})
+export type CertificateRequestBody = Static<typeof CertificateRequestBody>
 
 export const CertificateResponse = Type.Object({
-  certificate: Type.String({ description: 'PEM' }),
-  ca: Type.String({ description: 'etcd\'s CA, PEM' })
+  certificate: Type.String({ description: 'The signed certificate, PEM-encoded' }),
+  ca: Type.String({ description: 'The etcd CA certificate, PEM-encoded' })
+})
+export type CertificateResponse = Static<typeof CertificateResponse>
+
+// Members
+
+export const MemberParams = Type.Object({
+  id: Type.String({ pattern: HEX_ID_PATTERN, description: 'The member ID, in hex' })
 })
 
-const token = {
-  id: Text,
-  role: one('controller', 'viewer', 'admin', 'worker'),
-  node: Type.Optional(Text),
-  uses: Type.Optional(Whole),
-  used: Type.Optional(Whole),
-  caKeys: Type.Boolean({ description: 'Whether its joiners get the keys of the CAs' }),
-  expiresAt: Type.Optional(Time),
-  createdAt: Time,
-  description: Type.Optional(Text)
-}
+export const MemberSummary = Type.Object({
+  id: HexId,
+  name: Text,
+  peerURLs: readonlyArray(Text),
+  clientURLs: readonlyArray(Text),
+  role: MemberRole,
+  started: Type.Boolean(),
+  health: stringEnum(['healthy', 'reachable', 'unreachable', 'unstarted']),
+  leader: Type.Boolean(),
+  version: nullable(Text),
+  dbSize: nullable(Type.Integer({ description: 'The database size in bytes' })),
+  raftLag: nullable(Type.Integer({ description: 'The number of log entries by which the member trails the leader' }))
+})
+export type MemberSummary = Static<typeof MemberSummary>
 
-export const TokenList = Type.Object({ tokens: Type.Array(Type.Object(token)) })
+export const MembershipStatus = Type.Object({
+  members: readonlyArray(MemberSummary),
+  quorum: Unsigned,
+  failureTolerance: Type.Integer({
+    description: 'The number of voters that can fail without loss of quorum. Negative if quorum is already lost'
+  }),
+  stale: Stale
+})
+export type MembershipStatus = Static<typeof MembershipStatus>
+
+// Admission
+
+/** Null stands for a request without a body. */
+export const PauseRequestBody = nullable(Type.Object({
+  reason: optional(Type.String({ maxLength: 500, description: 'The reason for the pause, shown to joiners' }))
+}))
+
+export const PauseStatus = Type.Object({ user: Text, reason: Text, since: Timestamp })
+export type PauseStatus = Static<typeof PauseStatus>
+
+export const AdmissionStatus = Type.Object({
+  lock: nullable(Type.Object({
+    node: Text,
+    peerAddress: Text,
+    memberId: nullable(HexId),
+    replica: Text,
+    since: Timestamp,
+    message: nullable(Type.String({ description: 'Explains why the member is still pending' }))
+  }, { description: 'The join in progress' })),
+  queue: readonlyArray(Type.Object({
+    position: Unsigned,
+    node: Text,
+    peerAddress: Text,
+    replica: Text,
+    since: Timestamp,
+    estimatedWaitSeconds: Seconds
+  }), { description: 'The waiting joiners, in queue order' }),
+  pause: nullable(PauseStatus),
+  blocker: nullable(Type.Object({
+    reason: Reason,
+    detail: Text,
+    remediation: Text
+  }, { description: 'The condition that currently blocks new joiners' })),
+  findings: readonlyArray(Type.Object({
+    severity: stringEnum(['error', 'warning']),
+    message: Text,
+    remediation: Text
+  }), { description: 'Problems detected in the cluster' }),
+  policy: Type.Object({
+    lockTtlMs: Type.Number(),
+    startTimeoutMs: Type.Number(),
+    stallTimeoutMs: Type.Number(),
+    catchUpTimeoutMs: Type.Number(),
+    replaceAfterMs: Type.Number(),
+    maxMembers: Unsigned,
+    peerCidr: readonlyArray(Text, { description: 'The address ranges allowed to join. Empty allows any address' }),
+    maxQueueLength: Unsigned,
+    queueTtlMs: Type.Number()
+  }, { description: "This server's admission policy" }),
+  estimate: Type.Object({
+    medianJoinSeconds: Seconds,
+    stabilizationSeconds: Seconds,
+    retryAfter: Type.Number({ description: 'The Retry-After that a new joiner would receive, in seconds' })
+  }),
+  replicas: readonlyArray(Type.Object({ id: Text, address: Text, version: Text, caFingerprint: Text })),
+  stale: Stale
+})
+export type AdmissionStatus = Static<typeof AdmissionStatus>
+
+export const JoinHistoryEntry = Type.Object({
+  memberId: HexId,
+  node: Text,
+  peerAddress: Text,
+  origin: stringEnum(['request', 'adopted']),
+  tokenId: optional(Text),
+  verifiedAddresses: optional(readonlyArray(Text)),
+  replaces: optional(HexId),
+  requestedAt: optional(Timestamp),
+  addedAt: Timestamp,
+  startedAt: optional(Timestamp),
+  promotedAt: optional(Timestamp),
+  evictingAt: optional(Timestamp),
+  evictedAt: optional(Timestamp),
+  dataLost: optional(Type.Boolean()),
+  message: optional(Text),
+  durationMs: optional(Unsigned)
+})
+export type JoinHistoryEntry = Static<typeof JoinHistoryEntry>
+
+export const JoinHistory = Type.Object({
+  joins: readonlyArray(JoinHistoryEntry, { description: 'The join records, newest first' })
+})
+export type JoinHistory = Static<typeof JoinHistory>
+
+// Tokens
+
+export const TokenParams = Type.Object({
+  id: Type.String({ description: 'The token ID, which is the part of the token before the dot' })
+})
+
+export const CreateTokenRequestBody = Type.Object({
+  role: Type.Optional(stringEnum(['controller', 'viewer', 'admin'], { default: 'controller' })),
+  ttl: Type.Optional(Type.String({
+    description: 'The lifetime, such as 30m or 12h, or 0 for a token that never expires',
+    examples: ['30m'],
+    default: '1h'
+  })),
+  uses: Type.Optional(Type.Integer({ description: 'The maximum number of members that can join with the token' })),
+  node: Type.Optional(Type.String({ description: 'Restricts the token to this node' })),
+  caKeys: Type.Optional(Type.Boolean({ description: 'Grants access to the CA keys, which k0s controllers require' })),
+  description: Type.Optional(Type.String({ maxLength: 500 }))
+})
+
+const TokenSummary = Type.Object({
+  id: Text,
+  role: stringEnum(['controller', 'viewer', 'admin', 'worker', 'member']),
+  node: optional(Text),
+  uses: optional(Unsigned),
+  used: optional(Unsigned),
+  caKeys: Type.Boolean({ description: 'True if the token grants access to the CA keys' }),
+  expiresAt: optional(Timestamp),
+  createdAt: Timestamp,
+  description: optional(Text)
+})
+
+export const TokenList = Type.Object({ tokens: readonlyArray(TokenSummary) })
+export type TokenList = Static<typeof TokenList>
 
 export const CreateTokenResponse = Type.Object({
-  ...token,
-  token: Type.String({ description: 'For the Authorization header; shown only once' }),
-  joinToken: Type.Optional(Type.String({ description: 'For `lockkeeper join` and `k0s controller`' }))
+  ...TokenSummary.properties,
+  token: Type.String({ description: 'The bearer token. It cannot be retrieved again' }),
+  joinToken: optional(Type.String({ description: 'The token encoded for `lockkeeper join` and `k0s controller`' }))
 })
+export type CreateTokenResponse = Static<typeof CreateTokenResponse>
 
-export const NoContent = { description: 'Done', type: 'null' }
-export const PlainText = { description: 'Text', content: { 'text/plain': { schema: Text } } }
-export const EventStream = {
-  description: 'Server-sent events, sent at each change. `members`, `admission` and `history` have the content ' +
-    'of the GET routes of those names. `trouble` says why they may be outdated.',
-  content: { 'text/event-stream': { schema: Text } }
-}
+// Health
 
-/**
- * The documentation that all routes have in common.
- * @param roles whose tokens are accepted; empty for a route that needs no token
- * @param success the responses of successful requests, by status
- */
-export function describeRoute (summary: string, roles: readonly string[], success: object): FastifySchema {
-  if (roles.length === 0) return { summary, response: success }
-  return {
-    summary,
-    description: `Needs a token with the role ${roles.join(' or ')}.`,
-    security: [{ token: [] }],
-    response: { ...success, '4xx': problem, '5xx': problem }
-  }
-}
-
-const problem = { description: 'Refused, or not now', content: { 'application/problem+json': { schema: ProblemDetails } } }
+export const HealthQuery = Type.Object({
+  verbose: optional(Type.String({ description: 'If present, the response lists the individual checks' }))
+})

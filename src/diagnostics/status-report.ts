@@ -1,85 +1,13 @@
 /** The state of the cluster in the one form that the API, the command line and the page share. */
 import { collectFindings } from './findings.ts'
-import type { Finding } from './findings.ts'
 import { estimateWaitSeconds, medianJoinMs, retryAfterSeconds, remainingStabilizationMs } from '../admission/rules/estimate.ts'
 import { readyVoters, displayName, pendingMembers, quorum, voters, explainPending } from '../admission/rules/quorum.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
-import type { ClusterView, Health, JoinRecord, ObservedMember, Pause, ReplicaInfo } from '../admission/rules/types.ts'
+import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
-import type { ReasonCode } from '../admission/rules/reasons.ts'
-
-export interface MemberSummary {
-  /** Hexadecimal, like all member IDs here. */
-  readonly id: string
-  readonly name: string
-  readonly peerURLs: readonly string[]
-  readonly clientURLs: readonly string[]
-  readonly role: 'learner' | 'voter'
-  readonly started: boolean
-  readonly health: Health
-  readonly leader: boolean
-  readonly version: string | null
-  /** Bytes. */
-  readonly dbSize: number | null
-  /** Log entries behind the leader. */
-  readonly raftLag: number | null
-}
-
-export interface MembershipStatus {
-  readonly members: readonly MemberSummary[]
-  readonly quorum: number
-  /** How many more voters may fail; negative without a quorum. */
-  readonly failureTolerance: number
-  /** There is no quorum, and this is what one member knows. */
-  readonly stale: boolean
-}
-
-interface SlotReport {
-  readonly node: string
-  readonly peerAddress: string
-  readonly memberId: string | null
-  readonly replica: string
-  readonly since: string
-  /** Why it is no voter yet. */
-  readonly message: string | null
-}
-
-interface LineReport {
-  readonly position: number
-  readonly node: string
-  readonly peerAddress: string
-  readonly replica: string
-  readonly since: string
-  /** In how many seconds its turn may come. */
-  readonly estimatedWaitSeconds: number
-}
-
-export interface AdmissionStatus {
-  /** Who is being let in. */
-  readonly lock: SlotReport | null
-  /** Who waits, in the order of their turns. */
-  readonly queue: readonly LineReport[]
-  readonly pause: Pause | null
-  /** Why a newcomer would not be let in now, and what to do; null if it would be. */
-  readonly blocker: { readonly reason: ReasonCode, readonly detail: string, readonly remediation: string } | null
-  readonly findings: readonly Finding[]
-  readonly policy: Policy
-  readonly estimate: {
-    readonly medianJoinSeconds: number
-    readonly stabilizationSeconds: number
-    /** What a joiner that asked now would be told. Seconds. */
-    readonly retryAfter: number
-  }
-  readonly replicas: readonly ReplicaInfo[]
-  readonly stale: boolean
-}
-
-export interface JoinHistoryEntry extends Omit<JoinRecord, 'memberId' | 'replaces'> {
-  readonly memberId: string
-  readonly replaces?: string
-}
+import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary } from '../api/schemas.ts'
 
 export function reportMember (view: ClusterView, member: ObservedMember): MemberSummary {
   const leader = view.members.find(({ id }) => id === view.leader)?.status
@@ -164,7 +92,7 @@ export function reportAdmission (view: ClusterView, policy: Policy): AdmissionSt
 }
 
 /** What has become of the members that were let in, the newest first. */
-export function reportJoins (view: ClusterView): { readonly joins: readonly JoinHistoryEntry[] } {
+export function reportJoins (view: ClusterView): JoinHistory {
   return {
     joins: [...view.records.values()].reverse().map(({ memberId, replaces, ...record }) => ({
       memberId: hexId(memberId),

@@ -1,5 +1,4 @@
 /** CA files in answers: standard base64 with padding of their bytes, which is Go's encoding of []byte. */
-import type { Static } from '@fastify/type-provider-typebox'
 import type { ClusterCa as ClusterCaFiles } from '../pki/ca-files.ts'
 import type { EncodedClusterCa } from '../api/schemas.ts'
 
@@ -7,6 +6,6 @@ export function encodeBase64 (pem: string): string {
   return Buffer.from(pem).toString('base64')
 }
 
-export function encodeClusterCa ({ key, cert, saKey, saPub }: ClusterCaFiles): Static<typeof EncodedClusterCa> {
+export function encodeClusterCa ({ key, cert, saKey, saPub }: ClusterCaFiles): EncodedClusterCa {
   return { key: encodeBase64(key), cert: encodeBase64(cert), saKey: encodeBase64(saKey), saPub: encodeBase64(saPub) }
 }

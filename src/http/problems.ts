@@ -9,6 +9,7 @@ import { REASONS } from '../admission/rules/reasons.ts'
 import type { Reason, ReasonCode } from '../admission/rules/reasons.ts'
 import { hexId, memberId as asId } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
+import type { EncodedJoinStatus, ProblemDetails } from '../api/schemas.ts'
 import { REQUEST_ID_HEADER } from './request-log.ts'
 import { SECURITY_HEADERS } from './security-headers.ts'
 
@@ -59,13 +60,13 @@ function problemOf (error: FastifyError | Problem): Problem {
 }
 
 /** A standing as response bodies show it. JSON leaves out what is undefined. */
-export function encodeJoinStatus ({ clusterId, pending, queue: line, missingVoters: members }: JoinStatus): Record<string, unknown> {
+export function encodeJoinStatus ({ clusterId, pending, queue, missingVoters }: JoinStatus): EncodedJoinStatus {
   const pendingId = pending?.memberId
   return {
     clusterId: clusterId === undefined ? undefined : hexId(asId(clusterId)),
     pending: pending && { ...pending, memberId: pendingId === undefined ? undefined : hexId(pendingId) },
-    line,
-    members: members.length === 0 ? undefined : members.map(hexId)
+    queue,
+    missingVoters: missingVoters.length === 0 ? undefined : missingVoters.map(hexId)
   }
 }
 
@@ -79,7 +80,7 @@ function bodyOf ({ reason, message, fields: { retryAfterSeconds: retryAfterS, jo
     reason,
     retryAfter: retryAfterS,
     ...standing === undefined ? {} : encodeJoinStatus(standing)
-  })
+  } satisfies ProblemDetails)
 }
 
 function sendProblem (request: FastifyRequest, reply: FastifyReply, problem: Problem): FastifyReply {

@@ -6,7 +6,7 @@ import { hexId } from '../../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
 import type { Policy } from '../../admission/rules/policy.ts'
 import { reportAdmission, reportJoins, reportMembers, formatFailureTolerance } from '../../diagnostics/status-report.ts'
-import type { AdmissionStatus, JoinHistoryEntry, MemberSummary, MembershipStatus } from '../../diagnostics/status-report.ts'
+import type { AdmissionStatus, JoinHistoryEntry, MemberSummary, MembershipStatus } from '../../api/schemas.ts'
 import { formatSize } from '../../lib/size.ts'
 
 const JOINS_SHOWN = 12
