@@ -4,18 +4,16 @@ import { describeOutage } from '../src/admission/responses.ts'
 import { requireRole } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { createEventStreamHandler } from '../src/http/event-stream.ts'
-import { renderSections, renderUnavailable } from '../src/server/page/sections.ts'
-import { PAGE_HTML, PAGE_CSP } from '../src/server/page/shell.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, tokens }) => {
+const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { page, policy, tokens, views }) => {
   app.get('/', { schema: { hide: true } }, async (_request, reply) => reply
-    .header('content-security-policy', PAGE_CSP)
+    .header('content-security-policy', page.contentSecurityPolicy)
     .type('text/html; charset=utf-8')
-    .send(PAGE_HTML))
+    .send(page.html))
 
   const live = createEventStreamHandler(app, tokens, async () => {
     const view = await views.recent()
-    return view === undefined ? renderUnavailable(describeOutage(views)) : renderSections(view, policy)
+    return view === undefined ? page.renderUnavailable(describeOutage(views)) : page.renderSections(view, policy)
   })
   app.get('/page', {
     onRequest: requireRole('viewer', 'admin'),

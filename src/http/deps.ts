@@ -1,30 +1,52 @@
-/** What `src/app.ts` and `routes/` need from the server. */
+/** The dependencies that the server injects into the app and its routes. */
 import type { FastifyBaseLogger } from 'fastify'
 import type { ViewSource } from '../admission/responses.ts'
 import type { AdmissionService } from '../admission/start.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { IssuerCheck } from '../diagnostics/issuer.ts'
-import type { Metrics } from '../server/metrics.ts'
+import type { ClusterView, Wait } from '../admission/rules/types.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import type { TokenStore } from '../tokens/store.ts'
 
-type FromAdmission = 'gatekeeper' | 'resolveHost' | 'removeMember' | 'cancelJoins' | 'setPause'
+export interface RouteMetrics {
+  readonly contentType: string
+  /** Returns all metrics in the Prometheus text format. */
+  render: () => Promise<string>
+  /** Records a finished join request. `reason` is `admitted`, `disconnected` or a reason code. */
+  recordJoinRequest: (reason: string, durationMs: number) => void
+  /** Sets the source that the cluster gauges read on each scrape. */
+  setViewSource: (views: ViewSource) => void
+}
 
-export interface AppDeps extends Pick<AdmissionService, FromAdmission> {
+/** HTML fragments, keyed by the ID of the element that each one fills. */
+type HtmlFragments = Readonly<Record<string, string>>
+
+export interface StatusPage {
+  /** The static document, which contains no cluster data. */
+  readonly html: string
+  readonly contentSecurityPolicy: string
+  renderSections: (view: ClusterView, policy: Policy) => HtmlFragments
+  renderUnavailable: (outage: Wait) => HtmlFragments
+}
+
+type AdmissionOperation = 'gatekeeper' | 'resolveHost' | 'removeMember' | 'cancelJoins' | 'setPause'
+
+export interface AppDeps extends Pick<AdmissionService, AdmissionOperation> {
   readonly views: ViewSource
   readonly tokens: TokenStore
-  /** Turns a bearer token into one for `lockkeeper join`. */
+  /** Encodes a bearer token as a join token for `lockkeeper join`. */
   readonly toJoinToken: (bearer: string) => string
   readonly caFiles: CaFiles
   readonly checkIssuer: IssuerCheck
   readonly policy: Policy
-  /** Server key and certificate chain, PEM. */
+  /** The server's key and certificate chain, PEM-encoded. */
   readonly tls: CertifiedKey
-  /** How long a join is held when the client does not say (`--hold`). Milliseconds. */
+  /** The time to hold a request that has no `Prefer: wait` header (`--hold`). */
   readonly holdMs: number
   /** Addresses or ranges of the proxies whose X-Forwarded-For is trusted. */
   readonly trustProxy: readonly string[]
   readonly logger: FastifyBaseLogger
-  readonly metrics: Metrics
+  readonly metrics: RouteMetrics
+  readonly page: StatusPage
 }

@@ -11,6 +11,7 @@ import type { ServeFlags } from '../config/options.ts'
 import { formatUrl } from '../lib/net.ts'
 import { createAdmissionLogger } from './admission-logger.ts'
 import { createMetrics } from './metrics.ts'
+import { statusPage } from './page/index.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import { readFileIfExists } from '../pki/files.ts'
 import { loadServerPki } from '../pki/server-pki.ts'
@@ -113,7 +114,8 @@ async function start (startup: StartupContext): Promise<Omit<RunningServer, 'clo
   const joinToken = (bearer: string): string => encodeJoinToken({ server: urlNow(), ca: anchor.pem, bearer })
   const { hold: holdMs, trustProxy = [] } = flags
   const app = await buildApp({
-    ...admission, tokens, toJoinToken: joinToken, caFiles, checkIssuer, policy, tls, holdMs, trustProxy, logger, metrics
+    ...admission, tokens, toJoinToken: joinToken, caFiles, checkIssuer, policy, tls, holdMs, trustProxy, logger, metrics,
+    page: statusPage
   })
   onClose(async () => Promise.all([app.close(), giveBack()]))
   await app.listen({ port: listen.port, host: address, listenTextResolver: at => `listening at ${at}` })

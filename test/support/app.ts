@@ -6,6 +6,7 @@ import { buildApp } from '../../src/app.ts'
 import type { AppDeps } from '../../src/http/deps.ts'
 import { LOG_OPTIONS } from '../../src/lib/logger.ts'
 import { createMetrics } from '../../src/server/metrics.ts'
+import { statusPage } from '../../src/server/page/index.ts'
 import type { CaFiles } from '../../src/pki/ca-files.ts'
 import { createCa } from '../../src/pki/certificates.ts'
 import { createEtcdTokenStore } from '../../src/tokens/etcd-store.ts'
@@ -49,6 +50,7 @@ export async function createTestApp (
     holdMs: 0,
     trustProxy: [],
     metrics,
+    page: statusPage,
     logger: pino({ ...LOG_OPTIONS, level: 'debug' }, { write: (line: string) => { log.push(line) } }),
     ...overrides
   })
