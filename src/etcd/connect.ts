@@ -2,6 +2,7 @@
 import type { Membership, Prober, Store } from '../admission/ports.ts'
 import { systemClock } from '../lib/clock.ts'
 import { createClusterClient } from './client/cluster-client.ts'
+import type { Credentials } from './client/credentials.ts'
 import { createEndpoint } from './client/endpoint.ts'
 import type { EtcdCredentials } from './client/endpoint.ts'
 import { createMemberClients } from './probe/member-clients.ts'
@@ -11,11 +12,9 @@ import type { PeerCredentials } from './probe/peer-port.ts'
 import { createProber } from './probe/prober.ts'
 import { createStore } from './client/store.ts'
 
-export interface EtcdOptions {
+export interface EtcdOptions extends Credentials {
   /** `http://host:port` or `https://host:port`, at least one. */
   readonly endpoints: readonly string[]
-  readonly credentials: EtcdCredentials
-  readonly peerCredentials: PeerCredentials
 }
 
 export interface EtcdConnection {

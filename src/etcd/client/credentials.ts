@@ -2,17 +2,22 @@
 import { readFile } from 'node:fs/promises'
 import type { EtcdAccess } from '../../config/etcd-access.ts'
 import { UsageError } from '../../lib/errors.ts'
-import type { KeyFiles } from '../process/flags.ts'
-import type { EtcdOptions } from '../connect.ts'
+import type { ClientCredentials } from '../../pki/tls.ts'
+import type { EtcdCredentials } from './endpoint.ts'
 
-export type Credentials = Pick<EtcdOptions, 'credentials' | 'peerCredentials'>
+export interface Credentials {
+  /** Used on etcd's client port. */
+  readonly credentials: EtcdCredentials
+  /** Used on etcd's peer port. */
+  readonly peerCredentials: ClientCredentials
+}
 
 /**
  * @param peer the key pair for peer ports, when it is not the one for client ports
  * @throws UsageError that names the option and the file when one cannot be read
  */
 export async function readCredentials (
-  { ca, cert, key, username, passwordFile }: Omit<EtcdAccess, 'endpoints'>, peer?: KeyFiles
+  { ca, cert, key, username, passwordFile }: Omit<EtcdAccess, 'endpoints'>, peer?: Pick<EtcdAccess, 'cert' | 'key'>
 ): Promise<Credentials> {
   const password = await readOptionFile('--etcd-password-file', passwordFile)
   const credentials = {

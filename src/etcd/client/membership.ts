@@ -9,8 +9,15 @@ import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberId } from '../../admission/rules/types.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { Endpoint } from './endpoint.ts'
-import type { MemberClients } from '../probe/member-clients.ts'
 import { decodeTxn, encodeTxn } from './txn-codec.ts'
+
+/** Direct connections to individual members, for calls that must reach the leader. */
+export interface MemberEndpoints {
+  /** Returns an endpoint at which the member has confirmed its ID in a Status response, if there is one. */
+  verifiedEndpoint: (member: Member) => Endpoint | undefined
+  /** Closes the connections to URLs that none of `members` advertises. */
+  retainOnly: (members: readonly Member[]) => void
+}
 
 function toMember (member: IMember): Member {
   return {
@@ -38,9 +45,7 @@ async function bringLeader (leader: Endpoint, client: ClusterClient, options: ()
   if (here.ok) await leader.unary('Maintenance.MoveLeader', { targetID: here.value.header.member_id }, options())
 }
 
-export function createMembership (
-  client: ClusterClient, members: Pick<MemberClients, 'verifiedEndpoint' | 'retainOnly'>, clock: Clock
-): Membership {
+export function createMembership (client: ClusterClient, members: MemberEndpoints, clock: Clock): Membership {
   return {
     async read (txn, options) {
       const request = encodeTxn(txn)

@@ -13,6 +13,7 @@ import type { ClusterClient } from '../client/cluster-client.ts'
 import { createDisconnectedPeersReader } from './connections.ts'
 import { createEndpoint } from '../client/endpoint.ts'
 import type { Endpoint, EtcdCredentials } from '../client/endpoint.ts'
+import type { MemberEndpoints } from '../client/membership.ts'
 import { createEtcdHttpClient } from './peer-port.ts'
 import { createSettingsReader } from './settings.ts'
 import { readStatus } from './status.ts'
@@ -21,17 +22,13 @@ import type { StatusReply } from './status.ts'
 /** Members have one or two. Each gets a connection, so a stranger must not name thousands. */
 export const MAX_URLS_PER_MEMBER = 4
 
-export interface MemberClients {
+export interface MemberClients extends MemberEndpoints {
   /** The member's own Status, or why none of its client URLs gave it. */
   status: (member: Member, options: CallOptions) => Promise<EtcdResult<StatusReply>>
-  /** The client of a member whose Status has been verified at its present client URLs; undefined when there is none. */
-  verifiedEndpoint: (member: Member) => Endpoint | undefined
   /** The members to which this one, whose Status has been verified, has no connection. */
   disconnectedPeers: (member: Member, timeoutMs: number) => Promise<readonly MemberId[] | undefined>
   /** Those of the endpoint that serves us. */
   settings: (timeoutMs: number) => Promise<EtcdSettings>
-  /** Closes the clients of URLs that no member advertises any more. */
-  retainOnly: (members: readonly Member[]) => void
   /** @throws Error as {@link Endpoint.renew} */
   renew: (credentials: EtcdCredentials) => void
   close: () => void

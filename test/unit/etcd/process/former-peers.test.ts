@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { findFreePort } from '../../../../src/lib/free-port.ts'
-import { listenForFormerPeers, createFormerPeerDetector } from '../../../../src/etcd/probe/former-peers.ts'
+import { listenForFormerPeers, createFormerPeerDetector } from '../../../../src/etcd/process/former-peers.ts'
 import { startEmbeddedEtcd } from '../../../../src/etcd/process/embedded.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 
