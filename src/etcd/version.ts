@@ -1,63 +1,57 @@
-/** etcd's version numbers: reading and ordering them. */
+/** Parses and compares etcd versions. */
+import SemVer from 'semver/classes/semver.js'
+import coerce from 'semver/functions/coerce.js'
+import parse from 'semver/functions/parse.js'
 
-export interface EtcdVersion {
-  readonly major: number
-  readonly minor: number
-  readonly patch: number
-  /** What follows the dash, as in `3.6.0-rc.1`; empty for a release. */
-  readonly preRelease: string
-}
+export type EtcdVersion = SemVer
+
+/** The oldest supported etcd. Admission depends on learners, which were introduced in 3.4. */
+export const MIN_ETCD_VERSION: EtcdVersion = new SemVer('3.4.0')
 
 /**
- * The oldest etcd that Lockkeeper works with: learners, on which every admission rests, came with 3.4.
+ * semver tolerates a `v` prefix, surrounding whitespace and long input. Version strings come from untrusted peers and
+ * are displayed verbatim once they parse, so these are rejected first.
  */
-export const MIN_ETCD_VERSION: EtcdVersion = { major: 3, minor: 4, patch: 0, preRelease: '' }
+const BARE_VERSION = /^\d\S{0,63}$/
 
-/** Anybody may answer at a joiner's address, with a megabyte. */
-const MAX_LENGTH = 64
-
-/** Reads `3.5.16` or `3.6.0-rc.1`; undefined when it is neither. */
+/** Parses a full version, such as `3.5.16` or `3.6.0-rc.1`. Returns undefined for any other text. */
 export function parseVersion (text: string): EtcdVersion | undefined {
-  if (text.length > MAX_LENGTH) return undefined
-  const match = /^(\d+)\.(\d+)\.(\d+)(?:-([0-9A-Za-z.-]+))?(?:\+[0-9A-Za-z.-]+)?$/.exec(text)
-  if (match === null) return undefined
-  const [, major, minor, patch, preRelease = ''] = match
-  return { major: Number(major), minor: Number(minor), patch: Number(patch), preRelease }
+  return BARE_VERSION.test(text) ? parse(text) ?? undefined : undefined
 }
 
-/** Reads what `etcd --version` prints; undefined when some other program answered. */
+/** Parses the output of `etcd --version`. Returns undefined if the output is from another program. */
 export function parseVersionOutput (output: string): EtcdVersion | undefined {
   const match = /^etcd Version:\s*(\S+)/m.exec(output)
   return match?.[1] === undefined ? undefined : parseVersion(match[1])
 }
 
-/** The form that `parseVersion` reads. */
-export function formatVersion (version: EtcdVersion): string {
-  const { major, minor, patch, preRelease } = version
-  return `${major}.${minor}.${patch}${preRelease === '' ? '' : `-${preRelease}`}`
+/** Formats a version without its build metadata, such as `3.6.0-rc.1`. */
+export function formatVersion ({ version }: EtcdVersion): string {
+  return version
 }
 
-/** The version without its patch number, such as `3.5`. Data is compatible within it. */
+/** Formats the minor version, such as `3.5`. All patch releases of a minor version can read each other's data. */
 export function formatMinorVersion ({ major, minor }: EtcdVersion): string {
   return `${major}.${minor}`
 }
 
-/** Negative when `a` is older than `b`. A pre-release is older than its release; pre-releases are ordered by name. */
+/** Orders versions from oldest to newest, for `Array.sort`. A pre-release precedes its release. */
 export function compareVersions (a: EtcdVersion, b: EtcdVersion): number {
-  const numeric = a.major - b.major || a.minor - b.minor || a.patch - b.patch
-  if (numeric !== 0 || a.preRelease === b.preRelease) return numeric
-  if (a.preRelease === '') return 1
-  if (b.preRelease === '') return -1
-  return a.preRelease.localeCompare(b.preRelease, 'en', { numeric: true })
+  return a.compare(b)
+}
+
+/** Reports whether one minor version, such as `3.10`, is newer than another. A missing version counts as oldest. */
+export function isNewerMinorVersion (candidate: string | undefined, baseline: string | undefined): boolean {
+  return coerce(candidate)?.compare(coerce(baseline) ?? '0.0.0') === 1
 }
 
 /**
- * Whether this etcd admits no member while any voter is down. Newer ones do, as long as the other voters are enough
- * (etcd #21640, fixed in 3.5.30, 3.6.11 and 3.7.0).
+ * Reports whether this etcd version rejects new members while any voter is down. Later versions only require enough
+ * live voters (etcd #21640, fixed in 3.5.30, 3.6.11 and 3.7.0). Returns false if the version is invalid.
  */
 export function requiresAllVoters (text: string): boolean {
   const version = parseVersion(text)
-  if (version === undefined) return false
-  const { major, minor, patch } = version
-  return major === 3 && (minor < 5 || (minor === 5 && patch < 30) || (minor === 6 && patch < 11))
+  if (version?.major !== 3) return false
+  // compareMain treats a pre-release like its release.
+  return version.compareMain(version.minor < 6 ? '3.5.30' : '3.6.11') < 0
 }

@@ -5,7 +5,10 @@ import { access, readdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { delimiter, join, resolve } from 'node:path'
 import { etcdEnvironment } from './spawn.ts'
-import { compareVersions, formatVersion, formatMinorVersion, MIN_ETCD_VERSION, parseVersion, parseVersionOutput } from '../version.ts'
+import {
+  compareVersions, formatMinorVersion, formatVersion, isNewerMinorVersion, MIN_ETCD_VERSION, parseVersion,
+  parseVersionOutput
+} from '../version.ts'
 import type { EtcdVersion } from '../version.ts'
 
 /** `etcd --version` answers within milliseconds; anything slower is not etcd, or its disk hangs. */
@@ -116,7 +119,7 @@ function noEtcdMessage (cache: string): string {
 }
 
 function otherMinorMessage (ranBefore: string, { path, version }: EtcdBinary, cache: string): string {
-  const isNewer = compareVersions(version, parseVersion(`${ranBefore}.0`) ?? MIN_ETCD_VERSION) > 0
+  const isNewer = isNewerMinorVersion(formatMinorVersion(version), ranBefore)
   const upgrade = `  - to upgrade to ${formatMinorVersion(version)}, start once with ${ETCD_BINARY_VARIABLE}=${path}; ` +
     'first read https://etcd.io/docs/latest/upgrades/'
   return [

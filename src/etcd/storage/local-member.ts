@@ -9,6 +9,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { BOOLEAN, jsonParser, STRING, STRINGS } from '../../lib/json.ts'
+import { isNewerMinorVersion } from '../version.ts'
 import { hasWal } from './data-dir.ts'
 import { EtcdDataError, listNewestFirst, parseFile } from './data-file.ts'
 import { readBucket } from './database.ts'
@@ -182,8 +183,7 @@ async function readItems (etcdDir: string, bucket: string): Promise<ReadonlyMap<
 export async function readDataVersion (etcdDir: string, noted: string | undefined): Promise<string | undefined> {
   const items = await readItems(etcdDir, 'cluster')
   const stored = /^\d+\.\d+/.exec(items.get('clusterVersion')?.toString() ?? '')?.[0]
-  const isNoteNewer = (noted ?? '').localeCompare(stored ?? '', 'en', { numeric: true }) > 0
-  return isNoteNewer ? noted : stored
+  return isNewerMinorVersion(noted, stored) ? noted : stored
 }
 
 function databaseIn (etcdDir: string): string {

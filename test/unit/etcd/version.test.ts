@@ -1,33 +1,48 @@
 import t from 'tap'
-import { compareVersions, formatVersion, parseVersion, parseVersionOutput } from '../../../src/etcd/version.ts'
+import {
+  compareVersions, formatVersion, isNewerMinorVersion, parseVersion, parseVersionOutput, requiresAllVoters
+} from '../../../src/etcd/version.ts'
 import type { EtcdVersion } from '../../../src/etcd/version.ts'
 
-function version (text: string): EtcdVersion {
+function mustParse (text: string): EtcdVersion {
   const parsed = parseVersion(text)
-  if (parsed === undefined) throw new Error(text)
+  if (parsed === undefined) throw new Error(`invalid mustParse: ${text}`)
   return parsed
 }
 
-t.test('a version is read and written back', async t => {
-  for (const text of ['3.4.23', '3.5.16', '3.10.0', '3.6.0-rc.1']) t.equal(formatVersion(version(text)), text)
+t.test('round-trips releases and pre-releases', async t => {
+  for (const text of ['3.4.23', '3.5.16', '3.10.0', '3.6.0-rc.1']) t.equal(formatVersion(mustParse(text)), text)
 })
 
-t.test('what is no version is not taken for one', async t => {
-  for (const text of ['', '3.5', 'v3.5.16', '3.5.16.tmp-1', '.3.5.16', '3.5.x', `3.5.0-${'a'.repeat(100)}`]) {
+t.test('rejects text that is not exactly one full version', async t => {
+  for (const text of ['', '3.5', 'v3.5.16', '3.5.16\r', '3.5.16.tmp-1', '.3.5.16', '3.5.x', `3.5.0-${'a'.repeat(100)}`]) {
     t.equal(parseVersion(text), undefined, text)
   }
 })
 
-t.test('the version is read from what etcd prints', async t => {
+t.test('parses the output of etcd --version', async t => {
   const output = 'etcd Version: 3.5.16\nGit SHA: Not provided\nGo Version: go1.24.0\nGo OS/Arch: linux/amd64\n'
-  t.same(parseVersionOutput(output), version('3.5.16'))
+  t.same(parseVersionOutput(output), mustParse('3.5.16'))
   t.equal(parseVersionOutput('etcdctl version: 3.5.16\n'), undefined)
   t.equal(parseVersionOutput(''), undefined)
 })
 
-t.test('versions are ordered by number and a pre-release comes before its release', async t => {
-  const sorted = ['3.4.23', '3.5.9', '3.5.16', '3.6.0-rc.2', '3.6.0-rc.10', '3.6.0', '3.10.1', '4.0.0']
-  const shuffled = [...sorted].reverse().map(version).sort(compareVersions)
-  t.same(shuffled.map(formatVersion), sorted)
-  t.equal(compareVersions(version('3.5.16'), version('3.5.16')), 0)
+t.test('orders versions numerically, with pre-releases before their release', async t => {
+  const expected = ['3.4.23', '3.5.9', '3.5.16', '3.6.0-rc.2', '3.6.0-rc.10', '3.6.0', '3.10.1', '4.0.0']
+  const sorted = [...expected].reverse().map(mustParse).sort(compareVersions)
+  t.same(sorted.map(formatVersion), expected)
+  t.equal(compareVersions(mustParse('3.5.16'), mustParse('3.5.16')), 0)
+})
+
+t.test('compares two-part versions numerically, with a missing version as the oldest', async t => {
+  t.ok(isNewerMinorVersion('3.10', '3.9'))
+  t.ok(isNewerMinorVersion('3.5', undefined))
+  t.notOk(isNewerMinorVersion('3.5', '3.5'))
+  t.notOk(isNewerMinorVersion('3.4', '3.5'))
+  t.notOk(isNewerMinorVersion(undefined, '3.5'))
+})
+
+t.test('identifies the versions that reject new members while a voter is down', async t => {
+  for (const text of ['3.4.40', '3.5.29', '3.6.0-rc.1', '3.6.10']) t.ok(requiresAllVoters(text), text)
+  for (const text of ['3.5.30', '3.6.11-rc.0', '3.7.0-alpha.0', '4.0.0', '']) t.notOk(requiresAllVoters(text), text)
 })
