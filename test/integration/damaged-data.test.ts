@@ -148,7 +148,7 @@ t.test('an oversized WAL segment is rejected', async t => {
 
 t.test('an endless varint is rejected', async t => {
   writeFileSync(snapshot.path, Buffer.alloc(2 ** 22, 0xff))
-  await t.rejects(readRole, /unterminated varint/)
+  await t.rejects(readRole, { code: 'DataCorrupt', path: snapshot.path, message: /SnapshotFile/ })
 })
 
 t.test('a modified WAL record fails its checksum', async t => {

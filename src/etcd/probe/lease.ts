@@ -1,26 +1,28 @@
 /**
- * Whether a member has applied the grant of a lease. Members ask each other about leases at their peer ports
- * (`leasehttp`, etcd 3.4 to 3.7), so this needs no Status, which a k0s controller gives to its own host only.
+ * Queries leases through the endpoint that members use on each other's peer ports (`leasehttp`, etcd 3.4 to 3.7).
+ * Unlike Status, this also works for k0s controllers, whose client port is reachable only from their own host.
  */
+import protobuf from 'protobufjs'
 import type { EtcdHttpClient } from './peer-port.ts'
 
-const PATH = '/leases/internal'
-/** Only the leader counts how long a lease still lives. Any other member that knows it says this. */
-const KNOWN = 'not a primary lessor'
+const LEASE_PATH = '/leases/internal'
+/** Only the leader tracks remaining TTLs. Any other member that has the lease responds with this error. */
+const NOT_PRIMARY_ERROR = 'not a primary lessor'
 
-/** @param leaseId decimal */
+const requestType = protobuf.parse(`
+  syntax = "proto3";
+  message LeaseTimeToLiveRequest { int64 id = 1; }
+  message LeaseInternalRequest { LeaseTimeToLiveRequest time_to_live = 1; }
+`).root.lookupType('LeaseInternalRequest')
+
+/**
+ * Reports whether the member at a peer URL has applied a lease grant. Returns false if it does not respond.
+ * @param leaseId decimal
+ */
 export async function hasAppliedLease (
-  peerPorts: EtcdHttpClient, peerUrl: string, leaseId: string, timeoutMs: number
+  httpClient: EtcdHttpClient, peerUrl: string, leaseId: string, timeoutMs: number
 ): Promise<boolean> {
-  const answer = await peerPorts.post(peerUrl, PATH, requestFor(leaseId), timeoutMs)
-  return typeof answer === 'object' && (answer.status === 200 || answer.text.trim() === KNOWN)
-}
-
-/** A LeaseInternalRequest: field 1 is a LeaseTimeToLiveRequest, whose field 1 is the ID. */
-function requestFor (leaseId: string): Buffer {
-  const id: number[] = []
-  let rest = BigInt(leaseId)
-  for (; rest > 127n; rest >>= 7n) id.push(Number(rest & 127n) | 128)
-  id.push(Number(rest))
-  return Buffer.from([0x0a, id.length + 1, 0x08, ...id])
+  const body = Buffer.from(requestType.encode({ timeToLive: { id: leaseId } }).finish())
+  const response = await httpClient.post(peerUrl, LEASE_PATH, body, timeoutMs)
+  return typeof response === 'object' && (response.status === 200 || response.text.trim() === NOT_PRIMARY_ERROR)
 }

@@ -24,7 +24,9 @@ export class EtcdDataError extends Error {
 }
 
 /** A parser found malformed content. {@link withFile} converts it into an {@link EtcdDataError}. */
-export class FormatError extends Error {}
+export class FormatError extends Error {
+  override readonly name = 'FormatError'
+}
 
 /** Appends recovery instructions to an error that reports corrupt data. Returns any other error unchanged. */
 export function withRemediation (error: unknown, remediation: string): unknown {

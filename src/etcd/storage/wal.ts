@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path'
 import { EtcdDataError, FormatError, listNewestFirst, parseFile, readAt, withFile } from './data-file.ts'
-import { decodeMessage } from './protobuf.ts'
+import { decodeMessage } from './messages.ts'
 
 /** Bytes that hold the checksum and the metadata at the start of each log file. */
 const HEAD = 256
@@ -16,10 +16,10 @@ const ENTRY_RECORD = 2n
 const CRC_RECORD = 4n
 const SNAPSHOT_RECORD = 5n
 
-const CONF_CHANGE_ENTRY = 1n
+const CONF_CHANGE_ENTRY = 1
 /** Adds a voter, or promotes a learner. */
-const ADD_NODE = 0n
-const ADD_LEARNER_NODE = 3n
+const ADD_NODE = 0
+const ADD_LEARNER_NODE = 3
 
 /**
  * Reads the hexadecimal member and cluster IDs from the newest WAL segment.
@@ -33,8 +33,8 @@ export async function readWalMetadata (
   return withFile(newest, async (file, size) => {
     for (const { type, data } of recordsIn(await readAt(file, 0, Math.min(size, HEAD)), 0, true)) {
       if (type !== METADATA_RECORD) continue
-      const metadata = decodeMessage(data)
-      return { memberId: metadata.integer(1).toString(16), clusterId: metadata.integer(2).toString(16) }
+      const { nodeId, clusterId } = decodeMessage('WalMetadata', data)
+      return { memberId: nodeId.toString(16), clusterId: clusterId.toString(16) }
     }
     throw new FormatError('no metadata record')
   })
@@ -72,7 +72,7 @@ export async function readLastRole (
       for (const record of recordsIn(segment, crc, path === segments[0])) {
         crc = record.crc
         if (record.type === ENTRY_RECORD) observe(roleAfterEntry(record.data, memberId))
-        if (record.type === SNAPSHOT_RECORD) snapshotIndex = decodeMessage(record.data).integer(1)
+        if (record.type === SNAPSHOT_RECORD) snapshotIndex = decodeMessage('WalSnapshot', record.data).index
       }
     })
   }
@@ -94,25 +94,24 @@ interface Role {
 
 /** @returns undefined unless the entry adds or promotes the member */
 function roleAfterEntry (data: Buffer, memberId: string): Role | undefined {
-  const entry = decodeMessage(data)
-  if (entry.integer(1) !== CONF_CHANGE_ENTRY) return undefined
-  const change = decodeMessage(entry.bytes(4))
-  const kind = change.integer(2)
-  if (change.integer(3).toString(16) !== memberId || (kind !== ADD_NODE && kind !== ADD_LEARNER_NODE)) return undefined
-  return { index: entry.integer(3), isLearner: kind === ADD_LEARNER_NODE }
+  const entry = decodeMessage('Entry', data)
+  if (entry.type !== CONF_CHANGE_ENTRY) return undefined
+  const { type, nodeId } = decodeMessage('ConfChange', entry.data)
+  if (nodeId.toString(16) !== memberId || (type !== ADD_NODE && type !== ADD_LEARNER_NODE)) return undefined
+  return { index: entry.index, isLearner: type === ADD_LEARNER_NODE }
 }
 
 /** @returns undefined if the snapshot does not list the member */
 function roleInSnapshot (file: Buffer, memberId: string): Role | undefined {
-  const envelope = decodeMessage(file)
-  const snapshot = envelope.bytes(2)
-  if (snapshot.length === 0) throw new FormatError('snapshot is empty')
-  if (crc32c(snapshot, 0) !== Number(envelope.integer(1))) throw new FormatError('checksum mismatch')
-  const metadata = decodeMessage(decodeMessage(snapshot).bytes(2))
-  const confState = decodeMessage(metadata.bytes(1))
-  const isListed = (field: number): boolean => confState.integers(field).some(id => id.toString(16) === memberId)
-  const [isVoter, isLearner] = [isListed(1), isListed(2)]
-  return isVoter || isLearner ? { index: metadata.integer(2), isLearner } : undefined
+  const { crc, data } = decodeMessage('SnapshotFile', file)
+  if (data.length === 0) throw new FormatError('snapshot is empty')
+  if (crc32c(data, 0) !== crc) throw new FormatError('checksum mismatch')
+  const { metadata } = decodeMessage('Snapshot', data)
+  const { confState, index } = decodeMessage('SnapshotMetadata', metadata)
+  const { voters, learners } = decodeMessage('ConfState', confState)
+  const isMember = (id: bigint): boolean => id.toString(16) === memberId
+  const isLearner = learners.some(isMember)
+  return isLearner || voters.some(isMember) ? { index, isLearner } : undefined
 }
 
 interface WalRecord {
@@ -152,8 +151,7 @@ function * recordsIn (segment: Buffer, previousCrc: number, isLast: boolean): Ge
 }
 
 function decodeRecord (encoded: Buffer, previousCrc: number): WalRecord {
-  const record = decodeMessage(encoded)
-  const [type, crc, data] = [record.integer(1), Number(record.integer(2)), record.bytes(3)]
+  const { type, crc, data } = decodeMessage('WalRecord', encoded)
   if (type < METADATA_RECORD || type > SNAPSHOT_RECORD) throw new FormatError('unknown record type')
   const startsChain = type === CRC_RECORD && previousCrc === 0
   if (!startsChain && crc !== crc32c(data, previousCrc)) throw new FormatError('checksum mismatch')
