@@ -3,6 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
+import { errorMessage, hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { isLoopback, formatUrl } from '../../lib/net.ts'
 import { preferPort } from '../../lib/free-port.ts'
 import { hasWal } from '../storage/data-dir.ts'
@@ -10,7 +11,7 @@ import { withRemediation } from '../storage/data-file.ts'
 import { verifyData } from '../storage/local-member.ts'
 
 /** The embedded etcd cannot run. The message says why, with etcd's last output. */
-export class EmbeddedEtcdError extends Error {
+export class EmbeddedEtcdError extends LockkeeperError {
   override readonly name = 'EmbeddedEtcdError'
 }
 
@@ -69,7 +70,8 @@ export async function loadOrCreateIdentity (dataDir: string, peerHost: string, h
   const known = await readIdentity(dataDir)
   if (hasData && known === undefined) {
     throw new EmbeddedEtcdError(
-      `${identityFile(dataDir)} is missing or damaged, but ${etcdDir} has data: restore it. ${formatBootstrapHint(dataDir)}`
+      `${identityFile(dataDir)} is missing or damaged, but ${etcdDir} has data: restore it. ${formatBootstrapHint(dataDir)}`,
+      { code: 'IdentityLost' }
     )
   }
   if (!hasData && known?.formed === true) {
@@ -127,8 +129,18 @@ function identityFile (dataDir: string): string {
   return join(dataDir, 'etcd.json')
 }
 
+/**
+ * Reads the identity file. Returns undefined if it is missing or is not valid JSON.
+ * @throws EmbeddedEtcdError on any other read error, because the file may be intact
+ */
 async function readIdentity (dataDir: string): Promise<Identity | undefined> {
-  return readFile(identityFile(dataDir), 'utf8').then(text => JSON.parse(text) as Identity).catch(() => undefined)
+  const path = identityFile(dataDir)
+  try {
+    return JSON.parse(await readFile(path, 'utf8')) as Identity
+  } catch (cause) {
+    if (cause instanceof SyntaxError || hasErrorCode(cause, 'ENOENT')) return undefined
+    throw new EmbeddedEtcdError(`cannot read ${path}: ${errorMessage(cause)}`, { code: 'IdentityUnreadable', cause })
+  }
 }
 
 export async function writeIdentity (dataDir: string, identity: Identity): Promise<void> {
