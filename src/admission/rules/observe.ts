@@ -1,165 +1,83 @@
 /**
- * What this replica has observed of each member over time, on its own monotonic clock. Pure: a fold over probes.
- * Every duration that decides something comes from here. Another replica starts counting anew.
+ * Tracks member health over time by folding probe results into observations. All timestamps are on this server
+ * replica's monotonic clock, so timeouts start over when another replica takes over a join.
  */
 import { normalizePeerUrl } from './peer-url.ts'
 import { isStarted } from './types.ts'
 import type { Health, Member, MemberId, ObservedMember, Probe } from './types.ts'
 
-/**
- * What was seen longer ago than this says nothing of now. Shorter, and one lost probe would make a member dead.
- */
+/** How long a successful probe stays valid. Long enough that one lost probe does not mark a member as dead. */
 export const PROBE_TTL_MS = 1_000
-/** A peer port that answered within this time counts as reachable from here, even if a probe has failed since. */
-const REACHED_MS = 10_000
+/** How long a response from a voter's peer port counts as evidence that this replica can reach peer ports. */
+const PEER_CONTACT_TTL_MS = 10_000
+/** Unreachable members are probed more often than this, so a longer gap means that this process was suspended. */
+const MAX_PROBE_GAP_MS = 6_000
 
-/** A member that gives no sign of life is looked at more often: this process has stood still meanwhile. */
-const NOT_LOOKED_MS = 6_000
+const NOT_PROBED: Probe = { status: undefined, peer: 'unreachable' }
 
-export interface Observation {
+interface Liveness {
+  /** When a probe last found the member alive. */
+  readonly lastContactMs: number | undefined
+  /** The start of the current run of probes that found the member alive. */
+  readonly aliveSinceMs: number | undefined
+  /** When the member stopped responding. */
+  readonly unreachableSinceMs: number | undefined
+}
+
+interface Readiness {
+  /** When a probe last found the member ready. */
+  readonly lastReadyMs: number | undefined
+  /** The start of the current run of probes that found the member ready. */
+  readonly readySinceMs: number | undefined
+}
+
+interface PeerContact {
+  /** When the member's peer port last responded. */
+  readonly lastPeerContactMs: number | undefined
+  /** When the member began to respond on its client port only. */
+  readonly peerUnreachableSinceMs: number | undefined
+}
+
+/** The accumulated probe history of one member. */
+export interface Observation extends Liveness, Readiness, PeerContact {
   readonly firstSeenMs: number
   readonly lastProbeMs: number
-  /** The last sign of life, and since when every probe has found one. */
-  readonly lastContactMs: number | undefined
-  readonly aliveSinceMs: number | undefined
-  /** Since when it has given no sign of life. */
-  readonly unreachableSinceMs: number | undefined
-  /** When it was last found fit, and since when every probe has found it so. */
-  readonly lastReadyMs: number | undefined
-  readonly readySinceMs: number | undefined
-  /** Since when it has answered clients, but not at its peer URL. */
-  readonly peerUnreachableSinceMs: number | undefined
-  /** When its peer port last answered. */
-  readonly lastPeerContactMs: number | undefined
-  /** It has had the cluster's data at some time. */
+  /** Whether any probe has confirmed that the member had the cluster's data. */
   readonly hadData: boolean
-  /** When its applied index last grew or equalled the leader's, or when it last answered if that cannot be read. */
+  /** When the applied index last advanced or matched the leader's. If the index is unknown, the last contact. */
   readonly lastProgressMs: number
+  /** The most recent probe. */
   readonly probe: Probe
 }
 
 export type Observations = ReadonlyMap<MemberId, Observation>
 
-const NOT_PROBED: Probe = { status: undefined, peer: 'unreachable' }
-
-/**
- * Any sign of life. A member is `undecided` while it loads the cluster's data, which may take hours, even after it has
- * published its name (seen on 3.4.23 to 3.6.17). If it had data before, it has lost it, and usually panics as
- * soon as the leader contacts it. A new leader gives it the data again, but what it has voted for is forgotten.
- */
-function isThere (probe: Probe, hadData: boolean): boolean {
-  return hasData(probe) || (probe.peer === 'uninitialized' && !hadData)
+/** Inputs shared by all probes in one round. */
+interface ProbeRound {
+  readonly nowMs: number
+  readonly leaderIndex: bigint | undefined
+  readonly arePeerPortsReachable: boolean
 }
 
-/**
- * Can it vote? An answer to clients does not show that the other members reach it. A voter that nobody reaches at its
- * peer URL does not count for the quorum.
- *
- * @param seesPeers false if this replica reaches no voter at its peer URL, and so cannot tell
- */
-export function isReady (probe: Probe, seesPeers: boolean): boolean {
-  return hasData(probe) && (isReached(probe) || !seesPeers)
-}
-
-function isReached ({ peer }: Probe): boolean {
-  return peer !== 'unreachable' && peer !== 'foreign'
-}
-
-function hasData ({ status, peer }: Probe): boolean {
-  return status !== undefined || peer === 'member' || peer === 'unidentified'
-}
-
-/** Does this replica reach any voter at its peer URL? A firewall may let it reach client ports only. */
-export function canReachPeerPorts (
-  members: readonly Member[],
-  probes: ReadonlyMap<MemberId, Probe>,
-  wasReached: (id: MemberId) => boolean = () => false
-): boolean {
-  return members.some(({ id, isLearner }) => !isLearner && (isReached(probes.get(id) ?? NOT_PROBED) || wasReached(id)))
-}
-
-/** Adds one round of probes. Members that were not probed keep their observation; those that are gone lose it. */
+/** Applies one round of probes. Members that were not probed keep their observation; removed members are dropped. */
 export function observe (
-  before: Observations,
-  members: readonly Member[],
-  probes: ReadonlyMap<MemberId, Probe>,
-  nowMs: number
+  observations: Observations, members: readonly Member[], probes: ReadonlyMap<MemberId, Probe>, nowMs: number
 ): Observations {
-  const leaderIndex = leadersIndex(probes, before)
-  const seesPeers = canReachPeerPorts(members, probes, id => isRecent(before.get(id)?.lastPeerContactMs, nowMs, REACHED_MS))
-  return new Map(members.map(member => {
-    const last = before.get(member.id)
-    const probe = probes.get(member.id)
-    if (probe === undefined) return [member.id, last ?? unseen(nowMs)]
-    const old = last === undefined || nowMs - last.lastProbeMs <= NOT_LOOKED_MS ? last : withoutSilence(last, nowMs)
-    const hadData = old?.hadData === true
-    const there = isThere(probe, hadData)
-    const heardSinceMs = there ? old?.aliveSinceMs ?? nowMs : undefined
-    const fit = isReady(probe, seesPeers)
-
-    // Without data it has to answer for a while: an etcd that keeps exiting at once counts as silent throughout.
-    let silentSinceMs = old?.unreachableSinceMs
-    if (heardSinceMs === undefined) silentSinceMs ??= nowMs
-    else if (hasData(probe) || nowMs - heardSinceMs >= PROBE_TTL_MS) silentSinceMs = undefined
-
-    // If neither port answers, this stays as it was.
-    let cutOffSinceMs = old?.peerUnreachableSinceMs
-    if (fit || isReached(probe)) cutOffSinceMs = undefined
-    else if (probe.status !== undefined) cutOffSinceMs ??= nowMs
-
-    return [member.id, {
-      firstSeenMs: old?.firstSeenMs ?? nowMs,
-      lastProbeMs: nowMs,
-      lastContactMs: there ? nowMs : old?.lastContactMs,
-      aliveSinceMs: heardSinceMs,
-      unreachableSinceMs: silentSinceMs,
-      lastReadyMs: fit ? nowMs : old?.lastReadyMs,
-      readySinceMs: fit ? old?.readySinceMs ?? nowMs : undefined,
-      peerUnreachableSinceMs: cutOffSinceMs,
-      lastPeerContactMs: isReached(probe) ? nowMs : old?.lastPeerContactMs,
-      hadData: hadData || probe.status !== undefined || probe.peer === 'member',
-      lastProgressMs: there && hasProgress(old?.probe, probe, leaderIndex) ? nowMs : old?.lastProgressMs ?? nowMs,
-      probe
-    }]
+  const hadRecentPeerContact = (id: MemberId): boolean =>
+    isRecent(observations.get(id)?.lastPeerContactMs, nowMs, PEER_CONTACT_TTL_MS)
+  const round: ProbeRound = {
+    nowMs,
+    leaderIndex: findLeaderIndex(probes, observations),
+    arePeerPortsReachable: canReachPeerPorts(members, probes, hadRecentPeerContact)
+  }
+  return new Map(members.map(({ id }) => {
+    const previous = observations.get(id) ?? createObservation(nowMs)
+    const probe = probes.get(id)
+    return [id, probe === undefined ? previous : applyProbe(resetTimersAfterGap(previous, nowMs), probe, round)]
   }))
 }
 
-/** Nobody has seen what the member did meanwhile, so no silence counts that began before. */
-function withoutSilence (last: Observation, nowMs: number): Observation {
-  return { ...last, unreachableSinceMs: undefined, peerUnreachableSinceMs: undefined, lastProgressMs: nowMs }
-}
-
-/** The members for a view, each with what is known of it at `nowMs`. */
-export function toObservedMembers (members: readonly Member[], observations: Observations, nowMs: number): ObservedMember[] {
-  return members.map(member => {
-    const seen = observations.get(member.id) ?? unseen(nowMs)
-    const there = isRecent(seen.lastContactMs, nowMs)
-    const fit = isRecent(seen.lastReadyMs, nowMs)
-    // Up to the last look: this process may have stood still since.
-    const lastedMs = (sinceMs = Infinity): number => Math.max(0, seen.lastProbeMs - sinceMs)
-    const cutOffForMs = fit ? 0 : lastedMs(seen.peerUnreachableSinceMs)
-    const { id, name, peerUrls, clientUrls, isLearner } = member
-    const { status, disconnectedPeers: unconnected, peer, version, requiresAllVoters: needsEveryVoter, tlsError: distrust } = seen.probe
-    return {
-      id, name, peerUrls, clientUrls, isLearner, status, disconnectedPeers: unconnected, peer, version, requiresAllVoters: needsEveryVoter, tlsError: distrust,
-      normalizedPeerUrls: member.peerUrls.map(normalizePeerUrl),
-      health: healthOf(member, seen.probe, there && cutOffForMs === 0),
-      alive: there,
-      ready: fit,
-      readyForMs: fit && seen.readySinceMs !== undefined ? nowMs - seen.readySinceMs : 0,
-      unreachableForMs: there ? 0 : lastedMs(seen.unreachableSinceMs),
-      peerUnreachableForMs: cutOffForMs,
-      observedForMs: nowMs - seen.firstSeenMs,
-      stalledForMs: lastedMs(seen.lastProgressMs)
-    }
-  })
-}
-
-function isRecent (atMs: number | undefined, nowMs: number, windowMs = PROBE_TTL_MS): boolean {
-  return atMs !== undefined && nowMs - atMs <= windowMs
-}
-
-function unseen (nowMs: number): Observation {
+function createObservation (nowMs: number): Observation {
   return {
     firstSeenMs: nowMs,
     lastProbeMs: Number.NEGATIVE_INFINITY,
@@ -168,31 +86,150 @@ function unseen (nowMs: number): Observation {
     unreachableSinceMs: undefined,
     lastReadyMs: undefined,
     readySinceMs: undefined,
-    peerUnreachableSinceMs: undefined,
     lastPeerContactMs: undefined,
+    peerUnreachableSinceMs: undefined,
     hadData: false,
     lastProgressMs: nowMs,
     probe: NOT_PROBED
   }
 }
 
-function healthOf (member: Member, { status }: Probe, isReached: boolean): Health {
-  if (!isStarted(member)) return 'unstarted'
-  if (!isReached) return 'unreachable'
-  return status?.leader === undefined ? 'reachable' : 'healthy'
+/** Resets the failure timers after a gap in probing, because the member may have been healthy during the gap. */
+function resetTimersAfterGap (previous: Observation, nowMs: number): Observation {
+  if (nowMs - previous.lastProbeMs <= MAX_PROBE_GAP_MS) return previous
+  return { ...previous, unreachableSinceMs: undefined, peerUnreachableSinceMs: undefined, lastProgressMs: nowMs }
 }
 
-function hasProgress (old: Probe | undefined, { status }: Probe, leaderIndex: bigint | undefined): boolean {
-  if (status === undefined || old?.status === undefined) return true
-  if (status.raftAppliedIndex > old.status.raftAppliedIndex) return true
-  return leaderIndex !== undefined && status.raftAppliedIndex >= leaderIndex
+function applyProbe (previous: Observation, probe: Probe, round: ProbeRound): Observation {
+  return {
+    firstSeenMs: previous.firstSeenMs,
+    lastProbeMs: round.nowMs,
+    ...updateLiveness(previous, probe, round),
+    ...updateReadiness(previous, probe, round),
+    ...updatePeerContact(previous, probe, round),
+    hadData: previous.hadData || probe.status !== undefined || probe.peer === 'member',
+    lastProgressMs: hasProgressed(previous, probe, round) ? round.nowMs : previous.lastProgressMs,
+    probe
+  }
 }
 
-/** The leader's raft index, from its own last Status. */
-function leadersIndex (probes: ReadonlyMap<MemberId, Probe>, before: Observations): bigint | undefined {
-  for (const [id, { probe }] of before) {
+function updateLiveness (previous: Observation, probe: Probe, { nowMs }: ProbeRound): Liveness {
+  const { lastContactMs, unreachableSinceMs } = previous
+  if (!isAlive(probe, previous.hadData)) {
+    return { lastContactMs, aliveSinceMs: undefined, unreachableSinceMs: unreachableSinceMs ?? nowMs }
+  }
+  const aliveSinceMs = previous.aliveSinceMs ?? nowMs
+  // A member without data must stay up for a while, so that a crash loop does not keep resetting the timer.
+  const hasRecovered = hasData(probe) || nowMs - aliveSinceMs >= PROBE_TTL_MS
+  return { lastContactMs: nowMs, aliveSinceMs, unreachableSinceMs: hasRecovered ? undefined : unreachableSinceMs }
+}
+
+function updateReadiness (previous: Observation, probe: Probe, round: ProbeRound): Readiness {
+  return isReady(probe, round.arePeerPortsReachable)
+    ? { lastReadyMs: round.nowMs, readySinceMs: previous.readySinceMs ?? round.nowMs }
+    : { lastReadyMs: previous.lastReadyMs, readySinceMs: undefined }
+}
+
+function updatePeerContact (previous: Observation, probe: Probe, round: ProbeRound): PeerContact {
+  const { lastPeerContactMs, peerUnreachableSinceMs } = previous
+  if (respondsOnPeerPort(probe)) return { lastPeerContactMs: round.nowMs, peerUnreachableSinceMs: undefined }
+  if (isReady(probe, round.arePeerPortsReachable)) return { lastPeerContactMs, peerUnreachableSinceMs: undefined }
+  // A probe that fails on both ports neither starts nor stops the timer.
+  if (probe.status === undefined) return { lastPeerContactMs, peerUnreachableSinceMs }
+  return { lastPeerContactMs, peerUnreachableSinceMs: peerUnreachableSinceMs ?? round.nowMs }
+}
+
+function hasProgressed (previous: Observation, probe: Probe, { leaderIndex }: ProbeRound): boolean {
+  if (!isAlive(probe, previous.hadData)) return false
+  const index = probe.status?.raftAppliedIndex
+  const previousIndex = previous.probe.status?.raftAppliedIndex
+  if (index === undefined || previousIndex === undefined) return true
+  return index > previousIndex || (leaderIndex !== undefined && index >= leaderIndex)
+}
+
+/** Returns the Raft index from the leader's most recent Status response. */
+function findLeaderIndex (probes: ReadonlyMap<MemberId, Probe>, observations: Observations): bigint | undefined {
+  for (const [id, { probe }] of observations) {
     const status = probes.get(id)?.status ?? probe.status
     if (status?.leader === id) return status.raftIndex
   }
   return undefined
+}
+
+/**
+ * Reports whether a probe found the member alive.
+ *
+ * A new member is `uninitialized` while it loads the cluster's data, which can take hours, even after it has published
+ * its name (seen on etcd 3.4.23 to 3.6.17). An uninitialized member that previously had data was wiped and counts as
+ * dead: it usually panics when the leader contacts it, and even if a new leader resends the data, its votes are lost.
+ */
+function isAlive (probe: Probe, hadData: boolean): boolean {
+  return hasData(probe) || (probe.peer === 'uninitialized' && !hadData)
+}
+
+/**
+ * Reports whether a probe found the member ready to vote: it has the cluster's data and responds at its peer URL.
+ * A response on the client port does not prove that the other members can reach it.
+ *
+ * @param arePeerPortsReachable see {@link canReachPeerPorts}. If false, a response on the client port is enough.
+ */
+export function isReady (probe: Probe, arePeerPortsReachable: boolean): boolean {
+  return hasData(probe) && (respondsOnPeerPort(probe) || !arePeerPortsReachable)
+}
+
+/** Reports whether this replica can reach any voter's peer port. A firewall may restrict it to client ports. */
+export function canReachPeerPorts (
+  members: readonly Member[],
+  probes: ReadonlyMap<MemberId, Probe>,
+  hadRecentPeerContact: (id: MemberId) => boolean = () => false
+): boolean {
+  return members.some(({ id, isLearner }) =>
+    !isLearner && (respondsOnPeerPort(probes.get(id) ?? NOT_PROBED) || hadRecentPeerContact(id)))
+}
+
+function respondsOnPeerPort ({ peer }: Probe): boolean {
+  return peer !== 'unreachable' && peer !== 'foreign'
+}
+
+function hasData ({ status, peer }: Probe): boolean {
+  return status !== undefined || peer === 'member' || peer === 'unidentified'
+}
+
+/** Combines the member list with each member's observed health as of `nowMs`. */
+export function toObservedMembers (
+  members: readonly Member[], observations: Observations, nowMs: number
+): ObservedMember[] {
+  return members.map(member => toObservedMember(member, observations.get(member.id) ?? createObservation(nowMs), nowMs))
+}
+
+function toObservedMember (member: Member, observation: Observation, nowMs: number): ObservedMember {
+  const alive = isRecent(observation.lastContactMs, nowMs)
+  const ready = isRecent(observation.lastReadyMs, nowMs)
+  // Failures are timed only up to the last probe, because this process may have been suspended since then.
+  const failureDurationMs = (sinceMs = Infinity): number => Math.max(0, observation.lastProbeMs - sinceMs)
+  const peerUnreachableForMs = ready ? 0 : failureDurationMs(observation.peerUnreachableSinceMs)
+  const { id, name, peerUrls, clientUrls, isLearner } = member
+  const { status, disconnectedPeers, peer, version, requiresAllVoters, tlsError } = observation.probe
+  return {
+    id, name, peerUrls, clientUrls, isLearner, status, disconnectedPeers, peer, version, requiresAllVoters, tlsError,
+    normalizedPeerUrls: peerUrls.map(normalizePeerUrl),
+    health: classifyHealth(member, observation.probe, alive && peerUnreachableForMs === 0),
+    alive,
+    ready,
+    readyForMs: ready && observation.readySinceMs !== undefined ? nowMs - observation.readySinceMs : 0,
+    unreachableForMs: alive ? 0 : failureDurationMs(observation.unreachableSinceMs),
+    peerUnreachableForMs,
+    observedForMs: nowMs - observation.firstSeenMs,
+    stalledForMs: failureDurationMs(observation.lastProgressMs)
+  }
+}
+
+function classifyHealth (member: Member, { status }: Probe, isReachable: boolean): Health {
+  if (!isStarted(member)) return 'unstarted'
+  if (!isReachable) return 'unreachable'
+  return status?.leader === undefined ? 'reachable' : 'healthy'
+}
+
+function isRecent (timestampMs: number | undefined, nowMs: number, windowMs = PROBE_TTL_MS): boolean {
+  return timestampMs !== undefined && nowMs - timestampMs <= windowMs
 }
