@@ -1,81 +1,87 @@
-/** Whose membership it is, and what a joiner shows for being that node. */
+/** Derives member ownership and token usage from the join records. */
 import { normalizePeerUrl } from './peer-url.ts'
 import { isPending } from './types.ts'
-import type { ClusterView, JoinRequest, JoinerIdentity, ObservedMember, Owner, TokenScope } from './types.ts'
+import type { ClusterView, JoinerIdentity, JoinRequest, ObservedMember, Owner, TokenScope } from './types.ts'
 
 /**
- * - proven: it has the secret that came with the membership.
- * - vouched: its token was made for this node.
- * - likely: it has the name and the token that the member was added with. A k0s controller has nothing better.
- * - none: it may be anybody.
+ * The evidence that a joiner owns an existing member, from strongest to weakest.
+ * - secret: the joiner presented the member secret.
+ * - bound-token: the joiner's token is bound to the member's node (`--node`).
+ * - same-token: the name and token match those the member was added with. This is all that k0s can offer.
+ * - none: there is no evidence.
  */
-export type Claim = 'proven' | 'vouched' | 'likely' | 'none'
+export type Claim = 'secret' | 'bound-token' | 'same-token' | 'none'
 
-/** @param member at the peer URL that the joiner asks for */
+/** Returns the strongest evidence that the joiner owns `member`, which must have the requested peer URL. */
 export function evaluateClaim (view: ClusterView, member: ObservedMember, request: JoinRequest): Claim {
   const { node, token, secretHash } = request
   const owner = findOwner(view, member)
-  if (secretHash !== undefined && secretHash === owner?.secretHash) return 'proven'
+  if (secretHash !== undefined && secretHash === owner?.secretHash) return 'secret'
   if ((member.name || owner?.node || node) !== node) return 'none'
   if (token !== undefined && isTokenExhausted(view, token)) return 'none'
-  if (token?.node === node) return 'vouched'
-  // Many may have the token. So it counts only where neither has a secret: a new one would make the member its own.
-  const isWithoutSecret = owner !== undefined && owner.secretHash === undefined && secretHash === undefined
-  return isWithoutSecret && owner.tokenId === token?.id ? 'likely' : 'none'
+  if (token?.node === node) return 'bound-token'
+  // Tokens can be shared, so a matching token counts only if neither side has a secret. Otherwise any token holder
+  // could take over the member by sending a new secret.
+  const neitherHasSecret = owner !== undefined && owner.secretHash === undefined && secretHash === undefined
+  return neitherHasSecret && owner.tokenId === token?.id ? 'same-token' : 'none'
 }
 
-/** The node that a member was let in for; undefined if somebody else added it, and no joiner has taken it yet. */
+/** Returns the node that a member was admitted for, or undefined if it was added externally and is unclaimed. */
 export function findOwner (view: ClusterView, member: ObservedMember): Owner | undefined {
   const record = view.records.get(member.id)
   if (record !== undefined) return record.origin === 'request' || record.secretHash !== undefined ? record : undefined
   return findPendingOwner(view, member)
 }
 
-/** The record is written a moment after the member is added, unless its server dies in that moment. */
-export function findPendingOwner ({ pendingOwner: newcomer }: ClusterView, { normalizedPeerUrls: comparableUrls }: ObservedMember): JoinerIdentity | undefined {
-  if (newcomer === undefined) return undefined
-  return comparableUrls.includes(normalizePeerUrl(newcomer.peerAddress)) ? newcomer : undefined
+/**
+ * Returns the pending owner if it has the member's peer URL. This identifies the owner between MemberAdd and the write
+ * of the join record, even if the server crashes in between.
+ */
+export function findPendingOwner ({ pendingOwner }: ClusterView, member: ObservedMember): JoinerIdentity | undefined {
+  if (pendingOwner === undefined) return undefined
+  return member.normalizedPeerUrls.includes(normalizePeerUrl(pendingOwner.peerAddress)) ? pendingOwner : undefined
 }
 
 /**
- * A use is spent once its member is a voter. Until then a joiner may repeat its request: the answer may have been lost,
- * or its etcd may not have started.
+ * Reports whether a token has reached its use limit. A use counts only once its member is a voter, so that a joiner can
+ * retry after a lost response or a failed etcd start.
  */
 export function isTokenExhausted ({ members, records }: ClusterView, { id, uses }: TokenScope): boolean {
   if (uses === undefined) return false
-  // A server may die before it records the promotion.
-  const voters = new Set(members.filter(member => !isPending(member)).map(member => member.id))
-  const joined = [...records.values()].filter(({ tokenId, memberId, promotedAt }) => {
-    return tokenId === id && (promotedAt !== undefined || voters.has(memberId))
+  // Check the member list too, because a server may crash before it records a promotion.
+  const voterIds = new Set(members.filter(member => !isPending(member)).map(member => member.id))
+  const completedJoins = [...records.values()].filter(({ tokenId, memberId, promotedAt }) => {
+    return tokenId === id && (promotedAt !== undefined || voterIds.has(memberId))
   })
-  return joined.length >= uses
+  return completedJoins.length >= uses
 }
 
-/** Joins that have come to nothing. */
+/** A summary of the joins that ended in eviction. */
 interface FailedJoins {
-  /** How many, by token. */
+  /** The number of failed joins per token ID. */
   readonly countByToken: ReadonlyMap<string | undefined, number>
-  /** Where the last join has. Peer URLs in canonical form. */
+  /** The normalized peer URLs whose most recent join failed. */
   readonly peerUrls: ReadonlySet<string>
 }
 
-/** A thousand joiners may ask at each reading, and records change seldom. */
-const known = new WeakMap<ClusterView['records'], FailedJoins>()
+/** Records rarely change, while a thousand polling joiners may need the same summary. */
+const failedJoinsCache = new WeakMap<ClusterView['records'], FailedJoins>()
 
+/** Summarizes the failed joins, so that the queue can deprioritize their tokens and peer URLs. */
 export function summarizeFailedJoins ({ records }: ClusterView): FailedJoins {
-  const before = known.get(records)
-  if (before !== undefined) return before
-  const byToken = new Map<string | undefined, number>()
-  const addresses = new Set<string>()
+  const cached = failedJoinsCache.get(records)
+  if (cached !== undefined) return cached
+  const countByToken = new Map<string | undefined, number>()
+  const peerUrls = new Set<string>()
   for (const { tokenId, peerAddress, evictedAt, promotedAt } of records.values()) {
-    const address = normalizePeerUrl(peerAddress)
+    const peerUrl = normalizePeerUrl(peerAddress)
     const isFailed = evictedAt !== undefined && promotedAt === undefined
-    if (isFailed) byToken.set(tokenId, (byToken.get(tokenId) ?? 0) + 1)
-    // The newest record is the last one.
-    if (isFailed) addresses.add(address)
-    else addresses.delete(address)
+    if (isFailed) countByToken.set(tokenId, (countByToken.get(tokenId) ?? 0) + 1)
+    // Records are ordered oldest first, so the most recent outcome wins.
+    if (isFailed) peerUrls.add(peerUrl)
+    else peerUrls.delete(peerUrl)
   }
-  const failures = { countByToken: byToken, peerUrls: addresses }
-  known.set(records, failures)
-  return failures
+  const summary: FailedJoins = { countByToken, peerUrls }
+  failedJoinsCache.set(records, summary)
+  return summary
 }

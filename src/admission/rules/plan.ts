@@ -1,89 +1,111 @@
-/** The attendant's next step for the member that it attends: a pure function of what is known. */
-import { canRemoveSafely, explainForeignPeer, promotionBlocker, explainNotReady } from './quorum.ts'
+/** Plans the reconciler's next step for a pending member, without side effects. */
+import type { Policy } from './policy.ts'
+import { canRemoveSafely, explainForeignPeer, promotionBlocker } from './quorum.ts'
 import { isPending, isStarted } from './types.ts'
 import type { ClusterView, MemberId, ObservedMember } from './types.ts'
-import type { Policy } from './policy.ts'
 
-/** k0s asks to join while an etcd from an earlier run may still answer there, and ends that a little later. */
-const ELSEWHERE_MS = 30_000
-
-/** 1 MB/s: a slow line between two sites. */
-const SLOWEST_BYTES_PER_MS = 1_000
+/** k0s may send its join request shortly before it stops an etcd that is left over from an earlier run. */
+const FOREIGN_PEER_GRACE_MS = 30_000
+/** The slowest expected snapshot transfer: 1 MB/s, as on a slow link between sites. */
+const MIN_TRANSFER_BYTES_PER_MS = 1_000
 
 export type ReconcileStep =
   | { readonly kind: 'wait'; readonly message: string }
   | { readonly kind: 'promote'; readonly member: ObservedMember }
   | { readonly kind: 'evict'; readonly member: ObservedMember; readonly message: string }
-  /** The join is over: the member is a voter, or it has been removed. */
+  /** The join is over because the member became a voter or was removed. */
   | { readonly kind: 'finish'; readonly outcome: 'promoted' | 'abandoned' }
 
-/** @param attendedForMs how long this replica has attended the member */
-export function planNextStep (view: ClusterView, id: MemberId, attendedForMs: number, policy: Policy): ReconcileStep {
+/**
+ * Returns the next step toward promoting or evicting a pending member.
+ *
+ * @param elapsedMs how long this replica has been reconciling the member. Only this time counts toward timeouts:
+ *   reconciliation stops during quorum loss, when a learner can neither start nor catch up.
+ */
+export function planNextStep (view: ClusterView, id: MemberId, elapsedMs: number, policy: Policy): ReconcileStep {
   if (view.stale) return { kind: 'wait', message: 'etcd has no quorum' }
   const member = view.members.find(candidate => candidate.id === id)
   if (member === undefined) return { kind: 'finish', outcome: 'abandoned' }
   if (!isPending(member)) return { kind: 'finish', outcome: 'promoted' }
 
-  const record = view.records.get(id)
-  const isLost = record?.dataLost === true && (!member.alive || attendedForMs >= policy.startTimeoutMs)
   if (!member.isLearner) {
-    // Added by hand or by an older join API. Removed only if its own joiner reports that the data is lost.
-    return isLost && canRemoveSafely(view, member)
-      ? { kind: 'evict', member, message: 'its data is lost' }
-      : { kind: 'wait', message: 'it is a voter, but has not started' }
+    // An unstarted voter was added manually or by another join API. Evict it only if its owner reports data loss.
+    const dataLoss = checkDataLoss(view, member, elapsedMs, policy)
+    return dataLoss !== undefined && canRemoveSafely(view, member)
+      ? { kind: 'evict', member, message: dataLoss }
+      : { kind: 'wait', message: 'the member was added as a voter but has not started' }
   }
-  if (record?.evictingAt !== undefined) return { kind: 'evict', member, message: record.message ?? 'it is being removed' }
-  if (isLost) return { kind: 'evict', member, message: 'its data is lost' }
-  // With the data of another cluster it can never join, so the others need not wait for the usual time-out.
-  if (member.peer === 'foreign' && Math.min(member.unreachableForMs, attendedForMs) >= ELSEWHERE_MS) {
-    return { kind: 'evict', member, message: explainForeignPeer(member) }
-  }
-  const overdue = isStarted(member)
-    ? startedOverdue(member, attendedForMs, policy)
-    : unstartedOverdue(view, member, attendedForMs, policy)
-  if (overdue !== undefined) return { kind: 'evict', member, message: overdue }
-  const obstacle = promotionBlocker(view, member)
-  return obstacle === undefined ? { kind: 'promote', member } : { kind: 'wait', message: obstacle }
+  const cause = findEvictionCause(view, member, elapsedMs, policy)
+  if (cause !== undefined) return { kind: 'evict', member, message: cause }
+  const blocker = promotionBlocker(view, member)
+  return blocker === undefined ? { kind: 'promote', member } : { kind: 'wait', message: blocker }
 }
 
-/**
- * Why the learner is given up; undefined while it still has time. Only time in which it was attended counts: without a
- * quorum nobody attends it, and it can neither start nor catch up.
- */
-function unstartedOverdue (
-  view: ClusterView, member: ObservedMember, attendedForMs: number, policy: Policy
+/** Returns a message if the learner must be evicted, or undefined if it can stay. So does each check below. */
+function findEvictionCause (
+  view: ClusterView, learner: ObservedMember, elapsedMs: number, policy: Policy
 ): string | undefined {
-  const silentForMs = member.alive ? 0 : Math.min(attendedForMs, member.unreachableForMs)
-  if (silentForMs >= policy.startTimeoutMs) {
-    return `it never started, and gave no sign of life for ${seconds(silentForMs)}`
+  const record = view.records.get(learner.id)
+  if (record?.evictingAt !== undefined) return record.message ?? 'removal was requested'
+  const cause = checkDataLoss(view, learner, elapsedMs, policy) ?? checkForeignPeer(learner, elapsedMs)
+  if (cause !== undefined) return cause
+  return isStarted(learner)
+    ? checkCatchUpTimeouts(learner, elapsedMs, policy)
+    : checkStartTimeouts(view, learner, elapsedMs, policy)
+}
+
+function checkDataLoss (
+  view: ClusterView, member: ObservedMember, elapsedMs: number, policy: Policy
+): string | undefined {
+  if (view.records.get(member.id)?.dataLost !== true) return undefined
+  return !member.alive || elapsedMs >= policy.startTimeoutMs ? 'the member lost its data' : undefined
+}
+
+/** An etcd with another cluster's data can never join, so there is no point in waiting for the start timeout. */
+function checkForeignPeer (learner: ObservedMember, elapsedMs: number): string | undefined {
+  const isGraceOver = Math.min(learner.unreachableForMs, elapsedMs) >= FOREIGN_PEER_GRACE_MS
+  return learner.peer === 'foreign' && isGraceOver ? explainForeignPeer(learner) : undefined
+}
+
+function checkStartTimeouts (
+  view: ClusterView, learner: ObservedMember, elapsedMs: number, policy: Policy
+): string | undefined {
+  const unreachableForMs = learner.alive ? 0 : Math.min(elapsedMs, learner.unreachableForMs)
+  if (unreachableForMs >= policy.startTimeoutMs) {
+    return `the member never started and was unreachable for ${formatSeconds(unreachableForMs)}`
   }
-  // It may be receiving the database. Anything may answer there, though, so it gets no longer than that takes.
-  const receivingMs = Math.max(...view.members.map(({ status }) => status?.dbSizeBytes ?? 0)) / SLOWEST_BYTES_PER_MS
-  const limitMs = receivingMs === 0 ? Infinity : policy.startTimeoutMs + receivingMs
-  if (attendedForMs >= Math.min(limitMs, policy.catchUpTimeoutMs)) {
-    return `it answers at its peer URL, but has not started within ${seconds(attendedForMs)}`
+  // The learner may be receiving a snapshot, but an unrelated process could also be listening on that port.
+  // Extend the timeout only by the time that the transfer could take.
+  const dbSizeBytes = Math.max(...view.members.map(({ status }) => status?.dbSizeBytes ?? 0))
+  const timeoutMs = dbSizeBytes === 0 ? Infinity : policy.startTimeoutMs + dbSizeBytes / MIN_TRANSFER_BYTES_PER_MS
+  if (elapsedMs >= Math.min(timeoutMs, policy.catchUpTimeoutMs)) {
+    return `the member responded at its peer URL but did not start within ${formatSeconds(elapsedMs)}`
   }
   return undefined
 }
 
-function startedOverdue (member: ObservedMember, attendedForMs: number, policy: Policy): string | undefined {
-  const silentForMs = Math.min(member.unreachableForMs, attendedForMs)
-  if (silentForMs >= policy.startTimeoutMs) return `it started, but has not answered for ${seconds(silentForMs)}`
-  const cutOffForMs = Math.min(member.peerUnreachableForMs, attendedForMs)
-  if (cutOffForMs >= policy.startTimeoutMs) return `${explainNotReady(member)}, for ${seconds(cutOffForMs)}`
-  if (member.tlsError !== undefined && attendedForMs >= policy.startTimeoutMs) {
-    return `its certificate ${member.tlsError}`
+function checkCatchUpTimeouts (learner: ObservedMember, elapsedMs: number, policy: Policy): string | undefined {
+  const unreachableForMs = Math.min(learner.unreachableForMs, elapsedMs)
+  if (unreachableForMs >= policy.startTimeoutMs) {
+    return `the member started but was then unreachable for ${formatSeconds(unreachableForMs)}`
   }
-  const stalledForMs = Math.min(member.stalledForMs, attendedForMs)
-  if (member.alive && stalledForMs >= policy.stallTimeoutMs) {
-    return `it has made no progress for ${seconds(stalledForMs)}`
+  const peerUnreachableForMs = Math.min(learner.peerUnreachableForMs, elapsedMs)
+  if (peerUnreachableForMs >= policy.startTimeoutMs) {
+    return `the peer URL ${learner.peerUrls.join(', ')} was unreachable for ${formatSeconds(peerUnreachableForMs)}`
   }
-  if (member.status === undefined && attendedForMs >= policy.catchUpTimeoutMs) {
-    return `it has not caught up within ${seconds(attendedForMs)}`
+  if (learner.tlsError !== undefined && elapsedMs >= policy.startTimeoutMs) {
+    return `the member's certificate ${learner.tlsError}`
+  }
+  const stalledForMs = Math.min(learner.stalledForMs, elapsedMs)
+  if (learner.alive && stalledForMs >= policy.stallTimeoutMs) {
+    return `the member made no progress for ${formatSeconds(stalledForMs)}`
+  }
+  if (learner.status === undefined && elapsedMs >= policy.catchUpTimeoutMs) {
+    return `the member did not catch up within ${formatSeconds(elapsedMs)}`
   }
   return undefined
 }
 
-function seconds (ms: number): string {
+function formatSeconds (ms: number): string {
   return `${Math.round(ms / 1000)} s`
 }

@@ -1,280 +1,317 @@
 /**
- * The verdict on a join request: a pure function of what is known. Rows are numbered as in the table of
- * docs/protocol.md; the first that matches wins.
+ * Decides join requests from a cluster view, without side effects.
+ *
+ * Each `check` function implements part of the decision table in docs/protocol.md. It returns a verdict if one of its
+ * rows matches, and undefined to defer to the next check.
+ *
+ * Joiners choose their own peer URL, so a response must never reveal whether anything listens at the peer URL of an
+ * unstarted member. Otherwise the server could be used as a port scanner.
  */
 import { formatDuration } from '../../lib/duration.ts'
-import { evaluateClaim, isTokenExhausted, findOwner } from './ownership.ts'
+import { evaluateClaim, findOwner, isTokenExhausted } from './ownership.ts'
 import type { Claim } from './ownership.ts'
-import { validatePeerAddresses, validatePeerUrlForCluster, normalizePeerUrl } from './peer-url.ts'
+import { normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
+import type { Policy } from './policy.ts'
 import {
-  canRemoveSafely,
-  formatMember,
-  readyVoters,
-  missingVoters,
-  displayName,
-  clusterRequiresAllVoters,
-  pendingMembers,
-  quorum,
-  voters,
-  explainPending
+  canRemoveSafely, clusterRequiresAllVoters, displayName, explainPending, formatMember, missingVoters, pendingMembers,
+  quorum, readyVoters, voters
 } from './quorum.ts'
 import { REASONS } from './reasons.ts'
-import { hexId, isPending, isStarted, refuse, mustWait } from './types.ts'
+import { hexId, isPending, isStarted, mustWait, refuse } from './types.ts'
 import type { ClusterView, JoinRequest, MemberId, ObservedMember, Refusal, Wait } from './types.ts'
-import type { Policy } from './policy.ts'
 
-/** The answer to a join request, before anything is done about it. */
+/** How long a member must be unreachable before its owner can replace it. Longer than an etcd restart. */
+const OWNER_REPLACE_AFTER_MS = 10_000
+/** A join normally takes seconds, so a learner that has been pending for this long is considered stuck. */
+const STUCK_AFTER_MS = 30_000
+
+/** The decision on a join request. The caller carries it out. */
 export type Verdict =
   | { readonly kind: 'admit' }
-  /** Admit in place of this dead voter, whose data is lost. */
+  /** Remove a dead voter and admit the joiner in its place. */
   | { readonly kind: 'replace'; readonly remove: MemberId }
-  /** The joiner already has this membership. */
+  /** Return the membership that the joiner already has. */
   | { readonly kind: 'resume'; readonly member: MemberId }
-  /** `evict` is a former membership of the joiner, to be removed meanwhile. */
+  /** If set, `evict` is the joiner's previous membership, which must be removed while the joiner waits. */
   | Wait & { readonly evict?: MemberId }
   | Refusal
 
 export interface VerdictContext {
   readonly policy: Policy
-  /** This replica holds the request of a joiner that has waited longer. */
+  /** Whether another joiner is ahead of this one in the queue. */
   readonly mustYield: boolean
-  /** The create revision of the slot that this request holds; undefined if it holds none. */
+  /** The create revision of the join lock, if this request holds it. */
   readonly heldLockRevision?: bigint | undefined
 }
 
-export function decideJoin (view: ClusterView, request: JoinRequest, context: VerdictContext): Verdict {
-  const { node, peerUrl, token } = request
-  const byUrl = view.members.find(member => member.normalizedPeerUrls.includes(peerUrl))
-  const byName = view.members.find(member => member.name === node)
-  const former = byUrl && formerOf(view, byUrl, request, context.policy)
-
-  // Row 0. First, for it is told nothing else.
-  const isTokensOwnMember = former?.claim === 'proven' && findOwner(view, former.member)?.tokenId === token?.id
-  if (token !== undefined && isTokenExhausted(view, token) && !isTokensOwnMember && !view.stale) {
-    return refuse('TokenExhausted', `token ${token.id} has been used for as many members as it allows: create another one`)
-  }
-  if (former !== undefined && !isStarted(former.member)) {
-    // Row 1
-    const verdict = verdictOnUnstarted(view, former, request)
-    if (verdict !== undefined) return verdict
-  } else if (former?.member.name === node) {
-    const { member, claim, isKept, isDataLost } = former
-    // Row 2
-    const isThere = member.isLearner && member.alive && !view.stale
-    if (isThere && isKept && claim !== 'none') return { kind: 'resume', member: member.id }
-    // Row 4. Not by `fit`, which stays true for a second after the process has ended.
-    if (!member.isLearner && member.readyForMs > 0 && !isDataLost) {
-      return refuse('AlreadyMember', `${node} is already a voter (${hexId(member.id)}), and running`)
-    }
-  } else if (former !== undefined) {
-    // Row 3
-    return refuse('PeerURLInUse', `${addressIn(request)} belongs to ${formatMember(former.member)}${wayOut(former.member)}`)
-  }
-  if (byName !== undefined && byName !== byUrl) {
-    return refuse('NameInUse', `the name ${node} belongs to member ${hexId(byName.id)} ` +
-      `at ${byName.peerUrls.join(', ')}${wayOut(byName)}`)
-  }
-  if (byUrl === undefined) {
-    const { addresses = [] } = request
-    const { peerCidr } = context.policy
-    // Names can appear late, and name servers can be slow.
-    if (addresses.length === 0 && peerCidr.length > 0) {
-      return mustWait('JoinerUnreachable', `the server does not know where ${peerUrl} leads, and --peer-cidr lets in ` +
-        `only joiners at ${peerCidr.join(', ')}: add the name to DNS or /etc/hosts`)
-    }
-    const unfit = validatePeerAddresses(peerUrl, addresses, peerCidr) ??
-      validatePeerUrlForCluster(peerUrl, view.members.flatMap(member => member.normalizedPeerUrls))
-    if (unfit !== undefined) return refuse('BadPeerAddress', unfit)
-  }
-
-  const obstacle = clusterObstacle(view) ?? verdictOnPending(view, former, request, context)
-  if (obstacle !== undefined) return obstacle
-  return former === undefined ? verdictOnNewcomer(view, context) : verdictOnReplacement(view, former)
-}
-
-/** A member that has the joiner's peer URL already. */
-interface Former {
+/** The member that already has the requested peer URL, and the joiner's relationship to it. */
+interface ExistingMembership {
   readonly member: ObservedMember
   readonly claim: Claim
-  /** Its own node says so. */
+  /** Whether the request comes from the member's verified owner and reports its data as lost. */
   readonly isDataLost: boolean
-  /** It is not about to be removed. */
-  readonly isKept: boolean
-  /** For how long it must have been silent before the joiner may take its place. Milliseconds. */
-  readonly goneAfterMs: number
+  /** False if the member is about to be removed. */
+  readonly isResumable: boolean
+  /** How long the member must be unreachable before this joiner can replace it. */
+  readonly replaceAfterMs: number
 }
 
-/** Longer than a joiner takes to start its etcd again. */
-const GONE_MS = 10_000
-
-function formerOf (view: ClusterView, member: ObservedMember, request: JoinRequest, policy: Policy): Former {
-  const claim = evaluateClaim(view, member, request)
-  const isSure = claim === 'proven' || claim === 'vouched'
-  const isDataLost = isSure && request.dataLost === member.id
-  const record = view.records.get(member.id)
-  const isKept = !isDataLost && record?.evictingAt === undefined && record?.dataLost !== true
-  const isKnown = isSure || (claim === 'likely' && isPending(member))
-  const goneAfterMs = isKnown ? GONE_MS : policy.replaceAfterMs
-  return { member, claim, isDataLost, isKept, goneAfterMs: isDataLost ? 0 : goneAfterMs }
+/** Returns the verdict on a join request. The first check that matches decides. */
+export function decideJoin (view: ClusterView, request: JoinRequest, context: VerdictContext): Verdict {
+  const existing = findExistingMembership(view, request, context.policy)
+  return existing === undefined
+    ? decideNewMember(view, request, context)
+    : decideExistingMember(view, request, existing, context)
 }
 
-/** Row 1 */
-function verdictOnUnstarted (
-  view: ClusterView, { member, claim, isKept }: Former, request: JoinRequest
-): Verdict | undefined {
-  if (!isKept) return undefined
-  const owner = findOwner(view, member)
-  if (owner !== undefined && owner.node !== request.node) {
-    // Not refused for good: a joiner may name any address, and so could keep out the host that really has it.
-    return mustWait('JoinInProgress', `${addressIn(request)} belongs to ${owner.node}, which is joining with it: ` +
-      `give this joiner another peer URL; if ${owner.node} no longer joins, run ${removalOf(member)}`)
-  }
-  if (owner !== undefined && claim === 'none') {
-    return mustWait('JoinInProgress', `${owner.node} is joining already; ` +
-      'if that was an earlier try of this host, use the same token and data directory, ' +
-      `or run ${removalOf(member)}`)
-  }
-  // Without a quorum the member list is one endpoint's belief: a learner can wait, but a voter's start may help.
-  return view.stale && member.isLearner ? undefined : { kind: 'resume', member: member.id }
+function decideNewMember (view: ClusterView, request: JoinRequest, context: VerdictContext): Verdict {
+  return checkTokenUses(view, request) ??
+    checkNameConflict(view, request) ??
+    checkPeerUrlAllowed(view, request, context.policy) ??
+    checkAdmissionOpen(view) ??
+    checkChangeInProgress(view, context.heldLockRevision) ??
+    checkReadyToGrow(view, context.policy) ??
+    checkQueuePosition(context) ??
+    { kind: 'admit' }
 }
 
-/** What would keep out a joiner of which nothing is known; undefined if nothing would. */
+function decideExistingMember (
+  view: ClusterView, request: JoinRequest, existing: ExistingMembership, context: VerdictContext
+): Verdict {
+  return checkTokenUses(view, request, existing) ??
+    checkUnstartedMember(view, request, existing) ??
+    checkRunningLearner(view, request, existing) ??
+    checkPeerUrlConflict(request, existing) ??
+    checkRunningVoter(request, existing) ??
+    checkNameConflict(view, request, existing) ??
+    checkAdmissionOpen(view) ??
+    checkPendingDataLoss(request, existing) ??
+    checkChangeInProgress(view, context.heldLockRevision) ??
+    checkReadyToReplace(view, existing) ??
+    { kind: 'replace', remove: existing.member.id }
+}
+
+/** Returns the condition that would block any new joiner right now, or undefined if there is none. */
 export function admissionBlocker (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
-  const verdict = clusterObstacle(view) ??
-    verdictOnOthers(view, undefined) ??
-    verdictOnNewcomer(view, { policy, mustYield: false })
-  return verdict.kind === 'wait' || verdict.kind === 'refuse' ? verdict : undefined
+  return checkAdmissionOpen(view) ?? checkChangeInProgress(view) ?? checkReadyToGrow(view, policy)
 }
 
-/**
- * A join takes seconds. A learner that takes this long may block the others until it is removed. Whether it answers
- * does not matter, for its joiner is not to learn that.
- */
-const STUCK_MS = 30_000
-
-/** What keeps newcomers out until somebody acts; undefined if they only have to wait for their turn. */
+/** Returns the condition that blocks new joiners until an operator acts. A join in progress counts only if stuck. */
 export function persistentBlocker (view: ClusterView, policy: Policy): Wait | Refusal | undefined {
-  const isStuck = pendingMembers(view).some(({ isLearner, observedForMs: seenForMs }) => !isLearner || seenForMs >= STUCK_MS)
-  const verdict = clusterObstacle(view) ??
-    (isStuck ? verdictOnOthers(view, undefined) : undefined) ??
-    verdictOnNewcomer(view, { policy, mustYield: false })
-  return verdict.kind === 'wait' || verdict.kind === 'refuse' ? verdict : undefined
+  // Judged by age alone, because liveness would reveal whether anything listens at the member's peer URL.
+  const isStuck = pendingMembers(view).some(member => !member.isLearner || member.observedForMs >= STUCK_AFTER_MS)
+  return isStuck ? admissionBlocker(view, policy) : checkAdmissionOpen(view) ?? checkReadyToGrow(view, policy)
 }
 
+/** Reports whether a verdict is a refusal, or a wait that will not clear as the queue advances. */
 export function isPersistentBlocker (verdict: Verdict): verdict is Wait | Refusal {
   return verdict.kind === 'refuse' || (verdict.kind === 'wait' && REASONS[verdict.reason].retryAfter !== 'estimate')
 }
 
-/** Rows 5 to 7: what keeps everybody out. */
-function clusterObstacle (view: ClusterView): Wait | undefined {
-  // First, because a CORRUPT alarm refuses even reads, which looks like a lost quorum.
-  if (view.alarms.includes('CORRUPT')) return mustWait('Alarm', 'etcd has raised a CORRUPT alarm')
+function findExistingMembership (
+  view: ClusterView, request: JoinRequest, policy: Policy
+): ExistingMembership | undefined {
+  const member = view.members.find(({ normalizedPeerUrls }) => normalizedPeerUrls.includes(request.peerUrl))
+  if (member === undefined) return undefined
+  const claim = evaluateClaim(view, member, request)
+  const isVerifiedOwner = claim === 'secret' || claim === 'bound-token'
+  const isDataLost = isVerifiedOwner && request.dataLost === member.id
+  if (isDataLost) return { member, claim, isDataLost, isResumable: false, replaceAfterMs: 0 }
+
+  const isOwner = isVerifiedOwner || (claim === 'same-token' && isPending(member))
+  const replaceAfterMs = isOwner ? OWNER_REPLACE_AFTER_MS : policy.replaceAfterMs
+  return { member, claim, isDataLost, isResumable: !isMarkedForRemoval(view, member), replaceAfterMs }
+}
+
+function isMarkedForRemoval (view: ClusterView, member: ObservedMember): boolean {
+  const record = view.records.get(member.id)
+  return record?.evictingAt !== undefined || record?.dataLost === true
+}
+
+/**
+ * Row 0: refuses an exhausted token, unless the joiner proves that it owns a member admitted with that token.
+ * Runs first so that an exhausted token reveals nothing about the cluster.
+ */
+function checkTokenUses (
+  view: ClusterView, { token }: JoinRequest, existing?: ExistingMembership
+): Refusal | undefined {
+  if (token === undefined || view.stale || !isTokenExhausted(view, token)) return undefined
+  if (existing?.claim === 'secret' && findOwner(view, existing.member)?.tokenId === token.id) return undefined
+  return refuse('TokenExhausted', `token ${token.id} has reached its use limit. Create a new token`)
+}
+
+/** Row 1: resumes an unstarted member, unless it belongs to another joiner. */
+function checkUnstartedMember (
+  view: ClusterView, request: JoinRequest, { member, claim, isResumable }: ExistingMembership
+): Verdict | undefined {
+  if (isStarted(member) || !isResumable) return undefined
+  const owner = findOwner(view, member)
+  if (owner !== undefined && owner.node !== request.node) {
+    // A refusal is final, and would allow a joiner to lock out another host by claiming that host's address.
+    return mustWait('JoinInProgress', `${formatRequestedUrl(request)} belongs to ${owner.node}, which is joining. ` +
+      `Use a different peer URL, or run ${formatRemoveCommand(member)} if that join was abandoned`)
+  }
+  if (owner !== undefined && claim === 'none') {
+    return mustWait('JoinInProgress', `${owner.node} is already joining. If that was an earlier attempt from this ` +
+      `host, use the same token and data directory, or run ${formatRemoveCommand(member)}`)
+  }
+  // Without quorum the member list may be outdated. A learner can wait, but starting a voter may restore quorum.
+  return view.stale && member.isLearner ? undefined : { kind: 'resume', member: member.id }
+}
+
+/** Row 2: resumes a live learner that belongs to the joiner. */
+function checkRunningLearner (
+  view: ClusterView, { node }: JoinRequest, { member, claim, isResumable }: ExistingMembership
+): Verdict | undefined {
+  const isRunningLearner = member.isLearner && member.alive && !view.stale
+  const isOwner = member.name === node && claim !== 'none'
+  return isRunningLearner && isOwner && isResumable ? { kind: 'resume', member: member.id } : undefined
+}
+
+/** Row 3: refuses a peer URL that belongs to a started member with a different name. */
+function checkPeerUrlConflict (request: JoinRequest, { member }: ExistingMembership): Refusal | undefined {
+  if (!isStarted(member) || member.name === request.node) return undefined
+  const hint = formatConflictHint(member, 'peer URL')
+  return refuse('PeerURLInUse', `${formatRequestedUrl(request)} belongs to ${formatMember(member)}. ${hint}`)
+}
+
+/** Row 3: refuses a name that belongs to a member with a different peer URL. */
+function checkNameConflict (
+  view: ClusterView, { node }: JoinRequest, existing?: ExistingMembership
+): Refusal | undefined {
+  const holder = view.members.find(member => member.name === node)
+  if (holder === undefined || holder === existing?.member) return undefined
+  return refuse('NameInUse', `the name ${node} belongs to member ${hexId(holder.id)} ` +
+    `at ${holder.peerUrls.join(', ')}. ${formatConflictHint(holder, 'name')}`)
+}
+
+/** Row 3: refuses a peer URL that the policy forbids or the cluster cannot use. */
+function checkPeerUrlAllowed (
+  view: ClusterView, { peerUrl, addresses = [] }: JoinRequest, { peerCidr }: Policy
+): Wait | Refusal | undefined {
+  // A failed lookup is retryable: the DNS record may not exist yet, or the resolver may be slow.
+  if (addresses.length === 0 && peerCidr.length > 0) {
+    return mustWait('JoinerUnreachable', `the server cannot resolve ${peerUrl} to check it against --peer-cidr ` +
+      `(${peerCidr.join(', ')}). Add the host name to DNS or /etc/hosts`)
+  }
+  const error = validatePeerAddresses(peerUrl, addresses, peerCidr) ??
+    validatePeerUrlForCluster(peerUrl, view.members.flatMap(member => member.normalizedPeerUrls))
+  return error === undefined ? undefined : refuse('BadPeerAddress', error)
+}
+
+/** Row 4: refuses a joiner that is already a running voter, even if another member has the same name. */
+function checkRunningVoter ({ node }: JoinRequest, { member, isDataLost }: ExistingMembership): Refusal | undefined {
+  // `ready` stays true for a second after the process exits, whereas `readyForMs` resets on the first failed probe.
+  const isRunningVoter = !member.isLearner && member.readyForMs > 0
+  if (member.name !== node || !isRunningVoter || isDataLost) return undefined
+  return refuse('AlreadyMember', `${node} is already a voter (${hexId(member.id)}) and is running`)
+}
+
+/** Rows 5 to 7: blocks all joiners during quorum loss, a pause or an alarm. */
+function checkAdmissionOpen (view: ClusterView): Wait | undefined {
+  const { alarms, pause } = view
+  // Under a CORRUPT alarm even reads fail, which would otherwise be reported as quorum loss.
+  if (alarms.includes('CORRUPT')) return mustWait('Alarm', 'etcd has an active CORRUPT alarm')
   if (view.stale) return mustWait('NoQuorum', `etcd has no quorum${missingVotersSuffix(view)}`)
-  if (view.pause !== undefined) return mustWait('Paused', `admission is paused by ${view.pause.user}: ${view.pause.reason}`)
-  if (view.alarms.length > 0) return mustWait('Alarm', `etcd has raised a ${view.alarms.join(' and ')} alarm`)
+  if (pause !== undefined) return mustWait('Paused', `admission is paused by ${pause.user}: ${pause.reason}`)
+  if (alarms.length > 0) return mustWait('Alarm', `etcd has an active ${alarms.join(' and ')} alarm`)
   return undefined
 }
 
-/** Rows 8 and 9: one membership change at a time. */
-function verdictOnPending (
-  view: ClusterView,
-  former: Former | undefined,
-  { node }: JoinRequest,
-  { heldLockRevision: ownSlot }: VerdictContext
+/**
+ * Row 8: evicts the joiner's pending member if its data is reported or presumed lost. etcd usually panics when it
+ * restarts under its old ID with an empty data directory, so promoting such a member could lose quorum.
+ */
+function checkPendingDataLoss (
+  { node }: JoinRequest, { member, isDataLost, replaceAfterMs }: ExistingMembership
 ): Verdict | undefined {
-  if (former !== undefined && isPending(former.member)) {
-    const { member, isDataLost, goneAfterMs } = former
-    // Restarted under its old ID with an empty data directory, etcd usually panics: promoted, it would cost the quorum.
-    const isGone = isStarted(member) && !member.alive && member.unreachableForMs >= goneAfterMs
-    if (isDataLost || isGone) {
-      const removed = `the former membership of ${node} (${hexId(member.id)})`
-      const wait = mustWait('JoinInProgress', `${removed} is removed once nothing answers there, because its data is lost`)
-      return member.alive ? wait : { ...wait, evict: member.id }
-    }
-  }
-  return verdictOnOthers(view, ownSlot)
+  if (!isPending(member)) return undefined
+  const isPresumedLost = isStarted(member) && !member.alive && member.unreachableForMs >= replaceAfterMs
+  if (!isDataLost && !isPresumedLost) return undefined
+  // The detail must be the same whether or not the member is alive.
+  const wait = mustWait('JoinInProgress', `the previous member for ${node} (${hexId(member.id)}) lost its data ` +
+    'and will be removed once it is confirmed down')
+  return member.alive ? wait : { ...wait, evict: member.id }
 }
 
-/** Row 9 */
-function verdictOnOthers (view: ClusterView, ownSlot: bigint | undefined): Wait | undefined {
+/** Row 9: allows only one membership change at a time. */
+function checkChangeInProgress (view: ClusterView, heldLockRevision?: bigint): Wait | undefined {
   const [pending] = pendingMembers(view)
   if (pending?.isLearner === false) {
-    return mustWait('JoinInProgress', `${formatMember(pending)} was added as a voter, but has not started: ` +
-      `start it, or run ${removalOf(pending)}`)
+    return mustWait('JoinInProgress', `${formatMember(pending)} was added as a voter but has not started. ` +
+      `Start it, or run ${formatRemoveCommand(pending)}`)
   }
   if (pending !== undefined) {
-    // A joiner names the address, and is not to learn from this whether anything answers there.
-    const why = isStarted(pending) ? explainPending(view, pending) : 'it has not started'
-    const detail = `controllers join one at a time, and ${displayName(view, pending)} is joining now`
-    return mustWait('JoinInProgress', why === undefined ? detail : `${detail} (${why})`)
+    // For an unstarted member, explainPending would reveal whether anything listens at its peer URL.
+    const status = isStarted(pending) ? explainPending(view, pending) : 'the member has not started'
+    const detail = `controllers join one at a time, and ${displayName(view, pending)} is joining`
+    return mustWait('JoinInProgress', status === undefined ? detail : `${detail} (${status})`)
   }
-  if (view.lock !== undefined && view.lock.createRevision !== ownSlot) {
-    return mustWait('JoinInProgress', 'controllers join one at a time, ' +
-      `and ${view.lock.value.node} is joining or leaving now`)
+  if (view.lock !== undefined && view.lock.createRevision !== heldLockRevision) {
+    const { node } = view.lock.value
+    return mustWait('JoinInProgress', `controllers join one at a time, and ${node} is joining or leaving`)
   }
   return undefined
 }
 
-/** Row 10: a voter asks to join again. It is replaced only if it is surely gone and the others can spare it. */
-function verdictOnReplacement (view: ClusterView, { member, goneAfterMs }: Former): Verdict {
-  const mustStay = (why: string): Wait => {
-    return { ...mustWait('MemberDown', `${formatMember(member)} asks to join again, but ${why}`), isJoinerSpecific: true }
+/** Row 10: delays replacing a voter until it is certainly dead and can be removed without losing quorum. */
+function checkReadyToReplace (view: ClusterView, { member, replaceAfterMs }: ExistingMembership): Wait | undefined {
+  const cannotReplace = (cause: string): Wait =>
+    mustWait('MemberDown', `cannot replace ${formatMember(member)}: ${cause}`)
+
+  if (member.alive) return { ...cannotReplace('its old process is still responding'), isJoinerSpecific: true }
+  if (member.unreachableForMs < replaceAfterMs) {
+    const cause = `it may be restarting. Wait until it has been unreachable for ${formatDuration(replaceAfterMs)}, ` +
+      `or run ${formatRemoveCommand(member)} if it is permanently lost`
+    return { ...cannotReplace(cause), isJoinerSpecific: true }
   }
-  if (member.alive) return mustStay('its old process still answers')
-  if (member.unreachableForMs < goneAfterMs) {
-    return mustStay(`may only be restarting: it is replaced when it has been silent for ` +
-      `${formatDuration(goneAfterMs)}; if it is gone for good, run ${removalOf(member)}`)
-  }
-  if (canRemoveSafely(view, member)) return { kind: 'replace', remove: member.id }
-  return mustWait(
-    'MemberDown',
-    `${formatMember(member)} cannot be replaced: too few of the other voters reach each other${missingVotersSuffix(view)}`
-  )
+  if (canRemoveSafely(view, member)) return undefined
+  return cannotReplace(`the remaining voters would not have quorum${missingVotersSuffix(view)}`)
 }
 
-/** Rows 11 to 14: a newcomer, and no other change under way. */
-function verdictOnNewcomer (view: ClusterView, { policy, mustYield }: VerdictContext): Verdict {
-  const { maxMembers } = policy
-  if (view.members.length >= maxMembers) {
-    return refuse(
-      'ClusterFull',
-      `the cluster has ${view.members.length} members, and the limit is ${maxMembers} (--max-members)`
-    )
+/** Rows 11 and 12: requires room for another member, and enough healthy voters to add it safely. */
+function checkReadyToGrow (view: ClusterView, { maxMembers }: Policy): Wait | Refusal | undefined {
+  const memberCount = view.members.length
+  if (memberCount >= maxMembers) {
+    return refuse('ClusterFull', `the cluster has ${memberCount} members, and --max-members is ${maxMembers}`)
   }
-  const all = voters(view).length
-  const fit = readyVoters(view).length
-  const needed = quorum(all + 1)
-  if (all > 1 && fit < needed) {
-    return mustWait(
-      'MemberDown',
-      `only ${fit} of ${all} voters can be reached, and one more voter would need ${needed}${missingVotersSuffix(view)}`
-    )
+  const voterCount = voters(view).length
+  const readyCount = readyVoters(view).length
+  const newQuorum = quorum(voterCount + 1)
+  if (voterCount > 1 && readyCount < newQuorum) {
+    return mustWait('MemberDown', `only ${readyCount} of ${voterCount} voters are ready, ` +
+      `and quorum would be ${newQuorum} after adding a voter${missingVotersSuffix(view)}`)
   }
-  // Not by `fit`: a voter whose peer URL cannot be reached from here may be connected to the others. etcd will tell.
-  if (voters(view).some(({ alive: there }) => !there) && clusterRequiresAllVoters(view)) return everyVoterNeeded(view)
-  return mustYield ? mustWait('Queued', 'another joiner has waited longer') : { kind: 'admit' }
+  // Tests `alive` rather than `ready`: a voter whose peer URL this server cannot reach may still be connected to its
+  // peers. If it is not, etcd rejects the MemberAdd call.
+  if (voters(view).some(voter => !voter.alive) && clusterRequiresAllVoters(view)) {
+    const detail = `this version of etcd rejects new members while any voter is down${missingVotersSuffix(view)}`
+    return mustWait('MemberDown', detail)
+  }
+  return undefined
 }
 
-function everyVoterNeeded (view: ClusterView): Wait {
-  return mustWait('MemberDown', `this version of etcd lets nobody in while a voter is down${missingVotersSuffix(view)}`)
+/** Row 13: admits joiners in queue order. */
+function checkQueuePosition ({ mustYield }: VerdictContext): Wait | undefined {
+  return mustYield ? mustWait('Queued', 'another joiner is ahead in the queue') : undefined
 }
 
-/** The address as the joiner spells it, followed by the cluster's spelling if that differs. */
-function addressIn ({ peerUrl, peerAddress }: JoinRequest): string {
-  return normalizePeerUrl(peerAddress) === peerUrl ? peerUrl : `${peerAddress}, which leads to ${peerUrl},`
-}
-
-/** The voters that are missing, as the end of a sentence; empty if there are none. */
+/** Returns a message suffix that lists the unavailable voters, or an empty string if there are none. */
 export function missingVotersSuffix (view: ClusterView): string {
   const missing = missingVoters(view)
-  return missing.length === 0 ? '' : `; not available: ${missing.map(formatMember).join(', ')}`
+  return missing.length === 0 ? '' : `; unavailable voters: ${missing.map(formatMember).join(', ')}`
 }
 
-function wayOut (holder: ObservedMember): string {
-  if (holder.alive) return ', which is alive: give the joiner another one'
-  return `; if that member is gone for good, run ${removalOf(holder)}`
+/** Formats the requested peer URL, along with the equivalent URL in the member list if the two differ. */
+function formatRequestedUrl ({ peerUrl, peerAddress }: JoinRequest): string {
+  return normalizePeerUrl(peerAddress) === peerUrl ? peerUrl : `${peerAddress} (same address as ${peerUrl})`
 }
 
-function removalOf (member: ObservedMember): string {
+function formatConflictHint (holder: ObservedMember, field: 'name' | 'peer URL'): string {
+  if (holder.alive) return `That member is alive, so use a different ${field}`
+  return `If that member is permanently lost, run ${formatRemoveCommand(holder)}`
+}
+
+function formatRemoveCommand (member: ObservedMember): string {
   return `\`lockkeeper member remove ${hexId(member.id)}\``
 }
