@@ -1,32 +1,30 @@
-/** Estimates when a joiner should ask again, for Retry-After. Pure. A hint only: nothing is decided by it. */
+/** Estimates wait times for Retry-After. Estimates are hints and never affect admission decisions. */
 import { pendingMembers, voters } from './quorum.ts'
 import { REASONS } from './reasons.ts'
 import type { ClusterView, WaitReason } from './types.ts'
 
 /** etcd adds a member only after its voters have been connected for this long (HealthInterval, etcd 3.4 to 3.7). */
-const SETTLING_MS = 5_000
-/** Used until a join has been measured: settling, and a second to start and catch up. */
-const USUAL_JOIN_MS = 6_000
-/** The median is taken over this many of the newest joins. */
-const RECENT_JOINS = 9
-/** The limits of an estimate. Seconds. */
-const MIN_WAIT_S = 1
-const MAX_WAIT_S = 60
+const STABILIZATION_MS = 5_000
+/** Assumed until a join has been measured: the stabilization period, plus a second to start and catch up. */
+const DEFAULT_JOIN_MS = 6_000
+const MEDIAN_SAMPLE_SIZE = 9
+const MIN_WAIT_SECONDS = 1
+const MAX_WAIT_SECONDS = 60
 
-/** The median time from admission to voter of the newest joins. Milliseconds. */
+/** Returns the median time from admission to promotion over the most recent joins. */
 export function medianJoinMs (view: ClusterView): number {
-  const times = [...view.records.values()].flatMap(({ durationMs: tookMs }) => tookMs ?? []).slice(-RECENT_JOINS)
-  times.sort((a, b) => a - b)
-  return times[Math.floor(times.length / 2)] ?? USUAL_JOIN_MS
+  const durationsMs = [...view.records.values()].flatMap(record => record.durationMs ?? []).slice(-MEDIAN_SAMPLE_SIZE)
+  durationsMs.sort((a, b) => a - b)
+  return durationsMs[Math.floor(durationsMs.length / 2)] ?? DEFAULT_JOIN_MS
 }
 
-/** How long until etcd has settled and adds a member, as far as this replica can tell. Milliseconds. */
+/** Estimates the time until the voters have been connected long enough for etcd to accept a new member. */
 export function remainingStabilizationMs (view: ClusterView): number {
-  const all = voters(view)
-  return all.length < 2 ? 0 : Math.max(0, SETTLING_MS - Math.min(...all.map(voter => voter.readyForMs)))
+  const uptimesMs = voters(view).map(voter => voter.readyForMs)
+  return uptimesMs.length < 2 ? 0 : Math.max(0, STABILIZATION_MS - Math.min(...uptimesMs))
 }
 
-/** Retry-After for this reason. `position` is as for {@link estimateWaitSeconds}. */
+/** Returns the Retry-After value for a wait reason. See {@link estimateWaitSeconds} for `position`. */
 export function retryAfterSeconds (
   reason: WaitReason,
   view: ClusterView | undefined,
@@ -38,18 +36,18 @@ export function retryAfterSeconds (
 }
 
 /**
- * How long until a joiner's turn may come: the median join time for each join before it, plus the rest of the running
- * join, and at least the time that etcd needs to settle. A running join that is overdue is expected to take as long
- * again as it is overdue: a joiner that never starts holds the slot for minutes, and "1 s" would be wrong each time.
+ * Estimates the time until a joiner is admitted: one median join for each joiner ahead of it, plus the remainder of the
+ * current join, and no less than the remaining stabilization period.
  *
- * @param position the joiner's place in the line, 0 for the next; undefined if it has none
- * @returns whole seconds, 1 to 60
+ * @param position the zero-based queue position, or undefined if the joiner is not queued
+ * @returns whole seconds, from 1 to 60
  */
 export function estimateWaitSeconds (view: ClusterView, position: number | undefined): number {
-  const median = medianJoinMs(view)
+  const medianMs = medianJoinMs(view)
   const [pending] = pendingMembers(view)
-  const isRunning = pending !== undefined || view.lock !== undefined
-  const runningLeftMs = isRunning ? Math.abs(median - (pending?.observedForMs ?? 0)) : 0
-  const waitMs = Math.max((position ?? view.queue.length) * median + runningLeftMs, remainingStabilizationMs(view))
-  return Math.min(MAX_WAIT_S, Math.max(MIN_WAIT_S, Math.ceil(waitMs / 1000)))
+  const isJoinInProgress = pending !== undefined || view.lock !== undefined
+  // Math.abs makes the estimate grow once the join is overdue. A joiner that never starts holds the lock for minutes.
+  const currentJoinMs = isJoinInProgress ? Math.abs(medianMs - (pending?.observedForMs ?? 0)) : 0
+  const waitMs = Math.max((position ?? view.queue.length) * medianMs + currentJoinMs, remainingStabilizationMs(view))
+  return Math.min(MAX_WAIT_SECONDS, Math.max(MIN_WAIT_SECONDS, Math.ceil(waitMs / 1000)))
 }

@@ -1,30 +1,31 @@
 /**
- * The `--initial-cluster` that a joiner must start with. etcd compares its size and peer URLs with the current members,
- * and reads it as a map by name: of two equal names only one would remain, and etcd would not start ("member count is
- * unequal", etcd 3.4 to 3.7).
+ * Builds a joiner's `--initial-cluster` value. etcd parses it into a map keyed by name, then compares the size and peer
+ * URLs with the current members. Duplicate names collapse into one entry, and etcd fails to start with "member count is
+ * unequal" (3.4 to 3.7).
  */
 import { hexId } from './types.ts'
 import type { Member, MemberId } from './types.ts'
 
-/** Means nothing to a shell, or to whatever else reads `name=url,name=url`. */
-const PLAIN_NAME = /^[\w.-]+$/
+/** Matches names that need no escaping in a shell or in a `name=url,name=url` list. */
+const SAFE_NAME = /^[\w.-]+$/
 
 /**
- * One entry for each member, `name=url` for each of its peer URLs. Names are unique: a member whose name is taken or
- * not plain gets its hexadecimal ID, which no other may have for a name. etcd does not mind. The joiner's own entry has
- * the peer address exactly as it was sent.
+ * Returns one entry per member, with a `name=url` pair for each of its peer URLs.
+ *
+ * An empty, duplicate or unsafe name is replaced with the member's hexadecimal ID, which etcd accepts. So is a name
+ * that equals any member's ID. The joiner's entry uses `node` and `peerAddress` verbatim.
  */
 export function initialCluster (
   members: readonly Member[],
-  own: MemberId,
+  joinerId: MemberId,
   node: string,
   peerAddress: string
 ): string[] {
-  const used = new Set([node, ...members.map(({ id }) => hexId(id))])
+  const usedNames = new Set([node, ...members.map(({ id }) => hexId(id))])
   return members.map(member => {
-    if (member.id === own) return `${node}=${peerAddress}`
-    const name = PLAIN_NAME.test(member.name) && !used.has(member.name) ? member.name : hexId(member.id)
-    used.add(name)
+    if (member.id === joinerId) return `${node}=${peerAddress}`
+    const name = SAFE_NAME.test(member.name) && !usedNames.has(member.name) ? member.name : hexId(member.id)
+    usedNames.add(name)
     return member.peerUrls.map(url => `${name}=${url}`).join(',')
   })
 }

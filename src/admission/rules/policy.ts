@@ -1,23 +1,23 @@
-/** The limits that decide, and their defaults. Some of them are options of `serve`. */
+/** Admission limits and timeouts. Some can be set with `serve` flags. */
 export interface Policy {
-  /** How long until another server takes over the join that a dead one attended. */
+  /** The TTL of the join lock, after which another replica takes over from a failed one. */
   readonly lockTtlMs: number
-  /** How long a joiner may give no sign of life, or be unreachable at its peer URL. */
+  /** How long a learner may be down, or unreachable at its peer URL, before it is evicted. */
   readonly startTimeoutMs: number
-  /** How long a learner that answers may make no progress. */
+  /** How long a live learner may go without progress before it is evicted. */
   readonly stallTimeoutMs: number
-  /** How long a learner may take to catch up if its progress cannot be read. */
+  /** How long a learner may take to catch up if its progress cannot be measured. */
   readonly catchUpTimeoutMs: number
   /**
-   * How long a voter must have been silent before a joiner with its name and address replaces it, if nothing proves
-   * that it is the same node. Longer than a host takes to restart.
+   * How long a voter must be unreachable before a joiner with the same name and peer URL can replace it without proof
+   * of ownership. Should be longer than a reboot.
    */
   readonly replaceAfterMs: number
   readonly maxMembers: number
-  /** Where a newcomer's peer URL may lead, as ranges such as `10.0.0.0/8`; none for any address. */
+  /** The CIDR ranges that a new member's peer URL must resolve to. An empty list allows any address. */
   readonly peerCidr: readonly string[]
   readonly maxQueueLength: number
-  /** How long a joiner keeps its place in the line without asking again. */
+  /** How long a joiner keeps its queue position after its last request. */
   readonly queueTtlMs: number
 }
 
@@ -30,6 +30,6 @@ export const DEFAULT_POLICY: Policy = {
   maxMembers: 7,
   peerCidr: [],
   maxQueueLength: 64,
-  // Longer than a k0s joiner ever sleeps between requests (60 s), so that it keeps its place.
+  // Exceeds the maximum k0s retry backoff (60 s), so that a k0s joiner keeps its position.
   queueTtlMs: 90_000
 }

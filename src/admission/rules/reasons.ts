@@ -1,237 +1,237 @@
-/** Every reason for not doing what a request asks for. `npm run docs` makes the table in docs/reference.md of them. */
+/** The catalog of API error reasons. `npm run docs` generates the table in docs/reference.md from it. */
 import type { WaitReason } from './types.ts'
 
 export interface Reason {
   readonly status: number
-  /** The problem's title (RFC 9457): the same for every occurrence. */
+  /** The RFC 9457 problem title, which is the same for every occurrence. */
   readonly title: string
-  /** What it means, for the page and the documentation. */
+  /** An explanation for the status page and the documentation. */
   readonly meaning: string
-  /** What to do about it. */
   readonly remediation: string
-  /** Whole seconds, or `estimate` if it depends on the joins before. Absent if asking again does not help. */
+  /** Seconds, or `estimate` if the delay is computed for each request. Absent if the error is not retryable. */
   readonly retryAfter?: number | 'estimate'
 }
 
-/** Every wait is answered with a Retry-After. */
-type Waits = Readonly<Record<WaitReason, Required<Reason>>>
+/** Makes the compiler check that every wait reason has a Retry-After. */
+type WaitReasons = Readonly<Record<WaitReason, Required<Reason>>>
 
-const AGAIN = 'Nothing. Joiners ask again by themselves after Retry-After.'
+const RETRIED_AUTOMATICALLY = 'No action is needed. Joiners retry automatically.'
 
 export const REASONS = {
   BadRequest: {
     status: 400,
-    title: 'The request cannot be understood',
+    title: 'Malformed request',
     meaning: 'The body is not a JSON object with `node` and `peerAddress`, or a parameter has the wrong type.',
-    remediation: 'Send what the detail asks for.'
+    remediation: 'Correct the request as described in the error detail.'
   },
   BadPeerAddress: {
     status: 400,
-    title: 'The peer address cannot be used',
-    meaning: 'The peer URL is not of the form `http(s)://host:port`, its scheme differs from the cluster\'s, ' +
-      'the other members cannot reach it, or it leads to an address that may not join (`--peer-cidr`).',
-    remediation: 'Use a peer URL that every member can reach, with the cluster\'s scheme.'
+    title: 'Invalid peer address',
+    meaning: 'The peer URL is not of the form `http(s)://host:port`, uses a different scheme than the cluster, is ' +
+      'unreachable from the other members, or resolves to a disallowed address (see `--peer-cidr`).',
+    remediation: 'Use a peer URL that has the cluster\'s scheme and that every member can reach.'
   },
   Unauthorized: {
     status: 401,
-    title: 'A valid token is needed',
-    meaning: 'The bearer token is missing, wrong, expired or revoked.',
-    remediation: 'Create a new one: `lockkeeper token create`.'
+    title: 'A valid token is required',
+    meaning: 'The bearer token is missing, invalid, expired or revoked.',
+    remediation: 'Create a new token with `lockkeeper token create`.'
   },
   WrongRole: {
     status: 403,
-    title: 'The token has another role',
-    meaning: 'Controller tokens join, viewer tokens read, admin tokens make changes.',
-    remediation: 'Create a token with the role that the detail names.'
+    title: 'The token has the wrong role',
+    meaning: 'Controller tokens can join, viewer tokens can read, and admin tokens can make changes.',
+    remediation: 'Create a token with the role named in the error detail.'
   },
   NoCaKeys: {
     status: 403,
-    title: 'The token hands out no CA keys',
-    meaning: 'Only k0s controllers, and hosts that run another server, need the keys of the CAs.',
-    remediation: 'For those, create a token with `lockkeeper token create --with-ca-keys`.'
+    title: 'The token does not grant access to the CA keys',
+    meaning: 'Only k0s controllers and hosts that run another server replica need the CA keys.',
+    remediation: 'For such hosts, create a token with `lockkeeper token create --with-ca-keys`.'
   },
   CertificateDenied: {
     status: 403,
     title: 'The certificate cannot be issued',
-    meaning: 'The member\'s peer URL names another host or is outside `--peer-cidr`, or etcd\'s CA cannot sign for it.',
-    remediation: 'Correct the peer URL, `--peer-cidr` or the CA, as the message describes.'
+    meaning: 'The member\'s peer URL points to another host or is outside `--peer-cidr`, or the etcd CA cannot sign ' +
+      'a certificate for it.',
+    remediation: 'Correct the peer URL, `--peer-cidr` or the CA, as described in the error detail.'
   },
   WrongNode: {
     status: 403,
     title: 'The token is bound to another node',
-    meaning: 'The token was created with `--node` for another node.',
-    remediation: 'Use it on that node, or create another one.'
+    meaning: 'The token was created with `--node` for a different node.',
+    remediation: 'Use the token on that node, or create a new token.'
   },
   TokenExhausted: {
     status: 403,
-    title: 'The token has been used up',
-    meaning: 'The token was created with `--uses`, and that many members have joined with it; ' +
-      'or it was revoked while the joiner waited.',
-    remediation: 'Create a new one: `lockkeeper token create`.'
+    title: 'The token is exhausted',
+    meaning: 'The token reached its `--uses` limit, or was revoked while the joiner was waiting.',
+    remediation: 'Create a new token with `lockkeeper token create`.'
   },
   NotFound: {
     status: 404,
     title: 'Not found',
-    meaning: 'There is no such route or member.',
-    remediation: 'See the routes at `/docs`, or `lockkeeper member list`.'
+    meaning: 'The route or member does not exist.',
+    remediation: 'See `/docs` for the routes, or run `lockkeeper member list` for the members.'
   },
   MethodNotAllowed: {
     status: 405,
     title: 'Method not allowed',
-    meaning: 'The route exists, but not for this method.',
+    meaning: 'The route does not support this method.',
     remediation: 'Use one of the methods in the Allow header.'
   },
   AlreadyMember: {
     status: 409,
-    title: 'This node is a member already',
+    title: 'The node is already a member',
     meaning: 'A running voter has this name and peer URL.',
-    remediation: 'If it is the same node, nothing. If its data is lost, stop its old process and join again.'
+    remediation: 'No action is needed if it is the same node. If the node lost its data, stop its old etcd process ' +
+      'and join again.'
   },
   PeerURLInUse: {
     status: 409,
-    title: 'The peer URL belongs to another member',
+    title: 'The peer URL is in use',
     meaning: 'Another member has this peer URL.',
-    remediation: 'Give the joiner another peer URL, or remove the other member with the command in the detail.'
+    remediation: 'Use a different peer URL, or remove the other member with the command in the error detail.'
   },
   NameInUse: {
     status: 409,
-    title: 'The name belongs to another member',
-    meaning: 'A member at another peer URL has this name.',
-    remediation: 'Give the joiner another name, or remove the other member with the command in the detail.'
+    title: 'The name is in use',
+    meaning: 'A member with a different peer URL has this name.',
+    remediation: 'Use a different name, or remove the other member with the command in the error detail.'
   },
   ClusterFull: {
     status: 409,
     title: 'The cluster is full',
-    meaning: 'The cluster has `--max-members` members.',
-    remediation: 'Remove a member, or raise `--max-members` (etcd\'s documentation advises against more than 7).'
+    meaning: 'The cluster has reached the `--max-members` limit.',
+    remediation: 'Remove a member, or raise `--max-members` (etcd recommends at most 7).'
   },
   LastVoter: {
     status: 409,
-    title: 'This is the last voter',
-    meaning: 'Without its last voter, the cluster would be gone.',
-    remediation: 'Let another member join first. To end the cluster, stop etcd and delete its data.'
+    title: 'The last voter cannot be removed',
+    meaning: 'Removing the last voter would destroy the cluster.',
+    remediation: 'Add another member first. To destroy the cluster, stop etcd and delete its data.'
   },
   PayloadTooLarge: {
     status: 413,
-    title: 'The body is too large',
-    meaning: 'A join request has only a few hundred bytes.',
+    title: 'The request body is too large',
+    meaning: 'The body exceeds the size limit. A join request needs only a few hundred bytes.',
     remediation: 'Send only the documented fields.'
   },
   UnsupportedMediaType: {
     status: 415,
-    title: 'The body cannot be decoded',
-    meaning: 'The body has a Content-Encoding.',
-    remediation: 'Send it uncompressed.'
+    title: 'The request body cannot be decoded',
+    meaning: 'Content-Encoding is not supported.',
+    remediation: 'Send the body uncompressed.'
   },
   TooManyRequests: {
     status: 429,
     title: 'Too many requests',
-    meaning: 'This address has sent too many wrong tokens (valid ones still work), or a token has too many live ' +
-      'streams open.',
+    meaning: 'The client address sent too many invalid tokens (valid tokens still work), or the token has too many ' +
+      'open event streams.',
     retryAfter: 'estimate',
-    remediation: 'Check the token, or close some streams. Then try again after Retry-After.'
+    remediation: 'Check the token or close some streams, then retry after the Retry-After delay.'
   },
   JoinInProgress: {
     status: 503,
     title: 'Another controller is joining',
-    meaning: 'Controllers join one at a time, and the previous one is not a voter yet.',
+    meaning: 'Controllers join one at a time, and the previous joiner is not a voter yet.',
     retryAfter: 'estimate',
-    remediation: AGAIN
+    remediation: RETRIED_AUTOMATICALLY
   },
   Queued: {
     status: 503,
-    title: 'Others are first',
-    meaning: 'Another joiner has waited longer.',
+    title: 'The joiner is queued',
+    meaning: 'Another joiner is ahead in the queue.',
     retryAfter: 'estimate',
-    remediation: AGAIN
+    remediation: RETRIED_AUTOMATICALLY
   },
   JoinerUnreachable: {
     status: 503,
-    title: 'The joiner cannot be reached',
-    meaning: 'The server does not find the joiner at its peer URL, so the members would not find it either. ' +
-      'Others are let in meanwhile.',
+    title: 'The joiner is unreachable',
+    meaning: 'The server cannot reach the joiner at its peer URL, so the members could not reach it either. This ' +
+      'does not block other joiners.',
     retryAfter: 5,
-    remediation: 'Open the port in the firewalls between them, or give the joiner a `--peer-url` that leads to its host.'
+    remediation: 'Open the peer port in any firewalls between the joiner and the cluster, or set `--peer-url` to a ' +
+      'reachable address of the joining host.'
   },
   Stabilizing: {
     status: 503,
-    title: 'etcd is settling',
-    meaning: 'etcd accepts a new member only when its voters have been connected for 5 s.',
+    title: 'The cluster is stabilizing',
+    meaning: 'etcd accepts a new member only after its voters have been connected for 5 s.',
     retryAfter: 'estimate',
-    remediation: AGAIN
+    remediation: RETRIED_AUTOMATICALLY
   },
   MemberDown: {
     status: 503,
     title: 'A member is down',
-    meaning: 'Too few voters can be reached for a quorum with one more member; ' +
-      'or a voter is down, and this etcd then accepts no new member (up to 3.5.29 and 3.6.10); ' +
-      'or the member to be replaced may still be alive.',
+    meaning: 'Too few voters are ready to keep quorum after the change, a voter is down and this etcd version ' +
+      'requires all voters (up to 3.5.29 and 3.6.10), or the member being replaced may still be alive.',
     retryAfter: 10,
-    remediation: 'Start the member that the detail names, or remove it.'
+    remediation: 'Start or remove the unavailable member.'
   },
   NoQuorum: {
     status: 503,
     title: 'etcd has no quorum',
     meaning: 'Too many voters are down or cannot reach each other.',
     retryAfter: 5,
-    remediation: 'Start the members that are down. More than half of the voters must run and reach each other.'
+    remediation: 'Start the members that are down. A majority of the voters must be running and connected.'
   },
   Alarm: {
     status: 503,
-    title: 'etcd has raised an alarm',
-    meaning: 'NOSPACE: the database is full. CORRUPT: the members\' data differs.',
+    title: 'etcd has an active alarm',
+    meaning: 'The database is full (NOSPACE), or the data is inconsistent between members (CORRUPT).',
     retryAfter: 60,
-    remediation: 'NOSPACE: compact and defragment the database, then run `etcdctl alarm disarm`. ' +
-      'CORRUPT: see etcd\'s documentation on data corruption.'
+    remediation: 'For NOSPACE, compact and defragment the database, then run `etcdctl alarm disarm`. For CORRUPT, ' +
+      'see the etcd documentation on data corruption.'
   },
   EtcdUnreachable: {
     status: 503,
-    title: 'etcd cannot be reached',
-    meaning: 'No endpoint answers, or the only one is a learner or was removed.',
+    title: 'etcd is unreachable',
+    meaning: 'No endpoint responds, or the only endpoint is a learner or a removed member.',
     retryAfter: 5,
-    remediation: 'Check that etcd runs, and that the server has the right endpoints.'
+    remediation: 'Check that etcd is running and that the server has the correct endpoints.'
   },
   EtcdPermissionDenied: {
     status: 503,
-    title: 'etcd denies the server access',
-    meaning: 'etcd has authentication enabled, and the server has no user with enough rights.',
+    title: 'etcd denied access to the server',
+    meaning: 'etcd has authentication enabled, and the server lacks credentials with sufficient permissions.',
     retryAfter: 30,
-    remediation: 'Give the server `--etcd-username` and `--etcd-password-file` of a user with the role `root`.'
+    remediation: 'Set `--etcd-username` and `--etcd-password-file` on the server to a user with the `root` role.'
   },
   EtcdBusy: {
     status: 503,
     title: 'etcd is overloaded',
-    meaning: 'etcd did not make a change in time, or answered "too many requests".',
+    meaning: 'etcd timed out applying a change, or returned "too many requests".',
     retryAfter: 5,
-    remediation: 'Wait. If it lasts, check the members\' disks, and which client writes so much.'
+    remediation: 'Retry later. If the problem persists, check the members\' disks and look for write-heavy clients.'
   },
   Paused: {
     status: 503,
     title: 'Admission is paused',
-    meaning: 'Usually somebody ran `lockkeeper pause`; the detail says why.',
+    meaning: 'Admission was paused, usually with `lockkeeper pause`. The error detail gives the reason.',
     retryAfter: 30,
     remediation: 'Wait, or run `lockkeeper resume`.'
   },
   QueueFull: {
     status: 503,
-    title: 'The line is full',
-    meaning: '64 joiners are waiting already, or 32 with the same token.',
+    title: 'The queue is full',
+    meaning: 'The queue already holds 64 joiners, or 32 joiners with the same token.',
     retryAfter: 60,
-    remediation: AGAIN
+    remediation: RETRIED_AUTOMATICALLY
   },
   TokenStoreUnavailable: {
     status: 503,
-    title: 'The token cannot be checked',
-    meaning: 'The token store does not answer, so the token may be valid.',
+    title: 'The token cannot be verified',
+    meaning: 'The token store is unavailable. The token itself may be valid.',
     retryAfter: 5,
-    remediation: 'Check etcd at the server, or Kubernetes if the tokens are kept there.'
+    remediation: 'Check the server\'s connection to etcd, or to Kubernetes if tokens are stored there.'
   },
   InternalError: {
     status: 500,
     title: 'Internal error',
-    meaning: 'The server has a bug. Its log has the details under the request ID.',
-    remediation: 'Report it with the log.'
+    meaning: 'The server hit a bug. Search its log for the request ID to find the details.',
+    remediation: 'Report the bug and attach the log.'
   }
-} as const satisfies Record<string, Reason> & Waits
+} as const satisfies Record<string, Reason> & WaitReasons
 
 export type ReasonCode = keyof typeof REASONS

@@ -1,40 +1,43 @@
-/** Whether a member may be removed on request: a pure function of what is known. */
+/** Decides member removal requests from a cluster view, without side effects. */
 import { canRemoveSafely, formatMember, pendingMembers, voters } from './quorum.ts'
-import { isPending, refuse, mustWait } from './types.ts'
+import { isPending, mustWait, refuse } from './types.ts'
 import type { ClusterView, ObservedMember, Refusal, Wait } from './types.ts'
 import { missingVotersSuffix } from './verdict.ts'
 
 export type RemovalVerdict =
-  /** A voter. Whoever holds the slot removes it. */
+  /** Remove the voter while holding the join lock. */
   | { readonly kind: 'remove' }
-  /** A pending member. Its attendant removes it. */
+  /** Have the reconciler evict the pending member. */
   | { readonly kind: 'evict' }
   | Wait
   | Refusal
 
-/** @param ownSlot the create revision of the slot that the remover holds */
-export function decideRemoval (view: ClusterView, member: ObservedMember, ownSlot?: bigint): RemovalVerdict {
+/**
+ * Returns the verdict on a request to remove `member`.
+ * @param heldLockRevision the create revision of the join lock, if the caller holds it
+ */
+export function decideRemoval (view: ClusterView, member: ObservedMember, heldLockRevision?: bigint): RemovalVerdict {
   if (view.stale) {
-    return mustWait('NoQuorum', `etcd has no quorum, and cannot remove members without one${missingVotersSuffix(view)}`)
+    return mustWait('NoQuorum', `cannot remove a member: etcd has no quorum${missingVotersSuffix(view)}`)
   }
   if (!member.isLearner && voters(view).length === 1) {
-    return refuse('LastVoter', `${formatMember(member)} is the last voter: without it there is no cluster`)
+    return refuse('LastVoter', `cannot remove ${formatMember(member)}: it is the last voter`)
   }
   if (!member.isLearner && !canRemoveSafely(view, member)) {
     return mustWait(
       'MemberDown',
-      `${formatMember(member)} cannot be spared: too few of the other voters reach each other${missingVotersSuffix(view)}`
+      `cannot remove ${formatMember(member)}: the remaining voters would not have quorum${missingVotersSuffix(view)}`
     )
   }
   if (isPending(member)) return { kind: 'evict' }
-  // A change now would keep a joiner that is about to start from starting: its --initial-cluster would be outdated.
+  // Removing a voter now would invalidate the pending member's --initial-cluster and prevent it from starting.
   const [pending] = pendingMembers(view)
   if (pending !== undefined) {
-    return mustWait('JoinInProgress', `members join and leave one at a time, and ${formatMember(pending)} is joining now`)
+    return mustWait('JoinInProgress', `members join and leave one at a time, and ${formatMember(pending)} is joining`)
   }
-  if (view.lock !== undefined && view.lock.createRevision !== ownSlot) {
+  if (view.lock !== undefined && view.lock.createRevision !== heldLockRevision) {
     const { node } = view.lock.value
-    return mustWait('JoinInProgress', `members join and leave one at a time, and ${node} is joining or leaving now`)
+    return mustWait('JoinInProgress', `members join and leave one at a time, and ${node} is joining or leaving`)
   }
   return { kind: 'remove' }
 }

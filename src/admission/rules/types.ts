@@ -1,30 +1,27 @@
-/**
- * The terms of the admission protocol as types: members as etcd lists them, what this replica has observed of them,
- * and the values under Lockkeeper's own prefix.
- */
+/** The admission data model: etcd members, their observed health, and the state that Lockkeeper stores in etcd. */
 
 declare const memberIdBrand: unique symbol
 
 /** An etcd member ID: a uint64 as a decimal string. A JS number would lose digits above 2^53. */
 export type MemberId = string & { readonly [memberIdBrand]: never }
 
-/** Marks a decimal string that came from etcd as a member ID. */
+/** Brands a decimal string from etcd as a member ID. */
 export function memberId (decimal: string): MemberId {
   return decimal as MemberId
 }
 
-/** The hexadecimal form, as in etcd's own tools; used in the API and the logs. */
+/** Formats a member ID in hexadecimal, as etcdctl does. The API and the logs use this form. */
 export function hexId (id: MemberId): string {
   return BigInt(id).toString(16)
 }
 
-/** Parses the hexadecimal form; undefined if it is malformed. */
+/** Parses a hexadecimal member ID. Returns undefined if it is malformed. */
 export function memberIdFromHex (hex: string): MemberId | undefined {
   if (!/^[0-9a-fA-F]{1,16}$/.test(hex)) return undefined
   return memberId(BigInt(`0x${hex}`).toString(10))
 }
 
-/** A member as in MemberList. `name` and `clientUrls` are empty until it has started and published itself. */
+/** A MemberList entry. `name` and `clientUrls` are empty until the member starts and publishes its attributes. */
 export interface Member {
   readonly id: MemberId
   readonly name: string
@@ -33,104 +30,104 @@ export interface Member {
   readonly isLearner: boolean
 }
 
-/** etcd's term for "has published itself". It never becomes false again: a dead member is still started. */
+/** Reports whether a member has published its attributes. As in etcd, a dead member still counts as started. */
 export function isStarted (member: Member): boolean {
   return member.name !== '' || member.clientUrls.length > 0
 }
 
-/** Not a working voter yet: a learner, or a voter that has never started. */
+/** Reports whether a member is a learner or an unstarted voter. */
 export function isPending (member: Member): boolean {
   return member.isLearner || !isStarted(member)
 }
 
-/** A member's own Status. Its `member_id` has been checked: a client URL may lead to another member. */
+/** A member's Status response. Its `member_id` was verified, because a client URL may point to another member. */
 export interface MemberStatus {
   readonly dbSizeBytes: number
-  /** Undefined if this member knows no leader. */
+  /** Undefined if the member has no leader. */
   readonly leader: MemberId | undefined
   readonly raftIndex: bigint
   readonly raftAppliedIndex: bigint
-  /** etcd's own complaints: alarms ("memberID:… alarm:NOSPACE") and "etcdserver: no leader". */
+  /** Errors reported by etcd: alarms ("memberID:… alarm:NOSPACE") and "etcdserver: no leader". */
   readonly errors: readonly string[]
 }
 
 /**
- * What GET /version at a member's peer port has shown.
- * - silent: no answer.
- * - opaque: an answer, but no version (a TLS alert, because we have no certificate).
- * - undecided: an etcd without data. It is new, or its disk was wiped: then it usually panics.
- * - member: it names the cluster's version, so it has the cluster's data.
- * - elsewhere: an etcd of another cluster.
+ * The result of GET /version on a member's peer port.
+ * - unreachable: no response.
+ * - unidentified: a response without a version, such as a TLS alert because we have no peer certificate.
+ * - uninitialized: an etcd without data. It is either new or was wiped, in which case it usually panics.
+ * - member: an etcd that reports a cluster version, and therefore has the cluster's data.
+ * - foreign: an etcd that belongs to another cluster.
  */
 export type PeerPortState = 'unreachable' | 'unidentified' | 'uninitialized' | 'member' | 'foreign'
 
 /** The result of probing one member once. */
 export interface Probe {
-  /** Undefined if none of its client URLs returned this member's Status. */
+  /** Undefined if no client URL returned a Status response from this member. */
   readonly status: MemberStatus | undefined
   readonly peer: PeerPortState
-  /** The members to which it says that it has no connection; undefined when it says nothing. */
+  /** The peers that the member reports as disconnected, or undefined if unknown. */
   readonly disconnectedPeers?: readonly MemberId[] | undefined
-  /** The version of its etcd, if known. */
+  /** The member's etcd version, if known. */
   readonly version?: string | undefined
-  /** This version of etcd adds no member while any voter is down. */
+  /** Whether this etcd version rejects MemberAdd while any voter is down. */
   readonly requiresAllVoters?: boolean | undefined
-  /** Why the other members reject its certificate, as the end of "its certificate …"; undefined if they accept it. */
+  /** Set if peers would reject the member's certificate. Completes the sentence "its certificate …". */
   readonly tlsError?: string | undefined
 }
 
 /**
- * - healthy: it returns its Status and knows a leader.
- * - reachable: it answers, but returns no Status or knows no leader.
- * - unreachable: it does not answer, or not at its peer URL.
- * - unstarted: it has not published itself.
+ * A summary of a member's health.
+ * - healthy: returns its Status and has a leader.
+ * - reachable: responds, but returns no Status or has no leader.
+ * - unreachable: does not respond at all, or not at its peer URL.
+ * - unstarted: has not published its attributes.
  */
 export type Health = 'healthy' | 'reachable' | 'unreachable' | 'unstarted'
 
-/** A member, its last probe, and what this replica has observed of it over time, on its own monotonic clock. */
+/** A member with its latest probe and its health history. Durations use this replica's monotonic clock. */
 export interface ObservedMember extends Member, Probe {
-  /** Its peer URLs in canonical form, for comparisons. */
   readonly normalizedPeerUrls: readonly string[]
   readonly health: Health
-  /** Its process gave any sign of life within the last second. Such a member is not replaced. */
+  /** Whether the member responded within the last second. A live member is never replaced. */
   readonly alive: boolean
-  /** Within the last second it had the cluster's data and answered at its peer URL: it can vote, or be promoted. */
+  /** Whether the member can vote: within the last second it had the cluster's data and responded at its peer URL. */
   readonly ready: boolean
-  /** For how long every probe has found it fit; 0 if the last one did not. Milliseconds. */
+  /** How long the member has been continuously ready; 0 if it was not ready at the last probe. */
   readonly readyForMs: number
-  /** For how long it has given no sign of life; 0 while it is `there`. Milliseconds. */
+  /** How long the member has been unresponsive; 0 while it is alive. */
   readonly unreachableForMs: number
-  /** For how long it has answered clients, but not at its peer URL; else 0. Milliseconds. */
+  /** How long the member has been responding on its client port but not its peer port. */
   readonly peerUnreachableForMs: number
-  /** For how long this replica has seen it in the member list. Milliseconds. */
+  /** The time since this replica first saw the member in the member list. */
   readonly observedForMs: number
-  /** For how long its applied index has neither grown nor equalled the leader's; 0 if unreadable. Milliseconds. */
+  /** How long the applied index has been stuck behind the leader's; 0 for a live member whose index is unknown. */
   readonly stalledForMs: number
 }
 
 export type Alarm = 'NOSPACE' | 'CORRUPT'
 
-/** The node that a membership was made for. */
+/** The node that a member was added for. */
 export interface Owner {
   readonly node: string
   readonly tokenId?: string | undefined
-  /** SHA-256 of the secret that the joiner has kept, hexadecimal. k0s has none. */
+  /** The hexadecimal SHA-256 hash of the member secret. k0s joiners have no secret. */
   readonly secretHash?: string | undefined
 }
 
-/** Whoever is being let in. */
+/** Identifies the joiner that is being admitted. */
 export interface JoinerIdentity extends Owner {
   readonly peerAddress: string
 }
 
-/** The value of the slot key: which node is joining, and which replica attends it. */
+/** The value of the join lock: the joining node, and the server replica that reconciles its member. */
 export interface LockValue extends JoinerIdentity {
-  /** Absent until MemberAdd has answered. */
+  /** Absent until MemberAdd returns. */
   readonly memberId?: MemberId
   readonly replica: string
-  /** RFC 3339, for people only. */
+  /** An RFC 3339 timestamp, for display only. */
   readonly since: string
-  /** Why the member is not a voter yet, if only the replica that attends it can know. */
+  /** A promotion blocker that only the lock holder can observe. */
   readonly message?: string | undefined
 }
 
@@ -139,18 +136,18 @@ export interface LockState {
   readonly createRevision: bigint
 }
 
-/** A waiting joiner. Its place in the line follows from the key's create revision, not from a clock. */
+/** A queued joiner. Entries are ordered by create revision, never by wall-clock time. */
 export interface QueueEntry extends Omit<Owner, 'secretHash'> {
   readonly key: string
   readonly peerAddress: string
   readonly replica: string
-  /** RFC 3339, for people only. */
+  /** An RFC 3339 timestamp, for display only. */
   readonly since: string
   readonly createRevision: bigint
   readonly leaseId: string
 }
 
-/** One that wants to join, and is not found at its address. */
+/** A joiner that the server cannot reach at its peer URL. */
 export interface UnreachableJoiner {
   readonly node: string
   readonly peerAddress: string
@@ -163,32 +160,33 @@ export interface Pause {
   readonly since: string
 }
 
-/** The history of one membership. Times are RFC 3339, for people: only whether one is set may decide something. */
+/** The history of one membership. Timestamps are RFC 3339; decisions depend only on whether they are set. */
 export interface JoinRecord extends Owner {
   readonly memberId: MemberId
   readonly peerAddress: string
-  /** request: added through the API. adopted: added by somebody else, or its record was lost. */
+  /** `request` if added through the API; `adopted` if added externally or if the original record was lost. */
   readonly origin: 'request' | 'adopted'
   /** The IP addresses at which the joiner passed the reachability challenge. */
   readonly verifiedAddresses?: readonly string[]
-  /** When its joiner began to wait. */
+  /** When the joiner started waiting. */
   readonly requestedAt?: string
   readonly addedAt: string
   readonly startedAt?: string
   readonly promotedAt?: string
-  /** The dead voter whose place it took. */
+  /** The dead voter that this member replaced. */
   readonly replaces?: MemberId
-  /** Its data is lost: it is removed, never resumed or promoted. */
+  /** Set if the member lost its data. It is then evicted, and never resumed or promoted. */
   readonly dataLost?: boolean
-  /** Written before the removal. From then on the member is never resumed or promoted. */
+  /** Written before the eviction starts. Once set, the member is never resumed or promoted. */
   readonly evictingAt?: string
   readonly evictedAt?: string
+  /** The cause of the removal. */
   readonly message?: string
-  /** From the admitted request until it was a voter, on a monotonic clock. Milliseconds. */
+  /** The time from admission to promotion, measured on a monotonic clock. */
   readonly durationMs?: number
 }
 
-/** What a replica of the server announces about itself, under a lease. */
+/** A server replica's registration, stored under a lease. */
 export interface ReplicaInfo {
   readonly id: string
   readonly address: string
@@ -196,19 +194,22 @@ export interface ReplicaInfo {
   readonly caFingerprint: string
 }
 
-/** The state of the cluster at one moment. All verdicts and plans are based on one. */
+/** A snapshot of the cluster state. Every verdict and plan is computed from a single view. */
 export interface ClusterView {
-  /** When reading it began, on this replica's monotonic clock. Milliseconds. */
+  /** When the read started, on this replica's monotonic clock. */
   readonly readAtMs: number
-  /** No linearizable read succeeded: `members` is one endpoint's local belief, the rest is the last known state. */
+  /**
+   * True if the linearizable read failed. `members` then comes from one endpoint's local state, and the other fields
+   * keep their last known values.
+   */
   readonly stale: boolean
-  /** etcd's cluster ID, decimal. */
+  /** The etcd cluster ID in decimal. */
   readonly clusterId: string
   readonly members: readonly ObservedMember[]
   readonly leader: MemberId | undefined
   readonly alarms: readonly Alarm[]
   readonly lock: LockState | undefined
-  /** Whose the member is that has no record yet. */
+  /** The owner of a member whose join record is not yet written. */
   readonly pendingOwner: JoinerIdentity | undefined
   /** Oldest first. */
   readonly queue: readonly QueueEntry[]
@@ -219,44 +220,44 @@ export interface ClusterView {
   readonly replicas: readonly ReplicaInfo[]
 }
 
-/** The token that a joiner has shown. */
+/** The ID and limits of the token that a joiner presented. */
 export interface TokenScope {
   readonly id: string
-  /** The only node that may use it; undefined for any. */
+  /** The node that the token is bound to, if any. */
   readonly node: string | undefined
-  /** How many memberships it may make; undefined for any number. */
+  /** The maximum number of members that can join with the token, or undefined if unlimited. */
   readonly uses: number | undefined
 }
 
-/** A join request whose syntax is valid. */
+/** A syntactically valid join request. */
 export interface JoinRequest {
   readonly node: string
-  /** In canonical form, for comparisons and MemberAdd. */
+  /** The normalized peer URL, used for comparisons and MemberAdd. */
   readonly peerUrl: string
-  /** Exactly as the joiner sent it, for its own entry in `initialCluster`. */
+  /** The peer URL exactly as sent, used for the joiner's entry in `initialCluster`. */
   readonly peerAddress: string
-  /** Where its peer URL leads, as far as this server knows. */
+  /** The IP addresses that the peer URL resolves to on this server. */
   readonly addresses?: readonly string[]
   /**
-   * The joiner's former membership, whose data is lost. Its ID makes the request repeatable: a member with another ID
-   * is the new one.
+   * The ID of the joiner's previous member, whose data is lost. Using an ID rather than a flag keeps the request
+   * idempotent, because a retry cannot match the replacement member.
    */
   readonly dataLost?: MemberId | undefined
   readonly token?: TokenScope
-  /** SHA-256 of the secret that proves a membership to be the joiner's own, hexadecimal. k0s sends none. */
+  /** The hexadecimal SHA-256 hash of the member secret, which proves ownership. Not sent by k0s. */
   readonly secretHash?: string | undefined
-  /** What the joiner answers at its peer URL until its etcd starts. k0s answers nothing there. */
+  /** The key for the reachability challenge, served at the peer URL until etcd starts. Not sent by k0s. */
   readonly challenge?: string | undefined
-  /** It asks until it is let in, so people may be shown what keeps it out. */
+  /** Whether the joiner retries until it is admitted. If so, `status` reports it while it is unreachable. */
   readonly isWaiting?: boolean
 }
 
-/** Why a joiner has to wait. Each is answered as 503 with Retry-After. */
+/** Retryable reasons, returned as 503 with Retry-After. */
 export type WaitReason =
   | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
   | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
 
-/** Why a joiner is refused. Asking again does not help. */
+/** Non-retryable reasons. */
 export type RefusalReason =
   | 'BadPeerAddress' | 'AlreadyMember' | 'PeerURLInUse' | 'NameInUse'
   | 'ClusterFull' | 'TokenExhausted' | 'LastVoter'
@@ -265,7 +266,7 @@ export interface Wait {
   readonly kind: 'wait'
   readonly reason: WaitReason
   readonly detail: string
-  /** It is about this joiner, not the cluster: whoever waits for it keeps nobody else out. */
+  /** Set if the cause affects only this joiner, which therefore must not hold up the queue. */
   readonly isJoinerSpecific?: true
 }
 
@@ -275,10 +276,12 @@ export interface Refusal {
   readonly detail: string
 }
 
+/** Creates a retryable verdict. */
 export function mustWait (reason: WaitReason, detail: string): Wait {
   return { kind: 'wait', reason, detail }
 }
 
+/** Creates a final refusal. */
 export function refuse (reason: RefusalReason, detail: string): Refusal {
   return { kind: 'refuse', reason, detail }
 }
