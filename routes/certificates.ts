@@ -1,40 +1,40 @@
-/** POST /v1beta1/certificates: signs a member's certificate, so that etcd's CA key stays with the server. */
+/** POST /v1beta1/certificates: signs member certificates, so that members do not need the etcd CA key. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { approveNames } from '../src/admission/certificate-names.ts'
+import { hexId } from '../src/admission/rules/types.ts'
+import { CertificateRequestBody, CertificateResponse } from '../src/api/schemas.ts'
 import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { Problem, requireView } from '../src/http/problems.ts'
-import { CertificateResponse, CertificateRequestBody } from '../src/api/schemas.ts'
 import { describeRoute } from '../src/http/route-schema.ts'
-import { hexId } from '../src/admission/rules/types.ts'
 import { validateCa, validateName } from '../src/pki/authority.ts'
-import { subjectAltNames, signCertificate, MEMBER_PROFILE } from '../src/pki/certificates.ts'
+import { MEMBER_PROFILE, signCertificate, subjectAltNames } from '../src/pki/certificates.ts'
 import { parseCsr } from '../src/pki/csr.ts'
 import { localNames } from '../src/pki/leaf.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { resolveHost: addressesOf, caFiles, policy, tls, views }) => {
+const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { resolveHost, caFiles, policy, tls, views }) => {
   app.post('/v1beta1/certificates', {
     onRequest: requireRole('member'),
     schema: {
-      ...describeRoute('Issue a certificate for etcd\'s ports', ['member'], { 200: CertificateResponse }),
+      ...describeRoute('Issue a member certificate', ['member'], { 200: CertificateResponse }),
       body: CertificateRequestBody
     }
   }, async (request): Promise<CertificateResponse> => {
     const ca = await caFiles.readEtcdCa()
-    if (ca === undefined) throw new Problem('NotFound', 'this server does not have the key of etcd\'s CA')
+    if (ca === undefined) throw new Problem('NotFound', 'this server does not have the etcd CA key')
     const csr = await parseCsr(request.body.request)
     if (!csr.ok) throw new Problem('BadRequest', `invalid certificate request: ${csr.message}`)
 
     const view = await requireView(views)
     const { id } = requireToken(request)
     const member = view.members.find(candidate => hexId(candidate.id) === id)
-    if (member === undefined) throw denied('the member has been removed. Join again')
+    if (member === undefined) throw certificateDenied('the member has been removed. Join again')
     const decision = await approveNames(member, csr.names, {
-      view, peerCidr: policy.peerCidr, localNames: localNames([]), apiNames: subjectAltNames(tls.cert), resolveHost: addressesOf
+      view, peerCidr: policy.peerCidr, localNames: localNames([]), apiNames: subjectAltNames(tls.cert), resolveHost
     })
-    if (decision.kind === 'denied') throw denied(decision.message)
+    if (decision.kind === 'denied') throw certificateDenied(decision.message)
     const caError = validateCa(ca.cert, MEMBER_PROFILE.usages) ?? validateName(ca.cert, decision.host, '--peer-url')
-    if (caError !== undefined) throw denied(caError)
+    if (caError !== undefined) throw certificateDenied(caError)
 
     const certificate = await signCertificate(ca, csr.publicKey, { ...MEMBER_PROFILE, names: decision.names })
     request.log.info({ member: id, names: subjectAltNames(certificate) }, 'issued a member certificate')
@@ -42,7 +42,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { resolveHost: ad
   })
 }
 
-function denied (message: string): Problem {
+function certificateDenied (message: string): Problem {
   return new Problem('CertificateDenied', `cannot issue a certificate: ${message}`)
 }
 

@@ -1,21 +1,21 @@
-/** GET /livez, /readyz, /healthz: for load balancers. */
+/** GET /livez, /readyz and /healthz: health checks for load balancers. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import type { AppDeps } from '../src/http/deps.ts'
 import { HealthQuery } from '../src/api/schemas.ts'
+import type { AppDeps } from '../src/http/deps.ts'
 import { describeRoute, PlainText } from '../src/http/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views }) => {
-  for (const [url, asksEtcd] of [['/livez', false], ['/readyz', true], ['/healthz', true]] as const) {
-    const summary = asksEtcd ? 'Does this server reach an etcd with a quorum?' : 'Is the process running?'
+  for (const [url, checksEtcd] of [['/livez', false], ['/readyz', true], ['/healthz', true]] as const) {
+    const summary = checksEtcd ? 'Check that etcd is reachable and has quorum' : 'Check that the process is running'
     const schema = { ...describeRoute(summary, [], { 200: PlainText, 503: PlainText }), querystring: HealthQuery }
-    // Ready even with a full line, a pause or an alarm: joiners must reach this server to be told the reason.
+    // A full queue, a pause or an alarm does not affect readiness: joiners must reach the server to get the reason.
     app.get(url, { schema }, async (request, reply) => {
-      const trouble = asksEtcd ? views.outage()?.detail : undefined
-      void reply.status(trouble === undefined ? 200 : 503).type('text/plain')
-      if (trouble === undefined && request.query.verbose === undefined) return 'ok'
+      const etcdError = checksEtcd ? views.outage()?.detail : undefined
+      void reply.status(etcdError === undefined ? 200 : 503).type('text/plain')
+      if (etcdError === undefined && request.query.verbose === undefined) return 'ok'
       const lines = ['[+]process ok']
-      if (asksEtcd) lines.push(trouble === undefined ? '[+]etcd ok' : `[-]etcd failed: ${trouble}`)
-      lines.push(`${url.slice(1)} check ${trouble === undefined ? 'passed' : 'failed'}`)
+      if (checksEtcd) lines.push(etcdError === undefined ? '[+]etcd ok' : `[-]etcd failed: ${etcdError}`)
+      lines.push(`${url.slice(1)} check ${etcdError === undefined ? 'passed' : 'failed'}`)
       return `${lines.join('\n')}\n`
     })
   }

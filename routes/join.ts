@@ -1,25 +1,25 @@
-/** POST /v1beta1/etcd/members: a controller asks to be let in. k0s's contract, with optional extras. */
-import { Type } from 'typebox'
+/** POST /v1beta1/etcd/members: the join endpoint. Implements the k0s wire contract, plus optional extensions. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { FastifyReply } from 'fastify'
+import { Type } from 'typebox'
 import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
 import { hexId, memberId, memberIdFromHex, mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest } from '../src/admission/rules/types.ts'
-import { urlHost } from '../src/lib/net.ts'
+import { DryRunResponse, JoinQuery, JoinRequestBody, JoinResponse } from '../src/api/schemas.ts'
 import { isEntitledToCaKeys, requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
-import { encodeBase64, encodeClusterCa } from '../src/http/encoded-ca.ts'
 import { createDisconnectSignal } from '../src/http/disconnect.ts'
+import { encodeBase64, encodeClusterCa } from '../src/http/encoded-ca.ts'
 import { parsePreferWait } from '../src/http/prefer.ts'
-import { Problem, encodeJoinStatus } from '../src/http/problems.ts'
-import { JoinResponse, DryRunResponse, JoinQuery, JoinRequestBody } from '../src/api/schemas.ts'
+import { encodeJoinStatus, Problem } from '../src/http/problems.ts'
 import { describeRoute } from '../src/http/route-schema.ts'
+import { urlHost } from '../src/lib/net.ts'
 import type { CaFiles } from '../src/pki/ca-files.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
-  // k0s sends no Content-Type, and its own API decodes JSON whatever that says.
+  // k0s sends no Content-Type, and the k0s API decodes the body as JSON regardless of that header.
   app.removeAllContentTypeParsers()
   app.addContentTypeParser('*', { parseAs: 'string' }, app.getDefaultJsonParser('error', 'error'))
 
@@ -31,72 +31,78 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
     },
     onRequest: [
       requireRole('controller'),
-      // Fastify refuses a malformed Content-Type before it looks for a parser.
+      // Fastify rejects a malformed Content-Type before it selects a parser.
       async request => { request.raw.headers['content-type'] = 'application/json' }
     ],
     onResponse: async (request, reply) => {
-      if (!isDryRun(request)) deps.metrics.recordJoinRequest(request.problem?.reason ?? 'admitted', reply.elapsedTime)
+      if (isDryRunRequest(request)) return
+      deps.metrics.recordJoinRequest(request.problem?.reason ?? 'admitted', reply.elapsedTime)
     }
   }, async (request, reply) => {
-    const joiner = readRequest(request.body, requireToken(request))
-    // With these two a joiner can be followed through the log until it is a voter.
+    const token = requireToken(request)
+    const joiner = parseJoinRequest(request.body, token)
+    // The admission log uses the same two fields, so a join can be traced from request to promotion.
     request.log = request.log.child({ node: joiner.node, peerUrl: joiner.peerUrl })
-    return isDryRun(request) ? dryRun(joiner, requireToken(request), deps) : join(joiner, deps, reply)
+    return isDryRunRequest(request) ? handleDryRun(joiner, token, deps) : handleJoin(joiner, deps, reply)
   })
 }
 
-async function join (joiner: JoinRequest, deps: AppDeps, reply: FastifyReply): Promise<JoinResponse | FastifyReply> {
+async function handleJoin (
+  joiner: JoinRequest, deps: AppDeps, reply: FastifyReply
+): Promise<JoinResponse | FastifyReply> {
   const { gatekeeper, tokens, caFiles, holdMs, metrics } = deps
   const { request } = reply
   const token = requireToken(request)
-  const waitS = parsePreferWait(request.headers['prefer'])
-  if (waitS !== undefined) void reply.header('preference-applied', `wait=${waitS}`)
-  let ca: HandedOut | undefined
-  const answer = await gatekeeper.join(joiner, {
-    // A k0s client waits for ten seconds in all, and checking its token may have taken some of them.
-    holdMs: waitS === undefined ? Math.max(0, holdMs - reply.elapsedTime) : waitS * 1_000,
+  const waitSeconds = parsePreferWait(request.headers['prefer'])
+  if (waitSeconds !== undefined) void reply.header('preference-applied', `wait=${waitSeconds}`)
+  let caMaterial: CaMaterial | undefined
+  const result = await gatekeeper.join(joiner, {
+    // A k0s client times out after ten seconds in total, including the time spent on authentication.
+    holdMs: waitSeconds === undefined ? Math.max(0, holdMs - reply.elapsedTime) : waitSeconds * 1_000,
     signal: createDisconnectSignal(reply),
     async prepare () {
-      // Read before the member is added: k0s does so afterwards, and leaves a member behind when that fails.
-      ca = await readCa(joiner, token, caFiles)
+      // Read the files before adding the member. k0s reads them afterward, and orphans the member if the read fails.
+      caMaterial = await readCaMaterial(joiner, token, caFiles)
     },
-    async redeemToken (isTrial) {
-      const redeemed = await tokens.redeem(token.id, joiner, isTrial)
-      if (redeemed.kind === 'redeemed') return undefined
-      if (redeemed.kind === 'unavailable') return mustWait('TokenStoreUnavailable', redeemed.message)
-      return refuse('TokenExhausted', `token ${token.id} has been used for as many members as it allows, ` +
-        'or has expired or been revoked')
+    async redeemToken (isDryRun) {
+      const redemption = await tokens.redeem(token.id, joiner, isDryRun)
+      if (redemption.kind === 'redeemed') return undefined
+      if (redemption.kind === 'unavailable') return mustWait('TokenStoreUnavailable', redemption.message)
+      return refuse('TokenExhausted', `token ${token.id} has reached its use limit, has expired, or was revoked`)
     }
   })
-  switch (answer.kind) {
+  switch (result.kind) {
     case 'disconnected':
-      // Nothing is sent, so onResponse does not run.
+      // No response is sent, so the onResponse hook does not run.
       metrics.recordJoinRequest('disconnected', reply.elapsedTime)
-      request.log.info({ ms: Math.round(reply.elapsedTime) }, 'the joiner has hung up')
+      request.log.info({ durationMs: Math.round(reply.elapsedTime) }, 'joiner disconnected')
       return reply.hijack()
     case 'refuse':
-      throw new Problem(answer.reason, answer.detail, { joinStatus: answer.joinStatus })
+      throw new Problem(result.reason, result.detail, { joinStatus: result.joinStatus })
     case 'wait':
-      throw new Problem(answer.reason, answer.detail, { retryAfterSeconds: answer.retryAfterSeconds, joinStatus: answer.joinStatus })
+      throw new Problem(result.reason, result.detail, {
+        retryAfterSeconds: result.retryAfterSeconds,
+        joinStatus: result.joinStatus
+      })
     case 'member':
-      ca ??= await readCa(joiner, token, caFiles)
+      caMaterial ??= await readCaMaterial(joiner, token, caFiles)
       return {
-        ...await isEntitledToCaKeys(request, deps) ? ca : { ca: { ...ca.ca, key: null } },
-        initialCluster: answer.initialCluster,
-        memberId: hexId(answer.memberId),
-        clusterId: hexId(memberId(answer.clusterId)),
-        role: answer.role
+        ...await isEntitledToCaKeys(request, deps) ? caMaterial : { ca: { ...caMaterial.ca, key: null } },
+        initialCluster: result.initialCluster,
+        memberId: hexId(result.memberId),
+        clusterId: hexId(memberId(result.clusterId)),
+        role: result.role
       }
   }
 }
 
-type HandedOut = Pick<JoinResponse, 'ca' | 'clusterCa'>
+type CaMaterial = Pick<JoinResponse, 'ca' | 'clusterCa'>
 
-async function readCa (
+async function readCaMaterial (
   { secretHash }: JoinRequest, { caKeys }: TokenInfo, { readEtcdCa, readClusterCa }: CaFiles
-): Promise<HandedOut> {
+): Promise<CaMaterial> {
   const etcdCa = await readEtcdCa()
-  // k0s fetches it by itself.
+  // k0s sends no member secret, and fetches the cluster CA from /v1beta1/ca instead.
   const clusterCa = caKeys && secretHash !== undefined ? await readClusterCa() : undefined
   return {
     ca: {
@@ -109,22 +115,22 @@ async function readCa (
   }
 }
 
-/** Also tells whether the joiner can have a certificate of etcd's CA: without one it need not come. */
-async function dryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDeps): Promise<DryRunResponse> {
+/** Returns the verdict and the data for the preflight checks, without adding a member. */
+async function handleDryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDeps): Promise<DryRunResponse> {
   const { gatekeeper, caFiles, checkIssuer, views } = deps
-  const { verdict, isAuthoritative: isCertain, retryAfterSeconds: retryAfterS, joinStatus: standing, peerUrls, etcd } = await gatekeeper.dryRun(joiner)
-  if (verdict.kind === 'refuse') throw new Problem(verdict.reason, verdict.detail, { joinStatus: standing })
-  // Otherwise it would find that nothing is in its way, for nobody says what it has to share with the members.
-  if (verdict.kind === 'wait' && !isCertain) {
-    throw new Problem(verdict.reason, verdict.detail, { retryAfterSeconds: retryAfterS, joinStatus: standing })
+  const { verdict, isAuthoritative, retryAfterSeconds, joinStatus, peerUrls, etcd } = await gatekeeper.dryRun(joiner)
+  if (verdict.kind === 'refuse') throw new Problem(verdict.reason, verdict.detail, { joinStatus })
+  // Without quorum the cluster's settings are unknown, and the joiner's compatibility checks would pass vacuously.
+  if (verdict.kind === 'wait' && !isAuthoritative) {
+    throw new Problem(verdict.reason, verdict.detail, { retryAfterSeconds, joinStatus })
   }
-  // It makes its own with the CA's key, as older joiners do, or shows its secret to have it signed.
-  const canHaveCertificate = joiner.secretHash !== undefined || token.caKeys
-  const ca = canHaveCertificate ? await caFiles.readEtcdCa() : undefined
+  // A joiner either presents its member secret to have a certificate signed, or signs one with the CA key.
+  const canObtainCertificate = joiner.secretHash !== undefined || token.caKeys
+  const ca = canObtainCertificate ? await caFiles.readEtcdCa() : undefined
   return {
     verdict: verdict.kind,
-    ...verdict.kind === 'wait' ? { reason: verdict.reason, detail: verdict.detail, retryAfter: retryAfterS } : {},
-    ...encodeJoinStatus(standing),
+    ...verdict.kind === 'wait' && { reason: verdict.reason, detail: verdict.detail, retryAfter: retryAfterSeconds },
+    ...encodeJoinStatus(joinStatus),
     peerUrls,
     etcd,
     ca: ca !== undefined,
@@ -132,23 +138,23 @@ async function dryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDeps): Pr
   }
 }
 
-function isDryRun ({ query }: { readonly query: unknown }): boolean {
+function isDryRunRequest ({ query }: { readonly query: unknown }): boolean {
   const { dryRun = 'false' } = query as JoinQuery
   return dryRun !== 'false'
 }
 
-function readRequest (body: JoinRequestBody, token: TokenInfo): JoinRequest {
+function parseJoinRequest (body: JoinRequestBody, token: TokenInfo): JoinRequest {
   const { node, peerAddress, dataLost, memberSecret, challenge, waiting = false } = body
-  const badNode = validateNodeName(node)
-  if (badNode !== undefined) throw new Problem('BadRequest', badNode)
-  const canonical = parsePeerUrl(peerAddress)
-  if (!canonical.ok) throw new Problem('BadPeerAddress', `peerAddress: ${canonical.message}`)
+  const nodeError = validateNodeName(node)
+  if (nodeError !== undefined) throw new Problem('BadRequest', nodeError)
+  const parsed = parsePeerUrl(peerAddress)
+  if (!parsed.ok) throw new Problem('BadPeerAddress', `peerAddress: ${parsed.message}`)
   if (token.node !== undefined && token.node !== node) {
-    throw new Problem('WrongNode', `token ${token.id} is bound to the node ${token.node}, not ${node}`)
+    throw new Problem('WrongNode', `token ${token.id} is restricted to node ${token.node}, not ${node}`)
   }
   return {
     node,
-    peerUrl: canonical.url,
+    peerUrl: parsed.url,
     peerAddress,
     dataLost: dataLost === undefined ? undefined : memberIdFromHex(dataLost),
     token,

@@ -1,4 +1,4 @@
-/** GET /metrics: for Prometheus. */
+/** GET /metrics: the Prometheus scrape endpoint. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { requireRole } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
@@ -6,10 +6,10 @@ import { describeRoute, PlainText } from '../src/http/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { metrics, views }) => {
   metrics.setViewSource(views)
-  const readers = ['viewer', 'admin'] as const
+  const readRoles = ['viewer', 'admin'] as const
   app.get('/metrics', {
-    onRequest: requireRole(...readers),
-    schema: describeRoute('For Prometheus', readers, { 200: PlainText })
+    onRequest: requireRole(...readRoles),
+    schema: describeRoute('Get Prometheus metrics', readRoles, { 200: PlainText })
   }, async (_request, reply) => reply.type(metrics.contentType).send(await metrics.render()))
 }
 

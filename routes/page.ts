@@ -1,4 +1,4 @@
-/** GET /: the status page, without data. GET /page: the data as HTML, for those with a viewer's token. */
+/** GET / serves the static status page. GET /page streams its content as HTML fragments, and requires a token. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { describeOutage } from '../src/admission/responses.ts'
 import { requireRole } from '../src/http/auth.ts'
@@ -11,14 +11,14 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { page, policy, t
     .type('text/html; charset=utf-8')
     .send(page.html))
 
-  const live = createEventStreamHandler(app, tokens, async () => {
+  const streamSections = createEventStreamHandler(app, tokens, async () => {
     const view = await views.recent()
     return view === undefined ? page.renderUnavailable(describeOutage(views)) : page.renderSections(view, policy)
   })
   app.get('/page', {
     onRequest: requireRole('viewer', 'admin'),
     schema: { hide: true }
-  }, async (request, reply) => live(request, reply))
+  }, async (request, reply) => streamSections(request, reply))
 }
 
 export default routes

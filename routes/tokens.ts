@@ -1,62 +1,65 @@
-/** /v1beta1/tokens: for administrators who are not on a server's host. */
+/** /v1beta1/tokens: remote token management for administrators. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
+import { CreateTokenRequestBody, CreateTokenResponse, TokenList, TokenParams } from '../src/api/schemas.ts'
 import { isEntitledToCaKeys, requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { Problem } from '../src/http/problems.ts'
-import { CreateTokenResponse, TokenList, CreateTokenRequestBody, TokenParams } from '../src/api/schemas.ts'
 import { describeRoute, NoContent } from '../src/http/route-schema.ts'
-import { isTokenId } from '../src/tokens/token.ts'
 import { parseTokenRequest } from '../src/tokens/spec.ts'
+import { isTokenId } from '../src/tokens/token.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, toJoinToken: joinToken, cancelJoins: endJoins }) => {
+const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, toJoinToken, cancelJoins }) => {
   const onRequest = requireRole('admin')
 
   app.post('/v1beta1/tokens', {
     onRequest,
-    schema: { ...describeRoute('Create a token', ['admin'], { 201: CreateTokenResponse }), body: CreateTokenRequestBody }
-  }, async (request, reply) => {
-    const wanted = parseTokenRequest(request.body)
-    if ('field' in wanted) throw new Problem('BadRequest', `${wanted.field}: ${wanted.message}`)
-    const { id } = requireToken(request)
-    if (wanted.caKeys === true && !await isEntitledToCaKeys(request, { tokens, views })) {
-      throw new Problem('NoCaKeys', `token ${id} has no access to the CA keys: ` +
-        'create one with `lockkeeper token create --role admin --with-ca-keys`')
+    schema: {
+      ...describeRoute('Create a token', ['admin'], { 201: CreateTokenResponse }),
+      body: CreateTokenRequestBody
     }
-    const made = await tokens.create(wanted)
-    if (!made.ok) throw unavailable(made.message)
+  }, async (request, reply) => {
+    const spec = parseTokenRequest(request.body)
+    if ('field' in spec) throw new Problem('BadRequest', `${spec.field}: ${spec.message}`)
+    const { id } = requireToken(request)
+    if (spec.caKeys === true && !await isEntitledToCaKeys(request, { tokens, views })) {
+      throw new Problem('NoCaKeys', `token ${id} does not grant access to the CA keys. ` +
+        'Create one that does with `lockkeeper token create --role admin --with-ca-keys`')
+    }
+    const created = await tokens.create(spec)
+    if (!created.ok) throw storeUnavailable(created.message)
     return reply.status(201).send({
-      ...made.info,
-      token: made.token,
-      ...wanted.role === 'controller' ? { joinToken: joinToken(made.token) } : {}
+      ...created.info,
+      token: created.token,
+      ...spec.role === 'controller' ? { joinToken: toJoinToken(created.token) } : {}
     } satisfies CreateTokenResponse)
   })
 
   app.get('/v1beta1/tokens', {
     onRequest,
-    schema: describeRoute('The tokens, without their secrets', ['admin'], { 200: TokenList })
+    schema: describeRoute('List tokens, without their secrets', ['admin'], { 200: TokenList })
   }, async (): Promise<TokenList> => {
-    const found = await tokens.list()
-    if (!found.ok) throw unavailable(found.message)
-    return { tokens: found.tokens }
+    const listed = await tokens.list()
+    if (!listed.ok) throw storeUnavailable(listed.message)
+    return { tokens: listed.tokens }
   })
 
   app.delete('/v1beta1/tokens/:id', {
     onRequest,
     schema: {
-      ...describeRoute('Revoke a token; its joiners that have not started are removed', ['admin'], { 204: NoContent }),
+      ...describeRoute('Revoke a token and evict its unstarted members', ['admin'], { 204: NoContent }),
       params: TokenParams
     }
   }, async ({ params: { id } }, reply) => {
     const revoked = isTokenId(id) ? await tokens.revoke(id) : { ok: true as const, existed: false }
-    if (!revoked.ok) throw unavailable(revoked.message)
-    // The ID is not repeated: somebody may have sent a whole token, with its secret.
-    if (!revoked.existed) throw new Problem('NotFound', 'there is no token with this ID')
-    await endJoins(id)
+    if (!revoked.ok) throw storeUnavailable(revoked.message)
+    // Do not echo the ID: the caller may have sent a full token, including the secret.
+    if (!revoked.existed) throw new Problem('NotFound', 'token not found')
+    await cancelJoins(id)
     return reply.status(204).send()
   })
 }
 
-function unavailable (detail: string): Problem {
+function storeUnavailable (detail: string): Problem {
   return new Problem('TokenStoreUnavailable', detail)
 }
 

@@ -1,4 +1,4 @@
-/** Puts the HTTP surface together. It touches no signals, files or ports. */
+/** Assembles the HTTP API from its plugins and routes. */
 import accepts from '@fastify/accepts'
 import fastify, { LogController } from 'fastify'
 import type { FastifyInstance } from 'fastify'
@@ -21,38 +21,38 @@ import { registerOpenApi } from './http/openapi.ts'
 import { rejectPipelining } from './http/pipelining.ts'
 import { registerErrorHandlers, sendBadUrl } from './http/problems.ts'
 import { limitAuthFailures } from './http/rate-limit.ts'
-import { logRequests, generateRequestId } from './http/request-log.ts'
+import { generateRequestId, logRequests } from './http/request-log.ts'
 import { registerSecurityHeaders } from './http/security-headers.ts'
 import { serverTlsOptions } from './pki/tls.ts'
 
-/** A client that trickles bytes must not hold a socket for ever. */
+/** Prevents a slow client from holding a socket indefinitely. */
 const REQUEST_TIMEOUT_MS = 15_000
 const HEADERS_TIMEOUT_MS = 10_000
-const CHECK_TIMEOUTS_EVERY_MS = 5_000
-/** Longer than load balancers keep idle connections: if the server closed first, a request could be lost. */
+const TIMEOUT_CHECK_INTERVAL_MS = 5_000
+/** Exceeds the idle timeout of load balancers. If the server closed a connection first, a request could be lost. */
 const KEEP_ALIVE_TIMEOUT_MS = 75_000
-/** Plugins load in a second or two. On a starved host they take longer, which is no reason not to start. */
+/** Plugins normally load in a second or two, but startup should also succeed on an overloaded host. */
 const PLUGIN_TIMEOUT_MS = 120_000
-/** Enough for any route. Bytes. */
-const BODY_LIMIT = 16 * 1024
+const BODY_LIMIT_BYTES = 16 * 1024
 
+/** Builds the Fastify app. The caller is responsible for listening, signal handling and closing. */
 export async function buildApp (deps: AppDeps): Promise<FastifyInstance> {
   const app = fastify({
     https: {
       ...serverTlsOptions(deps.tls),
       headersTimeout: HEADERS_TIMEOUT_MS,
-      connectionsCheckingInterval: CHECK_TIMEOUTS_EVERY_MS
+      connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS
     },
     loggerInstance: deps.logger,
     logController: new LogController({ disableRequestLogging: true }),
     genReqId: generateRequestId,
     requestIdHeader: false,
     trustProxy: deps.trustProxy.length === 0 ? false : [...deps.trustProxy],
-    bodyLimit: BODY_LIMIT,
+    bodyLimit: BODY_LIMIT_BYTES,
     pluginTimeout: PLUGIN_TIMEOUT_MS,
     requestTimeout: REQUEST_TIMEOUT_MS,
     keepAliveTimeout: KEEP_ALIVE_TIMEOUT_MS,
-    // A request that comes while we close gets a reason and Retry-After, not Fastify's bare 503.
+    // Requests that arrive during shutdown get a reason and Retry-After instead of Fastify's bare 503.
     return503OnClosing: false,
     routerOptions: { ignoreDuplicateSlashes: true },
     ajv: { customOptions: { coerceTypes: false, removeAdditional: false } },
@@ -68,7 +68,7 @@ export async function buildApp (deps: AppDeps): Promise<FastifyInstance> {
   registerAuthentication(app, deps.tokens, deps.views)
   await limitAuthFailures(app)
   await registerOpenApi(app)
-  const complete = trackAllowedMethods(app)
+  const rejectOtherMethods = trackAllowedMethods(app)
   await app.register(joinRoutes, deps)
   await app.register(memberRoutes, deps)
   await app.register(caRoutes, deps)
@@ -78,6 +78,6 @@ export async function buildApp (deps: AppDeps): Promise<FastifyInstance> {
   await app.register(metricsRoutes, deps)
   await app.register(pageRoutes, deps)
   await app.register(tokenRoutes, deps)
-  complete()
+  rejectOtherMethods()
   return app
 }

@@ -1,6 +1,6 @@
 /**
- * Swagger UI. Evaluated at build time (scripts/bundle.ts), so a bundle has the files inside. They come from Fastify's
- * package, since swagger-ui-dist reports every installation to a third party.
+ * The Swagger UI assets. scripts/bundle.ts evaluates this module at build time to embed them. They are read from
+ * @fastify/swagger-ui because swagger-ui-dist reports every installation to a third party.
  */
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'

@@ -1,7 +1,4 @@
-/**
- * Authentication. Every request's token is looked up first (a right one's in memory); the routes then say which
- * roles they admit.
- */
+/** Authentication and authorization. A global hook authenticates each request, and each route checks the role. */
 import type { FastifyInstance, FastifyRequest, onRequestAsyncHookHandler } from 'fastify'
 import type { ViewSource } from '../admission/responses.ts'
 import { isTokenExhausted } from '../admission/rules/ownership.ts'
@@ -10,16 +7,17 @@ import type { Authentication, TokenInfo, TokenStore } from '../tokens/store.ts'
 import type { AppDeps } from './deps.ts'
 import { Problem, requireView } from './problems.ts'
 
-/** As k0s has it: one space, and case matters. */
-const BEARER = 'Bearer '
+/** Matched as k0s matches it: case-sensitively, with exactly one space. */
+const BEARER_PREFIX = 'Bearer '
 
 declare module 'fastify' {
   interface FastifyRequest {
-    /** What the token store says about the request's bearer token; undefined when it has none. */
+    /** The result of authenticating the bearer token, or undefined if the request has none. */
     caller: Authentication | undefined
   }
 }
 
+/** Sets `request.caller` on every request. Rejecting a request is left to {@link requireRole}. */
 export function registerAuthentication (app: FastifyInstance, tokens: TokenStore, views: ViewSource): void {
   app.decorateRequest('caller')
   app.addHook('onRequest', async request => {
@@ -29,39 +27,40 @@ export function registerAuthentication (app: FastifyInstance, tokens: TokenStore
   })
 }
 
+/** Returns the bearer token from the Authorization header, if there is one. */
 export function getBearerToken ({ headers: { authorization } }: FastifyRequest): string | undefined {
-  return authorization?.startsWith(BEARER) === true ? authorization.slice(BEARER.length) : undefined
+  return authorization?.startsWith(BEARER_PREFIX) === true ? authorization.slice(BEARER_PREFIX.length) : undefined
 }
 
-/** A route's onRequest hook: only tokens of these roles pass. */
+/** Returns an onRequest hook that rejects requests unless their token has one of the given roles. */
 export function requireRole (...roles: ReadonlyArray<TokenInfo['role']>): onRequestAsyncHookHandler {
   return async ({ caller }) => {
     if (caller === undefined) {
-      throw new Problem('Unauthorized', 'a bearer token is needed: Authorization: Bearer <id>.<secret>')
+      throw new Problem('Unauthorized', 'missing bearer token. Send the header `Authorization: Bearer <id>.<secret>`')
     }
     if (caller.kind === 'unavailable') {
-      throw new Problem('TokenStoreUnavailable', `the token cannot be checked: ${caller.message}`)
+      throw new Problem('TokenStoreUnavailable', `cannot verify the token: ${caller.message}`)
     }
     if (caller.kind === 'unknown') {
-      throw new Problem('Unauthorized', 'the token is not known: it is wrong, has expired or was revoked')
+      throw new Problem('Unauthorized', 'the token is invalid, expired or revoked')
     }
     const { id, role } = caller.token
     if (!roles.includes(role)) {
-      throw new Problem('WrongRole', `token ${id} has the role ${role}; this needs ${roles.join(' or ')}`)
+      throw new Problem('WrongRole', `token ${id} has the role ${role}, but this route requires ${roles.join(' or ')}`)
     }
   }
 }
 
-/** The token of a request that has passed {@link requireRole}. */
+/** Returns the token of a request that has passed {@link requireRole}. */
 export function requireToken (request: FastifyRequest): TokenInfo {
-  if (request.caller?.kind !== 'known') throw new Problem('Unauthorized', 'a valid token is needed')
+  if (request.caller?.kind !== 'known') throw new Problem('Unauthorized', 'a valid token is required')
   return request.caller.token
 }
 
 /**
- * Checks the token again just before it grants CA keys. It may have been revoked while the request was in progress,
- * and a spent token still lets its own member rejoin.
- * @throws Problem, a 503, if the token store or etcd is unavailable
+ * Reports whether the request's token still grants access to the CA keys. Call it just before releasing them: the token
+ * may have been revoked during the request, and an exhausted token is still accepted when its member rejoins.
+ * @throws Problem (503) if the token store or etcd is unavailable
  */
 export async function isEntitledToCaKeys (
   request: FastifyRequest, { tokens, views }: Pick<AppDeps, 'tokens' | 'views'>

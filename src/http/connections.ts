@@ -1,82 +1,96 @@
-/**
- * Keeps strangers from using up the server's connections. A TLS handshake has a time limit. When all places are taken,
- * the address that has the most gives up its oldest one: so one host cannot keep the others out, and a load balancer
- * may stand in front of all of them.
- */
+/** Protects the server against connection exhaustion by unauthenticated clients. */
 import { readFileSync } from 'node:fs'
 import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
 
-/** For the whole handshake. Node's own limit starts anew with every byte. */
+/** Covers the entire handshake. Node's built-in timeout resets whenever a byte arrives. */
 const HANDSHAKE_TIMEOUT_MS = 10_000
-/** A thousand joiners that are held at once, several times over. */
+/** Leaves ample headroom above 1,000 concurrently held join requests. */
 const MAX_CONNECTIONS = 4_096
+/** A safe lower bound for the open file limit on systems other than Linux. */
+const FALLBACK_OPEN_FILE_LIMIT = 256
 
 export interface Connections {
-  /** Ends them all at once. */
+  /** Closes all open connections immediately. */
   destroyAll: () => void
 }
 
-/** @param limits only tests give their own: how many connections may be open at once, and the time for a handshake */
-export function limitConnections (server: Server, limits: { max?: number, handshakeMs?: number } = {}): Connections {
-  const { max = Math.min(MAX_CONNECTIONS, openFileLimit() / 2), handshakeMs = HANDSHAKE_TIMEOUT_MS } = limits
-  /** By address, the oldest first. */
-  const open = new Map<string, Set<Socket>>()
-  let count = 0
-  /** By address and port: after the handshake there is another object for the same connection. */
-  const handshakes = new Map<string, NodeJS.Timeout>()
+export interface ConnectionLimits {
+  readonly maxConnections?: number
+  readonly handshakeTimeoutMs?: number
+}
 
-  function forget (address: string, socket: Socket): void {
-    const sockets = open.get(address)
+/**
+ * Limits the number of open connections and the duration of TLS handshakes.
+ *
+ * At the limit, the server drops the oldest connection from the address with the most connections. No single host can
+ * starve the rest, and unlike a per-address cap, this also works when all clients are behind one load balancer.
+ * @param limits overrides for tests
+ */
+export function limitConnections (server: Server, limits: ConnectionLimits = {}): Connections {
+  const {
+    maxConnections = Math.min(MAX_CONNECTIONS, readOpenFileLimit() / 2),
+    handshakeTimeoutMs = HANDSHAKE_TIMEOUT_MS
+  } = limits
+  /** Each set is ordered oldest first. */
+  const socketsByAddress = new Map<string, Set<Socket>>()
+  let count = 0
+  /** Keyed by address and port, because `secureConnection` emits a different socket object than `connection`. */
+  const handshakeTimers = new Map<string, NodeJS.Timeout>()
+
+  function untrack (address: string, socket: Socket): void {
+    const sockets = socketsByAddress.get(address)
     if (sockets?.delete(socket) !== true) return
     count--
-    if (sockets.size === 0) open.delete(address)
+    if (sockets.size === 0) socketsByAddress.delete(address)
   }
 
-  function makeRoom (): void {
-    const [address, sockets] = [...open].reduce((most, other) => other[1].size > most[1].size ? other : most)
+  function dropFromBusiestAddress (): void {
+    const [address, sockets] = [...socketsByAddress]
+      .reduce((busiest, entry) => entry[1].size > busiest[1].size ? entry : busiest)
     const [oldest] = sockets
     if (oldest === undefined) return
     oldest.destroy()
-    forget(address, oldest)
+    untrack(address, oldest)
   }
 
   server.on('connection', (socket: Socket) => {
     const { remoteAddress: address = '' } = socket
-    const id = idOf(socket)
-    if (count >= max) makeRoom()
-    open.set(address, (open.get(address) ?? new Set()).add(socket))
+    const id = connectionId(socket)
+    if (count >= maxConnections) dropFromBusiestAddress()
+    socketsByAddress.set(address, (socketsByAddress.get(address) ?? new Set()).add(socket))
     count++
-    handshakes.set(id, setTimeout(() => socket.destroy(), handshakeMs))
+    handshakeTimers.set(id, setTimeout(() => socket.destroy(), handshakeTimeoutMs))
     socket.once('close', () => {
-      forget(address, socket)
-      endHandshake(id)
+      untrack(address, socket)
+      clearHandshakeTimer(id)
     })
   })
-  server.on('secureConnection', (socket: Socket) => endHandshake(idOf(socket)))
+  server.on('secureConnection', (socket: Socket) => clearHandshakeTimer(connectionId(socket)))
 
-  function endHandshake (id: string): void {
-    clearTimeout(handshakes.get(id))
-    handshakes.delete(id)
+  function clearHandshakeTimer (id: string): void {
+    clearTimeout(handshakeTimers.get(id))
+    handshakeTimers.delete(id)
   }
 
   return {
     destroyAll () {
-      for (const sockets of open.values()) for (const socket of sockets) socket.destroy()
+      for (const sockets of socketsByAddress.values()) for (const socket of sockets) socket.destroy()
     }
   }
 }
 
-function idOf ({ remoteAddress, remotePort }: Socket): string {
+function connectionId ({ remoteAddress, remotePort }: Socket): string {
   return `${remoteAddress} ${remotePort}`
 }
 
-/** Node has raised it to the hard limit by now. Other systems than Linux allow at least 256. */
-function openFileLimit (): number {
+/** Returns the hard limit on open files. Node raises the soft limit to this value at startup. */
+function readOpenFileLimit (): number {
   try {
-    const [, , hard] = /^Max open files +(\S+) +(\S+)/m.exec(readFileSync('/proc/self/limits', 'utf8')) ?? []
-    return hard === 'unlimited' ? Infinity : Number(hard)
+    const [, , hardLimit] = /^Max open files +(\S+) +(\S+)/m.exec(readFileSync('/proc/self/limits', 'utf8')) ?? []
+    return hardLimit === 'unlimited' ? Infinity : Number(hardLimit)
   } catch {
-    return 256
+    // Best effort: /proc exists only on Linux, and a sandbox may deny access to it.
+    return FALLBACK_OPEN_FILE_LIMIT
   }
 }

@@ -1,10 +1,10 @@
 /** The dependencies that the server injects into the app and its routes. */
 import type { FastifyBaseLogger } from 'fastify'
 import type { ViewSource } from '../admission/responses.ts'
-import type { AdmissionService } from '../admission/start.ts'
 import type { Policy } from '../admission/rules/policy.ts'
-import type { IssuerCheck } from '../diagnostics/issuer.ts'
 import type { ClusterView, Wait } from '../admission/rules/types.ts'
+import type { AdmissionService } from '../admission/start.ts'
+import type { IssuerCheck } from '../diagnostics/issuer.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import type { TokenStore } from '../tokens/store.ts'

@@ -1,14 +1,16 @@
-/**
- * Notices that a client has hung up on a held request. Fastify's onRequestAbort and `request.signal` do not: the
- * request stream closes as soon as its body has been read (Fastify 5.12). The reliable sign is a response that closes
- * before it was ended, which happens for a destroyed socket, a FIN and an RST alike.
- */
 import type { FastifyReply } from 'fastify'
 
+/**
+ * Returns a signal that aborts if the client disconnects before the response is complete.
+ *
+ * Fastify's onRequestAbort and `request.signal` cannot detect this, because the request stream closes as soon as the
+ * body has been read (Fastify 5.12). A response that closes before `end()` is a reliable indicator: it covers a
+ * destroyed socket, a FIN and an RST.
+ */
 export function createDisconnectSignal (reply: FastifyReply): AbortSignal {
-  const hungUp = new AbortController()
+  const controller = new AbortController()
   const { raw } = reply
-  if (raw.destroyed) hungUp.abort()
-  else raw.once('close', () => { if (!raw.writableEnded) hungUp.abort() })
-  return hungUp.signal
+  if (raw.destroyed) controller.abort()
+  else raw.once('close', () => { if (!raw.writableEnded) controller.abort() })
+  return controller.signal
 }

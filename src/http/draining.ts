@@ -1,23 +1,25 @@
-/**
- * Closes the server quickly: held requests are answered, every answer says `Connection: close`, and whatever is still
- * open after a short grace period is cut. `close()` alone would wait for connections that become idle only after a held
- * answer (Fastify 5.12 closes idle ones just once), and for those that never sent a request or never finished their TLS
- * handshake (Node 20 does not count them as idle).
- */
 import type { FastifyInstance } from 'fastify'
 import type { Gatekeeper } from '../admission/responses.ts'
 import type { Connections } from './connections.ts'
 
-/** Time to write the answers; the whole process has to end within two seconds. */
+/** The time allowed for flushing responses. The process must exit within two seconds. */
 const GRACE_MS = 500
 
+/**
+ * Bounds the duration of `app.close()`. On shutdown, held requests are completed, responses carry `Connection: close`,
+ * and connections that outlast a short grace period are destroyed.
+ *
+ * Otherwise `close()` would wait for connections that become idle later (Fastify 5.12 closes idle connections only
+ * once), and for connections that never sent a request or finished the TLS handshake (Node 20 does not consider them
+ * idle).
+ */
 export function drainOnClose (app: FastifyInstance, gatekeeper: Gatekeeper, connections: Connections): void {
   let closing = false
   app.addHook('preClose', async () => {
     closing = true
     gatekeeper.drain()
-    const cut = setTimeout(connections.destroyAll, GRACE_MS)
-    app.server.once('close', () => clearTimeout(cut))
+    const graceTimer = setTimeout(connections.destroyAll, GRACE_MS)
+    app.server.once('close', () => clearTimeout(graceTimer))
   })
   app.addHook('onSend', async (_request, reply) => {
     if (closing) void reply.header('connection', 'close')

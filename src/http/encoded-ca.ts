@@ -1,11 +1,13 @@
-/** CA files in answers: standard base64 with padding of their bytes, which is Go's encoding of []byte. */
-import type { ClusterCa as ClusterCaFiles } from '../pki/ca-files.ts'
+/** The wire encoding of CA files. */
 import type { EncodedClusterCa } from '../api/schemas.ts'
+import type { ClusterCa } from '../pki/ca-files.ts'
 
+/** Encodes a PEM file as padded standard base64, which is how Go marshals a []byte to JSON. */
 export function encodeBase64 (pem: string): string {
   return Buffer.from(pem).toString('base64')
 }
 
-export function encodeClusterCa ({ key, cert, saKey, saPub }: ClusterCaFiles): EncodedClusterCa {
+/** Encodes the cluster CA and service account keys for a response body. */
+export function encodeClusterCa ({ key, cert, saKey, saPub }: ClusterCa): EncodedClusterCa {
   return { key: encodeBase64(key), cert: encodeBase64(cert), saKey: encodeBase64(saKey), saPub: encodeBase64(saPub) }
 }

@@ -1,27 +1,27 @@
-/** Answers a wrong method on a known path with 405 and Allow (RFC 9110, 15.5.6); Fastify would answer 404. */
+/** Returns 405 with an Allow header for unsupported methods (RFC 9110, 15.5.6). Fastify defaults to 404. */
 import type { FastifyInstance } from 'fastify'
 import { Problem } from './problems.ts'
 
 /**
- * Notes every route that is registered after this call.
- * @returns a function to call once all routes are registered
+ * Records the methods of every route registered after this call.
+ * @returns a function that adds the 405 handlers. Call it after registering all other routes.
  */
 export function trackAllowedMethods (app: FastifyInstance): () => void {
-  const known = new Map<string, Set<string>>()
+  const methodsByUrl = new Map<string, Set<string>>()
   app.addHook('onRoute', ({ url, method }) => {
-    const methods = known.get(url) ?? new Set()
-    for (const one of [method].flat()) methods.add(one)
-    known.set(url, methods)
+    const methods = methodsByUrl.get(url) ?? new Set()
+    for (const name of [method].flat()) methods.add(name)
+    methodsByUrl.set(url, methods)
   })
   return () => {
-    for (const [url, methods] of [...known]) {
+    for (const [url, methods] of [...methodsByUrl]) {
       const allow = [...methods].sort().join(', ')
       app.route({
         url,
         schema: { hide: true },
         method: app.supportedMethods.filter(method => !methods.has(method)),
         onRequest: async ({ method }) => {
-          const detail = `${method} is not allowed here; allowed: ${allow}`
+          const detail = `method ${method} is not allowed. Allowed methods: ${allow}`
           throw new Problem('MethodNotAllowed', detail, { headers: { allow } })
         },
         handler: async () => undefined

@@ -1,11 +1,11 @@
-/** The OpenAPI document, made from the routes' schemas, and its page. */
+/** The OpenAPI document, generated from the route schemas, and Swagger UI. */
 import swagger from '@fastify/swagger'
 import type { FastifyInstance } from 'fastify'
 import { VERSION } from '../lib/version.ts'
 import { SWAGGER_SCRIPT, SWAGGER_STYLE } from './assets.ts'
 
-/** Swagger UI's own files, and requests to this server to try it out. */
-const DOCS_POLICY = [
+/** Allows only the Swagger UI assets and its "Try it out" requests to this server. */
+const DOCS_CSP = [
   "default-src 'none'",
   "connect-src 'self'",
   "img-src 'self' data:",
@@ -19,7 +19,7 @@ const DOCS_POLICY = [
 const DOCS_PAGE = `<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
-<title>Lockkeeper's API</title>
+<title>Lockkeeper API</title>
 <link rel="stylesheet" href="/docs/swagger-ui.css">
 <div id="swagger-ui"></div>
 <script src="/docs/swagger-ui.js"></script>
@@ -27,19 +27,19 @@ const DOCS_PAGE = `<!doctype html>
 </html>
 `
 
-const DOCS_START = "SwaggerUIBundle({ url: '/openapi.json', dom_id: '#swagger-ui', deepLinking: true })"
+const DOCS_INIT_SCRIPT = "SwaggerUIBundle({ url: '/openapi.json', dom_id: '#swagger-ui', deepLinking: true })"
 
-const DOCS = [
+const DOCS_FILES = [
   ['/docs', 'text/html', DOCS_PAGE],
   ['/docs/', 'text/html', DOCS_PAGE],
   ['/docs/swagger-ui.css', 'text/css', SWAGGER_STYLE],
   ['/docs/swagger-ui.js', 'text/javascript', SWAGGER_SCRIPT],
-  ['/docs/start.js', 'text/javascript', DOCS_START]
+  ['/docs/start.js', 'text/javascript', DOCS_INIT_SCRIPT]
 ] as const
 
-/** Call it before the routes are registered, or they will be missing. */
+/** Serves /openapi.json and /docs. Only routes registered after this call are documented. */
 export async function registerOpenApi (app: FastifyInstance): Promise<void> {
-  // Response schemas only document: Fastify would otherwise drop the fields that they do not have.
+  // Bypass Fastify's schema-based serializer, which silently drops fields that a response schema omits.
   app.setSerializerCompiler(() => data => JSON.stringify(data))
   await app.register(swagger, {
     openapi: {
@@ -47,23 +47,23 @@ export async function registerOpenApi (app: FastifyInstance): Promise<void> {
       info: {
         title: 'Lockkeeper',
         version: VERSION,
-        description: 'Lets controllers into an etcd cluster one at a time.'
+        description: 'Admits controllers to an etcd cluster one at a time.'
       },
       components: {
         securitySchemes: {
           token: {
             type: 'http',
             scheme: 'bearer',
-            description: 'Create one with `lockkeeper token create --format bearer`'
+            description: 'Create a token with `lockkeeper token create --format bearer`'
           }
         }
       }
     }
   })
   app.get('/openapi.json', { schema: { hide: true } }, async () => app.swagger())
-  for (const [path, type, content] of DOCS) {
+  for (const [path, type, content] of DOCS_FILES) {
     app.get(path, { schema: { hide: true } }, async (_request, reply) => reply
-      .header('content-security-policy', DOCS_POLICY)
+      .header('content-security-policy', DOCS_CSP)
       .type(`${type}; charset=utf-8`)
       .send(content))
   }

@@ -1,24 +1,30 @@
-/**
- * Ends connections on which requests come without waiting for answers. Node begins with all of them at once, however
- * many there are, and forgets those that are not answered when the connection ends: their files then stay open. No
- * client does that: balancers, browsers, Go and curl wait, and HTTP lets a server close at any time (RFC 9112, 9.3.2).
- */
 import type { RequestListener, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 
-/** Call it when the server has its listeners for requests. */
+/**
+ * Closes connections that pipeline requests. Call it after the server's request listeners are attached.
+ *
+ * Node dispatches any number of pipelined requests concurrently, and abandons the unfinished responses when the
+ * connection closes, which leaks their open files. Load balancers, browsers, Go and curl do not pipeline, and HTTP
+ * allows a server to close a connection at any time (RFC 9112, 9.3.2).
+ */
 export function rejectPipelining (server: Server): void {
   const handlers = server.listeners('request') as RequestListener[]
-  const latest = new WeakMap<Socket, ServerResponse>()
+  const lastResponses = new WeakMap<Socket, ServerResponse>()
   server.removeAllListeners('request')
   server.on('request', (request, response) => {
     const { socket } = request
-    const before = latest.get(socket)
-    latest.set(socket, response)
+    const previous = lastResponses.get(socket)
+    lastResponses.set(socket, response)
     const handle = (): void => { for (const handler of handlers) handler.call(server, request, response) }
-    if (response.socket !== null) handle()
-    // The client may have the whole answer before Node knows that it was sent.
-    else if (before?.writableEnded === true) before.once('close', () => { if (response.socket !== null) handle() })
-    else socket.destroy()
+    // Node assigns the socket to one response at a time.
+    if (response.socket !== null) {
+      handle()
+    } else if (previous?.writableEnded === true) {
+      // A client can receive the previous response and send its next request before Node releases the socket.
+      previous.once('close', () => { if (response.socket !== null) handle() })
+    } else {
+      socket.destroy()
+    }
   })
 }

@@ -1,36 +1,36 @@
-/**
- * Limits the guessing of tokens. Only wrong tokens count, by address: a valid one is never refused because of its
- * neighbours, and a probe without a token gets the 401 that it expects. @fastify/rate-limit would hook into each route,
- * behind authentication, and miss what fails there; a global hook sees every request, also for unknown routes.
- */
 import fastifyRateLimit from '@fastify/rate-limit'
 import type { FastifyInstance } from 'fastify'
 import { Problem } from './problems.ts'
 
 /**
- * A secret of 16 characters out of 36 cannot be guessed at any rate: this only keeps the log quiet. A k0s joiner with a
- * wrong token asks 10 times in 51 s.
+ * Secrets (16 characters from an alphabet of 36) cannot be brute-forced at any rate, so this limit only reduces log
+ * noise. For comparison, a k0s joiner with an invalid token sends 10 requests in 51 s.
  */
-const MAX_A_WINDOW = 60
+const MAX_FAILURES_PER_WINDOW = 60
 const WINDOW_MS = 60_000
-/** How many addresses are remembered. */
-const ADDRESSES = 10_000
+const MAX_TRACKED_ADDRESSES = 10_000
 const NO_HEADERS = { 'x-ratelimit-limit': false, 'x-ratelimit-remaining': false, 'x-ratelimit-reset': false }
 
+/**
+ * Rate-limits requests with invalid tokens by client address. Valid tokens from the same address are unaffected, and
+ * probes without a token still get a 401.
+ */
 export async function limitAuthFailures (app: FastifyInstance): Promise<void> {
   await app.register(fastifyRateLimit, {
     global: false,
-    max: MAX_A_WINDOW,
+    max: MAX_FAILURES_PER_WINDOW,
     timeWindow: WINDOW_MS,
-    cache: ADDRESSES,
-    // Tokens that the store cannot check at the moment are no guesses.
+    cache: MAX_TRACKED_ADDRESSES,
+    // A token store outage does not count as an authentication failure.
     allowList: request => request.caller?.kind !== 'unknown',
     addHeaders: { ...NO_HEADERS, 'retry-after': false },
     addHeadersOnExceeding: NO_HEADERS,
     errorResponseBuilder: (_request, { ttl }) => {
-      const retryAfterS = Math.max(1, Math.ceil(ttl / 1000))
-      return new Problem('TooManyRequests', `more than ${MAX_A_WINDOW} wrong tokens a minute`, { retryAfterSeconds: retryAfterS })
+      const retryAfterSeconds = Math.max(1, Math.ceil(ttl / 1000))
+      const detail = `more than ${MAX_FAILURES_PER_WINDOW} requests with an invalid token in one minute`
+      return new Problem('TooManyRequests', detail, { retryAfterSeconds })
     }
   })
+  // The plugin's per-route hooks run after the role check, so they would miss rejected requests and unknown routes.
   app.addHook('onRequest', app.rateLimit())
 }

@@ -1,19 +1,20 @@
-/** Request IDs, and one log line per answered request: without query, headers and body, for these may hold secrets. */
+/** Request IDs and the access log. */
 import { randomUUID } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import type { FastifyInstance } from 'fastify'
 
 export const REQUEST_ID_HEADER = 'x-request-id'
 
-/** Long enough for a UUID or a trace ID, without characters that could forge a log line. */
-const HARMLESS = /^[A-Za-z0-9._-]{1,128}$/
+/** Accepts UUIDs and trace IDs, but no characters that could forge a log line. */
+const SAFE_REQUEST_ID = /^[A-Za-z0-9._-]{1,128}$/
 
-/** The client's own ID if it is harmless, else a new one. */
+/** Returns the client's request ID if it is safe to log, or a new UUID otherwise. */
 export function generateRequestId (request: Pick<IncomingMessage, 'headers'>): string {
-  const given = request.headers[REQUEST_ID_HEADER]
-  return typeof given === 'string' && HARMLESS.test(given) ? given : randomUUID()
+  const header = request.headers[REQUEST_ID_HEADER]
+  return typeof header === 'string' && SAFE_REQUEST_ID.test(header) ? header : randomUUID()
 }
 
+/** Logs one record per response. The query, headers and body are omitted because they may contain secrets. */
 export function logRequests (app: FastifyInstance): void {
   app.addHook('onRequest', async (request, reply) => { void reply.header(REQUEST_ID_HEADER, request.id) })
   app.addHook('onResponse', async (request, reply) => {
@@ -22,10 +23,10 @@ export function logRequests (app: FastifyInstance): void {
       method: request.method,
       path: request.url.split('?')[0],
       status: reply.statusCode,
-      ms: Math.round(reply.elapsedTime),
-      from: request.ip,
+      durationMs: Math.round(reply.elapsedTime),
+      remoteAddress: request.ip,
       ...request.caller?.kind === 'known' ? { token: request.caller.token.id } : {},
       ...request.problem === undefined ? {} : { reason: request.problem.reason, message: request.problem.message }
-    }, 'answered')
+    }, 'request completed')
   })
 }

@@ -1,6 +1,6 @@
-/** Headers that every answer has unless its route sets others: some have keys or tokens in them, and none is a page. */
 import type { FastifyInstance } from 'fastify'
 
+/** Strict defaults: API responses may contain keys or tokens, and are never meant to be rendered as a page. */
 export const SECURITY_HEADERS = {
   'cache-control': 'no-store',
   'content-security-policy': "default-src 'none'; frame-ancestors 'none'",
@@ -8,6 +8,7 @@ export const SECURITY_HEADERS = {
   'x-content-type-options': 'nosniff'
 } as const
 
+/** Sets the security headers on every response. Routes can override them. */
 export function registerSecurityHeaders (app: FastifyInstance): void {
   app.addHook('onRequest', async (_request, reply) => { void reply.headers(SECURITY_HEADERS) })
 }

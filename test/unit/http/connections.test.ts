@@ -53,7 +53,7 @@ async function ended (socket: Socket): Promise<void> {
 }
 
 t.test('who does not finish the TLS handshake in time is cut off, however many bytes come', async t => {
-  const { silent, secure } = await serve(t, { handshakeMs: 300 })
+  const { silent, secure } = await serve(t, { handshakeTimeoutMs: 300 })
   const finished = await secure()
   const slow = await silent()
   // A record of 512 bytes, of which one comes now and then.
@@ -66,7 +66,7 @@ t.test('who does not finish the TLS handshake in time is cut off, however many b
 })
 
 t.test('when all places are taken, the address with the most connections gives up its oldest', async t => {
-  const { silent } = await serve(t, { max: 3 })
+  const { silent } = await serve(t, { maxConnections: 3 })
   const other = await silent('127.0.0.2')
   const [oldest, younger] = [await silent(), await silent()]
   const third = silent('127.0.0.3')
