@@ -1,97 +1,101 @@
 // @ts-check
-/** Shows what the server sends: HTML for each section, whenever that has changed. */
+/** The status page client. Streams server-rendered HTML and swaps it into the matching sections. */
 
-/** The server gives a sign of life each 10 s. */
-const SILENCE_MS = 25_000
-const RECONNECT_MS = 2_000
+/** The server sends a keep-alive every 10 s. */
+const IDLE_TIMEOUT_MS = 25_000
+const RECONNECT_DELAY_MS = 2_000
 
 /** @param {string} id */
-const element = id => /** @type {HTMLElement} */ (document.getElementById(id))
-const [cluster, login, connection] = ['cluster', 'login', 'connection'].map(element)
-const input = /** @type {HTMLInputElement} */ (element('token'))
+const getElement = id => /** @type {HTMLElement} */ (document.getElementById(id))
+const [cluster, login, connection] = ['cluster', 'login', 'connection'].map(getElement)
+const input = /** @type {HTMLInputElement} */ (getElement('token'))
 
-// The token comes in the part of the address that no server sees, and does not stay there for others to read.
+// The token arrives in the URL fragment, which is never sent to a server. Remove it from the address bar right away.
 let token = location.hash.slice(1) || (sessionStorage.getItem('token') ?? '')
 if (location.hash !== '') history.replaceState(null, '', location.pathname)
 
-/** How much the server's clock is ahead of this one. */
-let aheadMs = 0
+/** Server time minus browser time. */
+let clockOffsetMs = 0
 
-const pause = () => new Promise(resolve => setTimeout(resolve, RECONNECT_MS))
+const waitBeforeReconnect = () => new Promise(resolve => setTimeout(resolve, RECONNECT_DELAY_MS))
 
 /** @param {string} text */
-function tell (text) {
+function setConnectionStatus (text) {
   if (connection.textContent !== text) connection.textContent = text
 }
 
-/** Resolves when the stream has ended. @param {string} bearer @returns {Promise<void>} */
-async function follow (bearer) {
-  const silence = new AbortController()
-  let alarm = setTimeout(() => silence.abort(), SILENCE_MS)
+/**
+ * Applies updates from the server until the stream ends.
+ * @param {string} bearer
+ */
+async function streamUpdates (bearer) {
+  const controller = new AbortController()
+  let idleTimer = setTimeout(() => controller.abort(), IDLE_TIMEOUT_MS)
   try {
     const headers = { authorization: `Bearer ${bearer}`, accept: 'text/event-stream, application/problem+json' }
-    const response = await fetch('/page', { headers, signal: silence.signal, cache: 'no-store' })
+    const response = await fetch('/page', { headers, signal: controller.signal, cache: 'no-store' })
     if (response.status === 401 || response.status === 403) {
       const { detail } = await response.json()
-      await askForToken(detail)
+      await promptForToken(detail)
       return
     }
     if (!response.ok || response.body === null) {
-      const { detail = `The server answered ${response.status}` } = await response.json().catch(() => ({}))
-      tell(`${detail}. Trying again…`)
-      await pause()
+      // An error response from a proxy may not be JSON.
+      const { detail = `The server returned ${response.status}` } = await response.json().catch(() => ({}))
+      setConnectionStatus(`${detail}. Reconnecting…`)
+      await waitBeforeReconnect()
       return
     }
-    aheadMs = Date.parse(response.headers.get('date') ?? '') - Date.now() || 0
+    clockOffsetMs = Date.parse(response.headers.get('date') ?? '') - Date.now() || 0
     sessionStorage.setItem('token', bearer)
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader()
-    let rest = ''
+    let buffered = ''
     for (;;) {
       const { done, value } = await reader.read()
       if (done) return
-      clearTimeout(alarm)
-      alarm = setTimeout(() => silence.abort(), SILENCE_MS)
-      const events = (rest + value).split('\n\n')
-      rest = events.pop() ?? ''
-      for (const event of events) show(event)
+      clearTimeout(idleTimer)
+      idleTimer = setTimeout(() => controller.abort(), IDLE_TIMEOUT_MS)
+      const events = (buffered + value).split('\n\n')
+      buffered = events.pop() ?? ''
+      for (const event of events) applyEvent(event)
       cluster.hidden = false
-      tell('live')
+      setConnectionStatus('Live')
     }
   } finally {
-    clearTimeout(alarm)
+    clearTimeout(idleTimer)
   }
 }
 
 /** @param {string} event */
-function show (event) {
+function applyEvent (event) {
   const [, name, data] = /^event: (\w+)\ndata: (.*)$/s.exec(event) ?? []
   if (name === undefined || data === undefined) return
-  element(name).innerHTML = JSON.parse(data)
-  tick()
+  getElement(name).innerHTML = JSON.parse(data)
+  updateTimes()
 }
 
-function tick () {
-  const now = Date.now() + aheadMs
+function updateTimes () {
+  const now = Date.now() + clockOffsetMs
   for (const time of document.querySelectorAll('time')) {
-    const words = inWords(Math.max(0, now - Date.parse(time.dateTime)))
-    const text = 'ago' in time.dataset ? `${words.replace(/ min .*/, ' min')} ago` : words
+    const elapsed = formatDuration(Math.max(0, now - Date.parse(time.dateTime)))
+    const text = 'ago' in time.dataset ? `${elapsed.replace(/ min .*/, ' min')} ago` : elapsed
     if (time.textContent !== text) time.textContent = text
   }
 }
 
 /** @param {number} ms */
-function inWords (ms) {
+function formatDuration (ms) {
   const seconds = Math.floor(ms / 1_000)
   if (seconds < 60) return `${seconds} s`
   if (seconds < 3_600) return `${Math.floor(seconds / 60)} min ${seconds % 60} s`
   return seconds < 86_400 ? `${Math.floor(seconds / 3_600)} h` : `${Math.floor(seconds / 86_400)} d`
 }
 
-/** @param {string} why */
-async function askForToken (why) {
+/** @param {string} errorMessage */
+async function promptForToken (errorMessage) {
   sessionStorage.removeItem('token')
-  element('refusal').textContent = why
-  tell('')
+  getElement('login-error').textContent = errorMessage
+  setConnectionStatus('')
   cluster.hidden = true
   login.hidden = false
   input.focus()
@@ -106,15 +110,16 @@ async function askForToken (why) {
   login.hidden = true
 }
 
-setInterval(tick, 1_000)
-// Another link, pasted over the one before.
+setInterval(updateTimes, 1_000)
+// Opening a new sign-in link in this tab changes only the fragment, which does not reload the page.
 addEventListener('hashchange', () => location.reload())
-if (token === '') await askForToken('')
+if (token === '') await promptForToken('')
 for (;;) {
   try {
-    await follow(token)
+    await streamUpdates(token)
   } catch {
-    tell('The server does not answer. Trying again…')
-    await pause()
+    // Network errors and idle timeouts are expected while the server restarts.
+    setConnectionStatus('Cannot reach the server. Reconnecting…')
+    await waitBeforeReconnect()
   }
 }

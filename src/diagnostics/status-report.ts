@@ -1,14 +1,17 @@
-/** The state of the cluster in the one form that the API, the command line and the page share. */
-import { collectFindings } from './findings.ts'
-import { estimateWaitSeconds, medianJoinMs, retryAfterSeconds, remainingStabilizationMs } from '../admission/rules/estimate.ts'
-import { readyVoters, displayName, pendingMembers, quorum, voters, explainPending } from '../admission/rules/quorum.ts'
+/** Converts a cluster view into the status reports shared by the API, the CLI and the status page. */
+import {
+  estimateWaitSeconds, medianJoinMs, remainingStabilizationMs, retryAfterSeconds
+} from '../admission/rules/estimate.ts'
+import type { Policy } from '../admission/rules/policy.ts'
+import { displayName, explainPending, pendingMembers, quorum, readyVoters, voters } from '../admission/rules/quorum.ts'
+import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
-import type { Policy } from '../admission/rules/policy.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
-import { REASONS } from '../admission/rules/reasons.ts'
 import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary } from '../api/schemas.ts'
+import { collectFindings } from './findings.ts'
 
+/** Returns a member's identity, role and health. */
 export function reportMember (view: ClusterView, member: ObservedMember): MemberSummary {
   const leader = view.members.find(({ id }) => id === view.leader)?.status
   const { status } = member
@@ -29,38 +32,38 @@ export function reportMember (view: ClusterView, member: ObservedMember): Member
   }
 }
 
+/** Returns all members, along with the quorum size and failure tolerance. */
 export function reportMembers (view: ClusterView): MembershipStatus {
-  const needed = quorum(voters(view).length)
+  const quorumSize = quorum(voters(view).length)
   return {
     members: view.members.map(member => reportMember(view, member)),
-    quorum: needed,
-    failureTolerance: readyVoters(view).length - needed,
+    quorum: quorumSize,
+    failureTolerance: readyVoters(view).length - quorumSize,
     stale: view.stale
   }
 }
 
-/** How many voters may still fail, as a sentence. */
-export function formatFailureTolerance ({ members, quorum: needed, failureTolerance: tolerance, stale }: MembershipStatus): string {
-  const all = members.filter(({ role }) => role === 'voter').length
-  const count = `${all} voter${all === 1 ? '' : 's'}`
-  if (stale) return `No quorum: ${needed} of ${count} must be alive. etcd takes no writes.`
-  if (tolerance < 0) return `${count}: too few of them answer this host. A quorum needs ${needed}.`
-  if (tolerance > 0) return `${count}: ${tolerance === 1 ? 'one' : tolerance} more may fail.`
-  if (all === 1) return `${count}: it must not fail.`
-  return `${count}: none of ${needed === all ? 'them' : 'those alive'} may fail.`
+/** Formats a one-line summary of the cluster, such as "3 voters, failure tolerance: 1". */
+export function formatFailureTolerance (status: MembershipStatus): string {
+  const count = status.members.filter(({ role }) => role === 'voter').length
+  const voterCount = `${count} voter${count === 1 ? '' : 's'}`
+  if (status.stale) return `No quorum: ${status.quorum} of ${voterCount} required, etcd cannot accept writes`
+  if (status.failureTolerance < 0) return `${voterCount}, too few reachable from this host (quorum: ${status.quorum})`
+  return `${voterCount}, failure tolerance: ${status.failureTolerance}`
 }
 
+/** Returns the join in progress, the queue, and any condition that blocks new joiners. */
 export function reportAdmission (view: ClusterView, policy: Policy): AdmissionStatus {
-  const slot = view.lock?.value
-  const pending = pendingMembers(view).find(({ id }) => slot?.memberId === undefined || id === slot.memberId)
-  const verdict = admissionBlocker(view, policy)
+  const lock = view.lock?.value
+  const pending = pendingMembers(view).find(({ id }) => lock?.memberId === undefined || id === lock.memberId)
+  const blocker = admissionBlocker(view, policy)
   return {
-    lock: slot === undefined ? null : {
-      node: slot.node,
-      peerAddress: slot.peerAddress,
-      replica: slot.replica,
-      since: slot.since,
-      memberId: slot.memberId === undefined ? null : hexId(slot.memberId),
+    lock: lock === undefined ? null : {
+      node: lock.node,
+      peerAddress: lock.peerAddress,
+      replica: lock.replica,
+      since: lock.since,
+      memberId: lock.memberId === undefined ? null : hexId(lock.memberId),
       message: (pending && explainPending(view, pending)) ?? null
     },
     queue: view.queue.map(({ node, peerAddress, replica, since }, position) => ({
@@ -72,18 +75,18 @@ export function reportAdmission (view: ClusterView, policy: Policy): AdmissionSt
       estimatedWaitSeconds: estimateWaitSeconds(view, position)
     })),
     pause: view.pause ?? null,
-    blocker: verdict === undefined ? null : {
-      reason: verdict.reason,
-      detail: verdict.detail,
-      remediation: REASONS[verdict.reason].remediation
+    blocker: blocker === undefined ? null : {
+      reason: blocker.reason,
+      detail: blocker.detail,
+      remediation: REASONS[blocker.reason].remediation
     },
     findings: collectFindings(view, policy),
     policy,
     estimate: {
       medianJoinSeconds: medianJoinMs(view) / 1_000,
       stabilizationSeconds: remainingStabilizationMs(view) / 1_000,
-      retryAfter: verdict?.kind === 'wait'
-        ? retryAfterSeconds(verdict.reason, view, undefined)
+      retryAfter: blocker?.kind === 'wait'
+        ? retryAfterSeconds(blocker.reason, view, undefined)
         : estimateWaitSeconds(view, undefined)
     },
     replicas: view.replicas,
@@ -91,7 +94,7 @@ export function reportAdmission (view: ClusterView, policy: Policy): AdmissionSt
   }
 }
 
-/** What has become of the members that were let in, the newest first. */
+/** Returns the join records, newest first, without their secret hashes. */
 export function reportJoins (view: ClusterView): JoinHistory {
   return {
     joins: [...view.records.values()].reverse().map(({ memberId, replaces, ...record }) => ({

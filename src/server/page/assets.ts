@@ -1,4 +1,4 @@
-/** Evaluated at build time (scripts/bundle.ts), so a bundle has the files inside. */
+/** The status page's assets. scripts/bundle.ts evaluates this module at build time to embed them. */
 import { readFileSync } from 'node:fs'
 
 const read = (name: string): string => readFileSync(new URL(`../../../page/${name}`, import.meta.url), 'utf8')

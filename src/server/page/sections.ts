@@ -1,238 +1,258 @@
-/** The status page's sections as HTML. `html` escapes all that comes from outside. */
+/** Renders the sections of the status page. The `html` tag escapes every `${value}`; `!${value}` inserts raw HTML. */
 import { html } from 'ghtml'
-import { unavailableFinding } from '../../diagnostics/findings.ts'
+import type { Policy } from '../../admission/rules/policy.ts'
 import { displayName, pendingMembers } from '../../admission/rules/quorum.ts'
 import { hexId } from '../../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
-import type { Policy } from '../../admission/rules/policy.ts'
-import { reportAdmission, reportJoins, reportMembers, formatFailureTolerance } from '../../diagnostics/status-report.ts'
-import type { AdmissionStatus, JoinHistoryEntry, MemberSummary, MembershipStatus } from '../../api/schemas.ts'
+import type { AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
+import { unavailableFinding } from '../../diagnostics/findings.ts'
+import { formatFailureTolerance, reportAdmission, reportJoins, reportMembers } from '../../diagnostics/status-report.ts'
 import { formatSize } from '../../lib/size.ts'
 
-const JOINS_SHOWN = 12
+const MAX_RECENT_JOINS = 12
 
-/** By the ID of the element that each one fills. */
-export type Sections = Readonly<Record<'state' | 'members' | 'gate' | 'joins' | 'servers', string>>
+/** HTML fragments, keyed by the ID of the element that each one fills. */
+export type Sections = Readonly<Record<'summary' | 'members' | 'admission' | 'joins' | 'servers', string>>
 
+/** Renders every section from a view of the cluster. */
 export function renderSections (view: ClusterView, policy: Policy): Sections {
-  const members = reportMembers(view)
+  const membership = reportMembers(view)
   const admission = reportAdmission(view, policy)
   return {
-    state: state(members, admission, view.alarms.length > 0),
-    members: quorumPicture(members) + memberList(view, members),
-    gate: gate(view, admission),
-    joins: joins(reportJoins(view).joins.slice(0, JOINS_SHOWN)),
-    servers: servers(admission)
+    summary: renderSummary(membership, admission, view.alarms.length > 0),
+    members: renderQuorumBar(membership) + renderMembers(view, membership),
+    admission: renderAdmission(view, admission),
+    joins: renderJoins(reportJoins(view).joins.slice(0, MAX_RECENT_JOINS)),
+    servers: renderServers(admission)
   }
 }
 
-/** While no etcd answers: the other sections stay as they were. */
-export function renderUnavailable (trouble: Wait): Pick<Sections, 'state'> {
-  return { state: verdict('bad', 'This server cannot see the cluster.', [unavailableFinding(trouble)]) }
+/** Renders the summary during an etcd outage. The other sections keep their last content. */
+export function renderUnavailable (outage: Wait): Pick<Sections, 'summary'> {
+  return { summary: renderBanner('critical', 'Cluster status unavailable', [unavailableFinding(outage)]) }
 }
 
-function state (members: MembershipStatus, { findings: advice, blocker: obstacle }: AdmissionStatus, isAlarmed: boolean): string {
-  const { quorum, failureTolerance: tolerance, stale } = members
-  let mood: Mood = 'good'
-  if (isAlarmed || (tolerance === 0 && quorum > 1)) mood = 'warn'
-  if (stale || tolerance < 0) mood = 'bad'
-  let next = ''
-  if (obstacle === null) next = 'The next controller that asks is let in.'
-  else if (advice.length === 0) next = 'One controller is joining; the others wait for their turn.'
-  return verdict(mood, formatFailureTolerance(members), advice, next)
+type BannerLevel = 'ok' | 'warning' | 'critical'
+
+/** SVG paths. Each level has an icon so that the page does not rely on color alone. */
+const BANNER_ICONS: Readonly<Record<BannerLevel, string>> = {
+  ok: 'M4 10.5 8.5 15 16 6',
+  warning: 'M10 4v8m0 3v1.5',
+  critical: 'M5 5l10 10M15 5 5 15'
 }
 
-type Mood = 'good' | 'warn' | 'bad'
+function renderSummary (
+  membership: MembershipStatus, { findings, blocker }: AdmissionStatus, hasAlarm: boolean
+): string {
+  const { quorum, failureTolerance, stale } = membership
+  let level: BannerLevel = 'ok'
+  if (hasAlarm || (failureTolerance === 0 && quorum > 1)) level = 'warning'
+  if (stale || failureTolerance < 0) level = 'critical'
+  let subtitle = ''
+  if (blocker === null) subtitle = 'Ready to admit new members.'
+  else if (findings.length === 0) subtitle = 'A join is in progress. New joiners will be queued.'
+  return renderBanner(level, formatFailureTolerance(membership), findings, subtitle)
+}
 
-/** The sign and the words show the mood, not the colour alone. */
-function verdict (mood: Mood, headline: string, advice: AdmissionStatus['findings'], next = ''): string {
-  const sign = { good: 'M4 10.5 8.5 15 16 6', warn: 'M10 4v8m0 3v1.5', bad: 'M5 5l10 10M15 5 5 15' }[mood]
-  const items = advice.map(({ severity: level, message: what, remediation: todo }) =>
-    html`<li class="${level}"><strong>${what}</strong> !${prose(todo)}</li>`)
-  return html`<div class="verdict ${mood}">
-  <svg viewBox="0 0 20 20" aria-hidden="true"><path d="${sign}"/></svg>
-  <div><p class="headline">${headline}</p>!${next === '' ? '' : html`<p>${next}</p>`}</div>
+function renderBanner (
+  level: BannerLevel, headline: string, findings: AdmissionStatus['findings'], subtitle = ''
+): string {
+  const items = findings.map(({ severity, message, remediation }) =>
+    html`<li class="${severity}"><strong>${message}</strong> !${renderInlineCode(remediation)}</li>`)
+  return html`<div class="banner ${level}">
+  <svg viewBox="0 0 20 20" aria-hidden="true"><path d="${BANNER_ICONS[level]}"/></svg>
+  <div><p class="headline">${headline}</p>!${subtitle === '' ? '' : html`<p>${subtitle}</p>`}</div>
 </div>
-!${items.length === 0 ? '' : html`<ul class="advice">!${items}</ul>`}`
+!${items.length === 0 ? '' : html`<ul class="findings">!${items}</ul>`}`
 }
 
-/** Text between backticks is a command. */
-function prose (text: string): string {
-  return text.split('`').map((part, at) => at % 2 === 0 ? html`${part}` : html`<code>${part}</code>`).join('')
+/** Escapes `text` and converts its backtick-quoted spans to code elements. */
+function renderInlineCode (text: string): string {
+  return text.split('`').map((part, index) => index % 2 === 0 ? html`${part}` : html`<code>${part}</code>`).join('')
 }
 
-/** A bar with a place for each voter, those alive first, and a mark at the quorum. */
-function quorumPicture ({ members, quorum, failureTolerance: tolerance }: MembershipStatus): string {
-  const voters = members.filter(({ role }) => role === 'voter').length
-  const alive = quorum + tolerance
-  const width = 100 / Math.max(1, voters)
-  const places = Array.from({ length: voters }, (_, at) => {
-    const state = at < alive ? 'alive' : 'gone'
-    return html`<rect class="${state}" x="${at * width + 0.6}%" y="6" width="${width - 1.2}%" height="12" rx="3"/>`
+/** Renders a bar with one segment per voter, ready voters first, and a marker at the quorum size. */
+function renderQuorumBar ({ members, quorum, failureTolerance }: MembershipStatus): string {
+  const voterCount = members.filter(({ role }) => role === 'voter').length
+  const readyCount = quorum + failureTolerance
+  const width = 100 / Math.max(1, voterCount)
+  const segments = Array.from({ length: voterCount }, (_, index) => {
+    const state = index < readyCount ? 'ready' : 'not-ready'
+    return html`<rect class="${state}" x="${index * width + 0.6}%" y="6" width="${width - 1.2}%" height="12" rx="3"/>`
   })
-  const mark = quorum * width
-  const who = voters === 1 ? 'The only voter' : `${alive} of ${voters} voters`
+  const marker = html`<line x1="${quorum * width}%" x2="${quorum * width}%" y1="0" y2="24"/>`
   return html`<figure class="quorum">
-  <svg aria-hidden="true" width="100%" height="24">!${places}<line x1="${mark}%" x2="${mark}%" y1="0" y2="24"/></svg>
-  <figcaption>${who} ${alive === 1 ? 'is' : 'are'} alive; ${quorum} must be.</figcaption>
+  <svg aria-hidden="true" width="100%" height="24">!${segments}!${marker}</svg>
+  <figcaption>Voters ready: ${readyCount} of ${voterCount}. Quorum: ${quorum}.</figcaption>
 </figure>`
 }
 
-function memberList (view: ClusterView, { members }: MembershipStatus): string {
+const HEALTH_LABELS = {
+  healthy: 'healthy',
+  reachable: 'peer port reachable',
+  unreachable: 'unreachable',
+  unstarted: 'not started'
+} as const
+
+function renderMembers (view: ClusterView, { members }: MembershipStatus): string {
   return html`<ul class="members">!${members.map(member => {
-    const kind = member.leader ? 'leader' : member.role
-    const caughtUp = progress(view, member)
-    const facts = [
+    const role = member.leader ? 'leader' : member.role
+    const percent = catchUpPercent(view, member)
+    const details = [
       member.version === null ? '' : `etcd ${member.version}`,
       member.dbSize === null ? '' : formatSize(member.dbSize),
       member.raftLag === null || member.raftLag < 100 ? '' : `${member.raftLag} entries behind`
     ]
     return html`<li class="${member.health} ${member.role}">
-  !${ring(member, caughtUp)}
+  !${renderMemberIcon(member, percent)}
   <div>
     <h3>${member.name}</h3>
-    <p>${kind}, ${HEALTH[member.health]}${caughtUp === undefined ? '' : `, ${caughtUp} % caught up`}</p>
-    <p class="facts">${facts.filter(fact => fact !== '').join(' · ')}</p>
-    <p class="facts" title="member ID and peer URL">${member.id}<br>${member.peerURLs.join(', ')}</p>
+    <p>${role}, ${HEALTH_LABELS[member.health]}${percent === undefined ? '' : `, ${percent}% caught up`}</p>
+    <p class="details">${details.filter(detail => detail !== '').join(' · ')}</p>
+    <p class="details" title="member ID and peer URL">${member.id}<br>${member.peerURLs.join(', ')}</p>
   </div>
 </li>`
   })}</ul>`
 }
 
-const HEALTH = {
-  healthy: 'healthy',
-  reachable: 'answers at its peer port',
-  unreachable: 'does not answer',
-  unstarted: 'has not started yet'
-} as const
-
-/** Full for a voter, filling up for a learner, crossed out for a member that does not answer. */
-function ring ({ role, health }: MemberSummary, caughtUp: number | undefined): string {
-  const filled = role === 'voter' ? 100 : caughtUp ?? 0
-  const circle = 'cx="20" cy="20" r="16"'
-  let centre = ''
-  if (health === 'unreachable') centre = '<path d="M14 14l12 12M26 14 14 26"/>'
-  else if (role === 'voter') centre = '<circle class="core" cx="20" cy="20" r="7"/>'
+/** Renders a ring that is full for a voter, shows progress for a learner, and is crossed out if unreachable. */
+function renderMemberIcon ({ role, health }: MemberSummary, percent: number | undefined): string {
+  const filled = role === 'voter' ? 100 : percent ?? 0
+  const ring = 'cx="20" cy="20" r="16"'
+  let center = ''
+  if (health === 'unreachable') center = '<path d="M14 14l12 12M26 14 14 26"/>'
+  else if (role === 'voter') center = '<circle class="dot" cx="20" cy="20" r="7"/>'
   return html`<svg viewBox="0 0 40 40" aria-hidden="true">
-    <circle class="track" !${circle}/>
-    <circle class="level" !${circle} pathLength="100" stroke-dasharray="${filled} 100" transform="rotate(-90 20 20)"/>
-    !${centre}
+    <circle class="track" !${ring}/>
+    <circle class="progress" !${ring} pathLength="100" stroke-dasharray="${filled} 100" transform="rotate(-90 20 20)"/>
+    !${center}
   </svg>`
 }
 
-/** How much of the leader's log a learner has applied, in percent; undefined for a voter, or where it is unknown. */
-function progress (view: ClusterView, { id, role }: MemberSummary): number | undefined {
-  const own = view.members.find(member => hexId(member.id) === id)?.status
+/** Returns the percentage of the leader's log that a learner has applied, or undefined if unknown or not a learner. */
+function catchUpPercent (view: ClusterView, { id, role }: MemberSummary): number | undefined {
+  const learner = view.members.find(member => hexId(member.id) === id)?.status
   const leader = view.members.find(member => member.id === view.leader)?.status
-  if (role === 'voter' || own === undefined || leader === undefined || leader.raftIndex === 0n) return undefined
-  return Math.min(100, Number(own.raftAppliedIndex * 100n / leader.raftIndex))
+  if (role === 'voter' || learner === undefined || leader === undefined || leader.raftIndex === 0n) return undefined
+  return Math.min(100, Number(learner.raftAppliedIndex * 100n / leader.raftIndex))
 }
 
-function gate (view: ClusterView, { lock: slot, queue: line }: AdmissionStatus): string {
-  return html`!${joining(view, slot)}
-<h3 class="line">Waiting</h3>
-!${waiting(line)}`
+function renderAdmission (view: ClusterView, { lock, queue }: AdmissionStatus): string {
+  return html`!${renderCurrentJoin(view, lock)}
+<h3 class="queue">Queue</h3>
+!${renderQueue(queue)}`
 }
 
-/** Who is being let in, and how far that is. */
-function joining (view: ClusterView, slot: AdmissionStatus['lock']): string {
+function renderCurrentJoin (view: ClusterView, lock: AdmissionStatus['lock']): string {
   const [pending] = pendingMembers(view)
-  const node = pending === undefined ? slot?.node : displayName(view, pending)
-  if (node === undefined) return html`<p class="none">Nobody is joining.</p>`
+  const node = pending === undefined ? lock?.node : displayName(view, pending)
+  if (node === undefined) return html`<p class="empty">No join in progress.</p>`
   const record = pending === undefined ? undefined : view.records.get(pending.id)
-  const since = record?.addedAt ?? slot?.since ?? ''
-  const steps: ReadonlyArray<readonly [string, boolean]> = [
-    ['let in', pending !== undefined],
-    ['started', pending !== undefined && pending.name !== ''],
-    ['voter', false]
+  const since = record?.addedAt ?? lock?.since ?? ''
+  const steps = [
+    { label: 'admitted', isDone: pending !== undefined },
+    { label: 'started', isDone: pending !== undefined && pending.name !== '' },
+    { label: 'promoted', isDone: false }
   ]
-  const current = steps.findIndex(([, isDone]) => !isDone)
-  const items = steps.map(([step, isDone], at) => {
-    const open = at === current ? 'now' : 'later'
-    return html`<li class="${isDone ? 'done' : open}">${step}</li>`
+  const currentIndex = steps.findIndex(({ isDone }) => !isDone)
+  const items = steps.map(({ label, isDone }, index) => {
+    const unfinishedClass = index === currentIndex ? 'current' : 'upcoming'
+    return html`<li class="${isDone ? 'done' : unfinishedClass}">${label}</li>`
   })
   return html`<div class="joining">
-  <h3>${node}</h3> !${since === '' ? '' : html`<p>for !${clock(since)}</p>`}
+  <h3>${node}</h3> !${since === '' ? '' : html`<p>joining for !${renderElapsed(since)}</p>`}
   <ol class="steps">!${items}</ol>
-  !${slot?.message ? html`<p class="facts">!${prose(slot.message)}</p>` : ''}
+  !${lock?.message ? html`<p class="details">!${renderInlineCode(lock.message)}</p>` : ''}
 </div>`
 }
 
-function waiting (line: AdmissionStatus['queue']): string {
-  if (line.length === 0) return html`<p class="none">Nobody is waiting.</p>`
-  return html`<ol class="line">!${line.map(({ node, since, estimatedWaitSeconds: expected }) => {
-    const soFar = since === '' ? '' : html`waiting for !${clock(since)}, `
-    return html`<li><span>${node}</span> <span class="facts">!${soFar}its turn in about ${expected} s</span></li>`
+function renderQueue (queue: AdmissionStatus['queue']): string {
+  if (queue.length === 0) return html`<p class="empty">The queue is empty.</p>`
+  return html`<ol class="queue">!${queue.map(({ node, since, estimatedWaitSeconds }) => {
+    const elapsed = since === '' ? '' : html`queued for !${renderElapsed(since)}, `
+    const remaining = `about ${estimatedWaitSeconds} s remaining`
+    return html`<li><span>${node}</span> <span class="details">!${elapsed}${remaining}</span></li>`
   })}</ol>`
 }
 
-/** The page itself keeps the time, or every second would be a change to send. */
-function clock (since: string): string {
-  return html`<time datetime="${since}" data-for></time>`
+/** Renders a placeholder that the browser fills in, so that the server need not send an update every second. */
+function renderElapsed (since: string): string {
+  return html`<time datetime="${since}"></time>`
 }
 
-/** The last joins, each with a bar of its phases, on a scale that fits the longest successful one. */
-function joins (last: readonly JoinHistoryEntry[]): string {
-  if (last.length === 0) return html`<p class="none">Nobody has joined yet.</p>`
-  const spans = last.map(spansOf)
-  const successful = spans.filter((_, at) => last[at]?.promotedAt !== undefined)
-  const longest = Math.max(1, ...successful.map(parts => parts.reduce((sum, [, ms]) => sum + ms, 0)))
-  return html`<table>
-<thead><tr><th scope="col">Controller</th><th scope="col">Result</th><th scope="col">When</th></tr></thead>
-<tbody>!${last.map((join, at) => {
-  const parts = spans[at] ?? []
-  let x = 0
-  const bars = parts.map(([what, ms]) => {
-    const width = Math.min(100 - x, ms / longest * 100)
-    const bar = html`<rect class="${what}" x="${x}%" width="${width}%" height="8"/>`
-    x += width
-    return bar
-  })
-  const words = parts.filter(([, ms]) => ms >= 50).map(([what, ms]) => `${SPAN[what]} ${seconds(ms)}`).join(', ')
-  const result = outcome(join)
-  return html`<tr><th scope="row">${join.node}</th>
-<td><svg aria-hidden="true" width="100%" height="8">!${bars}</svg><p>${result}</p><p class="facts">${words}</p></td>
-<td><time datetime="${join.evictedAt ?? join.promotedAt ?? join.addedAt}" data-ago></time></td></tr>`
-})}</tbody></table>`
-}
-
-type Span = 'waited' | 'starting' | 'learning' | 'lost'
-const SPAN: Readonly<Record<Span, string>> = {
-  waited: 'waited',
+/** Keyed by phase name, which is also the CSS class of the phase's bar segment. */
+const PHASE_LABELS = {
+  queued: 'queued for',
   starting: 'started after',
-  learning: 'caught up in',
-  lost: 'given up after'
+  syncing: 'caught up in',
+  evicted: 'evicted after'
+} as const
+
+interface JoinPhase {
+  readonly name: keyof typeof PHASE_LABELS
+  /** Zero if the phase has not finished. */
+  readonly durationMs: number
 }
 
-/** How long each phase took. Milliseconds; 0 for one that has not ended. */
-function spansOf (join: JoinHistoryEntry): ReadonlyArray<readonly [Span, number]> {
-  const { requestedAt: askedAt, addedAt, startedAt, promotedAt, evictedAt } = join
+/** Renders a table of joins with a timeline for each. The longest successful join determines the scale. */
+function renderJoins (joins: readonly JoinHistoryEntry[]): string {
+  if (joins.length === 0) return html`<p class="empty">No joins yet.</p>`
+  const successfulDurationsMs = joins
+    .filter(({ promotedAt }) => promotedAt !== undefined)
+    .map(join => splitIntoPhases(join).reduce((sum, { durationMs }) => sum + durationMs, 0))
+  const fullWidthMs = Math.max(1, ...successfulDurationsMs)
+  return html`<table>
+<thead><tr><th scope="col">Node</th><th scope="col">Result</th><th scope="col">Time</th></tr></thead>
+<tbody>!${joins.map(join => renderJoinRow(join, fullWidthMs))}</tbody></table>`
+}
+
+function renderJoinRow (join: JoinHistoryEntry, fullWidthMs: number): string {
+  const phases = splitIntoPhases(join)
+  let x = 0
+  const segments = phases.map(({ name, durationMs }) => {
+    const width = Math.min(100 - x, durationMs / fullWidthMs * 100)
+    const segment = html`<rect class="${name}" x="${x}%" width="${width}%" height="8"/>`
+    x += width
+    return segment
+  })
+  const timings = phases
+    .filter(({ durationMs }) => durationMs >= 50)
+    .map(({ name, durationMs }) => `${PHASE_LABELS[name]} ${formatSeconds(durationMs)}`)
+  return html`<tr><th scope="row">${join.node}</th>
+<td>
+  <svg aria-hidden="true" width="100%" height="8">!${segments}</svg>
+  <p>${formatOutcome(join)}</p><p class="details">${timings.join(', ')}</p>
+</td>
+<td><time datetime="${join.evictedAt ?? join.promotedAt ?? join.addedAt}" data-ago></time></td></tr>`
+}
+
+function splitIntoPhases ({ requestedAt, addedAt, startedAt, promotedAt, evictedAt }: JoinHistoryEntry): JoinPhase[] {
   return [
-    ['waited', between(askedAt, addedAt)],
-    ['starting', between(addedAt, startedAt)],
-    ['learning', between(startedAt, promotedAt)],
-    ['lost', between(startedAt ?? addedAt, evictedAt)]
+    { name: 'queued', durationMs: elapsedMs(requestedAt, addedAt) },
+    { name: 'starting', durationMs: elapsedMs(addedAt, startedAt) },
+    { name: 'syncing', durationMs: elapsedMs(startedAt, promotedAt) },
+    { name: 'evicted', durationMs: elapsedMs(startedAt ?? addedAt, evictedAt) }
   ]
 }
 
-/** Milliseconds; never negative, though the times may come from different hosts' clocks. */
-function between (from: string | undefined, to: string | undefined): number {
+/** Returns the time between two timestamps, clamped to zero because they may come from different hosts' clocks. */
+function elapsedMs (from: string | undefined, to: string | undefined): number {
   return from === undefined || to === undefined ? 0 : Math.max(0, Date.parse(to) - Date.parse(from)) || 0
 }
 
-function outcome ({ promotedAt, evictedAt, evictingAt, message: why, origin }: JoinHistoryEntry): string {
-  const by = origin === 'adopted' ? ' (added by somebody else)' : ''
-  if (promotedAt !== undefined) return `became a voter${by}`
-  if (evictedAt !== undefined || evictingAt !== undefined) return `removed${why === undefined ? '' : `: ${why}`}${by}`
-  return `is joining${by}`
+function formatOutcome ({ promotedAt, evictedAt, evictingAt, message, origin }: JoinHistoryEntry): string {
+  const suffix = origin === 'adopted' ? ' (added externally)' : ''
+  if (promotedAt !== undefined) return `promoted to voter${suffix}`
+  if (evictedAt === undefined && evictingAt === undefined) return `in progress${suffix}`
+  return message === undefined ? `evicted${suffix}` : `evicted: ${message}${suffix}`
 }
 
-function servers ({ replicas }: AdmissionStatus): string {
+function renderServers ({ replicas }: AdmissionStatus): string {
   const items = replicas.map(({ address, version }) =>
-    html`<li>${address} <span class="facts">${version}</span></li>`)
+    html`<li>${address} <span class="details">${version}</span></li>`)
   return html`<ul>!${items}</ul>`
 }
 
-function seconds (ms: number): string {
+function formatSeconds (ms: number): string {
   return ms < 10_000 ? `${(ms / 1_000).toFixed(1)} s` : `${Math.round(ms / 1_000)} s`
 }

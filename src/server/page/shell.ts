@@ -1,12 +1,12 @@
-/** The status page without its data: a single document that contains its style and script. */
+/** The static part of the status page: one document with an inline stylesheet and script, and no cluster data. */
 import { createHash } from 'node:crypto'
 import { html } from 'ghtml'
 import { VERSION } from '../../lib/version.ts'
 import { SCRIPT, STYLE } from './assets.ts'
 
-const NO_SCRIPT_HINT = "This page needs JavaScript. On a server's host, <code>lockkeeper status</code> shows the same."
-const TOKEN_HINT = 'On a server\'s host, run <code>lockkeeper status --open</code>: ' +
-  'it prints a link that contains a token. Or enter a viewer\'s token:'
+const NO_SCRIPT_HINT = 'This page requires JavaScript. Alternatively, run <code>lockkeeper status</code> on a server.'
+const TOKEN_HINT = 'Run <code>lockkeeper status --open</code> on a server to get a sign-in link, ' +
+  'or enter a viewer token below.'
 const TOKEN_INPUT = '<input id="token" type="password" autocomplete="off" spellcheck="false" required>'
 
 export const PAGE_HTML = html`<!doctype html>
@@ -27,16 +27,16 @@ export const PAGE_HTML = html`<!doctype html>
 <noscript><p>!${NO_SCRIPT_HINT}</p></noscript>
 <main>
 <form id="login" hidden>
-  <h2>A token is needed</h2>
-  <p id="refusal"></p>
+  <h2>Token required</h2>
+  <p id="login-error"></p>
   <p>!${TOKEN_HINT}</p>
-  <label for="token">Token</label> !${TOKEN_INPUT} <button>Show the cluster</button>
+  <label for="token">Token</label> !${TOKEN_INPUT} <button>Sign in</button>
 </form>
 <div id="cluster" hidden>
-  <section aria-label="State" id="state" role="status"></section>
+  <section aria-label="Summary" id="summary" role="status"></section>
   <section aria-labelledby="h-members"><h2 id="h-members">Members</h2><div id="members"></div></section>
-  <section aria-labelledby="h-gate"><h2 id="h-gate">Joining now</h2><div id="gate"></div></section>
-  <section aria-labelledby="h-joins"><h2 id="h-joins">Last joins</h2><div id="joins"></div></section>
+  <section aria-labelledby="h-admission"><h2 id="h-admission">Admission</h2><div id="admission"></div></section>
+  <section aria-labelledby="h-joins"><h2 id="h-joins">Recent joins</h2><div id="joins"></div></section>
   <section aria-labelledby="h-servers"><h2 id="h-servers">Servers</h2><div id="servers"></div></section>
 </div>
 </main>
@@ -46,7 +46,7 @@ export const PAGE_HTML = html`<!doctype html>
 </html>
 `
 
-/** Only the document's own style and script run, and they can reach only its own server. */
+/** Allows only the inline stylesheet and script, and only same-origin requests. */
 export const PAGE_CSP = [
   "default-src 'none'",
   "connect-src 'self'",
@@ -54,10 +54,10 @@ export const PAGE_CSP = [
   "base-uri 'none'",
   "form-action 'none'",
   "frame-ancestors 'none'",
-  `style-src '${hashOf(STYLE)}'`,
-  `script-src '${hashOf(SCRIPT)}'`
+  `style-src '${cspHash(STYLE)}'`,
+  `script-src '${cspHash(SCRIPT)}'`
 ].join('; ')
 
-function hashOf (text: string): string {
+function cspHash (text: string): string {
   return `sha256-${createHash('sha256').update(text).digest('base64')}`
 }

@@ -37,7 +37,7 @@ t.test('the page alone says what is wrong, and what to do', async t => {
     'a full cluster':
       [view(['1', '2', '3', '4', '5', '6', '7'].map(name => voter(name))), /the limit is 7.*Remove a member/s]
   }
-  for (const [what, [now, says]] of Object.entries(table)) t.match(renderSections(now, policy).state, says, what)
+  for (const [what, [now, says]] of Object.entries(table)) t.match(renderSections(now, policy).summary, says, what)
 })
 
 t.test('what comes from others is text, whatever it is, and ends no attribute', async t => {
