@@ -1,58 +1,54 @@
-/** The metrics for Prometheus. docs/metrics.md is made from their names and help texts. */
-import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+/** Prometheus metrics. docs/metrics.md is generated from their names and help strings. */
 import { X509Certificate } from 'node:crypto'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from 'prom-client'
-import type { ViewSource } from '../admission/responses.ts'
 import { JOIN_STEPS } from '../admission/ports.ts'
 import type { JoinStep } from '../admission/ports.ts'
+import type { ViewSource } from '../admission/responses.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
+import { reportMembers } from '../diagnostics/status-report.ts'
 import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
 import type { EtcdCall } from '../etcd/client/endpoint.ts'
-import { reportMembers } from '../diagnostics/status-report.ts'
+import type { RouteMetrics } from '../http/deps.ts'
 
-/** From an immediate answer to the longest time that a request is held. Seconds. */
-const HELD = [0.01, 0.05, 0.25, 1, 2.5, 5, 8, 10, 30, 60]
-/** From an empty database to one of some gigabytes. Seconds. */
-const JOINING = [1, 2.5, 5, 7.5, 10, 20, 30, 60, 120, 300, 900, 3_600]
-/** Up to the longest deadline of an etcd call. Seconds. */
-const CALLING = [0.001, 0.005, 0.02, 0.1, 0.5, 2, 7]
+/** Covers the maximum hold time of a request. */
+const REQUEST_BUCKETS_SECONDS = [0.01, 0.05, 0.25, 1, 2.5, 5, 8, 10, 30, 60]
+/** Covers databases of up to several gigabytes. */
+const JOIN_BUCKETS_SECONDS = [1, 2.5, 5, 7.5, 10, 20, 30, 60, 120, 300, 900, 3_600]
+/** Covers the longest deadline of an etcd call. */
+const ETCD_CALL_BUCKETS_SECONDS = [0.001, 0.005, 0.02, 0.1, 0.5, 2, 7]
 
 const ROLES = ['voter', 'learner'] as const
-const HEALTHS = ['healthy', 'reachable', 'unreachable', 'unstarted'] as const
+const HEALTH_STATES = ['healthy', 'reachable', 'unreachable', 'unstarted'] as const
 const ALARMS = ['NOSPACE', 'CORRUPT'] as const
 
-export interface Metrics {
-  readonly contentType: string
-  /** All metrics in Prometheus's text format. */
-  render: () => Promise<string>
-  /** Counts a step of a join that this server attends. */
-  recordJoinStep: (step: JoinStep, tookMs?: number) => void
-  /** Counts an answered join request. */
-  recordJoinRequest: (reason: string, heldMs: number) => void
-  /** Notes the validity of a certificate that is now in use. */
+export interface Metrics extends RouteMetrics {
+  /** Counts a step of a join that this server handles. `durationMs` is the total duration of a completed join. */
+  recordJoinStep: (step: JoinStep, durationMs?: number) => void
+  /** Records the validity period of a certificate in use. */
   recordCertificate: (name: string, pem: string | Buffer | undefined) => void
-  /** Sets where the state of the cluster is read from. */
-  setViewSource: (views: ViewSource) => void
   close: () => void
 }
 
+/** Creates a registry with the Node.js, join, etcd, certificate and cluster metrics. */
 export function createMetrics (): Metrics {
   const registry = new Registry()
-  // Node measures these with a timer that wakes the process a hundred times a second. The lag at a scrape is enough.
+  // Event loop statistics need a timer that wakes the process 100 times per second. Slow the timer down and drop the
+  // statistics, since the lag measured at scrape time is sufficient.
   collectDefaultMetrics({ register: registry, eventLoopMonitoringPrecision: 60_000 })
-  for (const of of ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99']) {
-    registry.removeSingleMetric(`nodejs_eventloop_lag_${of}_seconds`)
+  for (const statistic of ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99']) {
+    registry.removeSingleMetric(`nodejs_eventloop_lag_${statistic}_seconds`)
   }
-  const joins = countJoins([registry])
-  const stopTiming = timeEtcdCalls([registry])
-  const certificate = dateCertificates([registry])
-  const watch = showCluster([registry])
+  const joinMetrics = registerJoinMetrics([registry])
+  const stopTiming = registerEtcdCallMetrics([registry])
+  const recordCertificate = registerCertificateMetrics([registry])
+  const setViewSource = registerClusterMetrics([registry])
   return {
     contentType: registry.contentType,
     render: async () => registry.metrics(),
-    ...joins,
-    recordCertificate: certificate,
-    setViewSource: watch,
+    ...joinMetrics,
+    recordCertificate,
+    setViewSource,
     close () {
       stopTiming()
       registry.clear()
@@ -60,63 +56,63 @@ export function createMetrics (): Metrics {
   }
 }
 
-function countJoins (registers: Registry[]): Pick<Metrics, 'recordJoinRequest' | 'recordJoinStep'> {
+function registerJoinMetrics (registers: Registry[]): Pick<Metrics, 'recordJoinRequest' | 'recordJoinStep'> {
   const requests = new Histogram({
     name: 'lockkeeper_join_request_duration_seconds',
-    help: 'How long join requests were held, by answer (`admitted`, or the reason)',
+    help: 'Duration of join requests, by reason (`admitted`, `disconnected` or a reason code)',
     labelNames: ['reason'],
-    buckets: HELD,
+    buckets: REQUEST_BUCKETS_SECONDS,
     registers
   })
   const steps = new Counter({
     name: 'lockkeeper_join_steps_total',
-    help: `Steps of the joins that this server handles: ${Object.keys(JOIN_STEPS).join(', ')}`,
+    help: `Number of join steps handled by this server: ${Object.keys(JOIN_STEPS).join(', ')}`,
     labelNames: ['step'],
     registers
   })
   for (const step of Object.keys(JOIN_STEPS)) steps.inc({ step }, 0)
-  const joins = new Histogram({
+  const joinDuration = new Histogram({
     name: 'lockkeeper_join_duration_seconds',
-    help: 'Time from the request that was let in until the member is a voter',
-    buckets: JOINING,
+    help: 'Time from the admitted join request to promotion',
+    buckets: JOIN_BUCKETS_SECONDS,
     registers
   })
   return {
-    recordJoinRequest: (reason, heldMs) => { requests.observe({ reason }, heldMs / 1_000) },
-    recordJoinStep (step, tookMs) {
+    recordJoinRequest: (reason, durationMs) => { requests.observe({ reason }, durationMs / 1_000) },
+    recordJoinStep (step, durationMs) {
       steps.inc({ step })
-      if (tookMs !== undefined) joins.observe(tookMs / 1_000)
+      if (durationMs !== undefined) joinDuration.observe(durationMs / 1_000)
     }
   }
 }
 
-/** @returns a function that ends it */
-function timeEtcdCalls (registers: Registry[]): () => void {
+/** Starts timing etcd calls, and returns a function that stops the timing. */
+function registerEtcdCallMetrics (registers: Registry[]): () => void {
   const calls = new Histogram({
     name: 'lockkeeper_etcd_call_duration_seconds',
     help: 'Duration of calls to etcd, by method and outcome (`ok`, or the kind of failure)',
     labelNames: ['method', 'outcome'],
-    buckets: CALLING,
+    buckets: ETCD_CALL_BUCKETS_SECONDS,
     registers
   })
   const onCall = (message: unknown): void => {
-    const { method, outcome, durationMs: ms } = message as EtcdCall
-    calls.observe({ method, outcome }, ms / 1_000)
+    const { method, outcome, durationMs } = message as EtcdCall
+    calls.observe({ method, outcome }, durationMs / 1_000)
   }
   subscribe(ETCD_CALL_CHANNEL, onCall)
   return () => { unsubscribe(ETCD_CALL_CHANNEL, onCall) }
 }
 
-function dateCertificates (registers: Registry[]): Metrics['recordCertificate'] {
+function registerCertificateMetrics (registers: Registry[]): Metrics['recordCertificate'] {
   const expiry = new Gauge({
     name: 'lockkeeper_certificate_expiry_timestamp_seconds',
-    help: 'When the certificates in use expire',
+    help: 'Expiry time of each certificate in use',
     labelNames: ['certificate'],
     registers
   })
   const start = new Gauge({
     name: 'lockkeeper_certificate_start_timestamp_seconds',
-    help: 'When the certificates in use became valid',
+    help: 'Start of the validity period of each certificate in use',
     labelNames: ['certificate'],
     registers
   })
@@ -128,12 +124,12 @@ function dateCertificates (registers: Registry[]): Metrics['recordCertificate'] 
   }
 }
 
-/** Gauges of the latest view, read at each scrape. What is unknown is left out: an old number would mislead. */
-function showCluster (registers: Registry[]): Metrics['setViewSource'] {
+/** Registers gauges that read the latest view on each scrape. Without a view, they omit their samples. */
+function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'] {
   let views: ViewSource | undefined
   new Gauge({
     name: 'lockkeeper_ready',
-    help: '1 while this server reaches an etcd with a quorum',
+    help: '1 if etcd is reachable from this server and has quorum, otherwise 0',
     registers,
     collect () { this.set(views !== undefined && views.outage() === undefined ? 1 : 0) }
   })
@@ -149,28 +145,28 @@ function showCluster (registers: Registry[]): Metrics['setViewSource'] {
       }
     })
   }
-  gauge('lockkeeper_failure_tolerance', 'How many more voters may fail; negative without a quorum',
+  gauge('lockkeeper_failure_tolerance', 'Number of voters that can fail without loss of quorum; negative if lost',
     view => reportMembers(view).failureTolerance)
-  gauge('lockkeeper_queue_length', 'Number of waiting joiners', ({ queue: line }) => line.length)
-  gauge('lockkeeper_join_lock_acquired_timestamp_seconds', 'When the current join began; 0 while nobody is joining',
-    ({ lock: slot }) => slot === undefined ? 0 : Date.parse(slot.value.since) / 1_000 || 0)
-  gauge('lockkeeper_paused', '1 while admission is paused', ({ pause }) => pause === undefined ? 0 : 1)
+  gauge('lockkeeper_queue_length', 'Number of waiting joiners', ({ queue }) => queue.length)
+  gauge('lockkeeper_join_lock_acquired_timestamp_seconds', 'Time the join lock was acquired, or 0 if it is free',
+    ({ lock }) => lock === undefined ? 0 : Date.parse(lock.value.since) / 1_000 || 0)
+  gauge('lockkeeper_paused', '1 if admission is paused, otherwise 0', ({ pause }) => pause === undefined ? 0 : 1)
   new Gauge({
     name: 'lockkeeper_members',
-    help: 'Members of the cluster by role and health',
+    help: 'Number of members, by role and health',
     labelNames: ['role', 'health'],
     registers,
     collect () {
       this.reset()
       const view = views?.latest()
       if (view === undefined) return
-      for (const role of ROLES) for (const health of HEALTHS) this.set({ role, health }, 0)
+      for (const role of ROLES) for (const health of HEALTH_STATES) this.set({ role, health }, 0)
       for (const { role, health } of reportMembers(view).members) this.inc({ role, health })
     }
   })
   new Gauge({
     name: 'lockkeeper_etcd_alarm',
-    help: '1 while etcd has raised this alarm',
+    help: '1 if the etcd alarm is active, otherwise 0',
     labelNames: ['alarm'],
     registers,
     collect () {

@@ -25,30 +25,30 @@ const cases: ReadonlyArray<readonly [alert: string, minutes: number, series: Rea
   ['LockkeeperNoQuorum', -3, { 'lockkeeper_ready{instance="a"}': '0x10', 'lockkeeper_ready{instance="b"}': '1x10' }],
   ['LockkeeperNoQuorum', 3, { 'up{job="lockkeeper",instance="a"}': '0x10' }],
   ['LockkeeperServerDown', 8, { 'up{job="lockkeeper"}': '0x10' }],
-  ['LockkeeperNoFailureAllowed', 8, {
+  ['LockkeeperNoFailureTolerance', 8, {
     'lockkeeper_failure_tolerance': '0x10',
     'lockkeeper_members{role="voter",health="healthy"}': '2x10',
     'lockkeeper_members{role="voter",health="unreachable"}': '1x10'
   }],
-  ['LockkeeperNoFailureAllowed', -8, {
+  ['LockkeeperNoFailureTolerance', -8, {
     'lockkeeper_failure_tolerance': '0x10',
     'lockkeeper_members{role="voter",health="healthy"}': '1x10'
   }],
   ['LockkeeperMemberDown', 8, { 'lockkeeper_members{role="voter",health="unreachable"}': '1x10' }],
   ['LockkeeperJoinStuck', 20, { lockkeeper_join_lock_acquired_timestamp_seconds: '1x30' }],
   ['LockkeeperJoinStuck', -20, { lockkeeper_join_lock_acquired_timestamp_seconds: '0x30' }],
-  ['LockkeeperJoinersRemoved', 59, { 'lockkeeper_join_steps_total{step="evicted"}': '0+1x60' }],
+  ['LockkeeperFrequentEvictions', 59, { 'lockkeeper_join_steps_total{step="evicted"}': '0+1x60' }],
   ['LockkeeperEtcdAlarm', 1, { 'lockkeeper_etcd_alarm{alarm="NOSPACE"}': '1x10' }],
   ['LockkeeperPaused', 250, { lockkeeper_paused: '1x300' }],
-  ['LockkeeperCertificateExpires', 1, {
+  ['LockkeeperCertificateExpiringSoon', 1, {
     'lockkeeper_certificate_expiry_timestamp_seconds{certificate="api"}': '86400x10',
     'lockkeeper_certificate_start_timestamp_seconds{certificate="api"}': '-31536000x10'
   }],
-  ['LockkeeperCertificateExpires', -1, {
+  ['LockkeeperCertificateExpiringSoon', -1, {
     'lockkeeper_certificate_expiry_timestamp_seconds{certificate="for a day"}': '43200x10',
     'lockkeeper_certificate_start_timestamp_seconds{certificate="for a day"}': '-43200x10'
   }],
-  ['LockkeeperCertificateExpires', -1, {
+  ['LockkeeperCertificateExpiringSoon', -1, {
     'lockkeeper_certificate_expiry_timestamp_seconds{certificate="api"}': '864000x10',
     'lockkeeper_certificate_start_timestamp_seconds{certificate="api"}': '-31536000x10'
   }]
