@@ -1,4 +1,4 @@
-/** Implements what the admission core needs of etcd, on real endpoints. */
+/** Implements the admission core's etcd ports on real endpoints. */
 import type { Membership, Prober, Store } from '../admission/ports.ts'
 import { systemClock } from '../lib/clock.ts'
 import { createClusterClient } from './client/cluster-client.ts'
@@ -13,7 +13,7 @@ import { createProber } from './probe/prober.ts'
 import { createStore } from './client/store.ts'
 
 export interface EtcdOptions extends Credentials {
-  /** `http://host:port` or `https://host:port`, at least one. */
+  /** One or more client URLs: `http://host:port` or `https://host:port`. */
   readonly endpoints: readonly string[]
 }
 
@@ -22,33 +22,36 @@ export interface EtcdConnection {
   readonly membership: Membership
   readonly prober: Prober
   /**
-   * Uses renewed certificates from now on.
-   * @throws Error when a certificate or key is invalid
+   * Switches to renewed credentials.
+   * @throws Error if a certificate or key is invalid
    */
   renew: (credentials: EtcdCredentials, peerCredentials: PeerCredentials) => void
-  /** Closes watches and connections. Leases have to be revoked before. */
+  /** Closes all watches and connections. Revoke leases before calling this. */
   close: () => void
 }
 
-/** @throws Error when a certificate or key is invalid */
+/**
+ * Creates the store, membership and prober for an etcd cluster, without waiting for a connection.
+ * @throws Error if a certificate or key is invalid
+ */
 export function connectEtcd ({ endpoints, credentials, peerCredentials }: EtcdOptions): EtcdConnection {
   const client = createClusterClient(endpoints.map(url => createEndpoint(url, credentials)), systemClock)
-  const members = createMemberClients(client, credentials)
-  const peerPorts = createEtcdHttpClient(peerCredentials)
+  const memberClients = createMemberClients(client, credentials)
+  const peerClient = createEtcdHttpClient(peerCredentials)
   const store = createStore(client, systemClock)
   return {
     store,
-    membership: createMembership(client, members, systemClock),
-    prober: createProber(members, peerPorts),
-    renew (renewed, renewedForPeers) {
-      peerPorts.renew(renewedForPeers)
-      members.renew(renewed)
-      client.renew(renewed)
+    membership: createMembership(client, memberClients, systemClock),
+    prober: createProber(memberClients, peerClient),
+    renew (newCredentials, newPeerCredentials) {
+      peerClient.renew(newPeerCredentials)
+      memberClients.renew(newCredentials)
+      client.renew(newCredentials)
     },
     close () {
       store.close()
-      peerPorts.close()
-      members.close()
+      peerClient.close()
+      memberClients.close()
       client.close()
     }
   }

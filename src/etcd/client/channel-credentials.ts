@@ -1,4 +1,4 @@
-/** gRPC credentials with the TLS settings of src/pki/tls.ts. The built-in ones cannot override OpenSSL's verdict. */
+/** TLS for gRPC connections to etcd. */
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { connect } from 'node:tls'
@@ -8,6 +8,7 @@ import type { experimental } from '@grpc/grpc-js'
 import { clientContext, expectHost, isTrustedServer } from '../../pki/tls.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 
+/** Applies the trust rules of src/pki/tls.ts. gRPC's built-in credentials cannot override OpenSSL's verification. */
 export class EtcdChannelCredentials extends ChannelCredentials {
   readonly #host: string
   readonly #credentials: ClientCredentials
@@ -35,19 +36,19 @@ export class EtcdChannelCredentials extends ChannelCredentials {
   }
 
   async #handshake (socket: Socket): Promise<TLSSocket> {
-    const secure = connect({
+    const tlsSocket = connect({
       socket, secureContext: this.#context, ALPNProtocols: ['h2'], rejectUnauthorized: false, ...expectHost(this.#host)
     })
     // In TLS 1.3, the server rejects a client certificate after the handshake, possibly before gRPC is listening.
-    secure.on('error', () => undefined)
-    await once(secure, 'secureConnect')
-    if (await isTrustedServer(secure, this.#host, this.#credentials) && !secure.destroyed) return secure
-    secure.destroy()
-    throw secure.errored ?? new Error(describeFailure(String(secure.authorizationError), this.#host))
+    tlsSocket.on('error', () => undefined)
+    await once(tlsSocket, 'secureConnect')
+    if (await isTrustedServer(tlsSocket, this.#host, this.#credentials) && !tlsSocket.destroyed) return tlsSocket
+    tlsSocket.destroy()
+    throw tlsSocket.errored ?? new Error(describeFailure(String(tlsSocket.authorizationError), this.#host))
   }
 }
 
-/** @param code from OpenSSL's verification, or from Node's host name check */
+/** Describes an error code from OpenSSL's verification or Node's hostname check. */
 function describeFailure (code: string, host: string): string {
   switch (code) {
     case 'CERT_HAS_EXPIRED': return 'etcd\'s certificate has expired, or its CA has. Renew it'

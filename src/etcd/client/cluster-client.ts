@@ -1,44 +1,44 @@
 /**
- * Several endpoints as one client. It prefers the endpoint that answered last, fails over only where nothing can be
- * done twice, and hedges reads.
+ * Combines several endpoints into one client. It prefers the endpoint that last succeeded, hedges reads, and fails over
+ * only if the request cannot be applied twice.
  */
 import { ok } from '../../admission/ports.ts'
 import type { CallOptions, EtcdFailure, EtcdResult } from '../../admission/ports.ts'
 import type { Clock } from '../../lib/clock.ts'
 import type { Endpoint, EtcdCredentials } from './endpoint.ts'
 
-/** A read that is not answered within this time is sent to the next endpoint too; the first good answer counts. */
-const HEDGE_AFTER_MS = 300
+/** A read with no response after this delay is also sent to the next endpoint. */
+const HEDGE_DELAY_MS = 300
 
 type Read<T> = (endpoint: Endpoint, options: CallOptions) => Promise<EtcdResult<T>>
 
 export interface ClusterClient {
   readonly endpoints: readonly Endpoint[]
-  /** The endpoint that answered last. */
+  /** Returns the endpoint that last succeeded. */
   preferred: () => Endpoint
-  /** Asks the endpoints in turn from the preferred one, going on only when the request provably had no effect. */
+  /** Calls the preferred endpoint, and fails over to the next only if the request provably had no effect. */
   unary: Endpoint['unary']
   /**
-   * Runs a read on the preferred endpoint, and on the next ones when it fails or does not answer. The first good answer
-   * wins, and its endpoint becomes the preferred one. When all fail, returns the failure that says most about etcd.
+   * Runs a read on the preferred endpoint, and on further endpoints if it fails or is slow. The first success wins, and
+   * its endpoint becomes preferred. If all endpoints fail, returns the most informative failure.
    */
-  read: <T>(run: Read<T>, options: CallOptions) => Promise<EtcdResult<T>>
-  /** @throws Error as {@link Endpoint.renew} */
+  read: <T>(read: Read<T>, options: CallOptions) => Promise<EtcdResult<T>>
+  /** Calls {@link Endpoint.renew} on every endpoint. */
   renew: (credentials: EtcdCredentials) => void
   close: () => void
 }
 
-/** Nothing was done, and another endpoint may answer: the request was never sent, or a learner refused it. */
-function isSafeElsewhere (failure: EtcdFailure): boolean {
+/** Reports whether the request can safely go to another endpoint: it was never sent, or a learner rejected it. */
+function canFailOver (failure: EtcdFailure): boolean {
   return failure.kind === 'never-sent' || failure.kind === 'learner-endpoint'
 }
 
-/** What etcd said itself tells more than what only the network said. */
-function moreTelling (a: EtcdFailure | undefined, b: EtcdFailure): EtcdFailure {
-  return a === undefined || rank(b) > rank(a) ? b : a
+/** Picks the failure to report. An error from etcd is more informative than a network error. */
+function pickFailure (a: EtcdFailure | undefined, b: EtcdFailure): EtcdFailure {
+  return a === undefined || rankFailure(b) > rankFailure(a) ? b : a
 }
 
-function rank ({ kind }: EtcdFailure): number {
+function rankFailure ({ kind }: EtcdFailure): number {
   switch (kind) {
     case 'never-sent': return 0
     case 'ambiguous':
@@ -48,39 +48,42 @@ function rank ({ kind }: EtcdFailure): number {
   }
 }
 
-/** @param endpoints at least one */
+/**
+ * Creates a client that initially prefers the first endpoint.
+ * @throws Error if `endpoints` is empty
+ */
 export function createClusterClient (endpoints: readonly Endpoint[], clock: Clock): ClusterClient {
   const [first] = endpoints
   if (first === undefined) throw new Error('an etcd client needs at least one endpoint')
   let preferred: Endpoint = first
 
-  function inOrder (): Endpoint[] {
-    const at = endpoints.indexOf(preferred)
-    return [...endpoints.slice(at), ...endpoints.slice(0, at)]
+  function orderEndpoints (): Endpoint[] {
+    const start = endpoints.indexOf(preferred)
+    return [...endpoints.slice(start), ...endpoints.slice(0, start)]
   }
 
   return {
     endpoints,
     preferred: () => preferred,
     async unary (call, request, options) {
-      const untilMs = clock.now() + options.timeoutMs
-      let worst: EtcdFailure | undefined
-      for (const endpoint of inOrder()) {
-        const left = untilMs - clock.now()
-        if (left <= 0 || options.signal?.aborted === true) break
-        const result = await endpoint.unary(call, request, { ...options, timeoutMs: left })
+      const deadlineMs = clock.now() + options.timeoutMs
+      let failure: EtcdFailure | undefined
+      for (const endpoint of orderEndpoints()) {
+        const remainingMs = deadlineMs - clock.now()
+        if (remainingMs <= 0 || options.signal?.aborted === true) break
+        const result = await endpoint.unary(call, request, { ...options, timeoutMs: remainingMs })
         if (result.ok) {
           preferred = endpoint
           return result
         }
-        worst = moreTelling(worst, result.failure)
-        if (!isSafeElsewhere(result.failure)) return result
+        failure = pickFailure(failure, result.failure)
+        if (!canFailOver(result.failure)) return result
       }
-      return { ok: false, failure: worst ?? { kind: 'never-sent', message: 'given up before it was sent' } }
+      return { ok: false, failure: failure ?? { kind: 'never-sent', message: 'request canceled before it was sent' } }
     },
-    read: (run, options) => readHedged(clock, inOrder(), run, options, endpoint => { preferred = endpoint }),
-    renew (renewed) {
-      for (const endpoint of endpoints) endpoint.renew(renewed)
+    read: (read, options) => readHedged(clock, orderEndpoints(), read, options, endpoint => { preferred = endpoint }),
+    renew (credentials) {
+      for (const endpoint of endpoints) endpoint.renew(credentials)
     },
     close () {
       for (const endpoint of endpoints) endpoint.close()
@@ -88,44 +91,46 @@ export function createClusterClient (endpoints: readonly Endpoint[], clock: Cloc
   }
 }
 
-/** @param onAnswer gets the endpoint whose answer is returned */
+/** Implements {@link ClusterClient.read}. Passes the endpoint that succeeded to `onSuccess`. */
 async function readHedged<T> (
   clock: Clock,
   endpoints: readonly Endpoint[],
-  run: Read<T>,
+  read: Read<T>,
   options: CallOptions,
-  onAnswer: (endpoint: Endpoint) => void
+  onSuccess: (endpoint: Endpoint) => void
 ): Promise<EtcdResult<T>> {
-  const queue = [...endpoints]
-  const others = new AbortController()
-  const signal = options.signal === undefined ? others.signal : AbortSignal.any([options.signal, others.signal])
-  const untilMs = clock.now() + options.timeoutMs
+  const untried = [...endpoints]
+  const hedgeController = new AbortController()
+  const signal = options.signal === undefined
+    ? hedgeController.signal
+    : AbortSignal.any([options.signal, hedgeController.signal])
+  const deadlineMs = clock.now() + options.timeoutMs
   return new Promise(resolve => {
-    let worst: EtcdFailure | undefined
-    let running = 0
-    let stopHedge = (): void => undefined
+    let failure: EtcdFailure | undefined
+    let inFlight = 0
+    let cancelHedge = (): void => undefined
     const startNext = (): void => {
-      stopHedge()
-      const endpoint = queue.shift()
-      const left = untilMs - clock.now()
-      if (endpoint === undefined || left <= 0) {
-        if (running > 0) return
-        resolve({ ok: false, failure: worst ?? { kind: 'ambiguous', message: 'no endpoint was asked in time' } })
+      cancelHedge()
+      const endpoint = untried.shift()
+      const remainingMs = deadlineMs - clock.now()
+      if (endpoint === undefined || remainingMs <= 0) {
+        if (inFlight > 0) return
+        resolve({ ok: false, failure: failure ?? { kind: 'ambiguous', message: 'timed out before contacting etcd' } })
         return
       }
-      running++
-      if (queue.length > 0) stopHedge = clock.after(HEDGE_AFTER_MS, startNext)
-      void run(endpoint, { timeoutMs: left, signal }).then(result => {
-        running--
+      inFlight++
+      if (untried.length > 0) cancelHedge = clock.after(HEDGE_DELAY_MS, startNext)
+      void read(endpoint, { timeoutMs: remainingMs, signal }).then(result => {
+        inFlight--
         if (result.ok) {
-          onAnswer(endpoint)
-          stopHedge()
+          onSuccess(endpoint)
+          cancelHedge()
           resolve(ok(result.value))
-          // Without a reason Node makes an exception, with its stack, each time.
-          if (running > 0) others.abort('answered')
+          // Without an abort reason, Node allocates an exception and a stack trace on every call.
+          if (inFlight > 0) hedgeController.abort('another endpoint responded')
           return
         }
-        worst = moreTelling(worst, result.failure)
+        failure = pickFailure(failure, result.failure)
         startNext()
       })
     }

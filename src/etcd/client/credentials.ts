@@ -1,7 +1,7 @@
-/** Reads the files that an etcd client needs. */
+/** Loads etcd client credentials from disk. */
 import { readFile } from 'node:fs/promises'
 import type { EtcdAccess } from '../../config/etcd-access.ts'
-import { UsageError } from '../../lib/errors.ts'
+import { errorMessage, UsageError } from '../../lib/errors.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 import type { EtcdCredentials } from './endpoint.ts'
 
@@ -13,8 +13,9 @@ export interface Credentials {
 }
 
 /**
- * @param peer the key pair for peer ports, when it is not the one for client ports
- * @throws UsageError that names the option and the file when one cannot be read
+ * Reads the TLS files and the password file named by the `--etcd-*` options.
+ * @param peer the key pair for peer ports; defaults to the client key pair
+ * @throws UsageError if a file cannot be read
  */
 export async function readCredentials (
   { ca, cert, key, username, passwordFile }: Omit<EtcdAccess, 'endpoints'>, peer?: Pick<EtcdAccess, 'cert' | 'key'>
@@ -38,17 +39,20 @@ export async function readCredentials (
   }
 }
 
-/** @throws UsageError that names the option and the file */
+/**
+ * Reads the file that a command-line option refers to. Returns undefined if the option is not set.
+ * @throws UsageError if the file cannot be read
+ */
 export async function readOptionFile (option: string, path: string | undefined): Promise<Buffer | undefined> {
   if (path === undefined) return undefined
   try {
     return await readFile(path)
-  } catch (error) {
-    throw new UsageError(`${option}: ${error instanceof Error ? error.message : String(error)}`)
+  } catch (cause) {
+    throw new UsageError(`cannot read ${option}: ${errorMessage(cause)}`, { cause })
   }
 }
 
-/** Returns the client certificates, PEM, that are presented to etcd's client and peer ports. */
+/** Returns the PEM client certificates for etcd's client and peer ports. */
 export function listClientCertificates ({ credentials, peerCredentials }: Credentials): string[] {
   return [credentials, peerCredentials].flatMap(({ cert }) => cert?.toString() ?? [])
 }

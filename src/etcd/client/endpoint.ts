@@ -1,8 +1,10 @@
 /**
- * One etcd endpoint, and the only file that touches etcd3's connection handling. etcd3's retries and circuit breakers
- * are off: they repeat writes after ambiguous failures, and take "unhealthy cluster" for a dead host. Every call gets a
- * deadline, and keeps the numeric gRPC code that etcd3 drops. Logging in is done here too, for etcd3 keeps an expired
- * token, and logs in without our connection options.
+ * A client for a single etcd endpoint. No other module uses etcd3's connection handling.
+ *
+ * etcd3's retries and circuit breakers are disabled, because they repeat writes after ambiguous failures and treat
+ * "unhealthy cluster" as a dead host. Every call has a deadline and preserves the numeric gRPC code, which etcd3 drops.
+ * Authentication is also implemented here, because etcd3 reuses expired tokens and ignores our connection options when
+ * it logs in.
  */
 import { channel } from 'node:diagnostics_channel'
 import { Channel, Metadata } from '@grpc/grpc-js'
@@ -23,11 +25,12 @@ import type {
 } from 'etcd3'
 import { fail, ok } from '../../admission/ports.ts'
 import type { CallOptions, FailureKind, EtcdResult } from '../../admission/ports.ts'
+import { errorMessage } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { EtcdChannelCredentials } from './channel-credentials.ts'
 import { classifyGrpcError } from './errors.ts'
 
-/** The unary calls in use: request and reply, by service and method as in etcd's rpc.proto. */
+/** The request and response type of each unary call, keyed by its service and method in etcd's rpc.proto. */
 export interface UnaryCalls {
   'KV.Txn': [ITxnRequest, ITxnResponse]
   'Lease.LeaseGrant': [ILeaseGrantRequest, ILeaseGrantResponse]
@@ -41,7 +44,7 @@ export interface UnaryCalls {
   'Maintenance.MoveLeader': [IMoveLeaderRequest, IMoveLeaderResponse]
 }
 
-/** The diagnostics channel (node:diagnostics_channel) that gets an {@link EtcdCall} at the end of every unary call. */
+/** The node:diagnostics_channel on which every completed unary call is published as an {@link EtcdCall}. */
 export const ETCD_CALL_CHANNEL = 'lockkeeper:etcd-call'
 
 export interface EtcdCall {
@@ -52,7 +55,7 @@ export interface EtcdCall {
 
 type ServiceName = Parameters<Etcd3['pool']['withConnection']>[0]
 
-/** A bidirectional gRPC stream, as far as it is used here. */
+/** The subset of a bidirectional gRPC stream that Lockkeeper uses. */
 export interface DuplexStream<Request, Reply> {
   write: (message: Request) => unknown
   cancel: () => void
@@ -62,7 +65,7 @@ export interface DuplexStream<Request, Reply> {
 }
 
 export interface EtcdCredentials {
-  /** PEM. Absent for plain http. */
+  /** PEM, like `cert` and `key`. Absent for plain HTTP. */
   readonly ca?: Buffer | undefined
   readonly cert?: Buffer | undefined
   readonly key?: Buffer | undefined
@@ -70,55 +73,54 @@ export interface EtcdCredentials {
   readonly password?: string | undefined
 }
 
-/** gRPC pings. etcd answers more than one in 5 s with GOAWAY (`--grpc-keepalive-min-time`, etcd 3.4 to 3.7). */
-const KEEPALIVE_MS = 10_000
-/** A connection whose ping is not answered within this time is dead. */
+/** etcd sends GOAWAY if it is pinged more than once in 5 s (`--grpc-keepalive-min-time`, etcd 3.4 to 3.7). */
+const KEEPALIVE_INTERVAL_MS = 10_000
 const KEEPALIVE_TIMEOUT_MS = 3_000
-/** A host that comes back must be noticed soon; gRPC's default back-off grows to two minutes. */
-const RECONNECT_MAX_MS = 1_000
-/** Time allowed to exchange the password for a token. */
+/** gRPC's default backoff grows to two minutes, which is too slow to notice that a host has recovered. */
+const MAX_RECONNECT_BACKOFF_MS = 1_000
 const AUTHENTICATE_TIMEOUT_MS = 2_000
-/** How long a replaced client stays open: longer than any call here takes. */
-const OLD_CLIENT_LIVES_MS = 10_000
+/** A replaced client stays open long enough for its in-flight calls to finish. */
+const DRAIN_TIMEOUT_MS = 10_000
 /** Our own timer fires this long after gRPC's deadline, so that gRPC's more precise error normally wins. */
 const DEADLINE_GRACE_MS = 100
 
-const REFUSED_TOKEN: ReadonlySet<string> = new Set([
+const STALE_TOKEN_ERRORS: ReadonlySet<string> = new Set([
   'etcdserver: invalid auth token',
-  // For a JWT, after etcd's users have changed.
+  // Returned for a JWT that was issued before etcd's users changed.
   'etcdserver: revision of auth store is old'
 ])
 
-/** Said by an etcd that accepts everybody. We go on without a token then, as etcdctl does. */
-const NO_USERS = 'etcdserver: authentication is not enabled'
+/** After this error, calls proceed without a token, as in etcdctl. */
+const AUTH_DISABLED_ERROR = 'etcdserver: authentication is not enabled'
 
 export interface Endpoint {
   readonly url: string
+  /** Makes a unary call. Failures are returned, not thrown. */
   unary: <C extends keyof UnaryCalls>(
     call: C,
     request: UnaryCalls[C][0],
     options: CallOptions
   ) => Promise<EtcdResult<UnaryCalls[C][1]>>
-  /** Opens a stream, whose errors come as events. It ends after `deadlineMs`, or stays open when that is undefined. */
+  /** Opens a stream, which reports errors as events. Without `timeoutMs`, it stays open indefinitely. */
   stream: <Request, Reply>(
     service: 'Watch' | 'Lease',
     method: string,
-    deadlineMs?: number
+    timeoutMs?: number
   ) => Promise<EtcdResult<DuplexStream<Request, Reply>>>
   /**
-   * Uses these credentials from now on; running calls may finish with the old ones.
-   * @throws Error when a certificate or key is invalid; the old credentials stay in use then
+   * Switches to new credentials. In-flight calls may finish with the old ones.
+   * @throws Error if a certificate or key is invalid, in which case the old credentials stay in use
    */
   renew: (credentials: EtcdCredentials) => void
   close: () => void
 }
 
-/** Gives access to the services that etcd3 has built from etcd's rpc.proto: `pool` is protected. */
+/** Exposes etcd3's protected connection pool, which holds the service stubs generated from rpc.proto. */
 class RawEtcd3 extends Etcd3 {
   get connections (): Etcd3['pool'] { return this.pool }
 }
 
-const calls = channel(ETCD_CALL_CHANNEL)
+const callChannel = channel(ETCD_CALL_CHANNEL)
 
 type UnaryMethod = (
   request: unknown,
@@ -128,72 +130,74 @@ type UnaryMethod = (
 ) => { cancel: () => void }
 type StreamMethod = (metadata: unknown, options: { deadline?: number }) => unknown
 
-/** etcd3 runs everything through fault-handling policies; this one adds nothing. */
 type Policies = NonNullable<IOptions['faultHandling']>
-const straightThrough = { execute: async (run: () => unknown) => run() } as unknown as NonNullable<Policies['global']>
+/** etcd3 runs every call through a fault-handling policy. This policy is a no-op. */
+const noopPolicy = { execute: async (run: () => unknown) => run() } as unknown as NonNullable<Policies['global']>
 
 function connect (url: string, credentials: EtcdCredentials): RawEtcd3 {
   const grpcOptions: ClientOptions = {
-    'grpc.keepalive_time_ms': KEEPALIVE_MS,
+    'grpc.keepalive_time_ms': KEEPALIVE_INTERVAL_MS,
     'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
     'grpc.initial_reconnect_backoff_ms': 100,
-    'grpc.max_reconnect_backoff_ms': RECONNECT_MAX_MS,
-    // A history of 10,000 members and records stays far below this; etcd's own limit is on requests (1.5 MiB).
+    'grpc.max_reconnect_backoff_ms': MAX_RECONNECT_BACKOFF_MS,
+    // Ample for a history of 10,000 members and join records. etcd itself only limits requests (1.5 MiB).
     'grpc.max_receive_message_length': 32 * 1024 * 1024,
-    // Otherwise two clients of one address would share a connection.
+    // By default, clients of the same address share a connection.
     'grpc.use_local_subchannel_pool': 1,
     // An https_proxy in the shell is meant for the internet; etcd is nearby, often on loopback.
     'grpc.enable_http_proxy': 0
   }
   if (url.startsWith('https:')) {
-    const secure = new EtcdChannelCredentials(urlHost(url), credentials)
-    grpcOptions.channelFactoryOverride = (address, _credentials, options) => new Channel(address, secure, options)
+    const tls = new EtcdChannelCredentials(urlHost(url), credentials)
+    grpcOptions.channelFactoryOverride = (address, _credentials, options) => new Channel(address, tls, options)
   }
-  const faultHandling = { global: straightThrough, host: () => straightThrough }
+  const faultHandling = { global: noopPolicy, host: () => noopPolicy }
   return new RawEtcd3({ hosts: url, faultHandling, grpcOptions })
 }
 
-function statusOf (error: unknown): { code: number; details: string } {
+function toGrpcStatus (error: unknown): { code: number; details: string } {
   const status = (error ?? {}) as { code?: unknown; details?: unknown }
   const code = typeof status.code === 'number' ? status.code : 2 // UNKNOWN
   if (typeof status.details === 'string') return { code, details: status.details }
-  return { code, details: error instanceof Error ? error.message : String(error) }
+  return { code, details: errorMessage(error) }
 }
 
-/** What all calls to one endpoint share. */
+/** State shared by all calls to one endpoint. */
 interface Session {
   readonly url: string
   credentials: EtcdCredentials
   client: RawEtcd3
-  /** The metadata that identifies us to etcd, with a token where a password is used. Undefined until needed. */
-  identity: Promise<EtcdResult<Metadata>> | undefined
+  /** Cached request metadata, which carries the auth token if a password is configured. Created on first use. */
+  authMetadata: Promise<EtcdResult<Metadata>> | undefined
   closed: boolean
 }
 
 /**
- * A client of one endpoint.
+ * Creates a client for one etcd endpoint.
  * @param url `http://host:port` or `https://host:port`
- * @throws Error when the certificate or key is invalid (gRPC reads them at once)
+ * @throws Error if the certificate or key is invalid
  */
 export function createEndpoint (url: string, credentials: EtcdCredentials): Endpoint {
-  const session: Session = { url, credentials, client: connect(url, credentials), identity: undefined, closed: false }
+  const session: Session = {
+    url, credentials, client: connect(url, credentials), authMetadata: undefined, closed: false
+  }
   return {
     url,
     async unary (call, request, options) {
-      const first = await callOnce(session, call, request, options)
-      if (first.ok || session.credentials.username === undefined || session.closed) return first
-      // With a refused token nothing was done: the one case in which even a write may be sent again.
-      if (!REFUSED_TOKEN.has(first.failure.message)) return first
-      session.identity = undefined
+      const result = await callOnce(session, call, request, options)
+      if (result.ok || session.credentials.username === undefined || session.closed) return result
+      // A call with a rejected token had no effect, so even a write is safe to retry.
+      if (!STALE_TOKEN_ERRORS.has(result.failure.message)) return result
+      session.authMetadata = undefined
       return callOnce(session, call, request, options)
     },
-    stream: (service, method, deadlineMs) => openStream(session, service, method, deadlineMs),
-    renew (renewed) {
-      const old = session.client
-      session.client = connect(url, renewed)
-      session.credentials = renewed
-      session.identity = undefined
-      setTimeout(() => { old.close() }, OLD_CLIENT_LIVES_MS).unref()
+    stream: (service, method, timeoutMs) => openStream(session, service, method, timeoutMs),
+    renew (newCredentials) {
+      const oldClient = session.client
+      session.client = connect(url, newCredentials)
+      session.credentials = newCredentials
+      session.authMetadata = undefined
+      setTimeout(() => { oldClient.close() }, DRAIN_TIMEOUT_MS).unref()
     },
     close () {
       session.closed = true
@@ -202,24 +206,24 @@ export function createEndpoint (url: string, credentials: EtcdCredentials): Endp
   }
 }
 
-async function stubOf ({ client }: Session, service: ServiceName): Promise<unknown> {
+async function getStub ({ client }: Session, service: ServiceName): Promise<unknown> {
   return client.connections.withConnection(service, ({ client: stub }) => stub)
 }
 
-/** Logs in once for all calls, until etcd refuses the token. */
-async function identify (session: Session): Promise<EtcdResult<Metadata>> {
-  session.identity ??= login(session).then(result => {
-    if (!result.ok) session.identity = undefined
+/** Returns the request metadata. All calls share one login until etcd rejects its token. */
+async function getAuthMetadata (session: Session): Promise<EtcdResult<Metadata>> {
+  session.authMetadata ??= login(session).then(result => {
+    if (!result.ok) session.authMetadata = undefined
     return result
   })
-  return session.identity
+  return session.authMetadata
 }
 
 async function login (session: Session): Promise<EtcdResult<Metadata>> {
   const { username, password } = session.credentials
   const metadata = new Metadata()
   if (username === undefined || password === undefined) return ok(metadata)
-  const auth = await stubOf(session, 'Auth') as { Authenticate: UnaryMethod }
+  const auth = await getStub(session, 'Auth') as { Authenticate: UnaryMethod }
   const deadline = Date.now() + AUTHENTICATE_TIMEOUT_MS
   return new Promise(resolve => {
     auth.Authenticate({ name: username, password }, new Metadata(), { deadline }, (error, reply) => {
@@ -228,14 +232,14 @@ async function login (session: Session): Promise<EtcdResult<Metadata>> {
         resolve(ok(metadata))
         return
       }
-      const { code, details } = statusOf(error)
-      if (details === NO_USERS) {
+      const { code, details } = toGrpcStatus(error)
+      if (details === AUTH_DISABLED_ERROR) {
         resolve(ok(metadata))
         return
       }
-      // Whatever became of the login, the call that needed it was never sent.
-      const isRefused = classifyGrpcError(code, details).kind === 'auth'
-      resolve(fail(isRefused ? 'auth' : 'never-sent', details))
+      // Even if the login's outcome is ambiguous, the call that needed it was never sent.
+      const isDenied = classifyGrpcError(code, details).kind === 'auth'
+      resolve(fail(isDenied ? 'auth' : 'never-sent', details))
     })
   })
 }
@@ -247,52 +251,56 @@ async function callOnce<C extends keyof UnaryCalls> (
   { timeoutMs, signal }: CallOptions
 ): Promise<EtcdResult<UnaryCalls[C][1]>> {
   if (session.closed) return fail('never-sent', 'the client is closed')
-  if (signal?.aborted === true) return fail('never-sent', 'given up before it was sent')
+  if (signal?.aborted === true) return fail('never-sent', 'request canceled before it was sent')
   const [service, method] = call.split('.') as [ServiceName, string]
-  const beganAtMs = performance.now()
+  const startedAtMs = performance.now()
   return new Promise(resolve => {
-    let running: { cancel: () => void } | undefined
+    let activeCall: { cancel: () => void } | undefined
     let sent = false
     let settled = false
     const settle = (result: EtcdResult<UnaryCalls[C][1]>): void => {
-      // gRPC reports a call that was cancelled here once more.
+      // gRPC still invokes the callback of a call that we canceled.
       if (settled) return
       settled = true
       clearTimeout(timer)
       signal?.removeEventListener('abort', onAbort)
       const outcome = result.ok ? 'ok' : result.failure.kind
-      calls.publish({ method: call, outcome, durationMs: performance.now() - beganAtMs } satisfies EtcdCall)
+      callChannel.publish({ method: call, outcome, durationMs: performance.now() - startedAtMs } satisfies EtcdCall)
       resolve(result)
     }
-    const giveUp = (message: string): void => {
-      running?.cancel()
+    const abandon = (message: string): void => {
+      activeCall?.cancel()
       settle(fail(sent ? 'ambiguous' : 'never-sent', message))
     }
-    const onAbort = (): void => giveUp('given up while the answer was outstanding')
-    const onTimeout = (): void => giveUp(`no answer from ${session.url} within ${timeoutMs} ms`)
+    const onAbort = (): void => abandon('request canceled while waiting for the response')
+    const onTimeout = (): void => abandon(`no response from ${session.url} within ${timeoutMs} ms`)
     const timer = setTimeout(onTimeout, timeoutMs + DEADLINE_GRACE_MS)
     signal?.addEventListener('abort', onAbort, { once: true })
     const send = async (): Promise<void> => {
-      const identity = await identify(session)
-      const stub = await stubOf(session, service) as Record<string, UnaryMethod | undefined>
-      // Given up during the login, and reported as never sent: it must not be sent now.
+      const authMetadata = await getAuthMetadata(session)
+      const stub = await getStub(session, service) as Record<string, UnaryMethod | undefined>
+      // A call that was abandoned during login has been reported as never sent, so it must not be sent now.
       if (settled) return
-      if (!identity.ok) { settle(identity); return }
-      const run = stub[method]
-      if (run === undefined) { settle(fail('invalid', `etcd3 has no ${call}`)); return }
+      if (!authMetadata.ok) { settle(authMetadata); return }
+      const rpc = stub[method]
+      if (rpc === undefined) { settle(fail('invalid', `etcd3 does not implement ${call}`)); return }
       sent = true
-      running = run.call(stub, request, identity.value, { deadline: Date.now() + timeoutMs }, (error, reply) => {
+      const deadline = Date.now() + timeoutMs
+      activeCall = rpc.call(stub, request, authMetadata.value, { deadline }, (error, reply) => {
         if (error === null || error === undefined) { settle(validateReply(call, reply)); return }
-        const { code, details } = statusOf(error)
+        const { code, details } = toGrpcStatus(error)
         settle({ ok: false, failure: classifyGrpcError(code, details) })
       })
     }
     // etcd3 throws when its client is closed.
-    send().catch((error: unknown) => { settle(fail('never-sent', statusOf(error).details)) })
+    send().catch((error: unknown) => { settle(fail('never-sent', toGrpcStatus(error).details)) })
   })
 }
 
-/** Status is requested at URLs that members advertise, and protobuf decodes an omitted header as null. */
+/**
+ * Rejects a Status response without a header. Status is also requested from untrusted URLs that members advertise, and
+ * protobuf decodes an omitted header as null.
+ */
 function validateReply<C extends keyof UnaryCalls> (call: C, reply: unknown): EtcdResult<UnaryCalls[C][1]> {
   const isMalformed = call === 'Maintenance.Status' && (reply as { header: unknown }).header === null
   return isMalformed ? fail('invalid', 'the Status response has no header') : ok(reply as UnaryCalls[C][1])
@@ -302,22 +310,22 @@ async function openStream<Request, Reply> (
   session: Session,
   service: 'Watch' | 'Lease',
   method: string,
-  deadlineMs: number | undefined
+  timeoutMs: number | undefined
 ): Promise<EtcdResult<DuplexStream<Request, Reply>>> {
   if (session.closed) return fail('never-sent', 'the client is closed')
-  const identity = await identify(session)
-  if (!identity.ok) return identity
-  // Without this, a member that is cut off from the others keeps the stream open, and a watch stays silent for ever.
-  const metadata = identity.value.clone()
+  const authMetadata = await getAuthMetadata(session)
+  if (!authMetadata.ok) return authMetadata
+  // Without `hasleader`, a partitioned member keeps the stream open and a watch hangs indefinitely.
+  const metadata = authMetadata.value.clone()
   metadata.set('hasleader', 'true')
   try {
-    const stub = await stubOf(session, service) as Record<string, StreamMethod | undefined>
-    const options = deadlineMs === undefined ? {} : { deadline: Date.now() + deadlineMs }
-    const opened = stub[method]?.(metadata, options)
-    if (opened === undefined) return fail('invalid', `etcd3 has no ${service}.${method}`)
-    return ok(opened as DuplexStream<Request, Reply>)
+    const stub = await getStub(session, service) as Record<string, StreamMethod | undefined>
+    const options = timeoutMs === undefined ? {} : { deadline: Date.now() + timeoutMs }
+    const stream = stub[method]?.(metadata, options)
+    if (stream === undefined) return fail('invalid', `etcd3 does not implement ${service}.${method}`)
+    return ok(stream as DuplexStream<Request, Reply>)
   } catch (error) {
-    const { code, details } = statusOf(error)
+    const { code, details } = toGrpcStatus(error)
     return { ok: false, failure: classifyGrpcError(code, details) }
   }
 }

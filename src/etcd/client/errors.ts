@@ -1,11 +1,13 @@
 /**
- * What the errors of gRPC and etcd mean for us. etcd's have to be told apart by their text: several share a code, and
- * two have code 2 although etcd's own table says 9 (etcd 3.4 to 3.7, `toGRPCError`). Whole messages are compared, for
- * one is the beginning of another ("can only promote a learner member").
+ * Classifies gRPC and etcd errors.
+ *
+ * etcd errors must be matched by message: several share a code, and two arrive with code 2 although etcd's own table
+ * lists 9 (`toGRPCError`, etcd 3.4 to 3.7). Matches are exact, because "can only promote a learner member" is a prefix
+ * of another message.
  */
 import type { EtcdFailure, FailureKind } from '../../admission/ports.ts'
 
-/** gRPC status codes that mean something here. */
+// gRPC status codes.
 const CANCELLED = 1
 const INVALID_ARGUMENT = 3
 const DEADLINE_EXCEEDED = 4
@@ -13,7 +15,7 @@ const PERMISSION_DENIED = 7
 const UNIMPLEMENTED = 12
 const UNAUTHENTICATED = 16
 
-const MESSAGES: ReadonlyMap<string, FailureKind> = new Map<string, FailureKind>([
+const KIND_BY_MESSAGE: ReadonlyMap<string, FailureKind> = new Map<string, FailureKind>([
   ['etcdserver: unhealthy cluster', 'unhealthy'],
   ['etcdserver: re-configuration failed due to not enough started members', 'not-enough-started'],
   ['etcdserver: too many requests', 'overloaded'],
@@ -35,7 +37,7 @@ const MESSAGES: ReadonlyMap<string, FailureKind> = new Map<string, FailureKind>(
   ['etcdserver: revision of auth store is old', 'auth'],
   ['etcdserver: user name is empty', 'auth'],
   ['etcdserver: authentication failed, invalid user ID or password', 'auth'],
-  // The cluster has only just formed, and has not decided on its version yet.
+  // A newly bootstrapped cluster has not agreed on its version yet.
   ['etcdserver: not capable', 'no-quorum'],
   ['etcdserver: no leader', 'no-quorum'],
   ['etcdserver: leader changed', 'no-quorum'],
@@ -47,37 +49,36 @@ const MESSAGES: ReadonlyMap<string, FailureKind> = new Map<string, FailureKind>(
 ])
 
 /**
- * What a gRPC status means.
- * @param code numeric gRPC status code
- * @param details the status text, without gRPC's own "14 UNAVAILABLE:" before it
+ * Converts a gRPC status into a failure kind and a readable message.
+ * @param details the status text, without a prefix such as "14 UNAVAILABLE:"
  */
 export function classifyGrpcError (code: number, details: string): EtcdFailure {
-  return { kind: kindOf(code, details), message: plainWords(details.slice(0, MAX_DETAILS_LENGTH)) }
+  return { kind: classify(code, details), message: simplifyMessage(details.slice(0, MAX_DETAILS_LENGTH)) }
 }
 
-/** The status text is untrusted: it comes from any server at a URL that a member advertises. */
+/** The status text is untrusted, because a member can advertise the URL of any server. */
 const MAX_DETAILS_LENGTH = 2_000
 const NO_CONNECTION = /^No connection established\. Last error: (?:Error: )?(.*?)\.? Resolution note:/s
 const TIMESTAMP = /\([^()]*Z\)$/
 
-/** The messages of grpc-js 1.14 are long, and do not say what to do. */
-function plainWords (details: string): string {
+/** Shortens the verbose messages of grpc-js 1.14 and adds a hint for common misconfigurations. */
+function simplifyMessage (details: string): string {
   if (/alert (certificate required|bad certificate|unknown ca)/.test(details)) {
-    return 'etcd wants a client certificate that it trusts (--etcd-cert, --etcd-key)'
+    return 'etcd requires a trusted client certificate. Check --etcd-cert and --etcd-key'
   }
   const lastError = NO_CONNECTION.exec(details)?.[1]?.replace(TIMESTAMP, '').trim().replace(/\.$/, '')
-  if (lastError === 'Failed to connect') return 'no connection: check whether etcd uses https, not http'
-  if (lastError !== undefined) return `no connection: ${lastError}`
+  if (lastError === 'Failed to connect') return 'cannot connect. Check whether etcd uses https rather than http'
+  if (lastError !== undefined) return `cannot connect: ${lastError}`
   const seconds = /^Deadline exceeded after ([\d.]+)s/.exec(details)?.[1]
-  return seconds === undefined ? details : `no answer within ${seconds} s`
+  return seconds === undefined ? details : `no response within ${seconds} s`
 }
 
-function kindOf (code: number, details: string): FailureKind {
-  const known = MESSAGES.get(details)
-  if (known !== undefined) return known
-  // grpc-js 1.14: there was no connection to send it on, or the name did not resolve.
+function classify (code: number, details: string): FailureKind {
+  const kind = KIND_BY_MESSAGE.get(details)
+  if (kind !== undefined) return kind
+  // grpc-js 1.14 reports these errors before it sends the request.
   if (/^(No connection established|Name resolution failed)/.test(details)) return 'never-sent'
-  // grpc-js 1.14: the deadline passed while the call still waited for a connection.
+  // In grpc-js 1.14, this means that the call timed out while waiting for a connection.
   if (code === DEADLINE_EXCEEDED && details.includes('Waiting for LB pick')) return 'never-sent'
   if (code === CANCELLED) return 'canceled'
   if (code === UNAUTHENTICATED || code === PERMISSION_DENIED) return 'auth'

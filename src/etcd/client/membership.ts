@@ -1,6 +1,4 @@
-/**
- * etcd's membership calls. Which endpoint is asked matters: see each function.
- */
+/** Wraps etcd's membership API and routes each call to a suitable endpoint. */
 import type { IMember } from 'etcd3'
 import { fail, ok } from '../../admission/ports.ts'
 import type { CallOptions, MemberList, Membership, EtcdResult } from '../../admission/ports.ts'
@@ -22,7 +20,7 @@ export interface MemberEndpoints {
 function toMember (member: IMember): Member {
   return {
     id: memberId(member.ID),
-    // A name is free text, and is shown on terminals.
+    // Member names are arbitrary text and are printed to terminals.
     name: member.name.replace(/\p{Cc}/gu, '?'),
     peerUrls: member.peerURLs,
     clientUrls: member.clientURLs,
@@ -30,60 +28,68 @@ function toMember (member: IMember): Member {
   }
 }
 
-async function listOn (endpoint: Endpoint, linearizable: boolean, options: CallOptions): Promise<EtcdResult<MemberList>> {
+async function listMembers (
+  endpoint: Endpoint, linearizable: boolean, options: CallOptions
+): Promise<EtcdResult<MemberList>> {
   const result = await endpoint.unary('Cluster.MemberList', { linearizable }, options)
   if (!result.ok) return result
   return ok({ clusterId: result.value.header.cluster_id, members: result.value.members.map(toMember) })
 }
 
 /**
- * Makes the endpoint in use the leader. With users, a follower fails to pass a promotion on up to 3.5.27 (etcd #20874);
- * these versions let anybody move the leader. Newer ones refuse, and need it no more (but for 3.6.0 to 3.6.5).
+ * Tries to transfer leadership to the preferred endpoint, so that a promotion needs no forwarding.
+ *
+ * With auth enabled, followers fail to forward promotions in etcd up to 3.5.27 (etcd #20874), but those versions allow
+ * MoveLeader without a login. Later versions deny the transfer and, except for 3.6.0 to 3.6.5, do not need it.
  */
-async function bringLeader (leader: Endpoint, client: ClusterClient, options: () => CallOptions): Promise<void> {
-  const here = await client.unary('Maintenance.Status', {}, options())
-  if (here.ok) await leader.unary('Maintenance.MoveLeader', { targetID: here.value.header.member_id }, options())
+async function pullLeadership (leader: Endpoint, client: ClusterClient, options: () => CallOptions): Promise<void> {
+  const status = await client.unary('Maintenance.Status', {}, options())
+  if (status.ok) await leader.unary('Maintenance.MoveLeader', { targetID: status.value.header.member_id }, options())
 }
 
+/** Implements the Membership port. Promotions and leadership transfers go directly to the leader if possible. */
 export function createMembership (client: ClusterClient, members: MemberEndpoints, clock: Clock): Membership {
   return {
     async read (txn, options) {
       const request = encodeTxn(txn)
-      return client.read(async (endpoint, opts) => {
-        const untilMs = clock.now() + opts.timeoutMs
-        const reply = await endpoint.unary('KV.Txn', request, opts)
+      return client.read(async (endpoint, attemptOptions) => {
+        const deadlineMs = clock.now() + attemptOptions.timeoutMs
+        const reply = await endpoint.unary('KV.Txn', request, attemptOptions)
         if (!reply.ok) return reply
-        const left = untilMs - clock.now()
-        if (left <= 0) return fail('ambiguous', `${endpoint.url} left no time for the member list`)
-        const list = await listOn(endpoint, true, { ...opts, timeoutMs: left })
+        const remainingMs = deadlineMs - clock.now()
+        if (remainingMs <= 0) return fail('ambiguous', `timed out before listing members at ${endpoint.url}`)
+        const list = await listMembers(endpoint, true, { ...attemptOptions, timeoutMs: remainingMs })
         if (!list.ok) return list
         members.retainOnly(list.value.members)
         return ok({ reply: decodeTxn(reply.value), list: list.value })
       }, options)
     },
-    readLocal: async options => client.read(async (endpoint, opts) => listOn(endpoint, false, opts), options),
+    async readLocal (options) {
+      return client.read(async (endpoint, attemptOptions) => listMembers(endpoint, false, attemptOptions), options)
+    },
     async addLearner (peerUrl, options) {
       const result = await client.unary('Cluster.MemberAdd', { peerURLs: [peerUrl], isLearner: true }, options)
       if (!result.ok) return result
       return ok(memberId(result.value.member.ID))
     },
     async promote (id: MemberId, leader: Member | undefined, options: CallOptions) {
-      const untilMs = clock.now() + options.timeoutMs
-      const rest = (): CallOptions => ({ ...options, timeoutMs: Math.max(1, untilMs - clock.now()) })
-      const direct = leader === undefined ? undefined : members.verifiedEndpoint(leader)
-      if (direct !== undefined) {
-        const result = await direct.unary('Cluster.MemberPromote', { ID: id }, options)
+      const deadlineMs = clock.now() + options.timeoutMs
+      const remainingOptions = (): CallOptions => ({ ...options, timeoutMs: Math.max(1, deadlineMs - clock.now()) })
+      const leaderEndpoint = leader === undefined ? undefined : members.verifiedEndpoint(leader)
+      if (leaderEndpoint !== undefined) {
+        const result = await leaderEndpoint.unary('Cluster.MemberPromote', { ID: id }, options)
         if (result.ok) return ok(undefined)
-        // It wants a login, and is no configured endpoint: one of those has to pass it on.
-        if (result.failure.kind === 'auth') await bringLeader(direct, client, rest)
+        // The leader requires a login, but only configured endpoints receive the password. Promote through those.
+        if (result.failure.kind === 'auth') await pullLeadership(leaderEndpoint, client, remainingOptions)
         else if (result.failure.kind !== 'never-sent') return result
       }
-      const result = await client.unary('Cluster.MemberPromote', { ID: id }, rest())
+      const result = await client.unary('Cluster.MemberPromote', { ID: id }, remainingOptions())
       return result.ok ? ok(undefined) : result
     },
-    async moveLeader (leader, to, options) {
-      const result = await members.verifiedEndpoint(leader)?.unary('Maintenance.MoveLeader', { targetID: to }, options)
-      if (result === undefined) return fail('never-sent', 'the leader cannot be reached at a client URL of its own')
+    async moveLeader (leader, targetId, options) {
+      const leaderEndpoint = members.verifiedEndpoint(leader)
+      if (leaderEndpoint === undefined) return fail('never-sent', 'cannot reach the leader at any of its client URLs')
+      const result = await leaderEndpoint.unary('Maintenance.MoveLeader', { targetID: targetId }, options)
       return result.ok ? ok(undefined) : result
     },
     async remove (id, options) {

@@ -1,9 +1,8 @@
-/**
- * The key-value store under Lockkeeper's prefix in etcd: transactions, leases and notice of changes.
- */
+/** Transactions, leases and change notifications for the keys under Lockkeeper's prefix. */
 import { fail, ok } from '../../admission/ports.ts'
 import type { CallOptions, WatchEvent, ReadOp, EtcdResult, Store } from '../../admission/ports.ts'
 import type { Clock } from '../../lib/clock.ts'
+import { errorMessage } from '../../lib/errors.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { Endpoint } from './endpoint.ts'
 import { decodeTxn, encodeTxn } from './txn-codec.ts'
@@ -12,12 +11,13 @@ import { watchKeys } from './watch.ts'
 interface KeepAliveRequest { ID: string }
 interface KeepAliveReply { ID: string; TTL: string }
 
+/** Implements the Store port. Starts a watch immediately, which runs until `close` is called. */
 export function createStore (client: ClusterClient, clock: Clock): Store & { close: () => void } {
-  const listeners = new Set<(change: WatchEvent) => void>()
-  let watching = false
-  const watch = watchKeys(client, clock, change => {
-    watching = change.kind !== 'lost'
-    for (const listener of listeners) listener(change)
+  const listeners = new Set<(event: WatchEvent) => void>()
+  let isWatching = false
+  const watch = watchKeys(client, clock, event => {
+    isWatching = event.kind !== 'lost'
+    for (const listener of listeners) listener(event)
   })
 
   return {
@@ -27,14 +27,14 @@ export function createStore (client: ClusterClient, clock: Clock): Store & { clo
     },
     async readLocal (reads: readonly ReadOp[], options: CallOptions) {
       const request = encodeTxn({ compare: [], success: reads }, true)
-      return client.read(async (endpoint, opts) => {
-        const result = await endpoint.unary('KV.Txn', request, opts)
+      return client.read(async (endpoint, attemptOptions) => {
+        const result = await endpoint.unary('KV.Txn', request, attemptOptions)
         return result.ok ? ok(decodeTxn(result.value)) : result
       }, options)
     },
     async leaseGrant (ttlMs, options) {
-      const ttl = Math.ceil(ttlMs / 1000).toString()
-      const result = await client.unary('Lease.LeaseGrant', { ID: '0', TTL: ttl }, options)
+      const ttlSeconds = Math.ceil(ttlMs / 1000).toString()
+      const result = await client.unary('Lease.LeaseGrant', { ID: '0', TTL: ttlSeconds }, options)
       return result.ok ? ok(result.value.ID) : result
     },
     async leaseKeepAlive (leaseId, { timeoutMs }) {
@@ -47,8 +47,8 @@ export function createStore (client: ClusterClient, clock: Clock): Store & { clo
     },
     onChange (listener) {
       listeners.add(listener)
-      // A listener added late must learn too that the watch is on.
-      if (watching) queueMicrotask(() => { if (watching && listeners.has(listener)) listener({ kind: 'resync' }) })
+      // A listener that subscribes after the watch was established also needs the initial `resync`.
+      if (isWatching) queueMicrotask(() => { if (isWatching && listeners.has(listener)) listener({ kind: 'resync' }) })
       return () => { listeners.delete(listener) }
     },
     close () {
@@ -61,16 +61,16 @@ export function createStore (client: ClusterClient, clock: Clock): Store & { clo
 async function keepAliveOnce (
   clock: Clock, endpoint: Endpoint, leaseId: string, timeoutMs: number
 ): Promise<EtcdResult<void>> {
-  const opened = await endpoint.stream<KeepAliveRequest, KeepAliveReply>('Lease', 'LeaseKeepAlive', timeoutMs)
-  if (!opened.ok) return opened
-  const stream = opened.value
+  const openResult = await endpoint.stream<KeepAliveRequest, KeepAliveReply>('Lease', 'LeaseKeepAlive', timeoutMs)
+  if (!openResult.ok) return openResult
+  const stream = openResult.value
   return new Promise(resolve => {
-    const stopTimer = clock.after(timeoutMs, () => {
+    const cancelTimeout = clock.after(timeoutMs, () => {
       stream.cancel()
-      resolve(fail('ambiguous', `no keep-alive answer within ${timeoutMs} ms`))
+      resolve(fail('ambiguous', `no keep-alive response within ${timeoutMs} ms`))
     })
     const settle = (result: EtcdResult<void>): void => {
-      stopTimer()
+      cancelTimeout()
       resolve(result)
       stream.cancel()
     }
@@ -78,8 +78,8 @@ async function keepAliveOnce (
       const isAlive = BigInt(reply.TTL) > 0n
       settle(isAlive ? ok(undefined) : fail('lease-not-found', 'the lease has expired or was revoked'))
     })
-    stream.on('error', error => settle(fail('ambiguous', error instanceof Error ? error.message : String(error))))
-    stream.on('end', () => settle(fail('ambiguous', 'the keep-alive stream ended without an answer')))
+    stream.on('error', error => settle(fail('ambiguous', errorMessage(error))))
+    stream.on('end', () => settle(fail('ambiguous', 'the keep-alive stream closed without a response')))
     stream.write({ ID: leaseId })
   })
 }

@@ -1,22 +1,22 @@
-/**
- * Translates transactions to etcd's terms and back. Revisions become bigint, and keys lose Lockkeeper's prefix, which
- * they all have.
- */
+/** Converts transactions between the admission core's types and etcd's wire format. */
 import type { ICompare, IKeyValue, IRangeRequest, IRequestOp, IResponseOp, ITxnRequest, ITxnResponse } from 'etcd3'
 import type { Compare, KeyValue, Op, Txn, TxnReply } from '../../admission/ports.ts'
 
-/** Not configurable: servers with different prefixes would not exclude each other. */
+/** Not configurable, because servers with different prefixes would hold separate join locks. */
 export const KEY_PREFIX = '/lockkeeper/'
 
-/** The end of the range of all keys with this prefix: its last byte one higher (etcd API, RangeRequest.range_end). */
+/** Returns the `range_end` that selects all keys with a prefix: the prefix with its last byte incremented. */
 export function prefixRangeEnd (prefix: string): Buffer {
   const end = Buffer.from(prefix)
-  const last = end.length - 1
-  end.writeUInt8(end.readUInt8(last) + 1, last)
+  const lastIndex = end.length - 1
+  end.writeUInt8(end.readUInt8(lastIndex) + 1, lastIndex)
   return end
 }
 
-/** @param serializable lets one endpoint answer from its own data, which may be stale */
+/**
+ * Builds a TxnRequest, prepending {@link KEY_PREFIX} to every key.
+ * @param serializable allows the endpoint to serve reads from its local, possibly stale, data
+ */
 export function encodeTxn ({ compare, success, failure = [] }: Txn, serializable = false): ITxnRequest {
   return {
     compare: compare.map(encodeCompare),
@@ -25,21 +25,23 @@ export function encodeTxn ({ compare, success, failure = [] }: Txn, serializable
   }
 }
 
+/** Converts a TxnResponse, stripping the key prefix and parsing revisions as bigint. */
 export function decodeTxn ({ header, succeeded, responses }: ITxnResponse): TxnReply {
   return {
     revision: BigInt(header.revision),
     succeeded,
-    // Partial: for writes there is no response_range, whatever etcd3's types say.
+    // Contrary to etcd3's types, the response to a write has no response_range.
     reads: responses.map((response: Partial<IResponseOp>) => (response.response_range?.kvs ?? []).map(decodeKeyValue))
   }
 }
 
+/** Strips {@link KEY_PREFIX} from an etcd key. */
 export function decodeKey (key: Buffer): string {
   return key.toString().slice(KEY_PREFIX.length)
 }
 
 function encodeCompare (compare: Compare): ICompare {
-  const key = keyOf(compare.key)
+  const key = encodeKey(compare.key)
   return 'createRevision' in compare
     ? { key, result: 'Equal', target: 'Create', create_revision: compare.createRevision.toString() }
     : { key, result: 'Equal', target: 'Mod', mod_revision: compare.modRevision.toString() }
@@ -47,14 +49,17 @@ function encodeCompare (compare: Compare): ICompare {
 
 function encodeOp (op: Op, serializable: boolean): IRequestOp {
   switch (op.op) {
-    case 'get': return { request_range: { key: keyOf(op.key), serializable } }
+    case 'get': return { request_range: { key: encodeKey(op.key), serializable } }
     case 'range': {
-      const range: IRangeRequest = { key: keyOf(op.prefix), range_end: prefixRangeEnd(KEY_PREFIX + op.prefix), serializable }
+      const range: IRangeRequest = {
+        key: encodeKey(op.prefix), range_end: prefixRangeEnd(KEY_PREFIX + op.prefix), serializable
+      }
       if (op.minModRevision !== undefined) range.min_mod_revision = op.minModRevision.toString()
       return { request_range: range }
     }
-    case 'put': return { request_put: { key: keyOf(op.key), value: Buffer.from(op.value), lease: op.leaseId ?? '0' } }
-    case 'delete': return { request_delete_range: { key: keyOf(op.key) } }
+    case 'put':
+      return { request_put: { key: encodeKey(op.key), value: Buffer.from(op.value), lease: op.leaseId ?? '0' } }
+    case 'delete': return { request_delete_range: { key: encodeKey(op.key) } }
   }
 }
 
@@ -69,6 +74,6 @@ function decodeKeyValue (kv: IKeyValue): KeyValue {
   }
 }
 
-function keyOf (key: string): Buffer {
+function encodeKey (key: string): Buffer {
   return Buffer.from(KEY_PREFIX + key)
 }

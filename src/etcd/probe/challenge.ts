@@ -1,6 +1,6 @@
 /**
- * Shows that a peer URL leads to the joiner, before it is a member: until its etcd starts, the joiner itself answers
- * there. Over plain HTTP, for it has no certificate yet, and what it says is no secret.
+ * A challenge-response check that a peer URL reaches the joiner. The joiner listens at that URL until its etcd starts.
+ * The check uses plain HTTP, because the joiner has no certificate yet and the response is not secret.
  */
 import { createHmac, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -8,10 +8,10 @@ import { createServer } from 'node:http'
 import { urlHost, listenHost } from '../../lib/net.ts'
 import type { EtcdHttpClient } from './peer-port.ts'
 
-const PATH = '/lockkeeper/joiner?nonce='
+const CHALLENGE_PATH = '/lockkeeper/joiner?nonce='
 
 /** The nonce makes the response unpredictable, so no static page or echo service at the address can produce it. */
-function proofOf (challenge: string, nonce: string): string {
+function computeProof (challenge: string, nonce: string): string {
   return createHmac('sha256', challenge).update(nonce).digest('hex')
 }
 
@@ -20,22 +20,22 @@ function proofOf (challenge: string, nonce: string): string {
  * @param challenge the secret from the join request
  */
 export async function verifyChallenge (
-  peerPorts: EtcdHttpClient, peerUrl: string, challenge: string, timeoutMs: number
+  httpClient: EtcdHttpClient, peerUrl: string, challenge: string, timeoutMs: number
 ): Promise<boolean> {
   const nonce = randomUUID()
-  const answer = await peerPorts.get(peerUrl.replace(/^https:/, 'http:'), PATH + nonce, timeoutMs)
-  return typeof answer === 'object' && answer.status === 200 && answer.text === proofOf(challenge, nonce)
+  const response = await httpClient.get(peerUrl.replace(/^https:/, 'http:'), CHALLENGE_PATH + nonce, timeoutMs)
+  return typeof response === 'object' && response.status === 200 && response.text === computeProof(challenge, nonce)
 }
 
 /**
- * Answers at a URL where etcd will listen for its peers.
- * @returns frees the port
- * @throws Error when it is taken
+ * Responds to challenges at the peer URL that etcd will later listen on.
+ * @returns a function that stops the server and frees the port
+ * @throws Error if the port cannot be bound
  */
 export async function serveChallenge (listenUrl: string, challenge: string): Promise<() => Promise<void>> {
-  // Whoever asks for anything else looks for an etcd, and must find none.
+  // Drop all other requests, so that probes do not mistake this server for etcd.
   const server = createServer(({ url = '', socket }, response) => {
-    if (url.startsWith(PATH)) response.end(proofOf(challenge, url.slice(PATH.length)))
+    if (url.startsWith(CHALLENGE_PATH)) response.end(computeProof(challenge, url.slice(CHALLENGE_PATH.length)))
     else socket.destroy()
   }).on('clientError', (_error, socket) => { socket.destroy() })
   server.listen(Number(new URL(listenUrl).port), listenHost(urlHost(listenUrl)))

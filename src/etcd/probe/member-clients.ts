@@ -1,10 +1,11 @@
 /**
- * Clients of single members at the client URLs they advertise. A URL counts as a member's only once that member's own
- * Status has answered there: in a k0s cluster every member advertises `https://127.0.0.1:2379`, and asking that URL
- * three times would be asking oneself three times.
+ * Connects to individual members at their advertised client URLs.
  *
- * A joiner can advertise any URL, also one where it reads passwords. So we log in only where the URL is one of the
- * configured endpoints. A client certificate may be shown to anybody: TLS proves its key without revealing it.
+ * A URL is attributed to a member only after a Status response from that URL has returned the member's ID. In a k0s
+ * cluster every member advertises `https://127.0.0.1:2379`, which always reaches the local member.
+ *
+ * A joiner can advertise a URL that harvests passwords, so the password is sent only to configured endpoints. The
+ * client certificate is safe to present anywhere, because TLS does not reveal the private key.
  */
 import { fail, ok } from '../../admission/ports.ts'
 import type { CallOptions, EtcdSettings, EtcdResult } from '../../admission/ports.ts'
@@ -19,111 +20,114 @@ import { createSettingsReader } from './settings.ts'
 import { readStatus } from './status.ts'
 import type { StatusReply } from './status.ts'
 
-/** Members have one or two. Each gets a connection, so a stranger must not name thousands. */
+/** Real members have one or two URLs. The limit stops a hostile member from causing thousands of connections. */
 export const MAX_URLS_PER_MEMBER = 4
 
 export interface MemberClients extends MemberEndpoints {
-  /** The member's own Status, or why none of its client URLs gave it. */
+  /** Reads the member's Status from the first client URL that reaches it, or returns the last failure. */
   status: (member: Member, options: CallOptions) => Promise<EtcdResult<StatusReply>>
-  /** The members to which this one, whose Status has been verified, has no connection. */
+  /** Returns the peers that the member is disconnected from. Requires an earlier successful `status` call. */
   disconnectedPeers: (member: Member, timeoutMs: number) => Promise<readonly MemberId[] | undefined>
-  /** Those of the endpoint that serves us. */
+  /** Returns the settings of the preferred endpoint. */
   settings: (timeoutMs: number) => Promise<EtcdSettings>
-  /** @throws Error as {@link Endpoint.renew} */
+  /** Switches all connections to new credentials. See {@link Endpoint.renew}. */
   renew: (credentials: EtcdCredentials) => void
   close: () => void
 }
 
-/** @param configured the only endpoints that get the password */
-export function createMemberClients (configured: ClusterClient, initial: EtcdCredentials): MemberClients {
-  const web = createEtcdHttpClient(withoutLogin(initial))
-  const pool = createPool(configured, withoutLogin(initial))
-  const owner = new Map<string, MemberId>()
-  const lostAt = createDisconnectedPeersReader(web)
+/**
+ * Creates the per-member clients, which connect on first use.
+ * @param clusterClient holds the configured endpoints, the only ones that receive the password
+ */
+export function createMemberClients (clusterClient: ClusterClient, initialCredentials: EtcdCredentials): MemberClients {
+  const httpClient = createEtcdHttpClient(omitLogin(initialCredentials))
+  const pool = createPool(clusterClient, omitLogin(initialCredentials))
+  const memberIdByUrl = new Map<string, MemberId>()
+  const readDisconnectedPeers = createDisconnectedPeersReader(httpClient)
 
-  function verified (member: Member): Endpoint | undefined {
-    const url = member.clientUrls.find(candidate => owner.get(candidate) === member.id)
-    return url === undefined ? undefined : pool.at(url)
+  function verifiedEndpoint (member: Member): Endpoint | undefined {
+    const url = member.clientUrls.find(candidate => memberIdByUrl.get(candidate) === member.id)
+    return url === undefined ? undefined : pool.get(url)
   }
 
   return {
     async status (member, options) {
-      const started = performance.now()
-      let last: EtcdResult<StatusReply> = fail('never-sent', 'the member advertises no client URL')
+      const startedAtMs = performance.now()
+      let result: EtcdResult<StatusReply> = fail('never-sent', 'the member advertises no client URL')
       for (const url of member.clientUrls.slice(0, MAX_URLS_PER_MEMBER)) {
-        const endpoint = pool.at(url)
-        const left = options.timeoutMs - (performance.now() - started)
-        if (endpoint === undefined || left <= 0) continue
-        last = await readStatus(endpoint, configured, web, { ...options, timeoutMs: left })
-        if (!last.ok) continue
-        if (last.value.header.member_id === member.id) {
-          owner.set(url, member.id)
-          return ok(last.value)
+        const endpoint = pool.get(url)
+        const remainingMs = options.timeoutMs - (performance.now() - startedAtMs)
+        if (endpoint === undefined || remainingMs <= 0) continue
+        result = await readStatus(endpoint, clusterClient, httpClient, { ...options, timeoutMs: remainingMs })
+        if (!result.ok) continue
+        if (result.value.header.member_id === member.id) {
+          memberIdByUrl.set(url, member.id)
+          return ok(result.value)
         }
-        owner.delete(url)
-        last = fail('invalid', `${url} is answered by another member`)
+        memberIdByUrl.delete(url)
+        result = fail('invalid', `${url} belongs to a different member`)
       }
-      return last
+      return result
     },
-    verifiedEndpoint: verified,
+    verifiedEndpoint,
     async disconnectedPeers (member, timeoutMs) {
-      const url = verified(member)?.url
-      return url === undefined ? undefined : lostAt(url, timeoutMs)
+      const url = verifiedEndpoint(member)?.url
+      return url === undefined ? undefined : readDisconnectedPeers(url, timeoutMs)
     },
-    settings: createSettingsReader(web, () => configured.preferred().url),
+    settings: createSettingsReader(httpClient, () => clusterClient.preferred().url),
     retainOnly (members) {
-      const used = new Set(members.flatMap(member => member.clientUrls))
-      pool.retainOnly(used)
-      for (const url of owner.keys()) if (!used.has(url)) owner.delete(url)
+      const advertisedUrls = new Set(members.flatMap(member => member.clientUrls))
+      pool.retainOnly(advertisedUrls)
+      for (const url of memberIdByUrl.keys()) if (!advertisedUrls.has(url)) memberIdByUrl.delete(url)
     },
-    renew (renewed) {
-      web.renew(withoutLogin(renewed))
-      pool.renew(withoutLogin(renewed))
+    renew (newCredentials) {
+      httpClient.renew(omitLogin(newCredentials))
+      pool.renew(omitLogin(newCredentials))
     },
     close () {
-      web.close()
+      httpClient.close()
       pool.retainOnly(new Set())
     }
   }
 }
 
-interface Pool {
-  /** Undefined for a URL that proves nothing. */
-  readonly at: (url: string) => Endpoint | undefined
+interface EndpointPool {
+  /** Returns the endpoint for a URL, or undefined if the URL is malformed or its scheme is not allowed. */
+  readonly get: (url: string) => Endpoint | undefined
   readonly retainOnly: (urls: ReadonlySet<string>) => void
   readonly renew: (credentials: EtcdCredentials) => void
 }
 
-/** One client for each URL, that of the configured endpoint where it is one. */
-function createPool (configured: ClusterClient, initial: EtcdCredentials): Pool {
-  let credentials = initial
-  // Where the endpoints use TLS, an answer over plain http proves nothing.
-  const scheme = configured.preferred().url.startsWith('https:') ? /^https:/ : /^https?:/
-  const byUrl = new Map<string, Endpoint>()
+/** Creates a pool with one endpoint per URL. Configured endpoints are reused. */
+function createPool (clusterClient: ClusterClient, initialCredentials: EtcdCredentials): EndpointPool {
+  let credentials = initialCredentials
+  // If the configured endpoints use TLS, a response over plain HTTP cannot be trusted.
+  const allowedScheme = clusterClient.preferred().url.startsWith('https:') ? /^https:/ : /^https?:/
+  const endpointByUrl = new Map<string, Endpoint>()
   return {
-    at (url) {
-      if (!scheme.test(url) || !URL.canParse(url)) return undefined
-      let endpoint = configured.endpoints.find(candidate => candidate.url === url) ?? byUrl.get(url)
+    get (url) {
+      if (!allowedScheme.test(url) || !URL.canParse(url)) return undefined
+      let endpoint = clusterClient.endpoints.find(candidate => candidate.url === url) ?? endpointByUrl.get(url)
       if (endpoint === undefined) {
         endpoint = createEndpoint(url, credentials)
-        byUrl.set(url, endpoint)
+        endpointByUrl.set(url, endpoint)
       }
       return endpoint
     },
     retainOnly (urls) {
-      for (const [url, endpoint] of byUrl) {
+      for (const [url, endpoint] of endpointByUrl) {
         if (urls.has(url)) continue
         endpoint.close()
-        byUrl.delete(url)
+        endpointByUrl.delete(url)
       }
     },
-    renew (renewed) {
-      credentials = renewed
-      for (const endpoint of byUrl.values()) endpoint.renew(credentials)
+    renew (newCredentials) {
+      credentials = newCredentials
+      for (const endpoint of endpointByUrl.values()) endpoint.renew(credentials)
     }
   }
 }
 
-function withoutLogin ({ ca, cert, key }: EtcdCredentials): EtcdCredentials {
+function omitLogin ({ ca, cert, key }: EtcdCredentials): EtcdCredentials {
   return { ca, cert, key }
 }

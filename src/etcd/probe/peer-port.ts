@@ -1,4 +1,7 @@
-/** Requests to an etcd's peer port, which needs no quorum, no client URL and no user (etcd 3.4 to 3.7). */
+/**
+ * An HTTP client for etcd. It is used mainly on peer ports, which respond without quorum, a reachable client URL or a
+ * login (etcd 3.4 to 3.7). It also fetches metrics from client ports.
+ */
 import http from 'node:http'
 import https from 'node:https'
 import type { Socket } from 'node:net'
@@ -8,75 +11,86 @@ import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../../lib/json.ts'
 import { clientContext, expectHost, isTrustedServer } from '../../pki/tls.ts'
 
 export interface PeerCredentials {
-  /** PEM; checks the certificates of the members, as they check each other's. */
+  /** The PEM CA bundle that members use to verify each other. */
   readonly ca?: string | Buffer | undefined
-  /** PEM; without it a peer port with TLS ends the handshake instead of answering. */
+  /** The PEM client certificate. Without it, a peer port that uses TLS aborts the handshake. */
   readonly cert?: string | Buffer | undefined
   readonly key?: string | Buffer | undefined
 }
 
-/** undefined: nobody answers. opaque: somebody does, but ends the handshake because we have no accepted certificate. */
+/**
+ * The outcome of a request. `unidentified` means that a server is listening, but aborted the TLS handshake because it
+ * did not accept our client certificate. undefined means that there was no response.
+ */
 export type EtcdHttpResult = EtcdHttpResponse | 'unidentified' | undefined
 
-interface EtcdHttpResponse extends ShownCertificate {
+interface EtcdHttpResponse extends ServerCertificate {
   readonly status: number
   readonly text: string
-  /** Hexadecimal; empty when the header is missing. */
+  /** The hexadecimal X-Etcd-Cluster-ID header. Empty if it is missing or malformed. */
   readonly clusterId: string
   readonly date: string
 }
 
-interface ShownCertificate {
-  /** DER; undefined over plain http. */
+interface ServerCertificate {
+  /** DER. Undefined over plain HTTP. */
   readonly cert: Buffer | undefined
-  /** What is wrong with it, as the end of "its certificate …"; undefined when the other members would accept it. */
+  /** Why other members would reject the certificate, if they would. Worded to follow "its certificate". */
   readonly tlsError: string | undefined
 }
 
 export interface EtcdHttpClient {
-  /** @param path such as `/version`; never rejects */
-  get: (peerUrl: string, path: string, timeoutMs: number) => Promise<EtcdHttpResult>
-  /** As `get`. */
-  post: (peerUrl: string, path: string, body: Buffer, timeoutMs: number) => Promise<EtcdHttpResult>
-  /** @throws Error when the certificate or key is invalid */
+  /** Sends a GET request for a path such as `/version`. Never rejects. */
+  get: (baseUrl: string, path: string, timeoutMs: number) => Promise<EtcdHttpResult>
+  /** Sends a POST request. Never rejects. */
+  post: (baseUrl: string, path: string, body: Buffer, timeoutMs: number) => Promise<EtcdHttpResult>
+  /**
+   * Uses new credentials for future connections.
+   * @throws Error if the certificate or key is invalid
+   */
   renew: (credentials: PeerCredentials) => void
   close: () => void
 }
 
-/** The longest answers wanted here, etcd's metrics, have some 100 kB. A server that sends much more is not etcd. */
-const MAX_ANSWER = 1024 * 1024
+/** The largest expected response is `/metrics`, at about 100 kB. A server that sends far more is not etcd. */
+const MAX_RESPONSE_LENGTH = 1024 * 1024
 
-export function createEtcdHttpClient (initial: PeerCredentials): EtcdHttpClient {
-  let credentials = initial
-  const plain = new http.Agent({ keepAlive: true, maxSockets: 2 })
-  const tls = new https.Agent({
+/**
+ * Creates an HTTP client with keep-alive connections. An untrusted server certificate does not fail a request, so
+ * callers that need an authenticated response must check `tlsError`.
+ * @throws Error if the certificate or key is invalid
+ */
+export function createEtcdHttpClient (initialCredentials: PeerCredentials): EtcdHttpClient {
+  let credentials = initialCredentials
+  const httpAgent = new http.Agent({ keepAlive: true, maxSockets: 2 })
+  const httpsAgent = new https.Agent({
     keepAlive: true,
     maxSockets: 2,
-    // A member with a bad certificate is alive too; the answer says what is wrong with it.
+    // A member with an invalid certificate is still alive. The problem is reported in `tlsError`.
     rejectUnauthorized: false,
-    // A resumed TLS session shows no certificate.
+    // The server does not present its certificate in a resumed TLS session.
     maxCachedSessions: 0,
-    // Created once: an unstarted member is dialled ten times a second.
+    // The context is reused, because an unstarted member is dialed ten times per second.
     secureContext: clientContext(credentials)
   })
-  async function ask (
-    peerUrl: string, path: string, body: Buffer | undefined, timeoutMs: number
+  async function request (
+    baseUrl: string, path: string, body: Buffer | undefined, timeoutMs: number
   ): Promise<EtcdHttpResult> {
-    if (!/^https?:/.test(peerUrl) || !URL.canParse(path, peerUrl)) return undefined
-    // The origin drops any user info, on which http.request throws if it is not valid percent-encoding.
-    const url = new URL(path, new URL(peerUrl).origin)
-    return send(url, url.protocol === 'https:' ? tls : plain, credentials, body, timeoutMs)
+    if (!/^https?:/.test(baseUrl) || !URL.canParse(path, baseUrl)) return undefined
+    // Use only the origin, because http.request throws on user info with invalid percent-encoding.
+    const url = new URL(path, new URL(baseUrl).origin)
+    return send(url, url.protocol === 'https:' ? httpsAgent : httpAgent, credentials, body, timeoutMs)
   }
   return {
-    get: async (peerUrl, path, timeoutMs) => ask(peerUrl, path, undefined, timeoutMs),
-    post: ask,
-    renew (renewed) {
-      tls.options.secureContext = clientContext(renewed)
-      credentials = renewed
+    get: async (baseUrl, path, timeoutMs) => request(baseUrl, path, undefined, timeoutMs),
+    post: request,
+    renew (newCredentials) {
+      httpsAgent.options.secureContext = clientContext(newCredentials)
+      credentials = newCredentials
     },
     close () {
-      plain.destroy()
-      tls.destroy()
+      httpAgent.destroy()
+      httpsAgent.destroy()
     }
   }
 }
@@ -90,36 +104,36 @@ function send (
       ? https.request(url, { method, agent, ...expectHost(urlHost(url)) })
       : http.request(url, { method, agent })
     request.end(body)
-    // The kernel accepts connections even for an etcd that hangs.
+    // The timeout covers the whole request, because the kernel accepts connections even if etcd hangs.
     const timer = setTimeout(() => settle(undefined), timeoutMs)
-    function settle (answer: EtcdHttpResult): void {
+    function settle (result: EtcdHttpResult): void {
       clearTimeout(timer)
-      resolve(answer)
-      if (answer === undefined) request.destroy()
+      resolve(result)
+      if (result === undefined) request.destroy()
     }
-    request.on('error', error => settle(isAlert(error) ? 'unidentified' : undefined))
-    request.on('response', response => { read(response).catch(() => settle(undefined)) })
-    async function read (response: http.IncomingMessage): Promise<void> {
+    request.on('error', error => settle(isTlsAlert(error) ? 'unidentified' : undefined))
+    request.on('response', response => { readResponse(response).catch(() => settle(undefined)) })
+    async function readResponse (response: http.IncomingMessage): Promise<void> {
       const { statusCode: status = 0, headers } = response
       const clusterId = /^[0-9a-f]{1,16}$/i.exec(String(headers['x-etcd-cluster-id']))?.[0] ?? ''
-      const shown = await shownCertificate(response.socket, url, credentials)
-      // A renewed certificate is only shown on a new connection.
-      if (shown.tlsError !== undefined) request.shouldKeepAlive = false
+      const certificate = await inspectCertificate(response.socket, url, credentials)
+      // Reconnect next time, because a renewed certificate is only presented on a new connection.
+      if (certificate.tlsError !== undefined) request.shouldKeepAlive = false
       let text = ''
       response.setEncoding('utf8').on('data', (chunk: string) => {
         text += chunk
-        if (text.length > MAX_ANSWER) settle(undefined)
+        if (text.length > MAX_RESPONSE_LENGTH) settle(undefined)
       })
-      response.on('end', () => settle({ status, text, clusterId, date: headers.date ?? '', ...shown }))
+      response.on('end', () => settle({ status, text, clusterId, date: headers.date ?? '', ...certificate }))
     }
   })
 }
 
-async function shownCertificate (socket: Socket, url: URL, credentials: PeerCredentials): Promise<ShownCertificate> {
+async function inspectCertificate (socket: Socket, url: URL, credentials: PeerCredentials): Promise<ServerCertificate> {
   if (!(socket instanceof TLSSocket)) return { cert: undefined, tlsError: undefined }
   const { raw: cert } = socket.getPeerCertificate()
   const isTrusted = await isTrustedServer(socket, urlHost(url), credentials)
-  return { cert, tlsError: isTrusted ? undefined : whyDistrusted(String(socket.authorizationError), url.hostname) }
+  return { cert, tlsError: isTrusted ? undefined : describeTlsError(String(socket.authorizationError), url.hostname) }
 }
 
 export interface PeerMember {
@@ -139,7 +153,7 @@ export interface PeerMembers {
 
 const parseMembers = jsonParser({
   anyOf: [
-    // Until etcd has applied the first entries of its log.
+    // etcd returns null until it has applied its first log entries.
     { type: 'null' },
     {
       type: 'array',
@@ -152,33 +166,34 @@ const parseMembers = jsonParser({
   ]
 })
 
-/** @returns the cluster as a member knows it; undefined when it does not say. Never rejects. */
+/** Fetches a member's local view of the membership. Returns undefined if there is no valid response. Never rejects. */
 export async function fetchPeerMembers (
-  peerPorts: EtcdHttpClient,
+  httpClient: EtcdHttpClient,
   peerUrl: string,
   timeoutMs: number
 ): Promise<PeerMembers | undefined> {
-  const answer = await peerPorts.get(peerUrl, '/members', timeoutMs)
-  if (answer === undefined || answer === 'unidentified' || answer.status !== 200 || answer.clusterId === '') return undefined
-  // The IDs are 64-bit numbers, too large for JavaScript's.
-  const members = parseMembers(answer.text.replace(/"id":(\d+)/g, '"id":"$1"'))
-  return members === undefined ? undefined : { clusterId: answer.clusterId, members: members ?? [] }
+  const result = await httpClient.get(peerUrl, '/members', timeoutMs)
+  if (typeof result !== 'object' || result.status !== 200 || result.clusterId === '') return undefined
+  // Quote the 64-bit IDs, which JSON.parse would round.
+  const members = parseMembers(result.text.replace(/"id":(\d+)/g, '"id":"$1"'))
+  return members === undefined ? undefined : { clusterId: result.clusterId, members: members ?? [] }
 }
 
-export const UNKNOWN_CA_ERROR = 'is from another CA'
+/** The `tlsError` of a certificate that does not chain to the configured CA. */
+export const UNKNOWN_CA_ERROR = 'is signed by an unknown CA'
 
-/** @param code from OpenSSL's verification, or from Node's check of the names */
-function whyDistrusted (code: string, host: string): string {
+/** Describes an error code from OpenSSL's verification or Node's hostname check. */
+function describeTlsError (code: string, host: string): string {
   switch (code) {
-    case 'ERR_TLS_CERT_ALTNAME_INVALID': return `does not name ${host}: replace it with one that does`
-    case 'CERT_HAS_EXPIRED': return 'has expired: renew it'
-    case 'CERT_NOT_YET_VALID': return 'is not valid yet: check the clocks'
-    case 'INVALID_PURPOSE': return 'is not for servers (extendedKeyUsage=serverAuth)'
+    case 'ERR_TLS_CERT_ALTNAME_INVALID': return `is not valid for ${host} (reissue it for that host)`
+    case 'CERT_HAS_EXPIRED': return 'has expired (renew it)'
+    case 'CERT_NOT_YET_VALID': return 'is not yet valid (check the clocks)'
+    case 'INVALID_PURPOSE': return 'is not valid for server authentication (it needs extendedKeyUsage=serverAuth)'
     default: return UNKNOWN_CA_ERROR
   }
 }
 
-/** Whether the other side sent a TLS alert, which OpenSSL names in the error's code or text. */
-function isAlert (error: NodeJS.ErrnoException): boolean {
+/** Reports whether the server sent a TLS alert. OpenSSL names the alert in the error's code or message. */
+function isTlsAlert (error: NodeJS.ErrnoException): boolean {
   return error.code?.includes('ALERT') === true || / alert /.test(error.message)
 }

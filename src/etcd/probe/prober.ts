@@ -1,4 +1,4 @@
-/** Probes each member at its client URLs (Status) and at its peer port. Neither says anything about the other. */
+/** Probes members at both their client URLs and their peer URLs, since either can be reachable without the other. */
 import type { Prober } from '../../admission/ports.ts'
 import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberId, MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
@@ -11,42 +11,51 @@ import type { EtcdHttpResult, EtcdHttpClient } from './peer-port.ts'
 import type { StatusReply } from './status.ts'
 import { requiresAllVoters, parseVersion } from '../version.ts'
 
-export function createProber (clients: MemberClients, peerPorts: EtcdHttpClient): Prober {
-  /** Whether a voter has shown a certificate that we trust: the members then seem to check each other's. */
-  let isChecked = false
+/** The result of probing one peer URL. */
+type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError'>
 
-  async function askPeer (url: string, clusterId: string, timeoutMs: number): Promise<PeerLook> {
-    // One tells whether it has data, the other of which cluster.
+const UNREACHABLE: PeerProbe = { peer: 'unreachable' }
+/** If a member's peer URLs are in different states, the state listed first wins. */
+const STATE_PRECEDENCE: readonly PeerPortState[] = ['member', 'uninitialized', 'unidentified', 'foreign']
+
+/** Implements the Prober port. */
+export function createProber (clients: MemberClients, peerClient: EtcdHttpClient): Prober {
+  /** Set once a voter presents a trusted certificate, which suggests that the members verify each other. */
+  let membersVerifyTls = false
+
+  async function probePeerUrl (url: string, clusterId: string, timeoutMs: number): Promise<PeerProbe> {
+    // /version shows whether the member has data, and /members shows which cluster it belongs to.
     const [version, members] = await Promise.all([
-      peerPorts.get(url, '/version', timeoutMs),
-      fetchPeerMembers(peerPorts, url, timeoutMs)
+      peerClient.get(url, '/version', timeoutMs),
+      fetchPeerMembers(peerClient, url, timeoutMs)
     ])
-    // A host that was wiped and then began a cluster of its own answers too, but is not the member.
-    const isElsewhere = members !== undefined && BigInt(`0x${members.clusterId}`) !== BigInt(clusterId)
-    return { ...readVersion(version), ...isElsewhere ? { peer: 'foreign' } : {} }
+    // A host that was wiped and bootstrapped a new cluster also responds, but is no longer this member.
+    const isForeign = members !== undefined && BigInt(`0x${members.clusterId}`) !== BigInt(clusterId)
+    return { ...parseVersionResponse(version), ...isForeign ? { peer: 'foreign' } : {} }
   }
 
-  async function probeOne (member: Member, clusterId: string, timeoutMs: number): Promise<Probe> {
-    const untilMs = performance.now() + timeoutMs
-    const [{ reply, disconnectedPeers: unconnected }, ...looks] = await Promise.all([
+  async function probeMember (member: Member, clusterId: string, timeoutMs: number): Promise<Probe> {
+    const deadlineMs = performance.now() + timeoutMs
+    const [{ reply, disconnectedPeers }, ...peerProbes] = await Promise.all([
       clients.status(member, { timeoutMs }).then(async status => {
-        const leftMs = untilMs - performance.now()
-        return { reply: status, disconnectedPeers: status.ok ? await clients.disconnectedPeers(member, leftMs) : undefined }
+        const remainingMs = deadlineMs - performance.now()
+        const peers = status.ok ? await clients.disconnectedPeers(member, remainingMs) : undefined
+        return { reply: status, disconnectedPeers: peers }
       }),
-      ...member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => askPeer(url, clusterId, timeoutMs))
+      ...member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => probePeerUrl(url, clusterId, timeoutMs))
     ])
-    const [best = SILENT] = BEST_FIRST.flatMap(answer => looks.filter(look => look.peer === answer))
-    const { peer, tlsError: distrust, version: told = reply.ok ? reply.value.version : '' } = best
-    const isTrusted = peer === 'member' && distrust === undefined && member.peerUrls[0]?.startsWith('https:') === true
-    if (isTrusted && !member.isLearner) isChecked = true
-    // Anybody may have answered, and the version is shown on terminals.
-    const version = parseVersion(told) === undefined ? undefined : told
+    const [bestProbe = UNREACHABLE] = STATE_PRECEDENCE.flatMap(state => peerProbes.filter(probe => probe.peer === state))
+    const { peer, tlsError, version: reportedVersion = reply.ok ? reply.value.version : '' } = bestProbe
+    const isTrusted = peer === 'member' && tlsError === undefined && member.peerUrls[0]?.startsWith('https:') === true
+    if (isTrusted && !member.isLearner) membersVerifyTls = true
+    // The reported version is untrusted and is printed to terminals.
+    const version = parseVersion(reportedVersion) === undefined ? undefined : reportedVersion
     return {
       status: reply.ok ? toStatus(reply.value) : undefined,
-      disconnectedPeers: unconnected,
+      disconnectedPeers,
       peer,
       version,
-      tlsError: distrust,
+      tlsError,
       requiresAllVoters: version !== undefined && requiresAllVoters(version)
     }
   }
@@ -54,39 +63,37 @@ export function createProber (clients: MemberClients, peerPorts: EtcdHttpClient)
   return {
     async probe ({ members, clusterId }, timeoutMs) {
       const probes = await Promise.all(members.map(async (member): Promise<[MemberId, Probe]> => {
-        return [member.id, await probeOne(member, clusterId, timeoutMs)]
+        return [member.id, await probeMember(member, clusterId, timeoutMs)]
       }))
       return new Map(probes.map(([id, probe]) => {
-        // The members may trust further CAs, which we do not know.
-        const isCertain = isChecked && probe.tlsError !== UNKNOWN_CA_ERROR
-        return [id, isCertain ? probe : { ...probe, tlsError: undefined }]
+        // An unknown CA is inconclusive, because the members may trust more CAs than this server does.
+        const isConclusive = membersVerifyTls && probe.tlsError !== UNKNOWN_CA_ERROR
+        return [id, isConclusive ? probe : { ...probe, tlsError: undefined }]
       }))
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
       const urls = peerUrls.slice(0, MAX_URLS_PER_MEMBER)
-      const answers = await Promise.all(urls.map(async url => hasAppliedLease(peerPorts, url, leaseId, timeoutMs)))
-      return answers.includes(true)
+      const results = await Promise.all(urls.map(async url => hasAppliedLease(peerClient, url, leaseId, timeoutMs)))
+      return results.includes(true)
     },
     readSettings: clients.settings,
-    verifyJoiner: async (peerUrl, challenge, timeoutMs) => verifyChallenge(peerPorts, peerUrl, challenge, timeoutMs)
+    verifyJoiner: async (peerUrl, challenge, timeoutMs) => verifyChallenge(peerClient, peerUrl, challenge, timeoutMs)
   }
 }
 
-/** What one peer URL says. */
-type PeerLook = Pick<Probe, 'peer' | 'version' | 'tlsError'>
-
-const SILENT: PeerLook = { peer: 'unreachable' }
-const BEST_FIRST: readonly PeerPortState[] = ['member', 'uninitialized', 'unidentified', 'foreign']
-
-/** `{"etcdserver":"3.5.16","etcdcluster":"3.5.0"}`. The latter is `not_decided` until the member has its data. */
-function readVersion (answer: EtcdHttpResult): PeerLook {
-  if (answer === undefined) return SILENT
-  if (answer === 'unidentified') return { peer: 'unidentified' }
-  const read = (field: string): string | undefined => new RegExp(`"${field}"\\s*:\\s*"([^"]*)"`).exec(answer.text)?.[1]
-  const cluster = read('etcdcluster')
-  const look = { version: read('etcdserver'), tlsError: answer.tlsError }
-  if (cluster === undefined) return { peer: 'unidentified', ...look }
-  return { peer: cluster === 'not_decided' ? 'uninitialized' : 'member', ...look }
+/**
+ * Interprets a `/version` response, such as `{"etcdserver":"3.5.16","etcdcluster":"3.5.0"}`. `etcdcluster` is
+ * `not_decided` until the member has received the cluster's data.
+ */
+function parseVersionResponse (response: EtcdHttpResult): PeerProbe {
+  if (response === undefined) return UNREACHABLE
+  if (response === 'unidentified') return { peer: 'unidentified' }
+  const readField = (field: string): string | undefined =>
+    new RegExp(`"${field}"\\s*:\\s*"([^"]*)"`).exec(response.text)?.[1]
+  const clusterVersion = readField('etcdcluster')
+  const probe = { version: readField('etcdserver'), tlsError: response.tlsError }
+  if (clusterVersion === undefined) return { peer: 'unidentified', ...probe }
+  return { peer: clusterVersion === 'not_decided' ? 'uninitialized' : 'member', ...probe }
 }
 
 function toStatus (reply: StatusReply): MemberStatus {
