@@ -5,12 +5,12 @@ import { createClusterClient } from './client/cluster-client.ts'
 import type { Credentials } from './client/credentials.ts'
 import { createEndpoint } from './client/endpoint.ts'
 import type { EtcdCredentials } from './client/endpoint.ts'
-import { createMemberClients } from './probe/member-clients.ts'
 import { createMembership } from './client/membership.ts'
+import { createStore } from './client/store.ts'
+import { createMemberClients } from './probe/member-clients.ts'
 import { createEtcdHttpClient } from './probe/peer-port.ts'
 import type { PeerCredentials } from './probe/peer-port.ts'
 import { createProber } from './probe/prober.ts'
-import { createStore } from './client/store.ts'
 
 export interface EtcdOptions extends Credentials {
   /** One or more client URLs: `http://host:port` or `https://host:port`. */

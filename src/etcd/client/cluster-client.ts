@@ -1,6 +1,6 @@
 /**
  * Combines several endpoints into one client. It prefers the endpoint that last succeeded, hedges reads, and fails over
- * only if the request cannot be applied twice.
+ * only if there is no risk of applying a request twice.
  */
 import { ok } from '../../admission/ports.ts'
 import type { CallOptions, EtcdFailure, EtcdResult } from '../../admission/ports.ts'

@@ -24,7 +24,7 @@ import type {
   ITxnRequest, ITxnResponse
 } from 'etcd3'
 import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, FailureKind, EtcdResult } from '../../admission/ports.ts'
+import type { CallOptions, EtcdResult, FailureKind } from '../../admission/ports.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { EtcdChannelCredentials } from './channel-credentials.ts'
@@ -65,7 +65,7 @@ export interface DuplexStream<Request, Reply> {
 }
 
 export interface EtcdCredentials {
-  /** PEM, like `cert` and `key`. Absent for plain HTTP. */
+  /** `ca`, `cert` and `key` are PEM. They are absent for plain HTTP. */
   readonly ca?: Buffer | undefined
   readonly cert?: Buffer | undefined
   readonly key?: Buffer | undefined

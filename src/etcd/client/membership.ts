@@ -1,10 +1,10 @@
 /** Wraps etcd's membership API and routes each call to a suitable endpoint. */
 import type { IMember } from 'etcd3'
 import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, MemberList, Membership, EtcdResult } from '../../admission/ports.ts'
-import type { Clock } from '../../lib/clock.ts'
+import type { CallOptions, EtcdResult, MemberList, Membership } from '../../admission/ports.ts'
 import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberId } from '../../admission/rules/types.ts'
+import type { Clock } from '../../lib/clock.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { Endpoint } from './endpoint.ts'
 import { decodeTxn, encodeTxn } from './txn-codec.ts'
@@ -79,7 +79,7 @@ export function createMembership (client: ClusterClient, members: MemberEndpoint
       if (leaderEndpoint !== undefined) {
         const result = await leaderEndpoint.unary('Cluster.MemberPromote', { ID: id }, options)
         if (result.ok) return ok(undefined)
-        // The leader requires a login, but only configured endpoints receive the password. Promote through those.
+        // The leader requires a login, but only configured endpoints receive the password. Use one of them.
         if (result.failure.kind === 'auth') await pullLeadership(leaderEndpoint, client, remainingOptions)
         else if (result.failure.kind !== 'never-sent') return result
       }

@@ -1,6 +1,6 @@
 /** Transactions, leases and change notifications for the keys under Lockkeeper's prefix. */
 import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, WatchEvent, ReadOp, EtcdResult, Store } from '../../admission/ports.ts'
+import type { CallOptions, EtcdResult, ReadOp, Store, WatchEvent } from '../../admission/ports.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import type { ClusterClient } from './cluster-client.ts'

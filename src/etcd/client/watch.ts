@@ -6,7 +6,7 @@ import type { WatchEvent } from '../../admission/ports.ts'
 import type { Clock } from '../../lib/clock.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { DuplexStream } from './endpoint.ts'
-import { KEY_PREFIX, prefixRangeEnd, decodeKey } from './txn-codec.ts'
+import { decodeKey, KEY_PREFIX, prefixRangeEnd } from './txn-codec.ts'
 
 interface WatchRequest { create_request: { key: Buffer; range_end: Buffer; progress_notify: boolean } }
 interface WatchReply { created: boolean; canceled: boolean; events: ReadonlyArray<{ kv: { key: Buffer } }> }

@@ -5,7 +5,7 @@
 import { createHmac, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import { urlHost, listenHost } from '../../lib/net.ts'
+import { listenHost, urlHost } from '../../lib/net.ts'
 import type { EtcdHttpClient } from './peer-port.ts'
 
 const CHALLENGE_PATH = '/lockkeeper/joiner?nonce='
@@ -33,7 +33,7 @@ export async function verifyChallenge (
  * @throws Error if the port cannot be bound
  */
 export async function serveChallenge (listenUrl: string, challenge: string): Promise<() => Promise<void>> {
-  // Drop all other requests, so that probes do not mistake this server for etcd.
+  // Drop any request that is not a challenge, so that probes do not mistake this server for etcd.
   const server = createServer(({ url = '', socket }, response) => {
     if (url.startsWith(CHALLENGE_PATH)) response.end(computeProof(challenge, url.slice(CHALLENGE_PATH.length)))
     else socket.destroy()

@@ -8,13 +8,13 @@
  * client certificate is safe to present anywhere, because TLS does not reveal the private key.
  */
 import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, EtcdSettings, EtcdResult } from '../../admission/ports.ts'
+import type { CallOptions, EtcdResult, EtcdSettings } from '../../admission/ports.ts'
 import type { Member, MemberId } from '../../admission/rules/types.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
-import { createDisconnectedPeersReader } from './connections.ts'
 import { createEndpoint } from '../client/endpoint.ts'
 import type { Endpoint, EtcdCredentials } from '../client/endpoint.ts'
 import type { MemberEndpoints } from '../client/membership.ts'
+import { createDisconnectedPeersReader } from './connections.ts'
 import { createEtcdHttpClient } from './peer-port.ts'
 import { createSettingsReader } from './settings.ts'
 import { readStatus } from './status.ts'

@@ -1,13 +1,13 @@
 /**
- * An HTTP client for etcd. It is used mainly on peer ports, which respond without quorum, a reachable client URL or a
- * login (etcd 3.4 to 3.7). It also fetches metrics from client ports.
+ * An HTTP client for etcd's peer port, and for the metrics on its client port. Requests to the peer port need no
+ * quorum, client URL or login (etcd 3.4 to 3.7).
  */
 import http from 'node:http'
 import https from 'node:https'
 import type { Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
-import { urlHost } from '../../lib/net.ts'
 import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../../lib/json.ts'
+import { urlHost } from '../../lib/net.ts'
 import { clientContext, expectHost, isTrustedServer } from '../../pki/tls.ts'
 
 export interface PeerCredentials {
@@ -35,7 +35,7 @@ interface EtcdHttpResponse extends ServerCertificate {
 interface ServerCertificate {
   /** DER. Undefined over plain HTTP. */
   readonly cert: Buffer | undefined
-  /** Why other members would reject the certificate, if they would. Worded to follow "its certificate". */
+  /** Set if other members would reject the certificate. Completes the sentence "its certificate ...". */
   readonly tlsError: string | undefined
 }
 
@@ -112,6 +112,7 @@ function send (
       if (result === undefined) request.destroy()
     }
     request.on('error', error => settle(isTlsAlert(error) ? 'unidentified' : undefined))
+    // Probes never reject, so a response that cannot be read counts as no response.
     request.on('response', response => { readResponse(response).catch(() => settle(undefined)) })
     async function readResponse (response: http.IncomingMessage): Promise<void> {
       const { statusCode: status = 0, headers } = response

@@ -2,14 +2,14 @@
 import type { Prober } from '../../admission/ports.ts'
 import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberId, MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
+import { parseVersion, requiresAllVoters } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
 import { hasAppliedLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
 import { fetchPeerMembers, UNKNOWN_CA_ERROR } from './peer-port.ts'
-import type { EtcdHttpResult, EtcdHttpClient } from './peer-port.ts'
+import type { EtcdHttpClient, EtcdHttpResult } from './peer-port.ts'
 import type { StatusReply } from './status.ts'
-import { requiresAllVoters, parseVersion } from '../version.ts'
 
 /** The result of probing one peer URL. */
 type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError'>
@@ -44,7 +44,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       }),
       ...member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => probePeerUrl(url, clusterId, timeoutMs))
     ])
-    const [bestProbe = UNREACHABLE] = STATE_PRECEDENCE.flatMap(state => peerProbes.filter(probe => probe.peer === state))
+    const [bestProbe = UNREACHABLE] = STATE_PRECEDENCE.flatMap(state => peerProbes.filter(({ peer }) => peer === state))
     const { peer, tlsError, version: reportedVersion = reply.ok ? reply.value.version : '' } = bestProbe
     const isTrusted = peer === 'member' && tlsError === undefined && member.peerUrls[0]?.startsWith('https:') === true
     if (isTrusted && !member.isLearner) membersVerifyTls = true

@@ -1,69 +1,68 @@
-/** Keeps the embedded member's peer URL in the membership true when other hosts reach this one at a new address. */
+/** Updates a member's peer URL in the membership after its host's address has changed. */
 import type { CallOptions } from '../../admission/ports.ts'
 import { preferPort } from '../../lib/free-port.ts'
-import { urlHost, isLoopback, isLocalAddress, formatUrl } from '../../lib/net.ts'
+import { formatUrl, isLocalAddress, isLoopback, urlHost } from '../../lib/net.ts'
 import type { Endpoint } from '../client/endpoint.ts'
 import { PEER_PORT } from './identity.ts'
 
 interface ListedMember {
   readonly id: string
   readonly peerUrl: string | undefined
-  readonly isAlone: boolean
+  readonly isOnlyMember: boolean
 }
 
-interface MoveOptions {
-  /** As recorded at the last start. */
+interface MigrateOptions {
+  /** The peer URL recorded at the last start. */
   readonly peerUrl: string
-  /** Where other members reach this host now. */
+  /** The address at which other members can now reach this host. */
   readonly peerHost: string
   readonly connect: () => Promise<Endpoint>
-  /** For each call. `timeoutMs` is in milliseconds. */
-  readonly call: CallOptions
+  readonly callOptions: CallOptions
 }
 
 /**
- * Puts the host's present address into the membership: when the address that is there is gone, and when other hosts are
- * to reach a member that was begun on loopback, as by a first `npm start`. Other members on loopback could not follow
- * it.
- * @returns the new peer URL, at which etcd listens after a restart; undefined when nothing has changed
+ * Moves the embedded member's peer URL to the host's current address. This is needed if the host no longer has the old
+ * address, or if a member that was bootstrapped on loopback (as by `npm start`) must now be reachable from other hosts.
+ * A member moves to or from loopback only if it has no peers, because they could no longer reach it.
+ * @returns the new peer URL, which etcd listens on after a restart, or undefined if nothing changed
  */
-export async function migratePeerUrl (options: MoveOptions): Promise<string | undefined> {
-  const { peerHost, call } = options
+export async function migratePeerUrl (options: MigrateOptions): Promise<string | undefined> {
+  const { peerHost, callOptions } = options
   const port = Number(new URL(options.peerUrl).port)
   const oldHost = urlHost(options.peerUrl)
-  const isLost = !isLocalAddress(oldHost)
-  if (!isLost && (isLoopback(peerHost) || !isLoopback(oldHost))) return undefined
-  if (!isLost && port !== PEER_PORT && await preferPort(PEER_PORT) !== PEER_PORT) return undefined
+  const isAddressGone = !isLocalAddress(oldHost)
+  if (!isAddressGone && (isLoopback(peerHost) || !isLoopback(oldHost))) return undefined
+  if (!isAddressGone && port !== PEER_PORT && await preferPort(PEER_PORT) !== PEER_PORT) return undefined
 
-  const peerUrl = formatUrl('https', peerHost, isLost ? port : PEER_PORT)
+  const peerUrl = formatUrl('https', peerHost, isAddressGone ? port : PEER_PORT)
   const endpoint = await options.connect()
   try {
-    const own = await readOwn(endpoint, call)
-    const canOthersFollow = own?.isAlone === true || (isLost && !isLoopback(peerHost))
-    if (own === undefined || !canOthersFollow) return undefined
-    return await ensurePeerUrl(endpoint, peerUrl, call) ? peerUrl : undefined
+    const member = await fetchEndpointMember(endpoint, callOptions)
+    const staysReachable = member?.isOnlyMember === true || (isAddressGone && !isLoopback(peerHost))
+    if (member === undefined || !staysReachable) return undefined
+    return await ensurePeerUrl(endpoint, peerUrl, callOptions) ? peerUrl : undefined
   } finally {
     endpoint.close()
   }
 }
 
 /**
- * Puts the peer URL of the member behind the endpoint into the membership, unless it is there.
- * @returns whether it is there now
+ * Sets the peer URL of the member that serves `endpoint`. Idempotent.
+ * @returns whether the member list confirms the URL
  */
-export async function ensurePeerUrl (endpoint: Endpoint, peerUrl: string, call: CallOptions): Promise<boolean> {
-  const own = await readOwn(endpoint, call)
-  if (own === undefined || own.peerUrl === peerUrl) return own !== undefined
-  await endpoint.unary('Cluster.MemberUpdate', { ID: own.id, peerURLs: [peerUrl] }, call)
-  // The update may have happened although its answer was lost.
-  return (await readOwn(endpoint, call))?.peerUrl === peerUrl
+export async function ensurePeerUrl (endpoint: Endpoint, peerUrl: string, callOptions: CallOptions): Promise<boolean> {
+  const member = await fetchEndpointMember(endpoint, callOptions)
+  if (member === undefined || member.peerUrl === peerUrl) return member !== undefined
+  await endpoint.unary('Cluster.MemberUpdate', { ID: member.id, peerURLs: [peerUrl] }, callOptions)
+  // Read back the result, because the update may have been applied even if its response was lost.
+  return (await fetchEndpointMember(endpoint, callOptions))?.peerUrl === peerUrl
 }
 
-/** The member behind the endpoint, as the membership has it; undefined when it does not say. */
-async function readOwn (endpoint: Endpoint, call: CallOptions): Promise<ListedMember | undefined> {
-  const list = await endpoint.unary('Cluster.MemberList', { linearizable: true }, call)
+/** Looks up the member that serves `endpoint`. Returns undefined if the call fails or the member is not listed. */
+async function fetchEndpointMember (endpoint: Endpoint, callOptions: CallOptions): Promise<ListedMember | undefined> {
+  const list = await endpoint.unary('Cluster.MemberList', { linearizable: true }, callOptions)
   if (!list.ok) return undefined
   const { header, members } = list.value
-  const own = members.find(({ ID }) => ID === header.member_id)
-  return own && { id: own.ID, peerUrl: own.peerURLs[0], isAlone: members.length === 1 }
+  const member = members.find(({ ID }) => ID === header.member_id)
+  return member && { id: member.ID, peerUrl: member.peerURLs[0], isOnlyMember: members.length === 1 }
 }

@@ -1,106 +1,103 @@
-/** Finds the etcd to run. */
+/** Locates the etcd binary. */
 import { execFile } from 'node:child_process'
 import { constants } from 'node:fs'
 import { access, readdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { delimiter, join, resolve } from 'node:path'
-import { etcdEnvironment } from './spawn.ts'
+import type { Result } from '../../lib/result.ts'
 import {
   compareVersions, formatMinorVersion, formatVersion, isNewerMinorVersion, MIN_ETCD_VERSION, parseVersion,
   parseVersionOutput
 } from '../version.ts'
 import type { EtcdVersion } from '../version.ts'
+import { etcdEnvironment } from './spawn.ts'
 
-/** `etcd --version` answers within milliseconds; anything slower is not etcd, or its disk hangs. */
+/** `etcd --version` normally returns within milliseconds. A timeout indicates another program or a hung disk. */
 const VERSION_TIMEOUT_MS = 5000
 
-/** The environment variable that names the etcd to run. It takes precedence over all other places. */
+/** The environment variable that selects the etcd binary. It overrides PATH and the cache. */
 export const ETCD_BINARY_VARIABLE = 'LOCKKEEPER_ETCD_BINARY'
 
 export interface EtcdBinary {
-  /** Absolute. */
+  /** An absolute path. */
   readonly path: string
   readonly version: EtcdVersion
   readonly source: 'environment' | 'path' | 'cache'
 }
 
-export type FindEtcdResult =
-  | { readonly ok: true; readonly etcd: EtcdBinary }
-  | { readonly ok: false; readonly message: string }
+export type FindEtcdResult = Result<{ etcd: EtcdBinary }>
 
 type Environment = Readonly<Record<string, string | undefined>>
 
 export interface FindEtcdOptions {
   /** Defaults to `process.env`. */
   readonly env?: Environment
-  /** Returns the version of an executable, or undefined when it is not etcd. Defaults to {@link readBinaryVersion}. */
+  /** Defaults to {@link readBinaryVersion}. */
   readonly readVersion?: typeof readBinaryVersion
   /**
-   * The minor version, such as `3.5`, that last ran on the existing data. Another one would be an upgrade, perhaps with
-   * no way back, so an operator has to ask for it by naming the binary.
+   * The minor version that last ran on the existing data, such as `3.5`. Upgrades can be irreversible, so a different
+   * minor version is used only if the operator selects its binary explicitly.
    */
   readonly dataVersion?: string | undefined
 }
 
 /**
- * Looks for etcd 3.4 or newer: the binary that LOCKKEEPER_ETCD_BINARY names, then `etcd` on PATH, then the newest in
- * the cache. A named binary that is unusable ends the search, for whoever names one wants no other. Where there is
- * data, binaries of another minor version are skipped.
- *
- * @returns the etcd, or a message that says why none was found and what the choices are. Never rejects.
+ * Finds etcd 3.4 or newer. If LOCKKEEPER_ETCD_BINARY is set, only that binary is considered. Otherwise searches PATH
+ * and then the cache (newest version first), skipping binaries that do not match `dataVersion`. Never rejects.
+ * @returns the binary, or an error message that lists the operator's options
  */
 export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcdResult> {
-  const { env = process.env, readVersion: askVersion = readBinaryVersion, dataVersion: ranBefore } = options
+  const { env = process.env, readVersion = readBinaryVersion, dataVersion } = options
 
-  const named = env[ETCD_BINARY_VARIABLE] ?? ''
-  if (named !== '') {
-    const path = resolve(named)
-    const version = await executable(path) ? await askVersion(path) : undefined
+  const override = env[ETCD_BINARY_VARIABLE] ?? ''
+  if (override !== '') {
+    const path = resolve(override)
+    const version = await isExecutable(path) ? await readVersion(path) : undefined
     if (version === undefined) {
-      return { ok: false, message: `${ETCD_BINARY_VARIABLE}: ${named} is not an etcd that runs here` }
+      return { ok: false, message: `${ETCD_BINARY_VARIABLE}: ${override} is not a working etcd binary` }
     }
     if (isTooOld(version)) {
-      const why = `${ETCD_BINARY_VARIABLE}: ${named} is etcd ${formatVersion(version)}; 3.4 or newer is needed`
-      return { ok: false, message: why }
+      const message = `${ETCD_BINARY_VARIABLE}: ${override} is etcd ${formatVersion(version)}, but 3.4+ is required`
+      return { ok: false, message }
     }
     return { ok: true, etcd: { path, version, source: 'environment' } }
   }
 
-  let other: EtcdBinary | undefined
-  for await (const etcd of candidates(env, askVersion)) {
-    if (ranBefore === undefined || ranBefore === formatMinorVersion(etcd.version)) return { ok: true, etcd }
-    other ??= etcd
+  let mismatched: EtcdBinary | undefined
+  for await (const etcd of findCandidates(env, readVersion)) {
+    if (dataVersion === undefined || dataVersion === formatMinorVersion(etcd.version)) return { ok: true, etcd }
+    mismatched ??= etcd
   }
-  const cache = etcdCacheDir(env)
-  if (ranBefore === undefined || other === undefined) return { ok: false, message: noEtcdMessage(cache) }
-  return { ok: false, message: otherMinorMessage(ranBefore, other, cache) }
+  const cacheDir = etcdCacheDir(env)
+  if (dataVersion === undefined || mismatched === undefined) return { ok: false, message: formatNotFound(cacheDir) }
+  return { ok: false, message: formatVersionMismatch(dataVersion, mismatched, cacheDir) }
 }
 
-/** In order of preference. */
-async function * candidates (env: Environment, askVersion: typeof readBinaryVersion): AsyncGenerator<EtcdBinary> {
-  for (const path of pathCandidates(env['PATH'] ?? '')) {
-    if (!await executable(path)) continue
-    const version = await askVersion(path)
+/** Yields the supported binaries on PATH and in the cache, in order of preference. */
+async function * findCandidates (env: Environment, readVersion: typeof readBinaryVersion): AsyncGenerator<EtcdBinary> {
+  for (const path of listPathCandidates(env['PATH'] ?? '')) {
+    if (!await isExecutable(path)) continue
+    const version = await readVersion(path)
     if (version !== undefined && !isTooOld(version)) yield { path, version, source: 'path' }
   }
-  const cache = etcdCacheDir(env)
-  for (const version of await cachedVersions(cache)) {
-    const path = join(cache, formatVersion(version), 'etcd')
-    if (await executable(path)) yield { path, version, source: 'cache' }
+  const cacheDir = etcdCacheDir(env)
+  for (const version of await listCachedVersions(cacheDir)) {
+    const path = join(cacheDir, formatVersion(version), 'etcd')
+    if (await isExecutable(path)) yield { path, version, source: 'cache' }
   }
 }
 
 /**
- * Where downloaded binaries are kept, as `<version>/etcd`; shared by all clones of one user.
+ * Returns the per-user directory that holds downloaded binaries as `<version>/etcd`.
  *
- * Only the setup script's default version belongs here. Those of the test matrix are in `../versions`, so that running
- * the matrix does not change which etcd `serve` starts.
+ * Only the setup script's default version belongs here. The test matrix uses `../versions`, so that running it does not
+ * change which etcd `serve` starts.
  */
 export function etcdCacheDir (env: Environment = process.env): string {
   return join(cacheRoot(env), 'etcd')
 }
 
-/** Lockkeeper's cache, by the XDG base directory specification, which ignores a relative XDG_CACHE_HOME. */
+/** Returns Lockkeeper's cache directory. A relative XDG_CACHE_HOME is ignored, as the XDG specification requires. */
 export function cacheRoot (env: Environment = process.env): string {
   const xdg = env['XDG_CACHE_HOME'] ?? ''
   const home = env['HOME'] ?? ''
@@ -108,26 +105,26 @@ export function cacheRoot (env: Environment = process.env): string {
   return join(base, 'lockkeeper')
 }
 
-function noEtcdMessage (cache: string): string {
+function formatNotFound (cacheDir: string): string {
   return [
-    'No etcd (3.4 or newer) was found. Do one of these:',
+    'cannot find etcd 3.4 or newer. Do one of the following:',
     `  - set ${ETCD_BINARY_VARIABLE} to the path of an etcd binary`,
     '  - install etcd so that `etcd` is on PATH (Debian and Ubuntu: etcd-server; Homebrew: etcd)',
-    `  - put a binary at ${join(cache, '<version>', 'etcd')}`,
-    '  - serve an existing cluster: --etcd-endpoints'
+    `  - put a binary at ${join(cacheDir, '<version>', 'etcd')}`,
+    '  - serve an existing cluster with --etcd-endpoints'
   ].join('\n')
 }
 
-function otherMinorMessage (ranBefore: string, { path, version }: EtcdBinary, cache: string): string {
-  const isNewer = isNewerMinorVersion(formatMinorVersion(version), ranBefore)
-  const upgrade = `  - to upgrade to ${formatMinorVersion(version)}, start once with ${ETCD_BINARY_VARIABLE}=${path}; ` +
-    'first read https://etcd.io/docs/latest/upgrades/'
+function formatVersionMismatch (dataVersion: string, { path, version }: EtcdBinary, cacheDir: string): string {
+  const isNewer = isNewerMinorVersion(formatMinorVersion(version), dataVersion)
+  const upgradeHint = `  - to upgrade to ${formatMinorVersion(version)}, read https://etcd.io/docs/latest/upgrades/, ` +
+    `then start once with ${ETCD_BINARY_VARIABLE}=${path}`
   return [
-    `The data is of etcd ${ranBefore}, but the etcd found here is ${formatVersion(version)} (${path}). ` +
-    'Lockkeeper does not upgrade data by itself.',
-    `  - to stay on ${ranBefore}, put its binary at ${join(cache, `${ranBefore}.N`, 'etcd')}, ` +
+    `the data was written by etcd ${dataVersion}, but the available binary is ${formatVersion(version)} (${path}). ` +
+    'Lockkeeper does not upgrade data automatically.',
+    `  - to stay on ${dataVersion}, put its binary at ${join(cacheDir, `${dataVersion}.N`, 'etcd')}, ` +
     'where N is the patch version (https://github.com/etcd-io/etcd/releases)',
-    isNewer ? upgrade : `  - etcd ${formatMinorVersion(version)} cannot read newer data`
+    isNewer ? upgradeHint : `  - etcd ${formatMinorVersion(version)} cannot read newer data`
   ].join('\n')
 }
 
@@ -135,18 +132,18 @@ function isTooOld (version: EtcdVersion): boolean {
   return compareVersions(version, MIN_ETCD_VERSION) < 0
 }
 
-/** Leaves out empty entries of PATH: they mean the current directory, from which nothing should be run by accident. */
-function pathCandidates (path: string): string[] {
+/** Skips empty PATH entries, which would run a binary from the current directory. */
+function listPathCandidates (path: string): string[] {
   return path.split(delimiter).filter(directory => directory !== '').map(directory => resolve(directory, 'etcd'))
 }
 
-/** Newest first. Skips names that are no version, such as an unfinished download. */
-async function cachedVersions (cache: string): Promise<EtcdVersion[]> {
+/** Lists the supported versions in the cache, newest first. Skips other entries, such as unfinished downloads. */
+async function listCachedVersions (cacheDir: string): Promise<EtcdVersion[]> {
   let names: string[]
   try {
-    names = await readdir(cache)
+    names = await readdir(cacheDir)
   } catch {
-    return [] // No cache yet, or an unreadable one.
+    return [] // The cache is optional, so a missing or unreadable one counts as empty.
   }
   return names
     .map(name => parseVersion(name))
@@ -155,16 +152,16 @@ async function cachedVersions (cache: string): Promise<EtcdVersion[]> {
     .sort((a, b) => compareVersions(b, a))
 }
 
-async function executable (path: string): Promise<boolean> {
+async function isExecutable (path: string): Promise<boolean> {
   try {
     await access(path, constants.X_OK)
     return (await stat(path)).isFile()
   } catch {
-    return false
+    return false // Like a shell, skip candidates that are missing or inaccessible.
   }
 }
 
-/** Asks an executable for its version. @returns undefined when it is not etcd, or does not run on this machine */
+/** Runs a binary with `--version`. Returns undefined if it is not etcd or cannot run on this machine. */
 export function readBinaryVersion (path: string): Promise<EtcdVersion | undefined> {
   return new Promise(resolve => {
     execFile(path, ['--version'], { timeout: VERSION_TIMEOUT_MS, env: etcdEnvironment() }, (error, stdout) => {

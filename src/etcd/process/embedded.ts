@@ -1,26 +1,28 @@
-/** The embedded default: an etcd member of our own, run as a child process with mutual TLS on both ports. */
+/** Runs the embedded etcd member as a child process, with mutual TLS on the client and peer ports. */
 import { mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { urlHost, isLoopback, isLocalAddress, formatUrl } from '../../lib/net.ts'
-import { findEtcd } from './binary.ts'
-import type { EtcdBinary } from './binary.ts'
-import { listenForFormerPeers, createFormerPeerDetector } from './former-peers.ts'
-import { moveDataAside } from '../storage/data-dir.ts'
+import { hasErrorCode } from '../../lib/errors.ts'
+import { formatUrl, isLocalAddress, isLoopback, urlHost } from '../../lib/net.ts'
 import { createEndpoint } from '../client/endpoint.ts'
 import type { Endpoint } from '../client/endpoint.ts'
+import { moveDataAside } from '../storage/data-dir.ts'
+import { readDataVersion } from '../storage/local-member.ts'
+import { formatMinorVersion, formatVersion } from '../version.ts'
+import { migratePeerUrl } from './address-change.ts'
+import { findEtcd } from './binary.ts'
+import type { EtcdBinary } from './binary.ts'
 import { buildMemberArgs } from './flags.ts'
 import type { KeyFiles } from './flags.ts'
+import { createFormerPeerDetector, listenForFormerPeers } from './former-peers.ts'
 import {
-  EmbeddedEtcdError, hasEmbeddedCluster, loadOrCreateIdentity, recordStart, verifyEmbeddedData, formatRejoinHint, writeIdentity
+  EmbeddedEtcdError, formatRejoinHint, hasEmbeddedCluster, loadOrCreateIdentity, recordStart, verifyEmbeddedData,
+  writeIdentity
 } from './identity.ts'
 import type { Identity } from './identity.ts'
-import { migratePeerUrl } from './address-change.ts'
-import { readDataVersion } from '../storage/local-member.ts'
-import { spawnEtcd, findConflictingPort, stopOrphan, describeExit } from './spawn.ts'
+import { describeExit, findConflictingPort, spawnEtcd, stopOrphan } from './spawn.ts'
 import type { EtcdExit, EtcdProcess } from './spawn.ts'
-import { formatVersion, formatMinorVersion } from '../version.ts'
 
-/** PEM files. */
+/** Paths of PEM files. */
 export interface EmbeddedFiles {
   readonly ca: string
   readonly server: KeyFiles
@@ -31,116 +33,120 @@ export interface EmbeddedFiles {
 export interface EmbeddedOptions {
   readonly dataDir: string
   readonly files: EmbeddedFiles
-  /** Where other members reach this host. Used at the first start, or to move a member off loopback. */
+  /** The address at which other members reach this host. Used to bootstrap, and to migrate the peer URL. */
   readonly peerHost: string
   /** Aborts the start. */
   readonly signal: AbortSignal
-  /** Called right before a new cluster is begun; an error prevents that. */
+  /** Called just before a new cluster is bootstrapped. A rejection prevents the bootstrap. */
   readonly onBootstrap: () => Promise<void>
-  /** Gets each line that etcd writes. */
+  /** Receives each line of etcd's output. */
   readonly log: (line: string) => void
-  /** Gets the reason for a delay, at the start and every few seconds until etcd serves. */
-  readonly onDelay: (why: string) => void
+  /** Receives the cause of a startup delay, repeated every few seconds until etcd serves. */
+  readonly onDelay: (message: string) => void
 }
 
 export interface EmbeddedEtcd {
   readonly version: string
   readonly clientUrl: string
   readonly peerUrl: string
-  /** False when it runs but does not serve yet, for instance because its cluster has no quorum. */
+  /** False if etcd is running but not serving yet, for example because the cluster has no quorum. */
   readonly serving: boolean
-  /** Resolves with the reason when it ends by itself. */
+  /** Resolves with a description of the exit if etcd exits unexpectedly. */
   readonly failed: Promise<string>
-  /** Resolves with the address or ID of a member of another cluster that takes this member for one of its own. */
+  /** Resolves with the address or ID of a peer that expects this host to be in a different cluster. */
   readonly foreignPeer: Promise<string>
-  /** Stops it, with SIGKILL after `patienceMs`. That loses nothing: what etcd has acknowledged is on disk. */
-  stop: (patienceMs: number) => Promise<void>
+  /** Sends SIGTERM, then SIGKILL after `graceMs`. SIGKILL is safe, because acknowledged writes are already on disk. */
+  stop: (graceMs: number) => Promise<void>
 }
 
-/** A new member needs well under a second, but several on a slow disk or a busy machine. */
-const FIRST_START_MS = 60_000
-/** A member with data may wait for others that are down. The server then starts without it, and says so. */
-const RESTART_MS = 10_000
-const MAX_TRIES = 5
+/** A new member usually starts in under a second, but can take several on a slow disk or a busy machine. */
+const BOOTSTRAP_TIMEOUT_MS = 60_000
+/** A restarted member may be waiting for peers that are down. After this time, the server warns and starts anyway. */
+const RESTART_TIMEOUT_MS = 10_000
+const MAX_ATTEMPTS = 5
 const STATUS_TIMEOUT_MS = 500
-const LOOK_EVERY_MS = 50
-const TELL_EVERY_MS = 5_000
-/** For reading and changing the membership. */
-const CALL_TIMEOUT_MS = 5_000
-/** Enough for a single member, which has nobody to hand its leadership to. */
-const MOVE_STOP_MS = 5_000
-/** For a member that does not serve yet. */
-const STOP_MS = 800
-const STOPPED = 'stopped before the embedded etcd served'
+const POLL_INTERVAL_MS = 50
+const REPORT_INTERVAL_MS = 5_000
+const MEMBERSHIP_TIMEOUT_MS = 5_000
+/** Enough for a single-member cluster, which has no leadership transfer to wait for. */
+const MIGRATION_GRACE_MS = 5_000
+/** Short, because the member is not serving yet. */
+const ABORT_GRACE_MS = 800
+const ABORTED_MESSAGE = 'startup was aborted before the embedded etcd was ready'
 
-/** @throws EmbeddedEtcdError, EtcdDataError */
+/**
+ * Starts the embedded member. Bootstraps a new cluster only if there is no evidence of an existing one.
+ * @throws EmbeddedEtcdError if etcd cannot or must not start
+ * @throws EtcdDataError if existing data is unreadable
+ */
 export async function startEmbeddedEtcd (options: EmbeddedOptions): Promise<EmbeddedEtcd> {
   const { dataDir, signal } = options
   const etcdDir = join(dataDir, 'etcd')
   await mkdir(etcdDir, { recursive: true, mode: 0o700 })
-  const owner = await stopOrphan(pidFile(dataDir), etcdDir)
-  if (owner !== undefined) {
+  const serverPid = await stopOrphan(pidFile(dataDir), etcdDir)
+  if (serverPid !== undefined) {
     throw new EmbeddedEtcdError(
-      `a server (process ${owner}) runs with this data directory already: ${dataDir}; ` +
-      'stop it, or use another --data-dir'
+      `data directory ${dataDir} is already in use by another server (process ${serverPid}). ` +
+      'Stop that server, or use a different --data-dir',
+      { code: 'DataDirInUse' }
     )
   }
 
   await verifyEmbeddedData(dataDir)
   const hasData = await hasEmbeddedCluster(dataDir)
   const identity = await loadOrCreateIdentity(dataDir, options.peerHost, hasData)
-  const ranBefore = hasData ? await readDataVersion(etcdDir, identity.etcdVersion) : undefined
-  const found = await findEtcd({ dataVersion: ranBefore })
-  if (!found.ok) throw new EmbeddedEtcdError(found.message)
+  const dataVersion = hasData ? await readDataVersion(etcdDir, identity.etcdVersion) : undefined
+  const lookup = await findEtcd({ dataVersion })
+  if (!lookup.ok) throw new EmbeddedEtcdError(lookup.message, { code: 'EtcdNotFound' })
   if (!hasData) {
     const { peerUrl } = identity
-    await moveDataAside(etcdDir) // What a failed start has left would be taken for data.
-    if (isFixed(peerUrl)) options.onDelay(`first checking at ${peerUrl} whether an existing cluster expects this host`)
-    await refuseSecondCluster(dataDir, peerUrl, signal)
+    await moveDataAside(etcdDir) // etcd would mistake the leftovers of a failed start for member data.
+    if (hasFixedPort(peerUrl)) options.onDelay(`checking whether an existing cluster expects this host at ${peerUrl}`)
+    await assertNoFormerPeers(dataDir, peerUrl, signal)
     await options.onBootstrap()
   }
-  return runMember(options, found.etcd, identity, hasData)
+  return runMember(options, lookup.etcd, identity, hasData)
 }
 
-/** Starts etcd, on other ports when another program has taken the chosen ones meanwhile. */
+/** Starts etcd, retrying with new ports if another process binds the chosen ones first. */
 async function runMember (
   options: EmbeddedOptions,
   { path: binary, version }: EtcdBinary,
-  firstIdentity: Identity,
+  initialIdentity: Identity,
   hasData: boolean
 ): Promise<EmbeddedEtcd> {
   const { dataDir, signal } = options
-  const callers = createFormerPeerDetector()
+  const formerPeers = createFormerPeerDetector()
   const onLine = (line: string): void => {
     options.log(line)
-    callers.scanLine(line)
+    formerPeers.scanLine(line)
   }
-  let identity = firstIdentity
-  for (let tries = 1; ; tries++) {
+  let identity = initialIdentity
+  for (let attempt = 1; ; attempt++) {
     const { peerUrl } = identity
     const clientUrl = `https://127.0.0.1:${identity.clientPort}`
-    const args = flags(identity, clientUrl, options, hasData)
+    const args = buildArgs(identity, clientUrl, options, hasData)
     const child = await spawnEtcd({ binary, args, pidFile: pidFile(dataDir), onLine })
-    let end: EtcdExit | undefined
-    void child.exited.then(how => { end = how })
-    const limitMs = performance.now() + (hasData ? RESTART_MS : FIRST_START_MS)
-    const serving = await serves(clientUrl, options, limitMs, () => end !== undefined)
+    let exit: EtcdExit | undefined
+    void child.exited.then(finalExit => { exit = finalExit })
+    const deadlineMs = performance.now() + (hasData ? RESTART_TIMEOUT_MS : BOOTSTRAP_TIMEOUT_MS)
+    const serving = await waitUntilServing(clientUrl, options, deadlineMs, () => exit !== undefined)
     if (signal.aborted) {
-      await supervise(child).stop(STOP_MS)
-      throw new EmbeddedEtcdError(STOPPED)
+      await supervise(child).stop(ABORT_GRACE_MS)
+      throw new EmbeddedEtcdError(ABORTED_MESSAGE, { code: 'StartAborted' })
     }
-    if (serving || (end === undefined && hasData)) {
-      // Only now: after an upgrade that fails, the former version must still be accepted.
+    if (serving || (exit === undefined && hasData)) {
+      // Record the version only after a successful start, so that a failed upgrade can be rolled back.
       identity = await recordStart(dataDir, identity, formatMinorVersion(version))
-      const movedTo = serving ? await migratePeerUrl({
+      const newPeerUrl = serving ? await migratePeerUrl({
         peerUrl,
         peerHost: options.peerHost,
         connect: async () => connect(clientUrl, options.files),
-        call: { timeoutMs: CALL_TIMEOUT_MS, signal }
+        callOptions: { timeoutMs: MEMBERSHIP_TIMEOUT_MS, signal }
       }) : undefined
-      if (movedTo !== undefined) {
-        await writeIdentity(dataDir, { ...identity, peerUrl: movedTo })
-        await supervise(child).stop(MOVE_STOP_MS)
+      if (newPeerUrl !== undefined) {
+        await writeIdentity(dataDir, { ...identity, peerUrl: newPeerUrl })
+        await supervise(child).stop(MIGRATION_GRACE_MS)
         return startEmbeddedEtcd(options)
       }
       return {
@@ -148,37 +154,42 @@ async function runMember (
         clientUrl,
         peerUrl,
         serving,
-        foreignPeer: callers.detected,
+        foreignPeer: formerPeers.detected,
         ...supervise(child)
       }
     }
     child.signal('SIGKILL')
-    const how = await child.exited
-    const taken = findConflictingPort(how)
-    const needsPeerPort = hasData || isFixed(peerUrl)
-    if (needsPeerPort && taken === new URL(peerUrl).port) throw new EmbeddedEtcdError(whoHas(peerUrl))
-    // A taken port was free when we chose it: choose again.
-    if (tries === MAX_TRIES || taken === undefined) {
-      throw new EmbeddedEtcdError(`the embedded etcd did not start: ${describeExit(how)}`)
+    const finalExit = await child.exited
+    const conflictingPort = findConflictingPort(finalExit)
+    const needsPeerPort = hasData || hasFixedPort(peerUrl)
+    if (needsPeerPort && conflictingPort === new URL(peerUrl).port) throw createPortInUseError(peerUrl)
+    // Retry only after a port conflict, which choosing new ports can resolve.
+    if (attempt === MAX_ATTEMPTS || conflictingPort === undefined) {
+      throw new EmbeddedEtcdError(`cannot start the embedded etcd: ${describeExit(finalExit)}`, { code: 'EtcdExited' })
     }
     identity = await loadOrCreateIdentity(dataDir, options.peerHost, hasData)
   }
 }
 
-/** @throws EmbeddedEtcdError when an existing cluster misses this host, or that cannot be checked */
-async function refuseSecondCluster (dataDir: string, peerUrl: string, signal: AbortSignal): Promise<void> {
-  const others = await listenForFormerPeers(peerUrl, signal).catch((error: unknown) => {
-    if ((error as NodeJS.ErrnoException).code !== 'EADDRINUSE') throw error
-    if (isFixed(peerUrl)) throw new EmbeddedEtcdError(whoHas(peerUrl))
-    return [] // Taken since we chose it; etcd will get another one.
+/**
+ * Guards against split brain by listening for former peers before a bootstrap.
+ * @throws EmbeddedEtcdError if an existing cluster expects this host, or if the check cannot run
+ */
+async function assertNoFormerPeers (dataDir: string, peerUrl: string, signal: AbortSignal): Promise<void> {
+  const formerPeers = await listenForFormerPeers(peerUrl, signal).catch((error: unknown) => {
+    if (!hasErrorCode(error, 'EADDRINUSE')) throw error
+    if (hasFixedPort(peerUrl)) throw createPortInUseError(peerUrl)
+    return [] // Another process has just bound the port. runMember will choose a new one.
   })
-  if (signal.aborted) throw new EmbeddedEtcdError(STOPPED)
-  if (others.length === 0) return
+  if (signal.aborted) throw new EmbeddedEtcdError(ABORTED_MESSAGE, { code: 'StartAborted' })
+  if (formerPeers.length === 0) return
   throw new EmbeddedEtcdError(
-    'no second cluster is created: there is no data here, ' +
-    `but an existing cluster (members at ${others.join(', ')}) expects this host as a member. ` +
-    `${formatRejoinHint(dataDir, 'NAME', peerUrl)} For NAME, see \`lockkeeper status\` there: it is the member at ${peerUrl}. ` +
-    'If you no longer need that cluster, stop its members first.'
+    'refusing to bootstrap a second cluster: this host has no etcd data, ' +
+    `but an existing cluster (members at ${formerPeers.join(', ')}) expects this host as a member. ` +
+    `${formatRejoinHint(dataDir, 'NAME', peerUrl)} ` +
+    `To find NAME, run \`lockkeeper status\` on the other host and look for ${peerUrl}. ` +
+    'If you no longer need that cluster, stop its members first.',
+    { code: 'ExistingCluster' }
   )
 }
 
@@ -187,28 +198,31 @@ async function connect (clientUrl: string, { ca, client }: EmbeddedFiles): Promi
   return createEndpoint(clientUrl, { ca: caPem, cert, key })
 }
 
-/** An address on loopback may get another port; one that other hosts know may not. */
-function isFixed (peerUrl: string): boolean {
+/** Reports whether the peer port must not change. Only a member on loopback can choose a different port. */
+function hasFixedPort (peerUrl: string): boolean {
   return !isLoopback(urlHost(peerUrl))
 }
 
-function whoHas (peerUrl: string): string {
-  return `port ${new URL(peerUrl).port} is taken by another program, and the embedded etcd needs it: ` +
-    'stop that program. If it is the etcd that you want to serve, use --etcd-endpoints'
+function createPortInUseError (peerUrl: string): EmbeddedEtcdError {
+  return new EmbeddedEtcdError(
+    `cannot start the embedded etcd: port ${new URL(peerUrl).port} is already in use. ` +
+    'Stop the process that uses it. If that process is the etcd you want to serve, use --etcd-endpoints',
+    { code: 'PortInUse' }
+  )
 }
 
 function supervise (child: EtcdProcess): Pick<EmbeddedEtcd, 'failed' | 'stop'> {
   let isStopping = false
   return {
     failed: new Promise(resolve => {
-      void child.exited.then(end => { if (!isStopping) resolve(describeExit(end)) })
+      void child.exited.then(exit => { if (!isStopping) resolve(describeExit(exit)) })
     }),
-    async stop (patienceMs) {
+    async stop (graceMs) {
       isStopping = true
       child.signal('SIGTERM')
-      const impatience = setTimeout(() => child.signal('SIGKILL'), patienceMs)
+      const killTimer = setTimeout(() => child.signal('SIGKILL'), graceMs)
       await child.exited
-      clearTimeout(impatience)
+      clearTimeout(killTimer)
     }
   }
 }
@@ -217,45 +231,45 @@ function pidFile (dataDir: string): string {
   return join(dataDir, 'etcd.pid')
 }
 
-function flags (identity: Identity, clientUrl: string, options: EmbeddedOptions, hasData: boolean): string[] {
+function buildArgs (identity: Identity, clientUrl: string, options: EmbeddedOptions, hasData: boolean): string[] {
   const { name, peerUrl, clusterToken, clientPort } = identity
   const host = urlHost(peerUrl)
-  const isHere = isLocalAddress(host)
-  // Clients on other hosts use the member's address; it also listens on loopback.
-  const advertised = isHere ? formatUrl('https', host, clientPort) : clientUrl
+  const isLocal = isLocalAddress(host)
+  // Advertise the member's address to remote clients. etcd also listens on loopback.
+  const advertisedUrl = isLocal ? formatUrl('https', host, clientPort) : clientUrl
   const dataDir = join(options.dataDir, 'etcd')
   return [
-    ...buildMemberArgs({ name, dataDir, peerUrl, clientUrl: advertised, tls: options.files }),
-    // It has to run before the membership can be told of its new address.
-    ...isHere ? [] : [`--listen-peer-urls=https://0.0.0.0:${new URL(peerUrl).port}`],
+    ...buildMemberArgs({ name, dataDir, peerUrl, clientUrl: advertisedUrl, tls: options.files }),
+    // If the host's address has changed, etcd must still start so that its peer URL can be updated.
+    ...isLocal ? [] : [`--listen-peer-urls=https://0.0.0.0:${new URL(peerUrl).port}`],
     `--initial-cluster=${name}=${peerUrl}`,
     `--initial-cluster-token=${clusterToken}`,
-    // etcd ignores this when it has data. With `existing` it begins no new cluster should the data be gone by then.
+    // etcd ignores this flag if it has data. `existing` prevents a bootstrap if the data disappears in the meantime.
     `--initial-cluster-state=${hasData ? 'existing' : 'new'}`,
-    // Every place in the queue and every record makes revisions, which are not needed later.
+    // Queue entries and join records create revisions that are never read again.
     '--auto-compaction-mode=periodic',
     '--auto-compaction-retention=1h'
   ]
 }
 
-/** Waits until etcd answers. @returns false when it has ended, the start is aborted, or `limitMs` has come */
-async function serves (
+/** Polls until etcd serves. Returns false if etcd exits, the start is aborted, or the deadline passes. */
+async function waitUntilServing (
   clientUrl: string,
   { files, signal, onDelay }: EmbeddedOptions,
-  limitMs: number,
-  hasEnded: () => boolean
+  deadlineMs: number,
+  hasExited: () => boolean
 ): Promise<boolean> {
   const endpoint = await connect(clientUrl, files)
-  let toldAtMs = performance.now()
+  let reportedAtMs = performance.now()
   try {
-    while (!hasEnded() && !signal.aborted && performance.now() < limitMs) {
+    while (!hasExited() && !signal.aborted && performance.now() < deadlineMs) {
       const status = await endpoint.unary('Maintenance.Status', {}, { timeoutMs: STATUS_TIMEOUT_MS, signal })
       if (status.ok) return true
-      if (performance.now() - toldAtMs >= TELL_EVERY_MS) {
-        toldAtMs = performance.now()
+      if (performance.now() - reportedAtMs >= REPORT_INTERVAL_MS) {
+        reportedAtMs = performance.now()
         onDelay(status.failure.message)
       }
-      await new Promise(resolve => setTimeout(resolve, LOOK_EVERY_MS))
+      await new Promise(resolve => setTimeout(resolve, POLL_INTERVAL_MS))
     }
     return false
   } finally {

@@ -1,74 +1,83 @@
 /**
- * Finds the members of another cluster that take this host for one of theirs. They dial a missing member for as long as
- * it is on their member list, each some ten times a second (100 ms after each failure; etcd 3.4 to 3.7). A host that
- * has lost its disk can thus hear that it was a member.
+ * Detects former peers: members of an existing cluster that still list this host as a member. They redial a missing
+ * member 100 ms after each failure (etcd 3.4 to 3.7), so even a host that has lost its disk can discover that it
+ * belongs to a cluster.
  */
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { Server } from 'node:net'
-import { setTimeout as pause } from 'node:timers/promises'
-import { urlHost, isLoopback, unmapIPv4 } from '../../lib/net.ts'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { isLoopback, unmapIPv4, urlHost } from '../../lib/net.ts'
 
-/** Other members on this host are refused at once, and dial again within a tenth of this time. */
-const LISTEN_AT_HOME_MS = 1_000
-/** Members on other hosts may need their dial timeout of 2 s first, and our network may come up late. */
-const LISTEN_MS = 5_000
-/** Load balancers and scanners call less often than this. */
-const CALLS_OF_A_MEMBER = 5
-const CALLS_WITHIN_MS = 2_000
-/** The first byte of a TLS handshake (RFC 8446, 5.1), or the start of etcd's request over plain http. */
-const MEMBER_REQUEST = /^(\x16|(GET|POST) \/raft)/
-/** What etcd logs when it rejects one, for a certificate of another CA or for another cluster ID (3.4 to 3.7). */
-const REJECTED_MEMBER =
+/** Dials over loopback fail immediately, so a local peer retries about ten times in this period. */
+const LOOPBACK_LISTEN_MS = 1_000
+/** A remote peer may first have to wait out its 2 s dial timeout, and this host's network may come up late. */
+const NETWORK_LISTEN_MS = 5_000
+/** The number of dials that identifies a peer. Load balancers and port scanners connect less often. */
+const MIN_DIALS = 5
+const DIAL_WINDOW_MS = 2_000
+/** Matches the first byte of a TLS handshake (RFC 8446, section 5.1), or a Raft request over plain HTTP. */
+const PEER_REQUEST = /^(\x16|(GET|POST) \/raft)/
+/** Matches the log line for a peer that etcd rejects because of an unknown CA or a cluster ID mismatch (3.4 to 3.7). */
+const REJECTED_PEER =
   /"msg":"(?:rejected connection|request cluster ID mismatch).*"remote-(?:addr|peer-server-name)":"(.+?)(?::\d+)?"/
 /** Bounds matching time. The line quotes text that the rejected peer controls. */
 const MAX_LINE_LENGTH = 2_000
 
-/** Finds such members in the log of a running etcd. */
-export function createFormerPeerDetector (): { readonly scanLine: (line: string) => void, readonly detected: Promise<string> } {
-  let find: (caller: string) => void
-  const found = new Promise<string>(resolve => { find = resolve })
-  let heard: Array<{ readonly from: string, readonly atMs: number }> = []
+interface FormerPeerDetector {
+  readonly scanLine: (line: string) => void
+  /** Resolves with the address or member ID of the first former peer. */
+  readonly detected: Promise<string>
+}
+
+/** Creates a detector that finds former peers in the log of a running etcd. */
+export function createFormerPeerDetector (): FormerPeerDetector {
+  let reportPeer: (peer: string) => void
+  const detected = new Promise<string>(resolve => { reportPeer = resolve })
+  let recentDials: Array<{ readonly source: string, readonly atMs: number }> = []
   return {
     scanLine (line) {
-      const from = REJECTED_MEMBER.exec(line.slice(0, MAX_LINE_LENGTH))?.[1]
-      if (from === undefined || isLoopback(from)) return
+      const source = REJECTED_PEER.exec(line.slice(0, MAX_LINE_LENGTH))?.[1]
+      if (source === undefined || isLoopback(source)) return
       const nowMs = performance.now()
-      heard = [...heard.filter(({ atMs }) => nowMs - atMs < CALLS_WITHIN_MS), { from, atMs: nowMs }]
-      if (heard.filter(call => call.from === from).length >= CALLS_OF_A_MEMBER) find(from)
+      recentDials = [...recentDials.filter(({ atMs }) => nowMs - atMs < DIAL_WINDOW_MS), { source, atMs: nowMs }]
+      if (recentDials.filter(dial => dial.source === source).length >= MIN_DIALS) reportPeer(source)
     },
-    detected: found
+    detected
   }
 }
 
 /**
- * Listens for such members where an etcd is about to start. Off loopback, that is at all addresses of the host, for the
- * cluster may know it by another one.
- * @param signal ends it early
- * @returns the addresses of the members
- * @throws Error when it cannot listen there; the code is EADDRINUSE when another program does
+ * Listens briefly for former peers on the port that etcd is about to use. Unless the URL is on loopback, this listens
+ * on all interfaces, because the cluster may know the host by a different address.
+ * @param signal stops listening early
+ * @returns the IP addresses of the former peers
+ * @throws Error if the port cannot be bound, with code EADDRINUSE if it is in use
  */
 export async function listenForFormerPeers (peerUrl: string, signal: AbortSignal): Promise<readonly string[]> {
   const { port } = new URL(peerUrl)
-  const own = urlHost(peerUrl)
-  const isAtHome = isLoopback(own)
-  const calls = new Map<string, number>()
+  const host = urlHost(peerUrl)
+  const isOnLoopback = isLoopback(host)
+  const dialCounts = new Map<string, number>()
   const server = createServer(socket => {
-    const from = unmapIPv4(socket.remoteAddress ?? '')
+    const source = unmapIPv4(socket.remoteAddress ?? '')
     socket.on('error', () => undefined)
     socket.once('data', data => {
-      if (MEMBER_REQUEST.test(data.toString('latin1'))) calls.set(from, (calls.get(from) ?? 0) + 1)
+      if (PEER_REQUEST.test(data.toString('latin1'))) dialCounts.set(source, (dialCounts.get(source) ?? 0) + 1)
       socket.destroy()
     })
-    socket.setTimeout(LISTEN_MS, () => { socket.destroy() })
+    socket.setTimeout(NETWORK_LISTEN_MS, () => { socket.destroy() })
   })
-  await (isAtHome ? listen(server, port, own) : listen(server, port).catch(async () => listen(server, port, own)))
-  // Node may collect an AbortSignal.timeout within AbortSignal.any as garbage, and then it never ends this.
-  await pause(isAtHome ? LISTEN_AT_HOME_MS : LISTEN_MS, undefined, { signal }).catch(() => undefined)
+  // If the wildcard address is unavailable, fall back to the advertised address.
+  if (isOnLoopback) await listen(server, port, host)
+  else await listen(server, port).catch(async () => listen(server, port, host))
+  // Sleep rather than use AbortSignal.timeout, which Node may garbage-collect inside AbortSignal.any before it fires.
+  // The sleep rejects only on abort, which just ends the wait.
+  await sleep(isOnLoopback ? LOOPBACK_LISTEN_MS : NETWORK_LISTEN_MS, undefined, { signal }).catch(() => undefined)
   server.close()
-  // Calls over loopback come from a cluster within this host, which has no members on others.
-  return [...calls]
-    .filter(([address, count]) => count >= CALLS_OF_A_MEMBER && isLoopback(address) === isAtHome)
+  // Dials over loopback come from a single-host cluster, so they count only if the peer URL is also on loopback.
+  return [...dialCounts]
+    .filter(([address, count]) => count >= MIN_DIALS && isLoopback(address) === isOnLoopback)
     .map(([address]) => address)
 }
 

@@ -1,44 +1,48 @@
-/** What the embedded member remembers from one start to the next, in `etcd.json` beside its data. */
-import { readFile } from 'node:fs/promises'
+/** Persists the embedded member's identity across restarts, in `etcd.json` next to its data. */
 import { randomUUID } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import { errorMessage, hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
-import { isLoopback, formatUrl } from '../../lib/net.ts'
 import { preferPort } from '../../lib/free-port.ts'
+import { formatUrl, isLoopback } from '../../lib/net.ts'
 import { hasWal } from '../storage/data-dir.ts'
 import { withRemediation } from '../storage/data-file.ts'
 import { verifyData } from '../storage/local-member.ts'
 
-/** The embedded etcd cannot run. The message says why, with etcd's last output. */
+/** The embedded etcd cannot start. If etcd itself failed, the message includes its output. */
 export class EmbeddedEtcdError extends LockkeeperError {
   override readonly name = 'EmbeddedEtcdError'
 }
 
-/** What must stay the same from one start to the next. */
+/** The contents of `etcd.json`. */
 export interface Identity {
   readonly name: string
   /** Recorded in the cluster's membership. */
   readonly peerUrl: string
   readonly clientPort: number
   /**
-   * The `--initial-cluster-token`. etcd derives the cluster ID from it and the peer URLs, so with a fixed token two
-   * clusters that were begun on the same port, one after the other, would have the same ID.
+   * The `--initial-cluster-token`. etcd derives the cluster ID from this token and the peer URLs, so a fixed token
+   * would give the same ID to successive clusters on the same port.
    */
   readonly clusterToken: string
-  /** Whether it has served. From then on missing data means lost data, and is no reason to begin another cluster. */
+  /** Whether the member has ever served. Once it has, missing data means data loss and must not trigger a bootstrap. */
   readonly formed: boolean
   /** The minor version of etcd that last ran on the data, such as `3.5`. */
   readonly etcdVersion?: string
 }
 
-/** etcd's registered ports, used when they are free: people look there first. */
+/** etcd's well-known ports, preferred if they are free. */
 const CLIENT_PORT = 2379
 export const PEER_PORT = 2380
 /** The name of the first member of a new cluster. */
 export const EMBEDDED_MEMBER_NAME = 'lockkeeper'
 
-/** Whether a cluster was begun there. A WAL alone does not prove it: etcd may have been stopped before it served. */
+/**
+ * Reports whether a cluster was bootstrapped in this directory. A WAL alone is not proof, because etcd may have been
+ * stopped before it served.
+ * @throws EmbeddedEtcdError or EtcdDataError if the files are inaccessible
+ */
 export async function hasEmbeddedCluster (dataDir: string): Promise<boolean> {
   return hasWal(join(dataDir, 'etcd')) && (await readIdentity(dataDir))?.formed !== false
 }
@@ -56,37 +60,39 @@ export async function verifyEmbeddedData (dataDir: string): Promise<void> {
     const { name = EMBEDDED_MEMBER_NAME, peerUrl = 'URL' } = await readIdentity(dataDir) ?? {}
     throw withRemediation(error,
       'If the cluster has no quorum without this member, restore a backup (docs/backup.md). ' +
-      `Otherwise run \`mv ${etcdDir} ${etcdDir}.damaged\` and rejoin the cluster. ${formatRejoinHint(dataDir, name, peerUrl)}`)
+      `Otherwise run \`mv ${etcdDir} ${etcdDir}.damaged\` and rejoin. ${formatRejoinHint(dataDir, name, peerUrl)}`)
   }
 }
 
 /**
- * Reads the identity, or makes one for a member that has no data yet.
- * @param peerHost where other members reach this host
- * @throws EmbeddedEtcdError when the data or the identity was lost
+ * Loads the member's identity, or creates one if the member has no data yet.
+ * @param peerHost the address at which other members reach this host
+ * @throws EmbeddedEtcdError if the data is lost, or the identity is lost or unreadable
  */
 export async function loadOrCreateIdentity (dataDir: string, peerHost: string, hasData: boolean): Promise<Identity> {
   const etcdDir = join(dataDir, 'etcd')
-  const known = await readIdentity(dataDir)
-  if (hasData && known === undefined) {
+  const stored = await readIdentity(dataDir)
+  if (hasData && stored === undefined) {
     throw new EmbeddedEtcdError(
-      `${identityFile(dataDir)} is missing or damaged, but ${etcdDir} has data: restore it. ${formatBootstrapHint(dataDir)}`,
+      `${identityFile(dataDir)} is missing or damaged, but ${etcdDir} contains data. Restore the file. ` +
+      formatBootstrapHint(dataDir),
       { code: 'IdentityLost' }
     )
   }
-  if (!hasData && known?.formed === true) {
+  if (!hasData && stored?.formed === true) {
     throw new EmbeddedEtcdError(
-      `${etcdDir} has lost its data, but its cluster may still run: restore the data. ` +
-      `${formatRejoinHint(dataDir, known.name, known.peerUrl)} ${formatBootstrapHint(dataDir)}`
+      `the data in ${etcdDir} is missing, but its cluster may still be running. Restore the data, or rejoin. ` +
+      `${formatRejoinHint(dataDir, stored.name, stored.peerUrl)} ${formatBootstrapHint(dataDir)}`,
+      { code: 'DataLost' }
     )
   }
-  const clientPort = await preferPort(known?.clientPort ?? CLIENT_PORT)
-  // The client port may change, for only we know it. The peer port may not: it is recorded in the membership.
-  const identity = hasData && known !== undefined
-    ? { ...known, clientPort }
+  const clientPort = await preferPort(stored?.clientPort ?? CLIENT_PORT)
+  // Only this server uses the client port, so it may change. The peer port is recorded in the membership and may not.
+  const identity = hasData && stored !== undefined
+    ? { ...stored, clientPort }
     : {
         name: EMBEDDED_MEMBER_NAME,
-        peerUrl: formatUrl('https', peerHost, await choosePeerPort(peerHost, known)),
+        peerUrl: formatUrl('https', peerHost, await choosePeerPort(peerHost, stored)),
         clientPort,
         clusterToken: `lockkeeper-${randomUUID()}`,
         formed: false
@@ -95,34 +101,36 @@ export async function loadOrCreateIdentity (dataDir: string, peerHost: string, h
   return identity
 }
 
-/** Other hosts expect a member at etcd's usual port, even after its disk was replaced. On loopback each has its own. */
-async function choosePeerPort (peerHost: string, known: Identity | undefined): Promise<number> {
+/** Remote peers expect the well-known port, even after a disk replacement. On loopback, any free port works. */
+async function choosePeerPort (peerHost: string, stored: Identity | undefined): Promise<number> {
   if (!isLoopback(peerHost)) return PEER_PORT
-  return preferPort(known === undefined ? PEER_PORT : Number(new URL(known.peerUrl).port))
+  return preferPort(stored === undefined ? PEER_PORT : Number(new URL(stored.peerUrl).port))
 }
 
-/** Notes that etcd runs on the data, and which version: from now on its loss is noticed, and so is an upgrade. */
+/** Records a successful start and the etcd minor version, so that later starts can detect data loss and upgrades. */
 export async function recordStart (dataDir: string, identity: Identity, etcdVersion: string): Promise<Identity> {
   if (identity.formed && identity.etcdVersion === etcdVersion) return identity
-  const started = { ...identity, formed: true, etcdVersion }
-  await writeIdentity(dataDir, started)
-  return started
+  const updated = { ...identity, formed: true, etcdVersion }
+  await writeIdentity(dataDir, updated)
+  return updated
 }
 
-/** Tells how a host that has lost its data rejoins its cluster as the same member, and its server finds that member. */
+/** Returns instructions for rejoining after data loss, using a member directory that the server will discover. */
 export function formatRejoinHint (dataDir: string, name: string, peerUrl: string): string {
   const memberDir = join(dataDir, 'members', name)
-  return 'To join it again: (1) Stop this server. (2) On the host of another member, ' +
-    'run `lockkeeper serve --listen :9443`, unless a server runs there, and ' +
+  return 'To join the cluster again: (1) Stop this server. (2) On the host of another member, ' +
+    'run `lockkeeper serve --listen :9443` unless a server is already running, then ' +
     `\`lockkeeper token create --node ${name}\`. ` +
-    `If that host has no keys of the CAs, add --pki-dir with a copy of ${join(dataDir, 'pki')}. ` +
-    `(3) Here, run \`lockkeeper join --data-dir ${memberDir} --name ${name} --peer-url ${peerUrl} TOKEN\`. ` +
-    '(4) When that is a voter, start this server again too.'
+    `If that host does not have the CA keys, add --pki-dir with a copy of ${join(dataDir, 'pki')}. ` +
+    `(3) On this host, run \`lockkeeper join --data-dir ${memberDir} --name ${name} ` +
+    `--peer-url ${peerUrl} TOKEN\`. ` +
+    '(4) Once the member is a voter, start this server again.'
 }
 
-/** Names the whole directory: users need not know which of the files keep a new cluster from being begun. */
+/** Returns instructions for starting over. They name the whole directory, since several files can block a bootstrap. */
 export function formatBootstrapHint (dataDir: string): string {
-  return `Only if that cluster is gone for good: to create a new one, move everything in ${dataDir} away.`
+  return `To bootstrap a new cluster instead, move everything out of ${dataDir}. ` +
+    'Do this only if the old cluster is permanently gone.'
 }
 
 function identityFile (dataDir: string): string {
@@ -143,6 +151,7 @@ async function readIdentity (dataDir: string): Promise<Identity | undefined> {
   }
 }
 
+/** Writes the identity file atomically. */
 export async function writeIdentity (dataDir: string, identity: Identity): Promise<void> {
   await writeFileAtomic(identityFile(dataDir), `${JSON.stringify(identity, undefined, 2)}\n`, { mode: 0o600 })
 }

@@ -7,6 +7,7 @@ import { closeSync, ftruncateSync, openSync, readSync, statfsSync, unlinkSync } 
 import { join } from 'node:path'
 import { StringDecoder } from 'node:string_decoder'
 import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
+import { LockkeeperError } from '../../lib/errors.ts'
 
 const POLL_INTERVAL_MS = 200
 const CHUNK_BYTES = 64 * 1_024
@@ -16,9 +17,9 @@ const MIN_FREE_BYTES = 4 * TRUNCATE_AFTER_BYTES
 const MAX_LINE_LENGTH = 2 ** 20
 
 /**
- * Creates a spool file in the first writable directory that has free space, or else in a full one.
+ * Creates a spool file in the first writable directory, preferring directories with free space.
  * @returns a file descriptor in append mode, to pass to the child and to {@link followSpool}
- * @throws Error if no directory is writable
+ * @throws LockkeeperError if no directory is writable
  */
 export function openSpool (directories: readonly string[]): number {
   let cause: unknown
@@ -32,8 +33,8 @@ export function openSpool (directories: readonly string[]): number {
       cause = error
     }
   }
-  throw new Error(`cannot create a buffer for etcd's log: none of ${directories.join(', ')} is writable. ` +
-    'Set TMPDIR to a writable directory', { cause })
+  throw new LockkeeperError(`cannot create a buffer for etcd's log: none of ${directories.join(', ')} is writable. ` +
+    'Set TMPDIR to a writable directory', { code: 'NoWritableTempDir', cause })
 }
 
 function hasFreeSpace (directory: string): boolean {
@@ -41,7 +42,7 @@ function hasFreeSpace (directory: string): boolean {
     const { bavail, bsize } = statfsSync(directory)
     return bavail * bsize >= MIN_FREE_BYTES
   } catch {
-    return false // Missing or inaccessible.
+    return false // This only ranks the directories. openSpool reports the error if none is usable.
   }
 }
 
@@ -67,7 +68,7 @@ export async function followSpool (
   }
 }
 
-/** Each chunk is valid only until the next is requested. */
+/** Yields new output as it arrives. The buffer is reused, so each chunk is valid only until the next is requested. */
 async function * readChunks (fd: number, exited: Promise<unknown>): AsyncGenerator<Buffer> {
   const state = { hasExited: false, wake: (): void => undefined }
   void Promise.allSettled([exited]).then(() => {

@@ -1,20 +1,21 @@
 /**
- * Runs etcd as a child process, which dies with its parent where the kernel supports that. A start ends the etcd that a
- * killed parent left behind, instead of failing on a taken port or waiting for etcd's file lock.
+ * Runs etcd as a child process. If the platform supports it, etcd is terminated when its parent dies. Any orphan must
+ * be stopped before the next start, which would otherwise hit a port conflict or block on etcd's file lock.
  */
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { hasErrorCode } from '../../lib/errors.ts'
 import { followSpool, openSpool } from './log-spool.ts'
 
 export interface EtcdProcess {
   readonly pid: number
-  /** Resolves when it has ended and all its output has been passed on. */
+  /** Resolves once etcd has exited and all its output has been forwarded. */
   readonly exited: Promise<EtcdExit>
-  /** Does nothing once it has ended. */
+  /** Sends a signal to etcd. Does nothing if etcd has exited. */
   signal: (signal: NodeJS.Signals) => void
 }
 
@@ -26,148 +27,152 @@ export interface EtcdExit {
 
 export interface SpawnEtcdOptions {
   readonly binary: string
-  /** With `--data-dir=<absolute path>`, by which {@link stopOrphan} recognises it. */
+  /** Must include `--data-dir=<absolute path>`, which {@link stopOrphan} uses to identify the process. */
   readonly args: readonly string[]
-  /** Gets its process ID and that of its parent. */
+  /** The file in which to record the PIDs of etcd and its parent. */
   readonly pidFile: string
-  /** Gets each line of its output and error output. */
+  /** Receives each line of etcd's stdout and stderr. */
   readonly onLine: (line: string) => void
 }
 
 /** Enough to include the message of a panic, which comes before its stack trace. */
-const LAST_LINES = 100
-/** How many of them are shown when none says why etcd ended. */
-const TOLD_LINES = 12
-/** `etcd --version` answers within milliseconds, but a sleeping disk needs longer. */
-const CHECK_TIMEOUT_MS = 15_000
-/** Time allowed after SIGTERM. etcd first hands over its leadership, within its request timeout (7 s). */
-const TERM_MS = 10_000
-const LOOK_EVERY_MS = 50
+const RETAINED_LINES = 100
+/** The number of lines to show if the log contains no fatal message. */
+const DISPLAYED_LINES = 12
+/** `etcd --version` normally returns within milliseconds, but a disk may have to spin up first. */
+const VALIDATE_TIMEOUT_MS = 15_000
+/** After SIGTERM, etcd first transfers leadership, which can take as long as its request timeout (7 s). */
+const SIGTERM_GRACE_MS = 10_000
+const POLL_INTERVAL_MS = 50
 
-/** The last ones are settings of Go's runtime. */
-const FOR_ETCD: ReadonlySet<string> = new Set([
+/** The environment variables that etcd inherits. The GO* variables configure the Go runtime. */
+const INHERITED_VARIABLES: ReadonlySet<string> = new Set([
   'PATH', 'HOME', 'TMPDIR', 'TZ', 'LD_LIBRARY_PATH', 'SSL_CERT_FILE', 'SSL_CERT_DIR', 'ETCD_UNSUPPORTED_ARCH',
   'GODEBUG', 'GOGC', 'GOMAXPROCS', 'GOMEMLIMIT', 'GOTRACEBACK'
 ])
 
 /**
- * Starts etcd in a session of its own, so that Ctrl-C in the terminal reaches only the parent, which stops etcd.
- * @throws Error when the process cannot be started at all
+ * Starts etcd in a new session, so that Ctrl-C reaches only the parent, which then stops etcd.
+ * @throws Error if the process cannot be spawned
  */
 export async function spawnEtcd ({ binary, args, pidFile, onLine }: SpawnEtcdOptions): Promise<EtcdProcess> {
   const env = etcdEnvironment()
   const hasSetpriv = spawnSync('setpriv', ['--version'], { env, stdio: 'ignore' }).status === 0
-  const [file, ...rest] = hasSetpriv ? ['setpriv', '--pdeathsig', 'TERM', '--', binary, ...args] : [binary, ...args]
+  const [file, ...argv] = hasSetpriv ? ['setpriv', '--pdeathsig', 'TERM', '--', binary, ...args] : [binary, ...args]
   // Prefer tmpfs: etcd must be able to report that its disk is full.
   const spool = openSpool(['/dev/shm', tmpdir(), dirname(pidFile)])
-  const child = spawn(file, rest, { env, stdio: ['ignore', spool, spool], detached: true })
+  const child = spawn(file, argv, { env, stdio: ['ignore', spool, spool], detached: true })
   const { pid } = child
   if (pid === undefined) {
     closeSync(spool)
-    await once(child, 'spawn') // Throws the reason.
+    await once(child, 'spawn') // Rejects with the spawn error.
     throw new Error(`cannot start ${binary}`)
   }
-  // At once: a parent that is killed before this leaves an unknown child behind.
+  // Write the PID file immediately. If the parent is killed before this point, the orphan cannot be found.
   try {
     writeFileSync(pidFile, `${pid} ${process.pid}\n`, { mode: 0o600 })
   } catch {
-    // Disk full: etcd may still run, and dies with its parent where the kernel supports that.
+    // Best effort: etcd may still run on a full disk, and normally dies with its parent anyway.
   }
 
   const lastLines: string[] = []
-  const exited = once(child, 'exit')
-  const drained = followSpool(spool, exited, line => {
+  const exitEvent = once(child, 'exit')
+  const drained = followSpool(spool, exitEvent, line => {
     lastLines.push(line)
-    if (lastLines.length > LAST_LINES) lastLines.shift()
+    if (lastLines.length > RETAINED_LINES) lastLines.shift()
     onLine(line)
   })
-  const ended = exited.then(async ([code, signal]): Promise<EtcdExit> => {
+  const exited = exitEvent.then(async ([code, signal]): Promise<EtcdExit> => {
     await drained
     rmSync(pidFile, { force: true })
     return { code: code as EtcdExit['code'], signal: signal as EtcdExit['signal'], lastLines }
   })
-  return { pid, exited: ended, signal: signal => { child.kill(signal) } }
+  return { pid, exited, signal: signal => { child.kill(signal) } }
 }
 
-/** Explains errors of etcd that do not say what to do. */
-const IN_PLAIN_WORDS: ReadonlyArray<readonly [RegExp, string]> = [
+/** Remediation for fatal etcd errors whose message does not suggest a fix. */
+const FATAL_ERROR_HINTS: ReadonlyArray<readonly [RegExp, string]> = [
   [
-    // etcd #19557; both ways were seen to work on 3.6.17.
+    // etcd #19557. Both remedies were verified on 3.6.17.
     /too many learner members in cluster/,
-    'After an upgrade from 3.5, this means that its database lists voters as learners, ' +
-    'because etcd up to 3.5.19 did not save promotions there. ' +
-    'To correct that, start it once with `--max-learners=9` after the --, and then without. ' +
-    '`lockkeeper serve` takes no flags for etcd: there, run the newest etcd 3.5 again (LOCKKEEPER_ETCD_BINARY), ' +
+    'After an upgrade from 3.5, this means that the database lists voters as learners, ' +
+    'because etcd up to 3.5.19 did not persist promotions there. ' +
+    'To fix this, start the member once with `-- --max-learners=9`, then restart it without that flag. ' +
+    'With `lockkeeper serve`, which accepts no etcd flags, go back to the latest etcd 3.5 (LOCKKEEPER_ETCD_BINARY), ' +
     'restart each of the other members, then upgrade again'
   ]
 ]
 
-/** Says how etcd ended and, in its own words, why. */
+/** Describes an exit for the operator: the exit status, then etcd's fatal message or its last lines of output. */
 export function describeExit ({ code, signal, lastLines }: EtcdExit): string {
-  const how = `etcd ended (${signal ?? `exit code ${code ?? '?'}`})`
-  const why = findFatalMessage(lastLines)
-  if (why === undefined) return [`${how}; its last output:`, ...lastLines.slice(-TOLD_LINES)].join('\n')
-  const meanings = IN_PLAIN_WORDS.flatMap(([words, meaning]) => words.test(why) ? [meaning] : [])
-  return [`${how}: ${why}`, ...meanings].join('. ')
+  const summary = `etcd exited (${signal ?? `exit code ${code ?? '?'}`})`
+  const fatalMessage = findFatalMessage(lastLines)
+  if (fatalMessage === undefined) return [`${summary}. Last output:`, ...lastLines.slice(-DISPLAYED_LINES)].join('\n')
+  const hints = FATAL_ERROR_HINTS.flatMap(([pattern, hint]) => pattern.test(fatalMessage) ? [hint] : [])
+  return [`${summary}: ${fatalMessage}`, ...hints].join('. ')
 }
 
-/** The fatal message. etcd logs JSON (default since 3.5) or `date time C | package: words`; Go panics are neither. */
+/** Returns the first fatal error or panic message in etcd's output, if there is one. */
 export function findFatalMessage (lines: readonly string[]): string | undefined {
-  return lines.map(line => {
-    const [, plain] = /^panic: (.*)/.exec(line) ?? / C \| [\w/]+: (.*)/.exec(line) ?? []
-    if (plain !== undefined || !line.startsWith('{')) return plain
-    try {
-      const { level, msg, error } = JSON.parse(line) as { level?: string, msg?: string, error?: string }
-      if (level !== 'fatal' && level !== 'panic') return undefined
-      return [msg, error].filter(words => words !== undefined).join(': ')
-    } catch {
-      return undefined
-    }
-  }).find(words => words !== undefined)
+  return lines.map(parseFatalLine).find(message => message !== undefined)
 }
 
-/** @returns why etcd rejects these arguments, or undefined when it accepts them. Does not start a member. */
+/** Recognizes Go panics, text logs (`date time C | package: message`) and JSON logs (the default since etcd 3.5). */
+function parseFatalLine (line: string): string | undefined {
+  const [, message] = /^panic: (.*)/.exec(line) ?? / C \| [\w/]+: (.*)/.exec(line) ?? []
+  if (message !== undefined || !line.startsWith('{')) return message
+  try {
+    const { level, msg, error } = JSON.parse(line) as { level?: string, msg?: string, error?: string }
+    if (level !== 'fatal' && level !== 'panic') return undefined
+    return [msg, error].filter(part => part !== undefined).join(': ')
+  } catch {
+    return undefined // The line is truncated, or is not a JSON log record.
+  }
+}
+
+/** Checks arguments without starting a member. Returns etcd's error message, or undefined if they are valid. */
 export function validateEtcdArgs (binary: string, args: readonly string[]): string | undefined {
   // etcd checks all flags before it prints its version (3.4 to 3.6).
   const { status, stdout, stderr, error } = spawnSync(binary, [...args, '--version'], {
     env: etcdEnvironment(),
     encoding: 'utf8',
-    timeout: CHECK_TIMEOUT_MS
+    timeout: VALIDATE_TIMEOUT_MS
   })
   if (status === 0) return undefined
-  const said = `${stderr}${stdout}`.split('\n').filter(line => line.trim() !== '')
-  return error?.message ?? /"error":"([^"]*)"/.exec(said.at(-1) ?? '')?.[1] ?? said[0] ?? `exit code ${status ?? '?'}`
+  const lines = `${stderr}${stdout}`.split('\n').filter(line => line.trim() !== '')
+  const loggedError = /"error":"([^"]*)"/.exec(lines.at(-1) ?? '')?.[1]
+  return error?.message ?? loggedError ?? lines[0] ?? `exit code ${status ?? '?'}`
 }
 
-/** @returns the port that another program had taken, or undefined when etcd ended for another reason */
+/** Returns the port that etcd found already in use, or undefined if etcd exited for another reason. */
 export function findConflictingPort ({ lastLines }: EtcdExit): string | undefined {
   return lastLines.map(line => /:(\d+): bind: address already in use/.exec(line)?.[1]).find(port => port !== undefined)
 }
 
 /**
- * The environment for etcd: only what it needs, so that no secret of ours reaches it, such as LOCKKEEPER_TOKEN. Every
- * ETCD_* variable would act as a flag, even ETCD_FORCE_NEW_CLUSTER, and an HTTPS_PROXY would get the traffic between
- * members.
+ * Returns the allowlisted environment for etcd. A full environment could leak secrets (LOCKKEEPER_TOKEN), set flags
+ * (ETCD_FORCE_NEW_CLUSTER) or divert peer traffic (HTTPS_PROXY).
  */
 export function etcdEnvironment (env: NodeJS.ProcessEnv = process.env): NodeJS.ProcessEnv {
-  return Object.fromEntries(Object.entries(env).filter(([name]) => FOR_ETCD.has(name)))
+  return Object.fromEntries(Object.entries(env).filter(([name]) => INHERITED_VARIABLES.has(name)))
 }
 
 /**
- * Ends the etcd that a killed parent left behind on this data directory.
- * @returns the parent's process ID when it is still alive; its etcd is left running then
+ * Stops the etcd that a killed parent left running on this data directory, and waits for it to exit.
+ * @returns the parent's PID if the parent is still alive, in which case etcd is left running
+ * @throws Error if the PID file exists but cannot be read
  */
 export async function stopOrphan (pidFile: string, dataDir: string): Promise<number | undefined> {
-  const [pid = NaN, owner = NaN] = readPids(pidFile)
-  if (!isEtcdOn(pid, dataDir)) return undefined
-  // An orphan has a new parent.
-  if (parentOf(pid) === owner) return owner
-  send(pid, 'SIGTERM')
-  send(pid, 'SIGCONT') // A stopped process gets SIGTERM only when it continues.
-  const limit = performance.now() + TERM_MS
-  while (isEtcdOn(pid, dataDir)) {
-    if (performance.now() > limit) send(pid, 'SIGKILL')
-    await pause(LOOK_EVERY_MS)
+  const [pid = NaN, parentPid = NaN] = readPids(pidFile)
+  if (!isEtcdRunning(pid, dataDir)) return undefined
+  // An orphan would have been reparented.
+  if (readProcessStat(pid)?.parentPid === parentPid) return parentPid
+  sendSignal(pid, 'SIGTERM')
+  sendSignal(pid, 'SIGCONT') // A stopped process handles SIGTERM only after it resumes.
+  const deadlineMs = performance.now() + SIGTERM_GRACE_MS
+  while (isEtcdRunning(pid, dataDir)) {
+    if (performance.now() > deadlineMs) sendSignal(pid, 'SIGKILL')
+    await sleep(POLL_INTERVAL_MS)
   }
   return undefined
 }
@@ -175,46 +180,46 @@ export async function stopOrphan (pidFile: string, dataDir: string): Promise<num
 function readPids (pidFile: string): number[] {
   try {
     return readFileSync(pidFile, 'utf8').trim().split(' ').map(Number)
-  } catch {
-    return [] // No file, so no process was left behind.
+  } catch (error) {
+    if (hasErrorCode(error, 'ENOENT', 'ENOTDIR')) return []
+    throw error
   }
 }
 
-/** proc_pid_stat(5): pid (comm) state ppid … */
-function statOf (pid: number): { readonly name: string, readonly state: string, readonly parent: number } | undefined {
+/** Parses `pid (comm) state ppid ...` as described in proc_pid_stat(5). */
+function readProcessStat (
+  pid: number
+): { readonly name: string, readonly state: string, readonly parentPid: number } | undefined {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-    const [, name = '', state = '', parent] = /^\d+ \((.*)\) (\w) (\d+)/s.exec(stat) ?? []
-    return { name, state, parent: Number(parent) }
+    const [, name = '', state = '', parentPid] = /^\d+ \((.*)\) (\w) (\d+)/s.exec(stat) ?? []
+    return { name, state, parentPid: Number(parentPid) }
   } catch {
-    return undefined
+    return undefined // The process has exited, or /proc is unavailable or restricted.
   }
-}
-
-function parentOf (pid: number): number | undefined {
-  return statOf(pid)?.parent
 }
 
 /**
- * Process IDs are reused, so the command line decides. A process that is exiting has lost it already, but holds its
- * ports and locks until its last thread is gone (seen on a busy machine: "address already in use").
+ * Reports whether a PID is an etcd on this data directory. PIDs are reused, so the command line is checked. An exiting
+ * process has an empty command line, but holds its ports and locks until its last thread is gone. On a busy machine,
+ * ignoring such a process has caused "address already in use".
  */
-function isEtcdOn (pid: number, dataDir: string): boolean {
-  const stat = Number.isSafeInteger(pid) && pid > 1 ? statOf(pid) : undefined
+function isEtcdRunning (pid: number, dataDir: string): boolean {
+  const stat = Number.isSafeInteger(pid) && pid > 1 ? readProcessStat(pid) : undefined
   if (stat === undefined) return false
   try {
     const isDead = /[ZX]/.test(stat.state) && readdirSync(`/proc/${pid}/task`).length <= 1
     const args = readFileSync(`/proc/${pid}/cmdline`, 'utf8')
     return !isDead && (args.split('\0').includes(`--data-dir=${dataDir}`) || (args === '' && stat.name === 'etcd'))
   } catch {
-    return false
+    return false // The process exited during the check, or /proc is restricted.
   }
 }
 
-function send (pid: number, signal: NodeJS.Signals): void {
+function sendSignal (pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal)
   } catch {
-    // Already gone. Or we may not signal it, and the caller sees it live on.
+    // The process has exited (ESRCH) or belongs to another user (EPERM). The caller polls for its exit either way.
   }
 }

@@ -1,7 +1,8 @@
-/** Checks an etcd data directory for a member, and sets its data aside. */
+/** Detects member data in an etcd data directory, and moves it aside. */
 import { existsSync, readdirSync } from 'node:fs'
 import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
+import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { EtcdDataError } from './data-file.ts'
 
 /**
@@ -10,24 +11,23 @@ import { EtcdDataError } from './data-file.ts'
  * @throws EtcdDataError if the directory is inaccessible
  */
 export function hasWal (etcdDir: string): boolean {
-  const directory = join(etcdDir, 'member', 'wal')
+  const walDir = join(etcdDir, 'member', 'wal')
   try {
-    return readdirSync(directory).some(name => name.endsWith('.wal'))
+    return readdirSync(walDir).some(name => name.endsWith('.wal'))
   } catch (cause) {
-    const { code, message } = cause as NodeJS.ErrnoException
-    if (code === 'ENOENT' || (code === 'ENOTDIR' && !existsSync(directory))) return false
-    throw new EtcdDataError('DataUnavailable', directory, message, { cause })
+    if (hasErrorCode(cause, 'ENOENT') || (hasErrorCode(cause, 'ENOTDIR') && !existsSync(walDir))) return false
+    throw new EtcdDataError('DataUnavailable', walDir, errorMessage(cause), { cause })
   }
 }
 
 /**
- * Renames a member's data, never deleting any. It stays inside the directory, which may be a mount point.
- * @returns the new path, or undefined when there was no data
+ * Renames the `member` directory instead of deleting it. The data stays within `etcdDir`, which may be a mount point.
+ * @returns the new path, or undefined if there was no data
  */
 export async function moveDataAside (etcdDir: string): Promise<string | undefined> {
-  const member = join(etcdDir, 'member')
-  if (!existsSync(member)) return undefined
-  const aside = `${member}.aside-${new Date().toISOString().replaceAll(':', '')}`
-  await rename(member, aside)
-  return aside
+  const memberDir = join(etcdDir, 'member')
+  if (!existsSync(memberDir)) return undefined
+  const newPath = `${memberDir}.aside-${new Date().toISOString().replaceAll(':', '')}`
+  await rename(memberDir, newPath)
+  return newPath
 }

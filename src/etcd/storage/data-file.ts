@@ -3,17 +3,18 @@ import { constants } from 'node:fs'
 import { open, readdir, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
+import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 
 /** etcd cuts WAL segments at 64 MB, but a segment also holds the rest of the batch that crossed the limit. */
 const MAX_FILE_BYTES = 512 * 2 ** 20
 
-/** `DataUnavailable` means that the content may be intact, as after EACCES. */
+/** `DataUnavailable` means that the content may be intact, for example after EACCES. */
 type DataErrorCode = 'DataCorrupt' | 'DataUnavailable'
 
 /** A file in an etcd data directory cannot be read. Callers must not treat this as an absence of data. */
-export class EtcdDataError extends Error {
+export class EtcdDataError extends LockkeeperError {
   override readonly name = 'EtcdDataError'
-  readonly code: DataErrorCode
+  override readonly code: DataErrorCode
   readonly path: string
 
   constructor (code: DataErrorCode, path: string, detail: string, options?: ErrorOptions) {
@@ -43,7 +44,8 @@ export function withRemediation (error: unknown, remediation: string): unknown {
 export async function withFile<T> (path: string, read: (file: FileHandle, size: number) => Promise<T>): Promise<T> {
   let file: FileHandle | undefined
   try {
-    // Opening a device can have side effects, so check first. The flags and fstat cover a swap in between.
+    // Opening a device can have side effects, so check the type first. The open flags and the second check guard
+    // against the file being replaced in between.
     if (!(await stat(path)).isFile()) throw new FormatError('not a regular file')
     file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOCTTY)
     const stats = await file.stat()
@@ -84,8 +86,8 @@ export async function listNewestFirst (directory: string, extension: '.wal' | '.
 
 function toDataError (path: string, cause: unknown): unknown {
   if (cause instanceof FormatError) return new EtcdDataError('DataCorrupt', path, cause.message, { cause })
-  const { code, syscall, message } = cause as NodeJS.ErrnoException
+  const { syscall, message } = cause as NodeJS.ErrnoException
   if (syscall === undefined) return cause
-  const isLost = code === 'ENOENT' || code === 'ENOTDIR' || code === 'EIO'
+  const isLost = hasErrorCode(cause, 'ENOENT', 'ENOTDIR', 'EIO')
   return new EtcdDataError(isLost ? 'DataCorrupt' : 'DataUnavailable', path, message, { cause })
 }

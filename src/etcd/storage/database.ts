@@ -1,17 +1,17 @@
 /**
- * Reads etcd's database, even while etcd runs on it. The file consists of bbolt's pages (internal/common/page.go).
+ * Reads etcd's bbolt database, even while etcd is running. bbolt defines the page layout in internal/common/page.go.
  * Only meta pages have a checksum, so other pages are validated by their structure.
  */
 import type { FileHandle } from 'node:fs/promises'
 import { EtcdDataError, FormatError, readAt, withFile } from './data-file.ts'
 
-const PAGE_HEADER = 16
-const BUCKET_HEADER = 16
-const ELEMENT = 16
+const PAGE_HEADER_BYTES = 16
+const BUCKET_HEADER_BYTES = 16
+const ELEMENT_BYTES = 16
 const BRANCH_PAGE = 0x01
 const LEAF_PAGE = 0x02
 const META_MAGIC = 0xed0cdaed
-const META_SIZE = 64
+const META_BYTES = 64
 /** bbolt uses the page size of the host that created the file. */
 const PAGE_SIZES = [4_096, 8_192, 16_384, 32_768, 65_536]
 /** Only membership buckets are read. This is enough for several hundred thousand removed members. */
@@ -21,14 +21,14 @@ const RETRY_TIMEOUT_MS = 5_000
 interface Meta {
   readonly pageSize: number
   readonly root: bigint
-  readonly transaction: bigint
+  readonly txId: bigint
 }
 
 type Items = ReadonlyMap<string, Buffer>
 type PageReader = (id: bigint) => Promise<Buffer>
 
 /**
- * Reads all keys and values of a bucket; a missing bucket has none.
+ * Reads all keys and values of a bucket. A missing bucket is treated as empty.
  * @throws EtcdDataError if the file is missing, corrupt or inaccessible
  */
 export async function readBucket (path: string, name: string): Promise<Items> {
@@ -37,39 +37,39 @@ export async function readBucket (path: string, name: string): Promise<Items> {
     const deadlineMs = performance.now() + RETRY_TIMEOUT_MS
     do {
       const meta = await readNewestMeta(file)
-      const items = await itemsIn(name, file, meta).catch((error: unknown) => error as Error)
-      // A running etcd may have reused the pages, which it does from the next transaction but one.
-      if ((await readNewestMeta(file)).transaction !== meta.transaction) continue
+      const items = await readBucketItems(name, file, meta).catch((error: unknown) => error as Error)
+      // Retry if etcd committed during the read, because bbolt can reuse a page two transactions later.
+      if ((await readNewestMeta(file)).txId !== meta.txId) continue
       if (items instanceof Error) throw items
       return items
     } while (performance.now() < deadlineMs)
-    throw new EtcdDataError('DataUnavailable', path, 'it changed during every read. Retry, or stop etcd first')
+    throw new EtcdDataError('DataUnavailable', path, 'file changed during every read. Retry, or stop etcd first')
   })
 }
 
 async function readNewestMeta (file: FileHandle): Promise<Meta> {
-  const first = readMeta(await readAt(file, PAGE_HEADER, META_SIZE))
+  const first = parseMeta(await readAt(file, PAGE_HEADER_BYTES, META_BYTES))
   let second: Meta | undefined
   for (const pageSize of first === undefined ? PAGE_SIZES : [first.pageSize]) {
-    second ??= readMeta(await readAt(file, pageSize + PAGE_HEADER, META_SIZE))
+    second ??= parseMeta(await readAt(file, pageSize + PAGE_HEADER_BYTES, META_BYTES))
   }
-  // They are written in turn, so one of them is always intact.
-  const meta = first === undefined || (second !== undefined && second.transaction > first.transaction) ? second : first
+  // bbolt alternates between the two meta pages, so one of them is always intact.
+  const meta = first === undefined || (second !== undefined && second.txId > first.txId) ? second : first
   if (meta === undefined) throw new FormatError('no valid meta page')
   return meta
 }
 
-async function itemsIn (name: string, file: FileHandle, { pageSize, root }: Meta): Promise<Items> {
-  const pageAt = createPageReader(file, pageSize)
-  const bucket = (await itemsBelow(await pageAt(root), pageAt)).get(name)
+async function readBucketItems (name: string, file: FileHandle, { pageSize, root }: Meta): Promise<Items> {
+  const readPage = createPageReader(file, pageSize)
+  const bucket = (await collectItems(await readPage(root), readPage)).get(name)
   if (bucket === undefined) return new Map()
-  if (bucket.length < BUCKET_HEADER) throw new FormatError(`bucket ${name} is truncated`)
+  if (bucket.length < BUCKET_HEADER_BYTES) throw new FormatError(`bucket ${name} is truncated`)
   const bucketRoot = bucket.readBigUInt64LE(0)
   // A small bucket is stored inline, in its parent.
-  return itemsBelow(bucketRoot === 0n ? bucket.subarray(BUCKET_HEADER) : await pageAt(bucketRoot), pageAt)
+  return collectItems(bucketRoot === 0n ? bucket.subarray(BUCKET_HEADER_BYTES) : await readPage(bucketRoot), readPage)
 }
 
-/** Bounds one traversal: it reads each page at most once, and at most MAX_BUCKET_BYTES in total. */
+/** Creates a reader for one traversal, which may read each page once and at most MAX_BUCKET_BYTES in total. */
 function createPageReader (file: FileHandle, pageSize: number): PageReader {
   const visited = new Set<bigint>()
   let totalBytes = 0
@@ -91,11 +91,11 @@ function createPageReader (file: FileHandle, pageSize: number): PageReader {
   }
 }
 
-function readMeta (meta: Buffer): Meta | undefined {
-  if (meta.length < META_SIZE || meta.readUInt32LE(0) !== META_MAGIC) return undefined
+function parseMeta (meta: Buffer): Meta | undefined {
+  if (meta.length < META_BYTES || meta.readUInt32LE(0) !== META_MAGIC) return undefined
   const pageSize = meta.readUInt32LE(8)
   if (meta.readBigUInt64LE(56) !== fnv1a(meta.subarray(0, 56)) || !PAGE_SIZES.includes(pageSize)) return undefined
-  return { pageSize, root: meta.readBigUInt64LE(16), transaction: meta.readBigUInt64LE(48) }
+  return { pageSize, root: meta.readBigUInt64LE(16), txId: meta.readBigUInt64LE(48) }
 }
 
 function fnv1a (bytes: Buffer): bigint {
@@ -105,24 +105,24 @@ function fnv1a (bytes: Buffer): bigint {
 }
 
 /** Collects all keys and values of the tree below a page. */
-async function itemsBelow (page: Buffer, pageAt: PageReader, items = new Map<string, Buffer>()): Promise<Items> {
-  if (page.length < PAGE_HEADER) throw new FormatError('inline page is truncated')
+async function collectItems (page: Buffer, readPage: PageReader, items = new Map<string, Buffer>()): Promise<Items> {
+  if (page.length < PAGE_HEADER_BYTES) throw new FormatError('inline page is truncated')
   const [id, type, count] = [page.readBigUInt64LE(0), page.readUInt16LE(8), page.readUInt16LE(10)]
   const label = id === 0n ? 'inline page' : `page ${id}`
-  const elementsEnd = PAGE_HEADER + count * ELEMENT
+  const elementsEnd = PAGE_HEADER_BYTES + count * ELEMENT_BYTES
   const isBranch = type === BRANCH_PAGE && count > 0
   if ((!isBranch && type !== LEAF_PAGE) || elementsEnd > page.length) {
     throw new FormatError(`${label} has an invalid header`)
   }
   let dataEnd = elementsEnd
-  for (let at = PAGE_HEADER; at < elementsEnd; at += ELEMENT) {
+  for (let offset = PAGE_HEADER_BYTES; offset < elementsEnd; offset += ELEMENT_BYTES) {
     if (isBranch) {
-      await itemsBelow(await pageAt(page.readBigUInt64LE(at + 8)), pageAt, items)
+      await collectItems(await readPage(page.readBigUInt64LE(offset + 8)), readPage, items)
       continue
     }
-    const keyStart = at + page.readUInt32LE(at + 4)
-    const keyEnd = keyStart + page.readUInt32LE(at + 8)
-    const valueEnd = keyEnd + page.readUInt32LE(at + 12)
+    const keyStart = offset + page.readUInt32LE(offset + 4)
+    const keyEnd = keyStart + page.readUInt32LE(offset + 8)
+    const valueEnd = keyEnd + page.readUInt32LE(offset + 12)
     // bbolt packs keys and values back to back. Overlapping keys could multiply the memory that a page needs.
     if (keyStart !== dataEnd || keyEnd === keyStart || valueEnd > page.length) {
       throw new FormatError(`${label} has an invalid element`)

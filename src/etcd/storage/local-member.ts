@@ -1,10 +1,11 @@
 /**
- * Reads from an etcd's data which member it belongs to (seen on 3.4.23, 3.5.16, 3.5.30, 3.6.17 and 3.7.4). The
- * write-ahead log begins with the IDs of the member and its cluster. The database has the peer URLs, in the bucket
- * `members`. It also has what changes later: the name, the client URLs and the promotion. Only etcd 3.5.1 to 3.5.19
- * keep these in the log and the snapshots alone (etcd #19557).
+ * Reads membership information from an etcd data directory (verified on 3.4.23, 3.5.16, 3.5.30, 3.6.17 and 3.7.4).
  *
- * A directory without a WAL holds no member. With a WAL, every reader here throws EtcdDataError on unreadable data.
+ * The WAL header holds the member and cluster IDs. The database's `members` bucket holds the peer URLs, as well as
+ * later updates: names, client URLs and promotions. etcd 3.5.1 to 3.5.19 record those updates only in the WAL and
+ * snapshots (etcd #19557).
+ *
+ * A directory without a WAL holds no member. If a WAL exists, every reader throws EtcdDataError on unreadable data.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -22,11 +23,11 @@ export interface LocalMember {
   readonly name: string
   readonly peerUrls: readonly string[]
   readonly clientUrls: readonly string[]
-  /** The peer URLs of each other member. */
+  /** The peer URLs of the other members, one list per member. */
   readonly otherPeerUrls: ReadonlyArray<readonly string[]>
 }
 
-/** As etcd stores them. */
+/** The attributes that a member publishes at startup, with etcd's field names. */
 interface Attributes {
   readonly name?: string
   readonly clientURLs?: readonly string[]
@@ -55,30 +56,30 @@ export async function readLocalMember (etcdDir: string): Promise<LocalMember | u
   const directory = join(etcdDir, 'member')
   const { memberId, clusterId } = await readWalMetadata(join(directory, 'wal'))
   const members = await readMembers(etcdDir)
-  const own = members.get(memberId)
-  if (own?.peerURLs === undefined) return undefined
-  const { name, clientURLs } = own.clientURLs === undefined
-    ? { ...own, ...await findAttributes(directory, memberId) }
-    : own
+  const local = members.get(memberId)
+  if (local?.peerURLs === undefined) return undefined
+  const { name, clientURLs } = local.clientURLs === undefined
+    ? { ...local, ...await findAttributes(directory, memberId) }
+    : local
   if (name === undefined) return undefined
-  const others = othersAmong(members, memberId)
-  return { id: memberId, clusterId, name, peerUrls: own.peerURLs, clientUrls: clientURLs ?? [], otherPeerUrls: others }
+  const otherPeerUrls = listOtherPeerUrls(members, memberId)
+  return { id: memberId, clusterId, name, peerUrls: local.peerURLs, clientUrls: clientURLs ?? [], otherPeerUrls }
 }
 
 /**
- * Unlike `readOwnMember`, this also works for a member whose etcd ended before it had told the others its name.
- * @param memberId hexadecimal
- * @returns the peer URLs of each other member
+ * Reads the peer URLs of the other members, one list per member. Unlike {@link readLocalMember}, this also works if
+ * etcd exited before it published its name.
+ * @param memberId the local member's hexadecimal ID
  */
 export async function readOtherPeerUrls (
   etcdDir: string, memberId: string
 ): Promise<ReadonlyArray<readonly string[]>> {
-  return othersAmong(await readMembers(etcdDir), memberId)
+  return listOtherPeerUrls(await readMembers(etcdDir), memberId)
 }
 
 /**
- * Checks whether the etcd that created this WAL has ever participated in a cluster. An empty member list does not
- * disprove it: bbolt has no page checksums, so corruption can look like an empty bucket. The WAL has to agree.
+ * Reports whether the local member has ever participated in a cluster. An empty member list is confirmed against the
+ * WAL, because bbolt has no page checksums and corruption can look like an empty bucket.
  */
 export async function hasParticipated (etcdDir: string): Promise<boolean> {
   if ((await readMembers(etcdDir)).size > 0) return true
@@ -88,7 +89,7 @@ export async function hasParticipated (etcdDir: string): Promise<boolean> {
 }
 
 /**
- * Whether the data says that a member was removed from its cluster, which is for good.
+ * Reports whether the database lists a member as removed. Removal is permanent.
  * @param memberId hexadecimal
  */
 export async function isMarkedRemoved (etcdDir: string, memberId: string): Promise<boolean> {
@@ -99,71 +100,75 @@ export async function isMarkedRemoved (etcdDir: string, memberId: string): Promi
 const MAX_LEARNERS = 64
 
 /**
- * Finds the members that etcd 3.6 would take for learners if it started on this data: the learners in the database,
- * except those that are voters in the newest snapshot. An etcd may be running on the data.
+ * Returns the members that etcd 3.6 would treat as learners if it started on this data. These are the learners in the
+ * database, except those that the newest snapshot lists as voters. Safe to call while etcd is running.
  * @returns hexadecimal IDs
  */
 export async function readLearners (etcdDir: string): Promise<readonly string[]> {
   const directory = join(etcdDir, 'member', 'snap')
   const learners = [...await readMembers(etcdDir)].flatMap(([id, { isLearner }]) => isLearner === true ? [id] : [])
   if (learners.length === 0) return []
-  if (learners.length > MAX_LEARNERS) throw new EtcdDataError('DataCorrupt', databaseIn(etcdDir), 'too many learners')
+  if (learners.length > MAX_LEARNERS) throw new EtcdDataError('DataCorrupt', databasePath(etcdDir), 'too many learners')
   const [snapshot] = await listNewestFirst(directory, '.snap')
   if (snapshot === undefined) return learners
   return parseFile(snapshot, content => learners.filter(id => {
-    const known = attributesIn(snapshot, content, `/0/members/${id}/raftAttributes`)
-    return known === undefined || known.isLearner === true
+    const attributes = searchAttributes(snapshot, content, `/0/members/${id}/raftAttributes`)
+    return attributes === undefined || attributes.isLearner === true
   }))
 }
 
-/** What the member last published about itself, from the newest log that has it, or else the newest snapshot. */
+/** Finds the attributes that a member last published, searching the WAL and then the snapshots, newest first. */
 async function findAttributes (directory: string, memberId: string): Promise<Attributes | undefined> {
-  const logs = await listNewestFirst(join(directory, 'wal'), '.wal')
+  const segments = await listNewestFirst(join(directory, 'wal'), '.wal')
   const snapshots = await listNewestFirst(join(directory, 'snap'), '.snap')
-  for (const file of [...logs, ...snapshots]) {
-    const found = await parseFile(file, content => attributesIn(file, content, `/0/members/${memberId}/attributes`))
+  const key = `/0/members/${memberId}/attributes`
+  for (const file of [...segments, ...snapshots]) {
+    const attributes = await parseFile(file, content => searchAttributes(file, content, key))
       .catch((error: unknown) => {
         // A running etcd may have purged the file since it was listed.
         if (existsSync(file)) throw error
         return undefined
       })
-    if (found !== undefined) return found
+    if (attributes !== undefined) return attributes
   }
   return undefined
 }
 
-/** Bytes to search from the path of the attributes: more than the path and the attributes take. */
-const ATTRIBUTES_WITHIN = 4_096
+/** Large enough to hold a key and the attributes that follow it. */
+const SEARCH_WINDOW_BYTES = 4_096
 
-/** This is a text search, so a malformed match is no proof of corruption: it may be a torn write, or a user's value. */
-function attributesIn (file: string, content: Buffer, path: string): StoredMember | undefined {
-  // In a snapshot the first match is current; the recent changes that follow may have older values.
-  const at = file.endsWith('.snap') ? content.indexOf(path) : content.lastIndexOf(path)
-  if (at === -1) return undefined
-  const text = content.toString('utf8', at, at + ATTRIBUTES_WITHIN)
-  // A snapshot has the attributes as JSON in a JSON string, with escaped quotes.
+/**
+ * Searches a WAL segment or snapshot for the attributes stored under a key. This is a plain text search, so a malformed
+ * match does not prove corruption: it may be a torn write or user data.
+ */
+function searchAttributes (file: string, content: Buffer, key: string): StoredMember | undefined {
+  // In a snapshot, the first match is the current value. The change history after it may hold older values.
+  const offset = file.endsWith('.snap') ? content.indexOf(key) : content.lastIndexOf(key)
+  if (offset === -1) return undefined
+  const text = content.toString('utf8', offset, offset + SEARCH_WINDOW_BYTES)
+  // Snapshots embed the attributes in a JSON string, so their quotes are escaped.
   const json = /\{\\?"(?:name|peerURLs)\\?":.*?\}/s.exec(text)?.[0].replaceAll('\\"', '"')
   return json === undefined ? undefined : parseMember(json)
 }
 
-/** @returns undefined if the JSON is malformed or a field has the wrong type */
+/** Parses a member record. Returns undefined if the JSON is malformed or a field has the wrong type. */
 const parseMember: (json: string) => StoredMember | undefined = jsonParser({
   type: 'object',
   properties: { name: STRING, isLearner: BOOLEAN, peerURLs: STRINGS, clientURLs: STRINGS }
 })
 
-function othersAmong (
+function listOtherPeerUrls (
   members: ReadonlyMap<string, StoredMember>, memberId: string
 ): ReadonlyArray<readonly string[]> {
   return [...members].flatMap(([id, { peerURLs }]) => id === memberId || peerURLs === undefined ? [] : [peerURLs])
 }
 
-/** @returns the members by their hexadecimal IDs */
+/** Reads the `members` bucket, keyed by hexadecimal member ID. */
 async function readMembers (etcdDir: string): Promise<ReadonlyMap<string, StoredMember>> {
   return new Map([...await readItems(etcdDir, 'members')].map(([id, value]) => {
     const member = parseMember(value.toString())
     if (member?.peerURLs === undefined || !/^[0-9a-f]{1,16}$/.test(id)) {
-      throw new EtcdDataError('DataCorrupt', databaseIn(etcdDir), 'invalid record in the "members" bucket')
+      throw new EtcdDataError('DataCorrupt', databasePath(etcdDir), 'invalid record in the "members" bucket')
     }
     return [id, member]
   }))
@@ -171,21 +176,24 @@ async function readMembers (etcdDir: string): Promise<ReadonlyMap<string, Stored
 
 /** etcd initializes its database before it creates the WAL, so the database must be readable once a WAL exists. */
 async function readItems (etcdDir: string, bucket: string): Promise<ReadonlyMap<string, Buffer>> {
-  return hasWal(etcdDir) ? readBucket(databaseIn(etcdDir), bucket) : new Map()
+  return hasWal(etcdDir) ? readBucket(databasePath(etcdDir), bucket) : new Map()
 }
 
 /**
- * The minor version of the etcd that last ran on the data, such as `3.5`. The data has that of the cluster, which lags
- * behind while its members are upgraded; a note is too old when somebody else has started a newer etcd since.
- * @param noted the one that was noted beside the data
- * @returns the newer of both; undefined when nothing says it
+ * Returns the minor version of the etcd that last ran on this data, such as `3.5`, or undefined if it is unknown.
+ *
+ * There are two sources, and the newer one wins. The cluster version in the database lags during a rolling upgrade. The
+ * version in our state file is stale if a newer etcd has since been started outside Lockkeeper.
+ * @param recordedVersion the minor version from the state file
  */
-export async function readDataVersion (etcdDir: string, noted: string | undefined): Promise<string | undefined> {
+export async function readDataVersion (
+  etcdDir: string, recordedVersion: string | undefined
+): Promise<string | undefined> {
   const items = await readItems(etcdDir, 'cluster')
-  const stored = /^\d+\.\d+/.exec(items.get('clusterVersion')?.toString() ?? '')?.[0]
-  return isNewerMinorVersion(noted, stored) ? noted : stored
+  const clusterVersion = /^\d+\.\d+/.exec(items.get('clusterVersion')?.toString() ?? '')?.[0]
+  return isNewerMinorVersion(recordedVersion, clusterVersion) ? recordedVersion : clusterVersion
 }
 
-function databaseIn (etcdDir: string): string {
+function databasePath (etcdDir: string): string {
   return join(etcdDir, 'member', 'snap', 'db')
 }

@@ -1,15 +1,15 @@
 /**
- * Reads etcd's write-ahead log and snapshots (server/storage/wal and server/etcdserver/api/snap in etcd's sources,
- * raftpb/raft.proto in raft's), even while etcd runs on them.
+ * Reads etcd's write-ahead log (WAL) and snapshots, even while etcd is running. The formats are defined in etcd's
+ * server/storage/wal and server/etcdserver/api/snap, and in raft's raftpb/raft.proto.
  */
 import { join } from 'node:path'
 import { EtcdDataError, FormatError, listNewestFirst, parseFile, readAt, withFile } from './data-file.ts'
 import { decodeMessage } from './messages.ts'
 
-/** Bytes that hold the checksum and the metadata at the start of each log file. */
-const HEAD = 256
-const FRAME_HEADER = 8
-const SECTOR = 512
+/** Large enough for the checksum and metadata records at the start of each segment. */
+const SEGMENT_HEADER_BYTES = 256
+const FRAME_HEADER_BYTES = 8
+const SECTOR_BYTES = 512
 
 const METADATA_RECORD = 1n
 const ENTRY_RECORD = 2n
@@ -28,10 +28,11 @@ const ADD_LEARNER_NODE = 3
 export async function readWalMetadata (
   walDir: string
 ): Promise<{ readonly memberId: string, readonly clusterId: string }> {
-  const [newest] = await listNewestFirst(walDir, '.wal')
-  if (newest === undefined) throw new EtcdDataError('DataCorrupt', walDir, 'no WAL segment')
-  return withFile(newest, async (file, size) => {
-    for (const { type, data } of recordsIn(await readAt(file, 0, Math.min(size, HEAD)), 0, true)) {
+  const [newestSegment] = await listNewestFirst(walDir, '.wal')
+  if (newestSegment === undefined) throw new EtcdDataError('DataCorrupt', walDir, 'no WAL segment')
+  return withFile(newestSegment, async (file, size) => {
+    const header = await readAt(file, 0, Math.min(size, SEGMENT_HEADER_BYTES))
+    for (const { type, data } of decodeRecords(header, 0, true)) {
       if (type !== METADATA_RECORD) continue
       const { nodeId, clusterId } = decodeMessage('WalMetadata', data)
       return { memberId: nodeId.toString(16), clusterId: clusterId.toString(16) }
@@ -41,10 +42,10 @@ export async function readWalMetadata (
 }
 
 /**
- * Whether a member was never more than a learner, even if it has been removed. The database does not say that: it
- * forgets members that are removed, and in etcd 3.5.1 to 3.5.19 it has no promotions (etcd #19557).
+ * Reports whether a member was only ever a learner, even if it has since been removed. The database cannot show this,
+ * because it drops the records of removed members and lacks promotions in etcd 3.5.1 to 3.5.19 (etcd #19557).
  * @param memberId hexadecimal
- * @returns false for voters, and where the log and the snapshots do not say
+ * @returns false if the member became a voter, or if no role is recorded
  * @throws EtcdDataError
  */
 export async function wasNeverPromoted (etcdDir: string, memberId: string): Promise<boolean> {
@@ -60,40 +61,41 @@ export async function wasNeverPromoted (etcdDir: string, memberId: string): Prom
 export async function readLastRole (
   etcdDir: string, memberId: string
 ): Promise<'voter' | 'learner' | 'none' | 'unknown'> {
-  let last: Role | undefined
+  let lastRole: Role | undefined
   const observe = (role: Role | undefined): void => {
-    if (role !== undefined && role.index >= (last?.index ?? 0n)) last = role
+    if (role !== undefined && role.index >= (lastRole?.index ?? 0n)) lastRole = role
   }
   let snapshotIndex = 0n
   let crc = 0
   const segments = await listNewestFirst(join(etcdDir, 'member', 'wal'), '.wal')
   for (const path of segments.toReversed()) {
     await parseFile(path, segment => {
-      for (const record of recordsIn(segment, crc, path === segments[0])) {
+      for (const record of decodeRecords(segment, crc, path === segments[0])) {
         crc = record.crc
-        if (record.type === ENTRY_RECORD) observe(roleAfterEntry(record.data, memberId))
+        if (record.type === ENTRY_RECORD) observe(parseEntryRole(record.data, memberId))
         if (record.type === SNAPSHOT_RECORD) snapshotIndex = decodeMessage('WalSnapshot', record.data).index
       }
     })
   }
   for (const path of await listNewestFirst(join(etcdDir, 'member', 'snap'), '.snap')) {
-    // etcd syncs TERM-INDEX.snap before it records it in the WAL. It ignores newer files, which may be incomplete.
+    // Like etcd, skip snapshots that the WAL does not record yet. etcd syncs TERM-INDEX.snap before writing that
+    // record, so a newer file may be incomplete.
     const index = /-([0-9a-f]{16})\.snap$/.exec(path)?.[1]
     if (index === undefined || BigInt(`0x${index}`) > snapshotIndex) continue
-    observe(await parseFile(path, snapshot => roleInSnapshot(snapshot, memberId)))
+    observe(await parseFile(path, snapshot => parseSnapshotRole(snapshot, memberId)))
   }
-  if (last === undefined) return snapshotIndex === 0n ? 'none' : 'unknown'
-  return last.isLearner ? 'learner' : 'voter'
+  if (lastRole === undefined) return snapshotIndex === 0n ? 'none' : 'unknown'
+  return lastRole.isLearner ? 'learner' : 'voter'
 }
 
 interface Role {
-  /** The log entry that made it so, or a later one. */
+  /** The Raft index of the entry or snapshot that records this role. */
   readonly index: bigint
   readonly isLearner: boolean
 }
 
-/** @returns undefined unless the entry adds or promotes the member */
-function roleAfterEntry (data: Buffer, memberId: string): Role | undefined {
+/** Returns the role that a log entry assigns, or undefined if the entry neither adds nor promotes the member. */
+function parseEntryRole (data: Buffer, memberId: string): Role | undefined {
   const entry = decodeMessage('Entry', data)
   if (entry.type !== CONF_CHANGE_ENTRY) return undefined
   const { type, nodeId } = decodeMessage('ConfChange', entry.data)
@@ -101,8 +103,8 @@ function roleAfterEntry (data: Buffer, memberId: string): Role | undefined {
   return { index: entry.index, isLearner: type === ADD_LEARNER_NODE }
 }
 
-/** @returns undefined if the snapshot does not list the member */
-function roleInSnapshot (file: Buffer, memberId: string): Role | undefined {
+/** Returns the member's role in a snapshot file, or undefined if the member is not listed. */
+function parseSnapshotRole (file: Buffer, memberId: string): Role | undefined {
   const { crc, data } = decodeMessage('SnapshotFile', file)
   if (data.length === 0) throw new FormatError('snapshot is empty')
   if (crc32c(data, 0) !== crc) throw new FormatError('checksum mismatch')
@@ -126,15 +128,15 @@ interface WalRecord {
  * @param previousCrc the running checksum at the end of the previous segment; 0 if unknown
  * @param isLast whether this is the newest segment, the only one that may end in a torn write
  */
-function * recordsIn (segment: Buffer, previousCrc: number, isLast: boolean): Generator<WalRecord> {
+function * decodeRecords (segment: Buffer, previousCrc: number, isLast: boolean): Generator<WalRecord> {
   let crc = previousCrc
-  for (let at = 0; at + FRAME_HEADER <= segment.length;) {
-    // A frame begins with its length in 7 bytes, and one byte for its padding to a multiple of 8.
-    const length = segment.readUIntLE(at, 6)
-    const flags = segment.readUInt8(at + 7)
+  for (let offset = 0; offset + FRAME_HEADER_BYTES <= segment.length;) {
+    // The frame header has 7 bytes for the record length and 1 byte for the padding to a multiple of 8.
+    const length = segment.readUIntLE(offset, 6)
+    const flags = segment.readUInt8(offset + 7)
     // The rest of the file is preallocated.
     if (length === 0) return
-    const start = at + FRAME_HEADER
+    const start = offset + FRAME_HEADER_BYTES
     const end = start + length + (flags & 0x80 ? flags & 0x07 : 0)
     let record: WalRecord
     try {
@@ -142,11 +144,11 @@ function * recordsIn (segment: Buffer, previousCrc: number, isLast: boolean): Ge
     } catch (cause) {
       if (!(cause instanceof FormatError)) throw cause
       if (isLast && isTornWrite(segment, start, end)) return
-      throw new FormatError(`record at offset ${at}: ${cause.message}`, { cause })
+      throw new FormatError(`record at offset ${offset}: ${cause.message}`, { cause })
     }
     yield record
     crc = record.crc
-    at = end
+    offset = end
   }
 }
 
@@ -161,8 +163,9 @@ function decodeRecord (encoded: Buffer, previousCrc: number): WalRecord {
 /** Follows etcd's `isTornEntry`: a record is torn if it is cut short, or if its part of any sector is all zeros. */
 function isTornWrite (segment: Buffer, start: number, end: number): boolean {
   if (end > segment.length) return true
-  for (let sector = start - start % SECTOR; sector < end; sector += SECTOR) {
-    if (segment.subarray(Math.max(sector, start), Math.min(sector + SECTOR, end)).every(byte => byte === 0)) return true
+  for (let sector = start - start % SECTOR_BYTES; sector < end; sector += SECTOR_BYTES) {
+    const chunk = segment.subarray(Math.max(sector, start), Math.min(sector + SECTOR_BYTES, end))
+    if (chunk.every(byte => byte === 0)) return true
   }
   return false
 }
