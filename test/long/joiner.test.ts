@@ -12,14 +12,14 @@ import {
   startJoiner,
   startServer,
   temporaryDirectory,
-  assertUpgradeRequiresOptIn
+  startCommand
 } from '../support/server.ts'
-import type { TestServer } from '../support/server.ts'
+import type { Command, TestServer } from '../support/server.ts'
 import { findEtcd } from '../../src/etcd/process/binary.ts'
 import { readLocalMember } from '../../src/etcd/storage/local-member.ts'
 import { createRawClient } from '../support/raw-client.ts'
 import { zeroRootPage } from '../support/bbolt.ts'
-import { startCluster, startMember } from '../support/etcd.ts'
+import { findTestEtcd, startCluster, startMember } from '../support/etcd.ts'
 import type { Teardown, TestMember } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { createCa, issueCertificate } from '../../src/pki/certificates.ts'
@@ -645,3 +645,21 @@ t.test('a joiner says in one line why it does not join, and with its exit code w
   }))
   await healthyVoters(server, await createBearerToken(server, '--role=viewer'), 1)
 })
+async function assertUpgradeRequiresOptIn (t: Teardown, args: readonly string[], running: RegExp): Promise<void> {
+  const directory = await temporaryDirectory(t)
+  const etcd = await findTestEtcd()
+  const script = `#!/bin/sh\ncase "$*" in *--version*) echo "etcd Version: 3.99.0" ;; *) exec ${etcd} "$@" ;; esac\n`
+  await writeFile(join(directory, 'etcd'), script, { mode: 0o755 })
+  const start = (named: string): Command =>
+    startCommand(t, args, { PATH: directory, XDG_CACHE_HOME: directory, LOCKKEEPER_ETCD_BINARY: named })
+  const refused = start('')
+  await refused.exited
+  const advice = /of etcd 3\.\d+, .* to upgrade to 3\.99, start once with LOCKKEEPER_ETCD_BINARY=(\S+);/s
+  const [, named = ''] = advice.exec(refused.output()) ?? []
+  if (named === '') throw new Error(`it does not say how to upgrade: ${refused.output()}`)
+  const upgraded = start(named)
+  await upgraded.waitForOutput(running)
+  upgraded.signal('SIGTERM')
+  await upgraded.exited
+  await start('').waitForOutput(running)
+}

@@ -57,7 +57,7 @@ t.test('a joiner appears on the page, starts, and becomes a voter, and nothing j
   const joiner = startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=cp-2', token)
   await wide.locator('#gate', { hasText: 'cp-2' }).waitFor(LONG)
   await wide.screenshot({ path: join(SCREENSHOTS, 'joining.png'), fullPage: true })
-  await joiner.waitForOutput(/cp-2 is a voter now/)
+  await joiner.waitForEvent('voter')
   for (const page of [wide, narrow]) {
     await page.locator('#members', { hasText: '2 of 2 voters are alive' }).waitFor(LONG)
     await page.locator('#joins', { hasText: 'became a voter' }).waitFor(LONG)

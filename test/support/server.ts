@@ -1,52 +1,49 @@
-/** The real server as a process of its own, and joiners that behave as k0s's do. */
+/** Runs the `lockkeeper` CLI as a child process and observes it through its machine-readable output. */
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import type { IncomingHttpHeaders } from 'node:http'
 import https from 'node:https'
-import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
+import { text as readText } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
+import type { AdmissionStatus, MembershipStatus, MemberSummary } from '../../src/diagnostics/status-report.ts'
 import { findFreePort } from '../../src/lib/free-port.ts'
-import { freeUrl } from './free-url.ts'
-import { findTestEtcd, startMember } from './etcd.ts'
+import type { JoinEvent } from '../../src/member/events.ts'
+import { startMember } from './etcd.ts'
 import type { MemberOptions, Teardown, TestMember } from './etcd.ts'
+import { freeUrl } from './free-url.ts'
 import { until } from './until.ts'
 
-/** The executable that a variable names, or what `npm test` has built before the tests. */
+/** The program under test: TEST_EXECUTABLE if set, otherwise the bundle that `npm test` builds. */
 const PROGRAM = process.env['TEST_EXECUTABLE'] === undefined
   ? [process.execPath, join(import.meta.dirname, '..', '..', 'dist', 'lockkeeper.js')]
   : [process.env['TEST_EXECUTABLE']]
 
-export interface HttpResponse {
-  readonly status: number
-  readonly headers: Readonly<Record<string, string | string[] | undefined>>
-  readonly text: string
-}
+/** Only a hung command reaches this timeout. */
+const COMMAND_TIMEOUT_MS = 90_000
 
-export interface TestServer extends Command {
-  readonly port: number
-  readonly dataDir: string
-  /** One request, as a k0s client sends it. */
-  request: (method: string, path: string, token?: string, body?: object) => Promise<HttpResponse>
-}
+export const MEMBERS_PATH = '/v1beta1/etcd/members'
 
+/** The output of `lockkeeper status --json`. */
+export type StatusOutput = MembershipStatus & { readonly admission: AdmissionStatus }
+
+/** Creates a directory that is removed at teardown. */
 export async function temporaryDirectory (t: Teardown): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), 'lockkeeper-'))
   t.teardown(() => rm(directory, { recursive: true, force: true }))
   return directory
 }
 
-/** Far more than any command needs that ends by itself. */
-const COMMAND_TIMEOUT_MS = 90_000
-
-interface CommandResult {
+export interface CommandResult {
   readonly code: number
   readonly stdout: string
   readonly stderr: string
 }
 
-/** Runs a command to its end. */
+/** Runs a `lockkeeper` command to completion. A nonzero exit code is returned, not thrown. */
 export async function lockkeeper (...args: readonly string[]): Promise<CommandResult> {
   const [file = '', ...rest] = [...PROGRAM, ...args]
   return promisify(execFile)(file, rest, { timeout: COMMAND_TIMEOUT_MS }).then(
@@ -55,140 +52,248 @@ export async function lockkeeper (...args: readonly string[]): Promise<CommandRe
   )
 }
 
+type JsonRecord = Readonly<Record<string, unknown>>
+
+/** A running `lockkeeper` process. Every `waitFor` method rejects as soon as the process exits without a match. */
 export interface Command {
   readonly pid: number
-  /** Its exit code, or the signal that ended it. */
+  /** Resolves with the exit code, or with the name of the signal that killed the process. */
   readonly exited: Promise<number | string>
+  stdout: () => string
+  /** Returns stdout and stderr, interleaved. */
   output: () => string
-  /** Resolves once its output matches; rejects when it ends without. */
+  /** Returns the JSON log records so far that have the given field values. */
+  logs: (fields?: JsonRecord) => JsonRecord[]
+  /** Polls `find` until it returns a value. */
+  waitFor: <T>(description: string, find: () => T | undefined) => Promise<T>
+  /** Waits for a log record that has the given field values and, if `pattern` is set, whose JSON text matches it. */
+  waitForLog: (fields: JsonRecord, pattern?: RegExp) => Promise<JsonRecord>
   waitForOutput: (pattern: RegExp) => Promise<void>
   signal: (signal: NodeJS.Signals) => void
+  /** Sends `signal` (default: SIGTERM) and waits for the process to exit. */
+  stop: (signal?: NodeJS.Signals) => Promise<number | string>
 }
 
 /**
- * Starts a command that runs until it is stopped, at the latest at teardown.
- * @param via a program, with its arguments, that starts it
+ * Starts a long-running `lockkeeper` command, which is stopped at teardown.
+ * @param wrapper a command prefix, such as `ip netns exec NAME`
  */
 export function startCommand (
-  t: Teardown, args: readonly string[], env: NodeJS.ProcessEnv = {}, via: readonly string[] = []
+  t: Teardown, args: readonly string[], env: NodeJS.ProcessEnv = {}, wrapper: readonly string[] = []
 ): Command {
-  const [file = '', ...rest] = [...via, ...PROGRAM, ...args]
-  const child = spawn(file, rest, {
-    env: { ...process.env, ...env },
-    stdio: ['ignore', 'pipe', 'pipe']
-  })
-  let output = ''
-  for (const stream of [child.stdout, child.stderr]) {
-    stream.setEncoding('utf8').on('data', (chunk: string) => { output += chunk })
+  const [file = '', ...rest] = [...wrapper, ...PROGRAM, ...args]
+  const child = spawn(file, rest, { env: { ...process.env, ...env }, stdio: ['ignore', 'pipe', 'pipe'] })
+  const output = { stdout: '', stderr: '', combined: '' }
+  for (const stream of ['stdout', 'stderr'] as const) {
+    child[stream].setEncoding('utf8').on('data', (chunk: string) => {
+      output[stream] += chunk
+      output.combined += chunk
+    })
   }
-  let isGone = false
+  let hasExited = false
   const exited = once(child, 'close').then(([code, signal]) => {
-    isGone = true
+    hasExited = true
     return (code ?? signal) as number | string
   })
-  t.teardown(async () => {
-    child.kill('SIGTERM')
-    await exited
-  })
-  return {
+  const command: Command = {
     pid: child.pid ?? 0,
     exited,
-    output: () => output,
-    waitForOutput: async pattern => {
-      await until(`it says ${String(pattern)}`, () => pattern.test(output) || isGone)
-      if (!pattern.test(output)) throw new Error(`it has ended: ${output}`)
+    stdout: () => output.stdout,
+    output: () => output.combined,
+    logs: (fields = {}) => parseJsonLines(output.stderr).filter(record => hasFields(record, fields)),
+    async waitFor (description, find) {
+      await until(`lockkeeper prints ${description}`, () => hasExited || find() !== undefined)
+      const match = find()
+      if (match !== undefined) return match
+      throw new Error(`lockkeeper exited (${await exited}) before printing ${description}:\n${output.combined}`)
     },
-    signal: signal => { child.kill(signal) }
+    waitForLog: async (fields, pattern) => command.waitFor(
+      `a log record with ${JSON.stringify(fields)}${pattern === undefined ? '' : ` matching ${String(pattern)}`}`,
+      () => command.logs(fields).find(record => pattern?.test(JSON.stringify(record)) ?? true)
+    ),
+    async waitForOutput (pattern) { await command.waitFor(String(pattern), () => pattern.exec(output.combined)?.[0]) },
+    signal: signal => { child.kill(signal) },
+    async stop (signal = 'SIGTERM') {
+      child.kill(signal)
+      return exited
+    }
+  }
+  t.teardown(async () => command.stop())
+  return command
+}
+
+/** Parses newline-delimited JSON objects, skipping plain-text lines and an incomplete last line. */
+function parseJsonLines (text: string): JsonRecord[] {
+  return text.split('\n').slice(0, -1).filter(line => line.startsWith('{')).map(line => JSON.parse(line) as JsonRecord)
+}
+
+function hasFields (record: JsonRecord, fields: object): boolean {
+  return Object.entries(fields).every(([key, value]) => record[key] === value)
+}
+
+/** A line printed by `join --json`. If the command fails, the last line is an error. */
+type JoinOutput = JoinEvent | { readonly kind: 'error', readonly code: string, readonly message: string }
+type EventKind = JoinOutput['kind']
+type EventOfKind<Kind extends EventKind> = Extract<JoinOutput, { kind: Kind }>
+
+/** Returns the events in the output of `join --json` that have the given kind and field values. */
+export function findEvents<Kind extends EventKind> (
+  stdout: string, kind: Kind, fields: Partial<EventOfKind<Kind>> = {}
+): Array<EventOfKind<Kind>> {
+  return parseJsonLines(stdout).filter(event => hasFields(event, { ...fields, kind })) as Array<EventOfKind<Kind>>
+}
+
+/** A running `lockkeeper join --json`. */
+export interface Joiner extends Command {
+  /** Returns the events of the given kind emitted so far. */
+  events: <Kind extends EventKind>(kind: Kind) => Array<EventOfKind<Kind>>
+  /** Waits for the first event that has the given kind and field values. The event may already have been emitted. */
+  waitForEvent: <Kind extends EventKind>(kind: Kind, fields?: Partial<EventOfKind<Kind>>) => Promise<EventOfKind<Kind>>
+}
+
+/** Adds typed event access to a running `lockkeeper join --json`. */
+export function asJoiner (command: Command): Joiner {
+  return {
+    ...command,
+    events: kind => findEvents(command.stdout(), kind),
+    waitForEvent: async (kind, fields) => command.waitFor(
+      `the event ${JSON.stringify({ kind, ...fields })}`,
+      () => findEvents(command.stdout(), kind, fields)[0]
+    )
   }
 }
 
-/**
- * Starts a command on existing data, on a host whose only etcd has another minor version (the same etcd, reporting a
- * false version). The command has to refuse it, to accept it once the user names it, and to keep to it from then on.
- */
-export async function assertUpgradeRequiresOptIn (t: Teardown, args: readonly string[], running: RegExp): Promise<void> {
-  const directory = await temporaryDirectory(t)
-  const etcd = await findTestEtcd()
-  const script = `#!/bin/sh\ncase "$*" in *--version*) echo "etcd Version: 3.99.0" ;; *) exec ${etcd} "$@" ;; esac\n`
-  await writeFile(join(directory, 'etcd'), script, { mode: 0o755 })
-  const start = (named: string): Command =>
-    startCommand(t, args, { PATH: directory, XDG_CACHE_HOME: directory, LOCKKEEPER_ETCD_BINARY: named })
-  const refused = start('')
-  await refused.exited
-  const advice = /of etcd 3\.\d+, .* to upgrade to 3\.99, start once with LOCKKEEPER_ETCD_BINARY=(\S+);/s
-  const [, named = ''] = advice.exec(refused.output()) ?? []
-  if (named === '') throw new Error(`it does not say how to upgrade: ${refused.output()}`)
-  const upgraded = start(named)
-  await upgraded.waitForOutput(running)
-  upgraded.signal('SIGTERM')
-  await upgraded.exited
-  await start('').waitForOutput(running)
+/** Starts `lockkeeper join --json`. */
+export function startJoiner (t: Teardown, ...args: readonly string[]): Joiner {
+  return asJoiner(startCommand(t, ['join', '--json', ...args]))
 }
 
-/** Starts `lockkeeper join`. */
-export function startJoiner (t: Teardown, ...args: readonly string[]): Command {
-  return startCommand(t, ['join', ...args])
+/** Starts a joiner and waits until its member is a voter. */
+export async function startVoter (t: Teardown, ...args: readonly string[]): Promise<Joiner> {
+  const joiner = startJoiner(t, ...args)
+  await joiner.waitForEvent('voter')
+  return joiner
+}
+
+export interface JoinResult extends CommandResult {
+  /** The code of the final error event, if any. */
+  readonly errorCode: string | undefined
+}
+
+/** Runs `lockkeeper join --json` to completion. Use it with --etcd-env-file, or when the join is expected to fail. */
+export async function runJoin (...args: readonly string[]): Promise<JoinResult> {
+  const { code, stdout, stderr } = await lockkeeper('join', '--json', ...args)
+  return { code, stdout, stderr, errorCode: findEvents(stdout, 'error')[0]?.code }
+}
+
+export interface HttpResponse {
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
+  readonly text: string
+}
+
+/** Sends a request as k0s does: on a new connection, and without a Content-Type header. */
+export async function sendRequest (
+  url: string, options: https.RequestOptions, token?: string, body?: object
+): Promise<HttpResponse> {
+  const headers = { accept: 'application/json', ...token === undefined ? {} : { authorization: `Bearer ${token}` } }
+  return new Promise((resolve, reject) => {
+    const request = https.request(url, { ...options, agent: false, headers }, response => {
+      resolve(readText(response).then(text => ({ status: response.statusCode ?? 0, headers: response.headers, text })))
+    })
+    request.on('error', reject)
+    request.end(body === undefined ? undefined : `${JSON.stringify(body)}\n`)
+  })
 }
 
 export interface ServerOptions {
-  /** Default: a new directory, removed at teardown. */
+  /** Default: a temporary directory. */
   readonly dataDir?: string
   /** Default: a free port. */
   readonly port?: number
   readonly flags?: readonly string[]
 }
 
-/** Starts `lockkeeper serve`, and waits until it is ready. */
+export interface TestServer extends Command {
+  readonly port: number
+  readonly dataDir: string
+  /** Sends a request to the API without verifying its certificate. */
+  request: (method: string, path: string, token?: string, body?: object) => Promise<HttpResponse>
+}
+
+/** Starts `lockkeeper serve` and waits until it is ready. */
 export async function startServer (t: Teardown, options: ServerOptions = {}): Promise<TestServer> {
-  const { dataDir, port, flags = [] } = options
-  const place = { dataDir: dataDir ?? await temporaryDirectory(t), port: port ?? await findFreePort() }
-  if (dataDir === undefined) await avoidKnownPorts(place.dataDir)
-  const args = ['serve', `--listen=127.0.0.1:${place.port}`, `--data-dir=${place.dataDir}`, ...flags]
-  const command = startCommand(t, args)
+  const dataDir = options.dataDir ?? await temporaryDirectory(t)
+  const port = options.port ?? await findFreePort()
+  // The embedded etcd prefers ports 2379 and 2380. A concurrent test could bind them while this server is down and
+  // prevent its restart, so use random ports.
+  if (options.dataDir === undefined) await presetEmbeddedPorts(dataDir, await freeUrl('https'), await findFreePort())
   const server: TestServer = {
-    ...place,
-    ...command,
-    request: (method, path, token, body) => new Promise((resolve, reject) => {
-      const request = https.request({
-        host: '127.0.0.1',
-        port: place.port,
-        method,
-        path,
-        rejectUnauthorized: false,
-        agent: false,
-        headers: { accept: 'application/json', ...token === undefined ? {} : { authorization: `Bearer ${token}` } }
-      }, response => {
-        let text = ''
-        response.setEncoding('utf8').on('data', (chunk: string) => { text += chunk })
-        response.on('end', () => resolve({ status: response.statusCode ?? 0, headers: response.headers, text }))
-        response.on('error', reject)
-      })
-      request.on('error', reject)
-      request.end(body === undefined ? undefined : `${JSON.stringify(body)}\n`)
-    })
+    ...startCommand(t, ['serve', `--listen=127.0.0.1:${port}`, `--data-dir=${dataDir}`, ...options.flags ?? []]),
+    dataDir,
+    port,
+    request: async (method, path, token, body) =>
+      sendRequest(`https://127.0.0.1:${port}${path}`, { method, rejectUnauthorized: false }, token, body)
   }
-  await command.waitForOutput(/Ctrl-C stops/)
+  await server.waitForLog({ event: 'ready' })
   await until('the server is ready', async () => (await server.request('GET', '/readyz')).status === 200)
   return server
 }
 
-/**
- * An embedded etcd prefers ports 2379 and 2380. Once this server is killed, a test that runs at the same time could
- * take them, and this server could not start again.
- */
-async function avoidKnownPorts (dataDir: string): Promise<void> {
-  const settings = { peerUrl: await freeUrl('https'), clientPort: await findFreePort(), formed: false }
-  await writeFile(join(dataDir, 'etcd.json'), JSON.stringify(settings))
+/** Sets the ports that the embedded etcd will use when a server first starts in `dataDir`. */
+export async function presetEmbeddedPorts (dataDir: string, peerUrl: string, clientPort: number): Promise<void> {
+  await writeFile(join(dataDir, 'etcd.json'), JSON.stringify({ peerUrl, clientPort, formed: false }))
 }
 
-export async function createBearerToken (server: Pick<TestServer, 'dataDir'>, ...flags: readonly string[]): Promise<string> {
-  const args = ['--format=bearer', `--data-dir=${server.dataDir}`, ...flags]
-  const { code, stdout, stderr } = await lockkeeper('token', 'create', ...args)
-  if (code !== 0) throw new Error(stderr)
+/** Returns the peer URL of the server's embedded etcd. */
+export async function readEmbeddedPeerUrl ({ dataDir }: TestServer): Promise<string> {
+  return (JSON.parse(await readFile(join(dataDir, 'etcd.json'), 'utf8')) as { peerUrl: string }).peerUrl
+}
+
+/** Creates a token for `lockkeeper join`. `flags` are passed to `lockkeeper token create`. */
+export async function createJoinToken (
+  server: Pick<TestServer, 'dataDir'>, ...flags: readonly string[]
+): Promise<string> {
+  const { code, stdout, stderr } = await lockkeeper('token', 'create', `--data-dir=${server.dataDir}`, ...flags)
+  if (code !== 0) throw new Error(`cannot create a token: ${stderr}`)
   return stdout.trim()
 }
 
-/** Asks every second, as a k0s controller does, until it is let in, and then starts etcd as the answer says. */
+/** Creates a token for the Authorization header. `flags` are passed to `lockkeeper token create`. */
+export async function createBearerToken (
+  server: Pick<TestServer, 'dataDir'>, ...flags: readonly string[]
+): Promise<string> {
+  return createJoinToken(server, '--format=bearer', ...flags)
+}
+
+/** Creates a read-only bearer token. */
+export async function createViewerToken (server: Pick<TestServer, 'dataDir'>): Promise<string> {
+  return createBearerToken(server, '--role=viewer')
+}
+
+/** Runs `lockkeeper status --json` with the server's data directory. */
+export async function readStatus ({ dataDir }: TestServer): Promise<StatusOutput> {
+  return JSON.parse((await lockkeeper('status', '--json', `--data-dir=${dataDir}`)).stdout) as StatusOutput
+}
+
+/** Returns the members that the API reports. */
+export async function listMembers (server: TestServer, viewerToken: string): Promise<readonly MemberSummary[]> {
+  const { text } = await server.request('GET', MEMBERS_PATH, viewerToken)
+  return (JSON.parse(text) as MembershipStatus).members
+}
+
+/** Waits until the cluster consists of exactly `count` healthy voters, and returns them. */
+export async function waitForHealthyVoters (
+  server: TestServer, viewerToken: string, count: number
+): Promise<readonly MemberSummary[]> {
+  return until(`the cluster has ${count} healthy voters`, async () => {
+    const members = await listMembers(server, viewerToken)
+    const allHealthy = members.every(({ role, health }) => role === 'voter' && health === 'healthy')
+    return members.length === count && allHealthy && members
+  })
+}
+
+/** Sends a join request every second until `node` is admitted, then starts its etcd and waits until it is ready. */
 export async function joinByPolling (
   t: Teardown,
   server: TestServer,
@@ -198,16 +303,16 @@ export async function joinByPolling (
 ): Promise<TestMember> {
   const peerUrl = await freeUrl(options.tls === undefined ? 'http' : 'https')
   for (;;) {
-    const answer = await server.request('POST', '/v1beta1/etcd/members', token, { node, peerAddress: peerUrl })
+    // Connection errors are retried like 5xx responses, because the server may be restarting.
+    const { status, text } = await server.request('POST', MEMBERS_PATH, token, { node, peerAddress: peerUrl })
       .catch((error: unknown) => ({ status: 0, text: String(error) }))
-    if (answer.status !== 200) {
-      if (answer.status >= 400 && answer.status < 500) throw new Error(answer.text)
-      await pause(1_000)
-      continue
+    if (status === 200) {
+      const { initialCluster } = JSON.parse(text) as { initialCluster: string[] }
+      const member = await startMember(t, { ...options, name: node, peerUrl, initialCluster, state: 'existing' })
+      await member.ready()
+      return member
     }
-    const { initialCluster } = JSON.parse(answer.text) as { initialCluster: string[] }
-    const member = await startMember(t, { ...options, name: node, peerUrl, initialCluster, state: 'existing' })
-    await member.ready()
-    return member
+    if (status >= 400 && status < 500) throw new Error(`the server refused ${node}: ${text}`)
+    await sleep(1_000)
   }
 }
