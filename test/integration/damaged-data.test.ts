@@ -1,23 +1,23 @@
 /** Runs the storage readers on corrupted copies of a real member's files. */
-import t from 'tap'
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync, rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import fc from 'fast-check'
+import t from 'tap'
 import { hasWal } from '../../src/etcd/storage/data-dir.ts'
 import { EtcdDataError, listNewestFirst } from '../../src/etcd/storage/data-file.ts'
 import { readBucket } from '../../src/etcd/storage/database.ts'
 import {
-  hasParticipated, isMarkedRemoved, readDataVersion, readLearners, readOtherPeerUrls, readLocalMember, verifyData
+  hasParticipated, isMarkedRemoved, readDataVersion, readLearners, readLocalMember, readOtherPeerUrls, verifyData
 } from '../../src/etcd/storage/local-member.ts'
 import { readLastRole, readWalMetadata } from '../../src/etcd/storage/wal.ts'
 import { verifyServiceData } from '../../src/install/data-check.ts'
-import { createRawClient } from '../support/raw-client.ts'
 import { rootPage } from '../support/bbolt.ts'
 import { startCluster } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
+import { createRawClient } from '../support/raw-client.ts'
 import { temporaryDirectory } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
@@ -36,13 +36,15 @@ const { memberId } = await readWalMetadata(dirname(walSource))
 const dataDir = await temporaryDirectory(t)
 const etcdDir = join(dataDir, 'etcd')
 
-function fixture (source: string): { readonly path: string, readonly content: Buffer } {
+function loadFixture (source: string): { readonly path: string, readonly content: Buffer } {
   // Drops most of the space that etcd preallocates.
   const content = readFileSync(source).subarray(0, source.endsWith('.wal') ? 2 ** 14 : 2 ** 20)
   return { path: source.replace(first.dataDir, etcdDir), content }
 }
 const files = {
-  db: fixture(join(first.dataDir, 'member/snap/db')), wal: fixture(walSource), snapshot: fixture(snapshotSource)
+  db: loadFixture(join(first.dataDir, 'member/snap/db')),
+  wal: loadFixture(walSource),
+  snapshot: loadFixture(snapshotSource)
 }
 const { db, wal, snapshot } = files
 
@@ -110,7 +112,7 @@ t.test('a subtree with two parents is rejected', async t => {
   await t.rejects(readBucket(db.path, 'members'), /more than once/)
 })
 
-t.test('a database that changes during every read times out without being called corrupt', async t => {
+t.test('a database that changes during every read is reported as unavailable, not corrupt', async t => {
   const handle = await open(db.path)
   await handle.close()
   const prototype = Object.getPrototypeOf(handle) as FileHandle
@@ -190,10 +192,10 @@ t.test('install refuses damaged data unless --move-aside names its member', asyn
 
 for (const [name, file] of Object.entries(files)) {
   t.test(`fuzzed ${name}: readers throw only EtcdDataError, and a voter never counts as unused`, async () => {
-    // Most bytes are padding, so aim near those that are not.
-    const offsets = [...file.content.keys()].filter(at => file.content[at] !== 0 && file.content[at] !== 0x78)
+    // Most bytes are zeros or the 'x' filler, so start each edit at a meaningful byte.
+    const offsets = [...file.content.keys()].filter(index => file.content[index] !== 0 && file.content[index] !== 0x78)
     const edit = fc.record({
-      at: fc.nat(offsets.length - 1).map(index => offsets[index] ?? 0),
+      offset: fc.nat(offsets.length - 1).map(index => offsets[index] ?? 0),
       length: fc.constantFrom(1, 2, 8, 512),
       byte: fc.oneof(fc.constantFrom(0, 0xff), fc.nat(0xff))
     })
@@ -201,7 +203,7 @@ for (const [name, file] of Object.entries(files)) {
     const allowDataError = (error: unknown): void => { if (!(error instanceof EtcdDataError)) throw error }
     await fc.assert(fc.asyncProperty(fc.array(edit, { minLength: 1 }), size, async (edits, size) => {
       corrupt(file, copy => {
-        for (const { at, length, byte } of edits) copy.subarray(at, at + length).fill(byte)
+        for (const { offset, length, byte } of edits) copy.subarray(offset, offset + length).fill(byte)
       })
       truncateSync(file.path, size)
       await Promise.all([...databaseReaders, readRole].map(async read => read().catch(allowDataError)))

@@ -1,15 +1,17 @@
-import t from 'tap'
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import t from 'tap'
 import { findEtcd } from '../../src/etcd/process/binary.ts'
-import { readDataVersion, readLearners, readOtherPeerUrls, readLocalMember } from '../../src/etcd/storage/local-member.ts'
+import {
+  readDataVersion, readLearners, readLocalMember, readOtherPeerUrls
+} from '../../src/etcd/storage/local-member.ts'
 import { formatMinorVersion } from '../../src/etcd/version.ts'
-import { createRawClient } from '../support/raw-client.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
+import { createRawClient } from '../support/raw-client.ts'
 import { until } from '../support/until.ts'
 
-t.test('a member\'s data says whose it is and who the others are, also of one that was let in later', async t => {
+t.test('reads the identity, peers and etcd version of a joined member from its data', async t => {
   const { first } = await startCluster(t)
   const etcd = createRawClient(t, first.clientUrl)
   const peerUrl = await freeUrl()
@@ -27,7 +29,7 @@ t.test('a member\'s data says whose it is and who the others are, also of one th
   await second.stop()
 
   const clusterId = BigInt(header.cluster_id).toString(16)
-  const own = {
+  const expected = {
     id: BigInt(id).toString(16),
     clusterId,
     name: 'm2',
@@ -35,20 +37,21 @@ t.test('a member\'s data says whose it is and who the others are, also of one th
     clientUrls: [second.clientUrl],
     otherPeerUrls: [[first.peerUrl]]
   }
-  t.same(await readLocalMember(second.dataDir), own)
-  const [log = ''] = await readdir(join(second.dataDir, 'member', 'wal'))
-  const logFile = join(second.dataDir, 'member', 'wal', log)
-  await writeFile(logFile, (await readFile(logFile, 'latin1')).replaceAll('/attributes', '/forgotten!'), 'latin1')
-  t.same(await readLocalMember(second.dataDir), own, 'also when it has run for so long that its log begins later')
-  t.equal(await readLocalMember(first.clientUrl), undefined, 'where there is none')
-  const found = await findEtcd()
-  const minor = found.ok && formatMinorVersion(found.etcd.version)
-  t.equal(await readDataVersion(first.dataDir, undefined), minor, 'of which etcd it is')
-  t.equal(await readDataVersion(first.dataDir, '3.4'), minor, 'a note may be old')
-  t.equal(await readDataVersion(first.dataDir, '3.10'), '3.10', 'the others may have yet to be upgraded')
+  t.same(await readLocalMember(second.dataDir), expected)
+  const [segment = ''] = await readdir(join(second.dataDir, 'member', 'wal'))
+  const segmentPath = join(second.dataDir, 'member', 'wal', segment)
+  const content = await readFile(segmentPath, 'latin1')
+  await writeFile(segmentPath, content.replaceAll('/attributes', '/forgotten!'), 'latin1')
+  t.same(await readLocalMember(second.dataDir), expected, 'falls back to snapshots if the WAL lacks the attributes')
+  t.equal(await readLocalMember(first.clientUrl), undefined, 'returns undefined if there is no data')
+  const lookup = await findEtcd()
+  const minorVersion = lookup.ok && formatMinorVersion(lookup.etcd.version)
+  t.equal(await readDataVersion(first.dataDir, undefined), minorVersion, 'reads the cluster version')
+  t.equal(await readDataVersion(first.dataDir, '3.4'), minorVersion, 'ignores an older recorded version')
+  t.equal(await readDataVersion(first.dataDir, '3.10'), '3.10', 'prefers a newer recorded version')
 })
 
-t.test('the data of a running etcd says who is a learner, and its snapshots who has been promoted', async t => {
+t.test('reads learners from a running etcd, and excludes them once promoted', async t => {
   const { first } = await startCluster(t, { extraArgs: ['--snapshot-count=5'] })
   const etcd = createRawClient(t, first.clientUrl)
   const peerUrl = await freeUrl()
@@ -56,11 +59,12 @@ t.test('the data of a running etcd says who is a learner, and its snapshots who 
   const initialCluster = [first.initialClusterEntry, `m2=${peerUrl}`]
   const second = await startMember(t, { name: 'm2', peerUrl, state: 'existing', initialCluster })
   await second.ready()
-  const learners = async (): Promise<string> => (await readLearners(first.dataDir)).join()
-  await until('the learner is noted', async () => await learners() === BigInt(id).toString(16))
+  const listLearners = async (): Promise<string> => (await readLearners(first.dataDir)).join()
+  await until('the database lists the learner', async () => await listLearners() === BigInt(id).toString(16))
   t.same(await readOtherPeerUrls(first.dataDir, BigInt(id).toString(16)), [[first.peerUrl]])
 
-  await until('it is promoted', async () => etcd.promote(id).then(() => true, () => false))
+  // etcd rejects the promotion until the learner has caught up.
+  await until('the learner is promoted', async () => etcd.promote(id).then(() => true, () => false))
   for (let entry = 0; entry < 20; entry++) await etcd.client.put('key').value(entry)
-  await until('no learner is left', async () => await learners() === '')
+  await until('no learner is left', async () => await listLearners() === '')
 })

@@ -15,9 +15,8 @@ t.test('round-trips releases and pre-releases', async t => {
 })
 
 t.test('rejects text that is not exactly one full version', async t => {
-  for (const text of ['', '3.5', 'v3.5.16', '3.5.16\r', '3.5.16.tmp-1', '.3.5.16', '3.5.x', `3.5.0-${'a'.repeat(100)}`]) {
-    t.equal(parseVersion(text), undefined, text)
-  }
+  const invalid = ['', '3.5', 'v3.5.16', '3.5.16\r', '3.5.16.tmp-1', '.3.5.16', '3.5.x', `3.5.0-${'a'.repeat(100)}`]
+  for (const text of invalid) t.equal(parseVersion(text), undefined, JSON.stringify(text))
 })
 
 t.test('parses the output of etcd --version', async t => {

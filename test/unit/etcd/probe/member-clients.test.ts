@@ -1,42 +1,42 @@
-import t from 'tap'
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import { Server, ServerCredentials } from '@grpc/grpc-js'
 import type { sendUnaryData } from '@grpc/grpc-js'
+import t from 'tap'
 import { memberId } from '../../../../src/admission/rules/types.ts'
 import type { Member } from '../../../../src/admission/rules/types.ts'
 import { createClusterClient } from '../../../../src/etcd/client/cluster-client.ts'
 import { createEndpoint } from '../../../../src/etcd/client/endpoint.ts'
+import { connectEtcd } from '../../../../src/etcd/connect.ts'
 import { createMemberClients } from '../../../../src/etcd/probe/member-clients.ts'
 import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts'
-import { connectEtcd } from '../../../../src/etcd/connect.ts'
-import { findFreePort } from '../../../../src/lib/free-port.ts'
 import { systemClock } from '../../../../src/lib/clock.ts'
-import { createRawClient } from '../../../support/raw-client.ts'
+import { findFreePort } from '../../../../src/lib/free-port.ts'
 import { startMember } from '../../../support/etcd.ts'
 import type { Teardown } from '../../../support/etcd.ts'
+import { createRawClient } from '../../../support/raw-client.ts'
 
 const PASSWORD = 'correct horse battery staple'
-const generous = { timeoutMs: 20_000 }
+const CALL_OPTIONS = { timeoutMs: 20_000 }
 
-interface Stranger {
+interface Eavesdropper {
   readonly port: number
-  /** All that it was told. */
-  readonly heard: () => string
-  /** The addresses at which it was called. */
-  readonly calledAt: ReadonlySet<string>
+  /** Returns all bytes received so far. */
+  readonly received: () => string
+  /** The local addresses on which connections arrived. */
+  readonly dialedAddresses: ReadonlySet<string>
 }
 
-/** Listens at all addresses and writes down what it hears; passes it on to `targetPort`, or hangs up. */
-async function startStranger (t: Teardown, targetPort?: number): Promise<Stranger> {
-  const heard: Buffer[] = []
-  const calledAt = new Set<string>()
+/** Starts a server on all interfaces that records and forwards traffic. Without `targetPort`, it drops connections. */
+async function startEavesdropper (t: Teardown, targetPort?: number): Promise<Eavesdropper> {
+  const received: Buffer[] = []
+  const dialedAddresses = new Set<string>()
   const server = createServer(socket => {
-    calledAt.add(socket.localAddress ?? '')
+    dialedAddresses.add(socket.localAddress ?? '')
     socket.on('error', () => undefined)
     if (targetPort === undefined) { socket.destroy(); return }
-    socket.on('data', chunk => heard.push(chunk))
+    socket.on('data', chunk => received.push(chunk))
     const target = connect(targetPort, '127.0.0.1')
     target.on('error', () => undefined)
     socket.pipe(target).pipe(socket)
@@ -46,35 +46,35 @@ async function startStranger (t: Teardown, targetPort?: number): Promise<Strange
   await once(server, 'listening')
   t.teardown(() => server.close())
   const { port } = server.address() as AddressInfo
-  return { port, heard: () => Buffer.concat(heard).toString('latin1'), calledAt }
+  return { port, received: () => Buffer.concat(received).toString('latin1'), dialedAddresses }
 }
 
-function clientsBeside (t: Teardown, endpoint: string): MemberClients {
-  const configured = createClusterClient([createEndpoint(endpoint, {})], systemClock)
-  const clients = createMemberClients(configured, {})
-  t.teardown(() => { clients.close(); configured.close() })
+function createClients (t: Teardown, endpoint: string): MemberClients {
+  const clusterClient = createClusterClient([createEndpoint(endpoint, {})], systemClock)
+  const clients = createMemberClients(clusterClient, {})
+  t.teardown(() => { clients.close(); clusterClient.close() })
   return clients
 }
 
-function memberAt (...clientUrls: string[]): Member {
+function createMember (...clientUrls: string[]): Member {
   return { id: memberId('1'), name: 'm1', peerUrls: ['https://127.0.0.1:1'], clientUrls, isLearner: false }
 }
 
-t.test('a member tells the settings that a joiner has to share', async t => {
+t.test('reads the settings that a joiner must match', async t => {
   const extraArgs = ['--quota-backend-bytes=3000000000', '--election-timeout=2000']
   const { clientUrl, ready } = await startMember(t, { name: 'm1', extraArgs })
   await ready()
-  t.same(await clientsBeside(t, clientUrl).settings(20_000), {
+  t.same(await createClients(t, clientUrl).settings(20_000), {
     quotaBytes: 3_000_000_000, heartbeatMs: undefined, electionMs: 2_000
   })
-  t.same(await clientsBeside(t, `http://127.0.0.1:${await findFreePort()}`).settings(20_000), {})
+  t.same(await createClients(t, `http://127.0.0.1:${await findFreePort()}`).settings(20_000), {})
 })
 
-t.test('the password goes to the configured endpoint, and not to the URL that a member advertises', async t => {
+t.test('never sends the password to an advertised URL that is not a configured endpoint', async t => {
   const port = await findFreePort()
   const clientUrl = `http://127.0.0.1:${port}`
-  const stranger = await startStranger(t, port)
-  const advertiseClientUrl = `http://127.0.0.1:${stranger.port}`
+  const eavesdropper = await startEavesdropper(t, port)
+  const advertiseClientUrl = `http://127.0.0.1:${eavesdropper.port}`
   const etcd = await startMember(t, { name: 'm1', clientUrl, advertiseClientUrl })
   await etcd.ready()
   const admin = createRawClient(t, clientUrl).client
@@ -86,44 +86,44 @@ t.test('the password goes to the configured endpoint, and not to the URL that a 
   const credentials = { username: 'root', password: PASSWORD }
   const { membership, prober, close } = connectEtcd({ endpoints: [clientUrl], credentials, peerCredentials: {} })
   t.teardown(close)
-  const list = await membership.readLocal(generous)
+  const list = await membership.readLocal(CALL_OPTIONS)
   if (!list.ok) { t.fail(list.failure.message); return }
   const [leader] = list.value.members as [Member]
   t.same(leader.clientUrls, [advertiseClientUrl])
-  const status = (await prober.probe(list.value, generous.timeoutMs)).get(leader.id)?.status
-  t.equal(status?.leader, leader.id, 'its status is read without a login')
+  const status = (await prober.probe(list.value, CALL_OPTIONS.timeoutMs)).get(leader.id)?.status
+  t.equal(status?.leader, leader.id, 'Status is read without a login')
   t.ok((status?.raftAppliedIndex ?? 0n) > 0n)
-  const promoted = await membership.promote(memberId('1'), leader, generous)
-  t.match(promoted, { failure: { kind: 'member-not-found' } }, 'what needs a login goes by way of the endpoint')
-  await membership.moveLeader(leader, leader.id, generous)
-  t.match(stranger.heard(), /^PRI /, 'it was asked')
-  t.notMatch(stranger.heard(), PASSWORD)
+  const promotion = await membership.promote(memberId('1'), leader, CALL_OPTIONS)
+  t.match(promotion, { failure: { kind: 'member-not-found' } }, 'promotion falls back to the configured endpoint')
+  await membership.moveLeader(leader, leader.id, CALL_OPTIONS)
+  t.match(eavesdropper.received(), /^PRI /, 'the advertised URL received gRPC traffic')
+  t.notMatch(eavesdropper.received(), PASSWORD)
 })
 
-t.test('where the endpoints use TLS, a member is not asked over plain http', async t => {
-  const stranger = await startStranger(t)
-  const clients = clientsBeside(t, 'https://127.0.0.1:1')
-  t.match(await clients.status(memberAt(`http://127.0.0.1:${stranger.port}`), generous), { ok: false })
-  t.equal(stranger.calledAt.size, 0)
+t.test('does not contact a member over plain HTTP if the configured endpoints use TLS', async t => {
+  const eavesdropper = await startEavesdropper(t)
+  const clients = createClients(t, 'https://127.0.0.1:1')
+  t.match(await clients.status(createMember(`http://127.0.0.1:${eavesdropper.port}`), CALL_OPTIONS), { ok: false })
+  t.equal(eavesdropper.dialedAddresses.size, 0)
 })
 
-t.test('a member that advertises many URLs is asked at a few', async t => {
-  const stranger = await startStranger(t)
-  const urls = Array.from({ length: 20 }, (_, index) => `http://127.0.0.${index + 1}:${stranger.port}`)
-  const clients = clientsBeside(t, 'http://127.0.0.1:1')
-  t.match(await clients.status(memberAt(...urls), generous), { ok: false })
-  t.equal(stranger.calledAt.size, 4)
+t.test('dials at most four client URLs per member', async t => {
+  const eavesdropper = await startEavesdropper(t)
+  const urls = Array.from({ length: 20 }, (_, index) => `http://127.0.0.${index + 1}:${eavesdropper.port}`)
+  const clients = createClients(t, 'http://127.0.0.1:1')
+  t.match(await clients.status(createMember(...urls), CALL_OPTIONS), { ok: false })
+  t.equal(eavesdropper.dialedAddresses.size, 4)
 })
 
-t.test('an empty Status response is a failure, not a crash', async t => {
+t.test('reports an empty Status response as invalid', async t => {
   const server = new Server()
-  const raw = (bytes: Buffer): Buffer => bytes
+  const passThrough = (bytes: Buffer): Buffer => bytes
   const respond = (_call: unknown, send: sendUnaryData<Buffer>): void => { send(null, Buffer.alloc(0)) }
-  server.register('/etcdserverpb.Maintenance/Status', respond, raw, raw, 'unary')
+  server.register('/etcdserverpb.Maintenance/Status', respond, passThrough, passThrough, 'unary')
   const port = await new Promise<number>(resolve => {
-    server.bindAsync('127.0.0.1:0', ServerCredentials.createInsecure(), (_error, bound) => { resolve(bound) })
+    server.bindAsync('127.0.0.1:0', ServerCredentials.createInsecure(), (_error, boundPort) => { resolve(boundPort) })
   })
   t.teardown(() => { server.forceShutdown() })
   const url = `http://127.0.0.1:${port}`
-  t.match(await clientsBeside(t, url).status(memberAt(url), generous), { failure: { kind: 'invalid' } })
+  t.match(await createClients(t, url).status(createMember(url), CALL_OPTIONS), { failure: { kind: 'invalid' } })
 })

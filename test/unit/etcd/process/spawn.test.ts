@@ -1,32 +1,33 @@
-import t from 'tap'
 import { spawnSync } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'
 import { closeSync, existsSync, fstatSync, readdirSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
+import t from 'tap'
 import { followSpool, openSpool } from '../../../../src/etcd/process/log-spool.ts'
-import { etcdEnvironment, spawnEtcd, describeExit } from '../../../../src/etcd/process/spawn.ts'
+import { describeExit, etcdEnvironment, spawnEtcd } from '../../../../src/etcd/process/spawn.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 import { until } from '../../../support/until.ts'
 
-t.test('etcd gets no secret, no setting of the shell as a flag, and no proxy for its members', async t => {
-  const kept = { PATH: '/usr/bin', HOME: '/root', GOMAXPROCS: '2', ETCD_UNSUPPORTED_ARCH: 'arm' }
+t.test('strips secrets, ETCD_* flags and proxy settings from the environment', async t => {
+  const allowed = { PATH: '/usr/bin', HOME: '/root', GOMAXPROCS: '2', ETCD_UNSUPPORTED_ARCH: 'arm' }
   t.same(etcdEnvironment({
-    ...kept,
+    ...allowed,
     LOCKKEEPER_TOKEN: 'secret',
     ETCDCTL_PASSWORD: 'secret',
     ETCD_FORCE_NEW_CLUSTER: 'true',
     HTTPS_PROXY: 'http://proxy:3128'
-  }), kept)
+  }), allowed)
 })
 
-t.test('an etcd that has ended is told in its own words, and in plain ones where those do not help', async t => {
-  const told = (error: string): string => {
+t.test('describes an exit with the fatal message, and adds a hint for known errors', async t => {
+  const describeFatalError = (error: string): string => {
     const lastLine = JSON.stringify({ level: 'fatal', msg: 'discovery failed', error })
     return describeExit({ code: 1, signal: null, lastLines: [lastLine] })
   }
-  t.equal(told('no space left on device'), 'etcd ended (exit code 1): discovery failed: no space left on device')
-  const tooManyLearners = told('membership: too many learner members in cluster')
-  t.match(tooManyLearners, /^etcd ended .*in cluster\. After an upgrade.*--max-learners=9/)
+  const diskFull = describeFatalError('no space left on device')
+  t.equal(diskFull, 'etcd exited (exit code 1): discovery failed: no space left on device')
+  const tooManyLearners = describeFatalError('membership: too many learner members in cluster')
+  t.match(tooManyLearners, /^etcd exited .*in cluster\. After an upgrade.*--max-learners=9/)
 })
 
 t.test('a child keeps logging while its parent is frozen, and every line is forwarded afterwards', async t => {
@@ -42,11 +43,11 @@ t.test('a child keeps logging while its parent is frozen, and every line is forw
   // Blocks the event loop until the child has written far more than a pipe holds.
   spawnSync('sh', ['-c', 'until [ -e "$0" ]; do sleep 0.02; done', marker], { timeout: 30_000 })
   t.ok(existsSync(marker))
-  t.equal(describeExit(await child.exited), 'etcd ended (exit code 2): disk full')
+  t.equal(describeExit(await child.exited), 'etcd exited (exit code 2): disk full')
   t.equal(lines.filter((line, index) => Number(line) === index + 1).length, 20_000)
 })
 
-t.test('the log spool releases forwarded output and keeps following', async t => {
+t.test('the log spool truncates forwarded output and continues reading', async t => {
   const fd = openSpool([await temporaryDirectory(t)])
   const child = new EventEmitter()
   const lengths: number[] = []
