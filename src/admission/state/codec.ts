@@ -1,48 +1,70 @@
 /** Decodes the values under Lockkeeper's prefix. Any etcd client can write there, so every field is validated. */
 import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
-import type { KeyValue } from '../ports.ts'
 import type { Logger } from '../../lib/logger.ts'
-import type { JoinRecord, JoinerIdentity, Pause, ReplicaInfo, LockValue } from '../rules/types.ts'
+import type { KeyValue } from '../ports.ts'
+import type { JoinerIdentity, JoinRecord, LockValue, MemberId, Pause, ReplicaInfo } from '../rules/types.ts'
 
-/** Returns undefined for a malformed value. */
+/** Parses JSON text. Returns undefined for a malformed value. */
 type Parser<T> = (text: string) => T | undefined
 
-const JOINER = { node: STRING, peerAddress: STRING, tokenId: STRING, secretHash: STRING } as const
+/** The JSON Schema that validates a field of type `T`. */
+type FieldSchema<T> =
+  | (T extends MemberId ? typeof UINT64 : never)
+  | (string extends T ? typeof STRING : never)
+  | (T extends number ? typeof NUMBER : never)
+  | (T extends boolean ? typeof BOOLEAN : never)
+  | (T extends readonly string[] ? typeof STRINGS : never)
+  | { readonly enum: readonly T[] }
 
-export const parseJoiner: Parser<JoinerIdentity> = jsonParser({
-  ...FLAT_OBJECT,
-  properties: JOINER,
-  required: ['node', 'peerAddress']
+/** The schemas for all fields of `T`. A missing, unknown, mistyped or wrongly optional field is a compile error. */
+interface Fields<T> {
+  readonly required: { [K in keyof T as undefined extends T[K] ? never : K]: FieldSchema<T[K]> }
+  readonly optional: { [K in keyof T as undefined extends T[K] ? K : never]-?: FieldSchema<NonNullable<T[K]>> }
+}
+
+function createParser<T> ({ required, optional }: Fields<T>): Parser<T> {
+  const schema: object = { ...FLAT_OBJECT, properties: { ...required, ...optional }, required: Object.keys(required) }
+  return jsonParser(schema) as Parser<T>
+}
+
+/** Parses the pending owner, or an unreachable joiner. */
+export const parseJoiner = createParser<JoinerIdentity>({
+  required: { node: STRING, peerAddress: STRING },
+  optional: { tokenId: STRING, secretHash: STRING }
 })
 
-/** Parses the value of the join lock, or of a queue entry, which has a subset of its fields. */
-export const parseLockValue = jsonParser({
-  ...FLAT_OBJECT,
-  properties: { ...JOINER, memberId: UINT64, replica: STRING, since: STRING, message: STRING },
-  required: ['node', 'peerAddress', 'replica', 'since']
-}) as Parser<LockValue>
-
-export const parsePause: Parser<Pause> = jsonParser({
-  ...FLAT_OBJECT,
-  properties: { user: STRING, reason: STRING, since: STRING },
-  required: ['user', 'reason', 'since']
+/** Parses the value of the join lock, or of a queue entry, which has a subset of the same fields. */
+export const parseLockValue = createParser<LockValue>({
+  required: { node: STRING, peerAddress: STRING, replica: STRING, since: STRING },
+  optional: { tokenId: STRING, secretHash: STRING, memberId: UINT64, message: STRING }
 })
 
-export const parseReplica: Parser<ReplicaInfo> = jsonParser({
-  ...FLAT_OBJECT,
-  properties: { id: STRING, address: STRING, version: STRING, caFingerprint: STRING },
-  required: ['id', 'address', 'version', 'caFingerprint']
+/** Parses the value of the pause key. */
+export const parsePause = createParser<Pause>({
+  required: { user: STRING, reason: STRING, since: STRING },
+  optional: {}
 })
 
-export const parseJoinRecord = jsonParser({
-  ...FLAT_OBJECT,
-  properties: {
-    ...JOINER,
+/** Parses the registration of a server replica. */
+export const parseReplica = createParser<ReplicaInfo>({
+  required: { id: STRING, address: STRING, version: STRING, caFingerprint: STRING },
+  optional: {}
+})
+
+/** Parses a join record. */
+export const parseJoinRecord = createParser<JoinRecord>({
+  required: {
     memberId: UINT64,
+    node: STRING,
+    peerAddress: STRING,
     origin: { enum: ['request', 'adopted'] },
+    addedAt: STRING
+  },
+  optional: {
+    tokenId: STRING,
+    secretHash: STRING,
     verifiedAddresses: STRINGS,
     requestedAt: STRING,
-    addedAt: STRING,
     startedAt: STRING,
     promotedAt: STRING,
     replaces: UINT64,
@@ -51,9 +73,8 @@ export const parseJoinRecord = jsonParser({
     evictedAt: STRING,
     message: STRING,
     durationMs: NUMBER
-  } satisfies Record<keyof JoinRecord, object>,
-  required: ['memberId', 'node', 'peerAddress', 'origin', 'addedAt']
-}) as Parser<JoinRecord>
+  }
+})
 
 /** Decodes key-value pairs in order, skipping those for which `parse` returns undefined. */
 export type Decoder = <T>(pairs: readonly KeyValue[], parse: (pair: KeyValue) => T | undefined) => T[]
