@@ -1,36 +1,44 @@
-/** One address, spelt as a name or as a number: etcd compares strings, and would take two members for one node. */
-import { urlHost, unmapIPv4 } from '../lib/net.ts'
+/**
+ * Detects peer URLs that are aliases of each other, such as a host name and its IP address. etcd compares peer URLs as
+ * strings, so it would accept two members for the same address and port.
+ */
+import { unmapIPv4, urlHost } from '../lib/net.ts'
 import type { HostResolver } from './ports.ts'
 import type { ClusterView, JoinRequest } from './rules/types.ts'
 
 /**
- * @param known peer URLs of members, in the form in which they are compared
- * @param url canonical
- * @returns the one that leads to the same port of the same host; `url` itself where there is none
+ * Returns the request with `addresses` resolved. If its peer URL is an alias of a member's, `peerUrl` is replaced with
+ * the member's URL so that the rules can compare strings.
  */
-async function spellingAmong (known: readonly string[], url: string, addressesOf: HostResolver): Promise<string> {
-  if (known.includes(url)) return url
-  const { port } = new URL(url)
-  // Somebody may have added what is no URL by hand.
-  const onSamePort = known.filter(other => URL.canParse(other) && new URL(other).port === port)
-  if (onSamePort.length === 0) return url
-  const [own = [], ...theirs] = await Promise.all([url, ...onSamePort].map(async each => addressesOf(urlHost(each))))
-  return onSamePort.find((_, at) => theirs[at]?.some(address => own.includes(address))) ?? url
-}
-
-/** @returns the request with where its peer URL leads, and that spelt as in the member list, if it is there */
 export async function resolvePeerUrl (
-  request: JoinRequest, view: ClusterView | undefined, addressesOf: HostResolver
+  request: JoinRequest, view: ClusterView | undefined, resolveHost: HostResolver
 ): Promise<JoinRequest> {
-  const known = view?.members.flatMap(member => member.normalizedPeerUrls) ?? []
-  const [addresses, peerUrl] = await Promise.all([
-    addressesOf(urlHost(request.peerUrl)),
-    spellingAmong(known, request.peerUrl, addressesOf)
+  const memberUrls = view?.members.flatMap(member => member.normalizedPeerUrls) ?? []
+  const [addresses, memberUrl] = await Promise.all([
+    resolveHost(urlHost(request.peerUrl)),
+    findEquivalentUrl(memberUrls, request.peerUrl, resolveHost)
   ])
-  return { ...request, addresses, peerUrl }
+  return { ...request, addresses, peerUrl: memberUrl ?? request.peerUrl }
 }
 
-/** @param address of whoever asks, as a socket shows it */
-export async function resolvesToAddress (address: string, peerUrl: string, addressesOf: HostResolver): Promise<boolean> {
-  return URL.canParse(peerUrl) && (await addressesOf(urlHost(peerUrl))).includes(unmapIPv4(address))
+/** Reports whether the host of `peerUrl` resolves to a socket's remote address, which may be IPv4-mapped. */
+export async function resolvesToAddress (
+  peerUrl: string, remoteAddress: string, resolveHost: HostResolver
+): Promise<boolean> {
+  return URL.canParse(peerUrl) && (await resolveHost(urlHost(peerUrl))).includes(unmapIPv4(remoteAddress))
+}
+
+/** Finds the member URL that shares an IP address and a port with `peerUrl`. All URLs must be normalized. */
+async function findEquivalentUrl (
+  memberUrls: readonly string[], peerUrl: string, resolveHost: HostResolver
+): Promise<string | undefined> {
+  if (memberUrls.includes(peerUrl)) return peerUrl
+  const { port } = new URL(peerUrl)
+  // A manually added member may have an unparsable peer URL.
+  const candidates = memberUrls.filter(url => URL.canParse(url) && new URL(url).port === port)
+  if (candidates.length === 0) return undefined
+  const [addresses = [], ...candidateAddresses] = await Promise.all(
+    [peerUrl, ...candidates].map(async url => resolveHost(urlHost(url)))
+  )
+  return candidates.find((_, index) => candidateAddresses[index]?.some(address => addresses.includes(address)))
 }

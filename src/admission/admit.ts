@@ -1,231 +1,244 @@
 /**
- * Lets one joiner in: takes the slot, looks again while holding it, adds a learner, and writes it down. In the end the
- * slot goes to the attendant with the new member, or is given back.
+ * Admits one joiner: acquires the join lock, reevaluates the request, adds a learner and writes its join record.
+ * See "Admitting a joiner" in docs/protocol.md.
  */
-import { describeOutage } from './responses.ts'
-import type { HoldOptions } from './responses.ts'
-import type { ActiveJoin } from './reconciler.ts'
-import type { AdmissionContext } from './context.ts'
-import { failureToWait } from './failures.ts'
-import { checkJoinerAddress } from './reachability.ts'
-import { updateRecord } from './state/records.ts'
-import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
-import type { JoinLock } from './state/join-lock.ts'
+import type { AdmissionContext, RequestContext } from './context.ts'
+import { failureToWait, LOCK_LOST, REQUEST_CANCELED, verdictToBlocker } from './failures.ts'
 import { isOutcomeUnknown } from './ports.ts'
 import type { EtcdFailure } from './ports.ts'
+import { checkJoinerAddress } from './reachability.ts'
+import type { ActiveJoin } from './reconciler.ts'
+import { describeOutage } from './responses.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { missingVoters } from './rules/quorum.ts'
-import { hexId, isStarted, refuse, mustWait } from './rules/types.ts'
-import type { ClusterView, JoinRecord, JoinRequest, MemberId, Owner, Refusal, Wait } from './rules/types.ts'
+import { hexId, isStarted, mustWait, refuse } from './rules/types.ts'
+import type { ClusterView, JoinerIdentity, JoinRecord, JoinRequest, MemberId, Refusal, Wait } from './rules/types.ts'
 import { missingVotersSuffix } from './rules/verdict.ts'
-import type { Verdict } from './rules/verdict.ts'
+import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
+import type { JoinLock } from './state/join-lock.ts'
+import { updateRecord } from './state/records.ts'
 
-/** etcd's settling rule takes 5 s: after this time something else is in the way. */
-const SETTLED_MS = 6_000
-/** Between tries when etcd refuses a MemberAdd as "unhealthy cluster": only time changes that. */
-const SETTLING_RETRY_MS = 100
-/** How long to wait until a dead voter is removed. */
-const REMOVAL_MS = 3_000
-/** How long to go on adding a member once the one that it replaces is removed: etcd's own rule takes 5 s. */
-const REPLACE_MS = 30_000
 /**
- * A member ID is a hash of peer URL and wall-clock seconds (etcd 3.4 to 3.7): added again within the second of its
- * removal it gets the ID that has just been removed for ever, and MemberAdd answers "member not found".
+ * etcd rejects MemberAdd with "unhealthy cluster" until its voters have been connected for 5 s. Rejections that outlast
+ * this timeout indicate a disconnected voter.
  */
-const NEXT_SECOND_MS = 1_100
+const STABILIZATION_TIMEOUT_MS = 6_000
+const RETRY_INTERVAL_MS = 100
+/** How long to wait for a removed voter to disappear from the member list. */
+const REMOVAL_TIMEOUT_MS = 3_000
+/** Bounds the time for which a replacement holds the join lock if etcd keeps rejecting the new member. */
+const REPLACEMENT_TIMEOUT_MS = 30_000
+/**
+ * etcd 3.4 to 3.7 derives a member ID from the peer URL and the wall-clock time in seconds, and never reuses a removed
+ * ID. Adding the same URL twice within one second therefore fails, with "member not found" if the first member has been
+ * removed. This delay guarantees a different ID.
+ */
+const ID_COLLISION_DELAY_MS = 1_100
 
-/** For what goes on although the client has hung up. */
-const NEVER = new AbortController().signal
+const NEVER_ABORTED = new AbortController().signal
 
-/** One request while it is being dealt with. */
-export interface RequestContext extends Pick<HoldOptions, 'redeemToken'> {
-  /** Its peer URL is spelt as in the member list, if it is there: `matchSpelling` sees to that. */
-  request: JoinRequest
-  /** RFC 3339. */
-  readonly requestedAt: string
-  /** Aborts when nobody waits for the answer any more: a MemberAdd that was not sent yet is not sent then. */
-  readonly signal: AbortSignal
-  /** True while the request may still be held. */
-  canWait: () => boolean
-  /** False once this server shuts down. */
-  isServed: () => boolean
-  /** Looks again whether a member has the joiner's address in another spelling: it may have been let in meanwhile. */
-  matchSpelling: (view: ClusterView | undefined) => Promise<void>
-  evaluate: (view: ClusterView, ownSlot?: bigint) => Verdict
+/** An admission attempt that holds the join lock. */
+interface Attempt {
+  readonly context: AdmissionContext
+  readonly joiner: RequestContext
+  readonly lock: JoinLock
 }
 
-/** A joiner whose turn it is, and the slot that is held for it. */
-interface Turn {
-  readonly core: AdmissionContext
-  readonly visit: RequestContext
-  readonly slot: JoinLock
-}
+/**
+ * Adds the joiner to the cluster as a learner, first removing its former member if the verdict is `replace`.
+ * @returns the join, whose lock the caller must hand to the reconciler, or a blocker, in which case no lock is held
+ */
+export async function admit (context: AdmissionContext, joiner: RequestContext): Promise<ActiveJoin | Wait | Refusal> {
+  const { deps, policy, replicaId } = context
+  const admittedAtMs = deps.clock.now()
+  const identity = toIdentity(joiner.request)
+  const lockValue = { ...identity, replica: replicaId, since: deps.clock.date() }
+  const acquired = await tryAcquireLock(deps, lockValue, policy.lockTtlMs, identity)
+  if (!acquired.ok) return failureToWait(acquired.failure)
+  const lock = acquired.value
+  if (lock === undefined) return mustWait('JoinInProgress', 'another controller acquired the join lock first')
 
-/** @returns the member that was added, for the attendant; or why there is none */
-export async function admit (core: AdmissionContext, visit: RequestContext): Promise<ActiveJoin | Wait | Refusal> {
-  const { deps: world, policy, replicaId: replica } = core
-  const { node, peerAddress } = visit.request
-  const beganAtMs = world.clock.now()
-  const newcomer = { ...ownerIn(visit.request), peerAddress }
-  const value = { ...newcomer, replica, since: world.clock.date() }
-  const taken = await tryAcquireLock(world, value, policy.lockTtlMs, newcomer)
-  if (!taken.ok) return failureToWait(taken.failure)
-  if (taken.value === undefined) return mustWait('JoinInProgress', 'another controller was faster')
-  const slot = taken.value
-  let added: MemberId | Wait | Refusal | undefined
+  let result: MemberId | Wait | Refusal | undefined
   try {
-    added = await makeRoomAndAdd({ core, visit, slot })
-    if (typeof added === 'object') return added
-    const { peerUrl } = visit.request
-    world.logger.step('admitted', { node, peerUrl, member: added })
-    return { slot, memberId: added, node, peerUrl, beganAtMs }
+    result = await admitLocked({ context, joiner, lock })
+    if (!isMemberId(result)) return result
+    const { node, peerUrl } = joiner.request
+    deps.logger.step('admitted', { node, peerUrl, member: result })
+    return { lock, memberId: result, node, peerUrl, admittedAtMs }
   } finally {
-    if (typeof added !== 'string') await slot.release()
+    if (!isMemberId(result)) await lock.release()
   }
 }
 
-function ownerIn ({ node, token, secretHash }: JoinRequest): Owner {
-  return { node, tokenId: token?.id, secretHash }
-}
+async function admitLocked (attempt: Attempt): Promise<MemberId | Wait | Refusal> {
+  const { context: { deps, views }, joiner, lock } = attempt
+  const tokenBlocker = await joiner.redeemToken?.(/* isDryRun */ true)
+  if (tokenBlocker !== undefined) return tokenBlocker
 
-async function makeRoomAndAdd (turn: Turn): Promise<MemberId | Wait | Refusal> {
-  const { core: { views, deps: { clock } }, visit, slot } = turn
-  const tokenRefusal = await visit.redeemToken?.(true)
-  if (tokenRefusal !== undefined) return tokenRefusal
-  // Judged again right before anything is changed.
+  // The gatekeeper's verdict predates the lock. In between, another server replica may have added a member, possibly
+  // under an alias of this peer URL. Only a view that is read under the lock rules that out.
   const view = await views.refresh()
   if (view === undefined) return describeOutage(views)
-  await visit.matchSpelling(view)
-  const verdict = visit.evaluate(view, slot.revision)
-  if (verdict.kind !== 'admit' && verdict.kind !== 'replace') return otherwise(verdict)
-  if (visit.signal.aborted) return mustWait('JoinInProgress', 'nobody waits for the answer any more')
-  const check = await checkJoinerAddress(turn.core.deps, visit.request, view)
-  if (check.kind !== 'passed') return check
-  const { verifiedAddresses } = check
-  if (verdict.kind === 'admit') return addAndNote(turn, view, { verifiedAddresses })
+  await joiner.resolveAliases(view)
+  const verdict = joiner.evaluate(view, lock.revision)
+  if (verdict.kind !== 'admit' && verdict.kind !== 'replace') return verdictToBlocker(verdict)
+  if (joiner.signal.aborted) return REQUEST_CANCELED
 
-  // Once the old member is removed the new one is added in any case, also when the client has hung up.
-  const untilMs = clock.now() + REPLACE_MS
-  const mayWait = (): boolean => visit.isServed() && clock.now() < untilMs
-  const rest = { ...turn, visit: { ...visit, signal: NEVER, canWait: mayWait } }
-  return await remove(rest, verdict.remove) ?? addAndNote(rest, view, { verifiedAddresses, replaces: verdict.remove })
+  const reachability = await checkJoinerAddress(deps, joiner.request, view)
+  if (reachability.kind !== 'passed') return reachability
+  const { verifiedAddresses } = reachability
+  if (verdict.kind === 'admit') return addAndRecord(attempt, view, { verifiedAddresses })
+
+  const detached = detachFromClient(attempt)
+  const blocker = await removeDeadVoter(detached, verdict.remove)
+  return blocker ?? addAndRecord(detached, view, { verifiedAddresses, replaces: verdict.remove })
 }
 
-/** Removes the dead voter whose place is wanted, and waits until its ID cannot come back. */
-async function remove (
-  { core: { deps: world, views }, visit, slot }: Turn, dead: MemberId
-): Promise<Wait | Refusal | undefined> {
-  const { clock, logger: journal, membership } = world
-  // The look for the joiner has taken up to a second, and the others must be a quorum without the dead one now.
-  const latest = await views.refresh()
-  if (latest === undefined) return describeOutage(views)
-  const verdict = visit.evaluate(latest, slot.revision)
-  if (verdict.kind !== 'replace' || verdict.remove !== dead) return otherwise(verdict)
-  if (!slot.isHeld()) return mustWait('JoinInProgress', 'the slot was lost')
-  journal.step('replaced', { node: visit.request.node, peerUrl: visit.request.peerUrl, member: dead })
-  const removed = await membership.remove(dead, slot.callOptions(PROBE_TTL_MS))
-  slot.isUnsettled = !removed.ok && isOutcomeUnknown(removed.failure)
-  const untilMs = clock.now() + REMOVAL_MS
-  while (slot.isHeld()) {
+/**
+ * Returns an attempt that outlives its request. A replacement takes two membership changes, and stopping between them
+ * because the client disconnected would leave the cluster one member short.
+ */
+function detachFromClient (attempt: Attempt): Attempt {
+  const { context: { deps: { clock } }, joiner } = attempt
+  const deadlineMs = clock.now() + REPLACEMENT_TIMEOUT_MS
+  const canWait = (): boolean => !joiner.isDraining() && clock.now() < deadlineMs
+  return { ...attempt, joiner: { ...joiner, signal: NEVER_ABORTED, canWait } }
+}
+
+/** Removes the voter that the joiner replaces. Returns undefined once its peer URL can be added again. */
+async function removeDeadVoter ({ context, joiner, lock }: Attempt, id: MemberId): Promise<Wait | Refusal | undefined> {
+  const { deps: { clock, logger, membership }, views } = context
+  // The reachability check took up to a second. Meanwhile the dead voter may have recovered, or a voter that is needed
+  // for quorum after the removal may have failed.
+  const viewBefore = await views.refresh()
+  if (viewBefore === undefined) return describeOutage(views)
+  const verdict = joiner.evaluate(viewBefore, lock.revision)
+  if (verdict.kind !== 'replace' || verdict.remove !== id) return verdictToBlocker(verdict)
+  if (!lock.isHeld()) return LOCK_LOST
+
+  logger.step('replaced', { node: joiner.request.node, peerUrl: joiner.request.peerUrl, member: id })
+  const removed = await membership.remove(id, lock.callOptions(PROBE_TTL_MS))
+  lock.hasUnconfirmedChange = !removed.ok && isOutcomeUnknown(removed.failure)
+
+  const deadlineMs = clock.now() + REMOVAL_TIMEOUT_MS
+  while (lock.isHeld()) {
     const view = await views.refresh()
-    if (view?.members.some(member => member.id === dead) === false && !view.stale) {
-      slot.isUnsettled = false
-      await clock.sleep(NEXT_SECOND_MS, slot.signal)
+    if (view !== undefined && !view.stale && !view.members.some(member => member.id === id)) {
+      lock.hasUnconfirmedChange = false
+      await clock.sleep(ID_COLLISION_DELAY_MS, lock.signal)
       return undefined
     }
     if (!removed.ok && !isOutcomeUnknown(removed.failure)) {
-      return mustWait('MemberDown', `etcd refuses to remove ${hexId(dead)}: ${removed.failure.message}`)
+      return mustWait('MemberDown', `cannot remove former member ${hexId(id)}: ${removed.failure.message}`)
     }
-    if (!visit.canWait() || clock.now() >= untilMs) break
-    await clock.sleep(SETTLING_RETRY_MS, slot.signal)
+    if (!joiner.canWait() || clock.now() >= deadlineMs) break
+    await clock.sleep(RETRY_INTERVAL_MS, lock.signal)
   }
-  return mustWait('MemberDown', `the former member ${hexId(dead)} is being removed`)
+  return mustWait('MemberDown', `former member ${hexId(id)} is being removed`)
 }
 
-/** Adds the learner and writes its join record. */
-async function addAndNote (
-  turn: Turn, view: ClusterView, details: Pick<JoinRecord, 'verifiedAddresses' | 'replaces'>
+/** Adds the learner, redeems the token and writes the join record. */
+async function addAndRecord (
+  attempt: Attempt, view: ClusterView, details: Pick<JoinRecord, 'verifiedAddresses' | 'replaces'>
 ): Promise<MemberId | Wait | Refusal> {
-  const { core: { deps: world }, visit, slot } = turn
-  const added = await add(turn)
-  if (typeof added === 'object') return added
-  // Only now: a joiner that etcd has refused has used up nothing. The slot keeps others from using it meanwhile.
-  const refusal = await visit.redeemToken?.(false)
-  const { node, peerAddress } = visit.request
-  const waited = view.queue.find(entry => entry.node === node && entry.peerAddress === peerAddress)
-  const addedAt = world.clock.date()
-  // If this fails, whichever server adopts the member does it.
-  await updateRecord(world, added, before => ({
-    ...before,
-    ...ownerIn(visit.request),
-    memberId: added,
-    peerAddress,
+  const { context: { deps }, joiner, lock } = attempt
+  const result = await addLearner(attempt)
+  if (!isMemberId(result)) return result
+  const memberId = result
+
+  // Redeem after MemberAdd, so that a rejected call does not consume a use of the token. The lock prevents another
+  // admission from consuming that use between the dry run and now.
+  const tokenBlocker = await joiner.redeemToken?.(/* isDryRun */ false)
+  const addedAt = deps.clock.date()
+  // The token can still expire or be revoked while MemberAdd is being retried. In that case, mark the member for
+  // eviction and drop its secret, which the joiner could otherwise use to obtain a certificate.
+  const eviction: Partial<JoinRecord> = tokenBlocker?.kind === 'refuse'
+    ? { evictingAt: addedAt, message: tokenBlocker.detail, secretHash: undefined }
+    : {}
+  const { node, peerAddress } = joiner.request
+  const queueEntry = view.queue.find(entry => entry.node === node && entry.peerAddress === peerAddress)
+
+  // If this write fails, the pending-owner key remains and still identifies the member's owner.
+  await updateRecord(deps, memberId, (record): JoinRecord => ({
+    ...record,
+    ...toIdentity(joiner.request),
+    memberId,
     origin: 'request',
-    requestedAt: waited?.since ?? visit.requestedAt,
+    requestedAt: queueEntry?.since ?? joiner.requestedAt,
     addedAt,
     ...details,
-    // Its token has expired or been revoked while etcd settled. Its secret would get it a certificate all the same.
-    ...refusal?.kind === 'refuse' ? { evictingAt: addedAt, message: refusal.detail, secretHash: undefined } : {}
-  }), slot.guard, [slot.note(added), DELETE_PENDING_OWNER])
-  return added
+    ...eviction
+  }), lock.guard, [lock.progressOp(memberId), DELETE_PENDING_OWNER])
+  return memberId
 }
 
-/** Tries again only what etcd has surely refused, or what the member list shows not to have been done. */
-async function add ({ core, visit, slot }: Turn): Promise<MemberId | Wait | Refusal> {
-  const { deps: { clock, membership }, views } = core
-  const { peerUrl } = visit.request
-  const sinceMs = clock.now()
+/**
+ * Calls MemberAdd until it succeeds or the attempt is blocked. MemberAdd is not idempotent, so it is retried only if
+ * etcd rejected it or a fresh member list shows that it has not been applied.
+ */
+async function addLearner ({ context, joiner, lock }: Attempt): Promise<MemberId | Wait | Refusal> {
+  const { deps: { clock, membership }, views } = context
+  const { peerUrl } = joiner.request
+  const startedAtMs = clock.now()
   for (;;) {
-    if (visit.signal.aborted) return mustWait('JoinInProgress', 'nobody waits for the answer any more')
-    if (!slot.isHeld()) return mustWait('JoinInProgress', 'the slot was lost')
-    const added = await membership.addLearner(peerUrl, slot.callOptions())
-    // Once its outcome was unknown, only the member in the list settles that.
-    slot.isUnsettled = !added.ok && (slot.isUnsettled || isOutcomeUnknown(added.failure))
+    if (joiner.signal.aborted) return REQUEST_CANCELED
+    if (!lock.isHeld()) return LOCK_LOST
+    const added = await membership.addLearner(peerUrl, lock.callOptions())
+    // A rejected retry must not clear the flag, because an earlier call that timed out can still be applied.
+    lock.hasUnconfirmedChange = !added.ok && (lock.hasUnconfirmedChange || isOutcomeUnknown(added.failure))
     if (added.ok) return added.value
-    const { kind, message } = added.failure
-    if (kind === 'invalid') return refuse('BadPeerAddress', `etcd does not accept ${peerUrl}: ${message}`)
-    if (kind === 'auth') return failureToWait(added.failure)
-    const isIdTaken = kind === 'member-not-found' || kind === 'member-id-exists'
-    await clock.sleep(isIdTaken ? NEXT_SECOND_MS : SETTLING_RETRY_MS, slot.signal)
 
-    // Read after the pause: this process may have been frozen in it. Unless etcd has refused, only the list tells
-    // whether the member was added.
-    const isRefused = kind === 'unhealthy' || kind === 'not-enough-started' || kind === 'overloaded'
-    const view = isRefused ? views.latest() : await views.refresh()
+    const { kind, message } = added.failure
+    if (kind === 'invalid') return refuse('BadPeerAddress', `etcd rejected peer URL ${peerUrl}: ${message}`)
+    if (kind === 'auth') return failureToWait(added.failure)
+    const isIdCollision = kind === 'member-not-found' || kind === 'member-id-exists'
+    await clock.sleep(isIdCollision ? ID_COLLISION_DELAY_MS : RETRY_INTERVAL_MS, lock.signal)
+
+    // Evaluate after the sleep, because the process may have been suspended during it. The cached view is sufficient
+    // only if etcd definitely did not add the member.
+    const wasRejected = isHealthRejection(added.failure) || kind === 'overloaded'
+    const view = wasRejected ? views.latest() : await views.refresh()
     if (view === undefined) return describeOutage(views)
-    const verdict = visit.evaluate(view, slot.revision)
+    const verdict = joiner.evaluate(view, lock.revision)
     if (verdict.kind === 'resume' && isUnstartedLearner(view, verdict.member)) {
-      slot.isUnsettled = false
+      // An earlier call was applied, and only its response was lost.
+      lock.hasUnconfirmedChange = false
       return verdict.member
     }
-    if (verdict.kind !== 'admit') return otherwise(verdict)
-    // Give the slot back instead of waiting: the missing voter may need it to join again.
-    const isVoterMissing = isRefused && kind !== 'overloaded' && missingVoters(view).length > 0
-    if (!visit.canWait() || isVoterMissing) return whyNotAdded(added.failure, view, clock.now() - sinceMs)
+    if (verdict.kind !== 'admit') return verdictToBlocker(verdict)
+    // Do not hold the lock while waiting for a missing voter: its node may need the lock to rejoin.
+    const isBlockedByVoter = isHealthRejection(added.failure) && missingVoters(view).length > 0
+    if (!joiner.canWait() || isBlockedByVoter) return explainAddFailure(added.failure, view, clock.now() - startedAtMs)
   }
+}
+
+function explainAddFailure (failure: EtcdFailure, view: ClusterView, elapsedMs: number): Wait {
+  const { kind, message } = failure
+  if (kind === 'overloaded' || kind === 'never-sent') return failureToWait(failure)
+  if (!isHealthRejection(failure)) return mustWait('EtcdBusy', `timed out adding the member: ${message}`)
+  if (missingVoters(view).length > 0) {
+    return mustWait('MemberDown', `etcd rejected the new member (${message})${missingVotersSuffix(view)}`)
+  }
+  if (elapsedMs <= STABILIZATION_TIMEOUT_MS) {
+    return mustWait('Stabilizing', `etcd rejects new members until its voters have been connected for 5 s (${message})`)
+  }
+  return mustWait('MemberDown', 'etcd rejected the new member because a voter is disconnected from its peers ' +
+    `(${message}). All voters are reachable from this server, so check their logs`)
+}
+
+/** Reports whether etcd rejected a membership change because too few voters are started or connected. */
+function isHealthRejection ({ kind }: EtcdFailure): boolean {
+  return kind === 'unhealthy' || kind === 'not-enough-started'
 }
 
 function isUnstartedLearner (view: ClusterView, id: MemberId): boolean {
   return view.members.some(member => member.id === id && member.isLearner && !isStarted(member))
 }
 
-function whyNotAdded (failure: EtcdFailure, view: ClusterView, triedForMs: number): Wait {
-  const { kind, message } = failure
-  if (kind === 'overloaded' || kind === 'never-sent') return failureToWait(failure)
-  if (kind !== 'unhealthy' && kind !== 'not-enough-started') {
-    return mustWait('EtcdBusy', `etcd has not added the member in time: ${message}`)
-  }
-  if (missingVoters(view).length > 0) {
-    return mustWait('MemberDown', `etcd accepts no new member (${message})${missingVotersSuffix(view)}`)
-  }
-  if (triedForMs <= SETTLED_MS) {
-    return mustWait('Stabilizing', `etcd accepts no new member until its voters were connected for 5 s (${message})`)
-  }
-  return mustWait('MemberDown', 'etcd accepts no new member, because a voter is not connected to the others ' +
-    `(${message}); this server reaches them all, so read their logs`)
+function isMemberId (result: MemberId | Wait | Refusal | undefined): result is MemberId {
+  return typeof result === 'string'
 }
 
-function otherwise (verdict: Verdict): Wait | Refusal {
-  if (verdict.kind === 'wait' || verdict.kind === 'refuse') return verdict
-  return mustWait('JoinInProgress', 'the membership changed a moment ago')
+function toIdentity ({ node, token, secretHash, peerAddress }: JoinRequest): JoinerIdentity {
+  return { node, tokenId: token?.id, secretHash, peerAddress }
 }

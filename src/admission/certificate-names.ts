@@ -1,6 +1,6 @@
 /** Decides which names a member's certificate may carry. A member must not be able to impersonate another host. */
 import { isIP } from 'node:net'
-import { urlHost, isLoopback, normalizeHost } from '../lib/net.ts'
+import { isLoopback, normalizeHost, urlHost } from '../lib/net.ts'
 import type { HostResolver } from './ports.ts'
 import { validatePeerAddresses } from './rules/peer-url.ts'
 import { isPending } from './rules/types.ts'
@@ -31,13 +31,13 @@ export type NameDecision =
 export async function approveNames (
   member: Member, requested: readonly string[], context: NamingContext
 ): Promise<NameDecision> {
-  const { view, peerCidr, resolveHost: addressesOf } = context
+  const { view, peerCidr, resolveHost } = context
   const record = view.records.get(member.id)
-  const [host] = hostsOf(member.peerUrls)
+  const [host] = extractHosts(member.peerUrls)
   if (host === undefined) return deny('the member has no valid peer URL. Correct it with `etcdctl member update`')
   if (isPending(member) && record?.evictingAt !== undefined) return deny('the member is being removed. Join again')
 
-  const addresses = (await addressesOf(host)).map(normalizeHost)
+  const addresses = (await resolveHost(host)).map(normalizeHost)
   if (addresses.length === 0 && peerCidr.length > 0) {
     return deny(`cannot resolve ${host} to check it against --peer-cidr. Add it to the server's DNS or /etc/hosts`)
   }
@@ -46,10 +46,10 @@ export async function approveNames (
 
   // A voter has proven its host too: only a learner that responds at its peer URL is promoted.
   const proven = [...record?.verifiedAddresses ?? [], ...isPending(member) ? [] : [host]].map(normalizeHost)
-  const others = await otherHosts(member, context)
-  const reserved = new Set(others.filter(names => !names.some(name => proven.includes(name))).flat())
-  const ownNames = [host, ...addresses]
-  if (!ownNames.some(name => proven.includes(name)) && ownNames.some(name => reserved.has(name))) {
+  const otherHosts = await listOtherHosts(member, context)
+  const reserved = new Set(otherHosts.filter(names => !names.some(name => proven.includes(name))).flat())
+  const memberNames = [host, ...addresses]
+  if (!memberNames.some(name => proven.includes(name)) && memberNames.some(name => reserved.has(name))) {
     return deny(`${host} belongs to another member or server, and this member has not proven that it runs there. ` +
       'Join with another peer URL, or run `lockkeeper join` on that host')
   }
@@ -61,25 +61,25 @@ export async function approveNames (
 }
 
 /** Lists the names and addresses of each other member and each server. Loopback identifies no host, and is omitted. */
-async function otherHosts (member: Member, context: NamingContext): Promise<string[][]> {
-  const { view, localNames, apiNames, resolveHost: addressesOf } = context
+async function listOtherHosts (member: Member, context: NamingContext): Promise<string[][]> {
+  const { view, localNames, apiNames, resolveHost } = context
   const urlsByHost = [
     ...view.members.filter(({ id }) => id !== member.id).map(other => [...other.peerUrls, ...other.clientUrls]),
     ...view.replicas.map(({ address }) => [address])
   ]
-  const resolved = await Promise.all(urlsByHost.map(hostsOf).map(async names => {
-    return [...names, ...(await Promise.all(names.map(addressesOf))).flat()]
+  const resolved = await Promise.all(urlsByHost.map(extractHosts).map(async names => {
+    return [...names, ...(await Promise.all(names.map(resolveHost))).flat()]
   }))
   const aliases = apiNames.filter(name => !localNames.includes(name)).map(name => [name])
   return [localNames, ...aliases, ...resolved].map(names => names.map(normalizeHost).filter(name => !isLoopback(name)))
 }
 
-function hostsOf (urls: readonly string[]): string[] {
-  return urls.filter(url => URL.canParse(url)).map(url => normalizeHost(urlHost(url))).filter(isHost)
+function extractHosts (urls: readonly string[]): string[] {
+  return urls.filter(url => URL.canParse(url)).map(url => normalizeHost(urlHost(url))).filter(isValidHost)
 }
 
 /** etcd accepts URLs whose host is empty or a wildcard. */
-function isHost (name: string): boolean {
+function isValidHost (name: string): boolean {
   return /^[\w.:-]+$/.test(name)
 }
 

@@ -1,12 +1,32 @@
-/** What all parts of one server's admission core work with. */
+/** The per-server and per-request state that the admission modules share. */
 import type { AdmissionDeps } from './ports.ts'
+import type { HoldOptions } from './responses.ts'
 import type { Policy } from './rules/policy.ts'
+import type { ClusterView, JoinRequest } from './rules/types.ts'
+import type { Verdict } from './rules/verdict.ts'
 import type { ViewCache } from './view.ts'
 
 export interface AdmissionContext {
   readonly deps: AdmissionDeps
   readonly views: ViewCache
   readonly policy: Policy
-  /** The ID of this server among its replicas. */
+  /** Identifies this server replica in the join lock and in queue entries. */
   readonly replicaId: string
+}
+
+/** A join request in progress. */
+export interface RequestContext extends Pick<HoldOptions, 'redeemToken'> {
+  request: JoinRequest
+  /** The arrival time in RFC 3339 format. */
+  readonly requestedAt: string
+  /** Aborts once the response is decided or the client disconnects. */
+  readonly signal: AbortSignal
+  /** Reports whether the request may be held any longer. */
+  canWait: () => boolean
+  /** Reports whether the server is shutting down. */
+  isDraining: () => boolean
+  /** Updates `request` by matching its peer URL against the members in `view`. See `resolvePeerUrl`. */
+  resolveAliases: (view: ClusterView | undefined) => Promise<void>
+  /** Returns the verdict on the request. The lock holder passes its lock revision so that it does not block itself. */
+  evaluate: (view: ClusterView, heldLockRevision?: bigint) => Verdict
 }

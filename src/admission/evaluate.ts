@@ -1,29 +1,32 @@
-/** A verdict on the cluster as it is now. */
-import type { AdmissionContext } from './context.ts'
+/** Evaluates join requests against the cached view, and confirms irreversible verdicts against a fresh one. */
 import type { ClusterView, MemberId, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
+import type { ViewCache } from './view.ts'
 
-interface Judgement {
+interface Evaluation {
   readonly view: ClusterView
   readonly verdict: Verdict
 }
 
 /**
- * The verdict as things stand now. A final one rests on a new view: a process that was frozen (a paused VM, a slow
- * disk) wakes up with an old one.
+ * Returns a verdict and the view that it is based on, or undefined if etcd is unavailable.
+ *
+ * The cached view can be arbitrarily old if the process was suspended, for example in a paused VM or on a slow disk.
+ * An outdated `wait` only costs a retry, and an outdated `admit` is checked again under the join lock. A refusal or an
+ * eviction cannot be undone, so those verdicts are confirmed against a fresh view.
  */
-export async function verdictNow (
-  { views }: AdmissionContext, judge: (view: ClusterView) => Verdict
-): Promise<Judgement | undefined> {
-  const latest = views.latest()
-  if (latest === undefined) return undefined
-  const verdict = judge(latest)
-  if (verdict.kind !== 'refuse' && !isToBeNoted(verdict, latest)) return { view: latest, verdict }
+export async function evaluateLatest (
+  views: ViewCache, evaluate: (view: ClusterView) => Verdict
+): Promise<Evaluation | undefined> {
+  const cached = views.latest()
+  if (cached === undefined) return undefined
+  const verdict = evaluate(cached)
+  if (verdict.kind !== 'refuse' && !triggersEviction(verdict, cached)) return { view: cached, verdict }
   const view = await views.refresh()
-  return view === undefined ? undefined : { view, verdict: judge(view) }
+  return view === undefined ? undefined : { view, verdict: evaluate(view) }
 }
 
-/** Is there a former membership to be removed, of which the attendant does not know yet? */
-export function isToBeNoted (verdict: Verdict, view: ClusterView): verdict is Wait & { readonly evict: MemberId } {
+/** Reports whether the verdict evicts the joiner's former member, and that member is not yet marked `dataLost`. */
+export function triggersEviction (verdict: Verdict, view: ClusterView): verdict is Wait & { readonly evict: MemberId } {
   return verdict.kind === 'wait' && verdict.evict !== undefined && view.records.get(verdict.evict)?.dataLost !== true
 }

@@ -1,17 +1,31 @@
-/** What a failure of etcd means for those who have to wait until it is over. */
+/** Translates etcd failures and lost races into the responses that clients receive. */
 import type { EtcdFailure, FailureKind } from './ports.ts'
 import { mustWait } from './rules/types.ts'
-import type { Wait, WaitReason } from './rules/types.ts'
+import type { Refusal, Wait, WaitReason } from './rules/types.ts'
+import type { Verdict } from './rules/verdict.ts'
 
-const MEANINGS: Readonly<Partial<Record<FailureKind, readonly [WaitReason, string]>>> = {
+export const LOCK_LOST = mustWait('JoinInProgress', 'the server lost the join lock')
+export const REQUEST_CANCELED = mustWait('JoinInProgress', 'the request was canceled')
+
+const WAITS_BY_FAILURE: Readonly<Partial<Record<FailureKind, readonly [reason: WaitReason, summary: string]>>> = {
   'no-quorum': ['NoQuorum', 'etcd has no quorum'],
-  'no-space': ['Alarm', 'etcd is out of space (NOSPACE) and takes no writes'],
-  'corrupt': ['Alarm', 'etcd has raised a CORRUPT alarm'],
+  'no-space': ['Alarm', 'etcd is out of space (NOSPACE) and rejects writes'],
+  'corrupt': ['Alarm', 'etcd has an active CORRUPT alarm'],
   'overloaded': ['EtcdBusy', 'etcd is overloaded'],
-  'auth': ['EtcdPermissionDenied', 'etcd has authentication enabled, and denies this server access (--etcd-username)']
+  'auth': ['EtcdPermissionDenied', 'etcd has authentication enabled and denied access (check --etcd-username)']
 }
 
+/** Converts a failed etcd call to a wait. The reason defaults to `EtcdUnreachable`. */
 export function failureToWait ({ kind, message }: EtcdFailure): Wait {
-  const [reason, words] = MEANINGS[kind] ?? ['EtcdUnreachable', 'etcd cannot be reached']
-  return mustWait(reason, `${words}: ${message}`)
+  const [reason, summary] = WAITS_BY_FAILURE[kind] ?? ['EtcdUnreachable', 'cannot reach etcd']
+  return mustWait(reason, `${summary}: ${message}`)
+}
+
+/**
+ * Returns the blocker for a request whose verdict changed while the server was acting on it. A verdict that calls for a
+ * different action becomes a wait, so that the request starts over.
+ */
+export function verdictToBlocker (verdict: Verdict): Wait | Refusal {
+  if (verdict.kind === 'wait' || verdict.kind === 'refuse') return verdict
+  return mustWait('JoinInProgress', 'the cluster membership changed during the request')
 }

@@ -1,273 +1,292 @@
-/** Where join requests come in: holds those that must wait, and lets in the one whose turn it is. */
+/**
+ * The entry point for join requests. A request that cannot be served yet is held, as in long polling, and reevaluated
+ * after every refresh of the shared view.
+ */
+import { LockkeeperError } from '../lib/errors.ts'
+import { resolvePeerUrl } from './address-aliases.ts'
 import { admit } from './admit.ts'
-import type { RequestContext } from './admit.ts'
+import { recordClaim } from './claim.ts'
+import type { AdmissionContext, RequestContext } from './context.ts'
+import { dryRun, findPersistentBlocker } from './dry-run.ts'
+import { evaluateLatest, triggersEviction } from './evaluate.ts'
+import { REQUEST_CANCELED, verdictToBlocker } from './failures.ts'
+import type { Reconciler } from './reconciler.ts'
 import { buildJoinResult, describeOutage } from './responses.ts'
 import type { Gatekeeper, HoldOptions, JoinResult, Outcome } from './responses.ts'
-import type { Reconciler } from './reconciler.ts'
-import { recordClaim } from './claim.ts'
-import type { AdmissionContext } from './context.ts'
-import { dryRun, obstacleAt } from './dry-run.ts'
-import { isToBeNoted, verdictNow } from './evaluate.ts'
-import type { JoinQueue, Waiter } from './state/queue.ts'
-import { createAdoptedRecord, updateRecord } from './state/records.ts'
-import { LOCK_KEY } from './state/join-lock.ts'
 import { mustWait } from './rules/types.ts'
-import type { ClusterView, JoinRequest, MemberId, Refusal, Wait, WaitReason } from './rules/types.ts'
+import type { ClusterView, JoinRecord, JoinRequest, MemberId, Refusal, Wait, WaitReason } from './rules/types.ts'
 import { decideJoin } from './rules/verdict.ts'
 import type { Verdict } from './rules/verdict.ts'
-import { resolvePeerUrl } from './address-aliases.ts'
+import { LOCK_KEY } from './state/join-lock.ts'
+import type { JoinQueue, Waiter } from './state/queue.ts'
+import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
 /**
- * After holding ends, an answer is given within this time, whatever etcd does. A k0s client waits 10 s in all, and is
- * held for 8 s by default.
+ * A request gets its response at most this long after its hold expires, even if a call to etcd hangs. k0s times out
+ * after 10 s, and the default hold is 8 s.
  */
-const ANSWER_GRACE_MS = 1_000
-/** Reading some small files takes milliseconds. */
+const RESPONSE_GRACE_MS = 1_000
+/** `prepare` reads a few small files, which normally takes milliseconds. */
 const PREPARE_TIMEOUT_MS = 5_000
 /**
- * For how long etcd's last refusal to add a member answers all joiners: those who wait must not become a load. What
- * passes by itself is tried again within the head start of an older joiner, or another server would let a younger one
- * in first.
+ * How long to back off after a failed admission, so that held requests do not overload etcd. Backoffs for transient
+ * failures must be shorter than the queue's head start. Otherwise another server replica would admit a later joiner
+ * while this replica is still backing off.
  */
-const REFUSED_FOR_MS: Readonly<Partial<Record<WaitReason, number>>> = {
+const BACKOFF_MS: Readonly<Partial<Record<WaitReason, number>>> = {
   Stabilizing: 100, EtcdBusy: 400, MemberDown: 400, EtcdPermissionDenied: 5_000
 }
+/** Requests that are blocked for these reasons are neither held nor queued. */
+const FAIL_FAST_REASONS: ReadonlySet<WaitReason> = new Set(['QueueFull', 'JoinerUnreachable'])
 
-/** Whoever waits for these is not held, and has no place in the line, where it would keep others out. */
-const NOT_HELD: ReadonlySet<WaitReason> = new Set(['QueueFull', 'JoinerUnreachable'])
-
-/** What all requests to this server share. */
-interface Gate extends AdmissionContext {
-  readonly attendant: Reconciler
-  readonly line: JoinQueue
+/** The state shared by all requests to this server replica. */
+interface GatekeeperState extends AdmissionContext {
+  readonly reconciler: Reconciler
+  readonly queue: JoinQueue
+  /** Wakes all held requests for reevaluation. */
+  readonly notifier: Notifier
   isDraining: boolean
-  /** Only one request at a time tries for the slot: the others would lose the race anyway. */
+  /** Limits this replica to one attempt on the join lock at a time, since only one attempt can win. */
   isAdmitting: boolean
-  /** Since when the slot has been seen free; undefined while it is taken. Milliseconds, on this server's clock. */
-  slotFreeSinceMs: number | undefined
-  /** Why etcd has added no member; the answer to all joiners until then. */
-  lastRefusal: { readonly untilMs: number, readonly answer: Wait } | undefined
-  /** Rings for all held requests when the cluster has been read; each reading has its own. */
-  bell: Bell
-  /** Has all held requests look again. */
-  ring: () => void
-  /** Ends the wait for joiners that have a head start. */
-  cancelTurn: () => void
+  /** When the join lock was first observed to be free. Head starts count from this time. Undefined while locked. */
+  lockFreeSinceMs: number | undefined
+  /** The result of the last failed admission, which is returned in place of a new attempt until `untilMs`. */
+  backoff: { readonly untilMs: number, readonly wait: Wait } | undefined
+  cancelHeadStartTimer: () => void
 }
 
-/** A join request while it is held. */
-interface Held extends RequestContext, Pick<HoldOptions, 'prepare'> {
+interface HeldRequest extends RequestContext, Pick<HoldOptions, 'prepare'> {
   readonly waiter: Waiter
 }
 
-export function createGatekeeper (core: AdmissionContext, attendant: Reconciler, line: JoinQueue): Gatekeeper {
-  const gate: Gate = {
-    ...core,
-    attendant,
-    line,
+/** Creates the gatekeeper of a server replica. Admitted joiners are handed to `reconciler` for promotion. */
+export function createGatekeeper (context: AdmissionContext, reconciler: Reconciler, queue: JoinQueue): Gatekeeper {
+  const { deps: { clock, store }, views } = context
+  const state: GatekeeperState = {
+    ...context,
+    reconciler,
+    queue,
+    notifier: createNotifier(),
     isDraining: false,
     isAdmitting: false,
-    slotFreeSinceMs: undefined,
-    lastRefusal: undefined,
-    bell: newBell(),
-    ring () {
-      const old = gate.bell
-      gate.bell = newBell()
-      old.ring()
-    },
-    cancelTurn: () => undefined
+    lockFreeSinceMs: undefined,
+    backoff: undefined,
+    cancelHeadStartTimer: () => undefined
   }
-  core.views.onRefresh(() => {
-    if (core.views.latest()?.lock !== undefined) gate.slotFreeSinceMs = undefined
-    else gate.slotFreeSinceMs ??= core.deps.clock.now()
-    gate.ring()
+  views.onRefresh(() => {
+    if (views.latest()?.lock !== undefined) state.lockFreeSinceMs = undefined
+    else state.lockFreeSinceMs ??= clock.now()
+    state.notifier.notifyAll()
   })
-  // Taken and given back between two readings, it is free since the next one.
-  core.deps.store.onChange(change => {
-    if (change.kind === 'keys' && change.keys.includes(LOCK_KEY)) gate.slotFreeSinceMs = undefined
+  // A lock that is acquired and released between two refreshes appears in no view, but must restart the head starts.
+  store.onChange(event => {
+    if (event.kind === 'keys' && event.keys.includes(LOCK_KEY)) state.lockFreeSinceMs = undefined
   })
   return {
-    join: async (request, options) => join(gate, request, options),
-    dryRun: async request => dryRun(core, request),
-    findPersistentBlocker: async address => obstacleAt(core, address),
+    join: async (request, options) => join(state, request, options),
+    dryRun: async request => dryRun(context, request),
+    findPersistentBlocker: async remoteAddress => findPersistentBlocker(context, remoteAddress),
     drain () {
-      gate.isDraining = true
-      gate.ring()
+      state.isDraining = true
+      state.notifier.notifyAll()
     }
   }
 }
 
-async function join (gate: Gate, asked: JoinRequest, options: HoldOptions): Promise<JoinResult> {
-  const { holdMs, signal: hangUp, prepare, redeemToken } = options
-  const { deps: { clock }, views, policy } = gate
-  const waiter = gate.line.hold(asked)
-  const over = new AbortController()
-  // The timer decides, for it may fire a moment before the clock shows that time.
-  let isTimeUp = holdMs <= 0
-  const holdEnds = clock.sleep(holdMs, over.signal).then(() => { isTimeUp = true })
-  const visit: Held = {
-    request: asked,
-    waiter,
-    async matchSpelling (view) { visit.request = await resolvePeerUrl(asked, view, gate.deps.resolveHost) },
+async function join (state: GatekeeperState, request: JoinRequest, options: HoldOptions): Promise<JoinResult> {
+  const { holdMs, signal: clientSignal, prepare, redeemToken } = options
+  const { deps: { clock, resolveHost }, views, policy } = state
+  const waiter = state.queue.attach(request)
+  const done = new AbortController()
+  // Use a flag rather than compare times. A timer can fire just before the clock reaches its deadline, and `hold` would
+  // then spin on the resolved promise.
+  let isHoldExpired = holdMs <= 0
+  const holdExpired = clock.sleep(holdMs, done.signal).then(() => { isHoldExpired = true })
+  const joiner: HeldRequest = {
+    request,
     requestedAt: clock.date(),
+    signal: done.signal,
+    waiter,
     prepare,
     redeemToken,
-    signal: over.signal,
-    canWait: () => !gate.isDraining && !over.signal.aborted && !isTimeUp,
-    isServed: () => !gate.isDraining,
-    evaluate: (view, ownSlot) =>
-      decideJoin(view, visit.request, { policy, mustYield: waiter.mustYield(view), heldLockRevision: ownSlot })
+    canWait: () => !state.isDraining && !done.signal.aborted && !isHoldExpired,
+    isDraining: () => state.isDraining,
+    async resolveAliases (view) { joiner.request = await resolvePeerUrl(request, view, resolveHost) },
+    evaluate: (view, heldLockRevision) =>
+      decideJoin(view, joiner.request, { policy, mustYield: waiter.mustYield(view), heldLockRevision })
   }
-  const gone = new Promise<'disconnected'>(resolve => {
-    if (hangUp.aborted) resolve('disconnected')
-    else hangUp.addEventListener('abort', () => resolve('disconnected'), { once: true })
+
+  const disconnected = new Promise<'disconnected'>(resolve => {
+    if (clientSignal.aborted) resolve('disconnected')
+    else clientSignal.addEventListener('abort', () => resolve('disconnected'), { once: true })
   })
-  const late = clock.sleep(holdMs + ANSWER_GRACE_MS, over.signal).then(() => 'late' as const)
-  const answered = hold(gate, visit, holdEnds)
-  const outcome = await Promise.race([answered, gone, late]).finally(() => {
-    over.abort('over') // Without a reason Node makes an exception, with its stack, each time.
-    waiter.letGo()
+  const timedOut = clock.sleep(holdMs + RESPONSE_GRACE_MS, done.signal).then(() => 'timeout' as const)
+  // If `hold` loses this race while MemberAdd is in flight, the admission completes in the background, and the joiner's
+  // next request resumes the membership.
+  const result = await Promise.race([hold(state, joiner, holdExpired), disconnected, timedOut]).finally(() => {
+    // Without an abort reason, Node would create an exception and capture a stack trace for every request.
+    done.abort('done')
+    waiter.detach()
   })
-  if (outcome === 'disconnected') return { kind: 'disconnected' }
+  if (result === 'disconnected') return { kind: 'disconnected' }
+
   const view = views.latest()
   const position = view === undefined ? undefined : waiter.position(view)
-  const answer = outcome === 'late' ? whyLate(gate, visit, view) : outcome
-  return buildJoinResult(answer, asked, { view, position, isDraining: gate.isDraining })
+  const outcome = result === 'timeout' ? explainTimeout(state, joiner.request, view) : result
+  return buildJoinResult(outcome, request, { view, position, isDraining: state.isDraining })
 }
 
-function whyLate ({ policy, views }: AdmissionContext, { request }: RequestContext, view: ClusterView | undefined): Wait {
-  const verdict = view === undefined ? describeOutage(views) : decideJoin(view, request, { policy, mustYield: false })
-  if (verdict.kind === 'wait') return verdict
-  return mustWait('JoinInProgress', 'this join takes longer than the request may wait: ask again')
-}
-
-/** Looks again after each reading, until there is an answer or the request can be held no longer. */
-async function hold (gate: Gate, visit: Held, holdEnds: Promise<void>): Promise<Outcome> {
-  await visit.matchSpelling(await gate.views.recent())
+/** Processes the request repeatedly until its outcome is final or its hold expires. */
+async function hold (state: GatekeeperState, joiner: HeldRequest, holdExpired: Promise<void>): Promise<Outcome> {
+  await joiner.resolveAliases(await state.views.recent())
   for (;;) {
-    const next = gate.bell.rung
-    const outcome = await look(gate, visit)
-    if (outcome.kind !== 'wait' || NOT_HELD.has(outcome.reason) || !visit.canWait()) return outcome
-    await Promise.race([next, holdEnds])
+    // Subscribe first, so that a notification sent during `processOnce` is not lost.
+    const notified = state.notifier.next()
+    const outcome = await processOnce(state, joiner)
+    if (outcome.kind !== 'wait' || FAIL_FAST_REASONS.has(outcome.reason) || !joiner.canWait()) return outcome
+    await Promise.race([notified, holdExpired])
   }
 }
 
-/** Judges the request once, and acts on the verdict. */
-async function look (gate: Gate, visit: Held): Promise<Outcome> {
-  const { waiter } = visit
-  const now = await verdictNow(gate, visit.evaluate)
-  if (now === undefined) return describeOutage(gate.views)
-  const { view, verdict } = now
+/** Evaluates the request and acts on the verdict. */
+async function processOnce (state: GatekeeperState, joiner: HeldRequest): Promise<Outcome> {
+  const { waiter } = joiner
+  const evaluation = await evaluateLatest(state.views, joiner.evaluate)
+  if (evaluation === undefined) return describeOutage(state.views)
+  const { view, verdict } = evaluation
   switch (verdict.kind) {
     case 'refuse':
-      waiter.leave(view)
+      waiter.dequeue(view)
       return verdict
-    case 'resume': return resume(gate, visit, view)
+    case 'resume':
+      return resume(state, joiner, view)
     case 'wait':
-      if (isToBeNoted(verdict, view)) await noteDataLost(gate, verdict.evict, visit.request)
-      return inLine(waiter, view, verdict)
+      if (triggersEviction(verdict, view)) await markDataLost(state, verdict.evict, joiner.request)
+      return updateQueue(waiter, view, verdict)
     case 'admit':
     case 'replace': {
-      const obstacle = await tryTurn(gate, visit, view, verdict)
-      if (obstacle?.kind === 'wait') return inLine(waiter, view, obstacle)
-      waiter.leave(view)
-      return obstacle ?? resume(gate, visit, undefined)
+      const blocker = await tryAdmit(state, joiner, view, verdict)
+      if (blocker?.kind === 'wait') return updateQueue(waiter, view, blocker)
+      waiter.dequeue(view)
+      return blocker ?? resume(state, joiner)
     }
   }
 }
 
-/** @returns why it is not let in now; undefined when it was */
-async function tryTurn (
-  gate: Gate, visit: Held, view: ClusterView, { kind }: Verdict
+/** Admits the joiner if it is next, and hands the join to the reconciler. Returns undefined on success. */
+async function tryAdmit (
+  state: GatekeeperState, joiner: HeldRequest, view: ClusterView, verdict: Verdict
 ): Promise<Wait | Refusal | undefined> {
-  const { clock } = gate.deps
-  if (gate.isAdmitting) return mustWait('JoinInProgress', 'another controller is joining')
-  const { lastRefusal } = gate
-  if (kind === 'admit' && lastRefusal !== undefined && clock.now() < lastRefusal.untilMs) return lastRefusal.answer
-  // Older joiners get a head start when the slot becomes free: they may be at other servers, or on their way here.
-  const { slotFreeSinceMs = clock.now() } = gate
-  const headStartMs = slotFreeSinceMs + visit.waiter.headStartMs(view) - clock.now()
-  gate.cancelTurn()
-  if (headStartMs > 0) {
-    gate.cancelTurn = clock.after(headStartMs, gate.ring)
-    return mustWait('Queued', 'another joiner has waited longer')
+  const { deps: { clock }, backoff, lockFreeSinceMs = clock.now() } = state
+  if (state.isAdmitting) return mustWait('JoinInProgress', 'another controller is joining')
+  // A replacement skips the backoff, because the dead voter that it removes may be the cause of the failure.
+  if (verdict.kind === 'admit' && backoff !== undefined && clock.now() < backoff.untilMs) return backoff.wait
+
+  // All replicas race for a free lock. To preserve queue order, give a head start to the joiners ahead of this one.
+  const delayMs = lockFreeSinceMs + joiner.waiter.headStartMs(view) - clock.now()
+  state.cancelHeadStartTimer()
+  if (delayMs > 0) {
+    state.cancelHeadStartTimer = clock.after(delayMs, state.notifier.notifyAll)
+    return mustWait('Queued', 'another joiner is ahead in the queue')
   }
-  gate.isAdmitting = true
+
+  state.isAdmitting = true
   try {
-    await inTime(gate, visit.prepare)
-    if (visit.signal.aborted) return mustWait('JoinInProgress', 'nobody waits for the answer any more')
-    const admitted = await admit(gate, visit)
-    if ('slot' in admitted) {
-      gate.attendant.attend(admitted)
+    // Prepare before acquiring the lock, so that a hung file system cannot block joins on other replicas.
+    await prepareWithTimeout(state, joiner)
+    if (joiner.signal.aborted) return REQUEST_CANCELED
+    const result = await admit(state, joiner)
+    if ('lock' in result) {
+      state.reconciler.track(result)
       return undefined
     }
-    const pauseMs = admitted.kind === 'wait' ? REFUSED_FOR_MS[admitted.reason] : undefined
-    if (admitted.kind === 'wait' && pauseMs !== undefined) {
-      gate.lastRefusal = { untilMs: clock.now() + pauseMs, answer: admitted }
-      // The next reading may come much later.
-      clock.after(pauseMs + 1, gate.ring)
-    }
-    return admitted
+    if (result.kind === 'wait') startBackoff(state, result)
+    return result
   } finally {
-    gate.isAdmitting = false
+    state.isAdmitting = false
   }
 }
 
-/** Called before the slot is taken: a file system that hangs must keep nobody else out. */
-async function inTime ({ deps: { clock } }: AdmissionContext, prepare: HoldOptions['prepare']): Promise<void> {
+function startBackoff (state: GatekeeperState, wait: Wait): void {
+  const { clock } = state.deps
+  const backoffMs = BACKOFF_MS[wait.reason]
+  if (backoffMs === undefined) return
+  state.backoff = { untilMs: clock.now() + backoffMs, wait }
+  // The next refresh may be seconds away, so schedule the retry explicitly.
+  clock.after(backoffMs + 1, state.notifier.notifyAll)
+}
+
+async function prepareWithTimeout ({ deps: { clock } }: AdmissionContext, { prepare }: HeldRequest): Promise<void> {
   if (prepare === undefined) return
   const done = new AbortController()
-  const late = clock.sleep(PREPARE_TIMEOUT_MS, done.signal).then(() => {
-    if (!done.signal.aborted) throw new Error('the CA files for the joiner could not be read in time')
+  const timeout = clock.sleep(PREPARE_TIMEOUT_MS, done.signal).then(() => {
+    if (done.signal.aborted) return
+    throw new LockkeeperError('cannot read the CA files for the joiner: timed out', { code: 'PrepareTimeout' })
   })
   try {
-    await Promise.race([prepare(), late])
+    await Promise.race([prepare(), timeout])
   } finally {
     done.abort()
   }
 }
 
 /**
- * Answers with a membership that exists already, from a list that is read for this answer.
- * @param known a view that has it; without a quorum it is good enough, for no membership changes then
+ * Returns the joiner's existing membership with a fresh member list, because etcd refuses to start with an outdated
+ * `--initial-cluster`. If `cached` shows that quorum is lost, the list cannot change and the refresh is skipped.
  */
-async function resume (core: AdmissionContext, visit: Held, known: ClusterView | undefined): Promise<Outcome> {
-  const { views } = core
-  const { evaluate: judge, waiter } = visit
-  const view = known?.stale === true ? known : await views.refresh()
+async function resume (context: AdmissionContext, joiner: HeldRequest, cached?: ClusterView): Promise<Outcome> {
+  const { views } = context
+  const view = cached?.stale === true ? cached : await views.refresh()
   if (view === undefined) return describeOutage(views)
-  const verdict = judge(view)
-  if (verdict.kind === 'wait' || verdict.kind === 'refuse') return verdict
-  if (verdict.kind !== 'resume') return mustWait('JoinInProgress', 'the membership changed a moment ago')
-  // Without a quorum nothing can be noted, and this member's start may bring the quorum back.
-  const failure = view.stale ? undefined : await recordClaim(core, view, verdict.member, visit)
-  if (failure !== undefined) return failure
-  waiter.leave(view)
+  const verdict = joiner.evaluate(view)
+  if (verdict.kind !== 'resume') return verdictToBlocker(verdict)
+  // The claim cannot be recorded without quorum. Proceed anyway, since starting this member may restore quorum.
+  const blocker = view.stale ? undefined : await recordClaim(context, view, verdict.member, joiner)
+  if (blocker !== undefined) return blocker
+  joiner.waiter.dequeue(view)
   return { kind: 'member', view, id: verdict.member }
 }
 
-function inLine (waiter: Waiter, view: ClusterView, answer: Wait): Wait {
-  if (answer.isJoinerSpecific === true || NOT_HELD.has(answer.reason)) {
-    waiter.leave(view)
-    return answer
+/** Enqueues or dequeues a joiner that must wait. Returns `wait`, or `QueueFull` if there is no room. */
+function updateQueue (waiter: Waiter, view: ClusterView, wait: Wait): Wait {
+  // A joiner that could not use its turn must not delay the joiners behind it.
+  if (wait.isJoinerSpecific === true || FAIL_FAST_REASONS.has(wait.reason)) {
+    waiter.dequeue(view)
+    return wait
   }
-  if (view.stale || waiter.enter(view)) return answer
-  return mustWait('QueueFull', `the line is full: ${view.queue.length} joiners are waiting already`)
+  if (view.stale || waiter.enqueue(view)) return wait
+  return mustWait('QueueFull', `the queue is full: ${view.queue.length} joiners are already waiting`)
 }
 
-/** The attendant finds the note, and evicts the member. */
-async function noteDataLost ({ deps: world }: AdmissionContext, id: MemberId, { node: name, peerAddress }: JoinRequest): Promise<void> {
-  const former = { id, name, peerUrls: [peerAddress] }
-  await updateRecord(world, id, record => ({ ...record ?? createAdoptedRecord(former, world.clock.date()), dataLost: true }))
+/** Marks the joiner's former member for eviction by the reconciler. The next evaluation retries a failed write. */
+async function markDataLost ({ deps }: AdmissionContext, id: MemberId, request: JoinRequest): Promise<void> {
+  const member = { id, name: request.node, peerUrls: [request.peerAddress] }
+  await updateRecord(deps, id, (record): JoinRecord => ({
+    ...record ?? createAdoptedRecord(member, deps.clock.date()),
+    dataLost: true
+  }))
 }
 
-interface Bell {
-  readonly rung: Promise<void>
-  readonly ring: () => void
+function explainTimeout ({ policy, views }: AdmissionContext, request: JoinRequest, view?: ClusterView): Wait {
+  const verdict = view === undefined ? describeOutage(views) : decideJoin(view, request, { policy, mustYield: false })
+  if (verdict.kind === 'wait') return verdict
+  return mustWait('JoinInProgress', 'the request timed out before admission completed. Retry to continue')
 }
 
-function newBell (): Bell {
-  let ring = (): void => undefined
-  const rung = new Promise<void>(resolve => { ring = resolve })
-  return { rung, ring }
+interface Notifier {
+  /** Resolves on the next call to `notifyAll`. */
+  next: () => Promise<void>
+  notifyAll: () => void
+}
+
+function createNotifier (): Notifier {
+  let wake = (): void => undefined
+  let notified = new Promise<void>(resolve => { wake = resolve })
+  return {
+    next: () => notified,
+    notifyAll () {
+      wake()
+      notified = new Promise(resolve => { wake = resolve })
+    }
+  }
 }

@@ -1,15 +1,14 @@
 /**
- * What the admission protocol needs of the world: a clock, etcd's membership, a look at each member, and a
- * key-value store with leases and transactions. The core gets answers as values: a failure that matters is a case
- * to be handled, not an exception.
+ * The interfaces through which admission reaches the outside: a clock, etcd's membership API, member probes, and a
+ * key-value store with leases and transactions. Calls return failures as values, so callers must handle them.
  */
 import type { Clock } from '../lib/clock.ts'
 import type { Logger } from '../lib/logger.ts'
 import type { Member, MemberId, Probe } from './rules/types.ts'
 
 /**
- * Every failure that the protocol tells apart. One table (src/etcd/client/errors.ts) maps (gRPC code, message) to these.
- * never-sent: the request provably never left. ambiguous: it may have been done; only reading back tells.
+ * The failures that the protocol distinguishes. src/etcd/client/errors.ts derives them from gRPC codes and messages.
+ * `never-sent` guarantees that the request did not leave this process. `ambiguous` means that etcd may have applied it.
  */
 export type FailureKind =
   | 'never-sent' | 'ambiguous' | 'canceled'
@@ -20,28 +19,32 @@ export type FailureKind =
 
 export interface EtcdFailure {
   readonly kind: FailureKind
-  /** etcd's or gRPC's own words. */
+  /** The error message from etcd or gRPC. */
   readonly message: string
 }
 
-export type EtcdResult<T> = { readonly ok: true; readonly value: T } | { readonly ok: false; readonly failure: EtcdFailure }
+export type EtcdResult<T> =
+  | { readonly ok: true, readonly value: T }
+  | { readonly ok: false, readonly failure: EtcdFailure }
 
+/** Returns a successful result. */
 export function ok<T> (value: T): EtcdResult<T> {
   return { ok: true, value }
 }
 
-export function fail (kind: FailureKind, message: string): { readonly ok: false; readonly failure: EtcdFailure } {
+/** Returns a failed result. */
+export function fail (kind: FailureKind, message: string): { readonly ok: false, readonly failure: EtcdFailure } {
   return { ok: false, failure: { kind, message } }
 }
 
-/** True when a write that failed so may have been done all the same: only reading back tells. */
+/** Reports whether a failed write may have been applied anyway, or may still be applied later. */
 export function isOutcomeUnknown ({ kind }: EtcdFailure): boolean {
   return kind === 'ambiguous' || kind === 'canceled' || kind === 'no-quorum'
 }
 
-/** Every call on etcd has a deadline; some can be given up earlier. */
 export interface CallOptions {
   readonly timeoutMs: number
+  /** Cancels the call before it times out. */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -52,30 +55,23 @@ export interface KeyValue {
   readonly modRevision: bigint
   /** The number of writes since the key was created, starting at 1. Deleting the key resets it. */
   readonly version: number
-  /** Decimal; '0' when the key is bound to none. */
+  /** In decimal, or '0' if the key has no lease. */
   readonly leaseId: string
 }
 
-/** Keys here are relative to Lockkeeper's prefix, e.g. `slot`, `line/ab12`. */
+/** An equality condition of a transaction. Both revisions of a missing key are 0. */
 export type Compare =
-  | { readonly key: string; readonly createRevision: bigint }
-  | { readonly key: string; readonly modRevision: bigint }
+  | { readonly key: string, readonly createRevision: bigint }
+  | { readonly key: string, readonly modRevision: bigint }
 
 export type ReadOp =
-  | { readonly op: 'get'; readonly key: string }
-  | { readonly op: 'range'; readonly prefix: string; readonly minModRevision?: bigint }
+  | { readonly op: 'get', readonly key: string }
+  | { readonly op: 'range', readonly prefix: string, readonly minModRevision?: bigint }
 
 export type Op =
   | ReadOp
-  | { readonly op: 'put'; readonly key: string; readonly value: string; readonly leaseId?: string | undefined }
-  | { readonly op: 'delete'; readonly key: string }
-
-export interface TxnReply {
-  readonly revision: bigint
-  readonly succeeded: boolean
-  /** One entry an operation of the branch that ran: the pairs a read found, none for a write. */
-  readonly reads: ReadonlyArray<readonly KeyValue[]>
-}
+  | { readonly op: 'put', readonly key: string, readonly value: string, readonly leaseId?: string | undefined }
+  | { readonly op: 'delete', readonly key: string }
 
 export interface Txn {
   readonly compare: readonly Compare[]
@@ -83,100 +79,110 @@ export interface Txn {
   readonly failure?: readonly Op[]
 }
 
+export interface TxnReply {
+  readonly revision: bigint
+  readonly succeeded: boolean
+  /** One entry per operation in the executed branch. The entry for a write is empty. */
+  readonly reads: ReadonlyArray<readonly KeyValue[]>
+}
+
 export interface MemberList {
-  /** Decimal. */
+  /** In decimal. */
   readonly clusterId: string
   readonly members: readonly Member[]
 }
 
-/** keys: these were put or deleted. resync: the watch is on (again), and may have missed changes. lost: it is off. */
 export type WatchEvent =
-  | { readonly kind: 'keys'; readonly keys: readonly string[] }
+  /** The keys were written or deleted. */
+  | { readonly kind: 'keys', readonly keys: readonly string[] }
+  /** The watch was established or reestablished. Earlier changes may have been missed. */
   | { readonly kind: 'resync' }
+  /** The watch was disconnected. */
   | { readonly kind: 'lost' }
 
-/** The key-value store under Lockkeeper's prefix. Writes are never repeated by the implementation. */
+/** The key-value store. Keys are relative to Lockkeeper's prefix. Implementations never repeat a write. */
 export interface Store {
   txn: (txn: Txn, options: CallOptions) => Promise<EtcdResult<TxnReply>>
-  /** Grants a lease of `ttlMs` (etcd rounds up to whole seconds, and to its minimum); the ID is decimal. */
+  /** Grants a lease and returns its ID in decimal. The TTL is rounded up to whole seconds and to etcd's minimum. */
   leaseGrant: (ttlMs: number, options: CallOptions) => Promise<EtcdResult<string>>
-  /** One keep-alive. `lease-not-found` when it is gone. */
+  /** Sends a single keep-alive. Fails with `lease-not-found` if the lease has expired or been revoked. */
   leaseKeepAlive: (leaseId: string, options: CallOptions) => Promise<EtcdResult<void>>
-  /** Ends the lease and deletes its keys. A lease that is gone already counts as done. */
+  /** Revokes a lease, which deletes its keys. Idempotent. */
   leaseRevoke: (leaseId: string, options: CallOptions) => Promise<EtcdResult<void>>
-  /** A serializable read: one endpoint's local belief, which answers without a quorum and may be old. */
+  /** Performs a serializable read, which works without quorum but may return stale data. */
   readLocal: (reads: readonly ReadOp[], options: CallOptions) => Promise<EtcdResult<TxnReply>>
-  /** Tells of changes under the prefix until the returned function is called. No decision rests on a change alone. */
-  onChange: (listener: (change: WatchEvent) => void) => () => void
+  /** Subscribes to changes and returns a function that unsubscribes. Events are hints: read before acting on one. */
+  onChange: (listener: (event: WatchEvent) => void) => () => void
 }
 
-/** etcd's membership calls. */
+/** etcd's membership API. */
 export interface Membership {
   /**
-   * A linearizable transaction and, after it on the same endpoint, the member list: what that endpoint has applied
-   * then is current even on 3.4, where a member list is a local answer.
+   * Runs a linearizable transaction, then lists the members on the same endpoint. etcd 3.4 serves MemberList from local
+   * state, so the transaction acts as a read barrier that brings the endpoint up to date.
    */
-  read: (txn: Txn, options: CallOptions) => Promise<EtcdResult<{ readonly reply: TxnReply; readonly list: MemberList }>>
-  /** One endpoint's local belief, for when there is no quorum. */
+  read: (txn: Txn, options: CallOptions) => Promise<EtcdResult<{ readonly reply: TxnReply, readonly list: MemberList }>>
+  /** Lists the members from one endpoint's local state, which works without quorum but may be stale. */
   readLocal: (options: CallOptions) => Promise<EtcdResult<MemberList>>
   addLearner: (peerUrl: string, options: CallOptions) => Promise<EtcdResult<MemberId>>
-  /** `leader`, where known and verified, is asked directly (etcd's forwarding hides most errors). */
+  /** Promotes a learner. Calls `leader` directly if its client URL is verified, since forwarding hides most errors. */
   promote: (id: MemberId, leader: Member | undefined, options: CallOptions) => Promise<EtcdResult<void>>
   remove: (id: MemberId, options: CallOptions) => Promise<EtcdResult<void>>
-  /** Only the leader itself does it: `never-sent` where its client URL is not known to be its own. */
+  /** Transfers leadership. Only the leader serves this call, so an unverified client URL results in `never-sent`. */
   moveLeader: (leader: Member, to: MemberId, options: CallOptions) => Promise<EtcdResult<void>>
 }
 
-/** What all members of a cluster should have in common, as far as one of them says. */
+/** Settings that should match on all members. A setting is undefined if etcd does not report it. */
 export interface EtcdSettings {
   readonly quotaBytes?: number | undefined
   readonly heartbeatMs?: number | undefined
   readonly electionMs?: number | undefined
 }
 
-/** A look at members and joiners, each with a deadline of its own: never slower than `timeoutMs`, never rejects. */
+/** Probes members and joiners directly. Every method resolves within `timeoutMs` and never rejects. */
 export interface Prober {
   probe: (list: MemberList, timeoutMs: number) => Promise<ReadonlyMap<MemberId, Probe>>
-  /** Whether the member has applied the grant of this lease; false as well when it does not say. */
+  /** Reports whether the member has applied the grant of a lease. Returns false if the member does not respond. */
   hasLease: (member: Member, leaseId: string, timeoutMs: number) => Promise<boolean>
-  /** Whether the joiner that knows `challenge` answers at its peer URL. */
+  /** Reports whether the process listening at `peerUrl` proves knowledge of `challenge`. */
   verifyJoiner: (peerUrl: string, challenge: string, timeoutMs: number) => Promise<boolean>
   readSettings: (timeoutMs: number) => Promise<EtcdSettings>
 }
 
-/** The steps of a join, and what the log says of each. */
+/** The log message for each step of a join or removal. The keys are also used as metric labels. */
 export const JOIN_STEPS = {
-  admitted: 'a joiner has been let in',
-  adopted: 'taking over a pending member that no server handled',
-  started: 'the joiner has started',
-  promoted: 'the joiner is a voter',
-  evicted: 'removing a joiner that has not become a voter',
-  abandoned: 'the join has ended without a new voter',
-  replaced: 'removing a dead member to make room for its successor',
-  removed: 'a member has been removed on request'
+  admitted: 'admitted joiner as a learner',
+  adopted: 'adopted orphaned pending member',
+  started: 'pending member started',
+  promoted: 'promoted member to voter',
+  evicted: 'evicting pending member',
+  abandoned: 'join abandoned before promotion',
+  replaced: 'removing dead voter to replace it',
+  removed: 'removed member on request'
 } as const
 
 export type JoinStep = keyof typeof JOIN_STEPS
 
-/** Whom a step is about. By its peer URL a joiner is found in all logs, from its first request on. */
 export interface JoinStepFields {
   readonly node: string | undefined
+  /** Correlates a joiner's log records, including those written before it has a member ID. */
   readonly peerUrl: string
   readonly member: MemberId
+  /** The cause of an eviction or removal. */
   readonly message?: string | undefined
-  /** From the request that was admitted to voter. Milliseconds. */
+  /** The time from admission to promotion. */
   readonly durationMs?: number | undefined
 }
 
-/** Of the core: joins step by step, which are counted too. */
 export interface AdmissionLogger extends Logger {
-  step: (step: JoinStep, about: JoinStepFields) => void
+  /** Records a step in the log and the metrics. */
+  step: (step: JoinStep, fields: JoinStepFields) => void
 }
 
-/** For commands that tell in other ways what they do. */
+/** Discards all records. Used by commands that print their own progress. */
 export const NOOP_LOGGER: AdmissionLogger = { info: () => undefined, warn: () => undefined, step: () => undefined }
 
-/** The IP addresses of a host; none where nobody knows it. Answers within a second or so, and never rejects. */
+/** Returns a host's IP addresses, or an empty list if the lookup fails or exceeds about a second. Never rejects. */
 export type HostResolver = (host: string) => Promise<readonly string[]>
 
 export interface AdmissionDeps {

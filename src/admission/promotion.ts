@@ -1,105 +1,128 @@
 /**
- * Promotes a learner that is in sync and alive at this very moment. etcd itself would promote one that died a moment
- * ago, which may cost the quorum.
+ * Promotes a learner only on fresh evidence that it can vote.
+ *
+ * etcd considers a learner in sync once it has acknowledged 90% of the leader's log. That remains true after the
+ * learner dies, is partitioned from the voters, or restarts on a wiped disk. Promoting such a learner in a one-voter
+ * cluster loses quorum, and removing it again requires quorum.
+ *
+ * We therefore commit a marker to the Raft log, confirm that the learner has applied it, and send MemberPromote before
+ * that confirmation expires. This narrows the race but cannot close it: the learner can still die after its last probe.
  */
 import type { AdmissionContext } from './context.ts'
-import type { JoinLock } from './state/join-lock.ts'
 import type { EtcdFailure } from './ports.ts'
-import { canReachPeerPorts, PROBE_TTL_MS, isReady } from './rules/observe.ts'
-import { voters, promotionBlocker } from './rules/quorum.ts'
+import { canReachPeerPorts, isReady, PROBE_TTL_MS } from './rules/observe.ts'
+import { promotionBlocker, voters } from './rules/quorum.ts'
 import type { ClusterView, MemberId, ObservedMember, Probe } from './rules/types.ts'
+import type { JoinLock } from './state/join-lock.ts'
 
 const PROBE_TIMEOUT_MS = 500
-/** For how long an entry of the log proves that the learner hears the voters. */
-const MARK_GOOD_FOR_MS = 2_000
+/** Attempts within this time share one marker, which gives the learner time to apply it and limits writes to etcd. */
+const MARKER_TTL_MS = 2_000
 
-/** What the voters have just written: a learner that has received it still hears them. */
-interface Mark {
-  readonly atMs: number
-  /** A place in the log from just after our write. */
+/** A recent entry in the Raft log. A learner that has applied it was connected to the leader after it was written. */
+interface Marker {
+  readonly createdAtMs: number
+  /** The voters' highest applied index just after the write. */
   readonly index: bigint
-  /** Granted then, for a learner whose Status cannot be read, as in k0s. */
+  /** A lease whose grant serves as the marker if the learner's Status is unavailable, as it is under k0s. */
   readonly leaseId: string | undefined
 }
 
-/** What is kept from one attempt to the next. */
-export interface Promotion {
-  readonly slot: JoinLock
-  mark?: Mark | undefined
-  /** Why the last attempt failed, which no view shows. */
-  obstacle?: string | undefined
+/** The state that carries over between attempts to promote one learner. */
+export interface PromotionState {
+  readonly lock: JoinLock
+  marker?: Marker | undefined
+  /** The cause of the last failed attempt. Other replicas cannot derive it, so it is published in the join lock. */
+  blocker?: string | undefined
 }
 
-/** @returns what stands in the way; undefined when it may be a voter now, and is to be looked at again at once */
-export async function promote (
-  { deps: world }: AdmissionContext, join: Promotion, view: ClusterView, learner: ObservedMember
+/**
+ * Makes one attempt to promote the learner.
+ * @returns a description of the blocker, or undefined if the caller should refresh the view and continue immediately.
+ * Undefined does not imply success: only the member list shows whether the learner was promoted.
+ */
+export async function tryPromote (
+  { deps }: AdmissionContext, state: PromotionState, view: ClusterView, learner: ObservedMember
 ): Promise<string | undefined> {
-  const { clock, membership, prober, store } = world
-  const { slot } = join
-  const known = join.mark !== undefined && clock.now() - join.mark.atMs <= MARK_GOOD_FOR_MS ? join.mark : undefined
-  let leaseId = known?.leaseId
-  if (known === undefined) {
-    const note = slot.note(learner.id, join.obstacle)
-    const written = await store.txn({ compare: [slot.guard], success: [note] }, slot.callOptions())
-    if (!written.ok) return `etcd takes no writes: ${written.failure.message}`
-    if (!written.value.succeeded) return 'another server handles it now'
+  const { clock, membership, prober, store } = deps
+  const { lock } = state
+  const reusedMarker = isFresh(state.marker, clock.now()) ? state.marker : undefined
+  let leaseId = reusedMarker?.leaseId
+  if (reusedMarker === undefined) {
+    const markerOp = lock.progressOp(learner.id, state.blocker)
+    const written = await store.txn({ compare: [lock.guard], success: [markerOp] }, lock.callOptions())
+    if (!written.ok) return `cannot write to etcd: ${written.failure.message}`
+    if (!written.value.succeeded) return 'the server lost the join lock'
     if (learner.status === undefined) {
-      const granted = await store.leaseGrant(MARK_GOOD_FOR_MS, slot.callOptions())
-      if (!granted.ok) return `etcd grants no leases: ${granted.failure.message}`
+      const granted = await store.leaseGrant(MARKER_TTL_MS, lock.callOptions())
+      if (!granted.ok) return `cannot create an etcd lease: ${granted.failure.message}`
       leaseId = granted.value
     }
   }
-  const askedAtMs = clock.now()
-  const [probes, knowsLease] = await Promise.all([
+
+  const probedAtMs = clock.now()
+  const [probes, hasLease] = await Promise.all([
     prober.probe(view, PROBE_TIMEOUT_MS),
     leaseId !== undefined && prober.hasLease(learner, leaseId, PROBE_TIMEOUT_MS)
   ])
-  const mark = join.mark = known ?? { atMs: askedAtMs, index: highestIndex(view, probes), leaseId }
-  const seen = withProbes(view, probes)
-  const self = seen.members.find(({ id }) => id === learner.id) ?? learner
-  const why = promotionBlocker(seen, self) ?? whyUnproven(self)
-  if (why !== undefined) return why
-  // It may answer us and be cut off from the voters, which etcd does not check: our entry must have reached it.
-  if (self.status === undefined ? !knowsLease : self.status.raftAppliedIndex < mark.index) {
-    return known === undefined ? undefined : 'it does not receive what the voters write: check the network between them'
+  state.marker = reusedMarker ?? { createdAtMs: probedAtMs, index: highestAppliedIndex(view, probes), leaseId }
+  const probedView = applyProbes(view, probes)
+  const probedLearner = probedView.members.find(({ id }) => id === learner.id) ?? learner
+  const blocker = promotionBlocker(probedView, probedLearner) ?? unverifiedDataBlocker(probedLearner)
+  if (blocker !== undefined) return blocker
+
+  const { status } = probedLearner
+  const hasAppliedMarker = status === undefined ? hasLease : status.raftAppliedIndex >= state.marker.index
+  if (!hasAppliedMarker) {
+    // The first probe races with the replication of a new marker, so one miss does not indicate a partition.
+    if (reusedMarker === undefined) return undefined
+    return 'the learner is not receiving log entries; check the network between the learner and the voters'
   }
-  // This process may have been frozen since it looked.
-  const freshForMs = askedAtMs + PROBE_TTL_MS - clock.now()
-  if (freshForMs <= 0) return 'this server is too slow to check it: look at the load of the server\'s host'
-  if (!slot.isHeld()) return undefined
+
+  // If this process was suspended after sending the probes, the learner may have died in the meantime.
+  const probeValidForMs = probedAtMs + PROBE_TTL_MS - clock.now()
+  if (probeValidForMs <= 0) return 'the health check expired before promotion; check the load on the server\'s host'
+  if (!lock.isHeld()) return undefined
   const leader = view.members.find(({ id }) => id === view.leader)
-  // Nor is it to be sent later, when a connection is there at last or another endpoint's turn has come.
-  const promoted = await membership.promote(learner.id, leader, slot.callOptions(freshForMs))
-  // After a failure too, the next look at the member list tells what it is: a voter, still a learner, or gone.
-  return promoted.ok || promoted.failure.kind === 'not-learner' ? undefined : whyRefused(promoted.failure)
+  // The timeout stops the client from sending the call late, after it reconnects or fails over to another endpoint.
+  const promoted = await membership.promote(learner.id, leader, lock.callOptions(probeValidForMs))
+  return promoted.ok || promoted.failure.kind === 'not-learner' ? undefined : explainPromoteFailure(promoted.failure)
 }
 
-function withProbes (view: ClusterView, probes: ReadonlyMap<MemberId, Probe>): ClusterView {
-  const seesPeers = canReachPeerPorts(view.members, probes)
-  const members = view.members.map(member => {
+function isFresh (marker: Marker | undefined, nowMs: number): boolean {
+  return marker !== undefined && nowMs - marker.createdAtMs <= MARKER_TTL_MS
+}
+
+/** Returns an upper bound on the marker's index. The voter that acknowledged the write has already applied it. */
+function highestAppliedIndex (view: ClusterView, probes: ReadonlyMap<MemberId, Probe>): bigint {
+  const indexes = voters(view).map(({ id }) => probes.get(id)?.status?.raftAppliedIndex ?? 0n)
+  return indexes.reduce((highest, index) => index > highest ? index : highest, 0n)
+}
+
+/** Recomputes readiness from `probes` alone. In the cached view, a member stays ready for a second after it dies. */
+function applyProbes (view: ClusterView, probes: ReadonlyMap<MemberId, Probe>): ClusterView {
+  const canReachPeers = canReachPeerPorts(view.members, probes)
+  const members = view.members.map((member): ObservedMember => {
     const probe = probes.get(member.id)
-    return { ...member, ...probe, ready: probe !== undefined && isReady(probe, seesPeers) }
+    return { ...member, ...probe, ready: probe !== undefined && isReady(probe, canReachPeers) }
   })
   return { ...view, members }
 }
 
-/** One that answers without saying that it has the cluster's data may be about to panic. */
-function whyUnproven ({ status, peer }: ObservedMember): string | undefined {
+/** Requires evidence that the learner has the cluster's data. A wiped learner also responds, until it panics. */
+function unverifiedDataBlocker ({ status, peer }: ObservedMember): string | undefined {
   if (status !== undefined || peer === 'member') return undefined
-  return 'its peer port refuses this server: give the server --etcd-peer-cert and --etcd-peer-key'
+  return 'the learner\'s peer port rejects this server; start the server with --etcd-peer-cert and --etcd-peer-key'
 }
 
-function whyRefused ({ kind, message }: EtcdFailure): string {
+function explainPromoteFailure ({ kind, message }: EtcdFailure): string {
   switch (kind) {
-    case 'not-in-sync': return 'it is still catching up with the leader'
-    // All of them have started, or we would not have asked.
-    case 'not-enough-started': return 'etcd 3.4.0 to 3.4.3 never lets a second member vote (etcd #11633): upgrade it'
-    default: return `etcd does not promote it: ${message}`
+    case 'not-in-sync':
+      return 'the learner is still catching up with the leader'
+    case 'not-enough-started':
+      // `promotionBlocker` has verified that enough members are started, which leaves this etcd bug as the cause.
+      return 'etcd 3.4.0 to 3.4.3 cannot promote a second member (etcd #11633); upgrade etcd'
+    default:
+      return `cannot promote the learner: ${message}`
   }
-}
-
-/** The member that has answered our write has applied it. */
-function highestIndex (view: ClusterView, probes: ReadonlyMap<MemberId, Probe>): bigint {
-  const indexes = voters(view).map(({ id }) => probes.get(id)?.status?.raftAppliedIndex ?? 0n)
-  return indexes.reduce((highest, index) => index > highest ? index : highest, 0n)
 }

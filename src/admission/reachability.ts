@@ -1,60 +1,66 @@
-/** A look at a joiner's address before it is let in: one that cannot be reached there would never start. */
-import { urlHost, formatUrl } from '../lib/net.ts'
-import { noteUnreachable } from './state/unreachable.ts'
+/**
+ * Verifies a joiner's peer URL before admission. A learner with the wrong peer URL never starts, and blocks all other
+ * joins until it is evicted.
+ */
+import { formatUrl, urlHost } from '../lib/net.ts'
 import type { AdmissionDeps } from './ports.ts'
 import { memberId, mustWait, refuse } from './rules/types.ts'
-import type { ClusterView, JoinRequest, Refusal, Wait } from './rules/types.ts'
+import type { ClusterView, JoinRequest, Member, Refusal, Wait } from './rules/types.ts'
+import { recordUnreachable } from './state/unreachable.ts'
 
-const LOOK_TIMEOUT_MS = 1_000
-/** etcd gives no member this ID. */
-const NOBODY = memberId('0')
+const PROBE_TIMEOUT_MS = 1_000
+/** Used to probe a joiner as if it were a member. etcd never assigns this ID. */
+export const PLACEHOLDER_ID = memberId('0')
 
 interface Passed {
   readonly kind: 'passed'
-  /** Where the joiner passed the challenge. Empty if it sent none, or this server is outside the peer network. */
+  /** The addresses that passed the challenge. Empty if there was none, or this server is outside the peer network. */
   readonly verifiedAddresses: readonly string[]
 }
 
-/** Probes the joiner's peer URL, and decides whether the joiner can be admitted at that address. */
+/** Probes the joiner's peer URL and decides whether the joiner can be admitted at that address. */
 export async function checkJoinerAddress (
-  world: AdmissionDeps, request: JoinRequest, view: ClusterView
+  deps: AdmissionDeps, request: JoinRequest, view: ClusterView
 ): Promise<Wait | Refusal | Passed> {
-  const { prober } = world
-  const { peerUrl, addresses = [], challenge } = request
-  const { clusterId, members } = view
-  const newcomer = { id: NOBODY, name: '', peerUrls: urlsOf(request), clientUrls: [], isLearner: true }
+  const target: Member = { id: PLACEHOLDER_ID, name: '', peerUrls: toIpUrls(request), clientUrls: [], isLearner: true }
   const [probes, verifiedAddresses] = await Promise.all([
-    prober.probe({ clusterId, members: [newcomer] }, LOOK_TIMEOUT_MS),
-    runChallenge(world, request)
+    deps.prober.probe({ clusterId: view.clusterId, members: [target] }, PROBE_TIMEOUT_MS),
+    runChallenge(deps, request)
   ])
   const passed: Passed = { kind: 'passed', verifiedAddresses }
   if (verifiedAddresses.length > 0) return passed
-  // A virtual or shared address may lead to a member. The joiner would then count as there, without ever starting.
-  if (probes.get(NOBODY)?.peer === 'member') {
-    return refuse('PeerURLInUse', `a member of this cluster already answers at ${peerUrl}, which may be a virtual ` +
-      'address or one behind NAT: give the joiner an address that leads only to its own host')
+
+  // If the address routes to an existing member, the new learner would appear alive without ever starting.
+  if (probes.get(PLACEHOLDER_ID)?.peer === 'member') {
+    return refuse('PeerURLInUse', `a member of this cluster already responds at ${request.peerUrl}, which may be a ` +
+      'virtual address or behind NAT. Use an address that routes only to the joiner\'s host')
   }
-  // A server that reaches no member at its peer URL is in another network than they are.
-  const isAmongThem = members.some(({ peer }) => peer !== 'unreachable')
-  if (challenge === undefined || !isAmongThem) return passed
-  if (request.isWaiting === true) void noteUnreachable(world, view, request)
-  const host = urlHost(peerUrl)
-  const others = addresses.filter(address => address !== host)
-  const leadsTo = others.length === 0 ? '' : `, which leads to ${others.join(' and ')}`
-  const why = addresses.length === 0 ? `: the name ${host} is not in its DNS or /etc/hosts` : leadsTo
-  return mustWait('JoinerUnreachable', `the server does not find the joiner at ${peerUrl}${why}`)
+  // A failed challenge proves nothing if this server cannot reach any member's peer port either.
+  const isInPeerNetwork = view.members.some(({ peer }) => peer !== 'unreachable')
+  if (request.challenge === undefined || !isInPeerNetwork) return passed
+  if (request.isWaiting === true) void recordUnreachable(deps, view, request)
+  return mustWait('JoinerUnreachable', explainUnreachable(request))
 }
 
-/** Runs the reachability challenge, and returns the IP addresses at which the joiner passed it. */
+/** Runs the reachability challenge and returns the IP addresses at which the joiner passed it. */
 export async function runChallenge ({ prober }: AdmissionDeps, request: JoinRequest): Promise<string[]> {
   const { addresses = [], challenge } = request
   if (challenge === undefined) return []
-  const passed = await Promise.all(urlsOf(request).map(async url => prober.verifyJoiner(url, challenge, LOOK_TIMEOUT_MS)))
+  const urls = toIpUrls(request)
+  const passed = await Promise.all(urls.map(async url => prober.verifyJoiner(url, challenge, PROBE_TIMEOUT_MS)))
   return addresses.filter((_, index) => passed[index])
 }
 
-/** Returns one URL per resolved address. Dialing by name would let one joiner's slow DNS delay the others. */
-function urlsOf ({ peerUrl, addresses = [] }: JoinRequest): string[] {
+/** Returns one peer URL per resolved address. Dialing by name would let one slow DNS lookup delay other joiners. */
+function toIpUrls ({ peerUrl, addresses = [] }: JoinRequest): string[] {
   const { protocol, port } = new URL(peerUrl)
   return addresses.map(address => formatUrl(protocol === 'https:' ? 'https' : 'http', address, Number(port)))
+}
+
+function explainUnreachable ({ peerUrl, addresses = [] }: JoinRequest): string {
+  const summary = `the server cannot reach the joiner at ${peerUrl}`
+  const host = urlHost(peerUrl)
+  if (addresses.length === 0) return `${summary}: ${host} is not in the server's DNS or /etc/hosts`
+  const resolved = addresses.filter(address => address !== host)
+  return resolved.length === 0 ? summary : `${summary}, which resolves to ${resolved.join(' and ')}`
 }

@@ -1,230 +1,256 @@
 /**
- * Finishes joins: promotes a learner once it is in sync and alive, and removes one that never comes up. All servers
- * watch; only the one that holds the slot acts, for as long as it can be sure of it.
+ * Drives a pending member to promotion or eviction. `planNextStep` decides, and this module applies the decision.
+ *
+ * Every server replica runs a reconciler, but only the holder of the join lock acts. If that replica crashes, its lock
+ * expires and another replica adopts the member. All steps are idempotent, so the new holder can safely repeat them.
  */
 import type { AdmissionContext } from './context.ts'
-import { createAdoptedRecord, updateRecord, pruneRecords } from './state/records.ts'
-import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
-import type { JoinLock } from './state/join-lock.ts'
-import { promote } from './promotion.ts'
-import type { Promotion } from './promotion.ts'
+import { tryPromote } from './promotion.ts'
+import type { PromotionState } from './promotion.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findPendingOwner } from './rules/ownership.ts'
 import { planNextStep } from './rules/plan.ts'
 import { canRemoveSafely, displayName, pendingMembers } from './rules/quorum.ts'
 import { hexId, isStarted } from './rules/types.ts'
-import type { ClusterView, MemberId, ObservedMember } from './rules/types.ts'
+import type { ClusterView, JoinRecord, LockValue, MemberId, ObservedMember } from './rules/types.ts'
+import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
+import type { JoinLock } from './state/join-lock.ts'
+import { createAdoptedRecord, pruneRecords, updateRecord } from './state/records.ts'
 
-/** After this time the log tells why a joiner is not a voter yet. */
-const TELL_AFTER_MS = 10_000
-/** Between two looks at the joiner; the longest reading takes a little more. */
-const LONGEST_PAUSE_MS = 2_000
+/** The delay before the first warning about a blocked promotion, and the minimum time between warnings. */
+const WARNING_INTERVAL_MS = 10_000
+/** Caps the time that one step counts toward eviction timeouts. A longer gap means that this server was stalled. */
+const MAX_STEP_INTERVAL_MS = 2_000
 
-/** A member that has been added, and the slot that it was added under. */
+/** A pending member and the join lock that is held for it. */
 export interface ActiveJoin {
-  readonly slot: JoinLock
+  readonly lock: JoinLock
   readonly memberId: MemberId
-  /** Unknown for a member that somebody else has added, until it starts. */
+  /** Undefined for a manually added member until it starts. */
   node: string | undefined
   readonly peerUrl: string
-  /** When its request was admitted, on this server's clock; absent for one that was adopted. */
-  readonly beganAtMs?: number
+  /** When admission began, on this server's monotonic clock. Absent for an adopted member. */
+  readonly admittedAtMs?: number
 }
 
 export interface Reconciler {
-  /** Takes over a join whose member has just been added, and the slot with it. */
-  attend: (join: ActiveJoin) => void
-  /** Stops, and gives the slot back: another server can adopt a pending member then. */
+  /** Starts reconciling a newly added member, and takes ownership of its lock. */
+  track: (join: ActiveJoin) => void
+  /** Stops the reconciler and releases the lock, so that another replica can adopt the pending member. */
   close: () => Promise<void>
 }
 
-interface Attended extends ActiveJoin, Promotion {
-  readonly sinceMs: number
-  /** When the last step was taken. */
-  steppedAtMs: number
-  /** For how long, without the time in which this process stood still or etcd had no quorum. */
-  attendedForMs: number
-  isStartNoted: boolean
-  isEvictionTold: boolean
-  /** Why it is no voter yet, as it was last told, and when. */
-  message?: string
-  toldAtMs: number
+interface TrackedJoin extends ActiveJoin, PromotionState {
+  readonly trackedSinceMs: number
+  lastStepMs: number
+  /** The time that counts toward eviction timeouts. Server stalls and periods without quorum are excluded. */
+  reconciledForMs: number
+  isStartLogged: boolean
+  isEvictionLogged: boolean
+  lastWarning?: string
+  lastWarningMs: number
 }
 
-/** After a step: wait for the next reading, look again at once, or let go of a join that is over. */
-type After = 'wait' | 'look' | 'over'
+/** After a step, the loop waits for the next view, refreshes the view immediately, or stops tracking the join. */
+type NextAction = 'wait' | 'refresh' | 'done'
 
-export function startReconciler (core: AdmissionContext): Reconciler {
-  const { deps: { clock, logger: journal }, views } = core
-  let closed = false
-  let current: Attended | undefined
-  /** Wakes the loop: a reading has come. */
+/** Starts the reconcile loop, which runs after every refresh of the view. */
+export function startReconciler (context: AdmissionContext): Reconciler {
+  const { deps: { clock, logger }, views } = context
+  let isClosed = false
+  let current: TrackedJoin | undefined
   let wake = (): void => undefined
   views.onRefresh(() => wake())
 
-  /** @returns false when it is too late: another server adopts its member */
-  function attend (join: ActiveJoin): boolean {
-    if (closed || !join.slot.isHeld() || current?.slot.isHeld() === true) {
-      void join.slot.release()
+  /** Reports whether the join was accepted. If not, the next lock holder adopts its member. */
+  function track (join: ActiveJoin): boolean {
+    // An admission that stalled past its lease can arrive after this loop has adopted the member under a new lock.
+    // Overwriting `current` would leak that lock, whose lease would be renewed forever.
+    if (isClosed || !join.lock.isHeld() || current?.lock.isHeld() === true) {
+      void join.lock.release()
       return false
     }
-    current = begin(join, clock.now())
+    current = createTrackedJoin(join, clock.now())
     return true
   }
 
   async function run (): Promise<void> {
-    let next: After = 'wait'
-    while (!closed) {
+    let next: NextAction = 'wait'
+    while (!isClosed) {
       if (next === 'wait') await new Promise<void>(resolve => { wake = resolve })
       const view: ClusterView | undefined = next === 'wait' ? views.latest() : await views.refresh()
-      next = view === undefined ? 'wait' : await proceed(view)
+      next = view === undefined ? 'wait' : await reconcile(view)
     }
   }
 
-  async function proceed (view: ClusterView): Promise<After> {
-    if (closed) return 'wait'
+  async function reconcile (view: ClusterView): Promise<NextAction> {
+    if (isClosed) return 'wait'
     const join = current
     if (join === undefined) {
-      const orphan = await adopt(core, view)
-      if (orphan === undefined || !attend(orphan)) return 'wait'
-      journal.step('adopted', { node: orphan.node, peerUrl: orphan.peerUrl, member: orphan.memberId })
-      return 'look'
+      const adopted = await adoptOrphan(context, view)
+      if (adopted === undefined || !track(adopted)) return 'wait'
+      logger.step('adopted', { node: adopted.node, peerUrl: adopted.peerUrl, member: adopted.memberId })
+      return 'refresh'
     }
-    // A view that was read before the member was added says nothing about its join.
-    if (view.readAtMs <= join.sinceMs) return 'wait'
-    const after = join.slot.isHeld() ? await takeStep(core, join, view) : giveUp(join)
-    if (after === 'over' && current === join) current = undefined
-    return after
-  }
-
-  function giveUp (join: ActiveJoin): After {
-    const member = hexId(join.memberId)
-    journal.warn({ member }, 'the slot may be lost; the next server that takes it continues the join')
-    void join.slot.release()
-    return 'over'
+    // A refresh that started before MemberAdd can finish after it. The resulting view lacks the new member, which would
+    // be mistaken for a removal and release the lock.
+    if (view.readAtMs <= join.trackedSinceMs) return 'wait'
+    const next = join.lock.isHeld() ? await applyNextStep(context, join, view) : handleLostLock(context, join)
+    // The step may have released the lock, so `current` may already be the next join.
+    if (next === 'done' && current === join) current = undefined
+    return next
   }
 
   const running = run()
   return {
-    attend,
+    track,
     async close () {
-      closed = true
+      isClosed = true
       wake()
       await running
-      await current?.slot.release()
+      await current?.lock.release()
     }
   }
 }
 
-function begin (join: ActiveJoin, nowMs: number): Attended {
-  const state = { isStartNoted: false, isEvictionTold: false, attendedForMs: 0 }
-  return { ...join, ...state, sinceMs: nowMs, steppedAtMs: nowMs, toldAtMs: nowMs }
+function createTrackedJoin (join: ActiveJoin, nowMs: number): TrackedJoin {
+  return {
+    ...join,
+    trackedSinceMs: nowMs,
+    lastStepMs: nowMs,
+    reconciledForMs: 0,
+    isStartLogged: false,
+    isEvictionLogged: false,
+    lastWarningMs: nowMs
+  }
 }
 
-/** Takes the slot for a pending member whose server has died, or that somebody has added by hand. */
-async function adopt ({ deps: world, policy, replicaId: replica }: AdmissionContext, view: ClusterView): Promise<ActiveJoin | undefined> {
+/** Acquires the free join lock for a pending member that was added manually or whose server lost the lock. */
+async function adoptOrphan (context: AdmissionContext, view: ClusterView): Promise<ActiveJoin | undefined> {
+  const { deps, policy, replicaId } = context
   const [orphan] = pendingMembers(view)
   if (view.stale || view.lock !== undefined || orphan === undefined) return undefined
   const { id: memberId, peerUrls: [peerUrl = ''] } = orphan
   const record = view.records.get(memberId)
-  const since = record?.addedAt ?? world.clock.date()
-  const newcomer = findPendingOwner(view, orphan)
-  const value = { node: newcomer?.node ?? displayName(view, orphan), peerAddress: peerUrl, memberId, replica, since }
-  const taken = await tryAcquireLock(world, value, policy.lockTtlMs)
-  if (!taken.ok || taken.value === undefined) return undefined
-  const slot = taken.value
-  if (newcomer !== undefined) {
-    await updateRecord(world, memberId, before => {
-      return { ...createAdoptedRecord(orphan, since), ...newcomer, origin: 'request', ...before }
-    }, slot.guard, [DELETE_PENDING_OWNER])
+  const since = record?.addedAt ?? deps.clock.date()
+  const owner = findPendingOwner(view, orphan)
+  const node = owner?.node ?? displayName(view, orphan)
+  const lockValue: LockValue = { node, peerAddress: peerUrl, memberId, replica: replicaId, since }
+  const acquired = await tryAcquireLock(deps, lockValue, policy.lockTtlMs)
+  if (!acquired.ok || acquired.value === undefined) return undefined
+  const lock = acquired.value
+  if (owner !== undefined) {
+    // The admitting server did not get to write the join record. Write it now, preserving any fields stored since.
+    await updateRecord(deps, memberId, (existing): JoinRecord => {
+      return { ...createAdoptedRecord(orphan, since), ...owner, origin: 'request', ...existing }
+    }, lock.guard, [DELETE_PENDING_OWNER])
   }
-  return { slot, memberId, node: orphan.name || (newcomer ?? record)?.node, peerUrl }
+  return { lock, memberId, node: orphan.name || (owner ?? record)?.node, peerUrl }
 }
 
-async function takeStep (core: AdmissionContext, join: Attended, view: ClusterView): Promise<After> {
-  const nowMs = core.deps.clock.now()
-  if (!view.stale) join.attendedForMs += Math.min(nowMs - join.steppedAtMs, LONGEST_PAUSE_MS)
-  join.steppedAtMs = nowMs
-  const step = planNextStep(view, join.memberId, join.attendedForMs, core.policy)
-  // First, for it may be promoted in this very step.
-  await noteStart(core, join, view)
+function handleLostLock ({ deps: { logger } }: AdmissionContext, { lock, memberId }: ActiveJoin): NextAction {
+  logger.warn({ member: hexId(memberId) }, 'join lock may have expired; the next lock holder will continue the join')
+  void lock.release()
+  return 'done'
+}
+
+async function applyNextStep (context: AdmissionContext, join: TrackedJoin, view: ClusterView): Promise<NextAction> {
+  const nowMs = context.deps.clock.now()
+  if (!view.stale) join.reconciledForMs += Math.min(nowMs - join.lastStepMs, MAX_STEP_INTERVAL_MS)
+  join.lastStepMs = nowMs
+  const step = planNextStep(view, join.memberId, join.reconciledForMs, context.policy)
+  // Record the start first, because this same step may promote the member.
+  await recordStart(context, join, view)
   switch (step.kind) {
     case 'wait':
-      tell(core, join, step.message)
+      logBlocker(context, join, step.message)
       return 'wait'
     case 'promote':
-      join.obstacle = await promote(core, join, view, step.member)
-      if (join.obstacle === undefined) return 'look'
-      tell(core, join, join.obstacle)
+      join.blocker = await tryPromote(context, join, view, step.member)
+      if (join.blocker === undefined) return 'refresh'
+      logBlocker(context, join, join.blocker)
       return 'wait'
-    case 'evict': return await evict(core, join, step.member, step.message) ? 'look' : 'wait'
+    case 'evict':
+      return await tryEvict(context, join, step.member, step.message) ? 'refresh' : 'wait'
     case 'finish':
-      await finish(core, join, view, step.outcome)
-      return 'over'
+      await finishJoin(context, join, view, step.outcome)
+      return 'done'
   }
 }
 
-function tell ({ deps: { clock, logger: journal } }: AdmissionContext, join: Attended, why: string): void {
-  if (why === join.message || clock.now() - join.toldAtMs < TELL_AFTER_MS) return
-  join.message = why
-  join.toldAtMs = clock.now()
+function logBlocker ({ deps: { clock, logger } }: AdmissionContext, join: TrackedJoin, message: string): void {
+  if (message === join.lastWarning || clock.now() - join.lastWarningMs < WARNING_INTERVAL_MS) return
+  join.lastWarning = message
+  join.lastWarningMs = clock.now()
   const { node, peerUrl, memberId } = join
-  journal.warn({ node, peerUrl, member: hexId(memberId), message: why }, 'the joiner is not a voter yet')
+  const fields = { event: 'promotion-delayed', node, peerUrl, member: hexId(memberId), message }
+  logger.warn(fields, 'pending member cannot be promoted yet')
 }
 
-async function noteStart ({ deps: world }: AdmissionContext, join: Attended, view: ClusterView): Promise<void> {
-  const { clock, logger: journal } = world
+async function recordStart ({ deps }: AdmissionContext, join: TrackedJoin, view: ClusterView): Promise<void> {
+  const { clock, logger } = deps
   const member = view.members.find(({ id }) => id === join.memberId)
-  if (join.isStartNoted || member === undefined || !isStarted(member)) return
-  join.isStartNoted = true
+  if (join.isStartLogged || member === undefined || !isStarted(member)) return
+  join.isStartLogged = true
   join.node = member.name
-  journal.step('started', { node: member.name, peerUrl: join.peerUrl, member: member.id })
-  await updateRecord(world, member.id, record => {
+  logger.step('started', { node: member.name, peerUrl: join.peerUrl, member: member.id })
+  await updateRecord(deps, member.id, (record): JoinRecord | undefined => {
     if (record?.startedAt !== undefined) return undefined
     return { ...record ?? createAdoptedRecord(member, clock.date()), startedAt: clock.date() }
-  }, join.slot.guard)
+  }, join.lock.guard)
 }
 
 /**
- * Notes that the member is to go before it removes it: another server can then go on with the removal.
- * @returns false when it has to be tried again
+ * Makes one attempt to remove a pending member, and reports whether it succeeded.
+ *
+ * The intent is recorded first. If this server crashes with MemberRemove in flight, the next lock holder completes the
+ * eviction instead of promoting a learner that is about to be removed.
  */
-async function evict ({ deps: world, views }: AdmissionContext, join: Attended, pending: ObservedMember, why: string): Promise<boolean> {
-  const { slot, node, peerUrl } = join
-  const now = world.clock.date()
-  const recorded = await updateRecord(world, pending.id, record => {
+async function tryEvict (
+  { deps, views }: AdmissionContext, join: TrackedJoin, pending: ObservedMember, message: string
+): Promise<boolean> {
+  const { lock, node, peerUrl } = join
+  const now = deps.clock.date()
+  const recorded = await updateRecord(deps, pending.id, (record): JoinRecord | undefined => {
     if (record?.evictingAt !== undefined) return undefined
-    return { ...record ?? createAdoptedRecord(pending, now), evictingAt: now, message: why }
-  }, slot.guard)
+    return { ...record ?? createAdoptedRecord(pending, now), evictingAt: now, message }
+  }, lock.guard)
   if (!recorded.ok) return false
+
+  // A MemberPromote call that timed out may have been applied since this step was planned. Check the role again, and
+  // never evict a voter that has started or that is needed for quorum.
   const view = await views.refresh()
   const member = view?.members.find(({ id }) => id === pending.id)
-  if (view === undefined || view.stale || member === undefined || !slot.isHeld()) return false
-  // An earlier call may have promoted it meanwhile: a voter that has started, or that is needed, is not removed.
+  if (view === undefined || view.stale || member === undefined || !lock.isHeld()) return false
   if (!member.isLearner && (isStarted(member) || !canRemoveSafely(view, member))) return false
-  // Once: etcd may refuse the removal for some seconds.
-  if (!join.isEvictionTold) world.logger.step('evicted', { node, peerUrl, member: pending.id, message: why })
-  join.isEvictionTold = true
-  // Without a voter, the others must be a quorum now.
-  const options = slot.callOptions(member.isLearner ? undefined : PROBE_TTL_MS)
-  const removed = await world.membership.remove(pending.id, options)
+
+  // etcd may reject the removal for several seconds, so log only the first attempt.
+  if (!join.isEvictionLogged) deps.logger.step('evicted', { node, peerUrl, member: pending.id, message })
+  join.isEvictionLogged = true
+  // Removing a voter is safe only while the probes behind the quorum check are fresh.
+  const options = lock.callOptions(member.isLearner ? undefined : PROBE_TTL_MS)
+  const removed = await deps.membership.remove(pending.id, options)
   return removed.ok || removed.failure.kind === 'member-not-found'
 }
 
-async function finish (
-  { deps: world }: AdmissionContext, join: Attended, { members }: ClusterView, outcome: 'promoted' | 'abandoned'
+/** Records the outcome of the join, releases the lock and prunes old join records. */
+async function finishJoin (
+  { deps }: AdmissionContext, join: TrackedJoin, view: ClusterView, outcome: 'promoted' | 'abandoned'
 ): Promise<void> {
-  const { clock, logger: journal } = world
-  const { node, peerUrl, memberId: member } = join
+  const { clock, logger } = deps
+  const { lock, node, peerUrl, memberId, admittedAtMs } = join
   const now = clock.date()
-  const tookMs = join.beganAtMs === undefined ? undefined : Math.round(clock.now() - join.beganAtMs)
-  // If it fails, only the history lacks it, and the count of what a token has been used for.
-  await updateRecord(world, member, record => {
+  const durationMs = admittedAtMs === undefined ? undefined : Math.round(clock.now() - admittedAtMs)
+  // Best effort: a failed write affects only the join history and the count of the token's completed joins.
+  await updateRecord(deps, memberId, (record): JoinRecord | undefined => {
     if (record === undefined || record.promotedAt !== undefined || record.evictedAt !== undefined) return undefined
-    if (outcome === 'abandoned') return { ...record, evictedAt: now, message: record.message ?? 'somebody else removed it' }
-    return { ...record, startedAt: record.startedAt ?? now, promotedAt: now, ...tookMs === undefined ? {} : { durationMs: tookMs } }
-  }, join.slot.guard)
-  await join.slot.release()
-  journal.step(outcome, { node, peerUrl, member, durationMs: outcome === 'promoted' ? tookMs : undefined })
-  await pruneRecords(world, members)
+    if (outcome === 'abandoned') {
+      return { ...record, evictedAt: now, message: record.message ?? 'removed by another etcd client' }
+    }
+    const promoted: JoinRecord = { ...record, startedAt: record.startedAt ?? now, promotedAt: now }
+    return durationMs === undefined ? promoted : { ...promoted, durationMs }
+  }, lock.guard)
+  await lock.release()
+  logger.step(outcome, { node, peerUrl, member: memberId, durationMs: outcome === 'promoted' ? durationMs : undefined })
+  await pruneRecords(deps, view.members)
 }

@@ -1,126 +1,131 @@
-/** Removes a member on request: like every change of membership, while holding the slot. */
-import { describeOutage } from './responses.ts'
+/**
+ * Removes members on request. Removals hold the join lock, because two concurrent membership changes could each pass
+ * the quorum check and together lose quorum.
+ */
 import type { AdmissionContext } from './context.ts'
 import { failureToWait } from './failures.ts'
-import { revokeLease } from './state/lease.ts'
-import { createAdoptedRecord, updateRecord } from './state/records.ts'
-import { tryAcquireLock } from './state/join-lock.ts'
-import type { JoinLock } from './state/join-lock.ts'
 import { isOutcomeUnknown } from './ports.ts'
+import type { EtcdResult } from './ports.ts'
+import { describeOutage } from './responses.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findOwner } from './rules/ownership.ts'
 import { decideRemoval } from './rules/removal.ts'
 import { hexId, isStarted, mustWait } from './rules/types.ts'
-import type { ClusterView, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
+import type { ClusterView, JoinRecord, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
+import { tryAcquireLock } from './state/join-lock.ts'
+import type { JoinLock } from './state/join-lock.ts'
+import { revokeLease } from './state/lease.ts'
+import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
-/** Between tries: etcd refuses until its voters have been connected for 5 s, and while it makes another change. */
-const AGAIN_MS = 200
+/** etcd rejects a removal until its voters have been connected for 5 s, and while it applies another change. */
+const RETRY_INTERVAL_MS = 200
 
 /**
- * @param patienceMs how long to go on where waiting may help
- * @returns what stands in the way; undefined when the member is gone, also when it was before
+ * Removes a member if the cluster retains quorum without it. Idempotent.
+ *
+ * Removing a voter takes up to three steps: acquire the lock, transfer leadership, and call MemberRemove. Another voter
+ * can fail during any of them, so each iteration repeats the quorum check on a fresh view and performs only one step.
+ *
+ * @param message the cause of the removal, for the log and the join record
+ * @param timeoutMs how long to retry while the removal is blocked
+ * @returns undefined once the member list no longer contains the member, or else the blocker
  */
 export async function removeMember (
-  core: AdmissionContext, id: MemberId, why: string, patienceMs: number
+  context: AdmissionContext, id: MemberId, message: string, timeoutMs: number
 ): Promise<Wait | Refusal | undefined> {
-  const { deps: { clock, logger: journal }, views } = core
-  const untilMs = clock.now() + patienceMs
-  let slot: JoinLock | undefined
-  let asked: ObservedMember | undefined
-  let isHandedOver = false
+  const { deps: { clock, logger }, views } = context
+  const deadlineMs = clock.now() + timeoutMs
+  let lock: JoinLock | undefined
+  let removedVoter: ObservedMember | undefined
+  let hasAttemptedTransfer = false
   try {
     for (;;) {
       const view = await views.refresh()
       if (view === undefined) return describeOutage(views)
       const member = view.members.find(candidate => candidate.id === id)
-      if (member === undefined) {
-        if (view.stale) return mustWait('NoQuorum', 'etcd has no quorum')
-        if (slot !== undefined) slot.isUnsettled = false
-        if (asked !== undefined) {
-          journal.step('removed', { node: asked.name, peerUrl: asked.peerUrls[0] ?? '', member: id, message: why })
-        }
-        return undefined
-      }
+      if (member === undefined && view.stale) return mustWait('NoQuorum', 'etcd has no quorum')
+      if (member === undefined) break
 
-      /** Undefined after a step: the next look tells what came of it. */
-      let answer: Wait | undefined
-      const verdict = decideRemoval(view, member, slot?.revision)
+      const verdict = decideRemoval(view, member, lock?.revision)
       if (verdict.kind === 'refuse') return verdict
-      if (verdict.kind === 'wait') answer = verdict
-      else if (verdict.kind === 'evict') answer = await haveEvicted(core, member, why)
-      else if (slot?.isHeld() === true) {
-        if (view.leader !== id || isHandedOver) answer = await removeVoter(core, asked = member, slot)
-        else {
-          await handOver(core, view, member, slot)
-          isHandedOver = true
-        }
+      let blocker: Wait | undefined
+      if (verdict.kind === 'wait') {
+        blocker = verdict
+      } else if (verdict.kind === 'evict') {
+        blocker = await requestEviction(context, member, message)
+      } else if (lock?.isHeld() !== true) {
+        await lock?.release()
+        const acquired = await tryLockForRemoval(context, member)
+        if (acquired.ok) lock = acquired.value
+        else blocker = failureToWait(acquired.failure)
+      } else if (view.leader === id && !hasAttemptedTransfer) {
+        await transferLeadership(context, view, member, lock)
+        hasAttemptedTransfer = true
       } else {
-        await slot?.release()
-        const taken = await claimSlot(core, member)
-        if (taken.ok) slot = taken.value
-        else answer = failureToWait(taken.failure)
+        removedVoter = member
+        blocker = await removeVoter(context, id, lock)
       }
 
-      if (answer === undefined) continue
-      if (clock.now() >= untilMs) return answer
-      await clock.sleep(AGAIN_MS)
+      if (blocker === undefined) continue
+      if (clock.now() >= deadlineMs) return blocker
+      await clock.sleep(RETRY_INTERVAL_MS)
     }
+
+    if (lock !== undefined) lock.hasUnconfirmedChange = false
+    if (removedVoter !== undefined) {
+      logger.step('removed', { node: removedVoter.name, peerUrl: removedVoter.peerUrls[0] ?? '', member: id, message })
+    }
+    return undefined
   } finally {
-    await slot?.release()
+    await lock?.release()
   }
 }
 
-/**
- * For a token that was revoked: its joiners lose their places in the line, and its member is removed unless it has
- * started.
- */
-export async function cancelJoins (core: AdmissionContext, tokenId: string): Promise<void> {
-  const { deps: world, views } = core
-  const view = await views.refresh()
+/** Dequeues the joiners that use a revoked token, and marks the token's unstarted members for eviction. Best effort. */
+export async function cancelJoins (context: AdmissionContext, tokenId: string): Promise<void> {
+  const view = await context.views.refresh()
   if (view === undefined) return
   const members = view.members.filter(member => !isStarted(member) && findOwner(view, member)?.tokenId === tokenId)
-  const places = view.queue.filter(entry => entry.tokenId === tokenId)
+  const queueEntries = view.queue.filter(entry => entry.tokenId === tokenId)
   await Promise.all([
-    ...members.map(async member => haveEvicted(core, member, `token ${tokenId} was revoked`)),
-    ...places.map(async ({ leaseId }) => revokeLease(world, leaseId))
+    ...members.map(async member => requestEviction(context, member, `token ${tokenId} was revoked`)),
+    ...queueEntries.map(async ({ leaseId }) => revokeLease(context.deps, leaseId))
   ])
 }
 
-/** Leaves a note for the attendant of the server that holds the slot. */
-async function haveEvicted ({ deps: world }: AdmissionContext, member: ObservedMember, why: string): Promise<Wait> {
-  const now = world.clock.date()
-  const noted = await updateRecord(world, member.id, record => {
+/** Marks a pending member for eviction by the lock holder. Removing the member here would race with its promotion. */
+async function requestEviction ({ deps }: AdmissionContext, member: ObservedMember, message: string): Promise<Wait> {
+  const now = deps.clock.date()
+  const recorded = await updateRecord(deps, member.id, (record): JoinRecord | undefined => {
     if (record?.evictingAt !== undefined) return undefined
-    return { ...record ?? createAdoptedRecord(member, now), evictingAt: now, dataLost: true, message: why }
+    // The reconciler evicts an unstarted voter only if `dataLost` is set.
+    return { ...record ?? createAdoptedRecord(member, now), evictingAt: now, dataLost: true, message }
   })
-  if (!noted.ok) return failureToWait(noted.failure)
-  return mustWait('JoinInProgress', `${hexId(member.id)} is being removed`)
+  if (!recorded.ok) return failureToWait(recorded.failure)
+  return mustWait('JoinInProgress', `member ${hexId(member.id)} is being removed`)
 }
 
-async function claimSlot (core: AdmissionContext, { id, name, peerUrls }: ObservedMember): ReturnType<typeof tryAcquireLock> {
-  const { deps: world, policy, replicaId: replica } = core
-  const value = { node: name, peerAddress: peerUrls[0] ?? '', memberId: id, replica, since: world.clock.date() }
-  return tryAcquireLock(world, value, policy.lockTtlMs)
+async function tryLockForRemoval (
+  { deps, policy, replicaId }: AdmissionContext, { id, name, peerUrls: [peerAddress = ''] }: ObservedMember
+): Promise<EtcdResult<JoinLock | undefined>> {
+  const since = deps.clock.date()
+  return tryAcquireLock(deps, { node: name, peerAddress, memberId: id, replica: replicaId, since }, policy.lockTtlMs)
 }
 
-/**
- * If a leader is removed, the cluster takes no writes until it has elected another one, a second or two. Handing over
- * may take longer, and fail, so the voters are looked at again afterwards.
- */
-async function handOver (
-  { deps: { membership } }: AdmissionContext, view: ClusterView, leader: ObservedMember, slot: JoinLock
+/** Tries to move leadership to another voter. Removing the leader would block writes for a 1 to 2 s election. */
+async function transferLeadership (
+  { deps }: AdmissionContext, view: ClusterView, leader: ObservedMember, lock: JoinLock
 ): Promise<void> {
-  const heir = view.members.find(({ id, isLearner, health }) =>
+  const transferee = view.members.find(({ id, isLearner, health }) =>
     id !== leader.id && !isLearner && health !== 'unreachable')
-  if (heir !== undefined) await membership.moveLeader(leader, heir.id, slot.callOptions())
+  if (transferee !== undefined) await deps.membership.moveLeader(leader, transferee.id, lock.callOptions())
 }
 
-async function removeVoter (
-  { deps: { membership } }: AdmissionContext, { id }: ObservedMember, slot: JoinLock
-): Promise<Wait | undefined> {
-  const removed = await membership.remove(id, slot.callOptions(PROBE_TTL_MS))
-  slot.isUnsettled = !removed.ok && (slot.isUnsettled || isOutcomeUnknown(removed.failure))
-  // After a failure too, the next look tells whether it is gone.
+async function removeVoter ({ deps }: AdmissionContext, id: MemberId, lock: JoinLock): Promise<Wait | undefined> {
+  // The removal is safe only while the probes behind the quorum check are fresh.
+  const removed = await deps.membership.remove(id, lock.callOptions(PROBE_TTL_MS))
+  // A rejected retry must not clear the flag, because an earlier call that timed out can still be applied.
+  lock.hasUnconfirmedChange = !removed.ok && (lock.hasUnconfirmedChange || isOutcomeUnknown(removed.failure))
   if (removed.ok) return undefined
-  return mustWait('MemberDown', `etcd has not removed ${hexId(id)} yet: ${removed.failure.message}`)
+  return mustWait('MemberDown', `cannot remove member ${hexId(id)} yet: ${removed.failure.message}`)
 }

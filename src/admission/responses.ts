@@ -1,126 +1,129 @@
-/** What the admission core answers to the routes. */
+/** The interface between admission and the HTTP routes, and the functions that build its results. */
 import type { EtcdSettings } from './ports.ts'
 import { retryAfterSeconds } from './rules/estimate.ts'
 import { initialCluster } from './rules/initial-cluster.ts'
-import { missingVoters, displayName, pendingMembers } from './rules/quorum.ts'
+import { displayName, missingVoters, pendingMembers } from './rules/quorum.ts'
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, JoinRequest, MemberId, Refusal, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
 
-/** While this server shuts down: another one, or its next start, will answer soon. */
-const DRAINING_RETRY_S = 1
+/** Retry-After during shutdown. It is short because another replica or the restarted server can serve the retry. */
+const DRAINING_RETRY_AFTER_SECONDS = 1
 
-/** Where a joiner stands, for the body of a 503 and for people. */
-export interface JoinStatus {
-  /** Decimal; undefined while etcd has never answered. */
-  readonly clusterId: string | undefined
-  /** Who is being let in now. */
-  readonly pending: PendingJoin | undefined
-  /** 0 for the next; no position for one that has no place in the line. */
-  readonly queue: { readonly position: number | undefined; readonly length: number }
-  /** Voters that are missing. */
-  readonly missingVoters: readonly MemberId[]
+export interface Gatekeeper {
+  /** Admits a joiner, waiting up to `holdMs` for its turn. Idempotent: a retry returns the same membership. */
+  join: (request: JoinRequest, options: HoldOptions) => Promise<JoinResult>
+  /** Evaluates a request without changing the membership or entering the queue. */
+  dryRun: (request: JoinRequest) => Promise<DryRunResult>
+  /**
+   * Returns the blocker that is likely to outlast a joiner's retries, if any. Used before the joiner has sent its name
+   * and peer URL, when only its IP address is known.
+   */
+  findPersistentBlocker: (remoteAddress: string) => Promise<Wait | Refusal | undefined>
+  /** Completes all held requests with a short Retry-After, and stops holding new ones. */
+  drain: () => void
 }
 
-export interface PendingJoin {
-  readonly node: string
-  readonly peerAddress: string
-  readonly memberId: MemberId | undefined
+export interface HoldOptions {
+  /** How long to hold a request that must wait. 0 disables holding. */
+  readonly holdMs: number
+  /** Aborts when the client disconnects. */
+  readonly signal: AbortSignal
+  /** Runs fallible work, such as reading CA files, before MemberAdd so that a failure leaves no member behind. */
+  readonly prepare?: (() => Promise<void>) | undefined
+  /** Consumes one use of the token, or in a dry run checks that one is available. Returns undefined on success. */
+  readonly redeemToken?: ((isDryRun: boolean) => Promise<Wait | Refusal | undefined>) | undefined
 }
 
 export type JoinResult =
   | {
     readonly kind: 'member'
     readonly memberId: MemberId
-    /** Decimal. */
+    /** In decimal. */
     readonly clusterId: string
     readonly role: 'learner' | 'voter'
-    /** `name=url` for each member, with unique names, and the joiner's own exactly as it was sent. */
+    /** One `name=url` entry per member, with unique names. The joiner's URL appears exactly as it was sent. */
     readonly initialCluster: readonly string[]
   }
-  | Wait & { readonly retryAfterSeconds: number; readonly joinStatus: JoinStatus }
+  | Wait & { readonly retryAfterSeconds: number, readonly joinStatus: JoinStatus }
   | Refusal & { readonly joinStatus: JoinStatus }
-  /** The client hung up: nobody is there to answer. */
+  /** The client disconnected, so no response can be sent. */
   | { readonly kind: 'disconnected' }
 
-export interface HoldOptions {
-  /** How long the request may be held when it has to wait. Milliseconds; 0 answers at once. */
-  readonly holdMs: number
-  /** Aborts when the client has hung up. */
-  readonly signal: AbortSignal
-  /** Called before a new membership is made, for what may fail besides etcd. */
-  readonly prepare?: (() => Promise<void>) | undefined
-  /**
-   * Asks whether the token is good for a new membership (a trial), or counts one. Resolves with undefined when all is
-   * well. Absent when the token has no limit.
-   */
-  readonly redeemToken?: ((isTrial: boolean) => Promise<Wait | Refusal | undefined>) | undefined
+/** The admission state that is reported to a joiner along with a wait or a refusal. */
+export interface JoinStatus {
+  /** In decimal. Undefined if etcd is unavailable. */
+  readonly clusterId: string | undefined
+  /** The join in progress, if any. */
+  readonly pending: PendingJoin | undefined
+  /** `position` is zero-based, and undefined if the joiner is not queued. */
+  readonly queue: { readonly position: number | undefined, readonly length: number }
+  readonly missingVoters: readonly MemberId[]
 }
 
-/** Every join request goes through it. */
-export interface Gatekeeper {
-  join: (request: JoinRequest, options: HoldOptions) => Promise<JoinResult>
-  /** The verdict alone: nothing is changed, no place in the line is taken. */
-  dryRun: (request: JoinRequest) => Promise<DryRunResult>
-  /**
-   * What would keep a joiner out for longer than it waits, before it says who it is. Undefined where it may be let in.
-   * @param address where it asks from, which tells a member that has lost its data from a newcomer
-   */
-  findPersistentBlocker: (address: string) => Promise<Wait | Refusal | undefined>
-  /** Answers every held request with a 503 and a short Retry-After, and holds no more. */
-  drain: () => void
+export interface PendingJoin {
+  readonly node: string
+  readonly peerAddress: string
+  /** Undefined until MemberAdd succeeds. */
+  readonly memberId: MemberId | undefined
 }
 
 export interface DryRunResult {
   readonly verdict: Verdict
-  /** etcd has answered with a quorum, so the verdict and what follows rest on more than memories. */
+  /** True if the result is based on a linearizable read. */
   readonly isAuthoritative: boolean
   readonly retryAfterSeconds: number
   readonly joinStatus: JoinStatus
-  /** Of each member that answers this server. The joiner has to reach them too. */
+  /** The peer URLs of each member that this server can reach. The joiner must be able to reach these members too. */
   readonly peerUrls: ReadonlyArray<readonly string[]>
   readonly etcd: EtcdProfile
 }
 
-/** What the joiner's etcd has to get along with. */
+/** The cluster properties that the joiner's etcd must be compatible with. */
 export interface EtcdProfile extends EtcdSettings {
-  /** Of the members that answer, such as 3.6.17. */
+  /** The distinct versions of the reachable members, such as 3.6.17. */
   readonly versions: readonly string[]
-  /** The size of the largest member's database; 0 when none says it. */
+  /** The largest database size among the members, or 0 if no member reports a size. */
   readonly databaseBytes: number
 }
 
-/** The shared view, for routes that only show it. */
+/** Read access to the cached cluster view. */
 export interface ViewSource {
-  /** The last view, which is some seconds old while nothing happens. Undefined when no etcd answers. */
+  /** Returns the cached view, which can be several seconds old when idle, or undefined if etcd is unavailable. */
   latest: () => ClusterView | undefined
-  /** A view that is a second old at the most. Undefined when no etcd answers. */
+  /** Like `latest`, but refreshes first if the server is idle and the cached view is more than a second old. */
   recent: () => Promise<ClusterView | undefined>
-  /** Why the latest view cannot be relied upon; undefined when etcd answered with a quorum a moment ago. */
+  /** Returns the reason why the view is missing or stale, or undefined if a linearizable read succeeded recently. */
   outage: () => Wait | undefined
 }
 
-export function describeOutage (views: ViewSource): Wait {
-  return views.outage() ?? mustWait('EtcdUnreachable', 'etcd has not answered')
-}
-
-/** What a look at the cluster has come to. */
+/** The outcome of a join request, before response details are added. */
 export type Outcome = Wait | Refusal | { readonly kind: 'member', readonly view: ClusterView, readonly id: MemberId }
 
-interface Situation {
-  /** Undefined when no etcd answers. */
+interface ResponseContext {
+  /** Undefined if etcd is unavailable. */
   readonly view: ClusterView | undefined
-  /** In the line. */
+  /** The joiner's position in the queue. */
   readonly position: number | undefined
   readonly isDraining: boolean
 }
 
-export function buildJoinResult (outcome: Outcome, { node, peerAddress }: JoinRequest, situation: Situation): JoinResult {
-  const { view, position, isDraining } = situation
+/** Returns the wait to report when no view is available. */
+export function describeOutage (views: ViewSource): Wait {
+  return views.outage() ?? mustWait('EtcdUnreachable', 'etcd did not respond')
+}
+
+/** Completes an outcome with the initial cluster for a member, or with the join status for a wait or a refusal. */
+export function buildJoinResult (
+  outcome: Outcome, { node, peerAddress }: JoinRequest, { view, position, isDraining }: ResponseContext
+): JoinResult {
   if (outcome.kind === 'refuse') return { ...outcome, joinStatus: buildJoinStatus(view, position) }
   if (outcome.kind === 'wait') {
-    const retryAfterS = isDraining ? DRAINING_RETRY_S : retryAfterSeconds(outcome.reason, view, position)
-    return { ...outcome, retryAfterSeconds: retryAfterS, joinStatus: buildJoinStatus(view, position) }
+    return {
+      ...outcome,
+      retryAfterSeconds: isDraining ? DRAINING_RETRY_AFTER_SECONDS : retryAfterSeconds(outcome.reason, view, position),
+      joinStatus: buildJoinStatus(view, position)
+    }
   }
   const { id, view: { members, clusterId } } = outcome
   return {
@@ -132,24 +135,25 @@ export function buildJoinResult (outcome: Outcome, { node, peerAddress }: JoinRe
   }
 }
 
+/** Summarizes the view for a joiner at the given queue position. */
 export function buildJoinStatus (view: ClusterView | undefined, position: number | undefined): JoinStatus {
   if (view === undefined) {
     return { clusterId: undefined, pending: undefined, queue: { position, length: 0 }, missingVoters: [] }
   }
   return {
     clusterId: view.clusterId,
-    pending: pendingIn(view),
-    // Its own place may be newer than the view.
+    pending: findPendingJoin(view),
+    // The view may predate the joiner's queue entry.
     queue: { position, length: Math.max(view.queue.length, position === undefined ? 0 : position + 1) },
     missingVoters: missingVoters(view).map(({ id }) => id)
   }
 }
 
-function pendingIn (view: ClusterView): PendingJoin | undefined {
+function findPendingJoin (view: ClusterView): PendingJoin | undefined {
   const [member] = pendingMembers(view)
   if (member !== undefined) {
     return { node: displayName(view, member), peerAddress: member.peerUrls[0] ?? '', memberId: member.id }
   }
-  const slot = view.lock?.value
-  return slot && { node: slot.node, peerAddress: slot.peerAddress, memberId: slot.memberId }
+  const lock = view.lock?.value
+  return lock && { node: lock.node, peerAddress: lock.peerAddress, memberId: lock.memberId }
 }

@@ -1,68 +1,77 @@
-/** Puts the admission core together over a world: one call a replica. */
-import type { Gatekeeper } from './responses.ts'
-import { startReconciler } from './reconciler.ts'
+/** Wires together the view cache, reconciler and gatekeeper of one server replica. */
+import type { AdmissionContext } from './context.ts'
 import { createGatekeeper } from './gatekeeper.ts'
-import { createQueue } from './state/queue.ts'
-import { announce } from './state/replicas.ts'
-import { setPause } from './state/pause.ts'
-import type { HostResolver, EtcdResult, AdmissionDeps } from './ports.ts'
+import type { AdmissionDeps, EtcdResult, HostResolver } from './ports.ts'
+import { startReconciler } from './reconciler.ts'
 import { cancelJoins, removeMember } from './removal.ts'
-import type { MemberId, Pause, Refusal, ReplicaInfo, Wait } from './rules/types.ts'
+import type { Gatekeeper } from './responses.ts'
 import type { Policy } from './rules/policy.ts'
+import type { MemberId, Pause, Refusal, ReplicaInfo, Wait } from './rules/types.ts'
+import { setPause } from './state/pause.ts'
+import { createQueue } from './state/queue.ts'
+import { registerReplica } from './state/replicas.ts'
 import { startViewCache } from './view.ts'
 import type { ViewCache } from './view.ts'
 
-/** While etcd does not serve, the log says so again: the reason may have changed. */
-const REMIND_EVERY_MS = 60_000
+/** An ongoing outage is logged repeatedly, because its cause may change. */
+const OUTAGE_LOG_INTERVAL_MS = 60_000
 
 export interface AdmissionService {
   readonly gatekeeper: Gatekeeper
   readonly views: ViewCache
   readonly resolveHost: HostResolver
-  /** Takes a member out; undefined when it is gone. */
-  removeMember: (id: MemberId, why: string, patienceMs: number) => Promise<Wait | Refusal | undefined>
-  /** Ends what a revoked token has begun. */
+  /** Removes a member, retrying for up to `timeoutMs`. Returns undefined on success. */
+  removeMember: (id: MemberId, message: string, timeoutMs: number) => Promise<Wait | Refusal | undefined>
+  /** Cancels the queued and unstarted joins of a revoked token. */
   cancelJoins: (tokenId: string) => Promise<void>
-  /** Lets nobody new in, at any replica; undefined ends that. */
+  /** Pauses admission on all replicas, or resumes it if `pause` is undefined. */
   setPause: (pause: Pause | undefined) => Promise<EtcdResult<void>>
-  /** Stops the attendant and gives back all leases; held requests must have been drained before. */
+  /** Stops background work, releases the join lock and deregisters the replica. Call `gatekeeper.drain` first. */
   close: () => Promise<void>
 }
 
 /**
- * Resolves after the first reading, whether etcd answered it or not.
- * @param own how this replica announces itself to the others; its ID must be new at every start
+ * Starts the admission service. Resolves after the initial refresh of the view, even if etcd is unavailable.
+ * @param replica identifies this server to the other replicas. Its ID must be different on every start.
  */
-export async function startAdmission (world: AdmissionDeps, policy: Policy, own: ReplicaInfo): Promise<AdmissionService> {
-  const views = startViewCache(world)
-  const announcement = announce(world, own)
-  let toldAtMs: number | undefined
+export async function startAdmission (
+  deps: AdmissionDeps, policy: Policy, replica: ReplicaInfo
+): Promise<AdmissionService> {
+  const views = startViewCache(deps)
+  const context: AdmissionContext = { deps, views, policy, replicaId: replica.id }
+  const registration = registerReplica(deps, replica)
+  logOutages(context)
   views.onRefresh(() => {
     const view = views.latest()
-    const trouble = views.outage()
-    if (trouble !== undefined && world.clock.now() - (toldAtMs ?? -Infinity) >= REMIND_EVERY_MS) {
-      toldAtMs = world.clock.now()
-      world.logger.warn({ reason: trouble.reason, message: trouble.detail }, 'nobody can be let in')
-    }
-    if (trouble === undefined && toldAtMs !== undefined) {
-      toldAtMs = undefined
-      world.logger.info({}, 'etcd serves again')
-    }
-    if (view !== undefined) announcement.look(view)
+    if (view !== undefined) registration.warnOnCaMismatch(view)
   })
-  const core = { deps: world, views, policy, replicaId: own.id }
-  const attendant = startReconciler(core)
-  const gatekeeper = createGatekeeper(core, attendant, createQueue(world, policy, own.id))
+  const reconciler = startReconciler(context)
+  const gatekeeper = createGatekeeper(context, reconciler, createQueue(deps, policy, replica.id))
   await views.refresh()
   return {
     gatekeeper,
     views,
-    resolveHost: world.resolveHost,
-    removeMember: async (id, why, patienceMs) => removeMember(core, id, why, patienceMs),
-    cancelJoins: async tokenId => cancelJoins(core, tokenId),
-    setPause: async pause => setPause(world.store, pause),
+    resolveHost: deps.resolveHost,
+    removeMember: async (id, message, timeoutMs) => removeMember(context, id, message, timeoutMs),
+    cancelJoins: async tokenId => cancelJoins(context, tokenId),
+    setPause: async pause => setPause(deps.store, pause),
     async close () {
-      await Promise.all([views.close(), attendant.close(), announcement.close()])
+      await Promise.all([views.close(), reconciler.close(), registration.close()])
     }
   }
+}
+
+function logOutages ({ deps: { clock, logger }, views }: AdmissionContext): void {
+  let lastWarningMs: number | undefined
+  views.onRefresh(() => {
+    const outage = views.outage()
+    if (outage === undefined) {
+      if (lastWarningMs !== undefined) logger.info({ event: 'etcd-available' }, 'etcd is available again')
+      lastWarningMs = undefined
+    } else if (lastWarningMs === undefined || clock.now() - lastWarningMs >= OUTAGE_LOG_INTERVAL_MS) {
+      lastWarningMs = clock.now()
+      const fields = { event: 'etcd-unavailable', reason: outage.reason, message: outage.detail }
+      logger.warn(fields, 'cannot admit joiners while etcd is unavailable')
+    }
+  })
 }

@@ -1,257 +1,209 @@
 /**
- * The one view of the cluster that all requests share. It is read again in the background, and anew for whoever is
- * about to change something.
+ * Maintains the cluster view that all requests share: the member list, probe results and Lockkeeper's keys. A single
+ * loop performs all refreshes, so the read load on etcd does not depend on the number of waiting joiners.
  */
 import { failureToWait } from './failures.ts'
-import { createDecoder, parseJoiner, parseLockValue, parsePause, parseReplica } from './state/codec.ts'
-import type { Decoder } from './state/codec.ts'
-import { QUEUE_PREFIX, decodeQueueEntry } from './state/queue.ts'
-import { PAUSE_KEY } from './state/pause.ts'
-import { decodeRecord, mergeRecords, sortByModRevision, RECORDS_PREFIX } from './state/records.ts'
-import { REPLICAS_PREFIX } from './state/replicas.ts'
-import { PENDING_OWNER_KEY, LOCK_KEY } from './state/join-lock.ts'
-import { parseUnreachable, UNREACHABLE_PREFIX } from './state/unreachable.ts'
-import type { MemberList, ReadOp, TxnReply, AdmissionDeps } from './ports.ts'
+import type { AdmissionDeps, MemberList } from './ports.ts'
+import type { ViewSource } from './responses.ts'
 import { observe, toObservedMembers } from './rules/observe.ts'
 import type { Observations } from './rules/observe.ts'
 import { missingVoters } from './rules/quorum.ts'
 import { isPending, mustWait } from './rules/types.ts'
-import type { Alarm, ClusterView, Member, MemberId, ObservedMember, Pause, LockValue, Wait } from './rules/types.ts'
+import type { Alarm, ClusterView, Member, MemberId, ObservedMember, Wait } from './rules/types.ts'
+import { createDecoder } from './state/codec.ts'
+import { LOCK_KEY } from './state/join-lock.ts'
+import { buildStateReads, decodeState, EMPTY_STATE } from './state/read.ts'
 
-/** Between readings while a member is pending or the slot is held: a join waits for etcd, not for us. */
-const BUSY_MS = 100
-/** Between readings while somebody waits, a voter is missing, or etcd does not serve. */
-const WATCHFUL_MS = 1_000
-/** Between readings while nothing happens. A change of what Lockkeeper keeps in etcd ends the pause. */
-const RESTING_MS = 5_000
-/** For a linearizable reading. An election takes 1 to 2 s; a joiner is told of it rather than kept waiting. */
+/** The poll interval while a member is pending or the join lock is held. It adds directly to the duration of a join. */
+const FAST_POLL_MS = 100
+/** The poll interval while joiners are queued or the cluster is degraded. */
+const NORMAL_POLL_MS = 1_000
+/** The poll interval when idle. Any watch event triggers an earlier refresh. */
+const IDLE_POLL_MS = 5_000
+/** The timeout for a linearizable read. An election takes 1 to 2 s, and anything slower is reported to joiners. */
 const READ_TIMEOUT_MS = 2_000
-/** When the last view is older than this, etcd has stopped answering: a pause, and the longest reading. */
-const GOOD_FOR_MS = 9_000
-/** For the local answer of one endpoint. */
-const LOCAL_TIMEOUT_MS = 1_000
-/** For a look at one member: less than the window in which it counts as alive. */
+const LOCAL_READ_TIMEOUT_MS = 1_000
+/** The idle poll interval plus the slowest refresh. An older view is reported as an outage. */
+const MAX_VIEW_AGE_MS = 9_000
+/** Must be less than `PROBE_TTL_MS`, or waiting for one dead member would let the other members' probes expire. */
 const PROBE_TIMEOUT_MS = 700
-/** Voters are looked at no more often than this in the background; pending members at every reading. */
-const PROBE_EVERY_MS = 300
+/** The minimum time between background probes of a voter. Pending members are probed on every refresh. */
+const VOTER_PROBE_INTERVAL_MS = 300
 
-const STOPPED_ANSWERING = mustWait('EtcdUnreachable', 'etcd has stopped answering')
+const STOPPED_RESPONDING = mustWait('EtcdUnreachable', 'etcd stopped responding')
 
-export interface ViewCache {
-  /** The newest view; undefined when the last reading found no etcd that answers. */
-  latest: () => ClusterView | undefined
-  /** As `latest`, read again if that is older than a second while nothing happens. */
-  recent: () => Promise<ClusterView | undefined>
-  /** Why the latest view is not to be relied upon; undefined when etcd answered with a quorum a moment ago. */
-  outage: () => Wait | undefined
-  /** A view whose reading, and whose look at each member, began after this call; undefined when no etcd answers. */
+export interface ViewCache extends ViewSource {
+  /**
+   * Returns a view whose read and probes all started after this call, or undefined if etcd is unavailable. Concurrent
+   * calls share one refresh.
+   */
   refresh: () => Promise<ClusterView | undefined>
-  /** Calls back after every reading, a failed one too. */
+  /** Registers a listener that runs after every refresh, including failed ones. */
   onRefresh: (listener: () => void) => void
   close: () => Promise<void>
 }
 
-/** What Lockkeeper keeps in etcd. */
-type Memory = Pick<ClusterView, 'lock' | 'pendingOwner' | 'queue' | 'unreachable' | 'pause' | 'replicas' | 'records'>
+interface RefreshResult {
+  /** Undefined if etcd is unavailable. */
+  readonly view: ClusterView | undefined
+  /** Set if the view is missing or stale. */
+  readonly outage: Wait | undefined
+}
 
-export function startViewCache (world: AdmissionDeps): ViewCache {
-  const { clock, store } = world
-  const read = createReader(world)
+/** The most urgent change that the watch has reported since the last refresh started. */
+type UnreadChange = 'lock' | 'other' | undefined
+
+/** Starts polling etcd in the background and returns the cache. */
+export function startViewCache (deps: AdmissionDeps): ViewCache {
+  const { clock, store } = deps
+  const readView = createViewReader(deps)
   const closed = new AbortController()
   const listeners: Array<() => void> = []
-  let askers: Array<(view: ClusterView | undefined) => void> = []
-  let pauseAbort = new AbortController()
-  let isResting = false
-  /** What has changed in etcd since the last reading began: the slot, or only something else that we keep there. */
-  let changed: 'lock' | 'other' | undefined
-  /** A new one for each reading: AbortSignal.any leaks memory into a signal that lives on (Node 20). */
+  let waiters: Array<(view: ClusterView | undefined) => void> = []
+  let sleepAbort = new AbortController()
+  // Reads do not share `closed.signal`, because AbortSignal.any leaks memory into long-lived signals on Node 20.
   let readAbort = new AbortController()
+  let isIdle = false
+  let unreadChange: UnreadChange
   let latest: ClusterView | undefined
-  let trouble: Wait | undefined = mustWait('EtcdUnreachable', 'etcd has not answered yet')
+  let outage: Wait | undefined = mustWait('EtcdUnreachable', 'etcd has not responded yet')
 
-  async function run (): Promise<void> {
+  async function poll (): Promise<void> {
     while (!closed.signal.aborted) {
-      const asked = askers
-      askers = []
-      changed = undefined
-      pauseAbort = new AbortController()
+      // A caller that arrives during this read waits for the next one, since this read may predate the caller's write.
+      const batch = waiters
+      waiters = []
+      unreadChange = undefined
+      sleepAbort = new AbortController()
       readAbort = new AbortController()
-      const reading = await read(asked.length > 0, readAbort.signal)
-      // Cut short by `close`, it says nothing of etcd.
+      const result = await readView({ probeAll: batch.length > 0, signal: readAbort.signal })
+      // A read that `close` canceled is not an outage. Preserve the last view for requests that are still draining.
       if (readAbort.signal.aborted) {
-        for (const answer of asked) answer(undefined)
+        for (const resolve of batch) resolve(undefined)
         break
       }
-      latest = reading.view
-      trouble = reading.trouble
-      for (const answer of asked) answer(latest)
+      latest = result.view
+      outage = result.outage
+      for (const resolve of batch) resolve(latest)
       for (const listener of listeners) listener()
-      const pauseMs = pauseAfter(reading, changed)
-      isResting = pauseMs === RESTING_MS
-      if (askers.length === 0) await clock.sleep(pauseMs, pauseAbort.signal)
-      isResting = false
+      const delayMs = nextPollDelayMs(result, unreadChange)
+      isIdle = delayMs === IDLE_POLL_MS
+      if (waiters.length === 0) await clock.sleep(delayMs, sleepAbort.signal)
+      isIdle = false
     }
-    for (const answer of askers) answer(undefined)
+    for (const resolve of waiters) resolve(undefined)
   }
-  const running = run()
-  const off = store.onChange(change => {
-    const isSlot = change.kind === 'keys' && change.keys.includes(LOCK_KEY)
-    changed = isSlot ? 'lock' : changed ?? 'other'
-    // Whoever is next must not lose its turn because its server looks later than the others.
-    if (isResting || isSlot) pauseAbort.abort('changed')
-  })
-  const fresh = async (): Promise<ClusterView | undefined> => new Promise(resolve => {
-    if (closed.signal.aborted) { resolve(undefined); return }
-    askers.push(resolve)
-    pauseAbort.abort('asked')
-  })
 
+  const polling = poll()
+  const unsubscribe = store.onChange(event => {
+    const isLockChange = event.kind === 'keys' && event.keys.includes(LOCK_KEY)
+    unreadChange = isLockChange ? 'lock' : unreadChange ?? 'other'
+    // If this replica noticed a released lock late, its joiner could lose its turn to one on another replica.
+    if (isIdle || isLockChange) sleepAbort.abort('changed')
+  })
+  const refresh = async (): Promise<ClusterView | undefined> => new Promise(resolve => {
+    if (closed.signal.aborted) { resolve(undefined); return }
+    waiters.push(resolve)
+    sleepAbort.abort('requested')
+  })
   const ageMs = (): number => latest === undefined ? Infinity : clock.now() - latest.readAtMs
 
   return {
     latest: () => latest,
-    recent: async () => isResting && ageMs() > WATCHFUL_MS ? fresh() : latest,
-    outage: () => trouble ?? (ageMs() > GOOD_FOR_MS ? STOPPED_ANSWERING : undefined),
-    refresh: fresh,
+    recent: async () => isIdle && ageMs() > NORMAL_POLL_MS ? refresh() : latest,
+    outage: () => outage ?? (ageMs() > MAX_VIEW_AGE_MS ? STOPPED_RESPONDING : undefined),
+    refresh,
     onRefresh: listener => { listeners.push(listener) },
     async close () {
-      off()
-      for (const controller of [closed, readAbort, pauseAbort]) controller.abort()
-      await running
+      unsubscribe()
+      for (const controller of [closed, readAbort, sleepAbort]) controller.abort()
+      await polling
     }
   }
 }
 
-function pauseAfter ({ view, trouble }: Reading, changed: 'lock' | 'other' | undefined): number {
-  if (changed === 'lock') return 0
-  if (view?.lock !== undefined || view?.members.some(isPending) === true) return BUSY_MS
-  const isFine = trouble === undefined && view?.alarms.length === 0 && missingVoters(view).length === 0
-  return isFine && view.queue.length === 0 && changed === undefined ? RESTING_MS : WATCHFUL_MS
+function nextPollDelayMs ({ view, outage }: RefreshResult, unreadChange: UnreadChange): number {
+  if (unreadChange === 'lock') return 0
+  if (view?.lock !== undefined || view?.members.some(isPending) === true) return FAST_POLL_MS
+  const isHealthy = outage === undefined && view?.alarms.length === 0 && missingVoters(view).length === 0
+  return isHealthy && view.queue.length === 0 && unreadChange === undefined ? IDLE_POLL_MS : NORMAL_POLL_MS
 }
 
-interface Reading {
-  /** Undefined when no etcd answers. */
-  readonly view: ClusterView | undefined
-  /** Why there is none, or only what one endpoint believes. */
-  readonly trouble: Wait | undefined
-}
+/** Reads one view. `probeAll` disables the reuse of recent probes, for callers that are about to act on the view. */
+type ViewReader = (options: { probeAll: boolean, signal: AbortSignal }) => Promise<RefreshResult>
 
-/** @returns reads the cluster; `isAsked` when somebody is to act on it, and nothing in it may be older than the call */
-function createReader (world: AdmissionDeps): (isAsked: boolean, signal: AbortSignal) => Promise<Reading> {
-  const { clock, membership, prober } = world
-  const decode = createDecoder(world.logger)
-  let observations: Observations = new Map()
-  /** Pending at the last look: one that has become a voter since may not have run then. */
-  let joining: ReadonlySet<MemberId> = new Set()
-  let memory: Memory = {
-    lock: undefined,
-    pendingOwner: undefined,
-    queue: [],
-    unreachable: [],
-    pause: undefined,
-    replicas: [],
-    records: new Map()
+/** Creates a reader that tries a linearizable read, and falls back to one endpoint's local member list. */
+function createViewReader (deps: AdmissionDeps): ViewReader {
+  const { clock, logger, membership } = deps
+  const decode = createDecoder(logger)
+  const observeMembers = createMemberObserver(deps)
+  let state = EMPTY_STATE
+  let lastRevision = 0n
+
+  return async ({ probeAll, signal }) => {
+    const readAtMs = clock.now()
+    const txn = { compare: [], success: buildStateReads(lastRevision) }
+    const read = await membership.read(txn, { timeoutMs: READ_TIMEOUT_MS, signal })
+    if (read.ok) {
+      const { list, reply } = read.value
+      // A lower revision means that etcd was restored from a backup. Drop the cached records and reload them next time.
+      const isRestored = reply.revision < lastRevision
+      lastRevision = isRestored ? 0n : reply.revision
+      state = decodeState(reply, list.members, isRestored ? new Map() : state.records, decode)
+      const members = await observeMembers(list, probeAll)
+      const view = buildView({ readAtMs, stale: false, clusterId: list.clusterId, members, ...state })
+      return { view, outage: undefined }
+    }
+
+    const { failure } = read
+    const outage = failureToWait(failure)
+    // Falling back to a stale view would misreport an authentication failure as a loss of quorum.
+    if (failure.kind === 'auth') return { view: undefined, outage }
+    const local = await membership.readLocal({ timeoutMs: LOCAL_READ_TIMEOUT_MS, signal })
+    if (!local.ok) return { view: undefined, outage }
+    const members = await observeMembers(local.value, probeAll)
+    const knownAlarm = failure.kind === 'corrupt' ? 'CORRUPT' : undefined
+    return {
+      view: buildView({ readAtMs, stale: true, clusterId: local.value.clusterId, members, ...state }, knownAlarm),
+      // The local read proves that etcd is reachable, so attribute the failure to a loss of quorum.
+      outage: outage.reason === 'EtcdUnreachable' ? failureToWait({ ...failure, kind: 'no-quorum' }) : outage
+    }
   }
-  let readUpTo = 0n
+}
 
-  async function lookAt (list: MemberList, isAsked: boolean): Promise<readonly ObservedMember[]> {
-    // A member was alive when it was asked, not when its answer was read: this process may have been frozen in between.
-    const askedAtMs = clock.now()
+/** Creates a function that probes members and accumulates their health history across calls. */
+function createMemberObserver (
+  { clock, prober }: AdmissionDeps
+): (list: MemberList, probeAll: boolean) => Promise<readonly ObservedMember[]> {
+  let observations: Observations = new Map()
+  // The last probe of a new voter may predate its start. Reusing that probe would report the voter as down.
+  let previouslyPending: ReadonlySet<MemberId> = new Set()
+
+  return async (list, probeAll) => {
+    // Timestamp probes when they are sent. If the process is suspended before it handles the responses, the time of
+    // receipt would make a member that has since died appear alive.
+    const sentAtMs = clock.now()
     const isDue = (member: Member): boolean => {
-      const probedAtMs = observations.get(member.id)?.lastProbeMs ?? -Infinity
-      return isAsked || isPending(member) || joining.has(member.id) || askedAtMs - probedAtMs >= PROBE_EVERY_MS
+      if (probeAll || isPending(member) || previouslyPending.has(member.id)) return true
+      return sentAtMs - (observations.get(member.id)?.lastProbeMs ?? -Infinity) >= VOTER_PROBE_INTERVAL_MS
     }
     const probes = await prober.probe({ ...list, members: list.members.filter(isDue) }, PROBE_TIMEOUT_MS)
-    joining = new Set(list.members.filter(isPending).map(({ id }) => id))
-    observations = observe(observations, list.members, probes, askedAtMs)
+    previouslyPending = new Set(list.members.filter(isPending).map(({ id }) => id))
+    observations = observe(observations, list.members, probes, sentAtMs)
     return toObservedMembers(list.members, observations, clock.now())
   }
-
-  return async (isAsked, signal) => {
-    const takenAtMs = clock.now()
-    const reads = readsSince(readUpTo)
-    const reading = await membership.read({ compare: [], success: reads }, { timeoutMs: READ_TIMEOUT_MS, signal })
-    if (reading.ok) {
-      const { list, reply } = reading.value
-      // An etcd restored from a backup has lower revisions: what is known of its records is worth nothing then.
-      const isRestored = reply.revision < readUpTo
-      readUpTo = isRestored ? 0n : reply.revision
-      memory = memoryFrom(reply, list.members, isRestored ? new Map() : memory.records, decode)
-      const members = await lookAt(list, isAsked)
-      return { view: viewOf({ readAtMs: takenAtMs, stale: false, list, members, memory }), trouble: undefined }
-    }
-    const trouble = failureToWait(reading.failure)
-    // It may well have a quorum, and does not say so to strangers.
-    if (reading.failure.kind === 'auth') return { view: undefined, trouble }
-    const local = await membership.readLocal({ timeoutMs: LOCAL_TIMEOUT_MS, signal })
-    if (!local.ok) return { view: undefined, trouble }
-    const members = await lookAt(local.value, isAsked)
-    const isCorrupt = reading.failure.kind === 'corrupt'
-    return {
-      view: viewOf({ readAtMs: takenAtMs, stale: true, list: local.value, members, memory, isCorrupt }),
-      trouble: trouble.reason === 'EtcdUnreachable'
-        ? mustWait('NoQuorum', `etcd has no quorum: ${reading.failure.message}`)
-        : trouble
-    }
-  }
 }
 
-function readsSince (readUpTo: bigint): ReadOp[] {
-  return [
-    { op: 'get', key: LOCK_KEY },
-    { op: 'get', key: PENDING_OWNER_KEY },
-    { op: 'range', prefix: QUEUE_PREFIX },
-    { op: 'range', prefix: UNREACHABLE_PREFIX },
-    { op: 'get', key: PAUSE_KEY },
-    { op: 'range', prefix: REPLICAS_PREFIX },
-    { op: 'range', prefix: RECORDS_PREFIX, ...readUpTo > 0n ? { minModRevision: readUpTo + 1n } : {} }
-  ]
+/** Derives the leader and the alarms from the members' statuses. `knownAlarm` is an alarm that failed the read. */
+function buildView (base: Omit<ClusterView, 'leader' | 'alarms'>, knownAlarm?: Alarm): ClusterView {
+  const errors = base.members.flatMap(({ status }) => status?.errors ?? [])
+  const isActive = (alarm: Alarm): boolean =>
+    alarm === knownAlarm || errors.some(error => error.includes(`alarm:${alarm}`))
+  return { ...base, leader: findLeader(base.members), alarms: (['NOSPACE', 'CORRUPT'] as const).filter(isActive) }
 }
 
-/** @param records those that are known: the reply has only what has changed since */
-function memoryFrom (
-  { reads: [slot = [], newcomer = [], line = [], unreachable = [], pause = [], replicas = [], joins = []] }: TxnReply,
-  members: readonly Member[],
-  records: Memory['records'],
-  decode: Decoder
-): Memory {
-  // The join lock and the pause are in effect while their keys exist, even if their values are malformed.
-  const [lockValue = UNREADABLE_SLOT] = decode(slot, ({ value }) => parseLockValue(value))
-  const [pauseValue = UNREADABLE_PAUSE] = decode(pause, ({ value }) => parsePause(value))
-  return {
-    lock: slot[0] && { value: lockValue, createRevision: slot[0].createRevision },
-    pendingOwner: decode(newcomer, ({ value }) => parseJoiner(value))[0],
-    queue: decode(line, decodeQueueEntry).sort((a, b) => a.createRevision < b.createRevision ? -1 : 1),
-    unreachable: decode(unreachable, parseUnreachable),
-    pause: pause[0] && pauseValue,
-    replicas: decode(replicas, ({ value }) => parseReplica(value)),
-    records: mergeRecords(records, decode(sortByModRevision(joins), decodeRecord), members)
-  }
-}
-
-const UNREADABLE_PAUSE: Pause = { user: 'an unknown client', reason: 'no reason given', since: '' }
-const UNREADABLE_SLOT: LockValue = { node: 'an unknown joiner', peerAddress: '', replica: '?', since: '' }
-
-interface Findings extends Pick<ClusterView, 'readAtMs' | 'stale' | 'members'> {
-  readonly list: MemberList
-  readonly memory: Memory
-  /** etcd answers nothing else for it. */
-  readonly isCorrupt?: boolean
-}
-
-function viewOf ({ readAtMs: takenAtMs, stale, list, members, memory, isCorrupt = false }: Findings): ClusterView {
-  const errors = members.flatMap(({ status }) => status?.errors ?? [])
-  const isRaised = (alarm: Alarm): boolean => errors.some(error => error.includes(`alarm:${alarm}`))
-  // A learner goes on naming a leader that is gone.
-  const leaders = members.flatMap(({ status, isLearner }) => isLearner ? [] : status?.leader ?? [])
-  return {
-    readAtMs: takenAtMs,
-    stale,
-    clusterId: list.clusterId,
-    members,
-    // Itself says so, or else somebody.
-    leader: members.find(({ id, status }) => status?.leader === id)?.id ?? leaders[0],
-    alarms: (['NOSPACE', 'CORRUPT'] as const).filter(alarm => isRaised(alarm) || (isCorrupt && alarm === 'CORRUPT')),
-    ...memory
-  }
+/** Prefers the leader's own status and falls back to any voter's. Learners keep reporting a leader that has died. */
+function findLeader (members: readonly ObservedMember[]): MemberId | undefined {
+  const reportedLeaders = members.flatMap(({ status, isLearner }) => isLearner ? [] : status?.leader ?? [])
+  return members.find(({ id, status }) => status?.leader === id)?.id ?? reportedLeaders[0]
 }

@@ -1,67 +1,79 @@
-/** The slot: the one place for a pending member. It is a single key, bound to a lease. */
+/**
+ * The join lock: a leased key that serializes membership changes across server replicas.
+ *
+ * Key-value writes are fenced by comparing the lock's create revision. etcd's membership calls accept no such
+ * condition, so they rely on timing instead: see `isHeld`, `callOptions` and `hasUnconfirmedChange`.
+ */
 import { ok } from '../ports.ts'
-import type { CallOptions, Compare, Op, EtcdResult, AdmissionDeps } from '../ports.ts'
-import type { MemberId, JoinerIdentity, LockValue } from '../rules/types.ts'
+import type { AdmissionDeps, CallOptions, Compare, EtcdResult, Op } from '../ports.ts'
+import type { JoinerIdentity, LockValue, MemberId } from '../rules/types.ts'
 import { createLeasedKey } from './lease.ts'
 import type { HeldLease } from './lease.ts'
 
 export const LOCK_KEY = 'lock'
-/** For whom the slot was last taken. It outlives the slot: a server may die before it writes the member's record. */
+/**
+ * Identifies the joiner that is being admitted. MemberAdd and the write of the join record are not atomic, so a crash
+ * between them would leave an unowned member that any joiner could claim. This key is written together with the lock,
+ * but has no lease and therefore survives the crash.
+ */
 export const PENDING_OWNER_KEY = 'pending-owner'
-/** For the transaction that writes the record. */
+/** Belongs in the transaction that writes the join record, so that the member has an owner at every revision. */
 export const DELETE_PENDING_OWNER: Op = { op: 'delete', key: PENDING_OWNER_KEY }
 
-/** For a membership change. etcd itself may take 7 s, its own time-out, while another change is not applied yet. */
+/** While another membership change is unapplied, etcd may block a call for its full request timeout of 7 s. */
 const CALL_TIMEOUT_MS = 3_000
 
 export interface JoinLock extends HeldLease {
-  /** The key's create revision, which tells this slot from another one in a view. */
+  /** The key's create revision, which is unique to this acquisition. */
   readonly revision: bigint
-  /** True while the slot is ours. Every write that depends on the slot has this condition. */
+  /** A transaction condition that fails once the lock is lost. Every write that depends on the lock must include it. */
   readonly guard: Compare
-  /** Notes the member in the slot, and why it is not a voter yet. For use in a transaction with `guard`. */
-  note: (member: MemberId, why?: string) => Op
+  /** Returns a put that stores the member ID and its promotion blocker in the lock. Use it together with `guard`. */
+  progressOp: (memberId: MemberId, message?: string) => Op
   /**
-   * For a call that changes the membership: it times out before anybody else can take the slot.
-   * @param longestMs for one that is right only for so long
+   * Returns options that make a call time out before another replica can acquire the lock.
+   * @param maxTimeoutMs a tighter limit, for a call that is safe only while recent probes remain valid
    */
-  callOptions: (longestMs?: number) => CallOptions
+  callOptions: (maxTimeoutMs?: number) => CallOptions
   /**
-   * A change of the membership was sent, and may still be made. Nobody else is to take the slot before that, so it is
-   * not given back then, but expires.
+   * Set by the holder while a membership call has an unknown outcome. If the lock were released then, the next holder
+   * could read the member list before etcd applies that call, and make a conflicting change. While this flag is set,
+   * `release` lets the lease expire instead of revoking it, which gives the call time to be applied or dropped.
    */
-  isUnsettled: boolean
+  hasUnconfirmedChange: boolean
 }
 
 /**
- * @param newcomer whoever is let in with it
- * @returns `value` is undefined if somebody else has the slot
+ * Acquires the join lock without waiting, and renews it in the background until it is released.
+ * @param pendingOwner the joiner that is about to be added, if any
+ * @returns the lock, or an undefined value if it is already held
  */
 export async function tryAcquireLock (
-  world: AdmissionDeps,
-  value: LockValue,
-  ttlMs: number,
-  newcomer?: JoinerIdentity
+  deps: AdmissionDeps, value: LockValue, ttlMs: number, pendingOwner?: JoinerIdentity
 ): Promise<EtcdResult<JoinLock | undefined>> {
-  const also: Op[] = newcomer === undefined
+  const extraOps: Op[] = pendingOwner === undefined
     ? []
-    : [{ op: 'put', key: PENDING_OWNER_KEY, value: JSON.stringify(newcomer) }]
-  const held = await createLeasedKey(world, LOCK_KEY, JSON.stringify(value), ttlMs, also)
-  if (!held.ok || held.value === undefined) return held as EtcdResult<undefined>
-  const { leaseId, revision, remainingMs, abandon, release } = held.value
-  const session: JoinLock = {
-    ...held.value,
-    isUnsettled: false,
+    : [{ op: 'put', key: PENDING_OWNER_KEY, value: JSON.stringify(pendingOwner) }]
+  const created = await createLeasedKey(deps, LOCK_KEY, JSON.stringify(value), ttlMs, extraOps)
+  if (!created.ok) return created
+  const lease = created.value
+  if (lease === undefined) return ok(undefined)
+
+  const lock: JoinLock = {
+    ...lease,
+    guard: { key: LOCK_KEY, createRevision: lease.revision },
+    hasUnconfirmedChange: false,
+    progressOp (memberId, message) {
+      const updated: LockValue = { ...value, memberId, message }
+      return { op: 'put', key: LOCK_KEY, value: JSON.stringify(updated), leaseId: lease.leaseId }
+    },
+    callOptions (maxTimeoutMs = CALL_TIMEOUT_MS) {
+      return { timeoutMs: Math.max(1, Math.min(maxTimeoutMs, lease.remainingMs())) }
+    },
     async release () {
-      if (session.isUnsettled) abandon()
-      else await release()
-    },
-    guard: { key: LOCK_KEY, createRevision: revision },
-    note: (memberId, why) => {
-      const noted = JSON.stringify({ ...value, memberId, message: why })
-      return { op: 'put', key: LOCK_KEY, value: noted, leaseId }
-    },
-    callOptions: (longestMs = CALL_TIMEOUT_MS) => ({ timeoutMs: Math.max(1, Math.min(longestMs, remainingMs())) })
+      if (lock.hasUnconfirmedChange) lease.abandon()
+      else await lease.release()
+    }
   }
-  return ok(session)
+  return ok(lock)
 }

@@ -1,115 +1,109 @@
 /**
- * Holds a lease, and stops trusting it before etcd can let it expire. The lease of the etcd3 package reports its loss
- * only after 2 × TTL, when somebody else may have taken the lock (etcd3 #155). Here trust ends 0.8 × TTL after the last
- * answered keep-alive was *sent*, and etcd counts the TTL from a later moment.
+ * Leases that expire locally before they can expire in etcd.
+ *
+ * The etcd3 package reports a lost lease only after 2 × TTL, by which time another client may hold the lock (etcd3
+ * #155). Here a lease is valid for 0.8 × TTL from when the last acknowledged keep-alive was *sent*. etcd restarts the
+ * TTL when it *receives* the keep-alive, so the local deadline comes first regardless of network delay.
  */
-import type { Op, EtcdResult, AdmissionDeps } from '../ports.ts'
+import { ok } from '../ports.ts'
+import type { AdmissionDeps, EtcdResult, Op } from '../ports.ts'
 
-/** The share of the TTL for which a lease is trusted. The rest covers clock drift and calls under way. */
-const TRUSTED_SHARE = 0.8
-/** More than one, since one may get lost. */
+/** The remainder of the TTL is a safety margin for clock drift and in-flight calls. */
+const VALID_TTL_FRACTION = 0.8
+/** Leaves time to retry a lost keep-alive. */
 const KEEPALIVES_PER_TTL = 3
-/** The pause after a failed keep-alive or revoke. */
-const RETRY_MS = 200
+const RETRY_INTERVAL_MS = 200
 const CALL_TIMEOUT_MS = 2_000
+const REVOKE_TIMEOUT_MS = 1_000
+const MAX_REVOKE_ATTEMPTS = 3
 
 export interface HeldLease {
-  /** Aborts when the lease is released, lost, or can no longer be trusted. */
+  /** Aborts when the lease is released or lost, or its local deadline passes. */
   readonly signal: AbortSignal
-  /** False once the lease can no longer be trusted, even before `signal` can fire (after a frozen process wakes). */
+  /**
+   * Reports whether the lease is still valid. Check this rather than `signal` before acting: after the process has been
+   * suspended, other callbacks can run before the timer that aborts `signal`.
+   */
   isHeld: () => boolean
-  /** How long the lease can be trusted without another keep-alive; 0 when it is over. Milliseconds. */
+  /** Returns the time until the local deadline, or 0 if the lease is no longer held. */
   remainingMs: () => number
-  /** Revokes the lease. If that fails repeatedly, it expires by itself. */
+  /** Stops the keep-alives and revokes the lease. If revoking fails, the lease is left to expire. */
   release: () => Promise<void>
-  /** Lets the lease expire, which takes up to its whole TTL. */
+  /** Stops the keep-alives without revoking. The lease expires within one TTL. */
   abandon: () => void
 }
 
-/** The lease of one key. */
-interface KeyLease extends HeldLease {
+interface LeasedKey extends HeldLease {
   readonly leaseId: string
-  /** The revision at which the key was created. */
+  /** The key's create revision. */
   readonly revision: bigint
 }
 
 /**
- * Creates a key under a lease of its own, and keeps the lease alive. If the reply is lost, the lease is revoked: that
- * deletes the key if it was written, and makes the transaction fail if it has yet to arrive.
- *
- * @param also what is done with it, in the same transaction
- * @returns `value` is undefined if the key already exists
+ * Creates a key under a new lease, and keeps the lease alive in the background.
+ * @param extraOps operations to apply atomically with the creation
+ * @returns the lease, or an undefined value if the key already exists
  */
 export async function createLeasedKey (
-  world: AdmissionDeps,
-  key: string,
-  value: string,
-  ttlMs: number,
-  also: readonly Op[] = []
-): Promise<EtcdResult<KeyLease | undefined>> {
-  const sentAtMs = world.clock.now()
-  const granted = await world.store.leaseGrant(ttlMs, { timeoutMs: CALL_TIMEOUT_MS })
+  deps: AdmissionDeps, key: string, value: string, ttlMs: number, extraOps: readonly Op[] = []
+): Promise<EtcdResult<LeasedKey | undefined>> {
+  const grantSentAtMs = deps.clock.now()
+  const granted = await deps.store.leaseGrant(ttlMs, { timeoutMs: CALL_TIMEOUT_MS })
   if (!granted.ok) return granted
   const leaseId = granted.value
-  const written = await world.store.txn({
+  const written = await deps.store.txn({
     compare: [{ key, createRevision: 0n }],
-    success: [{ op: 'put', key, value, leaseId }, ...also]
+    success: [{ op: 'put', key, value, leaseId }, ...extraOps]
   }, { timeoutMs: CALL_TIMEOUT_MS })
   if (written.ok && written.value.succeeded) {
-    const { revision } = written.value
-    return { ok: true, value: { ...holdLease(world, leaseId, sentAtMs, ttlMs), leaseId, revision } }
+    return ok({ ...holdLease(deps, leaseId, grantSentAtMs, ttlMs), leaseId, revision: written.value.revision })
   }
-  await revokeLease(world, leaseId)
-  return written.ok ? { ok: true, value: undefined } : written
+  // Revoking also resolves an unknown outcome. If the transaction was applied, the key is deleted with the lease. If it
+  // is still in flight, it fails because its lease no longer exists.
+  await revokeLease(deps, leaseId)
+  return written.ok ? ok(undefined) : written
 }
 
-/** @param sentAtMs when the grant was sent, on the world's clock */
-function holdLease ({ clock, store, logger: journal }: AdmissionDeps, leaseId: string, sentAtMs: number, ttlMs: number): HeldLease {
-  const over = new AbortController()
-  const intervalMs = ttlMs / KEEPALIVES_PER_TTL
-  let trustedUntilMs = sentAtMs + TRUSTED_SHARE * ttlMs
-  const remainingMs = (): number => over.signal.aborted ? 0 : Math.max(0, trustedUntilMs - clock.now())
+/** Revokes a lease, with retries because revoking is idempotent. Logs a warning if all attempts fail. */
+export async function revokeLease ({ clock, store, logger }: AdmissionDeps, leaseId: string): Promise<void> {
+  for (let attempt = 0; attempt < MAX_REVOKE_ATTEMPTS; attempt++) {
+    const revoked = await store.leaseRevoke(leaseId, { timeoutMs: REVOKE_TIMEOUT_MS })
+    if (revoked.ok) return
+    await clock.sleep(RETRY_INTERVAL_MS)
+  }
+  logger.warn({ leaseId }, 'cannot revoke lease; leaving it to expire')
+}
 
-  /** No call and no pause takes longer than `remainingMs`, so the loop ends in time. */
+function holdLease (deps: AdmissionDeps, leaseId: string, grantSentAtMs: number, ttlMs: number): HeldLease {
+  const { clock, store } = deps
+  const stopped = new AbortController()
+  const { signal } = stopped
+  const intervalMs = ttlMs / KEEPALIVES_PER_TTL
+  let deadlineMs = grantSentAtMs + VALID_TTL_FRACTION * ttlMs
+  const remainingMs = (): number => signal.aborted ? 0 : Math.max(0, deadlineMs - clock.now())
+
+  // Every call and sleep is capped at `remainingMs`, so that `signal` aborts on time.
   async function keepAlive (): Promise<void> {
-    await clock.sleep(Math.min(intervalMs, remainingMs()), over.signal)
+    await clock.sleep(Math.min(intervalMs, remainingMs()), signal)
     while (remainingMs() > 0) {
-      const atMs = clock.now()
-      const timeoutMs = Math.min(intervalMs, remainingMs())
-      const kept = await store.leaseKeepAlive(leaseId, { timeoutMs, signal: over.signal })
-      if (kept.ok) trustedUntilMs = atMs + TRUSTED_SHARE * ttlMs
-      else if (kept.failure.kind === 'lease-not-found') break
-      await clock.sleep(Math.min(kept.ok ? intervalMs : RETRY_MS, remainingMs()), over.signal)
+      const sentAtMs = clock.now()
+      const renewed = await store.leaseKeepAlive(leaseId, { timeoutMs: Math.min(intervalMs, remainingMs()), signal })
+      if (renewed.ok) deadlineMs = sentAtMs + VALID_TTL_FRACTION * ttlMs
+      else if (renewed.failure.kind === 'lease-not-found') break
+      await clock.sleep(Math.min(renewed.ok ? intervalMs : RETRY_INTERVAL_MS, remainingMs()), signal)
     }
-    over.abort()
+    stopped.abort()
   }
   void keepAlive()
 
   return {
-    signal: over.signal,
+    signal,
     isHeld: () => remainingMs() > 0,
     remainingMs,
-    abandon () { over.abort() },
+    abandon () { stopped.abort() },
     async release () {
-      over.abort()
-      await revokeLease({ clock, store, logger: journal }, leaseId)
+      stopped.abort()
+      await revokeLease(deps, leaseId)
     }
   }
-}
-
-/** After this many tries the lease is left to expire. */
-const REVOKE_TRIES = 3
-const REVOKE_TIMEOUT_MS = 1_000
-
-/** Revokes a lease. A failed try is repeated, since revoking twice does no harm. */
-export async function revokeLease (
-  { clock, store, logger: journal }: Pick<AdmissionDeps, 'clock' | 'store' | 'logger'>,
-  leaseId: string
-): Promise<void> {
-  for (let tries = 0; tries < REVOKE_TRIES; tries++) {
-    const revoked = await store.leaseRevoke(leaseId, { timeoutMs: REVOKE_TIMEOUT_MS })
-    if (revoked.ok) return
-    await clock.sleep(RETRY_MS)
-  }
-  journal.warn({ leaseId }, 'a lease could not be revoked; it expires by itself')
 }

@@ -1,12 +1,12 @@
-/** The pause: while its key exists, no new joiner is let in. */
+/** The pause key. No server replica admits new joiners while it exists. */
 import { ok } from '../ports.ts'
-import type { Op, EtcdResult, Store } from '../ports.ts'
+import type { EtcdResult, Op, Store } from '../ports.ts'
 import type { Pause } from '../rules/types.ts'
 
 export const PAUSE_KEY = 'pause'
 const CALL_TIMEOUT_MS = 3_000
 
-/** Sets the pause, or ends it if `pause` is undefined. Can be repeated. */
+/** Pauses admission, or resumes it if `pause` is undefined. Idempotent. */
 export async function setPause (store: Store, pause: Pause | undefined): Promise<EtcdResult<void>> {
   const op: Op = pause === undefined
     ? { op: 'delete', key: PAUSE_KEY }

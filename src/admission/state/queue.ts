@@ -1,32 +1,82 @@
 /**
- * The line of joiners that wait. An entry costs one write; asking again only keeps its lease alive. The order is that
- * of the keys' create revisions, the same for every replica. But those whose token has had more failed joins come
- * later: one token could otherwise fill the line with joiners that never start, and keep the slot for hours. No request
- * waits for the writing.
+ * The queue of waiting joiners. It provides fairness only; safety comes from the join lock.
+ *
+ * Each joiner has one leased key, which is written once and renewed by the joiner's retries. Writes happen in the
+ * background and never delay a response.
+ *
+ * Entries are ordered by their token's number of failed joins, then by create revision, so all replicas agree on the
+ * order. With plain FIFO, one token could block admission for hours by queuing joiners that never start.
  */
 import { createHash } from 'node:crypto'
-import type { KeyValue, EtcdResult, TxnReply, AdmissionDeps } from '../ports.ts'
-import type { ClusterView, JoinRequest, QueueEntry } from '../rules/types.ts'
-import type { Policy } from '../rules/policy.ts'
+import type { AdmissionDeps, EtcdResult, KeyValue, TxnReply } from '../ports.ts'
 import { summarizeFailedJoins } from '../rules/ownership.ts'
+import type { Policy } from '../rules/policy.ts'
+import type { ClusterView, JoinRequest, LockValue, QueueEntry } from '../rules/types.ts'
 import { parseLockValue } from './codec.ts'
 import { revokeLease } from './lease.ts'
 
 export const QUEUE_PREFIX = 'queue/'
 
 const CALL_TIMEOUT_MS = 2_000
-/** A place is renewed up to this often a TTL, whenever its joiner asks. */
-const RENEWALS_PER_TTL = 3
-/** An etcd that takes no entry (NOSPACE, an election) is not asked again for every joiner. */
-const RETRY_AFTER_FAILURE_MS = 1_000
+/** Limits the keep-alives for an entry, however often its joiner retries. */
+const MAX_RENEWALS_PER_TTL = 3
+/** How long to stop creating entries after a write fails, for example during an election or a NOSPACE alarm. */
+const WRITE_BACKOFF_MS = 1_000
 /**
- * The head start of each older joiner that is not held here, and the most that it comes to. Another server may hold it,
- * or it was told to wait a moment ago, and is about to ask again. The oldest one waits for nobody. It costs little, for
- * after a join etcd adds no member for 5 s.
+ * The delay for each joiner ahead in the queue that has no request open on this replica. Such a joiner may be waiting
+ * on another replica, be about to retry, or have given up, so it gets a bounded head start. The delay costs little,
+ * because etcd rejects new members for 5 s after a join anyway.
  */
-const RANK_DELAY_MS = 500
-const MAX_RANK_DELAY_MS = 3_000
+const HEAD_START_MS = 500
+const MAX_HEAD_START_MS = 3_000
 
+export interface JoinQueue {
+  /** Registers an open request without enqueuing its joiner. Call `detach` on the result when the request completes. */
+  attach: (request: JoinRequest) => Waiter
+}
+
+/** An open request's handle on the queue. */
+export interface Waiter {
+  /** Creates or renews the joiner's entry in the background. Returns false if the queue is full. */
+  enqueue: (view: ClusterView) => boolean
+  /** Deletes the joiner's entry in the background. */
+  dequeue: (view: ClusterView) => void
+  /** Returns the joiner's zero-based position, or undefined if it is not queued. */
+  position: (view: ClusterView) => number | undefined
+  /** Reports whether another joiner must be admitted first. */
+  mustYield: (view: ClusterView) => boolean
+  /** Returns how long the join lock must have been free before this joiner may try to acquire it. */
+  headStartMs: (view: ClusterView) => number
+  /** Unregisters the request. The entry remains, so the joiner retains its position when it retries. */
+  detach: () => void
+}
+
+interface CachedEntry {
+  readonly leaseId: string
+  readonly createRevision: bigint
+  readonly tokenId: string | undefined
+  readonly cachedAtMs: number
+  /** When this replica last renewed the lease. */
+  renewedAtMs: number
+}
+
+/** This replica's copy of the queue. All maps are indexed by etcd key. */
+interface QueueState {
+  readonly deps: AdmissionDeps
+  readonly policy: Policy
+  readonly replicaId: string
+  /** The entries in the last view, plus those that this replica has created since. */
+  readonly entries: Map<string, CachedEntry>
+  /** The number of open requests per joiner. */
+  readonly openRequests: Map<string, number>
+  /** The token ID of each entry that is being written. These count toward the limits, so a burst cannot exceed them. */
+  readonly pendingWrites: Map<string, string | undefined>
+  /** The `readAtMs` of the last view that was merged into `entries`. */
+  lastSyncMs: number
+  lastWriteFailureMs: number
+}
+
+/** Decodes a queue entry. Returns undefined if it is malformed. */
 export function decodeQueueEntry ({ key, value, createRevision, leaseId }: KeyValue): QueueEntry | undefined {
   const entry = parseLockValue(value)
   if (entry === undefined) return undefined
@@ -34,200 +84,166 @@ export function decodeQueueEntry ({ key, value, createRevision, leaseId }: KeyVa
   return { key, node, peerAddress, tokenId, replica, since, createRevision, leaseId }
 }
 
-/** One joiner in the line, for as long as its request is held here. */
-export interface Waiter {
-  /** Takes its place, or renews it. False: the line is full. */
-  enter: (view: ClusterView) => boolean
-  /** 0 for the next; undefined while it has no place. */
-  position: (view: ClusterView) => number | undefined
-  /** Must one that is before it be let in first? */
-  mustYield: (view: ClusterView) => boolean
-  /** The head start of those before it that are not held here. Milliseconds. */
-  headStartMs: (view: ClusterView) => number
-  /** The joiner has been let in, or refused: it gives its place up. */
-  leave: (view: ClusterView) => void
-  /** Its request is no longer held. It keeps its place, for it will ask again. */
-  letGo: () => void
-}
-
-export interface JoinQueue {
-  hold: (request: JoinRequest) => Waiter
-}
-
-interface Place {
-  readonly leaseId: string
-  readonly revision: bigint
-  readonly tokenId: string | undefined
-  /** A view that was read later shows whether there is such a place still. Milliseconds, as all times here. */
-  readonly knownAtMs: number
-  /** By this replica. */
-  renewedAtMs: number
-}
-
-/** The line as this replica knows it. All maps are by the key of the entry. */
-interface State {
-  readonly world: AdmissionDeps
-  readonly policy: Policy
-  readonly replica: string
-  /** All places: those of the last view, and those taken here since. */
-  readonly places: Map<string, Place>
-  /** When the last view was read. */
-  viewedAtMs: number
-  /** How many requests of each joiner are held here. */
-  readonly held: Map<string, number>
-  /**
-   * The tokens of those that are taking a place at this moment: a crowd that arrives within one view must not get past
-   * the limit.
-   */
-  readonly taking: Map<string, string | undefined>
-  failedAtMs: number
-}
-
-export function createQueue (world: AdmissionDeps, policy: Policy, replica: string): JoinQueue {
-  const state: State = {
-    world,
+/** Creates a server replica's client for the shared queue. */
+export function createQueue (deps: AdmissionDeps, policy: Policy, replicaId: string): JoinQueue {
+  const state: QueueState = {
+    deps,
     policy,
-    replica,
-    places: new Map(),
-    viewedAtMs: -Infinity,
-    held: new Map(),
-    taking: new Map(),
-    failedAtMs: -Infinity
+    replicaId,
+    entries: new Map(),
+    openRequests: new Map(),
+    pendingWrites: new Map(),
+    lastSyncMs: -Infinity,
+    lastWriteFailureMs: -Infinity
   }
-  return { hold: request => hold(state, request) }
+  return { attach: request => attach(state, request) }
 }
 
-function hold (state: State, request: JoinRequest): Waiter {
-  const { world, places, held, taking } = state
-  const key = keyOf(request)
-  held.set(key, (held.get(key) ?? 0) + 1)
+function attach (state: QueueState, request: JoinRequest): Waiter {
+  const { entries, openRequests, pendingWrites } = state
+  const key = entryKey(request)
+  openRequests.set(key, (openRequests.get(key) ?? 0) + 1)
 
-  /** Tells whose places are before its own. */
-  const before = (view: ClusterView): (other: string) => boolean => {
-    follow(state, view)
-    const own = places.get(key)?.revision
-    const failed = summarizeFailedJoins(view).countByToken
-    const ownFailed = failed.get(request.token?.id) ?? 0
-    return other => {
-      const place = places.get(other)
-      if (place === undefined || other === key) return false
-      const theirFailed = failed.get(place.tokenId) ?? 0
-      return theirFailed === ownFailed ? own === undefined || place.revision < own : theirFailed < ownFailed
+  /** Returns a predicate that matches the keys of the entries ahead of this joiner. */
+  function createAheadFilter (view: ClusterView): (otherKey: string) => boolean {
+    syncWithView(state, view)
+    const createRevision = entries.get(key)?.createRevision
+    const { countByToken } = summarizeFailedJoins(view)
+    const failures = countByToken.get(request.token?.id) ?? 0
+    return otherKey => {
+      const other = entries.get(otherKey)
+      if (other === undefined || otherKey === key) return false
+      const otherFailures = countByToken.get(other.tokenId) ?? 0
+      if (otherFailures !== failures) return otherFailures < failures
+      return createRevision === undefined || other.createRevision < createRevision
     }
   }
-  const older = (view: ClusterView): string[] => {
-    const isBefore = before(view)
-    return [...places.keys()].filter(isBefore)
+
+  function listKeysAhead (view: ClusterView): string[] {
+    const isAhead = createAheadFilter(view)
+    return [...entries.keys()].filter(isAhead)
   }
+
   return {
-    enter: view => enter(state, key, request, view),
+    enqueue: view => enqueue(state, key, request, view),
+    dequeue: view => dequeue(state, key, view),
     position (view) {
-      const others = older(view)
-      if (places.has(key)) return others.length
-      return taking.has(key) ? places.size + taking.size - 1 : undefined
+      const keysAhead = listKeysAhead(view)
+      if (entries.has(key)) return keysAhead.length
+      return pendingWrites.has(key) ? entries.size + pendingWrites.size - 1 : undefined
     },
     mustYield (view) {
-      // Joiners may sleep for a minute between their requests, and one that never starts asks again at once.
-      if (summarizeFailedJoins(view).peerUrls.has(request.peerUrl)) return older(view).length > 0
-      // Any other yields only to joiners that are present, since their requests are held here.
-      return [...held.keys()].some(before(view))
+      // A joiner whose last join failed yields to every entry ahead. If it retried immediately after each eviction, it
+      // would otherwise starve joiners that sleep for up to a minute between requests.
+      if (summarizeFailedJoins(view).peerUrls.has(request.peerUrl)) return listKeysAhead(view).length > 0
+      // Other joiners yield only to open requests, so that an abandoned entry does not block the queue.
+      return [...openRequests.keys()].some(createAheadFilter(view))
     },
     headStartMs (view) {
-      const others = older(view).filter(other => !held.has(other))
-      return Math.min(MAX_RANK_DELAY_MS, others.length * RANK_DELAY_MS)
+      const absentCount = listKeysAhead(view).filter(otherKey => !openRequests.has(otherKey)).length
+      return Math.min(MAX_HEAD_START_MS, absentCount * HEAD_START_MS)
     },
-    leave (view) {
-      follow(state, view)
-      taking.delete(key)
-      const place = places.get(key)
-      places.delete(key)
-      if (place !== undefined) void revokeLease(world, place.leaseId)
-    },
-    letGo () {
-      const left = (held.get(key) ?? 1) - 1
-      if (left > 0) held.set(key, left)
-      else held.delete(key)
+    detach () {
+      const remaining = (openRequests.get(key) ?? 1) - 1
+      if (remaining > 0) openRequests.set(key, remaining)
+      else openRequests.delete(key)
     }
   }
 }
 
-function keyOf ({ node, peerUrl }: JoinRequest): string {
+function entryKey ({ node, peerUrl }: JoinRequest): string {
   return QUEUE_PREFIX + createHash('sha256').update(`${node}\n${peerUrl}`).digest('hex').slice(0, 32)
 }
 
-/** Places are taken, and given up, through other servers too. */
-function follow (state: State, { queue: line, readAtMs: takenAtMs, stale }: ClusterView): void {
-  const { places, viewedAtMs } = state
-  if (stale || takenAtMs <= viewedAtMs) return
-  state.viewedAtMs = takenAtMs
-  const leases = new Set(line.map(entry => entry.leaseId))
-  for (const [key, { leaseId, knownAtMs }] of places) {
-    if (knownAtMs < takenAtMs && !leases.has(leaseId)) places.delete(key)
+/** Updates the cached entries to reflect expired leases and changes by other replicas. */
+function syncWithView (state: QueueState, { queue, readAtMs, stale }: ClusterView): void {
+  const { entries } = state
+  if (stale || readAtMs <= state.lastSyncMs) return
+  state.lastSyncMs = readAtMs
+  const leaseIds = new Set(queue.map(entry => entry.leaseId))
+  for (const [key, { leaseId, cachedAtMs }] of entries) {
+    // An entry that was written after the read started may be missing from the view even though it exists.
+    if (cachedAtMs < readAtMs && !leaseIds.has(leaseId)) entries.delete(key)
   }
-  for (const { key, leaseId, createRevision: revision, tokenId } of line) {
-    if (!places.has(key)) places.set(key, { leaseId, revision, tokenId, knownAtMs: takenAtMs, renewedAtMs: -Infinity })
+  for (const { key, leaseId, createRevision, tokenId } of queue) {
+    if (entries.has(key)) continue
+    entries.set(key, { leaseId, createRevision, tokenId, cachedAtMs: readAtMs, renewedAtMs: -Infinity })
   }
 }
 
-/** @returns false when the line is full */
-function enter (state: State, key: string, request: JoinRequest, view: ClusterView): boolean {
-  const { world: { clock }, policy, places, taking } = state
-  follow(state, view)
-  const place = places.get(key)
-  if (place !== undefined) {
-    const isDue = clock.now() - place.renewedAtMs >= policy.queueTtlMs / RENEWALS_PER_TTL
-    if (isDue) void renew(state, key, place)
+function enqueue (state: QueueState, key: string, request: JoinRequest, view: ClusterView): boolean {
+  const { deps: { clock }, policy, entries, pendingWrites } = state
+  syncWithView(state, view)
+  const entry = entries.get(key)
+  if (entry !== undefined) {
+    const isRenewalDue = clock.now() - entry.renewedAtMs >= policy.queueTtlMs / MAX_RENEWALS_PER_TTL
+    if (isRenewalDue) void renewEntry(state, key, entry)
     return true
   }
-  if (taking.has(key) || clock.now() - state.failedAtMs < RETRY_AFTER_FAILURE_MS) return true
-  const tokens = [...[...places.values()].map(({ tokenId }) => tokenId), ...taking.values()]
-  const tokenId = request.token?.id
-  // The other half is for joiners with other tokens.
-  const isTokenFull = tokenId !== undefined && tokens.filter(id => id === tokenId).length >= policy.maxQueueLength / 2
-  if (tokens.length >= policy.maxQueueLength || isTokenFull) return false
-  void take(state, key, request)
+  if (pendingWrites.has(key) || clock.now() - state.lastWriteFailureMs < WRITE_BACKOFF_MS) return true
+  if (isFull(state, request.token?.id)) return false
+  void createEntry(state, key, request)
   return true
 }
 
-async function renew ({ world: { clock, store }, places }: State, key: string, place: Place): Promise<void> {
-  place.renewedAtMs = clock.now()
-  const kept = await store.leaseKeepAlive(place.leaseId, { timeoutMs: CALL_TIMEOUT_MS })
-  if (!kept.ok && kept.failure.kind === 'lease-not-found') places.delete(key)
+function dequeue (state: QueueState, key: string, view: ClusterView): void {
+  syncWithView(state, view)
+  state.pendingWrites.delete(key)
+  const entry = state.entries.get(key)
+  state.entries.delete(key)
+  if (entry !== undefined) void revokeLease(state.deps, entry.leaseId)
 }
 
-async function take (state: State, key: string, request: JoinRequest): Promise<void> {
-  const { world, world: { clock, store }, policy, places, taking } = state
+/** Reports whether the queue is full for a token. One token may occupy at most half of the queue. */
+function isFull ({ policy, entries, pendingWrites }: QueueState, tokenId: string | undefined): boolean {
+  const tokenIds = [...[...entries.values()].map(entry => entry.tokenId), ...pendingWrites.values()]
+  if (tokenIds.length >= policy.maxQueueLength) return true
+  return tokenId !== undefined && tokenIds.filter(id => id === tokenId).length >= policy.maxQueueLength / 2
+}
+
+async function renewEntry ({ deps, entries }: QueueState, key: string, entry: CachedEntry): Promise<void> {
+  entry.renewedAtMs = deps.clock.now()
+  const renewed = await deps.store.leaseKeepAlive(entry.leaseId, { timeoutMs: CALL_TIMEOUT_MS })
+  if (!renewed.ok && renewed.failure.kind === 'lease-not-found') entries.delete(key)
+}
+
+async function createEntry (state: QueueState, key: string, request: JoinRequest): Promise<void> {
+  const { deps, policy, entries, pendingWrites } = state
+  const { clock, store } = deps
   const tokenId = request.token?.id
-  taking.set(key, tokenId)
+  pendingWrites.set(key, tokenId)
   const renewedAtMs = clock.now()
   const granted = await store.leaseGrant(policy.queueTtlMs, { timeoutMs: CALL_TIMEOUT_MS })
-  const written = granted.ok ? await writeEntry(state, key, request, granted.value) : granted
-  const isStillWanted = taking.has(key)
-  taking.delete(key)
-  if (granted.ok && written.ok && written.value.succeeded && isStillWanted) {
-    const { revision } = written.value
-    places.set(key, { leaseId: granted.value, revision, tokenId, knownAtMs: clock.now(), renewedAtMs })
+  const written = granted.ok ? await putIfAbsent(state, key, request, granted.value) : granted
+  // The joiner may have been admitted or refused while the write was in flight.
+  const wasDequeued = !pendingWrites.has(key)
+  pendingWrites.delete(key)
+  if (granted.ok && written.ok && written.value.succeeded && !wasDequeued) {
+    const createRevision = written.value.revision
+    entries.set(key, { leaseId: granted.value, createRevision, tokenId, cachedAtMs: clock.now(), renewedAtMs })
     return
   }
-  // The entry may stand there all the same. Without its lease it goes.
-  if (granted.ok) void revokeLease(world, granted.value)
-  const [other] = written.ok ? written.value.reads[0] ?? [] : []
-  if (other !== undefined) {
-    const { leaseId, createRevision: revision } = other
-    places.set(key, { leaseId, revision, tokenId, knownAtMs: clock.now(), renewedAtMs })
-  } else if (isStillWanted) {
-    state.failedAtMs = clock.now()
+
+  // Even a failed write may have been applied. Revoking the lease deletes the entry in that case too.
+  if (granted.ok) void revokeLease(deps, granted.value)
+  const [existing] = written.ok ? written.value.reads[0] ?? [] : []
+  if (existing !== undefined) {
+    // The joiner is already queued, typically through another replica, and retains that position.
+    const { leaseId, createRevision } = existing
+    entries.set(key, { leaseId, createRevision, tokenId, cachedAtMs: clock.now(), renewedAtMs })
+  } else if (!wasDequeued) {
+    state.lastWriteFailureMs = clock.now()
   }
 }
 
-/** Succeeds where there is none yet, and reads the one that there is otherwise. */
-async function writeEntry (
-  { world: { clock, store }, replica }: State, key: string, { node, peerAddress, token }: JoinRequest, leaseId: string
+/** Writes the entry if its key does not exist, and reads the existing entry otherwise. */
+async function putIfAbsent (
+  { deps, replicaId }: QueueState, key: string, { node, peerAddress, token }: JoinRequest, leaseId: string
 ): Promise<EtcdResult<TxnReply>> {
-  const value = JSON.stringify({ node, peerAddress, tokenId: token?.id, replica, since: clock.date() })
-  return store.txn({
+  const entry: LockValue = { node, peerAddress, tokenId: token?.id, replica: replicaId, since: deps.clock.date() }
+  return deps.store.txn({
     compare: [{ key, createRevision: 0n }],
-    success: [{ op: 'put', key, value, leaseId }],
+    success: [{ op: 'put', key, value: JSON.stringify(entry), leaseId }],
     failure: [{ op: 'get', key }]
   }, { timeoutMs: CALL_TIMEOUT_MS })
 }

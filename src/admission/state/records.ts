@@ -1,124 +1,123 @@
-/**
- * Join records: one for each membership, under its member ID. Each write compares the revision that was read, so that
- * replicas do not overwrite each other's changes.
- */
+/** Stores one join record per membership, keyed by member ID. A record holds the owner and the history of the join. */
 import { fail, ok } from '../ports.ts'
-import type { Compare, KeyValue, Op, EtcdResult, AdmissionDeps } from '../ports.ts'
+import type { AdmissionDeps, Compare, EtcdResult, KeyValue, Op } from '../ports.ts'
 import { hexId } from '../rules/types.ts'
 import type { JoinRecord, Member, MemberId } from '../rules/types.ts'
 import { parseJoinRecord } from './codec.ts'
 
 export const RECORDS_PREFIX = 'joins/'
-/** Of those that are no members any more. */
-const FORMER_KEPT = 200
-/** Of joins that came to nothing, for each token: whoever has one cannot wash the others out of the history. */
-const FAILED_KEPT = 10
 
+const MAX_FORMER_MEMBER_RECORDS = 200
+/** Prevents the holder of one token from flushing the history with failed joins. */
+const MAX_FAILED_RECORDS_PER_TOKEN = 10
+/** By default, etcd allows 128 operations per transaction (--max-txn-ops). */
+const MAX_DELETES_PER_TXN = 100
+const MAX_UPDATE_ATTEMPTS = 5
 const CALL_TIMEOUT_MS = 2_000
-/** How many times a change is tried if others keep changing the same record. */
-const MAX_TRIES = 5
 
-function recordKey (id: MemberId): string {
-  return RECORDS_PREFIX + hexId(id)
-}
-
-/** Decodes a join record. Returns undefined if it is malformed, or stored under another member's key. */
+/** Decodes a join record. Returns undefined if it is malformed or stored under another member's key. */
 export function decodeRecord ({ key, value }: KeyValue): JoinRecord | undefined {
   const record = parseJoinRecord(value)
   return record !== undefined && key === recordKey(record.memberId) ? record : undefined
 }
 
-/** Sorts key-value pairs by modification revision, oldest first. */
+/** Returns the key-value pairs sorted by modification revision, oldest first. */
 export function sortByModRevision (pairs: readonly KeyValue[]): KeyValue[] {
   return pairs.toSorted((a, b) => a.modRevision < b.modRevision ? -1 : 1)
 }
 
-/** The record of a member that somebody else has added, or whose record was lost. */
+/** Returns an initial record for a member that was added outside Lockkeeper or whose record was lost. */
 export function createAdoptedRecord (
-  { id, name, peerUrls }: Pick<Member, 'id' | 'name' | 'peerUrls'>,
-  addedAt: string
+  { id, name, peerUrls }: Pick<Member, 'id' | 'name' | 'peerUrls'>, addedAt: string
 ): JoinRecord {
   return { memberId: id, node: name, peerAddress: peerUrls[0] ?? '', origin: 'adopted', addedAt }
 }
 
-/** Adds newly read records to the known ones, the newest last. */
+/**
+ * Merges changed records with the cached ones, ordered oldest first. Incremental reads do not report deletions, so this
+ * applies the same retention limits as `pruneRecords`.
+ */
 export function mergeRecords (
-  known: ReadonlyMap<MemberId, JoinRecord>,
-  changed: readonly JoinRecord[],
-  members: readonly Member[]
+  cached: ReadonlyMap<MemberId, JoinRecord>, changed: readonly JoinRecord[], members: readonly Member[]
 ): ReadonlyMap<MemberId, JoinRecord> {
-  if (changed.length === 0) return known
-  const records = new Map(known)
+  if (changed.length === 0) return cached
+  const records = new Map(cached)
   for (const record of changed) {
-    // Deleted first, so that it moves to the end.
+    // Deleting first moves the record to the end of the map's iteration order.
     records.delete(record.memberId)
     records.set(record.memberId, record)
   }
-  const outdated = outdatedIn([...records.values()], members)
-  return new Map([...records].filter(([, record]) => !outdated.has(record)))
+  for (const { memberId } of findPrunable([...records.values()], members)) records.delete(memberId)
+  return records
 }
 
 /**
- * Those that are not kept. A member's own record always is: it has the hash of the member's secret.
- * @param records the newest last
- */
-function outdatedIn (records: readonly JoinRecord[], members: readonly Member[]): ReadonlySet<JoinRecord> {
-  const ids = new Set(members.map(({ id }) => id))
-  const failed = new Map<string | undefined, number>()
-  let former = 0
-  return new Set([...records].reverse().filter(({ memberId, promotedAt, tokenId }) => {
-    if (ids.has(memberId)) return false
-    const others = failed.get(tokenId) ?? 0
-    if (promotedAt === undefined) failed.set(tokenId, others + 1)
-    return (promotedAt === undefined && others >= FAILED_KEPT) || former++ >= FORMER_KEPT
-  }))
-}
-
-/**
- * Reads a record, changes it, and writes it back. Starts again if somebody else has changed it in between.
+ * Updates a record with compare-and-swap, retrying on conflict. The join lock alone would not prevent lost updates,
+ * because claims and eviction requests are written without it.
  *
- * @param change gets the current record, undefined if there is none; returns undefined to leave it as it is
- * @param guard the condition that the slot is still ours
- * @param also further operations for the same transaction
- * @returns the record as it is now, or the failure `invalid` if the guard does not hold
+ * @param update maps the current record, if any, to the new one, or returns undefined to skip the write
+ * @param guard the join lock's guard, if the update depends on the lock
+ * @param extraOps operations to apply atomically with the write
+ * @returns the resulting record. Fails with `invalid` if the lock was lost, or `overloaded` after repeated conflicts.
  */
 export async function updateRecord (
   { store }: AdmissionDeps,
   id: MemberId,
-  change: (record: JoinRecord | undefined) => JoinRecord | undefined,
+  update: (record: JoinRecord | undefined) => JoinRecord | undefined,
   guard?: Compare,
-  also: readonly Op[] = []
+  extraOps: readonly Op[] = []
 ): Promise<EtcdResult<JoinRecord | undefined>> {
   const key = recordKey(id)
   const guards = guard === undefined ? [] : [guard]
   const options = { timeoutMs: CALL_TIMEOUT_MS }
-  for (let tries = 0; tries < MAX_TRIES; tries++) {
+  for (let attempt = 0; attempt < MAX_UPDATE_ATTEMPTS; attempt++) {
     const read = await store.txn({ compare: guards, success: [{ op: 'get', key }] }, options)
     if (!read.ok) return read
-    if (!read.value.succeeded) return fail('invalid', 'the slot is no longer ours')
-    const [found] = read.value.reads[0] ?? []
-    const before = found === undefined ? undefined : decodeRecord(found)
-    const after = change(before)
-    if (after === undefined) return ok(before)
+    if (!read.value.succeeded) return fail('invalid', 'the server lost the join lock')
+    const [pair] = read.value.reads[0] ?? []
+    const current = pair === undefined ? undefined : decodeRecord(pair)
+    const updated = update(current)
+    if (updated === undefined) return ok(current)
     const written = await store.txn({
-      compare: [{ key, modRevision: found?.modRevision ?? 0n }, ...guards],
-      success: [{ op: 'put', key, value: JSON.stringify(after) }, ...also]
+      compare: [{ key, modRevision: pair?.modRevision ?? 0n }, ...guards],
+      success: [{ op: 'put', key, value: JSON.stringify(updated) }, ...extraOps]
     }, options)
     if (!written.ok) return written
-    if (written.value.succeeded) return ok(after)
+    if (written.value.succeeded) return ok(updated)
   }
-  return fail('overloaded', `the record of ${hexId(id)} changed ${MAX_TRIES} times while it was being written`)
+  return fail('overloaded', `cannot update the join record of ${hexId(id)}: ${MAX_UPDATE_ATTEMPTS} conflicts in a row`)
 }
 
-/** Deletes the records that are not kept. */
+/** Deletes records that exceed the retention limits. Failures are ignored, because pruning runs after every join. */
 export async function pruneRecords ({ store }: AdmissionDeps, members: readonly Member[]): Promise<void> {
   const options = { timeoutMs: CALL_TIMEOUT_MS }
   const read = await store.txn({ compare: [], success: [{ op: 'range', prefix: RECORDS_PREFIX }] }, options)
   if (!read.ok) return
   const records = sortByModRevision(read.value.reads[0] ?? []).flatMap(pair => decodeRecord(pair) ?? [])
-  // etcd allows 128 operations in a transaction by default (--max-txn-ops).
-  const old = [...outdatedIn(records, members)].slice(0, 100)
-  if (old.length === 0) return
-  const deletions = old.map(({ memberId }) => ({ op: 'delete', key: recordKey(memberId) }) as const)
-  await store.txn({ compare: [], success: deletions }, options)
+  const deletes = findPrunable(records, members)
+    .slice(0, MAX_DELETES_PER_TXN)
+    .map(({ memberId }): Op => ({ op: 'delete', key: recordKey(memberId) }))
+  if (deletes.length > 0) await store.txn({ compare: [], success: deletes }, options)
+}
+
+/** Returns the records that exceed the retention limits. `records` must be ordered oldest first. */
+function findPrunable (records: readonly JoinRecord[], members: readonly Member[]): JoinRecord[] {
+  const memberIds = new Set(members.map(({ id }) => id))
+  const failuresByToken = new Map<string | undefined, number>()
+  let formerMemberCount = 0
+  return records.toReversed().filter(({ memberId, promotedAt, tokenId }) => {
+    // A current member needs its record, which holds the hash of its secret.
+    if (memberIds.has(memberId)) return false
+    if (promotedAt === undefined) {
+      const failures = (failuresByToken.get(tokenId) ?? 0) + 1
+      failuresByToken.set(tokenId, failures)
+      if (failures > MAX_FAILED_RECORDS_PER_TOKEN) return true
+    }
+    formerMemberCount++
+    return formerMemberCount > MAX_FORMER_MEMBER_RECORDS
+  })
+}
+
+function recordKey (id: MemberId): string {
+  return RECORDS_PREFIX + hexId(id)
 }

@@ -1,6 +1,6 @@
 /**
- * Replicas announce themselves under a lease. So each knows whether others may hold a joiner's request, and can warn
- * about one with another CA: its joiners would get certificates that the other members reject.
+ * The registry of running server replicas. Replicas use it to detect a CA mismatch, which would give joiners
+ * certificates that the other members reject.
  */
 import { once } from 'node:events'
 import type { AdmissionDeps } from '../ports.ts'
@@ -9,43 +9,46 @@ import { createLeasedKey } from './lease.ts'
 
 export const REPLICAS_PREFIX = 'replicas/'
 
-/** How long a dead replica stays listed. */
+/** How long a crashed replica stays registered. */
 const TTL_MS = 30_000
-const RETRY_MS = 2_000
+const RETRY_INTERVAL_MS = 2_000
 
-export interface Announcement {
-  /** Warns, once for each, about replicas with another CA. */
-  look: (view: ClusterView) => void
+export interface Registration {
+  /** Logs one warning for each replica that serves the same address with a different CA. */
+  warnOnCaMismatch: (view: ClusterView) => void
+  /** Deregisters the replica. */
   close: () => Promise<void>
 }
 
-export function announce (world: AdmissionDeps, own: ReplicaInfo): Announcement {
+/** Registers this replica under a lease in the background, and registers it again whenever the lease is lost. */
+export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Registration {
   const closed = new AbortController()
-  const warned = new Set<string>()
+  const reportedIds = new Set<string>()
 
   async function run (): Promise<void> {
     while (!closed.signal.aborted) {
-      const held = await createLeasedKey(world, REPLICAS_PREFIX + own.id, JSON.stringify(own), TTL_MS)
-      if (!held.ok || held.value === undefined) {
-        await world.clock.sleep(RETRY_MS, closed.signal)
+      const created = await createLeasedKey(deps, REPLICAS_PREFIX + local.id, JSON.stringify(local), TTL_MS)
+      if (!created.ok || created.value === undefined) {
+        await deps.clock.sleep(RETRY_INTERVAL_MS, closed.signal)
         continue
       }
-      const lease = held.value
-      const lost = lease.signal.aborted ? undefined : once(lease.signal, 'abort', { signal: closed.signal })
-      await lost?.catch(() => undefined) // It rejects when this is closed.
+      const lease = created.value
+      const leaseLost = lease.signal.aborted ? undefined : once(lease.signal, 'abort', { signal: closed.signal })
+      // `once` rejects only when `closed` aborts, which is a normal shutdown.
+      await leaseLost?.catch(() => undefined)
       await lease.release()
     }
   }
   const running = run()
 
   return {
-    look (view) {
+    warnOnCaMismatch (view) {
       for (const { id, address, caFingerprint } of view.replicas) {
-        // A server at an address of its own has tokens of its own, with its CA.
-        if (address !== own.address || caFingerprint === own.caFingerprint || warned.has(id)) continue
-        warned.add(id)
-        const details = { replica: id, address, theirs: caFingerprint, ours: own.caFingerprint }
-        world.logger.warn(details, 'another server has a different CA: give all servers the same --pki-dir')
+        // A server at a different address may use a different CA, because its join tokens embed that address and CA.
+        if (address !== local.address || caFingerprint === local.caFingerprint || reportedIds.has(id)) continue
+        reportedIds.add(id)
+        const fields = { replica: id, address, remoteCa: caFingerprint, localCa: local.caFingerprint }
+        deps.logger.warn(fields, 'another server replica has a different CA; use the same --pki-dir on all replicas')
       }
     },
     async close () {

@@ -1,38 +1,39 @@
-/** Joiners that the servers do not find at their addresses. Nothing depends on these notes: they are for people. */
-import type { KeyValue, AdmissionDeps } from '../ports.ts'
-import type { ClusterView, JoinRequest, UnreachableJoiner } from '../rules/types.ts'
+/** Tracks joiners that fail the reachability challenge. The entries are shown to operators and affect no decision. */
+import type { AdmissionDeps, KeyValue } from '../ports.ts'
+import type { ClusterView, JoinerIdentity, JoinRequest, UnreachableJoiner } from '../rules/types.ts'
 import { parseJoiner } from './codec.ts'
 
 export const UNREACHABLE_PREFIX = 'unreachable/'
 
-/** Such a joiner asks again every 5 s. */
+/** An unreachable joiner retries every 5 s, which renews its entry. */
 const TTL_MS = 15_000
 const CALL_TIMEOUT_MS = 2_000
-const MAX_NOTES = 16
-/** One new note for each view: a crowd must not get past the limit. */
-const noted = new WeakSet<ClusterView>()
+const MAX_ENTRIES = 16
 
-export function parseUnreachable ({ value, leaseId }: KeyValue): UnreachableJoiner | undefined {
+/** Each view permits one new entry. Otherwise a burst of requests would all see the same count and exceed the limit. */
+const usedViews = new WeakSet<ClusterView>()
+
+/** Decodes the entry of an unreachable joiner. Returns undefined if it is malformed. */
+export function decodeUnreachable ({ value, leaseId }: KeyValue): UnreachableJoiner | undefined {
   const joiner = parseJoiner(value)
   return joiner && { node: joiner.node, peerAddress: joiner.peerAddress, leaseId }
 }
 
-/** Never rejects. */
-export async function noteUnreachable (
+/** Creates or renews the entry of an unreachable joiner. Ignores etcd failures and never rejects. */
+export async function recordUnreachable (
   { store }: AdmissionDeps, view: ClusterView, { node, peerAddress }: JoinRequest
 ): Promise<void> {
-  const call = { timeoutMs: CALL_TIMEOUT_MS }
-  const before = view.unreachable.find(joiner => joiner.node === node && joiner.peerAddress === peerAddress)
-  if (before !== undefined) {
-    await store.leaseKeepAlive(before.leaseId, call)
+  const options = { timeoutMs: CALL_TIMEOUT_MS }
+  const existing = view.unreachable.find(joiner => joiner.node === node && joiner.peerAddress === peerAddress)
+  if (existing !== undefined) {
+    await store.leaseKeepAlive(existing.leaseId, options)
     return
   }
-  if (view.stale || noted.has(view) || view.unreachable.length >= MAX_NOTES) return
-  noted.add(view)
-  const granted = await store.leaseGrant(TTL_MS, call)
+  if (view.stale || usedViews.has(view) || view.unreachable.length >= MAX_ENTRIES) return
+  usedViews.add(view)
+  const granted = await store.leaseGrant(TTL_MS, options)
   if (!granted.ok) return
-  const value = JSON.stringify({ node, peerAddress })
-  await store.txn({
-    compare: [], success: [{ op: 'put', key: UNREACHABLE_PREFIX + node, value, leaseId: granted.value }]
-  }, call)
+  const key = UNREACHABLE_PREFIX + node
+  const value = JSON.stringify({ node, peerAddress } satisfies JoinerIdentity)
+  await store.txn({ compare: [], success: [{ op: 'put', key, value, leaseId: granted.value }] }, options)
 }
