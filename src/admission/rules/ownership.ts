@@ -20,10 +20,15 @@ export function evaluateClaim (view: ClusterView, member: ObservedMember, reques
   if ((member.name || owner?.node || node) !== node) return 'none'
   if (token !== undefined && isTokenExhausted(view, token)) return 'none'
   if (token?.node === node) return 'bound-token'
-  // Tokens can be shared, so a matching token counts only if neither side has a secret. Otherwise any token holder
-  // could take over the member by sending a new secret.
-  const neitherHasSecret = owner !== undefined && owner.secretHash === undefined && secretHash === undefined
-  return neitherHasSecret && owner.tokenId === token?.id ? 'same-token' : 'none'
+  return owner !== undefined && matchesByTokenAlone(owner, request) ? 'same-token' : 'none'
+}
+
+/**
+ * Tokens can be shared, so a matching token counts only if neither side has a secret. Otherwise any token holder could
+ * take over the member by sending a new secret.
+ */
+function matchesByTokenAlone (owner: Owner, { token, secretHash }: JoinRequest): boolean {
+  return owner.secretHash === undefined && secretHash === undefined && owner.tokenId === token?.id
 }
 
 /** Returns the node that a member was admitted for, or undefined if it was added externally and is unclaimed. */
