@@ -1,7 +1,8 @@
 /**
- * Join tokens as Kubernetes and k0s keep them: Secrets `bootstrap-token-<id>` in kube-system. The rules are those of
- * k0s, which reads the same Secrets.
+ * Encodes and decodes Kubernetes bootstrap tokens: the Secrets named `bootstrap-token-<id>` in kube-system. Validation
+ * follows k0s, which reads the same Secrets.
  */
+import type { Result } from '../lib/result.ts'
 import type { Role, TokenInfo } from './store.ts'
 import { hashSecret, isTokenId, parseToken } from './token.ts'
 import type { TokenParts } from './token.ts'
@@ -9,45 +10,47 @@ import type { TokenParts } from './token.ts'
 export const SECRET_TYPE = 'bootstrap.kubernetes.io/token'
 const NAME_PREFIX = 'bootstrap-token-'
 
-/** A Secret as far as it matters here, its data as text. */
+/** The relevant fields of a Secret, with `data` already base64-decoded. */
 export interface BootstrapSecret {
   readonly name: string
   readonly createdAt: string
   readonly data: Readonly<Record<string, string>>
 }
 
-/** The keys that say what a token is for, the value being "true"; the first that matches counts. */
+/** Maps usage keys to roles. The first key that is set to "true" determines the role. */
 const USAGES: ReadonlyArray<readonly [key: string, role: Role]> = [
   ['usage-bootstrap-controller-join', 'controller'],
-  // All that k0s wrote up to 1.32.0, and k0smotron still writes.
+  // The only usage key written by k0s up to 1.32.0, and by k0smotron.
   ['usage-controller-join', 'controller'],
   ['usage-lockkeeper-admin', 'admin'],
   ['usage-lockkeeper-viewer', 'viewer']
 ]
 
-/** RFC 3339: the zone may be any (k0smotron writes the local one). */
-const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/
+/** Accepts any UTC offset, because k0smotron writes local time. */
+const RFC_3339 = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/
 
+/** Returns the name of the Secret that stores the token with this ID. */
 export function secretName (id: string): string {
   return NAME_PREFIX + id
 }
 
 export interface HashedToken {
   readonly info: TokenInfo
-  /** Of its secret. */
+  /** The hash of the token secret. */
   readonly hash: string
 }
 
-/** @returns why it is no token, as a sentence, when it is none */
-export function decodeSecret ({ name, createdAt, data }: BootstrapSecret): HashedToken | string {
+/** Validates a Secret and returns the token that it stores. */
+export function decodeSecret ({ name, createdAt, data }: BootstrapSecret): Result<HashedToken> {
   const { 'token-id': id = '', 'token-secret': secret = '', expiration = '', description } = data
-  if (!isTokenId(id)) return 'its token-id is not six of a-z and 0-9'
-  if (name !== secretName(id)) return `its name does not match its token-id, ${id}`
-  if (parseToken(`${id}.${secret}`) === undefined) return 'its token-secret is not sixteen of a-z and 0-9'
-  if (expiration !== '' && (!TIME.test(expiration) || Number.isNaN(Date.parse(expiration)))) {
-    return `its expiration is not a time such as 2030-01-31T12:00:00Z: ${expiration.slice(0, 40)}`
+  if (!isTokenId(id)) return { ok: false, message: 'token-id must match [a-z0-9]{6}' }
+  if (name !== secretName(id)) return { ok: false, message: `the Secret name does not match token-id ${id}` }
+  if (parseToken(`${id}.${secret}`) === undefined) return { ok: false, message: 'token-secret must match [a-z0-9]{16}' }
+  if (expiration !== '' && (!RFC_3339.test(expiration) || Number.isNaN(Date.parse(expiration)))) {
+    return { ok: false, message: `expiration is not a timestamp like 2030-01-31T12:00:00Z: ${expiration.slice(0, 40)}` }
   }
   return {
+    ok: true,
     hash: hashSecret(secret),
     info: {
       id,
@@ -55,7 +58,7 @@ export function decodeSecret ({ name, createdAt, data }: BootstrapSecret): Hashe
       node: undefined,
       uses: undefined,
       used: undefined,
-      // Its contract: without the keys no k0s controller starts.
+      // The k0s join protocol requires this: a controller cannot start without the CA keys.
       caKeys: true,
       expiresAt: expiration === '' ? undefined : new Date(expiration).toISOString(),
       createdAt,
@@ -64,7 +67,7 @@ export function decodeSecret ({ name, createdAt, data }: BootstrapSecret): Hashe
   }
 }
 
-/** A controller's is what `k0s token create --role controller` makes. */
+/** Builds the Secret for a token. For controllers, it matches that of `k0s token create --role controller`. */
 export function encodeSecret (
   { id, secret }: TokenParts, role: Role, expiresAtMs: number | undefined, description: string
 ): Omit<BootstrapSecret, 'createdAt'> {
@@ -74,9 +77,9 @@ export function encodeSecret (
       'token-id': id,
       'token-secret': secret,
       description,
-      // As Go writes it: to the second.
+      // Truncate to whole seconds, as Go does.
       ...expiresAtMs === undefined ? {} : { expiration: new Date(expiresAtMs).toISOString().replace(/\.\d+Z$/, 'Z') },
-      ...Object.fromEntries(USAGES.filter(([, of]) => of === role).map(([key]) => [key, 'true']))
+      ...Object.fromEntries(USAGES.filter(([, usageRole]) => usageRole === role).map(([key]) => [key, 'true']))
     }
   }
 }

@@ -1,112 +1,112 @@
 /**
- * All tokens in memory, kept true by a watch, so that a right token costs etcd no call. Any other may have been made
- * this very moment: requests with one share a reading, and readings keep their distance. A wrong secret waits for it
- * too, or the time of an answer would tell which IDs exist.
+ * An in-memory token cache, kept current by a watch, so that valid tokens cause no etcd requests.
+ *
+ * A cache miss triggers a coalesced, rate-limited read, because the token may have just been created. A wrong secret is
+ * treated as a miss too; otherwise response times would reveal which token IDs exist.
  */
-import type { Decoder } from '../admission/state/codec.ts'
 import { ok } from '../admission/ports.ts'
 import type { EtcdFailure, EtcdResult, Store } from '../admission/ports.ts'
+import type { Decoder } from '../admission/state/codec.ts'
 import type { Clock } from '../lib/clock.ts'
+import { coalesceReads } from './coalesce.ts'
 import { decodeToken, TOKENS_PREFIX } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
-import { coalesceReads } from './coalesce.ts'
 
-/** Readings start at least this far apart. */
-const READ_EVERY_MS = 100
-/** An etcd with a quorum answers within milliseconds; a joiner's whole attempt has 10 s (k0s). */
+const MIN_READ_INTERVAL_MS = 100
+/** A healthy etcd responds within milliseconds, and k0s allows only 10 s for a whole join attempt. */
 const READ_TIMEOUT_MS = 1_500
-const LOCAL_TIMEOUT_MS = 1_000
-/** After a reading without a quorum, for how long requests do not wait for a better one. */
-const MAKESHIFT_GOOD_FOR_MS = 2_000
+const FALLBACK_TIMEOUT_MS = 1_000
+/** After a linearizable read fails, cache hits are served for this long without waiting for another read. */
+const DEGRADED_TTL_MS = 2_000
 /**
- * For how long the last reading counts when etcd does not answer at all: viewers and Prometheus must see why. Never for
- * controllers, who are handed keys: their token may have been revoked meanwhile.
+ * How long cached tokens stay valid while etcd is unreachable, so that operators and Prometheus can diagnose the
+ * outage. Controller tokens are excluded, because they grant access to keys and may have been revoked.
  */
-const GOOD_FOR_MS = 10 * 60_000
-/** From a reading without a quorum to the next, when nobody asks. */
-const RETRY_MS = 1_000
+const MAX_STALENESS_MS = 10 * 60_000
+/** The delay between background reads during quorum loss. */
+const RETRY_DELAY_MS = 1_000
 
-/** current: read after the question. local: without a quorum, from one endpoint, which may be behind. */
-export type Lookup =
+/** A serializable read is the fallback during quorum loss. It uses one endpoint's state, which may be stale. */
+type Consistency = 'linearizable' | 'serializable'
+
+export type LookupResult =
   | { readonly kind: 'found', readonly token: StoredToken }
-  | { readonly kind: 'absent', readonly source: 'current' | 'local' }
+  | { readonly kind: 'absent', readonly consistency: Consistency }
   | { readonly kind: 'failed', readonly failure: EtcdFailure }
 
 export interface TokenCache {
-  /** @param isRight whether the token shown is the one of this record; where it is not, the answer is `absent` */
-  lookUp: (id: string, isRight: (record: TokenRecord) => boolean) => Promise<Lookup>
+  /** Looks up a token by ID. A record that `matches` rejects is reported as absent. */
+  lookUp: (id: string, matches: (record: TokenRecord) => boolean) => Promise<LookupResult>
   /** Returns the cached tokens without contacting etcd. */
   snapshot: () => StoredToken[]
   close: () => void
 }
 
-type Reading = EtcdResult<'current' | 'local'>
-
+/** Creates a token cache that follows changes in `store` until it is closed. */
 export function createTokenCache (store: Store, clock: Clock, decode: Decoder): TokenCache {
   const closed = new AbortController()
   let tokens: ReadonlyMap<string, StoredToken> = new Map()
   let readAtMs = -Infinity
   let isWatching = false
-  /** The watch is on, and all that it has told of is read. */
+  /** True while the watch is connected and the cache reflects every event received. */
   let isUpToDate = false
-  let changes = 0
-  let makeshiftUntilMs = -Infinity
-  /** Not even one endpoint has answered the last reading. */
-  let isSilent = false
+  let generation = 0
+  let degradedUntilMs = -Infinity
+  let isEtcdUnreachable = false
 
-  const refresh = coalesceReads(read, READ_EVERY_MS, clock, closed.signal)
+  const refresh = coalesceReads(read, MIN_READ_INTERVAL_MS, clock, closed.signal)
 
-  const off = store.onChange(change => {
+  const unsubscribe = store.onChange(change => {
     if (change.kind === 'keys' && !change.keys.some(key => key.startsWith(TOKENS_PREFIX))) return
     isWatching = change.kind !== 'lost'
     isUpToDate = false
-    changes++
-    if (isWatching) void readUntilCurrent()
+    generation++
+    if (isWatching) void resync()
   })
 
-  async function readUntilCurrent (): Promise<void> {
-    const seen = changes
-    while (!closed.signal.aborted && seen === changes && !isUpToDate) {
-      const reading = await refresh()
-      if (!reading.ok || reading.value === 'local') await clock.sleep(RETRY_MS, closed.signal)
+  async function resync (): Promise<void> {
+    const startGeneration = generation
+    while (!closed.signal.aborted && startGeneration === generation && !isUpToDate) {
+      const result = await refresh()
+      if (!result.ok || result.value === 'serializable') await clock.sleep(RETRY_DELAY_MS, closed.signal)
     }
   }
 
-  async function read (): Promise<Reading> {
-    const seen = changes
+  async function read (): Promise<EtcdResult<Consistency>> {
+    const startGeneration = generation
     const range = { op: 'range', prefix: TOKENS_PREFIX } as const
-    const current = await store.txn({ compare: [], success: [range] }, { timeoutMs: READ_TIMEOUT_MS })
-    const answer = current.ok ? current : await store.readLocal([range], { timeoutMs: LOCAL_TIMEOUT_MS })
-    isSilent = !answer.ok
-    if (answer.ok) {
-      tokens = new Map(decode(answer.value.reads[0] ?? [], decodeToken).map(token => [token.record.id, token]))
+    const linearizable = await store.txn({ compare: [], success: [range] }, { timeoutMs: READ_TIMEOUT_MS })
+    const response = linearizable.ok ? linearizable : await store.readLocal([range], { timeoutMs: FALLBACK_TIMEOUT_MS })
+    isEtcdUnreachable = !response.ok
+    if (response.ok) {
+      tokens = new Map(decode(response.value.reads[0] ?? [], decodeToken).map(token => [token.record.id, token]))
       readAtMs = clock.now()
     }
-    if (current.ok) {
-      if (seen === changes && isWatching) isUpToDate = true
-      return ok('current')
+    if (linearizable.ok) {
+      if (startGeneration === generation && isWatching) isUpToDate = true
+      return ok('linearizable')
     }
-    makeshiftUntilMs = clock.now() + MAKESHIFT_GOOD_FOR_MS
-    return answer.ok ? ok('local') : current
+    degradedUntilMs = clock.now() + DEGRADED_TTL_MS
+    return response.ok ? ok('serializable') : linearizable
   }
 
-  function find (id: string, isRight: (record: TokenRecord) => boolean): StoredToken | undefined {
+  function find (id: string, matches: (record: TokenRecord) => boolean): StoredToken | undefined {
     const token = tokens.get(id)
-    if (token === undefined || !isRight(token.record)) return undefined
-    const isTooOld = token.record.role === 'controller' || clock.now() - readAtMs > GOOD_FOR_MS
-    return !isUpToDate && isSilent && isTooOld ? undefined : token
+    if (token === undefined || !matches(token.record)) return undefined
+    const needsFreshRead = token.record.role === 'controller' || clock.now() - readAtMs > MAX_STALENESS_MS
+    return !isUpToDate && isEtcdUnreachable && needsFreshRead ? undefined : token
   }
 
   return {
-    async lookUp (id, isRight) {
-      const known = isUpToDate || clock.now() < makeshiftUntilMs ? find(id, isRight) : undefined
-      if (known !== undefined) return { kind: 'found', token: known }
-      const reading = await refresh()
-      const token = find(id, isRight)
+    async lookUp (id, matches) {
+      const cached = isUpToDate || clock.now() < degradedUntilMs ? find(id, matches) : undefined
+      if (cached !== undefined) return { kind: 'found', token: cached }
+      const result = await refresh()
+      const token = find(id, matches)
       if (token !== undefined) return { kind: 'found', token }
-      return reading.ok ? { kind: 'absent', source: reading.value } : { kind: 'failed', failure: reading.failure }
+      return result.ok ? { kind: 'absent', consistency: result.value } : { kind: 'failed', failure: result.failure }
     },
     snapshot: () => [...tokens.values()],
-    close () { closed.abort(); off() }
+    close () { closed.abort(); unsubscribe() }
   }
 }

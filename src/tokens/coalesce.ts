@@ -1,24 +1,25 @@
-/** One reading for all who ask at the same time: neither a crowd nor a guesser becomes a load. */
 import type { Clock } from '../lib/clock.ts'
 
 /**
- * @param everyMs readings start at least this far apart
- * @returns a reading that begins after the call, shared by all calls until it begins
+ * Wraps `read` so that concurrent callers share one call, and calls start at least `minIntervalMs` apart. This bounds
+ * the load from many joiners or from token guessing.
+ *
+ * A caller never shares a read that is already running, so the result reflects every write that preceded its call.
  */
 export function coalesceReads<T> (
-  read: () => Promise<T>, everyMs: number, clock: Clock, signal: AbortSignal
+  read: () => Promise<T>, minIntervalMs: number, clock: Clock, signal: AbortSignal
 ): () => Promise<T> {
   let running: Promise<T> | undefined
   let queued: Promise<T> | undefined
   let lastStartMs = -Infinity
 
-  async function takeTurn (): Promise<T> {
+  async function runNext (): Promise<T> {
     await running
-    await clock.sleep(Math.max(0, lastStartMs + everyMs - clock.now()), signal)
+    await clock.sleep(Math.max(0, lastStartMs + minIntervalMs - clock.now()), signal)
     lastStartMs = clock.now()
     queued = undefined
     running = read()
     return running
   }
-  return () => queued ??= takeTurn()
+  return () => queued ??= runNext()
 }

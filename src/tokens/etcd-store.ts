@@ -1,39 +1,45 @@
-/** Tokens in the etcd that is served: `tokens/<id>`, secrets hashed, bound to leases that end when they expire. */
+/** Stores tokens in etcd under `tokens/<id>`. Secrets are hashed, and leases enforce expiry. */
+import { isOutcomeUnknown, ok } from '../admission/ports.ts'
+import type { Compare, EtcdFailure, EtcdResult, KeyValue, Op, Store, TxnReply } from '../admission/ports.ts'
 import { createDecoder } from '../admission/state/codec.ts'
 import type { Decoder } from '../admission/state/codec.ts'
-import { isOutcomeUnknown, ok } from '../admission/ports.ts'
-import type { Compare, EtcdFailure, KeyValue, Op, EtcdResult, Store, TxnReply } from '../admission/ports.ts'
 import type { Clock } from '../lib/clock.ts'
 import type { Logger } from '../lib/logger.ts'
 import { createTokenCache } from './cache.ts'
 import type { TokenCache } from './cache.ts'
-import { decodeToken, toTokenInfo, hashJoiner, SEALED_VERSION, computeSeal, TOKENS_PREFIX } from './record.ts'
+import { computeSeal, decodeToken, hashJoiner, SEALED_VERSION, TOKENS_PREFIX, toTokenInfo } from './record.ts'
 import type { StoredToken, TokenRecord } from './record.ts'
-import type { Authentication, CreateTokenResult, TokenSpec, RedeemResult, RevokeTokenResult, ListTokensResult, TokenStore } from './store.ts'
-import { formatToken, hashSecret, isTokenId, generateToken, parseToken, secretMatches } from './token.ts'
+import type {
+  Authentication, CreateTokenResult, ListTokensResult, RedeemResult, RevokeTokenResult, TokenSpec, TokenStore
+} from './store.ts'
+import { formatToken, generateToken, hashSecret, isTokenId, parseToken, secretMatches } from './token.ts'
 
 const CALL_TIMEOUT_MS = 2_000
-/** For a token ID that is taken, and a record that somebody else changes at the same time. */
-const MAX_TRIES = 5
+/** Limits retries after token ID collisions and write conflicts. */
+const MAX_ATTEMPTS = 5
 /**
- * A change of leader starts all leases anew (etcd 3.4 to 3.7, without checkpoints), so a token could live for ever. The
- * wall clock puts an end to that, but not sooner than this: a clock that jumps must not end every token.
+ * Without lease checkpoints, a leader change renews every lease (etcd 3.4 to 3.7), so a token could live indefinitely.
+ * The wall clock is the backstop, with this grace period so that a clock jump does not expire every token.
  */
-const OVERTIME_MS = 60 * 60_000
+const EXPIRY_GRACE_MS = 60 * 60_000
 
-/** @param caKey PEM; undefined where tokens cannot be made good for the keys of the CAs */
+/**
+ * Creates a token store backed by etcd.
+ * @param caKey the PEM-encoded CA private key. Without it, no token grants access to the CA keys.
+ */
 export function createEtcdTokenStore (store: Store, clock: Clock, logger: Logger, caKey?: string): TokenStore {
   const decode = createDecoder(logger)
   const cache = createTokenCache(store, clock, decode)
   return {
     authenticate: async bearer => authenticate(cache, bearer, clock, caKey),
-    redeem: async (id, joiner, isTrial) => redeem(store, id, hashJoiner(joiner), isTrial),
-    create: async wanted => create(store, wanted, clock, caKey),
+    redeem: async (id, joiner, isDryRun) => redeem(store, id, hashJoiner(joiner), isDryRun),
+    create: async spec => create(store, spec, clock, caKey),
     list: async () => list(store, decode, caKey),
     revoke: async id => revoke(store, id),
-    async retire (isSpent) {
+    async retire (isExhausted) {
       for (const token of cache.snapshot()) {
-        if (token.record.caKeySeal !== undefined && isSpent(toTokenInfo(token, undefined))) await removeSeal(store, token)
+        const isSealed = token.record.caKeySeal !== undefined
+        if (isSealed && isExhausted(toTokenInfo(token, undefined))) await removeSeal(store, token)
       }
     },
     close: () => { cache.close() }
@@ -46,61 +52,61 @@ async function authenticate (
   const parts = parseToken(bearer)
   if (parts === undefined) return { kind: 'unknown' }
   const found = await cache.lookUp(parts.id, record =>
-    secretMatches(parts.secret, record.hash) && !isOverdue(record, clock))
+    secretMatches(parts.secret, record.hash) && !isExpired(record, clock))
   switch (found.kind) {
-    case 'failed': return { kind: 'unavailable', message: wordsFor(found.failure) }
+    case 'failed': return { kind: 'unavailable', message: formatFailure(found.failure) }
     case 'absent':
-      if (found.source === 'current') return { kind: 'unknown' }
-      // It may have been made at a member that we cannot reach.
-      return { kind: 'unavailable', message: 'etcd has no quorum, and this endpoint does not know the token' }
+      if (found.consistency === 'linearizable') return { kind: 'unknown' }
+      // The token may have been created on the other side of a partition.
+      return { kind: 'unavailable', message: 'etcd has no quorum, and the reachable endpoint has no such token' }
     case 'found': return { kind: 'known', token: toTokenInfo(found.token, caKey) }
   }
 }
 
-/** @param joiner its hash */
-async function redeem (store: Store, id: string, joiner: string, isTrial: boolean): Promise<RedeemResult> {
-  let lost: EtcdFailure | undefined
-  for (let tries = 0; tries < MAX_TRIES; tries++) {
+async function redeem (store: Store, id: string, joinerHash: string, isDryRun: boolean): Promise<RedeemResult> {
+  let lastFailure: EtcdFailure | undefined
+  for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const found = await get(store, id)
-    if (!found.ok) return { kind: 'unavailable', message: wordsFor(found.failure) }
+    if (!found.ok) return { kind: 'unavailable', message: formatFailure(found.failure) }
     const record = found.value === undefined ? undefined : decodeToken(found.value)?.record
-    // Revoked or expired since the joiner showed it.
+    // The token was revoked or expired after the joiner authenticated.
     if (found.value === undefined || record === undefined) return { kind: 'exhausted' }
-    if (record.uses === undefined || record.usedBy.includes(joiner)) return { kind: 'redeemed' }
+    if (record.uses === undefined || record.usedBy.includes(joinerHash)) return { kind: 'redeemed' }
     if (record.usedBy.length >= record.uses) return { kind: 'exhausted' }
-    if (isTrial) return { kind: 'redeemed' }
+    if (isDryRun) return { kind: 'redeemed' }
 
     const { key, modRevision, leaseId } = found.value
-    const value = JSON.stringify({ ...record, usedBy: [...record.usedBy, joiner] })
-    const written = await call(store, [{ op: 'put', key, value, leaseId }], { key, modRevision })
+    const value = JSON.stringify({ ...record, usedBy: [...record.usedBy, joinerHash] })
+    const written = await runTxn(store, [{ op: 'put', key, value, leaseId }], { key, modRevision })
     if (written.ok && written.value.succeeded) return { kind: 'redeemed' }
-    // The next reading shows whether it was written. Written late, it is refused for its revision, and counts nothing.
+    // Retrying is safe. The next read shows whether the write was applied, and the revision guard prevents a delayed
+    // write from counting the use twice.
     if (written.ok) continue
-    lost = written.failure
-    if (lost.kind === 'lease-not-found') return { kind: 'exhausted' }
-    if (!isOutcomeUnknown(lost)) break
+    lastFailure = written.failure
+    if (lastFailure.kind === 'lease-not-found') return { kind: 'exhausted' }
+    if (!isOutcomeUnknown(lastFailure)) break
   }
-  const why = lost === undefined ? 'too many joiners are using the token right now' : wordsFor(lost)
-  return { kind: 'unavailable', message: why }
+  const message = lastFailure === undefined ? 'too many concurrent uses of the token' : formatFailure(lastFailure)
+  return { kind: 'unavailable', message }
 }
 
 async function create (
-  store: Store, wanted: TokenSpec, clock: Clock, caKey: string | undefined
+  store: Store, spec: TokenSpec, clock: Clock, caKey: string | undefined
 ): Promise<CreateTokenResult> {
-  if (wanted.caKeys === true && caKey === undefined) {
-    return { ok: false, message: 'only a host with the keys of the CAs can create a token that hands them out' }
+  if (spec.caKeys === true && caKey === undefined) {
+    return { ok: false, message: 'cannot create a token that grants the CA keys: use a host that has the CA keys' }
   }
   let leaseId: string | undefined
-  if (wanted.ttlMs !== undefined) {
-    const granted = await store.leaseGrant(wanted.ttlMs, { timeoutMs: CALL_TIMEOUT_MS })
-    if (!granted.ok) return { ok: false, message: wordsFor(granted.failure) }
+  if (spec.ttlMs !== undefined) {
+    const granted = await store.leaseGrant(spec.ttlMs, { timeoutMs: CALL_TIMEOUT_MS })
+    if (!granted.ok) return { ok: false, message: formatFailure(granted.failure) }
     leaseId = granted.value
   }
   let written: EtcdResult<StoredToken | undefined> = ok(undefined)
-  for (let tries = 0; tries < MAX_TRIES && written.ok; tries++) {
+  for (let attempt = 0; attempt < MAX_ATTEMPTS && written.ok; attempt++) {
     const parts = generateToken()
-    const record = newRecord(parts.id, hashSecret(parts.secret), wanted, clock)
-    written = wanted.caKeys === true && caKey !== undefined
+    const record = createRecord(parts.id, hashSecret(parts.secret), spec, clock)
+    written = spec.caKeys === true && caKey !== undefined
       ? await putSealed(store, record, leaseId, caKey)
       : await compareAndPut(store, record, leaseId, 0n)
     if (written.ok && written.value !== undefined) {
@@ -108,34 +114,34 @@ async function create (
     }
   }
   if (leaseId !== undefined) await store.leaseRevoke(leaseId, { timeoutMs: CALL_TIMEOUT_MS })
-  return { ok: false, message: written.ok ? 'found no free token ID' : wordsFor(written.failure) }
+  return { ok: false, message: written.ok ? 'cannot generate a unique token ID' : formatFailure(written.failure) }
 }
 
 async function list (store: Store, decode: Decoder, caKey: string | undefined): Promise<ListTokensResult> {
-  const read = await call(store, [{ op: 'range', prefix: TOKENS_PREFIX }])
-  if (!read.ok) return { ok: false, message: wordsFor(read.failure) }
+  const read = await runTxn(store, [{ op: 'range', prefix: TOKENS_PREFIX }])
+  if (!read.ok) return { ok: false, message: formatFailure(read.failure) }
   return { ok: true, tokens: decode(read.value.reads[0] ?? [], decodeToken).map(token => toTokenInfo(token, caKey)) }
 }
 
 async function revoke (store: Store, id: string): Promise<RevokeTokenResult> {
   if (!isTokenId(id)) return { ok: true, existed: false }
   const key = TOKENS_PREFIX + id
-  const deleted = await call(store, [{ op: 'get', key }, { op: 'delete', key }])
-  if (!deleted.ok) return { ok: false, message: wordsFor(deleted.failure) }
+  const deleted = await runTxn(store, [{ op: 'get', key }, { op: 'delete', key }])
+  if (!deleted.ok) return { ok: false, message: formatFailure(deleted.failure) }
   const [found] = deleted.value.reads[0] ?? []
-  // It would end by itself, but a token may be meant for years.
+  // Revoke the lease too, because it may not expire for a long time.
   if (found !== undefined && found.leaseId !== '0') {
     await store.leaseRevoke(found.leaseId, { timeoutMs: CALL_TIMEOUT_MS })
   }
   return { ok: true, existed: found !== undefined }
 }
 
-async function call (store: Store, success: readonly Op[], only?: Compare): Promise<EtcdResult<TxnReply>> {
-  return store.txn({ compare: only === undefined ? [] : [only], success }, { timeoutMs: CALL_TIMEOUT_MS })
+async function runTxn (store: Store, success: readonly Op[], guard?: Compare): Promise<EtcdResult<TxnReply>> {
+  return store.txn({ compare: guard === undefined ? [] : [guard], success }, { timeoutMs: CALL_TIMEOUT_MS })
 }
 
 async function get (store: Store, id: string): Promise<EtcdResult<KeyValue | undefined>> {
-  const read = await call(store, [{ op: 'get', key: TOKENS_PREFIX + id }])
+  const read = await runTxn(store, [{ op: 'get', key: TOKENS_PREFIX + id }])
   return read.ok ? ok(read.value.reads[0]?.[0]) : read
 }
 
@@ -148,7 +154,7 @@ async function compareAndPut (
 ): Promise<EtcdResult<StoredToken | undefined>> {
   const key = TOKENS_PREFIX + record.id
   const value = JSON.stringify(record)
-  const written = await call(store, [{ op: 'put', key, value, leaseId }, { op: 'get', key }], { key, modRevision })
+  const written = await runTxn(store, [{ op: 'put', key, value, leaseId }, { op: 'get', key }], { key, modRevision })
   if (written.ok) {
     const pair = written.value.reads[1]?.[0]
     return ok(pair && { ...pair, record })
@@ -168,7 +174,7 @@ async function putSealed (
   const { key, createRevision } = reserved.value
   const caKeySeal = computeSeal(record, createRevision, caKey)
   const sealed = await compareAndPut(store, { ...record, caKeySeal }, leaseId, createRevision)
-  if (!sealed.ok) await call(store, [{ op: 'delete', key }], { key, createRevision })
+  if (!sealed.ok) await runTxn(store, [{ op: 'delete', key }], { key, createRevision })
   return sealed
 }
 
@@ -183,19 +189,19 @@ async function removeSeal (store: Store, { record, leaseId, modRevision, version
   if (!isFinal && written.ok && written.value !== undefined) await removeSeal(store, written.value)
 }
 
-function newRecord (id: string, hash: string, wanted: TokenSpec, clock: Clock): TokenRecord {
-  const { role, ttlMs, node, uses, description } = wanted
+function createRecord (id: string, hash: string, spec: TokenSpec, clock: Clock): TokenRecord {
+  const { role, ttlMs, node, uses, description } = spec
   const createdAt = clock.date()
   const expiresAt = ttlMs === undefined ? undefined : new Date(Date.parse(createdAt) + ttlMs).toISOString()
   return { id, hash, role, node, uses, usedBy: [], createdAt, expiresAt, description }
 }
 
-function isOverdue ({ expiresAt, caKeySeal }: TokenRecord, clock: Clock): boolean {
+function isExpired ({ expiresAt, caKeySeal }: TokenRecord, clock: Clock): boolean {
   if (expiresAt === undefined) return false
   // Any etcd client can keep a lease alive, so a token with CA keys gets no grace period.
-  return Date.parse(clock.date()) > Date.parse(expiresAt) + (caKeySeal === undefined ? OVERTIME_MS : 0)
+  return Date.parse(clock.date()) > Date.parse(expiresAt) + (caKeySeal === undefined ? EXPIRY_GRACE_MS : 0)
 }
 
-function wordsFor (failure: EtcdFailure): string {
-  return `the token store (etcd) does not answer: ${failure.message}`
+function formatFailure (failure: EtcdFailure): string {
+  return `the token store (etcd) is unavailable: ${failure.message}`
 }

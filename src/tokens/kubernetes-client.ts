@@ -1,2 +1,2 @@
-/** What Lockkeeper uses of Kubernetes' client: it loads by itself, and a bundle leaves the rest out. */
+/** Re-exports the parts of the Kubernetes client that we use, so that they can be lazy-loaded and tree-shaken. */
 export { ApiException, CoreV1Api, createConfiguration, KubeConfig, ServerConfiguration } from '@kubernetes/client-node'

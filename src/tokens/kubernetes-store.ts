@@ -1,55 +1,57 @@
-/** Tokens in the Kubernetes cluster whose controllers join: those that `k0s token create` makes. */
+/** Stores tokens as Kubernetes bootstrap token Secrets, which are shared with `k0s token create`. */
 import type { Clock } from '../lib/clock.ts'
+import { errorMessage } from '../lib/errors.ts'
 import type { Logger } from '../lib/logger.ts'
-import { decodeSecret, secretName, encodeSecret } from './bootstrap-secret.ts'
+import type { Result } from '../lib/result.ts'
+import { decodeSecret, encodeSecret, secretName } from './bootstrap-secret.ts'
 import type { HashedToken } from './bootstrap-secret.ts'
-import type { SecretsClient } from './kubernetes-api.ts'
 import { coalesceReads } from './coalesce.ts'
-import type { CreateTokenResult, TokenSpec, TokenInfo, TokenStore } from './store.ts'
-import { formatToken, isTokenId, generateToken, parseToken, secretMatches } from './token.ts'
+import type { SecretsClient } from './kubernetes-api.ts'
+import type { CreateTokenResult, TokenInfo, TokenSpec, TokenStore } from './store.ts'
+import { formatToken, generateToken, isTokenId, parseToken, secretMatches } from './token.ts'
 import type { TokenParts } from './token.ts'
 
-/** While Kubernetes answers, a revoked token is accepted no longer than this. */
-const READ_EVERY_MS = 10_000
-/** An unknown ID may be a new token's; a guesser causes no more readings than this. */
-const READ_AGAIN_AFTER_MS = 1_000
-/** For how long the last reading counts: Kubernetes is silent while k0s starts again, or etcd has lost its quorum. */
-const GOOD_FOR_MS = 10 * 60_000
-/** For a token ID that is taken. */
-const MAX_TRIES = 5
+/** Bounds how long a revoked token is still accepted, as long as Kubernetes is reachable. */
+const POLL_INTERVAL_MS = 10_000
+/** Rate-limits the reads that cache misses trigger, so that token guessing cannot overload the API server. */
+const MIN_READ_INTERVAL_MS = 1_000
+/** How long cached tokens stay valid while Kubernetes is down, as during a k0s restart or quorum loss. */
+const MAX_STALENESS_MS = 10 * 60_000
+/** Limits retries after token ID collisions. */
+const MAX_ATTEMPTS = 5
 
-type Tokens = ReadonlyMap<string, HashedToken>
+type TokensById = ReadonlyMap<string, HashedToken>
 
-export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock, journal: Logger): TokenStore {
+/** Creates a token store backed by Kubernetes. It polls the Secrets until it is closed. */
+export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock, logger: Logger): TokenStore {
   const closed = new AbortController()
-  const read = createReader(secrets, journal)
-  let known: Tokens = new Map()
+  const read = createReader(secrets, logger)
+  let cache: TokensById = new Map()
   let readAtMs = -Infinity
-  let trouble: string | undefined
+  let lastError: string | undefined
 
-  /** @returns why it could not be read; undefined when it was */
+  /** Reloads the cache. Returns an error message on failure. */
   const refresh = coalesceReads(async () => {
-    const beganAtMs = clock.now()
+    const startedAtMs = clock.now()
     try {
-      known = await read()
-      readAtMs = beganAtMs
-      if (trouble !== undefined) journal.info({}, 'Kubernetes answers again: tokens can be checked')
-      trouble = undefined
+      cache = await read()
+      readAtMs = startedAtMs
+      if (lastError !== undefined) logger.info({}, 'Kubernetes token store recovered')
+      lastError = undefined
     } catch (error) {
-      const why = messageOf(error)
-      if (trouble === undefined) {
-        journal.warn({ message: why }, 'tokens cannot be checked: ' +
-        'joiners with a new token are told to come back')
+      const message = errorMessage(error)
+      if (lastError === undefined) {
+        logger.warn({ message }, 'failed to read tokens from Kubernetes; joiners with uncached tokens must retry')
       }
-      trouble = why
+      lastError = message
     }
-    return trouble
-  }, READ_AGAIN_AFTER_MS, clock, closed.signal)
+    return lastError
+  }, MIN_READ_INTERVAL_MS, clock, closed.signal)
 
   async function poll (): Promise<void> {
     while (!closed.signal.aborted) {
       await refresh()
-      await clock.sleep(READ_EVERY_MS, closed.signal)
+      await clock.sleep(POLL_INTERVAL_MS, closed.signal)
     }
   }
   void poll()
@@ -58,91 +60,86 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
     async authenticate (bearer) {
       const parts = parseToken(bearer)
       if (parts === undefined) return { kind: 'unknown' }
-      if (find(known, parts, clock) === undefined || clock.now() - readAtMs > GOOD_FOR_MS) {
-        const why = await refresh()
-        if (why !== undefined) {
-          return { kind: 'unavailable', message: `the token store (Kubernetes) cannot be read: ${why}` }
+      if (findValidToken(cache, parts, clock) === undefined || clock.now() - readAtMs > MAX_STALENESS_MS) {
+        const message = await refresh()
+        if (message !== undefined) {
+          return { kind: 'unavailable', message: `the token store (Kubernetes) is unavailable: ${message}` }
         }
       }
-      const token = find(known, parts, clock)
+      const token = findValidToken(cache, parts, clock)
       return token === undefined ? { kind: 'unknown' } : { kind: 'known', token: token.info }
     },
-    // Nobody counts uses in Kubernetes: a token is good until it expires or is revoked.
+    // Kubernetes tokens have no use count. They are valid until they expire or are revoked.
     redeem: async id => {
-      const token = known.get(id)
-      return { kind: token === undefined || isOver(token.info, clock) ? 'exhausted' : 'redeemed' }
+      const token = cache.get(id)
+      return { kind: token === undefined || isExpired(token.info, clock) ? 'exhausted' : 'redeemed' }
     },
-    create: async wanted => orWhy(async () => create(secrets, wanted, clock)),
-    list: async () => orWhy(async () => {
+    create: async spec => catchAsResult(async () => create(secrets, spec, clock)),
+    list: async () => catchAsResult(async () => {
       const tokens = await read()
       return { ok: true, tokens: [...tokens.values()].map(({ info }) => info) }
     }),
-    revoke: async id => orWhy(async () => {
+    revoke: async id => catchAsResult(async () => {
       return { ok: true, existed: isTokenId(id) && await secrets.remove(secretName(id)) }
     }),
-    // Kubernetes tokens have no use limit, so they are never spent.
+    // Kubernetes tokens have no use limit, so they are never exhausted.
     retire: async () => undefined,
     close: () => { closed.abort() }
   }
 }
 
-/** @returns reads all tokens, and tells once of each Secret that is none */
-function createReader (secrets: SecretsClient, journal: Logger): () => Promise<Tokens> {
-  const told = new Set<string>()
+/** Returns a function that reads all tokens and warns once about each invalid Secret. */
+function createReader (secrets: SecretsClient, logger: Logger): () => Promise<TokensById> {
+  const warned = new Set<string>()
   return async () => {
-    const found = new Map<string, HashedToken>()
+    const tokens = new Map<string, HashedToken>()
     for (const secret of await secrets.list()) {
-      const read = decodeSecret(secret)
-      if (typeof read !== 'string') {
-        found.set(read.info.id, read)
-      } else if (!told.has(`${secret.name} ${read}`)) {
-        told.add(`${secret.name} ${read}`)
-        journal.warn({ secret: secret.name, message: read }, 'ignoring a Secret in kube-system that is not a valid token')
+      const decoded = decodeSecret(secret)
+      if (decoded.ok) {
+        tokens.set(decoded.info.id, decoded)
+      } else if (!warned.has(`${secret.name} ${decoded.message}`)) {
+        warned.add(`${secret.name} ${decoded.message}`)
+        logger.warn({ secret: secret.name, message: decoded.message }, 'ignoring invalid token Secret in kube-system')
       }
     }
-    return found
+    return tokens
   }
 }
 
-async function create (secrets: SecretsClient, wanted: TokenSpec, clock: Clock): Promise<CreateTokenResult> {
-  const { role, ttlMs, node, uses } = wanted
+async function create (secrets: SecretsClient, spec: TokenSpec, clock: Clock): Promise<CreateTokenResult> {
+  const { role, ttlMs, node, uses } = spec
   if (node !== undefined || uses !== undefined) {
-    const why = 'tokens in Kubernetes support neither --node nor --uses: omit them'
-    return { ok: false, message: why }
+    return { ok: false, message: 'tokens stored in Kubernetes do not support --node or --uses. Omit those flags' }
   }
   const kind = role === 'controller' ? 'Controller bootstrap' : `Lockkeeper ${role}`
-  const description = wanted.description ?? `${kind} token generated by Lockkeeper`
+  const description = spec.description ?? `${kind} token generated by Lockkeeper`
   const expiresAtMs = ttlMs === undefined ? undefined : Date.parse(clock.date()) + ttlMs
-  for (let tries = 0; tries < MAX_TRIES; tries++) {
+  for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const parts = generateToken()
     const secret = encodeSecret(parts, role, expiresAtMs, description)
-    const made = decodeSecret({ ...secret, createdAt: clock.date() })
-    if (typeof made !== 'string' && await secrets.create(secret)) {
-      return { ok: true, token: formatToken(parts), info: made.info }
+    const decoded = decodeSecret({ ...secret, createdAt: clock.date() })
+    if (decoded.ok && await secrets.create(secret)) {
+      return { ok: true, token: formatToken(parts), info: decoded.info }
     }
   }
-  return { ok: false, message: 'found no free token ID' }
+  return { ok: false, message: 'cannot generate a unique token ID' }
 }
 
-async function orWhy<T> (work: () => Promise<T>): Promise<T | { readonly ok: false, readonly message: string }> {
+async function catchAsResult<T extends Result> (operation: () => Promise<T>): Promise<T | Result<never>> {
   try {
-    return await work()
+    return await operation()
   } catch (error) {
-    return { ok: false, message: messageOf(error) }
+    return { ok: false, message: errorMessage(error) }
   }
 }
 
-/** @returns undefined also for one whose secret is another, or that has expired */
-function find (known: Tokens, { id, secret }: TokenParts, clock: Clock): HashedToken | undefined {
-  const token = known.get(id)
-  return token !== undefined && secretMatches(secret, token.hash) && !isOver(token.info, clock) ? token : undefined
+/** Returns the cached token if the secret matches and the token has not expired. */
+function findValidToken (cache: TokensById, { id, secret }: TokenParts, clock: Clock): HashedToken | undefined {
+  const token = cache.get(id)
+  return token !== undefined && secretMatches(secret, token.hash) && !isExpired(token.info, clock) ? token : undefined
 }
 
-/** k0s ends a token at the very second. */
-function isOver ({ expiresAt }: TokenInfo, clock: Clock): boolean {
+/** As in k0s, a token is invalid from the exact time of its expiration. */
+function isExpired ({ expiresAt }: TokenInfo, clock: Clock): boolean {
   return expiresAt !== undefined && Date.parse(clock.date()) >= Date.parse(expiresAt)
-}
-
-function messageOf (error: unknown): string {
-  return error instanceof Error ? error.message : String(error)
 }

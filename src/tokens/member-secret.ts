@@ -1,6 +1,6 @@
 /**
- * The secret that comes with a membership. The joiner makes it, so that no lost answer can lose it, and shows it later
- * as a bearer token: `<member ID>.<secret>`. The server keeps its hash in the member's join record.
+ * Member secrets prove that a node owns a member. The joiner generates the secret, so that it survives a lost response,
+ * and later presents it as the bearer token `<member ID>.<secret>`. The join record stores its hash.
  */
 import { hexId, memberIdFromHex } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
@@ -9,18 +9,20 @@ import { randomText, secretMatches } from './token.ts'
 
 const SECRET_LENGTH = 32
 
+/** Generates a random member secret. */
 export function generateMemberSecret (): string {
   return randomText(SECRET_LENGTH)
 }
 
-/** @param memberId hexadecimal */
+/** Builds a member's bearer token from its hexadecimal ID and its secret. */
 export function formatMemberToken (memberId: string, secret: string): string {
   return `${memberId}.${secret}`
 }
 
 /**
- * @param readView undefined when no etcd answers
- * @returns undefined for what is no member's secret
+ * Authenticates a member's bearer token against its join record.
+ * @param readView resolves to undefined if etcd is unreachable
+ * @returns undefined if `bearer` is not in the member token format
  */
 export async function authenticateMember (
   bearer: string, readView: () => Promise<ClusterView | undefined>
@@ -29,7 +31,7 @@ export async function authenticateMember (
   const id = memberIdFromHex(hex)
   if (id === undefined) return undefined
   const view = await readView()
-  if (view === undefined) return { kind: 'unavailable', message: 'etcd does not answer' }
+  if (view === undefined) return { kind: 'unavailable', message: 'etcd is unreachable' }
   const record = view.records.get(id)
   const isMember = view.members.some(member => member.id === id)
   if (!isMember || record?.secretHash === undefined || !secretMatches(secret, record.secretHash)) {

@@ -1,4 +1,3 @@
-/** Where the tokens are: in Kubernetes where a kubeconfig says so, otherwise in the etcd that is served. */
 import type { Store } from '../admission/ports.ts'
 import type { Clock } from '../lib/clock.ts'
 import type { Logger } from '../lib/logger.ts'
@@ -9,11 +8,12 @@ import type { TokenStore } from './store.ts'
 
 export type TokenLocation =
   | { readonly kubeconfig: string }
-  /** `caKey`: PEM, where there is one to hand out. */
+  /** `caKey` is the PEM-encoded CA private key, if this host has it. */
   | { readonly store: Store, readonly caKey: string | undefined }
 
-export function openTokenStore (location: TokenLocation, clock: Clock, journal: Logger): TokenStore {
+/** Opens the Kubernetes token store if a kubeconfig is given, and the etcd token store otherwise. */
+export function openTokenStore (location: TokenLocation, clock: Clock, logger: Logger): TokenStore {
   return 'kubeconfig' in location
-    ? createKubernetesTokenStore(createSecretsClient(location.kubeconfig), clock, journal)
-    : createEtcdTokenStore(location.store, clock, journal, location.caKey)
+    ? createKubernetesTokenStore(createSecretsClient(location.kubeconfig), clock, logger)
+    : createEtcdTokenStore(location.store, clock, logger, location.caKey)
 }

@@ -1,4 +1,4 @@
-/** A token as it stands in a store: all but the secret. */
+/** The format of token records in etcd, and the seal that protects access to the CA keys. */
 import { createHash, createHmac } from 'node:crypto'
 import type { KeyValue } from '../admission/ports.ts'
 import { FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS } from '../lib/json.ts'
@@ -10,14 +10,14 @@ export const TOKENS_PREFIX = 'tokens/'
 /** The value of `tokens/<id>`, as JSON. */
 export interface TokenRecord {
   readonly id: string
-  /** SHA-256 of the secret, hexadecimal. */
+  /** The hexadecimal SHA-256 hash of the secret. */
   readonly hash: string
   readonly role: Role
   readonly node?: string | undefined
   readonly uses?: number | undefined
   /** Entitles the token to the CA keys; see {@link computeSeal}. */
   readonly caKeySeal?: string | undefined
-  /** Hashes of the joiners that have used it. */
+  /** Hashes of the joiners that have used the token. */
   readonly usedBy: readonly string[]
   readonly createdAt: string
   readonly expiresAt?: string | undefined
@@ -57,7 +57,7 @@ export function decodeToken (pair: KeyValue): StoredToken | undefined {
  *
  * Every member can write to etcd and read its history. The seal therefore covers the token's limits, and the create
  * revision of its key: etcd assigns a new one to a record that is written back after revocation or expiry.
- * @param caKey the CA's private key, PEM
+ * @param caKey the PEM-encoded CA private key
  */
 export function computeSeal (record: TokenRecord, createRevision: bigint, caKey: string): string {
   const { id, hash, role, node, uses, expiresAt } = record
@@ -94,7 +94,7 @@ export function toTokenInfo (token: StoredToken, caKey: string | undefined): Tok
   }
 }
 
-/** Stands for a joiner in a token's record, which stays small however long the names are. */
+/** Returns a fixed-length identifier for a joiner, so that long names do not inflate the token record. */
 export function hashJoiner ({ node, peerUrl }: Redeemer): string {
   return createHash('sha256').update(`${node}\n${peerUrl}`).digest('base64url').slice(0, 22)
 }

@@ -1,11 +1,10 @@
-/** Makes the exhaustion of a token permanent. */
 import { isTokenExhausted } from '../admission/rules/ownership.ts'
 import type { ViewCache } from '../admission/view.ts'
 import type { TokenStore } from './store.ts'
 
 /**
- * Permanently revokes a token's access to the CA keys as soon as it is spent. Join records alone cannot enforce this:
- * they are pruned over time, and any member can rewrite them.
+ * Permanently revokes each token's access to the CA keys as soon as the token is exhausted. Join records alone cannot
+ * enforce this: they are pruned over time, and any member can rewrite them.
  */
 export function retireExhaustedTokens (views: ViewCache, tokens: TokenStore): void {
   let running: Promise<void> | undefined

@@ -1,18 +1,18 @@
-/** A token as somebody asks for it, on the command line or over HTTP. */
+/** Validates token creation requests from the CLI and the API. */
 import { validateNodeName } from '../admission/rules/peer-url.ts'
 import { formatDuration, parseDuration } from '../lib/duration.ts'
-import type { TokenSpec, Role } from './store.ts'
+import type { Role, TokenSpec } from './store.ts'
 
-/** Long enough to bring some controllers up, short enough for a token that was left in a terminal. */
+/** Long enough to bring up a few controllers, and short enough to limit the damage from a leaked token. */
 export const DEFAULT_TTL = '1h'
-/** etcd ends its leases a second or two late. */
+/** etcd expires leases a second or two late, so shorter TTLs would be inaccurate. */
 const MIN_TTL_MS = 10_000
-/** A token for longer than this should be one that does not expire. */
+/** For anything longer, use a token that does not expire. */
 const MAX_TTL_MS = 365 * 24 * 3_600_000
 
 export interface TokenRequest {
   readonly role?: Role
-  /** As people write it; 0 for ever. */
+  /** A duration such as `1h30m`, or `0` for no expiry. */
   readonly ttl?: string
   readonly uses?: number
   readonly node?: string
@@ -25,18 +25,19 @@ export interface InvalidField {
   readonly message: string
 }
 
-export function parseTokenRequest (wanted: TokenRequest): TokenSpec | InvalidField {
-  const { role = 'controller', ttl = DEFAULT_TTL, uses, node, caKeys, description } = wanted
-  const badNode = node === undefined ? undefined : validateNodeName(node)
-  if (badNode !== undefined) return { field: 'node', message: badNode }
+/** Validates a request and applies defaults. Returns the token spec, or the first invalid field. */
+export function parseTokenRequest (request: TokenRequest): TokenSpec | InvalidField {
+  const { role = 'controller', ttl = DEFAULT_TTL, uses, node, caKeys, description } = request
+  const nodeError = node === undefined ? undefined : validateNodeName(node)
+  if (nodeError !== undefined) return { field: 'node', message: nodeError }
   if (uses !== undefined && !(Number.isInteger(uses) && uses > 0 && uses < 1e6)) {
-    return { field: 'uses', message: 'it must be a whole number, at least 1' }
+    return { field: 'uses', message: 'must be an integer from 1 to 999999' }
   }
   const parsed = parseDuration(ttl)
   if (!parsed.ok) return { field: 'ttl', message: parsed.message }
   if (parsed.ms !== 0 && (parsed.ms < MIN_TTL_MS || parsed.ms > MAX_TTL_MS)) {
     const range = `from ${formatDuration(MIN_TTL_MS)} to ${formatDuration(MAX_TTL_MS)}`
-    return { field: 'ttl', message: `it must be ${range}, or 0 for a token that does not expire` }
+    return { field: 'ttl', message: `must be ${range}, or 0 for a token that does not expire` }
   }
   return { role, ttlMs: parsed.ms === 0 ? undefined : parsed.ms, uses, node, caKeys, description }
 }

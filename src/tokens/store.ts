@@ -1,48 +1,47 @@
-/** What the rest of the program needs of a token store. */
+/** The token store interface, implemented for etcd and Kubernetes. */
+import type { Result } from '../lib/result.ts'
 
 export type Role = 'controller' | 'viewer' | 'admin'
 
-/** All that is known of a token but its secret, which is stored hashed and never shown again. */
+/** A token's metadata. It never includes the secret. */
 export interface TokenInfo {
-  /** `[a-z0-9]{6}`: what may be shown and logged. */
+  /** The public part of the token, `[a-z0-9]{6}`. Safe to display and log. */
   readonly id: string
-  /** worker: a token of Kubernetes that is for something else. member: the secret of a membership. */
+  /** `worker` is a Kubernetes bootstrap token with no Lockkeeper role. `member` is a member secret. */
   readonly role: Role | 'worker' | 'member'
-  /** The only node that may use it; undefined for any. */
+  /** The node that the token is bound to, if any. */
   readonly node: string | undefined
-  /** How many memberships it may make; undefined for any number. */
+  /** The maximum number of members that can join with the token, or undefined if unlimited. */
   readonly uses: number | undefined
-  /** Undefined where nobody counts. */
+  /** The number of uses so far. Tracked only if `uses` is set. */
   readonly used: number | undefined
-  /** Whether its joiners get the CAs' keys, and with them the whole control plane. k0s controllers need them. */
+  /** Whether the token grants the CA keys, and therefore full control of the cluster. k0s controllers need them. */
   readonly caKeys: boolean
-  /** RFC 3339; undefined when it does not expire. */
+  /** An RFC 3339 timestamp, or undefined if the token does not expire. */
   readonly expiresAt: string | undefined
   readonly createdAt: string
   readonly description: string | undefined
 }
 
-/** unavailable: the store cannot be asked, which is a 503 and never a 401. */
+/** `unavailable` means that the token could not be checked. It must map to 503, never to 401. */
 export type Authentication =
   | { readonly kind: 'known', readonly token: TokenInfo }
   | { readonly kind: 'unknown' }
   | { readonly kind: 'unavailable', readonly message: string }
 
-/** used-up: or revoked, or expired, since it was shown. */
+/** `exhausted` also covers a token that was revoked or expired after authentication. */
 export type RedeemResult =
   | { readonly kind: 'redeemed' | 'exhausted' }
   | { readonly kind: 'unavailable', readonly message: string }
 
-type Failed = { readonly ok: false, readonly message: string }
-
-/** `token` is the whole of it, `id.secret`, and is seen this once. */
-export type CreateTokenResult = { readonly ok: true, readonly token: string, readonly info: TokenInfo } | Failed
-export type ListTokensResult = { readonly ok: true, readonly tokens: readonly TokenInfo[] } | Failed
-export type RevokeTokenResult = { readonly ok: true, readonly existed: boolean } | Failed
+/** `token` is the full `id.secret` value, which is returned only at creation. */
+export type CreateTokenResult = Result<{ token: string, info: TokenInfo }>
+export type ListTokensResult = Result<{ tokens: readonly TokenInfo[] }>
+export type RevokeTokenResult = Result<{ existed: boolean }>
 
 export interface TokenSpec {
   readonly role: Role
-  /** Milliseconds; undefined for a token that does not expire. */
+  /** Undefined if the token does not expire. */
   readonly ttlMs: number | undefined
   readonly node?: string | undefined
   readonly uses?: number | undefined
@@ -51,22 +50,23 @@ export interface TokenSpec {
 }
 
 export interface TokenStore {
-  /** Tells whose bearer token this is, from memory where it is known: neither a crowd nor a guesser becomes a load. */
+  /** Verifies a bearer token. Valid tokens are served from a cache, and reads for cache misses are rate-limited. */
   authenticate: (bearer: string) => Promise<Authentication>
   /**
-   * Counts one use for this joiner; asking again costs it none, for one use is one membership.
-   * @param isTrial says what would be, and counts nothing
+   * Consumes one use of a token. Idempotent per joiner, so retries do not consume further uses.
+   * @param isDryRun if true, returns the outcome without consuming a use
    */
-  redeem: (id: string, joiner: Redeemer, isTrial: boolean) => Promise<RedeemResult>
-  create: (token: TokenSpec) => Promise<CreateTokenResult>
+  redeem: (id: string, joiner: Redeemer, isDryRun: boolean) => Promise<RedeemResult>
+  create: (spec: TokenSpec) => Promise<CreateTokenResult>
   list: () => Promise<ListTokensResult>
-  /** Succeeds as well when there is no such token. */
+  /** Deletes a token. Succeeds even if the token does not exist. */
   revoke: (id: string) => Promise<RevokeTokenResult>
-  /** Permanently withdraws the CA keys from spent tokens. Idempotent; the next call retries a failed write. */
-  retire: (isSpent: (token: TokenInfo) => boolean) => Promise<void>
+  /** Permanently withdraws the CA keys from exhausted tokens. Idempotent; the next call retries a failed write. */
+  retire: (isExhausted: (token: TokenInfo) => boolean) => Promise<void>
   close: () => void
 }
 
+/** Identifies the joiner that redeems a token. */
 export interface Redeemer {
   readonly node: string
   readonly peerUrl: string

@@ -1,14 +1,11 @@
-/**
- * Bearer tokens in the form of Kubernetes' bootstrap tokens: `<id>.<secret>`. The ID may be shown and logged; of the
- * secret only a hash is kept.
- */
+/** Bearer tokens in the Kubernetes bootstrap token format, `<id>.<secret>`. Only the ID may be logged. */
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
 
 const ALPHABET = '0123456789abcdefghijklmnopqrstuvwxyz'
 const ID_LENGTH = 6
 const SECRET_LENGTH = 16
-/** Bytes from here on would favour the first letters: 256 is no multiple of 36. */
-const UNBIASED_BELOW = 256 - 256 % ALPHABET.length
+/** Bytes at or above this limit would introduce modulo bias, because 256 is not a multiple of 36. */
+const UNBIASED_BYTE_LIMIT = 256 - 256 % ALPHABET.length
 
 export interface TokenParts {
   readonly id: string
@@ -16,49 +13,52 @@ export interface TokenParts {
 }
 
 /**
- * Random text over `[a-z0-9]`, every letter equally likely (rejection sampling).
- * @param random gives so many random bytes; only tests give their own
+ * Returns a uniformly random string over `[a-z0-9]`, using rejection sampling.
+ * @param random the source of random bytes, which tests can override
  */
 export function randomText (length: number, random: (bytes: number) => Uint8Array = randomBytes): string {
   let text = ''
   while (text.length < length) {
     for (const byte of random(length - text.length)) {
-      if (byte < UNBIASED_BELOW) text += ALPHABET.charAt(byte % ALPHABET.length)
+      if (byte < UNBIASED_BYTE_LIMIT) text += ALPHABET.charAt(byte % ALPHABET.length)
     }
   }
   return text
 }
 
-/** A secret has 82 bits, which nobody guesses: a plain SHA-256 of it is safe to store, without a password hash. */
+/** Generates a random token ID and secret. */
 export function generateToken (): TokenParts {
   return { id: randomText(ID_LENGTH), secret: randomText(SECRET_LENGTH) }
 }
 
+/** Formats a token as `<id>.<secret>`. */
 export function formatToken ({ id, secret }: TokenParts): string {
   return `${id}.${secret}`
 }
 
-/** undefined for what is no token. */
+/** Splits a bearer token into its ID and secret. Returns undefined if it is malformed. */
 export function parseToken (text: string): TokenParts | undefined {
   const [, id, secret] = /^([a-z0-9]{6})\.([a-z0-9]{16})$/.exec(text) ?? []
   return id === undefined || secret === undefined ? undefined : { id, secret }
 }
 
+/** Reports whether `text` is a well-formed token ID. */
 export function isTokenId (text: string): boolean {
   return /^[a-z0-9]{6}$/.test(text)
 }
 
-/** SHA-256, hexadecimal: the form in which a secret is stored. */
+/** Returns the hexadecimal SHA-256 hash of a secret. With 82 bits of entropy, secrets need no password hash. */
 export function hashSecret (secret: string): string {
   return createHash('sha256').update(secret).digest('hex')
 }
 
+/** Reports whether a secret matches a stored hash. */
 export function secretMatches (secret: string, hash: string): boolean {
   return constantTimeEqual(hashSecret(secret), hash)
 }
 
-/** In constant time, which tells nobody how much was right. */
-export function constantTimeEqual (expected: string, given: string): boolean {
-  const [a, b] = [Buffer.from(expected), Buffer.from(given)]
+/** Compares two strings in constant time to prevent timing attacks. */
+export function constantTimeEqual (expected: string, actual: string): boolean {
+  const [a, b] = [Buffer.from(expected), Buffer.from(actual)]
   return a.length === b.length && timingSafeEqual(a, b)
 }
