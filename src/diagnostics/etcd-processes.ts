@@ -2,10 +2,11 @@
 import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
 import { parseFlags } from '../etcd/process/flags.ts'
+import { hasErrorCode } from '../lib/errors.ts'
 import { withIdentity } from '../lib/privileges.ts'
 import type { UserIdentity } from '../lib/privileges.ts'
 
-/** The accounts that run etcd under our units, and under k0s and distribution packages. */
+/** The service accounts that run etcd in Lockkeeper's systemd units, k0s and distribution packages. */
 const ETCD_ACCOUNTS = ['lockkeeper', 'etcd']
 const SETUID = 0o4000
 
@@ -19,22 +20,23 @@ export interface LocalEtcd {
 
 /** Returns the users whose etcd processes are trusted: root, the current user and the etcd service accounts. */
 export async function trustedUids (): Promise<number[]> {
-  const passwd = await readFile('/etc/passwd', 'utf8').catch(() => '')
+  const passwd = await readFile('/etc/passwd', 'utf8').catch(ignoreInaccessible) ?? ''
   const accounts = passwd.split('\n').map(line => line.split(':')).filter(([name = '']) => ETCD_ACCOUNTS.includes(name))
   return [0, process.geteuid?.() ?? 0, ...accounts.map(([, , uid]) => Number(uid))]
 }
 
 /**
- * Calls `inspect` for each etcd that one of `uids` runs, one at a time and with that user's file access.
+ * Calls `inspect` sequentially for each etcd process owned by one of `uids`, with that user's file permissions.
  * @returns the PIDs of the processes named etcd that were skipped as untrusted or inaccessible
  */
 export async function inspectEtcdProcesses (
   uids: readonly number[], inspect: (etcd: LocalEtcd) => Promise<void>, procDir = '/proc'
 ): Promise<string[]> {
   const skipped: string[] = []
-  for (const pid of (await readdir(procDir).catch(() => [])).filter(name => /^\d+$/.test(name))) {
-    // The descriptor pins the process: its PID may be reused by another user's after the check.
-    const handle = await open(join(procDir, pid)).catch(() => undefined)
+  const entries = await readdir(procDir).catch(ignoreInaccessible) ?? []
+  for (const pid of entries.filter(name => /^\d+$/.test(name))) {
+    // The descriptor pins the process, in case another user's process reuses the PID after the check.
+    const handle = await open(join(procDir, pid)).catch(ignoreInaccessible)
     if (handle === undefined) continue
     try {
       const directory = `/proc/self/fd/${handle.fd}`
@@ -50,10 +52,10 @@ export async function inspectEtcdProcesses (
       const etcd = await readProcess(pid, directory)
       if (etcd !== undefined) await withIdentity(identity, async () => inspect(etcd))
     } catch (error) {
-      const { code, path = '' } = error as NodeJS.ErrnoException
+      const { path = '' } = error as NodeJS.ErrnoException
       // The process has exited, or `hidepid` hides even its name.
-      if (code === 'ENOENT' || code === 'ESRCH' || basename(path) === 'status') continue
-      if (code !== 'EACCES' && code !== 'EPERM') throw error
+      if (hasErrorCode(error, 'ENOENT', 'ESRCH') || basename(path) === 'status') continue
+      if (!hasErrorCode(error, 'EACCES', 'EPERM')) throw error
       skipped.push(pid)
     } finally {
       await handle.close()
@@ -62,18 +64,25 @@ export async function inspectEtcdProcesses (
   return skipped
 }
 
-/** Parses the real IDs from proc_pid_status(5). */
+/** A rejection handler for paths that may be missing or hidden, such as /proc entries of exited processes. */
+function ignoreInaccessible (error: unknown): undefined {
+  if (hasErrorCode(error, 'ENOENT', 'ESRCH', 'EACCES', 'EPERM')) return undefined
+  throw error
+}
+
+/** Parses the real user and group IDs from proc_pid_status(5). */
 function parseIdentity (status: string): UserIdentity {
-  const numbers = (field: string): number[] =>
+  const parseNumbers = (field: string): number[] =>
     status.split('\n').find(line => line.startsWith(`${field}:`))?.match(/\d+/g)?.map(Number) ?? []
-  return { uid: numbers('Uid')[0] ?? NaN, gid: numbers('Gid')[0] ?? NaN, groups: numbers('Groups') }
+  return { uid: parseNumbers('Uid')[0] ?? NaN, gid: parseNumbers('Gid')[0] ?? NaN, groups: parseNumbers('Groups') }
 }
 
 async function readProcess (pid: string, directory: string): Promise<LocalEtcd | undefined> {
-  const strings = async (file: string): Promise<string[]> => (await readFile(join(directory, file), 'utf8')).split('\0')
-  const [program = '', ...args] = await strings('cmdline')
+  const readStrings = async (file: string): Promise<string[]> =>
+    (await readFile(join(directory, file), 'utf8')).split('\0')
+  const [program = '', ...args] = await readStrings('cmdline')
   if (basename(program) !== 'etcd') return undefined
-  const environment = new Map((await strings('environ')).filter(line => line.includes('=')).map(line => {
+  const environment = new Map((await readStrings('environ')).filter(line => line.includes('=')).map(line => {
     const nameEnd = line.indexOf('=')
     return [line.slice(0, nameEnd), line.slice(nameEnd + 1)]
   }))

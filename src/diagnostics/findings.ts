@@ -1,160 +1,185 @@
-/** What is wrong with a cluster, or could be better, and what to do about it. */
+/** Derives findings from a cluster view for `status`, `doctor` and the status page. */
+import type { Policy } from '../admission/rules/policy.ts'
 import {
-  areDisconnected, formatMember, missingVoters, displayName, pendingMembers, explainForeignPeer, explainPending
+  areDisconnected, displayName, explainForeignPeer, explainPending, formatMember, missingVoters, pendingMembers
 } from '../admission/rules/quorum.ts'
+import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
 import type { Alarm, ClusterView, ObservedMember, Wait } from '../admission/rules/types.ts'
-import type { Policy } from '../admission/rules/policy.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import { formatDuration } from '../lib/duration.ts'
-import { REASONS } from '../admission/rules/reasons.ts'
+
+/** A learner is reported once it has been pending for this long. */
+const SLOW_JOIN_MS = 30_000
+/** The time allowed for a member to connect to its peers after starting, and to report those connections. */
+const CONNECT_GRACE_MS = 20_000
+/** How long an eviction is reported. */
+const EVICTION_REPORT_MS = 3_600_000
+
+const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
+  NOSPACE: 'The database is full, so etcd rejects writes. Compact and defragment it, then run `etcdctl alarm disarm`.',
+  CORRUPT: 'The data is inconsistent between members. Follow the etcd documentation on data corruption.'
+}
 
 export interface Finding {
-  /** wrong: something does not work, or soon will not. advice: it works, as somebody wants it, or could be better. */
   readonly severity: 'error' | 'warning'
-  /** A sentence. */
+  /** A description of the problem, in complete sentences. */
   readonly message: string
-  /** Commands are in backticks. */
+  /** Instructions for the operator, with commands in backticks. */
   readonly remediation: string
 }
 
-export function errorFinding (what: string, todo: string): Finding {
-  return { severity: 'error', message: what, remediation: todo }
+/** Creates a finding for something that is broken or about to break. */
+export function errorFinding (message: string, remediation: string): Finding {
+  return { severity: 'error', message, remediation }
 }
 
-export function warningFinding (what: string, todo: string): Finding {
-  return { severity: 'warning', message: what, remediation: todo }
+/** Creates a finding for a condition that is intentional or suboptimal, but is not a failure. */
+export function warningFinding (message: string, remediation: string): Finding {
+  return { severity: 'warning', message, remediation }
 }
 
-const ON_ALARM: Readonly<Record<Alarm, string>> = {
-  NOSPACE: 'The database is full, so etcd takes no writes. ' +
-    'Compact and defragment it, then run `etcdctl alarm disarm`.',
-  CORRUPT: 'The members\' data differs. Follow etcd\'s documentation on data corruption.'
-}
-/** After this time a member that is no voter yet deserves a look. */
-const LATE_MS = 30_000
-/** Longer than members take to connect, and to say so. */
-const SETTLED_MS = 20_000
-/** How long a removed joiner is reported. */
-const TOLD_FOR_MS = 3_600_000
-
-/** For when there is no view of the cluster. */
+/** Converts a failure to read the cluster state into a finding. */
 export function unavailableFinding ({ reason, detail }: Wait): Finding {
   return errorFinding(`${detail}.`, REASONS[reason].remediation)
 }
 
-/** @param nowMs wall clock, which is good enough for ages that are only shown */
+/**
+ * Returns the findings on cluster health and admission.
+ * @param nowMs the wall-clock time, which is accurate enough because findings never affect admission
+ */
 export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date.now()): Finding[] {
-  const obstacle = admissionBlocker(view, policy)
+  const blocker = admissionBlocker(view, policy)
   const missing = missingVoters(view)
-  const found = view.alarms.map(alarm => errorFinding(`etcd has raised the alarm ${alarm}.`, ON_ALARM[alarm]))
+  const findings = view.alarms.map(alarm =>
+    errorFinding(`etcd has an active ${alarm} alarm.`, ALARM_REMEDIATIONS[alarm]))
   if (view.stale && missing.length === 0 && view.alarms.length === 0) {
-    found.push(errorFinding('etcd has no quorum, though its voters answer.', 'Check that they can reach each other.'))
-  }
-  found.push(
-    ...missing.map(member => onMissing(view, member, obstacle?.reason === 'MemberDown')),
-    ...onDisconnected(view),
-    ...onPending(view, policy, nowMs),
-    ...onUnreachable(view),
-    ...onGivenUp(view, nowMs)
-  )
-  const casByAddress = new Map(view.replicas.map(({ address, caFingerprint }) => [address, caFingerprint]))
-  if (view.replicas.some(({ address, caFingerprint }) => caFingerprint !== casByAddress.get(address))) {
-    found.push(errorFinding(
-      'Servers behind one address have different CAs, so joiners trust only some of them.',
-      'Give all of them the same `--pki-dir`.'
+    findings.push(errorFinding(
+      'etcd has no quorum, although all voters are responding.',
+      'Check that the voters can reach each other.'
     ))
   }
+  findings.push(
+    ...missing.map(voter => diagnoseMissingVoter(view, voter, blocker?.reason === 'MemberDown')),
+    ...diagnosePeerConnections(view),
+    ...diagnosePendingLearners(view, policy, nowMs),
+    ...diagnoseUnreachableJoiners(view),
+    ...diagnoseRecentEvictions(view, nowMs),
+    ...diagnoseCaMismatch(view)
+  )
   if (view.pause !== undefined) {
-    const { user: who, reason: why } = view.pause
-    found.push(warningFinding(`Nobody is let in: admission is paused by ${who}: ${why}.`, REASONS.Paused.remediation))
+    const { user, reason } = view.pause
+    findings.push(warningFinding(`Admission is paused by ${user}: ${reason}.`, REASONS.Paused.remediation))
   }
-  if (obstacle?.reason === 'ClusterFull') {
-    found.push(warningFinding(`Nobody is let in: ${obstacle.detail}.`, REASONS.ClusterFull.remediation))
+  if (blocker?.reason === 'ClusterFull') {
+    findings.push(warningFinding(`Admission is blocked: ${blocker.detail}.`, REASONS.ClusterFull.remediation))
   }
-  return found
+  return findings
 }
 
-/** @param blocksOthers nobody is let in while this voter is missing */
-function onMissing (view: ClusterView, member: ObservedMember, blocksOthers: boolean): Finding {
-  const title = formatMember(member)
-  if (member.alive && member.peerUnreachableForMs > 0) {
+function diagnoseMissingVoter (view: ClusterView, voter: ObservedMember, blocksAdmission: boolean): Finding {
+  const label = formatMember(voter)
+  if (voter.alive && voter.peerUnreachableForMs > 0) {
     return errorFinding(
-      `${title} answers its clients, but cannot be reached at its peer URL, ${member.peerUrls.join(', ')}.`,
-      'Open that port to the other members: etcd lets nobody in while one of them cannot reach it.'
+      `${label} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} is unreachable.`,
+      'Open that port to the other members. etcd rejects new members until they can all reach it.'
     )
   }
-  // By ID: the name is a joiner's own choice, and not safe to paste into a shell.
-  const remove = `\`lockkeeper member remove ${hexId(member.id)}\``
-  if (member.peer === 'foreign') {
-    const what = `${title} is missing: ${explainForeignPeer(member)}.`
-    return errorFinding(what, `To let it join again, first run ${remove}.`)
+  // Use the ID, because the name is chosen by the joiner and is not safe to paste into a shell.
+  const removeCommand = `\`lockkeeper member remove ${hexId(voter.id)}\``
+  if (voter.peer === 'foreign') {
+    return errorFinding(
+      `${label} is unavailable: ${explainForeignPeer(voter)}.`,
+      `Run ${removeCommand} before rejoining the node.`
+    )
   }
-  const what = isStarted(member) ? `${title} does not answer.` : `${title} counts as a voter, but does not run.`
+  const message = isStarted(voter) ? `${label} is not responding.` : `${label} counts toward quorum but is not running.`
   if (view.stale) {
-    return errorFinding(what, 'Start it: without a quorum it cannot be removed. ' +
-      'If most voters are gone for good, follow etcd\'s documentation on disaster recovery.')
+    return errorFinding(message, 'Start the member; it cannot be removed without quorum. ' +
+      'If a majority of voters is permanently lost, follow the etcd documentation on disaster recovery.')
   }
-  return errorFinding(what, `Start it. If it is gone for good, run ${remove} and let a new member join.` +
-    (blocksOthers ? ' Until then, nobody can join.' : ''))
+  const remediation = `Start the member. If it is permanently lost, run ${removeCommand} and add a replacement.`
+  return errorFinding(message, blocksAdmission ? `${remediation} Admission is blocked until then.` : remediation)
 }
 
-/** Two that both reach the leader go on, but may elect no other one when that fails. */
-function onDisconnected ({ members }: ClusterView): Finding[] {
-  // A member that was seen to start may not be connected yet.
-  const settled = members.filter(({ ready: fit, readyForMs: fitForMs, observedForMs: seenForMs }) => fit && fitForMs >= Math.min(SETTLED_MS, seenForMs))
-  return settled.flatMap((one, at) => settled.slice(at + 1).flatMap(other => {
-    if (!areDisconnected(one, other)) return []
-    const ports = [...one.peerUrls, ...other.peerUrls].join(' and ')
+/** Reports disconnected pairs of members. They work while both reach the leader, but may fail to elect a new one. */
+function diagnosePeerConnections ({ members }: ClusterView): Finding[] {
+  // Skip members that have just become ready, because they may still be connecting.
+  const stable = members.filter(({ ready, readyForMs, observedForMs }) =>
+    ready && readyForMs >= Math.min(CONNECT_GRACE_MS, observedForMs))
+  return stable.flatMap((member, index) => stable.slice(index + 1).flatMap(peer => {
+    if (!areDisconnected(member, peer)) return []
+    const peerUrls = [...member.peerUrls, ...peer.peerUrls].join(' and ')
     return errorFinding(
-      `${formatMember(one)} and ${formatMember(other)} run, but have no connection to each other.`,
-      `Open the way between them, at ${ports}: until then the cluster may not survive the loss of another member.`
+      `${formatMember(member)} and ${formatMember(peer)} are running but are not connected to each other.`,
+      `Allow traffic between ${peerUrls}. Until then, the cluster may not survive the loss of another member.`
     )
   }))
 }
 
-/** Members that are not voters yet, and keep everybody else out for longer than a join takes. */
-function onPending (view: ClusterView, policy: Policy, nowMs: number): Finding[] {
-  return pendingMembers(view).filter(({ isLearner }) => isLearner).flatMap(member => {
-    const why = explainPending(view, member)
-    const addedAt = view.records.get(member.id)?.addedAt ?? view.lock?.value.since ?? ''
-    const isLate = member.unreachableForMs >= LATE_MS || nowMs - Date.parse(addedAt) >= LATE_MS
-    const hasProblem = member.peerUnreachableForMs > 0 || member.tlsError !== undefined
-    if (why === undefined || !(isLate || hasProblem)) return []
-    const what = `${displayName(view, member)} was let in, but is not a voter yet: ${why}.`
+/** Reports learners that are failing or are taking unusually long, because they block all other joins. */
+function diagnosePendingLearners (view: ClusterView, policy: Policy, nowMs: number): Finding[] {
+  return pendingMembers(view).filter(({ isLearner }) => isLearner).flatMap(learner => {
+    const cause = explainPending(view, learner)
+    if (cause === undefined || !needsAttention(view, learner, nowMs)) return []
+    const message = `${displayName(view, learner)} was admitted but is not a voter yet: ${cause}.`
     if (view.lock === undefined && view.replicas.length === 0) {
-      return errorFinding(what, 'No server is running to finish the join. Start one: `lockkeeper serve`.')
+      return errorFinding(message, 'No server is running to complete the join. Start one with `lockkeeper serve`.')
     }
-    const remedy = remedyFor(member)
-    if (remedy === undefined) return warningFinding(what, 'All others wait for it. A large database takes longer.')
-    const limit = formatDuration(policy.startTimeoutMs)
-    return errorFinding(what, `${remedy}All others wait for it. If this lasts for ${limit}, it is removed.`)
+    return pendingLearnerFinding(learner, message, policy)
   })
 }
 
-/** @returns undefined when the member only needs time, and '' when `whyPending` says it all */
-function remedyFor ({ alive: there, peer, peerUrls, peerUnreachableForMs: cutOffForMs, tlsError: distrust }: ObservedMember): string | undefined {
-  if (peer === 'foreign' || distrust !== undefined) return ''
-  if (cutOffForMs > 0) return 'Open that port to the other members, or let it join with the right `--peer-url`. '
-  return there ? undefined : `Read its log, and check that the others can reach ${peerUrls.join(', ')}. `
+function needsAttention (view: ClusterView, learner: ObservedMember, nowMs: number): boolean {
+  const addedAt = view.records.get(learner.id)?.addedAt ?? view.lock?.value.since ?? ''
+  const isSlow = learner.unreachableForMs >= SLOW_JOIN_MS || nowMs - Date.parse(addedAt) >= SLOW_JOIN_MS
+  return isSlow || learner.peerUnreachableForMs > 0 || learner.tlsError !== undefined
 }
 
-function onUnreachable (view: ClusterView): Finding[] {
-  const members = new Set(view.members.map(member => displayName(view, member)))
-  return view.unreachable.filter(({ node }) => !members.has(node)).map(({ node, peerAddress }) => {
-    return warningFinding(`${node} wants to join, but cannot be reached at ${peerAddress}.`, REASONS.JoinerUnreachable.remediation)
+function pendingLearnerFinding (learner: ObservedMember, message: string, policy: Policy): Finding {
+  const impact = 'The learner blocks other joins, and will be evicted if the problem persists for ' +
+    `${formatDuration(policy.startTimeoutMs)}.`
+  // In these two cases the message already includes the fix.
+  if (learner.peer === 'foreign' || learner.tlsError !== undefined) return errorFinding(message, impact)
+  if (learner.peerUnreachableForMs > 0) {
+    const fix = 'Open that port to the other members, or rejoin with the correct `--peer-url`.'
+    return errorFinding(message, `${fix} ${impact}`)
+  }
+  if (!learner.alive) {
+    const fix = `Check the learner's log, and verify that the other members can reach ${learner.peerUrls.join(', ')}.`
+    return errorFinding(message, `${fix} ${impact}`)
+  }
+  return warningFinding(message, 'Other joins wait until it is promoted, which takes longer with a large database.')
+}
+
+function diagnoseUnreachableJoiners (view: ClusterView): Finding[] {
+  const memberNames = new Set(view.members.map(member => displayName(view, member)))
+  return view.unreachable.filter(({ node }) => !memberNames.has(node)).map(({ node, peerAddress }) => warningFinding(
+    `${node} is trying to join but cannot be reached at ${peerAddress}.`,
+    REASONS.JoinerUnreachable.remediation
+  ))
+}
+
+/** Reports nodes that were recently evicted and have not rejoined. */
+function diagnoseRecentEvictions (view: ClusterView, nowMs: number): Finding[] {
+  const memberNames = new Set(view.members.map(member => displayName(view, member)))
+  // Records are ordered oldest first, so the map keeps the latest record of each node.
+  const latestByNode = new Map([...view.records.values()].map(record => [record.node, record]))
+  return [...latestByNode.values()].flatMap(({ node, evictingAt, evictedAt, dataLost, message }) => {
+    const isRecent = evictedAt !== undefined && nowMs - Date.parse(evictedAt) < EVICTION_REPORT_MS
+    if (!isRecent || evictingAt === undefined || dataLost === true || memberNames.has(node)) return []
+    return errorFinding(
+      `${node} was admitted and then evicted: ${message ?? 'it never became a voter'}.`,
+      'Fix the cause, then rejoin the node.'
+    )
   })
 }
 
-/** Members that were let in and removed again within the last hour, and have not come back. */
-function onGivenUp (view: ClusterView, nowMs: number): Finding[] {
-  const members = new Set(view.members.map(member => displayName(view, member)))
-  // Records are sorted by age, so the last one of each node stays.
-  const lastOf = new Map([...view.records.values()].map(record => [record.node, record]))
-  return [...lastOf.values()].flatMap(({ node, evictingAt, evictedAt, dataLost, message: why }) => {
-    const isRecent = evictedAt !== undefined && nowMs - Date.parse(evictedAt) < TOLD_FOR_MS
-    if (!isRecent || evictingAt === undefined || dataLost === true || members.has(node)) return []
-    const what = `${node} was let in, and removed again: ${why ?? 'it never became a voter'}.`
-    return errorFinding(what, 'Fix that, then let it join again.')
-  })
+function diagnoseCaMismatch ({ replicas }: ClusterView): Finding[] {
+  const fingerprintByAddress = new Map(replicas.map(({ address, caFingerprint }) => [address, caFingerprint]))
+  if (replicas.every(({ address, caFingerprint }) => caFingerprint === fingerprintByAddress.get(address))) return []
+  return [errorFinding(
+    'Server replicas behind the same address use different CAs, so joiners trust only some of them.',
+    'Use the same `--pki-dir` contents on every replica.'
+  )]
 }

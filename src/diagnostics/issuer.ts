@@ -10,18 +10,18 @@ import type { CertifiedKey } from '../pki/certificates.ts'
 import { localNames } from '../pki/leaf.ts'
 
 const PROBE_TIMEOUT_MS = 1_000
-/** Waiting joiners repeat their dry runs, and must not become a load on etcd. */
+/** Results are cached because waiting joiners repeat their dry runs, which would otherwise put load on etcd. */
 const CACHE_TTL_MS = 5_000
 
 export interface IssuerCheckOptions {
   /** The path of the CA certificate, for messages. */
   readonly caFile: string
-  /** Returns the certificates, PEM, that this server presents to etcd's client and peer ports. */
+  /** Returns the PEM-encoded certificates that this server presents to etcd's client and peer ports. */
   readonly serverCerts: () => readonly string[]
 }
 
 /**
- * Returns the cause and the fix if a joiner's certificate would not work; otherwise undefined.
+ * Returns an error message with a remediation if a joiner's certificate would not work.
  * @param host the host of the joiner's peer URL, if known
  */
 export type IssuerCheck = (
@@ -33,12 +33,13 @@ export type IssuerCheck = (
  * Only a handshake reveals what a voter trusts. A voter that does not respond is not an error here.
  */
 export function createIssuerCheck ({ caFile, serverCerts }: IssuerCheckOptions): IssuerCheck {
-  let cached: { cert: string, untilMs: number, error: Promise<string | undefined> } | undefined
+  let cached: { cert: string, expiresAtMs: number, error: Promise<string | undefined> } | undefined
   return async (ca, view, host) => {
     const peers = view === undefined ? [] : voters(view).filter(({ peerUrls }) => peerUrls[0]?.startsWith('https:'))
     if (peers.length === 0) return undefined
-    if (cached?.cert !== ca.cert || performance.now() > cached.untilMs) {
-      cached = { cert: ca.cert, untilMs: performance.now() + CACHE_TTL_MS, error: findError(ca, peers, serverCerts()) }
+    if (cached?.cert !== ca.cert || performance.now() > cached.expiresAtMs) {
+      const expiresAtMs = performance.now() + CACHE_TTL_MS
+      cached = { cert: ca.cert, expiresAtMs, error: findError(ca, peers, serverCerts()) }
     }
     const error = await cached.error ?? (host === undefined ? undefined : validateName(ca.cert, host, '--peer-url'))
     return error && `cannot issue a working member certificate from ${caFile} on the server: ${error}`
@@ -55,17 +56,18 @@ async function findError (
 }
 
 async function probeVoters (ca: CertifiedKey, peers: readonly ObservedMember[]): Promise<string | undefined> {
-  // An opaque peer port may belong to another cluster's etcd, so it counts only if no voter has identified itself.
+  // An unidentified peer port may belong to another cluster, so probe it only if no voter has been identified.
   const identified = peers.filter(({ peer }) => peer === 'member')
   const targets = identified.length > 0 ? identified : peers.filter(({ peer }) => peer === 'unidentified')
-  const peerPorts = createEtcdHttpClient({ ca: ca.cert, ...await issueCertificate(ca, { ...MEMBER_PROFILE, names: localNames([]) }) })
+  const testCertificate = await issueCertificate(ca, { ...MEMBER_PROFILE, names: localNames([]) })
+  const client = createEtcdHttpClient({ ca: ca.cert, ...testCertificate })
   try {
     const errors = await Promise.all(targets.map(async ({ peerUrls: [url = ''] }) => {
-      return handshakeError(url, await peerPorts.get(url, '/version', PROBE_TIMEOUT_MS))
+      return handshakeError(url, await client.get(url, '/version', PROBE_TIMEOUT_MS))
     }))
     return errors.find(error => error !== undefined)
   } finally {
-    peerPorts.close()
+    client.close()
   }
 }
 
