@@ -1,25 +1,26 @@
-/** Hand-made views for tests of the pure decisions: everything is healthy unless a test says otherwise. */
+/** Builders for cluster views, members and requests. Everything is healthy unless overridden. */
 import { createHash } from 'node:crypto'
 import { normalizePeerUrl } from '../../src/admission/rules/peer-url.ts'
+import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
+import type { Policy } from '../../src/admission/rules/policy.ts'
 import { memberId } from '../../src/admission/rules/types.ts'
 import type { ClusterView, JoinRecord, JoinRequest, MemberId, ObservedMember } from '../../src/admission/rules/types.ts'
-import type { Policy } from '../../src/admission/rules/policy.ts'
-import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
 
 export const policy: Policy = DEFAULT_POLICY
 
+/** Derives a peer URL from a node name. */
 export function fakePeerUrl (node: string): string {
   return `https://${node}.example:2380`
 }
 
-/** A stable member ID for a name. */
+/** Derives a stable member ID from a node name. */
 export function fakeMemberId (node: string): MemberId {
   return memberId(BigInt(`0x${createHash('sha256').update(node).digest('hex').slice(0, 16)}`).toString())
 }
 
-/** A living voter, healthy for a minute. */
-export function voter (name: string, change: Partial<ObservedMember> = {}): ObservedMember {
-  const peerUrls = change.peerUrls ?? [fakePeerUrl(name)]
+/** Builds a voter that has been healthy for a minute. */
+export function voter (name: string, overrides: Partial<ObservedMember> = {}): ObservedMember {
+  const peerUrls = overrides.peerUrls ?? [fakePeerUrl(name)]
   return {
     id: fakeMemberId(name),
     name,
@@ -37,16 +38,17 @@ export function voter (name: string, change: Partial<ObservedMember> = {}): Obse
     stalledForMs: 0,
     status: undefined,
     peer: 'member',
-    ...change
+    ...overrides
   }
 }
 
-export function learner (name: string, change: Partial<ObservedMember> = {}): ObservedMember {
-  return voter(name, { isLearner: true, ...change })
+/** Builds a started, healthy learner. */
+export function learner (name: string, overrides: Partial<ObservedMember> = {}): ObservedMember {
+  return voter(name, { isLearner: true, ...overrides })
 }
 
-/** A member that has not published itself: no name, no client URLs, and by default nobody at its peer URL. */
-export function unstarted (node: string, change: Partial<ObservedMember> = {}): ObservedMember {
+/** Builds an unstarted learner, which has no name or client URLs and does not respond at its peer URL. */
+export function unstarted (node: string, overrides: Partial<ObservedMember> = {}): ObservedMember {
   return voter(node, {
     name: '',
     clientUrls: [],
@@ -58,16 +60,19 @@ export function unstarted (node: string, change: Partial<ObservedMember> = {}): 
     unreachableForMs: 1_000,
     observedForMs: 1_000,
     peer: 'unreachable',
-    ...change
+    ...overrides
   })
 }
 
-/** The same member, when it has not answered for this long. */
-export function dead (member: ObservedMember, silentForMs = 60_000): ObservedMember {
-  return { ...member, health: 'unreachable', alive: false, ready: false, readyForMs: 0, unreachableForMs: silentForMs, peer: 'unreachable' }
+/** Returns a copy of `member` that has been down for `unreachableForMs`. */
+export function dead (member: ObservedMember, unreachableForMs = 60_000): ObservedMember {
+  return {
+    ...member, health: 'unreachable', alive: false, ready: false, readyForMs: 0, unreachableForMs, peer: 'unreachable'
+  }
 }
 
-export function view (members: readonly ObservedMember[], change: Partial<ClusterView> = {}): ClusterView {
+/** Builds a view of an idle cluster whose first voter is the leader. */
+export function view (members: readonly ObservedMember[], overrides: Partial<ClusterView> = {}): ClusterView {
   return {
     readAtMs: 0,
     stale: false,
@@ -82,22 +87,24 @@ export function view (members: readonly ObservedMember[], change: Partial<Cluste
     pause: undefined,
     records: new Map(),
     replicas: [],
-    ...change
+    ...overrides
   }
 }
 
+/** Builds a join lock that replica r1 holds on behalf of `node`. */
 export function lockHeldFor (node: string, createRevision = 5n): NonNullable<ClusterView['lock']> {
   return { value: { node, peerAddress: fakePeerUrl(node), replica: 'r1', since: '' }, createRevision }
 }
 
-export function request (node: string, change: Partial<JoinRequest> = {}): JoinRequest {
-  return { node, peerUrl: fakePeerUrl(node), peerAddress: fakePeerUrl(node), ...change }
+/** Builds a join request without a token or secret. */
+export function request (node: string, overrides: Partial<JoinRequest> = {}): JoinRequest {
+  return { node, peerUrl: fakePeerUrl(node), peerAddress: fakePeerUrl(node), ...overrides }
 }
 
-/** Records by the name of their member. */
+/** Builds join records from overrides keyed by node name. */
 export function records (byName: Readonly<Record<string, Partial<JoinRecord>>>): ClusterView['records'] {
-  return new Map(Object.entries(byName).map(([node, change]) => {
+  return new Map(Object.entries(byName).map(([node, overrides]) => {
     const id = fakeMemberId(node)
-    return [id, { memberId: id, node, peerAddress: fakePeerUrl(node), origin: 'request', addedAt: '', ...change }]
+    return [id, { memberId: id, node, peerAddress: fakePeerUrl(node), origin: 'request', addedAt: '', ...overrides }]
   }))
 }

@@ -1,65 +1,66 @@
 import t from 'tap'
 import {
-  estimateWaitSeconds, medianJoinMs, retryAfterSeconds, remainingStabilizationMs
+  estimateWaitSeconds, medianJoinMs, remainingStabilizationMs, retryAfterSeconds
 } from '../../../../src/admission/rules/estimate.ts'
 import type { ClusterView, QueueEntry } from '../../../../src/admission/rules/types.ts'
-import { learner, fakePeerUrl, records, lockHeldFor, view, voter } from '../../../support/views.ts'
+import { fakePeerUrl, learner, lockHeldFor, records, view, voter } from '../../../support/views.ts'
 
-function line (...nodes: string[]): QueueEntry[] {
-  return nodes.map((node, at) => ({
-    key: `line/${node}`,
+function queue (...nodes: string[]): QueueEntry[] {
+  return nodes.map((node, index) => ({
+    key: `queue/${node}`,
     node,
     peerAddress: fakePeerUrl(node),
     replica: 'r1',
     since: '',
-    createRevision: BigInt(at + 10),
+    createRevision: BigInt(index + 10),
     leaseId: '1'
   }))
 }
 
-const settled = [voter('m1'), voter('m2'), voter('m3')]
-const tenSeconds = took(10_000)
+const stableVoters = [voter('m1'), voter('m2'), voter('m3')]
+const tenSecondJoins = completedJoins(10_000)
 
-/** Joins that took so long, the oldest first. Milliseconds. */
-function took (...times: number[]): ClusterView['records'] {
-  return records(Object.fromEntries(times.map((tookMs, at) => [`n${at}`, { durationMs: tookMs }])))
+/** Builds join records with the given durations, oldest first. */
+function completedJoins (...durationsMs: number[]): ClusterView['records'] {
+  return records(Object.fromEntries(durationsMs.map((durationMs, index) => [`n${index}`, { durationMs }])))
 }
 
-t.test('the median is that of the newest nine joins, and 6 s where none has been measured', async t => {
-  t.equal(medianJoinMs(view(settled)), 6_000)
-  t.equal(medianJoinMs(view(settled, { records: took(1_000, 2_000, 3_000) })), 2_000)
+t.test('the median join time covers the last nine joins and defaults to 6 s', async t => {
+  t.equal(medianJoinMs(view(stableVoters)), 6_000)
+  t.equal(medianJoinMs(view(stableVoters, { records: completedJoins(1_000, 2_000, 3_000) })), 2_000)
   const [old, recent] = [Array.from({ length: 20 }, () => 60_000), Array.from({ length: 9 }, () => 3_000)]
-  t.equal(medianJoinMs(view(settled, { records: took(...old, ...recent) })), 3_000)
+  t.equal(medianJoinMs(view(stableVoters, { records: completedJoins(...old, ...recent) })), 3_000)
 })
 
-t.test('settling: 5 s from when the youngest connection between voters began, none for one voter', async t => {
+t.test('stabilization lasts until all voters have been ready for 5 s, unless there is only one', async t => {
   t.equal(remainingStabilizationMs(view([voter('m1', { readyForMs: 0 })])), 0)
   t.equal(remainingStabilizationMs(view([voter('m1'), voter('m2', { readyForMs: 1_500 })])), 3_500)
-  t.equal(remainingStabilizationMs(view(settled)), 0)
+  t.equal(remainingStabilizationMs(view(stableVoters)), 0)
 })
 
-t.test('its turn comes after the place in the line times the median, less what the running join has used', async t => {
-  const idle = view(settled, { records: tenSeconds })
-  t.equal(estimateWaitSeconds(idle, 0), 1, 'the next one, with nobody joining')
-  t.equal(estimateWaitSeconds({ ...idle, queue: line('a', 'b') }, 1), 10, 'one before it')
-  const joining = (seenForMs: number): ClusterView => ({ ...idle, members: [...settled, learner('x', { observedForMs: seenForMs })] })
-  t.equal(estimateWaitSeconds(joining(4_000), 0), 6, 'a join that has run for 4 s')
-  t.equal(estimateWaitSeconds(joining(10_000), 0), 1, 'a join that is due')
-  t.equal(estimateWaitSeconds(joining(40_000), 0), 30, 'one that is overdue by 30 s')
-  t.equal(estimateWaitSeconds({ ...idle, lock: lockHeldFor('x') }, 0), 10, 'a slot that was taken this moment')
-  t.equal(estimateWaitSeconds({ ...idle, queue: line('a', 'b', 'c') }, undefined), 30, 'one without a place comes last')
+t.test('the estimate is one median join per queue position, plus the rest of the current join', async t => {
+  const idle = view(stableVoters, { records: tenSecondJoins })
+  t.equal(estimateWaitSeconds(idle, 0), 1, 'first in the queue')
+  t.equal(estimateWaitSeconds({ ...idle, queue: queue('a', 'b') }, 1), 10, 'second in the queue')
+  const joining = (observedForMs: number): ClusterView =>
+    ({ ...idle, members: [...stableVoters, learner('x', { observedForMs })] })
+  t.equal(estimateWaitSeconds(joining(4_000), 0), 6, 'current join started 4 s ago')
+  t.equal(estimateWaitSeconds(joining(10_000), 0), 1, 'current join is due')
+  t.equal(estimateWaitSeconds(joining(40_000), 0), 30, 'current join is 30 s overdue')
+  t.equal(estimateWaitSeconds({ ...idle, lock: lockHeldFor('x') }, 0), 10, 'lock just acquired')
+  t.equal(estimateWaitSeconds({ ...idle, queue: queue('a', 'b', 'c') }, undefined), 30, 'not queued yet')
 })
 
-t.test('it is at least what settling still needs, 1 s at least, and 60 s at most', async t => {
+t.test('the estimate covers stabilization and is clamped to between 1 s and 60 s', async t => {
   t.equal(estimateWaitSeconds(view([voter('m1'), voter('m2', { readyForMs: 1_000 })]), 0), 4)
-  t.equal(estimateWaitSeconds(view(settled), 0), 1)
-  t.equal(estimateWaitSeconds(view(settled, { records: tenSeconds }), 40), 60)
+  t.equal(estimateWaitSeconds(view(stableVoters), 0), 1)
+  t.equal(estimateWaitSeconds(view(stableVoters, { records: tenSecondJoins }), 40), 60)
 })
 
-t.test('Retry-After goes by the reason: a pause is not over in a second', async t => {
-  const seen = view(settled, { records: tenSeconds })
-  t.equal(retryAfterSeconds('JoinInProgress', seen, 1), estimateWaitSeconds(seen, 1))
-  t.equal(retryAfterSeconds('Paused', seen, 0), 30)
-  t.equal(retryAfterSeconds('NoQuorum', seen, 0), 5)
-  t.equal(retryAfterSeconds('JoinInProgress', undefined, 0), 5, 'where nothing is known')
+t.test('Retry-After is estimated or fixed, depending on the reason', async t => {
+  const cluster = view(stableVoters, { records: tenSecondJoins })
+  t.equal(retryAfterSeconds('JoinInProgress', cluster, 1), estimateWaitSeconds(cluster, 1))
+  t.equal(retryAfterSeconds('Paused', cluster, 0), 30)
+  t.equal(retryAfterSeconds('NoQuorum', cluster, 0), 5)
+  t.equal(retryAfterSeconds('JoinInProgress', undefined, 0), 5, 'no view available')
 })

@@ -1,29 +1,38 @@
 import t from 'tap'
 import { initialCluster } from '../../../../src/admission/rules/initial-cluster.ts'
 import { hexId } from '../../../../src/admission/rules/types.ts'
-import { fakeMemberId, unstarted, voter } from '../../../support/views.ts'
+import { unstarted, voter } from '../../../support/views.ts'
 
-t.test('one entry a member, the joiner\'s own exactly as it sent it', async t => {
-  t.same(initialCluster([voter('m1'), unstarted('n')], fakeMemberId('n'), 'N-ode', 'https://N.Example:2380'),
-    ['m1=https://m1.example:2380', 'N-ode=https://N.Example:2380'])
+const joiner = unstarted('n')
+
+function parseNames (entries: readonly string[]): string[] {
+  return entries.map(entry => entry.split('=')[0]!)
+}
+
+t.test('lists every member, and uses the joiner\'s name and address verbatim', async t => {
+  const entries = initialCluster([voter('m1'), joiner], joiner.id, 'N-ode', 'https://N.Example:2380')
+  t.same(entries, ['m1=https://m1.example:2380', 'N-ode=https://N.Example:2380'])
 })
 
-t.test('an unnamed member gets its hexadecimal ID: two empty names would collapse in etcd (H5)', async t => {
-  t.same(initialCluster([unstarted('a'), unstarted('b'), unstarted('n')], fakeMemberId('n'), 'n', 'https://n:2380'),
-    [`${hexId(fakeMemberId('a'))}=https://a.example:2380`, `${hexId(fakeMemberId('b'))}=https://b.example:2380`, 'n=https://n:2380'])
-})
-
-t.test('names that are equal are made unique (H5)', async t => {
-  const same = [voter('m1', { name: 'twin' }), voter('m2', { name: 'twin' }), unstarted('n')]
-  const names = initialCluster(same, fakeMemberId('n'), 'twin', 'https://n:2380').map(entry => entry.split('=')[0])
-  t.same(names, [hexId(fakeMemberId('m1')), hexId(fakeMemberId('m2')), 'twin'])
-})
-
-t.test('what another member calls itself neither splits the value, nor is a command, nor takes a place', async t => {
-  const imitator = hexId(fakeMemberId('m1'))
-  const names = ['a,b=c', '$(reboot)', 'a b', 'caf\u00e9', imitator, 'm-1.example_2']
-  const members = [voter('m1', { name: '' }), ...names.map(name => voter(name, { peerUrls: ['https://m:1'] }))]
-  t.same(initialCluster([...members, unstarted('n')], fakeMemberId('n'), 'n', 'https://n:1').map(each => each.split('=')[0]), [
-    imitator, ...names.slice(0, -1).map(name => hexId(fakeMemberId(name))), 'm-1.example_2', 'n'
+t.test('replaces empty names with member IDs', async t => {
+  const [a, b] = [unstarted('a'), unstarted('b')]
+  t.same(initialCluster([a, b, joiner], joiner.id, 'n', 'https://n:2380'), [
+    `${hexId(a.id)}=https://a.example:2380`,
+    `${hexId(b.id)}=https://b.example:2380`,
+    'n=https://n:2380'
   ])
+})
+
+t.test('replaces duplicate names with member IDs', async t => {
+  const [m1, m2] = [voter('m1', { name: 'twin' }), voter('m2', { name: 'twin' })]
+  const entries = initialCluster([m1, m2, joiner], joiner.id, 'twin', 'https://n:2380')
+  t.same(parseNames(entries), [hexId(m1.id), hexId(m2.id), 'twin'])
+})
+
+t.test('replaces names that contain unsafe characters or equal another member\'s ID', async t => {
+  const unnamed = voter('m1', { name: '' })
+  const unsafe = ['a,b=c', '$(reboot)', 'a b', 'caf\u00e9', hexId(unnamed.id)]
+    .map(name => voter(name, { peerUrls: ['https://m:1'] }))
+  const entries = initialCluster([unnamed, ...unsafe, voter('m-1.example_2'), joiner], joiner.id, 'n', 'https://n:1')
+  t.same(parseNames(entries), [hexId(unnamed.id), ...unsafe.map(({ id }) => hexId(id)), 'm-1.example_2', 'n'])
 })

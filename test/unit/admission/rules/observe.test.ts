@@ -1,103 +1,118 @@
 import t from 'tap'
 import { observe, toObservedMembers } from '../../../../src/admission/rules/observe.ts'
-import type { Member, MemberStatus, ObservedMember, PeerPortState, Probe } from '../../../../src/admission/rules/types.ts'
-import { fakeMemberId, learner, unstarted, voter } from '../../../support/views.ts'
+import type { Member, MemberStatus, ObservedMember, Probe } from '../../../../src/admission/rules/types.ts'
+import { learner, unstarted, voter } from '../../../support/views.ts'
 
 const leader = voter('m1')
 const joiner = learner('n')
-const both = [leader, joiner]
-/** It answers its clients, and nobody at its peer URL. */
-const cutOff: Probe = { ...healthy(100n), peer: 'unreachable' }
+const members = [leader, joiner]
 
-type Look = readonly [atMs: number, probe: Probe]
+const LEADER_INDEX = 100n
+const DOWN: Probe = { status: undefined, peer: 'unreachable' }
+const UNINITIALIZED: Probe = { status: undefined, peer: 'uninitialized' }
+const UNIDENTIFIED: Probe = { status: undefined, peer: 'unidentified' }
+const PEER_PORT_ONLY: Probe = { status: undefined, peer: 'member' }
+const CLIENT_PORT_ONLY: Probe = { ...healthy(), peer: 'unreachable' }
 
-function healthy (raftAppliedIndex: bigint): Probe {
-  const status: MemberStatus = { dbSizeBytes: 1, leader: leader.id, raftIndex: 100n, raftAppliedIndex, errors: [] }
+type TimedProbe = readonly [atMs: number, probe: Probe]
+
+function healthy (raftAppliedIndex = LEADER_INDEX): Probe {
+  const raftIndex = LEADER_INDEX
+  const status: MemberStatus = { dbSizeBytes: 1, leader: leader.id, raftIndex, raftAppliedIndex, errors: [] }
   return { status, peer: 'member' }
 }
 
-function peer (answer: PeerPortState): Probe {
-  return { status: undefined, peer: answer }
+/** Applies a sequence of probes to a member and returns its observed state at `nowMs`. */
+function replay (probes: readonly TimedProbe[], nowMs: number, member: Member = joiner): ObservedMember {
+  let observations = observe(new Map(), [leader, member], new Map([[leader.id, healthy()]]), 0)
+  for (const [atMs, probe] of probes) {
+    observations = observe(observations, [leader, member], new Map([[member.id, probe]]), atMs)
+  }
+  return toObservedMembers([member], observations, nowMs)[0]!
 }
 
-/** What is known of a member at `atMs`, after these looks at it. */
-function after (member: Member, looks: readonly Look[], atMs: number): ObservedMember {
-  const members = [leader, member]
-  let seen = observe(new Map(), members, new Map([[leader.id, healthy(100n)]]), 0)
-  for (const [lookedAtMs, probe] of looks) seen = observe(seen, members, new Map([[member.id, probe]]), lookedAtMs)
-  return toObservedMembers([member], seen, atMs)[0]!
+function probeRound (leaderProbe: Probe, joinerProbe: Probe) {
+  return new Map([[leader.id, leaderProbe], [joiner.id, joinerProbe]])
 }
 
-t.test('one that answered within the last second is there, and fit: one lost look is no death', async t => {
-  const looks: Look[] = [[0, healthy(1n)], [500, peer('unreachable')]]
-  t.match(after(joiner, looks, 1_000), { alive: true, ready: true, unreachableForMs: 0 })
-  looks.push([1_001, peer('unreachable')])
-  t.match(after(joiner, looks, 1_001), { alive: false, ready: false, unreachableForMs: 501, health: 'unreachable' })
+t.test('a member stays alive and ready for one second after its last successful probe', async t => {
+  const probes: TimedProbe[] = [[0, healthy(1n)], [500, DOWN]]
+  t.match(replay(probes, 1_000), { alive: true, ready: true, unreachableForMs: 0 })
+  probes.push([1_001, DOWN])
+  t.match(replay(probes, 1_001), { alive: false, ready: false, unreachableForMs: 501, health: 'unreachable' })
 })
 
-t.test('being fit is counted without a break', async t => {
-  t.equal(after(joiner, [[0, healthy(1n)], [3_000, healthy(2n)]], 3_000).readyForMs, 3_000)
-  t.equal(after(joiner, [[0, healthy(1n)], [1_000, peer('unreachable')], [3_000, healthy(2n)]], 3_500).readyForMs, 500)
+t.test('a failed probe resets readyForMs', async t => {
+  t.equal(replay([[0, healthy(1n)], [3_000, healthy(2n)]], 3_000).readyForMs, 3_000)
+  t.equal(replay([[0, healthy(1n)], [1_000, DOWN], [3_000, healthy(2n)]], 3_500).readyForMs, 500)
 })
 
-t.test('the peer port tells whether a member has its data, loads it, or has lost it', async t => {
-  t.match(after(joiner, [[0, peer('member')]], 0), { alive: true, ready: true, health: 'reachable' })
-  t.match(after(joiner, [[0, peer('unidentified')]], 0), { alive: true, ready: true, health: 'reachable' })
-  const starting = after(unstarted('n'), [[0, peer('uninitialized')]], 0)
-  t.match(starting, { alive: true, ready: false, health: 'unstarted' }, 'a new one comes up')
-  const loading = after(joiner, [[0, peer('uninitialized')], [3_600_000, peer('uninitialized')]], 3_600_000)
-  t.match(loading, { alive: true, ready: false, unreachableForMs: 0 }, 'it has its name, and loads a snapshot')
-  const wiped = after(joiner, [[0, peer('member')], [5_000, peer('uninitialized')]], 5_000)
-  t.match(wiped, { alive: false, ready: false, health: 'unreachable' }, 'it had data once, and has none now')
+t.test('a member that responds only on its peer port is ready', async t => {
+  t.match(replay([[0, PEER_PORT_ONLY]], 0), { alive: true, ready: true, health: 'reachable' })
+  t.match(replay([[0, UNIDENTIFIED]], 0), { alive: true, ready: true, health: 'reachable' })
 })
 
-t.test('an answer to clients does not make a member fit that nobody reaches at its peer URL', async t => {
-  const unreached = after(joiner, [[0, cutOff], [5_000, cutOff]], 5_000)
-  t.match(unreached, { alive: true, ready: false, peerUnreachableForMs: 5_000, health: 'unreachable' })
-  const reached = after(joiner, [[0, cutOff], [5_000, healthy(100n)]], 5_000)
-  t.match(reached, { ready: true, peerUnreachableForMs: 0, health: 'healthy' })
+t.test('a new member without data is alive but not ready', async t => {
+  const starting = replay([[0, UNINITIALIZED]], 0, unstarted('n'))
+  t.match(starting, { alive: true, ready: false, health: 'unstarted' })
+  const loadingSnapshot = replay([[0, UNINITIALIZED], [3_600_000, UNINITIALIZED]], 3_600_000)
+  t.match(loadingSnapshot, { alive: true, ready: false, unreachableForMs: 0 })
 })
 
-t.test('nor does a lost look at its clients\' port, or at the peer port of the voters', async t => {
-  const lostLook = after(joiner, [[0, cutOff], [4_000, peer('unreachable')], [5_000, cutOff]], 5_000)
-  t.match(lostLook, { ready: false, peerUnreachableForMs: 5_000 })
-  let seen = observe(new Map(), both, new Map([[leader.id, healthy(100n)], [joiner.id, cutOff]]), 0)
-  seen = observe(seen, both, new Map([[leader.id, cutOff], [joiner.id, cutOff]]), 5_000)
-  t.match(toObservedMembers([joiner], seen, 5_000), [{ ready: false, peerUnreachableForMs: 5_000 }])
+t.test('a member whose data was wiped is not alive', async t => {
+  const wiped = replay([[0, PEER_PORT_ONLY], [5_000, UNINITIALIZED]], 5_000)
+  t.match(wiped, { alive: false, ready: false, health: 'unreachable' })
 })
 
-t.test('one that starts and ends over and over, without ever having data, is silent all the while', async t => {
-  const crashing = [0, 4_000, 8_000].flatMap((atMs): Look[] => [
-    [atMs, peer('uninitialized')],
-    [atMs + 300, peer('unreachable')]
-  ])
-  t.match(after(joiner, [...crashing, [12_000, peer('unreachable')]], 12_000), { alive: false, unreachableForMs: 11_700 })
+t.test('a member that responds only on its client port is not ready', async t => {
+  const partitioned = replay([[0, CLIENT_PORT_ONLY], [5_000, CLIENT_PORT_ONLY]], 5_000)
+  t.match(partitioned, { alive: true, ready: false, peerUnreachableForMs: 5_000, health: 'unreachable' })
+  const recovered = replay([[0, CLIENT_PORT_ONLY], [5_000, healthy()]], 5_000)
+  t.match(recovered, { ready: true, peerUnreachableForMs: 0, health: 'healthy' })
 })
 
-t.test('nor does a time count in which this process stood still, and saw nothing', async t => {
-  const looks: Look[] = [[0, peer('member')], [1_000, peer('unreachable')], [60_000, peer('unreachable')]]
-  t.match(after(joiner, [...looks, [62_000, peer('unreachable')]], 62_000), { alive: false, unreachableForMs: 2_000 })
-  t.match(after(joiner, looks, 90_000), { alive: false, unreachableForMs: 0 }, 'before it has looked again')
+t.test('a failed probe of the client port does not reset peerUnreachableForMs', async t => {
+  const member = replay([[0, CLIENT_PORT_ONLY], [4_000, DOWN], [5_000, CLIENT_PORT_ONLY]], 5_000)
+  t.match(member, { ready: false, peerUnreachableForMs: 5_000 })
 })
 
-// Peer URLs may be within reach of the members alone.
-t.test('where no voter is reached at its peer URL either, an answer to clients is enough', async t => {
-  const seen = observe(new Map(), both, new Map([[leader.id, cutOff], [joiner.id, cutOff]]), 0)
-  t.match(toObservedMembers(both, seen, 0), [{ ready: true, health: 'healthy' }, { ready: true, health: 'healthy' }])
+t.test('one failed probe of the voters\' peer ports does not make a partitioned learner ready', async t => {
+  let observations = observe(new Map(), members, probeRound(healthy(), CLIENT_PORT_ONLY), 0)
+  observations = observe(observations, members, probeRound(CLIENT_PORT_ONLY, CLIENT_PORT_ONLY), 5_000)
+  t.match(toObservedMembers([joiner], observations, 5_000), [{ ready: false, peerUnreachableForMs: 5_000 }])
 })
 
-t.test('progress is a growing index, the leader\'s index, or life where the index cannot be read', async t => {
-  t.equal(after(joiner, [[0, healthy(1n)], [1_000, healthy(1n)]], 1_000).stalledForMs, 1_000, 'neither')
-  t.equal(after(joiner, [[0, healthy(1n)], [1_000, healthy(2n)]], 1_000).stalledForMs, 0, 'it grew')
-  t.equal(after(joiner, [[0, healthy(100n)], [1_000, healthy(100n)]], 1_000).stalledForMs, 0, 'it is the leader\'s')
-  t.equal(after(joiner, [[0, peer('member')], [1_000, peer('member')]], 1_000).stalledForMs, 0, 'its peer port answers')
-  t.equal(after(joiner, [[0, healthy(1n)], [1_000, peer('unreachable')]], 1_000).stalledForMs, 1_000, 'silence is none')
+t.test('a crash loop without data does not reset unreachableForMs', async t => {
+  const crashLoop = [0, 4_000, 8_000].flatMap((atMs): TimedProbe[] => [[atMs, UNINITIALIZED], [atMs + 300, DOWN]])
+  t.match(replay([...crashLoop, [12_000, DOWN]], 12_000), { alive: false, unreachableForMs: 11_700 })
 })
 
-t.test('a member that is gone is forgotten: the same ID later starts anew', async t => {
-  const look = new Map([[fakeMemberId('n'), healthy(1n)]])
-  let seen = observe(new Map(), both, look, 0)
-  seen = observe(seen, [leader], new Map(), 1_000)
-  seen = observe(seen, both, look, 2_000)
-  t.equal(toObservedMembers([joiner], seen, 2_000)[0]!.observedForMs, 0)
+t.test('unreachableForMs excludes time during which the server was suspended', async t => {
+  const probes: TimedProbe[] = [[0, PEER_PORT_ONLY], [1_000, DOWN], [60_000, DOWN]]
+  t.match(replay([...probes, [62_000, DOWN]], 62_000), { alive: false, unreachableForMs: 2_000 })
+  t.match(replay(probes, 90_000), { alive: false, unreachableForMs: 0 }, 'before the next probe')
+})
+
+// A firewall may restrict the peer ports to cluster members.
+t.test('readiness falls back to the client port if no voter\'s peer port is reachable', async t => {
+  const observations = observe(new Map(), members, probeRound(CLIENT_PORT_ONLY, CLIENT_PORT_ONLY), 0)
+  const expected = { ready: true, health: 'healthy' }
+  t.match(toObservedMembers(members, observations, 0), [expected, expected])
+})
+
+t.test('a member is stalled if it is down or its applied index is stuck behind the leader\'s', async t => {
+  const stalledForMs = (first: Probe, second: Probe) => replay([[0, first], [1_000, second]], 1_000).stalledForMs
+  t.equal(stalledForMs(healthy(1n), healthy(1n)), 1_000, 'index unchanged')
+  t.equal(stalledForMs(healthy(1n), healthy(2n)), 0, 'index advanced')
+  t.equal(stalledForMs(healthy(LEADER_INDEX), healthy(LEADER_INDEX)), 0, 'caught up')
+  t.equal(stalledForMs(PEER_PORT_ONLY, PEER_PORT_ONLY), 0, 'alive with an unknown index')
+  t.equal(stalledForMs(healthy(1n), DOWN), 1_000, 'down')
+})
+
+t.test('the history of a removed member is discarded', async t => {
+  const probes = new Map([[joiner.id, healthy(1n)]])
+  let observations = observe(new Map(), members, probes, 0)
+  observations = observe(observations, [leader], new Map(), 1_000)
+  observations = observe(observations, members, probes, 2_000)
+  t.equal(toObservedMembers([joiner], observations, 2_000)[0]!.observedForMs, 0)
 })

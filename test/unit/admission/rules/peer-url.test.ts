@@ -1,44 +1,44 @@
 import fc from 'fast-check'
 import t from 'tap'
 import {
-  parsePeerUrl, validatePeerAddresses, validatePeerUrlForCluster, normalizePeerUrl, validateNodeName
+  normalizePeerUrl, parsePeerUrl, validateNodeName, validatePeerAddresses, validatePeerUrlForCluster
 } from '../../../../src/admission/rules/peer-url.ts'
 
 const hostName = fc.domain()
 const port = fc.integer({ min: 1, max: 65_535 })
 const scheme = fc.constantFrom('http', 'https')
-const dialable = (address: string) => parsePeerUrl(`http://${address}:1`).ok
-const host = fc.oneof(hostName, fc.ipV4().filter(dialable), fc.ipV6().map(ip => `[${ip}]`).filter(dialable))
+const isAllowedHost = (address: string) => parsePeerUrl(`http://${address}:1`).ok
+const host = fc.oneof(hostName, fc.ipV4().filter(isAllowedHost), fc.ipV6().map(ip => `[${ip}]`).filter(isAllowedHost))
 const mixedCase = (text: string, upper: readonly boolean[]) =>
   text.replace(/./g, (char, i: number) => upper[i % upper.length] === true ? char.toUpperCase() : char)
 
-t.test('an accepted URL is the same as the platform reads it, its port spelled out', async t => {
+t.test('normalization matches the WHATWG URL parser but keeps the port explicit', async t => {
   fc.assert(fc.property(scheme, host, port, (scheme, host, port) => {
     const result = parsePeerUrl(`${scheme}://${host}:${port}`)
-    const platform = new URL(`${scheme}://${host}:${port}`)
-    return result.ok && result.url === `${scheme}://${platform.hostname}:${port}`
+    const reference = new URL(`${scheme}://${host}:${port}`)
+    return result.ok && result.url === `${scheme}://${reference.hostname}:${port}`
   }))
   t.pass()
 })
 
-t.test('the canonical form does not depend on the case that was used', async t => {
+t.test('normalization is case-insensitive', async t => {
   fc.assert(fc.property(scheme, host, port, fc.array(fc.boolean(), { minLength: 1 }), (scheme, host, port, upper) => {
     const text = `${scheme}://${host}:${port}`
     t.same(parsePeerUrl(mixedCase(text, upper)), parsePeerUrl(text))
   }))
 })
 
-t.test('the canonical form of a canonical form is itself', async t => {
+t.test('normalization is idempotent', async t => {
   const peerUrl = fc.tuple(scheme, host, port).map(([s, h, p]) => `${s}://${h}:${p}`)
   const anyText = fc.oneof(fc.webUrl({ withQueryParameters: true }), fc.string(), peerUrl)
   fc.assert(fc.property(anyText, text => {
-    const once = parsePeerUrl(text)
-    return !once.ok || normalizePeerUrl(once.url) === once.url
+    const result = parsePeerUrl(text)
+    return !result.ok || normalizePeerUrl(result.url) === result.url
   }))
   t.pass()
 })
 
-t.test('whatever is accepted can stand in --initial-cluster', async t => {
+t.test('an accepted URL contains no --initial-cluster separators', async t => {
   fc.assert(fc.property(fc.string(), host, port, (noise, host, port) => {
     const result = parsePeerUrl(`https://${host}${noise}:${port}`)
     return !result.ok || !/[,=\s]/.test(result.url)
@@ -46,7 +46,7 @@ t.test('whatever is accepted can stand in --initial-cluster', async t => {
   t.pass()
 })
 
-const CANONICAL = [
+const VALID_URLS = [
   ['https://host:2380', 'https://host:2380'],
   ['HTTPS://Controller-1.Example.COM:2380', 'https://controller-1.example.com:2380'],
   ['http://10.0.0.1:2380', 'http://10.0.0.1:2380'],
@@ -56,13 +56,13 @@ const CANONICAL = [
   ['https://127.0.0.1:2380', 'https://127.0.0.1:2380'],
   ['https://etcd_0.etcd:2380', 'https://etcd_0.etcd:2380']
 ] as const
-for (const [sent, canonical] of CANONICAL) {
-  t.test(`${sent} is ${canonical}`, async t => {
-    t.same(parsePeerUrl(sent), { ok: true, url: canonical })
+for (const [input, normalized] of VALID_URLS) {
+  t.test(`normalizes ${input} to ${normalized}`, async t => {
+    t.same(parsePeerUrl(input), { ok: true, url: normalized })
   })
 }
 
-const REFUSED = [
+const INVALID_URLS = [
   ['', /begin with https/],
   ['host:2380', /begin with https/],
   ['unix://sock:1', /begin with https/],
@@ -88,35 +88,35 @@ const REFUSED = [
   ['https://h\u00f6st:2380', /neither/],
   [`https://${'a.'.repeat(130)}b:2380`, /neither/],
   ['https://host:2380\n', /form|port/],
-  ['https://0.0.0.0:2380', /no address of a peer/],
-  ['https://[::]:2380', /no address of a peer/],
-  ['https://[::ffff:0.0.0.0]:2380', /no address of a peer/],
-  ['https://224.0.0.1:2380', /no address of a peer/],
-  ['https://[ff02::1]:2380', /no address of a peer/],
-  ['https://255.255.255.255:2380', /no address of a peer/],
-  ['https://169.254.169.254:80', /no address of a peer/],
-  ['https://[::ffff:169.254.169.254]:80', /no address of a peer/],
-  ['http://100.100.100.200:80', /no address of a peer/],
-  ['https://[fe80::1]:2380', /no address of a peer/],
-  ['https://[febf::1]:2380', /no address of a peer/],
-  ['https://[fd00:ec2::254]:80', /no address of a peer/]
+  ['https://0.0.0.0:2380', /forbidden address/],
+  ['https://[::]:2380', /forbidden address/],
+  ['https://[::ffff:0.0.0.0]:2380', /forbidden address/],
+  ['https://224.0.0.1:2380', /forbidden address/],
+  ['https://[ff02::1]:2380', /forbidden address/],
+  ['https://255.255.255.255:2380', /forbidden address/],
+  ['https://169.254.169.254:80', /forbidden address/],
+  ['https://[::ffff:169.254.169.254]:80', /forbidden address/],
+  ['http://100.100.100.200:80', /forbidden address/],
+  ['https://[fe80::1]:2380', /forbidden address/],
+  ['https://[febf::1]:2380', /forbidden address/],
+  ['https://[fd00:ec2::254]:80', /forbidden address/]
 ] as const
-for (const [sent, why] of REFUSED) {
-  t.test(`${JSON.stringify(sent)} is refused`, async t => {
-    const result = parsePeerUrl(sent)
-    t.match(result, { ok: false, message: why })
+for (const [input, expectedError] of INVALID_URLS) {
+  t.test(`rejects ${JSON.stringify(input)}`, async t => {
+    const result = parsePeerUrl(input)
+    t.match(result, { ok: false, message: expectedError })
   })
 }
 
-t.test('a URL in etcd that we would not accept is compared as it stands', async t => {
+t.test('normalizePeerUrl returns an invalid URL unchanged', async t => {
   t.equal(normalizePeerUrl('http://Host'), 'http://Host')
   t.equal(normalizePeerUrl('http://Host:80'), 'http://host:80')
 })
 
-const AGAINST = [
+const CLUSTER_CASES = [
   ['https://b:2380', ['https://a:2380'], undefined],
   ['http://b:2380', ['https://a:2380'], /use https/],
-  ['https://b:2380', ['http://a:2380'], /use http between/],
+  ['https://b:2380', ['http://a:2380'], /use http,/],
   ['http://b:2380', ['http://a:2380', 'https://c:2380'], undefined],
   ['http://127.0.0.1:2380', ['http://127.0.0.1:2370'], undefined],
   ['http://127.0.0.1:2380', ['http://localhost:2370'], undefined],
@@ -135,41 +135,41 @@ const AGAINST = [
   ['https://b:2380', [], undefined],
   ['https://b:2380', ['unix://sock'], undefined]
 ] as const
-for (const [url, cluster, why] of AGAINST) {
-  const outcome = why === undefined ? 'may join' : 'may not join'
-  t.test(`${url} ${outcome} ${cluster.join(', ') || 'a cluster without peer URLs'}`, async t => {
-    const found = validatePeerUrlForCluster(url, cluster)
-    if (why === undefined) t.equal(found, undefined)
-    else t.match(found, why)
+for (const [url, cluster, expectedError] of CLUSTER_CASES) {
+  const outcome = expectedError === undefined ? 'accepts' : 'rejects'
+  t.test(`${outcome} ${url} in a cluster with peer URLs [${cluster.join(', ')}]`, async t => {
+    const error = validatePeerUrlForCluster(url, cluster)
+    if (expectedError === undefined) t.equal(error, undefined)
+    else t.match(error, expectedError)
   })
 }
 
-const LED_TO = [
+const ADDRESS_CASES = [
   [['10.0.0.1'], [], undefined],
   [['127.0.0.1', '::1'], [], undefined],
   [[], [], undefined],
-  [['10.0.0.1', '169.254.169.254'], [], /no address of a peer/],
+  [['10.0.0.1', '169.254.169.254'], [], /forbidden address/],
   [['10.0.0.1'], ['192.0.2.1', '10.0.0.0/8'], undefined],
   [['::ffff:10.0.0.1'], ['10.0.0.0/8'], undefined],
   [['fd00::1'], ['10.0.0.0/8', 'fd00::/8'], undefined],
-  [['10.0.0.1', '11.0.0.1'], ['10.0.0.0/8'], /https:\/\/n:2380 does not lead to .*10\.0\.0\.0\/8/],
-  [['127.0.0.1'], ['10.0.0.0/8'], /does not lead/]
+  [['10.0.0.1', '11.0.0.1'], ['10.0.0.0/8'], /https:\/\/n:2380 .*--peer-cidr.*10\.0\.0\.0\/8/],
+  [['127.0.0.1'], ['10.0.0.0/8'], /--peer-cidr/]
 ] as const
-for (const [addresses, ranges, why] of LED_TO) {
-  const outcome = why === undefined ? 'may join' : 'may not join'
-  t.test(`who is at ${addresses.join(' and ') || 'an unknown address'} ${outcome} ${ranges.join(', ')}`, async t => {
-    const found = validatePeerAddresses('https://n:2380', addresses, ranges)
-    if (why === undefined) t.equal(found, undefined)
-    else t.match(found, why)
+for (const [addresses, ranges, expectedError] of ADDRESS_CASES) {
+  const outcome = expectedError === undefined ? 'accepts' : 'rejects'
+  t.test(`${outcome} addresses [${addresses.join(', ')}] with --peer-cidr [${ranges.join(', ')}]`, async t => {
+    const error = validatePeerAddresses('https://n:2380', addresses, ranges)
+    if (expectedError === undefined) t.equal(error, undefined)
+    else t.match(error, expectedError)
   })
 }
 
-t.test('a node name is opaque, but must fit into --initial-cluster and a line of a log', async t => {
+t.test('a node name must be safe to use in --initial-cluster and in logs', async t => {
   const printable = (text: string) => encodeURI(text.replace(/\p{Cs}/u, '?'))
-  for (const good of ['a', 'Controller 1', 'caf\u00e9', '\u{1f600}', 'x'.repeat(255)]) {
-    t.equal(validateNodeName(good), undefined, printable(good))
+  for (const name of ['a', 'Controller 1', 'caf\u00e9', '\u{1f600}', 'x'.repeat(255)]) {
+    t.equal(validateNodeName(name), undefined, printable(name))
   }
-  for (const bad of ['', 'a=b', 'a,b', 'a\nb', 'a\u0000', 'a\u2028b', '\ud800', 'x'.repeat(256)]) {
-    t.type(validateNodeName(bad), 'string', printable(bad))
+  for (const name of ['', 'a=b', 'a,b', 'a\nb', 'a\u0000', 'a\u2028b', '\ud800', 'x'.repeat(256)]) {
+    t.type(validateNodeName(name), 'string', printable(name))
   }
 })

@@ -5,90 +5,96 @@ import type { EtcdResult } from '../../../../src/admission/ports.ts'
 import { decideRemoval } from '../../../../src/admission/rules/removal.ts'
 import type { RemovalVerdict } from '../../../../src/admission/rules/removal.ts'
 import { memberId } from '../../../../src/admission/rules/types.ts'
-import type { ClusterView } from '../../../../src/admission/rules/types.ts'
+import type { ClusterView, MemberId } from '../../../../src/admission/rules/types.ts'
 import { startAdmission } from '../../../../src/admission/start.ts'
 import type { AdmissionService } from '../../../../src/admission/start.ts'
-import { insertLearner, createFakeCluster } from '../../../support/fake-cluster.ts'
+import { createFakeCluster, insertLearner } from '../../../support/fake-cluster.ts'
 import type { FakeCluster } from '../../../support/fake-cluster.ts'
-import { dead, fakeMemberId, learner, fakePeerUrl, policy, lockHeldFor, unstarted, view, voter } from '../../../support/views.ts'
+import {
+  dead, fakeMemberId, fakePeerUrl, learner, lockHeldFor, policy, unstarted, view, voter
+} from '../../../support/views.ts'
 
-const n = voter('n')
+const target = voter('n')
 const m1 = voter('m1')
 const m2 = voter('m2')
 const m3 = voter('m3')
 
-const table: Record<string, readonly [view: ClusterView, verdict: Partial<RemovalVerdict>]> = {
-  'one of three': [view([n, m2, m3]), { kind: 'remove' }],
-  'one of two': [view([n, m2]), { kind: 'remove' }],
-  'the last one': [view([n]), { kind: 'refuse', reason: 'LastVoter' }],
-  'the last voter beside a learner': [view([n, learner('m2')]), { kind: 'refuse', reason: 'LastVoter' }],
-  'one of two whose other one is dead': [view([n, dead(m2)]), { kind: 'wait', reason: 'MemberDown' }],
-  'a dead one of three': [view([dead(n), m2, m3]), { kind: 'remove' }],
-  'a living one of three with another one dead': [view([n, dead(m2), m3]), { kind: 'wait', reason: 'MemberDown' }],
-  'one of three that have no other connection': [
-    view([n, { ...m2, disconnectedPeers: [m3.id] }, m3]),
+const cases: Record<string, readonly [view: ClusterView, verdict: Partial<RemovalVerdict>]> = {
+  'removes one of three voters': [view([target, m2, m3]), { kind: 'remove' }],
+  'removes one of two voters': [view([target, m2]), { kind: 'remove' }],
+  'refuses to remove the only member': [view([target]), { kind: 'refuse', reason: 'LastVoter' }],
+  'refuses to remove the last voter even if a learner exists':
+    [view([target, learner('m2')]), { kind: 'refuse', reason: 'LastVoter' }],
+  'waits if the only other voter is down': [view([target, dead(m2)]), { kind: 'wait', reason: 'MemberDown' }],
+  'removes a dead voter from a cluster of three': [view([dead(target), m2, m3]), { kind: 'remove' }],
+  'waits if one of the two remaining voters is down':
+    [view([target, dead(m2), m3]), { kind: 'wait', reason: 'MemberDown' }],
+  'waits if the remaining voters are disconnected': [
+    view([target, { ...m2, disconnectedPeers: [m3.id] }, m3]),
     { kind: 'wait', reason: 'MemberDown' }
   ],
-  'one of three that disagree whether they have': [
-    view([n, { ...m2, disconnectedPeers: [m3.id] }, { ...m3, disconnectedPeers: [] }]),
+  'ignores a disconnection that the other voter contradicts': [
+    view([target, { ...m2, disconnectedPeers: [m3.id] }, { ...m3, disconnectedPeers: [] }]),
     { kind: 'remove' }
   ],
-  'without a quorum': [view([n, m2], { stale: true }), { kind: 'wait', reason: 'NoQuorum' }],
-  'while somebody joins': [view([n, m2, unstarted('m3')]), { kind: 'wait', reason: 'JoinInProgress' }],
-  'while somebody has the slot': [view([n, m2], { lock: lockHeldFor('m3') }), { kind: 'wait', reason: 'JoinInProgress' }],
-  'a learner': [view([m1, learner('n')], { lock: lockHeldFor('n') }), { kind: 'evict' }],
-  'a voter that never started': [view([m1, m2, unstarted('n', { isLearner: false })]), { kind: 'evict' }]
+  'waits while there is no quorum': [view([target, m2], { stale: true }), { kind: 'wait', reason: 'NoQuorum' }],
+  'waits while another member is pending':
+    [view([target, m2, unstarted('m3')]), { kind: 'wait', reason: 'JoinInProgress' }],
+  'waits while the join lock is held':
+    [view([target, m2], { lock: lockHeldFor('m3') }), { kind: 'wait', reason: 'JoinInProgress' }],
+  'evicts a learner': [view([m1, learner('n')], { lock: lockHeldFor('n') }), { kind: 'evict' }],
+  'evicts an unstarted voter': [view([m1, m2, unstarted('n', { isLearner: false })]), { kind: 'evict' }]
 }
 
-t.test('who may be removed', async t => {
-  for (const [name, [seen, verdict]] of Object.entries(table)) {
-    const member = seen.members.find(({ id }) => id === n.id)!
-    t.match(decideRemoval(seen, member), verdict, name)
-  }
-})
+for (const [title, [cluster, expected]] of Object.entries(cases)) {
+  t.test(title, async t => {
+    const member = cluster.members.find(({ id }) => id === target.id)!
+    t.match(decideRemoval(cluster, member), expected)
+  })
+}
 
-async function admissionTo (t: Test, world: FakeCluster): Promise<AdmissionService> {
-  const admission = await startAdmission(world, policy, { id: 'r1', address: '', version: '', caFingerprint: '' })
+async function startService (t: Test, cluster: FakeCluster): Promise<AdmissionService> {
+  const admission = await startAdmission(cluster, policy, { id: 'r1', address: '', version: '', caFingerprint: '' })
   t.teardown(async () => {
     const closing = admission.close()
-    await world.clock.advance(60_000)
+    await cluster.clock.advance(60_000)
     await closing
   })
   return admission
 }
 
-t.test('a leader is not removed if another voter has died while it handed over', async t => {
-  const scripted = createFakeCluster([voter('m1', { id: memberId('1') }), voter('m2'), voter('m3')])
-  scripted.appliedIndexes.set(memberId('1'), 1n)
+t.test('does not remove the leader if another voter dies during the leadership transfer', async t => {
+  const base = createFakeCluster([voter('m1', { id: memberId('1') }), voter('m2'), voter('m3')])
+  base.appliedIndexes.set(memberId('1'), 1n)
   const moveLeader = async (): Promise<EtcdResult<void>> => {
-    scripted.peerPorts.set(fakeMemberId('m3'), 'unreachable')
-    await scripted.clock.sleep(2_000)
+    base.peerPorts.set(fakeMemberId('m3'), 'unreachable')
+    await base.clock.sleep(2_000)
     return fail('ambiguous', 'timed out')
   }
-  const world = { ...scripted, membership: { ...scripted.membership, moveLeader } }
-  const admission = await admissionTo(t, world)
-  let answer: unknown
-  void admission.removeMember(memberId('1'), 'test', 1_000).then(given => { answer = given })
-  await world.clock.advance(5_000)
-  t.match(answer, { kind: 'wait', reason: 'MemberDown' })
-  t.same(world.changes, [])
+  const cluster = { ...base, membership: { ...base.membership, moveLeader } }
+  const admission = await startService(t, cluster)
+  let outcome: unknown
+  void admission.removeMember(memberId('1'), 'test', 1_000).then(result => { outcome = result })
+  await cluster.clock.advance(5_000)
+  t.match(outcome, { kind: 'wait', reason: 'MemberDown' })
+  t.same(cluster.changes, [])
 })
 
-t.test('a voter is removed under the slot, a learner by its attendant; each is told once', async t => {
-  const world = createFakeCluster([voter('m1'), voter('m2')])
-  const admission = await admissionTo(t, world)
-  const remove = async (id: ReturnType<typeof fakeMemberId>, patienceMs = 8_000): Promise<unknown> => {
-    let answer: unknown = 'none yet'
-    void admission.removeMember(id, 'test', patienceMs).then(given => { answer = given })
-    await world.clock.advance(5_000)
-    return answer
+t.test('removes a voter directly and a learner through the reconciler, logging each step once', async t => {
+  const cluster = createFakeCluster([voter('m1'), voter('m2')])
+  const admission = await startService(t, cluster)
+  const remove = async (id: MemberId, timeoutMs = 8_000): Promise<unknown> => {
+    let outcome: unknown = 'unresolved'
+    void admission.removeMember(id, 'test', timeoutMs).then(result => { outcome = result })
+    await cluster.clock.advance(5_000)
+    return outcome
   }
-  t.equal(await remove(fakeMemberId('m2'), 0), undefined, 'without patience too, where nothing is in the way')
-  const pending = insertLearner(world, fakePeerUrl('m3'))
-  world.removalsToReject = 3
+  t.equal(await remove(m2.id, 0), undefined, 'an unblocked removal succeeds with a zero timeout')
+  const pending = insertLearner(cluster, fakePeerUrl('m3'))
+  cluster.removalsToReject = 3
   t.equal(await remove(pending), undefined)
-  t.same(world.steps, [`removed ${fakeMemberId('m2')}`, `adopted ${pending}`, `evicted ${pending}`, `gone ${pending}`])
-  t.same(world.changes, [`remove ${fakeMemberId('m2')}`, `remove ${pending}`])
+  t.same(cluster.steps, [`removed ${m2.id}`, `adopted ${pending}`, `evicted ${pending}`, `abandoned ${pending}`])
+  t.same(cluster.changes, [`remove ${m2.id}`, `remove ${pending}`])
   t.equal(admission.views.latest()?.lock, undefined)
   t.match(await remove(fakeMemberId('m1')), { kind: 'refuse', reason: 'LastVoter' })
 })

@@ -1,51 +1,52 @@
-import t from 'tap'
 import fc from 'fast-check'
+import t from 'tap'
 import { quorum, voters } from '../../../../src/admission/rules/quorum.ts'
 import type {
   ClusterView, JoinRequest, ObservedMember, RefusalReason, WaitReason
 } from '../../../../src/admission/rules/types.ts'
-import { persistentBlocker, decideJoin } from '../../../../src/admission/rules/verdict.ts'
+import { decideJoin, persistentBlocker } from '../../../../src/admission/rules/verdict.ts'
 import type { Verdict, VerdictContext } from '../../../../src/admission/rules/verdict.ts'
 import {
-  dead, fakeMemberId, learner, fakePeerUrl, policy, records, request, lockHeldFor, unstarted, view, voter
+  dead, fakeMemberId, fakePeerUrl, learner, lockHeldFor, policy, records, request, unstarted, view, voter
 } from '../../../support/views.ts'
 
 const m1 = voter('m1')
 const m2 = voter('m2')
 const m3 = voter('m3')
-const three = [m1, m2, m3]
-const seven = ['a', 'b', 'c', 'd', 'e', 'f', 'g'].map(name => voter(name))
-/** n has been added, and has not started yet. */
-const withN = [...three, unstarted('n')]
+const threeVoters = [m1, m2, m3]
+const sevenVoters = ['a', 'b', 'c', 'd', 'e', 'f', 'g'].map(name => voter(name))
+const withUnstarted = [...threeVoters, unstarted('n')]
 const paused = { user: 'ann', reason: 'upgrade', since: '' }
-const evicting = { records: records({ n: { evictingAt: 'now' } }) }
 
-const asked = request('n')
-/** Another node sends n's peer URL. */
-const askedByOther = request('other', { peerUrl: fakePeerUrl('n') })
-/** A token that was made for this node. */
-const tokenFor = (node: string, uses?: number): Partial<JoinRequest> => ({ token: { id: 'ours', node, uses } })
-const lost = (node: string): JoinRequest => request(node, { dataLost: fakeMemberId(node), ...tokenFor(node) })
-/** n was let in with the token `first`, and has kept a secret. */
-const ofN = { records: records({ n: { tokenId: 'first', secretHash: 'n\'s' } }) }
-/** As a k0s controller, which has no secret. */
-const ofK0s = { records: records({ n: { tokenId: 'first' } }) }
-const first = { token: { id: 'first', node: undefined, uses: undefined } }
-const other = { token: { id: 'other', node: undefined, uses: undefined } }
-const spent = { token: { id: 'spent', node: 'm3', uses: 1 } }
-const gone = (member: ObservedMember): ObservedMember => dead(member, policy.replaceAfterMs)
+// Join records for n, the joining node in most cases.
+const evicting = { records: records({ n: { evictingAt: 'now' } }) }
+const ownedWithSecret = { records: records({ n: { tokenId: 'original', secretHash: 'n-secret' } }) }
+const ownedByK0s = { records: records({ n: { tokenId: 'original' } }) }
+
+const sameToken = { token: { id: 'original', node: undefined, uses: undefined } }
+const otherToken = { token: { id: 'other', node: undefined, uses: undefined } }
+const singleUseToken = { token: { id: 'single-use', node: 'm3', uses: 1 } }
+const boundToken = (node: string): Partial<JoinRequest> => ({ token: { id: 'bound', node, uses: undefined } })
+
+const joinRequest = request('n')
+const conflictingRequest = request('other', { peerUrl: fakePeerUrl('n') })
+const dataLossRequest = (node: string) => request(node, { dataLost: fakeMemberId(node), ...boundToken(node) })
 
 const resumed: Partial<Verdict> = { kind: 'resume', member: fakeMemberId('n') }
 const waits = (reason: WaitReason): Partial<Verdict> => ({ kind: 'wait', reason })
 const refused = (reason: RefusalReason): Partial<Verdict> => ({ kind: 'refuse', reason })
 
-/** The member runs an etcd that lets nobody in while any voter is down: up to 3.5.29. */
-const old = (member: ObservedMember): ObservedMember => ({ ...member, version: '3.5.16', requiresAllVoters: true })
+const longDead = (member: ObservedMember): ObservedMember => dead(member, policy.replaceAfterMs)
 
-/** m3 has joined with the token `spent`, which was made for one use. */
-function spentBy (joined: ObservedMember): ClusterView {
-  const record = { tokenId: 'spent', secretHash: 'm3\'s', promotedAt: 'then' }
-  return view([m1, m2, joined], { records: records({ m3: record }) })
+/** Gives a member an etcd version that rejects new members while any voter is down (up to 3.5.29). */
+function onOldEtcd (member: ObservedMember): ObservedMember {
+  return { ...member, version: '3.5.16', requiresAllVoters: true }
+}
+
+/** Builds a view in which `member`, a variant of m3, has joined with the single-use token. */
+function exhaustedBy (member: ObservedMember): ClusterView {
+  const record = { tokenId: 'single-use', secretHash: 'm3-secret', promotedAt: 'then' }
+  return view([m1, m2, member], { records: records({ m3: record }) })
 }
 
 type Case = readonly [
@@ -56,223 +57,286 @@ type Case = readonly [
   context?: Partial<VerdictContext>
 ]
 
-/** The table of docs/protocol.md. */
+/** Test cases, grouped by row of the decision table in docs/protocol.md. */
 const rows: Record<string, Record<string, Case>> = {
-  'row 0: a token that has been used up is good for nothing': {
-    'it lets nobody else in': [spentBy(m3), request('n', spent), refused('TokenExhausted')],
-    'nor says anything of another member': [spentBy(m3), request('m2', spent), refused('TokenExhausted')],
-    'nor replaces its own voter': [spentBy(gone(m3)), request('m3', spent), refused('TokenExhausted')],
-    'not even one whose server died before it recorded the promotion': [
-      view([m1, m2, dead(m3, 10)], { records: records({ m3: { tokenId: 'spent' } }) }),
-      request('m3', { ...spent, dataLost: fakeMemberId('m3') }),
+  'row 0: exhausted token': {
+    'refuses a new joiner': [exhaustedBy(m3), request('n', singleUseToken), refused('TokenExhausted')],
+    'reveals nothing about other members': [exhaustedBy(m3), request('m2', singleUseToken), refused('TokenExhausted')],
+    'refuses to replace the voter that used the token':
+      [exhaustedBy(longDead(m3)), request('m3', singleUseToken), refused('TokenExhausted')],
+    'counts a voter whose promotion was never recorded': [
+      view([m1, m2, dead(m3, 10)], { records: records({ m3: { tokenId: 'single-use' } }) }),
+      request('m3', { ...singleUseToken, dataLost: fakeMemberId('m3') }),
       refused('TokenExhausted')
     ],
-    'unless that has kept its secret': [
-      spentBy(dead(m3, 10)),
-      request('m3', { ...spent, secretHash: 'm3\'s', dataLost: fakeMemberId('m3') }),
+    'replaces the voter that used the token if the joiner has its secret': [
+      exhaustedBy(dead(m3, 10)),
+      request('m3', { ...singleUseToken, secretHash: 'm3-secret', dataLost: fakeMemberId('m3') }),
       { kind: 'replace' }
     ],
-    'and is good for its joiner until that is a voter': [
-      view(withN, { records: records({ n: { tokenId: 'spent' } }) }),
-      request('n', { token: { id: 'spent', node: undefined, uses: 1 } }),
+    'allows retries until the member is a voter': [
+      view(withUnstarted, { records: records({ n: { tokenId: 'single-use' } }) }),
+      request('n', { token: { id: 'single-use', node: undefined, uses: 1 } }),
       resumed
     ]
   },
-  'row 1: an unstarted member with this peer URL is resumed': {
-    'a learner': [view(withN), asked, resumed],
-    'for whoever asks, where nobody knows whose it is': [view(withN), askedByOther, resumed],
-    'not for another node than the one that was let in': [
-      view(withN, { records: records({ n: {} }) }),
-      askedByOther,
+  'row 1: unstarted member with the same peer URL': {
+    'resumes a learner': [view(withUnstarted), joinRequest, resumed],
+    'resumes an unowned member for any node': [view(withUnstarted), conflictingRequest, resumed],
+    'waits if the member belongs to another node': [
+      view(withUnstarted, { records: records({ n: {} }) }),
+      conflictingRequest,
       waits('JoinInProgress'),
       /belongs to n,.*member remove/
     ],
-    'nor while it is being let in, or when its server died in that moment':
-      [view(withN, { pendingOwner: { node: 'n', peerAddress: fakePeerUrl('n') } }), askedByOther, waits('JoinInProgress')],
-    'nor is it refused to another one once that is being removed':
-      [view(withN, evicting), askedByOther, waits('JoinInProgress')],
-    'however its URL is spelt':
-      [view([...three, unstarted('n', { peerUrls: ['https://N.Example:2380'] })]), asked, resumed],
-    'with the secret that it was let in with, whatever the token':
-      [view(withN, ofN), request('n', { ...other, secretHash: 'n\'s' }), resumed],
-    'with the same token, where it has no secret': [view(withN, ofK0s), request('n', first), resumed],
-    'but not with a secret that it was not let in with':
-      [view(withN, ofK0s), request('n', { ...first, secretHash: 'new' }), waits('JoinInProgress')],
-    'not with another token: it may be anybody':
-      [view(withN, ofK0s), request('n', { ...other, secretHash: 'new' }), waits('JoinInProgress'), /use the same token/],
-    'nor with the same token and another secret: many may have that token':
-      [view(withN, ofN), request('n', { ...first, secretHash: 'new' }), waits('JoinInProgress')],
-    'nor one that was added by hand, once a joiner has taken it': [
-      view(withN, { records: records({ n: { origin: 'adopted', secretHash: 'n\'s' } }) }),
-      request('n', { ...other, secretHash: 'new' }),
+    'waits if the pending owner is another node': [
+      view(withUnstarted, { pendingOwner: { node: 'n', peerAddress: fakePeerUrl('n') } }),
+      conflictingRequest,
       waits('JoinInProgress')
     ],
-    'while paused': [view(withN, { pause: paused }), asked, { kind: 'resume' }],
-    'with an alarm raised': [view(withN, { alarms: ['NOSPACE'] }), asked, { kind: 'resume' }],
-    'a voter without a quorum: the deadlock of the first issue is healed':
-      [view([m1, unstarted('n', { isLearner: false })], { stale: true }), asked, resumed],
-    'not a learner without a quorum': [view([m1, unstarted('n')], { stale: true }), asked, waits('NoQuorum')],
-    'not one that is being evicted': [view(withN, evicting), asked, waits('JoinInProgress')],
-    'not one whose data is lost': [view(withN), lost('n'), { kind: 'wait', reason: 'JoinInProgress', evict: fakeMemberId('n') }],
-    'one whose joiner speaks of a former member: the request is an old one':
-      [view(withN), request('n', { dataLost: fakeMemberId('old') }), resumed]
+    'waits if another node\'s member is being evicted':
+      [view(withUnstarted, evicting), conflictingRequest, waits('JoinInProgress')],
+    'compares normalized peer URLs':
+      [view([...threeVoters, unstarted('n', { peerUrls: ['https://N.Example:2380'] })]), joinRequest, resumed],
+    'resumes with the member secret, regardless of the token':
+      [view(withUnstarted, ownedWithSecret), request('n', { ...otherToken, secretHash: 'n-secret' }), resumed],
+    'resumes with the same token if the member has no secret':
+      [view(withUnstarted, ownedByK0s), request('n', sameToken), resumed],
+    'waits if the joiner sends a secret but the member has none':
+      [view(withUnstarted, ownedByK0s), request('n', { ...sameToken, secretHash: 'new' }), waits('JoinInProgress')],
+    'waits if the token differs': [
+      view(withUnstarted, ownedByK0s),
+      request('n', { ...otherToken, secretHash: 'new' }),
+      waits('JoinInProgress'),
+      /use the same token/
+    ],
+    'waits if the token matches but the secret differs': [
+      view(withUnstarted, ownedWithSecret),
+      request('n', { ...sameToken, secretHash: 'new' }),
+      waits('JoinInProgress')
+    ],
+    'waits if another joiner has claimed a manually added member': [
+      view(withUnstarted, { records: records({ n: { origin: 'adopted', secretHash: 'n-secret' } }) }),
+      request('n', { ...otherToken, secretHash: 'new' }),
+      waits('JoinInProgress')
+    ],
+    'resumes while admission is paused': [view(withUnstarted, { pause: paused }), joinRequest, { kind: 'resume' }],
+    'resumes during an alarm': [view(withUnstarted, { alarms: ['NOSPACE'] }), joinRequest, { kind: 'resume' }],
+    'resumes a voter without quorum, because starting it may restore quorum':
+      [view([m1, unstarted('n', { isLearner: false })], { stale: true }), joinRequest, resumed],
+    'does not resume a learner without quorum':
+      [view([m1, unstarted('n')], { stale: true }), joinRequest, waits('NoQuorum')],
+    'does not resume a member that is being evicted':
+      [view(withUnstarted, evicting), joinRequest, waits('JoinInProgress')],
+    'evicts a member whose data is lost':
+      [view(withUnstarted), dataLossRequest('n'), { kind: 'wait', reason: 'JoinInProgress', evict: fakeMemberId('n') }],
+    'ignores a data loss report for a previous member ID':
+      [view(withUnstarted), request('n', { dataLost: fakeMemberId('previous') }), resumed]
   },
-  'row 2: a started learner that lives is resumed': {
-    'the same node and peer URL': [view([...three, learner('n')], ofK0s), request('n', first), resumed],
-    'also while it loads the cluster\'s data':
-      [view([...three, learner('n', { ready: false })], ofK0s), request('n', first), resumed],
-    'not with another token': [view([...three, learner('n')], ofK0s), request('n', other), waits('JoinInProgress')],
-    'not when its data is lost: it may be dying this second':
-      [view([...three, learner('n')]), lost('n'), waits('JoinInProgress')],
-    'not when it is being evicted': [view([...three, learner('n')], evicting), asked, waits('JoinInProgress')],
-    'not when it died a moment ago': [view([...three, dead(learner('n'), 500)]), asked, waits('JoinInProgress')]
+  'row 2: running learner with the same name and peer URL': {
+    'resumes with the same token': [view([...threeVoters, learner('n')], ownedByK0s), request('n', sameToken), resumed],
+    'resumes while the learner is loading data':
+      [view([...threeVoters, learner('n', { ready: false })], ownedByK0s), request('n', sameToken), resumed],
+    'waits if the token differs':
+      [view([...threeVoters, learner('n')], ownedByK0s), request('n', otherToken), waits('JoinInProgress')],
+    'waits if the learner lost its data':
+      [view([...threeVoters, learner('n')]), dataLossRequest('n'), waits('JoinInProgress')],
+    'waits if the learner is being evicted':
+      [view([...threeVoters, learner('n')], evicting), joinRequest, waits('JoinInProgress')],
+    'waits if the learner just died':
+      [view([...threeVoters, dead(learner('n'), 500)]), joinRequest, waits('JoinInProgress')]
   },
-  'row 3: a peer URL or a name that another started member holds is refused': {
-    'the peer URL': [view(three), request('n', { peerUrl: fakePeerUrl('m2') }), refused('PeerURLInUse'), /m2 .*alive/],
-    'that of a dead one: the way to free it is named': [
+  'row 3: peer URL or name in use': {
+    'refuses the peer URL of a live member':
+      [view(threeVoters), request('n', { peerUrl: fakePeerUrl('m2') }), refused('PeerURLInUse'), /m2 .*alive/],
+    'suggests removing a dead member that has the peer URL': [
       view([m1, m2, dead(m3)]),
       request('n', { peerUrl: fakePeerUrl('m3') }),
       refused('PeerURLInUse'),
       /m3 .*member remove/
     ],
-    'the name': [view(three), request('m2', { peerUrl: fakePeerUrl('n') }), refused('NameInUse'), /m2\.example.*alive/],
-    'even without a quorum: waiting would not help':
-      [view(three, { stale: true }), request('n', { peerUrl: fakePeerUrl('m2') }), refused('PeerURLInUse')]
+    'refuses the name of a live member':
+      [view(threeVoters), request('m2', { peerUrl: fakePeerUrl('n') }), refused('NameInUse'), /m2\.example.*alive/],
+    'refuses even without quorum':
+      [view(threeVoters, { stale: true }), request('n', { peerUrl: fakePeerUrl('m2') }), refused('PeerURLInUse')]
   },
-  'a peer URL that the cluster cannot use is refused': {
-    'another scheme':
-      [view(three), request('n', { peerUrl: 'http://n.example:2380' }), refused('BadPeerAddress'), /https/],
-    'another host\'s, into a cluster on loopback': [
+  'row 3: unusable peer URL': {
+    'refuses a different scheme':
+      [view(threeVoters), request('n', { peerUrl: 'http://n.example:2380' }), refused('BadPeerAddress'), /https/],
+    'refuses a remote joiner if the cluster is on loopback': [
       view([voter('m1', { peerUrls: ['https://127.0.0.1:2380'] })]),
-      asked,
+      joinRequest,
       refused('BadPeerAddress'),
       /cannot reach them/
     ],
-    'loopback, into a cluster that is elsewhere':
-      [view(three), request('n', { peerUrl: 'https://127.0.0.1:2380' }), refused('BadPeerAddress'), /loopback/]
+    'refuses a loopback joiner if the cluster is remote':
+      [view(threeVoters), request('n', { peerUrl: 'https://127.0.0.1:2380' }), refused('BadPeerAddress'), /loopback/]
   },
-  'row 4: a living voter needs no join': {
-    'refused': [view(three), request('m2'), refused('AlreadyMember')],
-    'not for good when it answers without the cluster\'s data: it is about to panic':
-      [view([m1, voter('m2', { ready: false, readyForMs: 0 }), m3]), request('m2'), waits('MemberDown'), /still answers/],
-    'not when its data is lost: its old process may be dying':
-      [view(three), lost('m2'), waits('MemberDown'), /still answers/]
+  'row 4: running voter with the same name and peer URL': {
+    'refuses the joiner': [view(threeVoters), request('m2'), refused('AlreadyMember')],
+    'waits if the voter responds but has no data': [
+      view([m1, voter('m2', { ready: false, readyForMs: 0 }), m3]),
+      request('m2'),
+      waits('MemberDown'),
+      /still responding/
+    ],
+    'waits for the old process to exit after a data loss report':
+      [view(threeVoters), dataLossRequest('m2'), waits('MemberDown'), /still responding/]
   },
-  'rows 5 to 7: what keeps everybody out': {
-    'no quorum, naming who is missing':
-      [view([m1, dead(m2), dead(m3)], { stale: true }), asked, waits('NoQuorum'), /m2 .*m3 /],
-    'a pause, naming who and why': [view(three, { pause: paused }), asked, waits('Paused'), /ann: upgrade/],
-    'an alarm': [view(three, { alarms: ['NOSPACE'] }), asked, waits('Alarm'), /NOSPACE/],
-    'a CORRUPT alarm, though it looks like a lost quorum':
-      [view(three, { stale: true, alarms: ['CORRUPT'] }), asked, waits('Alarm')]
+  'rows 5 to 7: cluster-wide blockers': {
+    'lists the missing voters during quorum loss':
+      [view([m1, dead(m2), dead(m3)], { stale: true }), joinRequest, waits('NoQuorum'), /m2 .*m3 /],
+    'reports the user and reason of a pause':
+      [view(threeVoters, { pause: paused }), joinRequest, waits('Paused'), /ann: upgrade/],
+    'reports an alarm': [view(threeVoters, { alarms: ['NOSPACE'] }), joinRequest, waits('Alarm'), /NOSPACE/],
+    'reports a CORRUPT alarm rather than quorum loss':
+      [view(threeVoters, { stale: true, alarms: ['CORRUPT'] }), joinRequest, waits('Alarm')]
   },
-  'row 8: a pending member whose data is lost is to be evicted': {
-    'its joiner says so':
-      [view([...three, dead(learner('n'), 500)]), lost('n'), { kind: 'wait', reason: 'JoinInProgress', evict: fakeMemberId('n') }],
-    'nobody else can say so': [
-      view([...three, dead(learner('n'), 500)], ofK0s),
-      request('n', { ...other, dataLost: fakeMemberId('n') }),
+  'row 8: pending member with lost data': {
+    'evicts if the owner reports data loss': [
+      view([...threeVoters, dead(learner('n'), 500)]),
+      dataLossRequest('n'),
+      { kind: 'wait', reason: 'JoinInProgress', evict: fakeMemberId('n') }
+    ],
+    'ignores a data loss report without proof of ownership': [
+      view([...threeVoters, dead(learner('n'), 500)], ownedByK0s),
+      request('n', { ...otherToken, dataLost: fakeMemberId('n') }),
       waits('JoinInProgress'),
       /is joining/
     ],
-    'it started, and is gone':
-      [view([...three, dead(learner('n'), 10_000)], ofK0s), request('n', first), { kind: 'wait', evict: fakeMemberId('n') }],
-    'for another token only after --replace-after':
-      [view([...three, dead(learner('n'), 10_000)], ofK0s), request('n', other), waits('JoinInProgress'), /is joining/],
-    'not when its joiner speaks of a former member': [
-      view([...three, dead(learner('n'), 500)]),
-      request('n', { dataLost: fakeMemberId('old') }),
+    'evicts a started learner that has been down for 10 s': [
+      view([...threeVoters, dead(learner('n'), 10_000)], ownedByK0s),
+      request('n', sameToken),
+      { kind: 'wait', evict: fakeMemberId('n') }
+    ],
+    'waits for --replace-after if the token differs': [
+      view([...threeVoters, dead(learner('n'), 10_000)], ownedByK0s),
+      request('n', otherToken),
+      waits('JoinInProgress'),
+      /is joining/
+    ],
+    'ignores a data loss report for a previous member ID': [
+      view([...threeVoters, dead(learner('n'), 500)]),
+      request('n', { dataLost: fakeMemberId('previous') }),
       waits('JoinInProgress'),
       /is joining/
     ]
   },
-  'row 9: one at a time': {
-    'another learner is pending': [view([...three, learner('x')]), asked, waits('JoinInProgress'), /x is joining/],
-    'and what keeps that is told': [
-      view([...three, learner('x', { tlsError: 'has expired' })]),
-      asked,
+  'row 9: membership change in progress': {
+    'waits while another learner is pending':
+      [view([...threeVoters, learner('x')]), joinRequest, waits('JoinInProgress'), /x is joining/],
+    'reports what blocks the pending learner': [
+      view([...threeVoters, learner('x', { tlsError: 'has expired' })]),
+      joinRequest,
       waits('JoinInProgress'),
       /x is joining.*its certificate has expired/
     ],
-    'a voter that never started: the way out is named': [
-      view([...three, unstarted('x', { isLearner: false })]),
-      asked,
+    'suggests starting or removing an unstarted voter': [
+      view([...threeVoters, unstarted('x', { isLearner: false })]),
+      joinRequest,
       waits('JoinInProgress'),
-      /start it, or run `lockkeeper member remove/
+      /Start it.*`lockkeeper member remove/
     ],
-    'the slot is held': [view(three, { lock: lockHeldFor('x') }), asked, waits('JoinInProgress'), /x is joining/],
-    'the slot is the asker\'s own':
-      [view(three, { lock: lockHeldFor('n', 7n) }), asked, { kind: 'admit' }, undefined, { heldLockRevision: 7n }]
+    'waits while another request holds the join lock':
+      [view(threeVoters, { lock: lockHeldFor('x') }), joinRequest, waits('JoinInProgress'), /x is joining/],
+    'admits if this request holds the join lock': [
+      view(threeVoters, { lock: lockHeldFor('n', 7n) }),
+      joinRequest,
+      { kind: 'admit' },
+      undefined,
+      { heldLockRevision: 7n }
+    ]
   },
-  'row 10: a dead voter that asks to join again is replaced': {
-    'after --replace-after': [view([m1, m2, gone(m3)]), request('m3'), { kind: 'replace', remove: fakeMemberId('m3') }],
-    'not before, for it may be restarting':
-      [view([m1, m2, dead(m3, policy.replaceAfterMs - 1)]), request('m3'), waits('MemberDown'), /silent for 5m/],
-    'nor when somebody else says that its data is lost':
-      [view([m1, m2, dead(m3, 60_000)]), request('m3', { ...other, dataLost: fakeMemberId('m3') }), waits('MemberDown')],
-    'sooner with a token that was made for it':
-      [view([m1, m2, dead(m3, 10_000)]), request('m3', tokenFor('m3')), { kind: 'replace' }],
-    'at once when its data is lost': [view([m1, m2, dead(m3, 10)]), lost('m3'), { kind: 'replace' }],
-    'never the last one': [view([gone(m1)]), request('m1'), waits('MemberDown'), /too few/],
-    'not when the others alive are no quorum of what remains':
-      [view([m1, dead(m2), gone(m3)]), request('m3'), waits('MemberDown'), /too few/],
-    'not while another one is pending': [view([m1, m2, gone(m3), learner('x')]), request('m3'), waits('JoinInProgress')],
-    'also where etcd lets nobody in while another is down: two that lost their data would wait for each other':
-      [view([...three.map(old), dead(voter('m4')), gone(voter('m5'))]), request('m5'), { kind: 'replace' }],
-    'even in a full cluster': [view([...seven.slice(0, 6), gone(voter('g'))]), request('g'), { kind: 'replace' }]
+  'row 10: dead voter with the same name and peer URL': {
+    'replaces the voter after --replace-after':
+      [view([m1, m2, longDead(m3)]), request('m3'), { kind: 'replace', remove: fakeMemberId('m3') }],
+    'waits until --replace-after has elapsed':
+      [view([m1, m2, dead(m3, policy.replaceAfterMs - 1)]), request('m3'), waits('MemberDown'), /for 5m/],
+    'ignores a data loss report without proof of ownership': [
+      view([m1, m2, dead(m3, 60_000)]),
+      request('m3', { ...otherToken, dataLost: fakeMemberId('m3') }),
+      waits('MemberDown')
+    ],
+    'replaces after 10 s if the token is bound to the node':
+      [view([m1, m2, dead(m3, 10_000)]), request('m3', boundToken('m3')), { kind: 'replace' }],
+    'replaces immediately if the owner reports data loss':
+      [view([m1, m2, dead(m3, 10)]), dataLossRequest('m3'), { kind: 'replace' }],
+    'never replaces the last voter': [view([longDead(m1)]), request('m1'), waits('MemberDown'), /not have quorum/],
+    'waits if the remaining voters would not have quorum':
+      [view([m1, dead(m2), longDead(m3)]), request('m3'), waits('MemberDown'), /not have quorum/],
+    'waits while another member is pending':
+      [view([m1, m2, longDead(m3), learner('x')]), request('m3'), waits('JoinInProgress')],
+    'replaces even if etcd requires all voters, so that two dead voters do not deadlock': [
+      view([...threeVoters.map(onOldEtcd), dead(voter('m4')), longDead(voter('m5'))]),
+      request('m5'),
+      { kind: 'replace' }
+    ],
+    'replaces even if the cluster is full':
+      [view([...sevenVoters.slice(0, 6), longDead(voter('g'))]), request('g'), { kind: 'replace' }]
   },
-  'rows 11 to 14: a newcomer': {
-    'the cluster is full': [view(seven), asked, refused('ClusterFull')],
-    'a voter too many is down, and is named': [view([m1, m2, dead(m3)]), asked, waits('MemberDown'), /m3/],
-    'four voters of which one is down can take a fifth':
-      [view([...three, dead(voter('m4'))]), asked, { kind: 'admit' }],
-    'but not where etcd lets nobody in while any is down':
-      [view([...three.map(old), dead(voter('m4'))]), asked, waits('MemberDown'), /this version of etcd.*m4/],
-    'and one that only we do not reach at its peer URL is left to etcd':
-      [view([...three.map(old), voter('m4', { ready: false, peerUnreachableForMs: 60_000 })]), asked, { kind: 'admit' }],
-    'an older joiner is present': [view(three), asked, waits('Queued'), undefined, { mustYield: true }],
-    'admitted': [view(three), asked, { kind: 'admit' }],
-    'admitted by a single voter': [view([m1]), asked, { kind: 'admit' }],
-    'one of two voters down is no cluster to grow': [view([m1, dead(m2)]), asked, waits('MemberDown')]
+  'rows 11 to 14: new member': {
+    'refuses if the cluster is full': [view(sevenVoters), joinRequest, refused('ClusterFull')],
+    'waits and names the dead voter if one of three is down':
+      [view([m1, m2, dead(m3)]), joinRequest, waits('MemberDown'), /m3/],
+    'admits if one of four voters is down':
+      [view([...threeVoters, dead(voter('m4'))]), joinRequest, { kind: 'admit' }],
+    'waits if a voter is down and etcd requires all voters': [
+      view([...threeVoters.map(onOldEtcd), dead(voter('m4'))]),
+      joinRequest,
+      waits('MemberDown'),
+      /this version of etcd.*m4/
+    ],
+    'defers to etcd if the server cannot reach a live voter\'s peer URL': [
+      view([...threeVoters.map(onOldEtcd), voter('m4', { ready: false, peerUnreachableForMs: 60_000 })]),
+      joinRequest,
+      { kind: 'admit' }
+    ],
+    'waits if another joiner is ahead in the queue':
+      [view(threeVoters), joinRequest, waits('Queued'), undefined, { mustYield: true }],
+    'admits to a healthy cluster': [view(threeVoters), joinRequest, { kind: 'admit' }],
+    'admits to a single-voter cluster': [view([m1]), joinRequest, { kind: 'admit' }],
+    'waits if one of two voters is down': [view([m1, dead(m2)]), joinRequest, waits('MemberDown')]
   }
 }
 
 for (const [title, cases] of Object.entries(rows)) {
   t.test(title, async t => {
-    for (const [name, [seen, request, verdict, detail, context]] of Object.entries(cases)) {
-      const given = decideJoin(seen, request, { policy, mustYield: false, ...context })
-      t.match(given, verdict, name)
-      if (detail !== undefined) t.match('detail' in given ? given.detail : '', detail, name)
+    for (const [name, [cluster, request, verdict, detail, context]] of Object.entries(cases)) {
+      const actual = decideJoin(cluster, request, { policy, mustYield: false, ...context })
+      t.match(actual, verdict, name)
+      if (detail !== undefined) t.match('detail' in actual ? actual.detail : '', detail, name)
     }
   })
 }
 
-t.test('a joiner does not learn whether anything answers at the address that it has named', async t => {
-  const answers: ReadonlyArray<Partial<ObservedMember>> = [
+t.test('does not reveal whether anything listens at an unstarted member\'s peer URL', async t => {
+  const probeResults: ReadonlyArray<Partial<ObservedMember>> = [
     { unreachableForMs: 60_000 },
     { alive: true, unreachableForMs: 0, peer: 'unidentified', tlsError: 'has expired' },
     { alive: true, unreachableForMs: 0, peer: 'uninitialized' },
     { unreachableForMs: 60_000, peer: 'foreign' }
   ]
-  const told = answers.map(answer => {
-    const seen = view([...three, unstarted('n', { observedForMs: 60_000, ...answer })], { records: records({ n: {} }) })
-    const verdicts = [asked, askedByOther, request('other'), lost('n')].map(request => {
-      return { ...decideJoin(seen, request, { policy, mustYield: false }), evict: undefined }
+  const responses = probeResults.map(probeResult => {
+    const pending = unstarted('n', { observedForMs: 60_000, ...probeResult })
+    const cluster = view([...threeVoters, pending], { records: records({ n: {} }) })
+    const verdicts = [joinRequest, conflictingRequest, request('other'), dataLossRequest('n')].map(request => {
+      // `evict` is internal and is never sent to the joiner.
+      return { ...decideJoin(cluster, request, { policy, mustYield: false }), evict: undefined }
     })
-    return [...verdicts, persistentBlocker(seen, policy)]
+    return [...verdicts, persistentBlocker(cluster, policy)]
   })
-  for (const each of told) t.same(each, told[0])
+  for (const response of responses) t.same(response, responses[0])
 })
 
 const anyMember = fc.record({
   name: fc.constantFrom('a', 'b', 'c', 'd', 'e', 'n'),
   kind: fc.constantFrom('voter', 'dead', 'learner', 'deadLearner', 'unstarted', 'unstartedVoter'),
-  silent: fc.nat(30_000)
-}).map(({ name, kind, silent }) => {
+  downForMs: fc.nat(30_000)
+}).map(({ name, kind, downForMs }) => {
   switch (kind) {
-    case 'dead': return dead(voter(name), silent)
+    case 'dead': return dead(voter(name), downForMs)
     case 'learner': return learner(name)
-    case 'deadLearner': return dead(learner(name), silent)
+    case 'deadLearner': return dead(learner(name), downForMs)
     case 'unstarted': return unstarted(name)
     case 'unstartedVoter': return unstarted(name, { isLearner: false })
     default: return voter(name)
@@ -283,31 +347,31 @@ const anyView = fc.record({
   stale: fc.boolean(),
   pause: fc.boolean(),
   alarm: fc.boolean(),
-  slot: fc.boolean()
-}).map(({ members, stale, pause, alarm, slot }) => view(members, {
+  locked: fc.boolean()
+}).map(({ members, stale, pause, alarm, locked }) => view(members, {
   stale,
   pause: pause ? paused : undefined,
   alarms: alarm ? ['NOSPACE'] : [],
-  lock: slot ? lockHeldFor('x') : undefined
+  lock: locked ? lockHeldFor('x') : undefined
 }))
-const anyRequest = fc.constantFrom(asked, lost('n'))
+const anyRequest = fc.constantFrom(joinRequest, dataLossRequest('n'))
 
-t.test('whatever the view: nobody is let in while one is pending, the slot is held, or the quorum is lost', async t => {
-  fc.assert(fc.property(anyView, anyRequest, (seen, request) => {
-    const verdict = decideJoin(seen, request, { policy, mustYield: false })
+t.test('never admits during a membership change, a pause, an alarm or quorum loss', async t => {
+  fc.assert(fc.property(anyView, anyRequest, (cluster, request) => {
+    const verdict = decideJoin(cluster, request, { policy, mustYield: false })
     if (verdict.kind !== 'admit' && verdict.kind !== 'replace') return true
-    const remaining = voters(seen).filter(member => verdict.kind === 'admit' || member.id !== verdict.remove)
-    const fit = remaining.filter(member => member.ready)
-    return !seen.stale && seen.pause === undefined && seen.alarms.length === 0 && seen.lock === undefined &&
-      seen.members.every(member => !member.isLearner && member.name !== '') &&
-      remaining.length > 0 && (remaining.length === 1 || fit.length >= quorum(remaining.length))
+    const remaining = voters(cluster).filter(member => verdict.kind === 'admit' || member.id !== verdict.remove)
+    const ready = remaining.filter(member => member.ready)
+    return !cluster.stale && cluster.pause === undefined && cluster.alarms.length === 0 && cluster.lock === undefined &&
+      cluster.members.every(member => !member.isLearner && member.name !== '') &&
+      remaining.length > 0 && (remaining.length === 1 || ready.length >= quorum(remaining.length))
   }), { numRuns: 3_000 })
   t.pass('3,000 views')
 })
 
-t.test('whatever the view: a joiner is only ever given a membership that has its own peer URL', async t => {
-  fc.assert(fc.property(anyView, anyRequest, (seen, request) => {
-    const verdict = decideJoin(seen, request, { policy, mustYield: false })
+t.test('only resumes the member that has the joiner\'s peer URL', async t => {
+  fc.assert(fc.property(anyView, anyRequest, (cluster, request) => {
+    const verdict = decideJoin(cluster, request, { policy, mustYield: false })
     return verdict.kind !== 'resume' || verdict.member === fakeMemberId('n')
   }), { numRuns: 3_000 })
   t.pass('3,000 views')
