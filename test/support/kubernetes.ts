@@ -1,4 +1,4 @@
-/** A Kubernetes API of Secrets, over TLS with client certificates, as a k0s controller's `admin.conf` reaches it. */
+/** A fake Kubernetes API server that serves Secrets over mutual TLS. */
 import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
 import https from 'node:https'
@@ -10,17 +10,18 @@ import type { Teardown } from './etcd.ts'
 export interface TestKubernetes {
   /** Writes a kubeconfig with the CA and a new client certificate, as k0s does at every start. */
   writeKubeconfig: (file: string) => Promise<void>
-  /** Secrets by name, their data as text. */
+  /** The decoded data of each Secret, keyed by name. */
   readonly secrets: Map<string, Readonly<Record<string, string>>>
-  /** One `GET /api/…` for each call. */
+  /** The method and URL of each request received. */
   readonly calls: readonly string[]
-  /** The HTTP status of its answers: any other than 200 refuses the call, and 0 leaves it unanswered. */
+  /** Injects faults: 200 serves requests normally, 0 makes them hang, and any other status makes them fail. */
   responseStatus: number
 }
 
-const SECRETS = '/api/v1/namespaces/kube-system/secrets'
+const SECRETS_PATH = '/api/v1/namespaces/kube-system/secrets'
 const TOKEN_TYPE = 'bootstrap.kubernetes.io/token'
 
+/** Starts the fake API server with a certificate from `ca`, and stops it on teardown. */
 export async function startKubernetes (t: Teardown, ca: CertifiedKey): Promise<TestKubernetes> {
   const calls: string[] = []
   const kubernetes: TestKubernetes = {
@@ -28,13 +29,15 @@ export async function startKubernetes (t: Teardown, ca: CertifiedKey): Promise<T
     calls,
     responseStatus: 200,
     async writeKubeconfig (file) {
-      const { cert, key } = await issueCertificate(ca, { commonName: 'kubernetes-admin', names: [], usages: ['client'] })
-      const data = (pem: string): string => Buffer.from(pem).toString('base64')
+      const { cert, key } = await issueCertificate(ca, {
+        commonName: 'kubernetes-admin', names: [], usages: ['client']
+      })
+      const base64 = (pem: string): string => Buffer.from(pem).toString('base64')
       await writeFile(file, `apiVersion: v1
 clusters:
 - cluster:
     server: https://localhost:${(server.address() as AddressInfo).port}
-    certificate-authority-data: ${data(ca.cert)}
+    certificate-authority-data: ${base64(ca.cert)}
   name: local
 contexts:
 - context: {cluster: local, namespace: default, user: user}
@@ -45,8 +48,8 @@ preferences: {}
 users:
 - name: user
   user:
-    client-certificate-data: ${data(cert)}
-    client-key-data: ${data(key)}
+    client-certificate-data: ${base64(cert)}
+    client-key-data: ${base64(key)}
 `, { mode: 0o600 })
     }
   }
@@ -60,7 +63,7 @@ users:
       const url = new URL(request.url ?? '', 'https://localhost')
       const { status, content } = kubernetes.responseStatus === 200
         ? serve(kubernetes.secrets, request.method ?? '', url, body)
-        : refusal(kubernetes.responseStatus)
+        : errorResponse(kubernetes.responseStatus)
       response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(content))
     })
   })
@@ -73,7 +76,7 @@ users:
   return kubernetes
 }
 
-interface Answer {
+interface ApiResponse {
   readonly status: number
   readonly content: object
 }
@@ -84,23 +87,23 @@ interface NewSecret {
   readonly stringData: Readonly<Record<string, string>>
 }
 
-function serve (secrets: TestKubernetes['secrets'], method: string, url: URL, body: string): Answer {
+function serve (secrets: TestKubernetes['secrets'], method: string, url: URL, body: string): ApiResponse {
   const { pathname, searchParams } = url
-  if (method === 'GET' && pathname === SECRETS && searchParams.get('fieldSelector') === `type=${TOKEN_TYPE}`) {
+  if (method === 'GET' && pathname === SECRETS_PATH && searchParams.get('fieldSelector') === `type=${TOKEN_TYPE}`) {
     const items = [...secrets].map(([name, data]) => secretObject(name, data))
     return { status: 200, content: { apiVersion: 'v1', kind: 'SecretList', metadata: { resourceVersion: '1' }, items } }
   }
-  if (method === 'POST' && pathname === SECRETS) {
+  if (method === 'POST' && pathname === SECRETS_PATH) {
     const { type, metadata, stringData } = JSON.parse(body) as NewSecret
-    if (secrets.has(metadata.name)) return refusal(409)
-    if (type !== TOKEN_TYPE) return refusal(422)
+    if (secrets.has(metadata.name)) return errorResponse(409)
+    if (type !== TOKEN_TYPE) return errorResponse(422)
     secrets.set(metadata.name, stringData)
     return { status: 201, content: secretObject(metadata.name, stringData) }
   }
-  if (method === 'DELETE' && secrets.delete(pathname.slice(SECRETS.length + 1))) {
+  if (method === 'DELETE' && secrets.delete(pathname.slice(SECRETS_PATH.length + 1))) {
     return { status: 200, content: { apiVersion: 'v1', kind: 'Status', metadata: {}, status: 'Success' } }
   }
-  return refusal(404)
+  return errorResponse(404)
 }
 
 function secretObject (name: string, data: Readonly<Record<string, string>>): object {
@@ -113,7 +116,7 @@ function secretObject (name: string, data: Readonly<Record<string, string>>): ob
   }
 }
 
-function refusal (code: number): Answer {
-  const message = `secrets is refused with ${code}`
+function errorResponse (code: number): ApiResponse {
+  const message = `request rejected with status ${code}`
   return { status: code, content: { apiVersion: 'v1', kind: 'Status', metadata: {}, status: 'Failure', message, code } }
 }

@@ -1,14 +1,14 @@
-import t from 'tap'
-import type { Test } from 'tap'
 import { chmodSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import t from 'tap'
+import type { Test } from 'tap'
 import { inspectEtcdProcesses } from '../../../src/diagnostics/etcd-processes.ts'
 
 /** Inspects a fake /proc with one etcd, trusting only root. */
 async function inspect (t: Test, uids: string, exeMode = 0o755): Promise<object> {
   const proc = t.testdir({
-    41: {}, // Has exited.
+    41: {}, // A process that has exited.
     42: {
       status: `Name:\tetcd\nUid:\t${uids}\nGid:\t0\t0\t0\t0\nGroups:\t\n`,
       cmdline: '/usr/bin/etcd\0',
@@ -30,7 +30,7 @@ t.test('a trusted user\'s etcd is inspected in its own file system', async t => 
   t.same(await inspect(t, '0\t0\t0\t0'), { read: ['content'], skipped: [] })
 })
 
-t.test('an untrusted user\'s process is skipped, whatever its effective user', async t => {
+t.test('an untrusted user\'s process is skipped, regardless of its effective user', async t => {
   t.same(await inspect(t, '1000\t0\t0\t0'), { read: [], skipped: ['42'] })
 })
 

@@ -1,36 +1,36 @@
 import t from 'tap'
 import { fail, NOOP_LOGGER } from '../../../src/admission/ports.ts'
 import type { Txn } from '../../../src/admission/ports.ts'
+import { systemClock } from '../../../src/lib/clock.ts'
 import type { Clock } from '../../../src/lib/clock.ts'
 import { createEtcdTokenStore } from '../../../src/tokens/etcd-store.ts'
 import type { TokenSpec, TokenStore } from '../../../src/tokens/store.ts'
-import { systemClock } from '../../../src/lib/clock.ts'
+import type { Teardown } from '../../support/etcd.ts'
 import { createMemoryStore } from '../../support/memory-store.ts'
 import type { MemoryStore } from '../../support/memory-store.ts'
-import type { Teardown } from '../../support/etcd.ts'
 import { createVirtualClock } from '../../support/virtual-clock.ts'
 
-const { failure: NO_ANSWER } = fail('ambiguous', 'no answer within 2000 ms')
+const { failure: TIMEOUT } = fail('ambiguous', 'timed out after 2000 ms')
 const { failure: NO_QUORUM } = fail('no-quorum', 'etcdserver: request timed out')
 const ALICE = { node: 'alice', peerUrl: 'https://192.0.2.1:2380' }
 const BOB = { node: 'bob', peerUrl: 'https://192.0.2.2:2380' }
 
-function build (t: Teardown, clock: Clock = systemClock): { store: MemoryStore, tokens: TokenStore } {
+function setup (t: Teardown, clock: Clock = systemClock): { store: MemoryStore, tokens: TokenStore } {
   const store = createMemoryStore()
   const tokens = createEtcdTokenStore(store, clock, NOOP_LOGGER, 'CA key')
   t.teardown(() => { tokens.close() })
   return { store, tokens }
 }
 
-async function make (tokens: TokenStore, wanted: Partial<TokenSpec> = {}): Promise<{ id: string, token: string }> {
-  const made = await tokens.create({ role: 'controller', ttlMs: undefined, ...wanted })
-  if (!made.ok) throw new Error(made.message)
-  return { id: made.info.id, token: made.token }
+async function createToken (tokens: TokenStore, overrides: Partial<TokenSpec> = {}) {
+  const created = await tokens.create({ role: 'controller', ttlMs: undefined, ...overrides })
+  if (!created.ok) throw new Error(created.message)
+  return { id: created.info.id, token: created.token }
 }
 
-t.test('a token that was made is known, with all that was said of it', async t => {
-  const { tokens } = build(t)
-  const { token, id } = await make(tokens, { role: 'admin', node: 'alice', uses: 2, description: 'for alice' })
+t.test('authenticates a new token and returns its metadata', async t => {
+  const { tokens } = setup(t)
+  const { token, id } = await createToken(tokens, { role: 'admin', node: 'alice', uses: 2, description: 'for alice' })
   const found = await tokens.authenticate(token)
   t.match(found, {
     kind: 'known',
@@ -38,82 +38,82 @@ t.test('a token that was made is known, with all that was said of it', async t =
   })
 })
 
-t.test('the secret stands nowhere in the store', async t => {
-  const { tokens, store } = build(t)
-  const { token } = await make(tokens)
+t.test('does not store the secret', async t => {
+  const { tokens, store } = setup(t)
+  const { token } = await createToken(tokens)
   t.notMatch(JSON.stringify(store.keys().map(pair => pair.value)), token.slice(7))
 })
 
-t.test('a known token costs the store no call', async t => {
-  const { tokens, store } = build(t)
-  const { token } = await make(tokens)
+t.test('does not query etcd for a cached or malformed token', async t => {
+  const { tokens, store } = setup(t)
+  const { token } = await createToken(tokens)
   await tokens.authenticate(token)
-  const before = store.calls.length
+  const callsBefore = store.calls.length
   t.equal((await tokens.authenticate(token)).kind, 'known')
-  t.equal((await tokens.authenticate('no token at all')).kind, 'unknown')
-  t.equal(store.calls.length, before)
+  t.equal((await tokens.authenticate('malformed')).kind, 'unknown')
+  t.equal(store.calls.length, callsBefore)
 })
 
-t.test('nobody can tell by the time or the answer which IDs exist', async t => {
-  let wall = Date.parse('2030-01-01T00:00:00Z')
-  const { tokens, store } = build(t, { ...systemClock, date: () => new Date(wall).toISOString() })
-  const [{ id }, expired] = [await make(tokens), await make(tokens, { ttlMs: 60_000 })]
-  wall += 2 * 3_600_000
-  const wrong = [`${id}.0000000000000000`, expired.token, 'zzzzzz.0000000000000000']
-  const ask = async (token: string) => {
-    const before = store.calls.length
-    return [(await tokens.authenticate(token)).kind, store.calls.length - before]
+t.test('does not reveal which token IDs exist through timing or results', async t => {
+  let nowMs = Date.parse('2030-01-01T00:00:00Z')
+  const { tokens, store } = setup(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
+  const [{ id }, expired] = [await createToken(tokens), await createToken(tokens, { ttlMs: 60_000 })]
+  nowMs += 2 * 3_600_000
+  const invalidTokens = [`${id}.0000000000000000`, expired.token, 'zzzzzz.0000000000000000']
+  const authenticate = async (token: string) => {
+    const callsBefore = store.calls.length
+    return [(await tokens.authenticate(token)).kind, store.calls.length - callsBefore]
   }
-  await ask(expired.token)
-  for (const token of wrong) t.same(await ask(token), ['unknown', 1], token)
+  await authenticate(expired.token)
+  for (const token of invalidTokens) t.same(await authenticate(token), ['unknown', 1], token)
   store.emit({ kind: 'lost' })
   store.injectFaults(call => call === 'txn' ? { failure: NO_QUORUM } : undefined)
-  for (const token of wrong) t.same(await ask(token), ['unavailable', 2], token)
+  for (const token of invalidTokens) t.same(await authenticate(token), ['unavailable', 2], token)
 })
 
-t.test('a hundred unknown tokens at once share a reading', async t => {
-  const { tokens, store } = build(t)
+t.test('coalesces concurrent lookups of unknown tokens', async t => {
+  const { tokens, store } = setup(t)
   await tokens.authenticate('aaaaaa.0000000000000000')
-  const before = store.calls.length
-  const unknown = Array.from({ length: 100 }, (_, at) => `a${String(at).padStart(5, '0')}.0000000000000000`)
+  const callsBefore = store.calls.length
+  const unknown = Array.from({ length: 100 }, (_, index) => `a${String(index).padStart(5, '0')}.0000000000000000`)
   const found = await Promise.all(unknown.map(token => tokens.authenticate(token)))
   t.ok(found.every(({ kind }) => kind === 'unknown'))
-  t.ok(store.calls.length - before <= 2, `${store.calls.length - before} calls`)
+  t.ok(store.calls.length - callsBefore <= 2, `${store.calls.length - callsBefore} calls`)
 })
 
-t.test('a token made by another replica is known even before the watch tells of it', async t => {
+t.test('finds a token created by another replica before the watch event arrives', async t => {
   const store = createMemoryStore()
-  const slow: MemoryStore = {
+  const withoutKeyEvents: MemoryStore = {
     ...store,
     onChange: listener => store.onChange(change => { if (change.kind !== 'keys') listener(change) })
   }
-  const here = createEtcdTokenStore(slow, systemClock, NOOP_LOGGER)
-  const there = createEtcdTokenStore(store, systemClock, NOOP_LOGGER)
-  t.teardown(() => { here.close(); there.close() })
-  await here.authenticate('aaaaaa.0000000000000000')
-  const { token } = await make(there)
-  t.equal((await here.authenticate(token)).kind, 'known')
+  const local = createEtcdTokenStore(withoutKeyEvents, systemClock, NOOP_LOGGER)
+  const remote = createEtcdTokenStore(store, systemClock, NOOP_LOGGER)
+  t.teardown(() => { local.close(); remote.close() })
+  await local.authenticate('aaaaaa.0000000000000000')
+  const { token } = await createToken(remote)
+  t.equal((await local.authenticate(token)).kind, 'known')
 })
 
-t.test('a revoked token is unknown at once', async t => {
-  const { tokens } = build(t)
-  const { token, id } = await make(tokens)
+t.test('rejects a revoked token immediately', async t => {
+  const { tokens } = setup(t)
+  const { token, id } = await createToken(tokens)
   await tokens.authenticate(token)
   t.same(await tokens.revoke(id), { ok: true, existed: true })
   t.equal((await tokens.authenticate(token)).kind, 'unknown')
-  t.same(await tokens.revoke(id), { ok: true, existed: false }, 'revoking twice does no harm')
+  t.same(await tokens.revoke(id), { ok: true, existed: false }, 'revocation is idempotent')
 })
 
-t.test('revoking gives the lease back', async t => {
-  const { tokens, store } = build(t)
-  const { id } = await make(tokens, { ttlMs: 60_000 })
+t.test('revokes the lease along with the token', async t => {
+  const { tokens, store } = setup(t)
+  const { id } = await createToken(tokens, { ttlMs: 60_000 })
   await tokens.revoke(id)
   t.ok(store.calls.includes('leaseRevoke'))
 })
 
-t.test('a token is gone when its lease ends', async t => {
-  const { tokens, store } = build(t)
-  const { token } = await make(tokens, { ttlMs: 60_000 })
+t.test('rejects a token after its lease expires', async t => {
+  const { tokens, store } = setup(t)
+  const { token } = await createToken(tokens, { ttlMs: 60_000 })
   t.equal((await tokens.authenticate(token)).kind, 'known')
   const [pair] = store.keys()
   t.not(pair?.leaseId, '0')
@@ -121,65 +121,65 @@ t.test('a token is gone when its lease ends', async t => {
   t.equal((await tokens.authenticate(token)).kind, 'unknown')
 })
 
-t.test('a lease that etcd keeps starting anew does not keep a token for ever', async t => {
-  let wall = Date.parse('2030-01-01T00:00:00Z')
-  const { tokens } = build(t, { ...systemClock, date: () => new Date(wall).toISOString() })
-  const { token } = await make(tokens, { ttlMs: 60_000 })
-  wall += 2 * 3_600_000
+t.test('expires a token by wall clock if its lease keeps being renewed', async t => {
+  let nowMs = Date.parse('2030-01-01T00:00:00Z')
+  const { tokens } = setup(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
+  const { token } = await createToken(tokens, { ttlMs: 60_000 })
+  nowMs += 2 * 3_600_000
   t.equal((await tokens.authenticate(token)).kind, 'unknown')
 })
 
-t.test('a clock that jumps by an hour leaves tokens valid, however short their lives', async t => {
-  let wall = Date.parse('2030-01-01T00:00:00Z')
-  const { tokens } = build(t, { ...systemClock, date: () => new Date(wall).toISOString() })
-  const made = await Promise.all([60_000, 600_000, 3_600_000].map(ttlMs => make(tokens, { ttlMs })))
-  wall += 3_600_000
-  for (const { token } of made) t.equal((await tokens.authenticate(token)).kind, 'known')
+t.test('tolerates a one-hour clock jump, even for short-lived tokens', async t => {
+  let nowMs = Date.parse('2030-01-01T00:00:00Z')
+  const { tokens } = setup(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
+  const created = await Promise.all([60_000, 600_000, 3_600_000].map(ttlMs => createToken(tokens, { ttlMs })))
+  nowMs += 3_600_000
+  for (const { token } of created) t.equal((await tokens.authenticate(token)).kind, 'known')
 })
 
-t.test('a store that does not answer makes tokens unavailable, never unknown', async t => {
-  const { tokens, store } = build(t)
-  store.injectFaults(() => ({ failure: NO_ANSWER }))
+t.test('reports unavailable rather than unknown while etcd is unreachable', async t => {
+  const { tokens, store } = setup(t)
+  store.injectFaults(() => ({ failure: TIMEOUT }))
   t.equal((await tokens.authenticate('aaaaaa.0000000000000000')).kind, 'unavailable')
   t.match(await tokens.create({ role: 'viewer', ttlMs: undefined }), { ok: false })
   t.match(await tokens.list(), { ok: false })
   t.match(await tokens.revoke('aaaaaa'), { ok: false })
 })
 
-t.test('a known token stays known while the store does not answer', async t => {
-  const { tokens, store } = build(t)
-  const { token } = await make(tokens)
+t.test('accepts a cached token while requests fail but the watch is connected', async t => {
+  const { tokens, store } = setup(t)
+  const { token } = await createToken(tokens)
   await tokens.authenticate(token)
-  store.injectFaults(() => ({ failure: NO_ANSWER }))
+  store.injectFaults(() => ({ failure: TIMEOUT }))
   t.equal((await tokens.authenticate(token)).kind, 'known')
 })
 
-t.test('without the watch tokens are read anew; while etcd is silent, viewers are known for ten minutes', async t => {
+t.test('accepts cached viewer tokens, but not controller tokens, for ten minutes of an outage', async t => {
   const clock = createVirtualClock()
-  const { tokens, store } = build(t, clock)
-  const ask = async (bearer = token): Promise<string> => {
-    const answer = tokens.authenticate(bearer)
+  const { tokens, store } = setup(t, clock)
+  const authenticate = async (bearer = token): Promise<string> => {
+    const result = tokens.authenticate(bearer)
     await clock.advance(1_000)
-    return (await answer).kind
+    return (await result).kind
   }
-  const [{ token, id }, controller] = [await make(tokens, { role: 'viewer' }), await make(tokens)]
-  t.equal(await ask(), 'known')
-  t.equal(await ask(controller.token), 'known')
+  const [{ token, id }, controller] = [await createToken(tokens, { role: 'viewer' }), await createToken(tokens)]
+  t.equal(await authenticate(), 'known')
+  t.equal(await authenticate(controller.token), 'known')
   store.emit({ kind: 'lost' })
-  store.injectFaults(() => ({ failure: NO_ANSWER }))
-  t.equal(await ask(), 'known')
-  t.equal(await ask(controller.token), 'unavailable', 'it is handed keys, and may have been revoked')
+  store.injectFaults(() => ({ failure: TIMEOUT }))
+  t.equal(await authenticate(), 'known')
+  t.equal(await authenticate(controller.token), 'unavailable', 'a controller token may have been revoked')
   await clock.advance(11 * 60_000)
-  t.equal(await ask(), 'unavailable')
+  t.equal(await authenticate(), 'unavailable')
   store.injectFaults(undefined)
-  t.equal(await ask(), 'known')
+  t.equal(await authenticate(), 'known')
   await tokens.revoke(id)
-  t.equal(await ask(), 'unknown', 'revoked meanwhile')
+  t.equal(await authenticate(), 'unknown', 'revocation takes effect without the watch')
 })
 
-t.test('without a quorum a serializable read vouches for a token, and not against one', async t => {
-  const { tokens, store } = build(t)
-  const { token } = await make(tokens)
+t.test('without quorum, trusts a serializable read to accept a token but not to reject one', async t => {
+  const { tokens, store } = setup(t)
+  const { token } = await createToken(tokens)
   await tokens.authenticate(token)
   store.emit({ kind: 'lost' })
   store.injectFaults(call => call === 'txn' ? { failure: NO_QUORUM } : undefined)
@@ -187,82 +187,82 @@ t.test('without a quorum a serializable read vouches for a token, and not agains
   t.equal((await tokens.authenticate('zzzzzz.0000000000000000')).kind, 'unavailable')
 })
 
-t.test('one use is one membership, however often the same joiner asks', async t => {
-  const { tokens } = build(t)
-  const { id } = await make(tokens, { uses: 1 })
-  t.same(await tokens.redeem(id, BOB, true), { kind: 'redeemed' }, 'a trial counts nothing')
+t.test('counts one use per joiner, regardless of retries', async t => {
+  const { tokens } = setup(t)
+  const { id } = await createToken(tokens, { uses: 1 })
+  t.same(await tokens.redeem(id, BOB, true), { kind: 'redeemed' }, 'a dry run does not consume a use')
   t.same(await tokens.redeem(id, ALICE, false), { kind: 'redeemed' })
   t.same(await tokens.redeem(id, ALICE, false), { kind: 'redeemed' })
   t.same(await tokens.redeem(id, BOB, false), { kind: 'exhausted' })
   t.match(await tokens.list(), { ok: true, tokens: [{ id, used: 1 }] })
 })
 
-t.test('the last use goes to one of many who want it at once', async t => {
-  const { tokens } = build(t)
-  const { id } = await make(tokens, { uses: 1 })
+t.test('grants the last use to exactly one of several concurrent joiners', async t => {
+  const { tokens } = setup(t)
+  const { id } = await createToken(tokens, { uses: 1 })
   const joiners = [ALICE, BOB, { ...BOB, node: 'carol' }]
-  const answers = await Promise.all(joiners.map(joiner => tokens.redeem(id, joiner, false)))
-  t.same(answers.map(({ kind }) => kind).sort(), ['redeemed', 'exhausted', 'exhausted'])
+  const results = await Promise.all(joiners.map(joiner => tokens.redeem(id, joiner, false)))
+  t.same(results.map(({ kind }) => kind).sort(), ['exhausted', 'exhausted', 'redeemed'])
 })
 
-t.test('a redemption whose reply was lost is found again and counted once', async t => {
-  const { tokens, store } = build(t)
-  const { id } = await make(tokens, { uses: 2 })
-  let txns = 0
-  store.injectFaults(call => call === 'txn' && ++txns === 2 ? { failure: NO_ANSWER, applied: true } : undefined)
+t.test('counts a redemption once if its response is lost', async t => {
+  const { tokens, store } = setup(t)
+  const { id } = await createToken(tokens, { uses: 2 })
+  let txnCount = 0
+  store.injectFaults(call => call === 'txn' && ++txnCount === 2 ? { failure: TIMEOUT, applied: true } : undefined)
   t.same(await tokens.redeem(id, ALICE, false), { kind: 'redeemed' })
   store.injectFaults(undefined)
   t.match(await tokens.list(), { ok: true, tokens: [{ used: 1 }] })
 })
 
-t.test('a redemption keeps the token\'s lease', async t => {
-  const { tokens, store } = build(t)
-  const { id } = await make(tokens, { uses: 2, ttlMs: 60_000 })
-  const [before] = store.keys()
+t.test('preserves the token\'s lease on redemption', async t => {
+  const { tokens, store } = setup(t)
+  const { id } = await createToken(tokens, { uses: 2, ttlMs: 60_000 })
+  const [original] = store.keys()
   await tokens.redeem(id, ALICE, false)
-  t.equal(store.keys()[0]?.leaseId, before?.leaseId)
+  t.equal(store.keys()[0]?.leaseId, original?.leaseId)
 })
 
-t.test('a revoked token makes no membership, and an unreachable store says so', async t => {
-  const { tokens, store } = build(t)
-  const { id } = await make(tokens, { uses: 1 })
-  store.injectFaults(() => ({ failure: NO_ANSWER }))
+t.test('does not redeem a token while etcd is unreachable or after revocation', async t => {
+  const { tokens, store } = setup(t)
+  const { id } = await createToken(tokens, { uses: 1 })
+  store.injectFaults(() => ({ failure: TIMEOUT }))
   t.equal((await tokens.redeem(id, ALICE, false)).kind, 'unavailable')
   store.injectFaults(undefined)
   await tokens.revoke(id)
   t.same(await tokens.redeem(id, ALICE, false), { kind: 'exhausted' })
 })
 
-t.test('a token whose creation got no answer is handed out only if it stands there', async t => {
-  const { tokens, store } = build(t)
-  let txns = 0
-  store.injectFaults(call => call === 'txn' && ++txns === 1 ? { failure: NO_ANSWER, applied: true } : undefined)
-  const made = await make(tokens)
-  t.equal((await tokens.authenticate(made.token)).kind, 'known')
-  txns = 0
-  store.injectFaults(call => call === 'txn' && ++txns === 1 ? { failure: NO_ANSWER } : undefined)
+t.test('after a lost response, returns a new token only if it was stored', async t => {
+  const { tokens, store } = setup(t)
+  let txnCount = 0
+  store.injectFaults(call => call === 'txn' && ++txnCount === 1 ? { failure: TIMEOUT, applied: true } : undefined)
+  const created = await createToken(tokens)
+  t.equal((await tokens.authenticate(created.token)).kind, 'known')
+  txnCount = 0
+  store.injectFaults(call => call === 'txn' && ++txnCount === 1 ? { failure: TIMEOUT } : undefined)
   t.match(await tokens.create({ role: 'viewer', ttlMs: 60_000 }), { ok: false })
 })
 
-t.test('a record that is none of ours is passed over', async t => {
-  const { tokens, store } = build(t)
-  const { token } = await make(tokens)
-  const [good] = store.keys()
+t.test('skips malformed and misplaced records', async t => {
+  const { tokens, store } = setup(t)
+  const { token } = await createToken(tokens)
+  const [validEntry] = store.keys()
   await store.txn({
     compare: [],
     success: [
       { op: 'put', key: 'tokens/broken', value: '{' },
       { op: 'put', key: 'tokens/number', value: '7' },
-      { op: 'put', key: 'tokens/foreign', value: good?.value ?? '' }
+      { op: 'put', key: 'tokens/foreign', value: validEntry?.value ?? '' }
     ]
   }, { timeoutMs: 1000 })
   t.equal((await tokens.authenticate(token)).kind, 'known')
 })
 
-/** Creates a token with CA keys, and the means of an attacker who can write to etcd. */
+/** Creates a token that grants the CA keys, with helpers that simulate an attacker who can write to etcd. */
 async function sealedToken (t: Teardown, clock?: Clock, uses = 1) {
-  const { tokens, store } = build(t, clock)
-  const { id, token } = await make(tokens, { caKeys: true, uses, node: 'alice', ttlMs: 60_000 })
+  const { tokens, store } = setup(t, clock)
+  const { id, token } = await createToken(tokens, { caKeys: true, uses, node: 'alice', ttlMs: 60_000 })
   const original = store.keys()[0]!
   return {
     tokens,
@@ -320,14 +320,14 @@ t.test('a token with CA keys expires on time even if its lease is kept alive', a
 })
 
 t.test('sealing survives lost responses, and leaves no record behind when it fails', async t => {
-  const { tokens, store } = build(t)
+  const { tokens, store } = setup(t)
   const isPut = (txn: Txn | undefined, text: string): boolean =>
     txn?.success.some(op => op.op === 'put' && op.value.includes(text)) === true
-  store.injectFaults((_call, txn) => isPut(txn, 'caKeySeal') ? { failure: NO_ANSWER } : undefined)
-  await t.rejects(make(tokens, { caKeys: true }))
+  store.injectFaults((_call, txn) => isPut(txn, 'caKeySeal') ? { failure: TIMEOUT } : undefined)
+  await t.rejects(createToken(tokens, { caKeys: true }))
   t.same(store.keys(), [])
-  store.injectFaults((_call, txn) => isPut(txn, '') ? { failure: NO_ANSWER, applied: true } : undefined)
-  const { token } = await make(tokens, { caKeys: true })
+  store.injectFaults((_call, txn) => isPut(txn, '') ? { failure: TIMEOUT, applied: true } : undefined)
+  const { token } = await createToken(tokens, { caKeys: true })
   t.match(await tokens.authenticate(token), { token: { caKeys: true } })
 })
 

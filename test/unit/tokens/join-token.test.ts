@@ -1,5 +1,5 @@
-import t from 'tap'
 import { gunzipSync, gzipSync } from 'node:zlib'
+import t from 'tap'
 import { decodeJoinToken, encodeJoinToken } from '../../../src/tokens/join-token.ts'
 
 const CA = '-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n'
@@ -7,7 +7,7 @@ const TOKEN = { server: 'https://192.0.2.7:9443', ca: CA, bearer: 'abcdef.012345
 
 const pack = (yaml: string): string => gzipSync(yaml).toString('base64')
 
-/** As k0s writes it (clientcmd.Write), older writers with `preferences`. */
+/** Returns a kubeconfig as k0s writes it with clientcmd.Write. Older versions include `preferences`. */
 function k0sYaml (user = 'controller-bootstrap', server = TOKEN.server): string {
   return `apiVersion: v1
 clusters:
@@ -30,54 +30,54 @@ users:
 `
 }
 
-function refusal (text: string): string {
+function decodeError (text: string): string {
   const decoded = decodeJoinToken(text)
   return decoded.ok ? 'accepted' : decoded.message
 }
 
-t.test('the token carries the kubeconfig that k0s expects, field by field', async t => {
+t.test('encodes exactly the kubeconfig that k0s expects', async t => {
   const yaml = gunzipSync(Buffer.from(encodeJoinToken(TOKEN), 'base64')).toString()
   t.equal(yaml, k0sYaml().replace('preferences: {}\n', ''))
 })
 
-t.test('a private key in the CA file stays out of the token', async t => {
+t.test('omits a private key found in the CA file', async t => {
   const ca = CA.replaceAll('CERTIFICATE', 'PRIVATE KEY') + CA
   t.same(decodeJoinToken(encodeJoinToken({ ...TOKEN, ca })), { ok: true, token: TOKEN })
 })
 
-t.test('an encoded token reads back as itself', async t => {
+t.test('round-trips a token', async t => {
   t.same(decodeJoinToken(encodeJoinToken(TOKEN)), { ok: true, token: TOKEN })
 })
 
-t.test('a token that k0s wrote is read', async t => {
+t.test('decodes a token created by k0s', async t => {
   t.same(decodeJoinToken(pack(k0sYaml())), { ok: true, token: TOKEN })
 })
 
-t.test('line breaks, white space and quotes do the token no harm', async t => {
-  const whole = encodeJoinToken(TOKEN)
-  const wrapped = `\n  "${whole.replace(/.{1,64}/g, '$&\r\n  ')}"\n`
+t.test('ignores line breaks, whitespace and quotes', async t => {
+  const encoded = encodeJoinToken(TOKEN)
+  const wrapped = `\n  "${encoded.replace(/.{1,64}/g, '$&\r\n  ')}"\n`
   t.same(decodeJoinToken(wrapped), { ok: true, token: TOKEN })
 })
 
-t.test('each wrong token is refused with what is wrong with it', async t => {
-  t.match(refusal(' \n'), 'is empty')
-  t.match(refusal('hello there'), 'not base64')
-  t.match(refusal(encodeJoinToken(TOKEN).slice(0, -8)), 'damaged')
-  t.match(refusal(Buffer.from('plain').toString('base64')), 'damaged')
-  t.match(refusal(TOKEN.bearer), 'not a join token')
-  t.match(refusal(pack(k0sYaml('kubelet-bootstrap'))), 'token for a worker')
-  t.match(refusal(pack(k0sYaml('root'))), 'expected controller-bootstrap')
-  t.match(refusal(pack(k0sYaml('controller-bootstrap', 'http://192.0.2.7'))), 'no https server URL')
-  t.match(refusal(pack('just text')), 'names no user')
-  t.match(refusal(pack(k0sYaml().replace(/certificate-authority-data: .*/, 'x: y'))), 'no CA certificate')
-  t.match(refusal(pack(k0sYaml().replace(TOKEN.bearer, 'short'))), 'no bearer token')
+t.test('reports a specific error for each kind of invalid token', async t => {
+  t.match(decodeError(' \n'), 'is empty')
+  t.match(decodeError('hello there'), 'not base64')
+  t.match(decodeError(encodeJoinToken(TOKEN).slice(0, -8)), 'corrupt')
+  t.match(decodeError(Buffer.from('plain').toString('base64')), 'corrupt')
+  t.match(decodeError(TOKEN.bearer), 'not a join token')
+  t.match(decodeError(pack(k0sYaml('kubelet-bootstrap'))), 'worker token')
+  t.match(decodeError(pack(k0sYaml('root'))), 'expected controller-bootstrap')
+  t.match(decodeError(pack(k0sYaml('controller-bootstrap', 'http://192.0.2.7'))), 'no https server URL')
+  t.match(decodeError(pack('just text')), 'no user')
+  t.match(decodeError(pack(k0sYaml().replace(/certificate-authority-data: .*/, 'x: y'))), 'no CA certificate')
+  t.match(decodeError(pack(k0sYaml().replace(TOKEN.bearer, 'short'))), 'no bearer token')
 })
 
-t.test('no refusal repeats any part of the secret', async t => {
-  t.notMatch(refusal(TOKEN.bearer), '0123456789abcdef')
-  t.notMatch(refusal(pack(k0sYaml('kubelet-bootstrap'))), '0123456789abcdef')
+t.test('does not include the secret in error messages', async t => {
+  t.notMatch(decodeError(TOKEN.bearer), '0123456789abcdef')
+  t.notMatch(decodeError(pack(k0sYaml('kubelet-bootstrap'))), '0123456789abcdef')
 })
 
-t.test('a small token that unpacks to a huge text is refused', async t => {
-  t.match(refusal(gzipSync(Buffer.alloc(64 * 1024 * 1024)).toString('base64')), 'damaged')
+t.test('rejects a gzip bomb', async t => {
+  t.match(decodeError(gzipSync(Buffer.alloc(64 * 1024 * 1024)).toString('base64')), 'corrupt')
 })

@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import t from 'tap'
+import { systemClock } from '../../../src/lib/clock.ts'
 import type { Clock } from '../../../src/lib/clock.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
-import { systemClock } from '../../../src/lib/clock.ts'
 import { decodeSecret } from '../../../src/tokens/bootstrap-secret.ts'
 import { createSecretsClient } from '../../../src/tokens/kubernetes-api.ts'
 import { createKubernetesTokenStore } from '../../../src/tokens/kubernetes-store.ts'
@@ -14,7 +14,7 @@ import { temporaryDirectory } from '../../support/server.ts'
 
 const ca = await createCa('kubernetes-ca')
 const TOKEN = 'abc123.0123456789abcdef'
-/** As k0s makes one for a controller; each test changes what it is about. */
+/** The Secret data that k0s writes for a controller token. */
 const SECRET = {
   'token-id': 'abc123',
   'token-secret': '0123456789abcdef',
@@ -22,104 +22,104 @@ const SECRET = {
   'usage-bootstrap-controller-join': 'true',
   'usage-controller-join': 'true'
 }
-/** A token that no Secret has. */
-const UNKNOWN = 'new000.0123456789abcdef'
+const UNKNOWN_TOKEN = 'new000.0123456789abcdef'
 
-/** Fifty times as fast: the store waits between two readings. */
-const hasty: Clock = {
+/** Runs 50 times faster than real time, to shorten the store's delay between reads. */
+const fastClock: Clock = {
   ...systemClock,
   now: () => systemClock.now() * 50,
   sleep: async (ms, signal) => systemClock.sleep(ms / 50, signal)
 }
 
-interface Stage {
+interface Fixture {
   readonly kubernetes: TestKubernetes
   readonly tokens: TokenStore
   readonly log: readonly string[]
 }
 
-async function build (t: Teardown, clock: Clock = hasty): Promise<Stage> {
+async function setup (t: Teardown, clock: Clock = fastClock): Promise<Fixture> {
   const kubernetes = await startKubernetes(t, ca)
   const kubeconfig = join(await temporaryDirectory(t), 'admin.conf')
   await kubernetes.writeKubeconfig(kubeconfig)
   const log: string[] = []
-  const note = (fields: object, message: string): void => { log.push(`${message} ${JSON.stringify(fields)}`) }
-  const tokens = createKubernetesTokenStore(createSecretsClient(kubeconfig), clock, { info: note, warn: note })
+  const capture = (fields: object, message: string): void => { log.push(`${message} ${JSON.stringify(fields)}`) }
+  const tokens = createKubernetesTokenStore(createSecretsClient(kubeconfig), clock, { info: capture, warn: capture })
   t.teardown(() => { tokens.close() })
   return { kubernetes, tokens, log }
 }
 
-t.test('the Secrets of k0s, k0smotron and others are read by k0s\'s rules', async t => {
+t.test('decodes Secrets by the same rules as k0s', async t => {
   const worker = {
     'usage-bootstrap-controller-join': 'false',
     'usage-controller-join': 'yes',
     'usage-bootstrap-authentication': 'true'
   }
-  const cases: Record<string, readonly [change: Record<string, string>, found: object | RegExp]> = {
-    'a controller\'s': [{}, { info: { id: 'abc123', role: 'controller' } }],
-    'the legacy usage alone': [{ 'usage-bootstrap-controller-join': '' }, { info: { role: 'controller' } }],
-    'a local time zone':
+  const cases: Record<string, readonly [overrides: Record<string, string>, expected: object]> = {
+    'controller token': [{}, { info: { id: 'abc123', role: 'controller' } }],
+    'legacy usage key only': [{ 'usage-bootstrap-controller-join': '' }, { info: { role: 'controller' } }],
+    'expiration with a UTC offset':
       [{ expiration: '2030-01-01T02:00:00+02:00' }, { info: { expiresAt: '2030-01-01T00:00:00.000Z' } }],
-    'one that never expires': [{ expiration: '' }, { info: { expiresAt: undefined } }],
-    'a worker\'s': [worker, { info: { role: 'worker' } }],
-    'a malformed expiry': [{ expiration: 'tomorrow' }, /expiration is not a time.*tomorrow/],
-    'a date that does not exist': [{ expiration: '2030-13-01T00:00:00Z' }, /expiration is not a time/],
-    'an ID that is not the name\'s': [{ 'token-id': 'abc124' }, /name does not match/],
-    'no secret': [{ 'token-secret': '' }, /token-secret/]
+    'no expiration': [{ expiration: '' }, { info: { expiresAt: undefined } }],
+    'worker token': [worker, { info: { role: 'worker' } }],
+    'malformed expiration': [{ expiration: 'tomorrow' }, { ok: false, message: /expiration.*tomorrow/ }],
+    'nonexistent date': [{ expiration: '2030-13-01T00:00:00Z' }, { ok: false, message: /expiration/ }],
+    'ID that differs from the Secret name':
+      [{ 'token-id': 'abc124' }, { ok: false, message: /does not match.*abc124/ }],
+    'missing secret': [{ 'token-secret': '' }, { ok: false, message: /token-secret/ }]
   }
-  for (const [what, [change, found]] of Object.entries(cases)) {
-    const secret = { name: 'bootstrap-token-abc123', createdAt: '', data: { ...SECRET, ...change } }
-    t.match(decodeSecret(secret), found, what)
+  for (const [name, [overrides, expected]] of Object.entries(cases)) {
+    const secret = { name: 'bootstrap-token-abc123', createdAt: '', data: { ...SECRET, ...overrides } }
+    t.match(decodeSecret(secret), expected, name)
   }
 })
 
-t.test('a token is known by its secret, until the second in which it expires', async t => {
+t.test('accepts a token with the correct secret until its exact expiration time', async t => {
   let date = '2029-12-31T23:59:59Z'
-  const { kubernetes, tokens, log } = await build(t, { ...hasty, date: () => date })
+  const { kubernetes, tokens, log } = await setup(t, { ...fastClock, date: () => date })
   kubernetes.secrets.set('bootstrap-token-abc123', SECRET)
   kubernetes.secrets.set('bootstrap-token-bad000', SECRET)
   t.match(await tokens.authenticate(TOKEN), { kind: 'known', token: { role: 'controller' } })
   t.equal((await tokens.authenticate('abc123.0123456789abcdee')).kind, 'unknown')
   date = '2030-01-01T00:00:00Z'
   t.equal((await tokens.authenticate(TOKEN)).kind, 'unknown')
-  t.match(log, [/not a valid token.*bootstrap-token-bad000.*does not match/])
+  t.match(log, [/invalid token.*bootstrap-token-bad000.*does not match/])
 })
 
-t.test('a thousand joiners cost a handful of calls, and so does whoever guesses', async t => {
-  const { kubernetes, tokens } = await build(t, systemClock)
+t.test('needs few API calls for a thousand valid or guessed tokens', async t => {
+  const { kubernetes, tokens } = await setup(t, systemClock)
   kubernetes.secrets.set('bootstrap-token-abc123', SECRET)
   await Promise.all(Array.from({ length: 1_000 }, () => tokens.authenticate(TOKEN)))
-  const guesses = Array.from({ length: 1_000 }, (_, at) => `a${String(at).padStart(5, '0')}.0000000000000000`)
+  const guesses = Array.from({ length: 1_000 }, (_, index) => `a${String(index).padStart(5, '0')}.0000000000000000`)
   await Promise.all(guesses.map(guess => tokens.authenticate(guess)))
   t.ok(kubernetes.calls.length < 20, `${kubernetes.calls.length} calls`)
 })
 
-t.test('a Kubernetes that does not answer makes nobody\'s token wrong', async t => {
-  const { kubernetes, tokens, log } = await build(t)
+t.test('reports unavailable rather than unknown while Kubernetes is failing', async t => {
+  const { kubernetes, tokens, log } = await setup(t)
   kubernetes.secrets.set('bootstrap-token-abc123', SECRET)
   t.equal((await tokens.authenticate(TOKEN)).kind, 'known')
   kubernetes.responseStatus = 403
-  t.match(await tokens.authenticate(UNKNOWN), {
+  t.match(await tokens.authenticate(UNKNOWN_TOKEN), {
     kind: 'unavailable',
-    message: /Kubernetes answers 403: secrets is refused/
+    message: /403: request rejected/
   })
-  t.equal((await tokens.authenticate(TOKEN)).kind, 'known', 'what was read a moment ago counts')
+  t.equal((await tokens.authenticate(TOKEN)).kind, 'known', 'cached tokens stay valid')
   kubernetes.responseStatus = 0
-  t.match(await tokens.authenticate(UNKNOWN), { kind: 'unavailable', message: /has not answered within 3 s/ })
+  t.match(await tokens.authenticate(UNKNOWN_TOKEN), { kind: 'unavailable', message: /within 3 s/ })
   kubernetes.responseStatus = 200
-  t.equal((await tokens.authenticate(UNKNOWN)).kind, 'unknown')
-  t.match(log, [/tokens cannot be checked.*403/, /answers again/])
+  t.equal((await tokens.authenticate(UNKNOWN_TOKEN)).kind, 'unknown')
+  t.match(log, [/failed to read.*403/, /recovered/])
 })
 
-t.test('a token is made as k0s makes it', async t => {
-  const { kubernetes, tokens } = await build(t)
-  const made = await tokens.create({ role: 'controller', ttlMs: 3_600_000 })
-  if (!made.ok) throw new Error(made.message)
+t.test('creates Secrets in the k0s format', async t => {
+  const { kubernetes, tokens } = await setup(t)
+  const created = await tokens.create({ role: 'controller', ttlMs: 3_600_000 })
+  if (!created.ok) throw new Error(created.message)
   const [[name, data] = ['', {}]] = [...kubernetes.secrets]
-  t.equal(name, `bootstrap-token-${made.info.id}`)
+  t.equal(name, `bootstrap-token-${created.info.id}`)
   t.match(data, {
-    'token-id': made.info.id,
-    'token-secret': made.token.slice(7),
+    'token-id': created.info.id,
+    'token-secret': created.token.slice(7),
     'expiration': /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ$/,
     'usage-bootstrap-controller-join': 'true',
     'usage-controller-join': 'true'

@@ -1,14 +1,16 @@
 import t from 'tap'
-import { formatToken, hashSecret, generateToken, parseToken, randomText, secretMatches } from '../../../src/tokens/token.ts'
+import {
+  formatToken, generateToken, hashSecret, parseToken, randomText, secretMatches
+} from '../../../src/tokens/token.ts'
 
-t.test('a new token reads back as itself', async t => {
+t.test('round-trips a generated token', async t => {
   const parts = generateToken()
   t.match(formatToken(parts), /^[a-z0-9]{6}\.[a-z0-9]{16}$/)
   t.same(parseToken(formatToken(parts)), parts)
 })
 
-t.test('what has another form is no token', async t => {
-  const others = [
+t.test('rejects malformed tokens', async t => {
+  const malformed = [
     '',
     'abc',
     'abcdef',
@@ -18,26 +20,29 @@ t.test('what has another form is no token', async t => {
     'abcdef.0123456789abcdef\n',
     'abcdef:0123456789abcdef'
   ]
-  for (const text of others) t.equal(parseToken(text), undefined, JSON.stringify(text))
+  for (const text of malformed) t.equal(parseToken(text), undefined, JSON.stringify(text))
 })
 
-t.test('bytes that would favour some letters are thrown away', async t => {
-  const asked: number[] = []
+t.test('discards random bytes that would cause modulo bias', async t => {
+  const requests: number[] = []
   const bytes = [[255, 252, 251, 0], [35, 36]]
-  const text = randomText(4, count => { asked.push(count); return Uint8Array.from(bytes[asked.length - 1] ?? []) })
-  t.equal(text, 'z0z0', '252 and 255 are beyond the last multiple of 36; 251 is the last letter, 0 the first')
-  t.same(asked, [4, 2], 'only what is missing is drawn again')
+  const text = randomText(4, count => {
+    requests.push(count)
+    return Uint8Array.from(bytes[requests.length - 1] ?? [])
+  })
+  t.equal(text, 'z0z0', '252 and 255 are discarded; 251 maps to the last character and 0 to the first')
+  t.same(requests, [4, 2], 'only the discarded bytes are redrawn')
 })
 
-t.test('every letter comes up about equally often', async t => {
+t.test('generates uniformly distributed characters', async t => {
   const counts = new Map<string, number>()
-  for (const letter of randomText(36_000)) counts.set(letter, (counts.get(letter) ?? 0) + 1)
+  for (const char of randomText(36_000)) counts.set(char, (counts.get(char) ?? 0) + 1)
   t.equal(counts.size, 36)
-  // 1000 expected, standard deviation 31: six of them either way.
-  for (const [letter, count] of counts) t.ok(count > 810 && count < 1190, `${letter}: ${count}`)
+  // Allow six standard deviations (31 each) around the expected count of 1000.
+  for (const [char, count] of counts) t.ok(count > 810 && count < 1190, `${char}: ${count}`)
 })
 
-t.test('only the right secret matches a stored hash', async t => {
+t.test('matches only the correct secret against a stored hash', async t => {
   const hash = hashSecret('0123456789abcdef')
   t.ok(secretMatches('0123456789abcdef', hash))
   t.notOk(secretMatches('0123456789abcdee', hash))
