@@ -1,6 +1,6 @@
 /**
- * Stands in for Node's AbortController in a simulation, where that takes a fifth of the time. Has what the protocol
- * uses: see `inject` in build.ts.
+ * A minimal replacement for Node's AbortController, which would account for a fifth of the simulation's run time.
+ * Implements only the parts that the admission code uses. build.ts injects it into the bundle.
  */
 export class AbortSignal {
   aborted = false
@@ -9,9 +9,9 @@ export class AbortSignal {
 
   static any (signals: readonly AbortSignal[]): AbortSignal {
     const signal = new AbortSignal()
-    for (const each of signals) {
-      if (each.aborted) signal.abort(each.reason)
-      else each.addEventListener('abort', () => { signal.abort(each.reason) })
+    for (const source of signals) {
+      if (source.aborted) signal.abort(source.reason)
+      else source.addEventListener('abort', () => { signal.abort(source.reason) })
     }
     return signal
   }

@@ -1,30 +1,31 @@
-/** Bundles the simulation: tsx names each function whenever it is made, which takes twice as long. */
+/** Builds and runs the simulation as a bundle. It takes twice as long under tsx, which names each closure it creates. */
 import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { promisify } from 'node:util'
 import { build } from 'esbuild'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 
-/** A fault that is put into the source, to see whether it is found. */
+/** A text replacement that injects a bug into the bundled source. */
 export interface Mutation {
-  /** Below the root of the project. */
+  /** Relative to the project root. */
   readonly file: string
-  /** Stands there exactly once. */
+  /** Must occur exactly once in the file. */
   readonly from: string
   readonly to: string
 }
 
 /**
- * @param name of the file, which is replaced
- * @returns its path
- * @throws Error when the source has changed, so that a mutation does not fit any more
+ * Bundles the simulation with the given mutations applied, and returns the path of the bundle.
+ *
+ * @param name the base name of the bundle; an existing bundle with this name is overwritten
+ * @throws Error if a mutation does not apply exactly once
  */
 export async function buildSimulation (name: string, mutations: readonly Mutation[] = []): Promise<string> {
-  // Among the packages, so that it finds them.
+  // The bundle lives under node_modules so that its package imports resolve.
   const outfile = join(root, 'node_modules', '.cache', 'lockkeeper', `${name}.mjs`)
+  const loadedFiles = new Set<string>()
   await build({
     entryPoints: [join(root, 'test', 'sim', 'main.ts')],
     outfile,
@@ -38,25 +39,43 @@ export async function buildSimulation (name: string, mutations: readonly Mutatio
       name: 'mutations',
       setup (bundle) {
         bundle.onLoad({ filter: /\/src\/.*\.ts$/ }, async ({ path }) => {
-          const own = mutations.filter(({ file }) => file === relative(root, path))
-          let contents = await readFile(path, 'utf8')
-          for (const { file, from, to } of own) {
-            if (contents.split(from).length !== 2) throw new Error(`${file} does not have once: ${from}`)
-            contents = contents.replace(from, () => to)
-          }
+          const file = relative(root, path)
+          loadedFiles.add(file)
+          const source = await readFile(path, 'utf8')
+          const contents = mutations.filter(mutation => mutation.file === file).reduce(applyMutation, source)
           return { contents, loader: 'ts' }
         })
       }
     }]
   })
+  const unapplied = mutations.find(({ file }) => !loadedFiles.has(file))
+  if (unapplied !== undefined) throw new Error(`cannot mutate ${unapplied.file}: the simulation does not import it`)
   return outfile
 }
 
-/** @returns what it has printed, whether a promise was broken or not */
-export async function simulate (path: string, ...args: readonly string[]): Promise<string> {
-  // tap follows each promise of its own processes and theirs.
+function applyMutation (source: string, { file, from, to }: Mutation): string {
+  const matches = source.split(from).length - 1
+  if (matches !== 1) throw new Error(`cannot mutate ${file}: expected 1 match, found ${matches}: ${from}`)
+  return source.replace(from, () => to)
+}
+
+/**
+ * Runs a simulation bundle and returns its stdout, which includes any invariant violations.
+ *
+ * @throws Error if the process fails without reporting a violation
+ */
+export async function simulate (bundlePath: string, ...args: readonly string[]): Promise<string> {
+  // tap uses NODE_OPTIONS to track every promise in its child processes.
   const env = { ...process.env, NODE_OPTIONS: '' }
-  const { stdout } = await promisify(execFile)(process.execPath, [path, ...args], { env, maxBuffer: 2 ** 26 })
-    .catch((error: unknown) => error as { readonly stdout: string })
-  return stdout
+  return new Promise((resolve, reject) => {
+    execFile(process.execPath, [bundlePath, ...args], { env, maxBuffer: 2 ** 26 }, (error, stdout) => {
+      if (error === null || findViolations(stdout).length > 0) resolve(stdout)
+      else reject(new Error(`the simulation crashed: ${error.message}`, { cause: error }))
+    })
+  })
+}
+
+/** Extracts the reported invariant violations from the simulation's output. */
+export function findViolations (output: string): string[] {
+  return output.match(/violation: .*/g) ?? []
 }

@@ -1,237 +1,269 @@
 /**
- * Looks at each call, change and answer of a run for a broken promise (docs/protocol.md, "What always holds"). It knows
- * the truth, and forgives what no server could know yet.
+ * Checks the protocol's invariants (see docs/protocol.md) against the true state of the simulated cluster. Servers see
+ * that state with a delay, so the checks tolerate failures that a server could not have detected yet.
  */
 import type { JoinResult } from '../../src/admission/responses.ts'
-import { hexId, isPending, isStarted } from '../../src/admission/rules/types.ts'
-import type { JoinRecord, QueueEntry, Member, MemberId } from '../../src/admission/rules/types.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
+import { hexId, isPending, isStarted } from '../../src/admission/rules/types.ts'
+import type { JoinRecord, Member, MemberId, QueueEntry, RefusalReason } from '../../src/admission/rules/types.ts'
+import { LOCK_KEY } from '../../src/admission/state/join-lock.ts'
+import { QUEUE_PREFIX } from '../../src/admission/state/queue.ts'
+import { RECORDS_PREFIX } from '../../src/admission/state/records.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
 import { KEY_PREFIX } from '../../src/etcd/client/txn-codec.ts'
-import { msAt } from './engine.ts'
+import type { Environment } from './endpoint.ts'
+import { parseTimestamp } from './engine.ts'
 import type { Simulation } from './engine.ts'
-import { quorum, votersIn } from './etcd.ts'
-import type { Change, EtcdCluster } from './etcd.ts'
-import type { Joiner } from './joiner.ts'
+import { filterVoters, quorum } from './etcd.ts'
+import type { EtcdCluster, MembershipChange } from './etcd.ts'
+import type { SimulatedJoiner } from './joiner.ts'
 import type { Network } from './network.ts'
 import type { SimulatedServer } from './server.ts'
 
-/** What Lockkeeper promises. */
-export type Promised =
-  | 'one pending member'
-  | 'the quorum is kept'
-  | 'one membership for each joiner'
-  | 'no voter is removed unasked'
-  | 'every joiner becomes a voter'
-  | 'nobody is removed who gets on'
-  | 'the oldest comes first'
-  | 'whoever is promoted is fit'
-  | 'refusals are right'
-  | 'whoever waits is told why'
+export type Invariant =
+  /** At most one member is pending. */
+  | 'single-pending-member'
+  /** No promotion or removal loses quorum, and no promotion lowers the failure tolerance. */
+  | 'quorum-preserved'
+  /** Each joiner has at most one membership, and each membership belongs to one joiner. */
+  | 'unique-membership'
+  /** A voter is removed only at the request of its node or an operator. */
+  | 'authorized-removal'
+  /** Once the faults stop, every joiner that is able to start eventually becomes a voter. */
+  | 'liveness'
+  /** A learner that is making progress is never evicted. */
+  | 'no-premature-eviction'
+  /** Joiners are admitted in queue order. */
+  | 'fifo-order'
+  /** Only a learner that is alive and connected to the leader is promoted. */
+  | 'safe-promotion'
+  /** The reason for a refusal matches the state of the cluster. */
+  | 'justified-refusal'
+  /** Every wait response has an explanation and a retry delay of 1 to 60 seconds. */
+  | 'explained-wait'
 
 export interface Violation {
-  readonly promise: Promised
+  readonly invariant: Invariant
   readonly atMs: number
-  readonly text: string
+  readonly message: string
 }
 
-/** A member counts as fit for a second after it was last seen (docs/protocol.md), and a look takes some time. */
-const FIT_FOR_MS = 1_100
-/** What has reached a learner shows for two seconds that it hears the voters. */
-const HEARD_FOR_MS = 2_100
-/** An older joiner that has waited for so long is known to its server. */
-const PRESENT_MS = 1_000
-/** After a fault, servers need some time until they see the same again. */
-const TROUBLE_MS = 15_000
-const MISTAKEN_CLOCK_MS = 2_500
-/** For so long a server may hold a request of a host that has lost its power. */
-const FORMER_LIFE_MS = 40_000
+/** Servers trust a probe for one second (docs/protocol.md). The extra 100 ms cover the probe's latency. */
+const PROBE_GRACE_MS = 1_100
+/** For two seconds, servers accept a replicated entry as proof that the voters can reach a learner. */
+const REPLICATION_GRACE_MS = 2_100
+/** A request that has been open for this long is assumed to be in its server's queue. */
+const ENQUEUE_GRACE_MS = 1_000
+/** The time that the servers' views need to converge after a fault. */
+const FAULT_RECOVERY_MS = 15_000
+const MAX_CLOCK_SKEW_MS = 2_500
+/** The longest time that a server may hold a request from a host that has lost power. */
+const ORPHANED_REQUEST_MS = 40_000
 
-export class Checker {
+/** Formats a violation as one line of output. `findViolations` in build.ts matches the prefix. */
+export function formatViolation ({ invariant, message }: Violation): string {
+  return `violation: [${invariant}] ${message}`
+}
+
+/** Observes every etcd call, membership change and join response of a run, and collects the violations. */
+export class InvariantChecker {
   readonly violations: Violation[] = []
-  /** How often something happened that nobody can prevent. */
-  unavoidable = 0
-  joiners: readonly Joiner[] = []
-  readonly counts = { add: 0, promote: 0, remove: 0 }
-  /** Until when faults may have kept servers from knowing what they have to. */
-  #troubledUntilMs = -Infinity
-  /** Whose removal its own node or an administrator has asked for. */
-  readonly #unwanted = new Set<MemberId>()
-  readonly #lastAskedMs = new Map<string, number>()
-  /** Since when each has asked without being let in. */
-  readonly #waitsSinceMs = new Map<Joiner, number>()
-  readonly #replacedAtMs = new Map<string, number>()
+  /** The number of promotions that raced with a member failure. No protocol can prevent these. */
+  unavoidableRaces = 0
+  joiners: readonly SimulatedJoiner[] = []
+  readonly changeCounts = { add: 0, promote: 0, remove: 0 }
+  #fifoSuspendedUntilMs = -Infinity
+  readonly #authorizedRemovals = new Set<MemberId>()
+  /** Keyed by peer URL. */
+  readonly #lastRequestMs = new Map<string, number>()
+  readonly #waitingSinceMs = new Map<SimulatedJoiner, number>()
+  /** Keyed by peer URL. */
+  readonly #voterRemovedAtMs = new Map<string, number>()
   readonly #addedAtMs = new Map<MemberId, number>()
-  /** The peer URLs of those whose last join has come to nothing: they let others go first. */
-  readonly #failed = new Set<string>()
-  /** The revision at which the slot was taken that was looked at last. */
-  #slot: string | undefined
-  readonly #memberOf = new Map<Joiner, MemberId>()
-  readonly #fitWhenPromoted = new Set<MemberId>()
+  /** The peer URLs of joiners whose last join failed. Later joiners may overtake them. */
+  readonly #failedPeerUrls = new Set<string>()
+  /** The create revision of the join lock at the last FIFO check. */
+  #checkedLockRevision: string | undefined
+  readonly #memberIds = new Map<SimulatedJoiner, MemberId>()
+  /** The learners that were healthy when a server sent MemberPromote. */
+  readonly #safelyPromoted = new Set<MemberId>()
   readonly #simulation: Simulation
   readonly #network: Network
   readonly #etcd: EtcdCluster
   readonly #policy: Policy
-  readonly #log: (line: string) => void
+  readonly #trace: (line: string) => void
 
-  constructor (
-    simulation: Simulation, network: Network, etcd: EtcdCluster, policy: Policy, log: (line: string) => void
-  ) {
+  constructor ({ simulation, network, etcd }: Environment, policy: Policy, trace: (line: string) => void) {
     this.#simulation = simulation
     this.#network = network
     this.#etcd = etcd
     this.#policy = policy
-    this.#log = log
-    etcd.onChange = change => { this.#onChange(change) }
+    this.#trace = trace
+    etcd.onMembershipChange = change => { this.#onMembershipChange(change) }
   }
 
-  violated (promise: Promised, text: string): void {
-    const atMs = this.#simulation.nowMs
-    this.violations.push({ promise, atMs, text })
-    this.#log(`!!! ${promise}: ${text}`)
+  /** Records a violation. */
+  report (invariant: Invariant, message: string): void {
+    const violation = { invariant, atMs: this.#simulation.nowMs, message }
+    this.violations.push(violation)
+    this.#trace(formatViolation(violation))
   }
 
-  trouble (forMs: number): void {
-    this.#troubledUntilMs = Math.max(this.#troubledUntilMs, this.#simulation.nowMs + forMs + TROUBLE_MS)
+  /** Suspends the FIFO check during a fault and the recovery from it, when servers may disagree about the queue. */
+  suspendFifoCheck (faultDurationMs: number): void {
+    const recoveredAtMs = this.#simulation.nowMs + faultDurationMs + FAULT_RECOVERY_MS
+    this.#fifoSuspendedUntilMs = Math.max(this.#fifoSuspendedUntilMs, recoveredAtMs)
   }
 
-  /** An administrator, or its own node, wants the member gone. */
-  allowRemoval (id: MemberId): void { this.#unwanted.add(id) }
-  isUnwanted (id: MemberId): boolean { return this.#unwanted.has(id) }
+  /** Records that an operator or the member's own node requested the member's removal. */
+  authorizeRemoval (id: MemberId): void { this.#authorizedRemovals.add(id) }
+  isRemovalAuthorized (id: MemberId): boolean { return this.#authorizedRemovals.has(id) }
 
-  onAsk (joiner: Joiner, dataLost: MemberId | undefined): void {
+  /** Records a joiner's request. `releasedId` is a membership that the joiner gives up. */
+  onRequest (joiner: SimulatedJoiner, releasedId: MemberId | undefined): void {
     const { nowMs } = this.#simulation
-    this.#lastAskedMs.set(joiner.peerUrl, nowMs)
-    if (!this.#waitsSinceMs.has(joiner)) this.#waitsSinceMs.set(joiner, nowMs)
-    if (dataLost !== undefined) this.allowRemoval(dataLost)
+    this.#lastRequestMs.set(joiner.peerUrl, nowMs)
+    if (!this.#waitingSinceMs.has(joiner)) this.#waitingSinceMs.set(joiner, nowMs)
+    if (releasedId !== undefined) this.authorizeRemoval(releasedId)
   }
 
+  /** Checks an etcd call at the moment a server sends it. */
   onCall (server: SimulatedServer, call: keyof UnaryCalls, request: object): void {
     const { peerURLs: [peerUrl] = [], ID } = request as { peerURLs?: readonly string[], ID?: string }
     const member = this.#etcd.members.find(({ id }) => id === ID)
-    if (call === 'Cluster.MemberAdd' && peerUrl !== undefined) this.#checkOrder(server, peerUrl)
+    if (call === 'Cluster.MemberAdd' && peerUrl !== undefined) this.#checkFifoOrder(server, peerUrl)
     if (call === 'Cluster.MemberPromote' && member?.isLearner === true) this.#checkPromotion(server, member)
-    if (call === 'Cluster.MemberRemove' && member !== undefined) this.#checkRemoval(server, member)
+    if (call === 'Cluster.MemberRemove' && member?.isLearner === true) this.#checkEviction(server, member)
+    if (call === 'Cluster.MemberRemove' && member?.isLearner === false) this.#checkVoterRemoval(server, member)
   }
 
-  #nameOf (id: MemberId): string { return this.#etcd.nodeOf(id)?.host ?? hexId(id) }
-  #isFit ({ id }: Member): boolean { return this.#etcd.badForMs(this.#etcd.nodeOf(id)) <= FIT_FOR_MS }
+  #displayName (id: MemberId): string { return this.#etcd.findNode(id)?.host ?? hexId(id) }
+  #isReady ({ id }: Member): boolean { return this.#etcd.unhealthyForMs(this.#etcd.findNode(id)) <= PROBE_GRACE_MS }
 
-  /** @param isSeen a Status would show that it is cut off from the leader */
-  #seemsFit (member: Member, isSeen: boolean): boolean {
-    const node = this.#etcd.nodeOf(member.id)
-    return this.#isFit(member) || (!isSeen && node?.isUp === true && node.hasData)
+  /**
+   * Reports whether a server could consider a member ready.
+   *
+   * @param detectsPartitions whether the member's Status would reveal that it is partitioned from the leader
+   */
+  #appearsReady (member: Member, detectsPartitions: boolean): boolean {
+    const node = this.#etcd.findNode(member.id)
+    return this.#isReady(member) || (!detectsPartitions && node?.isUp === true && node.hasData)
   }
 
-  /** How many voters may fail until the quorum is lost; negative when it is. */
-  #tolerance (members: readonly Member[], isFit = (member: Member): boolean => this.#isFit(member)): number {
-    const voters = votersIn(members)
-    return voters.filter(voter => isStarted(voter) && isFit(voter)).length - quorum(voters.length)
+  /** Returns how many more voters can fail without losing quorum. The result is negative if quorum is already lost. */
+  #failureTolerance (members: readonly Member[], isReady = (member: Member): boolean => this.#isReady(member)): number {
+    const voters = filterVoters(members)
+    return voters.filter(voter => isStarted(voter) && isReady(voter)).length - quorum(voters.length)
   }
 
-  #checkPromotion ({ name, looks, options: { hasClientUrls } }: SimulatedServer, learner: Member): void {
-    const { nowMs } = this.#simulation
-    const who = `${name} promotes ${this.#nameOf(learner.id)}`
-    const look = looks.get(learner.id)
-    if (look?.hasData !== true || nowMs - look.atMs > FIT_FOR_MS) {
-      this.violated('whoever is promoted is fit', `${who} without having seen that it has the data`)
+  #checkPromotion (server: SimulatedServer, learner: Member): void {
+    const action = `${server.name} promoted ${this.#displayName(learner.id)}`
+    const probe = server.lastProbes.get(learner.id)
+    if (probe?.hasData !== true || this.#simulation.nowMs - probe.atMs > PROBE_GRACE_MS) {
+      this.report('safe-promotion', `${action} without a recent successful probe`)
     }
-    const node = this.#etcd.nodeOf(learner.id)
-    const isFit = this.#etcd.badForMs(node) <= (node?.isUp === true ? HEARD_FOR_MS : FIT_FOR_MS)
-    if (isFit) this.#fitWhenPromoted.add(learner.id)
-    else this.violated('whoever is promoted is fit', `${who}, which has not been a working member for a while`)
+    const node = this.#etcd.findNode(learner.id)
+    if (this.#etcd.unhealthyForMs(node) > (node?.isUp === true ? REPLICATION_GRACE_MS : PROBE_GRACE_MS)) {
+      this.report('safe-promotion', `${action}, which is down or has no leader`)
+      return
+    }
+    this.#safelyPromoted.add(learner.id)
     const promoted = { ...learner, isLearner: false }
     const members = this.#etcd.members.map(member => member === learner ? promoted : member)
-    // During an election it waits for the next leader, which needs a quorum to become one.
-    const hasLeader = hasClientUrls && this.#etcd.leader !== undefined
-    const seemsFit = (member: Member): boolean => member === promoted || this.#seemsFit(member, hasLeader)
-    if (isFit && this.#tolerance(members, seemsFit) < 0) {
-      this.violated('the quorum is kept', `${who} while too few of the voters are there`)
+    // A promotion sent during an election is safe: it waits for the next leader, whose election requires a quorum.
+    const detectsPartitions = server.options.hasDistinctClientUrls && this.#etcd.leader !== undefined
+    const isReady = (member: Member): boolean => member === promoted || this.#appearsReady(member, detectsPartitions)
+    if (this.#failureTolerance(members, isReady) < 0) {
+      this.report('quorum-preserved', `${action} while too few voters were ready`)
     }
   }
 
-  #checkRemoval ({ name, looks, options: { hasClientUrls } }: SimulatedServer, member: Member): void {
-    const { id, isLearner, peerUrls: [peerUrl = ''] } = member
-    const node = this.#etcd.nodeOf(id)
-    const who = `${name} removes ${this.#nameOf(id)}`
-    if (isLearner) {
-      // It gets no longer than loading takes, once it should have started: anything may answer at its peer URL.
-      const longestMs = this.#policy.startTimeoutMs + this.#etcd.rules.loadingMs[1]
-      const isOverdue = this.#simulation.nowMs - (this.#addedAtMs.get(id) ?? 0) >= longestMs
-      const isLoading = node?.id === id && this.#etcd.isLoading(node) && !isOverdue
-      const sinceMs = (isLoading ? node.startedAtMs : node?.inSyncAtMs) ?? Infinity
-      const isWorking = isLoading || (this.#etcd.isInSync(node) && this.#simulation.nowMs - sinceMs > 5_000)
-      // A server that could not reach it when it last looked cannot know.
-      const ways = [[name, node?.host ?? ''], [node?.host ?? '', name]] as const
-      const isSeen = ways.every(([from, to]) => this.#network.openForMs(from, to) > FIT_FOR_MS)
-      const visibleSinceMs = Math.max(sinceMs, this.#network.openSinceMs(node?.host ?? ''))
-      if (isWorking && isSeen && !this.#unwanted.has(id) && !this.#wasGivenUp(id, visibleSinceMs)) {
-        this.violated('nobody is removed who gets on', `${who}, which works`)
-      }
-      return
-    }
-    this.#replacedAtMs.set(peerUrl, this.#simulation.nowMs)
-    const others = this.#etcd.members.filter(other => other !== member)
-    if (this.#tolerance(others, other => this.#seemsFit(other, hasClientUrls)) < 0) {
-      this.violated('the quorum is kept', `${who}, and the others are no quorum`)
-    }
-    const badForMs = this.#etcd.badForMs(node)
-    const hasAskedSince = (this.#lastAskedMs.get(peerUrl) ?? -Infinity) > this.#simulation.nowMs - badForMs
-    // Somebody with its name and address has come, and it has been silent for longer than a restart takes. The server
-    // may not have heard it for some time before.
-    const silentForMs = badForMs <= FIT_FOR_MS ? 0 : this.#simulation.nowMs - (looks.get(id)?.hadAtMs ?? Infinity)
-    const isReplaced = hasAskedSince && silentForMs >= Math.min(10_000, this.#policy.replaceAfterMs)
-    if (!this.#unwanted.has(id) && !isReplaced) {
-      this.violated('no voter is removed unasked', `${who}, which was there ${Math.round(badForMs)} ms ago`)
-    }
-  }
-
-  /** Its removal was recorded before anybody could see it work: then it goes on. */
-  #wasGivenUp (id: MemberId, beforeMs: number): boolean {
-    const pair = this.#etcd.store.pairs.get(`${KEY_PREFIX}joins/${hexId(id)}`)
-    const { evictingAt } = JSON.parse(pair?.value.toString() ?? '{}') as Partial<JoinRecord>
-    return evictingAt !== undefined && msAt(evictingAt) < beforeMs + MISTAKEN_CLOCK_MS
-  }
-
-  /** Has an older joiner waited, which could have been let in? */
-  #checkOrder (server: SimulatedServer, peerUrl: string): void {
-    // Its first call decides: it may have to be repeated for some time.
-    const slot = this.#etcd.store.pairs.get(`${KEY_PREFIX}slot`)?.create_revision
-    if (slot === this.#slot) return
-    this.#slot = slot
+  #checkEviction (server: SimulatedServer, { id }: Member): void {
     const { nowMs } = this.#simulation
-    const isReplacement = (this.#replacedAtMs.get(peerUrl) ?? -Infinity) > nowMs - 30_000
-    const isShared = this.joiners.filter(joiner => joiner.peerUrl === peerUrl).length > 1
-    if (isReplacement || isShared || nowMs < this.#troubledUntilMs) return
-    const line = this.#line()
-    const own = line.findIndex(entry => entry.peerAddress === peerUrl)
-    const added = this.joiners.find(joiner => joiner.peerUrl === peerUrl)
-    // Its former life and this one share a place in the line, which the end of either request gives up.
-    if (added !== undefined && nowMs - added.diedAtMs < FORMER_LIFE_MS) return
-    for (const { node, peerAddress } of own === -1 ? line : line.slice(0, own)) {
-      const older = this.joiners.find(joiner => joiner.peerUrl === peerAddress && joiner.plan.node === node)
-      const isExcepted = this.#isMember(peerAddress) || this.#failed.has(peerAddress)
-      if (older === undefined || isExcepted || this.#sharesWithAnother(older)) continue
-      // One that has lost its place may have waited longer all the same.
-      if (this.#waitedMs(older) <= this.#waitedMs(added)) continue
-      const seat = [...older.held.values()].find(({ server: { process }, sinceMs }) => {
-        return process.isAlive && !process.isFrozen && nowMs - sinceMs > PRESENT_MS
+    const node = this.#etcd.findNode(id)
+    if (node === undefined || this.isRemovalAuthorized(id)) return
+    // Loading counts as progress only for a limited time, because any process could be listening at the peer URL.
+    const maxStartupMs = this.#policy.startTimeoutMs + this.#etcd.config.loadTimeMs[1]
+    const isLoading = this.#etcd.isLoading(node) && nowMs - (this.#addedAtMs.get(id) ?? 0) < maxStartupMs
+    const progressSinceMs = isLoading ? node.startedAtMs : node.inSyncAtMs
+    const isProgressing = isLoading || (this.#etcd.isInSync(node) && nowMs - progressSinceMs > 5_000)
+    // The server cannot observe progress if a partition blocked its last probe.
+    const isObservable = this.#network.linkUptimeMs(server.name, node.host) > PROBE_GRACE_MS &&
+      this.#network.linkUptimeMs(node.host, server.name) > PROBE_GRACE_MS
+    // An eviction that was recorded before the progress became observable is allowed to complete.
+    const observableSinceMs = Math.max(progressSinceMs, this.#network.lastPartitionedMs(node.host))
+    if (isProgressing && isObservable && !this.#wasEvictionRecordedBefore(id, observableSinceMs)) {
+      this.report('no-premature-eviction', `${server.name} evicted ${node.host}, which was making progress`)
+    }
+  }
+
+  #wasEvictionRecordedBefore (id: MemberId, timeMs: number): boolean {
+    const pair = this.#etcd.store.pairs.get(`${KEY_PREFIX}${RECORDS_PREFIX}${hexId(id)}`)
+    const { evictingAt } = JSON.parse(pair?.value.toString() ?? '{}') as Partial<JoinRecord>
+    return evictingAt !== undefined && parseTimestamp(evictingAt) < timeMs + MAX_CLOCK_SKEW_MS
+  }
+
+  #checkVoterRemoval (server: SimulatedServer, voter: Member): void {
+    const { nowMs } = this.#simulation
+    const { id, peerUrls: [peerUrl = ''] } = voter
+    const { hasDistinctClientUrls } = server.options
+    const action = `${server.name} removed ${this.#displayName(id)}`
+    this.#voterRemovedAtMs.set(peerUrl, nowMs)
+    const remaining = this.#etcd.members.filter(member => member !== voter)
+    if (this.#failureTolerance(remaining, member => this.#appearsReady(member, hasDistinctClientUrls)) < 0) {
+      this.report('quorum-preserved', `${action}, leaving too few ready voters for a quorum`)
+    }
+    // A joiner with the same peer URL may replace a voter that has been unreachable for longer than a restart takes.
+    // That time counts from the server's last contact, which may be well before the voter actually failed.
+    const unhealthyForMs = this.#etcd.unhealthyForMs(this.#etcd.findNode(id))
+    const hasReplacement = (this.#lastRequestMs.get(peerUrl) ?? -Infinity) > nowMs - unhealthyForMs
+    const lastContactMs = server.lastProbes.get(id)?.lastHadDataMs ?? Infinity
+    const unreachableForMs = unhealthyForMs <= PROBE_GRACE_MS ? 0 : nowMs - lastContactMs
+    const isReplaceable = hasReplacement && unreachableForMs >= Math.min(10_000, this.#policy.replaceAfterMs)
+    if (!this.isRemovalAuthorized(id) && !isReplaceable) {
+      this.report('authorized-removal', `${action}, which was healthy ${Math.round(unhealthyForMs)} ms ago`)
+    }
+  }
+
+  /** Checks that the joiner being added does not overtake an eligible joiner that has waited longer. */
+  #checkFifoOrder (server: SimulatedServer, peerUrl: string): void {
+    // A server may retry MemberAdd for a while, so check only the first call after each lock acquisition.
+    const lockRevision = this.#etcd.store.pairs.get(`${KEY_PREFIX}${LOCK_KEY}`)?.create_revision
+    if (lockRevision === this.#checkedLockRevision) return
+    this.#checkedLockRevision = lockRevision
+    const { nowMs } = this.#simulation
+    const isReplacement = (this.#voterRemovedAtMs.get(peerUrl) ?? -Infinity) > nowMs - 30_000
+    const [admitted, ...duplicates] = this.joiners.filter(joiner => joiner.peerUrl === peerUrl)
+    if (isReplacement || duplicates.length > 0 || nowMs < this.#fifoSuspendedUntilMs) return
+    // Requests from before and after a reboot share one queue entry, which is deleted when either request finishes.
+    if (admitted !== undefined && nowMs - admitted.lastPowerLossMs < ORPHANED_REQUEST_MS) return
+    const queue = this.#readQueue()
+    const position = queue.findIndex(entry => entry.peerAddress === peerUrl)
+    for (const { node, peerAddress } of position === -1 ? queue : queue.slice(0, position)) {
+      const overtaken = this.joiners.find(joiner => joiner.peerUrl === peerAddress && joiner.spec.name === node)
+      const isExempt = this.#isMember(peerAddress) || this.#failedPeerUrls.has(peerAddress)
+      if (overtaken === undefined || isExempt || this.#hasIdentityConflict(overtaken)) continue
+      // The admitted joiner may have waited longer but lost its queue entry.
+      if (this.#waitTimeMs(overtaken) <= this.#waitTimeMs(admitted)) continue
+      const request = [...overtaken.openRequests.values()].find(({ server: { process }, sinceMs }) => {
+        return process.isAlive && !process.isFrozen && nowMs - sinceMs > ENQUEUE_GRACE_MS
       })
-      if (seat === undefined) continue
-      this.violated('the oldest comes first', `${server.name} adds ${peerUrl} before ${older.plan.host}, which is ` +
-      `older and has waited at ${seat.server.name} for ${Math.round(nowMs - seat.sinceMs)} ms`)
+      if (request === undefined) continue
+      this.report('fifo-order', `${server.name} added ${peerUrl} ahead of ${overtaken.spec.host}, which queued ` +
+      `earlier and had been waiting on ${request.server.name} for ${Math.round(nowMs - request.sinceMs)} ms`)
       return
     }
   }
 
-  #waitedMs (joiner: Joiner | undefined): number {
-    const sinceMs = joiner === undefined ? undefined : this.#waitsSinceMs.get(joiner)
+  #waitTimeMs (joiner: SimulatedJoiner | undefined): number {
+    const sinceMs = joiner === undefined ? undefined : this.#waitingSinceMs.get(joiner)
     return sinceMs === undefined ? 0 : this.#simulation.nowMs - sinceMs
   }
 
-  #line (): ReadonlyArray<Pick<QueueEntry, 'node' | 'peerAddress'>> {
+  /** Returns the queue entries stored in etcd, oldest first. */
+  #readQueue (): ReadonlyArray<Pick<QueueEntry, 'node' | 'peerAddress'>> {
     return [...this.#etcd.store.pairs]
-      .filter(([key]) => key.startsWith(`${KEY_PREFIX}line/`))
+      .filter(([key]) => key.startsWith(`${KEY_PREFIX}${QUEUE_PREFIX}`))
       .sort(([, a], [, b]) => Number(a.create_revision) - Number(b.create_revision))
       .map(([, { value }]) => JSON.parse(value.toString()) as QueueEntry)
   }
@@ -240,75 +272,78 @@ export class Checker {
     return this.#etcd.members.some(({ peerUrls }) => peerUrls.includes(peerUrl))
   }
 
-  /** By mistake two joiners may have one name or one peer URL: then one of them is refused, or waits for ever. */
-  #sharesWithAnother (joiner: Joiner): boolean {
+  /** Reports whether another joiner has the same name or peer URL. One of the two is then refused or waits forever. */
+  #hasIdentityConflict (joiner: SimulatedJoiner): boolean {
     return this.joiners.some(other => other !== joiner &&
-      (other.plan.node === joiner.plan.node || other.peerUrl === joiner.peerUrl))
+      (other.spec.name === joiner.spec.name || other.peerUrl === joiner.peerUrl))
   }
 
-  #onChange ({ kind, member, before }: Change): void {
+  #onMembershipChange ({ kind, member, previousMembers }: MembershipChange): void {
     const { id, peerUrls: [peerUrl = ''] } = member
-    const { members } = this.#etcd
-    this.counts[kind]++
+    const { members, voters } = this.#etcd
+    const formatNames = (list: readonly Member[]): string => list.map(({ id }) => this.#displayName(id)).join(', ')
+    this.changeCounts[kind]++
     if (kind === 'add') this.#addedAtMs.set(id, this.#simulation.nowMs)
-    if (kind === 'remove' && member.isLearner) this.#failed.add(peerUrl)
-    if (kind === 'promote') this.#failed.delete(peerUrl)
-    const voters = votersIn(members).map(voter => this.#nameOf(voter.id))
-    this.#log(`etcd: ${kind} ${this.#nameOf(id)}; voters: ${voters.join(' ')}`)
+    if (kind === 'remove' && member.isLearner) this.#failedPeerUrls.add(peerUrl)
+    if (kind === 'promote') this.#failedPeerUrls.delete(peerUrl)
+    this.#trace(`etcd: ${kind} ${this.#displayName(id)} (voters: ${formatNames(voters)})`)
     const pending = members.filter(isPending)
     if (kind === 'add' && pending.length > 1) {
-      this.violated('one pending member', pending.map(one => this.#nameOf(one.id)).join(', '))
+      this.report('single-pending-member', `${pending.length} members are pending: ${formatNames(pending)}`)
     }
     if (kind !== 'promote') return
-    const hasData = this.#etcd.nodeOf(id)?.hasData === true
-    if (hasData && this.#tolerance(members) >= this.#tolerance(before)) return
-    // It has died since the request was sent.
-    if (this.#fitWhenPromoted.has(id)) this.unavoidable++
-    else this.violated('the quorum is kept', `the promotion of ${this.#nameOf(id)} lowers how many voters may fail`)
+    const hasData = this.#etcd.findNode(id)?.hasData === true
+    if (hasData && this.#failureTolerance(members) >= this.#failureTolerance(previousMembers)) return
+    // The server is not at fault if the learner failed while MemberPromote was in flight.
+    if (this.#safelyPromoted.has(id)) this.unavoidableRaces++
+    else this.report('quorum-preserved', `promoting ${this.#displayName(id)} lowered the failure tolerance`)
   }
 
-  onAnswer (joiner: Joiner, { name }: SimulatedServer, answer: JoinResult): void {
-    if (answer.kind === 'disconnected') return
-    if (answer.kind !== 'wait') this.#waitsSinceMs.delete(joiner)
-    const { host, node } = joiner.plan
-    const what = answer.kind === 'member' ? hexId(answer.memberId) : `${answer.reason}: ${answer.detail}`
-    this.#log(`${name} to ${host}: ${answer.kind} ${what}`)
-    switch (answer.kind) {
-      case 'member': {
-        const names = answer.initialCluster.map(entry => entry.slice(0, entry.indexOf('=')))
-        if (new Set(names).size < names.length || !answer.initialCluster.includes(`${node}=${joiner.peerUrl}`)) {
-          this.violated('one membership for each joiner', `${host} cannot start with ${answer.initialCluster.join()}`)
-        }
-        this.#checkMembership(joiner, answer.memberId)
+  /** Checks a server's response to a join request. */
+  onResponse (joiner: SimulatedJoiner, server: SimulatedServer, result: JoinResult): void {
+    if (result.kind === 'disconnected') return
+    if (result.kind !== 'wait') this.#waitingSinceMs.delete(joiner)
+    const { host } = joiner.spec
+    const summary = result.kind === 'member' ? hexId(result.memberId) : `${result.reason}: ${result.detail}`
+    this.#trace(`${server.name} -> ${host}: ${result.kind} ${summary}`)
+    switch (result.kind) {
+      case 'member':
+        this.#checkMembership(joiner, result.memberId, result.initialCluster)
         return
-      }
       case 'wait':
-        if (answer.detail === '' || answer.retryAfterSeconds < 1 || answer.retryAfterSeconds > 60) {
-          this.violated('whoever waits is told why', `${host} is told ${answer.retryAfterSeconds} s, ${answer.detail}`)
+        if (result.detail === '' || result.retryAfterSeconds < 1 || result.retryAfterSeconds > 60) {
+          this.report('explained-wait', `${host} got Retry-After ${result.retryAfterSeconds} with "${result.detail}"`)
         }
         return
-      case 'refuse': {
-        if (this.#sharesWithAnother(joiner)) return
-        const wasUp = joiner.node.isUp || this.#simulation.nowMs - joiner.node.lastUpMs <= FIT_FOR_MS + 1_500
-        const isRight = answer.reason === 'ClusterFull'
-          ? this.#etcd.members.length >= this.#policy.maxMembers
-          : answer.reason === 'AlreadyMember' && wasUp
-        if (!isRight) this.violated('refusals are right', `${name} refuses ${host}: ${what}`)
-      }
+      case 'refuse':
+        if (!this.#isRefusalJustified(joiner, result.reason)) {
+          this.report('justified-refusal', `${server.name} refused ${host} with ${summary}`)
+        }
     }
   }
 
-  #checkMembership (joiner: Joiner, id: MemberId): void {
-    const { members } = this.#etcd
-    const last = this.#memberOf.get(joiner)
-    if (last !== undefined && last !== id && members.some(member => member.id === last)) {
-      this.violated('one membership for each joiner', `${joiner.plan.host} has ${hexId(last)}, and gets ${hexId(id)}`)
+  #isRefusalJustified (joiner: SimulatedJoiner, reason: RefusalReason): boolean {
+    if (this.#hasIdentityConflict(joiner)) return true
+    if (reason === 'ClusterFull') return this.#etcd.members.length >= this.#policy.maxMembers
+    const wasRecentlyUp = joiner.node.isUp || this.#simulation.nowMs - joiner.node.lastUpMs <= PROBE_GRACE_MS + 1_500
+    return reason === 'AlreadyMember' && wasRecentlyUp
+  }
+
+  #checkMembership (joiner: SimulatedJoiner, id: MemberId, initialCluster: readonly string[]): void {
+    const { host, name, client } = joiner.spec
+    const names = initialCluster.map(entry => entry.slice(0, entry.indexOf('=')))
+    if (new Set(names).size < names.length || !initialCluster.includes(`${name}=${joiner.peerUrl}`)) {
+      this.report('unique-membership', `${host} got an invalid initial cluster: ${initialCluster.join()}`)
     }
-    const holder = [...this.#memberOf].find(([other, theirs]) => other !== joiner && theirs === id)?.[0]
-    // k0s shows nothing that would tell two nodes with one name, URL and token apart.
-    if (holder !== undefined && holder.plan.manner !== 'k0s' && joiner.plan.manner !== 'k0s') {
-      this.violated('one membership for each joiner', `${joiner.plan.host} gets that of ${holder.plan.host}`)
+    const previousId = this.#memberIds.get(joiner)
+    if (previousId !== undefined && previousId !== id && this.#etcd.members.some(member => member.id === previousId)) {
+      this.report('unique-membership', `${host} got member ${hexId(id)} but still owns member ${hexId(previousId)}`)
     }
-    this.#memberOf.set(joiner, id)
+    const owner = [...this.#memberIds].find(([other, otherId]) => other !== joiner && otherId === id)?.[0]
+    // k0s sends no secret, so two nodes with the same name, peer URL and token are indistinguishable.
+    if (owner !== undefined && owner.spec.client !== 'k0s' && client !== 'k0s') {
+      this.report('unique-membership', `${host} got member ${hexId(id)}, which belongs to ${owner.spec.host}`)
+    }
+    this.#memberIds.set(joiner, id)
   }
 }

@@ -1,14 +1,14 @@
-/** Virtual time, chance, and processes that die or stand still. Whatever happens is an event of one queue. */
-import type { Clock } from '../../src/lib/clock.ts'
+/** The discrete-event engine: virtual time, seeded randomness, and processes that can crash or freeze. */
 import { createSleep } from '../../src/lib/clock.ts'
+import type { Clock } from '../../src/lib/clock.ts'
 
-/** Random numbers that a seed repeats (mulberry32). */
+/** A seeded pseudorandom number generator (mulberry32). */
 export class Random {
   #state: number
 
   constructor (seed: number) { this.#state = (seed ^ 0x9E3779B9) >>> 0 }
 
-  /** From 0 up to 1. */
+  /** Returns a number in [0, 1). */
   next (): number {
     this.#state = (this.#state + 0x6D2B79F5) >>> 0
     let mixed = this.#state
@@ -18,146 +18,152 @@ export class Random {
   }
 
   between (low: number, high: number): number { return low + this.next() * (high - low) }
-  /** Both limits included. */
+  /** Returns an integer in [low, high]. */
   integer (low: number, high: number): number { return Math.floor(this.between(low, high + 1)) }
   chance (probability: number): boolean { return this.next() < probability }
-  pick<T> (from: readonly [T, ...T[]] | readonly T[]): T { return from[Math.floor(this.next() * from.length)] as T }
+  pick<T> (items: readonly T[]): T { return items[Math.floor(this.next() * items.length)] as T }
 }
 
-interface Event {
+interface ScheduledEvent {
   readonly atMs: number
-  readonly turn: number
+  /** Orders events that are due at the same time. */
+  readonly sequence: number
+  /** Undefined if the event was canceled. */
   run: (() => void) | undefined
 }
 
+/** The virtual clock and the single event queue that drives a run. */
 export class Simulation {
   nowMs = 0
   steps = 0
-  #turn = 0
-  /** A binary heap, the next event first. */
-  readonly #queue: Event[] = []
+  #sequence = 0
+  /** A binary min-heap, ordered by due time. */
+  readonly #queue: ScheduledEvent[] = []
 
-  /** @returns cancels it */
+  /** Schedules `run` after `ms` of virtual time. Returns a function that cancels the event. */
   after (ms: number, run: () => void): () => void {
-    const event: Event = { atMs: roundUp(this.nowMs + Math.max(0, ms)), turn: this.#turn++, run }
-    this.#insert(event)
+    const event: ScheduledEvent = { atMs: roundUp(this.nowMs + Math.max(0, ms)), sequence: this.#sequence++, run }
+    this.#push(event)
     return () => { event.run = undefined }
   }
 
   async sleep (ms: number): Promise<void> { return new Promise(resolve => { this.after(ms, resolve) }) }
 
-  /** Runs events until `isOver`, which is asked after each one, when all that it has set off has run. */
-  async run (isOver: () => boolean): Promise<void> {
-    for (let event = this.#next(); event !== undefined; event = this.#next()) {
+  /** Runs events until `shouldStop` returns true. It is called after each event, once the microtask queue is empty. */
+  async run (shouldStop: () => boolean): Promise<void> {
+    for (let event = this.#pop(); event !== undefined; event = this.#pop()) {
       if (event.run === undefined) continue
       this.nowMs = event.atMs
       this.steps++
       event.run()
-      await settled()
-      if (isOver()) return
+      await drainMicrotasks()
+      if (shouldStop()) return
     }
   }
 
-  #insert (event: Event): void {
+  #push (event: ScheduledEvent): void {
     const queue = this.#queue
-    let at = queue.push(event) - 1
-    while (at > 0) {
-      const parent = (at - 1) >> 1
+    let index = queue.push(event) - 1
+    while (index > 0) {
+      const parent = (index - 1) >> 1
       if (!isBefore(event, queue[parent]!)) break
-      queue[at] = queue[parent]!
-      at = parent
+      queue[index] = queue[parent]!
+      index = parent
     }
-    queue[at] = event
+    queue[index] = event
   }
 
-  #next (): Event | undefined {
+  #pop (): ScheduledEvent | undefined {
     const queue = this.#queue
     const [first] = queue
     const last = queue.pop()
     if (last === undefined || queue.length === 0) return first
-    let at = 0
+    let index = 0
     for (;;) {
-      let child = 2 * at + 1
+      let child = 2 * index + 1
       if (child >= queue.length) break
       if (child + 1 < queue.length && isBefore(queue[child + 1]!, queue[child]!)) child++
       if (!isBefore(queue[child]!, last)) break
-      queue[at] = queue[child]!
-      at = child
+      queue[index] = queue[child]!
+      index = child
     }
-    queue[at] = last
+    queue[index] = last
     return first
   }
 }
 
-function isBefore (a: Event, b: Event): boolean {
-  return a.atMs < b.atMs || (a.atMs === b.atMs && a.turn < b.turn)
+function isBefore (a: ScheduledEvent, b: ScheduledEvent): boolean {
+  return a.atMs < b.atMs || (a.atMs === b.atMs && a.sequence < b.sequence)
 }
 
-/** To multiples of 2^-10 ms, whose sums are exact: a timer is never early, however long the sum. */
+/** Rounds up to a multiple of 2^-10 ms. Such values add exactly in floating point, so no timer ever fires early. */
 function roundUp (ms: number): number { return Math.ceil(ms * 1_024) / 1_024 }
 
-/** Node runs this when no promise has anything left to do. */
-async function settled (): Promise<void> { return new Promise(resolve => { process.nextTick(resolve) }) }
+/** A tick scheduled from a microtask runs only after the microtask queue is empty. */
+async function drainMicrotasks (): Promise<void> { return new Promise(resolve => { process.nextTick(resolve) }) }
 
-/** What a process waits for reaches it through `deliver`, so it can die or stand still at any of its awaits. */
+/** A simulated OS process. All timers and I/O pass through `deliver`, so it can crash or freeze at any `await`. */
 export class SimulatedProcess {
   isAlive = true
   isFrozen = false
   readonly clock: Clock
   readonly #simulation: Simulation
   readonly #random: Random
-  #mail: Array<{ readonly isTimer: boolean, readonly open: () => void }> = []
+  #backlog: Array<{ readonly isTimer: boolean, readonly callback: () => void }> = []
 
   constructor (simulation: Simulation, random: Random) {
     this.#simulation = simulation
     this.#random = random
-    const startedMs = random.integer(1_000, 1_000_000)
-    const isAheadMs = random.integer(-2_000, 2_000)
-    const after: Clock['after'] = (ms, work) => {
-      let isCancelled = false
-      // Node takes no time below a millisecond either.
+    const monotonicOffsetMs = random.integer(1_000, 1_000_000)
+    const clockSkewMs = random.integer(-2_000, 2_000)
+    const after: Clock['after'] = (ms, callback) => {
+      let isCanceled = false
+      // Node also clamps timers to at least 1 ms.
       const cancel = simulation.after(Math.max(1, ms), () => {
-        this.deliver(() => { if (!isCancelled) work() }, true)
+        this.deliver(() => { if (!isCanceled) callback() }, true)
       })
       return () => {
-        isCancelled = true
+        isCanceled = true
         cancel()
       }
     }
     this.clock = {
-      now: () => simulation.nowMs + startedMs,
-      date: () => dateAt(simulation.nowMs + isAheadMs),
+      now: () => simulation.nowMs + monotonicOffsetMs,
+      date: () => formatTimestamp(simulation.nowMs + clockSkewMs),
       after,
       sleep: createSleep(after)
     }
   }
 
-  deliver (open: () => void, isTimer = false): void {
+  /** Runs a callback in this process. The callback is deferred if the process is frozen, and dropped if it is dead. */
+  deliver (callback: () => void, isTimer = false): void {
     if (!this.isAlive) return
-    if (this.isFrozen) this.#mail.push({ isTimer, open })
-    else open()
+    if (this.isFrozen) this.#backlog.push({ isTimer, callback })
+    else callback()
   }
 
   kill (): void {
     this.isAlive = false
-    this.#mail = []
+    this.#backlog = []
   }
 
   freeze (): void { this.isFrozen = true }
 
-  /** What has come meanwhile is dealt with one by one, timers first or in the order in which it came. */
+  /** Resumes the process and replays its backlog, choosing at random between arrival order and timers first. */
   thaw (): void {
     if (!this.isFrozen) return
     this.isFrozen = false
-    const mail = this.#mail
-    this.#mail = []
-    if (this.#random.chance(0.5)) mail.sort((a, b) => Number(b.isTimer) - Number(a.isTimer))
-    for (const { open } of mail) this.#simulation.after(0, () => { this.deliver(open) })
+    const backlog = this.#backlog
+    this.#backlog = []
+    if (this.#random.chance(0.5)) backlog.sort((a, b) => Number(b.isTimer) - Number(a.isTimer))
+    for (const { callback } of backlog) this.#simulation.after(0, () => { this.deliver(callback) })
   }
 }
 
 const EPOCH_MS = Date.UTC(2026, 0)
 
-/** RFC 3339, for a time of the simulation. */
-function dateAt (ms: number): string { return new Date(EPOCH_MS + ms).toISOString() }
-export function msAt (date: string): number { return Date.parse(date) - EPOCH_MS }
+/** Formats virtual time as an RFC 3339 timestamp. */
+function formatTimestamp (ms: number): string { return new Date(EPOCH_MS + ms).toISOString() }
+
+/** Converts an RFC 3339 timestamp to virtual time in milliseconds. */
+export function parseTimestamp (timestamp: string): number { return Date.parse(timestamp) - EPOCH_MS }

@@ -1,7 +1,6 @@
 /**
- * An etcd cluster by the rules of etcd 3.5 to 3.7, without raft's messages: who runs and is connected decides whether
- * there is a leader, and a change is made at one moment or not at all. `npm run test:long model` compares it with real
- * ones.
+ * A model of etcd 3.5 to 3.7. It exchanges no Raft messages: there is a leader whenever a quorum is running and
+ * connected, and entries commit atomically. A differential test (`npm run test:long model`) compares it with real etcd.
  */
 import { createHash } from 'node:crypto'
 import type { ITxnRequest } from 'etcd3'
@@ -11,149 +10,154 @@ import { isStarted, memberId } from '../../src/admission/rules/types.ts'
 import type { Member, MemberId } from '../../src/admission/rules/types.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
 import { classifyGrpcError } from '../../src/etcd/client/errors.ts'
+import type { ExitCause } from '../../src/member/decide.ts'
 import type { Random, Simulation } from './engine.ts'
-import { KeyValues } from './key-values.ts'
+import { KvStore } from './kv-store.ts'
 import type { Network } from './network.ts'
 
-/**
- * Why an etcd has ended.
- * - killed: from outside.
- * - removed: its member was taken out of the cluster.
- * - log-lost: it began without data under an ID whose log the leader knows, and panicked.
- * - membership-changed: its --initial-cluster does not fit the members.
- * - unanswered: no member described the cluster to it.
- * - port-taken: another etcd has its port.
- */
-export type End = 'killed' | 'removed' | 'log-lost' | 'membership-changed' | 'unanswered' | 'port-taken'
+/** The reason a simulated etcd exited: one of the causes that the joiner recognizes, or an injected kill. */
+export type NodeExitCause = ExitCause | 'killed'
 
 /** An etcd process and its disk. */
 export interface EtcdNode {
   readonly host: string
   readonly peerUrl: string
   readonly clientUrl: string
-  /** The member that it takes itself for. */
+  /** The local member ID. It stays set after the member is removed. */
   id: MemberId | undefined
   isUp: boolean
   startedAtMs: number
   hasData: boolean
-  /** Since its start it has had a leader. Before that, etcd accepts connections, and says nothing. */
-  answersClients: boolean
-  /** How much of the log it had applied when it lost its leader. */
+  /** True once the node has had a leader since it started. Until then, etcd accepts connections but never responds. */
+  servesClients: boolean
+  /** The applied index while the node is out of sync. `EtcdCluster.appliedIndex` is valid at all times. */
   index: number
-  /** From when on it has had all that the leader has; Infinity without a leader. */
+  /** The time at which the node caught up, or will catch up, with the leader. Infinity if it has no leader. */
   inSyncAtMs: number
-  /** The leader that it knows of. A learner holds no elections, so it does not notice that its leader is gone. */
+  /** The leader according to this node. A learner never campaigns, so it keeps reporting a leader that has failed. */
   leader: MemberId | undefined
-  /** When it was last up, and in touch with the leader. */
-  lastGoodMs: number
+  lastLeaderContactMs: number
   lastUpMs: number
-  /** Counts its starts, so that what belongs to an earlier run can be told. */
-  run: number
-  onEnd: ((end: End) => void) | undefined
+  /** Incremented at every start and exit, to invalidate events that an earlier process scheduled. */
+  incarnation: number
+  onExit: ((cause: NodeExitCause) => void) | undefined
 }
 
-export interface Rules {
-  /** Adds no member while any voter is down, as etcd does up to 3.5.29 and 3.6.10. */
+export interface EtcdModelConfig {
+  /** Rejects MemberAdd while any voter is down, as etcd does up to 3.5.29 and 3.6.10. */
   readonly requiresAllVoters: boolean
+  /** etcd's `--max-learners` (since 3.6). Earlier versions allow one learner. */
   readonly maxLearners: number
-  /** For how long voters must have been connected before members are added or removed. 5 s in etcd. */
-  readonly settlingMs: number
-  /** How long a new member takes to load the data. */
-  readonly loadingMs: readonly [number, number]
-  /** How long the log is at first. Learners count as in sync when they have nine tenths of it. */
-  readonly firstIndex: number
+  /** How long voters must have been connected before a member can be added or removed. etcd uses 5 s. */
+  readonly stabilizationMs: number
+  /** The minimum and maximum time that a new member needs to load the cluster's data. */
+  readonly loadTimeMs: readonly [number, number]
+  /** The initial Raft index. It matters because a learner counts as in sync at 90% of the leader's index. */
+  readonly initialIndex: number
 }
 
-/** A change of the members that has been made. */
-export interface Change {
+/** A committed membership change. */
+export interface MembershipChange {
   readonly kind: 'add' | 'promote' | 'remove'
   readonly member: Member
-  readonly before: readonly Member[]
+  readonly previousMembers: readonly Member[]
 }
 
 export interface Watcher {
   readonly node: EtcdNode
-  readonly onKeys: (keys: readonly Buffer[]) => void
-  readonly onBroken: () => void
+  readonly onKeysChanged: (keys: readonly Buffer[]) => void
+  readonly onLeaderLost: () => void
+}
+
+interface LogEntry {
+  readonly index: number
+  readonly committedAtMs: number
+  /** The member list after this entry is applied. */
+  readonly members: readonly Member[]
 }
 
 type Reply = (result: EtcdResult<unknown>) => void
 type Call = keyof UnaryCalls
 
-/** etcd's own time-out for what clients ask: 5 s and two elections. */
+/** etcd's server-side request timeout: 5 s plus two election timeouts. */
 const REQUEST_TIMEOUT_MS = 7_000
-const SCAN_MS = 500
-/** How far followers are behind the leader. */
-const LAG_MS = 2
-const MIN_LEASE_MS = 2_000
-/** A removed member ends itself after this time. */
-const REMOVED_END_MS = 1_000
+/** The interval between checks for expired leases and for watches that have lost their leader. */
+const SCAN_INTERVAL_MS = 500
+const FOLLOWER_LAG_MS = 2
+const MIN_LEASE_TTL_MS = 2_000
+const EXIT_AFTER_REMOVAL_MS = 1_000
 
-const refused = (message: string): EtcdResult<never> => ({ ok: false, failure: classifyGrpcError(14, message) })
-const TIMED_OUT = refused('etcdserver: request timed out')
-const NOT_FOR_LEARNERS = refused('etcdserver: rpc not supported for learner')
-const NOT_FOUND = refused('etcdserver: member not found')
-const UNHEALTHY = refused('etcdserver: unhealthy cluster')
-const NOT_STARTED = refused('etcdserver: re-configuration failed due to not enough started members')
+const etcdError = (message: string): EtcdResult<never> => ({ ok: false, failure: classifyGrpcError(14, message) })
+const TIMED_OUT = etcdError('etcdserver: request timed out')
+const UNSUPPORTED_FOR_LEARNER = etcdError('etcdserver: rpc not supported for learner')
+const MEMBER_NOT_FOUND = etcdError('etcdserver: member not found')
+const LEASE_NOT_FOUND = etcdError('etcdserver: requested lease not found')
+const UNHEALTHY = etcdError('etcdserver: unhealthy cluster')
+const NOT_ENOUGH_STARTED = etcdError('etcdserver: re-configuration failed due to not enough started members')
 
-export function quorum (voters: number): number { return Math.floor(voters / 2) + 1 }
-export function votersIn (members: readonly Member[]): readonly Member[] {
+/** Returns the quorum size for a number of voters. */
+export function quorum (voterCount: number): number { return Math.floor(voterCount / 2) + 1 }
+
+/** Returns the members that are not learners. */
+export function filterVoters (members: readonly Member[]): readonly Member[] {
   return members.filter(({ isLearner }) => !isLearner)
 }
 
+/** A simulated etcd cluster, including the nodes that are not currently members. */
 export class EtcdCluster {
+  /** Keyed by host. */
   readonly nodes = new Map<string, EtcdNode>()
-  readonly store: KeyValues
-  /** The members as the log has them. */
+  readonly store: KvStore
+  /** The committed member list. */
   members: readonly Member[] = []
   leader: EtcdNode | undefined
-  onChange: (change: Change) => void = () => undefined
-  /** A new member has started, and published its name. */
-  onStarted: (node: EtcdNode) => void = () => undefined
-  index: number
-  readonly rules: Rules
+  onMembershipChange: (change: MembershipChange) => void = () => undefined
+  /** Called when a new member has started and published its name. */
+  onMemberStarted: (node: EtcdNode) => void = () => undefined
+  commitIndex: number
+  readonly config: EtcdModelConfig
   readonly #simulation: Simulation
   readonly #random: Random
   readonly #network: Network
-  readonly #removed = new Set<MemberId>()
+  readonly #removedIds = new Set<MemberId>()
   readonly #watchers = new Set<Watcher>()
-  /** When each index was reached, and which members the log had from then on. */
-  #history: Array<{ readonly index: number, readonly atMs: number, readonly members: readonly Member[] }> = []
-  /** Since when two hosts have been connected. */
-  readonly #connectedSince = new Map<string, number>()
-  /** What waits for a leader. */
-  #waiting: Array<() => void> = []
-  /** Counts the leaders. */
+  /** The most recent committed entries. */
+  #log: LogEntry[] = []
+  /** Keyed by two host names separated by a space. */
+  readonly #connectedSinceMs = new Map<string, number>()
+  /** Requests to retry once there is a leader. */
+  readonly #blockedRequests: Array<() => void> = []
   #term = 0
-  /** In which term a leader last learned from a member how much of the log it has. The next leader starts afresh. */
-  readonly #heard = new Map<MemberId, number>()
+  /** The last term in which the leader learned each member's match index. A new leader starts without this data. */
+  readonly #lastAckedTerm = new Map<MemberId, number>()
   #isElecting = false
-  #isChanging = false
+  #hasPendingConfChange = false
 
-  constructor (simulation: Simulation, random: Random, network: Network, rules: Rules) {
+  constructor (simulation: Simulation, random: Random, network: Network, config: EtcdModelConfig) {
     this.#simulation = simulation
     this.#random = random
     this.#network = network
-    this.rules = rules
-    this.index = rules.firstIndex
-    this.store = new KeyValues(keys => {
-      for (const { node, onKeys } of this.#watchers) if (this.serves(node)) onKeys(keys)
+    this.config = config
+    this.commitIndex = config.initialIndex
+    this.store = new KvStore(keys => {
+      for (const { node, onKeysChanged } of this.#watchers) if (this.hasLeader(node)) onKeysChanged(keys)
     })
     const scan = (): void => {
       this.#expireLeases()
       for (const watcher of [...this.#watchers]) {
-        if (this.serves(watcher.node)) continue
+        if (this.hasLeader(watcher.node)) continue
         this.#watchers.delete(watcher)
-        watcher.onBroken()
+        watcher.onLeaderLost()
       }
-      simulation.after(SCAN_MS, scan)
+      simulation.after(SCAN_INTERVAL_MS, scan)
     }
     scan()
   }
 
-  // --- who there is ---
+  // --- Nodes and members ---
 
-  nodeOn (host: string): EtcdNode {
+  /** Returns the node on a host, creating a stopped node with an empty disk on first use. */
+  ensureNode (host: string): EtcdNode {
     let node = this.nodes.get(host)
     if (node !== undefined) return node
     node = {
@@ -164,416 +168,429 @@ export class EtcdCluster {
       isUp: false,
       startedAtMs: 0,
       hasData: false,
-      answersClients: false,
+      servesClients: false,
       index: 0,
       inSyncAtMs: Infinity,
       leader: undefined,
-      lastGoodMs: -Infinity,
+      lastLeaderContactMs: -Infinity,
       lastUpMs: -Infinity,
-      run: 0,
-      onEnd: undefined
+      incarnation: 0,
+      onExit: undefined
     }
     this.nodes.set(host, node)
     return node
   }
 
-  nodeOf (id: string | undefined): EtcdNode | undefined {
+  findNode (id: string | undefined): EtcdNode | undefined {
     for (const node of this.nodes.values()) if (node.id === id) return node
     return undefined
   }
 
-  nodeAt (peerUrl: string | undefined): EtcdNode | undefined {
+  findNodeByPeerUrl (peerUrl: string | undefined): EtcdNode | undefined {
     for (const node of this.nodes.values()) if (node.peerUrl === peerUrl) return node
     return undefined
   }
 
-  begin (hosts: readonly string[]): void {
-    this.members = hosts.map((host, at) => {
-      const node = this.nodeOn(host)
-      const id = memberId(String(11 + at))
-      Object.assign(node, { id, isUp: true, hasData: true, index: this.index })
+  /** Starts the initial voters, one per host. */
+  bootstrap (hosts: readonly string[]): void {
+    this.members = hosts.map((host, position) => {
+      const node = this.ensureNode(host)
+      const id = memberId(String(11 + position))
+      node.id = id
+      node.isUp = true
+      node.hasData = true
+      node.index = this.commitIndex
       return { id, name: host, peerUrls: [node.peerUrl], clientUrls: [node.clientUrl], isLearner: false }
     })
-    this.#history = [{ index: this.index, atMs: -Infinity, members: this.members }]
-    this.look()
+    this.#log = [{ index: this.commitIndex, committedAtMs: -Infinity, members: this.members }]
+    this.refresh()
   }
 
-  get voters (): readonly Member[] { return votersIn(this.members) }
+  get voters (): readonly Member[] { return filterVoters(this.members) }
 
+  /** Reports whether a node is in the member list and has the cluster's data. */
   isMember (node: EtcdNode): boolean {
     return node.hasData && node.id !== undefined && this.members.some(({ id }) => id === node.id)
   }
 
-  areLinked (a: EtcdNode, b: EtcdNode): boolean {
-    if (a === b) return a.isUp
-    return a.isUp && b.isUp && this.#network.isOpen(a.host, b.host) && this.#network.isOpen(b.host, a.host)
+  areConnected (a: EtcdNode, b: EtcdNode): boolean {
+    return a.isUp && b.isUp && this.#network.areConnected(a.host, b.host)
   }
 
-  /** It can answer what needs the leader. */
-  serves (node: EtcdNode): boolean {
-    return this.leader !== undefined && this.areLinked(node, this.leader) && this.isMember(node)
+  /** Reports whether a node is a member connected to the leader, and can therefore serve linearizable requests. */
+  hasLeader (node: EtcdNode): boolean {
+    return this.leader !== undefined && this.areConnected(node, this.leader) && this.isMember(node)
   }
 
-  /** It runs, and has all that the leader has. */
+  /** Reports whether a node is running and has caught up with the leader. */
   isInSync (node: EtcdNode | undefined): boolean {
     return node?.isUp === true && node.hasData && node.inSyncAtMs <= this.#simulation.nowMs
   }
 
-  /** It is receiving the data. */
+  /** Reports whether a node is receiving its initial copy of the data from the leader. */
   isLoading (node: EtcdNode): boolean {
-    return !node.hasData && this.leader !== undefined && this.areLinked(node, this.leader)
+    return !node.hasData && this.leader !== undefined && this.areConnected(node, this.leader)
   }
 
-  /** For how long it has not been a working part of the cluster. */
-  badForMs (node: EtcdNode | undefined): number {
+  /** Returns how long a node has been down or without a leader, or 0 if it is healthy. */
+  unhealthyForMs (node: EtcdNode | undefined): number {
     if (node === undefined) return Infinity
-    return node.isUp && node.inSyncAtMs !== Infinity ? 0 : this.#simulation.nowMs - node.lastGoodMs
+    return node.isUp && node.inSyncAtMs !== Infinity ? 0 : this.#simulation.nowMs - node.lastLeaderContactMs
   }
 
-  appliedBy (node: EtcdNode): number {
+  appliedIndex (node: EtcdNode): number {
     const { nowMs } = this.#simulation
     if (node.inSyncAtMs > nowMs) return node.index
-    return this.#at(nowMs - (node === this.leader ? 0 : LAG_MS)).index
+    const cutoffMs = nowMs - (node === this.leader ? 0 : FOLLOWER_LAG_MS)
+    return (this.#log.findLast(({ committedAtMs }) => committedAtMs <= cutoffMs) ?? this.#log[0]!).index
   }
 
-  /** The members as this one knows them. */
-  membersAt (node: EtcdNode): readonly Member[] {
-    const applied = this.appliedBy(node)
-    return this.#history.findLast(({ index }) => index <= applied)?.members ?? this.#history[0]!.members
+  /** Returns a node's local member list, which may be stale. */
+  localMembers (node: EtcdNode): readonly Member[] {
+    const appliedIndex = this.appliedIndex(node)
+    return (this.#log.findLast(({ index }) => index <= appliedIndex) ?? this.#log[0]!).members
   }
 
-  /** As far as it knows itself. */
+  /** Reports whether a node is a learner according to its local member list. */
   isLearner (node: EtcdNode): boolean {
-    return this.membersAt(node).some(({ id, isLearner }) => id === node.id && isLearner)
+    return this.localMembers(node).some(({ id, isLearner }) => id === node.id && isLearner)
   }
 
-  #at (ms: number): { readonly index: number } {
-    return this.#history.findLast(({ atMs }) => atMs <= ms) ?? this.#history[0]!
-  }
+  // --- Leader election and replication ---
 
-  // --- leaders, and who follows them ---
-
-  /** To be called whenever a process, a way or the members have changed. */
-  look (): void {
+  /** Recomputes leadership and replication state. Call it after any change to a process, a link or the member list. */
+  refresh (): void {
     const nodes = [...this.nodes.values()].filter(({ id, isUp }) => isUp || id !== undefined)
-    this.#noteConnections(nodes)
+    this.#updateConnections(nodes)
     if (this.leader !== undefined && !this.canLead(this.leader)) {
       for (const node of nodes) {
-        // One that has only lost its quorum still tells the others what it has committed.
-        const isTold = this.isInSync(node) && this.areLinked(node, this.leader)
-        this.#loseLeader(node)
-        if (isTold) node.index = this.index
+        // A leader that has lost quorum still sends its commit index to the followers that it can reach.
+        const receivesCommit = this.isInSync(node) && this.areConnected(node, this.leader)
+        this.#stopReplication(node)
+        if (receivesCommit) node.index = this.commitIndex
       }
       this.leader = undefined
     }
     const { nowMs } = this.#simulation
-    if (this.leader === undefined) this.#elect(nowMs === 0 ? 0 : this.#random.between(1_000, 2_000))
+    if (this.leader === undefined) this.#scheduleElection(nowMs === 0 ? 0 : this.#random.between(1_000, 2_000))
     for (const node of nodes) {
-      if (this.serves(node)) {
+      if (this.hasLeader(node)) {
         node.leader = this.leader?.id
-        node.answersClients = true
-        this.#heard.set(node.id!, this.#term)
+        node.servesClients = true
+        this.#lastAckedTerm.set(node.id!, this.#term)
         if (node.inSyncAtMs === Infinity) {
           node.inSyncAtMs = nowMs + (node === this.leader || nowMs === 0 ? 0 : this.#random.between(20, 400))
         }
       } else {
         if (!node.isUp || !this.isLearner(node)) node.leader = undefined
-        this.#loseLeader(node)
+        this.#stopReplication(node)
       }
-      this.#endIfRemoved(node)
+      this.#scheduleExitIfRemoved(node)
     }
-    if (this.leader !== undefined) for (const resume of this.#waiting.splice(0)) resume()
+    if (this.leader !== undefined) for (const retry of this.#blockedRequests.splice(0)) retry()
   }
 
-  #noteConnections (nodes: readonly EtcdNode[]): void {
+  #updateConnections (nodes: readonly EtcdNode[]): void {
     const { nowMs } = this.#simulation
     for (const a of nodes) {
       for (const b of nodes) {
         const pair = `${a.host} ${b.host}`
-        if (!this.areLinked(a, b)) this.#connectedSince.delete(pair)
-        else if (!this.#connectedSince.has(pair)) this.#connectedSince.set(pair, nowMs === 0 ? -Infinity : nowMs)
+        if (!this.areConnected(a, b)) this.#connectedSinceMs.delete(pair)
+        else if (!this.#connectedSinceMs.has(pair)) this.#connectedSinceMs.set(pair, nowMs === 0 ? -Infinity : nowMs)
       }
     }
   }
 
+  /** Reports whether a node is a voter that has data and is connected to a quorum. */
   canLead (node: EtcdNode): boolean {
     const { voters } = this
-    // One that has just begun has no log yet, and votes all the same.
-    const followers = voters.filter(({ id }) => {
-      const voter = this.nodeOf(id)
-      return voter !== undefined && this.areLinked(node, voter) && !(node === this.leader && this.#isLogLost(voter))
+    // A voter that has just started can vote even though its log is still empty.
+    const supporters = voters.filter(({ id }) => {
+      const voter = this.findNode(id)
+      return voter !== undefined && this.areConnected(node, voter) && !(node === this.leader && this.#hasLostLog(voter))
     })
-    return node.hasData && voters.some(({ id }) => id === node.id) && followers.length >= quorum(voters.length)
+    return node.hasData && voters.some(({ id }) => id === node.id) && supporters.length >= quorum(voters.length)
   }
 
-  /** The leader counts on entries that it no longer has: etcd panics when it hears of them. */
-  #isLogLost (node: EtcdNode): boolean {
-    return !node.hasData && node.id !== undefined && this.#heard.get(node.id) === this.#term
+  /** Reports whether a node has lost entries that it acknowledged to the current leader, which makes etcd panic. */
+  #hasLostLog (node: EtcdNode): boolean {
+    return !node.hasData && node.id !== undefined && this.#lastAckedTerm.get(node.id) === this.#term
   }
 
-  #loseLeader (node: EtcdNode): void {
+  #stopReplication (node: EtcdNode): void {
     if (node.inSyncAtMs === Infinity) return
-    node.index = this.appliedBy(node)
-    node.lastGoodMs = this.#simulation.nowMs
+    node.index = this.appliedIndex(node)
+    node.lastLeaderContactMs = this.#simulation.nowMs
     node.inSyncAtMs = Infinity
   }
 
-  #elect (inMs: number): void {
+  #scheduleElection (delayMs: number): void {
     if (this.#isElecting) return
     this.#isElecting = true
-    this.#simulation.after(inMs, () => {
+    this.#simulation.after(delayMs, () => {
       this.#isElecting = false
       if (this.leader !== undefined) return
-      const able = [...this.nodes.values()].filter(node => this.canLead(node))
-      this.leader = able.sort((a, b) => b.index - a.index)[0]
+      const candidates = [...this.nodes.values()].filter(node => this.canLead(node))
+      this.leader = candidates.sort((a, b) => b.index - a.index)[0]
       if (this.leader === undefined) return
       this.#term++
-      // Each lease gets its full time again, and that of an election.
-      for (const lease of this.store.leases.values()) lease.untilMs = this.#simulation.nowMs + lease.ttlMs + 1_000
-      this.look()
+      // A new leader resets every lease to its full TTL plus one election timeout.
+      for (const lease of this.store.leases.values()) lease.expiresAtMs = this.#simulation.nowMs + lease.ttlMs + 1_000
+      this.refresh()
     })
   }
 
-  /** It was removed and knows it, from its log or from the others. */
-  isEnding (node: EtcdNode): boolean {
-    if (!node.isUp || node.id === undefined || !this.#removed.has(node.id)) return false
-    const isNoted = node.hasData && this.membersAt(node).every(({ id }) => id !== node.id)
-    return isNoted || [...this.nodes.values()].some(other => {
-      return other !== node && this.isMember(other) && this.areLinked(node, other)
+  /** Reports whether a running node has learned of its removal, from its log or from a peer, and is about to exit. */
+  isExiting (node: EtcdNode): boolean {
+    if (!node.isUp || node.id === undefined || !this.#removedIds.has(node.id)) return false
+    const hasAppliedRemoval = node.hasData && this.localMembers(node).every(({ id }) => id !== node.id)
+    return hasAppliedRemoval || this.#findConnectedPeer(node) !== undefined
+  }
+
+  #findConnectedPeer (node: EtcdNode): EtcdNode | undefined {
+    return [...this.nodes.values()].find(peer => peer !== node && this.isMember(peer) && this.areConnected(node, peer))
+  }
+
+  #scheduleExitIfRemoved (node: EtcdNode): void {
+    if (!this.isExiting(node)) return
+    const { incarnation } = node
+    this.#simulation.after(EXIT_AFTER_REMOVAL_MS, () => {
+      if (node.incarnation === incarnation) this.terminate(node, 'removed')
     })
   }
 
-  #endIfRemoved (node: EtcdNode): void {
-    if (!this.isEnding(node)) return
-    const { run } = node
-    this.#simulation.after(REMOVED_END_MS, () => { if (node.run === run) this.end(node, 'removed') })
+  // --- Unary RPCs ---
+
+  /**
+   * Handles a unary RPC on a node. `reply` is never called if the request is dropped.
+   *
+   * @param deadlineMs the client's deadline, in virtual time
+   */
+  handle<C extends Call> (node: EtcdNode, call: C, request: UnaryCalls[C][0], deadlineMs: number, reply: Reply): void {
+    if (this.isLearner(node) && call !== 'Maintenance.Status') { reply(UNSUPPORTED_FOR_LEARNER); return }
+    const handler = this.#handlers[call]
+    if (handler === undefined) throw new Error(`${call} is not simulated`)
+    handler(node, request, deadlineMs, reply)
   }
 
-  // --- what clients ask ---
-
-  /** @param untilMs the client's deadline */
-  ask<C extends Call> (node: EtcdNode, call: C, request: UnaryCalls[C][0], untilMs: number, reply: Reply): void {
-    if (this.isLearner(node) && call !== 'Maintenance.Status') { reply(NOT_FOR_LEARNERS); return }
-    const answer = this.#answers[call]
-    if (answer === undefined) throw new Error(`${call} is not simulated`)
-    answer(node, request, untilMs, reply)
-  }
-
-  readonly #answers: {
-    readonly [C in Call]?: (node: EtcdNode, request: UnaryCalls[C][0], untilMs: number, reply: Reply) => void
+  readonly #handlers: {
+    readonly [C in Call]?: (node: EtcdNode, request: UnaryCalls[C][0], deadlineMs: number, reply: Reply) => void
   } = {
-    'KV.Txn': (node, request, untilMs, reply) => {
-      this.#withLeader(node, untilMs, reply, () => {
-        if (isWrite(request)) this.#commit()
+    'KV.Txn': (node, request, deadlineMs, reply) => {
+      const isWrite = isWriteTxn(request)
+      this.#withLeader(node, deadlineMs, reply, () => {
+        if (isWrite) this.#commit()
         const result = this.store.txn(request)
         const header = { revision: String(this.store.revision) }
-        reply(result === undefined ? refused('etcdserver: requested lease not found') : ok({ header, ...result }))
-      }, isWrite(request))
+        reply(result === undefined ? LEASE_NOT_FOUND : ok({ header, ...result }))
+      }, { isWrite })
     },
-    'Lease.LeaseGrant': (node, { TTL = 0 }, untilMs, reply) => {
-      this.#withLeader(node, untilMs, reply, () => {
+    'Lease.LeaseGrant': (node, { TTL = 0 }, deadlineMs, reply) => {
+      this.#withLeader(node, deadlineMs, reply, () => {
         this.#commit()
-        const ttlMs = Math.max(MIN_LEASE_MS, Number(TTL) * 1_000)
-        reply(ok({ ID: this.store.grant(ttlMs, this.#simulation.nowMs, this.index) }))
+        const ttlMs = Math.max(MIN_LEASE_TTL_MS, Number(TTL) * 1_000)
+        reply(ok({ ID: this.store.grant(ttlMs, this.#simulation.nowMs, this.commitIndex) }))
       })
     },
-    'Lease.LeaseRevoke': (node, { ID }, untilMs, reply) => {
-      this.#withLeader(node, untilMs, reply, () => {
+    'Lease.LeaseRevoke': (node, { ID }, deadlineMs, reply) => {
+      this.#withLeader(node, deadlineMs, reply, () => {
         this.#commit()
-        const isKnown = this.store.leases.has(String(ID))
+        const existed = this.store.leases.has(String(ID))
         this.store.revoke(String(ID))
-        reply(isKnown ? ok({}) : refused('etcdserver: requested lease not found'))
+        reply(existed ? ok({}) : LEASE_NOT_FOUND)
       })
     },
-    'Cluster.MemberList': (node, { linearizable = false }, untilMs, reply) => {
-      const tell = (members: readonly Member[]): void => {
-        reply(ok({ header: { cluster_id: '1' }, members: members.map(toRaw) }))
+    'Cluster.MemberList': (node, { linearizable = false }, deadlineMs, reply) => {
+      const replyWith = (members: readonly Member[]): void => {
+        reply(ok({ header: { cluster_id: '1' }, members: members.map(toWireMember) }))
       }
-      if (!linearizable) { tell(this.membersAt(node)); return }
-      this.#withLeader(node, untilMs, reply, () => { tell(this.members) }, false)
+      if (!linearizable) { replyWith(this.localMembers(node)); return }
+      this.#withLeader(node, deadlineMs, reply, () => { replyWith(this.members) }, { isWrite: false })
     },
-    'Cluster.MemberAdd': (node, { peerURLs = [], isLearner = false }, untilMs, reply) => {
-      const refusal = this.#whyNotAdd(node, isLearner)
-      if (refusal !== undefined) { reply(refusal); return }
+    'Cluster.MemberAdd': (node, { peerURLs = [], isLearner = false }, deadlineMs, reply) => {
+      const error = this.#validateAdd(node, isLearner)
+      if (error !== undefined) { reply(error); return }
       const seconds = Math.floor(this.#simulation.nowMs / 1_000)
       const hash = createHash('sha1').update(`${peerURLs.join('')}${seconds}`).digest('hex').slice(0, 16)
       const member: Member = {
         id: memberId(BigInt(`0x${hash}`).toString()), name: '', peerUrls: peerURLs, clientUrls: [], isLearner
       }
-      this.#reconfigure(node, untilMs, reply, () => {
-        const problem = this.#whyNotAdded(member)
-        if (problem !== undefined) return problem
-        this.#change('add', member, [...this.members, member])
-        return ok({ member: toRaw(member) })
+      this.#proposeConfChange(node, deadlineMs, reply, () => {
+        const conflict = this.#validateNewMember(member)
+        if (conflict !== undefined) return conflict
+        this.#applyConfChange('add', member, [...this.members, member])
+        return ok({ member: toWireMember(member) })
       })
     },
-    'Cluster.MemberPromote': (node, { ID }, untilMs, reply) => {
-      this.#withLeader(node, untilMs, reply, () => {
-        const refusal = this.#whyNotPromote(String(ID))
-        if (refusal === NOT_STARTED && node !== this.leader) {
-          // A follower repeats this until its own time is up.
+    'Cluster.MemberPromote': (node, { ID }, deadlineMs, reply) => {
+      this.#withLeader(node, deadlineMs, reply, () => {
+        const error = this.#validatePromote(String(ID))
+        if (error === NOT_ENOUGH_STARTED && node !== this.leader) {
+          // On this error, a follower keeps forwarding the request to the leader until it times out.
           this.#simulation.after(REQUEST_TIMEOUT_MS, () => { reply(TIMED_OUT) })
           return
         }
-        if (refusal !== undefined) { reply(refusal); return }
-        this.#reconfigure(node, untilMs, reply, () => {
-          const member = this.members.find(({ id }) => id === ID)
-          if (member === undefined) return NOT_FOUND
-          if (!member.isLearner) return refused('etcdserver: can only promote a learner member')
-          const promoted = { ...member, isLearner: false }
-          this.#change('promote', member, this.members.map(each => each === member ? promoted : each))
+        if (error !== undefined) { reply(error); return }
+        this.#proposeConfChange(node, deadlineMs, reply, () => {
+          const target = this.members.find(({ id }) => id === ID)
+          if (target === undefined) return MEMBER_NOT_FOUND
+          if (!target.isLearner) return etcdError('etcdserver: can only promote a learner member')
+          const promoted = { ...target, isLearner: false }
+          this.#applyConfChange('promote', target, this.members.map(member => member === target ? promoted : member))
           return ok({})
         })
-      }, false)
+      }, { isWrite: false })
     },
-    'Cluster.MemberRemove': (node, { ID }, untilMs, reply) => {
-      const refusal = this.#whyNotRemove(node, String(ID))
-      if (refusal !== undefined) { reply(refusal); return }
-      this.#reconfigure(node, untilMs, reply, () => {
-        const member = this.members.find(({ id }) => id === ID)
-        if (member === undefined) return NOT_FOUND
-        const removed = this.nodeOf(member.id)
-        // The leader soon stops talking to it, sometimes before it has told it.
-        const isTold = this.isInSync(removed) && this.#random.chance(0.8)
-        this.#removed.add(member.id)
-        this.#change('remove', member, this.members.filter(each => each !== member))
-        if (removed !== undefined && isTold) removed.index = this.index
+    'Cluster.MemberRemove': (node, { ID }, deadlineMs, reply) => {
+      const error = this.#validateRemove(node, String(ID))
+      if (error !== undefined) { reply(error); return }
+      this.#proposeConfChange(node, deadlineMs, reply, () => {
+        const target = this.members.find(({ id }) => id === ID)
+        if (target === undefined) return MEMBER_NOT_FOUND
+        const targetNode = this.findNode(target.id)
+        // The leader sometimes disconnects a removed member before that member learns of the commit.
+        const receivesCommit = this.isInSync(targetNode) && this.#random.chance(0.8)
+        this.#removedIds.add(target.id)
+        this.#applyConfChange('remove', target, this.members.filter(member => member !== target))
+        if (targetNode !== undefined && receivesCommit) targetNode.index = this.commitIndex
         return ok({})
       })
     },
-    'Maintenance.MoveLeader': (node, { targetID }, _untilMs, reply) => {
-      const heir = this.nodeOf(String(targetID))
-      if (node !== this.leader || heir === undefined || !this.canLead(heir)) {
-        reply(refused('etcdserver: not leader'))
+    'Maintenance.MoveLeader': (node, { targetID }, _deadlineMs, reply) => {
+      const transferee = this.findNode(String(targetID))
+      if (node !== this.leader || transferee === undefined || !this.canLead(transferee)) {
+        reply(etcdError('etcdserver: not leader'))
         return
       }
-      this.leader = heir
+      this.leader = transferee
       this.#term++
-      this.look()
+      this.refresh()
       reply(ok({}))
     }
   }
 
-  #whyNotAdd (node: EtcdNode, isLearner: boolean): EtcdResult<never> | undefined {
-    const { voters, rules } = this
-    const started = voters.filter(isStarted).length
-    const mayBeSecond = started === 1 && voters.length === 1
-    if (!isLearner && !mayBeSecond && started < quorum(voters.length + 1)) return NOT_STARTED
-    const needed = rules.requiresAllVoters ? voters.length : quorum(voters.length + 1)
-    return voters.length > 1 && this.#settledFor(node).length < needed ? UNHEALTHY : undefined
+  /** Runs the health checks that etcd performs before it proposes a MemberAdd. */
+  #validateAdd (node: EtcdNode, isLearner: boolean): EtcdResult<never> | undefined {
+    const { voters, config } = this
+    const startedCount = voters.filter(isStarted).length
+    const isSingleVoter = startedCount === 1 && voters.length === 1
+    if (!isLearner && !isSingleVoter && startedCount < quorum(voters.length + 1)) return NOT_ENOUGH_STARTED
+    const requiredCount = config.requiresAllVoters ? voters.length : quorum(voters.length + 1)
+    return voters.length > 1 && this.#countStableVoters(node) < requiredCount ? UNHEALTHY : undefined
   }
 
-  #whyNotAdded ({ id, peerUrls, isLearner }: Member): EtcdResult<never> | undefined {
-    const { members, rules } = this
-    if (this.#removed.has(id)) return NOT_FOUND
-    if (members.some(member => member.id === id)) return refused('etcdserver: member ID already exist')
+  /** Runs the conflict checks that etcd performs when it applies a MemberAdd. */
+  #validateNewMember ({ id, peerUrls, isLearner }: Member): EtcdResult<never> | undefined {
+    const { members, config } = this
+    if (this.#removedIds.has(id)) return MEMBER_NOT_FOUND
+    if (members.some(member => member.id === id)) return etcdError('etcdserver: member ID already exist')
     if (members.some(member => member.peerUrls.some(url => peerUrls.includes(url)))) {
-      return refused('etcdserver: Peer URLs already exists')
+      return etcdError('etcdserver: Peer URLs already exists')
     }
-    const learners = members.length - this.voters.length
-    if (!isLearner || learners < rules.maxLearners) return undefined
-    return refused('etcdserver: too many learner members in cluster')
+    const learnerCount = members.length - this.voters.length
+    if (!isLearner || learnerCount < config.maxLearners) return undefined
+    return etcdError('etcdserver: too many learner members in cluster')
   }
 
-  /** The leader knows how far a learner has come, whether that lives or not. */
-  #whyNotPromote (id: string): EtcdResult<never> | undefined {
-    const member = this.members.find(each => each.id === id)
-    if (member === undefined) return NOT_FOUND
-    const node = this.nodeOf(id)
-    const isHeard = this.#heard.get(member.id) === this.#term
-    if (node === undefined || !isHeard || this.appliedBy(node) < 0.9 * this.index) {
-      return refused('etcdserver: can only promote a learner member which is in sync with leader')
+  /** Checks the learner's last known progress. Like etcd, it does not check that the learner is still alive. */
+  #validatePromote (id: string): EtcdResult<never> | undefined {
+    const target = this.members.find(member => member.id === id)
+    if (target === undefined) return MEMBER_NOT_FOUND
+    const node = this.findNode(id)
+    const hasAcked = this.#lastAckedTerm.get(target.id) === this.#term
+    if (node === undefined || !hasAcked || this.appliedIndex(node) < 0.9 * this.commitIndex) {
+      return etcdError('etcdserver: can only promote a learner member which is in sync with leader')
     }
     const { voters } = this
-    return voters.filter(isStarted).length + 1 < quorum(voters.length + 1) ? NOT_STARTED : undefined
+    return voters.filter(isStarted).length + 1 < quorum(voters.length + 1) ? NOT_ENOUGH_STARTED : undefined
   }
 
-  #whyNotRemove (node: EtcdNode, id: string): EtcdResult<never> | undefined {
-    const member = this.membersAt(node).find(each => each.id === id)
-    if (member?.isLearner === true) return undefined
-    const others = this.voters.filter(voter => voter.id !== id)
-    if (others.filter(isStarted).length < quorum(others.length)) return NOT_STARTED
-    const target = this.nodeOf(id)
-    const isConnected = member !== undefined && this.#connectedSince.has(`${node.host} ${target?.host}`)
-    const isDown = target !== node && !isConnected
+  #validateRemove (node: EtcdNode, id: string): EtcdResult<never> | undefined {
+    const target = this.localMembers(node).find(member => member.id === id)
+    if (target?.isLearner === true) return undefined
+    const remaining = this.voters.filter(voter => voter.id !== id)
+    if (remaining.filter(isStarted).length < quorum(remaining.length)) return NOT_ENOUGH_STARTED
+    const targetNode = this.findNode(id)
+    const isConnected = target !== undefined && this.#connectedSinceMs.has(`${node.host} ${targetNode?.host}`)
+    const isDown = targetNode !== node && !isConnected
     if (isDown) return undefined
-    return this.#settledFor(node).length - 1 < quorum(this.voters.length - 1) ? UNHEALTHY : undefined
+    return this.#countStableVoters(node) - 1 < quorum(this.voters.length - 1) ? UNHEALTHY : undefined
   }
 
-  /** The voters that have been connected to this node for long enough, and itself. */
-  #settledFor (node: EtcdNode): readonly Member[] {
+  /** Counts the voters that have been connected to a node for the stabilization period, including the node itself. */
+  #countStableVoters (node: EtcdNode): number {
     return this.voters.filter(({ id }) => {
-      const voter = this.nodeOf(id)
+      const voter = this.findNode(id)
       if (voter === undefined || voter === node) return voter === node
-      const sinceMs = this.#connectedSince.get(`${node.host} ${voter.host}`) ?? Infinity
-      return this.#simulation.nowMs - sinceMs >= this.rules.settlingMs
-    })
+      const sinceMs = this.#connectedSinceMs.get(`${node.host} ${voter.host}`) ?? Infinity
+      return this.#simulation.nowMs - sinceMs >= this.config.stabilizationMs
+    }).length
   }
 
-  /** Waits for a leader. A write that etcd has taken may be made long after its client has given up. */
-  #withLeader (node: EtcdNode, untilMs: number, reply: Reply, work: () => void, isWrite = true): void {
-    const { run } = node
-    const isTaken = isWrite && this.#random.chance(0.3)
-    let isOver = false
+  /** Runs `execute` once the node has a leader. An accepted write may commit long after the client's deadline. */
+  #withLeader (node: EtcdNode, deadlineMs: number, reply: Reply, execute: () => void, { isWrite = true } = {}): void {
+    const { incarnation } = node
+    const outlivesDeadline = isWrite && this.#random.chance(0.3)
+    let isFinished = false
     let cancelTimeout: (() => void) | undefined
-    const finish = (then: () => void): void => {
-      if (isOver || node.run !== run) return
-      isOver = true
+    const finish = (action: () => void): void => {
+      if (isFinished || node.incarnation !== incarnation) return
+      isFinished = true
       cancelTimeout?.()
-      then()
+      action()
     }
     const attempt = (): void => {
-      if (isOver || (this.#simulation.nowMs > untilMs && !isTaken)) return
-      if (!this.serves(node)) {
+      if (isFinished || (this.#simulation.nowMs > deadlineMs && !outlivesDeadline)) return
+      if (!this.hasLeader(node)) {
         cancelTimeout ??= this.#simulation.after(REQUEST_TIMEOUT_MS, () => { finish(() => { reply(TIMED_OUT) }) })
-        this.#waiting.push(attempt)
+        this.#blockedRequests.push(attempt)
       } else if (isWrite) {
         this.#simulation.after(this.#random.between(0.5, 3), () => {
-          if (this.serves(node)) finish(work)
+          if (this.hasLeader(node)) finish(execute)
           else attempt()
         })
-      } else finish(work)
+      } else finish(execute)
     }
     attempt()
   }
 
-  /** raft drops a change of the members while the one before is not applied yet, and its client waits in vain. */
-  #reconfigure (node: EtcdNode, untilMs: number, reply: Reply, work: () => EtcdResult<unknown>): void {
-    this.#withLeader(node, untilMs, reply, () => {
-      if (this.#isChanging) return
-      this.#isChanging = true
+  #proposeConfChange (node: EtcdNode, deadlineMs: number, reply: Reply, apply: () => EtcdResult<unknown>): void {
+    this.#withLeader(node, deadlineMs, reply, () => {
+      // Raft silently drops a configuration change while the previous one is unapplied, so the client times out.
+      if (this.#hasPendingConfChange) return
+      this.#hasPendingConfChange = true
       this.#simulation.after(this.#random.between(0.5, 5), () => {
-        this.#isChanging = false
-        reply(this.leader === undefined ? TIMED_OUT : work())
+        this.#hasPendingConfChange = false
+        reply(this.leader === undefined ? TIMED_OUT : apply())
       })
     })
   }
 
-  #change (kind: Change['kind'], member: Member, members: readonly Member[]): void {
-    const before = this.members
+  #applyConfChange (kind: MembershipChange['kind'], member: Member, members: readonly Member[]): void {
+    const previousMembers = this.members
     this.#commit(members)
-    this.look()
-    this.onChange({ kind, member, before })
+    this.refresh()
+    this.onMembershipChange({ kind, member, previousMembers })
   }
 
   #commit (members = this.members): void {
     this.members = members
-    this.#history.push({ index: ++this.index, atMs: this.#simulation.nowMs, members })
-    if (this.#history.length > 600) this.#history.splice(0, 300)
+    this.#log.push({ index: ++this.commitIndex, committedAtMs: this.#simulation.nowMs, members })
+    if (this.#log.length > 600) this.#log.splice(0, 300)
   }
 
-  // --- streams ---
+  // --- Streaming RPCs ---
 
-  /** @returns undefined when the lease is gone */
-  keepAlive (node: EtcdNode, id: string): boolean | undefined {
-    if (!this.serves(node)) return undefined
-    const lease = this.store.leases.get(id)
+  /** Renews a lease. Returns false if the lease does not exist, and undefined if the node has no leader. */
+  keepAlive (node: EtcdNode, leaseId: string): boolean | undefined {
+    if (!this.hasLeader(node)) return undefined
+    const lease = this.store.leases.get(leaseId)
     if (lease === undefined) return false
-    lease.untilMs = this.#simulation.nowMs + lease.ttlMs
+    lease.expiresAtMs = this.#simulation.nowMs + lease.ttlMs
     return true
   }
 
-  /** @returns ends it */
+  /** Watches all keys. Returns a function that cancels the watch. */
   watch (watcher: Watcher): () => void {
     this.#watchers.add(watcher)
     return () => { this.#watchers.delete(watcher) }
@@ -581,103 +598,107 @@ export class EtcdCluster {
 
   #expireLeases (): void {
     if (this.leader === undefined) return
-    for (const [id, { untilMs }] of this.store.leases) {
-      if (untilMs > this.#simulation.nowMs) continue
+    for (const [id, { expiresAtMs }] of this.store.leases) {
+      if (expiresAtMs > this.#simulation.nowMs) continue
       this.#commit()
       this.store.revoke(id)
     }
   }
 
-  // --- processes ---
+  // --- Process lifecycle ---
 
   /**
-   * Starts etcd, always with `--initial-cluster-state existing`.
-   * @param peerUrl what it advertises to the others; the port of another host can never be its own
-   * @param cluster the peer URLs in `--initial-cluster`, which etcd ignores when it has data
-   * @param onEnd called once, when it has ended
+   * Starts etcd with `--initial-cluster-state existing`.
+   *
+   * @param peerUrl the advertised peer URL; startup fails if it belongs to another host
+   * @param initialCluster the peer URLs in `--initial-cluster`, which etcd ignores if it has data
+   * @param onExit called once, when the process exits
    */
   start (
-    node: EtcdNode, name: string, peerUrl: string, cluster: readonly string[], onEnd: (end: End) => void
+    node: EtcdNode, name: string, peerUrl: string, initialCluster: readonly string[],
+    onExit: (cause: NodeExitCause) => void
   ): void {
     node.isUp = true
     node.startedAtMs = this.#simulation.nowMs
-    node.answersClients = false
-    node.onEnd = onEnd
-    const run = ++node.run
-    const isOn = (): boolean => node.run === run && node.isUp
+    node.servesClients = false
+    node.onExit = onExit
+    const incarnation = ++node.incarnation
+    const isRunning = (): boolean => node.incarnation === incarnation && node.isUp
     if (!node.hasData) node.id = undefined
-    this.look()
+    this.refresh()
     if (node.hasData) {
-      // One that died before it had published its name does it now.
-      if (this.members.some(member => member.id === node.id && !isStarted(member))) this.#publish(node, name, isOn)
+      // The previous process may have died before it published the member's name.
+      const isUnpublished = this.members.some(member => member.id === node.id && !isStarted(member))
+      if (isUnpublished) this.#publish(node, name, isRunning)
       return
     }
-    const endIn = (ms: number, end: End): void => {
-      this.#simulation.after(ms, () => { if (isOn()) this.end(node, end) })
+    const exitAfter = (delayMs: number, cause: NodeExitCause): void => {
+      this.#simulation.after(delayMs, () => { if (isRunning()) this.terminate(node, cause) })
     }
-    if (peerUrl !== node.peerUrl) { endIn(300, 'port-taken'); return }
+    if (peerUrl !== node.peerUrl) { exitAfter(300, 'port-taken'); return }
     this.#simulation.after(this.#random.between(100, 700), () => {
-      if (!isOn()) return
-      const remote = [...this.nodes.values()].find(other => {
-        return other !== node && this.isMember(other) && this.areLinked(node, other)
-      })
-      if (remote === undefined) { endIn(0, 'unanswered'); return }
-      const members = this.membersAt(remote)
+      if (!isRunning()) return
+      const peer = this.#findConnectedPeer(node)
+      if (peer === undefined) { exitAfter(0, 'unanswered'); return }
+      const members = this.localMembers(peer)
       const self = members.find(({ peerUrls }) => peerUrls.includes(peerUrl))
       const urls = members.map(({ peerUrls: [url = ''] }) => url)
-      const fits = urls.length === cluster.length && urls.every(url => cluster.includes(url))
-      if (self === undefined || !fits) { endIn(0, 'membership-changed'); return }
+      const membersMatch = urls.length === initialCluster.length && urls.every(url => initialCluster.includes(url))
+      if (self === undefined || !membersMatch) { exitAfter(0, 'membership-changed'); return }
       node.id = self.id
-      this.look()
-      this.#load(node, name, isOn, this.#random.between(...this.rules.loadingMs))
+      this.refresh()
+      this.#loadData(node, name, isRunning, this.#random.between(...this.config.loadTimeMs))
     })
   }
 
-  #load (node: EtcdNode, name: string, isOn: () => boolean, leftMs: number): void {
-    if (!isOn()) return
-    if (node.id !== undefined && this.#removed.has(node.id)) { this.end(node, 'removed'); return }
-    const isReceiving = this.isLoading(node)
-    if (isReceiving && this.#isLogLost(node)) {
-      this.#simulation.after(this.#random.between(50, 800), () => { if (isOn()) this.end(node, 'log-lost') })
+  /** Transfers the cluster's data to a new member. The transfer stalls while the leader is unreachable. */
+  #loadData (node: EtcdNode, name: string, isRunning: () => boolean, remainingMs: number): void {
+    if (!isRunning()) return
+    if (node.id !== undefined && this.#removedIds.has(node.id)) { this.terminate(node, 'removed'); return }
+    const isLoading = this.isLoading(node)
+    if (isLoading && this.#hasLostLog(node)) {
+      this.#simulation.after(this.#random.between(50, 800), () => { if (isRunning()) this.terminate(node, 'log-lost') })
       return
     }
-    if (leftMs > 0) {
-      this.#simulation.after(50, () => { this.#load(node, name, isOn, isReceiving ? leftMs - 50 : leftMs) })
+    if (remainingMs > 0) {
+      this.#simulation.after(50, () => { this.#loadData(node, name, isRunning, remainingMs - (isLoading ? 50 : 0)) })
       return
     }
     node.hasData = true
-    node.index = this.index
+    node.index = this.commitIndex
     node.inSyncAtMs = this.#simulation.nowMs
-    this.look()
-    this.#publish(node, name, isOn)
+    this.refresh()
+    this.#publish(node, name, isRunning)
   }
 
-  #publish (node: EtcdNode, name: string, isOn: () => boolean): void {
-    const again = (): void => { if (isOn()) this.#publish(node, name, isOn) }
-    this.#withLeader(node, Infinity, again, () => {
+  /** Commits the member's name and client URLs, which marks it as started. */
+  #publish (node: EtcdNode, name: string, isRunning: () => boolean): void {
+    const retry = (): void => { if (isRunning()) this.#publish(node, name, isRunning) }
+    this.#withLeader(node, Infinity, retry, () => {
       const clientUrls = [node.clientUrl]
       this.#commit(this.members.map(member => member.id === node.id ? { ...member, name, clientUrls } : member))
-      this.onStarted(node)
+      this.onMemberStarted(node)
     })
   }
 
-  end (node: EtcdNode, end: End): void {
+  /** Stops a node's process, if it is running, and leaves its disk intact. */
+  terminate (node: EtcdNode, cause: NodeExitCause): void {
     if (!node.isUp) return
-    this.#loseLeader(node)
+    this.#stopReplication(node)
     node.isUp = false
     node.lastUpMs = this.#simulation.nowMs
-    node.run++
-    const { onEnd } = node
-    node.onEnd = undefined
-    this.look()
-    onEnd?.(end)
+    node.incarnation++
+    const { onExit } = node
+    node.onExit = undefined
+    this.refresh()
+    onExit?.(cause)
   }
 }
 
-function isWrite ({ compare = [], success = [], failure = [] }: ITxnRequest): boolean {
+function isWriteTxn ({ compare = [], success = [], failure = [] }: ITxnRequest): boolean {
   return compare.length > 0 || [...success, ...failure].some(op => !('request_range' in op))
 }
 
-function toRaw ({ id, name, peerUrls, clientUrls, isLearner }: Member): object {
+function toWireMember ({ id, name, peerUrls, clientUrls, isLearner }: Member): object {
   return { ID: id, name, peerURLs: peerUrls, clientURLs: clientUrls, isLearner }
 }

@@ -1,310 +1,327 @@
 /**
- * A host that wants its etcd in the cluster. It decides as `lockkeeper join` does (src/member/decide.ts), from the disk
- * alone, so that it can die at any moment.
+ * A simulated `lockkeeper join`. It uses the production decision logic (src/member/decide.ts), which depends only on
+ * the state on disk, so the host can crash at any point.
  */
 import type { JoinResult } from '../../src/admission/responses.ts'
 import { hexId, memberIdFromHex } from '../../src/admission/rules/types.ts'
 import type { JoinRequest, MemberId } from '../../src/admission/rules/types.ts'
-import { planRecovery, decideNextStep } from '../../src/member/decide.ts'
+import { decideNextStep, planRecovery } from '../../src/member/decide.ts'
 import { withoutMembership } from '../../src/member/state-file.ts'
 import type { MemberFile } from '../../src/member/state-file.ts'
 import type { Environment } from './endpoint.ts'
 import { SimulatedProcess } from './engine.ts'
-import type { End, EtcdNode } from './etcd.ts'
+import type { EtcdNode, NodeExitCause } from './etcd.ts'
 import type { SimulatedServer } from './server.ts'
 
 /**
- * How it asks.
- * - steady: as `lockkeeper join`.
- * - hasty: it hangs up early.
- * - double: it sends each request twice, to any two servers.
- * - k0s: with no secret, held for 8 s, and then asleep for longer and longer.
+ * The way a joiner sends its requests.
+ * - normal: behaves like `lockkeeper join`.
+ * - short-timeout: disconnects early.
+ * - duplicate: sends every request twice, each time to a random server.
+ * - k0s: sends no secret, long-polls for 8 s, and backs off exponentially.
  */
-export type Manner = 'steady' | 'hasty' | 'double' | 'k0s'
+export type ClientBehavior = 'normal' | 'short-timeout' | 'duplicate' | 'k0s'
 
 /**
- * Whether its etcd starts once it was let in.
- * - yes: it does.
- * - never: it does not, and its joiner does not ask again.
- * - loops: it does not, and its joiner asks again at once, until the end of all faults.
- * - gives-back: its user stops it, and it gives its membership back.
+ * A joiner's behavior after it is admitted.
+ * - normal: starts etcd.
+ * - never: neither starts etcd nor retries.
+ * - crash-loop: never starts etcd, but keeps rejoining until fault injection stops.
+ * - rollback: is interrupted by the operator and rolls back its membership.
  */
-export type Start = 'yes' | 'never' | 'loops' | 'gives-back'
+export type StartupBehavior = 'normal' | 'never' | 'crash-loop' | 'rollback'
 
-export interface JoinerPlan {
+/** The data that a host loses in a power cycle. `whole-disk` includes the joiner's state file. */
+export type DataLoss = 'none' | 'etcd-data' | 'whole-disk'
+
+export interface JoinerSpec {
   readonly host: string
-  /** Its name in the cluster. */
-  readonly node: string
-  /** The host whose peer URL it gives: its own, but for a mistake. */
-  readonly urlOf: string
-  readonly comesAtMs: number
-  readonly manner: Manner
-  /** Between the answer and the start of etcd, at the first try. */
-  readonly startsAfterMs: number
-  readonly start: Start
+  /** The etcd member name. */
+  readonly name: string
+  /** The host in the joiner's peer URL. Differs from `host` only if the joiner is misconfigured. */
+  readonly advertisedHost: string
+  readonly bootAtMs: number
+  readonly client: ClientBehavior
+  /** The delay between the first admission and the start of etcd. */
+  readonly startDelayMs: number
+  readonly startup: StartupBehavior
 }
 
-/** Hears what joiners do. */
-export interface Court {
-  readonly onAsk: (joiner: Joiner, dataLost: MemberId | undefined) => void
-  readonly onAnswer: (joiner: Joiner, server: SimulatedServer, answer: JoinResult) => void
-  readonly log: (line: string) => void
+export const WELL_BEHAVED_JOINER = {
+  client: 'normal', startDelayMs: 100, bootAtMs: 0, startup: 'normal'
+} as const satisfies Partial<JoinerSpec>
+
+/** Receives the joiners' requests and responses, for invariant checking and tracing. */
+export interface JoinerObserver {
+  /** `releasedId` is a membership that the joiner gives up, either after losing its data or in a rollback. */
+  readonly onRequest: (joiner: SimulatedJoiner, releasedId: MemberId | undefined) => void
+  readonly onResponse: (joiner: SimulatedJoiner, server: SimulatedServer, result: JoinResult) => void
+  readonly trace: (line: string) => void
 }
 
-type Admitted = JoinResult & { readonly kind: 'member' }
+type FinalResult = JoinResult & { readonly kind: 'member' | 'refuse' }
 
 const HOLD_MS = 25_000
 const K0S_HOLD_MS = 8_000
-/** A real k0s sleeps for up to a minute. */
-const LONGEST_SLEEP_MS = 16_000
-/** How long a server goes on holding a request whose connection is cut. */
-const HANG_UP_NOTICED_MS = 15_000
+/** Real k0s backs off for up to a minute. */
+const K0S_MAX_BACKOFF_MS = 16_000
+/** The time a server needs to detect that a partitioned client has disconnected. */
+const DEAD_CONNECTION_TIMEOUT_MS = 15_000
 
-export class Joiner {
-  readonly plan: JoinerPlan
+/** A host that joins the cluster and supervises its etcd. The initial voters are joiners that have already joined. */
+export class SimulatedJoiner {
+  readonly spec: JoinerSpec
   readonly node: EtcdNode
   readonly peerUrl: string
-  /** What it has given up for: a refusal, or its user. */
-  givenUp: string | undefined
-  /** It answers this at its peer URL while it asks. */
+  /** True once the joiner has stopped permanently, for example after a refusal. */
+  hasGivenUp = false
+  /** The challenge that the joiner serves at its peer URL while it waits for admission. */
   challenge: string | undefined
-  /** The requests that servers hold for it, since when and where. */
-  readonly held = new Map<object, { readonly server: SimulatedServer, readonly sinceMs: number }>()
-  /** When it last lost its power. */
-  diedAtMs = -Infinity
-  /** Its note on the disk. */
-  note: MemberFile | undefined
+  /** The long polls that servers currently hold open for this joiner. */
+  readonly openRequests = new Map<symbol, { readonly server: SimulatedServer, readonly sinceMs: number }>()
+  lastPowerLossMs = -Infinity
+  #stateFile: MemberFile | undefined
   #process: SimulatedProcess
+  /** The peer URLs from the latest admission. */
+  #initialCluster: readonly string[] = []
+  #hasStarted = false
   readonly #environment: Environment
   readonly #servers: readonly SimulatedServer[]
-  readonly #court: Court
-  readonly #loopsUntilMs: number
-  #hasStarted = false
+  readonly #observer: JoinerObserver
+  readonly #healAtMs: number
 
   constructor (
-    environment: Environment, plan: JoinerPlan, servers: readonly SimulatedServer[], court: Court, loopsUntilMs: number
+    environment: Environment, spec: JoinerSpec, servers: readonly SimulatedServer[], observer: JoinerObserver,
+    healAtMs: number
   ) {
     const { simulation, random, etcd } = environment
     this.#environment = environment
-    this.plan = plan
+    this.spec = spec
     this.#servers = servers
-    this.#court = court
-    this.#loopsUntilMs = loopsUntilMs
-    this.node = etcd.nodeOn(plan.host)
-    this.peerUrl = etcd.nodeOn(plan.urlOf).peerUrl
+    this.#observer = observer
+    this.#healAtMs = healAtMs
+    this.node = etcd.ensureNode(spec.host)
+    this.peerUrl = etcd.ensureNode(spec.advertisedHost).peerUrl
     this.#process = new SimulatedProcess(simulation, random)
     if (this.node.id !== undefined) {
-      this.note = { ...this.#newNote(), phase: 'joined', memberId: hexId(this.node.id) }
-      this.node.onEnd = end => { this.#process.deliver(() => { void this.#goOn(end) }) }
-    } else simulation.after(plan.comesAtMs, () => { this.#boot() })
+      this.#stateFile = { ...this.#createStateFile(), phase: 'joined', memberId: hexId(this.node.id) }
+      this.node.onExit = cause => { this.#process.deliver(() => { void this.#supervise(cause) }) }
+    } else simulation.after(spec.bootAtMs, () => { this.#boot() })
   }
 
-  /** The host loses its power, and comes back; its disk may be another one then. */
-  cutPower (downMs: number, disk: 'kept' | 'lost' | 'data-lost'): void {
+  /** Kills the joiner and its etcd, and boots the host again after `downtimeMs`. */
+  powerCycle (downtimeMs: number, dataLoss: DataLoss): void {
     this.#process.kill()
     this.challenge = undefined
     const { simulation, etcd } = this.#environment
-    this.diedAtMs = simulation.nowMs
-    etcd.end(this.node, 'killed')
-    if (disk !== 'kept') this.node.hasData = false
-    if (disk === 'lost') this.note = undefined
-    const dead = this.#process
-    simulation.after(downMs, () => { if (this.#process === dead) this.#boot() })
+    this.lastPowerLossMs = simulation.nowMs
+    etcd.terminate(this.node, 'killed')
+    if (dataLoss !== 'none') this.node.hasData = false
+    if (dataLoss === 'whole-disk') this.#stateFile = undefined
+    const killedProcess = this.#process
+    simulation.after(downtimeMs, () => { if (this.#process === killedProcess) this.#boot() })
   }
 
-  freeze (ms: number): void {
+  /** Suspends the joiner process. Its etcd keeps running. */
+  freeze (durationMs: number): void {
     const process = this.#process
     if (!process.isAlive || process.isFrozen) return
     process.freeze()
-    this.#environment.simulation.after(ms, () => { process.thaw() })
+    this.#environment.simulation.after(durationMs, () => { process.thaw() })
   }
 
   #boot (): void {
     const { simulation, random } = this.#environment
     this.#process = new SimulatedProcess(simulation, random)
-    void this.#goOn(undefined)
+    void this.#supervise(undefined)
   }
 
-  /** @param end of its etcd, when that has just ended */
-  async #goOn (end: End | undefined): Promise<void> {
+  /** Joins if necessary, runs etcd, and repeats after every exit. `lastExit` is set if etcd has just exited. */
+  async #supervise (lastExit: NodeExitCause | undefined): Promise<void> {
     const { clock } = this.#process
     const { random } = this.#environment
-    for (let ended = end; this.givenUp === undefined; ended = await this.#runEtcd()) {
-      if (ended !== undefined) {
-        this.#tidyAfter(ended)
+    for (let cause = lastExit; !this.hasGivenUp; cause = await this.#runEtcd()) {
+      if (cause !== undefined) {
+        this.#recoverFromExit(cause)
         await clock.sleep(random.between(500, 2_000))
       }
-      const next = decideNextStep(this.node.hasData, this.note)
-      if (next.kind === 'refuse') this.givenUp = next.message
-      else if (next.kind === 'request') await this.#join(next.dataLost)
+      const step = decideNextStep(this.node.hasData, this.#stateFile)
+      if (step.kind === 'refuse') this.hasGivenUp = true
+      else if (step.kind === 'request') await this.#join(step.dataLost)
     }
   }
 
-  #newNote (): MemberFile {
-    const { plan: { host, node }, peerUrl } = this
-    // On a new disk it has another one.
+  #createStateFile (): MemberFile {
+    const { spec: { host, name }, peerUrl } = this
+    // The timestamp gives the host a different secret after it loses its disk.
     const secret = `${host} at ${this.#environment.simulation.nowMs}`
-    return { node, peerUrl, clientUrl: '', phase: 'intended', secret }
+    return { node: name, peerUrl, clientUrl: '', phase: 'intended', secret }
   }
 
-  /** As src/member/join.ts does. */
-  #tidyAfter (end: End): void {
-    this.#court.log(`${this.plan.host}: etcd has ended: ${end}`)
-    if (end === 'killed') return
-    const note = this.note ?? this.#newNote()
-    const reached = note.phase === 'started' && !this.node.hasData && end !== 'log-lost' ? 'admitted' : note.phase
-    const { moveDataAside: isUseless, phase } = planRecovery(end, reached)
-    if (isUseless) this.node.hasData = false
-    this.note = phase === 'intended' ? withoutMembership(note) : { ...note, phase }
+  /** Updates the disk after etcd exits, as `lockkeeper join` does. */
+  #recoverFromExit (cause: NodeExitCause): void {
+    this.#observer.trace(`${this.spec.host}: etcd exited (${cause})`)
+    if (cause === 'killed') return
+    const state = this.#stateFile ?? this.#createStateFile()
+    const neverWroteData = state.phase === 'started' && !this.node.hasData && cause !== 'log-lost'
+    const { moveDataAside, phase } = planRecovery(cause, neverWroteData ? 'admitted' : state.phase)
+    if (moveDataAside) this.node.hasData = false
+    this.#stateFile = phase === 'intended' ? withoutMembership(state) : { ...state, phase }
   }
 
-  /** Asks until it is let in, or gives up. */
+  /** Requests a membership and, once admitted, follows the configured startup behavior. */
   async #join (dataLost: string | undefined): Promise<void> {
     const { clock } = this.#process
-    const { plan } = this
+    const { spec } = this
     const { random, simulation } = this.#environment
-    this.note = { ...this.#newNote(), ...this.note }
-    this.challenge = `${plan.host} at ${simulation.nowMs}`
-    const lostId = dataLost === undefined ? undefined : memberIdFromHex(dataLost)
-    const answer = await this.#untilAnswered(lostId)
+    this.#stateFile = { ...this.#createStateFile(), ...this.#stateFile }
+    this.challenge = `${spec.host} at ${simulation.nowMs}`
+    const result = await this.#requestWithRetry(dataLost === undefined ? undefined : memberIdFromHex(dataLost))
     this.challenge = undefined
-    if (answer.kind === 'refuse') {
-      this.#court.log(`${plan.host}: gives up: ${answer.reason}: ${answer.detail}`)
-      // One that is told that it is running already looks again later: its service manager starts it anew.
-      if (answer.reason === 'AlreadyMember') await clock.sleep(random.between(5_000, 15_000))
-      else this.givenUp = answer.reason
+    if (result.kind === 'refuse') {
+      this.#observer.trace(`${spec.host}: join refused (${result.reason}): ${result.detail}`)
+      // After AlreadyMember, the service manager restarts the joiner, which then tries again.
+      if (result.reason === 'AlreadyMember') await clock.sleep(random.between(5_000, 15_000))
+      else this.hasGivenUp = true
       return
     }
-    this.note = { ...this.note, phase: 'admitted', memberId: hexId(answer.memberId) }
-    this.#cluster = answer.initialCluster.map(entry => entry.slice(entry.indexOf('=') + 1))
-    switch (plan.start) {
-      case 'never': this.givenUp = 'it never starts'; return
-      case 'gives-back': await this.#giveBack(answer.memberId); return
-      case 'loops':
-        if (simulation.nowMs > this.#loopsUntilMs) this.givenUp = 'it has looped for long enough'
+    this.#stateFile = { ...this.#stateFile, phase: 'admitted', memberId: hexId(result.memberId) }
+    this.#initialCluster = result.initialCluster.map(entry => entry.slice(entry.indexOf('=') + 1))
+    switch (spec.startup) {
+      case 'never': this.hasGivenUp = true; return
+      case 'rollback': this.#rollBack(result.memberId); return
+      case 'crash-loop':
+        if (simulation.nowMs > this.#healAtMs) this.hasGivenUp = true
         await clock.sleep(random.between(500, 5_000))
         return
-      case 'yes':
-        await clock.sleep(this.#hasStarted ? random.between(20, 500) : plan.startsAfterMs)
+      case 'normal':
+        await clock.sleep(this.#hasStarted ? random.between(20, 500) : spec.startDelayMs)
         this.#hasStarted = true
     }
   }
 
-  #cluster: readonly string[] = []
-
-  async #giveBack (id: MemberId): Promise<void> {
-    this.givenUp = 'its user stopped it'
+  #rollBack (id: MemberId): void {
+    this.hasGivenUp = true
     const server = this.#servers.find(({ isReady }) => isReady)
     if (server === undefined) return
-    this.#court.onAsk(this, id)
-    server.process.deliver(() => { void server.admission?.removeMember(id, 'given back', 4_000) })
+    this.#observer.onRequest(this, id)
+    server.process.deliver(() => { void server.admission?.removeMember(id, 'rolled back', 4_000) })
   }
 
-  /** Resolves when it has ended; at once when there is nothing to start. */
-  async #runEtcd (): Promise<End | undefined> {
-    const { node, plan, peerUrl } = this
+  /** Runs etcd until it exits and returns the cause. Returns undefined immediately if etcd should not start. */
+  async #runEtcd (): Promise<NodeExitCause | undefined> {
+    const { node, spec, peerUrl } = this
     const { etcd } = this.#environment
-    if (this.givenUp !== undefined || (!node.hasData && this.note?.phase !== 'admitted')) return undefined
-    if (!node.hasData && plan.start !== 'yes') return undefined
+    if (this.hasGivenUp || (!node.hasData && this.#stateFile?.phase !== 'admitted')) return undefined
+    if (!node.hasData && spec.startup !== 'normal') return undefined
     const process = this.#process
-    const note = this.note ?? this.#newNote()
-    this.note = { ...note, phase: note.phase === 'joined' ? 'joined' : 'started' }
-    void this.#noteVoter(process)
+    const state = this.#stateFile ?? this.#createStateFile()
+    this.#stateFile = { ...state, phase: state.phase === 'joined' ? 'joined' : 'started' }
+    void this.#awaitPromotion(process)
     return new Promise(resolve => {
-      etcd.start(node, plan.node, peerUrl, this.#cluster, end => { process.deliver(() => { resolve(end) }) })
+      etcd.start(node, spec.name, peerUrl, this.#initialCluster, cause => { process.deliver(() => { resolve(cause) }) })
     })
   }
 
-  /** As src/member/runners/child-process.ts does. */
-  async #noteVoter ({ clock }: SimulatedProcess): Promise<void> {
+  /** Polls the local member until it is a voter and then updates the state file, as `lockkeeper join` does. */
+  async #awaitPromotion ({ clock }: SimulatedProcess): Promise<void> {
     const { etcd } = this.#environment
     const { node } = this
-    const { run } = node
+    // The caller is about to start etcd, which increments the incarnation.
+    const incarnation = node.incarnation + 1
     do {
       await clock.sleep(250)
-      if (!node.isUp || node.run !== run + 1 || this.note === undefined) return
-    } while (!node.hasData || !etcd.membersAt(node).some(({ id, isLearner }) => id === node.id && !isLearner))
-    this.note = { ...this.note, phase: 'joined' }
+      if (!node.isUp || node.incarnation !== incarnation || this.#stateFile === undefined) return
+    } while (!node.hasData || !etcd.localMembers(node).some(({ id, isLearner }) => id === node.id && !isLearner))
+    this.#stateFile = { ...this.#stateFile, phase: 'joined' }
   }
 
-  async #untilAnswered (dataLost: MemberId | undefined): Promise<JoinResult & { readonly kind: 'member' | 'refuse' }> {
+  /** Repeats the join request until the joiner is admitted or refused. */
+  async #requestWithRetry (dataLost: MemberId | undefined): Promise<FinalResult> {
     const { clock } = this.#process
     const { random } = this.#environment
-    for (let tries = 0; ; tries++) {
-      const manner = tries > 12 && this.plan.manner === 'hasty' ? 'steady' : this.plan.manner
-      const isK0s = manner === 'k0s'
-      const holdMs = isK0s ? K0S_HOLD_MS : Math.min(tries, 1) * HOLD_MS
-      const patienceMs = manner === 'hasty' ? random.between(5, 4_000) : holdMs + (isK0s ? 2_000 : 20_000)
+    for (let attempt = 0; ; attempt++) {
+      const client = attempt > 12 && this.spec.client === 'short-timeout' ? 'normal' : this.spec.client
+      const isK0s = client === 'k0s'
+      const holdMs = isK0s ? K0S_HOLD_MS : Math.min(attempt, 1) * HOLD_MS
+      const timeoutMs = client === 'short-timeout' ? random.between(5, 4_000) : holdMs + (isK0s ? 2_000 : 20_000)
       const sentAtMs = clock.now()
-      const requests = [this.#ask(holdMs, patienceMs, dataLost)]
-      if (manner === 'double') {
+      const requests = [this.#sendRequest(holdMs, timeoutMs, dataLost)]
+      if (client === 'duplicate') {
         await clock.sleep(random.between(1, 500))
-        requests.push(this.#ask(holdMs, patienceMs, dataLost))
+        requests.push(this.#sendRequest(holdMs, timeoutMs, dataLost))
       }
-      const answers = await Promise.all(requests)
-      const final = answers.find(isAdmitted) ?? answers.find(answer => answer?.kind === 'refuse')
-      if (final?.kind === 'member' || final?.kind === 'refuse') return final
-      const [answer] = answers
-      const wasHeld = holdMs > 0 && answer !== undefined && clock.now() - sentAtMs >= holdMs
-      const retryAfterMs = answer?.kind === 'wait' ? answer.retryAfterSeconds * 1_000 : Math.min(5_000, 1_000 * 2 ** tries)
-      const pauseMs = wasHeld ? 1 : retryAfterMs * (1 + random.next() / 4)
-      await clock.sleep(isK0s ? Math.min(LONGEST_SLEEP_MS, 1_000 * 2 ** tries) : pauseMs)
+      const results = await Promise.all(requests)
+      const finalResult = results.find(result => result?.kind === 'member') ??
+        results.find(result => result?.kind === 'refuse')
+      if (finalResult !== undefined) return finalResult
+      const [result] = results
+      const longPollExpired = holdMs > 0 && result !== undefined && clock.now() - sentAtMs >= holdMs
+      const backoffMs = 1_000 * 2 ** attempt
+      const retryAfterMs = result?.kind === 'wait' ? result.retryAfterSeconds * 1_000 : Math.min(5_000, backoffMs)
+      const delayMs = longPollExpired ? 1 : retryAfterMs * (1 + random.next() / 4)
+      await clock.sleep(isK0s ? Math.min(K0S_MAX_BACKOFF_MS, backoffMs) : delayMs)
     }
   }
 
-  /** One request to a server that the balancer chooses; undefined when no answer comes. */
-  async #ask (holdMs: number, patienceMs: number, dataLost: MemberId | undefined): Promise<JoinResult | undefined> {
+  /** Sends one request through a simulated load balancer. Returns undefined on a timeout or connection error. */
+  async #sendRequest (
+    holdMs: number, timeoutMs: number, dataLost: MemberId | undefined
+  ): Promise<JoinResult | undefined> {
     const { simulation, random, network, latencyMs } = this.#environment
     const process = this.#process
-    const { plan: { host }, held } = this
-    // It asks each server for /readyz now and then.
-    const ready = this.#servers.filter(({ isReady }) => isReady)
-    const server = random.pick(ready.length > 0 && random.chance(0.9) ? ready : this.#servers)
-    const { process: serving, admission } = server
-    const passOn = (work: () => void): void => { simulation.after(random.between(...latencyMs), work) }
+    const { spec: { host }, openRequests } = this
+    // The load balancer polls /readyz only periodically, so it sometimes picks a server that is not ready.
+    const readyServers = this.#servers.filter(({ isReady }) => isReady)
+    const server = random.pick(readyServers.length > 0 && random.chance(0.9) ? readyServers : this.#servers)
+    const { process: serverProcess, admission } = server
+    const afterLatency = (callback: () => void): void => { simulation.after(random.between(...latencyMs), callback) }
     return new Promise(resolve => {
-      const request = {}
-      const hangUp = new AbortController()
-      const letGo = (): void => {
-        if (!held.delete(request)) return
-        serving.deliver(() => { hangUp.abort() })
+      const requestId = Symbol('request')
+      const controller = new AbortController()
+      const abortOnServer = (): void => {
+        if (!openRequests.delete(requestId)) return
+        serverProcess.deliver(() => { controller.abort() })
       }
-      const finish = (answer: JoinResult | undefined): void => {
+      const finish = (result: JoinResult | undefined): void => {
         cancelTimeout()
-        process.deliver(() => { resolve(answer) })
+        process.deliver(() => { resolve(result) })
       }
-      const cancelTimeout = simulation.after(patienceMs, () => {
-        if (network.isOpen(host, server.name)) passOn(letGo)
-        else simulation.after(HANG_UP_NOTICED_MS, letGo)
+      const cancelTimeout = simulation.after(timeoutMs, () => {
+        if (network.canSend(host, server.name)) afterLatency(abortOnServer)
+        else simulation.after(DEAD_CONNECTION_TIMEOUT_MS, abortOnServer)
         process.deliver(() => { resolve(undefined) })
       })
-      if (!serving.isAlive || admission === undefined) { passOn(() => { finish(undefined) }); return }
-      passOn(() => {
-        if (!network.isOpen(host, server.name)) return
-        serving.deliver(() => {
-          this.#court.onAsk(this, dataLost)
-          const reset = (): void => { held.delete(request); passOn(() => { finish(undefined) }) }
-          server.held.add(reset)
-          held.set(request, { server, sinceMs: simulation.nowMs })
-          void admission.gatekeeper.join(this.#request(dataLost), { holdMs, signal: hangUp.signal }).then(answer => {
-            held.delete(request)
-            server.held.delete(reset)
-            this.#court.onAnswer(this, server, answer)
-            if (answer.kind === 'disconnected') return
-            passOn(() => { if (network.isOpen(server.name, host)) finish(answer) })
+      if (!serverProcess.isAlive || admission === undefined) { afterLatency(() => { finish(undefined) }); return }
+      afterLatency(() => {
+        if (!network.canSend(host, server.name)) return
+        serverProcess.deliver(() => {
+          this.#observer.onRequest(this, dataLost)
+          const resetConnection = (): void => {
+            openRequests.delete(requestId)
+            afterLatency(() => { finish(undefined) })
+          }
+          server.crashListeners.add(resetConnection)
+          openRequests.set(requestId, { server, sinceMs: simulation.nowMs })
+          const request = this.#buildRequest(dataLost)
+          void admission.gatekeeper.join(request, { holdMs, signal: controller.signal }).then(result => {
+            openRequests.delete(requestId)
+            server.crashListeners.delete(resetConnection)
+            this.#observer.onResponse(this, server, result)
+            if (result.kind === 'disconnected') return
+            afterLatency(() => { if (network.canSend(server.name, host)) finish(result) })
           })
         })
       })
     })
   }
 
-  #request (dataLost: MemberId | undefined): JoinRequest {
-    const { plan: { node, manner }, peerUrl, challenge } = this
-    const token = { id: 't', node: undefined, uses: undefined }
-    const request = { node, peerUrl, peerAddress: peerUrl, token }
-    const proof = { dataLost, secretHash: this.note?.secret, challenge, isWaiting: true }
-    return manner === 'k0s' ? request : { ...request, ...proof }
+  #buildRequest (dataLost: MemberId | undefined): JoinRequest {
+    const { spec: { name, client }, peerUrl, challenge } = this
+    const request: JoinRequest = {
+      node: name, peerUrl, peerAddress: peerUrl, token: { id: 't', node: undefined, uses: undefined }
+    }
+    if (client === 'k0s') return request
+    return { ...request, dataLost, secretHash: this.#stateFile?.secret, challenge, isWaiting: true }
   }
 }
-
-function isAdmitted (answer: JoinResult | undefined): answer is Admitted { return answer?.kind === 'member' }

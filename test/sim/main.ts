@@ -1,88 +1,93 @@
 /**
- * Runs the protocol in simulated worlds.
+ * Deterministic simulation of the join protocol. Exits with status 1 if an invariant is violated.
  *
- *     npm run sim -- --seeds N [--from N] [--first]   until the first failure, or all
- *     npm run sim -- --seed N [--smaller]             one of them, step by step; with fewer faults, if it fails so too
+ *     npm run sim -- --seeds N [--from SEED] [--fail-fast]
+ *         Runs N scenarios. --fail-fast stops at the first violation.
+ *     npm run sim -- --seed SEED [--shrink] [--lines N]
+ *         Replays one scenario and prints the last N lines of its trace. --shrink first minimizes a failing scenario.
  */
+import { setImmediate } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import type { Violation } from './checker.ts'
-import { planFor, smaller } from './plan.ts'
-import type { Plan } from './plan.ts'
-import { run } from './run.ts'
+import { formatViolation } from './checker.ts'
+import type { Invariant } from './checker.ts'
+import { runScenario } from './run.ts'
+import { generateScenario, shrinkCandidates } from './scenario.ts'
+import type { Scenario } from './scenario.ts'
 
-const { values } = parseArgs({
+const { values: flags } = parseArgs({
   options: {
     seeds: { type: 'string', default: '300' },
     from: { type: 'string', default: '1' },
-    first: { type: 'boolean', default: false },
+    'fail-fast': { type: 'boolean', default: false },
     seed: { type: 'string' },
-    smaller: { type: 'boolean', default: false },
+    shrink: { type: 'boolean', default: false },
     lines: { type: 'string', default: '200' }
   }
 })
 
-/** More than this many plans are not tried in search of a smaller one. */
-const MAX_TRIES = 500
+const MAX_SHRINK_ATTEMPTS = 500
 
-async function smallest (plan: Plan, { promise }: Violation): Promise<Plan> {
-  let best = plan
-  for (let tries = 0, isSmaller = true; isSmaller && tries < MAX_TRIES;) {
-    isSmaller = false
-    for (const candidate of smaller(best)) {
-      if (++tries >= MAX_TRIES) break
-      const { violations } = await run(candidate)
-      if (violations[0]?.promise !== promise) continue
-      best = candidate
-      isSmaller = true
+/** Greedily simplifies a scenario for as long as it still violates the same invariant. */
+async function shrink (scenario: Scenario, invariant: Invariant): Promise<Scenario> {
+  let smallest = scenario
+  for (let attempts = 0, madeProgress = true; madeProgress && attempts < MAX_SHRINK_ATTEMPTS;) {
+    madeProgress = false
+    for (const candidate of shrinkCandidates(smallest)) {
+      if (++attempts >= MAX_SHRINK_ATTEMPTS) break
+      const { violations } = await runScenario(candidate)
+      if (violations[0]?.invariant !== invariant) continue
+      smallest = candidate
+      madeProgress = true
       break
     }
   }
-  return best
+  return smallest
 }
 
-async function show (seed: number): Promise<number> {
-  let plan = planFor(seed)
-  const [violation] = (await run(plan)).violations
-  if (values.smaller && violation !== undefined) plan = await smallest(plan, violation)
-  const lines: string[] = []
-  const { violations } = await run(plan, line => { lines.push(line) })
-  const { joiners, faults, traps, ambushes, ...rest } = plan
-  console.log(JSON.stringify(rest))
-  for (const part of [...joiners, ...faults, ...traps, ...ambushes]) console.log(JSON.stringify(part))
-  console.log(lines.slice(-Number(values.lines)).join('\n'))
-  return violations.length
+/** Prints the scenario and trace for one seed. Returns true if all invariants held. */
+async function replaySeed (seed: number): Promise<boolean> {
+  let scenario = generateScenario(seed)
+  const [violation] = (await runScenario(scenario)).violations
+  if (flags.shrink && violation !== undefined) scenario = await shrink(scenario, violation.invariant)
+  const trace: string[] = []
+  const { violations } = await runScenario(scenario, line => { trace.push(line) })
+  const { joiners, timedFaults, failpoints, promotionFaults, ...settings } = scenario
+  console.log(JSON.stringify(settings))
+  for (const item of [...joiners, ...timedFaults, ...failpoints, ...promotionFaults]) console.log(JSON.stringify(item))
+  console.log(trace.slice(-Number(flags.lines)).join('\n'))
+  return violations.length === 0
 }
 
-async function runMany (from: number, wanted: number): Promise<number> {
-  const beganAtMs = performance.now()
-  const total = { steps: 0, virtualMs: 0, add: 0, promote: 0, remove: 0, unavoidable: 0 }
-  const broken = new Map<string, number[]>()
-  let count = 0
-  for (let seed = from; count < wanted && !(values.first && broken.size > 0); seed++) {
-    count++
-    const { violations, steps, durationMs: tookMs, counts, unavoidable } = await run(planFor(seed))
+/** Runs consecutive seeds, printing each violation and a summary. Returns true if all invariants held. */
+async function runSeeds (firstSeed: number, seedCount: number): Promise<boolean> {
+  const startedAtMs = performance.now()
+  const total = { steps: 0, virtualMs: 0, add: 0, promote: 0, remove: 0 }
+  const failingSeeds = new Map<Invariant, number[]>()
+  let completed = 0
+  for (let seed = firstSeed; completed < seedCount && !(flags['fail-fast'] && failingSeeds.size > 0); seed++) {
+    const { violations, steps, durationMs, changeCounts } = await runScenario(generateScenario(seed))
+    completed++
     total.steps += steps
-    total.virtualMs += tookMs
-    total.unavoidable += unavoidable
-    for (const kind of ['add', 'promote', 'remove'] as const) total[kind] += counts[kind]
-    for (const { promise, text } of violations) {
-      console.log(`broken: ${promise}: ${text}\n  see it again: npm run sim -- --seed ${seed} --smaller`)
-      broken.set(promise, [...broken.get(promise) ?? [], seed])
+    total.virtualMs += durationMs
+    for (const kind of ['add', 'promote', 'remove'] as const) total[kind] += changeCounts[kind]
+    for (const violation of violations) {
+      console.log(`${formatViolation(violation)}\n  to reproduce: npm run sim -- --seed ${seed} --shrink`)
+      failingSeeds.set(violation.invariant, [...failingSeeds.get(violation.invariant) ?? [], seed])
     }
-    if (count % 1_000 === 0) console.error(`${count} of ${wanted} seeds`)
-    // Lets Ctrl-C through.
-    if (seed % 10 === 0) await new Promise(resolve => { setImmediate(resolve) })
+    if (completed % 1_000 === 0) console.error(`${completed} of ${seedCount} seeds`)
+    // Yield to the event loop so that Ctrl-C is handled.
+    if (seed % 10 === 0) await setImmediate()
   }
-  const seconds = (performance.now() - beganAtMs) / 1_000
-  console.log(`${count} seeds in ${seconds.toFixed(1)} s: ${Math.round(total.virtualMs / 60_000)} minutes, ` +
-    `${total.steps} steps; ${total.add} members added, ${total.promote} promoted, ${total.remove} removed`)
-  for (const [promise, seeds] of broken) {
-    console.log(`broken ${seeds.length} times: ${promise}: seeds ${seeds.slice(0, 8).join(', ')}`)
+  const seconds = (performance.now() - startedAtMs) / 1_000
+  console.log(`${completed} seeds in ${seconds.toFixed(1)} s: ${Math.round(total.virtualMs / 60_000)} simulated ` +
+    `minutes, ${total.steps} steps; ${total.add} members added, ${total.promote} promoted, ${total.remove} removed`)
+  for (const [invariant, seeds] of failingSeeds) {
+    console.log(`${invariant}: ${seeds.length} violation(s), first seeds: ${seeds.slice(0, 8).join(', ')}`)
   }
-  return broken.size
+  return failingSeeds.size === 0
 }
 
-const failures = values.seed === undefined
-  ? await runMany(Number(values.from), Number(values.seeds))
-  : await show(Number(values.seed))
-process.exitCode = failures > 0 ? 1 : 0
+const passed = flags.seed === undefined
+  ? await runSeeds(Number(flags.from), Number(flags.seeds))
+  : await replaySeed(Number(flags.seed))
+process.exitCode = passed ? 0 : 1

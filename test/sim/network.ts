@@ -1,48 +1,52 @@
 import type { Simulation } from './engine.ts'
 
-/** Who can send to whom. A way may be closed in one direction only: requests arrive then, and no answer comes back. */
+/** Tracks network partitions. Links are directed, so a partition can deliver requests but drop their responses. */
 export class Network {
-  readonly #closed = new Map<string, number>()
-  readonly #openedAtMs = new Map<string, number>()
+  /** The number of active partitions on each link, keyed by `from>to`. */
+  readonly #partitions = new Map<string, number>()
+  readonly #healedAtMs = new Map<string, number>()
   readonly #simulation: Simulation
 
   constructor (simulation: Simulation) { this.#simulation = simulation }
 
-  /** @param from a host, or `*` for all */
-  close (from: string, to: string): void { this.#count(from, to, 1) }
-  open (from: string, to: string): void { this.#count(from, to, -1) }
+  /** Drops messages from one host to another until the matching `heal`. `*` matches every host. */
+  partition (from: string, to: string): void { this.#adjustPartitions(from, to, 1) }
+  heal (from: string, to: string): void { this.#adjustPartitions(from, to, -1) }
 
-  isOpen (from: string, to: string): boolean {
-    if (this.#closed.size === 0 || from === to) return true
-    return !waysOver(from, to).some(way => this.#closed.has(way))
+  canSend (from: string, to: string): boolean {
+    if (this.#partitions.size === 0 || from === to) return true
+    return !matchingLinks(from, to).some(link => this.#partitions.has(link))
   }
 
-  /** For how long messages have got through. */
-  openForMs (from: string, to: string): number {
-    if (!this.isOpen(from, to)) return 0
-    const openedAtMs = waysOver(from, to).map(way => this.#openedAtMs.get(way) ?? -Infinity)
-    return this.#simulation.nowMs - Math.max(...openedAtMs)
+  /** Reports whether messages pass in both directions. */
+  areConnected (a: string, b: string): boolean { return this.canSend(a, b) && this.canSend(b, a) }
+
+  /** Returns how long a link has been up, or 0 if it is partitioned. */
+  linkUptimeMs (from: string, to: string): number {
+    if (!this.canSend(from, to)) return 0
+    const healedAtMs = matchingLinks(from, to).map(link => this.#healedAtMs.get(link) ?? -Infinity)
+    return this.#simulation.nowMs - Math.max(...healedAtMs)
   }
 
-  /** Since when everybody's messages to and from a host have got through. */
-  openSinceMs (host: string): number {
-    const isIts = (way: string): boolean => way.split('>').some(end => end === host || end === '*')
-    if ([...this.#closed.keys()].some(isIts)) return this.#simulation.nowMs
-    return Math.max(-Infinity, ...[...this.#openedAtMs].map(([way, atMs]) => isIts(way) ? atMs : -Infinity))
+  /** Returns the last time that any link to or from a host was partitioned, or -Infinity if none ever was. */
+  lastPartitionedMs (host: string): number {
+    const involvesHost = (link: string): boolean => link.split('>').some(side => side === host || side === '*')
+    if ([...this.#partitions.keys()].some(involvesHost)) return this.#simulation.nowMs
+    return Math.max(-Infinity, ...[...this.#healedAtMs].map(([link, atMs]) => involvesHost(link) ? atMs : -Infinity))
   }
 
-  #count (from: string, to: string, by: number): void {
-    const way = `${from}>${to}`
-    const count = (this.#closed.get(way) ?? 0) + by
+  #adjustPartitions (from: string, to: string, delta: number): void {
+    const link = `${from}>${to}`
+    const count = (this.#partitions.get(link) ?? 0) + delta
     if (count === 0) {
-      this.#closed.delete(way)
-      this.#openedAtMs.set(way, this.#simulation.nowMs)
+      this.#partitions.delete(link)
+      this.#healedAtMs.set(link, this.#simulation.nowMs)
     } else {
-      this.#closed.set(way, count)
+      this.#partitions.set(link, count)
     }
   }
 }
 
-function waysOver (from: string, to: string): string[] {
+function matchingLinks (from: string, to: string): string[] {
   return [`${from}>${to}`, `*>${to}`, `${from}>*`]
 }

@@ -1,29 +1,31 @@
-/** One run of a plan, from the first event until all joiners are where they belong. */
+/** Sets up and runs a single scenario. */
 import type { IRequestOp, ITxnRequest } from 'etcd3'
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
 import { KEY_PREFIX } from '../../src/etcd/client/txn-codec.ts'
-import { Checker } from './checker.ts'
+import { InvariantChecker } from './checker.ts'
 import type { Violation } from './checker.ts'
-import type { Environment } from './endpoint.ts'
 import { Random, Simulation } from './engine.ts'
 import { EtcdCluster, quorum } from './etcd.ts'
-import type { EtcdNode } from './etcd.ts'
-import { Joiner } from './joiner.ts'
+import { armPromotionFaults, injectTimedFault } from './faults.ts'
+import type { Testbed } from './faults.ts'
+import { SimulatedJoiner, WELL_BEHAVED_JOINER } from './joiner.ts'
 import { Network } from './network.ts'
-import type { Ambush, Fault, Plan } from './plan.ts'
+import { hostNames } from './scenario.ts'
+import type { Scenario } from './scenario.ts'
 import { SimulatedServer } from './server.ts'
 
-export interface Report {
+export interface RunReport {
   readonly violations: readonly Violation[]
-  readonly unavoidable: number
+  /** The number of events processed. */
   readonly steps: number
+  /** In virtual time. */
   readonly durationMs: number
-  readonly counts: Checker['counts']
+  readonly changeCounts: InvariantChecker['changeCounts']
 }
 
-/** Shorter than by default: most of a run would be waiting otherwise. */
+/** Uses shorter timeouts than the defaults, so that runs do not spend most of their time idle. */
 const POLICY: Policy = {
   ...DEFAULT_POLICY,
   startTimeoutMs: 10_000,
@@ -31,183 +33,114 @@ const POLICY: Policy = {
   catchUpTimeoutMs: 30_000,
   replaceAfterMs: 15_000
 }
-/** After the last fault. */
-const MUST_END_WITHIN_MS = 15 * 60_000
-/** What is wrong only afterwards is seen then. */
-const GOES_ON_FOR_MS = 3_000
+/** The cluster must converge within this time after fault injection stops. */
+const CONVERGENCE_TIMEOUT_MS = 15 * 60_000
+const CONVERGENCE_CHECK_INTERVAL_MS = 250
+/** A run continues for this long after it converges, to catch late violations. */
+const COOLDOWN_MS = 3_000
 
-/** @param log gets what happens, line by line */
-export async function run (plan: Plan, log?: (line: string) => void): Promise<Report> {
+/**
+ * Runs a scenario until the cluster converges or an invariant is violated.
+ *
+ * @param onTrace called with each line of the trace
+ */
+export async function runScenario (scenario: Scenario, onTrace?: (line: string) => void): Promise<RunReport> {
+  const testbed = createTestbed(scenario, onTrace)
+  const { simulation, checker } = testbed
+  scheduleFaults(testbed, scenario)
+  await runUntilConverged(testbed, scenario.healAtMs)
+  const { violations, changeCounts } = checker
+  return { violations, changeCounts, steps: simulation.steps, durationMs: simulation.nowMs }
+}
+
+function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | undefined): Testbed {
   const simulation = new Simulation()
-  const random = new Random(plan.seed * 7 + 1)
+  const random = new Random(scenario.seed * 7 + 1)
   const network = new Network(simulation)
-  const { requiresAllVoters: needsEveryVoter, maxLearners, settlingMs, loadingMs, firstIndex, latencyMs, healAtMs } = plan
-  const etcd = new EtcdCluster(simulation, random, network, {
-    requiresAllVoters: needsEveryVoter, maxLearners, settlingMs, loadingMs, firstIndex
-  })
-  const say = (line: string): void => { log?.(`${(simulation.nowMs / 1_000).toFixed(3).padStart(9)} ${line}`) }
-  const checker = new Checker(simulation, network, etcd, POLICY, say)
-  const environment = { simulation, random, network, etcd, latencyMs }
-  const isHealed = (): boolean => simulation.nowMs >= healAtMs
+  const etcd = new EtcdCluster(simulation, random, network, scenario)
+  const environment = { simulation, random, network, etcd, latencyMs: scenario.latencyMs }
+  const trace = (line: string): void => { onTrace?.(`${(simulation.nowMs / 1_000).toFixed(3).padStart(9)} ${line}`) }
+  const checker = new InvariantChecker(environment, POLICY, trace)
+  const isHealed = (): boolean => simulation.nowMs >= scenario.healAtMs
 
-  const first = Array.from({ length: plan.voters }, (_, at) => `v${at + 1}`)
-  etcd.begin(first)
-  const joiners: Joiner[] = []
-  const servers = Array.from({ length: plan.servers }, (_, at) => new SimulatedServer(environment, {
-    name: `s${at + 1}`,
-    endpoints: plan.hasOwnEndpoint ? [first[at % first.length]!] : first,
+  const voterHosts = hostNames('v', scenario.initialVoterCount)
+  etcd.bootstrap(voterHosts)
+  const joiners: SimulatedJoiner[] = []
+  const servers = hostNames('s', scenario.serverCount).map((name, index) => new SimulatedServer(environment, {
+    name,
+    endpoints: scenario.usesSingleEndpoint ? [voterHosts[index % voterHosts.length]!] : voterHosts,
     policy: POLICY,
-    hasClientUrls: plan.hasClientUrls,
-    traps: plan.traps,
-    mishapRate: plan.mishapRate,
-    canFail: () => !isHealed(),
-    challengeAt: peerUrl => joiners.find(({ node }) => node.peerUrl === peerUrl)?.challenge,
+    hasDistinctClientUrls: scenario.hasDistinctClientUrls,
+    failpoints: scenario.failpoints,
+    networkFaultRate: scenario.networkFaultRate,
+    isHealed,
+    findChallenge: peerUrl => joiners.find(({ node }) => node.peerUrl === peerUrl)?.challenge,
     onCall: (server, call, request) => {
-      const writes = log === undefined ? '' : describeWrite(call, request)
-      if (writes !== '') say(`${server.name}: ${writes}`)
+      const writes = onTrace === undefined ? '' : formatWrites(call, request)
+      if (writes !== '') trace(`${name}: ${writes}`)
       checker.onCall(server, call, request)
     },
-    log: say
+    trace
   }))
-  const court = {
-    onAsk: checker.onAsk.bind(checker), onAnswer: checker.onAnswer.bind(checker), log: say
+  const observer = { onRequest: checker.onRequest.bind(checker), onResponse: checker.onResponse.bind(checker), trace }
+  const voterSpecs = voterHosts.map(host => ({ host, name: host, advertisedHost: host, ...WELL_BEHAVED_JOINER }))
+  for (const spec of [...voterSpecs, ...scenario.joiners]) {
+    joiners.push(new SimulatedJoiner(environment, spec, servers, observer, scenario.healAtMs))
   }
-  const isThere = { comesAtMs: 0, manner: 'steady', startsAfterMs: 100, start: 'yes' } as const
-  const hosts = [...first.map(host => ({ host, node: host, urlOf: host, ...isThere })), ...plan.joiners]
-  for (const host of hosts) joiners.push(new Joiner(environment, host, servers, court, healAtMs))
   checker.joiners = joiners
+  return { ...environment, servers, joiners, checker, isHealed, trace }
+}
 
-  if (plan.mishapRate > 0) checker.trouble(healAtMs)
-  for (const trap of plan.traps) checker.trouble(Math.min(healAtMs, trap.ms))
-  const site: Site = { environment, servers, joiners, checker, say }
-  for (const fault of plan.faults) simulation.after(fault.atMs, () => { strike(site, fault) })
-  ambush(site, plan.ambushes, isHealed)
-  const revive = (): void => {
+function scheduleFaults (testbed: Testbed, scenario: Scenario): void {
+  const { simulation, random, servers, checker, isHealed, trace } = testbed
+  const { healAtMs } = scenario
+  if (scenario.networkFaultRate > 0) checker.suspendFifoCheck(healAtMs)
+  for (const { durationMs } of scenario.failpoints) checker.suspendFifoCheck(Math.min(healAtMs, durationMs))
+  for (const fault of scenario.timedFaults) simulation.after(fault.atMs, () => { injectTimedFault(testbed, fault) })
+  armPromotionFaults(testbed, scenario.promotionFaults)
+  const restartDeadServers = (): void => {
     for (const server of servers) if (!server.process.isAlive) server.start()
-    simulation.after(isHealed() ? 500 : random.between(500, 6_000), revive)
+    simulation.after(isHealed() ? 500 : random.between(500, 6_000), restartDeadServers)
   }
-  simulation.after(1_000, revive)
-  simulation.after(healAtMs, () => { say('nothing fails any more') })
+  simulation.after(1_000, restartDeadServers)
+  simulation.after(healAtMs, () => { trace('fault injection stopped') })
+}
 
-  let nextLookMs = healAtMs
-  let doneSinceMs: number | undefined
+async function runUntilConverged ({ simulation, etcd, joiners, checker }: Testbed, healAtMs: number): Promise<void> {
+  let nextCheckMs = healAtMs
+  let convergedAtMs: number | undefined
   await simulation.run(() => {
     const { nowMs } = simulation
     if (checker.violations.length > 0) return true
-    if (nowMs < nextLookMs) return false
-    nextLookMs = nowMs + 250
+    if (nowMs < nextCheckMs) return false
+    nextCheckMs = nowMs + CONVERGENCE_CHECK_INTERVAL_MS
     const { voters } = etcd
-    if (voters.filter(({ id }) => etcd.nodeOf(id)?.hasData === true).length < quorum(voters.length)) {
-      if (checker.unavoidable === 0) checker.violated('the quorum is kept', 'it is lost for good')
+    if (voters.filter(({ id }) => etcd.findNode(id)?.hasData === true).length < quorum(voters.length)) {
+      if (checker.unavoidableRaces === 0) checker.report('quorum-preserved', 'quorum is permanently lost')
       return true
     }
-    const missing = joiners.filter(joiner => !isWhereItBelongs(environment, joiner))
-    doneSinceMs = missing.length > 0 ? undefined : doneSinceMs ?? nowMs
-    if (doneSinceMs !== undefined) return nowMs - doneSinceMs > GOES_ON_FOR_MS
-    if (nowMs - healAtMs < MUST_END_WITHIN_MS) return false
-    const names = missing.map(({ plan: { host } }) => host).join(', ')
-    checker.violated('every joiner becomes a voter', `${names} still wait long after the last fault`)
+    const unfinished = joiners.filter(joiner => !isFinished(etcd, joiner))
+    convergedAtMs = unfinished.length > 0 ? undefined : convergedAtMs ?? nowMs
+    if (convergedAtMs !== undefined) return nowMs - convergedAtMs > COOLDOWN_MS
+    if (nowMs - healAtMs < CONVERGENCE_TIMEOUT_MS) return false
+    const hosts = unfinished.map(({ spec }) => spec.host).join(', ')
+    checker.report('liveness', `${hosts} did not join within ${CONVERGENCE_TIMEOUT_MS / 60_000} min of the last fault`)
     return true
   })
-  const { violations, unavoidable, counts } = checker
-  return { violations, unavoidable, counts, steps: simulation.steps, durationMs: simulation.nowMs }
 }
 
-/** @returns nothing for a call that only reads */
-function describeWrite (call: keyof UnaryCalls, request: object): string {
+/** Reports whether a joiner is a healthy voter or can never become one. */
+function isFinished (etcd: EtcdCluster, { node, hasGivenUp, spec }: SimulatedJoiner): boolean {
+  // A joiner that advertises another host's address can never start etcd.
+  if (hasGivenUp || spec.advertisedHost !== spec.host) return true
+  return etcd.isInSync(node) && etcd.voters.some(({ id }) => id === node.id)
+}
+
+/** Formats an etcd call for the trace. Returns an empty string for a read-only call. */
+function formatWrites (call: keyof UnaryCalls, request: object): string {
   if (call === 'Cluster.MemberList') return ''
   if (call !== 'KV.Txn') return `${call} ${JSON.stringify(request)}`
   const { success = [], failure = [] } = request as ITxnRequest
   const puts = [...success, ...failure].flatMap(({ request_put: put }: Partial<IRequestOp>) => put ?? [])
   return puts.map(({ key, value }) => `put ${String(key).slice(KEY_PREFIX.length)} ${String(value)}`).join('; ')
-}
-
-interface Site {
-  readonly environment: Environment
-  readonly servers: readonly SimulatedServer[]
-  readonly joiners: readonly Joiner[]
-  readonly checker: Checker
-  readonly say: (line: string) => void
-}
-
-function isWhereItBelongs ({ etcd }: Environment, { node, givenUp, plan }: Joiner): boolean {
-  // One with the address of another host can never start.
-  if (givenUp !== undefined || plan.urlOf !== plan.host) return true
-  return etcd.isInSync(node) && etcd.voters.some(({ id }) => id === node.id)
-}
-
-function strike (site: Site, fault: Fault): void {
-  const { environment, servers, joiners, checker, say } = site
-  const { simulation, network, etcd } = environment
-  const { ms } = fault
-  const server = servers.find(({ name }) => 'server' in fault && name === fault.server)
-  const joiner = joiners.find(({ plan: { host } }) => 'host' in fault && host === fault.host)
-  say(`fault: ${JSON.stringify(fault)}`)
-  checker.trouble(ms)
-  switch (fault.kind) {
-    case 'crash': server?.crash(); return
-    case 'stop': server?.stop(); return
-    case 'freeze': server?.freeze(ms); return
-    case 'freeze-joiner': joiner?.freeze(ms); return
-    case 'kill-etcd': if (joiner !== undefined) etcd.end(joiner.node, 'killed'); return
-    case 'cut-way':
-      network.close(fault.from, fault.to)
-      etcd.look()
-      simulation.after(ms, () => {
-        network.open(fault.from, fault.to)
-        etcd.look()
-      })
-      return
-    case 'cut-power':
-      joiner?.cutPower(ms, isDispensable(site, joiner) ? fault.disk : 'kept')
-      return
-    case 'remove': {
-      const id = joiner?.node.id
-      const ready = servers.find(({ isReady, process }) => isReady && !process.isFrozen)
-      if (id === undefined || !etcd.members.some(member => member.id === id) || !isDispensable(site, joiner!)) return
-      checker.allowRemoval(id)
-      void ready?.admission?.removeMember(id, 'an administrator wants it', 8_000)
-    }
-  }
-}
-
-/** Nobody can help a cluster without the data of most voters, or servers none of whose endpoints is a member. */
-function isDispensable ({ environment: { etcd }, servers, checker }: Site, { node }: Joiner): boolean {
-  const left = etcd.voters.filter(({ id }) => id !== node.id && etcd.nodeOf(id)?.hasData === true)
-  const stays = (other: EtcdNode): boolean => {
-    return other !== node && other.id !== undefined && etcd.isMember(other) && !checker.isUnwanted(other.id)
-  }
-  return left.length >= quorum(etcd.voters.length) && servers.every(({ options: { endpoints } }) => {
-    return endpoints.some(host => stays(etcd.nodeOn(host)))
-  })
-}
-
-function ambush (
-  { environment, servers, joiners, say }: Site, ambushes: readonly Ambush[], isOver: () => boolean
-): void {
-  const { simulation, network, etcd } = environment
-  const left = new Set(ambushes)
-  const spring = (trap: Ambush, { id }: EtcdNode): void => {
-    if (!left.delete(trap) || !etcd.members.some(member => member.id === id && member.isLearner)) return
-    say(`ambush: ${JSON.stringify(trap)}`)
-    if (trap.freezeMs > 0) for (const server of servers) server.freeze(trap.freezeMs)
-    const joiner = joiners.find(({ plan: { host } }) => host === trap.host)
-    if (trap.downMs > 0) joiner?.cutPower(trap.downMs, trap.isDataLost ? 'data-lost' : 'kept')
-    if (trap.cutOffMs === 0) return
-    const others = [...etcd.nodes.keys()].filter(host => host !== trap.host)
-    for (const host of others) network.close(host, trap.host)
-    etcd.look()
-    simulation.after(trap.cutOffMs, () => {
-      for (const host of others) network.open(host, trap.host)
-      etcd.look()
-    })
-  }
-  etcd.onStarted = node => {
-    const trap = [...left].find(({ host }) => host === node.host)
-    if (trap === undefined || isOver()) return
-    const waiting = (): void => { simulation.after(trap.afterMs, () => { spring(trap, node) }) }
-    if (trap.looks === 0) { waiting(); return }
-    let looks = trap.looks
-    for (const server of servers) server.onLook.set(node.host, () => { if (--looks === 0) waiting() })
-  }
 }

@@ -1,16 +1,16 @@
 import t from 'tap'
-import { buildSimulation, simulate } from './build.ts'
+import { buildSimulation, findViolations, simulate } from './build.ts'
 
-const path = await buildSimulation('test')
+const bundlePath = await buildSimulation('test')
 
-t.test('no promise is broken in 300 simulated worlds', async t => {
-  const told = await simulate(path, '--seeds', '300')
-  t.match(told, /^300 seeds/m)
-  t.notMatch(told, /broken/)
+t.test('all invariants hold in 300 random scenarios', async t => {
+  const output = await simulate(bundlePath, '--seeds', '300')
+  t.match(output, /^300 seeds/m)
+  t.same(findViolations(output), [])
 })
 
-t.test('a seed tells the same story each time', async t => {
-  const [first, again] = await Promise.all([simulate(path, '--seed', '7'), simulate(path, '--seed', '7')])
+t.test('the same seed produces the same trace', async t => {
+  const [first, second] = await Promise.all([simulate(bundlePath, '--seed', '7'), simulate(bundlePath, '--seed', '7')])
   t.match(first, /promote/)
-  t.equal(again, first)
+  t.equal(second, first)
 })

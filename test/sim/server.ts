@@ -1,55 +1,63 @@
-/** A Lockkeeper server: its own admission core and etcd clients, over simulated connections. */
+/** Runs the production admission service and etcd client over simulated connections. */
 import { NOOP_LOGGER } from '../../src/admission/ports.ts'
-import type { Prober, AdmissionDeps } from '../../src/admission/ports.ts'
+import type { AdmissionDeps, Prober } from '../../src/admission/ports.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { Member, MemberId, Probe } from '../../src/admission/rules/types.ts'
 import { startAdmission } from '../../src/admission/start.ts'
 import type { AdmissionService } from '../../src/admission/start.ts'
 import { createClusterClient } from '../../src/etcd/client/cluster-client.ts'
-import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
+import type { Endpoint, UnaryCalls } from '../../src/etcd/client/endpoint.ts'
 import { createMembership } from '../../src/etcd/client/membership.ts'
 import { createStore } from '../../src/etcd/client/store.ts'
-import { simulatedEndpoint } from './endpoint.ts'
-import type { Caller, Environment, Mishap, Trap } from './endpoint.ts'
+import { createSimulatedEndpoint } from './endpoint.ts'
+import type { Caller, Environment, Failpoint, RpcFault } from './endpoint.ts'
 import { SimulatedProcess } from './engine.ts'
-import type { EtcdNode } from './etcd.ts'
 
-export interface ServerOptions {
+export interface SimulatedServerOptions {
   readonly name: string
-  /** The hosts whose etcd it uses. */
+  /** The etcd hosts that the server connects to. */
   readonly endpoints: readonly string[]
   readonly policy: Policy
-  /** Members can be asked at client URLs of their own; in k0s all advertise the same one. */
-  readonly hasClientUrls: boolean
-  readonly traps: readonly Trap[]
-  /** How often a message is lost or late. */
-  readonly mishapRate: number
-  /** False once nothing fails any more. */
-  readonly canFail: () => boolean
-  /** The joiner that listens at a peer URL answers this. */
-  readonly challengeAt: (peerUrl: string) => string | undefined
+  /** False models k0s, where all members advertise the same client URL and their Status is therefore unavailable. */
+  readonly hasDistinctClientUrls: boolean
+  readonly failpoints: readonly Failpoint[]
+  /** The probability that an RPC or probe is lost or delayed. */
+  readonly networkFaultRate: number
+  /** Reports whether fault injection has stopped. */
+  readonly isHealed: () => boolean
+  /** Returns the challenge of the joiner that is listening at a peer URL. */
+  readonly findChallenge: (peerUrl: string) => string | undefined
   readonly onCall: (server: SimulatedServer, call: keyof UnaryCalls, request: object) => void
-  readonly log: (line: string) => void
+  readonly trace: (line: string) => void
 }
 
-const LEAST_STOP_MS = 2_000
+interface ProbeRecord {
+  readonly atMs: number
+  /** Whether the probe showed that the member has the cluster's data. */
+  readonly hasData: boolean
+  /** The time of the last probe that showed data, or of the first probe if none did. */
+  readonly lastHadDataMs: number
+}
 
+const SHUTDOWN_TIMEOUT_MS = 2_000
+const UNREACHABLE: Probe = { status: undefined, peer: 'unreachable' }
+
+/** A Lockkeeper server replica that can be crashed, stopped, frozen and restarted. */
 export class SimulatedServer {
-  readonly options: ServerOptions
+  readonly options: SimulatedServerOptions
   process: SimulatedProcess
-  /** Undefined until it has started. */
+  /** Undefined while the server is down or starting. */
   admission: AdmissionService | undefined
-  /** When it last looked at each member, whether that then had the cluster's data, and when it last had. */
-  readonly looks = new Map<MemberId, { readonly atMs: number, readonly hasData: boolean, readonly hadAtMs: number }>()
-  /** Called when it has looked at the member on this host, before it reads what it saw. */
-  readonly onLook = new Map<string, () => void>()
-  /** Hang up on joiners whose requests it holds. */
-  readonly held = new Set<() => void>()
+  /** The latest probe of each member. The checker uses it to determine what this server could have observed. */
+  readonly lastProbes = new Map<MemberId, ProbeRecord>()
+  /** Callbacks, keyed by host, that run after a probe reaches that host and before the server receives the result. */
+  readonly probeHooks = new Map<string, () => void>()
+  readonly crashListeners = new Set<() => void>()
   readonly #environment: Environment
-  readonly #calls = new Map<string, number>()
-  #starts = 0
+  readonly #callCounts = new Map<string, number>()
+  #startCount = 0
 
-  constructor (environment: Environment, options: ServerOptions) {
+  constructor (environment: Environment, options: SimulatedServerOptions) {
     this.#environment = environment
     this.options = options
     this.process = new SimulatedProcess(environment.simulation, environment.random)
@@ -64,9 +72,8 @@ export class SimulatedServer {
     const process = new SimulatedProcess(simulation, random)
     this.process = process
     this.admission = undefined
-    const id = `${this.name}.${++this.#starts}`
-    const own = { id, address: '', version: '', caFingerprint: '' }
-    void startAdmission(this.#world(), this.options.policy, own).then(admission => {
+    const replica = { id: `${this.name}.${++this.#startCount}`, address: '', version: '', caFingerprint: '' }
+    void startAdmission(this.#createDeps(), this.options.policy, replica).then(admission => {
       if (process.isAlive) this.admission = admission
     })
   }
@@ -75,152 +82,152 @@ export class SimulatedServer {
     if (!this.process.isAlive) return
     this.process.kill()
     this.admission = undefined
-    for (const hangUp of [...this.held]) hangUp()
-    this.held.clear()
+    for (const listener of [...this.crashListeners]) listener()
+    this.crashListeners.clear()
   }
 
-  /** As on SIGTERM: it answers what it holds, gives its leases back, and ends. */
+  /** Shuts down gracefully, as on SIGTERM: drains open requests, revokes leases and exits. */
   stop (): void {
     const { admission, process } = this
-    const end = (): void => { if (this.process === process) this.crash() }
-    if (admission === undefined || !process.isAlive) { end(); return }
+    const exit = (): void => { if (this.process === process) this.crash() }
+    if (admission === undefined || !process.isAlive) { exit(); return }
     process.deliver(() => {
       admission.gatekeeper.drain()
-      void admission.close().then(end)
+      void admission.close().then(exit)
     })
-    this.#environment.simulation.after(LEAST_STOP_MS, end)
+    this.#environment.simulation.after(SHUTDOWN_TIMEOUT_MS, exit)
   }
 
-  freeze (ms: number): void {
+  freeze (durationMs: number): void {
     const { process } = this
     if (!process.isAlive || process.isFrozen) return
     process.freeze()
-    this.#environment.simulation.after(ms, () => { process.thaw() })
+    this.#environment.simulation.after(durationMs, () => { process.thaw() })
   }
 
-  #world (): AdmissionDeps {
+  #createDeps (): AdmissionDeps {
     const { clock } = this.process
     const { name, options } = this
     const caller: Caller = {
       ...this.#environment,
       name,
       process: this.process,
-      mishapOf: call => this.#mishapOf(call),
+      nextFault: call => this.#nextFault(call),
       crash: () => { this.crash() },
-      freeze: ms => { this.freeze(ms) },
+      freeze: durationMs => { this.freeze(durationMs) },
       onCall: (call, request) => { options.onCall(this, call, request) }
     }
     const { etcd } = caller
-    const endpoints = options.endpoints.map(host => simulatedEndpoint(caller, etcd.nodeOn(host)))
+    const endpoints = options.endpoints.map(host => createSimulatedEndpoint(caller, etcd.ensureNode(host)))
     const client = createClusterClient(endpoints, clock)
-    const verified = (member: Member): ReturnType<typeof simulatedEndpoint> | undefined => {
-      const node = options.hasClientUrls ? etcd.nodeOf(member.id) : undefined
-      return node === undefined ? undefined : simulatedEndpoint(caller, node)
+    const verifiedEndpoint = (member: Member): Endpoint | undefined => {
+      const node = options.hasDistinctClientUrls ? etcd.findNode(member.id) : undefined
+      return node === undefined ? undefined : createSimulatedEndpoint(caller, node)
     }
     const log = (fields: object, message: string): void => {
-      options.log(`${name}: ${message} ${JSON.stringify(fields)}`)
+      options.trace(`${name}: ${message} ${JSON.stringify(fields)}`)
     }
     return {
       clock,
       store: createStore(client, clock),
-      membership: createMembership(client, { verifiedEndpoint: verified, retainOnly: () => undefined }, clock),
-      prober: this.#prober(caller),
+      membership: createMembership(client, { verifiedEndpoint, retainOnly: () => undefined }, clock),
+      prober: this.#createProber(caller),
       resolveHost: async host => [host],
-      logger: { ...NOOP_LOGGER, warn: log, step: (step, about) => { log(about, step) } }
+      logger: { ...NOOP_LOGGER, warn: log, step: (step, fields) => { log(fields, step) } }
     }
   }
 
-  #mishapOf (call: keyof UnaryCalls): { readonly mishap: Mishap, readonly ms: number } | undefined {
-    const nth = (this.#calls.get(call) ?? 0) + 1
-    this.#calls.set(call, nth)
-    const { traps, mishapRate, canFail, log } = this.options
-    if (!canFail()) return undefined
-    const trap = traps.find(each => each.server === this.name && each.call === call && each.nth === nth)
-    if (trap !== undefined) {
-      log(`${this.name}: ${trap.mishap} at ${call} ${nth} (${Math.round(trap.ms)} ms)`)
-      return trap
+  #nextFault (call: keyof UnaryCalls): RpcFault | undefined {
+    const nth = (this.#callCounts.get(call) ?? 0) + 1
+    this.#callCounts.set(call, nth)
+    const { name, failpoints, networkFaultRate, isHealed, trace } = this.options
+    if (isHealed()) return undefined
+    const failpoint = failpoints.find(point => point.server === name && point.call === call && point.nth === nth)
+    if (failpoint !== undefined) {
+      trace(`${name}: failpoint ${failpoint.kind} on ${call} #${nth} (${Math.round(failpoint.durationMs)} ms)`)
+      return failpoint
     }
     const { random } = this.#environment
-    if (mishapRate === 0 || !random.chance(mishapRate)) return undefined
-    return { mishap: random.pick(['lose-request', 'lose-reply', 'slow', 'reset']), ms: 0 }
+    if (networkFaultRate === 0 || !random.chance(networkFaultRate)) return undefined
+    return { kind: random.pick(['drop-request', 'drop-response', 'slow', 'reset']), durationMs: 0 }
   }
 
-  /** What a member shows at its client URL and at its peer port. */
-  #look (caller: Caller, { id, peerUrls, clientUrls }: Member): Probe | undefined {
-    const { network, etcd, name, random } = caller
-    const { hasClientUrls, mishapRate, canFail } = this.options
-    const node = etcd.nodeAt(peerUrls[0])
-    const isHeard = node !== undefined && network.isOpen(name, node.host) && network.isOpen(node.host, name)
-    if (!isHeard || (mishapRate > 0 && canFail() && random.chance(mishapRate))) return undefined
-    if (!node.isUp) return { status: undefined, peer: 'unreachable' }
-    this.onLook.get(node.host)?.()
-    const { requiresAllVoters: needsEveryVoter, loadingMs: [, longestMs] } = etcd.rules
-    const known = { version: needsEveryVoter ? '3.5.16' : '3.6.17', requiresAllVoters: needsEveryVoter }
-    const applied = BigInt(etcd.appliedBy(node))
-    const isSeen = hasClientUrls && node.answersClients && node.id === id && clientUrls.length > 0
-    const isApart = (other: Member): boolean => {
-      const peer = etcd.nodeAt(other.peerUrls[0])
-      return peer === undefined || !etcd.areLinked(node, peer)
+  /** Probes a member's client and peer ports. Returns undefined if the network drops the probe. */
+  #probeMember ({ id, peerUrls, clientUrls }: Member): Probe | undefined {
+    const { network, etcd, random } = this.#environment
+    const { name, hasDistinctClientUrls, networkFaultRate, isHealed } = this.options
+    const node = etcd.findNodeByPeerUrl(peerUrls[0])
+    if (node === undefined || !network.areConnected(name, node.host)) return undefined
+    if (networkFaultRate > 0 && !isHealed() && random.chance(networkFaultRate)) return undefined
+    if (!node.isUp) return UNREACHABLE
+    this.probeHooks.get(node.host)?.()
+    const { requiresAllVoters, loadTimeMs: [, maxLoadTimeMs] } = etcd.config
+    const appliedIndex = BigInt(etcd.appliedIndex(node))
+    const hasStatus = hasDistinctClientUrls && node.servesClients && node.id === id && clientUrls.length > 0
+    const isDisconnected = (peer: Member): boolean => {
+      const peerNode = etcd.findNodeByPeerUrl(peer.peerUrls[0])
+      return peerNode === undefined || !etcd.areConnected(node, peerNode)
     }
     return {
-      ...known,
-      // Real ones notice it some seconds later.
-      disconnectedPeers: isSeen ? etcd.members.filter(isApart).map(other => other.id) : undefined,
+      version: requiresAllVoters ? '3.5.16' : '3.6.17',
+      requiresAllVoters,
+      // The model reports a disconnected peer immediately, whereas real etcd takes a few seconds.
+      disconnectedPeers: hasStatus ? etcd.members.filter(isDisconnected).map(peer => peer.id) : undefined,
       peer: node.hasData ? 'member' : 'uninitialized',
-      status: isSeen
+      status: hasStatus
         ? {
-            // At the slowest rate that servers expect, in bytes a millisecond.
-            dbSizeBytes: longestMs * 1_000,
+            // Matches the load time at 1,000 bytes per ms, the slowest transfer rate that servers allow for.
+            dbSizeBytes: maxLoadTimeMs * 1_000,
             leader: node.leader,
-            raftIndex: applied,
-            raftAppliedIndex: applied,
+            raftIndex: appliedIndex,
+            raftAppliedIndex: appliedIndex,
             errors: []
           }
         : undefined
     }
   }
 
-  #prober (caller: Caller): Prober {
-    const { simulation, random, process, network, etcd, latencyMs, name } = caller
-    const isHeard = ({ host }: EtcdNode): boolean => network.isOpen(name, host) && network.isOpen(host, name)
-    /** One that is not heard takes all the time that it may. */
-    const ask = async <T>(timeoutMs: number, look: () => T | undefined, otherwise: T): Promise<T> => {
+  #createProber ({ simulation, random, process, network, etcd, latencyMs, name }: Caller): Prober {
+    /** Simulates a request. If `respond` returns undefined, the request times out and resolves to `fallback`. */
+    const roundTrip = async <T>(timeoutMs: number, respond: () => T | undefined, fallback: T): Promise<T> => {
       return new Promise(resolve => {
-        const askedAtMs = simulation.nowMs
+        const sentAtMs = simulation.nowMs
         simulation.after(random.between(...latencyMs), () => {
-          const seen = look()
-          const takesMs = seen === undefined ? timeoutMs - (simulation.nowMs - askedAtMs) : random.between(...latencyMs)
-          simulation.after(takesMs, () => { process.deliver(() => { resolve(seen ?? otherwise) }) })
+          const response = respond()
+          const remainingMs = timeoutMs - (simulation.nowMs - sentAtMs)
+          const delayMs = response === undefined ? remainingMs : random.between(...latencyMs)
+          simulation.after(delayMs, () => { process.deliver(() => { resolve(response ?? fallback) }) })
         })
       })
     }
     return {
       probe: async ({ members }, timeoutMs) => {
         const atMs = simulation.nowMs
-        const silent: Probe = { status: undefined, peer: 'unreachable' }
         if (members.length === 0) return new Map()
         const probes = new Map<MemberId, Probe>()
-        await ask(timeoutMs, () => {
-          const looks = members.map(member => [member.id, this.#look(caller, member)] as const)
-          for (const [id, probe] of looks) probes.set(id, probe ?? silent)
-          return looks.some(([, probe]) => probe === undefined) ? undefined : true
+        await roundTrip(timeoutMs, () => {
+          const results = members.map(member => [member.id, this.#probeMember(member)] as const)
+          for (const [id, probe] of results) probes.set(id, probe ?? UNREACHABLE)
+          // One dropped probe delays the whole round until the timeout.
+          return results.some(([, probe]) => probe === undefined) ? undefined : true
         }, true)
         for (const [id, { status, peer }] of probes) {
           const hasData = status !== undefined || peer === 'member'
-          this.looks.set(id, { atMs, hasData, hadAtMs: hasData ? atMs : this.looks.get(id)?.hadAtMs ?? atMs })
+          const lastHadDataMs = hasData ? atMs : this.lastProbes.get(id)?.lastHadDataMs ?? atMs
+          this.lastProbes.set(id, { atMs, hasData, lastHadDataMs })
         }
         return probes
       },
-      hasLease: async ({ id, peerUrls }, leaseId, timeoutMs) => ask(timeoutMs, () => {
-        const node = etcd.nodeAt(peerUrls[0])
-        if (node?.isUp !== true || !isHeard(node)) return undefined
+      hasLease: async ({ id, peerUrls }, leaseId, timeoutMs) => roundTrip(timeoutMs, () => {
+        const node = etcd.findNodeByPeerUrl(peerUrls[0])
+        if (node?.isUp !== true || !network.areConnected(name, node.host)) return undefined
         const lease = etcd.store.leases.get(leaseId)
-        return node.id === id && node.hasData && lease !== undefined && lease.index <= etcd.appliedBy(node)
+        return node.id === id && node.hasData && lease !== undefined && lease.index <= etcd.appliedIndex(node)
       }, false),
-      verifyJoiner: async (peerUrl, challenge, timeoutMs) => ask(timeoutMs, () => {
-        const node = etcd.nodeAt(peerUrl)
-        if (node === undefined || !isHeard(node)) return undefined
-        return this.options.challengeAt(peerUrl) === challenge
+      verifyJoiner: async (peerUrl, challenge, timeoutMs) => roundTrip(timeoutMs, () => {
+        const node = etcd.findNodeByPeerUrl(peerUrl)
+        if (node === undefined || !network.areConnected(name, node.host)) return undefined
+        return this.options.findChallenge(peerUrl) === challenge
       }, false),
       readSettings: async () => ({})
     }

@@ -1,11 +1,11 @@
 /**
- * One cluster twice: simulated by test/sim/etcd.ts, and of real etcd processes. Both get the same calls at the same
- * time, for virtual time follows the clock.
+ * The harness for differential tests of the etcd model (test/sim/etcd.ts). Virtual time follows the wall clock, so the
+ * model and a real cluster receive each operation at the same moment.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { fail, isOutcomeUnknown } from '../../src/admission/ports.ts'
 import type { EtcdResult } from '../../src/admission/ports.ts'
 import { isStarted } from '../../src/admission/rules/types.ts'
@@ -14,12 +14,13 @@ import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
 import type { Endpoint, UnaryCalls } from '../../src/etcd/client/endpoint.ts'
 import { Random, Simulation } from '../sim/engine.ts'
 import { EtcdCluster } from '../sim/etcd.ts'
-import type { End, EtcdNode } from '../sim/etcd.ts'
+import type { EtcdNode, NodeExitCause } from '../sim/etcd.ts'
 import { Network } from '../sim/network.ts'
 import { startMember } from './etcd.ts'
 import type { TestMember } from './etcd.ts'
 import { until } from './until.ts'
 
+/** A simulated node and the real etcd process that corresponds to it. */
 export interface Host {
   readonly name: string
   readonly peerUrl: string
@@ -27,187 +28,194 @@ export interface Host {
   readonly endpoint: Endpoint
   readonly node: EtcdNode
   process: TestMember | undefined
-  /** Why the simulated etcd has ended. */
-  end: End | undefined
-  /** The IDs that its member was last given. Nobody has these at first. */
+  /** The reason the simulated node exited. */
+  exitCause: NodeExitCause | undefined
+  /** The host's most recent member ID in each cluster. */
   ids: { readonly simulated: string, readonly real: string }
 }
 
-/** What the two have answered: `ok`, or the kind of the failure. */
-export interface Answers {
+/** The outcome of one call in each cluster: `ok`, `UNKNOWN_OUTCOME`, or the kind of failure. */
+export interface Outcomes {
   readonly simulated: string
   readonly real: string
 }
 
-export interface TwinsOptions {
+export interface ClusterPairOptions {
   readonly binary: string
   readonly requiresAllVoters: boolean
-  readonly voters: number
-  /** On loopback, and used by no other cluster: all ports of it are free. */
+  readonly voterCount: number
+  /** A loopback address that no other cluster uses, so that fixed ports cannot conflict. */
   readonly address: string
   readonly seed: number
 }
 
-/** Instead of the kind of a failure: whether the request has done anything, or will, is not known. */
-export const UNANSWERED = 'unanswered'
+/** The outcome of a call that may or may not take effect, such as after a timeout. */
+export const UNKNOWN_OUTCOME = 'unknown-outcome'
 
-const NAMES = ['a', 'b', 'c', 'd', 'e']
-/** etcd wants voters to have been connected for so long. */
-const SETTLING_MS = 5_000
-/** Nothing is asked when it cannot be known on which side of that limit a connection is. */
-const DOUBT_MS = 500
-/** A cluster that has settled answers at once or, without a quorum, never. */
-const LIMIT = { timeoutMs: 5_000 }
-const SHORT_LIMIT = { timeoutMs: 1_000 }
-const LOOK_EVERY_MS = 150
-const SETTLED_WITHIN_MS = 30_000
-/** In a log as long as this, few entries make no difference to how far a learner has come. */
-const FIRST_ENTRIES = 100
+const HOST_NAMES = ['a', 'b', 'c', 'd', 'e']
+const UNASSIGNED_MEMBER_ID = '4711'
+/** etcd rejects membership changes until the voters have been connected for this long. */
+const STABILIZATION_MS = 5_000
+/** No call is sent within this margin of the end of a stabilization period, because its outcome would be a race. */
+const RACE_MARGIN_MS = 500
+/** An idle cluster responds immediately or, without quorum, not at all. */
+const DEFAULT_TIMEOUT = { timeoutMs: 5_000 }
+const SHORT_TIMEOUT = { timeoutMs: 1_000 }
+const COMPARE_INTERVAL_MS = 150
+const CONVERGENCE_TIMEOUT_MS = 30_000
+/** Makes the log long enough that a few extra entries do not affect whether a learner counts as in sync. */
+const INITIAL_ENTRIES = 100
 const PUT = { success: [{ request_put: { key: Buffer.from('key'), value: Buffer.from('value') } }] }
-const ENDS: ReadonlyArray<readonly [RegExp, End]> = [
+const EXIT_PATTERNS: ReadonlyArray<readonly [RegExp, NodeExitCause]> = [
   [/the member has been permanently removed from the cluster/, 'removed'],
   [/is out of range \[lastIndex/, 'log-lost'],
   [/error validating peerURLs/, 'membership-changed']
 ]
+const PEER_EVENT_PATTERN = /"(peer became \w+|removed remote peer)\b.*?peer-id":"(\w+)"/g
 
-const PEER_CHANGED = /"(peer became \w+|removed remote peer)\b.*?peer-id":"(\w+)"/g
-
-export class Twins {
+/** A simulated cluster and a real cluster that run in lockstep. */
+export class ClusterPair {
   readonly hosts: readonly Host[]
   readonly model: EtcdCluster
-  readonly #options: TwinsOptions
+  readonly #options: ClusterPairOptions
   readonly #directory: string
   readonly #simulation = new Simulation()
   readonly #teardowns: Array<() => unknown> = []
-  /** When virtual time began: at a full second, for etcd makes IDs from seconds. */
+  /** The wall-clock time of virtual time 0. It is a whole second because etcd hashes the second into member IDs. */
   #epochMs = 0
-  /** Connections have begun or ended some time between each two. */
-  readonly #changes: Array<readonly [number, number]> = []
-  #up = ''
+  /** The wall-clock intervals during which peer connections opened or closed. */
+  readonly #connectionChanges: Array<readonly [fromMs: number, toMs: number]> = []
+  /** The comma-separated names of the hosts that were running when the clusters last converged. */
+  #runningHosts = ''
 
-  private constructor (options: TwinsOptions, directory: string) {
+  private constructor (options: ClusterPairOptions, directory: string) {
     this.#options = options
     this.#directory = directory
     this.model = new EtcdCluster(this.#simulation, new Random(options.seed), new Network(this.#simulation), {
       requiresAllVoters: options.requiresAllVoters,
       maxLearners: 1,
-      settlingMs: SETTLING_MS,
-      loadingMs: [50, 300],
-      firstIndex: FIRST_ENTRIES
+      stabilizationMs: STABILIZATION_MS,
+      loadTimeMs: [50, 300],
+      initialIndex: INITIAL_ENTRIES
     })
-    this.hosts = NAMES.map((name, at) => {
-      const peerUrl = `http://${options.address}:${2501 + at}`
-      const clientUrl = `http://${options.address}:${2401 + at}`
+    this.hosts = HOST_NAMES.map((name, index) => {
+      const peerUrl = `http://${options.address}:${2501 + index}`
+      const clientUrl = `http://${options.address}:${2401 + index}`
       const endpoint = createEndpoint(clientUrl, {})
       this.#teardowns.push(() => { endpoint.close() })
-      const node = Object.assign(this.model.nodeOn(name), { peerUrl, clientUrl })
-      const ids = { simulated: '4711', real: '4711' }
-      return { name, peerUrl, clientUrl, endpoint, node, process: undefined, end: undefined, ids }
+      const node = Object.assign(this.model.ensureNode(name), { peerUrl, clientUrl })
+      const ids = { simulated: UNASSIGNED_MEMBER_ID, real: UNASSIGNED_MEMBER_ID }
+      return { name, peerUrl, clientUrl, endpoint, node, process: undefined, exitCause: undefined, ids }
     })
   }
 
-  static async start (options: TwinsOptions): Promise<Twins> {
-    const twins = new Twins(options, await mkdtemp(join(tmpdir(), 'lockkeeper-twins-')))
+  /** Bootstraps both clusters and waits until they accept membership changes. */
+  static async start (options: ClusterPairOptions): Promise<ClusterPair> {
+    const pair = new ClusterPair(options, await mkdtemp(join(tmpdir(), 'lockkeeper-differential-')))
     try {
-      await twins.#begin(twins.hosts.slice(0, options.voters))
-      return twins
+      await pair.#bootstrap(pair.hosts.slice(0, options.voterCount))
+      return pair
     } catch (error) {
-      await twins.close()
+      await pair.close()
       throw error
     }
   }
 
-  async #begin (first: readonly Host[]): Promise<void> {
-    const cluster = first.map(({ name, peerUrl }) => `${name}=${peerUrl}`)
-    for (const host of first) host.process = await this.#launch(host, cluster, 'new')
-    await Promise.all(first.map(async ({ process }) => process?.ready()))
-    const { endpoint } = first[0]!
-    await Promise.all(Array.from({ length: FIRST_ENTRIES }, async () => endpoint.unary('KV.Txn', PUT, LIMIT)))
+  async #bootstrap (voters: readonly Host[]): Promise<void> {
+    const initialCluster = voters.map(({ name, peerUrl }) => `${name}=${peerUrl}`)
+    for (const host of voters) host.process = await this.#launch(host, initialCluster, 'new')
+    await Promise.all(voters.map(async ({ process }) => process?.ready()))
+    const { endpoint } = voters[0]!
+    const put = async (): Promise<unknown> => endpoint.unary('KV.Txn', PUT, DEFAULT_TIMEOUT)
+    await Promise.all(Array.from({ length: INITIAL_ENTRIES }, put))
     this.#epochMs = Math.floor(Date.now() / 1_000) * 1_000
-    this.model.begin(first.map(({ name }) => name))
-    for (const host of first) host.node.onEnd = end => { host.end = end }
-    const list = await endpoint.unary('Cluster.MemberList', {}, LIMIT)
-    if (!list.ok) throw new Error(list.failure.message)
-    for (const host of first) {
+    this.model.bootstrap(voters.map(({ name }) => name))
+    for (const host of voters) host.node.onExit = cause => { host.exitCause = cause }
+    const list = await endpoint.unary('Cluster.MemberList', {}, DEFAULT_TIMEOUT)
+    if (!list.ok) throw new Error(`cannot list members: ${list.failure.message}`)
+    for (const host of voters) {
       const { ID } = list.value.members.find(({ name }) => name === host.name)!
       host.ids = { simulated: host.node.id!, real: ID }
     }
-    await this.settled()
-    if (first.length > 1) await this.connectedForLong()
+    await this.waitForConvergence()
+    if (voters.length > 1) await this.waitForStabilization()
   }
 
   async close (): Promise<void> {
-    for (const end of this.#teardowns.reverse()) await end()
+    for (const teardown of this.#teardowns.reverse()) await teardown()
     await rm(this.#directory, { recursive: true, force: true })
   }
 
-  // --- what is done to both ---
+  // --- Operations on both clusters ---
 
-  /** @param requestFor gets the ID of a host's member */
-  async ask<C extends keyof UnaryCalls> (
-    via: Host, call: C, requestFor: (idOf: (host: Host) => string) => UnaryCalls[C][0], limit = LIMIT
-  ): Promise<Answers> {
-    await this.#untilNoDoubt()
-    await this.#catchUp()
+  /**
+   * Sends an RPC to the same host in both clusters.
+   *
+   * @param buildRequest called once for each cluster, because their member IDs differ
+   */
+  async send<C extends keyof UnaryCalls> (
+    via: Host, call: C, buildRequest: (cluster: 'simulated' | 'real') => UnaryCalls[C][0], options = DEFAULT_TIMEOUT
+  ): Promise<Outcomes> {
+    await this.#avoidTimingRaces()
+    await this.#syncClock()
     let simulated: EtcdResult<unknown> | undefined
-    const untilMs = this.#simulation.nowMs + limit.timeoutMs
-    const request = requestFor(({ ids }) => ids.simulated)
-    this.model.ask(via.node, call, request, untilMs, result => { simulated ??= result })
-    this.#simulation.after(limit.timeoutMs, () => { simulated ??= fail('ambiguous', 'no answer') })
-    const real = await via.endpoint.unary(call, requestFor(({ ids }) => ids.real), limit)
+    const deadlineMs = this.#simulation.nowMs + options.timeoutMs
+    this.model.handle(via.node, call, buildRequest('simulated'), deadlineMs, result => { simulated ??= result })
+    this.#simulation.after(options.timeoutMs, () => { simulated ??= fail('ambiguous', 'timed out') })
+    const real = await via.endpoint.unary(call, buildRequest('real'), options)
     while (simulated === undefined) {
-      await pause(5)
-      await this.#catchUp()
+      await sleep(5)
+      await this.#syncClock()
     }
     if (call === 'Cluster.MemberAdd') {
-      this.#noteIds(simulated, real)
-      if (real.ok) await this.#save(via)
+      this.#recordMemberIds(simulated, real)
+      if (real.ok) await this.#persistCommitIndex(via)
     }
-    return { simulated: kindOf(simulated), real: kindOf(real) }
+    return { simulated: classifyOutcome(simulated), real: classifyOutcome(real) }
   }
 
   /**
-   * Only with its next entry does etcd save that the last one was committed; a killed one may not know it. Lockkeeper
-   * writes after each change, too.
+   * Appends an entry, as Lockkeeper does after every membership change. etcd persists its commit index only with the
+   * next entry, so a killed member could otherwise forget that the last entry was committed.
    */
-  async #save (host: Host): Promise<void> {
-    // A leader that has just lost its quorum still saves the entry, and does not answer.
-    await this.ask(host, 'KV.Txn', () => PUT, SHORT_LIMIT)
+  async #persistCommitIndex (host: Host): Promise<void> {
+    // A leader that has just lost quorum still persists the entry, but never responds.
+    await this.send(host, 'KV.Txn', () => PUT, SHORT_TIMEOUT)
   }
 
-  /** Makes the log so much longer that a learner which is down falls behind. */
-  async write (via: Host): Promise<Answers> {
-    const write = async (): Promise<Answers> => this.ask(via, 'KV.Txn', () => PUT)
-    let answers = await write()
-    for (let at = 1; at < FIRST_ENTRIES / 4 && answers.real === 'ok'; at++) answers = await write()
-    return answers
+  /** Writes enough entries for a stopped learner to fall out of sync. */
+  async writeEntries (via: Host): Promise<Outcomes> {
+    const put = async (): Promise<Outcomes> => this.send(via, 'KV.Txn', () => PUT)
+    let outcomes = await put()
+    for (let count = 1; count < INITIAL_ENTRIES / 4 && outcomes.real === 'ok'; count++) outcomes = await put()
+    return outcomes
   }
 
-  #noteIds (simulated: EtcdResult<unknown>, real: EtcdResult<unknown>): void {
+  #recordMemberIds (simulated: EtcdResult<unknown>, real: EtcdResult<unknown>): void {
     if (!simulated.ok || !real.ok) return
-    const [ours, theirs] = [simulated, real].map(({ value }) => {
+    const [simulatedMember, realMember] = [simulated, real].map(({ value }) => {
       return (value as { member: { ID: string, peerURLs: string[] } }).member
     })
-    const host = this.hosts.find(({ peerUrl }) => peerUrl === theirs!.peerURLs[0])
-    if (host !== undefined) host.ids = { simulated: ours!.ID, real: theirs!.ID }
+    const host = this.hosts.find(({ peerUrl }) => peerUrl === realMember!.peerURLs[0])
+    if (host !== undefined) host.ids = { simulated: simulatedMember!.ID, real: realMember!.ID }
   }
 
-  /** Starts etcd with the disk that it has, and with the present members in `--initial-cluster`. */
+  /** Starts etcd on the host's existing disk, with the current members in `--initial-cluster`. */
   async startEtcd (host: Host): Promise<void> {
-    await this.#catchUp()
+    await this.#syncClock()
     const urls = this.model.members.map(({ peerUrls: [url = ''] }) => url)
-    // Without itself in it, etcd does not even try.
+    // etcd rejects an --initial-cluster that omits the local member.
     if (!urls.includes(host.peerUrl)) urls.push(host.peerUrl)
-    host.end = undefined
-    this.model.start(host.node, host.name, host.peerUrl, urls, end => { host.end = end })
-    const cluster = urls.map(url => `${this.hosts.find(({ peerUrl }) => peerUrl === url)!.name}=${url}`)
-    host.process = await this.#launch(host, cluster, 'existing')
+    host.exitCause = undefined
+    this.model.start(host.node, host.name, host.peerUrl, urls, cause => { host.exitCause = cause })
+    const initialCluster = urls.map(url => `${this.#findHostName([url])}=${url}`)
+    host.process = await this.#launch(host, initialCluster, 'existing')
   }
 
   async killEtcd (host: Host): Promise<void> {
-    if (this.model.serves(host.node) && !this.model.isLearner(host.node)) await this.#save(host)
-    await this.#catchUp()
-    this.model.end(host.node, 'killed')
+    if (this.model.hasLeader(host.node) && !this.model.isLearner(host.node)) await this.#persistCommitIndex(host)
+    await this.#syncClock()
+    this.model.terminate(host.node, 'killed')
     await host.process?.kill9()
   }
 
@@ -216,9 +224,10 @@ export class Twins {
     await rm(join(this.#directory, host.name), { recursive: true, force: true })
   }
 
-  async #launch ({ name, peerUrl, clientUrl }: Host, initialCluster: readonly string[], state: 'new' | 'existing'):
-  Promise<TestMember> {
-    return startMember({ teardown: end => this.#teardowns.push(end) }, {
+  async #launch (
+    { name, peerUrl, clientUrl }: Host, initialCluster: readonly string[], state: 'new' | 'existing'
+  ): Promise<TestMember> {
+    return startMember({ teardown: callback => this.#teardowns.push(callback) }, {
       name,
       peerUrl,
       clientUrl,
@@ -226,60 +235,67 @@ export class Twins {
       state,
       binary: this.#options.binary,
       dataDir: join(this.#directory, name),
-      // A killed process loses nothing by the first; the second saves time on a machine that runs a hundred of them.
+      // Reduce the load of running about a hundred processes. Killing a process does not lose unsynced writes.
       extraArgs: ['--unsafe-no-fsync', '--heartbeat-interval=200']
     })
   }
 
-  // --- time ---
+  // --- Timing ---
 
-  async #catchUp (): Promise<void> {
-    let isThere = false
-    const leftMs = Date.now() - this.#epochMs - this.#simulation.nowMs
-    if (leftMs <= 0) return
-    this.#simulation.after(leftMs, () => { isThere = true })
-    await this.#simulation.run(() => isThere)
+  /** Advances virtual time to the wall clock. */
+  async #syncClock (): Promise<void> {
+    let isCaughtUp = false
+    const lagMs = Date.now() - this.#epochMs - this.#simulation.nowMs
+    if (lagMs <= 0) return
+    this.#simulation.after(lagMs, () => { isCaughtUp = true })
+    await this.#simulation.run(() => isCaughtUp)
   }
 
-  /** Waits until etcd counts all that are connected. */
-  async connectedForLong (): Promise<void> {
-    const [, lastMs] = this.#changes.at(-1)!
-    await pause(Math.max(0, lastMs + SETTLING_MS + DOUBT_MS - Date.now()))
+  /** Waits until every peer connection is older than etcd's stabilization period. */
+  async waitForStabilization (): Promise<void> {
+    const [, lastChangeMs] = this.#connectionChanges.at(-1)!
+    await sleep(Math.max(0, lastChangeMs + STABILIZATION_MS + RACE_MARGIN_MS - Date.now()))
   }
 
-  async #untilNoDoubt (): Promise<void> {
-    const isInDoubt = ([fromMs, toMs]: readonly [number, number]): boolean => {
-      const limitMs = Date.now() - SETTLING_MS
-      return fromMs < limitMs + DOUBT_MS && toMs > limitMs - DOUBT_MS
+  /** Waits until a small timing difference between the clusters cannot change the outcome of a call. */
+  async #avoidTimingRaces (): Promise<void> {
+    const isNearThreshold = ([fromMs, toMs]: readonly [number, number]): boolean => {
+      const thresholdMs = Date.now() - STABILIZATION_MS
+      return fromMs < thresholdMs + RACE_MARGIN_MS && toMs > thresholdMs - RACE_MARGIN_MS
     }
-    // IDs are made from seconds.
-    while (this.#changes.some(isInDoubt) || Date.now() % 1_000 > 900) await pause(20)
+    // Member IDs depend on the current second, so both clusters must handle the call within the same second.
+    while (this.#connectionChanges.some(isNearThreshold) || Date.now() % 1_000 > 900) await sleep(20)
   }
 
-  /** Waits until nothing is under way any more, and both look alike. */
-  async settled (): Promise<void> {
-    const beganAtMs = Date.now()
-    let views = { simulated: '', real: '' }
-    await until('both are alike', async () => {
-      await this.#catchUp()
-      if (!this.#isCalm()) { views = { simulated: 'not settled', real: '' }; return false }
-      // To look costs more than to wait: many clusters run at once.
-      await pause(LOOK_EVERY_MS)
-      await this.#catchUp()
-      const real = await this.#realView()
-      views = { simulated: this.#simulatedView(), real }
-      return views.simulated === real
-    }, SETTLED_WITHIN_MS).catch(() => {
-      throw new Error(`the clusters differ\nsimulated:\n${views.simulated}\nreal:\n${views.real}`)
+  /**
+   * Waits until the model is quiescent and both clusters are in the same state.
+   *
+   * @throws Error with both states if they still differ after the timeout
+   */
+  async waitForConvergence (): Promise<void> {
+    const startedAtMs = Date.now()
+    let states = { simulated: '', real: '' }
+    await until('the clusters converge', async () => {
+      await this.#syncClock()
+      if (!this.#isModelQuiescent()) { states = { simulated: 'not quiescent', real: '' }; return false }
+      // Poll slowly, because many clusters run concurrently and each comparison is expensive.
+      await sleep(COMPARE_INTERVAL_MS)
+      await this.#syncClock()
+      const real = await this.#describeRealCluster()
+      states = { simulated: this.#describeModel(), real }
+      return states.simulated === real
+    }, CONVERGENCE_TIMEOUT_MS).catch((cause: unknown) => {
+      throw new Error(`the clusters diverged\nsimulated:\n${states.simulated}\nreal:\n${states.real}`, { cause })
     })
-    const up = this.hosts.filter(({ node }) => node.isUp).map(({ name }) => name).join()
-    if (up !== this.#up) this.#changes.push([beganAtMs, Date.now()])
-    this.#up = up
+    const runningHosts = this.hosts.filter(({ node }) => node.isUp).map(({ name }) => name).join()
+    if (runningHosts !== this.#runningHosts) this.#connectionChanges.push([startedAtMs, Date.now()])
+    this.#runningHosts = runningHosts
   }
 
-  #isCalm (): boolean {
+  /** Reports whether the model has no startup, exit, election or catch-up in progress. */
+  #isModelQuiescent (): boolean {
     const { leader, members } = this.model
-    if (this.hosts.some(({ node }) => node.isUp && (node.id === undefined || this.model.isEnding(node)))) return false
+    if (this.hosts.some(({ node }) => node.isUp && (node.id === undefined || this.model.isExiting(node)))) return false
     if (leader === undefined) return !this.hosts.some(({ node }) => this.model.canLead(node))
     return this.hosts.every(({ node }) => {
       const member = members.find(({ id }) => id === node.id)
@@ -287,84 +303,88 @@ export class Twins {
     })
   }
 
-  // --- what each host shows: whether it runs, its leader, whom it is connected to, and the members it knows ---
+  // --- Observable state, formatted as one line per host ---
 
-  #simulatedView (): string {
+  #describeModel (): string {
     const { model } = this
-    return this.hosts.map(({ name, node, end }) => {
-      if (!node.isUp) return `${name}: ${end ?? 'down'}`
-      if (!node.answersClients) return `${name}: silent`
-      const members = model.membersAt(node)
-      const peers = members.filter(({ id }) => id !== node.id && model.nodeOf(id)?.isUp === true)
-      return describe(name, {
+    return this.hosts.map(({ name, node, exitCause }) => {
+      if (!node.isUp) return `${name}: ${exitCause ?? 'down'}`
+      if (!node.servesClients) return `${name}: unresponsive`
+      const members = model.localMembers(node)
+      const peers = members.filter(({ id }) => id !== node.id && model.findNode(id)?.isUp === true)
+      return formatHostState(name, {
         leader: this.hosts.find(({ ids }) => ids.simulated === node.leader),
-        peers: peers.map(({ peerUrls }) => this.#nameAt(peerUrls)),
-        members: model.isLearner(node) ? undefined : members.map(member => this.#describeMember(member))
+        peers: peers.map(({ peerUrls }) => this.#findHostName(peerUrls)),
+        members: model.isLearner(node) ? undefined : members.map(member => this.#formatMember(member))
       })
     }).join('\n')
   }
 
-  async #realView (): Promise<string> {
-    const views = await Promise.all(this.hosts.map(async ({ name, process, endpoint, ids }) => {
+  async #describeRealCluster (): Promise<string> {
+    const lines = await Promise.all(this.hosts.map(async ({ name, process, endpoint }) => {
       if (process === undefined) return `${name}: down`
-      if (!process.running) return `${name}: ${ENDS.find(([words]) => words.test(process.log()))?.[1] ?? 'killed'}`
-      const status = await endpoint.unary('Maintenance.Status', {}, SHORT_LIMIT)
-      if (!status.ok) return `${name}: silent`
+      if (!process.running) {
+        return `${name}: ${EXIT_PATTERNS.find(([pattern]) => pattern.test(process.log()))?.[1] ?? 'killed'}`
+      }
+      const status = await endpoint.unary('Maintenance.Status', {}, SHORT_TIMEOUT)
+      if (!status.ok) return `${name}: unresponsive`
       const leader = this.hosts.find(({ ids }) => ids.real === status.value.leader)
-      if (leader?.ids === ids) this.#follow(leader)
-      const list = await endpoint.unary('Cluster.MemberList', {}, SHORT_LIMIT)
-      return describe(name, {
+      if (leader?.name === name) this.#moveModelLeader(leader)
+      const list = await endpoint.unary('Cluster.MemberList', {}, SHORT_TIMEOUT)
+      return formatHostState(name, {
         leader,
-        peers: this.#connectedTo(process.log()),
+        peers: this.#parseConnectedPeers(process.log()),
         members: list.ok
           ? list.value.members.map(({ name, peerURLs: peerUrls, isLearner }) => {
-              return this.#describeMember({ name, peerUrls, isLearner })
+              return this.#formatMember({ name, peerUrls, isLearner })
             })
           : undefined
       })
     }))
-    return views.join('\n')
+    return lines.join('\n')
   }
 
-  /** Who is elected is chance. */
-  #follow ({ node }: Host): void {
+  /** Makes the model follow the real cluster's leader, because election results are nondeterministic. */
+  #moveModelLeader ({ node }: Host): void {
     const { leader } = this.model
     if (leader === undefined || leader === node) return
-    this.model.ask(leader, 'Maintenance.MoveLeader', { targetID: node.id! }, Infinity, () => undefined)
+    this.model.handle(leader, 'Maintenance.MoveLeader', { targetID: node.id! }, Infinity, () => undefined)
   }
 
-  #connectedTo (log: string): string[] {
-    const connected = new Set<string>()
-    for (const [, what, id = ''] of log.matchAll(PEER_CHANGED)) {
-      if (what === 'peer became active') connected.add(id)
-      else connected.delete(id)
+  #parseConnectedPeers (log: string): string[] {
+    const connectedIds = new Set<string>()
+    for (const [, event, id = ''] of log.matchAll(PEER_EVENT_PATTERN)) {
+      if (event === 'peer became active') connectedIds.add(id)
+      else connectedIds.delete(id)
     }
-    // etcd may say of a member that was removed that it became active.
+    // etcd may log "peer became active" for a member that has already been removed.
     const members = this.hosts.filter(({ ids }) => this.model.members.some(({ id }) => id === ids.simulated))
-    return members.filter(({ ids }) => connected.has(BigInt(ids.real).toString(16))).map(({ name }) => name)
+    return members.filter(({ ids }) => connectedIds.has(BigInt(ids.real).toString(16))).map(({ name }) => name)
   }
 
-  #nameAt ([url]: readonly string[]): string { return this.hosts.find(({ peerUrl }) => peerUrl === url)?.name ?? '?' }
+  #findHostName ([url]: readonly string[]): string {
+    return this.hosts.find(({ peerUrl }) => peerUrl === url)?.name ?? '?'
+  }
 
-  #describeMember ({ name, peerUrls, isLearner }: Pick<Member, 'name' | 'peerUrls' | 'isLearner'>): string {
-    return `${this.#nameAt(peerUrls)}${name === '' ? ' not started' : ''}${isLearner ? ' learner' : ''}`
+  #formatMember ({ name, peerUrls, isLearner }: Pick<Member, 'name' | 'peerUrls' | 'isLearner'>): string {
+    return `${this.#findHostName(peerUrls)}${name === '' ? ' unstarted' : ''}${isLearner ? ' learner' : ''}`
   }
 }
 
-interface View {
+interface HostState {
   readonly leader: Host | undefined
   readonly peers: readonly string[]
-  /** A learner does not tell. */
+  /** Undefined for a learner, which does not serve MemberList. */
   readonly members: readonly string[] | undefined
 }
 
-function describe (name: string, { leader, peers, members }: View): string {
-  const known = members === undefined ? 'is a learner' : `knows ${members.toSorted().join(', ')}`
-  return `${name}: ${known}; leader: ${leader?.name ?? 'none'}; connected to: ${peers.toSorted().join(', ')}`
+function formatHostState (name: string, { leader, peers, members }: HostState): string {
+  const membership = members === undefined ? 'learner' : `members: ${members.toSorted().join(', ')}`
+  return `${name}: ${membership}; leader: ${leader?.name ?? 'none'}; connected to: ${peers.toSorted().join(', ')}`
 }
 
-/** Whether etcd's own time-out or the client's comes first is chance. */
-function kindOf (result: EtcdResult<unknown>): string {
+/** Reduces a result to a comparable outcome. Client and server timeouts are merged, because either may fire first. */
+function classifyOutcome (result: EtcdResult<unknown>): string {
   if (result.ok) return 'ok'
-  return isOutcomeUnknown(result.failure) ? UNANSWERED : result.failure.kind
+  return isOutcomeUnknown(result.failure) ? UNKNOWN_OUTCOME : result.failure.kind
 }

@@ -1,27 +1,27 @@
-/** etcd's key-value store, as far as Lockkeeper uses it: transactions, leases, and notice of changes. */
+/** A model of the etcd key-value features that Lockkeeper uses: transactions, leases and change notifications. */
 import type { ICompare, IKeyValue, IRangeRequest, IRequestOp, ITxnRequest, ITxnResponse } from 'etcd3'
 
 interface Lease {
   readonly ttlMs: number
-  untilMs: number
-  /** The log's index when it was granted. */
+  expiresAtMs: number
+  /** The Raft index at which the lease was granted. */
   readonly index: number
 }
 
-export class KeyValues {
-  /** Keys with their pairs. */
+/** The committed keys and leases, shared by all members of a simulated cluster. */
+export class KvStore {
   readonly pairs = new Map<string, IKeyValue>()
   readonly leases = new Map<string, Lease>()
   revision = 1
-  #lastLease = 7_000
+  #lastLeaseId = 7_000
   readonly #onChange: (keys: readonly Buffer[]) => void
 
-  /** @param onChange gets the keys that were put or deleted */
+  /** @param onChange called with the keys that were put or deleted */
   constructor (onChange: (keys: readonly Buffer[]) => void) { this.#onChange = onChange }
 
-  /** @returns undefined when a lease in it does not exist */
+  /** Applies a transaction. Returns undefined if a put refers to an unknown lease. */
   txn ({ compare = [], success = [], failure = [] }: ITxnRequest): Omit<ITxnResponse, 'header'> | undefined {
-    const succeeded = compare.every(condition => this.#holds(condition))
+    const succeeded = compare.every(condition => this.#evaluateCompare(condition))
     const ops: Array<Partial<IRequestOp>> = succeeded ? success : failure
     const leases = ops.flatMap(({ request_put: put }) => put?.lease ?? [])
     if (leases.some(lease => lease !== '0' && !this.leases.has(String(lease)))) return undefined
@@ -31,13 +31,13 @@ export class KeyValues {
       if (range !== undefined) return { response_range: { kvs: this.#range(range) } }
       if (put !== undefined) {
         const key = put.key as Buffer
-        const before = this.pairs.get(key.toString())
+        const previous = this.pairs.get(key.toString())
         this.pairs.set(key.toString(), {
           key,
           value: put.value as Buffer,
-          create_revision: before?.create_revision ?? String(revision),
+          create_revision: previous?.create_revision ?? String(revision),
           mod_revision: String(revision),
-          version: String(Number(before?.version ?? 0) + 1),
+          version: String(Number(previous?.version ?? 0) + 1),
           lease: String(put.lease)
         })
         changed.push(key)
@@ -46,44 +46,45 @@ export class KeyValues {
       if (deleted !== undefined && this.pairs.delete(deleted.toString())) changed.push(deleted)
       return {}
     })
-    this.#note(changed)
+    this.#publishChanges(changed)
     return { succeeded, responses: responses as ITxnResponse['responses'] }
   }
 
+  /** Creates a lease and returns its ID. */
   grant (ttlMs: number, nowMs: number, index: number): string {
-    const id = String(++this.#lastLease)
-    this.leases.set(id, { ttlMs, untilMs: nowMs + ttlMs, index })
+    const id = String(++this.#lastLeaseId)
+    this.leases.set(id, { ttlMs, expiresAtMs: nowMs + ttlMs, index })
     return id
   }
 
-  /** Ends a lease, and deletes its keys. */
+  /** Revokes a lease and deletes its keys. */
   revoke (id: string): void {
     if (!this.leases.delete(id)) return
     const keys = [...this.pairs.values()].filter(({ lease }) => lease === id).map(({ key }) => key)
     for (const key of keys) this.pairs.delete(key.toString())
-    this.#note(keys)
+    this.#publishChanges(keys)
   }
 
-  #note (keys: readonly Buffer[]): void {
+  #publishChanges (keys: readonly Buffer[]): void {
     if (keys.length === 0) return
     this.revision++
     this.#onChange(keys)
   }
 
-  #holds ({ key, target, create_revision: created, mod_revision: modified }: ICompare): boolean {
+  #evaluateCompare ({ key, target, create_revision: created, mod_revision: modified }: ICompare): boolean {
     const pair = this.pairs.get((key as Buffer).toString())
     return target === 'Create'
       ? (pair?.create_revision ?? '0') === created
       : (pair?.mod_revision ?? '0') === modified
   }
 
-  #range ({ key, range_end: end, min_mod_revision: since = 0 }: IRangeRequest): readonly IKeyValue[] {
-    const from = (key as Buffer).toString()
-    if (end === undefined) return [this.pairs.get(from)].filter(pair => pair !== undefined)
-    const to = (end).toString()
-    const found = [...this.pairs].filter(([each, pair]) => {
-      return each >= from && each < to && Number(pair.mod_revision) >= Number(since)
+  #range ({ key, range_end: end, min_mod_revision: minRevision = 0 }: IRangeRequest): readonly IKeyValue[] {
+    const startKey = (key as Buffer).toString()
+    if (end === undefined) return [this.pairs.get(startKey)].filter(pair => pair !== undefined)
+    const endKey = end.toString()
+    const matches = [...this.pairs].filter(([candidate, pair]) => {
+      return candidate >= startKey && candidate < endKey && Number(pair.mod_revision) >= Number(minRevision)
     })
-    return found.sort(([a], [b]) => a < b ? -1 : 1).map(([, pair]) => pair)
+    return matches.sort(([a], [b]) => a < b ? -1 : 1).map(([, pair]) => pair)
   }
 }

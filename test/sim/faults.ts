@@ -1,0 +1,126 @@
+/** Injects process, host and network faults into a run. Faults in individual RPCs are in endpoint.ts. */
+import type { InvariantChecker } from './checker.ts'
+import type { Environment } from './endpoint.ts'
+import { quorum } from './etcd.ts'
+import type { EtcdNode } from './etcd.ts'
+import type { DataLoss, SimulatedJoiner } from './joiner.ts'
+import type { SimulatedServer } from './server.ts'
+
+/** A fault that is injected at a fixed time. */
+export type TimedFault = { readonly atMs: number, readonly durationMs: number } & (
+  | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server', readonly server: string }
+  | { readonly kind: 'kill-etcd' | 'freeze-joiner' | 'remove-member', readonly host: string }
+  | { readonly kind: 'power-cycle', readonly host: string, readonly dataLoss: DataLoss }
+  | { readonly kind: 'partition', readonly from: string, readonly to: string }
+)
+
+/** A fault that targets the short window between a learner's start and its promotion. */
+export interface PromotionFault {
+  /** The learner's host. */
+  readonly host: string
+  /** The fault triggers once this many probes have reached the started learner. */
+  readonly afterProbes: number
+  /** The delay between the trigger and the fault. */
+  readonly delayMs: number
+  /** How long the learner is partitioned from its peers, or 0. The servers can still reach it. */
+  readonly partitionMs: number
+  /** How long all servers freeze, or 0. */
+  readonly serverFreezeMs: number
+  /** How long the learner's host is powered off, or 0. */
+  readonly downtimeMs: number
+  /** Whether powering off also destroys the learner's etcd data. */
+  readonly losesData: boolean
+}
+
+/** All components of a run. */
+export interface Testbed extends Environment {
+  readonly servers: readonly SimulatedServer[]
+  readonly joiners: readonly SimulatedJoiner[]
+  readonly checker: InvariantChecker
+  /** Reports whether fault injection has stopped. */
+  readonly isHealed: () => boolean
+  readonly trace: (line: string) => void
+}
+
+/** Injects a timed fault now. The fault has no effect if shrinking removed its target from the scenario. */
+export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
+  const { etcd, servers, joiners, checker, trace } = testbed
+  const { durationMs } = fault
+  const server = servers.find(({ name }) => 'server' in fault && name === fault.server)
+  const joiner = joiners.find(({ spec }) => 'host' in fault && spec.host === fault.host)
+  trace(`fault: ${JSON.stringify(fault)}`)
+  checker.suspendFifoCheck(durationMs)
+  switch (fault.kind) {
+    case 'crash-server': server?.crash(); return
+    case 'stop-server': server?.stop(); return
+    case 'freeze-server': server?.freeze(durationMs); return
+    case 'freeze-joiner': joiner?.freeze(durationMs); return
+    case 'kill-etcd': if (joiner !== undefined) etcd.terminate(joiner.node, 'killed'); return
+    case 'partition': injectPartition(testbed, [fault.from], fault.to, durationMs); return
+    case 'power-cycle':
+      joiner?.powerCycle(durationMs, canSurviveLoss(testbed, joiner.node) ? fault.dataLoss : 'none')
+      return
+    case 'remove-member': if (joiner !== undefined) removeAsOperator(testbed, joiner.node)
+  }
+}
+
+/** Arms each promotion fault, so that it triggers at most once after its learner starts. */
+export function armPromotionFaults (testbed: Testbed, faults: readonly PromotionFault[]): void {
+  const { simulation, etcd, servers, isHealed } = testbed
+  const armed = new Set(faults)
+  etcd.onMemberStarted = node => {
+    const fault = [...armed].find(({ host }) => host === node.host)
+    if (fault === undefined || isHealed()) return
+    const trigger = (): void => {
+      simulation.after(fault.delayMs, () => { if (armed.delete(fault)) injectPromotionFault(testbed, fault, node) })
+    }
+    if (fault.afterProbes === 0) { trigger(); return }
+    let remainingProbes = fault.afterProbes
+    for (const server of servers) server.probeHooks.set(node.host, () => { if (--remainingProbes === 0) trigger() })
+  }
+}
+
+function injectPromotionFault (testbed: Testbed, fault: PromotionFault, node: EtcdNode): void {
+  const { etcd, servers, joiners, trace } = testbed
+  if (!etcd.members.some(({ id, isLearner }) => id === node.id && isLearner)) return
+  trace(`promotion fault: ${JSON.stringify(fault)}`)
+  if (fault.serverFreezeMs > 0) for (const server of servers) server.freeze(fault.serverFreezeMs)
+  const joiner = joiners.find(({ spec }) => spec.host === fault.host)
+  if (fault.downtimeMs > 0) joiner?.powerCycle(fault.downtimeMs, fault.losesData ? 'etcd-data' : 'none')
+  const peers = [...etcd.nodes.keys()].filter(host => host !== fault.host)
+  if (fault.partitionMs > 0) injectPartition(testbed, peers, fault.host, fault.partitionMs)
+}
+
+function injectPartition (
+  { simulation, network, etcd }: Environment, sources: readonly string[], destination: string, durationMs: number
+): void {
+  for (const source of sources) network.partition(source, destination)
+  etcd.refresh()
+  simulation.after(durationMs, () => {
+    for (const source of sources) network.heal(source, destination)
+    etcd.refresh()
+  })
+}
+
+function removeAsOperator (testbed: Testbed, node: EtcdNode): void {
+  const { etcd, servers, checker } = testbed
+  const member = etcd.members.find(({ id }) => id === node.id)
+  if (member === undefined || !canSurviveLoss(testbed, node)) return
+  checker.authorizeRemoval(member.id)
+  const server = servers.find(({ isReady, process }) => isReady && !process.isFrozen)
+  void server?.admission?.removeMember(member.id, 'removed by an operator', 8_000)
+}
+
+/**
+ * Reports whether recovery is possible after the permanent loss of a node. A quorum of voters must keep their data, and
+ * every server must keep at least one endpoint that is a member.
+ */
+function canSurviveLoss ({ etcd, servers, checker }: Testbed, lostNode: EtcdNode): boolean {
+  const survivors = etcd.voters.filter(({ id }) => id !== lostNode.id && etcd.findNode(id)?.hasData === true)
+  const remainsMember = (host: string): boolean => {
+    const node = etcd.ensureNode(host)
+    return node !== lostNode && node.id !== undefined && etcd.isMember(node) && !checker.isRemovalAuthorized(node.id)
+  }
+  return survivors.length >= quorum(etcd.voters.length) &&
+    servers.every(({ options }) => options.endpoints.some(remainsMember))
+}

@@ -1,0 +1,180 @@
+/**
+ * Generates and shrinks scenarios. Reordering the random draws here, even the properties of an object literal, changes
+ * the scenario that each seed produces.
+ */
+import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
+import type { Failpoint, RpcFault } from './endpoint.ts'
+import { Random } from './engine.ts'
+import type { EtcdModelConfig } from './etcd.ts'
+import type { PromotionFault, TimedFault } from './faults.ts'
+import { WELL_BEHAVED_JOINER } from './joiner.ts'
+import type { ClientBehavior, JoinerSpec, StartupBehavior } from './joiner.ts'
+
+/** The topology, workload and fault schedule of one run. */
+export interface Scenario extends EtcdModelConfig {
+  readonly seed: number
+  readonly initialVoterCount: number
+  readonly serverCount: number
+  /** If true, each server connects to one initial voter instead of all of them. */
+  readonly usesSingleEndpoint: boolean
+  /** False models k0s, where all members advertise the same client URL. */
+  readonly hasDistinctClientUrls: boolean
+  readonly latencyMs: readonly [number, number]
+  /** The probability that an RPC or probe is lost or delayed. */
+  readonly networkFaultRate: number
+  /** The time at which fault injection stops. */
+  readonly healAtMs: number
+  readonly joiners: readonly JoinerSpec[]
+  readonly timedFaults: readonly TimedFault[]
+  readonly failpoints: readonly Failpoint[]
+  readonly promotionFaults: readonly PromotionFault[]
+}
+
+// Entries in these lists are repeated to make them more likely.
+const CLIENT_BEHAVIORS: readonly ClientBehavior[] = ['normal', 'normal', 'normal', 'k0s', 'short-timeout', 'duplicate']
+const FAILED_STARTUPS: readonly StartupBehavior[] = ['never', 'crash-loop', 'rollback']
+const FAILPOINT_CALLS: ReadonlyArray<keyof UnaryCalls> = [
+  'Cluster.MemberAdd', 'Cluster.MemberAdd', 'Cluster.MemberPromote', 'Cluster.MemberPromote', 'Cluster.MemberRemove',
+  'Lease.LeaseGrant', 'Lease.LeaseRevoke', 'KV.Txn'
+]
+const FAILPOINT_KINDS: ReadonlyArray<RpcFault['kind']> = [
+  'crash-before', 'crash-after', 'freeze-before', 'freeze-after', 'drop-request', 'drop-response', 'drop-response',
+  'slow', 'late'
+]
+const TIMED_FAULT_KINDS: ReadonlyArray<TimedFault['kind']> = [
+  'crash-server', 'stop-server', 'freeze-server', 'freeze-server', 'kill-etcd', 'kill-etcd', 'freeze-joiner',
+  'power-cycle', 'power-cycle', 'partition', 'partition', 'partition', 'remove-member'
+]
+
+const SIMPLEST_SETTINGS = {
+  networkFaultRate: 0, hasDistinctClientUrls: true, usesSingleEndpoint: false, requiresAllVoters: false, maxLearners: 1
+} satisfies Partial<Scenario>
+
+/** Returns numbered host names, such as `v1` and `v2`. Initial voters use the prefix `v`, servers `s`, joiners `j`. */
+export function hostNames (prefix: 'v' | 's' | 'j', count: number): string[] {
+  return Array.from({ length: count }, (_, index) => `${prefix}${index + 1}`)
+}
+
+/** Generates the scenario for a seed. */
+export function generateScenario (seed: number): Scenario {
+  const random = new Random(seed)
+  const initialVoterCount = random.pick([1, 2, 3, 3, 4])
+  const serverCount = random.integer(1, 3)
+  const healAtMs = random.integer(3, 20) * 1_000
+  const isFaultFree = random.chance(0.15)
+  const joiners = generateJoiners(random, healAtMs)
+  const servers = hostNames('s', serverCount)
+  const hosts = [...hostNames('v', initialVoterCount), ...joiners.map(({ host }) => host)]
+  return {
+    seed,
+    initialVoterCount,
+    serverCount,
+    usesSingleEndpoint: random.chance(0.3),
+    requiresAllVoters: random.chance(0.5),
+    hasDistinctClientUrls: random.chance(0.8),
+    maxLearners: random.pick([1, 3]),
+    initialIndex: random.pick([12, 60, 5_000]),
+    // Usually shorter than etcd's 5 s, so that runs do not spend most of their time idle.
+    stabilizationMs: random.pick([500, 500, 5_000]),
+    loadTimeMs: random.chance(0.15) ? [1_000, 16_000] : [50, 800],
+    latencyMs: random.chance(0.2) ? [1, 60] : [0.2, 2],
+    networkFaultRate: isFaultFree || random.chance(0.4) ? 0 : random.pick([0.002, 0.01, 0.04]),
+    healAtMs,
+    joiners,
+    timedFaults: isFaultFree
+      ? []
+      : Array.from({ length: random.integer(1, 12) }, () => generateTimedFault(random, healAtMs, servers, hosts)),
+    failpoints: isFaultFree
+      ? []
+      : Array.from({ length: random.integer(0, 4) }, () => generateFailpoint(random, servers)),
+    promotionFaults: isFaultFree
+      ? []
+      : joiners.filter(() => random.chance(0.25)).map(({ host }) => generatePromotionFault(random, host))
+  }
+}
+
+function generateJoiners (random: Random, healAtMs: number): JoinerSpec[] {
+  const isBurst = random.chance(0.5)
+  return hostNames('j', random.integer(2, 5)).map((host, index): JoinerSpec => {
+    // Some joiners are misconfigured with the first joiner's name or peer URL.
+    const conflict = index > 0 && random.chance(0.08) ? random.pick(['name', 'url', 'both'] as const) : undefined
+    return {
+      host,
+      name: conflict === 'name' || conflict === 'both' ? 'j1' : host,
+      advertisedHost: conflict === 'url' || conflict === 'both' ? 'j1' : host,
+      bootAtMs: isBurst ? random.between(0, 300) : random.between(0, healAtMs * 0.8),
+      client: random.pick(CLIENT_BEHAVIORS),
+      startDelayMs: random.chance(0.15) ? random.between(2_000, 20_000) : random.between(20, 1_500),
+      startup: index > 0 && conflict === undefined && random.chance(0.15) ? random.pick(FAILED_STARTUPS) : 'normal'
+    }
+  })
+}
+
+function generateTimedFault (
+  random: Random, healAtMs: number, servers: readonly string[], hosts: readonly string[]
+): TimedFault {
+  const atMs = random.between(0, healAtMs * 0.9)
+  const durationsMs = [random.between(50, 1_500), random.between(1_000, 12_000), random.between(8_000, 20_000)]
+  const timing = { atMs, durationMs: Math.min(random.pick(durationsMs), healAtMs - atMs) }
+  const kind = random.pick(TIMED_FAULT_KINDS)
+  switch (kind) {
+    case 'crash-server':
+    case 'stop-server':
+    case 'freeze-server': return { ...timing, kind, server: random.pick(servers) }
+    case 'power-cycle':
+      return { ...timing, kind, host: random.pick(hosts), dataLoss: random.pick(['none', 'whole-disk', 'etcd-data']) }
+    case 'partition': {
+      const allHosts = [...servers, ...hosts]
+      return { ...timing, kind, from: random.pick([...allHosts, '*']), to: random.pick(allHosts) }
+    }
+    case 'kill-etcd':
+    case 'freeze-joiner':
+    case 'remove-member': return { ...timing, kind, host: random.pick(hosts) }
+  }
+}
+
+function generateFailpoint (random: Random, servers: readonly string[]): Failpoint {
+  return {
+    server: random.pick(servers),
+    call: random.pick(FAILPOINT_CALLS),
+    nth: random.chance(0.7) ? random.integer(1, 4) : random.integer(5, 60),
+    kind: random.pick(FAILPOINT_KINDS),
+    durationMs: random.pick([random.between(100, 3_000), random.between(2_000, 8_000)])
+  }
+}
+
+function generatePromotionFault (random: Random, host: string): PromotionFault {
+  return {
+    host,
+    afterProbes: random.chance(0.4) ? random.integer(1, 4) : 0,
+    delayMs: random.chance(0.3) ? 0 : random.between(0, 60),
+    partitionMs: random.chance(0.2) ? random.between(3_000, 12_000) : 0,
+    serverFreezeMs: random.chance(0.5) ? random.between(20, 8_000) : 0,
+    downtimeMs: random.pick([0, random.between(100, 3_000), random.between(2_000, 15_000)]),
+    losesData: random.chance(0.2)
+  }
+}
+
+/** Yields simpler variants of a scenario, starting with the largest reductions. */
+export function * shrinkCandidates (scenario: Scenario): Generator<Scenario> {
+  for (const key of ['timedFaults', 'failpoints', 'promotionFaults', 'joiners'] as const) {
+    const items: readonly unknown[] = scenario[key]
+    for (let size = items.length; size >= 1; size = size === 1 ? 0 : Math.ceil(size / 2)) {
+      for (let start = 0; start < items.length; start += size) {
+        yield { ...scenario, [key]: items.toSpliced(start, size) }
+      }
+    }
+  }
+  for (const [key, value] of Object.entries(SIMPLEST_SETTINGS)) {
+    if (scenario[key as keyof typeof SIMPLEST_SETTINGS] !== value) yield { ...scenario, [key]: value }
+  }
+  if (scenario.latencyMs[1] > 2) yield { ...scenario, latencyMs: [0.2, 2] }
+  if (scenario.loadTimeMs[1] > 800) yield { ...scenario, loadTimeMs: [50, 800] }
+  if (scenario.serverCount > 1) yield { ...scenario, serverCount: scenario.serverCount - 1 }
+  for (const [index, joiner] of scenario.joiners.entries()) {
+    for (const [key, value] of Object.entries(WELL_BEHAVED_JOINER)) {
+      if (joiner[key as keyof typeof WELL_BEHAVED_JOINER] === value) continue
+      yield { ...scenario, joiners: scenario.joiners.with(index, { ...joiner, [key]: value }) }
+    }
+  }
+}
