@@ -1,14 +1,13 @@
 /**
- * Real etcd processes for tests, on free ports and in data directories of their own. They end with the test: killed at
- * teardown, or by the kernel if the test's process dies without one.
+ * Runs real etcd processes for tests, on free ports and in temporary data directories. The processes are killed at
+ * teardown, or by the kernel if the test process crashes.
  */
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { findEtcd } from '../../src/etcd/process/binary.ts'
-import { UnexpectedExitError, spawnEtcd } from './etcd-process.ts'
+import { spawnEtcd, UnexpectedExitError } from './etcd-process.ts'
 import type { EtcdProcess, ExitStatus } from './etcd-process.ts'
-import { findFreePort } from '../../src/lib/free-port.ts'
 import { freeUrl } from './free-url.ts'
 import { until } from './until.ts'
 
@@ -17,7 +16,7 @@ export interface Teardown {
   teardown: (fn: () => unknown) => void
 }
 
-/** PEM files; with them etcd speaks mutual TLS on both its ports. */
+/** Paths of the PEM files that enable mutual TLS on the client and peer ports. */
 export interface EtcdTls {
   readonly ca: string
   readonly cert: string
@@ -26,23 +25,23 @@ export interface EtcdTls {
 
 export interface MemberOptions {
   readonly name: string
-  /** Where it listens for peers and what it advertises to them. Default: a free port on 127.0.0.1. */
+  /** The advertised peer URL. Default: a free port on 127.0.0.1. */
   readonly peerUrl?: string
-  /** Where it listens for peers, when they reach it through a proxy at `peerUrl`. Default: `peerUrl`. */
+  /** The peer listen URL, for tests that put a proxy at `peerUrl`. Default: `peerUrl`. */
   readonly listenPeerUrl?: string
-  /** Where it listens for clients. Default: a free port on 127.0.0.1. */
+  /** The client listen URL. Default: a free port on 127.0.0.1. */
   readonly clientUrl?: string
-  /** The client URL that it advertises. Default: `clientUrl`. In a k0s cluster all members advertise the same one. */
+  /** The advertised client URL, which k0s sets to the same value on all members. Default: `clientUrl`. */
   readonly advertiseClientUrl?: string
-  /** `name=peerUrl` entries, as the join answer has them. Default: itself alone. */
+  /** `name=peerUrl` entries, as in a join response. Default: only this member. */
   readonly initialCluster?: readonly string[]
   readonly state?: 'new' | 'existing'
-  /** Default: a new directory, removed at teardown. */
+  /** Default: a temporary directory, removed at teardown. */
   readonly dataDir?: string
   readonly tls?: EtcdTls
-  /** Further etcd flags. */
+  /** Additional etcd flags. */
   readonly extraArgs?: readonly string[]
-  /** Default: `etcdForTests()`. */
+  /** Default: `findTestEtcd()`. */
   readonly binary?: string
 }
 
@@ -53,43 +52,42 @@ export interface TestMember {
   readonly peerUrl: string
   /** `name=peerUrl` */
   readonly initialClusterEntry: string
-  /** Of the process that ran last. */
+  /** The PID of the most recent process. */
   readonly pid: number
   readonly running: boolean
-  /** Settles when the process that ran last is gone. */
+  /** Resolves when the most recent process exits. */
   readonly exited: Promise<ExitStatus>
-  /** Resolves once it has published its name and serves clients; rejects with its log when it exits before. */
+  /** Waits until the member has published its name and serves clients. Rejects with its log if it exits first. */
   ready: () => Promise<void>
-  /** Ends it by SIGTERM and waits until it is gone. */
+  /** Sends SIGTERM and waits for the process to exit. */
   stop: () => Promise<ExitStatus>
-  /** Ends it by SIGKILL and waits until it is gone. */
+  /** Sends SIGKILL and waits for the process to exit. */
   kill9: () => Promise<ExitStatus>
-  /** Sends SIGSTOP and waits until it has stopped: it answers nothing any more, but its connections stay open. */
+  /** Sends SIGSTOP and waits until the process is suspended. Its connections stay open but unresponsive. */
   freeze: () => Promise<void>
   thaw: () => void
-  /** Starts it again with the same flags on the same data directory, after it has gone. */
+  /** Restarts an exited member with the same flags and data directory. */
   restart: () => void
-  /** Empties its data directory, as a lost disk does. Only while it does not run. */
+  /** Deletes the data directory of an exited member, to simulate disk loss. */
   wipe: () => Promise<void>
-  /** Everything that it has written since the first start. */
+  /** Returns the member's output across all restarts. */
   log: () => string
-  /** Resolves with the line when a line that matches has been or is written. */
+  /** Resolves with the current process's first matching log line, which may already have been written. */
   waitForLog: (pattern: RegExp) => Promise<string>
 }
 
 export interface ClusterOptions {
-  /** Default 1: such a cluster takes members at once, a bigger one needs 5 s to settle. */
+  /** Default: 1. A single voter accepts new members immediately; a larger cluster needs 5 s to stabilize. */
   readonly size?: number
   readonly tls?: EtcdTls
   readonly extraArgs?: readonly string[]
-  /** All members advertise the first one's client URL, as all members of a k0s cluster advertise 127.0.0.1:2379. */
+  /** Makes all members advertise the first member's client URL. This mimics k0s, where all use 127.0.0.1:2379. */
   readonly advertiseSameClientUrl?: boolean
   readonly binary?: string
 }
 
 export interface TestCluster {
   readonly members: readonly TestMember[]
-  /** The only, or first, member. */
   readonly first: TestMember
   /** Client URLs. */
   readonly endpoints: readonly string[]
@@ -97,20 +95,20 @@ export interface TestCluster {
 }
 
 /**
- * What a joining etcd logs before it exits because no peer has described the cluster in time (about a second each).
- * That happens on a busy machine, and a supervisor would start it again.
+ * A joining etcd logs this and exits if no peer returns the member list in time (about one second per peer). This
+ * happens on a busy machine, so `startMember` restarts the process as a supervisor would.
  */
-const PEERS_TOO_SLOW =
+const PEER_TIMEOUT_LOG =
   /cannot fetch cluster info from peer urls|could not retrieve cluster information from the given URLs/
 
-/** The etcd that the tests run: what `serve` would run. */
+/** Returns the path of the etcd binary that `lockkeeper serve` would use. */
 export async function findTestEtcd (): Promise<string> {
-  const found = await findEtcd()
-  if (!found.ok) throw new Error(found.message)
-  return found.etcd.path
+  const result = await findEtcd()
+  if (!result.ok) throw new Error(result.message)
+  return result.etcd.path
 }
 
-/** Starts `size` voters and waits until they serve. Tries again when another process has taken one of the ports. */
+/** Starts `size` voters and waits until they serve clients. Retries if another process takes one of the ports. */
 export async function startCluster (t: Teardown, options: ClusterOptions = {}): Promise<TestCluster> {
   for (let attempt = 1; ; attempt++) {
     const members = await launchCluster(t, options)
@@ -118,7 +116,7 @@ export async function startCluster (t: Teardown, options: ClusterOptions = {}): 
     const failed = outcomes.find(outcome => outcome.status === 'rejected')
     if (failed === undefined) {
       const [first] = members
-      if (first === undefined) throw new RangeError('a cluster has at least one member')
+      if (first === undefined) throw new RangeError('a cluster needs at least one member')
       return {
         members,
         first,
@@ -127,22 +125,22 @@ export async function startCluster (t: Teardown, options: ClusterOptions = {}): 
       }
     }
     await Promise.all(members.map(member => member.kill9()))
-    if (attempt === 3 || !portWasTaken(failed.reason)) throw failed.reason
+    if (attempt === 3 || !isPortConflict(failed.reason)) throw failed.reason
   }
 }
 
-/** Starts all members at once: with `--initial-cluster-state new` none serves before a quorum of them runs. */
+/** Starts all members concurrently, because no member of a new cluster becomes ready until a quorum is running. */
 async function launchCluster (t: Teardown, options: ClusterOptions): Promise<TestMember[]> {
   const scheme = options.tls === undefined ? 'http' : 'https'
-  const seats = await Promise.all(Array.from({ length: options.size ?? 1 }, async (_, index) => ({
+  const configs = await Promise.all(Array.from({ length: options.size ?? 1 }, async (_, index) => ({
     name: `m${index + 1}`,
     peerUrl: await freeUrl(scheme),
     clientUrl: await freeUrl(scheme)
   })))
-  const initialCluster = seats.map(seat => `${seat.name}=${seat.peerUrl}`)
-  const advertiseClientUrl = options.advertiseSameClientUrl === true ? seats[0]?.clientUrl : undefined
-  return await Promise.all(seats.map(seat => startMember(t, {
-    ...seat,
+  const initialCluster = configs.map(config => `${config.name}=${config.peerUrl}`)
+  const advertiseClientUrl = options.advertiseSameClientUrl === true ? configs[0]?.clientUrl : undefined
+  return await Promise.all(configs.map(config => startMember(t, {
+    ...config,
     initialCluster,
     state: 'new',
     ...advertiseClientUrl === undefined ? {} : { advertiseClientUrl },
@@ -152,12 +150,12 @@ async function launchCluster (t: Teardown, options: ClusterOptions): Promise<Tes
   })))
 }
 
-/** Starts one etcd process and returns at once: await `ready()` for more. */
+/** Starts one etcd process without waiting for it. Call `ready()` to wait until it serves clients. */
 export async function startMember (t: Teardown, options: MemberOptions): Promise<TestMember> {
   const { name } = options
   const scheme = options.tls === undefined ? 'http' : 'https'
   const peerUrl = options.peerUrl ?? await freeUrl(scheme)
-  const clientUrl = options.clientUrl ?? `${scheme}://127.0.0.1:${await findFreePort()}`
+  const clientUrl = options.clientUrl ?? await freeUrl(scheme)
   const binary = options.binary ?? await findTestEtcd()
   const dataDir = options.dataDir ?? await mkdtemp(join(tmpdir(), 'lockkeeper-etcd-'))
   const entry = `${name}=${peerUrl}`
@@ -174,22 +172,23 @@ export async function startMember (t: Teardown, options: MemberOptions): Promise
     ...options.extraArgs ?? []
   ]
 
-  const earlier: EtcdProcess[] = []
-  let ended = false
+  const previousProcesses: EtcdProcess[] = []
+  let isTerminated = false
   let current = launch()
   function launch (): EtcdProcess {
     const process = spawnEtcd(binary, args)
     void process.exited.then(() => {
-      if (options.state === 'existing' && !ended && process === current && PEERS_TOO_SLOW.test(process.log())) again()
+      if (options.state !== 'existing' || isTerminated || process !== current) return
+      if (PEER_TIMEOUT_LOG.test(process.log())) relaunch()
     })
     return process
   }
-  function again (): void {
-    earlier.push(current)
+  function relaunch (): void {
+    previousProcesses.push(current)
     current = launch()
   }
-  async function end (signal: 'SIGTERM' | 'SIGKILL'): Promise<ExitStatus> {
-    ended = true
+  async function terminate (signal: 'SIGTERM' | 'SIGKILL'): Promise<ExitStatus> {
+    isTerminated = true
     return await current.terminate(signal)
   }
   async function ready (): Promise<void> {
@@ -202,7 +201,7 @@ export async function startMember (t: Teardown, options: MemberOptions): Promise
     }
   }
   t.teardown(async () => {
-    await end('SIGKILL')
+    await terminate('SIGKILL')
     if (options.dataDir === undefined) await rm(dataDir, { recursive: true, force: true })
   })
 
@@ -216,29 +215,29 @@ export async function startMember (t: Teardown, options: MemberOptions): Promise
     get running () { return current.running },
     get exited () { return current.exited },
     ready,
-    stop: () => end('SIGTERM'),
-    kill9: () => end('SIGKILL'),
+    stop: () => terminate('SIGTERM'),
+    kill9: () => terminate('SIGKILL'),
     freeze: async () => {
       current.signal('SIGSTOP')
-      await until(`${name} stands still`, () => isStopped(current.pid))
+      await until(`${name} is suspended`, () => isSuspended(current.pid))
     },
     thaw: () => { current.signal('SIGCONT') },
     restart: () => {
-      if (current.running) throw new Error(`${name} still runs`)
-      ended = false
-      again()
+      if (current.running) throw new Error(`cannot restart ${name}: it is still running`)
+      isTerminated = false
+      relaunch()
     },
     wipe: async () => {
-      if (current.running) throw new Error(`${name} still runs`)
+      if (current.running) throw new Error(`cannot wipe ${name}: it is still running`)
       await rm(dataDir, { recursive: true, force: true })
     },
-    log: () => [...earlier, current].map(process => process.log()).join(''),
+    log: () => [...previousProcesses, current].map(process => process.log()).join(''),
     waitForLog: pattern => current.waitForLog(pattern)
   }
 }
 
-/** A signal takes effect when the process is next scheduled, which takes a while on a busy machine. */
-async function isStopped (pid: number): Promise<boolean> {
+/** Reports whether all threads are stopped. SIGSTOP takes effect only once they are scheduled, which can be slow. */
+async function isSuspended (pid: number): Promise<boolean> {
   const threads = await readdir(`/proc/${pid}/task`)
   const states = await Promise.all(threads.map(async id => readFile(`/proc/${pid}/task/${id}/stat`, 'utf8')))
   return states.every(stat => /\) T /.test(stat))
@@ -257,6 +256,6 @@ function tlsFlags (tls: EtcdTls): string[] {
   ]
 }
 
-function portWasTaken (reason: unknown): boolean {
+function isPortConflict (reason: unknown): boolean {
   return reason instanceof UnexpectedExitError && reason.log.includes('address already in use')
 }

@@ -1,93 +1,92 @@
 /**
- * A TCP proxy on loopback that a test can freeze, make lossy or take away. It simulates hung hosts, partitions and lost
- * replies, which killing a process does not. The idea is from etcd3's own tests.
+ * A fault-injecting TCP proxy on loopback. It simulates failures that killing a process cannot: hung hosts, partitions
+ * and lost replies. Inspired by the etcd3 package's tests.
  */
-import { createServer, connect } from 'node:net'
-import type { AddressInfo, Socket } from 'node:net'
 import { EventEmitter, once } from 'node:events'
+import { connect, createServer } from 'node:net'
+import type { AddressInfo, Socket } from 'node:net'
 import type { Teardown } from './etcd.ts'
 
-/** From the client to the target, or back. */
 export type Direction = 'toTarget' | 'toClient'
 
-/** pass: forwarded at once. freeze: held back until the next `pass`. drop: read and discarded. */
+/** `pass` forwards data immediately, `freeze` buffers it until the next `pass`, and `drop` discards it. */
 export type Flow = 'pass' | 'freeze' | 'drop'
 
 export interface Proxy {
   readonly port: number
   /** `host:port` */
   readonly address: string
-  /** As it was given. */
+  /** The first target, exactly as passed to `startProxy`. */
   readonly target: string
-  /** The (first) target's URL with the proxy's address in place of its own. */
+  /** The proxy's URL, with the scheme of the first target. */
   readonly url: string
-  /** How many connections are open. */
+  /** The number of open connections. */
   readonly connections: number
-  /** Sets what happens to bytes in this direction, on open connections and on later ones. */
+  /** Sets the flow in one direction, for both existing and new connections. */
   set: (direction: Direction, flow: Flow) => void
-  /** Both directions pass again; what was frozen is delivered. */
+  /** Resumes forwarding in both directions and delivers any buffered data. */
   pass: () => void
-  /** Neither direction passes: connections are accepted, and nothing answers. */
+  /** Stops forwarding in both directions. New connections are accepted but hang. */
   freeze: () => void
-  /** Requests reach the target and are carried out; no answer comes back. */
+  /** Discards the target's replies. Requests still reach the target. */
   dropReplies: () => void
-  /** Open connections are reset. */
+  /** Resets all open connections. */
   resetConnections: () => void
-  /** New connections are refused until `accept`. Open ones are left alone: see `cut`. */
+  /** Refuses new connections until `accept` is called. Open connections are unaffected. */
   refuse: () => Promise<void>
   accept: () => Promise<void>
-  /** Resolves at the next bytes in this direction, passed or dropped; frozen bytes count once they are thawed. */
+  /** Resolves when data is next forwarded or dropped in this direction. Frozen data counts once it is released. */
   nextBytes: (direction: Direction) => Promise<void>
 }
 
 /**
- * Starts a proxy that is gone at teardown.
+ * Starts a proxy and closes it at teardown.
  *
- * @param targets - a URL, or `host:port`; several are taken in turn, one a connection
+ * @param targets URLs or `host:port` addresses; connections are distributed among them round-robin
  */
 export async function startProxy (t: Teardown, ...targets: readonly [string, ...string[]]): Promise<Proxy> {
-  const turns = targets.map(target => new URL(target.includes('://') ? target : `tcp://${target}`))
-  const [targetUrl] = turns as [URL, ...URL[]]
+  const rotation = targets.map(target => new URL(target.includes('://') ? target : `tcp://${target}`))
+  const [targetUrl] = rotation as [URL, ...URL[]]
   const flows: Record<Direction, Flow> = { toTarget: 'pass', toClient: 'pass' }
-  const links = new Set<Link>()
-  const seen = new EventEmitter<Record<Direction, []>>()
+  const connections = new Set<Connection>()
+  const traffic = new EventEmitter<Record<Direction, []>>()
 
   const server = createServer({ allowHalfOpen: true }, client => {
     const { hostname, port } = nextTarget()
     const upstream = connect({ host: hostname.replace(/^\[|\]$/g, ''), port: Number(port), allowHalfOpen: true })
-    const link: Link = {
-      cut: () => { reset(client); reset(upstream) },
-      apply: direction => { steer(direction === 'toTarget' ? client : upstream, flows[direction]) }
+    const connection: Connection = {
+      reset: () => { reset(client); reset(upstream) },
+      applyFlow: direction => { setSocketFlow(direction === 'toTarget' ? client : upstream, flows[direction]) }
     }
-    links.add(link)
-    carry(client, upstream, 'toTarget')
-    carry(upstream, client, 'toClient')
+    connections.add(connection)
+    forward(client, upstream, 'toTarget')
+    forward(upstream, client, 'toClient')
     for (const [socket, other] of [[client, upstream], [upstream, client]] as const) {
-      // As without a proxy, an error on one side breaks the other too. A side that closes also closes the other, once
-      // that has received what was still on its way.
-      socket.on('error', () => { link.cut() })
+      // Mimic a direct connection: an error on either side resets both, and a close propagates to the other side
+      // after the data in flight has been delivered.
+      socket.on('error', () => { connection.reset() })
       socket.on('close', () => {
         other.destroySoon()
-        if (other.closed) links.delete(link)
+        if (other.closed) connections.delete(connection)
       })
     }
-    link.apply('toTarget')
-    link.apply('toClient')
+    connection.applyFlow('toTarget')
+    connection.applyFlow('toClient')
   })
 
   function nextTarget (): URL {
-    const next = turns.shift() ?? targetUrl
-    turns.push(next)
+    const next = rotation.shift() ?? targetUrl
+    rotation.push(next)
     return next
   }
 
-  function carry (from: Socket, to: Socket, direction: Direction): void {
+  function forward (from: Socket, to: Socket, direction: Direction): void {
     from.on('data', (chunk: Buffer) => {
-      seen.emit(direction)
+      traffic.emit(direction)
       if (flows[direction] === 'drop' || to.destroyed) return
       if (!to.write(chunk)) {
         from.pause()
-        to.once('drain', () => { steer(from, flows[direction]) })
+        to.once('drain', () => { setSocketFlow(from, flows[direction]) })
       }
     })
     from.on('end', () => { if (flows[direction] !== 'drop') to.end() })
@@ -95,7 +94,7 @@ export async function startProxy (t: Teardown, ...targets: readonly [string, ...
 
   function set (direction: Direction, flow: Flow): void {
     flows[direction] = flow
-    for (const link of links) link.apply(direction)
+    for (const connection of connections) connection.applyFlow(direction)
   }
 
   async function accept (port: number): Promise<void> {
@@ -107,46 +106,46 @@ export async function startProxy (t: Teardown, ...targets: readonly [string, ...
   await accept(0)
   const { port } = server.address() as AddressInfo
   const address = `127.0.0.1:${port}`
-  const cut = (): void => { for (const link of links) link.cut() }
+  const resetConnections = (): void => { for (const connection of connections) connection.reset() }
   const refuse = async (): Promise<void> => {
     if (!server.listening) return
-    // Listening ends at once; the callback would wait for the open connections.
+    // close() stops listening immediately. Do not await its callback, which waits for open connections.
     server.close()
   }
-  t.teardown(async () => { await refuse(); cut() })
+  t.teardown(async () => { await refuse(); resetConnections() })
 
   return {
     port,
     address,
     target: targets[0],
     url: `${targetUrl.protocol}//${address}`,
-    get connections () { return links.size },
+    get connections () { return connections.size },
     set,
     pass: () => { set('toTarget', 'pass'); set('toClient', 'pass') },
     freeze: () => { set('toTarget', 'freeze'); set('toClient', 'freeze') },
     dropReplies: () => { set('toClient', 'drop') },
-    resetConnections: cut,
+    resetConnections,
     refuse,
     accept: () => accept(port),
-    nextBytes: async direction => { await once(seen, direction) }
+    nextBytes: async direction => { await once(traffic, direction) }
   }
 }
 
 /**
- * Node ends a socket before it resets it. When that end was still queued, or had been sent long before, the handle
- * sometimes stayed open for ever and kept the process alive (Node 20.20): such a socket is closed without a reset.
+ * Resets a socket, or simply destroys it if it has pending writes or has already ended. On Node 20.20, resetting such a
+ * socket sometimes leaks its handle, which keeps the process alive.
  */
 function reset (socket: Socket): void {
   if (socket.writableLength > 0 || socket.writableEnded) socket.destroy()
   else socket.resetAndDestroy()
 }
 
-interface Link {
-  readonly cut: () => void
-  readonly apply: (direction: Direction) => void
+interface Connection {
+  readonly reset: () => void
+  readonly applyFlow: (direction: Direction) => void
 }
 
-function steer (from: Socket, flow: Flow): void {
+function setSocketFlow (from: Socket, flow: Flow): void {
   if (flow === 'freeze') from.pause()
   else from.resume()
 }

@@ -1,6 +1,6 @@
 /**
- * etcd3 without Lockkeeper's own layer: for changing a cluster behind Lockkeeper's back, and for checking its state
- * independently of the code under test. No retries, no circuit breaker: one call, one answer.
+ * A plain etcd3 client with no retries and no circuit breaker. Tests use it to change and inspect a cluster
+ * independently of the code under test.
  */
 import { readFileSync } from 'node:fs'
 import { Etcd3 } from 'etcd3'
@@ -8,7 +8,7 @@ import type { IMember, IOptions } from 'etcd3'
 import type { EtcdTls, Teardown } from './etcd.ts'
 
 export interface RawMember {
-  /** Decimal. */
+  /** The member ID in decimal. */
   readonly id: string
   readonly name: string
   readonly peerUrls: readonly string[]
@@ -18,27 +18,27 @@ export interface RawMember {
 
 export interface RawClient {
   readonly client: Etcd3
-  /** What the endpoint believes; on 3.5 and newer `linearizable` asks the quorum. */
+  /** Returns the endpoint's local member list. On etcd 3.5 and later, `linearizable` requests a quorum read. */
   list: (linearizable?: boolean) => Promise<RawMember[]>
   addLearner: (peerUrl: string) => Promise<RawMember>
   addVoter: (peerUrl: string) => Promise<RawMember>
-  /** By decimal ID. */
+  /** `promote` and `remove` take a decimal member ID. */
   promote: (id: string) => Promise<void>
   remove: (id: string) => Promise<void>
 }
 
 const CALL_TIMEOUT_MS = 10_000
-/** So that a returning endpoint is noticed soon: gRPC's own back-off grows to two minutes. */
-const RECONNECT_MAX_MS = 1_000
+/** gRPC's default backoff grows to two minutes, which is too slow to notice that an endpoint has recovered. */
+const MAX_RECONNECT_BACKOFF_MS = 1_000
 
 /**
- * A client of one endpoint, closed at teardown.
+ * Creates a client for a single endpoint and closes it at teardown.
  *
- * @param endpoint - a client URL
- * @param timeoutMs - of each call
+ * @param endpoint a client URL
+ * @param timeoutMs the timeout of each unary call
  */
-export function createRawClient (t: Teardown, endpoint: string, tls?: EtcdTls, timeoutMs: number = CALL_TIMEOUT_MS): RawClient {
-  const once = { execute: <T> (work: (context: never) => T): T => work(undefined as never) }
+export function createRawClient (t: Teardown, endpoint: string, tls?: EtcdTls, timeoutMs = CALL_TIMEOUT_MS): RawClient {
+  const noRetryPolicy = { execute: <T> (call: (context: never) => T): T => call(undefined as never) }
   const credentials = tls && {
     rootCertificate: readFileSync(tls.ca),
     certChain: readFileSync(tls.cert),
@@ -47,27 +47,27 @@ export function createRawClient (t: Teardown, endpoint: string, tls?: EtcdTls, t
   const options = {
     hosts: [endpoint],
     grpcOptions: {
-      // Node 26 does not accept the URL's address as a server name; the tests' certificates name both.
+      // Node 26 does not accept an IP address as the TLS server name. The test certificates also cover localhost.
       'grpc.ssl_target_name_override': 'localhost',
       'grpc.initial_reconnect_backoff_ms': 100,
-      'grpc.max_reconnect_backoff_ms': RECONNECT_MAX_MS
+      'grpc.max_reconnect_backoff_ms': MAX_RECONNECT_BACKOFF_MS
     },
-    faultHandling: { host: () => once, global: once },
+    faultHandling: { host: () => noRetryPolicy, global: noRetryPolicy },
     defaultCallOptions: ({ isStream }: { isStream: boolean }) => isStream ? {} : { deadline: Date.now() + timeoutMs },
     ...credentials === undefined ? {} : { credentials }
-  } as unknown as IOptions // etcd3 wants cockatiel's policies; `once` has the only method of theirs that it calls.
+  } as unknown as IOptions // etcd3 expects cockatiel policies, but only calls their `execute` method.
   const client = new Etcd3(options)
   t.teardown(() => { client.close() })
 
   const add = async (peerUrl: string, isLearner: boolean): Promise<RawMember> => {
     const { member } = await client.cluster.memberAdd({ peerURLs: [peerUrl], isLearner })
-    return bareMember(member)
+    return toRawMember(member)
   }
   return {
     client,
     list: async (linearizable = false) => {
       const { members } = await client.cluster.memberList({ linearizable })
-      return members.map(bareMember)
+      return members.map(toRawMember)
     },
     addLearner: peerUrl => add(peerUrl, true),
     addVoter: peerUrl => add(peerUrl, false),
@@ -76,6 +76,5 @@ export function createRawClient (t: Teardown, endpoint: string, tls?: EtcdTls, t
   }
 }
 
-function bareMember ({ ID: id, name, peerURLs: peerUrls, clientURLs: clientUrls, isLearner }: IMember): RawMember {
-  return { id, name, peerUrls, clientUrls, isLearner }
+function toRawMember ({ ID: id, name, peerURLs: peerUrls, clientURLs: clientUrls, isLearner }: IMember): RawMember {  return { id, name, peerUrls, clientUrls, isLearner }
 }

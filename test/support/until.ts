@@ -1,42 +1,48 @@
-/** Waiting for a condition, and repeating something meanwhile. */
-import { setTimeout as pause } from 'node:timers/promises'
+/** Polling helpers for tests. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { errorMessage } from '../../src/lib/errors.ts'
 
-const LOOK_EVERY_MS = 50
-/** Generous: what tests wait for takes seconds, and several times that on a busy machine. */
-const LIMIT_MS = 90_000
+const POLL_INTERVAL_MS = 50
+/** Most conditions are met within seconds, but take several times longer on a busy machine. */
+const DEFAULT_TIMEOUT_MS = 90_000
 
-/** Waits until `look` returns neither undefined nor false. An error counts as "not yet"; the last one is reported. */
+/**
+ * Polls `check` until it returns a value other than undefined or false, and returns that value. Errors are retried.
+ *
+ * @param description completes the sentence "timed out waiting until ..."
+ * @throws Error on timeout, with the last error from `check` as its cause
+ */
 export async function until <T> (
-  what: string,
-  look: () => T | undefined | false | Promise<T | undefined | false>,
-  limitMs = LIMIT_MS
+  description: string,
+  check: () => T | undefined | false | Promise<T | undefined | false>,
+  timeoutMs = DEFAULT_TIMEOUT_MS
 ): Promise<T> {
-  const limit = performance.now() + limitMs
-  let last: unknown
-  while (performance.now() < limit) {
+  const deadlineMs = performance.now() + timeoutMs
+  let lastError: unknown
+  while (performance.now() < deadlineMs) {
     try {
-      const found = await look()
-      if (found !== undefined && found !== false) return found
-    } catch (error) { last = error }
-    await pause(LOOK_EVERY_MS)
+      const value = await check()
+      if (value !== undefined && value !== false) return value
+    } catch (error) { lastError = error }
+    await sleep(POLL_INTERVAL_MS)
   }
-  const reason = last instanceof Error ? last.message : JSON.stringify(last)
-  throw new Error(`waited in vain until ${what}${last === undefined ? '' : `; at last: ${reason}`}`, { cause: last })
+  const suffix = lastError === undefined ? '' : `. Last error: ${errorMessage(lastError)}`
+  throw new Error(`timed out waiting until ${description}${suffix}`, { cause: lastError })
 }
 
-/** Repeats `work` every 50 ms until stopped; `stop` resolves when the last round is over. */
-export function repeatInBackground (work: () => Promise<void>): { stop: () => Promise<void> } {
-  const stopped = new AbortController()
-  const running = (async () => {
-    while (!stopped.signal.aborted) {
-      await work()
-      await pause(LOOK_EVERY_MS)
+/** Runs `task` repeatedly, 50 ms apart. `stop` resolves once the current iteration has finished. */
+export function repeatInBackground (task: () => Promise<void>): { stop: () => Promise<void> } {
+  const controller = new AbortController()
+  const loop = (async () => {
+    while (!controller.signal.aborted) {
+      await task()
+      await sleep(POLL_INTERVAL_MS)
     }
   })()
   return {
     async stop () {
-      stopped.abort()
-      await running
+      controller.abort()
+      await loop
     }
   }
 }

@@ -1,18 +1,18 @@
-import t from 'tap'
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import type { AddressInfo, Socket } from 'node:net'
+import t from 'tap'
 import type { Teardown } from '../../support/etcd.ts'
 import { startProxy } from '../../support/proxy.ts'
 import type { Proxy } from '../../support/proxy.ts'
 import { until } from '../../support/until.ts'
 
-/** A target that answers every chunk with the same in capitals, and tells what it got. */
-async function startShouter (t: Teardown): Promise<{ proxy: Proxy, heard: string[], dial: () => Promise<Socket> }> {
-  const heard: string[] = []
+/** Starts a proxy in front of a server that records each chunk and echoes it in uppercase. */
+async function setUp (t: Teardown): Promise<{ proxy: Proxy, received: string[], dial: () => Promise<Socket> }> {
+  const received: string[] = []
   const server = createServer(socket => {
     socket.on('error', () => {})
-    socket.on('data', chunk => { heard.push(chunk.toString()); socket.write(chunk.toString().toUpperCase()) })
+    socket.on('data', chunk => { received.push(chunk.toString()); socket.write(chunk.toString().toUpperCase()) })
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.teardown(() => { server.close() })
@@ -23,87 +23,88 @@ async function startShouter (t: Teardown): Promise<{ proxy: Proxy, heard: string
     await once(socket, 'connect')
     return socket
   }
-  return { proxy, heard, dial }
+  return { proxy, received, dial }
 }
 
-async function reply (socket: Socket): Promise<string> {
+async function readReply (socket: Socket): Promise<string> {
   const [chunk] = await once(socket, 'data') as [string]
   return chunk
 }
 
-t.test('bytes pass both ways, and the URL is the target\'s with another address', async t => {
-  const { proxy, dial } = await startShouter(t)
+t.test('forwards data in both directions', async t => {
+  const { proxy, dial } = await setUp(t)
   t.equal(proxy.url, `http://127.0.0.1:${proxy.port}`)
   const socket = await dial()
-  socket.write('ahoy')
-  t.equal(await reply(socket), 'AHOY')
+  socket.write('hello')
+  t.equal(await readReply(socket), 'HELLO')
   t.equal(proxy.connections, 1)
 })
 
-t.test('a frozen reply comes after the thaw', async t => {
-  const { proxy, heard, dial } = await startShouter(t)
+t.test('holds frozen replies until pass()', async t => {
+  const { proxy, received, dial } = await setUp(t)
   const socket = await dial()
   proxy.set('toClient', 'freeze')
-  let early = false
-  socket.once('data', () => { early = true })
-  const passed = proxy.nextBytes('toTarget')
-  socket.write('ahoy')
-  await passed
-  const probe = await dial() // A later connection is frozen too, and proves that the target has had time to answer.
-  probe.write('second')
+  let hasReplied = false
+  socket.once('data', () => { hasReplied = true })
+  const requestForwarded = proxy.nextBytes('toTarget')
+  socket.write('hello')
+  await requestForwarded
+  // Sending on a second connection gives the target time to respond on the first.
+  const secondSocket = await dial()
+  secondSocket.write('second')
   await proxy.nextBytes('toTarget')
-  t.notOk(early)
-  const late = reply(socket)
+  t.notOk(hasReplied)
+  const delayedReply = readReply(socket)
   proxy.pass()
-  t.equal(await late, 'AHOY')
-  t.equal(heard[0], 'ahoy')
+  t.equal(await delayedReply, 'HELLO')
+  t.equal(received[0], 'hello')
 })
 
-t.test('a frozen request does not reach the target before the thaw', async t => {
-  const { proxy, heard, dial } = await startShouter(t)
+t.test('holds frozen requests until pass()', async t => {
+  const { proxy, received, dial } = await setUp(t)
   const socket = await dial()
   proxy.freeze()
-  socket.write('ahoy')
+  socket.write('hello')
   proxy.set('toClient', 'pass')
-  t.same(heard, [])
+  t.same(received, [])
   proxy.pass()
-  t.equal(await reply(socket), 'AHOY')
+  t.equal(await readReply(socket), 'HELLO')
 })
 
-t.test('dropped replies never come, though the request was carried out', async t => {
-  const { proxy, heard, dial } = await startShouter(t)
+t.test('dropReplies() delivers requests but discards replies', async t => {
+  const { proxy, received, dial } = await setUp(t)
   const socket = await dial()
   proxy.dropReplies()
-  const answered = proxy.nextBytes('toClient')
-  socket.write('lost')
-  await answered
-  t.same(heard, ['lost'])
+  const replyDropped = proxy.nextBytes('toClient')
+  socket.write('first')
+  await replyDropped
+  t.same(received, ['first'])
   proxy.pass()
-  socket.write('found')
-  t.equal(await reply(socket), 'FOUND')
+  socket.write('second')
+  t.equal(await readReply(socket), 'SECOND')
 })
 
-t.test('cut resets what stands, and new connections are still taken', async t => {
-  const { proxy, dial } = await startShouter(t)
+t.test('resetConnections() closes open connections and still accepts new ones', async t => {
+  const { proxy, dial } = await setUp(t)
   const socket = await dial()
-  socket.write('ahoy')
-  await reply(socket)
+  socket.write('hello')
+  await readReply(socket)
   socket.on('error', () => {})
-  const broken = new Promise(resolve => { socket.once('close', resolve) })
+  const closed = new Promise(resolve => { socket.once('close', resolve) })
   proxy.resetConnections()
-  await broken
-  await until('no connection stands', () => proxy.connections === 0)
-  const again = await dial()
-  again.write('again')
-  t.equal(await reply(again), 'AGAIN')
+  await closed
+  await until('all connections are closed', () => proxy.connections === 0)
+  const newSocket = await dial()
+  newSocket.write('again')
+  t.equal(await readReply(newSocket), 'AGAIN')
 })
 
-t.test('refused connections fail at once until they are accepted again', async t => {
-  const { proxy, dial } = await startShouter(t)
+t.test('refuse() rejects new connections until accept()', async t => {
+  const { proxy, dial } = await setUp(t)
   await proxy.refuse()
   await t.rejects(dial(), { code: 'ECONNREFUSED' })
   await proxy.accept()
   const socket = await dial()
-  socket.write('ahoy')
-  t.equal(await reply(socket), 'AHOY')
+  socket.write('hello')
+  t.equal(await readReply(socket), 'HELLO')
 })
