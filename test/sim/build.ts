@@ -1,4 +1,4 @@
-/** Builds and runs the simulation as a bundle. It takes twice as long under tsx, which names each closure it creates. */
+/** Builds and runs the simulation as a bundle. It is twice as slow under tsx, which names each closure at run time. */
 import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'

@@ -47,8 +47,6 @@ export class Simulation {
     return () => { event.run = undefined }
   }
 
-  async sleep (ms: number): Promise<void> { return new Promise(resolve => { this.after(ms, resolve) }) }
-
   /** Runs events until `shouldStop` returns true. It is called after each event, once the microtask queue is empty. */
   async run (shouldStop: () => boolean): Promise<void> {
     for (let event = this.#pop(); event !== undefined; event = this.#pop()) {

@@ -16,12 +16,12 @@ import type { Scenario } from './scenario.ts'
 
 const { values: flags } = parseArgs({
   options: {
-    seeds: { type: 'string', default: '300' },
-    from: { type: 'string', default: '1' },
+    'seeds': { type: 'string', default: '300' },
+    'from': { type: 'string', default: '1' },
     'fail-fast': { type: 'boolean', default: false },
-    seed: { type: 'string' },
-    shrink: { type: 'boolean', default: false },
-    lines: { type: 'string', default: '200' }
+    'seed': { type: 'string' },
+    'shrink': { type: 'boolean', default: false },
+    'lines': { type: 'string', default: '200' }
   }
 })
 

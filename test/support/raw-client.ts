@@ -76,5 +76,6 @@ export function createRawClient (t: Teardown, endpoint: string, tls?: EtcdTls, t
   }
 }
 
-function toRawMember ({ ID: id, name, peerURLs: peerUrls, clientURLs: clientUrls, isLearner }: IMember): RawMember {  return { id, name, peerUrls, clientUrls, isLearner }
+function toRawMember ({ ID: id, name, peerURLs: peerUrls, clientURLs: clientUrls, isLearner }: IMember): RawMember {
+  return { id, name, peerUrls, clientUrls, isLearner }
 }
