@@ -19,12 +19,12 @@ export const systemClock: Clock = {
   sleep: createSleep(after)
 }
 
-function after (ms: number, work: () => void): () => void {
-  const timer = setTimeout(work, ms)
+function after (ms: number, callback: () => void): () => void {
+  const timer = setTimeout(callback, ms)
   return () => { clearTimeout(timer) }
 }
 
-/** Makes a clock's `sleep` of its `after`. */
+/** Derives a clock's `sleep` from its `after`. */
 export function createSleep (after: Clock['after']): Clock['sleep'] {
   return async (ms, signal) => {
     if (signal?.aborted === true) return

@@ -1,63 +1,68 @@
-/** The addresses of host names, as this host knows them: by /etc/hosts, DNS, or whatever else it asks. */
+/** Cached, time-limited host name resolution through the system resolver (getaddrinfo). */
 import { lookup } from 'node:dns/promises'
 import { isIP } from 'node:net'
-import { setTimeout as pause } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { hasErrorCode } from './errors.ts'
 
-/** A name server that keeps silent must keep nobody waiting. */
+/** Bounds how long an unresponsive name server can delay a request. */
 const TIMEOUT_MS = 1_000
-/** Joiners ask every few seconds, each time by the same name. */
-const KNOWN_FOR_MS = 30_000
-const MOST_KNOWN = 1_000
+/** Joiners poll every few seconds with the same host name. */
+const CACHE_TTL_MS = 30_000
+const MAX_CACHE_ENTRIES = 1_000
 
-interface Known {
-  /** From the last lookup that got an answer. */
+interface CacheEntry {
+  /** The result of the last completed lookup. */
   addresses: readonly string[]
   lookup: Promise<void>
-  /** When to look again; Infinity while that goes on. */
+  /** When the entry expires; Infinity while a lookup is in flight. */
   staleAtMs: number
-  askedAtMs: number
+  requestedAtMs: number
 }
 
-const known = new Map<string, Known>()
+const cache = new Map<string, CacheEntry>()
 
-/** @returns none for a name that leads nowhere, or that nobody has answered for yet; never rejects */
+/**
+ * Resolves a host name to its IP addresses. Waits at most one second, and never rejects.
+ * @returns an empty list if the name does not exist, or if its first lookup is still in flight
+ */
 export async function resolveHost (host: string): Promise<readonly string[]> {
   if (isIP(host) !== 0) return [host]
-  const entry = known.get(host) ?? { addresses: [], lookup: Promise.resolve(), staleAtMs: 0, askedAtMs: 0 }
-  entry.askedAtMs = performance.now()
-  if (entry.askedAtMs >= entry.staleAtMs) {
-    if (known.size >= MOST_KNOWN) known.clear()
-    known.set(host, entry)
+  const entry = cache.get(host) ?? { addresses: [], lookup: Promise.resolve(), staleAtMs: 0, requestedAtMs: 0 }
+  entry.requestedAtMs = performance.now()
+  if (entry.requestedAtMs >= entry.staleAtMs) {
+    if (cache.size >= MAX_CACHE_ENTRIES) cache.clear()
+    cache.set(host, entry)
     entry.staleAtMs = Infinity
-    entry.lookup = lookUp(host, entry)
+    entry.lookup = refresh(host, entry)
   }
-  // A late answer is there for the next one who asks.
-  if (entry.staleAtMs === Infinity) await Promise.race([entry.lookup, pause(TIMEOUT_MS, undefined, { ref: false })])
+  // A lookup that outlasts the timeout still fills the cache for the next caller.
+  if (entry.staleAtMs === Infinity) await Promise.race([entry.lookup, sleep(TIMEOUT_MS, undefined, { ref: false })])
   return entry.addresses
 }
 
 /**
- * Node looks up two names at a time, for the whole process, and cannot stop. So joiners' names take turns: those that
- * nobody answers for must not keep the server from finding its etcd.
+ * Node runs at most two lookups per process, and cannot cancel them. Lookups for joiners are therefore serialized, so
+ * that slow ones cannot prevent the server from resolving its etcd endpoints.
  */
-let turn: Promise<unknown> = Promise.resolve()
+let lookupQueue: Promise<unknown> = Promise.resolve()
 
-async function lookUp (host: string, entry: Known): Promise<void> {
-  const found = turn.then(async () => {
-    // Whoever gave up waiting must not keep the others waiting.
-    return performance.now() - entry.askedAtMs < KNOWN_FOR_MS ? lookup(host, { all: true }) : undefined
+async function refresh (host: string, entry: CacheEntry): Promise<void> {
+  const pending = lookupQueue.then(async () => {
+    // Skip names that have not been requested recently, so that they do not delay the rest of the queue.
+    return performance.now() - entry.requestedAtMs < CACHE_TTL_MS ? lookup(host, { all: true }) : undefined
   })
-  turn = found.catch(() => undefined)
+  // The error is handled below; the queue only needs to advance.
+  lookupQueue = pending.catch(() => undefined)
   try {
-    const list = await found
-    if (list === undefined) {
+    const records = await pending
+    if (records === undefined) {
       entry.staleAtMs = 0
       return
     }
-    entry.addresses = list.map(({ address }) => address)
+    entry.addresses = records.map(({ address }) => address)
   } catch (error) {
-    // Where no name server answers, what was known before is the best guess.
-    if ((error as NodeJS.ErrnoException).code !== 'EAI_AGAIN') entry.addresses = []
+    // Keep serving the stale addresses while the name server is unavailable.
+    if (!hasErrorCode(error, 'EAI_AGAIN')) entry.addresses = []
   }
-  entry.staleAtMs = performance.now() + KNOWN_FOR_MS
+  entry.staleAtMs = performance.now() + CACHE_TTL_MS
 }

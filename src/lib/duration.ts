@@ -1,19 +1,16 @@
-/** Durations as people write them: `500ms`, `90s`, `5m`, `1h30m` (Go's notation, as etcd and k0s have it). */
+/** Durations in Go's notation, as used by etcd and k0s: `500ms`, `90s`, `5m`, `1h30m`. */
+import type { Result } from './result.ts'
 
 const UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000 }
-/** A hundred years: more is a typing error, and etcd's longest lease is some 285 years. */
+/** Anything over 100 years is assumed to be a typo. etcd's maximum lease TTL is about 285 years. */
 const MAX_MS = 100 * 365 * 24 * 3_600_000
 
-export type ParsedDuration =
-  | { readonly ok: true, readonly ms: number }
-  | { readonly ok: false, readonly message: string }
-
-/** @returns whole milliseconds, or what is wrong with the text. `0` needs no unit. */
-export function parseDuration (text: string): ParsedDuration {
+/** Parses a duration into whole milliseconds. Only `0` may omit the unit. */
+export function parseDuration (text: string): Result<{ ms: number }> {
   if (text === '0') return { ok: true, ms: 0 }
   if (!/^(\d+(\.\d+)?(ms|s|m|h))+$/.test(text)) {
     const problem = /^\d+(\.\d+)?$/.test(text) ? 'has no unit' : 'is not a duration'
-    return { ok: false, message: `${JSON.stringify(text)} ${problem}: write for example 500ms, 90s, 5m or 1h30m` }
+    return { ok: false, message: `${JSON.stringify(text)} ${problem}. Use a value such as 500ms, 90s, 5m or 1h30m` }
   }
   let ms = 0
   for (const [, count = '', unit = ''] of text.matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h)/gy)) {
@@ -23,16 +20,16 @@ export function parseDuration (text: string): ParsedDuration {
   return { ok: true, ms: Math.round(ms) }
 }
 
-/** Writes whole milliseconds in the shortest form that {@link parseDuration} reads back. */
+/** Formats whole milliseconds in the notation that {@link parseDuration} accepts. */
 export function formatDuration (ms: number): string {
   if (ms === 0) return '0s'
   let text = ''
-  let left = ms
+  let remainingMs = ms
   for (const unit of ['h', 'm', 's', 'ms']) {
-    const size = UNITS_MS[unit] ?? 1
-    const count = Math.floor(left / size)
+    const unitMs = UNITS_MS[unit] ?? 1
+    const count = Math.floor(remainingMs / unitMs)
     if (count > 0) text += `${count}${unit}`
-    left -= count * size
+    remainingMs -= count * unitMs
   }
   return text
 }

@@ -1,9 +1,9 @@
 /**
- * Finds free ports for processes that must know theirs before they start, as etcd must for its peer URL.
- * Until they listen, nobody else may take the port:
- * - No outgoing connection, so ports come from below the range that the kernel uses for those.
- * - No other process that asks here, so each draws from blocks of its own. It owns a block while it listens on the
- *   first port of it.
+ * Allocates ports for processes that need them before they start, as etcd does for its peer URL.
+ *
+ * A port must stay free until the process binds it. To avoid outgoing connections, ports come from below the kernel's
+ * ephemeral range. To avoid other Lockkeeper processes, each process allocates from its own blocks, and claims a block
+ * by listening on its first port.
  */
 import { randomInt } from 'node:crypto'
 import { createServer } from 'node:net'
@@ -12,30 +12,30 @@ import type { Server } from 'node:net'
 const FIRST_PORT = 12_000
 const END_PORT = 32_000
 const BLOCK_SIZE = 40
-const BLOCKS = (END_PORT - FIRST_PORT) / BLOCK_SIZE
+const BLOCK_COUNT = (END_PORT - FIRST_PORT) / BLOCK_SIZE
 
 /**
- * A process gives back its oldest blocks, lest it end up with all of them after hours.
- * Ports that are still in use there are safe: whoever takes the block next skips them.
+ * A long-running process releases its oldest blocks so that it does not exhaust the range. The next owner of a block
+ * skips any ports that are still in use.
  */
-const KEPT_BLOCKS = 12
+const MAX_HELD_BLOCKS = 12
 
-/** Ports of the newest block that are not given out yet. */
-let unused: number[] = []
-/** Listen on the first port of each block. */
+/** Ports in the newest block that have not been allocated yet. */
+let unusedPorts: number[] = []
+/** One listener per claimed block. */
 const guards: Server[] = []
 let claiming: Promise<void> | undefined
 
-/** @returns a port on which nobody listens, and which nobody else gets who asks here, in this process or another */
+/** Returns a free port that is not allocated to any other caller, in this process or another. */
 export async function findFreePort (): Promise<number> {
   for (;;) {
-    const port = unused.pop()
+    const port = unusedPorts.pop()
     if (port === undefined) {
       claiming ??= claimBlock().finally(() => { claiming = undefined })
       await claiming
       continue
     }
-    const server = await listen(port)
+    const server = await tryListen(port)
     if (server === undefined) continue
     await new Promise(resolve => { server.close(resolve) })
     return port
@@ -43,45 +43,46 @@ export async function findFreePort (): Promise<number> {
 }
 
 /** The ports that {@link preferPort} has reserved for this process, each with its lock. */
-const wantedHere = new Map<number, Server>()
+const reservations = new Map<number, Server>()
 
 /**
- * @returns the wanted port if nobody listens on it and no other process has reserved it here, else a free one. Without
- * the reservation, several members that start at once would all find 2379 free.
+ * Returns the preferred port if it is free and no other Lockkeeper process has reserved it, and any free port
+ * otherwise. Without the reservation, members that start concurrently would all pick 2379.
  */
-export async function preferPort (wanted: number): Promise<number> {
-  if (!wantedHere.has(wanted)) {
-    // An abstract Unix socket (unix(7)): the kernel releases it however the process ends.
-    const lock = await listen(`\0lockkeeper/port/${wanted}`)
+export async function preferPort (preferred: number): Promise<number> {
+  if (!reservations.has(preferred)) {
+    // An abstract Unix socket (unix(7)): the kernel releases it even if the process crashes.
+    const lock = await tryListen(`\0lockkeeper/port/${preferred}`)
     if (lock === undefined) return findFreePort()
-    wantedHere.set(wanted, lock.unref())
+    reservations.set(preferred, lock.unref())
   }
-  const server = await listen(wanted)
+  const server = await tryListen(preferred)
   if (server === undefined) return findFreePort()
   await new Promise(resolve => { server.close(resolve) })
-  return wanted
+  return preferred
 }
 
 async function claimBlock (): Promise<void> {
-  for (let attempt = 0; attempt < 20 * BLOCKS; attempt++) {
-    const first = FIRST_PORT + BLOCK_SIZE * randomInt(BLOCKS)
-    const guard = await listen(first)
+  for (let attempt = 0; attempt < 20 * BLOCK_COUNT; attempt++) {
+    const first = FIRST_PORT + BLOCK_SIZE * randomInt(BLOCK_COUNT)
+    const guard = await tryListen(first)
     if (guard === undefined) continue
     // The guard must not keep the process alive.
     guard.unref()
     guards.push(guard)
-    if (guards.length > KEPT_BLOCKS) guards.shift()?.close()
-    unused = Array.from({ length: BLOCK_SIZE - 1 }, (_, index) => first + 1 + index)
+    if (guards.length > MAX_HELD_BLOCKS) guards.shift()?.close()
+    unusedPorts = Array.from({ length: BLOCK_SIZE - 1 }, (_, index) => first + 1 + index)
     return
   }
-  throw new Error('found no free ports on 127.0.0.1')
+  throw new Error(`cannot find a free port between ${FIRST_PORT} and ${END_PORT}`)
 }
 
-/** @returns undefined when somebody listens there already */
-function listen (where: number | string): Promise<Server | undefined> {
+/** Binds a port or Unix socket. Resolves with undefined if it is unavailable. */
+function tryListen (portOrPath: number | string): Promise<Server | undefined> {
   return new Promise(resolve => {
     const server = createServer()
     server.once('error', () => { resolve(undefined) })
-    server.listen(typeof where === 'number' ? { port: where } : { path: where }, () => { resolve(server) })
+    const address = typeof portOrPath === 'number' ? { port: portOrPath } : { path: portOrPath }
+    server.listen(address, () => { resolve(server) })
   })
 }

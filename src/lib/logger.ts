@@ -1,4 +1,4 @@
-/** The log, on stderr: what is on stdout is for people to read or programs to take. */
+/** Structured logging. Logs go to stderr; stdout is reserved for command output. */
 import { pino } from 'pino'
 import type { Logger as PinoLogger } from 'pino'
 import pretty from 'pino-pretty'
@@ -11,21 +11,24 @@ export interface Logger {
 }
 
 /**
- * The secret of a token `<id>.<secret>`, and a join token from its first letters on (those of base64 of gzip). Either
- * may be in a path that somebody got wrong, and so in the text of an error.
+ * Matches the secret in a bearer token (`<id>.<secret>`) and the body of a join token (base64-encoded gzip always
+ * starts with `H4sI`). A token passed where a path was expected would otherwise leak through the error message.
  */
 const SECRETS = /(?<=(?:\b|%2F)[a-z0-9]{6}(?:\.|%2E))[a-z0-9]{16}\b|(?<=H4sI)[\w+/=%-]+/gi
 
-/** For every logger: whole lines of JSON, so texts of errors are covered, and fields that are yet to come. */
+/** Options shared by all loggers. Redaction runs on the serialized line, so that it covers every field. */
 export const LOG_OPTIONS = {
   base: null,
   hooks: {
-    // pino-pretty shows what is in the JSON, and removes only some characters: hence the two backslashes.
+    // The backslash is doubled because pino-pretty decodes JSON escapes and strips only some control characters.
     streamWrite: (line: string) => `${sanitize(line.trimEnd(), '\\\\u').replace(SECRETS, '[secret]')}\n`
   }
 } as const
 
-/** @param format pretty or json; undefined for what suits where it goes */
+/**
+ * Creates a logger that writes synchronously to stderr.
+ * @param format `pretty` or `json`; defaults to `pretty` on a terminal
+ */
 export function createLogger (level: string, format: string | undefined): PinoLogger {
   const options = { ...LOG_OPTIONS, level }
   const isPretty = format === undefined ? process.stderr.isTTY : format === 'pretty'

@@ -1,4 +1,4 @@
-/** Hosts: in a URL an IPv6 address has brackets, and nowhere else. */
+/** Helpers for host names and IP addresses. IPv6 addresses are bracketed only inside URLs. */
 import { BlockList, isIP, isIPv4, isIPv6, SocketAddress } from 'node:net'
 import { networkInterfaces } from 'node:os'
 
@@ -6,15 +6,12 @@ const LOOPBACK = new BlockList()
 LOOPBACK.addSubnet('127.0.0.0', 8, 'ipv4')
 LOOPBACK.addAddress('::1', 'ipv6')
 
-/** The host of a URL: a name, or an address without brackets. */
+/** Returns the host of a URL, without brackets. */
 export function urlHost (url: string | URL): string {
-  return withoutBrackets(new URL(url).hostname)
+  return stripBrackets(new URL(url).hostname)
 }
 
-/**
- * A name as TLS has it. The dot at the end, which makes it absolute for resolvers, is refused by Go's servers.
- * @param host a name, or an address without brackets
- */
+/** Removes the trailing dot from a fully qualified name. Go's TLS servers reject a server name that has one. */
 export function stripTrailingDot (host: string): string {
   return host.replace(/\.$/, '')
 }
@@ -31,21 +28,18 @@ export function normalizeHost (host: string): string {
   return unmapIPv4(new SocketAddress({ address, family: 'ipv6' }).address)
 }
 
-/** @param host a name, or an address without brackets */
+/** Builds a URL, adding brackets around an IPv6 address. */
 export function formatUrl (scheme: 'http' | 'https', host: string, port: number): string {
   return `${scheme}://${isIPv6(host) ? `[${host}]` : host}:${port}`
 }
 
-/** @param host with or without brackets */
+/** Reports whether a host, with or without brackets, is `localhost` or a loopback address. */
 export function isLoopback (host: string): boolean {
   const name = stripTrailingDot(host)
   return name === 'localhost' || name.endsWith('.localhost') || containsAddress(LOOPBACK, host)
 }
 
-/**
- * Where Node has to listen for an address that etcd listens at: Go takes 0.0.0.0 for all addresses, IPv6 included.
- * @param host without brackets
- */
+/** Translates an etcd listen address into Node's equivalent. In Go, 0.0.0.0 also covers IPv6. */
 export function listenHost (host: string): string | undefined {
   return host === '0.0.0.0' ? undefined : host
 }
@@ -61,42 +55,42 @@ export function createAddressSet (ranges: readonly string[]): BlockList {
   return list
 }
 
-/** @param host with or without brackets; a name is in no list */
+/** Reports whether an address, with or without brackets, is in the set. Host names never match. */
 export function containsAddress (list: BlockList, host: string): boolean {
   if (isIPv4(host)) return list.check(host, 'ipv4')
-  const address = withoutBrackets(host)
+  const address = stripBrackets(host)
   return isIPv6(address) && list.check(address, 'ipv6')
 }
 
-/** @param host without brackets; a name counts as ours, for nobody knows where it will lead */
+/** Reports whether an address is assigned to this host. Host names are not resolved, and are assumed to be local. */
 export function isLocalAddress (host: string): boolean {
   if (isIP(host) === 0 || isLoopback(host)) return true
   return Object.values(networkInterfaces()).some(addresses => addresses?.some(({ address }) => address === host))
 }
 
-/** Interfaces that lead only to containers and virtual machines of this host. */
-const INNER = /^(docker|podman|br-[0-9a-f]{12}|veth|virbr|vnet|cni|flannel|cali|cilium|kube|lxc|lxd|weave)/
+/** Interfaces that connect only to local containers and virtual machines. */
+const VIRTUAL_INTERFACE = /^(docker|podman|br-[0-9a-f]{12}|veth|virbr|vnet|cni|flannel|cali|cilium|kube|lxc|lxd|weave)/
 
 /**
- * The addresses at which other hosts may reach this one, the likeliest first.
+ * Returns the addresses at which other hosts can probably reach this host, IPv4 first.
  *
- * A virtual one, which keepalived gives the longest prefix, may lead to another host tomorrow. It is here only where
- * there is no other: some clouds give a host nothing else.
+ * A /32 or /128 address may be a virtual IP that keepalived later moves to another host. Such addresses are returned
+ * only if there are no others, which is the case on some clouds.
  */
 export function hostAddresses (interfaces = networkInterfaces()): string[] {
-  const all = Object.entries(interfaces).flatMap(([name, list = []]) => INNER.test(name) ? [] : list)
+  const external = Object.entries(interfaces).flatMap(([name, list = []]) => VIRTUAL_INTERFACE.test(name) ? [] : list)
     .filter(({ internal, address }) => !internal && !address.startsWith('fe80:'))
-  const lasting = all.filter(({ cidr }) => !/\/(32|128)$/.test(cidr ?? ''))
-  const usable = lasting.length > 0 ? lasting : all
+  const stable = external.filter(({ cidr }) => !/\/(32|128)$/.test(cidr ?? ''))
+  const usable = stable.length > 0 ? stable : external
   return [...usable.filter(({ family }) => family === 'IPv4'), ...usable.filter(({ family }) => family === 'IPv6')]
     .map(({ address }) => address)
 }
 
-function withoutBrackets (host: string): string {
+function stripBrackets (host: string): string {
   return host.replace(/^\[|\]$/g, '')
 }
 
-/** @param address as a socket shows it, which writes IPv4 as `::ffff:192.0.2.1` where it listens for IPv6 too */
+/** Converts an IPv4-mapped address (`::ffff:192.0.2.1`), as reported by dual-stack sockets, to plain IPv4. */
 export function unmapIPv4 (address: string): string {
   return address.replace(/^::ffff:(?=\d+\.)/, '')
 }

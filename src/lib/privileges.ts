@@ -6,7 +6,7 @@
  */
 import { mkdirSync } from 'node:fs'
 import { userInfo } from 'node:os'
-import { UsageError } from './errors.ts'
+import { errorMessage, UsageError } from './errors.ts'
 import { findPathOwner } from './path-owner.ts'
 
 export interface UserIdentity {
@@ -98,7 +98,7 @@ function findStateOwner (stateFile: string): StateOwner | undefined {
         return { ...lookUpAccount(owner.uid), path: owner.path }
       } catch (cause) {
         throw new UsageError(`cannot switch to uid ${owner.uid}, which owns ${owner.path}: ` +
-          `${(cause as Error).message}. Run this command as that user, or use another --data-dir`, { cause })
+          `${errorMessage(cause)}. Run this command as that user, or use another --data-dir`, { cause })
       }
   }
 }

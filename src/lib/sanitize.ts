@@ -1,27 +1,27 @@
-/** What members, joiners and servers say, made fit for a terminal: it must not move the cursor, hide or turn text. */
+/** Escapes untrusted text for terminals, so that it cannot move the cursor, or hide or reorder other output. */
 
-/** Control and format characters, line breaks, and halves of characters. */
-const UNSEEN = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu
+/** Control and format characters, line separators and unpaired surrogates. */
+const NON_PRINTABLE = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu
 
 /**
- * One line, in which characters that cannot be seen are shown by their codes, as `\u001b`.
- * @param escape what stands before a code
+ * Replaces non-printable characters, including line breaks, with escapes such as `\u001b`.
+ * @param prefix the text that precedes each hexadecimal code unit
  */
-export function sanitize (text: string, escape = '\\u'): string {
-  return text.replace(UNSEEN, char => {
-    return char.split('').map(unit => escape + unit.charCodeAt(0).toString(16).padStart(4, '0')).join('')
+export function sanitize (text: string, prefix = '\\u'): string {
+  return text.replace(NON_PRINTABLE, char => {
+    return char.split('').map(unit => prefix + unit.charCodeAt(0).toString(16).padStart(4, '0')).join('')
   })
 }
 
-/** As {@link sanitize}, but line breaks and tabs stay. JSON stays the same JSON. */
+/** Like {@link sanitize}, but preserves newlines and tabs. Sanitized JSON still parses to the same value. */
 export function sanitizeLines (text: string): string {
   return text.replace(/[^\n\t]+/g, part => sanitize(part))
 }
 
-/** A result for programs, exactly as it is, or in words, in which each text of the result is one harmless line. */
-export function formatOutput<T> (result: T, isJson: boolean, inWords: (result: T) => string, indent = 2): string {
+/** Renders a command's result as lossless JSON, or as text by passing a sanitized copy to `formatText`. */
+export function formatOutput<T> (result: T, isJson: boolean, formatText: (result: T) => string, indent = 2): string {
   const json = JSON.stringify(result, undefined, indent)
   if (isJson) return sanitizeLines(json)
-  const calm = (_key: string, value: unknown): unknown => typeof value === 'string' ? sanitize(value) : value
-  return inWords(JSON.parse(json, calm) as T).trimEnd()
+  const sanitizeValue = (_key: string, value: unknown): unknown => typeof value === 'string' ? sanitize(value) : value
+  return formatText(JSON.parse(json, sanitizeValue) as T).trimEnd()
 }

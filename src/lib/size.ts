@@ -1,11 +1,6 @@
-/** Sizes of databases and disks, for people. */
+import prettyBytes from 'pretty-bytes'
 
+/** Formats a byte count with SI units, as etcdctl does. Counts come from other hosts, so NaN must not throw. */
 export function formatSize (bytes: number): string {
-  if (bytes < 1e6) return inUnit(bytes / 1e3, 'kB')
-  if (bytes < 1e9) return inUnit(bytes / 1e6, 'MB')
-  return inUnit(bytes / 1e9, 'GB')
-}
-
-function inUnit (size: number, unit: string): string {
-  return `${size.toFixed(size < 10 ? 1 : 0)} ${unit}`
+  return Number.isFinite(bytes) ? prettyBytes(bytes) : 'unknown'
 }

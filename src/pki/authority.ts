@@ -14,10 +14,10 @@ export type Usage = 'server' | 'client'
 /** Extended key usages (RFC 5280, 4.2.1.12). */
 export const USAGE_OIDS = { server: asn1.id_kp_serverAuth, client: asn1.id_kp_clientAuth } as const
 
-/** The supported curves: WebCrypto's names by OpenSSL's. */
+/** Maps the OpenSSL name of each supported curve to its WebCrypto name. */
 export const CURVES: Readonly<Record<string, string>> = { prime256v1: 'P-256', secp384r1: 'P-384', secp521r1: 'P-521' }
 
-/** Longer than any real chain. Bounds the work on a hostile one, and ends cycles of cross-signed CAs. */
+/** Exceeds any real chain length. Bounds the work on hostile input and on cycles of cross-signed CAs. */
 const MAX_CHAIN_LENGTH = 10
 
 /** Parses the certificates in a PEM file, skipping invalid ones as Go's `AppendCertsFromPEM` does. */
@@ -50,13 +50,13 @@ export function isSignedBy (subject: X509Certificate, issuer: X509Certificate): 
   return subject.issuer === issuer.subject && subject.verify(issuer.publicKey)
 }
 
-/** Returns the intermediates, PEM, that a certificate of this CA must present to peers that trust only the root. */
+/** Returns the PEM intermediates that this CA's leaves must present to peers that trust only the root. */
 export function extractIntermediates (bundle: string): string {
   return buildChain(bundle).filter(cert => !isSignedBy(cert, cert)).join('')
 }
 
 /**
- * Reports whether signatures lead from a certificate to a bundle. Ignores validity periods and constraints.
+ * Reports whether a certificate chains to a CA in the bundle. Ignores validity periods and constraints.
  * @param cert PEM, optionally followed by intermediates
  */
 export function chainsTo (cert: string, bundle: string): boolean {
@@ -64,7 +64,7 @@ export function chainsTo (cert: string, bundle: string): boolean {
   return buildChain(cert).some(link => anchors.some(anchor => link.raw.equals(anchor.raw) || isSignedBy(link, anchor)))
 }
 
-/** Reports whether OpenSSL, too, recognizes a CA in the bundle as the direct issuer of a PEM certificate. */
+/** Reports whether both Go and OpenSSL recognize a CA in the bundle as the direct issuer of a PEM certificate. */
 export function isIssuedBy (cert: string, bundle: string): boolean {
   const leaf = new X509Certificate(cert)
   return parseBundle(bundle).some(ca => leaf.checkIssued(ca) && isSignedBy(leaf, ca))

@@ -1,24 +1,24 @@
-/** The CA files that joiners are handed. They are read each time, for they may be renewed while the server runs. */
+/** The CA files that are sent to joiners. They are reread for each request, since they may be rotated at any time. */
 import type { CertifiedKey } from './certificates.ts'
 import { clusterCaFiles, serviceAccountFiles } from './layout.ts'
 import type { CaLocations } from './layout.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from './files.ts'
 
-/** PEM, as all keys and certificates here. */
+/** The cluster CA and the service account key pair, PEM-encoded. */
 export interface ClusterCa extends CertifiedKey {
   readonly saKey: string
   readonly saPub: string
 }
 
-/** Undefined where the files are missing. */
+/** Each reader resolves with undefined if the server does not have that CA. */
 export interface CaFiles {
   /** `etcd/ca.{key,crt}`, for POST /v1beta1/etcd/members. */
   readonly readEtcdCa: () => Promise<CertifiedKey | undefined>
-  /** `ca.{key,crt}` and `sa.{key,pub}`, for GET /v1beta1/ca and for servers beside members. */
+  /** `ca.{key,crt}` and `sa.{key,pub}`, for GET /v1beta1/ca and for members that also run a server. */
   readonly readClusterCa: () => Promise<ClusterCa | undefined>
 }
 
-/** For a cluster whose PKI is not known here. */
+/** Used when the server has no access to the cluster's PKI. */
 export const NO_CA_FILES: CaFiles = { readEtcdCa: async () => undefined, readClusterCa: async () => undefined }
 
 /**
@@ -30,7 +30,7 @@ export function openCaFiles (pkiDir: string, { cluster, etcd }: CaLocations): Ca
     async readEtcdCa () {
       if (etcd === undefined) return undefined
       const ca = await readPair(etcd)
-      if (ca === undefined) throw new PkiError(`${etcd.cert} is missing: restore it`)
+      if (ca === undefined) throw new PkiError(`${etcd.cert} is missing. Restore it from a backup`)
       return ca
     },
     async readClusterCa () {
@@ -43,6 +43,7 @@ export function openCaFiles (pkiDir: string, { cluster, etcd }: CaLocations): Ca
   }
 }
 
+/** Writes the cluster CA and the service account key pair to `pkiDir`. */
 export async function writeClusterCa (pkiDir: string, { saKey, saPub, ...ca }: ClusterCa): Promise<void> {
   const files = serviceAccountFiles(pkiDir)
   await writeSecret(files.key, saKey)

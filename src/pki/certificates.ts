@@ -1,6 +1,6 @@
 /**
- * Creates CAs, issues certificates, and checks existing ones. New keys are ECDSA P-256; a CA may have another kind (k0s
- * makes RSA ones).
+ * Creates CAs, and issues and validates certificates. New keys use ECDSA P-256. An existing CA may use another
+ * algorithm; k0s uses RSA.
  */
 // Must come first: @peculiar/x509 needs it while it loads.
 import 'reflect-metadata'
@@ -12,16 +12,16 @@ import { allowsUsage, CURVES, extractIntermediates, isIssuedBy, permittedBy, sub
 import type { Usage } from './authority.ts'
 
 const DAY_MS = 24 * 3_600_000
-/** Ten years, as k0s and kubeadm have it. */
+/** Same as k0s and kubeadm. */
 const CA_LIFETIME_MS = 10 * 365 * DAY_MS
-/** As k0s and kubeadm have it. Renewed at a start in the last third. */
+/** Same as k0s and kubeadm. A certificate is renewed in the last third of its lifetime. */
 const LEAF_LIFETIME_MS = 365 * DAY_MS
-/** Certificates are backdated for machines whose clocks are slow. */
+/** Certificates are backdated by this much to tolerate clock skew. */
 export const CLOCK_SKEW_MS = 5 * 60_000
 
 const KEY_ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256' } as const
 
-/** A certificate and its key, PEM. */
+/** A certificate and its private key, PEM-encoded. */
 export interface CertifiedKey {
   readonly cert: string
   readonly key: string
@@ -36,11 +36,12 @@ export interface LeafRequest {
 }
 
 /**
- * The fixed part of a member's certificate, which serves both of etcd's ports. etcd takes the common name as the user
+ * The fixed part of a member's certificate, which serves both of etcd's ports. etcd uses the common name as the user
  * name, so a joiner must have no influence on it.
  */
 export const MEMBER_PROFILE = { commonName: 'lockkeeper-member', usages: ['server', 'client'] } as const
 
+/** Creates a self-signed CA that is valid for ten years. */
 export async function createCa (commonName: string, now: Date = new Date()): Promise<CertifiedKey> {
   const keys = await generateKeys()
   const { keyCertSign, cRLSign, digitalSignature } = x509.KeyUsageFlags
@@ -56,16 +57,19 @@ export async function createCa (commonName: string, now: Date = new Date()): Pro
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey)
     ]
   })
-  return { cert: pem(cert), key: privatePem(keys.privateKey) }
+  return { cert: certificateToPem(cert), key: privateKeyToPem(keys.privateKey) }
 }
 
-/** Makes a key and a certificate for it. */
-export async function issueCertificate (ca: CertifiedKey, request: LeafRequest, now: Date = new Date()): Promise<CertifiedKey> {
+/** Generates a key pair and issues a certificate for it. */
+export async function issueCertificate (
+  ca: CertifiedKey, request: LeafRequest, now: Date = new Date()
+): Promise<CertifiedKey> {
   const keys = await generateKeys()
-  return { cert: await signCertificate(ca, KeyObject.from(keys.publicKey), request, now), key: privatePem(keys.privateKey) }
+  const cert = await signCertificate(ca, KeyObject.from(keys.publicKey), request, now)
+  return { cert, key: privateKeyToPem(keys.privateKey) }
 }
 
-/** Makes a key and a certificate request for it (PKCS #10), PEM. */
+/** Generates a key pair and a certificate signing request (PKCS #10). Both results are PEM-encoded. */
 export async function createCsr (
   names: readonly string[]
 ): Promise<{ readonly request: string, readonly key: string }> {
@@ -75,7 +79,7 @@ export async function createCsr (
     signingAlgorithm: { name: 'ECDSA', hash: 'SHA-256' },
     extensions: [createSanExtension(names.map(normalizeHost))]
   })
-  return { request: `${request.toString('pem')}\n`, key: privatePem(keys.privateKey) }
+  return { request: `${request.toString('pem')}\n`, key: privateKeyToPem(keys.privateKey) }
 }
 
 /**
@@ -110,7 +114,7 @@ export async function signCertificate (
       ...names.length === 0 ? [] : [createSanExtension(names)]
     ]
   })
-  return pem(cert) + extractIntermediates(ca.cert)
+  return certificateToPem(cert) + extractIntermediates(ca.cert)
 }
 
 function createSanExtension (names: readonly string[]): x509.SubjectAlternativeNameExtension {
@@ -119,7 +123,7 @@ function createSanExtension (names: readonly string[]): x509.SubjectAlternativeN
   }))
 }
 
-/** @returns why the two are invalid or do not belong together; undefined when all is well */
+/** Checks that a certificate and key are well-formed and match. Returns an error message, or undefined if valid. */
 export function validateKeyPair ({ cert, key }: CertifiedKey): string | undefined {
   let certificate: X509Certificate
   try {
@@ -131,14 +135,15 @@ export function validateKeyPair ({ cert, key }: CertifiedKey): string | undefine
   try {
     privateKey = createPrivateKey(key)
   } catch {
-    return 'the key is not a PEM private key (or has a password)'
+    return 'the key is not a PEM private key or is encrypted'
   }
   return certificate.checkPrivateKey(privateKey) ? undefined : 'the key does not match the certificate'
 }
 
 /**
- * @param names that the certificate must have
- * @returns why a new certificate is needed; undefined when this one is still good
+ * Determines whether a certificate must be reissued.
+ * @param names the subject alternative names that it must contain
+ * @returns the cause, such as "it expires on …"; undefined if no renewal is needed
  */
 export function renewalCause (
   leaf: CertifiedKey,
@@ -148,35 +153,38 @@ export function renewalCause (
 ): string | undefined {
   if (validateKeyPair(leaf) !== undefined) return 'it is damaged'
   const certificate = new X509Certificate(leaf.cert)
-  if (!isIssuedBy(leaf.cert, ca)) return 'it is from another CA'
-  const [from, to] = [Date.parse(certificate.validFrom), Date.parse(certificate.validTo)]
-  if (now.getTime() > from + (to - from) * 2 / 3) return `it expires on ${certificate.validTo}`
-  if (now.getTime() < from) return `it is valid only from ${certificate.validFrom} on`
+  if (!isIssuedBy(leaf.cert, ca)) return 'it was issued by another CA'
+  const [notBeforeMs, notAfterMs] = [Date.parse(certificate.validFrom), Date.parse(certificate.validTo)]
+  if (now.getTime() > notBeforeMs + (notAfterMs - notBeforeMs) * 2 / 3) return `it expires on ${certificate.validTo}`
+  if (now.getTime() < notBeforeMs) return `it is not valid before ${certificate.validFrom}`
   const missing = names.filter(name => !isValidForHost(leaf.cert, name)).filter(permittedBy(ca))
-  return missing.length === 0 ? undefined : `it lacks ${missing.join(', ')}`
+  return missing.length === 0 ? undefined : `it is not valid for ${missing.join(', ')}`
 }
 
-/** Whether the certificate is valid for this host name or IP address. Like Go, it ignores the common name. */
+/** Reports whether a certificate is valid for a host name or IP address. Like Go, it ignores the common name. */
 export function isValidForHost (cert: string, host: string): boolean {
   const certificate = new X509Certificate(cert)
   const name = normalizeHost(host)
-  const found = isIP(name) === 0 ? certificate.checkHost(name, { subject: 'never' }) : certificate.checkIP(name)
-  return found !== undefined
+  const match = isIP(name) === 0 ? certificate.checkHost(name, { subject: 'never' }) : certificate.checkIP(name)
+  return match !== undefined
 }
 
-/** @returns what keeps etcd's members from taking it, as the end of "the certificate …"; undefined when they take it */
+/**
+ * Checks that other members would accept a peer certificate for `host`. Does not verify the issuer.
+ * @returns a phrase that completes "the certificate …"; undefined if it is acceptable
+ */
 export function validatePeerCertificate (cert: string, host: string, nowMs = Date.now()): string | undefined {
   const certificate = new X509Certificate(cert)
   const { validFrom, validTo } = certificate
   if (nowMs > Date.parse(validTo)) return `has expired (${validTo})`
-  if (nowMs < Date.parse(validFrom)) return `is not valid before ${validFrom}: check the clocks`
+  if (nowMs < Date.parse(validFrom)) return `is not valid before ${validFrom}. Check the system clock`
   if (!MEMBER_PROFILE.usages.every(usage => allowsUsage(certificate, usage))) {
-    return 'is not for both servers and clients (extendedKeyUsage=serverAuth,clientAuth)'
+    return 'must allow both server and client authentication (extendedKeyUsage=serverAuth,clientAuth)'
   }
-  return isValidForHost(cert, host) ? undefined : `does not name ${host}, where the other members look for this one`
+  return isValidForHost(cert, host) ? undefined : `is not valid for ${host}, the host in this member's peer URL`
 }
 
-/** As `openssl x509 -fingerprint -sha256` shows it, but in lower case and without colons. */
+/** Returns a certificate's SHA-256 fingerprint in lowercase hexadecimal, without colons. */
 export function fingerprint (cert: string): string {
   return createHash('sha256').update(new X509Certificate(cert).raw).digest('hex')
 }
@@ -207,10 +215,10 @@ function signatureAlgorithm (key: KeyObject): { name: string, namedCurve?: strin
   }
 }
 
-function pem (cert: x509.X509Certificate): string {
+function certificateToPem (cert: x509.X509Certificate): string {
   return `${cert.toString('pem')}\n`
 }
 
-function privatePem (key: webcrypto.CryptoKey): string {
+function privateKeyToPem (key: webcrypto.CryptoKey): string {
   return KeyObject.from(key).export({ type: 'pkcs8', format: 'pem' }).toString()
 }

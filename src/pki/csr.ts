@@ -4,13 +4,12 @@ import 'reflect-metadata'
 import { createPublicKey } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
 import { Pkcs10CertificateRequest, SubjectAlternativeNameExtension } from '@peculiar/x509'
+import type { Result } from '../lib/result.ts'
 import { CURVES } from './authority.ts'
 import { decodePem } from './pem.ts'
 
 /** `names` are the subject alternative names that were requested. The subject and other extensions are ignored. */
-export type ParsedCsr =
-  | { readonly ok: true, readonly publicKey: KeyObject, readonly names: readonly string[] }
-  | { readonly ok: false, readonly message: string }
+export type ParsedCsr = Result<{ publicKey: KeyObject, names: readonly string[] }>
 
 /** Bounds parsing time. Fits an RSA-8192 key and 300 IPv6 addresses. */
 const MAX_DER_BYTES = 8 * 1024

@@ -4,6 +4,7 @@ import type { KeyObject } from 'node:crypto'
 import { mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
+import { errorMessage, hasErrorCode, LockkeeperError } from '../lib/errors.ts'
 import { parseBundle } from './authority.ts'
 import { validateKeyPair } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
@@ -12,9 +13,13 @@ const KEY_MODE = 0o600
 const CERT_MODE = 0o644
 const DIR_MODE = 0o700
 
-/** Files that cannot be used or written. The message names them and says what to do. */
-export class PkiError extends Error {
+/** A certificate or key file is invalid, or cannot be read or written. */
+export class PkiError extends LockkeeperError {
   override readonly name = 'PkiError'
+
+  constructor (message: string, options?: ErrorOptions) {
+    super(message, { ...options, code: 'PkiUnusable' })
+  }
 }
 
 export interface PairFiles {
@@ -22,13 +27,16 @@ export interface PairFiles {
   readonly key: string
 }
 
-/** @returns the file's text; undefined when there is no such file */
+/**
+ * Reads a text file, or returns undefined if it does not exist.
+ * @throws PkiError for any other failure
+ */
 export async function readFileIfExists (path: string): Promise<string | undefined> {
   try {
     return await readFile(path, 'utf8')
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
-    throw new PkiError(`${path} cannot be read: ${reasonOf(error)}`)
+    if (hasErrorCode(error, 'ENOENT')) return undefined
+    throw new PkiError(`cannot read ${path}: ${errorMessage(error)}`, { cause: error })
   }
 }
 
@@ -36,18 +44,18 @@ export async function readFileIfExists (path: string): Promise<string | undefine
  * Reads a certificate file and its key. The file may be a bundle in any order: the key's certificate is moved to the
  * front, and everything but certificates is dropped, since CA files are sent to joiners.
  * @returns undefined when both are missing
- * @throws PkiError when only one is missing, or they do not belong together
+ * @throws PkiError when only one is missing, or they do not match
  */
 export async function readPair (files: PairFiles): Promise<CertifiedKey | undefined> {
   const [cert, key] = await Promise.all([readFileIfExists(files.cert), readFileIfExists(files.key)])
   if (cert === undefined && key === undefined) return undefined
   if (cert === undefined || key === undefined) {
-    const [there, missing] = cert === undefined ? [files.key, files.cert] : [files.cert, files.key]
-    throw new PkiError(`${missing} is missing, but ${there} exists: restore it`)
+    const [present, missing] = cert === undefined ? [files.key, files.cert] : [files.cert, files.key]
+    throw new PkiError(`${missing} is missing, but ${present} exists. Restore the missing file`)
   }
   const pair = { cert: orderBundle(cert, key), key }
-  const why = validateKeyPair(pair)
-  if (why !== undefined) throw new PkiError(`${files.cert} and ${files.key}: ${why}`)
+  const problem = validateKeyPair(pair)
+  if (problem !== undefined) throw new PkiError(`cannot use ${files.cert} and ${files.key}: ${problem}`)
   return pair
 }
 
@@ -56,25 +64,27 @@ function orderBundle (bundle: string, key: string): string {
   try {
     privateKey = createPrivateKey(key)
   } catch {
-    return bundle // `mismatch` reports the invalid key.
+    return bundle // `validateKeyPair` reports the invalid key.
   }
   const certs = parseBundle(bundle)
   // A CA that was renewed with the same key may appear twice.
-  const [own] = certs.filter(cert => cert.checkPrivateKey(privateKey))
+  const [matching] = certs.filter(cert => cert.checkPrivateKey(privateKey))
     .sort((a, b) => Date.parse(b.validTo) - Date.parse(a.validTo))
-  return own === undefined ? bundle : [own, ...certs.filter(cert => cert !== own)].join('')
+  return matching === undefined ? bundle : [matching, ...certs.filter(cert => cert !== matching)].join('')
 }
 
-/** Writes the key first: a certificate is useless without it. */
+/** Writes a key and then its certificate, so that a crash never leaves a certificate without a key. */
 export async function writePair (files: PairFiles, pair: CertifiedKey): Promise<void> {
   await writeSecret(files.key, pair.key)
   await writePublic(files.cert, pair.cert)
 }
 
+/** Atomically writes a file with mode 0600, creating its directory if needed. */
 export async function writeSecret (path: string, text: string): Promise<void> {
   await write(path, text, KEY_MODE)
 }
 
+/** Atomically writes a file with mode 0644, creating its directory if needed. */
 export async function writePublic (path: string, text: string): Promise<void> {
   await write(path, text, CERT_MODE)
 }
@@ -84,10 +94,6 @@ async function write (path: string, text: string, mode: number): Promise<void> {
     await mkdir(dirname(path), { recursive: true, mode: DIR_MODE })
     await writeFileAtomic(path, text, { mode })
   } catch (error) {
-    throw new PkiError(`${path} cannot be written: ${reasonOf(error)}`)
+    throw new PkiError(`cannot write ${path}: ${errorMessage(error)}`, { cause: error })
   }
-}
-
-function reasonOf (error: unknown): string {
-  return error instanceof Error ? error.message : String(error)
 }

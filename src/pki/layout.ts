@@ -6,22 +6,25 @@ import { createPrivateKey, createPublicKey, generateKeyPair } from 'node:crypto'
 import { rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
+import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
 import { chainsTo } from './authority.ts'
 import { createCa } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { findPair } from './discovery.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from './files.ts'
 import type { PairFiles } from './files.ts'
-import { UsageError } from '../lib/errors.ts'
 
+/** Returns the paths of the cluster CA. */
 export function clusterCaFiles (pkiDir: string): PairFiles {
   return { cert: join(pkiDir, 'ca.crt'), key: join(pkiDir, 'ca.key') }
 }
 
+/** Returns the paths of the etcd CA. */
 export function etcdCaFiles (pkiDir: string): PairFiles {
   return { cert: join(pkiDir, 'etcd', 'ca.crt'), key: join(pkiDir, 'etcd', 'ca.key') }
 }
 
+/** Returns the paths of the service account key pair. */
 export function serviceAccountFiles (pkiDir: string): { readonly key: string, readonly pub: string } {
   return { key: join(pkiDir, 'sa.key'), pub: join(pkiDir, 'sa.pub') }
 }
@@ -32,22 +35,21 @@ export interface Pki {
 }
 
 /**
- * Reads the PKI of a cluster of our own, and makes what is missing.
- * @throws PkiError for half a pair, a mismatch, or a file that cannot be read or written
+ * Loads the PKI of a standalone cluster, creating any missing parts.
+ * @throws PkiError if a pair is incomplete or mismatched, or a file cannot be read or written
  */
 export async function ensurePki (pkiDir: string): Promise<Pki> {
   if (await pathExists(pkiDir)) return await ensureFiles(pkiDir)
-  // Made elsewhere and then renamed: a start that is killed half-way must not leave half a PKI.
-  const aside = `${pkiDir}.new`
+  // Build in a staging directory and rename it, so that a crash cannot leave a partial PKI.
+  const stagingDir = `${pkiDir}.new`
   try {
-    await rm(aside, { recursive: true, force: true })
-    const pki = await ensureFiles(aside)
-    await rename(aside, pkiDir)
+    await rm(stagingDir, { recursive: true, force: true })
+    const pki = await ensureFiles(stagingDir)
+    await rename(stagingDir, pkiDir)
     return pki
   } catch (error) {
     if (error instanceof PkiError) throw error
-    const why = error instanceof Error ? error.message : String(error)
-    throw new PkiError(`${dirname(pkiDir)} cannot be written: ${why}`)
+    throw new PkiError(`cannot write to ${dirname(pkiDir)}: ${errorMessage(error)}`, { cause: error })
   }
 }
 
@@ -72,7 +74,7 @@ export interface CaLocations {
  */
 export async function locateCas (pkiDir: string, etcdBundleFile: string | undefined): Promise<CaLocations> {
   const etcdDir = join(pkiDir, 'etcd')
-  // `findPair` cannot tell a missing file from a directory that may not be searched. This throws for the latter.
+  // `findPair` treats an inaccessible directory as empty, so surface permission errors first.
   await pathExists(etcdCaFiles(pkiDir).key)
   const found = { cluster: findPair(pkiDir, 'ca'), etcd: findPair(etcdDir, 'ca') }
   if (found.cluster === undefined && found.etcd === undefined) {
@@ -84,16 +86,19 @@ export async function locateCas (pkiDir: string, etcdBundleFile: string | undefi
   return ca !== undefined && chainsTo(ca.cert, bundle) ? { ...found, etcd: found.cluster } : found
 }
 
-/** @throws PkiError for half a pair, a mismatch, or a file that cannot be read or written */
+/**
+ * Loads a CA, or creates it if neither file exists.
+ * @throws PkiError if the pair is incomplete or mismatched, or a file cannot be read or written
+ */
 export async function ensureCa (files: PairFiles, commonName: string): Promise<CertifiedKey> {
   const found = await readPair(files)
   if (found !== undefined) return found
-  const made = await createCa(commonName)
-  await writePair(files, made)
-  return made
+  const created = await createCa(commonName)
+  await writePair(files, created)
+  return created
 }
 
-/** Kubernetes signs service account tokens with this key. RSA, as k0s and kubeadm make it. */
+/** Creates the key that Kubernetes signs service account tokens with. Uses RSA, as k0s and kubeadm do. */
 async function ensureServiceAccountKey (pkiDir: string): Promise<void> {
   const files = serviceAccountFiles(pkiDir)
   const [key, pub] = await Promise.all([readFileIfExists(files.key), readFileIfExists(files.pub)])
@@ -102,28 +107,28 @@ async function ensureServiceAccountKey (pkiDir: string): Promise<void> {
     throw new PkiError(`${files.pub} and ${files.key}: the public key does not match the private key`)
   }
   if (pub !== undefined) {
-    throw new PkiError(`${files.key} is missing, but ${files.pub} exists: restore it, ` +
-      'or move the other one away to create both again')
+    throw new PkiError(`${files.key} is missing, but ${files.pub} exists. Restore the private key, ` +
+      'or remove the public key to generate a new pair')
   }
   // The public key can be derived from the private one.
   if (key !== undefined) {
     await writePublic(files.pub, derivePublicKey(key))
     return
   }
-  const made = await promisify(generateKeyPair)('rsa', {
+  const created = await promisify(generateKeyPair)('rsa', {
     modulusLength: 2048,
     privateKeyEncoding: { type: 'pkcs1', format: 'pem' },
     publicKeyEncoding: { type: 'spki', format: 'pem' }
   })
-  await writeSecret(files.key, made.privateKey)
-  await writePublic(files.pub, made.publicKey)
+  await writeSecret(files.key, created.privateKey)
+  await writePublic(files.pub, created.publicKey)
 }
 
 function derivePublicKey (key: string): string {
   try {
     return createPublicKey(createPrivateKey(key)).export({ type: 'spki', format: 'pem' }).toString()
-  } catch {
-    throw new PkiError('sa.key is not a PEM private key')
+  } catch (cause) {
+    throw new PkiError('sa.key is not a PEM private key', { cause })
   }
 }
 
@@ -131,7 +136,7 @@ function keysMatch (key: string, pub: string): boolean {
   try {
     return createPublicKey(pub).equals(createPublicKey(createPrivateKey(key)))
   } catch {
-    return false
+    return false // A malformed key matches nothing.
   }
 }
 
@@ -140,7 +145,7 @@ async function pathExists (path: string): Promise<boolean> {
     await stat(path)
     return true
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return false
-    throw new PkiError(`${path} cannot be read: ${error instanceof Error ? error.message : String(error)}`)
+    if (hasErrorCode(error, 'ENOENT')) return false
+    throw new PkiError(`cannot read ${path}: ${errorMessage(error)}`, { cause: error })
   }
 }

@@ -1,4 +1,4 @@
-/** Certificates that are issued here, kept on disk, and replaced when they are outdated. */
+/** Locally issued leaf certificates, which are stored on disk and reissued when needed. */
 import { hostname, networkInterfaces } from 'node:os'
 import { issueCertificate, renewalCause } from './certificates.ts'
 import type { CertifiedKey, LeafRequest } from './certificates.ts'
@@ -6,24 +6,24 @@ import { PkiError, readPair, writePair } from './files.ts'
 import type { PairFiles } from './files.ts'
 
 /**
- * @returns the certificate on disk if it is still good, else a new one in its place
- * @throws PkiError when it cannot be written
+ * Returns the certificate on disk, reissuing it first if it is missing, invalid or due for renewal.
+ * @throws PkiError if it cannot be written
  */
 export async function ensureLeaf (files: PairFiles, ca: CertifiedKey, request: LeafRequest): Promise<CertifiedKey> {
-  let kept: CertifiedKey | undefined
+  let existing: CertifiedKey | undefined
   try {
-    kept = await readPair(files)
+    existing = await readPair(files)
   } catch (error) {
-    // Unlike a CA, a broken pair is simply replaced.
+    // Unlike a CA, an unusable leaf can safely be replaced.
     if (!(error instanceof PkiError)) throw error
   }
-  if (kept !== undefined && renewalCause(kept, ca.cert, request.names) === undefined) return kept
-  const made = await issueCertificate(ca, request)
-  await writePair(files, made)
-  return made
+  if (existing !== undefined && renewalCause(existing, ca.cert, request.names) === undefined) return existing
+  const issued = await issueCertificate(ca, request)
+  await writePair(files, issued)
+  return issued
 }
 
-/** The names and addresses of this machine, and those configured. */
+/** Returns the subject alternative names for this host: its host name, its addresses and `configured`. */
 export function localNames (configured: readonly string[]): string[] {
   const addresses = Object.values(networkInterfaces()).flatMap(list => list ?? [])
     // Link-local addresses need a zone, which a certificate cannot hold.
@@ -33,7 +33,7 @@ export function localNames (configured: readonly string[]): string[] {
   return [...new Set(names.filter(isValidSan))]
 }
 
-/** A host name may contain characters that a certificate's names must not. */
+/** The kernel allows characters in a host name that are invalid in a certificate. */
 function isValidSan (name: string): boolean {
   return /^[\w.:*-]+$/.test(name)
 }

@@ -1,61 +1,63 @@
 /**
- * Takes up certificates that are renewed while the server runs: by k0s at each of its starts, by other tools, or by us
- * before ours expire. Files are polled, since that alone works everywhere (mounted Secrets, network file systems).
+ * Reloads certificates that are renewed while the server runs, whether by k0s (at every start), by another tool or by
+ * Lockkeeper. Files are polled, because change notifications are unreliable for mounted Secrets and network file
+ * systems.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../lib/clock.ts'
+import { errorMessage } from '../lib/errors.ts'
 import type { Logger } from '../lib/logger.ts'
 
-const LOOK_EVERY_MS = 30_000
-/** Half a file may look like a whole one (a CA, a chain): a change is taken when a second look finds the same. */
-const LOOK_AGAIN_MS = 2_000
+const POLL_INTERVAL_MS = 30_000
+/** A partially written bundle can look valid, so a change is applied only after two identical reads. */
+const CONFIRM_DELAY_MS = 2_000
 
 export interface Renewable<T> {
-  /** For the log. */
+  /** Names the certificate in log messages. */
   readonly description: string
-  /** May reject while a pair of files is half written. */
+  /** May reject while a pair of files is being replaced. */
   readonly read: () => Promise<T>
-  /** Puts it to use; throws when it is invalid. */
+  /** Activates the renewed value. Throws if it is invalid. */
   readonly apply: (renewed: T) => void
 }
 
 /**
- * Runs until the signal aborts.
- * @param current what is in use
+ * Polls for renewals and applies them until `signal` aborts. Errors are logged, and the old value stays active.
+ * @param initial the value that is currently active
  */
 export async function watchRenewals<T> (
-  { description: what, read, apply: take }: Renewable<T>,
-  current: T,
+  { description, read, apply }: Renewable<T>,
+  initial: T,
   clock: Clock,
-  journal: Logger,
+  logger: Logger,
   signal: AbortSignal
 ): Promise<void> {
-  let inUse = current
-  let seen = current
-  /** An error is logged when the second look finds the same, and only once. */
-  let trouble: string | undefined
-  let told: string | undefined
+  let active = initial
+  let previous = initial
+  // An error is logged once, after it has occurred on two consecutive reads.
+  let lastError: string | undefined
+  let loggedError: string | undefined
   for (;;) {
-    const isSettled = trouble === undefined ? isDeepStrictEqual(seen, inUse) : trouble === told
-    await clock.sleep(isSettled ? LOOK_EVERY_MS : LOOK_AGAIN_MS, signal)
+    const isSettled = lastError === undefined ? isDeepStrictEqual(previous, active) : lastError === loggedError
+    await clock.sleep(isSettled ? POLL_INTERVAL_MS : CONFIRM_DELAY_MS, signal)
     if (signal.aborted) return
     try {
-      const found = await read()
-      const isWhole = isDeepStrictEqual(found, seen)
-      seen = found
-      if (isWhole && !isDeepStrictEqual(found, inUse)) {
-        take(found)
-        inUse = found
-        journal.info({}, `${what} has been renewed, and is in use`)
+      const latest = await read()
+      const isStable = isDeepStrictEqual(latest, previous)
+      previous = latest
+      if (isStable && !isDeepStrictEqual(latest, active)) {
+        apply(latest)
+        active = latest
+        logger.info({ event: 'certificate-reloaded' }, `reloaded ${description}`)
       }
-      trouble = told = undefined
+      lastError = loggedError = undefined
     } catch (error) {
-      const why = error instanceof Error ? error.message : String(error)
-      if (why === trouble && why !== told) {
-        told = why
-        journal.warn({ message: why }, `${what} cannot be renewed; the old one stays in use`)
+      const message = errorMessage(error)
+      if (message === lastError && message !== loggedError) {
+        loggedError = message
+        logger.warn({ message }, `cannot reload ${description}; keeping the previous one`)
       }
-      trouble = why
+      lastError = message
     }
   }
 }

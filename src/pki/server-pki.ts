@@ -1,6 +1,6 @@
 /**
- * Chooses the CAs of a server. For a cluster of our own we make the PKI. An existing cluster has its own: joiners are
- * handed that or nothing, never the CA that we made for our HTTPS certificate.
+ * Selects the CAs that a server uses. A standalone cluster gets a generated PKI. Joiners of an attached cluster receive
+ * that cluster's CAs or none, never the CA that was generated only for the API certificate.
  */
 import { join } from 'node:path'
 import { openCaFiles, NO_CA_FILES } from './ca-files.ts'
@@ -11,37 +11,38 @@ import type { PairFiles } from './files.ts'
 import { clusterCaFiles, ensureCa, ensurePki, etcdCaFiles, locateCas } from './layout.ts'
 
 export interface ServerPki {
-  /** Issues our HTTPS certificate, unless one is configured. */
+  /** Issues the API certificate, unless one is configured. */
   readonly serverCa: CertifiedKey
   readonly serverCaFile: string
-  /** Issues the certificates of our own etcd. */
+  /** Issues member certificates. Undefined if the server does not have its key. */
   readonly etcdCa: CertifiedKey | undefined
   readonly etcdCaFile: string
-  /** What joiners are handed. */
+  /** The CAs that are sent to joiners. */
   readonly caFiles: CaFiles
-  /** One of the keys that are handed out, the same for all servers of the cluster; undefined where there is none. */
+  /** A CA key that all servers of the cluster share, used to seal tokens. Undefined if the server has none. */
   readonly caKeyFile: string | undefined
 }
 
-/** Where a member keeps what it was handed by a token made for that. */
+/** The paths of the CAs that a member received by joining with a `--with-ca-keys` token. */
 export interface ReceivedCas {
   readonly etcdCa: PairFiles
-  /** Has the cluster's CA and service account key, if the first server had them. */
+  /** Contains the cluster CA and service account key, if the admitting server had them. */
   readonly clusterPkiDir: string
 }
 
 /**
+ * Loads or creates the server's CAs.
  * @param pkiDir `--pki-dir`, if given
  * @param existing the cluster to serve; undefined for an embedded etcd
- * @throws PkiError
+ * @throws PkiError if a file is invalid, or cannot be read or written
  */
 export async function loadServerPki (
   dataDir: string,
   pkiDir: string | undefined,
   existing: { readonly access: { readonly ca?: string | undefined }, readonly receivedCas?: ReceivedCas } | undefined
 ): Promise<ServerPki> {
-  const ownDir = join(dataDir, 'pki')
-  const dir = pkiDir ?? ownDir
+  const defaultDir = join(dataDir, 'pki')
+  const dir = pkiDir ?? defaultDir
   const etcdCaFile = etcdCaFiles(dir).cert
   if (existing === undefined) {
     const { clusterCa, etcdCa } = await ensurePki(dir)
@@ -54,31 +55,31 @@ export async function loadServerPki (
       caKeyFile: etcdCaFiles(dir).key
     }
   }
-  const joined = existing.receivedCas
-  const etcdCa = pkiDir === undefined && joined !== undefined ? await readPair(joined.etcdCa) : undefined
-  if (joined !== undefined && etcdCa !== undefined) {
-    const cluster = clusterCaFiles(joined.clusterPkiDir)
-    const handedOut = openCaFiles(joined.clusterPkiDir, { cluster, etcd: joined.etcdCa })
-    // The first server's certificate is from this one: joiners must be able to use either server with one token.
-    const clusterCa = await handedOut.readClusterCa()
+  const received = existing.receivedCas
+  const etcdCa = pkiDir === undefined && received !== undefined ? await readPair(received.etcdCa) : undefined
+  if (received !== undefined && etcdCa !== undefined) {
+    const cluster = clusterCaFiles(received.clusterPkiDir)
+    const caFiles = openCaFiles(received.clusterPkiDir, { cluster, etcd: received.etcdCa })
+    // Use the same issuer as the first server, so that one join token works with both.
+    const clusterCa = await caFiles.readClusterCa()
     return {
       serverCa: clusterCa ?? etcdCa,
-      serverCaFile: clusterCa === undefined ? joined.etcdCa.cert : cluster.cert,
+      serverCaFile: clusterCa === undefined ? received.etcdCa.cert : cluster.cert,
       etcdCa,
-      etcdCaFile: joined.etcdCa.cert,
-      caFiles: handedOut,
-      caKeyFile: joined.etcdCa.key
+      etcdCaFile: received.etcdCa.cert,
+      caFiles,
+      caKeyFile: received.etcdCa.key
     }
   }
-  const found = pkiDir === undefined ? undefined : await locateCas(pkiDir, existing.access.ca)
-  const serverCaFiles = found?.cluster ?? clusterCaFiles(ownDir)
-  const handedOut = found === undefined ? NO_CA_FILES : openCaFiles(dir, found)
+  const locations = pkiDir === undefined ? undefined : await locateCas(pkiDir, existing.access.ca)
+  const serverCaFiles = locations?.cluster ?? clusterCaFiles(defaultDir)
+  const caFiles = locations === undefined ? NO_CA_FILES : openCaFiles(dir, locations)
   return {
     serverCa: await ensureCa(serverCaFiles, 'lockkeeper-ca'),
     serverCaFile: serverCaFiles.cert,
-    etcdCa: await handedOut.readEtcdCa(),
-    etcdCaFile: found?.etcd?.cert ?? etcdCaFile,
-    caFiles: handedOut,
-    caKeyFile: (found?.etcd ?? found?.cluster)?.key
+    etcdCa: await caFiles.readEtcdCa(),
+    etcdCaFile: locations?.etcd?.cert ?? etcdCaFile,
+    caFiles,
+    caKeyFile: (locations?.etcd ?? locations?.cluster)?.key
   }
 }

@@ -14,20 +14,23 @@ const CIPHERS = [
   'ECDHE-ECDSA-CHACHA20-POLY1305', 'ECDHE-RSA-CHACHA20-POLY1305'
 ].join(':')
 
-/** HTTP/1.1 only: held requests gain nothing from HTTP/2, and its attack surface is large. */
+/**
+ * Returns the API server's TLS options. HTTP/2 is disabled: long polling gains nothing from it, and it has a large
+ * attack surface.
+ */
 export function serverTlsOptions ({ cert, key }: CertifiedKey): TlsOptions {
   return { cert, key, minVersion: 'TLSv1.2', ciphers: CIPHERS, ALPNProtocols: ['http/1.1'] }
 }
 
 /**
- * New connections get this certificate; open ones keep theirs.
- * @throws Error when it is not a valid pair
+ * Replaces the server's certificate for new connections. Open connections are unaffected.
+ * @throws Error if the certificate and key are not a valid pair
  */
 export function renewCertificate (server: HttpServer, pair: CertifiedKey): void {
   if (server instanceof Server) server.setSecureContext(serverTlsOptions(pair))
 }
 
-/** PEM. Without `ca`, Node's built-in roots are trusted. */
+/** PEM-encoded client credentials. Without `ca`, Node's built-in roots are trusted. */
 export interface ClientCredentials {
   readonly ca?: string | Buffer | undefined
   readonly cert?: string | Buffer | undefined

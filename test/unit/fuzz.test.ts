@@ -48,7 +48,7 @@ async function fuzz<T> (inputs: fc.Arbitrary<T>, parse: (input: T) => unknown, .
 }
 
 /** Repeats or deletes a slice of a valid input, then inserts noise: the pattern that provokes backtracking. */
-function pumped (valid: string): fc.Arbitrary<string> {
+function mutatedText (valid: string): fc.Arbitrary<string> {
   const counts = fc.constantFrom(0, 1, 60, 1_000)
   const edits = fc.tuple(fc.nat(valid.length), fc.nat(12), counts, fc.string({ unit: 'binary-ascii' }))
   return edits.map(([start, length, count, noise]) => {
@@ -58,7 +58,7 @@ function pumped (valid: string): fc.Arbitrary<string> {
 }
 
 /** Overwrites some bytes of the DER within a PEM block. */
-function corrupted (pem: string, label: string): fc.Arbitrary<string> {
+function corruptedPem (pem: string, label: string): fc.Arbitrary<string> {
   return fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 3 }).map(edits => {
     const der = decodePem(pem, label)[0]!
     for (const [offset, byte] of edits) der[offset % der.length] = byte
@@ -67,7 +67,7 @@ function corrupted (pem: string, label: string): fc.Arbitrary<string> {
 }
 
 /** Serializes a valid object with one field removed or replaced. */
-function mutated (valid: object): fc.Arbitrary<string> {
+function mutatedJson (valid: object): fc.Arbitrary<string> {
   const value = fc.oneof(fc.jsonValue({ maxDepth: 1 }), fc.string(), fc.constantFrom(undefined, { toString: 1 }))
   return fc.tuple(fc.constantFrom(...Object.keys(valid)), value)
     .map(([field, replacement]) => JSON.stringify({ ...valid, [field]: replacement }))
@@ -101,7 +101,8 @@ const TEXT_PARSERS: Readonly<Record<string, readonly [valid: string, parse: (tex
   })],
   'etcd versions': ['3.6.0-rc.1', parseVersion],
   'gRPC status texts': [
-    `No connection established. Last error: Error: refused (${DATE}). Resolution note: `, text => classifyGrpcError(14, text)
+    `No connection established. Last error: Error: refused (${DATE}). Resolution note: `,
+    text => classifyGrpcError(14, text)
   ],
   'etcd metrics': [
     'etcd_network_active_peers{Local="a",Remote="b"} 0\n', async text => createDisconnectedPeersReader(peerResponding(text))('', 1)
@@ -114,19 +115,19 @@ const TEXT_PARSERS: Readonly<Record<string, readonly [valid: string, parse: (tex
 }
 
 t.test('text parsers survive mutated input', async t => {
-  for (const [name, [valid, parse]] of Object.entries(TEXT_PARSERS)) await t.resolves(fuzz(pumped(valid), parse), name)
+  for (const [name, [valid, parse]] of Object.entries(TEXT_PARSERS)) await t.resolves(fuzz(mutatedText(valid), parse), name)
 })
 
 t.test('DER parsers survive corrupted input', async t => {
-  await t.resolves(fuzz(corrupted(csr, 'CERTIFICATE REQUEST'), async text => {
+  await t.resolves(fuzz(corruptedPem(csr, 'CERTIFICATE REQUEST'), async text => {
     const parsed = await parseCsr(text)
     if (parsed.ok) await signCertificate(ca, parsed.publicKey, { ...MEMBER_PROFILE, names: parsed.names })
   }))
-  await t.resolves(fuzz(corrupted(ca.cert, 'CERTIFICATE'), text => [chainsTo(text, ca.cert), chainsTo(ca.cert, text)]))
+  await t.resolves(fuzz(corruptedPem(ca.cert, 'CERTIFICATE'), text => [chainsTo(text, ca.cert), chainsTo(ca.cert, text)]))
 })
 
 t.test('a peer\'s member list is either well-formed or ignored', async t => {
-  const lists = mutated({ id: 1, peerURLs: ['a'], clientURLs: ['b'], isLearner: true }).map(member => `[${member}]`)
+  const lists = mutatedJson({ id: 1, peerURLs: ['a'], clientURLs: ['b'], isLearner: true }).map(member => `[${member}]`)
   await t.resolves(fuzz(fc.oneof(lists, fc.json()), async text => {
     const list = await fetchPeerMembers(peerResponding(text), '', 1)
     list?.members.map(({ id, peerURLs }) => [BigInt(id), peerURLs.map(url => url.trim())])
@@ -151,7 +152,7 @@ t.test('a malformed request body never causes a 500', async t => {
     ['/v1beta1/tokens', 'admin', { role: 'viewer', ttl: '1h', uses: 1, node: 'a', caKeys: false, description: '' }]
   ] as const) {
     const headers = { ...await authorize({ role, ttlMs: undefined }), 'content-type': 'application/json' }
-    await t.resolves(fuzz(fc.oneof(mutated(body), pumped(JSON.stringify(body))), async payload => {
+    await t.resolves(fuzz(fc.oneof(mutatedJson(body), mutatedText(JSON.stringify(body))), async payload => {
       const { statusCode } = await app.inject({ method: 'POST', url, headers, payload })
       if (![200, 201, 400, 403, 413].includes(statusCode)) throw new Error(`status ${statusCode}`)
     }, JSON.stringify({ ...body, peerAddress: 'https://xn--a:2380' })), url)
@@ -161,9 +162,9 @@ t.test('a malformed request body never causes a 500', async t => {
 const JOINER = { node: 'a', peerAddress: 'https://a.example:2380', tokenId: 'abcdef' }
 const TIMES = { requestedAt: DATE, addedAt: DATE, promotedAt: DATE, durationMs: 1 }
 const RECORDS: Readonly<Record<string, object>> = {
-  'slot': { ...JOINER, memberId: '10', replica: 'r', since: DATE, message: 'w' },
-  'newcomer': JOINER,
-  'line/a': { ...JOINER, replica: 'r', since: DATE },
+  'lock': { ...JOINER, memberId: '10', replica: 'r', since: DATE, message: 'w' },
+  'pending-owner': JOINER,
+  'queue/a': { ...JOINER, replica: 'r', since: DATE },
   'unreachable/a': JOINER,
   'pause': { user: 'w', reason: 'w', since: DATE },
   'replicas/r': { id: 'r', address: 'https://r.example', version: '1', caFingerprint: 'f' },
@@ -175,10 +176,10 @@ const RECORDS: Readonly<Record<string, object>> = {
 
 /** Stores a value in etcd, reads and renders everything twice, and returns the warnings. */
 async function readBack (key: string, value: string): Promise<readonly object[]> {
-  const world = createFakeCluster([voter('m1')])
-  await world.store.txn({ compare: [], success: [{ op: 'put', key, value }] }, { timeoutMs: 1_000 })
-  const views = startViewCache(world)
-  const tokens = createEtcdTokenStore(world.store, world.clock, world.logger, ca.key)
+  const cluster = createFakeCluster([voter('m1')])
+  await cluster.store.txn({ compare: [], success: [{ op: 'put', key, value }] }, { timeoutMs: 1_000 })
+  const views = startViewCache(cluster)
+  const tokens = createEtcdTokenStore(cluster.store, cluster.clock, cluster.logger, ca.key)
   for (let pass = 0; pass < 2; pass++) {
     const view = (await views.refresh())!
     JSON.stringify([reportMembers(view), reportAdmission(view, policy), reportJoins(view), await tokens.list()])
@@ -186,7 +187,7 @@ async function readBack (key: string, value: string): Promise<readonly object[]>
   }
   tokens.close()
   await views.close()
-  return world.warnings
+  return cluster.warnings
 }
 
 for (const [key, record] of Object.entries(RECORDS)) {
@@ -195,6 +196,6 @@ for (const [key, record] of Object.entries(RECORDS)) {
     t.same(await readBack(key, valid), [])
     t.same(await readBack(key, '{}'), [{ key }])
     const deeplyNested = valid.replace('{', `{"extra":${'['.repeat(50_000)}${']'.repeat(50_000)},`)
-    await t.resolves(fuzz(mutated(record), async value => readBack(key, value), deeplyNested))
+    await t.resolves(fuzz(mutatedJson(record), async value => readBack(key, value), deeplyNested))
   })
 }

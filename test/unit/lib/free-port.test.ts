@@ -6,18 +6,18 @@ import { promisify } from 'node:util'
 import { createServer } from 'node:net'
 import { findFreePort, preferPort } from '../../../src/lib/free-port.ts'
 
-t.test('a wanted port is given to one process, and to nobody while somebody listens there', async t => {
-  const wanted = await findFreePort()
-  t.equal(await preferPort(wanted), wanted)
-  t.equal(await preferPort(wanted), wanted, 'asked for again, as when etcd is started again')
+t.test('reserves a preferred port for one process, and falls back while the port is in use', async t => {
+  const preferred = await findFreePort()
+  t.equal(await preferPort(preferred), preferred)
+  t.equal(await preferPort(preferred), preferred, 'the same process gets it again, as on an etcd restart')
   const source = JSON.stringify(join(import.meta.dirname, '../../../src/lib/free-port.ts'))
-  const script = `import { portOr } from ${source}; console.log(await portOr(${wanted}))`
+  const script = `import { preferPort } from ${source}; console.log(await preferPort(${preferred}))`
   const flags = ['--import=tsx', '--input-type=module', '--eval', script]
   const { stdout } = await promisify(execFile)(process.execPath, flags)
-  t.not(Number(stdout), wanted, 'another process gets another one, though nobody listens yet')
+  t.not(Number(stdout), preferred, 'another process gets a different port before the first is bound')
   t.ok(Number(stdout) > 1_000)
-  const server = createServer().listen(wanted, '127.0.0.1')
+  const server = createServer().listen(preferred, '127.0.0.1')
   await once(server, 'listening')
-  t.not(await preferPort(wanted), wanted)
+  t.not(await preferPort(preferred), preferred)
   server.close()
 })

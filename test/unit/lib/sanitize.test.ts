@@ -4,23 +4,23 @@ import { sanitize, sanitizeLines, formatOutput } from '../../../src/lib/sanitize
 import { reportMembers } from '../../../src/diagnostics/status-report.ts'
 import { view, voter } from '../../support/views.ts'
 
-/** Clears the screen, in two ways; turns text around; ends a line, in three ways; is invisible; is half a character. */
+/** Two clear-screen sequences, a bidi override, three line breaks, invisible characters and an unpaired surrogate. */
 const HOSTILE = 'a\u001b[2J\u009b2J\u202eb\n\r\u2028\u200b\ud800\u{e0041}c'
-const UNSEEN = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/u
+const NON_PRINTABLE = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/u
 
-t.test('what a terminal would obey is shown by its code, and the rest as it is', async t => {
+t.test('escapes non-printable characters and preserves the rest', async t => {
   t.equal(sanitize(HOSTILE), 'a\\u001b[2J\\u009b2J\\u202eb\\u000a\\u000d\\u2028\\u200b\\ud800\\udb40\\udc41c')
   t.equal(sanitize('caf\u00e9 \u{1f600} \\ "'), 'caf\u00e9 \u{1f600} \\ "')
   t.equal(sanitizeLines('a\n\tb\u001b'), 'a\n\tb\\u001b')
 })
 
-t.test('in words a member has one line, whatever its name; for programs the name is exact', async t => {
+t.test('sanitizes a hostile member name in text output, and preserves it in JSON', async t => {
   const report = reportMembers(view([voter(HOSTILE), voter('m2')]))
-  const words = formatOutput(report, false, ({ members }) => formatMemberTable(members))
-  t.equal(words.split('\n').length, 3)
-  t.notMatch(words.replaceAll('\n', ''), UNSEEN)
+  const text = formatOutput(report, false, ({ members }) => formatMemberTable(members))
+  t.equal(text.split('\n').length, 3)
+  t.notMatch(text.replaceAll('\n', ''), NON_PRINTABLE)
 
   const json = formatOutput(report, true, () => '')
-  t.notMatch(json.replaceAll('\n', ''), UNSEEN)
+  t.notMatch(json.replaceAll('\n', ''), NON_PRINTABLE)
   t.same(JSON.parse(json), report)
 })

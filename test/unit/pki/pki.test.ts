@@ -16,7 +16,7 @@ const SERVER = { commonName: 'lockkeeper', names: ['localhost', '127.0.0.1', '::
 const ATTACHED = { access: {} }
 const DAY_MS = 24 * 3_600_000
 
-t.test('a certificate that a CA issued verifies against it and has its names', async t => {
+t.test('an issued certificate verifies against its CA and contains the requested names', async t => {
   const ca = await createCa('test-ca')
   const leaf = await issueCertificate(ca, SERVER)
   const certificate = new X509Certificate(leaf.cert)
@@ -32,48 +32,48 @@ t.test('a certificate that a CA issued verifies against it and has its names', a
   t.match(validateKeyPair({ ...leaf, cert: 'x' }), 'not a PEM certificate')
 })
 
-t.test('a member gets the certificate that its peer URL needs, whatever that looks like', async t => {
+t.test('issues valid member certificates for IPv4, IPv6 and DNS hosts', async t => {
   const ca = await createCa('test-ca')
   const hosts = [['10.0.0.2', 'fd00::2'], ['fd00::2', '10.0.0.2'], ['M2.example.', 'fd00:0::2']] as const
-  for (const [own, asked] of hosts) {
-    const { cert, key } = await issueCertificate(ca, { ...MEMBER_PROFILE, names: [own, asked] })
-    t.equal(validatePeerCertificate(cert, own), undefined, own)
-    t.equal(validatePeerCertificate(cert, asked), undefined, asked)
-    t.equal(renewalCause({ cert, key }, ca.cert, [own, asked]), undefined)
+  for (const [peerHost, extraName] of hosts) {
+    const { cert, key } = await issueCertificate(ca, { ...MEMBER_PROFILE, names: [peerHost, extraName] })
+    t.equal(validatePeerCertificate(cert, peerHost), undefined, peerHost)
+    t.equal(validatePeerCertificate(cert, extraName), undefined, extraName)
+    t.equal(renewalCause({ cert, key }, ca.cert, [peerHost, extraName]), undefined)
   }
 })
 
-t.test('the fingerprint is the one that openssl shows', async t => {
+t.test('computes the same fingerprint as OpenSSL', async t => {
   const { cert } = await createCa('test-ca')
   t.equal(fingerprint(cert), new X509Certificate(cert).fingerprint256.replaceAll(':', '').toLowerCase())
 })
 
-t.test('a certificate is outdated when it lacks a name, nears its end, or is another CA\'s', async t => {
+t.test('requires renewal if a certificate lacks a name, is near expiry, or has another issuer', async t => {
   const ca = await createCa('test-ca')
   const leaf = await issueCertificate(ca, SERVER)
-  const respelt = ['LOCALHOST', '0:0:0:0:0:0:0:1']
-  t.equal(renewalCause(leaf, ca.cert, respelt), undefined, 'names are compared as such, not as texts')
-  t.match(renewalCause(leaf, ca.cert, ['localhost', 'lock.example']), 'lacks lock.example')
+  const equivalent = ['LOCALHOST', '0:0:0:0:0:0:0:1']
+  t.equal(renewalCause(leaf, ca.cert, equivalent), undefined, 'names are normalized')
+  t.match(renewalCause(leaf, ca.cert, ['localhost', 'lock.example']), 'not valid for lock.example')
   t.equal(renewalCause(leaf, ca.cert, [], new Date(Date.now() + 200 * DAY_MS)), undefined)
   t.match(renewalCause(leaf, ca.cert, [], new Date(Date.now() + 300 * DAY_MS)), 'expires on')
-  t.match(renewalCause(leaf, ca.cert, [], new Date(Date.now() - DAY_MS)), 'valid only from')
+  t.match(renewalCause(leaf, ca.cert, [], new Date(Date.now() - DAY_MS)), 'not valid before')
   t.match(renewalCause(leaf, (await createCa('test-ca')).cert, []), 'another CA')
   t.match(renewalCause({ ...leaf, cert: 'x' }, ca.cert, []), 'damaged')
 })
 
-t.test('a member\'s certificate is refused with the reason for which the other members would refuse it', async t => {
+t.test('rejects a peer certificate that other members would reject', async t => {
   const ca = await createCa('etcd-ca')
-  const good = { commonName: 'm1', names: ['m1.example', '10.0.0.1'], usages: ['server', 'client'] } as const
-  const { cert } = await issueCertificate(ca, good)
+  const request = { commonName: 'm1', names: ['m1.example', '10.0.0.1'], usages: ['server', 'client'] } as const
+  const { cert } = await issueCertificate(ca, request)
   t.equal(validatePeerCertificate(cert, '10.0.0.1'), undefined)
   t.equal(validatePeerCertificate(cert, 'm1.example'), undefined)
-  t.match(validatePeerCertificate(cert, '10.0.0.2'), /does not name 10\.0\.0\.2/)
+  t.match(validatePeerCertificate(cert, '10.0.0.2'), /not valid for 10\.0\.0\.2/)
   t.match(validatePeerCertificate(cert, 'm1.example', Date.now() + 20 * 365 * 86_400_000), /has expired/)
   t.match(validatePeerCertificate(cert, 'm1.example', 0), /not valid before/)
-  const nameless = await issueCertificate(ca, { ...good, commonName: 'm1.example', names: [] })
-  t.match(validatePeerCertificate(nameless.cert, 'm1.example'), /does not name m1\.example/, 'a common name is not enough for Go')
-  const forServers = await issueCertificate(ca, { ...good, usages: ['server'] })
-  t.match(validatePeerCertificate(forServers.cert, 'm1.example'), /serverAuth,clientAuth/)
+  const withoutSans = await issueCertificate(ca, { ...request, commonName: 'm1.example', names: [] })
+  t.match(validatePeerCertificate(withoutSans.cert, 'm1.example'), /not valid for m1\.example/, 'ignores the CN')
+  const serverOnly = await issueCertificate(ca, { ...request, usages: ['server'] })
+  t.match(validatePeerCertificate(serverOnly.cert, 'm1.example'), /serverAuth,clientAuth/)
 })
 
 t.test('no certificate outlives its CA', async t => {
@@ -82,7 +82,7 @@ t.test('no certificate outlives its CA', async t => {
   t.equal(leaf.validTo, new X509Certificate(ca.cert).validTo)
 })
 
-t.test('a new PKI has k0s\'s layout, with the keys for the owner only', async t => {
+t.test('creates a PKI in k0s\'s layout, with keys readable only by the owner', async t => {
   const dir = join(t.testdir(), 'pki')
   const pki = await ensurePki(dir)
   const modes = {
@@ -98,72 +98,72 @@ t.test('a new PKI has k0s\'s layout, with the keys for the owner only', async t 
   t.not(pki.etcdCa.cert, pki.clusterCa.cert)
 })
 
-t.test('a second start finds the same PKI', async t => {
+t.test('reuses an existing PKI', async t => {
   const dir = join(t.testdir(), 'pki')
   const first = await ensurePki(dir)
   t.same(await ensurePki(dir), first)
 })
 
-t.test('a start that was killed while it made the PKI leaves nothing in the way', async t => {
+t.test('recovers from a crash during PKI creation', async t => {
   const root = t.testdir({ 'pki.new': { 'ca.key': 'half' } })
   await ensurePki(join(root, 'pki'))
   t.same(readdirSync(root), ['pki'])
 })
 
-t.test('joiners of somebody else\'s cluster are handed its PKI or nothing, and nothing is invented there', async t => {
-  const root = t.testdir({ theirs: { etcd: {} }, empty: {} })
-  const [dataDir, theirs] = [join(root, 'data'), join(root, 'theirs')]
-  const without = await loadServerPki(dataDir, undefined, ATTACHED)
-  t.equal(without.serverCaFile, join(dataDir, 'pki', 'ca.crt'), 'our own certificate needs a CA all the same')
-  t.equal(await without.caFiles.readClusterCa(), undefined)
-  t.equal(await without.caFiles.readEtcdCa(), undefined)
+t.test('serves only an attached cluster\'s existing CAs, and never writes to its PKI directory', async t => {
+  const root = t.testdir({ external: { etcd: {} }, empty: {} })
+  const [dataDir, external] = [join(root, 'data'), join(root, 'external')]
+  const withoutPki = await loadServerPki(dataDir, undefined, ATTACHED)
+  t.equal(withoutPki.serverCaFile, join(dataDir, 'pki', 'ca.crt'), 'generates a CA for the API certificate')
+  t.equal(await withoutPki.caFiles.readClusterCa(), undefined)
+  t.equal(await withoutPki.caFiles.readEtcdCa(), undefined)
 
   const etcdCa = await createCa('etcd-ca')
-  writeFileSync(join(theirs, 'etcd', 'ca.crt'), etcdCa.cert)
-  writeFileSync(join(theirs, 'etcd', 'ca.key'), etcdCa.key)
-  const partly = await loadServerPki(dataDir, theirs, ATTACHED)
-  t.same(await partly.caFiles.readEtcdCa(), etcdCa)
-  t.equal(await partly.caFiles.readClusterCa(), undefined)
-  t.same(partly.serverCa, without.serverCa)
-  t.same(readdirSync(theirs), ['etcd'])
+  writeFileSync(join(external, 'etcd', 'ca.crt'), etcdCa.cert)
+  writeFileSync(join(external, 'etcd', 'ca.key'), etcdCa.key)
+  const etcdCaOnly = await loadServerPki(dataDir, external, ATTACHED)
+  t.same(await etcdCaOnly.caFiles.readEtcdCa(), etcdCa)
+  t.equal(await etcdCaOnly.caFiles.readClusterCa(), undefined)
+  t.same(etcdCaOnly.serverCa, withoutPki.serverCa)
+  t.same(readdirSync(external), ['etcd'])
 
   const noCa = { name: 'UsageError', message: /^--pki-dir: no CA key/ }
   for (const dir of ['empty', 'mistyped']) await t.rejects(loadServerPki(dataDir, join(root, dir), ATTACHED), noCa)
-  t.same(readdirSync(root).sort(), ['data', 'empty', 'theirs'])
+  t.same(readdirSync(root).sort(), ['data', 'empty', 'external'])
 })
 
-t.test('halves and strangers are refused by name, and nothing is overwritten', async t => {
+t.test('rejects incomplete or mismatched pairs without overwriting them', async t => {
   const root = t.testdir()
   const dir = join(root, 'pki')
   await ensurePki(dir)
-  const at = (file: string): string => join(dir, file)
+  const path = (file: string): string => join(dir, file)
 
-  renameSync(at('ca.key'), join(root, 'away'))
+  renameSync(path('ca.key'), join(root, 'backup'))
   await t.rejects(ensurePki(dir), {
     name: 'PkiError',
-    message: `${at('ca.key')} is missing, but ${at('ca.crt')} exists: restore it`
+    message: `${path('ca.key')} is missing, but ${path('ca.crt')} exists. Restore the missing file`
   })
-  writeFileSync(at('ca.key'), readFileSync(at('etcd/ca.key')))
+  writeFileSync(path('ca.key'), readFileSync(path('etcd/ca.key')))
   await t.rejects(ensurePki(dir), { message: /the key does not match the certificate/ })
-  renameSync(join(root, 'away'), at('ca.key'))
+  renameSync(join(root, 'backup'), path('ca.key'))
 
   const { publicKey } = generateKeyPairSync('rsa', { modulusLength: 2048 })
-  writeFileSync(at('sa.pub'), publicKey.export({ type: 'spki', format: 'pem' }))
+  writeFileSync(path('sa.pub'), publicKey.export({ type: 'spki', format: 'pem' }))
   await t.rejects(ensurePki(dir), { message: /the public key does not match the private key/ })
-  rmSync(at('sa.pub'))
+  rmSync(path('sa.pub'))
   await ensurePki(dir)
-  t.ok(statSync(at('sa.pub')).isFile(), 'a public half is had from the private one')
-  rmSync(at('sa.key'))
+  t.ok(statSync(path('sa.pub')).isFile(), 'derives a missing public key')
+  rmSync(path('sa.key'))
   await t.rejects(ensurePki(dir), { message: /sa\.key is missing/ })
 })
 
-t.test('a server certificate can be issued from an RSA CA in PKCS #1, as k0s makes it', async t => {
-  const ca = await rsaCa()
+t.test('issues certificates from an RSA CA with a PKCS #1 key, as used by k0s', async t => {
+  const ca = await createRsaCa()
   const leaf = await issueCertificate(ca, SERVER)
   t.equal(renewalCause(leaf, ca.cert, SERVER.names), undefined)
 })
 
-t.test('the server certificate is kept while it does, and issued anew for a new name', async t => {
+t.test('reuses a valid leaf certificate, and reissues it when a name is added', async t => {
   const root = t.testdir()
   const files = { cert: join(root, 'server.crt'), key: join(root, 'server.key') }
   const ca = await createCa('test-ca')
@@ -172,17 +172,17 @@ t.test('the server certificate is kept while it does, and issued anew for a new 
   const second = await ensureLeaf(files, ca, { ...SERVER, names: [...SERVER.names, 'lock.example'] })
   t.ok(new X509Certificate(second.cert).checkHost('lock.example'))
   rmSync(files.key)
-  t.not((await ensureLeaf(files, ca, SERVER)).cert, second.cert, 'halves of it are made anew')
+  t.not((await ensureLeaf(files, ca, SERVER)).cert, second.cert, 'replaces an incomplete pair')
 })
 
-t.test('the server is named after its host, its addresses and what was configured', async t => {
+t.test('local names include loopback and configured names, without duplicates or link-local addresses', async t => {
   const names = localNames(['2001:db8::1', 'lock.example'])
   for (const name of ['localhost', '127.0.0.1', '::1', '2001:db8::1', 'lock.example']) t.ok(names.includes(name), name)
   t.equal(new Set(names).size, names.length)
   t.notOk(names.some(name => name.startsWith('fe80')))
 })
 
-t.test('joiners are handed the files as they are at that moment', async t => {
+t.test('rereads the CA files for each request', async t => {
   const dir = join(t.testdir(), 'pki')
   const { etcdCa } = await ensurePki(dir)
   const files = openCaFiles(dir, await locateCas(dir, undefined))
@@ -191,11 +191,11 @@ t.test('joiners are handed the files as they are at that moment', async t => {
   rmSync(join(dir, 'etcd', 'ca.key'))
   await t.rejects(files.readEtcdCa(), { name: 'PkiError' })
   rmSync(join(dir, 'etcd'), { recursive: true })
-  await t.rejects(files.readEtcdCa(), { name: 'PkiError' }, 'nobody is let in with a CA that is gone')
+  await t.rejects(files.readEtcdCa(), { name: 'PkiError' }, 'fails if the CA has been deleted')
 })
 
-/** A CA of the kind that k0s makes: RSA 2048, its key in PKCS #1. */
-async function rsaCa (): Promise<{ cert: string, key: string }> {
+/** Creates a CA like k0s does: RSA-2048, with the key in PKCS #1. */
+async function createRsaCa (): Promise<{ cert: string, key: string }> {
   const algorithm = { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256' }
   const rsa2048 = { ...algorithm, modulusLength: 2048, publicExponent: Uint8Array.of(1, 0, 1) }
   const keys = await webcrypto.subtle.generateKey(rsa2048, true, ['sign', 'verify'])

@@ -2,20 +2,20 @@ import t from 'tap'
 import { watchRenewals } from '../../../src/pki/renewal.ts'
 import { createVirtualClock } from '../../support/virtual-clock.ts'
 
-t.test('what is renewed is taken over; halves on the way there are no trouble, what stays wrong is', async t => {
+t.test('applies renewals, ignores partial writes, and logs a persistent error once', async t => {
   const clock = createVirtualClock()
   const log: string[] = []
-  const taken: string[] = []
-  const over = new AbortController()
-  const note = (fields: object, message: string): void => { log.push(message + JSON.stringify(fields)) }
+  const applied: string[] = []
+  const controller = new AbortController()
+  const record = (fields: object, message: string): void => { log.push(message + JSON.stringify(fields)) }
   let onDisk: string | undefined = 'a'
-  const following = watchRenewals({
+  const watching = watchRenewals({
     description: 'the certificate',
-    read: async () => { if (onDisk === undefined) throw new Error('the key is not the certificate\'s'); return onDisk },
-    apply: found => { if (found === 'useless') throw new Error('no certificate'); taken.push(found) }
-  }, 'a', clock, { info: note, warn: note }, over.signal)
+    read: async () => { if (onDisk === undefined) throw new Error('key mismatch'); return onDisk },
+    apply: value => { if (value === 'invalid') throw new Error('no certificate'); applied.push(value) }
+  }, 'a', clock, { info: record, warn: record }, controller.signal)
   await clock.advance(60_000)
-  t.same([taken, log], [[], []], 'nothing has changed')
+  t.same([applied, log], [[], []], 'nothing has changed')
 
   onDisk = undefined
   await clock.advance(30_000)
@@ -23,17 +23,17 @@ t.test('what is renewed is taken over; halves on the way there are no trouble, w
   await clock.advance(2_000)
   onDisk = 'b'
   await clock.advance(30_000)
-  t.same(taken, ['b'], 'half a file may pass for a whole one')
-  t.match(log, [/has been renewed/])
+  t.same(applied, ['b'], 'does not apply a partially written file')
+  t.match(log, [/certificate-reloaded/])
 
-  onDisk = 'useless'
+  onDisk = 'invalid'
   await clock.advance(60_000)
-  t.match(log.slice(1), [/cannot be renewed.*no certificate/])
-  t.equal(log.length, 2, 'told once')
+  t.match(log.slice(1), [/no certificate/])
+  t.equal(log.length, 2, 'logs the error once')
   onDisk = 'c'
   await clock.advance(40_000)
-  t.same(taken, ['b', 'c'])
+  t.same(applied, ['b', 'c'])
 
-  over.abort()
-  await following
+  controller.abort()
+  await watching
 })

@@ -25,10 +25,10 @@ async function isAccepted (options: LeafOptions, issuer = ca, trusted = issuer):
   await once(server, 'listening')
   const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`
   const credentials = { ca: Buffer.from(trusted.cert) }
-  const [endpoint, peerPorts] = [createEndpoint(url, credentials), createEtcdHttpClient(credentials)]
+  const [endpoint, httpClient] = [createEndpoint(url, credentials), createEtcdHttpClient(credentials)]
   await endpoint.unary('Maintenance.Status', {}, { timeoutMs: TIMEOUT_MS })
-  const response = await peerPorts.get(url, '/', TIMEOUT_MS)
-  for (const resource of [endpoint, peerPorts, server]) resource.close()
+  const response = await httpClient.get(url, '/', TIMEOUT_MS)
+  for (const resource of [endpoint, httpClient, server]) resource.close()
   return [sawGrpc, typeof response === 'object' && response.tlsError === undefined]
 }
 

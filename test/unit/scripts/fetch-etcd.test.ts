@@ -6,9 +6,9 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import { fetchRelease, keep, RELEASE } from '../../../scripts/fetch-etcd.ts'
+import { fetchRelease, addToCache, RELEASE } from '../../../scripts/fetch-etcd.ts'
 
-t.test('an archive is unpacked into the cache only when its sum is the one that is known', async t => {
+t.test('caches a release only if its checksum matches', async t => {
   const directory = t.testdir({ cache: {} })
   const cache = join(directory, 'cache')
   const name = `etcd-v9.9.9-${process.platform}-${process.arch.replace('x64', 'amd64')}`
@@ -21,21 +21,21 @@ t.test('an archive is unpacked into the cache only when its sum is the one that 
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.teardown(() => server.close())
-  const release = (sum: string): typeof RELEASE => ({
+  const release = (checksum: string): typeof RELEASE => ({
     version: '9.9.9',
     baseUrl: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
-    sha256: { [`${process.platform}-${process.arch}`]: sum }
+    sha256: { [`${process.platform}-${process.arch}`]: checksum }
   })
 
-  await t.rejects(fetchRelease(cache, release('0'.repeat(64))), /has the SHA-256/)
+  await t.rejects(fetchRelease(cache, release('0'.repeat(64))), /checksum mismatch/)
   t.same(readdirSync(cache), [])
-  const sum = createHash('sha256').update(archive).digest('hex')
-  t.equal(await fetchRelease(cache, release(sum)), join(cache, '9.9.9', 'etcd'))
+  const checksum = createHash('sha256').update(archive).digest('hex')
+  t.equal(await fetchRelease(cache, release(checksum)), join(cache, '9.9.9', 'etcd'))
   t.same(readdirSync(join(cache, '9.9.9')), ['etcd'])
 })
 
-t.test('a binary that does not run here is not kept', async t => {
+t.test('does not cache a binary that fails to run', async t => {
   const directory = t.testdir({ cache: {}, etcd: '#!/bin/sh\nexit 1\n' })
-  await t.rejects(keep(join(directory, 'cache'), join(directory, 'etcd')), /does not run/)
+  await t.rejects(addToCache(join(directory, 'cache'), join(directory, 'etcd')), /does not run/)
   t.same(readdirSync(join(directory, 'cache')), [])
 })
