@@ -1,4 +1,4 @@
-# Lockkeeper's executable with an etcd for joiners to run, the libraries that it needs, and nothing else.
+# A minimal image: the Lockkeeper executable, its shared libraries, and an etcd binary for joiners.
 ARG ETCD_TAG=v3.6.14
 ARG NODE_TAG=24-slim
 FROM quay.io/coreos/etcd:${ETCD_TAG} AS etcd

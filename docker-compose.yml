@@ -1,11 +1,11 @@
-# Three etcd members and two join servers behind a balancer, for trying out and testing:
+# Three etcd members and two join servers behind a load balancer, for evaluation and testing:
 #
 #   docker compose up --detach --build --wait
 #   export LOCKKEEPER_TOKEN=$(docker compose exec --no-TTY lockkeeper1 lockkeeper token create)
 #   docker compose up --detach --scale controller=2 controller
 #   docker compose exec etcd1 etcdctl member list
 #
-# The etcd members use plain HTTP on their own network. Only the join API is published.
+# The etcd members use plain HTTP on a private network. Only the join API is published.
 
 x-etcd: &etcd
   image: quay.io/coreos/etcd:${ETCD_TAG:-v3.6.14}
@@ -24,7 +24,7 @@ x-lockkeeper: &lockkeeper
       NODE_TAG: ${NODE_TAG:-24-slim}
   image: lockkeeper
   restart: unless-stopped
-  # Holds the CA of the servers' certificates. The first server creates it, the second one uses it.
+  # Shares the CA that issues the API certificates. The first server creates it.
   volumes: ["pki:/var/lib/lockkeeper/pki"]
   command:
     - serve
@@ -97,7 +97,7 @@ services:
     ports: ["9443:9443"]
     volumes: ["./deploy/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
 
-  # More controllers, which join through the balancer. They start only if you name them.
+  # Additional controllers, which join through the load balancer. They start only when requested by name.
   controller:
     image: lockkeeper
     profiles: ["join"]

@@ -32,7 +32,7 @@ export default tseslint.config(
     }
   },
   {
-    // A function fits on a screen.
+    // Keep functions short enough to read without scrolling.
     files: ['src/**/*.ts', 'routes/**/*.ts'],
     rules: { 'max-lines-per-function': ['error', { max: 60, skipBlankLines: true, skipComments: true }] }
   },

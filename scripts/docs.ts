@@ -1,4 +1,4 @@
-/** Writes the tables of the documentation from the code: `npm run docs`. A unit test checks that they are current. */
+/** `npm run docs` regenerates the reference tables from the source. A unit test checks that they are up to date. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Option } from 'commander'
@@ -9,43 +9,43 @@ import { createMetrics } from '../src/server/metrics.ts'
 export const PAGES = ['docs/reference.md', 'docs/metrics.md'].map(name => join(import.meta.dirname, '..', name))
 
 const metrics = createMetrics()
-/** Name, type and help text of each metric of our own. */
+/** Name, type and help text of each Lockkeeper metric. */
 const metricRows = [...(await metrics.render()).matchAll(/^# HELP (lockkeeper_\S+) (.*)\n# TYPE \S+ (\S+)/gm)]
   .map(([, name, help, type]) => [`\`${name}\``, String(type), String(help)])
 metrics.close()
 
 const reasonRows = Object.entries(REASONS)
-  .map(([code, { status, meaning, remediation: remedy }]) => [String(status), `\`${code}\``, meaning, remedy])
+  .map(([code, { status, meaning, remediation }]) => [String(status), `\`${code}\``, meaning, remediation])
 
 const tables: Readonly<Record<string, () => string>> = {
-  'reasons': () => table(['status', 'reason', 'what it means', 'what to do'], reasonRows),
-  'serve options': () => optionTable(serveOptions()),
-  'join options': () => optionTable(joinOptions()),
-  'metrics': () => table(['metric', 'type', ''], metricRows)
+  'reasons': () => formatTable(['Status', 'Reason', 'Meaning', 'Remediation'], reasonRows),
+  'serve options': () => formatOptions(serveOptions()),
+  'join options': () => formatOptions(joinOptions()),
+  'metrics': () => formatTable(['Metric', 'Type', 'Description'], metricRows)
 }
 
 /** Returns the page with its tables brought up to date. */
 export function refresh (text: string): string {
   return text.replace(/(<!-- (.+) -->\n)[\s\S]*?(<!-- end -->)/g, (whole, begin: string, name: string, end: string) => {
-    const make = tables[name]
-    return make === undefined ? whole : `${begin}${make()}\n${end}`
+    const render = tables[name]
+    return render === undefined ? whole : `${begin}${render()}\n${end}`
   })
 }
 
-function optionTable (options: readonly Option[]): string {
+function formatOptions (options: readonly Option[]): string {
   const rows = options.map(({ flags, description, defaultValueDescription }) => {
-    let byDefault = defaultValueDescription ?? ''
+    let defaultValue = defaultValueDescription ?? ''
     // The default data directory depends on the user who runs this script.
     if (flags.startsWith('--data-dir') && defaultValueDescription !== undefined) {
-      byDefault = '/var/lib/lockkeeper for root, else ~/.local/state/lockkeeper'
+      defaultValue = '/var/lib/lockkeeper for root, otherwise ~/.local/state/lockkeeper'
     }
-    return [`\`${flags}\``, description.replaceAll('|', '\\|'), byDefault]
+    return [`\`${flags}\``, description.replaceAll('|', '\\|'), defaultValue]
   })
-  return table(['option', '', 'default'], rows)
+  return formatTable(['Option', 'Description', 'Default'], rows)
 }
 
-function table (head: readonly string[], rows: ReadonlyArray<readonly string[]>): string {
-  return [head, head.map(() => '---'), ...rows].map(row => `| ${row.join(' | ')} |`).join('\n')
+function formatTable (header: readonly string[], rows: ReadonlyArray<readonly string[]>): string {
+  return [header, header.map(() => '---'), ...rows].map(row => `| ${row.join(' | ')} |`).join('\n')
 }
 
 if (process.argv[1] === import.meta.filename) {

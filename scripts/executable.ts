@@ -1,16 +1,16 @@
 /**
- * `npm run executable [x64|arm64…]` makes `release/lockkeeper-linux-ARCH`: Node with Lockkeeper inside. It runs on a
- * host with glibc and nothing else. The same commit gives the same files, so that others can check them.
+ * `npm run executable [x64|arm64…]` builds `release/lockkeeper-linux-ARCH`, a Node single executable application (SEA)
+ * that depends only on glibc. The build is reproducible.
  */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { bundleOneFile, licencesOf } from './bundle.ts'
+import { bundleSingleFile, formatLicenses } from './bundle.ts'
 import { strip } from './strip.ts'
 
-/** The Node inside, as npm has it. It becomes part of what users trust, so it has to match these sums. */
+/** The embedded Node release, downloaded from npm and pinned by checksum. */
 const NODE = {
   version: '24.24.0',
   integrity: {
@@ -23,72 +23,74 @@ type Architecture = keyof typeof NODE.integrity
 const RELEASE = join(import.meta.dirname, '..', 'release')
 const POSTJECT = join(import.meta.dirname, '..', 'node_modules', 'postject', 'dist', 'cli.js')
 
-/** Node looks for its program behind this text: https://nodejs.org/docs/latest-v24.x/api/single-executable-applications.html */
+/** Marks the binary as a SEA: https://nodejs.org/docs/latest-v24.x/api/single-executable-applications.html */
 const FUSE = 'NODE_SEA_FUSE_fce680ab2cc467b6e072b8b5df1996b2'
 
-const SETTINGS = {
+const SEA_CONFIG = {
   main: 'lockkeeper.cjs',
   output: 'blob',
   disableExperimentalSEAWarning: true,
-  // It would differ from build to build, and saves 40 ms at the start.
+  // The code cache would save 40 ms at startup, but is not reproducible.
   useCodeCache: false,
-  // A host's NODE_OPTIONS are for other programs.
+  // Ignore NODE_OPTIONS, which is meant for other programs on the host.
   execArgvExtension: 'none'
 }
 
-/** @returns the folder with Node's binary and licence */
+/** Downloads and verifies Node, and returns the directory with its binary and license. */
 function fetchNode (architecture: Architecture, directory: string): string {
   const name = `node-linux-${architecture}`
   console.error(`Fetching ${name} ${NODE.version}`)
-  // --force, since it may be for another machine.
+  // --force allows a package for another architecture.
   const args = ['install', `--prefix=${directory}`, '--force', '--ignore-scripts', `${name}@${NODE.version}`]
   execFileSync('npm', args, { stdio: 'pipe' })
   const lock = readFileSync(join(directory, 'package-lock.json'), 'utf8')
   const { packages } = JSON.parse(lock) as { packages: Record<string, { integrity: string }> }
   const folder = `node_modules/${name}`
-  const sum = packages[folder]?.integrity
-  if (sum !== NODE.integrity[architecture]) throw new Error(`${name} ${NODE.version} has the sum ${sum}`)
+  const checksum = packages[folder]?.integrity
+  if (checksum !== NODE.integrity[architecture]) throw new Error(`checksum mismatch for ${name}: got ${checksum}`)
   return join(directory, folder)
 }
 
-/** An entry of the bill of materials, as CycloneDX wants it. */
-function component ({ name, version, license }: Readonly<Record<'name' | 'version' | 'license', string>>): object {
+/** Returns a CycloneDX component for the software bill of materials. */
+function toSbomComponent ({ name, version, license }: Record<'name' | 'version' | 'license', string>): object {
   const purl = name === 'node' ? `pkg:github/nodejs/node@v${version}` : `pkg:npm/${name.replace('@', '%40')}@${version}`
   return { 'type': 'library', name, version, purl, 'bom-ref': purl, 'licenses': [{ expression: license }] }
 }
 
 async function main (): Promise<void> {
-  const all = Object.keys(NODE.integrity) as Architecture[]
-  const wanted = process.argv.slice(2)
-  const unknown = wanted.find(name => !all.some(known => known === name))
-  if (unknown !== undefined) throw new Error(`there is no Node for ${unknown}, only for ${all.join(' and ')}`)
+  const supported = Object.keys(NODE.integrity) as Architecture[]
+  const requested = process.argv.slice(2)
+  const unknown = requested.find(name => !supported.some(known => known === name))
+  if (unknown !== undefined) throw new Error(`unsupported architecture ${unknown}. Use ${supported.join(' or ')}`)
   const directory = mkdtempSync(join(tmpdir(), 'lockkeeper-executable-'))
   try {
-    const { code, packages } = await bundleOneFile()
-    writeFileSync(join(directory, SETTINGS.main), code)
-    writeFileSync(join(directory, 'sea.json'), JSON.stringify(SETTINGS))
-    // This Node has to make the blob, for all architectures.
-    const own = fetchNode(process.arch as Architecture, directory)
-    execFileSync(join(own, 'bin/node'), ['--experimental-sea-config', 'sea.json'], { cwd: directory, stdio: 'pipe' })
-    const blob = join(directory, SETTINGS.output)
+    const { code, packages } = await bundleSingleFile()
+    writeFileSync(join(directory, SEA_CONFIG.main), code)
+    writeFileSync(join(directory, 'sea.json'), JSON.stringify(SEA_CONFIG))
+    // The blob must be generated by the embedded Node version. It is the same for all architectures.
+    const hostNode = fetchNode(process.arch as Architecture, directory)
+    const seaArgs = ['--experimental-sea-config', 'sea.json']
+    execFileSync(join(hostNode, 'bin/node'), seaArgs, { cwd: directory, stdio: 'pipe' })
+    const blob = join(directory, SEA_CONFIG.output)
 
     mkdirSync(RELEASE, { recursive: true })
-    const sums: string[] = []
-    for (const architecture of wanted.length === 0 ? all : wanted as Architecture[]) {
-      const node = architecture === process.arch ? own : fetchNode(architecture, directory)
+    const checksums: string[] = []
+    for (const architecture of requested.length === 0 ? supported : requested as Architecture[]) {
+      const node = architecture === process.arch ? hostNode : fetchNode(architecture, directory)
       const name = `lockkeeper-linux-${architecture}`
       const file = join(RELEASE, `.${name}`)
       writeFileSync(file, strip(readFileSync(join(node, 'bin/node'))), { mode: 0o755 })
       const args = [POSTJECT, file, 'NODE_SEA_BLOB', blob, `--sentinel-fuse=${FUSE}`]
       execFileSync(process.execPath, args, { stdio: 'pipe' })
-      sums.push(`${createHash('sha256').update(readFileSync(file)).digest('hex')}  ${name}\n`)
-      // An older one may be running.
+      checksums.push(`${createHash('sha256').update(readFileSync(file)).digest('hex')}  ${name}\n`)
+      // A running executable cannot be overwritten in place.
       renameSync(file, join(RELEASE, name))
-      console.error(`Made release/${name}`)
+      console.error(`Built release/${name}`)
     }
-    writeFileSync(join(RELEASE, 'SHA256SUMS'), sums.join(''))
-    writeFileSync(join(RELEASE, 'LICENSES'), `${readFileSync(join(own, 'LICENSE'), 'utf8')}\n${licencesOf(packages)}`)
-    const components = [{ name: 'node', version: NODE.version, license: 'MIT' }, ...packages].map(component)
+    writeFileSync(join(RELEASE, 'SHA256SUMS'), checksums.join(''))
+    const nodeLicense = readFileSync(join(hostNode, 'LICENSE'), 'utf8')
+    writeFileSync(join(RELEASE, 'LICENSES'), `${nodeLicense}\n${formatLicenses(packages)}`)
+    const components = [{ name: 'node', version: NODE.version, license: 'MIT' }, ...packages].map(toSbomComponent)
     const sbom = { bomFormat: 'CycloneDX', specVersion: '1.6', version: 1, components }
     writeFileSync(join(RELEASE, 'sbom.cdx.json'), `${JSON.stringify(sbom, undefined, 2)}\n`)
   } finally {

@@ -1,4 +1,4 @@
-/** Puts an etcd into the user's cache, where `findEtcd` looks for it. */
+/** Downloads etcd into the user's cache directory, which `findEtcd` searches. */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import {
@@ -16,7 +16,7 @@ import { join } from 'node:path'
 import { etcdCacheDir, readBinaryVersion } from '../src/etcd/process/binary.ts'
 import { formatVersion } from '../src/etcd/version.ts'
 
-/** The download is executed, so it has to match one of these SHA-256 sums. */
+/** The pinned etcd release and the SHA-256 checksums of its archives. */
 export const RELEASE = {
   version: '3.6.14',
   baseUrl: 'https://github.com/etcd-io/etcd/releases/download',
@@ -26,41 +26,38 @@ export const RELEASE = {
   } as Readonly<Record<string, string>>
 }
 
-/** The package lists of a suite are about 10 MB; a mirror that needs longer for them is of no use. */
+/** Long enough to download the package index of a suite (about 10 MB) from any usable mirror. */
 const APT_TIMEOUT_MS = 120_000
 
-/** Fetches the release archive into `cache`. @returns the binary's path @throws when it cannot be fetched */
+/** Downloads and verifies the official release, and returns the path of the binary in `cache`. */
 export async function fetchRelease (cache: string, release = RELEASE): Promise<string> {
   const platform = `${process.platform}-${process.arch}`
-  const sum = release.sha256[platform]
-  if (sum === undefined) throw new Error(`no release archive is known for ${platform}`)
+  const expected = release.sha256[platform]
+  if (expected === undefined) throw new Error(`no release archive is known for ${platform}`)
   const name = `etcd-v${release.version}-${platform.replace('x64', 'amd64')}`
   const url = `${release.baseUrl}/v${release.version}/${name}.tar.gz`
   const response = await fetch(url)
   if (!response.ok) throw new Error(`${url}: status ${response.status}`)
   const archive = Buffer.from(await response.arrayBuffer())
-  const received = createHash('sha256').update(archive).digest('hex')
-  if (received !== sum) throw new Error(`${url} has the SHA-256 ${received}, not ${sum}`)
-  return await withDirectory(async directory => {
+  const actual = createHash('sha256').update(archive).digest('hex')
+  if (actual !== expected) throw new Error(`checksum mismatch for ${url}: expected ${expected}, got ${actual}`)
+  return await withTempDir(async directory => {
     execFileSync('tar', ['-xzf', '-', '-C', directory, `${name}/etcd`], { input: archive, stdio: 'pipe' })
-    return await keep(cache, join(directory, name, 'etcd'))
+    return await addToCache(cache, join(directory, name, 'etcd'))
   })
 }
 
 /**
- * Fetches the etcd of a Debian suite into `cache`, from the mirror that this Debian uses. apt checks the package with
- * Debian's keys, but works in a temporary directory, and installs nothing.
- *
- * @returns the binary's path
- * @throws when it cannot be fetched
+ * Downloads etcd from a Debian suite through the host's mirror, and returns the path of the binary in `cache`. apt
+ * verifies the package against Debian's keys. It runs in a temporary directory and installs nothing.
  */
 export async function fetchDebian (cache: string, suite: string): Promise<string> {
   const directories = ['/etc/apt', '/etc/apt/sources.list.d']
   const sources = directories.flatMap(directory => readdirSync(directory).map(name => join(directory, name)))
     .filter(file => /\.(list|sources)$/.test(file)).map(file => readFileSync(file, 'utf8')).join('\n')
   const archive = /\bhttps?:\S+\/debian\/?(?=\s)/.exec(sources)?.[0]
-  if (archive === undefined) throw new Error('apt has no source of Debian\'s own archive')
-  return await withDirectory(async directory => {
+  if (archive === undefined) throw new Error('no Debian mirror is configured for apt')
+  return await withTempDir(async directory => {
     const apt = (...args: string[]): void => {
       const options = { cwd: directory, stdio: 'pipe', timeout: APT_TIMEOUT_MS } as const
       execFileSync('apt-get', ['-c', 'apt.conf', '-qq', ...args], options)
@@ -80,12 +77,12 @@ export async function fetchDebian (cache: string, suite: string): Promise<string
     apt('download', 'etcd-server')
     const archives = readdirSync(directory).filter(name => name.endsWith('.deb'))
     execFileSync('dpkg-deb', ['-x', ...archives, 'unpacked'], { cwd: directory, stdio: 'pipe' })
-    return await keep(cache, join(directory, 'unpacked/usr/bin/etcd'))
+    return await addToCache(cache, join(directory, 'unpacked/usr/bin/etcd'))
   })
 }
 
 /** Runs `work` with a temporary directory, which is removed afterwards. */
-export async function withDirectory<T> (work: (directory: string) => Promise<T>): Promise<T> {
+export async function withTempDir<T> (work: (directory: string) => Promise<T>): Promise<T> {
   const directory = mkdtempSync(join(tmpdir(), 'lockkeeper-etcd-'))
   try {
     return await work(directory)
@@ -94,10 +91,10 @@ export async function withDirectory<T> (work: (directory: string) => Promise<T>)
   }
 }
 
-/** Copies a binary to `<cache>/<version>/etcd`, atomically. @throws when it does not run on this machine */
-export async function keep (cache: string, binary: string): Promise<string> {
+/** Atomically copies a binary to `<cache>/<version>/etcd`. Throws if the binary does not run on this host. */
+export async function addToCache (cache: string, binary: string): Promise<string> {
   const version = await readBinaryVersion(binary)
-  if (version === undefined) throw new Error('the etcd that was fetched does not run on this machine')
+  if (version === undefined) throw new Error('the downloaded etcd does not run on this host')
   const directory = join(cache, formatVersion(version))
   const path = join(directory, 'etcd')
   mkdirSync(directory, { recursive: true })
@@ -106,23 +103,23 @@ export async function keep (cache: string, binary: string): Promise<string> {
   return path
 }
 
-/** Reports each step, because a download takes a while. @returns false when no source has one */
+/** Tries each download source in turn, printing progress. Returns false if all of them fail. */
 export async function fetchEtcd (): Promise<boolean> {
   const cache = etcdCacheDir()
-  // Debian's unstable suite gets etcd's fixes at once, but may need newer libraries than this machine has.
+  // Debian sid has the most recent etcd, but may require newer libraries than this host has.
   const sources = {
     'the release archive': () => fetchRelease(cache),
     'Debian sid': () => fetchDebian(cache, 'sid'),
     'Debian trixie': () => fetchDebian(cache, 'trixie')
   }
-  for (const [name, fetchIt] of Object.entries(sources)) {
+  for (const [name, download] of Object.entries(sources)) {
     console.error(`setup: Fetching etcd from ${name}`)
     try {
-      console.error(`setup: It is in ${await fetchIt()}`)
+      console.error(`setup: Saved etcd to ${await download()}`)
       return true
     } catch (error) {
       if (!(error instanceof Error)) throw error
-      console.error(`setup: That did not work: ${error.cause instanceof Error ? error.cause.message : error.message}`)
+      console.error(`setup: Download failed: ${error.cause instanceof Error ? error.cause.message : error.message}`)
     }
   }
   return false

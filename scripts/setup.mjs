@@ -1,6 +1,6 @@
 /**
- * Makes a clone ready to run: packages, bundle, etcd. npm runs it before `npm start` and `npm test`. It needs only Node
- * and npm, and prints nothing when there is nothing to do.
+ * Prepares a checkout: installs packages, builds the bundle and downloads etcd. npm runs this before `npm start` and
+ * `npm test`. It needs only Node and npm, and prints nothing if everything is up to date.
  */
 import { spawnSync } from 'node:child_process'
 import { existsSync, statSync, symlinkSync } from 'node:fs'
@@ -30,10 +30,10 @@ const found = await findEtcd()
 const event = process.env['npm_lifecycle_event']
 const usesExistingEtcd = event === 'prestart' && (process.env['LOCKKEEPER_ETCD_ENDPOINTS'] ?? '') !== ''
 if (!found.ok && !usesExistingEtcd && event !== 'preexecutable' && event !== 'prebundle') {
-  // A user who names an etcd binary wants that one and no other.
-  const isNamed = (process.env[ETCD_BINARY_VARIABLE] ?? '') !== ''
+  // Never substitute a download for an explicitly configured binary.
+  const isConfigured = (process.env[ETCD_BINARY_VARIABLE] ?? '') !== ''
   const { fetchEtcd } = await import('./fetch-etcd.ts')
-  if (isNamed || !await fetchEtcd()) {
+  if (isConfigured || !await fetchEtcd()) {
     console.error(`setup: ${found.message}`)
     process.exit(1)
   }

@@ -1,12 +1,12 @@
-/** `npm run bundle` makes `release/lockkeeper.cjs`: everything in one file, for hosts with Node and without glibc. */
+/** `npm run bundle` builds `release/lockkeeper.cjs`, a self-contained script for hosts with Node but no glibc. */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { bundleOneFile } from './bundle.ts'
+import { bundleSingleFile } from './bundle.ts'
 
 const RELEASE = join(import.meta.dirname, '..', 'release')
 
-void bundleOneFile().then(({ code }) => {
+void bundleSingleFile().then(({ code }) => {
   mkdirSync(RELEASE, { recursive: true })
   writeFileSync(join(RELEASE, 'lockkeeper.cjs'), code, { mode: 0o755 })
-  console.error('Made release/lockkeeper.cjs')
+  console.error('Built release/lockkeeper.cjs')
 })

@@ -35,18 +35,18 @@ jobs:
           echo "LOCKKEEPER_ETCD_BINARY=$RUNNER_TEMP/$name/etcd" >> "$GITHUB_ENV"
       - run: .ci/run
 
-  # What needs root, systemd, Docker or minutes.
+  # Suites that are slow, or need root, systemd or Docker.
   long:
-    name: ${{ matrix.part }}
+    name: ${{ matrix.suite }}
     runs-on: ubuntu-24.04
     timeout-minutes: 40
     strategy:
       fail-fast: false
       matrix:
-        part: [compose, docs, executable, hosts, install, joiner, k0s, operator, pki, privileges]
+        suite: [compose, docs, executable, hosts, install, joiner, k0s, operator, pki, privileges]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24 }
-      - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.part }}
+      - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.suite }}

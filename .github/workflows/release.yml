@@ -1,4 +1,4 @@
-# A tag such as v0.2.0 makes a release, when all tests pass: executables, npm package and image.
+# Pushing a tag such as v0.2.0 runs the tests, then publishes the executables, the npm package and the image.
 #
 # Build jobs run dependency code, so they get a read-only token. Publish jobs hold the write permissions, so they never
 # check out, install or build. test/unit/release-workflow.test.ts enforces this.
@@ -19,7 +19,7 @@ jobs:
         with: { persist-credentials: false }
       - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
         with: { node-version: 24, package-manager-cache: false }
-      - name: The tag is the version, and the changelog has it
+      - name: Check the tag against package.json and the changelog
         run: |
           version=$(node --print 'require("./package.json").version')
           test "v$version" = "$GITHUB_REF_NAME"
@@ -31,7 +31,10 @@ jobs:
       - name: Pack the npm package
         run: |
           npm pkg set "repository=github:$GITHUB_REPOSITORY"
-          npm pack
+          # The bundle already contains the runtime dependencies. Build first, then drop them from the manifest.
+          npm run prepack
+          npm pkg delete dependencies
+          npm pack --ignore-scripts
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: release
@@ -73,7 +76,7 @@ jobs:
         with: { name: release, path: artifacts }
       - uses: actions/attest-build-provenance@e8998f949152b193b063cb0ec769d69d929409be # v2.4.0
         with: { subject-path: "artifacts/release/lockkeeper*" }
-      # npm knows this workflow as a trusted publisher, so there is no token to lose.
+      # This workflow is registered with npm as a trusted publisher, so it needs no token.
       - name: Publish the npm package
         run: >-
           npm publish --ignore-scripts --provenance --access=public --registry=https://registry.npmjs.org

@@ -1,5 +1,5 @@
-# The join API as a static pod, beside an etcd that kubeadm has set up: copy this file to /etc/kubernetes/manifests on
-# each control plane host. The image is the one that `docker build` makes in a clone of Lockkeeper.
+# Runs the join API as a static pod next to a kubeadm-managed etcd. Copy this file to /etc/kubernetes/manifests on
+# each control plane host. Build the image with `docker build --tag lockkeeper .` in a clone of this repository.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -26,7 +26,7 @@ spec:
         httpGet: { path: /livez, port: 9443, scheme: HTTPS }
       readinessProbe:
         httpGet: { path: /readyz, port: 9443, scheme: HTTPS }
-      # The keys of the CAs belong to root. This root can read them, and write only to its own data.
+      # Only root can read the CA keys. The container can write only to its data directory.
       securityContext:
         runAsUser: 0
         readOnlyRootFilesystem: true
