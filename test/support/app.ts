@@ -1,14 +1,14 @@
-/** The whole HTTP API and the admission core over an etcd in memory, for requests without a socket. */
+/** Runs the HTTP API and the admission service against an in-memory etcd, for use with `app.inject`. */
 import type { FastifyInstance } from 'fastify'
 import { pino } from 'pino'
 import { startAdmission } from '../../src/admission/start.ts'
 import { buildApp } from '../../src/app.ts'
 import type { AppDeps } from '../../src/http/deps.ts'
 import { LOG_OPTIONS } from '../../src/lib/logger.ts'
-import { createMetrics } from '../../src/server/metrics.ts'
-import { statusPage } from '../../src/server/page/index.ts'
 import type { CaFiles } from '../../src/pki/ca-files.ts'
 import { createCa } from '../../src/pki/certificates.ts'
+import { createMetrics } from '../../src/server/metrics.ts'
+import { statusPage } from '../../src/server/page/index.ts'
 import { createEtcdTokenStore } from '../../src/tokens/etcd-store.ts'
 import { encodeJoinToken } from '../../src/tokens/join-token.ts'
 import { retireExhaustedTokens } from '../../src/tokens/retire.ts'
@@ -20,22 +20,23 @@ import { policy, voter } from './views.ts'
 
 export interface TestApp {
   readonly app: FastifyInstance
-  readonly deps: FakeCluster
+  readonly cluster: FakeCluster
   readonly tokens: TokenStore
-  /** Creates a token, and returns the header that carries it. */
+  /** Creates a token (by default a controller token) and returns its Authorization header. */
   authorize: (token?: Partial<TokenSpec>) => Promise<{ authorization: string }>
-  /** The lines of the log. */
+  /** The JSON log lines written so far. */
   readonly log: readonly string[]
 }
 
 const tls = await createCa('test')
 
+/** Creates an app whose cluster has a single voter, m1. The app is closed when the test ends. */
 export async function createTestApp (
   t: Teardown, caFiles: Partial<CaFiles> = {}, overrides: Partial<AppDeps> = {}
 ): Promise<TestApp> {
-  const world = createFakeCluster([voter('m1')])
-  const admission = await startAdmission(world, policy, { id: 'r1', address: '', version: '', caFingerprint: '' })
-  const tokens = createEtcdTokenStore(world.store, world.clock, world.logger, tls.key)
+  const cluster = createFakeCluster([voter('m1')])
+  const admission = await startAdmission(cluster, policy, { id: 'r1', address: '', version: '', caFingerprint: '' })
+  const tokens = createEtcdTokenStore(cluster.store, cluster.clock, cluster.logger, tls.key)
   retireExhaustedTokens(admission.views, tokens)
   const log: string[] = []
   const metrics = createMetrics()
@@ -54,25 +55,25 @@ export async function createTestApp (
     logger: pino({ ...LOG_OPTIONS, level: 'debug' }, { write: (line: string) => { log.push(line) } }),
     ...overrides
   })
-  // Keeps the virtual clock moving, for the timers of the token store and the admission core.
-  const over = new AbortController()
-  const ticking = (async () => { while (!over.signal.aborted) await world.clock.advance(20) })()
+  // Keep advancing the virtual clock so that the timers of the token store and the admission service fire.
+  const shutdown = new AbortController()
+  const clockLoop = (async () => { while (!shutdown.signal.aborted) await cluster.clock.advance(20) })()
   t.teardown(async () => {
     await app.close()
     tokens.close()
     metrics.close()
     await admission.close()
-    over.abort()
-    await ticking
+    shutdown.abort()
+    await clockLoop
   })
   return {
     app,
-    deps: world,
+    cluster,
     tokens,
     async authorize (token) {
-      const made = await tokens.create({ role: 'controller', ttlMs: 3_600_000, ...token })
-      if (!made.ok) throw new Error(made.message)
-      return { authorization: `Bearer ${made.token}` }
+      const created = await tokens.create({ role: 'controller', ttlMs: 3_600_000, ...token })
+      if (!created.ok) throw new Error(created.message)
+      return { authorization: `Bearer ${created.token}` }
     },
     log
   }

@@ -1,7 +1,8 @@
-import t from 'tap'
 import { Ajv2020 } from 'ajv/dist/2020.js'
+import t from 'tap'
 import type { Role } from '../../../src/tokens/store.ts'
 import { createTestApp } from '../../support/app.ts'
+import { WITH_CLUSTER_CA } from '../../support/requests.ts'
 
 interface Schema {
   readonly [key: string]: unknown
@@ -18,63 +19,61 @@ interface Document {
   readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>
 }
 
-/** @returns the schema without room for properties that it does not describe */
-function closed (schema: unknown): unknown {
-  if (Array.isArray(schema)) return schema.map(closed)
+/** Returns a copy of the schema that rejects undocumented properties at every level. */
+function toStrictSchema (schema: unknown): unknown {
+  if (Array.isArray(schema)) return schema.map(toStrictSchema)
   if (typeof schema !== 'object' || schema === null) return schema
-  const inner = Object.fromEntries(Object.entries(schema).map(([key, value]) => [key, closed(value)]))
+  const inner = Object.fromEntries(Object.entries(schema).map(([key, value]) => [key, toStrictSchema(value)]))
   return 'properties' in schema ? { ...inner, additionalProperties: false } : inner
 }
 
-/** @returns a body with the first example of each property that has one */
-function exampleOf ({ properties = {} }: Schema): Record<string, unknown> {
+/** Builds a request body from the first example of each property that has one */
+function buildExample ({ properties = {} }: Schema): Record<string, unknown> {
   const body: Record<string, unknown> = {}
   for (const [name, { examples }] of Object.entries(properties)) if (examples !== undefined) body[name] = examples[0]
   return body
 }
 
-t.test('what the OpenAPI document has as an example is taken, and answered with what it describes', async t => {
-  const { app, authorize } = await createTestApp(t, {
-    readClusterCa: async () => ({ key: 'k', cert: 'c', saKey: 's', saPub: 'p' })
-  })
+t.test('responses to the example requests conform to the OpenAPI document', async t => {
+  const { app, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
   const document = (await app.inject({ url: '/openapi.json' })).json<Document>()
   t.equal(document.openapi, '3.1.0')
   const ajv = new Ajv2020({ strict: false })
-  const tried: string[] = []
-  const check = async (path: string, method: string): Promise<void> => {
+  const checked: string[] = []
+  const checkOperation = async (path: string, method: string): Promise<void> => {
     const operation = document.paths[path]?.[method]
     if (operation === undefined) { t.fail(`${method} ${path} is not described`); return }
     const role = /role (\w+)/.exec(operation.description ?? '')?.[1] as Role | undefined
     const body = Object.values(operation.requestBody?.content ?? {})[0]?.schema
     const list = await app.inject({ url: '/v1beta1/etcd/members', headers: await authorize({ role: 'viewer' }) })
     const { members: [first] } = list.json<{ members: Array<{ id: string }> }>()
-    const answer = await app.inject({
+    const response = await app.inject({
       method: method.toUpperCase() as 'GET',
       url: path.replace('{id}', first?.id ?? ''),
       headers: role === undefined ? {} : await authorize({ role }),
-      ...body === undefined ? {} : { payload: exampleOf(body) }
+      ...body === undefined ? {} : { payload: buildExample(body) }
     })
     const { responses } = operation
-    const described = responses[answer.statusCode] ?? responses[`${String(answer.statusCode).slice(0, 1)}XX`]
-    const contentType = answer.headers['content-type']?.toString() ?? ''
+    const described = responses[response.statusCode] ?? responses[`${String(response.statusCode).slice(0, 1)}XX`]
+    const contentType = response.headers['content-type']?.toString() ?? ''
     const schema = Object.entries(described?.content ?? {}).find(([type]) => contentType.startsWith(type))?.[1].schema
-    const isDescribed = described !== undefined && (answer.body === '' || schema !== undefined)
-    t.ok(isDescribed, `${method} ${path}: ${answer.statusCode} is described`)
+    const isDescribed = described !== undefined && (response.body === '' || schema !== undefined)
+    t.ok(isDescribed, `${method} ${path}: ${response.statusCode} is described`)
     if (schema !== undefined && !contentType.startsWith('text/')) {
-      t.ok(ajv.validate(closed(schema) as object, answer.json()), `${method} ${path}: ${ajv.errorsText()}`)
+      t.ok(ajv.validate(toStrictSchema(schema) as object, response.json()), `${method} ${path}: ${ajv.errorsText()}`)
     }
-    tried.push(`${method} ${path}`)
+    checked.push(`${method} ${path}`)
   }
   for (const [path, operations] of Object.entries(document.paths)) {
     if (path.endsWith('/events')) continue
-    for (const method of Object.keys(operations)) if (method !== 'delete') await check(path, method)
+    for (const method of Object.keys(operations)) if (method !== 'delete') await checkOperation(path, method)
   }
-  // Again, now that there is a joiner to tell of.
+  // Check these again now that a join is in progress, which populates more fields.
   for (const path of ['/v1beta1/admission', '/v1beta1/admission/history', '/v1beta1/etcd/members']) {
-    await check(path, 'get')
+    await checkOperation(path, 'get')
   }
-  // The member is the last voter, and stays.
-  for (const path of ['/v1beta1/admission/pause', '/v1beta1/etcd/members/{id}']) await check(path, 'delete')
-  t.ok(tried.includes('post /v1beta1/etcd/members'))
+  // Removing the last voter is refused, which exercises the error schema.
+  for (const path of ['/v1beta1/admission/pause', '/v1beta1/etcd/members/{id}']) await checkOperation(path, 'delete')
+  t.ok(checked.includes('post /v1beta1/etcd/members'))
   t.match((await app.inject({ url: '/docs/' })).headers['content-type'], /text\/html/)
 })

@@ -1,12 +1,11 @@
-/** POST /v1beta1/certificates: which requests are signed, and with which identity. */
 import 'reflect-metadata'
-import t from 'tap'
 import { webcrypto, X509Certificate } from 'node:crypto'
 import { PemConverter, Pkcs10CertificateRequestGenerator, SubjectAlternativeNameExtension } from '@peculiar/x509'
 import type { JsonGeneralName } from '@peculiar/x509'
+import t from 'tap'
 import { memberIdFromHex } from '../../../src/admission/rules/types.ts'
 import { chainsTo } from '../../../src/pki/authority.ts'
-import { subjectAltNames, createCa, issueCertificate, createCsr } from '../../../src/pki/certificates.ts'
+import { createCa, createCsr, issueCertificate, subjectAltNames } from '../../../src/pki/certificates.ts'
 import { decodePem } from '../../../src/pki/pem.ts'
 import { formatMemberToken } from '../../../src/tokens/member-secret.ts'
 import { createTestApp } from '../../support/app.ts'
@@ -23,9 +22,9 @@ const tls = await issueCertificate(ca, { commonName: 'lockkeeper', names: [API_I
 interface Scenario {
   /** The joiner listens at its peer URL and passes the reachability challenge. */
   readonly isListening?: boolean
-  /** An operator has added the member already. */
+  /** An operator added the member before the join. */
   readonly isPreAdded?: boolean
-  /** Applies to signing only, as if it was set after the join. */
+  /** Applies to signing only, as if it were set after the join. */
   readonly peerCidr?: readonly string[]
 }
 
@@ -33,16 +32,16 @@ interface Scenario {
 async function admit (t: Teardown, peerAddress: string, scenario: Scenario = {}) {
   const { isListening = false, isPreAdded = false, peerCidr = [] } = scenario
   const overrides = { tls, policy: { ...policy, peerCidr } }
-  const { app, deps: world, authorize } = await createTestApp(t, { readEtcdCa: async () => ca }, overrides)
-  world.hosts.set('m1.example', VOTER_IP).set('alias.example', VOTER_IP).set('a.example', '198.51.100.2')
-  if (isListening) world.challenges.set(peerAddress, 'challenge')
-  if (isPreAdded) insertLearner(world, peerAddress)
+  const { app, cluster, authorize } = await createTestApp(t, { readEtcdCa: async () => ca }, overrides)
+  cluster.hosts.set('m1.example', VOTER_IP).set('alias.example', VOTER_IP).set('a.example', '198.51.100.2')
+  if (isListening) cluster.challenges.set(peerAddress, 'challenge')
+  if (isPreAdded) insertLearner(cluster, peerAddress)
   const token = await authorize()
   const joined = await app.inject({
     method: 'POST',
     url: '/v1beta1/etcd/members',
     headers: { ...token, prefer: 'wait=30' },
-    payload: { node: 'a', peerAddress, memberSecret: SECRET, challenge: world.challenges.get(peerAddress) }
+    payload: { node: 'a', peerAddress, memberSecret: SECRET, challenge: cluster.challenges.get(peerAddress) }
   })
   const { memberId } = joined.json<{ memberId: string }>()
   async function post (request: string, headers = { authorization: `Bearer ${formatMemberToken(memberId, SECRET)}` }) {
@@ -50,10 +49,10 @@ async function admit (t: Teardown, peerAddress: string, scenario: Scenario = {})
     return { ...response.json<{ certificate: string, ca: string, reason?: string }>(), status: response.statusCode }
   }
   const sign = async (...names: string[]) => post((await createCsr(names)).request)
-  return { world, memberId, token, post, sign }
+  return { cluster, memberId, token, post, sign }
 }
 
-async function rsaRequest (modulusLength: number, ...names: JsonGeneralName[]): Promise<string> {
+async function createRsaCsr (modulusLength: number, ...names: JsonGeneralName[]): Promise<string> {
   const signingAlgorithm = { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256' }
   const parameters = { ...signingAlgorithm, modulusLength, publicExponent: Uint8Array.of(1, 0, 1) }
   const keys = await webcrypto.subtle.generateKey(parameters, true, ['sign', 'verify'])
@@ -61,25 +60,26 @@ async function rsaRequest (modulusLength: number, ...names: JsonGeneralName[]): 
   return (await Pkcs10CertificateRequestGenerator.create({ keys, signingAlgorithm, extensions })).toString('pem')
 }
 
-t.test('a certificate carries the member\'s own names, and none of another host', async t => {
+t.test('signs the member\'s names and drops names that belong to other hosts', async t => {
   const { sign, post, token } = await admit(t, 'https://a.example:2380')
-  const own = ['a.example', '198.51.100.2', '203.0.113.7', 'localhost', '127.0.0.1', '::1']
-  const signed = await sign(...own, 'm1.example', VOTER_IP, API_IP, 'lb.example', '*.localhost', '169.254.169.254')
-  t.same(subjectAltNames(signed.certificate), own)
+  const memberNames = ['a.example', '198.51.100.2', '203.0.113.7', 'localhost', '127.0.0.1', '::1']
+  const foreignNames = ['m1.example', VOTER_IP, API_IP, 'lb.example', '*.localhost', '169.254.169.254']
+  const signed = await sign(...memberNames, ...foreignNames)
+  t.same(subjectAltNames(signed.certificate), memberNames)
   t.equal(signed.ca, ca.cert)
   t.ok(chainsTo(signed.certificate, ca.cert))
   const disguised = ['.', '..', '%0'].map(suffix => ({ type: 'dns', value: `::FFFF:${VOTER_IP}${suffix}` }) as const)
-  const mapped = await post(await rsaRequest(2_048, { type: 'ip', value: '::ffff:c633:6401' }, ...disguised))
+  const mapped = await post(await createRsaCsr(2_048, { type: 'ip', value: '::ffff:c633:6401' }, ...disguised))
   t.same(subjectAltNames(mapped.certificate), ['a.example'], 'the voter\'s IPv4-mapped address is dropped')
-  t.match(await post('', token), { status: 403 }, 'a token is not a membership')
+  t.match(await post('', token), { status: 403 }, 'a join token cannot request certificates')
 })
 
-t.test('the joiner cannot choose the common name, which is its etcd user name', async t => {
+t.test('uses a fixed common name, since etcd treats it as the user name', async t => {
   const { sign } = await admit(t, 'https://root:2380')
   t.equal(new X509Certificate((await sign('root')).certificate).subject, 'CN=lockkeeper-member')
 })
 
-t.test('another port on another host yields no certificate', async t => {
+t.test('denies a certificate if the peer URL points at another member\'s host or the server\'s', async t => {
   for (const host of [VOTER_IP, `[::ffff:${VOTER_IP}]`, 'M1.example.', 'alias.example', 'api.example']) {
     const { sign } = await admit(t, `https://${host}:1`)
     t.match(await sign('localhost'), { status: 403, reason: 'CertificateDenied' }, host)
@@ -94,13 +94,13 @@ t.test('a joiner that passed the challenge may share a host with another member'
 })
 
 t.test('a voter can renew its certificate on a host that it shares with a server', async t => {
-  const { world, memberId, sign } = await admit(t, `https://${API_IP}:2380`)
-  markStarted(world, memberIdFromHex(memberId)!, 'a')
-  while (!world.steps.some(step => step.startsWith('promoted'))) await world.clock.advance(100)
+  const { cluster, memberId, sign } = await admit(t, `https://${API_IP}:2380`)
+  markStarted(cluster, memberIdFromHex(memberId)!, 'a')
+  while (!cluster.steps.some(step => step.startsWith('promoted'))) await cluster.clock.advance(100)
   t.same(subjectAltNames((await sign(API_IP)).certificate), [API_IP])
 })
 
-t.test('addresses outside --peer-cidr are not signed', async t => {
+t.test('does not sign addresses outside --peer-cidr', async t => {
   const peerCidr = ['198.51.100.0/24']
   const inside = await admit(t, 'https://198.51.100.2:2380', { peerCidr })
   const { certificate } = await inside.sign('203.0.113.7', '127.0.0.1')
@@ -109,15 +109,15 @@ t.test('addresses outside --peer-cidr are not signed', async t => {
   t.match(await outside.sign('localhost'), { reason: 'CertificateDenied' })
 })
 
-t.test('weak, forged and malformed requests get a 400', async t => {
+t.test('returns 400 for weak, forged and malformed requests', async t => {
   const { post } = await admit(t, 'https://a.example:2380')
   const forged = decodePem((await createCsr(['a.example'])).request, 'CERTIFICATE REQUEST')[0]!
   forged.write('b', forged.indexOf('a.example'))
   const wrap = (content: Buffer): string => PemConverter.encode(new Uint8Array(content), 'CERTIFICATE REQUEST')
   const backtracking = `-----BEGIN A-----\n${' a: b\n'.repeat(60)}`
   for (const [name, request] of Object.entries({
-    'RSA-512': await rsaRequest(512),
-    'RSA-1024': await rsaRequest(1_024),
+    'RSA-512': await createRsaCsr(512),
+    'RSA-1024': await createRsaCsr(1_024),
     'modified after signing': wrap(forged),
     'a certificate': ca.cert,
     'PEM headers that cause exponential backtracking': backtracking,

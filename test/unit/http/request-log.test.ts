@@ -1,0 +1,52 @@
+import t from 'tap'
+import { encodeJoinToken } from '../../../src/tokens/join-token.ts'
+import { createTestApp } from '../../support/app.ts'
+import { buildJoinRequest, MEMBERS_PATH, splitToken, UNKNOWN_TOKEN } from '../../support/requests.ts'
+
+t.test('logs the token ID but not the secret', async t => {
+  const { app, authorize, log } = await createTestApp(t)
+  const headers = await authorize()
+  const { id, secret } = splitToken(headers)
+  await app.inject({ ...buildJoinRequest('n', headers), url: `${MEMBERS_PATH}?token=${id}.${secret}` })
+  await app.inject({ url: '/v1beta1/ca', headers })
+  t.ok(log.length >= 2)
+  t.notMatch(log.join(''), secret)
+  t.match(log.join(''), id, 'the token ID is logged')
+})
+
+t.test('keeps secrets out of responses and the log on every GET route', async t => {
+  const { app, cluster, authorize, log } = await createTestApp(t)
+  const tokens = await Promise.all((['controller', 'viewer', 'admin'] as const).map(async role => authorize({ role })))
+  const document = await app.inject({ url: '/openapi.json' })
+  const { paths } = document.json<{ paths: Record<string, Record<string, unknown>> }>()
+  let output = ''
+  for (const headers of [...tokens, UNKNOWN_TOKEN]) {
+    const response = await app.inject(buildJoinRequest('m2', headers))
+    // Skip successful joins, which may legitimately include the etcd CA key.
+    if (response.statusCode !== 200) output += response.body
+    await cluster.clock.advance(2_000)
+    for (const [path, { get }] of Object.entries(paths)) {
+      if (get === undefined || path.endsWith('events')) continue
+      output += (await app.inject({ url: `${path}?token=${headers.authorization}`, headers })).body
+    }
+  }
+  output += log.join('\n')
+  t.match(output, /lockkeeper_members.*"msg":"request completed"/s)
+  for (const token of [...tokens, UNKNOWN_TOKEN]) t.notOk(output.includes(splitToken(token).secret))
+  t.notMatch(output, /PRIVATE KEY/)
+})
+
+t.test('redacts tokens in the request path, including on unknown routes', async t => {
+  const { app, authorize, log } = await createTestApp(t)
+  const headers = await authorize({ role: 'admin' })
+  const token = 'abcdef.0123456789abcdef'
+  const joinToken = encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: 'ca', bearer: token })
+  for (const secret of [token, `%2f${token.replace('.', '%2e')}`, joinToken, encodeURIComponent(joinToken)]) {
+    await app.inject({ method: 'DELETE', url: `/v1beta1/tokens/${secret}`, headers })
+    await app.inject({ url: `/nothing/${secret}/more`, headers })
+  }
+  const output = log.join('\n')
+  t.match(output, /"path":"\/v1beta1\/tokens\/abcdef\.\[secret\]".*GET \/nothing\/abcdef/s)
+  t.notMatch(output, /0123456789abcdef/)
+  t.notOk(output.includes(joinToken.slice(4, 24)))
+})

@@ -1,0 +1,111 @@
+/** Access to the CA keys through GET /v1beta1/ca, join responses and token creation. */
+import t from 'tap'
+import { memberIdFromHex } from '../../../src/admission/rules/types.ts'
+import { updateRecord } from '../../../src/admission/state/records.ts'
+import { createCa } from '../../../src/pki/certificates.ts'
+import { hashSecret } from '../../../src/tokens/token.ts'
+import { createTestApp } from '../../support/app.ts'
+import {
+  buildJoinRequest, completeJoin, fakeSecret, PAUSE_PATH, sendJoin, splitToken, WITH_CLUSTER_CA
+} from '../../support/requests.ts'
+import { policy, voter } from '../../support/views.ts'
+
+t.test('returns the cluster CA in base64, matching Go\'s encoding', async t => {
+  const { app, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
+  const response = await app.inject({ url: '/v1beta1/ca', headers: await authorize({ caKeys: true }) })
+  t.same(response.json(), { key: 'aw==', cert: 'Yw==', saKey: 'cw==', saPub: 'cA==' })
+})
+
+t.test('withholds the cluster CA while joins are blocked, since old k0s treats it as proof of membership', async t => {
+  const { app, authorize, cluster } = await createTestApp(t, WITH_CLUSTER_CA)
+  const [headers, admin] = [await authorize({ caKeys: true }), await authorize({ role: 'admin' })]
+  const fetchStatus = async (): Promise<number> => (await app.inject({ url: '/v1beta1/ca', headers })).statusCode
+  await app.inject(buildJoinRequest('a', headers))
+  t.equal(await fetchStatus(), 200, 'served while another join is in progress')
+  await app.inject({ method: 'PUT', url: PAUSE_PATH, headers: admin })
+  await cluster.clock.advance(2_000)
+  t.match(await app.inject({ url: '/v1beta1/ca', headers: { ...headers, accept: 'application/json' } }), {
+    statusCode: 503,
+    headers: { 'retry-after': '2' },
+    body: /^Paused: /
+  })
+  await app.inject({ method: 'DELETE', url: PAUSE_PATH, headers: admin })
+  cluster.members = ['m1', 'm2', 'm3'].map(name => voter(name))
+  cluster.peerPorts.set(voter('m3').id, 'unreachable')
+  await cluster.clock.advance(policy.replaceAfterMs + 3_000)
+  t.equal(await fetchStatus(), 503, 'withheld while a voter is down')
+  cluster.hosts.set('m3.example', '127.0.0.1')
+  t.equal(await fetchStatus(), 200, 'served to the host of that voter, which may have lost its data')
+})
+
+t.test('releases the CA keys only to tokens created with caKeys', async t => {
+  const { app, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
+  const [noKeys, withKeys] = [await authorize(), await authorize({ caKeys: true })]
+  const fetchCa = async (headers: Record<string, string>) => app.inject({ url: '/v1beta1/ca', headers })
+  t.match(await fetchCa(noKeys), { statusCode: 403, body: /NoCaKeys/ })
+  t.match(await fetchCa(withKeys), { statusCode: 200 })
+  t.match(await sendJoin(app, 'a', noKeys), { status: 200, ca: { key: null, cert: /./ } })
+  t.match(await sendJoin(app, 'a', noKeys), { status: 200 }, 'a retry with the same token succeeds')
+  const takeover = await sendJoin(app, 'a', withKeys)
+  t.match(takeover, { status: 503, reason: 'JoinInProgress' }, 'another token cannot resume the join')
+})
+
+t.test('includes the cluster CA in a join response only with caKeys and a member secret', async t => {
+  const { app, cluster, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
+  const [noKeys, withKeys] = [await authorize(), await authorize({ caKeys: true })]
+  const joinAndGetCa = async (node: string, headers: Record<string, string>, body: object): Promise<unknown> => {
+    const { status, memberId, clusterCa } = await sendJoin(app, node, headers, body)
+    t.equal(status, 200)
+    await completeJoin(cluster, memberId, node)
+    return clusterCa
+  }
+  const memberSecret = fakeSecret('a')
+  const expected = { key: 'aw==', cert: 'Yw==', saKey: 'cw==', saPub: 'cA==' }
+  t.same(await joinAndGetCa('a', withKeys, { memberSecret }), expected)
+  t.equal(await joinAndGetCa('b', noKeys, { memberSecret }), undefined)
+  t.equal(await joinAndGetCa('c', withKeys, {}), undefined, 'k0s fetches it from /v1beta1/ca instead')
+})
+
+t.test('a token forged by writing to etcd does not grant the CA keys', async t => {
+  const { app, cluster, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
+  const genuine = await authorize({ caKeys: true })
+  const secret = 'a'.repeat(16)
+  const forge = async (id: string, role: string): Promise<{ authorization: string }> => {
+    const hash = hashSecret(secret)
+    const value = JSON.stringify({ id, role, hash, usedBy: [], createdAt: '', caKeys: true, caKeySeal: hash })
+    await cluster.store.txn({ compare: [], success: [{ op: 'put', key: `tokens/${id}`, value }] }, { timeoutMs: 1_000 })
+    return { authorization: `Bearer ${id}.${secret}` }
+  }
+  const [controller, admin] = [await forge('forged', 'controller'), await forge('admin1', 'admin')]
+  const payload = { caKeys: true }
+  t.match(await app.inject({ url: '/v1beta1/ca', headers: genuine }), { statusCode: 200 })
+  t.match(await app.inject({ url: '/v1beta1/ca', headers: controller }), { statusCode: 403, body: /NoCaKeys/ })
+  t.match(await sendJoin(app, 'a', controller), { status: 200, ca: { key: null } })
+  const create = async (headers: Record<string, string>) =>
+    app.inject({ method: 'POST', url: '/v1beta1/tokens', headers, payload })
+  t.match(await create(admin), { statusCode: 403, body: /NoCaKeys/ })
+  t.match(await create(await authorize({ role: 'admin', caKeys: true })), { statusCode: 201 })
+})
+
+t.test('an exhausted token does not regain the CA keys when its join record is rewritten', async t => {
+  const { app, cluster, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
+  const headers = await authorize({ uses: 1, caKeys: true })
+  const { memberId } = await sendJoin(app, 'a', headers)
+  await completeJoin(cluster, memberId, 'a')
+  await updateRecord(cluster, memberIdFromHex(memberId)!, record => ({ ...record!, tokenId: 'other0' }))
+  await cluster.clock.advance(6_000)
+  t.equal((await app.inject({ url: '/v1beta1/ca', headers })).statusCode, 403)
+})
+
+t.test('withholds the CA keys if the token is revoked during the request', async t => {
+  const etcdCa = await createCa('etcd-ca')
+  let duringRequest = async (): Promise<unknown> => undefined
+  const readEtcdCa = async () => duringRequest().then(() => etcdCa)
+  const { app, tokens, authorize } = await createTestApp(t, { ...WITH_CLUSTER_CA, readEtcdCa })
+  const proof = { memberSecret: fakeSecret('a') }
+  await sendJoin(app, 'a', await authorize(), proof)
+  const withKeys = await authorize({ caKeys: true })
+  duringRequest = async () => tokens.revoke(splitToken(withKeys).id)
+  const { ca, clusterCa } = await sendJoin(app, 'a', withKeys, proof)
+  t.strictSame([ca.key, clusterCa], [null, undefined])
+})

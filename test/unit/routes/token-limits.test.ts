@@ -1,0 +1,62 @@
+/** Per-token limits on joins and queue entries. */
+import t from 'tap'
+import { createTestApp } from '../../support/app.ts'
+import { insertLearner } from '../../support/fake-cluster.ts'
+import { completeJoin, fakeSecret, MEMBERS_PATH, sendJoin, WITH_CLUSTER_CA } from '../../support/requests.ts'
+import { fakePeerUrl } from '../../support/views.ts'
+
+t.test('a single-use token admits one member, and retries do not count as uses', async t => {
+  const { app, cluster, authorize } = await createTestApp(t)
+  const headers = await authorize({ uses: 1 })
+  const post = async (node: string): Promise<number> => {
+    const payload = JSON.stringify({ node, peerAddress: fakePeerUrl(node) })
+    return (await app.inject({ method: 'POST', url: MEMBERS_PATH, headers, payload })).statusCode
+  }
+  t.same([await post('a'), await post('a')], [200, 200])
+  cluster.members = cluster.members.map(member => ({ ...member, name: member.name || 'a', isLearner: false }))
+  await cluster.clock.advance(2_000)
+  t.equal(await post('b'), 403)
+})
+
+t.test('a single-use token is exhausted once its member is promoted', async t => {
+  const { app, cluster, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
+  const headers = await authorize({ uses: 1, node: 'a', caKeys: true })
+  const { memberId } = await sendJoin(app, 'a', headers)
+  t.equal((await app.inject({ url: '/v1beta1/ca', headers })).statusCode, 200, 'the token is valid until promotion')
+  await completeJoin(cluster, memberId, 'a')
+  t.match(await app.inject({ url: '/v1beta1/ca', headers }), { statusCode: 403, body: /TokenExhausted/ })
+  t.match(await sendJoin(app, 'a', headers), { reason: 'TokenExhausted' })
+  t.match(await sendJoin(app, 'a', headers, { dataLost: memberId }), { reason: 'TokenExhausted' })
+})
+
+t.test('rejects an exhausted token combined with the secret of another token\'s member', async t => {
+  const { app, cluster, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
+  const exhausted = await authorize({ uses: 1, caKeys: true })
+  await completeJoin(cluster, (await sendJoin(app, 'a', exhausted)).memberId, 'a')
+  const proof = { memberSecret: fakeSecret('b') }
+  t.match(await sendJoin(app, 'b', await authorize(), proof), { status: 200 })
+  t.match(await sendJoin(app, 'b', exhausted, proof), { status: 403, reason: 'TokenExhausted' })
+})
+
+t.test('claiming a member that an operator added counts as a use of the token', async t => {
+  for (const proof of [{ memberSecret: fakeSecret('a') }, {}]) {
+    const { app, cluster, tokens, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
+    const headers = await authorize({ uses: 1, caKeys: true })
+    insertLearner(cluster, fakePeerUrl('a'))
+    await cluster.clock.advance(6_000)
+    await completeJoin(cluster, (await sendJoin(app, 'a', headers, proof)).memberId, 'a')
+    t.match(await tokens.list(), { tokens: [{ used: 1 }] })
+    t.match(await app.inject({ url: '/v1beta1/ca', headers }), { statusCode: 403, body: /TokenExhausted/ })
+  }
+})
+
+t.test('a single token cannot fill the queue', async t => {
+  const { app, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
+  const [greedy, other] = [await authorize(), await authorize()]
+  await sendJoin(app, 'a', greedy)
+  const responses = await Promise.all(Array.from({ length: 40 }, async (_, index) =>
+    sendJoin(app, `n${index}`, greedy, { waitSeconds: 0 })))
+  t.equal(responses.filter(({ reason }) => reason === 'JoinInProgress').length, 32)
+  t.equal(responses.filter(({ reason }) => reason === 'QueueFull').length, 8)
+  t.match(await sendJoin(app, 'b', other, { waitSeconds: 0 }), { reason: 'JoinInProgress' })
+})
