@@ -104,9 +104,10 @@ t.test('the scrape configuration in docs/metrics.md works, and every dashboard q
   await writeFile(join(directory, 'lockkeeper.token'), await createBearerToken(server, '--role=viewer'))
   const page = await readFile(join(DEPLOY_DIR, '..', 'docs', 'metrics.md'), 'utf8')
   const [, documented = ''] = /```yaml\n([^]*?)```/.exec(page) ?? []
+  const { caFile } = JSON.parse(await readFile(join(server.dataDir, 'server.json'), 'utf8')) as { caFile: string }
   const config = documented
     .replace(/targets: \[.*?\]/, `targets: ['127.0.0.1:${server.port}']`)
-    .replace('ca.crt', /CA: (.*?)\)/.exec(server.output())?.[1] ?? '')
+    .replace('ca.crt', caFile)
     .replace('alerts.yml', ALERTS_FILE)
   await writeFile(join(directory, 'prometheus.yml'), `global: { scrape_interval: 1s }\n${config}`)
   const prometheus = spawn('prometheus', [

@@ -7,7 +7,7 @@ import { chromium } from 'playwright-core'
 import type { Browser, Page } from 'playwright-core'
 import t from 'tap'
 import type { Teardown } from '../support/etcd.ts'
-import { lockkeeper, startJoiner, startServer, temporaryDirectory } from '../support/server.ts'
+import { createJoinToken, lockkeeper, startJoiner, startServer, temporaryDirectory } from '../support/server.ts'
 import type { TestServer } from '../support/server.ts'
 
 /** Screenshots for manual review. The directory is ignored by git. */
@@ -53,11 +53,11 @@ t.test('shows a join live without layout shifts, and reconnects after a server r
   await wide.evaluate('shifts = 0; ' +
     'new PerformanceObserver(list => { for (const { value } of list.getEntries()) shifts += value })' +
     '.observe({ type: "layout-shift" })')
-  const token = (await lockkeeper('token', 'create', `--data-dir=${server.dataDir}`)).stdout.trim()
+  const token = await createJoinToken(server)
   const joiner = startJoiner(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=cp-2', token)
   await wide.locator('#admission', { hasText: 'cp-2' }).waitFor(WAIT_OPTIONS)
   await wide.screenshot({ path: join(SCREENSHOT_DIR, 'joining.png'), fullPage: true })
-  await joiner.waitForOutput(/cp-2 is a voter now/)
+  await joiner.waitForEvent('voter')
   for (const page of [wide, narrow]) {
     await page.locator('#members', { hasText: 'ready: 2 of 2' }).waitFor(WAIT_OPTIONS)
     await page.locator('#joins', { hasText: 'promoted' }).waitFor(WAIT_OPTIONS)

@@ -14,5 +14,5 @@ t.test('limits invalid tokens by address without affecting valid tokens', async 
   const limited = await app.inject({ url: '/nowhere', headers: UNKNOWN_TOKEN })
   t.match(limited, { statusCode: 429, headers: { 'retry-after': /^\d+$/ } })
   t.equal((await app.inject(buildJoinRequest('n', headers))).statusCode, 200)
-  t.equal((await app.inject({ url: '/v1beta1/ca' })).statusCode, 401, 'a probe without a token gets name it expects')
+  t.equal((await app.inject({ url: '/v1beta1/ca' })).statusCode, 401, 'requests without a token are not limited')
 })

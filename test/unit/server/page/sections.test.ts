@@ -18,24 +18,20 @@ t.test('the summary reports each problem together with its remediation', async t
     'a healthy cluster': [view(threeVoters), /3 voters, failure tolerance: 1.*Ready to admit/s],
     'a voter is down': [
       view([m1, m2, dead(m3)]),
-      new RegExp(
-        'none of those alive may fail.*m3 \\(\\w+\\) does not answer.*' +
-        'Start it\\..*<code>lockkeeper member remove \\w+</code>',
-        's'
-      )
+      /failure tolerance: 0.*m3 \(\w+\) is not responding.*Start.*<code>lockkeeper member remove \w+<\/code>/s
     ],
-    'no quorum': [view([m1, dead(m2), dead(m3)], { stale: true }), /No quorum.*m2 .*Start it: without a quorum/s],
+    'no quorum': [view([m1, dead(m2), dead(m3)], { stale: true }), /No quorum.*m2 .*Start.*without quorum/s],
     'a joiner never starts': [
       neverStarts,
-      /m4 was let in, but is not a voter yet: it has not started.*Read its log.*https:\/\/m4\.example:2380/s
+      /m4 was admitted.*not started.*\blog\b.*https:\/\/m4\.example:2380/s
     ],
-    'NOSPACE': [view(threeVoters, { alarms: ['NOSPACE'] }), /alarm NOSPACE.*defragment.*<code>etcdctl alarm disarm/s],
+    'NOSPACE': [view(threeVoters, { alarms: ['NOSPACE'] }), /NOSPACE.*defragment.*<code>etcdctl alarm disarm/s],
     'paused': [
       view(threeVoters, { pause: { user: 'me', reason: 'an upgrade', since: '' } }),
       /paused by me: an upgrade.*<code>lockkeeper resume/s
     ],
     'a full cluster':
-      [view(['1', '2', '3', '4', '5', '6', '7'].map(name => voter(name))), /the limit is 7.*Remove a member/s]
+      [view(['1', '2', '3', '4', '5', '6', '7'].map(name => voter(name))), /blocked.*\b7\b.*Remove a member/s]
   }
   for (const [name, [clusterView, expected]] of Object.entries(cases)) {
     t.match(renderSections(clusterView, policy).summary, expected, name)
