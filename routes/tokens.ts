@@ -23,7 +23,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, 
     const { id } = requireToken(request)
     if (spec.caKeys === true && !await isEntitledToCaKeys(request, { tokens, views })) {
       throw new Problem('NoCaKeys', `token ${id} does not grant access to the CA keys. ` +
-        'Create one that does with `lockkeeper token create --role admin --with-ca-keys`')
+        'Use a token created with `lockkeeper token create --role admin --with-ca-keys`')
     }
     const created = await tokens.create(spec)
     if (!created.ok) throw storeUnavailable(created.message)

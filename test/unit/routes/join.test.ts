@@ -50,6 +50,7 @@ t.test('accepts any Content-Type, ignores unknown fields, and echoes the peer ad
   for (const type of [undefined, 'application/x-www-form-urlencoded', ';;;', 'text/plain; charset=latin1']) {
     const response = await app.inject({
       method: 'POST',
+      // The leading double slash must be accepted too.
       url: `/${MEMBERS_PATH}`,
       headers: { ...headers, ...type === undefined ? {} : { 'content-type': type } },
       payload: JSON.stringify({ node: 'n', peerAddress, zone: 'b' })

@@ -11,7 +11,7 @@ t.test('an admin can create, list and revoke tokens', async t => {
   const url = '/v1beta1/tokens'
   const response = await app.inject({ method: 'POST', url, headers, payload: { ttl: '30m', node: 'm2', uses: 1 } })
   const created = response.json<CreateTokenResponse>()
-  t.match(decodeJoinToken(created.joinToken), { ok: true, token: { bearer: created.token } })
+  t.match(decodeJoinToken(created.joinToken!), { ok: true, token: { bearer: created.token } })
   const { tokens } = (await app.inject({ url, headers })).json<TokenList>()
   t.match(tokens.find(({ id }) => id === created.id), { role: 'controller', node: 'm2', uses: 1, used: 0 })
   const refused = await app.inject({ method: 'POST', url, headers, payload: { ttl: '30' } })
@@ -34,7 +34,7 @@ t.test('revoking a token evicts its unstarted member and dequeues its joiners', 
   await app.inject({ method: 'DELETE', url: `/v1beta1/tokens/${id}`, headers: admin })
   t.match(await sendJoin(app, 'c', other), { status: 200 }, 'the next joiner is admitted')
   t.notOk(cluster.members.some(member => member.id === memberIdFromHex(memberId)))
-  t.notOk((await fetchQueue()).some(({ node }) => node === 'b'))
+  t.same(await fetchQueue(), [])
 })
 
 t.test('revoking a token while its member is being added rolls back the join', async t => {
