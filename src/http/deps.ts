@@ -13,8 +13,8 @@ export interface RouteMetrics {
   readonly contentType: string
   /** Returns all metrics in the Prometheus text format. */
   render: () => Promise<string>
-  /** Records a finished join request. `reason` is `admitted`, `disconnected` or a reason code. */
-  recordJoinRequest: (reason: string, durationMs: number) => void
+  /** Records a finished join request. `outcome` is `admitted`, `disconnected` or a reason code. */
+  recordJoinRequest: (outcome: string, durationMs: number) => void
   /** Sets the source that the cluster gauges read on each scrape. */
   setViewSource: (views: ViewSource) => void
 }

@@ -59,8 +59,8 @@ export function createMetrics (): Metrics {
 function registerJoinMetrics (registers: Registry[]): Pick<Metrics, 'recordJoinRequest' | 'recordJoinStep'> {
   const requests = new Histogram({
     name: 'lockkeeper_join_request_duration_seconds',
-    help: 'Duration of join requests, by reason (`admitted`, `disconnected` or a reason code)',
-    labelNames: ['reason'],
+    help: 'Duration of join requests, by outcome (`admitted`, `disconnected` or a reason code)',
+    labelNames: ['outcome'],
     buckets: REQUEST_BUCKETS_SECONDS,
     registers
   })
@@ -78,7 +78,7 @@ function registerJoinMetrics (registers: Registry[]): Pick<Metrics, 'recordJoinR
     registers
   })
   return {
-    recordJoinRequest: (reason, durationMs) => { requests.observe({ reason }, durationMs / 1_000) },
+    recordJoinRequest: (outcome, durationMs) => { requests.observe({ outcome }, durationMs / 1_000) },
     recordJoinStep (step, durationMs) {
       steps.inc({ step })
       if (durationMs !== undefined) joinDuration.observe(durationMs / 1_000)
@@ -124,7 +124,7 @@ function registerCertificateMetrics (registers: Registry[]): Metrics['recordCert
   }
 }
 
-/** Registers gauges that read the latest view on each scrape. Without a view, they omit their samples. */
+/** Registers gauges that read the latest view on each scrape. Unknown values are omitted, never stale. */
 function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'] {
   let views: ViewSource | undefined
   new Gauge({

@@ -16,7 +16,7 @@ t.test('exports cluster and join metrics, and reports an etcd outage', async t =
     'lockkeeper_failure_tolerance 0',
     'lockkeeper_members{role="voter",health="reachable"} 1',
     'lockkeeper_members{role="learner",health="unstarted"} 1',
-    'lockkeeper_join_request_duration_seconds_count{reason="admitted"} 1'
+    'lockkeeper_join_request_duration_seconds_count{outcome="admitted"} 1'
   ]
   for (const line of lines) t.ok(text.includes(`${line}\n`), line)
   // Scrapes must keep working during an etcd outage.
