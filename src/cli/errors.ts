@@ -1,11 +1,11 @@
-/** What all commands share: exit codes and error messages. */
+/** Exit codes and error reporting for all commands. */
 import { existsSync } from 'node:fs'
 import { userInfo } from 'node:os'
-import { droppedUser, isRoot } from '../lib/privileges.ts'
-import { LockkeeperError, UsageError } from '../lib/errors.ts'
+import { hasErrorCode, LockkeeperError, UsageError } from '../lib/errors.ts'
 import type { LockkeeperErrorOptions } from '../lib/errors.ts'
+import { droppedUser, isRoot } from '../lib/privileges.ts'
 
-export const EXIT = { done: 0, failed: 1, usage: 2, refused: 3 } as const
+export const EXIT = { success: 0, failed: 1, usage: 2, refused: 3 } as const
 
 /** A failure that terminates the command with a specific exit code. */
 export class CommandError extends LockkeeperError {
@@ -18,34 +18,43 @@ export class CommandError extends LockkeeperError {
   }
 }
 
-/**
- * What to do about a disk that cannot be written.
- * @param text an error message
- * @returns the end of that message; empty where the disk is not the problem
- */
-export function fileErrorRemediation (text: string, dataDir: string, asRoot = isRoot()): string {
-  if (text.includes('ENOSPC')) return '. Make room on that disk'
-  // Node says ENOENT where it cannot create a directory on a read-only file system.
-  if (/EROFS|ENOENT.* mkdir /.test(text)) return '. The file system is read-only: choose another place with --data-dir'
-  const user = droppedUser()
-  // Node reports a module in an inaccessible directory as missing.
-  if (user !== undefined && /EACCES|EPERM|Cannot find (module|package)/.test(text)) {
-    return `. This command ran as user ${user.name}, who owns ${user.path}. ` +
-      'If that user is meant to use the file, grant access; otherwise use another --data-dir'
-  }
-  // Never advise root to chown a directory to itself: it would then trust what the former owner left there.
-  if (asRoot || !text.includes('EACCES') || !text.includes(dataDir)) return ''
-  // Another user has made it, as with a first try as root before a service.
-  if (existsSync(dataDir)) return `. To give it to this user, run \`chown -R ${userInfo().uid} ${dataDir}\` as root`
-  return '. Run this as root, or choose another place with --data-dir'
+/** Returns the message and exit code for an error. Only programming errors include a stack trace. */
+export function describeError (error: unknown): { readonly message: string, readonly exitCode: number } {
+  if (error instanceof UsageError) return { message: error.message, exitCode: EXIT.usage }
+  if (error instanceof CommandError) return { message: error.message, exitCode: error.exitCode }
+  const isBug = error instanceof TypeError || error instanceof ReferenceError || error instanceof RangeError
+  if (error instanceof Error && !isBug) return { message: error.message, exitCode: EXIT.failed }
+  const trace = error instanceof Error ? error.stack ?? error.message : String(error)
+  return { message: `internal error (this is a bug in Lockkeeper): ${trace}`, exitCode: EXIT.failed }
 }
 
-/** Errors that a user can resolve show their message; bugs of Lockkeeper show their stack. */
-export function describeError (error: unknown): { readonly text: string, readonly exitCode: number } {
-  if (error instanceof UsageError) return { text: error.message, exitCode: EXIT.usage }
-  if (error instanceof CommandError) return { text: error.message, exitCode: error.exitCode }
-  const isBug = error instanceof TypeError || error instanceof ReferenceError || error instanceof RangeError
-  if (error instanceof Error && !isBug) return { text: error.message, exitCode: EXIT.failed }
-  const trace = error instanceof Error ? error.stack ?? error.message : String(error)
-  return { text: `this is a bug in Lockkeeper: ${trace}`, exitCode: EXIT.failed }
+/** Suggests a fix if `error`, or any of its causes, is due to a full disk, a read-only disk or file permissions. */
+export function fileErrorRemediation (error: unknown, dataDir: string, asRoot = isRoot()): string | undefined {
+  const chain = listCauses(error)
+  const findByCode = (...codes: readonly string[]): NodeJS.ErrnoException | undefined =>
+    chain.find(cause => hasErrorCode(cause, ...codes))
+
+  // These errors wrap EACCES, but their message already has a more specific remediation.
+  if (findByCode('InsufficientPrivileges')) return undefined
+  if (findByCode('ENOSPC')) return 'Free up disk space'
+  // Node reports ENOENT if it cannot create a directory on a read-only file system.
+  if (findByCode('EROFS') || findByCode('ENOENT')?.syscall === 'mkdir') {
+    return 'The file system is read-only. Use a different --data-dir'
+  }
+  const user = droppedUser()
+  // Node reports a module in an inaccessible directory as missing.
+  if (user !== undefined && findByCode('EACCES', 'EPERM', 'ERR_MODULE_NOT_FOUND', 'MODULE_NOT_FOUND')) {
+    return `This command ran as user ${user.name}, the owner of ${user.path}. ` +
+      'Grant that user access to the file if appropriate, or use a different --data-dir'
+  }
+  // Never advise root to take over a directory: root would then trust whatever the previous owner left there.
+  if (asRoot || findByCode('EACCES')?.path?.startsWith(dataDir) !== true) return undefined
+  // Typically, root created the directory in a manual run before the service was set up.
+  if (existsSync(dataDir)) return `To fix the ownership, run \`chown -R ${userInfo().uid} ${dataDir}\` as root`
+  return 'Run this command as root, or use a different --data-dir'
+}
+
+/** Returns an error followed by its causes, outermost first. */
+function listCauses (error: unknown): Error[] {
+  return error instanceof Error ? [error, ...listCauses(error.cause)] : []
 }

@@ -1,46 +1,48 @@
 #!/usr/bin/env node
-/** The command line. Each command has a module of its own. */
+/** The entry point of the `lockkeeper` command. */
 import { Command, CommanderError } from 'commander'
-import { sanitizeLines } from '../lib/sanitize.ts'
 import { defaultDataDir } from '../config/options.ts'
+import { ERROR_PREFIX } from '../lib/errors.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
-import { serverFilePath } from '../server/state-file.ts'
+import { sanitizeLines } from '../lib/sanitize.ts'
 import { VERSION } from '../lib/version.ts'
-import { EXIT, describeError, fileErrorRemediation } from './errors.ts'
-import { applyConfigFile } from './config-file.ts'
+import { serverFilePath } from '../server/state-file.ts'
 import { demoCommand } from './commands/demo.ts'
 import { doctorCommand } from './commands/doctor.ts'
 import { healthCommand } from './commands/health.ts'
 import { installCommand, uninstallCommand } from './commands/install.ts'
 import { joinCommand } from './commands/join.ts'
-import { applyK0sDefaults } from './k0s.ts'
 import { leaveCommand } from './commands/leave.ts'
 import { memberCommand } from './commands/member.ts'
 import { pauseCommands } from './commands/pause.ts'
 import { serveCommand } from './commands/serve.ts'
 import { statusCommand } from './commands/status.ts'
 import { tokenCommand } from './commands/token.ts'
+import { applyConfigFile } from './config-file.ts'
+import { describeError, EXIT, fileErrorRemediation } from './errors.ts'
+import { applyK0sDefaults } from './k0s.ts'
 
-/** Their --data-dir is a member's, not the server's. They drop privileges themselves. */
+/** Commands whose --data-dir belongs to a member rather than the server. They drop privileges themselves. */
 const MEMBER_COMMANDS = ['join', 'leave']
 
 async function main (): Promise<number> {
-  // `LOCKKEEPER_X: ${X:-}` in a compose file means "not set".
+  // Treat empty variables as unset, so that `LOCKKEEPER_X: ${X:-}` works in a Compose file.
   for (const [name, value] of Object.entries(process.env)) {
     if (name.startsWith('LOCKKEEPER_') && value === '') Reflect.deleteProperty(process.env, name)
   }
 
   let dataDir = defaultDataDir(process.env)
   const program = new Command('lockkeeper')
-    .description('Lets controllers into an etcd cluster one at a time.')
+    .description('Admits controllers to an etcd cluster one at a time.')
     .version(VERSION)
     .configureHelp({ showGlobalOptions: true })
     .hook('preAction', async (_program, command) => {
       await applyConfigFile(program, command)
       await applyK0sDefaults(command)
-      const given = command.opts<{ dataDir?: string }>().dataDir
-      dataDir = given ?? dataDir
-      if (given !== undefined && !MEMBER_COMMANDS.includes(command.name())) dropPrivilegesFor(serverFilePath(given))
+      const flags = command.opts<{ dataDir?: string }>()
+      if (flags.dataDir === undefined) return
+      dataDir = flags.dataDir
+      if (!MEMBER_COMMANDS.includes(command.name())) dropPrivilegesFor(serverFilePath(dataDir))
     })
   const commands = [
     serveCommand(),
@@ -57,28 +59,30 @@ async function main (): Promise<number> {
     demoCommand()
   ]
   for (const command of commands) program.addCommand(command)
-  for (const command of withChildren(program)) command.exitOverride()
+  for (const command of flattenCommands(program)) command.exitOverride()
   try {
     await program.parseAsync()
-    return EXIT.done
+    return EXIT.success
   } catch (error) {
-    // commander has printed the message already. --help and --version end here too, with 0.
-    if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.done : EXIT.usage
-    const { text, exitCode } = describeError(error)
-    process.stderr.write(`lockkeeper: ${sanitizeLines(text + fileErrorRemediation(text, dataDir))}\n`)
+    // commander has already printed the message. It also throws for --help and --version, with exit code 0.
+    if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.success : EXIT.usage
+    const { message, exitCode } = describeError(error)
+    const remediation = fileErrorRemediation(error, dataDir)
+    const output = remediation === undefined ? message : `${message}. ${remediation}`
+    process.stderr.write(`${ERROR_PREFIX}${sanitizeLines(output)}\n`)
     return exitCode
   }
 }
 
-function withChildren (command: Command): Command[] {
-  return [command, ...command.commands.flatMap(withChildren)]
+function flattenCommands (command: Command): Command[] {
+  return [command, ...command.commands.flatMap(flattenCommands)]
 }
 
-// Deprecations in dependencies are for those who build this program, not for those who run it.
+// Operators cannot act on deprecation warnings from our dependencies.
 process.noDeprecation = true
-// Keeps running when the reader of a pipe has gone (`| head`).
+// Keep running if the reader closes the pipe, as `| head` does.
 for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined)
 void main().then(exitCode => {
-  // Without exit(), a connection to a hung etcd would keep the process alive until grpc-js gives it up (20 s in 1.14).
+  // Without exit(), a connection to a hung etcd would keep the process alive until grpc-js times out (20 s in 1.14).
   process.stdout.write('', () => process.exit(exitCode))
 })

@@ -1,5 +1,8 @@
 /** Error types and helpers shared by all modules. */
 
+/** Precedes a command's fatal error on stderr. The installer relies on it to find that error in a service's journal. */
+export const ERROR_PREFIX = 'lockkeeper: '
+
 export interface LockkeeperErrorOptions extends ErrorOptions {
   /** A stable PascalCase identifier, such as `ClusterIdMismatch`. */
   readonly code?: string

@@ -1,20 +1,53 @@
 import t from 'tap'
-import { fileErrorRemediation } from '../../../src/cli/errors.ts'
+import { CommandError, describeError, EXIT, fileErrorRemediation } from '../../../src/cli/errors.ts'
+import { LockkeeperError, UsageError } from '../../../src/lib/errors.ts'
 
-t.test('an error of the disk says what to do about it', async t => {
+function systemError (code: string, syscall: string, path?: string): Error {
+  return Object.assign(new Error('system call failed'), { code, syscall, path })
+}
+
+t.test('suggests a fix for a full disk, a read-only disk and an inaccessible data directory', async t => {
   const dataDir = t.testdir()
-  const table = [
-    ['ENOSPC: no space left on device, write', /Make room/],
-    [`ENOENT: no such file or directory, mkdir '${dataDir}/members'`, /read-only.*--data-dir/],
-    [`EACCES: permission denied, open '${dataDir}/etcd.json'`, /chown -R \d+ \S+` as root/],
-    [`EACCES: permission denied, mkdir '${dataDir}/none'`, /as root, or choose another place/, `${dataDir}/none`],
-    ['EACCES: permission denied, open \'/elsewhere\'', /^$/],
-    [`ENOENT: no such file or directory, open '${dataDir}/token'`, /^$/]
+  const missingDir = `${dataDir}/missing`
+  const cases = [
+    [systemError('ENOSPC', 'write'), dataDir, /disk space/],
+    [systemError('EROFS', 'open', `${dataDir}/etcd.json`), dataDir, /read-only.*--data-dir/],
+    [systemError('ENOENT', 'mkdir', `${dataDir}/members`), dataDir, /read-only.*--data-dir/],
+    [systemError('EACCES', 'open', `${dataDir}/etcd.json`), dataDir, /chown -R \d+ \S+` as root/],
+    [systemError('EACCES', 'mkdir', missingDir), missingDir, /as root.*--data-dir/]
   ] as const
-  for (const [text, remedy, directory = dataDir] of table) t.match(fileErrorRemediation(text, directory, false), remedy, text)
+  for (const [error, directory, expected] of cases) {
+    t.match(fileErrorRemediation(error, directory, false), expected)
+    const wrapped = new CommandError('outer', EXIT.failed, { cause: new LockkeeperError('inner', { cause: error }) })
+    t.match(fileErrorRemediation(wrapped, directory, false), expected, 'follows the cause chain')
+  }
 })
 
-t.test('root is not advised to take over another user\'s directory', async t => {
+t.test('suggests nothing for other errors', async t => {
   const dataDir = t.testdir()
-  t.equal(fileErrorRemediation(`EACCES: permission denied, open '${dataDir}/server.json'`, dataDir, true), '')
+  const errors = [
+    systemError('EACCES', 'open', '/other'),
+    systemError('ENOENT', 'open', `${dataDir}/token`),
+    new Error('member ENOSPC not found')
+  ]
+  for (const error of errors) t.equal(fileErrorRemediation(error, dataDir, false), undefined)
+})
+
+t.test('does not advise root to take over another user\'s directory', async t => {
+  const dataDir = t.testdir()
+  t.equal(fileErrorRemediation(systemError('EACCES', 'open', `${dataDir}/server.json`), dataDir, true), undefined)
+})
+
+t.test('does not suggest chown if the error already advises running as another user', async t => {
+  const dataDir = t.testdir()
+  const cause = systemError('EACCES', 'open', `${dataDir}/server.json`)
+  const error = new UsageError('cannot read server.json', { code: 'InsufficientPrivileges', cause })
+  t.equal(fileErrorRemediation(error, dataDir, false), undefined)
+})
+
+t.test('maps errors to exit codes, and includes a stack trace only for programming errors', async t => {
+  t.same(describeError(new LockkeeperError('failed')), { message: 'failed', exitCode: 1 })
+  t.same(describeError(new UsageError('bad flag')), { message: 'bad flag', exitCode: 2 })
+  t.same(describeError(new CommandError('refused', EXIT.refused)), { message: 'refused', exitCode: 3 })
+  t.match(describeError(new TypeError('bug')), { message: /errors\.test\.ts/, exitCode: 1 })
 })
