@@ -1,62 +1,65 @@
-/** The --config file: a YAML mapping of options, for all commands. Flags and variables win over it. */
+/** The --config file: a YAML mapping of option names to values. Flags and environment variables take precedence. */
 import { readFileSync } from 'node:fs'
 import { InvalidArgumentError } from 'commander'
 import type { Command, Option } from 'commander'
-import { UsageError } from '../lib/errors.ts'
+import { errorMessage, UsageError } from '../lib/errors.ts'
 
-/** Sets the options of `command` that are in the file and not set yet. */
+/**
+ * Fills in the unset options of `command` from its --config file, if any.
+ * @throws UsageError if the file is unreadable, or contains an unknown option or an invalid value
+ */
 export async function applyConfigFile (program: Command, command: Command): Promise<void> {
   const path = command.getOptionValue('config') as string | undefined
   if (path === undefined) return
-  // One file serves all commands, so it may hold options that this one lacks.
-  const known = new Set(optionsBelow(program))
-  for (const [key, value] of Object.entries(await read(path))) {
-    if (!known.has(key)) throw new UsageError(`--config: ${path}: there is no option ${JSON.stringify(key)}`)
+  // All commands share one file, so it may contain options that do not apply to the current command.
+  const knownNames = new Set(collectOptionNames(program))
+  for (const [name, value] of Object.entries(await readConfigFile(path))) {
+    if (!knownNames.has(name)) throw new UsageError(`unknown option ${JSON.stringify(name)} in config file ${path}`)
     try {
-      setOptionIfUnset(command, key, value, 'config')
-    } catch (error) {
-      if (error instanceof InvalidArgumentError) throw new UsageError(`--config: ${path}: ${key}: ${error.message}`)
-      throw error
+      setOptionIfUnset(command, name, value, 'config')
+    } catch (cause) {
+      if (!(cause instanceof InvalidArgumentError)) throw cause
+      throw new UsageError(`invalid value for "${name}" in config file ${path}: ${cause.message}`, { cause })
     }
   }
 }
 
-/** Whether an option has more than its default. */
+/** Reports whether an option was set explicitly rather than left at its default. */
 export function isOptionSet (command: Command, option: Option): boolean {
   const source = command.getOptionValueSource(option.attributeName())
   return source !== undefined && source !== 'default'
 }
 
 /**
- * Sets an option, unless it is set already or the command has none of that name.
- * @param source where the value comes from
- * @throws InvalidArgumentError
+ * Parses and sets an option. Does nothing if the option is already set, or if the command has no such option.
+ * @param source the origin of the value, such as `config`
+ * @throws InvalidArgumentError if the value is invalid
  */
 export function setOptionIfUnset (command: Command, name: string, value: unknown, source: string): void {
   const option = command.options.find(candidate => candidate.name() === name)
   if (option === undefined || isOptionSet(command, option)) return
-  const parseText = option.parseArg as ((text: string) => unknown) | undefined
-  // Parsers take the text of a flag, where a list has commas.
-  const parsed = parseText === undefined ? value : parseText([value].flat().join(','))
+  const parse = option.parseArg as ((text: string) => unknown) | undefined
+  // Parsers expect command-line syntax, in which lists are comma-separated.
+  const parsed = parse === undefined ? value : parse([value].flat().join(','))
   command.setOptionValueWithSource(option.attributeName(), parsed, source)
 }
 
-async function read (path: string): Promise<object> {
+async function readConfigFile (path: string): Promise<object> {
   const { parse } = await import('yaml')
   let content: unknown
   try {
     content = parse(readFileSync(path, 'utf8'))
-  } catch (error) {
-    const why = error instanceof Error ? error.message.split('\n')[0] ?? '' : String(error)
-    throw new UsageError(`--config: ${path}: ${why}`)
+  } catch (cause) {
+    const [summary = ''] = errorMessage(cause).split('\n')
+    throw new UsageError(`cannot load config file ${path}: ${summary}`, { cause })
   }
   if (content === null || content === undefined) return {}
   if (typeof content !== 'object' || Array.isArray(content)) {
-    throw new UsageError(`--config: ${path}: a mapping of options is expected, such as "hold: 5s"`)
+    throw new UsageError(`cannot load config file ${path}: expected a YAML mapping, such as "hold: 5s"`)
   }
   return content
 }
 
-function optionsBelow (command: Command): string[] {
-  return [...command.options.map(option => option.name()), ...command.commands.flatMap(optionsBelow)]
+function collectOptionNames (command: Command): string[] {
+  return [...command.options.map(option => option.name()), ...command.commands.flatMap(collectOptionNames)]
 }

@@ -1,77 +1,74 @@
-/** `--k0s DIR`: sets the options with which the server stands in for the join API of the k0s controller there. */
+/** Expands `--k0s` into the options that the server needs to replace a k0s controller's join API. */
 import { access, constants } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Command } from 'commander'
 import { K0S_DIR } from '../config/options.ts'
-import { UsageError } from '../lib/errors.ts'
-import { setOptionIfUnset, isOptionSet } from './config-file.ts'
+import { hasErrorCode, UsageError } from '../lib/errors.ts'
+import { isOptionSet, setOptionIfUnset } from './config-file.ts'
 
-type Values = Readonly<Record<string, string>>
+/** Values for related options. If the operator sets any option in a group, the whole group is skipped. */
+type OptionGroup = Readonly<Record<string, string>>
 
-/**
- * Groups of options and their values, by the file layout of k0s 1.28 to 1.36.
- * When one option of a group is set already, the whole group is left to the user.
- */
-function optionsFor (dir: string): readonly Values[] {
-  const pki = join(dir, 'pki')
-  const pair = (name: string, file: string): Values => ({
-    [`${name}-cert`]: join(pki, `${file}.crt`),
-    [`${name}-key`]: join(pki, `${file}.key`)
-  })
-  return [
-    { listen: ':9443' },
-    // k0s joiners give up after four minutes. By then, a member that never starts must have made room for the next.
-    { 'start-timeout': '3m' },
-    { 'etcd-endpoints': 'https://127.0.0.1:2379' },
-    { 'pki-dir': pki },
-    pair('tls', 'k0s-api'),
-    { kubeconfig: join(pki, 'admin.conf') },
-    { 'etcd-ca': join(pki, 'etcd', 'ca.crt') },
-    pair('etcd', 'apiserver-etcd-client'),
-    pair('etcd-peer', 'etcd/peer')
-  ]
-}
-
-/** The files in --pki-dir that joining controllers receive. */
-const HANDED_OUT = ['ca.crt', 'ca.key', 'sa.key', 'sa.pub', 'etcd/ca.crt', 'etcd/ca.key']
+/** The files in --pki-dir that are sent to joining controllers. */
+const SHARED_PKI_FILES = ['ca.crt', 'ca.key', 'sa.key', 'sa.pub', 'etcd/ca.crt', 'etcd/ca.key']
 
 /**
- * Sets the options that `--k0s` stands for, except those that are set already.
- * @throws UsageError that names the first missing file and what to do about it
+ * Sets the options that `--k0s` implies, without overriding explicit values.
+ * @throws UsageError if a required k0s file is missing or unreadable
  */
 export async function applyK0sDefaults (command: Command): Promise<void> {
-  const given = command.getOptionValue('k0s') as string | true | undefined
-  if (given === undefined) return
-  const dir = given === true ? K0S_DIR : given
-  command.setOptionValue('k0s', dir === '' ? undefined : dir)
-  if (dir === '') return
-  for (const group of optionsFor(dir)) {
+  const flagValue = command.getOptionValue('k0s') as string | true | undefined
+  if (flagValue === undefined) return
+  const k0sDir = flagValue === true ? K0S_DIR : flagValue
+  // The option's parser represents `false` as an empty string.
+  command.setOptionValue('k0s', k0sDir === '' ? undefined : k0sDir)
+  if (k0sDir === '') return
+  for (const group of buildDefaults(k0sDir)) {
     if (command.options.some(option => option.name() in group && isOptionSet(command, option))) continue
     for (const [name, value] of Object.entries(group)) {
       setOptionIfUnset(command, name, value, 'k0s')
       if (name === 'pki-dir') {
-        for (const file of HANDED_OUT) await demand(join(value, file))
-      } else if (value.startsWith(dir)) {
-        await demand(value)
+        for (const file of SHARED_PKI_FILES) await requireReadable(join(value, file))
+      } else if (value.startsWith(k0sDir)) {
+        await requireReadable(value)
       }
     }
   }
 }
 
-async function demand (file: string): Promise<void> {
-  try {
-    await access(file, constants.R_OK)
-  } catch (error) {
-    throw new UsageError(`--k0s: ${file} ${whyUnreadable(file, error as NodeJS.ErrnoException)}`)
-  }
+/** Returns the defaults for the file layout of k0s 1.28 to 1.36. */
+function buildDefaults (k0sDir: string): readonly OptionGroup[] {
+  const pkiDir = join(k0sDir, 'pki')
+  const keyPair = (optionPrefix: string, file: string): OptionGroup => ({
+    [`${optionPrefix}-cert`]: join(pkiDir, `${file}.crt`),
+    [`${optionPrefix}-key`]: join(pkiDir, `${file}.key`)
+  })
+  return [
+    { listen: ':9443' },
+    // Waiting k0s joiners time out after four minutes, so a member that never starts must be evicted before then.
+    { 'start-timeout': '3m' },
+    { 'etcd-endpoints': 'https://127.0.0.1:2379' },
+    { 'pki-dir': pkiDir },
+    keyPair('tls', 'k0s-api'),
+    { kubeconfig: join(pkiDir, 'admin.conf') },
+    { 'etcd-ca': join(pkiDir, 'etcd', 'ca.crt') },
+    keyPair('etcd', 'apiserver-etcd-client'),
+    keyPair('etcd-peer', 'etcd/peer')
+  ]
 }
 
-function whyUnreadable (file: string, { code }: NodeJS.ErrnoException): string {
-  if (code === 'EACCES') return 'cannot be read: only root can read k0s\'s keys, so run this as root'
-  if (/\betcd\b/.test(file)) {
-    return 'is missing: this controller has not joined yet, or its k0s does not run its own etcd ' +
-      '(it needs spec.storage.type: etcd, and no --single)'
+async function requireReadable (file: string): Promise<void> {
+  try {
+    await access(file, constants.R_OK)
+  } catch (cause) {
+    if (hasErrorCode(cause, 'EACCES')) {
+      const message = `--k0s: cannot read ${file}: permission denied. Run this command as root`
+      throw new UsageError(message, { code: 'InsufficientPrivileges', cause })
+    }
+    if (!hasErrorCode(cause, 'ENOENT', 'ENOTDIR')) throw cause
+    const hint = /\betcd\b/.test(file)
+      ? 'Check that this controller has joined, and that k0s manages etcd (spec.storage.type: etcd, without --single)'
+      : 'Start `k0s controller` first. If k0s uses a custom --data-dir, specify it with --k0s DIR'
+    throw new UsageError(`--k0s: ${file} is missing. ${hint}`, { cause })
   }
-  return 'is missing: start `k0s controller` first; ' +
-    'if k0s has another --data-dir, use --k0s DIR'
 }

@@ -1,8 +1,8 @@
-/** How to reach an existing etcd cluster: the checks that take several options together. */
+/** Connection settings for an existing etcd cluster, and validation of the options that depend on each other. */
 import { UsageError } from '../lib/errors.ts'
 import type { ClusterFlags } from './options.ts'
 
-/** Paths of files, PEM but for the password. */
+/** The endpoints and credentials of an etcd cluster. `ca`, `cert` and `key` are paths to PEM files. */
 export interface EtcdAccess {
   readonly endpoints: readonly string[]
   readonly ca?: string | undefined
@@ -13,34 +13,34 @@ export interface EtcdAccess {
 }
 
 /**
- * @returns undefined where no cluster was named
- * @throws UsageError for options that do not go together
+ * Returns the connection settings from the --etcd-* options, or undefined if --etcd-endpoints is not set.
+ * @throws UsageError if the options are inconsistent
  */
 export function parseEtcdAccess (flags: ClusterFlags): EtcdAccess | undefined {
   const { etcdEndpoints: endpoints, etcdCa: ca, etcdUsername: username, etcdPasswordFile: passwordFile } = flags
   const pair = requireBothOrNeither(['--etcd-cert', flags.etcdCert], ['--etcd-key', flags.etcdKey])
   requireBothOrNeither(['--etcd-username', username], ['--etcd-password-file', passwordFile])
   if (endpoints === undefined) {
-    const given: NamedValue[] = [['--etcd-ca', ca], ['--etcd-cert', pair?.cert], ['--etcd-username', username]]
-    const [stray] = given.find(([, value]) => value !== undefined) ?? []
-    if (stray !== undefined) throw new UsageError(`${stray} is for an existing cluster: give --etcd-endpoints too`)
+    const flagValues: FlagValue[] = [['--etcd-ca', ca], ['--etcd-cert', pair?.cert], ['--etcd-username', username]]
+    const [flag] = flagValues.find(([, value]) => value !== undefined) ?? []
+    if (flag !== undefined) throw new UsageError(`${flag} requires --etcd-endpoints`)
     return undefined
   }
-  const secure = endpoints.filter(url => url.startsWith('https:')).length
-  if (secure !== 0 && secure !== endpoints.length) {
-    throw new UsageError('--etcd-endpoints: http and https URLs are mixed')
+  const httpsCount = endpoints.filter(url => url.startsWith('https:')).length
+  if (httpsCount !== 0 && httpsCount !== endpoints.length) {
+    throw new UsageError('--etcd-endpoints cannot mix http and https URLs')
   }
-  if (secure !== 0 && ca === undefined) {
-    throw new UsageError('--etcd-endpoints: https URLs need --etcd-ca, the CA of etcd\'s certificates')
+  if (httpsCount !== 0 && ca === undefined) {
+    throw new UsageError('--etcd-endpoints with https URLs requires --etcd-ca')
   }
-  if (secure === 0 && (ca !== undefined || pair !== undefined)) {
-    throw new UsageError('--etcd-endpoints: http URLs use no certificates: ' +
-      'write https, or leave out --etcd-ca and --etcd-cert')
+  if (httpsCount === 0 && (ca !== undefined || pair !== undefined)) {
+    throw new UsageError('--etcd-endpoints with http URLs cannot use certificates. ' +
+      'Use https URLs, or omit --etcd-ca and --etcd-cert')
   }
   return { endpoints, ca, ...pair, username, passwordFile }
 }
 
-type NamedValue = readonly [flag: string, value: string | undefined]
+type FlagValue = readonly [flag: string, value: string | undefined]
 
 export interface KeyPair {
   readonly cert: string
@@ -48,12 +48,13 @@ export interface KeyPair {
 }
 
 /**
- * Two options of which one is of no use without the other, such as a certificate and its key.
- * @throws UsageError that names the missing one
+ * Validates two options that must be set together, such as a certificate and its key.
+ * @returns both values, or undefined if neither is set
+ * @throws UsageError if only one is set
  */
-export function requireBothOrNeither ([certFlag, cert]: NamedValue, [keyFlag, key]: NamedValue): KeyPair | undefined {
+export function requireBothOrNeither ([certFlag, cert]: FlagValue, [keyFlag, key]: FlagValue): KeyPair | undefined {
   if (cert !== undefined && key !== undefined) return { cert, key }
-  if (cert !== undefined) throw new UsageError(`${certFlag}: ${keyFlag} is missing`)
-  if (key !== undefined) throw new UsageError(`${keyFlag}: ${certFlag} is missing`)
+  if (cert !== undefined) throw new UsageError(`${certFlag} requires ${keyFlag}`)
+  if (key !== undefined) throw new UsageError(`${keyFlag} requires ${certFlag}`)
   return undefined
 }

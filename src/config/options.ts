@@ -1,6 +1,6 @@
 /**
- * What can be configured: one table for flags, environment variables and the --config file. commander reads flags and
- * LOCKKEEPER_* variables by it; src/cli/main.ts adds the file.
+ * Option definitions. Each one covers a flag, a LOCKKEEPER_* environment variable and a key in the --config file.
+ * commander handles the first two, and src/cli/config-file.ts the third.
  */
 import { homedir } from 'node:os'
 import { join, resolve } from 'node:path'
@@ -9,12 +9,12 @@ import { DEFAULT_POLICY } from '../admission/rules/policy.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import { formatDuration } from '../lib/duration.ts'
 import {
-  addressRange, anyText, duration, etcdEndpoint, hostName, httpsUrl, rejectValue, listenAddress, listOf, oneOf, path,
-  peerUrl, integer
+  addressRange, anyText, duration, etcdEndpoint, hostName, httpsUrl, integer, listenAddress, listOf, oneOf, path,
+  peerUrl, rejectValue
 } from './parse.ts'
 import type { ListenAddress, OptionParser } from './parse.ts'
 
-/** Where a server's data and its etcd are: what the commands that need a running server's etcd take too. */
+/** Flags that locate a server's state and its etcd cluster, shared by `serve` and the operator commands. */
 export interface ClusterFlags {
   readonly dataDir: string
   readonly externalUrl?: string
@@ -27,16 +27,17 @@ export interface ClusterFlags {
   readonly kubeconfig?: string
 }
 
-/** The options of the policy are read by {@link policyFromFlags}. */
+/** Flags of `lockkeeper serve`. Use {@link policyFromFlags} to read the admission policy flags. */
 export interface ServeFlags extends ClusterFlags {
   readonly listen: ListenAddress
-  /** The options that it stands for are set already (src/cli/k0s.ts). */
+  /** The k0s data directory. src/cli/k0s.ts has already applied the options that it implies. */
   readonly k0s?: string
   readonly pkiDir?: string
   readonly tlsCert?: string
   readonly tlsKey?: string
   readonly san?: readonly string[]
   readonly trustProxy?: readonly string[]
+  /** In milliseconds. */
   readonly hold: number
   readonly logLevel: string
   readonly logFormat?: string
@@ -44,12 +45,14 @@ export interface ServeFlags extends ClusterFlags {
   readonly etcdPeerKey?: string
 }
 
+/** Flags of `lockkeeper join`. */
 export interface JoinFlags {
   readonly name?: string
   readonly peerUrl?: string
-  /** Of this member. */
+  /** The member's data directory, not the server's. */
   readonly dataDir?: string
   readonly tokenFile?: string
+  /** In milliseconds. */
   readonly timeout: number
   readonly certDir?: string
   readonly moveAside?: string
@@ -59,177 +62,191 @@ export interface JoinFlags {
 }
 
 type Environment = Readonly<Record<string, string | undefined>>
+type ConfigurablePolicyField = Exclude<keyof Policy, 'maxQueueLength' | 'queueTtlMs'>
 
 const HOUR_MS = 3_600_000
-const ATTACH = 'For an existing etcd cluster:'
-const RARE = 'Rarely needed:'
+const EXISTING_CLUSTER_HEADING = 'Options for an existing etcd cluster:'
+const ADVANCED_HEADING = 'Advanced options:'
 export const K0S_DIR = '/var/lib/k0s'
 
+/** Returns the --config option. */
 export function configOption (): Option {
   return option('--config <file>',
-    'YAML file with options, named without the dashes; flags and variables win', path)
+    'YAML file of options, keyed by flag name; flags and environment variables take precedence', path)
 }
 
-/** @param env where HOME and XDG_STATE_HOME are looked up */
-export function dataDirOption (env: Environment = process.env): Option {
-  return option('--data-dir <dir>', 'directory for the embedded etcd, its PKI and the server\'s certificates', path,
-    defaultDataDir(env))
+/** Returns the server's --data-dir option. */
+export function dataDirOption (): Option {
+  return option('--data-dir <dir>', 'directory for the server\'s state, certificates and embedded etcd', path,
+    defaultDataDir(process.env))
 }
 
-export function clusterOptions (env: Environment = process.env): Option[] {
+/** Returns the options for {@link ClusterFlags}. */
+export function clusterOptions (): Option[] {
   return [
-    dataDirOption(env),
+    dataDirOption(),
     option('--external-url <url>',
-      'URL at which joiners reach the server or its balancer (default: from --listen)', httpsUrl),
-    ...grouped(ATTACH, [
-      option('--etcd-endpoints <urls>', 'client URLs of an existing cluster, comma-separated', listOf(etcdEndpoint)),
-      option('--etcd-ca <file>', 'CA of etcd\'s certificates', path),
+      'URL of the server or its load balancer to advertise to joiners (default: derived from --listen)', httpsUrl),
+    ...helpGroup(EXISTING_CLUSTER_HEADING, [
+      option('--etcd-endpoints <urls>', 'comma-separated list of etcd client URLs', listOf(etcdEndpoint)),
+      option('--etcd-ca <file>', 'CA certificate used to verify etcd', path),
       option('--etcd-cert <file>', 'client certificate for etcd', path),
-      option('--etcd-key <file>', 'key of --etcd-cert', path),
-      option('--etcd-username <name>', 'etcd user, if etcd has authentication enabled', anyText),
-      option('--etcd-password-file <file>', 'file with that user\'s password', path),
-      option('--kubeconfig <file>', 'keep tokens in this Kubernetes cluster, as `k0s token create` does ' +
-      '(default: in etcd)', path)
+      option('--etcd-key <file>', 'private key for --etcd-cert', path),
+      option('--etcd-username <name>', 'username for etcd authentication', anyText),
+      option('--etcd-password-file <file>', 'file containing the password for --etcd-username', path),
+      option('--kubeconfig <file>',
+        'store tokens in this Kubernetes cluster, like `k0s token create` (default: store them in etcd)', path)
     ])
   ]
 }
 
+/** Returns the options of `lockkeeper serve`. */
 export function serveOptions (): Option[] {
-  const { maxMembers, peerCidr, startTimeoutMs, replaceAfterMs, ...rare } = policyOptions()
+  const { maxMembers, peerCidr, startTimeoutMs, replaceAfterMs, ...advanced } = policyOptions()
   return [
-    option('--k0s [dir]', 'replace the join API of the k0s controller on this host; finds its etcd, CA and ' +
-    `certificates in k0s\'s data directory (default: ${K0S_DIR}); see docs/k0s.md`,
-    k0sDir),
-    option('--listen <host:port>', 'address of the HTTPS API; :9443 listens on all addresses', listenAddress,
+    option('--k0s [dir]', 'replace the join API of the local k0s controller, using its etcd and the certificates ' +
+    `in its data directory (default: ${K0S_DIR}); see docs/k0s.md`, parseK0sDir),
+    option('--listen <host:port>', 'listen address of the HTTPS API; use :9443 for all interfaces', listenAddress,
       '127.0.0.1:9443'),
     ...clusterOptions(),
-    option('--pki-dir <dir>', 'directory with the CA files for joiners, as in k0s: ca.{crt,key}, sa.{key,pub}, ' +
-    'etcd/ca.{crt,key}; the layouts of cfssl and cert-manager also work ' +
-    '(default: created for an embedded etcd, none for an existing one)', path),
-    option('--tls-cert <file>', 'certificate of the HTTPS API (default: issued automatically)', path),
-    option('--tls-key <file>', 'key of --tls-cert', path),
-    option('--san <names>', 'additional names and addresses for the automatic certificate', listOf(hostName)),
+    option('--pki-dir <dir>', 'directory containing the CA files for joiners, in k0s layout (ca.{crt,key}, ' +
+    'sa.{key,pub}, etcd/ca.{crt,key}) or in cfssl or cert-manager layout ' +
+    '(default: generated for an embedded etcd, otherwise none)', path),
+    option('--tls-cert <file>', 'certificate for the HTTPS API (default: issued automatically)', path),
+    option('--tls-key <file>', 'private key for --tls-cert', path),
+    option('--san <names>', 'extra host names and IP addresses for the automatically issued certificate',
+      listOf(hostName)),
     option('--trust-proxy <addresses>',
-      'addresses or ranges of proxies whose X-Forwarded-For is trusted (default: none)', listOf(addressRange)),
-    option('--hold <duration>', 'how long to hold the request of a joiner that must wait (k0s gives up after 10s)',
+      'IP addresses or CIDR ranges of proxies trusted to set X-Forwarded-For (default: none)', listOf(addressRange)),
+    option('--hold <duration>', 'maximum time to hold a waiting joiner\'s request open; k0s times out after 10s',
       duration(0, 60_000), '8s'),
     maxMembers, peerCidr, startTimeoutMs, replaceAfterMs,
-    option('--log-level <level>', 'debug, info, warn or error', oneOf('debug', 'info', 'warn', 'error'), 'info'),
-    option('--log-format <format>', 'pretty or json (default: pretty on a terminal)', oneOf('pretty', 'json')),
-    ...grouped(ATTACH, [
-      option('--etcd-peer-cert <file>', 'certificate for etcd\'s peer ports (default: --etcd-cert)',
-        path),
-      option('--etcd-peer-key <file>', 'key of --etcd-peer-cert', path)
+    option('--log-level <level>', 'log level: debug, info, warn or error', oneOf('debug', 'info', 'warn', 'error'),
+      'info'),
+    option('--log-format <format>', 'log format: pretty or json (default: pretty on a terminal, otherwise json)',
+      oneOf('pretty', 'json')),
+    ...helpGroup(EXISTING_CLUSTER_HEADING, [
+      option('--etcd-peer-cert <file>', 'client certificate for etcd peer ports (default: --etcd-cert)', path),
+      option('--etcd-peer-key <file>', 'private key for --etcd-peer-cert', path)
     ]),
-    ...grouped(RARE, Object.values(rare))
+    ...helpGroup(ADVANCED_HEADING, Object.values(advanced))
   ]
 }
 
-/** What an operator can change of the policy. */
-type Adjustable = Exclude<keyof Policy, 'maxQueueLength' | 'queueTtlMs'>
-
-function policyOptions (): Readonly<Record<Adjustable, Option>> {
-  const read = duration(1_000, 24 * HOUR_MS)
-  const time = (flags: string, help: string, of: Exclude<Adjustable, 'peerCidr'>, parse = read): Option =>
-    option(flags, help, parse, formatDuration(DEFAULT_POLICY[of]))
+function policyOptions (): Readonly<Record<ConfigurablePolicyField, Option>> {
+  const timeout = duration(1_000, 24 * HOUR_MS)
   return {
-    maxMembers: option('--max-members <n>', 'let nobody in once the cluster has this many members', integer(1, 50),
-      String(DEFAULT_POLICY.maxMembers)),
-    peerCidr: option('--peer-cidr <ranges>', 'let in only joiners whose peer URL leads to these addresses or ranges',
+    maxMembers: option('--max-members <n>',
+      'maximum number of members in the cluster',
+      integer(1, 50), String(DEFAULT_POLICY.maxMembers)),
+    peerCidr: option('--peer-cidr <ranges>',
+      'admit only joiners whose peer URL resolves to these IP addresses or CIDR ranges',
       listOf(addressRange)).default(DEFAULT_POLICY.peerCidr, 'any'),
-    startTimeoutMs: time('--start-timeout <duration>',
-      'remove a joiner that is silent, or that the other members cannot reach, for this long',
-      'startTimeoutMs'),
-    replaceAfterMs: time('--replace-after <duration>',
-      'replace a silent voter after this time by a joiner with its name and address that cannot prove to be the same ' +
-      'node',
-      'replaceAfterMs'),
-    lockTtlMs: time('--lock-ttl <duration>',
-      'how soon another server takes over from one that died', 'lockTtlMs', duration(3_000, 5 * 60_000)),
-    stallTimeoutMs: time('--stall-timeout <duration>',
-      'remove a learner that answers but makes no progress for this long', 'stallTimeoutMs'),
-    catchUpTimeoutMs: time('--catch-up-timeout <duration>',
-      'how long a learner may take to catch up if its progress cannot be read', 'catchUpTimeoutMs')
+    startTimeoutMs: option('--start-timeout <duration>',
+      'evict a joiner that is down, or unreachable from the other members, for this long',
+      timeout, formatDuration(DEFAULT_POLICY.startTimeoutMs)),
+    replaceAfterMs: option('--replace-after <duration>',
+      'time a voter must be unreachable before a joiner with the same name and address can replace it without ' +
+      'proof of identity',
+      timeout, formatDuration(DEFAULT_POLICY.replaceAfterMs)),
+    lockTtlMs: option('--lock-ttl <duration>',
+      'TTL of the join lock; if a server fails during a join, another takes over after this long',
+      duration(3_000, 5 * 60_000), formatDuration(DEFAULT_POLICY.lockTtlMs)),
+    stallTimeoutMs: option('--stall-timeout <duration>',
+      'evict a learner that is reachable but makes no progress for this long',
+      timeout, formatDuration(DEFAULT_POLICY.stallTimeoutMs)),
+    catchUpTimeoutMs: option('--catch-up-timeout <duration>',
+      'maximum time for a learner to catch up if its progress cannot be measured',
+      timeout, formatDuration(DEFAULT_POLICY.catchUpTimeoutMs))
   }
 }
 
+/** Builds the admission policy from the parsed flags of `lockkeeper serve`. */
 export function policyFromFlags (flags: ServeFlags): Policy {
   const values = new Map<string, unknown>(Object.entries(flags))
-  const chosen = Object.entries(policyOptions()).map(([field, option]) => [field, values.get(option.attributeName())])
-  return { ...DEFAULT_POLICY, ...Object.fromEntries(chosen) as Pick<Policy, Adjustable> }
+  const entries = Object.entries(policyOptions()).map(([field, option]) => [field, values.get(option.attributeName())])
+  return { ...DEFAULT_POLICY, ...Object.fromEntries(entries) as Pick<Policy, ConfigurablePolicyField> }
 }
 
-/** Which member of this host is meant. */
+/** Returns the options that select a local member. */
 function memberOptions (): Option[] {
   return [
-    option('--name <name>', 'name of the member (default: this host\'s name)', anyText),
-    // LOCKKEEPER_DATA_DIR is the server's.
+    option('--name <name>', 'member name (default: the host name)', anyText),
+    // LOCKKEEPER_DATA_DIR already sets the server's data directory.
     option('--data-dir <dir>', 'directory for the member\'s data and certificates ' +
     '(default: members/NAME in the server\'s data directory)', path).env('LOCKKEEPER_JOIN_DATA_DIR')
   ]
 }
 
+/** Returns the options of `lockkeeper join`. */
 export function joinOptions (): Option[] {
   return [
     ...memberOptions(),
     option('--peer-url <url>',
-      'URL at which the other members reach it (default: this host\'s address, port 2380)', peerUrl),
-    option('--token-file <file>', 'file with the join token', path),
-    option('--timeout <duration>', 'how long to keep asking', duration(1_000, 7 * 24 * HOUR_MS), '30m'),
-    option('--cert-dir <dir>', 'directory with the member\'s certificates: ca.crt, server.{crt,key}, ' +
-    'peer.{crt,key}; the layouts of cfssl and cert-manager also work ' +
-    '(default: issued automatically from the server\'s CA)', path),
-    // Not --env-file: Node 20 takes that for its own wherever it stands.
-    option('--etcd-env-file <file>', 'write etcd\'s settings to this file and exit, for a service manager ' +
-    'that starts etcd itself (see deploy/systemd/)', path),
-    option('--move-aside <member>', 'rename the data of this member (its ID is in the error message), ' +
-    'and join as a new one', anyText),
-    new Option('--check', 'find out whether this host can join, and change nothing'),
-    new Option('--json', 'print each step as one line of JSON')
+      'peer URL to advertise to the other members (default: this host\'s address, port 2380)', peerUrl),
+    option('--token-file <file>', 'file containing the join token', path),
+    option('--timeout <duration>', 'maximum time to wait for admission', duration(1_000, 7 * 24 * HOUR_MS), '30m'),
+    option('--cert-dir <dir>', 'directory containing the member\'s certificates (ca.crt, server.{crt,key}, ' +
+    'peer.{crt,key}); cfssl and cert-manager layouts are also supported ' +
+    '(default: issued automatically by the server\'s CA)', path),
+    // This cannot be named --env-file, which Node 20 intercepts anywhere on the command line.
+    option('--etcd-env-file <file>', 'write the etcd configuration to this environment file and exit, so that ' +
+    'a service manager can start etcd (see deploy/systemd/)', path),
+    option('--move-aside <member>', 'move the data of the member with this ID aside, and join as a new member; ' +
+    'errors that call for this flag include the ID', anyText),
+    new Option('--check', 'check whether this host can join, without making changes'),
+    new Option('--json', 'print progress events as JSON, one per line')
   ]
 }
 
+/** Returns the options of `lockkeeper leave`. */
 export function leaveOptions (): Option[] {
-  return [...memberOptions(), removalTimeoutOption('1m')]
+  return [...memberOptions(), removalTimeoutOption()]
 }
 
-/** For removing a member. */
-export function removalTimeoutOption (fallback: string): Option {
-  return option('--timeout <duration>', 'how long to retry while the others cannot spare the member',
-    duration(1_000, HOUR_MS), fallback)
+/** Returns the --timeout option of the commands that remove a member. */
+export function removalTimeoutOption (): Option {
+  return option('--timeout <duration>', 'maximum time to wait until the member can be removed safely',
+    duration(1_000, HOUR_MS), '1m')
 }
 
-/** `/var/lib/lockkeeper` for root, else under the user's state directory (XDG base directory specification). */
+/** Returns `/var/lib/lockkeeper` for root, and a subdirectory of the XDG state directory for other users. */
 export function defaultDataDir (env: Environment, isRoot: boolean = process.getuid?.() === 0): string {
   if (isRoot) return '/var/lib/lockkeeper'
-  const xdg = env['XDG_STATE_HOME'] ?? ''
-  return join(xdg.startsWith('/') ? xdg : join(env['HOME'] ?? homedir(), '.local', 'state'), 'lockkeeper')
+  const stateHome = env['XDG_STATE_HOME'] ?? ''
+  return join(stateHome.startsWith('/') ? stateHome : join(env['HOME'] ?? homedir(), '.local', 'state'), 'lockkeeper')
 }
 
-/** Where members without a --data-dir live, each in a folder of its name. */
+/** Returns the parent directory for members that have no --data-dir. Each subdirectory is named after its member. */
 export function membersDir (env: Environment): string {
   return join(resolve(env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(env)), 'members')
 }
 
-/** @param fallback as one would write it */
-function option<T> (flags: string, help: string, parse: OptionParser<T>, fallback?: string): Option {
-  const made = new Option(flags, help)
-  made.env(`LOCKKEEPER_${made.name().replaceAll('-', '_').toUpperCase()}`).argParser((text, before: unknown) => {
-    if (text.trim() === '') return rejectValue('It must not be empty.')
+/**
+ * Defines an option and its environment variable.
+ * @param defaultText the default value, in command-line syntax
+ */
+function option<T> (flags: string, help: string, parse: OptionParser<T>, defaultText?: string): Option {
+  const definition = new Option(flags, help)
+  definition.env(`LOCKKEEPER_${definition.name().replaceAll('-', '_').toUpperCase()}`)
+  definition.argParser((text, previous: unknown) => {
+    if (text.trim() === '') return rejectValue('Expected a non-empty value.')
     const value = parse(text)
-    // A list may be given piece by piece.
-    return Array.isArray(value) && Array.isArray(before) ? [...before as unknown[], ...value as unknown[]] : value
+    // Repeating a list option appends to the list.
+    return Array.isArray(value) && Array.isArray(previous) ? [...previous as unknown[], ...value as unknown[]] : value
   })
-  return fallback === undefined ? made : made.default(parse(fallback), fallback)
+  return defaultText === undefined ? definition : definition.default(parse(defaultText), defaultText)
 }
 
-/** Under a heading of its own in the help. */
-function grouped (heading: string, options: readonly Option[]): Option[] {
-  return options.map(each => each.helpGroup(heading))
+function helpGroup (heading: string, options: readonly Option[]): Option[] {
+  return options.map(option => option.helpGroup(heading))
 }
 
-/** In a variable, or in the file, one may write `true` or `false`. Not undefined: commander makes that true. */
-const k0sDir: OptionParser<string> = text => {
+/**
+ * Parses --k0s, which also accepts a boolean for use in the environment and the config file. False becomes an empty
+ * string, because commander would turn undefined into true.
+ */
+function parseK0sDir (text: string): string {
   if (/^(false|no|off|0)$/i.test(text)) return ''
   return path(/^(true|yes|on|1)$/i.test(text) ? K0S_DIR : text)
 }

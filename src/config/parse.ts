@@ -1,91 +1,104 @@
-/** Reads the text of an option into its value. commander tells what is wrong in one line that names the option. */
+/** Parsers for option values. commander prefixes their error messages with the option name and the rejected value. */
 import { isIP } from 'node:net'
 import { resolve } from 'node:path'
 import { InvalidArgumentError } from 'commander'
 import { parsePeerUrl } from '../admission/rules/peer-url.ts'
 import { formatDuration, parseDuration } from '../lib/duration.ts'
 
-/** @throws InvalidArgumentError with a sentence that says what is expected */
+/** Converts the text of an option to its value, or throws InvalidArgumentError. */
 export type OptionParser<T> = (text: string) => T
 
-/** A host to listen on, undefined for all addresses, and a port. */
 export interface ListenAddress {
+  /** Undefined means all interfaces. */
   readonly host: string | undefined
   readonly port: number
 }
 
-export function rejectValue (why: string): never {
-  throw new InvalidArgumentError(why)
+/** Throws InvalidArgumentError. The message should be a sentence that describes the expected format. */
+export function rejectValue (message: string): never {
+  throw new InvalidArgumentError(message)
 }
 
+/** Accepts any text unchanged. */
 export const anyText: OptionParser<string> = text => text
 
-/** Absolute: a server tells other commands, which run elsewhere, where its files are. */
+/** Makes a path absolute, because the server records paths for commands that run in other working directories. */
 export const path: OptionParser<string> = text => resolve(text)
 
-export function listOf<T> (parse: OptionParser<T>): OptionParser<readonly T[]> {
+/** Returns a parser for a non-empty, comma-separated list. */
+export function listOf<T> (parseItem: OptionParser<T>): OptionParser<readonly T[]> {
   return text => {
-    const parts = text.split(',').map(part => part.trim()).filter(part => part !== '')
-    return parts.length === 0 ? rejectValue('It must not be empty.') : parts.map(parse)
+    const items = text.split(',').map(item => item.trim()).filter(item => item !== '')
+    return items.length === 0 ? rejectValue('Expected at least one value.') : items.map(parseItem)
   }
 }
 
-/** Both ends allowed. Milliseconds. */
-export function duration (leastMs: number, mostMs: number): OptionParser<number> {
+/** Returns a parser that converts a duration to milliseconds. Both bounds are inclusive. */
+export function duration (minMs: number, maxMs: number): OptionParser<number> {
   return text => {
     const parsed = parseDuration(text)
     if (!parsed.ok) return rejectValue(`${parsed.message}.`)
-    if (parsed.ms >= leastMs && parsed.ms <= mostMs) return parsed.ms
-    return rejectValue(`It must be from ${formatDuration(leastMs)} to ${formatDuration(mostMs)}.`)
+    if (parsed.ms >= minMs && parsed.ms <= maxMs) return parsed.ms
+    return rejectValue(`Expected a duration between ${formatDuration(minMs)} and ${formatDuration(maxMs)}.`)
   }
 }
 
-export function integer (least: number, most: number): OptionParser<number> {
+/** Returns a parser for a non-negative integer. Both bounds are inclusive. */
+export function integer (min: number, max: number): OptionParser<number> {
   return text => {
     const value = /^\d{1,9}$/.test(text) ? Number(text) : NaN
-    return value >= least && value <= most ? value : rejectValue(`It must be a whole number from ${least} to ${most}.`)
+    return value >= min && value <= max ? value : rejectValue(`Expected an integer between ${min} and ${max}.`)
   }
 }
 
+/** Returns a parser that accepts only the given choices. */
 export function oneOf (...choices: readonly string[]): OptionParser<string> {
-  return text => choices.includes(text) ? text : rejectValue(`It must be one of ${choices.join(', ')}.`)
+  return text => choices.includes(text) ? text : rejectValue(`Expected one of: ${choices.join(', ')}.`)
 }
 
+/** Parses `host:port`, `[IPv6]:port` or `:port`. */
 export const listenAddress: OptionParser<ListenAddress> = text => {
-  const [, bracketed, bare, port] = /^(?:\[([^\]]*)\]|([^:[\]]*)):(\d{1,5})$/.exec(text) ?? []
+  const [, ipv6Host, plainHost, port] = /^(?:\[([^\]]*)\]|([^:[\]]*)):(\d{1,5})$/.exec(text) ?? []
   if (port === undefined || Number(port) > 65_535) {
-    return rejectValue('Write host:port, [IPv6]:port, or :port for all addresses.')
+    return rejectValue('Expected host:port, [IPv6]:port, or :port for all interfaces.')
   }
-  if (bracketed !== undefined && isIP(bracketed) !== 6) return rejectValue(`${bracketed} is not an IPv6 address.`)
-  const host = bracketed ?? bare ?? ''
-  const isAny = host === '' || host === '0.0.0.0' || host === '::'
-  return { host: isAny ? undefined : host, port: Number(port) }
+  if (ipv6Host !== undefined && isIP(ipv6Host) !== 6) return rejectValue(`${ipv6Host} is not an IPv6 address.`)
+  const host = ipv6Host ?? plainHost ?? ''
+  const isWildcard = host === '' || host === '0.0.0.0' || host === '::'
+  return { host: isWildcard ? undefined : host, port: Number(port) }
 }
 
+/** Accepts an https URL without a username, query or fragment, and strips trailing slashes. */
 export const httpsUrl: OptionParser<string> = text => {
   const url = URL.canParse(text) ? new URL(text) : undefined
-  const isSound = url?.protocol === 'https:' && url.username === '' && url.search === '' && url.hash === ''
-  return isSound ? text.replace(/(?<!\/)\/+$/, '') : rejectValue('It must be an https URL such as https://join.example:9443.')
+  const isValid = url?.protocol === 'https:' && url.username === '' && url.search === '' && url.hash === ''
+  if (!isValid) return rejectValue('Expected an https URL, such as https://join.example:9443.')
+  return text.replace(/(?<!\/)\/+$/, '')
 }
 
+/** Accepts an etcd peer URL, without normalizing it. */
 export const peerUrl: OptionParser<string> = text => {
-  const canonical = parsePeerUrl(text)
-  return canonical.ok ? text : rejectValue(`${canonical.message}.`)
+  const parsed = parsePeerUrl(text)
+  return parsed.ok ? text : rejectValue(`${parsed.message}.`)
 }
 
+/** Accepts an etcd client URL with an explicit port, and strips a trailing slash. */
 export const etcdEndpoint: OptionParser<string> = text => {
-  const isSound = /^https?:\/\/[^/?#@]+:\d+\/?$/.test(text) && URL.canParse(text)
-  return isSound ? text.replace(/\/$/, '') : rejectValue(`${text} is not an etcd client URL (https://192.0.2.1:2379).`)
+  const isValid = /^https?:\/\/[^/?#@]+:\d+\/?$/.test(text) && URL.canParse(text)
+  if (!isValid) return rejectValue(`Expected an etcd client URL, such as https://192.0.2.1:2379, but got ${text}.`)
+  return text.replace(/\/$/, '')
 }
 
+/** Accepts a DNS name, a wildcard name or an IP address. */
 export const hostName: OptionParser<string> = text => {
-  const isName = /^(\*\.)?[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/i.test(text)
-  return isName || isIP(text) !== 0 ? text : rejectValue(`${text} is neither a host name nor an IP address.`)
+  const isDnsName = /^(\*\.)?[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/i.test(text)
+  return isDnsName || isIP(text) !== 0 ? text : rejectValue(`Expected a host name or IP address, but got ${text}.`)
 }
 
+/** Accepts an IP address or a CIDR range. */
 export const addressRange: OptionParser<string> = text => {
-  const [address = '', bits = '0', ...more] = text.split('/')
-  const mostBits = isIP(address) === 4 ? 32 : 128
-  const isSound = isIP(address) !== 0 && more.length === 0 && /^\d{1,3}$/.test(bits) && Number(bits) <= mostBits
-  return isSound ? text : rejectValue(`${text} is neither an IP address nor a range such as 10.0.0.0/8.`)
+  const [address = '', bits = '0', ...extra] = text.split('/')
+  const maxBits = isIP(address) === 4 ? 32 : 128
+  const isValid = isIP(address) !== 0 && extra.length === 0 && /^\d{1,3}$/.test(bits) && Number(bits) <= maxBits
+  return isValid ? text : rejectValue(`Expected an IP address or CIDR range, such as 10.0.0.0/8, but got ${text}.`)
 }
