@@ -1,11 +1,13 @@
-/** An etcd member on loopback, without TLS. */
+/** The demo's etcd members, which run on loopback without TLS. */
 import { join } from 'node:path'
-import { buildMemberArgs } from '../etcd/process/flags.ts'
 import { fetchPeerMembers } from '../etcd/probe/peer-port.ts'
 import type { EtcdHttpClient } from '../etcd/probe/peer-port.ts'
+import { buildMemberArgs } from '../etcd/process/flags.ts'
 import type { EtcdExit } from '../etcd/process/spawn.ts'
 import { findFreePort } from '../lib/free-port.ts'
-import type { Stage } from './sandbox.ts'
+import type { Sandbox } from './sandbox.ts'
+
+const REQUEST_TIMEOUT_MS = 500
 
 export interface DemoMember {
   readonly name: string
@@ -13,7 +15,16 @@ export interface DemoMember {
   readonly clientUrl: string
 }
 
-export async function newMember (name: string): Promise<DemoMember> {
+/** The cluster membership as reported by one member. */
+export interface ReportedMembership {
+  readonly clusterId: string
+  readonly voterCount: number
+  /** Whether the reporting member is a voter. */
+  readonly isVoter: boolean
+}
+
+/** Allocates free ports for a new member. */
+export async function allocateMember (name: string): Promise<DemoMember> {
   return {
     name,
     peerUrl: `http://127.0.0.1:${await findFreePort()}`,
@@ -22,47 +33,40 @@ export async function newMember (name: string): Promise<DemoMember> {
 }
 
 /**
- * Runs the member's etcd until it ends.
- * @param initialCluster the members of the cluster to join, `name=url` each; without them a new cluster begins
+ * Runs a member's etcd process until it exits.
+ * @param initialCluster the `name=url` entries of the cluster to join, or undefined to bootstrap a new cluster
  */
-export async function runMember (
-  { folder, etcd, run }: Stage,
+export async function runDemoMember (
+  { directory, etcdBinary, run }: Sandbox,
   member: DemoMember,
   initialCluster?: readonly string[]
 ): Promise<EtcdExit> {
   return run(member.name, [
-    etcd,
-    ...buildMemberArgs({ ...member, dataDir: join(folder, member.name), tls: undefined }),
+    etcdBinary,
+    ...buildMemberArgs({ ...member, dataDir: join(directory, member.name), tls: undefined }),
     `--initial-cluster=${(initialCluster ?? [`${member.name}=${member.peerUrl}`]).join(',')}`,
     `--initial-cluster-state=${initialCluster === undefined ? 'new' : 'existing'}`
   ], 'SIGKILL')
 }
 
-/** Just the error if etcd logs JSON, which is the default from 3.5 on; else the whole last line. */
-export function whyEnded ({ lastLines }: EtcdExit): string {
-  const last = lastLines.at(-1) ?? ''
-  return /"error":"(?:[^"]*: )?([^"]+)"/.exec(last)?.[1] ?? last
+/** Returns the error in etcd's last log line if that line is JSON (the default since 3.5), or else the whole line. */
+export function extractLastError ({ lastLines }: EtcdExit): string {
+  const lastLine = lastLines.at(-1) ?? ''
+  return /"error":"(?:[^"]*: )?([^"]+)"/.exec(lastLine)?.[1] ?? lastLine
 }
 
-/** What a member knows about its cluster. */
-export interface Sight {
-  readonly clusterId: string
-  readonly voters: number
-  /** Whether the member itself is one of them. */
-  readonly isVoter: boolean
-}
-
-const LOOK_TIMEOUT_MS = 500
-
-/** @returns undefined while the member is in no cluster */
-export async function look (peerPorts: EtcdHttpClient, { peerUrl }: DemoMember): Promise<Sight | undefined> {
-  const seen = await fetchPeerMembers(peerPorts, peerUrl, LOOK_TIMEOUT_MS)
-  if (seen === undefined) return undefined
-  const voters = seen.members.filter(({ isLearner }) => isLearner !== true)
-  // A member that lags behind the cluster's log takes itself for a voter. Its client URLs come with that log.
+/** Fetches the membership from a member's peer port. Returns undefined if the member is not part of a cluster yet. */
+export async function fetchMembership (
+  client: EtcdHttpClient, { peerUrl }: DemoMember
+): Promise<ReportedMembership | undefined> {
+  const response = await fetchPeerMembers(client, peerUrl, REQUEST_TIMEOUT_MS)
+  if (response === undefined) return undefined
+  const voters = response.members.filter(({ isLearner }) => isLearner !== true)
   return {
-    clusterId: seen.clusterId,
-    voters: voters.length,
+    clusterId: response.clusterId,
+    voterCount: voters.length,
+    // A learner reports itself as a voter until it catches up on the Raft log. Its client URLs arrive through the same
+    // log, so their presence shows that the role is accurate.
     isVoter: voters.some(({ peerURLs, clientURLs }) => peerURLs.includes(peerUrl) && clientURLs !== undefined)
   }
 }

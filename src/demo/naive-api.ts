@@ -1,4 +1,4 @@
-/** A join API of the usual kind: it adds a voter for anyone who asks, and answers 500 when etcd refuses. */
+/** A naive join API that adds a voter for every request, and returns 500 if etcd refuses. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -6,10 +6,10 @@ import { text } from 'node:stream/consumers'
 import { createEndpoint } from '../etcd/client/endpoint.ts'
 import type { DemoMember } from './member.ts'
 
-/** Longer than any joiner waits. */
+/** Longer than the joiners' timeout. */
 const ADD_TIMEOUT_MS = 30_000
 
-/** @returns its URL */
+/** Starts the API on loopback and returns its URL. The API stops when `signal` aborts. */
 export async function startNaiveApi (clientUrl: string, signal: AbortSignal): Promise<string> {
   const etcd = createEndpoint(clientUrl, {})
   const server = createServer((incoming, response) => {
@@ -22,11 +22,11 @@ export async function startNaiveApi (clientUrl: string, signal: AbortSignal): Pr
         return
       }
       const { member, members } = added.value
-      // etcd learns the new member's name only when that starts.
-      const initialCluster = members.map(({ ID, name: known, peerURLs }) =>
-        `${ID === member.ID ? name : known}=${peerURLs.join()}`)
+      // A new member has no name in etcd until it starts.
+      const initialCluster = members.map(({ ID, name: existingName, peerURLs }) =>
+        `${ID === member.ID ? name : existingName}=${peerURLs.join()}`)
       response.end(JSON.stringify(initialCluster))
-    }).catch(() => { response.destroy() }) // The joiner has hung up.
+    }).catch(() => { response.destroy() }) // The joiner disconnected.
   })
   signal.addEventListener('abort', () => {
     server.close()

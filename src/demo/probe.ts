@@ -1,63 +1,65 @@
-/** Reads and writes all the time, as a cluster's users do, and counts the failures that they would notice. */
+/** Measures availability from a client's perspective by reading and writing continuously. */
 import { createEndpoint } from '../etcd/client/endpoint.ts'
 
 export interface Availability {
-  /** Reads and writes. */
+  /** The total number of reads and writes. */
   readonly requests: number
   readonly failures: number
-  /** The longest time without a success. */
+  /** The longest period without a successful request. */
   readonly longestOutageMs: number
 }
 
-/** Reads and writes take turns. None waits for the one before, so that failures keep counting during an outage. */
-const EVERY_MS = 50
-const TIMEOUT_MS = 1_000
+const REQUEST_INTERVAL_MS = 50
+const REQUEST_TIMEOUT_MS = 1_000
 const KEY = Buffer.from('demo')
 
 /**
- * @param signal also stops it
- * @param onChange called when an outage begins, and when it is over
- * @returns a function that stops it and tells the result
+ * Starts sending alternating reads and writes. The rate is fixed, so failures keep accumulating during an outage.
+ * @param signal stops the probe and closes its connection
+ * @param onChange called when an outage starts or ends
+ * @returns a function that stops the probe and returns the measurements
  */
 export function startProbe (
   clientUrl: string,
   signal: AbortSignal,
-  onChange: (isAnswering: boolean) => void
+  onChange: (isAvailable: boolean) => void
 ): () => Promise<Availability> {
   const endpoint = createEndpoint(clientUrl, {})
-  const tries: Array<Promise<void>> = []
+  const requests: Array<Promise<void>> = []
   let failures = 0
   let longestOutageMs = 0
-  let answeredAtMs = performance.now()
-  let isAnswering = true
-  const noteSilence = (): void => {
-    longestOutageMs = Math.max(longestOutageMs, Math.round(performance.now() - answeredAtMs))
+  let lastSuccessAtMs = performance.now()
+  let isAvailable = true
+  const updateLongestOutage = (): void => {
+    longestOutageMs = Math.max(longestOutageMs, Math.round(performance.now() - lastSuccessAtMs))
   }
-  const once = async (): Promise<void> => {
+  const sendRequest = async (): Promise<void> => {
     const sentAtMs = performance.now()
+    const isRead = requests.length % 2 === 0
     // A read-only transaction is linearizable, like a plain read.
-    const isRead = tries.length % 2 === 0
     const operation = isRead ? { request_range: { key: KEY } } : { request_put: { key: KEY, value: KEY } }
-    const { ok } = await endpoint.unary('KV.Txn', { success: [operation] }, { timeoutMs: TIMEOUT_MS })
+    const { ok } = await endpoint.unary('KV.Txn', { success: [operation] }, { timeoutMs: REQUEST_TIMEOUT_MS })
     if (ok) {
-      noteSilence()
-      answeredAtMs = performance.now()
-    } else failures++
-    // A failed request that was sent before the last success is old news.
-    if (ok !== isAnswering && (ok || answeredAtMs < sentAtMs)) {
-      isAnswering = ok
+      updateLongestOutage()
+      lastSuccessAtMs = performance.now()
+    } else {
+      failures++
+    }
+    // A failure indicates a new outage only if the request was sent after the last success.
+    if (ok !== isAvailable && (ok || lastSuccessAtMs < sentAtMs)) {
+      isAvailable = ok
       onChange(ok)
     }
   }
-  const timer = setInterval(() => { tries.push(once()) }, EVERY_MS)
+  const timer = setInterval(() => { requests.push(sendRequest()) }, REQUEST_INTERVAL_MS)
   signal.addEventListener('abort', () => {
     clearInterval(timer)
     endpoint.close()
   })
   return async () => {
     clearInterval(timer)
-    noteSilence()
-    await Promise.all(tries)
-    return { requests: tries.length, failures, longestOutageMs }
+    updateLongestOutage()
+    await Promise.all(requests)
+    return { requests: requests.length, failures, longestOutageMs }
   }
 }

@@ -1,28 +1,30 @@
-/** Both halves of the demo side by side. */
 import type { JoinerOutcome, ScenarioResult } from './scenario.ts'
 import { formatWrappedTable } from './table.ts'
 
-export function formatComparison (without: ScenarioResult, withLockkeeper: ScenarioResult): string {
-  const both = (label: string, tell: (outcome: ScenarioResult) => string): string[] =>
-    [label, tell(without), tell(withLockkeeper)]
+/** Formats the results of the two scenarios side by side. */
+export function formatComparison (withoutLockkeeper: ScenarioResult, withLockkeeper: ScenarioResult): string {
+  const row = (label: string, formatCell: (result: ScenarioResult) => string): string[] =>
+    [label, formatCell(withoutLockkeeper), formatCell(withLockkeeper)]
   return formatWrappedTable([
     ['', 'WITHOUT LOCKKEEPER', 'WITH LOCKKEEPER'],
-    both('clusters at the end', ({ clusters }) => String(clusters)),
-    both('voters in the first one', ({ voters }) => String(voters)),
-    both('reads and writes failed', ({ failures, requests: tries }) => `${failures} of ${tries}`),
-    both('longest outage', ({ longestOutageMs }) => seconds(longestOutageMs)),
-    ...without.joiners.map(({ name }, at) => both(name, outcome => wordsFor(outcome.joiners[at], outcome.clusterId)))
+    row('resulting clusters', ({ clusters }) => String(clusters)),
+    row('voters in m1\'s cluster', ({ voters }) => String(voters)),
+    row('failed reads and writes', ({ failures, requests }) => `${failures} of ${requests}`),
+    row('longest outage', ({ longestOutageMs }) => formatSeconds(longestOutageMs)),
+    ...withoutLockkeeper.joiners.map(({ name }, index) =>
+      row(name, ({ joiners, clusterId }) => formatOutcome(joiners[index], clusterId)))
   ])
 }
 
-export function seconds (ms: number): string {
+/** Formats milliseconds as seconds with one decimal, such as `5.2 s`. */
+export function formatSeconds (ms: number): string {
   return `${(ms / 1_000).toFixed(1)} s`
 }
 
-function wordsFor (joiner: JoinerOutcome | undefined, firstCluster: string): string {
+function formatOutcome (joiner: JoinerOutcome | undefined, originalClusterId: string): string {
   if (joiner === undefined) return ''
-  const { clusterId, voterAfterMs, lastMessage: said } = joiner
-  if (voterAfterMs === null) return said ?? 'no voter yet'
-  if (clusterId === firstCluster) return `voter after ${seconds(voterAfterMs)}`
-  return `${said ?? 'said nothing'}; began a cluster of its own`
+  const { clusterId, voterAfterMs, lastMessage } = joiner
+  if (voterAfterMs === null) return lastMessage ?? 'not a voter yet'
+  if (clusterId === originalClusterId) return `voter after ${formatSeconds(voterAfterMs)}`
+  return `${lastMessage ?? 'no error reported'}; bootstrapped a separate cluster`
 }

@@ -1,4 +1,4 @@
-/** A temporary folder and processes for one half of the demo, all removed when it is over. */
+/** Manages the temporary directory and child processes of a demo scenario. */
 import { setMaxListeners } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -6,63 +6,65 @@ import { join } from 'node:path'
 import { spawnEtcd } from '../etcd/process/spawn.ts'
 import type { EtcdExit, EtcdProcess } from '../etcd/process/spawn.ts'
 
-export interface Stage {
-  readonly folder: string
-  /** The etcd to run. */
-  readonly etcd: string
-  /** Aborts when the stage closes. */
+export interface Sandbox {
+  readonly directory: string
+  readonly etcdBinary: string
+  /** Aborts when the sandbox closes. */
   readonly signal: AbortSignal
   /**
-   * Runs a command until it ends.
-   * @param endBy the signal that ends it when the stage closes: SIGTERM for one with a child of its own
+   * Runs a command until it exits.
+   * @param stopSignal sent when the sandbox closes. Use SIGTERM if the command has a child process to stop.
    */
   readonly run: (
     name: string,
     command: readonly [string, ...string[]],
-    endBy: 'SIGTERM' | 'SIGKILL'
+    stopSignal: 'SIGTERM' | 'SIGKILL'
   ) => Promise<EtcdExit>
-  /** For work that goes on until the stage closes. If it fails before, the whole half fails. */
-  readonly keepUp: (work: Promise<unknown>) => void
+  /** Monitors a background task, and fails the scenario if the task rejects before the sandbox closes. */
+  readonly supervise: (task: Promise<unknown>) => void
 }
 
-export async function onStage<T> (etcd: string, stopped: AbortSignal, play: (stage: Stage) => Promise<T>): Promise<T> {
-  const closing = new AbortController()
-  const signal = AbortSignal.any([stopped, closing.signal])
-  // Every joiner adds several listeners, and Node warns of a leak from the eleventh on.
+/** Runs `action` in a new sandbox, then stops the sandbox's processes and removes its directory. */
+export async function withSandbox<T> (
+  etcdBinary: string, parentSignal: AbortSignal, action: (sandbox: Sandbox) => Promise<T>
+): Promise<T> {
+  const shutdown = new AbortController()
+  const signal = AbortSignal.any([parentSignal, shutdown.signal])
+  // Each joiner adds several listeners, and Node warns about a leak if there are more than ten.
   setMaxListeners(0, signal)
-  const folder = await mkdtemp(join(tmpdir(), 'lockkeeper-demo-'))
-  const running = new Map<Promise<EtcdProcess>, NodeJS.Signals>()
-  let failure: unknown
-  const run: Stage['run'] = async (name, [binary, ...args], endBy) => {
+  const directory = await mkdtemp(join(tmpdir(), 'lockkeeper-demo-'))
+  const children = new Map<Promise<EtcdProcess>, NodeJS.Signals>()
+  let backgroundError: unknown
+  const run: Sandbox['run'] = async (name, [binary, ...args], stopSignal) => {
     signal.throwIfAborted()
-    // Also for Lockkeeper's own commands: what spawnEtcd starts dies with this process, however that ends.
-    const starting = spawnEtcd({ binary, args, pidFile: join(folder, `${name}.pid`), onLine: () => undefined })
-    running.set(starting, endBy)
+    // Use spawnEtcd for lockkeeper commands too, because its children exit even if this process is killed.
+    const spawned = spawnEtcd({ binary, args, pidFile: join(directory, `${name}.pid`), onLine: () => undefined })
+    children.set(spawned, stopSignal)
     try {
-      const end = await (await starting).exited
+      const exit = await (await spawned).exited
       signal.throwIfAborted()
-      return end
+      return exit
     } finally {
-      running.delete(starting)
+      children.delete(spawned)
     }
   }
-  const keepUp: Stage['keepUp'] = work => {
-    work.catch((error: unknown) => {
-      failure ??= error
-      closing.abort()
+  const supervise: Sandbox['supervise'] = task => {
+    task.catch((error: unknown) => {
+      backgroundError ??= error
+      shutdown.abort()
     })
   }
   try {
-    return await play({ folder, etcd, signal, run, keepUp })
+    return await action({ directory, etcdBinary, signal, run, supervise })
   } catch (error) {
-    throw failure ?? error
+    throw backgroundError ?? error
   } finally {
-    closing.abort()
-    await Promise.allSettled([...running].map(async ([starting, endBy]) => {
-      const child = await starting
-      child.signal(endBy)
+    shutdown.abort()
+    await Promise.allSettled([...children].map(async ([spawned, stopSignal]) => {
+      const child = await spawned
+      child.signal(stopSignal)
       await child.exited
     }))
-    await rm(folder, { recursive: true, force: true })
+    await rm(directory, { recursive: true, force: true })
   }
 }

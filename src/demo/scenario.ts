@@ -1,111 +1,117 @@
-/** What both halves of the demo share: a one-member cluster in use, joiners that all come at once, and the results. */
-import { setTimeout as pause } from 'node:timers/promises'
+/** The driver shared by both demo scenarios. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { createEtcdHttpClient } from '../etcd/probe/peer-port.ts'
 import type { EtcdHttpClient } from '../etcd/probe/peer-port.ts'
-import { look, newMember, runMember, whyEnded } from './member.ts'
-import type { DemoMember, Sight } from './member.ts'
+import { LockkeeperError } from '../lib/errors.ts'
+import { allocateMember, extractLastError, fetchMembership, runDemoMember } from './member.ts'
+import type { DemoMember, ReportedMembership } from './member.ts'
 import { startProbe } from './probe.ts'
 import type { Availability } from './probe.ts'
-import { onStage } from './sandbox.ts'
-import type { Stage } from './sandbox.ts'
+import { withSandbox } from './sandbox.ts'
+import type { Sandbox } from './sandbox.ts'
 
-/** Asks to join and runs the joiner's etcd, until the stage closes. */
-type Join = (joiner: DemoMember, say: (words: string) => void) => Promise<never>
+const POLL_INTERVAL_MS = 100
 
-export interface Half {
-  /** Starts a join API for the cluster of the first member. */
-  readonly openJoinApi: (stage: Stage, first: DemoMember) => Promise<Join>
-  /** How long to wait for a joiner to become a voter; some never do. */
-  readonly patienceMs: number
+/** Joins the cluster and runs the joiner's etcd until the sandbox closes. */
+type RunJoiner = (joiner: DemoMember, report: (message: string) => void) => Promise<never>
+
+export interface Scenario {
+  /** Starts a join API for the seed member's cluster, and returns a function that joins through it. */
+  readonly startJoinApi: (sandbox: Sandbox, seed: DemoMember) => Promise<RunJoiner>
+  /** Maximum time to wait for the joiners to become voters. */
+  readonly timeoutMs: number
 }
 
-export interface HalfOptions {
-  /** The etcd to run. */
-  readonly etcd: string
-  readonly joiners: number
-  readonly stopped: AbortSignal
-  /** @param afterMs since the joiners started */
-  readonly tell: (afterMs: number, words: string) => void
+export interface ScenarioOptions {
+  readonly etcdBinary: string
+  readonly joinerCount: number
+  readonly signal: AbortSignal
+  /** Receives each progress message, with the time since the joiners started. */
+  readonly onProgress: (elapsedMs: number, message: string) => void
 }
 
 export interface ScenarioResult extends Availability {
-  /** The ID of the first cluster. */
+  /** The ID of the original cluster. */
   readonly clusterId: string
+  /** The final number of voters in the original cluster. */
   readonly voters: number
-  /** How many clusters there are in the end. */
+  /** The final number of clusters. More than one means split brain. */
   readonly clusters: number
   readonly joiners: readonly JoinerOutcome[]
 }
 
 export interface JoinerOutcome {
   readonly name: string
-  /** The cluster in which it is a voter; null when it has not become one. */
+  /** The cluster in which the joiner became a voter, or null if it never did. */
   readonly clusterId: string | null
   readonly voterAfterMs: number | null
-  /** The last thing that it reported. */
   readonly lastMessage: string | null
 }
 
-const LOOK_EVERY_MS = 100
-
-export async function playHalf ({ openJoinApi, patienceMs }: Half, options: HalfOptions): Promise<ScenarioResult> {
-  const { etcd, joiners: count, stopped, tell } = options
-  const peerPorts = createEtcdHttpClient({})
+/** Bootstraps a single-member cluster, starts all joiners concurrently, and measures availability while they join. */
+export async function runScenario (scenario: Scenario, options: ScenarioOptions): Promise<ScenarioResult> {
+  const { etcdBinary, signal } = options
+  const client = createEtcdHttpClient({})
   try {
-    return await onStage(etcd, stopped, async stage => {
-      const { signal, keepUp } = stage
-      const first = await newMember('m1')
-      keepUp(runMember(stage, first).then(end => { throw new Error(`the first etcd has ended: ${whyEnded(end)}`) }))
-      const clusterId = (await untilVoter(peerPorts, first, Infinity, signal))?.clusterId ?? ''
-      const join = await openJoinApi(stage, first)
-      const joiners = await Promise.all(Array.from({ length: count }, async (_, at) => newMember(`m${at + 2}`)))
-
-      const beganMs = performance.now()
-      const sinceMs = (): number => Math.round(performance.now() - beganMs)
-      const report = (words: string): void => {
-        // Failures while everything shuts down are no news.
-        if (!signal.aborted) tell(sinceMs(), words)
-      }
-      const stopProbe = startProbe(first.clientUrl, signal, isAnswering => {
-        report(isAnswering ? 'm1 answers again' : 'm1 does not answer reads or writes')
-      })
-      const outcomes = await Promise.all(joiners.map(async (joiner): Promise<JoinerOutcome> => {
-        let said: string | null = null
-        keepUp(join(joiner, words => {
-          if (words !== said) report(`${joiner.name} ${words}`)
-          said = words
-        }))
-        const voter = await untilVoter(peerPorts, joiner, beganMs + patienceMs, signal)
-        if (voter === undefined) return { name: joiner.name, clusterId: null, voterAfterMs: null, lastMessage: said }
-        const voterAfterMs = sinceMs()
-        const isIn = voter.clusterId === clusterId
-        report(`${joiner.name} ${isIn ? `runs as a voter, one of ${voter.voters}` : 'has begun a cluster of its own'}`)
-        return { name: joiner.name, clusterId: voter.clusterId, voterAfterMs, lastMessage: said }
-      }))
-      return {
-        clusterId,
-        voters: (await look(peerPorts, first))?.voters ?? 0,
-        clusters: new Set([clusterId, ...outcomes.flatMap(joiner => joiner.clusterId ?? [])]).size,
-        ...await stopProbe(),
-        joiners: outcomes
-      }
-    })
+    return await withSandbox(etcdBinary, signal, async sandbox => runInSandbox(sandbox, client, scenario, options))
   } finally {
-    peerPorts.close()
+    client.close()
   }
 }
 
-/** @returns undefined when the member has not become a voter of any cluster in time */
-async function untilVoter (
-  peerPorts: EtcdHttpClient,
-  member: DemoMember,
-  deadlineMs: number,
-  signal: AbortSignal
-): Promise<Sight | undefined> {
+async function runInSandbox (
+  sandbox: Sandbox, client: EtcdHttpClient, scenario: Scenario, { joinerCount, onProgress }: ScenarioOptions
+): Promise<ScenarioResult> {
+  const { signal, supervise } = sandbox
+  const seed = await allocateMember('m1')
+  supervise(runDemoMember(sandbox, seed).then(exit => {
+    throw new LockkeeperError(`etcd member m1 exited unexpectedly: ${extractLastError(exit)}`)
+  }))
+  const clusterId = (await waitUntilVoter(client, seed, Infinity, signal))?.clusterId ?? ''
+  const runJoiner = await scenario.startJoinApi(sandbox, seed)
+  const joiners = await Promise.all(Array.from({ length: joinerCount }, (_, index) => allocateMember(`m${index + 2}`)))
+
+  const startedAtMs = performance.now()
+  const elapsedMs = (): number => Math.round(performance.now() - startedAtMs)
+  const report = (message: string): void => {
+    // Failures during shutdown are expected.
+    if (!signal.aborted) onProgress(elapsedMs(), message)
+  }
+  const stopProbe = startProbe(seed.clientUrl, signal, isAvailable => {
+    report(isAvailable ? 'm1 is available again' : 'm1 is unavailable for reads and writes')
+  })
+  const outcomes = await Promise.all(joiners.map(async (joiner): Promise<JoinerOutcome> => {
+    const { name } = joiner
+    let lastMessage: string | null = null
+    supervise(runJoiner(joiner, message => {
+      if (message !== lastMessage) report(`${name} ${message}`)
+      lastMessage = message
+    }))
+    const membership = await waitUntilVoter(client, joiner, startedAtMs + scenario.timeoutMs, signal)
+    if (membership === undefined) return { name, clusterId: null, voterAfterMs: null, lastMessage }
+    const voterAfterMs = elapsedMs()
+    report(membership.clusterId === clusterId
+      ? `${name} joined; the cluster now has ${membership.voterCount} voters`
+      : `${name} bootstrapped a separate cluster (split brain)`)
+    return { name, clusterId: membership.clusterId, voterAfterMs, lastMessage }
+  }))
+  return {
+    clusterId,
+    voters: (await fetchMembership(client, seed))?.voterCount ?? 0,
+    clusters: new Set([clusterId, ...outcomes.flatMap(outcome => outcome.clusterId ?? [])]).size,
+    ...await stopProbe(),
+    joiners: outcomes
+  }
+}
+
+/** Waits until a member is a voter in any cluster. Returns undefined if the deadline passes first. */
+async function waitUntilVoter (
+  client: EtcdHttpClient, member: DemoMember, deadlineMs: number, signal: AbortSignal
+): Promise<ReportedMembership | undefined> {
   while (performance.now() < deadlineMs) {
-    const sight = await look(peerPorts, member)
-    if (sight?.isVoter === true) return sight
-    await pause(LOOK_EVERY_MS, undefined, { signal })
+    const membership = await fetchMembership(client, member)
+    if (membership?.isVoter === true) return membership
+    await sleep(POLL_INTERVAL_MS, undefined, { signal })
   }
   return undefined
 }

@@ -1,49 +1,52 @@
-/** The half with Lockkeeper: runs the same commands as a user would. */
+/** The scenario with Lockkeeper, which runs the same commands as an operator would. */
 import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { EtcdExit } from '../etcd/process/spawn.ts'
+import { LockkeeperError } from '../lib/errors.ts'
 import { findFreePort } from '../lib/free-port.ts'
 import { SELF_COMMAND } from '../lib/program.ts'
 import { readServerFile } from '../server/state-file.ts'
-import type { Half } from './scenario.ts'
+import type { Scenario } from './scenario.ts'
 
-const LOOK_EVERY_MS = 50
+const POLL_INTERVAL_MS = 50
 
-export const withLockkeeper: Half = {
-  patienceMs: 60_000,
-  async openJoinApi ({ folder, signal, run, keepUp }, first) {
-    const lockkeeper = async (name: string, ...args: readonly string[]): Promise<EtcdExit> =>
-      run(name, [...SELF_COMMAND, ...args], 'SIGTERM')
+export const withLockkeeper: Scenario = {
+  timeoutMs: 60_000,
+  async startJoinApi ({ directory, signal, run, supervise }, seed) {
+    const runLockkeeper = async (processName: string, args: readonly string[]): Promise<EtcdExit> =>
+      run(processName, [...SELF_COMMAND, ...args], 'SIGTERM')
 
-    const dataDir = join(folder, 'server')
-    const serving = lockkeeper(
-      'serve',
+    const dataDir = join(directory, 'server')
+    const serverExit = runLockkeeper('server', [
       'serve',
       `--listen=127.0.0.1:${await findFreePort()}`,
       `--data-dir=${dataDir}`,
-      `--etcd-endpoints=${first.clientUrl}`
-    )
-    keepUp(serving.then(hasEnded('serve')))
-    while (await readServerFile(dataDir) === undefined) await pause(LOOK_EVERY_MS, undefined, { signal })
-    const made = await lockkeeper('token', 'token', 'create', `--data-dir=${dataDir}`)
-    if (made.code !== 0) return hasEnded('token create')(made)
-    const token = made.lastLines.join('')
+      `--etcd-endpoints=${seed.clientUrl}`
+    ])
+    supervise(serverExit.then(exit => { throw exitError('serve', exit) }))
+    // The server writes its state file once it is listening.
+    while (await readServerFile(dataDir) === undefined) await sleep(POLL_INTERVAL_MS, undefined, { signal })
+    const tokenExit = await runLockkeeper('token', ['token', 'create', `--data-dir=${dataDir}`])
+    if (tokenExit.code !== 0) throw exitError('token create', tokenExit)
+    const token = tokenExit.lastLines.join('')
 
-    return async ({ name, peerUrl, clientUrl }) => lockkeeper(
-      name,
-      'join',
-      `--name=${name}`,
-      `--peer-url=${peerUrl}`,
-      `--data-dir=${join(folder, name)}`,
-      token,
-      '--',
-      // By default this would be etcd's own port, which may be taken on this machine.
-      `--listen-client-urls=${clientUrl}`,
-      `--advertise-client-urls=${clientUrl}`
-    ).then(hasEnded('join'))
+    return async ({ name, peerUrl, clientUrl }) => {
+      const exit = await runLockkeeper(name, [
+        'join',
+        `--name=${name}`,
+        `--peer-url=${peerUrl}`,
+        `--data-dir=${join(directory, name)}`,
+        token,
+        '--',
+        // Avoid etcd's default client port, which may be in use on this host.
+        `--listen-client-urls=${clientUrl}`,
+        `--advertise-client-urls=${clientUrl}`
+      ])
+      throw exitError('join', exit)
+    }
   }
 }
 
-function hasEnded (command: string): (end: EtcdExit) => never {
-  return ({ lastLines }) => { throw new Error(`lockkeeper ${command} has ended: ${lastLines.at(-1) ?? ''}`) }
+function exitError (command: string, { lastLines }: EtcdExit): LockkeeperError {
+  return new LockkeeperError(`\`lockkeeper ${command}\` exited unexpectedly: ${lastLines.at(-1) ?? ''}`)
 }

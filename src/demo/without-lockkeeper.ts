@@ -1,79 +1,77 @@
-/** The half without Lockkeeper: a join API of the usual kind, and joiners that behave as in k0s's issue 5149. */
+/** The scenario without Lockkeeper: a naive join API, and joiners that reproduce k0sproject/k0s#5149. */
 import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
-import type { Half } from './scenario.ts'
-import { runMember, whyEnded } from './member.ts'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { extractLastError, runDemoMember } from './member.ts'
 import type { DemoMember } from './member.ts'
 import { startNaiveApi } from './naive-api.ts'
-import type { Stage } from './sandbox.ts'
+import type { Sandbox } from './sandbox.ts'
+import type { Scenario } from './scenario.ts'
 
-/** As in the issue. Today's k0s waits for four minutes. */
-const GIVE_UP_AFTER_MS = 10_000
-const ASK_AGAIN_AFTER_MS = 500
-/** k0s's systemd unit waits for 10 s. */
-const RESTART_AFTER_MS = 1_000
+/** The k0s timeout at the time of k0s#5149. Current versions wait four minutes. */
+const JOIN_TIMEOUT_MS = 10_000
+const RETRY_INTERVAL_MS = 500
+/** Shortened from the 10 s in the k0s systemd unit. */
+const RESTART_DELAY_MS = 1_000
 
-export const withoutLockkeeper: Half = {
-  // Enough to give up, restart and begin a cluster.
-  patienceMs: GIVE_UP_AFTER_MS + 5_000,
-  async openJoinApi (stage, first) {
-    const api = await startNaiveApi(first.clientUrl, stage.signal)
-    return async (joiner, say) => {
-      // Like a service manager: restart whatever has ended.
+type Reporter = (message: string) => void
+
+export const withoutLockkeeper: Scenario = {
+  // Long enough for a joiner to time out, restart and bootstrap a separate cluster.
+  timeoutMs: JOIN_TIMEOUT_MS + 5_000,
+  async startJoinApi (sandbox, seed) {
+    const apiUrl = await startNaiveApi(seed.clientUrl, sandbox.signal)
+    return async (joiner, report) => {
+      // Restart the controller whenever it exits, as a service manager would.
       for (;;) {
-        await runService(stage, api, joiner, say)
-        await pause(RESTART_AFTER_MS, undefined, { signal: stage.signal })
+        await runController(sandbox, apiUrl, joiner, report)
+        await sleep(RESTART_DELAY_MS, undefined, { signal: sandbox.signal })
       }
     }
   }
 }
 
-type Say = (words: string) => void
-
-async function runService (stage: Stage, api: string, joiner: DemoMember, say: Say): Promise<void> {
-  const ca = join(stage.folder, `${joiner.name}-ca.crt`)
-  // The mistake of the issue: a CA file is taken for a membership, though it is fetched before joining.
-  if (existsSync(ca)) {
-    await runMember(stage, joiner)
+async function runController (sandbox: Sandbox, apiUrl: string, joiner: DemoMember, report: Reporter): Promise<void> {
+  const caFile = join(sandbox.directory, `${joiner.name}-ca.crt`)
+  // This is the bug in k0s#5149: the CA file counts as proof of membership, although it is fetched before joining.
+  if (existsSync(caFile)) {
+    await runDemoMember(sandbox, joiner)
     return
   }
-  await writeFile(ca, '')
+  await writeFile(caFile, '')
 
-  const initialCluster = await ask(stage.signal, api, joiner, say)
-  while (initialCluster !== undefined) {
-    const end = await runMember(stage, joiner, initialCluster)
-    // When two are added at once, the first is told an incomplete member list, which etcd does not accept.
-    say(`was let in, but its etcd ends: ${whyEnded(end)}`)
-    await pause(RESTART_AFTER_MS, undefined, { signal: stage.signal })
+  const initialCluster = await requestJoin(sandbox.signal, apiUrl, joiner, report)
+  if (initialCluster === undefined) return
+  for (;;) {
+    const exit = await runDemoMember(sandbox, joiner, initialCluster)
+    // If two members are added concurrently, the first receives an incomplete member list, which etcd rejects.
+    report(`was added, but etcd exited: ${extractLastError(exit)}`)
+    await sleep(RESTART_DELAY_MS, undefined, { signal: sandbox.signal })
   }
 }
 
-/** @returns the initial cluster; undefined when the joiner has given up */
-async function ask (
-  signal: AbortSignal,
-  api: string,
-  joiner: DemoMember,
-  say: Say
+/** Retries the join request until it succeeds. Returns the initial cluster, or undefined on timeout. */
+async function requestJoin (
+  sandboxSignal: AbortSignal, apiUrl: string, joiner: DemoMember, report: Reporter
 ): Promise<readonly string[] | undefined> {
-  const patience = AbortSignal.timeout(GIVE_UP_AFTER_MS)
-  const either = AbortSignal.any([signal, patience])
-  let last = 'no answer'
+  const timeout = AbortSignal.timeout(JOIN_TIMEOUT_MS)
+  const signal = AbortSignal.any([sandboxSignal, timeout])
+  let lastError = 'no response'
   try {
     for (;;) {
-      const answer = await fetch(api, { method: 'POST', body: JSON.stringify(joiner), signal: either })
-      const body = await answer.text()
-      if (answer.ok) {
-        say('has been added as a voter, and starts its etcd')
+      const response = await fetch(apiUrl, { method: 'POST', body: JSON.stringify(joiner), signal })
+      const body = await response.text()
+      if (response.ok) {
+        report('was added as a voter; starting etcd')
         return JSON.parse(body) as string[]
       }
-      last = `${answer.status} ${body}`
-      await pause(ASK_AGAIN_AFTER_MS, undefined, { signal: either })
+      lastError = `${response.status} ${body}`
+      await sleep(RETRY_INTERVAL_MS, undefined, { signal })
     }
   } catch (error) {
-    if (signal.aborted || !patience.aborted) throw error
-    say(`gave up after ${GIVE_UP_AFTER_MS / 1_000} s: ${last}`)
+    if (sandboxSignal.aborted || !timeout.aborted) throw error
+    report(`timed out after ${JOIN_TIMEOUT_MS / 1_000} s: ${lastError}`)
     return undefined
   }
 }

@@ -1,24 +1,23 @@
-/** The demo shows what it says. */
-import t from 'tap'
 import { readdir, readFile } from 'node:fs/promises'
-import { temporaryDirectory, lockkeeper } from '../support/server.ts'
+import t from 'tap'
 import type { ScenarioResult } from '../../src/demo/scenario.ts'
+import { lockkeeper, temporaryDirectory } from '../support/server.ts'
 
-t.test('without Lockkeeper the cluster falls apart, with it none notices; and nothing is left behind', async t => {
-  // A temporary directory of its own: other programs use the machine's.
-  const folder = await temporaryDirectory(t)
-  process.env['TMPDIR'] = folder
+t.test('the demo disrupts the cluster only without Lockkeeper, and cleans up afterward', async t => {
+  // Use a private TMPDIR, so that other programs' files are not mistaken for leftovers.
+  const tempDir = await temporaryDirectory(t)
+  process.env['TMPDIR'] = tempDir
   const { code, stdout, stderr } = await lockkeeper('demo', '--json')
   if (code !== 0) throw new Error(stderr)
-  const { without, with: withIt } = JSON.parse(stdout) as { readonly without: ScenarioResult, readonly with: ScenarioResult }
+  const results = JSON.parse(stdout) as Record<'without' | 'with', ScenarioResult>
 
-  t.ok(without.clusters > 1 || without.failures > 0)
-  t.match(withIt, { clusters: 1, voters: 5, failures: 0 })
-  t.ok(withIt.joiners.every(({ clusterId }) => clusterId === withIt.clusterId))
+  t.ok(results.without.clusters > 1 || results.without.failures > 0, 'the naive API causes split brain or an outage')
+  t.match(results.with, { clusters: 1, voters: 5, failures: 0 })
+  t.ok(results.with.joiners.every(({ clusterId }) => clusterId === results.with.clusterId))
 
-  t.same(await readdir(folder), [])
-  const processes = (await readdir('/proc')).filter(name => /^\d+$/.test(name))
-  const commands = await Promise.all(processes.map(async pid =>
-    readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')))
-  t.same(commands.filter(command => command.includes(folder)), [])
+  t.same(await readdir(tempDir), [], 'no files are left')
+  const pids = (await readdir('/proc')).filter(name => /^\d+$/.test(name))
+  // A process may exit before its command line is read.
+  const commands = await Promise.all(pids.map(async pid => readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')))
+  t.same(commands.filter(command => command.includes(tempDir)), [], 'no processes are left')
 })
