@@ -1,26 +1,27 @@
-/** Where the server listens, and where others reach it. */
+/** The server's listen address and advertised address. */
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import type { ServeFlags } from '../config/options.ts'
-import { hostAddresses, urlHost } from '../lib/net.ts'
 import { resolveHost } from '../lib/dns.ts'
-import { UsageError } from '../lib/errors.ts'
+import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
+import { hostAddresses, urlHost } from '../lib/net.ts'
 
 /**
- * The host at which others reach the server and its own member: where it listens; or else, of its addresses, that in
- * `--external-url`, which may also be a balancer's, or the likeliest.
+ * Returns the host to advertise for the server and its embedded member. In order of preference: the --listen host, a
+ * local address that --external-url resolves to (it may point to a load balancer instead), or the first local address.
  */
 export async function chooseAdvertiseHost ({ listen, externalUrl }: ServeFlags): Promise<string> {
   if (listen.host !== undefined) return listen.host
-  const own = hostAddresses()
-  const named = externalUrl === undefined ? [] : await resolveHost(urlHost(externalUrl))
-  return named.find(address => own.includes(address)) ?? own[0] ?? '127.0.0.1'
+  const localAddresses = hostAddresses()
+  const externalAddresses = externalUrl === undefined ? [] : await resolveHost(urlHost(externalUrl))
+  return externalAddresses.find(address => localAddresses.includes(address)) ?? localAddresses[0] ?? '127.0.0.1'
 }
 
 /**
- * @returns where to listen: for all addresses those of IPv6 too, where the machine has any
- * @throws UsageError when nobody can listen there
+ * Checks that the --listen address is available by binding it briefly.
+ * @returns the IP address to bind. For all interfaces, this is `::` if the host supports IPv6.
+ * @throws UsageError if the address cannot be bound
  */
 export async function checkListenAddress ({ listen: { host, port }, k0s }: ServeFlags): Promise<string> {
   const server = createServer()
@@ -31,15 +32,21 @@ export async function checkListenAddress ({ listen: { host, port }, k0s }: Serve
     server.close()
     return address
   } catch (error) {
-    throw new UsageError(`--listen: ${whyNotThere(error as NodeJS.ErrnoException, port, k0s !== undefined)}`)
+    throw toListenError(error, port, k0s !== undefined)
   }
 }
 
-function whyNotThere ({ code, message }: NodeJS.ErrnoException, port: number, isK0s: boolean): string {
-  if (code === 'EACCES') return `port ${port} needs root; choose one above 1023`
-  if (code !== 'EADDRINUSE') return message
-  const remedy = isK0s
-    ? 'if it is k0s\'s own join API, start k0s with `k0s controller --disable-components=control-api`'
-    : `choose another one, such as --listen 127.0.0.1:${port + 1}`
-  return `port ${port} is taken by another program; ${remedy}`
+function toListenError (cause: unknown, port: number, isK0s: boolean): UsageError {
+  const prefix = `cannot listen on port ${port}`
+  if (hasErrorCode(cause, 'EACCES')) {
+    const message = `${prefix}: permission denied. Run as root, or set --listen to a port above 1023`
+    return new UsageError(message, { code: 'InsufficientPrivileges', cause })
+  }
+  if (hasErrorCode(cause, 'EADDRINUSE')) {
+    const remediation = isK0s
+      ? 'If the built-in k0s join API is using it, start k0s with `k0s controller --disable-components=control-api`'
+      : `Choose a different port, such as --listen 127.0.0.1:${port + 1}`
+    return new UsageError(`${prefix}: address already in use. ${remediation}`, { cause })
+  }
+  return new UsageError(`${prefix}: ${errorMessage(cause)}. Check --listen`, { cause })
 }

@@ -4,15 +4,15 @@ import type { AdmissionLogger } from '../admission/ports.ts'
 import { hexId } from '../admission/rules/types.ts'
 import type { Metrics } from './metrics.ts'
 
-/** What the admission core tells, in the log and as numbers. */
+/** Creates the logger for the admission core, which also records each join step in the metrics. */
 export function createAdmissionLogger (logger: FastifyBaseLogger, metrics: Metrics): AdmissionLogger {
   return {
     info: (fields, message) => { logger.info(fields, message) },
     warn: (fields, message) => { logger.warn(fields, message) },
-    step (step, { member, ...about }) {
-      metrics.recordJoinStep(step, about.durationMs)
+    step (step, { member, ...fields }) {
+      metrics.recordJoinStep(step, fields.durationMs)
       const level = step === 'evicted' || step === 'replaced' ? 'warn' : 'info'
-      logger[level]({ step, member: hexId(member), ...about }, JOIN_STEPS[step])
+      logger[level]({ step, member: hexId(member), ...fields }, JOIN_STEPS[step])
     }
   }
 }

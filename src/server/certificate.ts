@@ -1,89 +1,92 @@
-/** The certificate of the HTTPS API: given, or issued here and kept. */
+/** The serving certificate of the HTTPS API. */
 import type { Server } from 'node:http'
 import { join } from 'node:path'
 import { requireBothOrNeither } from '../config/etcd-access.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { readOptionFile } from '../etcd/client/credentials.ts'
+import { systemClock } from '../lib/clock.ts'
+import { UsageError } from '../lib/errors.ts'
 import { urlHost } from '../lib/net.ts'
 import { isIssuedBy, validateCa, validateName } from '../pki/authority.ts'
-import { validateKeyPair, isValidForHost } from '../pki/certificates.ts'
+import { isValidForHost, validateKeyPair } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { ensureLeaf, localNames } from '../pki/leaf.ts'
 import { watchRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
 import { renewCertificate } from '../pki/tls.ts'
-import { systemClock } from '../lib/clock.ts'
-import { UsageError } from '../lib/errors.ts'
 import type { StartupContext } from './startup.ts'
 
-/**
- * @param host where others reach this one
- * @throws UsageError when what was given is of no use
- */
-export async function loadApiCertificate (flags: ServeFlags, pki: ServerPki, host: string): Promise<CertifiedKey> {
-  const { dataDir, externalUrl, san, k0s } = flags
-  const given = requireBothOrNeither(['--tls-cert', flags.tlsCert], ['--tls-key', flags.tlsKey])
-  if (given === undefined) {
-    const files = { cert: join(dataDir, 'certs', 'server.crt'), key: join(dataDir, 'certs', 'server.key') }
-    const names = localNames([host, ...externalUrl === undefined ? [] : [urlHost(externalUrl)], ...san ?? []])
-    const error = validateCa(pki.serverCa.cert, ['server']) ??
-      validateName(pki.serverCa.cert, externalUrl === undefined ? host : urlHost(externalUrl), '--external-url')
-    if (error !== undefined) throw new UsageError(`cannot issue the API certificate from ${pki.serverCaFile}: ${error}`)
-    return ensureLeaf(files, pki.serverCa, { commonName: 'lockkeeper', names, usages: ['server'] })
-  }
-  if (san !== undefined) {
-    const remedy = k0s === undefined
-      ? 'the one in --tls-cert has its own names'
-      : 'add the names to spec.api.sans of k0s instead'
-    throw new UsageError(`--san: it works only with an automatic certificate; ${remedy}`)
-  }
-  const pair = {
-    cert: String(await readOptionFile('--tls-cert', given.cert)),
-    key: String(await readOptionFile('--tls-key', given.key))
-  }
-  const why = validateKeyPair(pair)
-  if (why !== undefined) throw new UsageError(`--tls-cert, --tls-key: ${why}`)
-  return pair
-}
-
-/** Reloads or reissues the API certificate, and exports its expiry, until the server closes. */
-export function watchApiCertificate (startup: StartupContext, pki: ServerPki, server: Server, current: CertifiedKey): void {
-  const { flags, host, metrics, admissionLogger: journal, closing } = startup
-  metrics.recordCertificate('api', current.cert)
-  void watchRenewals({
-    description: 'the certificate of the API',
-    read: async () => loadApiCertificate(flags, pki, host),
-    apply (pair) {
-      renewCertificate(server, pair)
-      metrics.recordCertificate('api', pair.cert)
-    }
-  }, current, systemClock, journal, closing)
-}
-
-/** What joiners check the API's certificate against. */
+/** The certificate that joiners use to verify the API. */
 export interface TrustAnchor {
   readonly file: string
   readonly pem: string
 }
 
-/** Our CA; or a certificate from elsewhere itself. */
+/**
+ * Loads the key pair from --tls-cert and --tls-key. Without those flags, issues one and stores it for reuse.
+ * @param host the server's advertised host
+ * @throws UsageError if the configured key pair is unusable, or the CA cannot issue the certificate
+ */
+export async function loadApiCertificate (flags: ServeFlags, pki: ServerPki, host: string): Promise<CertifiedKey> {
+  const files = requireBothOrNeither(['--tls-cert', flags.tlsCert], ['--tls-key', flags.tlsKey])
+  if (files === undefined) return ensureApiCertificate(flags, pki, host)
+  if (flags.san !== undefined) {
+    const target = flags.k0s === undefined ? 'the --tls-cert certificate' : 'spec.api.sans in the k0s configuration'
+    throw new UsageError(`--san applies only to automatically issued certificates. Add the names to ${target} instead`)
+  }
+  const pair = {
+    cert: String(await readOptionFile('--tls-cert', files.cert)),
+    key: String(await readOptionFile('--tls-key', files.key))
+  }
+  const error = validateKeyPair(pair)
+  if (error !== undefined) throw new UsageError(`cannot use --tls-cert and --tls-key: ${error}`)
+  return pair
+}
+
+async function ensureApiCertificate (flags: ServeFlags, pki: ServerPki, host: string): Promise<CertifiedKey> {
+  const { dataDir, externalUrl, san = [] } = flags
+  const files = { cert: join(dataDir, 'certs', 'server.crt'), key: join(dataDir, 'certs', 'server.key') }
+  const names = localNames([host, ...externalUrl === undefined ? [] : [urlHost(externalUrl)], ...san])
+  const error = validateCa(pki.serverCa.cert, ['server']) ??
+    validateName(pki.serverCa.cert, externalUrl === undefined ? host : urlHost(externalUrl), '--external-url')
+  if (error !== undefined) throw new UsageError(`cannot issue the API certificate from ${pki.serverCaFile}: ${error}`)
+  return ensureLeaf(files, pki.serverCa, { commonName: 'lockkeeper', names, usages: ['server'] })
+}
+
+/** Reloads or reissues the API certificate, and exports its expiry as a metric, until the server shuts down. */
+export function watchApiCertificate (
+  context: StartupContext, pki: ServerPki, server: Server, initial: CertifiedKey
+): void {
+  const { flags, host, metrics, logger, shutdownSignal } = context
+  metrics.recordCertificate('api', initial.cert)
+  void watchRenewals({
+    description: 'the API certificate',
+    read: async () => loadApiCertificate(flags, pki, host),
+    apply (pair) {
+      renewCertificate(server, pair)
+      metrics.recordCertificate('api', pair.cert)
+    }
+  }, initial, systemClock, logger.child({ certificate: 'api' }), shutdownSignal)
+}
+
+/** Returns the server's CA if it issued the API certificate, and otherwise the API certificate itself. */
 export function chooseTrustAnchor ({ cert }: CertifiedKey, { tlsCert }: ServeFlags, pki: ServerPki): TrustAnchor {
   return tlsCert === undefined || isIssuedBy(cert, pki.serverCa.cert)
     ? { file: pki.serverCaFile, pem: pki.serverCa.cert }
     : { file: tlsCert, pem: cert }
 }
 
-/** Why joiners may refuse it: a sentence each. */
+/** Returns a warning for each reason that joiners would reject the API certificate. */
 export function certificateWarnings ({ cert }: CertifiedKey, flags: ServeFlags, { serverCa }: ServerPki): string[] {
   const { externalUrl, k0s } = flags
-  const doubts: string[] = []
+  const warnings: string[] = []
   const host = externalUrl === undefined ? undefined : urlHost(externalUrl)
   if (host !== undefined && !isValidForHost(cert, host)) {
-    const remedy = k0s === undefined ? '' : ': add it to spec.api.sans of k0s, and restart k0s'
-    doubts.push(`joiners will refuse the certificate, because it does not name ${host} (--external-url)${remedy}`)
+    const hint = k0s === undefined ? '' : '. Add the name to spec.api.sans in the k0s configuration, and restart k0s'
+    warnings.push(`the API certificate is not valid for ${host} (--external-url), so joiners will reject it${hint}`)
   }
   if (k0s !== undefined && !isIssuedBy(cert, serverCa.cert)) {
-    doubts.push('controllers with a k0s token will refuse the certificate, because it is not from k0s\'s CA')
+    warnings.push('the API certificate was not issued by the k0s CA, so controllers with a k0s token will reject it')
   }
-  return doubts
+  return warnings
 }

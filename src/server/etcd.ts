@@ -1,16 +1,16 @@
-/** The etcd that a server serves, an existing one or its own, and the connection to it. */
+/** The server's connection to etcd. */
 import { requireBothOrNeither } from '../config/etcd-access.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import { createIssuerCheck } from '../diagnostics/issuer.ts'
 import type { IssuerCheck } from '../diagnostics/issuer.ts'
 import { listClientCertificates, readCredentials } from '../etcd/client/credentials.ts'
 import type { Credentials } from '../etcd/client/credentials.ts'
-import type { KeyFiles } from '../etcd/process/flags.ts'
 import { connectEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
+import { systemClock } from '../lib/clock.ts'
+import type { PairFiles } from '../pki/files.ts'
 import { watchRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
-import { systemClock } from '../lib/clock.ts'
 import { startEmbeddedMember } from './own-etcd.ts'
 import type { EmbeddedMember } from './own-etcd.ts'
 import type { StartupContext } from './startup.ts'
@@ -18,38 +18,42 @@ import type { StartupContext } from './startup.ts'
 export interface ServedEtcd {
   readonly connection: EtcdConnection
   readonly access: EtcdAccess
-  /** What is shown to peer ports, where that is something else than to client ports. */
-  readonly peer: KeyFiles | undefined
+  /** The key pair for peer ports, if it differs from the key pair for client ports. */
+  readonly peer: PairFiles | undefined
   readonly embedded: EmbeddedMember | undefined
   readonly checkIssuer: IssuerCheck
 }
 
 /**
- * @param existing undefined for an etcd of our own
- * @throws Error that says what to do, and UsageError
+ * Connects to etcd, and reloads the client credentials whenever they change.
+ * @param existing the cluster to connect to, or undefined to start the embedded member
+ * @throws if the credentials cannot be read, or the embedded member fails to start
  */
 export async function openEtcd (
-  startup: StartupContext, existing: EtcdAccess | undefined, pki: ServerPki
+  context: StartupContext, existing: EtcdAccess | undefined, pki: ServerPki
 ): Promise<ServedEtcd> {
-  const { flags, metrics, admissionLogger: journal, closing, onClose } = startup
-  const served = existing === undefined ? await startEmbeddedMember(startup, pki) : { access: existing, own: undefined }
-  const { access, own } = served
+  const { flags, metrics, logger, shutdownSignal, onClose } = context
+  const { access, embedded } = existing === undefined
+    ? await startEmbeddedMember(context, pki)
+    : { access: existing, embedded: undefined }
   const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
-  const read = async (): Promise<Credentials> => {
-    await own?.renewCertificates()
+  const loadCredentials = async (): Promise<Credentials> => {
+    await embedded?.renewCertificates()
     return readCredentials(access, peer)
   }
-  const first = await read()
-  const world = connectEtcd({ endpoints: access.endpoints, ...first })
-  onClose(world.close)
-  metrics.recordCertificate('etcd-client', first.credentials.cert)
-  let current = first
-  const take = ({ credentials, peerCredentials }: Credentials): void => {
-    world.renew(credentials, peerCredentials)
-    current = { credentials, peerCredentials }
-    metrics.recordCertificate('etcd-client', credentials.cert)
-  }
-  void watchRenewals({ description: 'the certificate for etcd', read, apply: take }, first, systemClock, journal, closing)
+  let current = await loadCredentials()
+  const connection = connectEtcd({ endpoints: access.endpoints, ...current })
+  onClose(connection.close)
+  metrics.recordCertificate('etcd-client', current.credentials.cert)
+  void watchRenewals({
+    description: 'the etcd client certificate',
+    read: loadCredentials,
+    apply (renewed) {
+      connection.renew(renewed.credentials, renewed.peerCredentials)
+      current = renewed
+      metrics.recordCertificate('etcd-client', renewed.credentials.cert)
+    }
+  }, current, systemClock, logger.child({ certificate: 'etcd-client' }), shutdownSignal)
   const checkIssuer = createIssuerCheck({ caFile: pki.etcdCaFile, serverCerts: () => listClientCertificates(current) })
-  return { connection: world, access, peer, embedded: own, checkIssuer }
+  return { connection, access, peer, embedded, checkIssuer }
 }

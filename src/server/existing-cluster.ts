@@ -1,4 +1,4 @@
-/** Which cluster a server serves: it begins one only where nothing speaks for another. */
+/** Guards against split brain: a server bootstraps a cluster only if there is no evidence of an existing one. */
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -6,114 +6,131 @@ import type { FastifyBaseLogger } from 'fastify'
 import { parseEtcdAccess } from '../config/etcd-access.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import type { ServeFlags } from '../config/options.ts'
-import { hasEmbeddedCluster, EMBEDDED_MEMBER_NAME, PEER_PORT, formatRejoinHint, formatBootstrapHint } from '../etcd/process/identity.ts'
-import { moveAsideId, isMemberDirReserved, memberFilePath, readMemberFile } from '../member/state-file.ts'
-import type { MemberFile } from '../member/state-file.ts'
-import { memberCaFiles, clusterPkiPath } from '../member/certificates.ts'
-import { isMemberDirLocked } from '../member/directory.ts'
+import {
+  EMBEDDED_MEMBER_NAME, formatBootstrapHint, formatRejoinHint, hasEmbeddedCluster, PEER_PORT
+} from '../etcd/process/identity.ts'
+import { hasErrorCode, ignoreNotFound, LockkeeperError } from '../lib/errors.ts'
 import { formatUrl } from '../lib/net.ts'
 import { findPathOwner } from '../lib/path-owner.ts'
 import { isRoot } from '../lib/privileges.ts'
+import { clusterPkiPath, memberCaFiles } from '../member/certificates.ts'
+import { isMemberDirLocked } from '../member/directory.ts'
+import { isMemberDirReserved, memberFilePath, moveAsideId, readMemberFile } from '../member/state-file.ts'
+import type { MemberFile } from '../member/state-file.ts'
 import type { PairFiles } from '../pki/files.ts'
 import type { ReceivedCas } from '../pki/server-pki.ts'
 import { readServerFile } from './state-file.ts'
 
 export interface ExistingCluster {
   readonly access: EtcdAccess
-  /** Undefined unless the member of this host was handed the CAs' keys when it joined. */
+  /** Set if the local member received the CA keys when it joined. */
   readonly receivedCas?: ReceivedCas
 }
 
 /**
- * The cluster that was named, or else the one that this host's member has joined.
- * @returns undefined where the server is to have one of its own
- * @throws UsageError, and as {@link findJoinedCluster}
+ * Returns the cluster specified by --etcd-endpoints, or else the cluster that a local member has joined.
+ * @returns undefined if the server should run the embedded etcd
+ * @throws UsageError if the --etcd-* options are inconsistent; see also {@link findJoinedCluster}
  */
 export async function findExistingCluster (
   flags: ServeFlags, logger: FastifyBaseLogger
 ): Promise<ExistingCluster | undefined> {
-  const named = parseEtcdAccess(flags)
-  if (named !== undefined) return { access: named }
-  const member = await findJoinedCluster(flags.dataDir)
-  if (member !== undefined) {
-    logger.info({ endpoints: member.access.endpoints }, 'serving the cluster that this host has joined')
+  const access = parseEtcdAccess(flags)
+  if (access !== undefined) return { access }
+  const cluster = await findJoinedCluster(flags.dataDir)
+  if (cluster !== undefined) {
+    const { endpoints } = cluster.access
+    logger.info({ event: 'serving-joined-cluster', endpoints }, 'serving the cluster of the local member')
   }
-  return member
+  return cluster
 }
 
 /**
- * @param dataDir the server's
- * @returns undefined where nothing speaks against a cluster of our own
- * @throws Error when this host's member is about to join a cluster, or has left one: only an operator begins another
+ * Returns the cluster that a member on this host has joined.
+ * @param dataDir the server's data directory
+ * @returns undefined if there is no such member, or the server already has an embedded cluster
+ * @throws LockkeeperError if a local member is still joining a cluster or has left one. Only an operator may decide
+ *   to bootstrap in that case.
  */
 export async function findJoinedCluster (dataDir: string): Promise<ExistingCluster | undefined> {
   if (await hasEmbeddedCluster(dataDir)) return undefined
   const membersDir = join(dataDir, 'members')
-  const names = await readdir(membersDir).catch((error: unknown) => {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return []
-    // Such as root's, where the server has a user of its own: a member in there may have joined a cluster.
-    throw error
-  })
-  // As deploy/systemd has it: /var/lib/etcd beside /var/lib/lockkeeper.
+  // An unreadable directory is fatal, because it may hide a member that has joined a cluster.
+  const names = await readdir(membersDir).catch(ignoreNotFound) ?? []
+  // The units in deploy/systemd use /var/lib/etcd next to /var/lib/lockkeeper.
   const serviceDir = join(dirname(dataDir), 'etcd')
-  let obstacle: string | undefined
+  let refusal: LockkeeperError | undefined
   for (const directory of [...names.map(name => join(membersDir, name)), serviceDir]) {
     const member = await readTrustedMember(directory)
-    // Where systemd runs the etcd, nobody notes that it has become a voter: it stays `started`.
+    // Under systemd, no joiner is running to record the promotion, so the phase remains `started`.
     if (member?.etcd !== undefined && (member.phase === 'started' || member.phase === 'joined')) {
       const { endpoint, ...files } = member.etcd
       const access = { endpoints: [endpoint], ...files }
-      const handedDown = { etcdCa: memberCaFiles(directory), clusterPkiDir: clusterPkiPath(directory) }
-      return existsSync(handedDown.etcdCa.key) ? { access, receivedCas: handedDown } : { access }
+      const receivedCas = { etcdCa: memberCaFiles(directory), clusterPkiDir: clusterPkiPath(directory) }
+      return existsSync(receivedCas.etcdCa.key) ? { access, receivedCas } : { access }
     }
     if (member?.phase === 'left') {
-      obstacle ??= `${member.node} has left its cluster. To join it again, run ` +
-        `\`lockkeeper join --data-dir ${directory} --move-aside ${moveAsideId(member)} TOKEN\`. ` +
-        `To create a new cluster instead, move ${directory} away`
+      refusal ??= bootstrapRefusal('LocalMemberLeft', `member ${member.node} left an existing cluster. ` +
+      `To rejoin, run \`lockkeeper join --data-dir ${directory} --move-aside ${moveAsideId(member)} TOKEN\`. ` +
+      `To bootstrap a new cluster instead, move ${directory} aside`)
       continue
     }
     const isJoining = member?.phase === 'admitted' || (directory === serviceDir && isMemberDirReserved(directory)) ||
-      await isMemberDirLocked(directory).catch(() => false)
+      await isMemberDirLocked(directory).catch(ignoreInaccessible) === true
     if (isJoining) {
-      obstacle ??= `the member in ${directory} is still joining one. ` +
-        'Start this server again when it has joined, to serve that cluster. ' +
-        `To create a new cluster instead, stop its joiner and move ${directory} away`
+      refusal ??= bootstrapRefusal('LocalMemberJoining', `the member in ${directory} is still joining ` +
+      'an existing cluster. To serve that cluster, restart this server after the join completes. ' +
+      `To bootstrap a new cluster instead, stop the joiner and move ${directory} aside`)
     }
   }
-  if (obstacle !== undefined) throw new Error(`no cluster is created on this host: ${obstacle}`)
+  if (refusal !== undefined) throw refusal
   return undefined
 }
 
-/** Throws if root would read another user's member.json. Skipping that member could bootstrap a second cluster. */
+/**
+ * Reads a member's state file, if there is one.
+ * @throws LockkeeperError if root would have to trust another user's file. Skipping the member instead could
+ *   bootstrap a second cluster.
+ */
 async function readTrustedMember (directory: string): Promise<MemberFile | undefined> {
   if (!isMemberDirReserved(directory)) return undefined
   if (isRoot() && findPathOwner(memberFilePath(directory)).kind !== 'root') {
-    throw new Error(`cannot serve the member in ${directory} as root: another user controls its files. ` +
-      'Run the server as that user (`lockkeeper install server` does), or give --etcd-endpoints')
+    throw new LockkeeperError(`cannot serve the member in ${directory} as root: another user controls its files. ` +
+      'Run the server as that user, as `lockkeeper install server` does, or specify --etcd-endpoints')
   }
-  // An unreadable directory belongs to another program.
-  return await readMemberFile(directory).catch(() => undefined)
+  return await readMemberFile(directory).catch(ignoreInaccessible)
+}
+
+/** A rejection handler for candidate member directories, which may not exist or may belong to another program. */
+function ignoreInaccessible (error: unknown): undefined {
+  if (hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'EACCES')) return undefined
+  throw error
 }
 
 /**
- * A server that has served a cluster begins no other, even where its data or its options are lost and only
- * `server.json` tells of it. Certificates prove nothing: a first start that failed leaves them too.
- * @param host where others reach this one
- * @throws Error that says how it comes back to its cluster
+ * Checks that this server has never served a cluster. `server.json` is evidence of one even if the etcd data or the
+ * original options are lost. Certificates are not, because a failed first start also leaves them behind.
+ * @param host the server's advertised host
+ * @throws LockkeeperError with instructions for returning to the previous cluster
  */
 export async function requireNoPreviousCluster (dataDir: string, host: string): Promise<void> {
-  const served = await readServerFile(dataDir)
-  if (served === undefined) return
-  const { endpoints, cert } = served.etcd
-  const isOwn = cert === embeddedClientFiles(dataDir).cert
-  const remedy = isOwn
-    ? `and its data is lost. ${formatRejoinHint(dataDir, EMBEDDED_MEMBER_NAME, formatUrl('https', host, PEER_PORT))}`
-    : `at ${endpoints.join(', ')}. Start it with the same options as then, such as --etcd-endpoints, ` +
-      'or join that cluster again with `lockkeeper join TOKEN`.'
-  throw new Error(`no second cluster is created: this server has served one before, ${remedy} ${formatBootstrapHint(dataDir)}`)
+  const previous = await readServerFile(dataDir)
+  if (previous === undefined) return
+  const { endpoints, cert } = previous.etcd
+  const wasEmbedded = cert === embeddedClientFiles(dataDir).cert
+  const message = wasEmbedded
+    ? 'this server belongs to an existing cluster, but its etcd data is missing. ' +
+    formatRejoinHint(dataDir, EMBEDDED_MEMBER_NAME, formatUrl('https', host, PEER_PORT))
+    : `this server previously served an existing cluster at ${endpoints.join(', ')}. Restart it with its original ` +
+      'options, such as --etcd-endpoints, or rejoin that cluster with `lockkeeper join TOKEN`.'
+  throw bootstrapRefusal('PreviousClusterFound', `${message} ${formatBootstrapHint(dataDir)}`)
 }
 
-/** The certificate with which a server connects to an etcd of its own. */
+function bootstrapRefusal (code: string, message: string): LockkeeperError {
+  return new LockkeeperError(`refusing to bootstrap: ${message}`, { code })
+}
+
+/** Returns the paths of the key pair that the server uses to connect to its embedded etcd. */
 export function embeddedClientFiles (dataDir: string): PairFiles {
   return { cert: join(dataDir, 'certs', 'etcd-client.crt'), key: join(dataDir, 'certs', 'etcd-client.key') }
 }

@@ -1,23 +1,29 @@
-/** Asks the server of this host, as a load balancer does. */
 import https from 'node:https'
 import { text } from 'node:stream/consumers'
+import type { Result } from '../lib/result.ts'
 import { readServerFile } from './state-file.ts'
 
 const TIMEOUT_MS = 3_000
+/** Verbose /readyz output marks failed checks with `[-]`, as in Kubernetes. */
+const FAILED_CHECK = /\[-\](.*)/
 
-/** @returns why joiners cannot use it; undefined when they can */
-export async function checkServerReady (dataDir: string): Promise<string | undefined> {
+/** Queries the readiness endpoint of the local server that uses `dataDir`. */
+export async function checkServerReady (dataDir: string): Promise<Result> {
   const server = await readServerFile(dataDir)
-  if (server === undefined) return `no server has run with the data directory ${dataDir}`
-  const url = server.localUrl ?? server.url
+  if (server === undefined) return { ok: false, message: `no server state found in ${dataDir}` }
+  const url = server.localUrl
   return await new Promise(resolve => {
-    // Nothing secret is said, and the certificate may name only a balancer. `lockkeeper doctor` checks it.
+    // Skip TLS verification: the request carries no secrets, and the certificate may be valid only for a load balancer.
+    // `lockkeeper doctor` verifies the certificate.
     const options = { rejectUnauthorized: false, agent: false, signal: AbortSignal.timeout(TIMEOUT_MS) }
-    const isSilent = (): void => { resolve(`no server answers at ${url}: start it, or see its log`) }
+    const onError = (): void => {
+      resolve({ ok: false, message: `no response from ${url}. Start the server, or check its log` })
+    }
     https.get(`${url}/readyz?verbose`, options, response => {
       text(response).then(body => {
-        resolve(response.statusCode === 200 ? undefined : /\[-\](.*)/.exec(body)?.[1] ?? body)
-      }, isSilent)
-    }).on('error', isSilent)
+        if (response.statusCode === 200) resolve({ ok: true })
+        else resolve({ ok: false, message: FAILED_CHECK.exec(body)?.[1] ?? body })
+      }, onError)
+    }).on('error', onError)
   })
 }

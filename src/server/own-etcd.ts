@@ -1,62 +1,68 @@
-/** The embedded default: an etcd member of the server's own, with certificates from a PKI of its own. */
+/** The embedded etcd member that a server runs by default, with certificates from the server's PKI. */
 import { join } from 'node:path'
 import type { FastifyBaseLogger } from 'fastify'
 import type { AdmissionService } from '../admission/start.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import { startEmbeddedEtcd } from '../etcd/process/embedded.ts'
 import type { EmbeddedEtcd, EmbeddedFiles } from '../etcd/process/embedded.ts'
-import { urlHost, isLoopback } from '../lib/net.ts'
+import { systemClock } from '../lib/clock.ts'
+import { LockkeeperError } from '../lib/errors.ts'
+import { isLoopback, urlHost } from '../lib/net.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { ensureLeaf, localNames } from '../pki/leaf.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
-import { systemClock } from '../lib/clock.ts'
-import { findJoinedCluster, embeddedClientFiles, requireNoPreviousCluster } from './existing-cluster.ts'
+import { embeddedClientFiles, findJoinedCluster, requireNoPreviousCluster } from './existing-cluster.ts'
 import type { StartupContext } from './startup.ts'
 
 const PAUSE_RETRY_MS = 1_000
-/** Closing a server takes two seconds at most. */
-const STOP_MS = 800
+/** Must fit within the server's two-second shutdown timeout. */
+const STOP_TIMEOUT_MS = 800
 
 export interface EmbeddedMember extends EmbeddedEtcd {
-  /** Issues them anew when they are about to expire; etcd reads the files for each connection. */
+  /** Reissues certificates that are about to expire. etcd rereads the files for each connection. */
   readonly renewCertificates: () => Promise<void>
 }
 
-/** @throws Error that says why it does not run, and what to do */
+/**
+ * Issues the embedded member's certificates and starts it, bootstrapping a cluster on the first start.
+ * @throws if etcd fails to start, or if bootstrapping could create a second cluster
+ */
 export async function startEmbeddedMember (
-  { flags: { dataDir }, host, logger, signal, onClose }: StartupContext, { etcdCa, etcdCaFile }: ServerPki
-): Promise<{ readonly access: EtcdAccess, readonly own: EmbeddedMember }> {
-  if (etcdCa === undefined) throw new Error(`${etcdCaFile} is missing`)
-  const files = filesIn(dataDir, etcdCaFile)
+  { flags: { dataDir }, host, logger, startupSignal, onClose }: StartupContext, { etcdCa, etcdCaFile }: ServerPki
+): Promise<{ readonly access: EtcdAccess, readonly embedded: EmbeddedMember }> {
+  if (etcdCa === undefined) throw new LockkeeperError(`cannot start the embedded etcd: ${etcdCaFile} is missing`)
+  const files = certificatePaths(dataDir, etcdCaFile)
   const renewCertificates = async (): Promise<void> => issueCertificates(files, etcdCa, host)
   await renewCertificates()
-  const log = logger.child({ from: 'etcd' })
+  const etcdLogger = logger.child({ from: 'etcd' })
   const etcd = await startEmbeddedEtcd({
     dataDir,
     files,
     peerHost: host,
-    signal,
-    // A joiner may have started at the same time, and only now got somewhere.
+    signal: startupSignal,
+    // Check again, because a local joiner may have made progress since the server started.
     async onBootstrap () {
       if (await findJoinedCluster(dataDir) !== undefined) {
-        throw new Error('a member has joined from this host in the meantime: ' +
-          'start the server again to serve that member\'s cluster')
+        throw new LockkeeperError('refusing to bootstrap: a local member joined an existing cluster during startup. ' +
+          'Restart the server to serve that cluster')
       }
       await requireNoPreviousCluster(dataDir, host)
     },
-    log: line => { log.debug(line) },
+    log: line => { etcdLogger.debug(line) },
     onDelay: message => { logger.warn({ event: 'etcd-not-ready', message }, 'waiting for the embedded etcd') }
   })
-  onClose(async () => etcd.stop(STOP_MS))
+  onClose(async () => etcd.stop(STOP_TIMEOUT_MS))
   if (!isLoopback(host) && isLoopback(urlHost(etcd.peerUrl))) {
-    logger.warn(`the embedded etcd is on loopback (${etcd.peerUrl}), so joiners on other hosts will be refused. ` +
-      `To move it to ${host}, take the other members out (\`lockkeeper leave\`), free port 2380, ` +
-      'and start the server again.')
+    logger.warn({ event: 'etcd-on-loopback' },
+      `the embedded etcd listens on loopback (${etcd.peerUrl}), so joiners on other hosts will be refused. ` +
+      `To move it to ${host}, remove the other members (\`lockkeeper leave\`), free port 2380, ` +
+      'and restart the server.')
   }
-  return { access: { endpoints: [etcd.clientUrl], ca: files.ca, ...files.client }, own: { ...etcd, renewCertificates } }
+  const access = { endpoints: [etcd.clientUrl], ca: files.ca, ...files.client }
+  return { access, embedded: { ...etcd, renewCertificates } }
 }
 
-function filesIn (dataDir: string, ca: string): EmbeddedFiles {
+function certificatePaths (dataDir: string, ca: string): EmbeddedFiles {
   const pair = (name: string): { cert: string, key: string } => ({
     cert: join(dataDir, 'certs', `${name}.crt`),
     key: join(dataDir, 'certs', `${name}.key`)
@@ -65,33 +71,38 @@ function filesIn (dataDir: string, ca: string): EmbeddedFiles {
 }
 
 async function issueCertificates (files: EmbeddedFiles, ca: CertifiedKey, host: string): Promise<void> {
-  // With all addresses of this host: the other members check from which one it calls them.
+  // Include every local address, because peers check a connection's source address against the certificate.
   const names = localNames([host])
-  // etcd's gRPC gateway is a client of its own server.
+  // etcd's gRPC gateway also uses the server certificate as a client certificate.
   await ensureLeaf(files.server, ca, { commonName: 'etcd-server', names, usages: ['server', 'client'] })
   await ensureLeaf(files.peer, ca, { commonName: 'etcd-peer', names, usages: ['server', 'client'] })
   await ensureLeaf(files.client, ca, { commonName: 'lockkeeper', names: [], usages: ['client'] })
 }
 
 /**
- * Lets nobody in once a member of another cluster takes this host for one of its own. That cluster was down when this
- * one was begun.
- * @param over aborts when the server ends
+ * Pauses admission if a member of another cluster contacts this host as its peer. This happens if the host's previous
+ * cluster was down while the server bootstrapped a new one.
+ * @param signal aborts when the server shuts down
  */
 export async function pauseOnForeignPeer (
-  { foreignPeer: stranger }: EmbeddedMember, dataDir: string, { views, setPause }: AdmissionService, logger: FastifyBaseLogger, over: AbortSignal
+  { foreignPeer }: EmbeddedMember,
+  dataDir: string,
+  { views, setPause }: AdmissionService,
+  logger: FastifyBaseLogger,
+  signal: AbortSignal
 ): Promise<void> {
-  const why = `${await stranger}, a member of another cluster, expects this host in that cluster`
-  for (let isTold = false; !over.aborted; isTold = true) {
+  const reason = `${await foreignPeer} belongs to another cluster that lists this host as a member`
+  for (let attempt = 0; !signal.aborted; attempt++) {
     const view = await views.refresh()
-    // Also after a write whose answer was lost.
+    // Checking the view also detects a pause that was written although the response was lost.
     if (view !== undefined && (view.members.length > 1 || view.pause !== undefined)) return
-    if (!isTold) {
-      logger.error(`${why}, so nobody is let in here. To return to that cluster, stop this server, move ` +
-        `${join(dataDir, 'etcd')} and ${join(dataDir, 'etcd.json')} away, and start it: it prints what to do next. ` +
-        'To keep this cluster instead, stop that member, then run `lockkeeper resume`.')
+    if (attempt === 0) {
+      logger.error({ event: 'foreign-peer' },
+        `pausing admission: ${reason}. To rejoin the existing cluster, stop this server, move ` +
+        `${join(dataDir, 'etcd')} and ${join(dataDir, 'etcd.json')} aside, and restart it for further instructions. ` +
+        'To keep the new cluster instead, stop the foreign member and run `lockkeeper resume`.')
     }
-    if (view !== undefined) await setPause({ user: 'lockkeeper serve', reason: why, since: systemClock.date() })
-    await systemClock.sleep(PAUSE_RETRY_MS, over)
+    if (view !== undefined) await setPause({ user: 'lockkeeper serve', reason, since: systemClock.date() })
+    await systemClock.sleep(PAUSE_RETRY_MS, signal)
   }
 }

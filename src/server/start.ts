@@ -1,142 +1,153 @@
-/** Runs a server: certificates → etcd → tokens → admission → HTTPS, and the same way back. */
+/** Starts a server's components in order (certificates, etcd, tokens, admission, HTTPS) and stops them in reverse. */
 import { randomUUID } from 'node:crypto'
 import type { AddressInfo } from 'node:net'
 import type { FastifyBaseLogger } from 'fastify'
 import { startAdmission } from '../admission/start.ts'
-import { unavailableFinding } from '../diagnostics/findings.ts'
-import type { Finding } from '../diagnostics/findings.ts'
+import type { AdmissionService } from '../admission/start.ts'
 import { buildApp } from '../app.ts'
 import { policyFromFlags } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
+import { unavailableFinding } from '../diagnostics/findings.ts'
+import type { Finding } from '../diagnostics/findings.ts'
+import { systemClock } from '../lib/clock.ts'
+import { resolveHost } from '../lib/dns.ts'
 import { formatUrl } from '../lib/net.ts'
-import { createAdmissionLogger } from './admission-logger.ts'
-import { createMetrics } from './metrics.ts'
-import { statusPage } from './page/index.ts'
+import type { Result } from '../lib/result.ts'
+import { VERSION } from '../lib/version.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import { readFileIfExists } from '../pki/files.ts'
 import { loadServerPki } from '../pki/server-pki.ts'
-import { systemClock } from '../lib/clock.ts'
-import { resolveHost } from '../lib/dns.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
 import { openTokenStore } from '../tokens/open.ts'
 import { retireExhaustedTokens } from '../tokens/retire.ts'
-import { VERSION } from '../lib/version.ts'
-import { chooseAdvertiseHost, checkListenAddress } from './address.ts'
-import { loadApiCertificate, certificateWarnings, watchApiCertificate, chooseTrustAnchor } from './certificate.ts'
+import type { TokenSpec } from '../tokens/store.ts'
+import { checkListenAddress, chooseAdvertiseHost } from './address.ts'
+import { createAdmissionLogger } from './admission-logger.ts'
+import { certificateWarnings, chooseTrustAnchor, loadApiCertificate, watchApiCertificate } from './certificate.ts'
 import { openEtcd } from './etcd.ts'
-import { writeServerFile } from './state-file.ts'
 import { findExistingCluster } from './existing-cluster.ts'
+import { createMetrics } from './metrics.ts'
 import { pauseOnForeignPeer } from './own-etcd.ts'
+import { statusPage } from './page/index.ts'
 import type { StartupContext } from './startup.ts'
+import { writeServerFile } from './state-file.ts'
 
-/** Closing takes two seconds at most. Leases that are not given back by then end by themselves. */
-const GIVE_BACK_MS = 500
+/** Must fit within the two-second shutdown timeout. Leases that are not revoked in time simply expire. */
+const ADMISSION_CLOSE_TIMEOUT_MS = 500
+const BANNER_TOKEN: TokenSpec = { role: 'controller', ttlMs: 3_600_000, description: 'printed at server startup' }
 
 export interface RunningServer {
   readonly url: string
   readonly caFile: string
-  /** Joiners get etcd's CA, and make their certificates from it. */
+  /** If false, joiners must provide their own certificates. */
   readonly hasEtcdCaKey: boolean
-  /** Creates a token, and says why not when that fails. */
-  readonly createJoinToken: () => Promise<{ readonly token: string } | { readonly message: string }>
-  /** What runs, for people. */
+  /** Creates a join token that is valid for one hour. */
+  readonly createJoinToken: () => Promise<Result<{ token: string }>>
+  /** A human-readable summary of the etcd backend. */
   readonly etcdDescription: string
-  /** Why etcd cannot be used yet. */
+  /** Set if etcd was unavailable at startup. */
   readonly etcdFinding: Finding | undefined
-  /** Resolves with the reason when it cannot go on: its own etcd has ended. */
+  /** Resolves with an error message if the embedded etcd exits. */
   readonly failed: Promise<string>
-  /** Answers held requests, gives back what it holds, and ends within two seconds. */
+  /** Responds to held requests, revokes the server's leases, and shuts down within two seconds. */
   close: () => Promise<void>
 }
 
 /**
- * @param signal aborts when it is to end before it has started
- * @throws Error whose message says what to do, and UsageError
+ * Starts a server, and resolves once it is listening. If startup fails, stops the components that already started.
+ * @param startupSignal cancels startup
  */
 export async function startServer (
-  flags: ServeFlags, logger: FastifyBaseLogger, signal: AbortSignal
+  flags: ServeFlags, logger: FastifyBaseLogger, startupSignal: AbortSignal
 ): Promise<RunningServer> {
-  const closing = new AbortController()
-  const closers: Array<() => unknown> = []
-  const onClose = (closer: () => unknown): void => { closers.push(closer) }
+  const shutdown = new AbortController()
+  const cleanups: Array<() => unknown> = []
+  const onClose = (cleanup: () => unknown): void => { cleanups.push(cleanup) }
   async function close (): Promise<void> {
-    closing.abort()
-    for (const closeNext of closers.splice(0).reverse()) await closeNext()
+    shutdown.abort()
+    for (const cleanup of cleanups.splice(0).reverse()) await cleanup()
   }
   const metrics = createMetrics()
   onClose(metrics.close)
-  const journal = createAdmissionLogger(logger, metrics)
   try {
     const host = await chooseAdvertiseHost(flags)
-    const server = await start({ flags, logger, admissionLogger: journal, metrics, host, signal, closing: closing.signal, onClose })
-    return { ...server, close }
+    const context = { flags, logger, metrics, host, startupSignal, shutdownSignal: shutdown.signal, onClose }
+    return { ...await startComponents(context), close }
   } catch (error) {
     await close()
     throw error
   }
 }
 
-async function start (startup: StartupContext): Promise<Omit<RunningServer, 'close'>> {
-  const { flags, flags: { dataDir, kubeconfig, listen }, logger, admissionLogger: journal, metrics, host, closing, onClose } = startup
-  // First of all: an etcd that is started in vain may let a joiner in, and drop it.
-  const address = await checkListenAddress(flags)
+async function startComponents (context: StartupContext): Promise<Omit<RunningServer, 'close'>> {
+  const { flags, logger, metrics, host, shutdownSignal, onClose } = context
+  const { dataDir, kubeconfig, listen, hold: holdMs, trustProxy = [] } = flags
+  // Check the port before starting etcd, which could otherwise accept a joiner only to shut down moments later.
+  const bindAddress = await checkListenAddress(flags)
 
   const existing = await findExistingCluster(flags, logger)
   const pki = await loadServerPki(dataDir, flags.pkiDir, existing)
   const tls = await loadApiCertificate(flags, pki, host)
   const anchor = chooseTrustAnchor(tls, flags, pki)
-  for (const doubt of certificateWarnings(tls, flags, pki)) logger.warn(doubt)
+  for (const warning of certificateWarnings(tls, flags, pki)) logger.warn({ event: 'api-certificate-invalid' }, warning)
 
-  const { connection: world, access, peer, embedded: own, checkIssuer } = await openEtcd(startup, existing?.access, pki)
-  const { caKeyFile, caFiles: caFiles } = pki
+  const { connection, access, peer, embedded, checkIssuer } = await openEtcd(context, existing?.access, pki)
+  const { caKeyFile, caFiles } = pki
   const caKey = caKeyFile === undefined ? undefined : await readFileIfExists(caKeyFile)
-  const location = kubeconfig === undefined ? { store: world.store, caKey } : { kubeconfig }
-  const tokens = openTokenStore(location, systemClock, journal)
+  const tokenLocation = kubeconfig === undefined ? { store: connection.store, caKey } : { kubeconfig }
+  const tokens = openTokenStore(tokenLocation, systemClock, logger)
   onClose(tokens.close)
 
   const policy = policyFromFlags(flags)
-  const urlAt = (port: number): string => flags.externalUrl ?? formatUrl('https', host, port)
-  const admission = await startAdmission({ ...world, clock: systemClock, resolveHost, logger: journal }, policy, {
-    id: randomUUID(), address: urlAt(listen.port), version: VERSION, caFingerprint: fingerprint(anchor.pem)
+  const advertiseUrl = (port: number): string => flags.externalUrl ?? formatUrl('https', host, port)
+  const deps = { ...connection, clock: systemClock, resolveHost, logger: createAdmissionLogger(logger, metrics) }
+  const admission = await startAdmission(deps, policy, {
+    id: randomUUID(), address: advertiseUrl(listen.port), version: VERSION, caFingerprint: fingerprint(anchor.pem)
   })
   retireExhaustedTokens(admission.views, tokens)
-  let givingBack: Promise<void> | undefined
-  const giveBack = (): Promise<void> => {
-    givingBack ??= Promise.race([admission.close(), systemClock.sleep(GIVE_BACK_MS)])
-    return givingBack
-  }
-  onClose(giveBack)
+  const closeAdmission = createAdmissionCloser(admission)
+  onClose(closeAdmission)
   const issuerError = pki.etcdCa && await checkIssuer(pki.etcdCa, admission.views.latest())
-  if (issuerError !== undefined) logger.error(issuerError)
+  if (issuerError !== undefined) logger.error({ event: 'issuer-check-failed' }, issuerError)
 
-  // Port 0 asks the system to choose one: it is known once the app listens.
-  const urlNow = (): string => urlAt((app.server.address() as AddressInfo).port)
-  const joinToken = (bearer: string): string => encodeJoinToken({ server: urlNow(), ca: anchor.pem, bearer })
-  const { hold: holdMs, trustProxy = [] } = flags
+  // With port 0, the actual port is unknown until the app is listening.
+  const boundPort = (): number => (app.server.address() as AddressInfo).port
+  const toJoinToken = (bearer: string): string =>
+    encodeJoinToken({ server: advertiseUrl(boundPort()), ca: anchor.pem, bearer })
   const app = await buildApp({
-    ...admission, tokens, toJoinToken: joinToken, caFiles, checkIssuer, policy, tls, holdMs, trustProxy, logger, metrics,
+    ...admission, tokens, toJoinToken, caFiles, checkIssuer, policy, tls, holdMs, trustProxy, logger, metrics,
     page: statusPage
   })
-  onClose(async () => Promise.all([app.close(), giveBack()]))
-  await app.listen({ port: listen.port, host: address, listenTextResolver: at => `listening at ${at}` })
-  const localUrl = formatUrl('https', listen.host ?? '127.0.0.1', (app.server.address() as AddressInfo).port)
+  onClose(async () => Promise.all([app.close(), closeAdmission()]))
+  await app.listen({ port: listen.port, host: bindAddress, listenTextResolver: address => `listening on ${address}` })
+  const url = advertiseUrl(boundPort())
+  const localUrl = formatUrl('https', listen.host ?? '127.0.0.1', boundPort())
   const caPaths = { caFile: anchor.file, caKeyFile, etcdCaFile: pki.etcdCa && pki.etcdCaFile }
-  await writeServerFile(dataDir, { url: urlNow(), localUrl, ...caPaths, etcd: access, peer, policy, kubeconfig })
+  await writeServerFile(dataDir, { url, localUrl, ...caPaths, etcd: access, peer, policy, kubeconfig })
 
-  if (own !== undefined) void pauseOnForeignPeer(own, dataDir, admission, logger, closing)
+  if (embedded !== undefined) void pauseOnForeignPeer(embedded, dataDir, admission, logger, shutdownSignal)
   metrics.recordCertificate('ca', anchor.pem)
-  watchApiCertificate(startup, pki, app.server, tls)
-  const trouble = admission.views.outage()
+  watchApiCertificate(context, pki, app.server, tls)
+  const outage = admission.views.outage()
   return {
-    url: urlNow(),
+    url,
     caFile: anchor.file,
     async createJoinToken () {
-      const made = await tokens.create({ role: 'controller', ttlMs: 3_600_000, description: 'printed at the start' })
-      return made.ok ? { token: joinToken(made.token) } : made
+      const created = await tokens.create(BANNER_TOKEN)
+      return created.ok ? { ok: true, token: toJoinToken(created.token) } : created
     },
     hasEtcdCaKey: pki.etcdCa !== undefined,
-    etcdDescription: own === undefined ? access.endpoints.join(', ') : `${own.version}, its own member at ${own.clientUrl}`,
-    etcdFinding: trouble && unavailableFinding(trouble),
-    failed: own?.failed ?? new Promise(() => undefined)
+    etcdDescription: embedded ? `${embedded.clientUrl}  (embedded, ${embedded.version})` : access.endpoints.join(', '),
+    etcdFinding: outage && unavailableFinding(outage),
+    failed: embedded?.failed ?? new Promise(() => undefined)
+  }
+}
+
+/** Returns an idempotent function that closes the admission service, with a timeout. */
+function createAdmissionCloser (admission: AdmissionService): () => Promise<void> {
+  let closed: Promise<void> | undefined
+  return () => {
+    closed ??= Promise.race([admission.close(), systemClock.sleep(ADMISSION_CLOSE_TIMEOUT_MS)])
+    return closed
   }
 }

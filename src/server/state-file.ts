@@ -1,31 +1,32 @@
 /**
- * `server.json` in the data directory: how the commands on this host, such as `lockkeeper token`, find the server's
- * etcd. They need no token, so a lost one locks nobody out.
+ * The server's state file, `server.json`. Local commands such as `lockkeeper token` read it to connect to etcd
+ * directly, so losing every token does not lock the operator out.
  */
 import { mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
+import { hasErrorCode, UsageError } from '../lib/errors.ts'
 import { droppedUser } from '../lib/privileges.ts'
-import { UsageError } from '../lib/errors.ts'
+import type { PairFiles } from '../pki/files.ts'
 
 export interface ServerFile {
-  /** Where joiners reach it. */
+  /** The URL advertised to joiners. */
   readonly url: string
-  /** Where this host reaches it, whatever is in between for others. */
-  readonly localUrl?: string
-  /** PEM file of the CA that its certificate is checked against. */
+  /** The URL for local clients, which bypasses any load balancer. */
+  readonly localUrl: string
+  /** Path to the CA certificate that verifies the API. */
   readonly caFile: string
-  /** A key that tokens with CA keys hand out. */
+  /** Path to a CA key that --with-ca-keys tokens grant access to. */
   readonly caKeyFile?: string | undefined
-  /** The certificate of the CA that signs member certificates, if any. Its key is `caKeyFile`. */
+  /** Path to the CA certificate that signs member certificates, if any. Its key is `caKeyFile`. */
   readonly etcdCaFile?: string | undefined
   readonly etcd: EtcdAccess
-  /** What it shows to peer ports, where that is something else. */
-  readonly peer?: { readonly cert: string, readonly key: string } | undefined
-  readonly policy?: Policy
-  /** Where its tokens are, when not in etcd. */
+  /** The key pair for peer ports, if it differs from the key pair for client ports. */
+  readonly peer?: PairFiles | undefined
+  readonly policy: Policy
+  /** Set if tokens are stored in Kubernetes rather than in etcd. */
   readonly kubeconfig?: string | undefined
 }
 
@@ -34,19 +35,28 @@ export function serverFilePath (dataDir: string): string {
   return join(dataDir, 'server.json')
 }
 
+/** Writes `server.json` atomically, creating the data directory if necessary. */
 export async function writeServerFile (dataDir: string, file: ServerFile): Promise<void> {
   await mkdir(dataDir, { recursive: true, mode: 0o700 })
   await writeFileAtomic(serverFilePath(dataDir), `${JSON.stringify(file, undefined, 2)}\n`, { mode: 0o600 })
 }
 
-/** @returns undefined when there is none, or a later version has written it */
+/**
+ * Reads `server.json`.
+ * @returns undefined if the file does not exist or its format is not recognized
+ * @throws UsageError if the invoking user may not read the file
+ */
 export async function readServerFile (dataDir: string): Promise<ServerFile | undefined> {
-  const text = await readFile(serverFilePath(dataDir), 'utf8').catch((error: unknown) => {
-    const { code } = error as NodeJS.ErrnoException
-    if (code === 'ENOENT') return '{}'
-    if (code !== 'EACCES' || droppedUser() !== undefined) throw error
-    throw new UsageError(`${serverFilePath(dataDir)} cannot be read: run this as the server's user, such as root`)
-  })
+  const path = serverFilePath(dataDir)
+  let text: string
+  try {
+    text = await readFile(path, 'utf8')
+  } catch (cause) {
+    if (hasErrorCode(cause, 'ENOENT')) return undefined
+    if (!hasErrorCode(cause, 'EACCES') || droppedUser() !== undefined) throw cause
+    const message = `cannot read ${path}: permission denied. Run this command as root or as the server's user`
+    throw new UsageError(message, { code: 'InsufficientPrivileges', cause })
+  }
   const file = JSON.parse(text) as Partial<ServerFile>
   return file.url === undefined || file.etcd === undefined || file.caFile === undefined ? undefined : file as ServerFile
 }

@@ -1,19 +1,20 @@
-/** `lockkeeper health` */
 import { Command } from 'commander'
 import { configOption, dataDirOption } from '../../config/options.ts'
 import { checkServerReady } from '../../server/health.ts'
 import { CommandError } from '../errors.ts'
 
+/** Creates the `lockkeeper health` command. */
 export function healthCommand (): Command {
   return new Command('health')
-    .summary('ask whether joiners can use this host\'s server')
-    .description('Asks the server on this host, as a load balancer does, whether it reaches an etcd with a quorum. ' +
-      'Exits with 1 if not. It is for containers and scripts; `lockkeeper doctor` says what to do.')
+    .summary('check whether the local server is ready')
+    .description('Queries the readiness endpoint of the local server. Exits with status 1 unless the server ' +
+      'can reach etcd and etcd has quorum. Intended for container health checks and scripts; ' +
+      'use `lockkeeper doctor` to diagnose a failure.')
     .addOption(configOption())
     .addOption(dataDirOption())
     .action(async ({ dataDir }: { readonly dataDir: string }) => {
-      const trouble = await checkServerReady(dataDir)
-      if (trouble !== undefined) throw new CommandError(trouble)
+      const readiness = await checkServerReady(dataDir)
+      if (!readiness.ok) throw new CommandError(readiness.message)
       process.stdout.write('ok\n')
     })
 }

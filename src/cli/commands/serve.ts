@@ -1,26 +1,26 @@
-/** `lockkeeper serve` */
 import { once } from 'node:events'
 import { isIP } from 'node:net'
 import { Command } from 'commander'
 import { configOption, defaultDataDir, serveOptions } from '../../config/options.ts'
 import type { ServeFlags } from '../../config/options.ts'
-import { sanitize } from '../../lib/sanitize.ts'
+import { hostAddresses, isLoopback, urlHost } from '../../lib/net.ts'
 import { commandName } from '../../lib/program.ts'
-import type { RunningServer } from '../../server/start.ts'
-import { hostAddresses, urlHost, isLoopback } from '../../lib/net.ts'
+import { sanitize } from '../../lib/sanitize.ts'
 import { VERSION } from '../../lib/version.ts'
+import type { RunningServer } from '../../server/start.ts'
 import { CommandError, EXIT } from '../errors.ts'
 
-/** After a signal, the process ends within this time, whatever hangs. */
-const CLOSE_WITHIN_MS = 2_000
+/** The process exits this long after a signal, even if graceful shutdown hangs. */
+const SHUTDOWN_TIMEOUT_MS = 2_000
 
+/** Creates the `lockkeeper serve` command. */
 export function serveCommand (): Command {
   const command = new Command('serve')
     .summary('run the join API')
-    .description('Runs the HTTPS join API. By default it also runs its own etcd member, ' +
-      'with its own PKI, in the data directory. With --etcd-endpoints it serves an existing cluster.')
+    .description('Runs the HTTPS join API. By default, also runs an embedded etcd member and creates its PKI ' +
+      'in the data directory. Use --etcd-endpoints to serve an existing cluster instead.')
     .addHelpText('after', `
-You can also set each option with the variable in brackets, or in the --config file.
+Options can also be set in the environment or in the --config file.
 
 Examples:
   lockkeeper serve
@@ -34,80 +34,84 @@ Examples:
 }
 
 async function serve (flags: ServeFlags): Promise<void> {
-  // Loaded only now: a mistyped flag need not wait for Fastify and the etcd client.
+  // Import lazily, so that usage errors are reported without first loading Fastify and the etcd client.
   const { createLogger } = await import('../../lib/logger.ts')
   const { startServer } = await import('../../server/start.ts')
   const logger = createLogger(flags.logLevel, flags.logFormat)
-  const stopping = new AbortController()
+  const shutdown = new AbortController()
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.on(signal, () => {
-      setTimeout(() => process.exit(EXIT.failed), CLOSE_WITHIN_MS).unref()
-      stopping.abort(signal)
+      setTimeout(() => process.exit(EXIT.failed), SHUTDOWN_TIMEOUT_MS).unref()
+      shutdown.abort(signal)
     })
   }
-  const stopped = once(stopping.signal, 'abort').then(() => String(stopping.signal.reason))
+  const signalReceived = once(shutdown.signal, 'abort').then(() => String(shutdown.signal.reason))
 
-  const server = await startServer(flags, logger, stopping.signal).catch((error: unknown) => {
-    if (!stopping.signal.aborted) throw error
+  const server = await startServer(flags, logger, shutdown.signal).catch((error: unknown) => {
+    if (!shutdown.signal.aborted) throw error
     return undefined
   })
   if (server === undefined) return
-  process.stdout.write(await welcome(server, flags))
+  process.stdout.write(await buildBanner(server, flags))
   logger.info({ event: 'ready', url: server.url }, 'server started')
-  const failed = server.failed.then(why => new CommandError(`stopped, because its own etcd stopped: ${why}`))
-  const reason = await Promise.race([stopped, failed])
-  logger.info({ signal: reason instanceof CommandError ? undefined : reason }, 'stopping')
+
+  const etcdFailed = server.failed.then(message => new CommandError(`the embedded etcd stopped: ${message}`))
+  const reason = await Promise.race([signalReceived, etcdFailed])
+  logger.info({ event: 'stopping', signal: reason instanceof CommandError ? undefined : reason }, 'shutting down')
   await server.close()
   if (reason instanceof CommandError) throw reason
 }
 
-async function welcome (server: RunningServer, flags: ServeFlags): Promise<string> {
-  const { url, caFile, etcdDescription: etcd, etcdFinding: trouble } = server
-  const next = trouble === undefined
-    ? await nextStep(server, flags)
-    : `But nobody can join yet: ${sanitize(trouble.message)}\n${trouble.remediation}`
+async function buildBanner (server: RunningServer, flags: ServeFlags): Promise<string> {
+  const { url, caFile, etcdDescription, etcdFinding } = server
+  const instructions = etcdFinding === undefined
+    ? await buildJoinInstructions(server, flags)
+    : `Members cannot join yet. ${sanitize(etcdFinding.message)}\n${etcdFinding.remediation}`
   return `
-Lockkeeper ${VERSION} lets controllers into etcd, one at a time.
+Lockkeeper ${VERSION} admits controllers to etcd, one at a time.
 
   API    ${url}  (CA: ${caFile})
-  etcd   ${etcd}
+  etcd   ${etcdDescription}
   data   ${flags.dataDir}
 
-${next}
+${instructions}
 
-Ctrl-C stops the server; its data stays.
+Press Ctrl-C to stop the server. Its data is preserved.
 
 `
 }
 
-/** Nobody knows which of them the other hosts reach: in Vagrant, the first one is the same on every host. */
-function otherAddresses ({ listen, externalUrl }: ServeFlags, chosen: string): string {
-  const others = hostAddresses().filter(address => address !== chosen && isIP(address) === isIP(chosen))
-  if (listen.host !== undefined || externalUrl !== undefined || others.length === 0) return ''
-  return ` They will use ${chosen}. If they do not reach that, start the server with another address of this host, ` +
-    `such as --listen ${others[0]}:${listen.port}.`
-}
-
-async function nextStep (server: RunningServer, flags: ServeFlags): Promise<string> {
+async function buildJoinInstructions (server: RunningServer, flags: ServeFlags): Promise<string> {
   const { dataDir, k0s } = flags
-  const { url, hasEtcdCaKey: handsOutCa, createJoinToken } = server
-  if (k0s !== undefined) return 'Next, let controllers join as usual:\n\n  k0s token create --role controller'
-  const isUsualDir = dataDir === (process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
+  const { url, hasEtcdCaKey, createJoinToken } = server
+  if (k0s !== undefined) return 'To add a controller, create a token as usual:\n\n  k0s token create --role controller'
+  const isDefaultDir = dataDir === (process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
   const lockkeeper = commandName()
-  const createToken = `${lockkeeper} token create${isUsualDir ? '' : ` --data-dir ${dataDir}`}`
-  if (!handsOutCa) {
-    return 'Next, create a join token. This server does not have the key of etcd\'s CA (see --pki-dir), ' +
-      `so give each joiner its certificates with --cert-dir:\n\n  ${createToken}`
+  const tokenCommand = `${lockkeeper} token create${isDefaultDir ? '' : ` --data-dir ${dataDir}`}`
+  if (!hasEtcdCaKey) {
+    return 'This server does not have the etcd CA key (see --pki-dir), so each joiner must provide its ' +
+      `certificates with --cert-dir. To add a member, first create a join token:\n\n  ${tokenCommand}`
   }
   if (isLoopback(urlHost(url))) {
-    return `Next, in another terminal, let another member in:\n\n  ${lockkeeper} join $(${createToken})`
+    return `To add a member, run the following in another terminal:\n\n  ${lockkeeper} join $(${tokenCommand})`
   }
-  const needs = `The hosts must reach each other at port 2380, and this one at port ${new URL(url).port || 443}.` +
-    otherAddresses(flags, urlHost(url))
-  // Not in the journal of a service, which others may read.
-  const made = process.stdout.isTTY ? await createJoinToken() : undefined
-  const step = made !== undefined && 'token' in made
-    ? `within an hour, on each of the other hosts:\n\n  lockkeeper join ${made.token}`
-    : `create a join token, and run \`lockkeeper join TOKEN\` on each of the other hosts:\n\n  ${createToken}`
-  return `Next, ${step}\n\n${needs}`
+  const networkHint = 'All hosts must be able to reach each other on port 2380, and this host on port ' +
+    `${new URL(url).port || 443}.${formatAddressHint(flags, urlHost(url))}`
+  // Print a token only to a terminal. Other users may be able to read a service's journal.
+  const created = process.stdout.isTTY ? await createJoinToken() : undefined
+  const step = created?.ok === true
+    ? `run the following on each host (the token expires in one hour):\n\n  lockkeeper join ${created.token}`
+    : `create a join token, then run \`lockkeeper join TOKEN\` on each host:\n\n  ${tokenCommand}`
+  return `To add members, ${step}\n\n${networkHint}`
+}
+
+/**
+ * Suggests an alternative if the advertised address was picked from several. The choice can be wrong: under Vagrant,
+ * for example, every host has the same first address.
+ */
+function formatAddressHint ({ listen, externalUrl }: ServeFlags, advertised: string): string {
+  const alternative = hostAddresses().find(address => address !== advertised && isIP(address) === isIP(advertised))
+  if (listen.host !== undefined || externalUrl !== undefined || alternative === undefined) return ''
+  return ` This host advertises ${advertised}. If other hosts cannot reach that address, restart the server ` +
+    `with a different one, such as --listen ${alternative}:${listen.port}.`
 }
