@@ -1,4 +1,4 @@
-/** systemd's units. Evaluated at build time (scripts/bundle.ts), so a bundle has the files inside. */
+/** The systemd unit templates. scripts/bundle.ts evaluates this module at build time to embed them in the bundle. */
 import { readFileSync } from 'node:fs'
 
 const read = (name: string): string => readFileSync(new URL(`../../deploy/systemd/${name}`, import.meta.url), 'utf8')

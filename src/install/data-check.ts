@@ -1,11 +1,11 @@
 /** Preflight check of the etcd data that a service would start on. */
-import { withRemediation } from '../etcd/storage/data-file.ts'
 import { verifyEmbeddedData } from '../etcd/process/identity.ts'
+import { withRemediation } from '../etcd/storage/data-file.ts'
 import { verifyData } from '../etcd/storage/local-member.ts'
+import { withOwnerOf } from '../lib/privileges.ts'
 import { rejoinRemediation } from '../member/damaged-data.ts'
 import { findEtcdDataDir } from '../member/directory.ts'
-import { moveAsideId, memberFilePath, readMemberFile } from '../member/state-file.ts'
-import { withOwnerOf } from '../lib/privileges.ts'
+import { memberFilePath, moveAsideId, readMemberFile } from '../member/state-file.ts'
 import { serverFilePath } from '../server/state-file.ts'
 import type { ServiceRole } from './units.ts'
 

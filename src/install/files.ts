@@ -1,18 +1,17 @@
-/** Writing to this host's own places. */
 import { rename, rm, writeFile } from 'node:fs/promises'
 
 /**
- * Replaces a file once all of the new one is on the disk. Whoever runs the old one goes on with it. A link is replaced
- * itself, not what it leads to: that may be `/dev/null`.
+ * Replaces a file atomically, so processes that are executing the old file are unaffected. A symlink is replaced
+ * rather than followed, because it may point to `/dev/null`.
  */
 export async function replaceFile (path: string, content: string | Buffer, mode: number): Promise<void> {
-  const fresh = `${path}.new`
+  const tempPath = `${path}.new`
   try {
-    await rm(fresh, { force: true })
-    await writeFile(fresh, content, { mode, flush: true })
-    await rename(fresh, path)
+    await rm(tempPath, { force: true })
+    await writeFile(tempPath, content, { mode, flush: true })
+    await rename(tempPath, path)
   } catch (error) {
-    await rm(fresh, { force: true })
+    await rm(tempPath, { force: true })
     throw error
   }
 }

@@ -1,57 +1,60 @@
-/** Turns k0s's own join API off, which listens where Lockkeeper does, and on again. */
+/** Edits the k0s unit to disable or restore the built-in join API, which listens on the same port as Lockkeeper. */
 import { UsageError } from '../lib/errors.ts'
 import { readFileIfExists } from '../pki/files.ts'
 import { replaceFile } from './files.ts'
-import { readUnit, systemctl, unitFile } from './systemd.ts'
+import { readEffectiveUnit, systemctl, unitFilePath } from './systemd.ts'
 
-const NAME = 'k0scontroller'
-const FLAG = '--disable-components=control-api'
-/** Shows later that the flag is not the operator's. */
-const NOTE = `# \`lockkeeper install server --k0s\` has added ${FLAG}.\n`
-const COMMAND = /^(ExecStart=\S.*?["\s]controller"?)(?=\s|$)/m
+const K0S_SERVICE = 'k0scontroller'
+const DISABLE_FLAG = '--disable-components=control-api'
+/** Records that Lockkeeper, not the operator, added the flag. Uninstalling matches this line, so it must not change. */
+const MARKER = `# added-by-lockkeeper: ${DISABLE_FLAG}\n`
+const CONTROLLER_COMMAND = /^(ExecStart=\S.*?["\s]controller"?)(?=\s|$)/m
 
 /**
- * @param unit k0s's own file
- * @param whole the same with its drop-ins
- * @returns the unit with the flag; undefined when another place sets the command
+ * Adds the flag that disables the join API to a k0s unit, unless the API is already disabled.
+ * @param unit the text of the unit file
+ * @param effectiveUnit the text of the unit file and its drop-ins
+ * @returns the new text, or undefined if the command is not defined by the unit file alone
  */
-export function disableJoinApi (unit: string, whole: string): string | undefined {
-  if (/^(?:(?!#).)*--disable-components[= ]\S*control-api/m.test(whole)) return unit
-  const commands = whole.match(/^ExecStart=\S/gm) ?? []
-  if (commands.length !== 1 || !COMMAND.test(unit)) return undefined
-  return unit.replace(COMMAND, (_line, command: string) => `${NOTE}${command} ${FLAG}`)
+export function disableJoinApi (unit: string, effectiveUnit: string): string | undefined {
+  if (/^(?:(?!#).)*--disable-components[= ]\S*control-api/m.test(effectiveUnit)) return unit
+  const commands = effectiveUnit.match(/^ExecStart=\S/gm) ?? []
+  if (commands.length !== 1 || !CONTROLLER_COMMAND.test(unit)) return undefined
+  return unit.replace(CONTROLLER_COMMAND, (_line, command: string) => `${MARKER}${command} ${DISABLE_FLAG}`)
 }
 
-/** The way back. */
+/** Reverts {@link disableJoinApi}. A flag that the operator added is left in place. */
 export function restoreJoinApi (unit: string): string {
-  return unit.includes(NOTE) ? unit.replace(NOTE, '').replace(` ${FLAG}`, '') : unit
+  return unit.includes(MARKER) ? unit.replace(MARKER, '').replace(` ${DISABLE_FLAG}`, '') : unit
 }
 
 /**
- * @returns what turns it off, where k0s is a service of this host and has it
- * @throws UsageError when the operator has to do that
+ * Returns this host's k0s unit with the join API disabled, without writing it.
+ * @returns undefined if k0s is not installed as a service, or its join API is already disabled
+ * @throws UsageError if the operator must edit the unit manually
  */
-export async function planWithoutJoinApi (): Promise<(() => Promise<void>) | undefined> {
-  const whole = await readUnit(NAME)
-  if (whole === undefined) return undefined
-  const unit = await readFileIfExists(unitFile(NAME)) ?? ''
-  const changed = disableJoinApi(unit, whole)
-  if (changed === undefined) {
-    throw new UsageError(`add ${FLAG} to the command in ${NAME}.service, then run this again: ` +
-      'k0s\'s own join API has to make room')
+export async function planDisableJoinApi (): Promise<string | undefined> {
+  const effectiveUnit = await readEffectiveUnit(K0S_SERVICE)
+  if (effectiveUnit === undefined) return undefined
+  const unit = await readFileIfExists(unitFilePath(K0S_SERVICE)) ?? ''
+  const updated = disableJoinApi(unit, effectiveUnit)
+  if (updated === undefined) {
+    throw new UsageError('cannot disable the built-in k0s join API automatically. ' +
+      `Add ${DISABLE_FLAG} to ExecStart in ${K0S_SERVICE}.service, and rerun this command`)
   }
-  return changed === unit ? undefined : async () => restartWith(changed)
+  return updated === unit ? undefined : updated
 }
 
-/** @returns what turns it on again, if Lockkeeper has turned it off */
-export async function planWithJoinApi (): Promise<(() => Promise<void>) | undefined> {
-  const unit = await readFileIfExists(unitFile(NAME)) ?? ''
-  const changed = restoreJoinApi(unit)
-  return changed === unit ? undefined : async () => restartWith(changed)
+/** Returns this host's k0s unit with the join API restored, or undefined if Lockkeeper did not disable the API. */
+export async function planRestoreJoinApi (): Promise<string | undefined> {
+  const unit = await readFileIfExists(unitFilePath(K0S_SERVICE)) ?? ''
+  const updated = restoreJoinApi(unit)
+  return updated === unit ? undefined : updated
 }
 
-async function restartWith (unit: string): Promise<void> {
-  await replaceFile(unitFile(NAME), unit, 0o644)
+/** Replaces the k0s unit file and restarts k0s. */
+export async function restartK0s (unit: string): Promise<void> {
+  await replaceFile(unitFilePath(K0S_SERVICE), unit, 0o644)
   await systemctl('daemon-reload')
-  await systemctl('restart', NAME)
+  await systemctl('restart', K0S_SERVICE)
 }

@@ -1,84 +1,94 @@
-/** What is asked of systemd. */
+/** Wrappers for systemctl and journalctl. */
 import { execFile, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { promisify } from 'node:util'
 import { findFatalMessage } from '../etcd/process/spawn.ts'
-import { UsageError } from '../lib/errors.ts'
+import { ERROR_PREFIX, LockkeeperError, UsageError } from '../lib/errors.ts'
 
-const UNITS = '/etc/systemd/system'
+const execFileAsync = promisify(execFile)
 
-/** @returns where an administrator's unit is */
-export function unitFile (name: string): string {
-  return `${UNITS}/${name}.service`
+/** Returns the path of a service's unit file in /etc, which overrides any unit from a distribution package. */
+export function unitFilePath (name: string): string {
+  return `/etc/systemd/system/${name}.service`
 }
 
-/** @throws UsageError where services cannot be changed */
+/**
+ * Checks that this process can manage systemd services.
+ * @throws UsageError if systemd is not running, or the user is not root
+ */
 export function requireSystemd (): void {
   if (!existsSync('/run/systemd/system')) {
-    throw new UsageError('this host does not run systemd, so Lockkeeper cannot be a service of it. ' +
-      'Have another service manager run `lockkeeper serve` or `lockkeeper join`')
+    throw new UsageError('cannot manage services: this host does not run systemd. ' +
+      'Configure your service manager to run `lockkeeper serve` or `lockkeeper join` instead')
   }
-  if (process.getuid?.() !== 0) throw new UsageError('only root can change services: run this with sudo')
+  if (process.getuid?.() !== 0) throw new UsageError('managing services requires root. Run this command with sudo')
 }
 
-/** @throws Error with what it says */
+/**
+ * Runs systemctl and returns its trimmed output.
+ * @throws LockkeeperError with the first line of stderr if systemctl fails
+ */
 export async function systemctl (...args: readonly string[]): Promise<string> {
   try {
-    return (await promisify(execFile)('systemctl', args)).stdout.trim()
-  } catch (error) {
-    const { stderr, message } = error as Error & { readonly stderr?: string }
-    throw new Error(`systemctl ${args.join(' ')}: ${stderr?.trim().split('\n')[0] ?? message}`)
+    return (await execFileAsync('systemctl', args)).stdout.trim()
+  } catch (cause) {
+    const { stderr, message } = cause as Error & { readonly stderr?: string }
+    throw new LockkeeperError(`systemctl ${args.join(' ')}: ${stderr?.trim().split('\n')[0] ?? message}`, { cause })
   }
 }
 
-/** @returns the unit with its drop-ins, wherever they are; undefined when there is none */
-export async function readUnit (name: string): Promise<string | undefined> {
+/** Returns the text of a unit and all its drop-ins, or undefined if the unit does not exist. */
+export async function readEffectiveUnit (name: string): Promise<string | undefined> {
+  // `systemctl cat` has no distinct exit code for a missing unit, so any failure is treated as one.
   return await systemctl('cat', name).catch(() => undefined)
 }
 
-/** @returns one of the properties that `systemctl show` knows */
-export async function show (name: string, property: 'ActiveState' | 'LoadState'): Promise<string> {
+/** Returns a unit property, as reported by `systemctl show`. */
+export async function readUnitProperty (name: string, property: 'ActiveState' | 'LoadState'): Promise<string> {
   return await systemctl('show', `--property=${property}`, '--value', name)
 }
 
 /**
- * @param sinceMs when it was started
- * @returns why a service has ended: in its own words, or else in systemd's
+ * Returns the reason a service exited: the fatal error from Lockkeeper or etcd, or else the unit's last journal lines.
+ * @param sinceMs the Unix time at which the service was started
  */
-export async function lastWords (name: string, sinceMs: number): Promise<string> {
-  const since = `--since=@${Math.floor(sinceMs / 1_000)}`
-  const read = async (...source: readonly string[]): Promise<string[]> => {
-    const args = [...source, since, '--output=cat', '--quiet', '--lines=200']
-    const { stdout } = await promisify(execFile)('journalctl', args).catch(() => ({ stdout: '' }))
-    return stdout.trimEnd().split('\n')
-  }
-  const own = await read(ofService(name))
-  const complaint = own.findLastIndex(line => line.startsWith('lockkeeper: '))
-  if (complaint !== -1) return own.slice(complaint).filter(isForPeople).join('\n').replace('lockkeeper: ', '')
-  return findFatalMessage(own) ?? (await read('--unit', name)).slice(-3).join('\n')
+export async function readFailureMessage (name: string, sinceMs: number): Promise<string> {
+  const lines = await readJournal(serviceOutputFilter(name), sinceMs)
+  const errorIndex = lines.findLastIndex(line => line.startsWith(ERROR_PREFIX))
+  if (errorIndex !== -1) return lines.slice(errorIndex).filter(isPlainText).join('\n').slice(ERROR_PREFIX.length)
+  return findFatalMessage(lines) ?? (await readJournal(`--unit=${name}`, sinceMs)).slice(-3).join('\n')
 }
 
-/** Passes on what a service says to people while `work` goes on. */
-export async function listening<T> (name: string, tell: (line: string) => void, work: () => Promise<T>): Promise<T> {
-  const args = [ofService(name), '--output=cat', '--quiet', '--lines=0', '--follow']
-  const journal = spawn('journalctl', args, { stdio: ['ignore', 'pipe', 'ignore'] })
-  // Without a journal there is less to read, and nothing else is lost.
-  journal.on('error', () => undefined)
-  createInterface({ input: journal.stdout }).on('line', line => { if (isForPeople(line)) tell(line) })
+async function readJournal (filter: string, sinceMs: number): Promise<string[]> {
+  const args = [filter, `--since=@${Math.floor(sinceMs / 1_000)}`, '--output=cat', '--quiet', '--lines=200']
+  // Best effort: a journalctl error must not mask the service failure that is being reported.
+  const { stdout } = await execFileAsync('journalctl', args).catch(() => ({ stdout: '' }))
+  return stdout.trimEnd().split('\n')
+}
+
+/** Streams a service's plain-text output to `onLine` while `action` runs. */
+export async function followJournal<T> (
+  name: string, onLine: (line: string) => void, action: () => Promise<T>
+): Promise<T> {
+  const args = [serviceOutputFilter(name), '--output=cat', '--quiet', '--lines=0', '--follow']
+  const journalctl = spawn('journalctl', args, { stdio: ['ignore', 'pipe', 'ignore'] })
+  // Best effort: without journalctl, only the progress output is lost.
+  journalctl.on('error', () => undefined)
+  createInterface({ input: journalctl.stdout }).on('line', line => { if (isPlainText(line)) onLine(line) })
   try {
-    return await work()
+    return await action()
   } finally {
-    journal.kill()
+    journalctl.kill()
   }
 }
 
-/** etcd's log, and the server's, are JSON. */
-function isForPeople (line: string): boolean {
+/** Distinguishes messages for the operator from the JSON log records of etcd and the server. */
+function isPlainText (line: string): boolean {
   return line !== '' && !line.startsWith('{')
 }
 
-/** Without what systemd says about it. */
-function ofService (name: string): string {
+/** Returns a journal filter for a service's output. Unlike --unit, it excludes systemd's messages about the service. */
+function serviceOutputFilter (name: string): string {
   return `_SYSTEMD_UNIT=${name}.service`
 }
