@@ -1,12 +1,12 @@
-/** Access to the cluster of this host's server. It takes no token, and the server need not run. */
+/** Direct etcd access for operator commands, which need neither a token nor a running server. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { AdmissionDeps } from '../admission/ports.ts'
-import { missingVoters } from '../admission/rules/quorum.ts'
-import type { ClusterView } from '../admission/rules/types.ts'
 import { DEFAULT_POLICY } from '../admission/rules/policy.ts'
 import type { Policy } from '../admission/rules/policy.ts'
+import { missingVoters } from '../admission/rules/quorum.ts'
+import type { ClusterView } from '../admission/rules/types.ts'
 import type { ViewCache } from '../admission/view.ts'
 import { parseEtcdAccess } from '../config/etcd-access.ts'
 import type { ClusterFlags } from '../config/options.ts'
@@ -17,13 +17,13 @@ import type { ServerFile } from '../server/state-file.ts'
 import { CommandError } from './errors.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
 
-/** A first start takes a few seconds. */
-const FIRST_START_MS = 15_000
-const LOOK_EVERY_MS = 200
+/** A server's first start normally takes a few seconds. */
+const FIRST_START_TIMEOUT_MS = 15_000
+const POLL_INTERVAL_MS = 200
 
 export interface ClusterAccess {
   readonly deps: AdmissionDeps
-  /** Undefined where no server has run and the flags name the cluster. */
+  /** Undefined if no server has run on this host and the cluster was specified with --etcd-endpoints. */
   readonly server: ServerFile | undefined
   readonly credentials: EtcdCredentials
   readonly peerCredentials: PeerCredentials
@@ -34,60 +34,66 @@ export interface Cluster extends ClusterAccess {
   readonly policy: Policy
 }
 
-/** @returns what this host's server has written down; waits for one that is just making its first start */
+/** Returns the local server's state file, if any. Waits for the file if the server is starting for the first time. */
 export async function findServer ({ dataDir, etcdEndpoints }: ClusterFlags): Promise<ServerFile | undefined> {
-  for (let isTold = false; ; isTold = true) {
+  for (let attempt = 0; ; attempt++) {
     const server = await readServerFile(dataDir)
-    // It makes the PKI first, and this file when it serves.
+    // A server creates its PKI first, and writes the state file only once it is listening.
     const isStarting = server === undefined && etcdEndpoints === undefined && existsSync(join(dataDir, 'pki'))
-    // Since this command was started: it may look for the server more than once.
-    if (!isStarting || performance.now() >= FIRST_START_MS) return server
-    if (!isTold) process.stderr.write('waiting for the server to start…\n')
-    await pause(LOOK_EVERY_MS)
+    // The timeout counts from process start, because a command may call this function several times.
+    if (!isStarting || performance.now() >= FIRST_START_TIMEOUT_MS) return server
+    if (attempt === 0) process.stderr.write('waiting for the server to start…\n')
+    await sleep(POLL_INTERVAL_MS)
   }
 }
 
-/** @throws CommandError when neither the flags nor a server say where etcd is */
-export async function withClusterAccess<T> (flags: ClusterFlags, work: (place: ClusterAccess) => Promise<T>): Promise<T> {
+/**
+ * Connects to etcd, runs `action`, and closes the connection.
+ * @throws CommandError if neither the flags nor the server's state file specify etcd endpoints
+ */
+export async function withClusterAccess<T> (
+  flags: ClusterFlags, action: (access: ClusterAccess) => Promise<T>
+): Promise<T> {
   const server = await findServer(flags)
-  const named = parseEtcdAccess(flags)
-  const access = named ?? server?.etcd
+  const explicitAccess = parseEtcdAccess(flags)
+  const access = explicitAccess ?? server?.etcd
   if (access === undefined) {
-    throw new CommandError(`no server has run with the data directory ${flags.dataDir}: ` +
-      'start one with `lockkeeper serve`, or give its --data-dir or the cluster\'s --etcd-endpoints')
+    throw new CommandError(`cannot locate etcd: no server state found in ${flags.dataDir}. ` +
+      'Run `lockkeeper serve`, or specify the server\'s --data-dir or the cluster\'s --etcd-endpoints')
   }
   const { connectEtcd } = await import('../etcd/connect.ts')
   const { readCredentials } = await import('../etcd/client/credentials.ts')
   const { systemClock } = await import('../lib/clock.ts')
   const { resolveHost } = await import('../lib/dns.ts')
-  const credentials = await readCredentials(access, named === undefined ? server?.peer : undefined)
+  const credentials = await readCredentials(access, explicitAccess === undefined ? server?.peer : undefined)
   const etcd = connectEtcd({ endpoints: access.endpoints, ...credentials })
   try {
-    const world = { ...etcd, clock: systemClock, resolveHost, logger: WARNINGS_ONLY }
-    return await work({ deps: world, server, ...credentials })
+    const deps = { ...etcd, clock: systemClock, resolveHost, logger: WARNINGS_ONLY }
+    return await action({ deps, server, ...credentials })
   } finally {
     etcd.close()
   }
 }
 
-/**
- * The cluster as a command shows it. Looks again when a voter seems to be missing: on a busy host the first connections
- * may take too long.
- */
-export async function readConfirmedView (views: ViewCache): Promise<ClusterView | undefined> {
-  const view = await views.refresh()
-  const isFine = view === undefined || (!view.stale && missingVoters(view).length === 0)
-  return isFine ? view : views.refresh()
-}
-
-export async function withCluster<T> (flags: ClusterFlags, work: (cluster: Cluster) => Promise<T>): Promise<T> {
+/** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the server's admission policy. */
+export async function withCluster<T> (flags: ClusterFlags, action: (cluster: Cluster) => Promise<T>): Promise<T> {
   const { startViewCache } = await import('../admission/view.ts')
-  return await withClusterAccess(flags, async place => {
-    const views = startViewCache(place.deps)
+  return await withClusterAccess(flags, async access => {
+    const views = startViewCache(access.deps)
     try {
-      return await work({ ...place, views, policy: { ...DEFAULT_POLICY, ...place.server?.policy } })
+      return await action({ ...access, views, policy: { ...DEFAULT_POLICY, ...access.server?.policy } })
     } finally {
       await views.close()
     }
   })
+}
+
+/**
+ * Returns a fresh view of the cluster, or undefined if etcd is unavailable. A degraded view is read a second time,
+ * because the initial connections can time out on a busy host.
+ */
+export async function readConfirmedView (views: ViewCache): Promise<ClusterView | undefined> {
+  const view = await views.refresh()
+  const isDegraded = view !== undefined && (view.stale || missingVoters(view).length > 0)
+  return isDegraded ? views.refresh() : view
 }

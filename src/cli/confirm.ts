@@ -1,16 +1,19 @@
-/** Asks before a change that others will feel. */
 import { createInterface } from 'node:readline/promises'
 import { UsageError } from '../lib/errors.ts'
 import { CommandError } from './errors.ts'
 
 /**
- * @param isSure `--yes`
- * @throws CommandError when the answer is no, UsageError when there is no terminal to ask
+ * Prompts the operator to confirm a disruptive change.
+ * @param assumeYes skips the prompt (`--yes`)
+ * @throws CommandError if the operator declines
+ * @throws UsageError if stdin is not a terminal
  */
-export async function confirm (question: string, isSure: boolean): Promise<void> {
-  if (isSure) return
-  if (!process.stdin.isTTY) throw new UsageError(`${question} There is no terminal to ask: confirm with --yes`)
+export async function confirm (question: string, assumeYes: boolean): Promise<void> {
+  if (assumeYes) return
+  if (!process.stdin.isTTY) {
+    throw new UsageError(`cannot prompt "${question}": stdin is not a terminal. Use --yes to confirm`)
+  }
   const terminal = createInterface({ input: process.stdin, output: process.stderr })
   const answer = await terminal.question(`${question} [y/N] `).finally(() => { terminal.close() })
-  if (!/^y(es)?$/i.test(answer.trim())) throw new CommandError('nothing was changed')
+  if (!/^y(es)?$/i.test(answer.trim())) throw new CommandError('aborted; no changes were made')
 }

@@ -1,103 +1,105 @@
-/** `lockkeeper doctor` */
+/** Gathers the inputs for the checks in src/diagnostics, and prints their findings. */
 import { X509Certificate } from 'node:crypto'
 import { Command } from 'commander'
-import { warningFinding, unavailableFinding, errorFinding } from '../../diagnostics/findings.ts'
-import type { Finding } from '../../diagnostics/findings.ts'
 import { describeOutage } from '../../admission/responses.ts'
 import { formatMember } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
-import { configOption, clusterOptions } from '../../config/options.ts'
+import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
-import { inspectEtcdProcesses, trustedUids } from '../../diagnostics/etcd-processes.ts'
 import {
-  diagnoseCertificates, diagnoseDatabase, diagnoseFlags, diagnoseMembers, diagnoseProxy, diagnoseCluster
+  diagnoseCertificates, diagnoseCluster, diagnoseDatabase, diagnoseFlags, diagnoseMembers, diagnoseProxy
 } from '../../diagnostics/doctor.ts'
 import type { CertificateValidity, MemberFacts } from '../../diagnostics/doctor.ts'
+import { inspectEtcdProcesses, trustedUids } from '../../diagnostics/etcd-processes.ts'
+import { errorFinding, unavailableFinding, warningFinding } from '../../diagnostics/findings.ts'
+import type { Finding } from '../../diagnostics/findings.ts'
 import { listClientCertificates } from '../../etcd/client/credentials.ts'
 import { fetchMetrics } from '../../etcd/probe/metrics.ts'
+import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/peer-port.ts'
 import { EtcdDataError } from '../../etcd/storage/data-file.ts'
 import { readLearners } from '../../etcd/storage/local-member.ts'
-import type { EtcdHttpResult, EtcdHttpClient } from '../../etcd/probe/peer-port.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { probeApi } from '../api-probe.ts'
+import type { ApiProbeResult } from '../api-probe.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { CommandError } from '../errors.ts'
 
-const ASK_TIMEOUT_MS = 2_000
+const REQUEST_TIMEOUT_MS = 2_000
+const SEVERITY_WIDTH = 'WARNING  '.length
 
+interface InspectedMember extends MemberFacts {
+  readonly peerCert: Buffer | undefined
+}
+
+/** Creates the `lockkeeper doctor` command. */
 export function doctorCommand (): Command {
   const command = new Command('doctor')
-    .summary('find problems and say what to do about them')
-    .description('Checks this host\'s server and certificates, etcd\'s version and flags, ' +
-      'and each member. Exits with 1 if something is wrong.')
-    .option('--json', 'as JSON')
+    .summary('diagnose problems and suggest fixes')
+    .description('Checks the local server, its certificates, the etcd version and flags, and every member. ' +
+      'Exits with status 1 if any check reports an error.')
+    .option('--json', 'print output as JSON')
   for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
   return command.action(async (flags: ClusterFlags & { readonly json?: true }) => {
-    const findings = await withCluster(flags, examine)
-    const wrongs = findings.filter(({ severity: level }) => level === 'error').length
-    process.stdout.write(`${formatOutput({ ok: wrongs === 0, findings }, flags.json === true, inWords)}\n`)
-    if (wrongs > 0) throw new CommandError(`${wrongs === 1 ? 'one thing is' : `${wrongs} things are`} wrong`)
+    const findings = await withCluster(flags, runChecks)
+    const errorCount = findings.filter(({ severity }) => severity === 'error').length
+    process.stdout.write(`${formatOutput({ ok: errorCount === 0, findings }, flags.json === true, formatFindings)}\n`)
+    if (errorCount > 0) throw new CommandError(`found ${errorCount} ${errorCount === 1 ? 'error' : 'errors'}`)
   })
 }
 
-function inWords ({ findings }: { readonly findings: readonly Finding[] }): string {
-  if (findings.length === 0) return 'All is well.'
-  const paragraphs = findings.map(({ severity: level, message: what, remediation: todo }) =>
-    `${level.toUpperCase().padEnd(6)}  ${what}\n        ${todo}\n`)
-  return paragraphs.join('')
+function formatFindings ({ findings }: { readonly findings: readonly Finding[] }): string {
+  if (findings.length === 0) return 'No problems found.'
+  return findings.flatMap(({ severity, message, remediation }) => [
+    severity.toUpperCase().padEnd(SEVERITY_WIDTH) + message,
+    ' '.repeat(SEVERITY_WIDTH) + remediation
+  ]).join('\n')
 }
 
-async function examine (cluster: Cluster): Promise<Finding[]> {
+async function runChecks (cluster: Cluster): Promise<Finding[]> {
   const { views, policy, server, credentials, peerCredentials } = cluster
   const view = await readConfirmedView(views)
   const { createEtcdHttpClient } = await import('../../etcd/probe/peer-port.ts')
-  const asClient = createEtcdHttpClient(credentials)
-  const asPeer = createEtcdHttpClient(peerCredentials)
+  const clientHttp = createEtcdHttpClient(credentials)
+  const peerHttp = createEtcdHttpClient(peerCredentials)
   try {
     const [api, members] = await Promise.all([
       server === undefined ? undefined : probeApi(server),
-      Promise.all((view?.members ?? []).map(async member => askMember(member, asClient, asPeer)))
+      Promise.all((view?.members ?? []).map(async member => inspectMember(member, clientHttp, peerHttp)))
     ])
-    // Changes the effective user, so it must not overlap with the file reads above.
-    const processFindings = await examineProcesses(view)
+    // This check changes the effective user, so it must not overlap with the file reads above.
+    const processFindings = await checkLocalProcesses(view)
     const findings = view === undefined ? [unavailableFinding(describeOutage(views))] : diagnoseCluster(view, policy)
-    if (typeof api === 'string') {
+    if (api?.ok === false) {
       findings.push(errorFinding(
-        `Joiners cannot use the API at ${server?.url ?? ''}: ${api}.`,
-        'Start the server: `lockkeeper serve`. If it runs, check its certificate, its `--external-url`, ' +
-        'and the network in between.'
+        `Cannot connect to the join API at ${server?.url ?? ''}: ${api.message}.`,
+        'Start the server with `lockkeeper serve`. If it is already running, check its certificate, ' +
+        '`--external-url`, and network connectivity.'
       ))
     }
-    const certificates: FoundCertificate[] = []
-    if (typeof api === 'object') {
-      certificates.push(
-        certificate('The certificate of the API', api.cert),
-        certificate('The CA of the API', api.ca)
-      )
-    }
-    if (credentials.cert !== undefined) certificates.push(certificate('The certificate for etcd', credentials.cert))
-    for (const { name, cert } of members) {
-      if (cert !== undefined) certificates.push(certificate(`The certificate of ${name}`, cert))
-    }
-    findings.push(...diagnoseCertificates(distinct(certificates), Date.now()), ...await examineIssuer(cluster, view))
-    return [...findings, ...diagnoseMembers(members), ...processFindings]
+    return [
+      ...findings,
+      ...diagnoseCertificates(collectCertificates(api, credentials.cert, members), Date.now()),
+      ...await checkIssuer(cluster, view),
+      ...diagnoseMembers(members),
+      ...processFindings
+    ]
   } finally {
-    asClient.close()
-    asPeer.close()
+    clientHttp.close()
+    peerHttp.close()
   }
 }
 
-/** Checks that the server can issue certificates that work in this cluster. */
-async function examineIssuer (cluster: Cluster, view: ClusterView | undefined): Promise<Finding[]> {
+/** Checks that the server can issue certificates that the cluster accepts. */
+async function checkIssuer (cluster: Cluster, view: ClusterView | undefined): Promise<Finding[]> {
   const { etcdCaFile: caFile, caKeyFile } = cluster.server ?? {}
   if (caFile === undefined || caKeyFile === undefined) return []
   const { createIssuerCheck } = await import('../../diagnostics/issuer.ts')
   const { PkiError, readPair } = await import('../../pki/files.ts')
-  const failure = (message: string): Finding[] => [errorFinding('Joiners cannot get a working certificate.', message)]
+  const failure = (message: string): Finding[] => [errorFinding('Cannot issue valid certificates to joiners.', message)]
   try {
     const ca = await readPair({ cert: caFile, key: caKeyFile })
-    if (ca === undefined) return failure(`${caFile} is missing: restore it`)
+    if (ca === undefined) return failure(`Restore the missing file ${caFile}.`)
     const error = await createIssuerCheck({ caFile, serverCerts: () => listClientCertificates(cluster) })(ca, view)
     return error === undefined ? [] : failure(error)
   } catch (error) {
@@ -106,35 +108,43 @@ async function examineIssuer (cluster: Cluster, view: ClusterView | undefined): 
   }
 }
 
-interface FoundCertificate extends CertificateValidity {
-  readonly fingerprint: string
+/**
+ * Returns the validity period of every certificate in use. A certificate with several purposes, such as a self-signed
+ * certificate that is also the CA, is listed once.
+ */
+function collectCertificates (
+  api: ApiProbeResult | undefined, clientCert: string | Buffer | undefined, members: readonly InspectedMember[]
+): CertificateValidity[] {
+  const byFingerprint = new Map<string, CertificateValidity>()
+  const add = (name: string, cert: string | Buffer | undefined): void => {
+    if (cert === undefined) return
+    const { validFrom, validTo, fingerprint256 } = new X509Certificate(cert)
+    if (byFingerprint.has(fingerprint256)) return
+    byFingerprint.set(fingerprint256, { name, notBeforeMs: Date.parse(validFrom), notAfterMs: Date.parse(validTo) })
+  }
+  if (api?.ok === true) {
+    add('The API certificate', api.cert)
+    add('The API CA certificate', api.ca)
+  }
+  add('The etcd client certificate', clientCert)
+  for (const { name, peerCert } of members) add(`The peer certificate of ${name}`, peerCert)
+  return [...byFingerprint.values()]
 }
 
-function certificate (name: string, cert: string | Buffer): FoundCertificate {
-  const { validFrom, validTo, fingerprint256: fingerprint } = new X509Certificate(cert)
-  return { name, notBeforeMs: Date.parse(validFrom), notAfterMs: Date.parse(validTo), fingerprint }
-}
-
-/** One certificate may serve several purposes, such as a self-signed one that is its own CA. The first name is kept. */
-function distinct (certificates: readonly FoundCertificate[]): FoundCertificate[] {
-  const byFingerprint = new Map(certificates.map(one => [one.fingerprint, one] as const).reverse())
-  return [...byFingerprint.values()].reverse()
-}
-
-type AskedMember = MemberFacts & { readonly cert: Buffer | undefined }
-
-async function askMember (member: ObservedMember, asClient: EtcdHttpClient, asPeer: EtcdHttpClient): Promise<AskedMember> {
+async function inspectMember (
+  member: ObservedMember, clientHttp: EtcdHttpClient, peerHttp: EtcdHttpClient
+): Promise<InspectedMember> {
   const [peerUrl = ''] = member.peerUrls
   const [clientUrl = ''] = member.clientUrls
-  const askedAtMs = Date.now()
-  const version = await asPeer.get(peerUrl, '/version', ASK_TIMEOUT_MS)
-  const answeredAtMs = Date.now()
-  // A status proves that the client URL leads to this member: in a k0s cluster all members have the same one.
-  const metrics = member.status === undefined ? undefined : await fetchMetrics(asClient, clientUrl, ASK_TIMEOUT_MS)
+  const sentAtMs = Date.now()
+  const peerResponse = await peerHttp.get(peerUrl, '/version', REQUEST_TIMEOUT_MS)
+  const receivedAtMs = Date.now()
+  // All members of a k0s cluster advertise the same client URL. Only a status proves that the URL reaches this member.
+  const metrics = member.status && await fetchMetrics(clientHttp, clientUrl, REQUEST_TIMEOUT_MS)
   return {
     name: formatMember(member),
-    cert: typeof version === 'object' ? version.cert : undefined,
-    clockSkewMs: aheadMs(version, askedAtMs, answeredAtMs),
+    peerCert: typeof peerResponse === 'object' ? peerResponse.cert : undefined,
+    clockSkewMs: estimateClockSkewMs(peerResponse, sentAtMs, receivedAtMs),
     dbSizeBytes: member.status?.dbSizeBytes,
     hasRoleMismatch: !member.isLearner && metrics?.isLearner === true,
     quotaBytes: metrics?.quotaBytes
@@ -142,36 +152,36 @@ async function askMember (member: ObservedMember, asClient: EtcdHttpClient, asPe
 }
 
 /**
- * How far a member's clock is ahead of this host's, at least; negative when it is behind. Milliseconds.
- * The date of an HTTP answer is cut to whole seconds: its clock may be up to a second further.
+ * Returns the smallest clock skew that explains a response's Date header: positive if the member's clock is ahead of
+ * ours, negative if it is behind. The header is truncated to seconds, so the true time may be up to 1 s later.
  */
-function aheadMs (answer: EtcdHttpResult, askedAtMs: number, answeredAtMs: number): number | undefined {
-  const date = typeof answer === 'object' ? Date.parse(answer.date) : NaN
-  if (Number.isNaN(date)) return undefined
-  return date > answeredAtMs ? date - answeredAtMs : Math.min(0, date + 1_000 - askedAtMs)
+function estimateClockSkewMs (response: EtcdHttpResult, sentAtMs: number, receivedAtMs: number): number | undefined {
+  const dateMs = typeof response === 'object' ? Date.parse(response.date) : NaN
+  if (Number.isNaN(dateMs)) return undefined
+  return dateMs > receivedAtMs ? dateMs - receivedAtMs : Math.min(0, dateMs + 1_000 - sentAtMs)
 }
 
-/** Examines the etcds of this host, whose flags and databases can be seen nowhere else. */
-async function examineProcesses (view: ClusterView | undefined): Promise<Finding[]> {
+/** Checks the flags and databases of the local etcd processes, which cannot be inspected over the network. */
+async function checkLocalProcesses (view: ClusterView | undefined): Promise<Finding[]> {
   const findings: Finding[] = []
-  const skipped = await inspectEtcdProcesses(await trustedUids(), async ({ pid, flags, environment, dataDir }) => {
-    const etcd = `etcd (process ${pid})`
-    findings.push(...diagnoseProxy(etcd, environment), ...diagnoseFlags(etcd, flags))
+  const skippedPids = await inspectEtcdProcesses(await trustedUids(), async ({ pid, flags, environment, dataDir }) => {
+    const label = `etcd (PID ${pid})`
+    findings.push(...diagnoseProxy(label, environment), ...diagnoseFlags(label, flags))
     try {
-      if (view !== undefined) findings.push(...diagnoseDatabase(etcd, await readLearners(dataDir), view))
+      if (view !== undefined) findings.push(...diagnoseDatabase(label, await readLearners(dataDir), view))
     } catch (error) {
       if (!(error instanceof EtcdDataError)) throw error
-      // Only a warning: the process may belong to another cluster.
+      // This is only a warning, because the process may belong to another cluster.
       findings.push(warningFinding(
-        `The database of ${etcd} was not checked: ${error.message.replaceAll(dataDir, flags.get('data-dir') ?? '.')}.`,
-        'If it is a member of this cluster, see "A member\'s data is damaged" in docs/runbooks.md.'
+        `Cannot check the database of ${label}: ${error.message.replaceAll(dataDir, flags.get('data-dir') ?? '.')}.`,
+        'If the process is a member of this cluster, see "A member\'s data is damaged" in docs/runbooks.md.'
       ))
     }
   })
-  if (skipped.length > 0) {
+  if (skippedPids.length > 0) {
     findings.push(warningFinding(
-      `Processes named etcd were not checked, because they belong to other users: ${skipped.join(', ')}.`,
-      'If one is a member of this cluster, run `lockkeeper doctor --etcd-endpoints …` as its user.'
+      `etcd processes owned by other users were not checked: PID ${skippedPids.join(', ')}.`,
+      'If any of them is a member of this cluster, run `lockkeeper doctor --etcd-endpoints …` as its owner.'
     ))
   }
   return findings

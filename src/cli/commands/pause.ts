@@ -1,31 +1,32 @@
-/** `lockkeeper pause` and `lockkeeper resume` */
 import { hostname, userInfo } from 'node:os'
 import { Command } from 'commander'
-import { setPause } from '../../admission/state/pause.ts'
 import type { Pause } from '../../admission/rules/types.ts'
-import { configOption, clusterOptions } from '../../config/options.ts'
+import { setPause } from '../../admission/state/pause.ts'
+import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { droppedUser } from '../../lib/privileges.ts'
 import { withClusterAccess } from '../cluster.ts'
-import { CommandError } from '../errors.ts'
 import { confirm } from '../confirm.ts'
+import { CommandError } from '../errors.ts'
 
+/** Creates the `lockkeeper pause` and `lockkeeper resume` commands. */
 export function pauseCommands (): Command[] {
-  const pause = new Command('pause').summary('let nobody new in, until `resume`')
-    .description('Lets nobody new in, on any server, until `lockkeeper resume`. ' +
-      'Use it for an upgrade or a backup. A join that has begun is finished; other joiners wait.')
-    .option('--reason <text>', 'shown to joiners that ask', 'no reason given')
-    .option('-y, --yes', 'do not ask for confirmation')
+  const pause = new Command('pause').summary('pause admission of new members')
+    .description('Pauses admission on all servers until you run `lockkeeper resume`, for example during an ' +
+      'upgrade or a backup. A join that is already in progress completes; all other joiners wait.')
+    .option('--reason <text>', 'reason to show to waiting joiners', 'no reason given')
+    .option('-y, --yes', 'skip the confirmation prompt')
     .action(async (flags: ClusterFlags & { readonly reason: string, readonly yes?: true }) => {
-      await confirm('Let no new controller in until `lockkeeper resume`?', flags.yes === true)
-      const who = `${droppedUser() === undefined ? userInfo().username : 'root'}@${hostname()}`
-      await write(flags, { user: who, reason: flags.reason, since: new Date().toISOString() })
-      process.stdout.write('paused: nobody new is let in until `lockkeeper resume`\n')
+      await confirm('Pause admission of new members?', flags.yes === true)
+      // Record the invoking user, even if the command has since dropped root privileges.
+      const user = `${droppedUser() === undefined ? userInfo().username : 'root'}@${hostname()}`
+      await savePause(flags, { user, reason: flags.reason, since: new Date().toISOString() })
+      process.stdout.write('admission paused; run `lockkeeper resume` to admit members again\n')
     })
-  const resume = new Command('resume').summary('let controllers in again')
+  const resume = new Command('resume').summary('resume admission of new members')
     .action(async (flags: ClusterFlags) => {
-      await write(flags, undefined)
-      process.stdout.write('controllers are let in again\n')
+      await savePause(flags, undefined)
+      process.stdout.write('admission resumed\n')
     })
   for (const command of [pause, resume]) {
     for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
@@ -33,7 +34,7 @@ export function pauseCommands (): Command[] {
   return [pause, resume]
 }
 
-async function write (flags: ClusterFlags, pause: Pause | undefined): Promise<void> {
-  const written = await withClusterAccess(flags, async ({ deps: { store } }) => setPause(store, pause))
-  if (!written.ok) throw new CommandError(`etcd did not save the change: ${written.failure.message}`)
+async function savePause (flags: ClusterFlags, pause: Pause | undefined): Promise<void> {
+  const result = await withClusterAccess(flags, async ({ deps: { store } }) => setPause(store, pause))
+  if (!result.ok) throw new CommandError(`cannot update the pause state in etcd: ${result.failure.message}`)
 }

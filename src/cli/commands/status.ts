@@ -1,27 +1,24 @@
-/** `lockkeeper status`, and the table of members that other commands print too. */
-import { setTimeout as pause } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
+import { describeOutage } from '../../admission/responses.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
-import type { Policy } from '../../admission/rules/policy.ts'
-import { configOption, clusterOptions } from '../../config/options.ts'
+import type { AdmissionStatus, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
+import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { unavailableFinding } from '../../diagnostics/findings.ts'
 import type { Finding } from '../../diagnostics/findings.ts'
-import { describeOutage } from '../../admission/responses.ts'
-import { sanitize, formatOutput } from '../../lib/sanitize.ts'
-import { reportAdmission, reportMembers, formatFailureTolerance } from '../../diagnostics/status-report.ts'
-import type { AdmissionStatus, MemberSummary, MembershipStatus } from '../../api/schemas.ts'
+import { formatFailureTolerance, reportAdmission, reportMembers } from '../../diagnostics/status-report.ts'
+import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
+import { probeApi } from '../api-probe.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
-import { probeApi } from '../api-probe.ts'
-import { formatColumns } from '../output/columns.ts'
 import { CommandError } from '../errors.ts'
+import { formatColumns } from '../output/columns.ts'
 import { withTokens } from './token.ts'
 
-const REDRAW_EVERY_MS = 500
-/** Of the token in the link that --open prints. */
-const LINK_LIFE_MS = 12 * 3_600_000
+const WATCH_INTERVAL_MS = 500
+const PAGE_TOKEN_TTL_MS = 12 * 3_600_000
 
 interface StatusFlags extends ClusterFlags {
   readonly json?: true
@@ -29,100 +26,102 @@ interface StatusFlags extends ClusterFlags {
   readonly open?: true
 }
 
+type StatusReport = MembershipStatus & { readonly admission: AdmissionStatus }
+
+/** Creates the `lockkeeper status` command. */
 export function statusCommand (): Command {
   const command = new Command('status')
-    .summary('show the members, who is joining, and who waits')
-    .description('Shows the members, how many may fail, who is joining, who waits, and why. ' +
-      'Exits with 1 if etcd has no quorum or does not answer.')
-    .option('-w, --watch', 'keep the output up to date, until Ctrl-C')
-    .option('--open', 'print a link to the live status page; it works for 12 hours, for anybody who has it')
-    .option('--json', 'print JSON; with --watch, one line at each change')
+    .summary('show cluster membership and admission status')
+    .description('Shows the members, the failure tolerance, the join in progress, the queue, and anything that ' +
+      'blocks admission. Exits with status 1 if etcd is unreachable or has no quorum.')
+    .option('-w, --watch', 'watch for changes until interrupted')
+    .option('--open', 'print a link to the live status page; anyone with the link can view it for 12 hours')
+    .option('--json', 'print output as JSON (one line per change with --watch)')
   for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
   return command.action(async (flags: StatusFlags) => {
-    if (flags.open === true) return printLink(flags)
-    return withCluster(flags, async cluster => showStatus(cluster, flags))
+    if (flags.open === true) return printPageLink(flags)
+    return withCluster(flags, async cluster => printStatus(cluster, flags))
   })
 }
 
-async function showStatus ({ views, policy }: Cluster, flags: StatusFlags): Promise<void> {
-  const textFor = (view: ClusterView | undefined): string => {
-    const isJson = flags.json === true
-    if (view !== undefined) return formatOutput(reportOf(view, policy), isJson, inWords, flags.watch === true ? 0 : 2)
-    return isJson ? '{"members":[],"stale":true}' : formatOutput(unavailableFinding(describeOutage(views)), false, advised).trimStart()
+async function printStatus ({ views, policy }: Cluster, flags: StatusFlags): Promise<void> {
+  const isJson = flags.json === true
+  const render = (view: ClusterView | undefined): string => {
+    if (view === undefined) {
+      if (isJson) return JSON.stringify({ members: [], stale: true })
+      return formatOutput(unavailableFinding(describeOutage(views)), false, formatFinding)
+    }
+    const report: StatusReport = { ...reportMembers(view), admission: reportAdmission(view, policy) }
+    return formatOutput(report, isJson, formatStatus, flags.watch === true ? 0 : 2)
   }
-  if (flags.watch === true) return watch(async () => textFor(await views.refresh()))
+  if (flags.watch === true) return watch(async () => render(await views.refresh()))
   const view = await readConfirmedView(views)
-  process.stdout.write(`${textFor(view)}\n`)
-  if (view === undefined) throw new CommandError('the state of the cluster is unknown')
+  process.stdout.write(`${render(view)}\n`)
+  if (view === undefined) throw new CommandError('cannot determine the cluster status')
   if (view.stale) throw new CommandError('etcd has no quorum')
 }
 
-/** Prints a link with a token behind the #, which browsers never send. */
-async function printLink (flags: StatusFlags): Promise<void> {
-  await withTokens(flags, async ({ tokens, url, caFile, hint }) => {
+/** Prints a link to the status page. The token goes in the URL fragment, which browsers never send in requests. */
+async function printPageLink (flags: StatusFlags): Promise<void> {
+  await withTokens(flags, async ({ tokens, url, caFile, toError }) => {
     if (url === undefined) {
-      throw new CommandError('no server has run with this data directory: start one, or give its --data-dir')
+      throw new CommandError(`cannot determine the server URL: no server state found in ${flags.dataDir}. ` +
+        'Start a server, or specify its --data-dir')
     }
-    const made = await tokens.create({ role: 'viewer', ttlMs: LINK_LIFE_MS, description: 'lockkeeper status --open' })
-    if (!made.ok) throw new CommandError(`could not create a token for the page: ${made.message}${hint}`)
-    process.stdout.write(`${sanitize(url)}/#${made.token}\n`)
-    const trouble = caFile === undefined ? undefined : await probeApi({ url, caFile })
-    if (typeof trouble === 'string') {
-      process.stderr.write(`This host cannot reach the server now: ${sanitize(trouble)}.\n`)
+    const description = 'lockkeeper status --open'
+    const created = await tokens.create({ role: 'viewer', ttlMs: PAGE_TOKEN_TTL_MS, description })
+    if (!created.ok) throw toError('create a token for the status page', created)
+    process.stdout.write(`${sanitize(url)}/#${created.token}\n`)
+    const probe = caFile === undefined ? undefined : await probeApi({ url, caFile })
+    if (probe?.ok === false) {
+      process.stderr.write(`warning: cannot reach the server from this host: ${sanitize(probe.message)}\n`)
     }
-    process.stderr.write("Your browser will warn about the server's certificate, " +
-      `unless you import its CA: ${sanitize(caFile ?? '?')}\n`)
+    process.stderr.write(`To avoid a certificate warning, import the CA in your browser: ${sanitize(caFile ?? '?')}\n`)
   })
 }
 
-async function watch (look: () => Promise<string>): Promise<void> {
-  const stopped = new Promise<true>(resolve => {
+/** Prints the output of `render` whenever it changes, until interrupted. Redraws in place on a terminal. */
+async function watch (render: () => Promise<string>): Promise<void> {
+  const interrupted = new Promise<true>(resolve => {
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => { resolve(true) })
   })
   const { createLogUpdate } = await import('log-update')
-  const update = process.stdout.isTTY ? createLogUpdate(process.stdout) : undefined
-  let last = ''
+  const redraw = process.stdout.isTTY ? createLogUpdate(process.stdout) : undefined
+  let previous = ''
   do {
-    const text = await look()
-    if (text !== last) {
-      if (update === undefined) process.stdout.write(`${text}\n`)
-      else update(text)
+    const output = await render()
+    if (output !== previous) {
+      if (redraw === undefined) process.stdout.write(`${output}\n`)
+      else redraw(output)
     }
-    last = text
-  } while (await Promise.race([stopped, pause(REDRAW_EVERY_MS)]) !== true)
-  update?.done()
+    previous = output
+  } while (await Promise.race([interrupted, sleep(WATCH_INTERVAL_MS)]) !== true)
+  redraw?.done()
 }
 
-type Report = MembershipStatus & { readonly admission: AdmissionStatus }
-
-function reportOf (view: ClusterView, policy: Policy): Report {
-  return { ...reportMembers(view), admission: reportAdmission(view, policy) }
-}
-
-function inWords ({ admission, ...members }: Report): string {
-  const { lock: slot, queue: line, blocker: obstacle, findings: advice } = admission
-  const lines = [formatFailureTolerance(members), '', formatMemberTable(members.members)]
-  if (slot !== null) {
-    const why = slot.message === null ? '' : `; ${slot.message}`
-    lines.push(`Joining: ${slot.node}, at ${slot.peerAddress}${why}.`)
+function formatStatus ({ admission, ...membership }: StatusReport): string {
+  const { lock, queue, blocker, findings } = admission
+  const lines = [formatFailureTolerance(membership), '', formatMemberTable(membership.members)]
+  if (lock !== null) {
+    lines.push(`Joining: ${lock.node} (${lock.peerAddress})${lock.message === null ? '' : `; ${lock.message}`}`)
   }
-  if (line.length > 0) lines.push(`Waiting: ${line.map(({ node }) => node).join(', ')}.`)
-  if (obstacle === null) {
-    lines.push('The next controller that asks is let in.')
-  } else if (advice.length === 0) {
-    // Otherwise the advice says why.
-    lines.push(`Others wait: ${obstacle.detail}.`)
+  if (queue.length > 0) lines.push(`Queued: ${queue.map(({ node }) => node).join(', ')}`)
+  if (blocker === null) {
+    lines.push('Admission: open')
+  } else if (findings.length === 0) {
+    // If there are findings, they already explain the blocker.
+    lines.push(`Admission: blocked (${blocker.detail})`)
   }
-  lines.push(...advice.map(advised))
-  return lines.join('\n')
+  return [...lines, ...findings.flatMap(finding => ['', formatFinding(finding)])].join('\n')
 }
 
-function advised ({ message: what, remediation: todo }: Finding): string {
-  return `\n${what}\n  ${todo}`
+function formatFinding ({ message, remediation }: Finding): string {
+  return `${message}\n  ${remediation}`
 }
 
+/** Formats the member table that `status` and `member list` print. */
 export function formatMemberTable (members: readonly MemberSummary[]): string {
-  const head = ['NAME', 'ROLE', 'HEALTH', 'VERSION', 'SIZE', 'BEHIND', 'ID', 'PEER URL']
+  const header = ['NAME', 'ROLE', 'HEALTH', 'VERSION', 'DB SIZE', 'RAFT LAG', 'ID', 'PEER URL']
   const rows = members.map(({ name, role, leader, health, version, dbSize, raftLag, id, peerURLs }) => [
     name === '' ? '-' : name,
     leader ? 'leader' : role,
@@ -133,5 +132,5 @@ export function formatMemberTable (members: readonly MemberSummary[]): string {
     id,
     peerURLs.join(',')
   ])
-  return formatColumns([head, ...rows])
+  return formatColumns([header, ...rows])
 }

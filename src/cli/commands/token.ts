@@ -1,159 +1,181 @@
-/** `lockkeeper token create|list|revoke` */
 import { readFile } from 'node:fs/promises'
 import { Command, Option } from 'commander'
-import { configOption, clusterOptions } from '../../config/options.ts'
+import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
+import { hasErrorCode, UsageError } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import type { TokenLocation } from '../../tokens/open.ts'
-import type { TokenSpec, Role, TokenInfo, TokenStore } from '../../tokens/store.ts'
-import { isTokenId } from '../../tokens/token.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
-import { UsageError } from '../../lib/errors.ts'
+import type { Role, TokenInfo, TokenSpec, TokenStore } from '../../tokens/store.ts'
+import { isTokenId } from '../../tokens/token.ts'
 import { findServer, withCluster, withClusterAccess } from '../cluster.ts'
+import { CommandError, EXIT } from '../errors.ts'
 import { formatColumns } from '../output/columns.ts'
-import { CommandError } from '../errors.ts'
 import { WARNINGS_ONLY } from '../output/warnings.ts'
+
+type TokenFormat = 'join' | 'bearer'
 
 interface CreateFlags extends ClusterFlags {
   readonly role: Role
   readonly ttl: string
-  readonly format?: 'join' | 'bearer'
+  readonly format?: TokenFormat
   readonly uses?: string
   readonly node?: string
   readonly withCaKeys?: true
   readonly description?: string
 }
 
-/** The token store of this host's server, and what one needs to make a join token. */
+/** The local server's token store, and the connection details that go into a join token. */
 interface TokenAccess {
   readonly tokens: TokenStore
-  /** What to look at when the store does not answer. */
-  readonly hint: string
-  /** Where joiners reach the server, and the CA that they check it against; undefined when nobody has said. */
+  /** The server's external URL, if known. */
   readonly url: string | undefined
+  /** The CA that joiners use to verify the server, if known. */
   readonly caFile: string | undefined
+  /** Converts a failed store operation to an error, with a hint that suits the store's backend. */
+  readonly toError: (operation: string, failure: { readonly message: string, readonly cause?: unknown }) => CommandError
 }
 
+/** Creates the `lockkeeper token` command and its subcommands. */
 export function tokenCommand (): Command {
   const command = new Command('token').summary('create, list and revoke tokens')
-    .description('Tokens are stored in the server\'s etcd, hashed. ' +
-      'Run these commands on the host of a server: they find its etcd by themselves.')
-  for (const child of [createCommand(), listCommand(), revokeCommand()]) {
-    for (const option of [configOption(), ...clusterOptions()]) child.addOption(option)
-    command.addCommand(child)
+    .description('Manages tokens, which are stored in etcd with their secrets hashed. ' +
+      'Run these commands on a server host, where they discover the etcd endpoints automatically.')
+  for (const subcommand of [createCommand(), listCommand(), revokeCommand()]) {
+    for (const option of [configOption(), ...clusterOptions()]) subcommand.addOption(option)
+    command.addCommand(subcommand)
   }
   return command
 }
 
 function createCommand (): Command {
-  return new Command('create').summary('create a token and print it')
-    .description('Creates a token and prints nothing else. It is shown only once.')
-    .addOption(new Option('--role <role>', 'controller tokens join, viewer tokens read, admin tokens make changes')
+  return new Command('create').summary('create a token')
+    .description('Creates a token and prints it to stdout. The token cannot be displayed again.')
+    .addOption(new Option('--role <role>', 'role to grant: a controller can join, a viewer can read, ' +
+    'and an admin can make changes')
       .choices(['controller', 'viewer', 'admin']).default('controller'))
-    .option('--ttl <duration>', 'lifetime, such as 30m or 12h; 0 means it never expires', DEFAULT_TTL)
-    .addOption(new Option('--format <format>', 'join: for `lockkeeper join` and `k0s controller`; ' +
-    'bearer: id.secret for the Authorization header ' +
-    '(default: join for controllers, else bearer)')
+    .option('--ttl <duration>', 'time until the token expires, such as 30m or 12h; 0 means never', DEFAULT_TTL)
+    .addOption(new Option('--format <format>', '"join" for `lockkeeper join` and `k0s controller`, or "bearer" ' +
+    '(id.secret) for the Authorization header (default: join for controllers, otherwise bearer)')
       .choices(['join', 'bearer']))
-    .option('--uses <n>', 'how many members may join with it (default: any number)')
-    .option('--node <name>', 'the only node that may use it (default: any)')
-    .option('--with-ca-keys', 'also hand out the keys of the CAs: for k0s controllers, ' +
-    'and for the host of another server; an admin\'s token can then create such tokens')
-    .option('--description <text>', 'shown by `token list`')
+    .option('--uses <n>', 'maximum number of members that can join with the token (default: unlimited)')
+    .option('--node <name>', 'restrict the token to this node (default: any node)')
+    .option('--with-ca-keys', 'grant access to the CA keys, which k0s controllers and additional servers need; ' +
+    'on an admin token, allows creating such tokens')
+    .option('--description <text>', 'description to show in `token list`')
     .addHelpText('after', `
 Examples:
-  lockkeeper token create                        for controllers, for an hour
-  lockkeeper token create --node m2 --uses 1     for this node, once
-  lockkeeper token create --role viewer          for curl -H "Authorization: Bearer …"
+  # Create a controller token that is valid for one hour
+  lockkeeper token create
+
+  # Create a single-use token for node m2
+  lockkeeper token create --node m2 --uses 1
+
+  # Create a read-only token for curl -H "Authorization: Bearer …"
+  lockkeeper token create --role viewer
 `)
     .action(async (flags: CreateFlags) => {
-      const wanted = newToken(flags)
+      const spec = parseCreateFlags(flags)
       const format = flags.format ?? (flags.role === 'controller' ? 'join' : 'bearer')
       if (format === 'join' && flags.role !== 'controller') {
-        throw new UsageError(`--format: only controllers use join tokens; for ${flags.role} use --format bearer`)
+        throw new UsageError(`--format join requires --role controller. Use --format bearer for ${flags.role} tokens`)
       }
       await withTokens(flags, async access => {
-        process.stdout.write(`${await create(access, wanted, format)}\n`)
+        process.stdout.write(`${await createToken(access, spec, format)}\n`)
       })
     })
 }
 
-async function create (access: TokenAccess, wanted: TokenSpec, format: 'join' | 'bearer'): Promise<string> {
-  const { tokens, url, caFile, hint } = access
+function parseCreateFlags ({ uses, withCaKeys, ...flags }: CreateFlags): TokenSpec {
+  const useLimit = uses === undefined ? {} : { uses: /^\d+$/.test(uses) ? Number(uses) : NaN }
+  const parsed = parseTokenRequest({ ...flags, ...useLimit, caKeys: withCaKeys === true })
+  if ('field' in parsed) throw new UsageError(`--${parsed.field}: ${parsed.message}`)
+  return parsed
+}
+
+async function createToken (access: TokenAccess, spec: TokenSpec, format: TokenFormat): Promise<string> {
+  const { tokens, url, caFile, toError } = access
   if (format === 'join' && (url === undefined || caFile === undefined)) {
-    throw new CommandError('a join token contains the server\'s URL, but no server has run with this data directory: ' +
-      'start one, or give its --data-dir')
+    throw new CommandError('cannot determine the server URL and CA for the join token: no server state found in ' +
+      'the data directory. Start a server, or specify its --data-dir')
   }
   const ca = caFile === undefined ? '' : await readFile(caFile, 'utf8')
-  const made = await tokens.create(wanted)
-  if (!made.ok) throw new CommandError(`the token could not be created: ${made.message}${hint}`)
-  if (format === 'bearer') return made.token
+  const created = await tokens.create(spec)
+  if (!created.ok) throw toError('create token', created)
+  if (format === 'bearer') return created.token
   const { encodeJoinToken } = await import('../../tokens/join-token.ts')
-  return encodeJoinToken({ server: url ?? '', ca, bearer: made.token })
+  return encodeJoinToken({ server: url ?? '', ca, bearer: created.token })
 }
 
 function listCommand (): Command {
-  return new Command('list').summary('list the tokens, without their secrets')
-    .option('--json', 'as JSON')
-    .action(async (flags: ClusterFlags & { readonly json?: true }) => withTokens(flags, async ({ tokens, hint }) => {
-      const found = await tokens.list()
-      if (!found.ok) throw new CommandError(`the tokens could not be read: ${found.message}${hint}`)
-      process.stdout.write(`${formatOutput(found.tokens, flags.json === true, table)}\n`)
+  return new Command('list').summary('list tokens, without their secrets')
+    .option('--json', 'print output as JSON')
+    .action(async (flags: ClusterFlags & { readonly json?: true }) => withTokens(flags, async ({ tokens, toError }) => {
+      const result = await tokens.list()
+      if (!result.ok) throw toError('list tokens', result)
+      process.stdout.write(`${formatOutput(result.tokens, flags.json === true, formatTokenTable)}\n`)
     }))
 }
 
+function formatTokenTable (tokens: readonly TokenInfo[]): string {
+  if (tokens.length === 0) return 'No tokens found. Create one with `lockkeeper token create`.'
+  const rows = tokens.map(({ id, role, expiresAt, uses, used, node, caKeys, description }) => {
+    const usage = uses === undefined ? 'unlimited' : `${used ?? 0} of ${uses}`
+    return [id, role, expiresAt ?? 'never', usage, node ?? 'any', caKeys ? 'yes' : 'no', description ?? '']
+  })
+  return formatColumns([['ID', 'ROLE', 'EXPIRES', 'USES', 'NODE', 'CA KEYS', 'DESCRIPTION'], ...rows])
+}
+
 function revokeCommand (): Command {
-  return new Command('revoke').argument('<id...>')
-    .summary('revoke tokens by ID; joiners that have not started are removed')
-    .action(async (ids: readonly string[], flags: ClusterFlags) => withTokens(flags, async ({ tokens, hint }) => {
+  return new Command('revoke').argument('<id...>', 'token IDs')
+    .summary('revoke tokens, and evict any unstarted members they admitted')
+    .action(async (args: readonly string[], flags: ClusterFlags) => withTokens(flags, async ({ tokens, toError }) => {
       const { cancelJoins } = await import('../../admission/removal.ts')
-      // Somebody may paste the whole token, or the name of its Secret. The secret must not be repeated.
-      for (const id of ids.map(given => given.replace(/^bootstrap-token-/, '').split('.')[0] ?? '')) {
-        if (!isTokenId(id)) throw new UsageError(`${id} is not a token ID; see \`lockkeeper token list\``)
-        const revoked = await tokens.revoke(id)
-        if (!revoked.ok) throw new CommandError(`token ${id} could not be revoked: ${revoked.message}${hint}`)
-        process.stdout.write(revoked.existed ? `token ${id} revoked\n` : `there is no token ${id}\n`)
-        await withCluster(flags, async cluster => cancelJoins({ ...cluster, replicaId: 'command line' }, id)).catch(() => {
-          // Tokens in Kubernetes can be revoked from anywhere, also where etcd cannot be reached.
-          process.stderr.write('joiners that it let in and that never start are removed after --start-timeout\n')
-        })
+      // Also accept a full token or the name of its Kubernetes Secret, but never echo the secret part.
+      for (const id of args.map(arg => arg.replace(/^bootstrap-token-/, '').split('.')[0] ?? '')) {
+        if (!isTokenId(id)) throw new UsageError(`invalid token ID ${id}. See \`lockkeeper token list\``)
+        const result = await tokens.revoke(id)
+        if (!result.ok) throw toError(`revoke token ${id}`, result)
+        process.stdout.write(`token ${id} ${result.existed ? 'revoked' : 'not found'}\n`)
+        try {
+          await withCluster(flags, async cluster => cancelJoins({ ...cluster, replicaId: 'command line' }, id))
+        } catch {
+          // Best effort: tokens stored in Kubernetes can be revoked from a host that has no access to etcd.
+          process.stderr.write('unstarted members admitted with this token will be evicted after --start-timeout\n')
+        }
       }
     }))
 }
 
-/** Finds the tokens where this host's server keeps them. */
-export async function withTokens (flags: ClusterFlags, work: (access: TokenAccess) => Promise<void>): Promise<void> {
+/** Opens the local server's token store in etcd or Kubernetes, runs `action`, and closes the store. */
+export async function withTokens (flags: ClusterFlags, action: (access: TokenAccess) => Promise<void>): Promise<void> {
   const server = await findServer(flags)
   const [{ openTokenStore }, { systemClock }] =
     await Promise.all([import('../../tokens/open.ts'), import('../../lib/clock.ts')])
 
-  async function workIn (location: TokenLocation, hint: string): Promise<void> {
+  async function runWithStore (location: TokenLocation, hint: string): Promise<void> {
     const tokens = openTokenStore(location, systemClock, WARNINGS_ONLY)
+    const toError: TokenAccess['toError'] = (operation, { message, cause }) =>
+      new CommandError(`cannot ${operation}: ${message}${hint}`, EXIT.failed, { cause })
     try {
-      await work({ tokens, hint, url: flags.externalUrl ?? server?.url, caFile: server?.caFile })
+      await action({ tokens, url: flags.externalUrl ?? server?.url, caFile: server?.caFile, toError })
     } finally {
       tokens.close()
     }
   }
   const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? server?.kubeconfig : undefined)
-  if (kubeconfig !== undefined) return workIn({ kubeconfig }, '')
-  const hint = '. The server must run, and its etcd must have a quorum'
-  const caKey = await readFile(server?.caKeyFile ?? '', 'utf8').catch(() => undefined)
-  return withClusterAccess(flags, async ({ deps: { store } }) => workIn({ store, caKey }, hint))
+  if (kubeconfig !== undefined) return runWithStore({ kubeconfig }, '')
+  const hint = '. Check that the server is running and that etcd has quorum'
+  const caKey = server?.caKeyFile === undefined ? undefined : await readCaKey(server.caKeyFile)
+  return withClusterAccess(flags, async ({ deps: { store } }) => runWithStore({ store, caKey }, hint))
 }
 
-function newToken ({ uses, withCaKeys: caKeys, ...wanted }: CreateFlags): TokenSpec {
-  const count = /^\d+$/.test(uses ?? '') ? Number(uses) : NaN
-  const read = parseTokenRequest({ ...wanted, caKeys: caKeys === true, ...uses === undefined ? {} : { uses: count } })
-  if ('field' in read) throw new UsageError(`--${read.field}: ${read.message}`)
-  return read
-}
-
-function table (tokens: readonly TokenInfo[]): string {
-  if (tokens.length === 0) return 'There are no tokens. Create one with `lockkeeper token create`.'
-  const rows = tokens.map(({ id, role, expiresAt, uses, used, node, caKeys, description }) => {
-    const count = uses === undefined ? 'any' : `${used ?? 0} of ${uses}`
-    return [id, role, expiresAt ?? 'never', count, node ?? 'any', caKeys ? 'yes' : 'no', description ?? '']
-  })
-  return formatColumns([['ID', 'ROLE', 'EXPIRES', 'USES', 'NODE', 'CA KEYS', 'DESCRIPTION'], ...rows])
+/** Returns the CA key, or undefined if it is missing or inaccessible. Only --with-ca-keys tokens depend on it. */
+async function readCaKey (path: string): Promise<string | undefined> {
+  try {
+    return await readFile(path, 'utf8')
+  } catch (error) {
+    if (hasErrorCode(error, 'ENOENT', 'EACCES')) return undefined
+    throw error
+  }
 }

@@ -1,10 +1,10 @@
-import t from 'tap'
 import { join } from 'node:path'
+import t from 'tap'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { startKubernetes } from '../../../support/kubernetes.ts'
 import { lockkeeper, temporaryDirectory } from '../../../support/server.ts'
 
-t.test('tokens in Kubernetes are created and revoked where no server has run', async t => {
+t.test('creates and revokes Kubernetes tokens on a host without server state', async t => {
   const kubernetes = await startKubernetes(t, await createCa('ca'))
   const directory = await temporaryDirectory(t)
   const kubeconfig = join(directory, 'admin.conf')
