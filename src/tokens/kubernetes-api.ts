@@ -35,7 +35,8 @@ export function createSecretsClient (kubeconfig: string): SecretsClient {
       config.loadFromFile(kubeconfig)
       const cluster = config.getCurrentCluster()
       if (cluster === null) throw new LockkeeperError(`${kubeconfig} has no current cluster`)
-      // Even without root, a plugin would inherit root's environment and could type into root's terminal (TIOCSTI).
+      // Even after privileges are dropped, a plugin would inherit root's environment and could inject input into
+      // root's terminal (TIOCSTI).
       const [owner, user] = [droppedUser(), config.getCurrentUser()]
       if (owner !== undefined && (user?.exec !== undefined || user?.authProvider !== undefined)) {
         throw new LockkeeperError(`cannot run the credential plugin in ${kubeconfig} from a root session: ` +

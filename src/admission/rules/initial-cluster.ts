@@ -12,8 +12,8 @@ const SAFE_NAME = /^[\w.-]+$/
 /**
  * Returns one entry per member, with a `name=url` pair for each of its peer URLs.
  *
- * An empty, duplicate or unsafe name is replaced with the member's hexadecimal ID, which etcd accepts. So is a name
- * that equals any member's ID. The joiner's entry uses `node` and `peerAddress` verbatim.
+ * A name that is empty, duplicated, unsafe or equal to a member ID is replaced with the member's hexadecimal ID, which
+ * etcd accepts. The joiner's entry uses `node` and `peerAddress` verbatim.
  */
 export function initialCluster (
   members: readonly Member[],

@@ -41,7 +41,7 @@ export function planNextStep (view: ClusterView, id: MemberId, elapsedMs: number
   return blocker === undefined ? { kind: 'promote', member } : { kind: 'wait', message: blocker }
 }
 
-/** Returns a message if the learner must be evicted, or undefined if it can stay. So does each check below. */
+/** Returns a message if the learner must be evicted, or undefined if it can stay. */
 function findEvictionCause (
   view: ClusterView, learner: ObservedMember, elapsedMs: number, policy: Policy
 ): string | undefined {

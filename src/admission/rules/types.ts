@@ -246,7 +246,7 @@ export interface JoinRequest {
   readonly token?: TokenScope
   /** The hexadecimal SHA-256 hash of the member secret, which proves ownership. Not sent by k0s. */
   readonly secretHash?: string | undefined
-  /** The key for the reachability challenge, served at the peer URL until etcd starts. Not sent by k0s. */
+  /** The HMAC key for the reachability challenge. Not sent by k0s. */
   readonly challenge?: string | undefined
   /** Whether the joiner retries until it is admitted. If so, `status` reports it while it is unreachable. */
   readonly isWaiting?: boolean
