@@ -1,0 +1,126 @@
+/** Tests queue order and limits through the gatekeeper. */
+import t from 'tap'
+import type { JoinRequest, WaitReason } from '../../../../src/admission/rules/types.ts'
+import { QUEUE_PREFIX } from '../../../../src/admission/state/queue.ts'
+import { listKeys, requireMemberId, setUp, setUpThreeVoters } from '../../../support/admission.ts'
+import { markStarted } from '../../../support/fake-cluster.ts'
+import { fakePeerUrl, policy, request, voter } from '../../../support/views.ts'
+
+t.test('admits joiners in arrival order', async t => {
+  const { cluster, join } = await setUp(t)
+  const first = join('a')
+  await cluster.clock.advance(10)
+  const waiting = []
+  for (const node of ['b', 'c', 'd']) {
+    waiting.push(join(node, { holdMs: 60_000 }))
+    await cluster.clock.advance(200)
+  }
+  markStarted(cluster, requireMemberId(first), 'a')
+  for (const call of waiting) {
+    await cluster.clock.advance(2_000)
+    markStarted(cluster, requireMemberId(call), 'x')
+  }
+  const added = cluster.changes.filter(change => change.startsWith('add'))
+  t.same(added, ['a', 'b', 'c', 'd'].map(node => `add ${fakePeerUrl(node)}`))
+})
+
+t.test('preserves arrival order across server replicas', async t => {
+  const { cluster, join } = await setUp(t)
+  const otherReplica = await setUp(t, { cluster, replicaId: 'r2' })
+  const first = join('a')
+  await cluster.clock.advance(30)
+  const earlier = otherReplica.join('b', { holdMs: 60_000 })
+  await cluster.clock.advance(200)
+  const later = join('c', { holdMs: 60_000 })
+  await cluster.clock.advance(200)
+  markStarted(cluster, requireMemberId(first), 'a')
+  await cluster.clock.advance(2_000)
+  t.match(earlier.result, { kind: 'member' })
+  t.equal(later.result, undefined)
+})
+
+t.test('makes an evicted joiner yield to queued joiners that are between retries', async t => {
+  for (const sleeperRetries of [true, false]) {
+    const { cluster, join } = await setUp(t)
+    join('a')
+    await cluster.clock.advance(policy.startTimeoutMs - 1_000)
+    join('b', { holdMs: 0 })
+    await cluster.clock.advance(10_000)
+    const retry = join('a', { holdMs: 60_000 })
+    await cluster.clock.advance(10_000)
+    t.equal(retry.result, undefined)
+    if (sleeperRetries) {
+      const sleeper = join('b')
+      await cluster.clock.advance(100)
+      t.match(sleeper.result, { kind: 'member' })
+    } else {
+      const entry = listKeys(cluster, QUEUE_PREFIX).find(({ value }) => value.includes('"b"'))
+      cluster.store.expire(entry!.leaseId)
+      await cluster.clock.advance(2_000)
+      t.match(retry.result, { kind: 'member' }, 'admitted once the entry ahead expires')
+    }
+  }
+})
+
+t.test('moves joiners whose token has failed joins to the back', async t => {
+  const { cluster, join } = await setUp(t)
+  const withToken = (node: string, id: string): JoinRequest =>
+    request(node, { token: { id, node: undefined, uses: undefined } })
+  join(withToken('a', 'bad'))
+  await cluster.clock.advance(100)
+  const holdMs = 2 * policy.startTimeoutMs
+  const sameToken = join(withToken('b', 'bad'), { holdMs })
+  await cluster.clock.advance(100)
+  const other = join(withToken('c', 'good'), { holdMs })
+  await cluster.clock.advance(policy.startTimeoutMs + 10_000)
+  t.match(other.result, { kind: 'member' })
+  markStarted(cluster, requireMemberId(other), 'c')
+  await cluster.clock.advance(5_000)
+  t.match(sameToken.result, { kind: 'member' })
+})
+
+t.test('observes an entry that is written during a refresh without waiting for the idle poll', async t => {
+  const { cluster, views } = await setUp(t)
+  await cluster.clock.advance(6_000)
+  cluster.readLatencyMs = 90
+  void views.refresh()
+  await cluster.clock.advance(50)
+  const value = JSON.stringify({ node: 'a', peerAddress: fakePeerUrl('a'), replica: 'other', since: '' })
+  const key = `${QUEUE_PREFIX}a`
+  await cluster.store.txn({ compare: [], success: [{ op: 'put', key, value }] }, { timeoutMs: 1_000 })
+  await cluster.clock.advance(1_500)
+  t.equal(views.latest()?.queue.length, 1)
+})
+
+t.test('does not block other joiners while a node waits to replace its voter', async t => {
+  const { cluster, m3, gatekeeper, join } = await setUpThreeVoters(t)
+  cluster.members.push(voter('m4'))
+  cluster.peerPorts.set(m3, 'unreachable')
+  await cluster.clock.advance(5_000)
+  t.match((await gatekeeper.dryRun(request('m3'))).verdict, { reason: 'MemberDown', detail: /restarting/ })
+  const retry = join('m3')
+  await cluster.clock.advance(1_000)
+  const other = join('b')
+  await cluster.clock.advance(5_000)
+  t.match(other.result, { kind: 'member' })
+  t.equal(retry.result, undefined, 'the request is still held')
+})
+
+t.test('bounds lease calls by the queue limit when 1,000 joiners poll', async t => {
+  const { cluster, join } = await setUp(t)
+  join('a')
+  await cluster.clock.advance(1_000)
+  const countLeaseCalls = (): number => cluster.store.calls.filter(method => method !== 'txn').length
+  const before = countLeaseCalls()
+  const calls = Array.from({ length: 1_000 }, (_, index) => join(`n${index}`, { holdMs: 0 }))
+  await cluster.clock.advance(1)
+  const countWaits = (reason: WaitReason): number =>
+    calls.filter(({ result }) => result?.kind === 'wait' && result.reason === reason).length
+  t.equal(countWaits('JoinInProgress'), policy.maxQueueLength)
+  t.equal(countWaits('QueueFull'), 1_000 - policy.maxQueueLength)
+  for (let round = 0; round < 10; round++) {
+    for (let index = 0; index < policy.maxQueueLength; index++) join(`n${index}`, { holdMs: 0 })
+    await cluster.clock.advance(500)
+  }
+  t.equal(countLeaseCalls() - before, policy.maxQueueLength + 1, 'one grant per entry and one lock keep-alive')
+})
