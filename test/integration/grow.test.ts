@@ -1,22 +1,22 @@
 import t from 'tap'
-import { createRawClient } from '../support/raw-client.ts'
 import { startCluster } from '../support/etcd.ts'
+import { createRawClient } from '../support/raw-client.ts'
 import { createBearerToken, joinByPolling, startServer } from '../support/server.ts'
 import { repeatInBackground, until } from '../support/until.ts'
 
-t.test('four controllers that join at once become voters one at a time, and no read or write fails', async t => {
+t.test('promotes four concurrent joiners one at a time without failing a read or write', async t => {
   const { first } = await startCluster(t)
   const server = await startServer(t, { flags: [`--etcd-endpoints=${first.clientUrl}`] })
   const token = await createBearerToken(server)
   const etcd = createRawClient(t, first.clientUrl)
 
-  let mostPending = 0
-  const looks = repeatInBackground(async () => {
+  let maxPending = 0
+  const monitor = repeatInBackground(async () => {
     const pending = (await etcd.list(true)).filter(member => member.isLearner || member.name === '')
-    mostPending = Math.max(mostPending, pending.length)
+    maxPending = Math.max(maxPending, pending.length)
   })
   const failures: unknown[] = []
-  const probes = repeatInBackground(async () => {
+  const workload = repeatInBackground(async () => {
     try {
       await etcd.client.put('probe').value('1')
       await etcd.client.get('probe').string()
@@ -24,13 +24,13 @@ t.test('four controllers that join at once become voters one at a time, and no r
   })
 
   await Promise.all(['a', 'b', 'c', 'd'].map(async name => joinByPolling(t, server, token, name)))
-  const voters = await until('there are five voters', async () => {
+  const voters = await until('all members are voters', async () => {
     const members = await etcd.list(true)
     return members.every(member => !member.isLearner && member.name !== '') && members
   })
-  await Promise.all([looks.stop(), probes.stop()])
+  await Promise.all([monitor.stop(), workload.stop()])
 
   t.equal(voters.length, 5)
-  t.equal(mostPending, 1, 'never two pending')
+  t.equal(maxPending, 1, 'at most one member was pending at a time')
   t.same(failures, [], 'no read or write failed')
 })

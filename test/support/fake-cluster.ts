@@ -1,6 +1,6 @@
-/** A world in memory for the admission core: a virtual clock, a store, and an etcd whose members a test controls. */
-import { fail, ok, NOOP_LOGGER } from '../../src/admission/ports.ts'
-import type { EtcdResult, AdmissionDeps } from '../../src/admission/ports.ts'
+/** In-memory admission dependencies: a virtual clock, a store, and an etcd membership that the test controls. */
+import { fail, NOOP_LOGGER, ok } from '../../src/admission/ports.ts'
+import type { AdmissionDeps, EtcdResult } from '../../src/admission/ports.ts'
 import { memberId } from '../../src/admission/rules/types.ts'
 import type { Member, MemberId, MemberStatus, PeerPortState, Probe } from '../../src/admission/rules/types.ts'
 import { createMemoryStore } from './memory-store.ts'
@@ -11,66 +11,67 @@ import type { VirtualClock } from './virtual-clock.ts'
 export interface FakeCluster extends AdmissionDeps {
   readonly clock: VirtualClock
   readonly store: MemoryStore
-  /** Names and their addresses. */
+  /** Maps host names to IP addresses. Unlisted names resolve to themselves, except that `*.invalid` fails. */
   readonly hosts: Map<string, string>
-  /** The truth about membership; the test and the script change it. */
+  /** The current member list. Tests may modify it directly. */
   members: Member[]
-  /** What the peer port of a member says; default: `member` for a started one, else `silent`. */
+  /** Overrides peer port states. The default is `member` for a started member and `unreachable` otherwise. */
   readonly peerPorts: Map<MemberId, PeerPortState>
-  /** The log index that a member has applied; without one its Status cannot be read. */
+  /** The applied Raft index of each member. Members without an entry return no Status. */
   readonly appliedIndexes: Map<MemberId, bigint>
-  /** Members that answer us, and hear nothing of the voters. */
+  /** Members that respond to probes but do not receive new leases from the leader. */
   readonly partitioned: Set<MemberId>
-  /** The challenges that joiners answer at their peer URLs. */
+  /** Maps each peer URL to the challenge of the joiner that listens there. */
   readonly challenges: Map<string, string>
-  /** What MemberAdd does; default: adds. */
+  /** Handles MemberAdd. Replace it to inject faults. */
   addLearner: (peerUrl: string) => Promise<EtcdResult<MemberId>>
-  /** What MemberPromote does; default: promotes. */
+  /** Handles MemberPromote. Replace it to inject faults. */
   promote: (id: MemberId) => Promise<EtcdResult<void>>
-  /** How long a read takes. Milliseconds. */
+  /** The delay between taking the snapshot for a linearizable read and returning it. */
   readLatencyMs: number
-  /** Linearizable reads fail. */
+  /** If true, `membership.read` fails with `no-quorum`. */
   noQuorum: boolean
-  /** The message with which etcd refuses every call that needs a user. */
+  /** If set, `membership.read` fails with `auth` and this message. */
   authError: string | undefined
-  /** How many more removals etcd refuses for now, as it does for 5 s after a change. */
+  /** The number of upcoming MemberRemove calls to reject, as etcd does for 5 s after a membership change. */
   removalsToReject: number
-  /** The steps of joins that the core has reported, as `voter ID`. */
+  /** The logged join steps, such as `promoted ID`. */
   readonly steps: string[]
   /** The fields of each logged warning. */
   readonly warnings: Array<Readonly<Record<string, unknown>>>
-  /** The membership calls so far, as `add URL`, `promote ID`, `remove ID`. */
+  /** The membership calls so far, formatted as `add URL`, `promote ID` or `remove ID`. */
   readonly changes: string[]
 }
 
-function statusOf (raftAppliedIndex: bigint | undefined): MemberStatus | undefined {
+function buildStatus (raftAppliedIndex: bigint | undefined): MemberStatus | undefined {
   if (raftAppliedIndex === undefined) return undefined
   return { dbSizeBytes: 1, leader: memberId('1'), raftIndex: raftAppliedIndex, raftAppliedIndex, errors: [] }
 }
 
-/** Adds a learner to the truth. */
-export function insertLearner (world: FakeCluster, peerUrl: string): MemberId {
-  const id = memberId(String(1_000 + world.changes.length))
-  world.members = [...world.members, { id, name: '', peerUrls: [peerUrl], clientUrls: [], isLearner: true }]
+/** Inserts an unstarted learner into the member list without recording a call. */
+export function insertLearner (cluster: FakeCluster, peerUrl: string): MemberId {
+  const id = memberId(String(1_000 + cluster.changes.length))
+  cluster.members = [...cluster.members, { id, name: '', peerUrls: [peerUrl], clientUrls: [], isLearner: true }]
   return id
 }
 
-/** The member has started, and published its name. */
-export function markStarted (world: FakeCluster, id: MemberId, name: string): void {
-  world.members = world.members.map(member => member.id === id ? { ...member, name } : member)
+/** Publishes a member's name, as etcd does when the member starts. */
+export function markStarted (cluster: FakeCluster, id: MemberId, name: string): void {
+  cluster.members = cluster.members.map(member => member.id === id ? { ...member, name } : member)
 }
 
+/** Creates a healthy fake cluster with the given members. */
 export function createFakeCluster (members: readonly Member[]): FakeCluster {
   const store = createMemoryStore()
-  const world: FakeCluster = {
+  const cluster: FakeCluster = {
     clock: createVirtualClock(),
     hosts: new Map(),
-    resolveHost: async host => host.endsWith('.invalid') ? [] : [world.hosts.get(host) ?? host],
+    resolveHost: async host => host.endsWith('.invalid') ? [] : [cluster.hosts.get(host) ?? host],
     store,
     logger: {
       ...NOOP_LOGGER,
-      warn: fields => { world.warnings.push(fields) },
-      step: (step, { member }) => { world.steps.push(`${step} ${member}`) }
+      warn: fields => { cluster.warnings.push(fields) },
+      step: (step, { member }) => { cluster.steps.push(`${step} ${member}`) }
     },
     warnings: [],
     members: [...members],
@@ -84,50 +85,50 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
     removalsToReject: 0,
     steps: [],
     changes: [],
-    addLearner: async peerUrl => ok(insertLearner(world, peerUrl)),
+    addLearner: async peerUrl => ok(insertLearner(cluster, peerUrl)),
     promote: async id => {
-      world.members = world.members.map(member => member.id === id ? { ...member, isLearner: false } : member)
+      cluster.members = cluster.members.map(member => member.id === id ? { ...member, isLearner: false } : member)
       return ok(undefined)
     },
     membership: {
       async read (txn, options) {
-        if (world.authError !== undefined) return fail('auth', world.authError)
-        if (world.noQuorum) return fail('no-quorum', 'etcdserver: request timed out')
+        if (cluster.authError !== undefined) return fail('auth', cluster.authError)
+        if (cluster.noQuorum) return fail('no-quorum', 'etcdserver: request timed out')
         const reply = await store.txn(txn, options)
-        const { members } = world
-        if (world.readLatencyMs > 0) await world.clock.sleep(world.readLatencyMs, options.signal)
-        if (options.signal?.aborted === true) return fail('ambiguous', 'given up')
+        const { members } = cluster
+        if (cluster.readLatencyMs > 0) await cluster.clock.sleep(cluster.readLatencyMs, options.signal)
+        if (options.signal?.aborted === true) return fail('ambiguous', 'canceled')
         return reply.ok ? ok({ reply: reply.value, list: { clusterId: '1', members } }) : reply
       },
       async readLocal ({ signal }) {
-        if (signal?.aborted === true) return fail('never-sent', 'given up')
-        return ok({ clusterId: '1', members: world.members })
+        if (signal?.aborted === true) return fail('never-sent', 'canceled')
+        return ok({ clusterId: '1', members: cluster.members })
       },
       async addLearner (peerUrl) {
-        world.changes.push(`add ${peerUrl}`)
-        return world.addLearner(peerUrl)
+        cluster.changes.push(`add ${peerUrl}`)
+        return cluster.addLearner(peerUrl)
       },
       async promote (id) {
-        world.changes.push(`promote ${id}`)
-        return world.promote(id)
+        cluster.changes.push(`promote ${id}`)
+        return cluster.promote(id)
       },
-      moveLeader: async () => fail('never-sent', 'nobody leads here'),
+      moveLeader: async () => fail('never-sent', 'the fake cluster does not support MoveLeader'),
       async remove (id) {
-        if (world.removalsToReject-- > 0) return fail('unhealthy', 'etcdserver: unhealthy cluster')
-        world.changes.push(`remove ${id}`)
-        world.members = world.members.filter(member => member.id !== id)
+        if (cluster.removalsToReject-- > 0) return fail('unhealthy', 'etcdserver: unhealthy cluster')
+        cluster.changes.push(`remove ${id}`)
+        cluster.members = cluster.members.filter(member => member.id !== id)
         return ok(undefined)
       }
     },
     prober: {
       probe: async ({ members }) => new Map(members.map(({ id, name }): [MemberId, Probe] => {
-        const peer = world.peerPorts.get(id) ?? (name === '' ? 'unreachable' : 'member')
-        return [id, { status: statusOf(world.appliedIndexes.get(id)), peer }]
+        const peer = cluster.peerPorts.get(id) ?? (name === '' ? 'unreachable' : 'member')
+        return [id, { status: buildStatus(cluster.appliedIndexes.get(id)), peer }]
       })),
-      hasLease: async ({ id }) => !world.partitioned.has(id),
+      hasLease: async ({ id }) => !cluster.partitioned.has(id),
       readSettings: async () => ({}),
-      verifyJoiner: async (peerUrl, challenge) => world.challenges.get(peerUrl) === challenge
+      verifyJoiner: async (peerUrl, challenge) => cluster.challenges.get(peerUrl) === challenge
     }
   }
-  return world
+  return cluster
 }

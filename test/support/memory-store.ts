@@ -1,50 +1,51 @@
 /**
- * The admission core's key-value store in memory, for unit tests: with revisions, comparisons, leases and watches like
- * etcd's. Leases expire only when the test says so.
+ * An in-memory `Store` with etcd's semantics for revisions, transactions, leases and watches. Leases have no TTL and
+ * expire only through `expire`.
  */
 import { fail, ok } from '../../src/admission/ports.ts'
-import type { WatchEvent, Compare, EtcdFailure, KeyValue, Op, EtcdResult, Store, Txn, TxnReply } from '../../src/admission/ports.ts'
+import type {
+  Compare, EtcdFailure, EtcdResult, KeyValue, Op, Store, Txn, TxnReply, WatchEvent
+} from '../../src/admission/ports.ts'
 
 export interface MemoryStore extends Store {
-  /** Ends a lease as etcd does when it expires: its keys are deleted. */
+  /** Expires a lease and deletes its keys. */
   expire: (leaseId: string) => void
-  /**
-   * Called before each call: a failure it returns is the answer. With `done` the call has its effect all the same,
-   * as when only the reply was lost.
-   */
-  injectFaults: (hook: Disturb | undefined) => void
+  /** Installs a hook that runs before every call, or removes the hook if `hook` is undefined. */
+  injectFaults: (hook: FaultHook | undefined) => void
   /** The names of all calls so far. */
   readonly calls: readonly Call[]
   readonly keys: () => readonly KeyValue[]
-  /** Tells the listeners, as the watch does. */
-  emit: (change: WatchEvent) => void
+  /** Delivers a watch event to all listeners. */
+  emit: (event: WatchEvent) => void
 }
 
 export type Call = 'txn' | 'leaseGrant' | 'leaseKeepAlive' | 'leaseRevoke' | 'readLocal'
 
-type Disturb = (call: Call, txn?: Txn) => { readonly failure: EtcdFailure, readonly applied?: boolean } | undefined
+/** Returns a failure to inject, if any. With `applied`, the call still takes effect and only its response is lost. */
+type FaultHook = (call: Call, txn?: Txn) => { readonly failure: EtcdFailure, readonly applied?: boolean } | undefined
 
+/** Creates an empty store. */
 export function createMemoryStore (): MemoryStore {
   const pairs = new Map<string, KeyValue>()
   const leases = new Set<string>()
-  const listeners = new Set<(change: WatchEvent) => void>()
+  const listeners = new Set<(event: WatchEvent) => void>()
   const calls: Call[] = []
   let revision = 1n
   let nextLease = 100n
-  let hook: Disturb | undefined
+  let hook: FaultHook | undefined
 
-  const tell = (change: WatchEvent): void => { for (const listener of [...listeners]) listener(change) }
+  const emit = (event: WatchEvent): void => { for (const listener of [...listeners]) listener(event) }
 
-  async function run <T> (call: Call, work: () => EtcdResult<T>, txn?: Txn): Promise<EtcdResult<T>> {
+  async function run <T> (call: Call, operation: () => EtcdResult<T>, txn?: Txn): Promise<EtcdResult<T>> {
     calls.push(call)
-    const disturbance = hook?.(call, txn)
+    const fault = hook?.(call, txn)
     await Promise.resolve()
-    if (disturbance !== undefined && disturbance.applied !== true) return { ok: false, failure: disturbance.failure }
-    const result = work()
-    return disturbance === undefined ? result : { ok: false, failure: disturbance.failure }
+    if (fault !== undefined && fault.applied !== true) return { ok: false, failure: fault.failure }
+    const result = operation()
+    return fault === undefined ? result : { ok: false, failure: fault.failure }
   }
 
-  function holds (compare: Compare): boolean {
+  function isSatisfied (compare: Compare): boolean {
     const pair = pairs.get(compare.key)
     if ('createRevision' in compare) return (pair?.createRevision ?? 0n) === compare.createRevision
     return (pair?.modRevision ?? 0n) === compare.modRevision
@@ -60,7 +61,7 @@ export function createMemoryStore (): MemoryStore {
   }
 
   function apply (txn: Txn): EtcdResult<TxnReply> {
-    const succeeded = txn.compare.every(holds)
+    const succeeded = txn.compare.every(isSatisfied)
     const ops = succeeded ? txn.success : txn.failure ?? []
     if (ops.some(op => op.op === 'put' && op.leaseId !== undefined && op.leaseId !== '0' && !leases.has(op.leaseId))) {
       return fail('lease-not-found', 'etcdserver: requested lease not found')
@@ -78,17 +79,17 @@ export function createMemoryStore (): MemoryStore {
       }
       if (op.op === 'delete') pairs.delete(op.key)
     }
-    if (writes.length > 0) tell({ kind: 'keys', keys: writes.map(op => op.key) })
+    if (writes.length > 0) emit({ kind: 'keys', keys: writes.map(op => op.key) })
     return ok({ revision, succeeded, reads })
   }
 
-  function end (leaseId: string): void {
+  function deleteLease (leaseId: string): void {
     leases.delete(leaseId)
-    const gone = [...pairs.values()].filter(pair => pair.leaseId === leaseId).map(pair => pair.key)
-    for (const key of gone) pairs.delete(key)
-    if (gone.length === 0) return
+    const deletedKeys = [...pairs.values()].filter(pair => pair.leaseId === leaseId).map(pair => pair.key)
+    for (const key of deletedKeys) pairs.delete(key)
+    if (deletedKeys.length === 0) return
     revision++
-    tell({ kind: 'keys', keys: gone })
+    emit({ kind: 'keys', keys: deletedKeys })
   }
 
   return {
@@ -102,17 +103,17 @@ export function createMemoryStore (): MemoryStore {
     leaseKeepAlive: leaseId => run('leaseKeepAlive', () => leases.has(leaseId)
       ? ok(undefined)
       : fail('lease-not-found', 'the lease has expired or was revoked')),
-    leaseRevoke: leaseId => run('leaseRevoke', () => { end(leaseId); return ok(undefined) }),
+    leaseRevoke: leaseId => run('leaseRevoke', () => { deleteLease(leaseId); return ok(undefined) }),
     onChange (listener) {
       listeners.add(listener)
-      // As etcd's watch does once it is established.
+      // The real store also emits `resync` once its watch is established.
       queueMicrotask(() => { if (listeners.has(listener)) listener({ kind: 'resync' }) })
       return () => { listeners.delete(listener) }
     },
-    expire: end,
+    expire: deleteLease,
     injectFaults (next) { hook = next },
     calls,
     keys: () => [...pairs.values()],
-    emit: tell
+    emit
   }
 }

@@ -1,12 +1,12 @@
-/** The admission core over a real etcd, without the HTTP API: to etcd it is a replica of the server. */
+/** Runs the admission service against a real etcd, as a server replica without the HTTP API. */
 import { randomUUID } from 'node:crypto'
-import type { JoinResult, HoldOptions } from '../../src/admission/responses.ts'
 import type { AdmissionDeps } from '../../src/admission/ports.ts'
+import type { HoldOptions, JoinResult } from '../../src/admission/responses.ts'
 import { parsePeerUrl } from '../../src/admission/rules/peer-url.ts'
-import type { JoinRequest, MemberId } from '../../src/admission/rules/types.ts'
-import type { Policy } from '../../src/admission/rules/policy.ts'
-import { startAdmission } from '../../src/admission/start.ts'
 import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
+import type { Policy } from '../../src/admission/rules/policy.ts'
+import type { JoinRequest, MemberId } from '../../src/admission/rules/types.ts'
+import { startAdmission } from '../../src/admission/start.ts'
 import type { AdmissionService } from '../../src/admission/start.ts'
 import { connectEtcd } from '../../src/etcd/connect.ts'
 import { systemClock } from '../../src/lib/clock.ts'
@@ -14,71 +14,72 @@ import { resolveHost } from '../../src/lib/dns.ts'
 import type { Teardown } from './etcd.ts'
 
 export interface Replica extends AdmissionService {
-  /** Joins like a client that waits for up to `holdMs` (default 30 s). */
+  /** Sends one join request, with a default hold of 30 s. */
   join: (
     node: string,
     peerAddress: string,
     options?: Partial<HoldOptions> & { dataLost?: MemberId }
   ) => Promise<JoinResult>
-  /** Asks until the answer is not "wait". */
+  /** Repeats the request until the joiner is admitted or refused. */
   joinWithRetry: (node: string, peerAddress: string, options?: { dataLost?: MemberId }) => Promise<JoinResult>
   readonly logs: readonly string[]
-  /** Vanishes like a killed process, without releasing anything. */
+  /** Simulates a crash by disconnecting from etcd without releasing any lease. */
   crash: () => void
 }
 
 export interface ReplicaOptions {
   readonly policy?: Partial<Policy>
-  /** Changes the world that the core gets, to inject faults and lost answers. */
-  readonly wrapDeps?: (world: AdmissionDeps) => AdmissionDeps
+  /** Wraps the service's dependencies to inject faults. */
+  readonly wrapDeps?: (deps: AdmissionDeps) => AdmissionDeps
 }
 
-/** As `lockkeeper join` sends it: with a secret, by which it is believed when its data is lost. */
-export function joinRequest (node: string, peerAddress: string, dataLost?: MemberId): JoinRequest {
-  const canonical = parsePeerUrl(peerAddress)
-  if (!canonical.ok) throw new Error(canonical.message)
-  return { node, peerUrl: canonical.url, peerAddress, dataLost, secretHash: `${node}'s` }
+/** Builds a request with a secret, as `lockkeeper join` does. The server trusts `dataLost` only from the owner. */
+function buildJoinRequest (node: string, peerAddress: string, dataLost?: MemberId): JoinRequest {
+  const parsed = parsePeerUrl(peerAddress)
+  if (!parsed.ok) throw new Error(parsed.message)
+  return { node, peerUrl: parsed.url, peerAddress, dataLost, secretHash: `hash-${node}` }
 }
 
+/** Starts a replica that stops when the test finishes. */
 export async function startReplica (
   t: Teardown,
   endpoints: readonly string[],
-  { policy, wrapDeps: warp = world => world }: ReplicaOptions = {}
+  { policy, wrapDeps = deps => deps }: ReplicaOptions = {}
 ): Promise<Replica> {
   const etcd = connectEtcd({ endpoints, credentials: {}, peerCredentials: {} })
-  const journal: string[] = []
-  const note = (fields: Readonly<Record<string, unknown>>, message: string): void => {
-    journal.push(`${message} ${JSON.stringify(fields)}`)
+  const logs: string[] = []
+  const log = (fields: Readonly<Record<string, unknown>>, message: string): void => {
+    logs.push(`${message} ${JSON.stringify(fields)}`)
   }
-  const world = warp({
+  const deps = wrapDeps({
     clock: systemClock,
     store: etcd.store,
     membership: etcd.membership,
     prober: etcd.prober,
     resolveHost,
-    logger: { info: note, warn: note, step: (step, about) => { note({ ...about }, step) } }
+    logger: { info: log, warn: log, step: (step, fields) => { log({ ...fields }, step) } }
   })
-  const self = { id: randomUUID(), address: 'test', version: '0', caFingerprint: '' }
-  const admission = await startAdmission(world, { ...DEFAULT_POLICY, ...policy }, self)
+  const replica = { id: randomUUID(), address: 'test', version: '0', caFingerprint: '' }
+  const admission = await startAdmission(deps, { ...DEFAULT_POLICY, ...policy }, replica)
   t.teardown(async () => {
     admission.gatekeeper.drain()
     await admission.close()
     etcd.close()
   })
-  const ask: Replica['join'] = async (node, peerAddress, { dataLost, ...given } = {}) => {
-    const request = joinRequest(node, peerAddress, dataLost)
-    return admission.gatekeeper.join(request, { holdMs: 30_000, signal: new AbortController().signal, ...given })
+  const join: Replica['join'] = async (node, peerAddress, { dataLost, ...options } = {}) => {
+    const request = buildJoinRequest(node, peerAddress, dataLost)
+    return admission.gatekeeper.join(request, { holdMs: 30_000, signal: new AbortController().signal, ...options })
   }
   return {
     ...admission,
-    join: ask,
-    async joinWithRetry (node, peerAddress, given) {
+    join,
+    async joinWithRetry (node, peerAddress, options) {
       for (;;) {
-        const answer = await ask(node, peerAddress, given)
-        if (answer.kind !== 'wait') return answer
+        const result = await join(node, peerAddress, options)
+        if (result.kind !== 'wait') return result
       }
     },
-    logs: journal,
+    logs,
     crash: () => { etcd.close() }
   }
 }

@@ -1,29 +1,30 @@
-/** A clock that stands still until the test moves it. */
-import type { Clock } from '../../src/lib/clock.ts'
+/** A clock that advances only under the test's control. */
 import { createSleep } from '../../src/lib/clock.ts'
+import type { Clock } from '../../src/lib/clock.ts'
 
 export interface VirtualClock extends Clock {
-  /** Moves time on, waking sleepers in order; whatever they set off runs before the next one wakes. Milliseconds. */
+  /** Advances time and fires due timers in order, flushing promises after each timer. */
   advance: (ms: number) => Promise<void>
-  /** Time passes and nobody wakes: what a frozen process finds when it goes on. */
+  /** Advances time without firing timers, which simulates a suspended process. */
   freeze: (ms: number) => void
 }
 
 interface Timer {
-  readonly atMs: number
-  readonly work: () => void
+  readonly dueAtMs: number
+  readonly callback: () => void
 }
 
-/** Lets everything run that only waits for other promises. */
+/** Resolves once the microtask queue is empty. */
 export async function flushPromises (): Promise<void> {
   await new Promise<void>(resolve => { setImmediate(resolve) })
 }
 
+/** Creates a virtual clock with a fixed start time. */
 export function createVirtualClock (): VirtualClock {
   let nowMs = 1_000_000
   const timers = new Set<Timer>()
-  const after: Clock['after'] = (ms, work) => {
-    const timer = { atMs: nowMs + ms, work }
+  const after: Clock['after'] = (ms, callback) => {
+    const timer = { dueAtMs: nowMs + ms, callback }
     timers.add(timer)
     return () => { timers.delete(timer) }
   }
@@ -33,17 +34,17 @@ export function createVirtualClock (): VirtualClock {
     after,
     sleep: createSleep(after),
     async advance (ms) {
-      const untilMs = nowMs + ms
+      const targetMs = nowMs + ms
       await flushPromises()
       for (;;) {
-        const [next] = [...timers].sort((a, b) => a.atMs - b.atMs)
-        if (next === undefined || next.atMs > untilMs) break
-        nowMs = Math.max(nowMs, next.atMs)
+        const [next] = [...timers].sort((a, b) => a.dueAtMs - b.dueAtMs)
+        if (next === undefined || next.dueAtMs > targetMs) break
+        nowMs = Math.max(nowMs, next.dueAtMs)
         timers.delete(next)
-        next.work()
+        next.callback()
         await flushPromises()
       }
-      nowMs = Math.max(nowMs, untilMs)
+      nowMs = Math.max(nowMs, targetMs)
       await flushPromises()
     },
     freeze (ms) { nowMs += ms }
