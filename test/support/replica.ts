@@ -1,5 +1,6 @@
 /** Runs the admission service against a real etcd, as a server replica without the HTTP API. */
 import { randomUUID } from 'node:crypto'
+import { NOOP_LOGGER } from '../../src/admission/ports.ts'
 import type { AdmissionDeps } from '../../src/admission/ports.ts'
 import type { HoldOptions, JoinResult } from '../../src/admission/responses.ts'
 import { parsePeerUrl } from '../../src/admission/rules/peer-url.ts'
@@ -22,7 +23,6 @@ export interface Replica extends AdmissionService {
   ) => Promise<JoinResult>
   /** Repeats the request until the joiner is admitted or refused. */
   joinWithRetry: (node: string, peerAddress: string, options?: { dataLost?: MemberId }) => Promise<JoinResult>
-  readonly logs: readonly string[]
   /** Simulates a crash by disconnecting from etcd without releasing any lease. */
   crash: () => void
 }
@@ -47,17 +47,13 @@ export async function startReplica (
   { policy, wrapDeps = deps => deps }: ReplicaOptions = {}
 ): Promise<Replica> {
   const etcd = connectEtcd({ endpoints, credentials: {}, peerCredentials: {} })
-  const logs: string[] = []
-  const log = (fields: Readonly<Record<string, unknown>>, message: string): void => {
-    logs.push(`${message} ${JSON.stringify(fields)}`)
-  }
   const deps = wrapDeps({
     clock: systemClock,
     store: etcd.store,
     membership: etcd.membership,
     prober: etcd.prober,
     resolveHost,
-    logger: { info: log, warn: log, step: (step, fields) => { log({ ...fields }, step) } }
+    logger: NOOP_LOGGER
   })
   const replica = { id: randomUUID(), address: 'test', version: '0', caFingerprint: '' }
   const admission = await startAdmission(deps, { ...DEFAULT_POLICY, ...policy }, replica)
@@ -79,7 +75,6 @@ export async function startReplica (
         if (result.kind !== 'wait') return result
       }
     },
-    logs,
     crash: () => { etcd.close() }
   }
 }
