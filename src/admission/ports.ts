@@ -53,7 +53,7 @@ export interface KeyValue {
   readonly value: string
   readonly createRevision: bigint
   readonly modRevision: bigint
-  /** The number of writes since the key was created, starting at 1. Deleting the key resets it. */
+  /** The number of writes since the key was created, starting at 1. A delete resets it. */
   readonly version: number
   /** In decimal, or '0' if the key has no lease. */
   readonly leaseId: string

@@ -43,7 +43,7 @@ export function mergeRecords (
   if (changed.length === 0) return cached
   const records = new Map(cached)
   for (const record of changed) {
-    // Deleting first moves the record to the end of the map's iteration order.
+    // Reinsert the record to move it to the end of the map's iteration order.
     records.delete(record.memberId)
     records.set(record.memberId, record)
   }
