@@ -1,83 +1,115 @@
-/** Requests to the join server, over HTTPS. Only the token's CA is trusted, and redirects are not followed. */
-import { EventEmitter } from 'node:events'
+/** A typed HTTPS client for the join API. It trusts only the token's CA and does not follow redirects. */
+import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
+import { LockkeeperError } from '../lib/errors.ts'
 import { urlHost } from '../lib/net.ts'
 import { clientContext, expectHost } from '../pki/tls.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
+import { decodeCertificate, decodeDryRun, decodeJoin, decodeProblem } from './decode.ts'
+import type { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './decode.ts'
+import type { CertificateRequestBody, JoinRequestBody } from './schemas.ts'
 
-export interface Reply {
-  readonly status: number
-  /** The body, if it is a JSON object. */
-  readonly json: Readonly<Record<string, unknown>> | undefined
-  readonly text: string
-  /** When to ask again, if the server says so. */
-  readonly retryAfterMs: number | undefined
-  /** How far its clock is ahead of this host's; negative if it is behind. Milliseconds, to the second. */
-  readonly clockAheadMs: number
-}
-
-/** No answer came. `isHopeless`: the certificate is another server's, so asking again does not help. */
-export class NoAnswer extends Error {
-  readonly isHopeless: boolean
-  constructor (message: string, isHopeless: boolean) {
-    super(message)
-    this.isHopeless = isHopeless
-  }
-}
-
-/** Time allowed in addition to `waitS`: the server reads etcd before it answers. */
-const ANSWER_TIMEOUT_MS = 20_000
-/** A member that restarts must not wait long for a server that is gone. */
+const MEMBERS_PATH = '/etcd/members'
+/** Added to the long-poll duration, because the server queries etcd before it responds. */
+const RESPONSE_TIMEOUT_MS = 20_000
+/** Kept short so that an unreachable server barely delays a member's restart. */
 const SIGN_TIMEOUT_MS = 5_000
-/** Characters. A list of members and two CAs take a few thousand. */
-const MAX_BODY = 1024 * 1024
+/** A typical response, with a member list and two CAs, has a few thousand characters. */
+const MAX_BODY_LENGTH = 1024 * 1024
+const MAX_DETAIL_LENGTH = 500
+/**
+ * Matches the TLS errors for a certificate from a different CA or for a different host. Expiry is excluded, because
+ * the server may still renew its certificate.
+ */
+const UNTRUSTED_SERVER_CODE = /^(UNABLE_TO_(VERIFY|GET)|SELF_SIGNED|DEPTH_ZERO|CERT_SIGNATURE|ERR_TLS_CERT_ALTNAME)/
 
-const MEMBERS = '/etcd/members'
-
-interface AskOptions {
-  /** How long the server may hold the request. */
-  readonly waitS: number
+export interface RequestOptions {
+  /** How long the server may hold the request (long polling). Defaults to 0. */
+  readonly waitSeconds?: number
   readonly signal: AbortSignal
 }
 
+/** A response with any HTTP status. */
+export interface ApiResponse<Body = unknown> {
+  readonly status: number
+  readonly body: Body
+  /** Why the request failed or must wait. If the response is not JSON, `detail` holds its text. */
+  readonly problem: ProblemBody
+  readonly retryAfterMs: number | undefined
+  /** The server's time minus the local time, accurate to one second. */
+  readonly clockOffsetMs: number
+}
+
+/** No response was received. `ServerUnreachable` is worth retrying; `ServerUntrusted` is not. */
+export class ApiConnectionError extends LockkeeperError {
+  override readonly name = 'ApiConnectionError'
+  declare readonly code: 'ServerUnreachable' | 'ServerUntrusted'
+}
+
 /**
- * POST /v1beta1/etcd/members.
- * @throws NoAnswer
+ * Requests a membership.
+ * @throws ApiConnectionError
  */
 export async function postJoin (
-  token: JoinToken,
-  body: object,
-  { dryRun = false, ...options }: AskOptions & { readonly dryRun?: boolean }
-): Promise<Reply> {
-  return ask(token, 'POST', dryRun ? `${MEMBERS}?dryRun=true` : MEMBERS, JSON.stringify(body), options)
+  token: JoinToken, params: JoinRequestBody, options: RequestOptions
+): Promise<ApiResponse<JoinBody>> {
+  return send(token, { ...options, method: 'POST', path: MEMBERS_PATH, payload: params }, decodeJoin)
 }
 
 /**
- * DELETE /v1beta1/etcd/members/{id}: gives back a membership that was never used.
- * @throws NoAnswer
+ * Requests the verdict for a join without changing the cluster's membership.
+ * @throws ApiConnectionError
  */
-export async function deleteMember (token: JoinToken, memberId: string, options: AskOptions): Promise<Reply> {
-  return ask(token, 'DELETE', `${MEMBERS}/${memberId}`, undefined, options)
+export async function postDryRun (
+  token: JoinToken, params: JoinRequestBody, signal: AbortSignal
+): Promise<ApiResponse<DryRunBody>> {
+  return send(token, { signal, method: 'POST', path: `${MEMBERS_PATH}?dryRun=true`, payload: params }, decodeDryRun)
 }
 
 /**
- * POST /v1beta1/certificates: has a certificate request signed.
- * @param member its own access
- * @throws NoAnswer
+ * Requests the removal of a member.
+ * @throws ApiConnectionError
  */
-export async function postCertificateRequest (member: JoinToken, request: string): Promise<Reply> {
+export async function deleteMember (token: JoinToken, memberId: string, options: RequestOptions): Promise<ApiResponse> {
+  return send(token, { ...options, method: 'DELETE', path: `${MEMBERS_PATH}/${memberId}` }, () => undefined)
+}
+
+/**
+ * Submits a PEM certificate signing request, authenticated with the member's credentials.
+ * @throws ApiConnectionError
+ */
+export async function postCsr (credentials: JoinToken, csr: string): Promise<ApiResponse<CertificateBody>> {
   const signal = AbortSignal.timeout(SIGN_TIMEOUT_MS)
-  return ask(member, 'POST', '/certificates', JSON.stringify({ request }), { waitS: 0, signal })
+  const payload = { request: csr }
+  return send(credentials, { signal, method: 'POST', path: '/certificates', payload }, decodeCertificate)
 }
 
-async function ask (
+/** Formats a response as `Reason: detail`. The detail is truncated and reduced to one line of printable text. */
+export function describeResponse ({ status, problem: { reason, detail = '' } }: ApiResponse): string {
+  const line = detail.replace(/[\p{Cc}\p{Cs}\s]+/gu, ' ').trim().slice(0, MAX_DETAIL_LENGTH)
+  return `${reason ?? `server returned HTTP ${status}`}: ${line === '' ? 'no details' : line}`
+}
+
+/** Parses a Retry-After header, which holds either whole seconds or a date (RFC 9110, section 10.2.3). */
+export function parseRetryAfterMs (header: string | undefined, nowMs: number = Date.now()): number | undefined {
+  if (header === undefined) return undefined
+  if (/^\d{1,6}$/.test(header.trim())) return Number(header) * 1_000
+  const dateMs = Date.parse(header)
+  return Number.isNaN(dateMs) ? undefined : Math.max(0, dateMs - nowMs)
+}
+
+interface ApiRequest extends RequestOptions {
+  readonly method: 'POST' | 'DELETE'
+  readonly path: string
+  readonly payload?: JoinRequestBody | CertificateRequestBody
+}
+
+async function send<Body> (
   { server, ca, bearer }: JoinToken,
-  method: string,
-  path: string,
-  body: string | undefined,
-  { waitS, signal }: AskOptions
-): Promise<Reply> {
+  { method, path, payload, waitSeconds = 0, signal }: ApiRequest,
+  decode: (json: unknown) => Body
+): Promise<ApiResponse<Body>> {
   const url = new URL(`${server.replace(/(?<!\/)\/+$/, '')}/v1beta1${path}`)
   const request = https.request(url, {
     method,
@@ -85,68 +117,64 @@ async function ask (
     ...expectHost(urlHost(url)),
     agent: false,
     signal,
-    timeout: waitS * 1_000 + ANSWER_TIMEOUT_MS,
+    timeout: waitSeconds * 1_000 + RESPONSE_TIMEOUT_MS,
     headers: {
       authorization: `Bearer ${bearer}`,
       accept: 'application/json, application/problem+json',
-      ...body === undefined ? {} : { 'content-type': 'application/json' },
-      prefer: `wait=${waitS}`
+      ...payload === undefined ? {} : { 'content-type': 'application/json' },
+      prefer: `wait=${waitSeconds}`
     }
   } as https.RequestOptions)
   request.on('timeout', () => request.destroy(new Error('timed out')))
-  request.end(body)
+  request.end(payload === undefined ? undefined : JSON.stringify(payload))
   try {
-    const [response] = await EventEmitter.once(request, 'response') as [IncomingMessage]
-    let text = ''
-    for await (const chunk of response.setEncoding('utf8')) {
-      text += chunk as string
-      if (text.length > MAX_BODY) throw new Error('its answer is too long')
-    }
-    return {
-      status: response.statusCode ?? 0,
-      json: parse(text),
-      text,
-      retryAfterMs: parseRetryAfterMs(response.headers['retry-after']),
-      clockAheadMs: (Date.parse(response.headers.date ?? '') || Date.now()) - Date.now()
-    }
+    const [response] = await once(request, 'response') as [IncomingMessage]
+    return await readResponse(response, decode)
   } catch (error) {
-    throw explain(error, url.host)
+    throw toConnectionError(error, url.host)
   }
 }
 
-function parse (text: string): Readonly<Record<string, unknown>> | undefined {
+async function readResponse<Body> (
+  response: IncomingMessage, decode: (json: unknown) => Body
+): Promise<ApiResponse<Body>> {
+  let text = ''
+  for await (const chunk of response.setEncoding('utf8')) {
+    text += chunk as string
+    if (text.length > MAX_BODY_LENGTH) throw new Error('response is too large')
+  }
+  const json = parseJsonObject(text)
+  return {
+    status: response.statusCode ?? 0,
+    body: decode(json),
+    problem: json === undefined ? { detail: text } : decodeProblem(json),
+    retryAfterMs: parseRetryAfterMs(response.headers['retry-after']),
+    clockOffsetMs: (Date.parse(response.headers.date ?? '') || Date.now()) - Date.now()
+  }
+}
+
+function parseJsonObject (text: string): object | undefined {
   try {
     const value: unknown = JSON.parse(text)
-    return typeof value === 'object' && value !== null ? value as Readonly<Record<string, unknown>> : undefined
+    return typeof value === 'object' && value !== null ? value : undefined
   } catch {
-    return undefined
+    return undefined // Proxies and k0s report errors as HTML or plain text.
   }
 }
 
-/** @param header whole seconds or a date (RFC 9110, 10.2.3) */
-export function parseRetryAfterMs (header: string | undefined, nowMs: number = Date.now()): number | undefined {
-  if (header === undefined) return undefined
-  if (/^\d{1,6}$/.test(header.trim())) return Number(header) * 1_000
-  const date = Date.parse(header)
-  return Number.isNaN(date) ? undefined : Math.max(0, date - nowMs)
+function toConnectionError (cause: unknown, host: string): ApiConnectionError {
+  const { code = '', message } = cause as NodeJS.ErrnoException
+  if (UNTRUSTED_SERVER_CODE.test(code)) {
+    return new ApiConnectionError(`cannot verify ${host}: its certificate does not match the join token (${code}). ` +
+      'The token was created for a different server', { code: 'ServerUntrusted', cause })
+  }
+  const detail = describeConnectionFailure(code, message)
+  return new ApiConnectionError(`request to ${host} failed: ${detail}`, { code: 'ServerUnreachable', cause })
 }
 
-/**
- * A certificate from another CA or for another host is another server's, which must not get the token. An expired one
- * is not listed, for it may be renewed.
- */
-const WRONG_SERVER = /^(UNABLE_TO_(VERIFY|GET)|SELF_SIGNED|DEPTH_ZERO|CERT_SIGNATURE|ERR_TLS_CERT_ALTNAME)/
-
-function explain (error: unknown, host: string): NoAnswer {
-  const { code = '', message } = error as NodeJS.ErrnoException
-  if (WRONG_SERVER.test(code)) {
-    const why = `${host} is not the server that the token was made for: its certificate does not match (${code})`
-    return new NoAnswer(why, true)
-  }
-  if (code === 'CERT_NOT_YET_VALID') return new NoAnswer(`${message}: check the clocks of this host and ${host}`, false)
-  if (code === 'ECONNREFUSED') {
-    return new NoAnswer(`no answer from ${host}: is the server running, and is this its port? (${code})`, false)
-  }
-  // When all addresses of a host refuse, Node throws an AggregateError, whose message is empty.
-  return new NoAnswer(`no answer from ${host}: ${message === '' ? code : message}`, false)
+function describeConnectionFailure (code: string, message: string): string {
+  if (code === 'CERT_NOT_YET_VALID') return `${message}. Check the clocks of this host and the server`
+  if (code === 'ECONNREFUSED') return `${code}. Check that the server is running and that the port is correct`
+  // If every address of a host fails, Node throws an AggregateError with an empty message.
+  return message === '' ? code : message
 }

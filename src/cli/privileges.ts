@@ -1,8 +1,9 @@
 /** Determines which user `join` and `leave` run as; see src/lib/privileges.ts. */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { memberFilePath } from '../member/state-file.ts'
+import { hasErrorCode } from '../lib/errors.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
+import { memberFilePath } from '../member/state-file.ts'
 
 interface MemberSelector {
   readonly name?: string | undefined
@@ -13,15 +14,15 @@ interface MemberSelector {
 export function dropPrivilegesForMember ({ name, dataDir }: MemberSelector, membersDir: string): void {
   dropPrivilegesFor(memberFilePath(dataDir ?? join(membersDir, name ?? '')))
   if (dataDir !== undefined || name !== undefined) return
-  // The command may choose any of the existing members.
-  for (const member of subdirectories(membersDir)) dropPrivilegesFor(memberFilePath(join(membersDir, member)))
+  // Without --name or --data-dir, the command may select any of the existing members.
+  for (const member of listSubdirectories(membersDir)) dropPrivilegesFor(memberFilePath(join(membersDir, member)))
 }
 
-function subdirectories (directory: string): string[] {
+function listSubdirectories (directory: string): string[] {
   try {
     return readdirSync(directory, { withFileTypes: true }).filter(entry => !entry.isFile()).map(({ name }) => name)
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return []
+    if (hasErrorCode(error, 'ENOENT')) return []
     throw error
   }
 }

@@ -1,105 +1,99 @@
 /**
- * A host whose member is known at an address that the host no longer has, as after DHCP: etcd starts at the new one,
- * and then the cluster is told.
+ * Handles a host whose IP address has changed, for example through DHCP. etcd starts at the new address, and the joiner
+ * then updates the member's peer URL in the cluster.
  */
+import { memberIdFromHex } from '../admission/rules/types.ts'
 import { readCredentials } from '../etcd/client/credentials.ts'
 import { createEndpoint } from '../etcd/client/endpoint.ts'
-import { parseFlags } from '../etcd/process/flags.ts'
+import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/peer-port.ts'
 import { ensurePeerUrl } from '../etcd/process/address-change.ts'
+import type { PortTls } from '../etcd/process/flags.ts'
 import { readLocalMember } from '../etcd/storage/local-member.ts'
 import type { LocalMember } from '../etcd/storage/local-member.ts'
-import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/peer-port.ts'
-import { urlHost, isLoopback, isLocalAddress, formatUrl } from '../lib/net.ts'
-import { memberIdFromHex } from '../admission/rules/types.ts'
-import { UsageError } from '../lib/errors.ts'
+import { formatUrl, isLocalAddress, isLoopback, urlHost } from '../lib/net.ts'
+import type { ExtraFlags } from './config.ts'
+import type { JoinContext } from './context.ts'
+import { findEtcdDataDir } from './directory.ts'
 import type { JoinEvent } from './events.ts'
+import { PROBE_TIMEOUT_MS } from './peers.ts'
 import type { MemberFile } from './state-file.ts'
-import { possiblePeerUrls } from './urls.ts'
-import { LOOK_TIMEOUT_MS } from './peers.ts'
+import { listCandidatePeerUrls } from './urls.ts'
 
-const TELL_TIMEOUT_MS = 5_000
+const UPDATE_TIMEOUT_MS = 5_000
 
-interface Options {
-  readonly peerUrl?: string | undefined
-  readonly etcdFlags: readonly string[]
-  readonly tell: (event: JoinEvent) => void
+/** Reports whether a peer URL belongs to this host. With `--listen-peer-urls`, any URL may reach it through NAT. */
+export function isLocalPeerUrl (url: string, extraFlags: ExtraFlags): boolean {
+  return isLocalAddress(urlHost(url)) || extraFlags.values.has('listen-peer-urls')
 }
 
-/** Whether etcd can listen for the URL. Behind NAT that is no address of this host, and the user says where it does. */
-export function isHere (url: string, etcdFlags: readonly string[]): boolean {
-  return isLocalAddress(urlHost(url)) || parseFlags(etcdFlags).has('listen-peer-urls')
+/** Returns the member with URLs that match this host's current addresses. */
+export async function reconcileAddress (context: JoinContext, member: MemberFile): Promise<MemberFile> {
+  // Prefer etcd's data to the state file, because an operator may have run `etcdctl member update`.
+  const registeredUrls = (await readLocalMember(findEtcdDataDir(context.dataDir)))?.peerUrls ?? [member.peerUrl]
+  const localUrls = registeredUrls.filter(url => isLocalPeerUrl(url, context.extraFlags))
+  if (localUrls.includes(member.peerUrl)) return member
+  if (localUrls[0] !== undefined) return { ...member, peerUrl: localUrls[0] }
+  return moveToNewAddress(context, member, registeredUrls[0] ?? member.peerUrl)
 }
 
-/** @returns the member with the URLs at which its etcd can listen now */
-export async function followAddress (
-  { peerUrl: wanted, etcdFlags, tell }: Options, member: MemberFile, etcdDir: string
-): Promise<MemberFile> {
-  // The data counts, not the note: somebody may have run `etcdctl member update`.
-  const known = (await readLocalMember(etcdDir))?.peerUrls ?? [member.peerUrl]
-  const usable = known.filter(url => isHere(url, etcdFlags))
-  const [peerUrl] = usable
-  if (peerUrl !== undefined) return usable.includes(member.peerUrl) ? member : { ...member, peerUrl }
-
+async function moveToNewAddress (context: JoinContext, member: MemberFile, oldUrl: string): Promise<MemberFile> {
   const { node, clientUrl, server } = member
-  const [from = member.peerUrl] = known
-  const [found = from] = wanted !== undefined ? [wanted] : await possiblePeerUrls(server?.url ?? from, undefined)
-  const moved = (url: string): string => {
-    const { protocol, port } = new URL(url)
-    return formatUrl(protocol === 'https:' ? 'https' : 'http', urlHost(found), Number(port))
-  }
-  const to = wanted ?? moved(from)
-  tell({ kind: 'new-address', node, from, to })
-  return { ...member, peerUrl: to, clientUrl: isLoopback(urlHost(clientUrl)) ? clientUrl : moved(clientUrl) }
+  const host = urlHost(context.peerUrl ?? (await listCandidatePeerUrls(server?.url ?? oldUrl))[0] ?? oldUrl)
+  const peerUrl = context.peerUrl ?? replaceHost(oldUrl, host)
+  context.onEvent({ kind: 'peer-url-changed', node, from: oldUrl, to: peerUrl })
+  return { ...member, peerUrl, clientUrl: isLoopback(urlHost(clientUrl)) ? clientUrl : replaceHost(clientUrl, host) }
 }
 
-/**
- * Two processes must never be one member. The data of a virtual machine that was copied is found at a new address too.
- * @param own what the data says of the member
- * @param args the flags that etcd will be started with
- * @throws UsageError when the member still runs where the cluster knows it
- */
-export async function refuseCopy (own: LocalMember, args: readonly string[]): Promise<void> {
-  const flags = parseFlags(args)
-  const [ca, cert, key] = ['peer-trusted-ca-file', 'peer-cert-file', 'peer-key-file'].map(name => flags.get(name))
+function replaceHost (url: string, host: string): string {
+  const { protocol, port } = new URL(url)
+  return formatUrl(protocol === 'https:' ? 'https' : 'http', host, Number(port))
+}
+
+/** Reports whether the member that owns the local data is still running at its registered address. */
+export async function isRunningAtOldAddress (stored: LocalMember, { ca, cert, key }: PortTls): Promise<boolean> {
   const { credentials } = await readCredentials({ ca, cert, key })
-  const peerPorts = createEtcdHttpClient(credentials)
-  const clients = own.clientUrls.filter(url => !isLoopback(urlHost(url))).map(url => createEndpoint(url, credentials))
+  const peerClient = createEtcdHttpClient(credentials)
+  const remoteClientUrls = stored.clientUrls.filter(url => !isLoopback(urlHost(url)))
+  const endpoints = remoteClientUrls.map(url => createEndpoint(url, credentials))
   try {
-    const call = { timeoutMs: LOOK_TIMEOUT_MS }
-    const [lists, statuses] = await Promise.all([
-      Promise.all(own.peerUrls.map(async url => fetchPeerMembers(peerPorts, url, LOOK_TIMEOUT_MS))),
-      Promise.all(clients.map(async client => client.unary('Maintenance.Status', {}, call)))
+    const callOptions = { timeoutMs: PROBE_TIMEOUT_MS }
+    const [reports, statuses] = await Promise.all([
+      Promise.all(stored.peerUrls.map(async url => fetchPeerMembers(peerClient, url, PROBE_TIMEOUT_MS))),
+      Promise.all(endpoints.map(async endpoint => endpoint.unary('Maintenance.Status', {}, callOptions)))
     ])
-    // Another member may have got the address. Where its client port does not say so, it counts as this one.
-    const ids = statuses.flatMap(status => status.ok ? [status.value.header.member_id] : [])
-    const isThere = ids.length > 0
-      ? ids.includes(memberIdFromHex(own.id) ?? '')
-      : lists.some(list => list?.clusterId === own.clusterId)
-    if (!isThere) return
+    // The old address may now belong to a different member, but only the client port reveals the member ID. If that
+    // port does not respond, assume that any member of the same cluster at the address is the original.
+    const memberIds = statuses.flatMap(status => status.ok ? [status.value.header.member_id] : [])
+    return memberIds.length > 0
+      ? memberIds.includes(memberIdFromHex(stored.id) ?? '')
+      : reports.some(report => report?.clusterId === stored.clusterId)
   } finally {
-    peerPorts.close()
-    for (const client of clients) client.close()
+    peerClient.close()
+    for (const endpoint of endpoints) endpoint.close()
   }
-  throw new UsageError(`${own.name} runs at ${own.peerUrls.join(', ')}, and what is here is a copy of its data: ` +
-    `to join as another member, run \`lockkeeper join --move-aside ${own.id} TOKEN\` (it renames the copy)`)
 }
 
 /**
- * Tells the others where this member is. Its own etcd passes it on, and needs a leader for that.
- * @returns false when they may still look for it elsewhere
+ * Updates the member's peer URL in the cluster through the local etcd, which must have a leader.
+ * @returns false if the update could not be confirmed
  */
-export async function tellAddress ({ peerUrl, etcd }: MemberFile): Promise<boolean> {
+export async function publishPeerUrl ({ peerUrl, etcd }: MemberFile): Promise<boolean> {
   if (etcd === undefined) return false
   const { endpoint: url, ...files } = etcd
   const endpoint = createEndpoint(url, (await readCredentials(files)).credentials)
   try {
-    return await ensurePeerUrl(endpoint, peerUrl, { timeoutMs: TELL_TIMEOUT_MS })
+    return await ensurePeerUrl(endpoint, peerUrl, { timeoutMs: UPDATE_TIMEOUT_MS })
   } finally {
     endpoint.close()
   }
 }
 
-export function wayToTell ({ node, memberId = 'ID', peerUrl }: MemberFile): string {
-  return `the cluster does not know the new address of ${node}: once etcd runs, run ` +
-    `\`etcdctl member update ${memberId} --peer-urls=${peerUrl}\``
+/** Returns a warning with instructions for updating the peer URL manually. */
+export function stalePeerUrlWarning ({ node, memberId = 'ID', peerUrl }: MemberFile): JoinEvent {
+  return {
+    kind: 'warning',
+    code: 'PeerURLNotUpdated',
+    message: `the cluster still lists the old peer URL of ${node}. After etcd starts, run ` +
+      `\`etcdctl member update ${memberId} --peer-urls=${peerUrl}\``
+  }
 }

@@ -1,77 +1,81 @@
 /**
- * What a joiner does next, decided from its disk: etcd's own data counts first, the joiner's notes second. Leftovers
- * prove nothing, and no decision begins a cluster.
+ * The joiner's decisions, as pure functions. etcd's data takes precedence over the state file, other leftover files are
+ * ignored, and no decision bootstraps a cluster.
  */
 import type { MemberFile, MemberPhase } from './state-file.ts'
 
 export type NextStep =
   | { readonly kind: 'start', readonly member: MemberFile }
-  /** There is a member's data without a note: somebody else ran it, or the note was lost. */
+  /** etcd data exists without a recorded membership: another tool ran the member, or the state file was lost. */
   | { readonly kind: 'adopt' }
-  /** `dataLost`: the member that lost its data, hexadecimal, so that the server knows it is gone. */
+  /** Request a membership. `dataLost` is the hexadecimal ID of the former member whose data was lost. */
   | { readonly kind: 'request', readonly dataLost: string | undefined }
   | { readonly kind: 'refuse', readonly message: string }
 
 /**
- * @param hasWal only a write-ahead log proves a member: etcd creates `snap/db` before it looks at the cluster
- * @param member the joiner's note of it
+ * Decides how to proceed from the state on disk.
+ * @param hasWal only a WAL proves that a member was initialized: etcd creates `snap/db` before it contacts the cluster
  */
 export function decideNextStep (hasWal: boolean, member: MemberFile | undefined): NextStep {
-  if (member?.phase === 'left') {
-    return { kind: 'refuse', message: `${member.node} has left its cluster, or was removed from it` }
-  }
-  if (!hasWal) {
-    const hadData = member?.phase === 'started' || member?.phase === 'joined'
-    return { kind: 'request', dataLost: hadData ? member.memberId : undefined }
-  }
-  return member === undefined || member.phase === 'intended' ? { kind: 'adopt' } : { kind: 'start', member }
+  if (member === undefined) return hasWal ? { kind: 'adopt' } : { kind: 'request', dataLost: undefined }
+  const { node, phase, memberId } = member
+  if (phase === 'left') return { kind: 'refuse', message: `${node} left its cluster or was removed from it` }
+  if (hasWal) return phase === 'intended' ? { kind: 'adopt' } : { kind: 'start', member }
+  const hadData = phase === 'started' || phase === 'joined'
+  return { kind: 'request', dataLost: hadData ? memberId : undefined }
 }
 
-/** Why etcd ended, as far as something can be done about it. */
-export type ExitCause = 'log-lost' | 'removed' | 'membership-changed' | 'unanswered' | 'port-taken'
+/** The causes of an etcd exit that the joiner can handle. They are also the codes of `retrying` events. */
+export type ExitCause = 'RaftLogLost' | 'MemberRemoved' | 'MembershipChanged' | 'PeerUnreachable' | 'PortInUse'
 
-const SIGNS: ReadonlyArray<readonly [ExitCause, RegExp]> = [
-  // etcd began on an empty disk with an ID whose log the others know. It has a WAL now, and panics at every start.
-  ['log-lost', /tocommit\(\d+\) is out of range/],
-  // The second pattern is the panic of a member that is asked for its Status just as it is removed (seen on 3.5.16).
-  ['removed', /the member has been permanently removed from the cluster|failed to find local ID in cluster members/],
-  // Somebody was added or removed between the answer and the start.
-  ['membership-changed', /member count is unequal|no match found for existing member/],
-  ['membership-changed', /unmatched member while checking PeerURLs|too many learner members in cluster/],
-  // etcd gives each member about a second to describe the cluster, which a busy machine can miss.
-  ['unanswered', /cannot fetch cluster info from peer urls|could not retrieve cluster information from the given URLs/],
-  // The next start chooses another client port. Whoever holds the peer port may be about to end.
-  ['port-taken', /bind: address already in use/]
+const EXIT_PATTERNS: ReadonlyArray<readonly [ExitCause, RegExp]> = [
+  // etcd started on an empty disk with an ID that had acknowledged log entries. It now panics on every start.
+  ['RaftLogLost', /tocommit\(\d+\) is out of range/],
+  ['MemberRemoved', /the member has been permanently removed from the cluster/],
+  // etcd panics if it receives a Status request while it is being removed (observed on 3.5.16).
+  ['MemberRemoved', /failed to find local ID in cluster members/],
+  // A member was added or removed between the join response and etcd's start.
+  ['MembershipChanged', /member count is unequal|no match found for existing member/],
+  ['MembershipChanged', /unmatched member while checking PeerURLs|too many learner members in cluster/],
+  // etcd allows each peer about a second to return the member list, which may be too short for a busy machine.
+  ['PeerUnreachable', /cannot fetch cluster info from peer urls/],
+  ['PeerUnreachable', /could not retrieve cluster information from the given URLs/],
+  // The next attempt picks a different client port. A process that holds the peer port may be about to exit.
+  ['PortInUse', /bind: address already in use/]
 ]
 
+/** Classifies an etcd exit by the last lines of its log. Returns undefined if the cause is not recognized. */
 export function findExitCause (lastLines: readonly string[]): ExitCause | undefined {
-  return SIGNS.find(([, sign]) => lastLines.some(line => sign.test(line)))?.[0]
+  return EXIT_PATTERNS.find(([, pattern]) => lastLines.some(line => pattern.test(line)))?.[0]
 }
 
 export interface RecoveryPlan {
-  /** Whether to decide anew. */
   readonly retry: boolean
-  /** Whether its data has to be set aside. */
   readonly moveDataAside: boolean
+  /** The phase to record in the state file. */
   readonly phase: MemberPhase
 }
 
-/** What to do after etcd ended by itself. */
+/** Decides how to recover after etcd exits unexpectedly. */
 export function planRecovery (cause: ExitCause | undefined, phase: MemberPhase): RecoveryPlan {
-  // `lockkeeper leave` has taken it out.
+  // `lockkeeper leave` removed the member.
   if (phase === 'left') return { retry: false, moveDataAside: false, phase }
   switch (cause) {
-    // Only a voter is removed on purpose. Any other member was given up by the server, and may ask again.
-    case 'removed':
+    case 'MemberRemoved':
+      // Removing a voter is always deliberate. A pending member was evicted by the server and may rejoin.
       return phase === 'joined'
         ? { retry: false, moveDataAside: false, phase: 'left' }
         : { retry: true, moveDataAside: true, phase: 'intended' }
-    case 'log-lost': return { retry: true, moveDataAside: true, phase }
-    // A voter reads the members from its own data, so another start finds the same. The cause is an upgrade from an
-    // etcd that did not store promotions.
-    case 'membership-changed': return { retry: phase !== 'joined', moveDataAside: false, phase }
-    case 'unanswered':
-    case 'port-taken': return { retry: true, moveDataAside: false, phase }
-    case undefined: return { retry: false, moveDataAside: false, phase }
+    case 'RaftLogLost':
+      return { retry: true, moveDataAside: true, phase }
+    case 'MembershipChanged':
+      // A voter reads the member list from local data, so a retry would fail the same way. This happens after an
+      // upgrade from an etcd version that did not persist promotions.
+      return { retry: phase !== 'joined', moveDataAside: false, phase }
+    case 'PeerUnreachable':
+    case 'PortInUse':
+      return { retry: true, moveDataAside: false, phase }
+    case undefined:
+      return { retry: false, moveDataAside: false, phase }
   }
 }

@@ -1,66 +1,84 @@
-/** The directory of a member on this host: the user's choice, or one named after the host that no other joiner uses. */
+/** Selects and locks the member directory, which holds the state file, the certificates and etcd's data. */
 import { once } from 'node:events'
 import { mkdir, readdir, stat } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { hasWal } from '../etcd/storage/data-dir.ts'
-import { UsageError } from '../lib/errors.ts'
+import { hasWal, moveDataAside } from '../etcd/storage/data-dir.ts'
+import { hasErrorCode, ignoreNotFound, UsageError } from '../lib/errors.ts'
+import { JoinError } from './errors.ts'
+import type { JoinEventListener } from './events.ts'
 import { readMemberFile } from './state-file.ts'
 
 export interface MemberDirOptions {
+  /** The member name. Defaults to the host name. */
   readonly name?: string | undefined
-  readonly peerUrl?: string | undefined
-  /** This member's directory; etcd's data is in its subdirectory `etcd`. */
+  /** The member directory. */
   readonly dataDir?: string | undefined
-  /** Holds the members without a `dataDir`, each in a folder of its name. */
+  /** If `dataDir` is not set, the member directory is `<membersDir>/<name>`. */
   readonly membersDir?: string | undefined
 }
 
-/** etcd's data directory: the subdirectory `etcd`, or `dataDir` itself where another program ran etcd right in it. */
+export interface MemberDirLock {
+  readonly dataDir: string
+  /** The requested or generated member name. */
+  readonly node: string
+  readonly release: () => void
+}
+
+/** Returns etcd's data directory: `<dataDir>/etcd`, or `dataDir` itself if another tool ran etcd directly in it. */
 export function findEtcdDataDir (dataDir: string): string {
-  const below = join(dataDir, 'etcd')
-  return !hasWal(below) && hasWal(dataDir) ? dataDir : below
+  const subdirectory = join(dataDir, 'etcd')
+  return !hasWal(subdirectory) && hasWal(dataDir) ? dataDir : subdirectory
+}
+
+/** Returns the path of the etcd child process's PID file. */
+export function etcdPidPath (dataDir: string): string {
+  return join(dataDir, 'etcd.pid')
+}
+
+/** Renames etcd's data, if there is any, and emits `data-moved-aside`. */
+export async function moveEtcdDataAside (
+  { dataDir, onEvent }: { readonly dataDir: string, readonly onEvent: JoinEventListener }
+): Promise<void> {
+  const path = await moveDataAside(findEtcdDataDir(dataDir))
+  if (path !== undefined) onEvent({ kind: 'data-moved-aside', path })
 }
 
 /**
- * Claims the member's directory for this process. Without a name or `dataDir` it is the first of `host`, `host-2`,
- * `host-3` and so on that no running joiner has.
- * @throws Error when another joiner has the directory that the user wants
+ * Creates and locks a member directory. If neither `name` nor `dataDir` is set, uses the first unlocked directory among
+ * `<hostname>`, `<hostname>-2`, `<hostname>-3` and so on.
+ * @throws JoinError if another joiner has locked the requested directory
  */
-export async function lockMemberDir (
-  { name, dataDir, membersDir }: MemberDirOptions
-): Promise<{ readonly dataDir: string, readonly node: string, readonly release: () => void }> {
+export async function lockMemberDir ({ name, dataDir, membersDir }: MemberDirOptions): Promise<MemberDirLock> {
   const parent = dataDir ?? membersDir
   if (parent === undefined) throw new UsageError('dataDir or membersDir is required')
-  for (let number = 1; ; number++) {
-    const node = (name ?? hostname()) + (number === 1 ? '' : `-${number}`)
-    const chosen = dataDir ?? join(parent, node)
-    await mkdir(chosen, { recursive: true, mode: 0o700 })
-    const release = await claim(chosen)
-    if (release !== undefined) return { dataDir: chosen, node, release }
+  for (let suffix = 1; ; suffix++) {
+    const node = (name ?? hostname()) + (suffix === 1 ? '' : `-${suffix}`)
+    const directory = dataDir ?? join(parent, node)
+    await mkdir(directory, { recursive: true, mode: 0o700 })
+    const release = await tryLock(directory)
+    if (release !== undefined) return { dataDir: directory, node, release }
     if (name !== undefined || dataDir !== undefined) {
-      throw new Error(`another joiner uses ${chosen}: stop it, or use another --name or --data-dir`)
+      throw new JoinError('DataDirLocked',
+        `cannot lock ${directory}: another joiner is using it. Stop that joiner, or change --name or --data-dir`)
     }
   }
 }
 
-/** The names of the members in `membersDir` that have not left their cluster. */
-export async function listLocalMembers (membersDir: string): Promise<string[]> {
-  const names = await readdir(membersDir).catch(() => [])
-  const members = await Promise.all(names.map(async name => {
-    const member = await readMemberFile(join(membersDir, name)).catch(() => undefined)
-    return member === undefined || member.phase === 'left' ? [] : [name]
-  }))
-  return members.flat()
+/** Reports whether a running joiner has locked a directory. */
+export async function isMemberDirLocked (directory: string): Promise<boolean> {
+  const release = await tryLock(directory)
+  release?.()
+  return release === undefined
 }
 
 /**
- * Locks a directory with an abstract Unix socket (unix(7)): the kernel releases it however the process ends, and it
- * needs no disk space. It is named after the inode, so that every path to the directory means the same lock.
- * @returns a function that releases the lock; undefined when another process has it
+ * Locks a directory by binding an abstract Unix socket (see unix(7)), which needs no disk space and is released even if
+ * the process crashes. The socket is named after the inode, so all paths to the directory share one lock.
+ * @returns a function that releases the lock, or undefined if the lock is already held
  */
-async function claim (directory: string): Promise<(() => void) | undefined> {
+async function tryLock (directory: string): Promise<(() => void) | undefined> {
   const { dev, ino } = await stat(directory, { bigint: true })
   const server = createServer().unref()
   try {
@@ -68,14 +86,20 @@ async function claim (directory: string): Promise<(() => void) | undefined> {
     await once(server, 'listening')
     return () => { server.close() }
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') return undefined
+    if (hasErrorCode(error, 'EADDRINUSE')) return undefined
     throw error
   }
 }
 
-/** Whether a joiner runs with this directory right now. */
-export async function isMemberDirLocked (directory: string): Promise<boolean> {
-  const release = await claim(directory)
-  release?.()
-  return release === undefined
+/**
+ * Lists the names of the members in `membersDir` that have not left their cluster.
+ * @throws Error if the directory or a state file exists but cannot be read
+ */
+export async function listLocalMembers (membersDir: string): Promise<string[]> {
+  const entries = await readdir(membersDir, { withFileTypes: true }).catch(ignoreNotFound) ?? []
+  const names = await Promise.all(entries.filter(entry => !entry.isFile()).map(async ({ name }) => {
+    const member = await readMemberFile(join(membersDir, name))
+    return member === undefined || member.phase === 'left' ? [] : [name]
+  }))
+  return names.flat()
 }

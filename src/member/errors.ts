@@ -2,7 +2,6 @@
 import { constants } from 'node:os'
 import { describeExit } from '../etcd/process/spawn.ts'
 import type { EtcdExit } from '../etcd/process/spawn.ts'
-import { EtcdDataError } from '../etcd/storage/data-file.ts'
 import { LockkeeperError, UsageError } from '../lib/errors.ts'
 
 /** The options are invalid, or conflict with the state of this host. The CLI exits with status 2. */
@@ -41,7 +40,7 @@ export type TransientCode =
 export type JoinErrorCode =
   | TransientCode
   | 'Timeout' // The joiner was not admitted within --timeout.
-  | 'Interrupted' // A signal stopped the CLI before the join completed.
+  | 'Interrupted' // The join was aborted before it completed.
   | 'DataDirLocked' // Another joiner is using the data directory.
   | 'EtcdNotFound' // No etcd binary is installed, or none is suitable for the existing data.
   | 'ServerUntrusted' // The server's certificate does not match the token.
@@ -107,5 +106,5 @@ export class EtcdExitError extends LockkeeperError {
  * `DataCorrupt` or `DataUnavailable`, other usage errors yield `InvalidUsage`, and unclassified errors yield `Failed`.
  */
 export function joinErrorCode (error: unknown): string {
-  return error instanceof LockkeeperError || error instanceof EtcdDataError ? error.code : 'Failed'
+  return error instanceof LockkeeperError ? error.code : 'Failed'
 }

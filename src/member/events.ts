@@ -1,31 +1,50 @@
-/** What a joiner reports on its way: to people, to programs (`--json`), and to programs that embed it. */
-import type { Waiting } from './request.ts'
+/** Progress events. They are passed to `onEvent` and printed by `join --json`. All IDs are hexadecimal. */
+import type { ExitCause } from './decide.ts'
+
+export interface WaitingEvent {
+  readonly kind: 'waiting'
+  /** The server's reason, a `TransientCode` (see errors.ts), or `NoLeader` if etcd is running without a leader. */
+  readonly reason: string
+  readonly detail: string
+  /** The zero-based position in the queue. */
+  readonly position?: number | undefined
+  /** The server's estimate. Undefined if the wait will not end without intervention. */
+  readonly estimatedWaitMs?: number | undefined
+}
+
+export type WarningCode =
+  | 'CertificateRenewalFailed' // The member keeps using its current certificate.
+  | 'PeerURLNotUpdated' // The cluster still lists the member's previous peer URL.
 
 export type JoinEvent =
+  /** The joiner is requesting a membership. `dataLost` is the ID of the former member whose data was lost. */
   | {
-    readonly kind: 'asking'
+    readonly kind: 'requesting'
     readonly server: string
     readonly node: string
     readonly peerUrl: string
-    /** The member that lost its data, hexadecimal. */
     readonly dataLost?: string | undefined
   }
-  /** It could join. `why`: it would have to wait now. */
-  | { readonly kind: 'checked', readonly node: string, readonly peerUrl: string, readonly message: string | undefined }
-  | { readonly kind: 'waiting' } & Waiting
-  /** The data of a member that somebody else ran is here: it goes on as that member. */
-  | { readonly kind: 'taken-over'; readonly node: string; readonly memberId: string; readonly peerUrl: string }
-  | { readonly kind: 'admitted'; readonly memberId: string }
-  | { readonly kind: 'started'; readonly pid: number; readonly dataDir: string }
-  /** Its host has another address than the cluster knows, `from`. */
+  /** `--check` succeeded. If the joiner would currently have to wait, `message` explains why. */
   | {
-    readonly kind: 'new-address'
+    readonly kind: 'preflight-passed'
     readonly node: string
-    readonly from: string
-    readonly to: string
+    readonly peerUrl: string
+    readonly message: string | undefined
   }
-  /** Clients reach it at another URL, as when another program has taken its port. */
-  | { readonly kind: 'moved'; readonly from: string; readonly to: string }
+  | WaitingEvent
+  /** The joiner found etcd data without a matching state file, and will run the member that owns the data. */
+  | { readonly kind: 'adopted', readonly node: string, readonly memberId: string, readonly peerUrl: string }
+  | { readonly kind: 'admitted', readonly memberId: string }
+  /** etcd was started as a child process. */
+  | { readonly kind: 'started', readonly pid: number, readonly dataDir: string }
+  /** The environment file was written, and the service manager can start etcd. */
+  | { readonly kind: 'prepared', readonly node: string, readonly etcdEnvFile: string }
+  /** This host no longer has the address of the member's registered peer URL. */
+  | { readonly kind: 'peer-url-changed', readonly node: string, readonly from: string, readonly to: string }
+  /** The client URL changed, for example because another process is using the previous port. */
+  | { readonly kind: 'client-url-changed', readonly from: string, readonly to: string }
+  /** The member is a voter and has a leader. `members` is the cluster size. */
   | {
     readonly kind: 'voter'
     readonly node: string
@@ -33,17 +52,25 @@ export type JoinEvent =
     readonly members: number
     readonly clientUrl: string
   }
-  /** All is well, but will not be for ever. */
-  | { readonly kind: 'warning'; readonly message: string }
-  | { readonly kind: 'prepared'; readonly node: string; readonly etcdEnvFile: string }
-  /** Old data was renamed to `path`. */
-  | { readonly kind: 'set-aside'; readonly path: string }
-  /** etcd ended, and the joiner tries again. */
-  | { readonly kind: 'retrying'; readonly message: string }
-  /** `voters` includes this one; undefined when etcd did not say. */
-  | { readonly kind: 'stopping'; readonly voters: number | undefined }
-  /** It is no longer in the cluster. */
-  | { readonly kind: 'left'; readonly node: string }
-  | { readonly kind: 'given-back'; readonly memberId: string }
-  /** Its membership could not be given back, and blocks others until it runs or the server gives it up. */
-  | { readonly kind: 'left-behind'; readonly memberId: string }
+  | { readonly kind: 'warning', readonly code: WarningCode, readonly message: string }
+  /** The old etcd data was renamed to `path`. */
+  | { readonly kind: 'data-moved-aside', readonly path: string }
+  /** etcd exited with a recoverable error. */
+  | { readonly kind: 'retrying', readonly code: ExitCause, readonly message: string }
+  /** etcd is being stopped. `voters` includes this member, and is undefined if etcd did not respond. */
+  | { readonly kind: 'stopping', readonly voters: number | undefined }
+  /** The member left the cluster or was removed from it. */
+  | { readonly kind: 'left', readonly node: string }
+  /** The member of an incomplete join was removed from the cluster. */
+  | { readonly kind: 'rolled-back', readonly memberId: string }
+  /** The member of an incomplete join could not be removed. It blocks other joiners until it starts or is evicted. */
+  | { readonly kind: 'rollback-failed', readonly memberId: string }
+
+export type JoinEventListener = (event: JoinEvent) => void
+
+/** The last line that `join --json` prints if it fails. The codes are listed in errors.ts. */
+export interface JoinErrorEvent {
+  readonly kind: 'error'
+  readonly code: string
+  readonly message: string
+}

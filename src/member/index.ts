@@ -1,28 +1,29 @@
 /**
- * `lockkeeper/joiner`: the joiner for other Node programs.
+ * The `lockkeeper/joiner` entry point, for embedding the joiner in a Node.js program.
  *
  * ```js
  * import { decodeJoinToken, joinCluster } from 'lockkeeper/joiner'
  *
  * const decoded = decodeJoinToken(process.env.JOIN_TOKEN)
- * if (!decoded.ok) throw new Error(decoded.why)
- * const stop = new AbortController()
+ * if (!decoded.ok) throw new Error(decoded.message)
+ * const controller = new AbortController()
  * await joinCluster({
  *   token: async () => decoded.token,
  *   dataDir: '/var/lib/my-control-plane',
- *   signal: stop.signal,
- *   tell: event => console.log(event.kind)
+ *   signal: controller.signal,
+ *   onEvent: event => console.log(event.kind)
  * })
  * ```
  *
- * It resolves when etcd has ended because `signal` was aborted, or because the member has left.
+ * `joinCluster` resolves when etcd exits because `signal` was aborted or the member left the cluster.
  */
-export { JoinError, JoinRefusedError } from './request.ts'
-export type { JoinEvent } from './events.ts'
-export { EtcdExitError, joinCluster } from './join.ts'
-export type { JoinOptions } from './join.ts'
-export { leaveCluster } from './leave.ts'
 export { EtcdDataError } from '../etcd/storage/data-file.ts'
+export { LockkeeperError, UsageError } from '../lib/errors.ts'
 export { decodeJoinToken } from '../tokens/join-token.ts'
 export type { JoinToken } from '../tokens/join-token.ts'
-export { UsageError } from '../lib/errors.ts'
+export type { JoinOptions } from './context.ts'
+export { EtcdExitError, JoinError, JoinRefusedError } from './errors.ts'
+export type { JoinErrorCode, MemberUsageCode } from './errors.ts'
+export type { JoinEvent } from './events.ts'
+export { joinCluster } from './join.ts'
+export { leaveCluster } from './leave.ts'

@@ -1,75 +1,79 @@
-/** Takes this host's member out of its cluster, while the others keep the quorum. */
-import { connectEtcd } from '../etcd/connect.ts'
-import { readCredentials } from '../etcd/client/credentials.ts'
-import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/peer-port.ts'
-import type { PeerCredentials } from '../etcd/probe/peer-port.ts'
+/** Removes this host's member from its cluster. */
 import { NOOP_LOGGER } from '../admission/ports.ts'
 import { removeMember } from '../admission/removal.ts'
-import { memberIdFromHex } from '../admission/rules/types.ts'
-import type { Refusal, Wait } from '../admission/rules/types.ts'
 import { DEFAULT_POLICY } from '../admission/rules/policy.ts'
+import { memberIdFromHex } from '../admission/rules/types.ts'
+import type { MemberId, Refusal, Wait } from '../admission/rules/types.ts'
 import { startViewCache } from '../admission/view.ts'
+import { readCredentials } from '../etcd/client/credentials.ts'
+import { connectEtcd } from '../etcd/connect.ts'
+import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/peer-port.ts'
+import type { PeerCredentials } from '../etcd/probe/peer-port.ts'
 import { systemClock } from '../lib/clock.ts'
 import { resolveHost } from '../lib/dns.ts'
+import { PROBE_TIMEOUT_MS } from './peers.ts'
 import { readMemberFile, writeMemberFile } from './state-file.ts'
 import type { MemberFile } from './state-file.ts'
-import { LOOK_TIMEOUT_MS } from './peers.ts'
 
-/** Short: a member that is out cannot release the slot, and others wait until its lease expires. */
-const SLOT_TTL_MS = 3_000
+/** Kept short because a removed member cannot release the join lock, so joiners must wait for the lease to expire. */
+const LOCK_TTL_MS = 3_000
 
-export type Leaving =
-  /** `before`: it had left already. */
-  | { readonly kind: 'left', readonly member: MemberFile, readonly before: boolean }
-  /** This host has no note of a member that was started. */
-  | { readonly kind: 'stranger' }
+export type LeaveResult =
+  | { readonly kind: 'left', readonly member: MemberFile, readonly alreadyLeft: boolean }
+  /** No member was ever started from the directory. */
+  | { readonly kind: 'not-found' }
   | Wait
   | Refusal
 
 /**
- * Asks the member's own etcd, which has to run: where members serve clients on loopback only, no other can be reached.
- * The joiner that runs this etcd ends with it.
+ * Removes the member in `dataDir`, provided that the remaining voters keep quorum. Its etcd and its joiner then exit.
+ * The local etcd must be running, because the other members may serve clients only on loopback.
  */
-export async function leaveCluster (dataDir: string, timeoutMs: number): Promise<Leaving> {
+export async function leaveCluster (dataDir: string, timeoutMs: number): Promise<LeaveResult> {
   const member = await readMemberFile(dataDir)
-  if (member?.phase === 'left') return { kind: 'left', member, before: true }
-  const id = memberIdFromHex(member?.memberId ?? '')
-  if (member?.etcd === undefined || id === undefined) return { kind: 'stranger' }
+  if (member?.phase === 'left') return { kind: 'left', member, alreadyLeft: true }
+  const memberId = memberIdFromHex(member?.memberId ?? '')
+  if (member?.etcd === undefined || memberId === undefined) return { kind: 'not-found' }
+  return removeLocalMember(dataDir, { ...member, etcd: member.etcd }, memberId, timeoutMs)
+}
 
+type StartedMember = MemberFile & Required<Pick<MemberFile, 'etcd'>>
+
+async function removeLocalMember (
+  dataDir: string, member: StartedMember, memberId: MemberId, timeoutMs: number
+): Promise<LeaveResult> {
   const { endpoint, ...files } = member.etcd
   const credentials = await readCredentials(files)
   const etcd = connectEtcd({ endpoints: [endpoint], ...credentials })
-  const world = { ...etcd, clock: systemClock, resolveHost, logger: NOOP_LOGGER }
-  const views = startViewCache(world)
+  const deps = { ...etcd, clock: systemClock, resolveHost, logger: NOOP_LOGGER }
+  const views = startViewCache(deps)
   try {
     const members = (await views.refresh())?.members ?? []
-    const otherUrls = members.filter(other => other.id !== id).flatMap(({ peerUrls }) => peerUrls)
-    const policy = { ...DEFAULT_POLICY, lockTtlMs: SLOT_TTL_MS }
-    const failure = await removeMember({ deps: world, views, policy, replicaId: 'leave' }, id, 'it is leaving', timeoutMs)
+    const otherUrls = members.filter(({ id }) => id !== memberId).flatMap(({ peerUrls }) => peerUrls)
+    const context = { deps, views, policy: { ...DEFAULT_POLICY, lockTtlMs: LOCK_TTL_MS }, replicaId: 'leave' }
+    const failure = await removeMember(context, memberId, 'the member is leaving the cluster', timeoutMs)
     if (failure !== undefined) {
-      // An etcd that removed itself may stop before it says so, or find no quorum (seen on 3.5.16: "server stopped").
-      const mayBeOut = failure.reason === 'EtcdUnreachable' || failure.reason === 'NoQuorum'
-      if (!mayBeOut || !await isUnknownTo(otherUrls, member, credentials.peerCredentials)) return failure
+      // After removing itself, etcd may stop before it responds, or report no quorum ("server stopped" on 3.5.16).
+      const isAmbiguous = failure.reason === 'EtcdUnreachable' || failure.reason === 'NoQuorum'
+      if (!isAmbiguous || !await isRemovalConfirmed(member, otherUrls, credentials.peerCredentials)) return failure
     }
-    return { kind: 'left', member: await writeMemberFile(dataDir, { ...member, phase: 'left' }), before: false }
+    return { kind: 'left', member: await writeMemberFile(dataDir, { ...member, phase: 'left' }), alreadyLeft: false }
   } finally {
     await views.close()
     etcd.close()
   }
 }
 
-/** Whether some of the members at `peerUrls` answer, and none of those lists this one. */
-async function isUnknownTo (
-  peerUrls: readonly string[],
-  { peerUrl }: MemberFile,
-  credentials: PeerCredentials
+/** Reports whether at least one peer returns a member list, and no list contains the member. */
+async function isRemovalConfirmed (
+  { peerUrl }: MemberFile, otherUrls: readonly string[], credentials: PeerCredentials
 ): Promise<boolean> {
-  const peerPorts = createEtcdHttpClient(credentials)
+  const client = createEtcdHttpClient(credentials)
   try {
-    const lists = await Promise.all(peerUrls.map(async url => fetchPeerMembers(peerPorts, url, LOOK_TIMEOUT_MS)))
-    const known = lists.filter(list => list !== undefined && list.members.length > 0)
-    return known.length > 0 && known.every(list => list?.members.every(({ peerURLs }) => !peerURLs.includes(peerUrl)))
+    const reports = await Promise.all(otherUrls.map(async url => fetchPeerMembers(client, url, PROBE_TIMEOUT_MS)))
+    const listedMembers = reports.flatMap(report => report?.members ?? [])
+    return listedMembers.length > 0 && listedMembers.every(({ peerURLs }) => !peerURLs.includes(peerUrl))
   } finally {
-    peerPorts.close()
+    client.close()
   }
 }

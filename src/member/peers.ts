@@ -1,120 +1,95 @@
-/** Asks this host's etcd and the other members at their peer ports, which answer without a quorum. */
+/** Queries other members at their peer ports, which respond even without quorum. */
 import { readFile } from 'node:fs/promises'
 import { quorum } from '../admission/rules/quorum.ts'
 import { memberIdFromHex } from '../admission/rules/types.ts'
-import { parseFlags } from '../etcd/process/flags.ts'
 import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/peer-port.ts'
-import type { PeerMembers, EtcdHttpClient } from '../etcd/probe/peer-port.ts'
-import { wayToJoinAnew } from './state-file.ts'
+import type { EtcdHttpClient, PeerMembers } from '../etcd/probe/peer-port.ts'
+import type { PortTls } from '../etcd/process/flags.ts'
+import { JoinError } from './errors.ts'
+import { moveAsideHint } from './remediation.ts'
+import type { RejoinCommand } from './remediation.ts'
 import type { MemberFile } from './state-file.ts'
 
-/** Time allowed for one answer. */
-export const LOOK_TIMEOUT_MS = 1_000
+export const PROBE_TIMEOUT_MS = 1_000
 
-/** @param args etcd's flags: the other members' peer ports accept its certificate */
-export async function connectAs (args: readonly string[]): Promise<EtcdHttpClient> {
-  const flags = parseFlags(args)
-  const files = ['peer-trusted-ca-file', 'peer-cert-file', 'peer-key-file'].map(name => flags.get(name))
-  const [ca, cert, key] = await Promise.all(files.map(async file => {
-    return file === undefined ? undefined : readFile(file, 'utf8')
+/** One list of peer URLs per member. */
+export type PeerUrlLists = ReadonlyArray<readonly string[]>
+
+/** The member list that each peer reports, or undefined for a peer that did not respond. */
+export type PeerReports = ReadonlyArray<PeerMembers | undefined>
+
+/** Creates an HTTP client that authenticates with the member's peer certificate. The caller must close it. */
+export async function createPeerClient (peerTls: PortTls): Promise<EtcdHttpClient> {
+  const [ca, cert, key] = await Promise.all([peerTls.ca, peerTls.cert, peerTls.key].map(async path => {
+    return path === undefined ? undefined : readFile(path, 'utf8')
   }))
   return createEtcdHttpClient({ ca, cert, key })
 }
 
-/**
- * Finds the certificate because of which etcd "cannot fetch cluster info", which does not name it.
- * @param args the flags that etcd is started with
- * @param urls the other members' peer URLs
- * @returns what is wrong with it; undefined when no certificate is in the way, and the next start may succeed
- */
-export async function whyDistrusted (
-  args: readonly string[], urls: readonly string[]
-): Promise<string | undefined> {
-  const flags = parseFlags(args)
-  const ownCert = flags.get('peer-cert-file') ?? 'which has none'
-  const ownCa = flags.get('peer-trusted-ca-file') ?? 'the CAs of this host'
-  const peerPorts = await connectAs(args)
+/** Runs `operation` with a peer client, and closes the client afterward. */
+export async function withPeerClient<T> (
+  peerTls: PortTls, operation: (client: EtcdHttpClient) => Promise<T>
+): Promise<T> {
+  const client = await createPeerClient(peerTls)
   try {
-    const problems = await Promise.all(urls.map(async url => {
-      const answer = await peerPorts.get(url, '/version', LOOK_TIMEOUT_MS)
-      if (answer === 'unidentified') {
-        return `${url} does not take the certificate of this member, ${ownCert}: ` +
-          'it must be from the cluster\'s CA, and name this host'
-      }
-      const { tlsError: distrust } = answer ?? {}
-      return distrust === undefined ? undefined : `the certificate of ${url} ${distrust} (checked against ${ownCa})`
-    }))
-    // etcd needs one answer only. A member without a certificate problem may give it next time.
-    return problems.includes(undefined) ? undefined : problems[0]
+    return await operation(client)
   } finally {
-    peerPorts.close()
+    client.close()
   }
 }
 
-/** @returns the peer URLs of the initial cluster in etcd's flags, without its own */
-export function othersIn (args: readonly string[]): string[] {
-  const flags = parseFlags(args)
-  const own = flags.get('initial-advertise-peer-urls')
-  const entries = (flags.get('initial-cluster') ?? '').split(',')
-  return entries.map(entry => entry.slice(entry.indexOf('=') + 1)).filter(url => url !== own)
+/**
+ * Checks for certificate problems, which etcd reports only as "cannot fetch cluster info".
+ * @throws JoinError if TLS fails at every URL. etcd needs a response from only one peer.
+ */
+export async function checkPeerTls (peerTls: PortTls, peerUrls: readonly string[]): Promise<void> {
+  const errors = await withPeerClient(peerTls, async client => {
+    return Promise.all(peerUrls.map(async url => findTlsError(client, peerTls, url)))
+  })
+  if (errors[0] !== undefined && !errors.includes(undefined)) throw errors[0]
 }
 
-/**
- * @param others the peer URLs of each other member
- * @returns the cluster as each of them knows it; undefined for those that do not answer
- */
-export async function askOthers (
-  peerPorts: EtcdHttpClient, others: ReadonlyArray<readonly string[]>
-): Promise<Array<PeerMembers | undefined>> {
-  return Promise.all(others.map(async urls => {
-    const answers = await Promise.all(urls.map(async url => fetchPeerMembers(peerPorts, url, LOOK_TIMEOUT_MS)))
-    return answers.find(answer => answer !== undefined)
+async function findTlsError (client: EtcdHttpClient, peerTls: PortTls, url: string): Promise<JoinError | undefined> {
+  const response = await client.get(url, '/version', PROBE_TIMEOUT_MS)
+  if (response === 'unidentified') {
+    return new JoinError('CertificateRejected', `cannot join: ${url} rejected this member's certificate ` +
+      `(${peerTls.cert ?? 'none configured'}). Use a certificate that the cluster's CA issued for this host`)
+  }
+  if (response?.tlsError === undefined) return undefined
+  return new JoinError('PeerUntrusted', `cannot verify ${url} against ${peerTls.ca ?? 'the system CAs'}: ` +
+    `its certificate ${response.tlsError}`)
+}
+
+/** Fetches the member list from each peer, through any of its URLs. */
+export async function fetchPeerReports (client: EtcdHttpClient, peers: PeerUrlLists): Promise<PeerReports> {
+  return Promise.all(peers.map(async urls => {
+    const reports = await Promise.all(urls.map(async url => fetchPeerMembers(client, url, PROBE_TIMEOUT_MS)))
+    return reports.find(report => report !== undefined)
   }))
 }
 
 /**
- * Finds out whether the other members have become another cluster. A restore from a backup gives the cluster a new ID,
- * and a member that was left out keeps looking for the old one. A single host that began a cluster of its own is no
- * reason to stop: the others can be a quorum without it.
- * @param others what they answer
- * @returns why this member cannot have a quorum any more; undefined when it can
+ * Checks that the member's cluster has not been replaced. A restore from backup changes the cluster ID, and a member
+ * that was left out would wait for the old cluster forever. Foreign peers are tolerated as long as the remaining voters
+ * can form a quorum.
+ * @throws JoinError if too many peers report a different cluster ID
  */
-export function whyStrayed (
-  member: MemberFile, others: ReadonlyArray<PeerMembers | undefined>
-): string | undefined {
+export function checkNotSuperseded (member: MemberFile, reports: PeerReports, rejoinCommand: RejoinCommand): void {
   const { node, clusterId } = member
-  if (clusterId === undefined) return undefined
-  const strangers = others.flatMap(other => other === undefined || other.clusterId === clusterId ? [] : other.clusterId)
-  const voters = others.length + 1
-  if (strangers.length === 0 || voters - strangers.length >= quorum(voters)) return undefined
-  return `${node} belongs to the cluster ${clusterId}, but the others are now the cluster ${strangers[0]}, ` +
-    `as after a restore from a backup: its etcd must not run any more; ${wayToJoinAnew(member)}`
+  if (clusterId === undefined) return
+  const foreignIds = reports.flatMap(report => report?.clusterId ?? []).filter(id => id !== clusterId)
+  const voterCount = reports.length + 1
+  if (foreignIds[0] === undefined || voterCount - foreignIds.length >= quorum(voterCount)) return
+  throw new JoinError('ClusterSuperseded', `cannot run ${node}: it belongs to cluster ${clusterId}, but its peers ` +
+    `now belong to cluster ${foreignIds[0]}, possibly after a restore. ${moveAsideHint(member, rejoinCommand)}`)
 }
 
-/**
- * For an etcd that somebody else starts, so that nobody here can watch it.
- * @param args the flags that etcd will be started with
- * @returns whether this member was removed: then its etcd would end at every start
- * @throws Error when most of the other voters are another cluster now
- */
-export async function isRemoved (
-  member: MemberFile,
-  args: readonly string[],
-  others: ReadonlyArray<readonly string[]>
-): Promise<boolean> {
-  const peerPorts = await connectAs(args)
-  try {
-    const answers = await askOthers(peerPorts, others)
-    const strayed = whyStrayed(member, answers)
-    if (strayed !== undefined) throw new Error(strayed)
-    const id = memberIdFromHex(member.memberId ?? '')
-    const without = answers.filter(answer => {
-      const { clusterId, members = [] } = answer ?? {}
-      return clusterId === member.clusterId && members.length > 0 && members.every(other => other.id !== id)
-    })
-    // A single one may not know of this member yet.
-    return id !== undefined && without.length > others.length / 2
-  } finally {
-    peerPorts.close()
-  }
+/** Reports whether a majority of the peers no longer list the member. A minority may simply be lagging. */
+export function isReportedRemoved (member: MemberFile, reports: PeerReports): boolean {
+  const memberId = memberIdFromHex(member.memberId ?? '')
+  const reportsWithoutMember = reports.filter(report => {
+    const { clusterId, members = [] } = report ?? {}
+    return clusterId === member.clusterId && members.length > 0 && members.every(({ id }) => id !== memberId)
+  })
+  return memberId !== undefined && reportsWithoutMember.length > reports.length / 2
 }

@@ -1,39 +1,46 @@
-/** This host's note of its member: `member.json` beside etcd's data, written atomically. */
+/** The joiner's state file, `member.json`, which is stored next to etcd's data. */
 import { existsSync } from 'node:fs'
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import writeFileAtomic from 'write-file-atomic'
+import { hasErrorCode, ignoreNotFound } from '../lib/errors.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 import { formatMemberToken } from '../tokens/member-secret.ts'
 
 /**
- * How far the member has come.
- * - intended: it asks to join, or is about to.
- * - admitted: the server let it in; its etcd has not started.
- * - started: its etcd may have taken part, so data that is missing now was lost.
- * - joined: it has been a voter.
- * - left: it was taken out of the cluster on purpose.
+ * A member's lifecycle phase.
+ * - intended: a membership is being requested, or is about to be.
+ * - admitted: the server added the member, but etcd has not started.
+ * - started: etcd may have participated in Raft, so from this phase on, missing data means data loss.
+ * - joined: the member became a voter.
+ * - left: the member was deliberately removed from the cluster.
  */
 export type MemberPhase = 'intended' | 'admitted' | 'started' | 'joined' | 'left'
+
+/** The etcd settings that a member inherited from its cluster when it joined. */
+export interface ClusterSettings {
+  readonly quotaBytes?: number | undefined
+  readonly heartbeatMs?: number | undefined
+  readonly electionMs?: number | undefined
+}
 
 export interface MemberFile {
   readonly node: string
   readonly peerUrl: string
   readonly clientUrl: string
   readonly phase: MemberPhase
-  /** Both IDs are hexadecimal, and known once it was let in. */
+  /** Both IDs are hexadecimal, and are set on admission. */
   readonly memberId?: string
   readonly clusterId?: string
-  /** The minor version of the etcd that last ran on its data, such as `3.5`. */
+  /** The etcd minor version that last ran on the data, such as `3.5`. */
   readonly etcdVersion?: string | undefined
-  /** etcd's flags that it has in common with the other members. */
-  readonly clusterFlags?: readonly string[]
-  /** Proves to the server that this is the member; see src/tokens/member-secret.ts. */
+  readonly clusterSettings?: ClusterSettings
+  /** Authenticates the member to the join server. See src/tokens/member-secret.ts. */
   readonly secret?: string | undefined
-  /** Where it was let in, and the CA that the server's certificate is checked against, PEM. */
+  /** The join server's URL and PEM CA certificate. */
   readonly server?: { readonly url: string, readonly ca: string } | undefined
-  /** How clients on this host reach it, once it was started; the others are PEM files. */
+  /** The endpoint and PEM file paths for local etcd clients. Set just before etcd first starts. */
   readonly etcd?: {
     readonly endpoint: string
     readonly ca: string | undefined
@@ -42,69 +49,65 @@ export interface MemberFile {
   }
 }
 
-/** Returns the path of `member.json` in a member's directory. */
+/** Returns the path of the state file in a member directory. */
 export function memberFilePath (dataDir: string): string {
   return join(dataDir, 'member.json')
 }
 
-/** @returns undefined when the file is missing or unusable: then etcd's data decides */
+/**
+ * Reads the state file.
+ * @returns undefined if the file is missing, is malformed, or is only a reservation
+ * @throws Error if the file exists but cannot be read
+ */
 export async function readMemberFile (dataDir: string): Promise<MemberFile | undefined> {
-  let text: string
+  const text = await readFile(memberFilePath(dataDir), 'utf8').catch(ignoreNotFound)
+  if (text === undefined) return undefined
   try {
-    text = await readFile(memberFilePath(dataDir), 'utf8')
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
-    throw error
-  }
-  try {
-    const { phase, ...member } = JSON.parse(text) as Omit<MemberFile, 'phase'> & Partial<MemberFile>
-    const { node, peerUrl, clientUrl } = member
-    if (typeof node !== 'string' || !URL.canParse(peerUrl) || !URL.canParse(clientUrl)) return undefined
-    // Version 0.1 wrote no phase.
-    return { ...member, phase: phase ?? (member.clusterId === undefined ? 'intended' : 'started') }
+    const member = JSON.parse(text) as MemberFile
+    const hasValidUrls = URL.canParse(member.peerUrl) && URL.canParse(member.clientUrl)
+    return typeof member.node === 'string' && typeof member.phase === 'string' && hasValidUrls ? member : undefined
   } catch {
-    return undefined
+    return undefined // Not a JSON object. The joiner can recover the member's identity from etcd's data.
   }
 }
 
+/** Writes the state file atomically and returns `member`. */
 export async function writeMemberFile (dataDir: string, member: MemberFile): Promise<MemberFile> {
-  // A restart changes nothing here, and must not fail on a full disk.
+  // Skip redundant writes, so that a member can restart on a full disk.
   if (isDeepStrictEqual(await readMemberFile(dataDir), JSON.parse(JSON.stringify(member)))) return member
   await mkdir(dataDir, { recursive: true, mode: 0o700 })
   await writeFileAtomic(memberFilePath(dataDir), `${JSON.stringify(member, undefined, 2)}\n`, { mode: 0o600 })
   return member
 }
 
-/** Marks the place of a member that is still to join, so that a server on this host does not begin a cluster. */
-export async function reserveMemberDir (dataDir: string): Promise<void> {
-  await writeFile(memberFilePath(dataDir), '{}\n', { flag: 'wx', mode: 0o600 }).catch((error: unknown) => {
-    if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
-  })
-}
-
-export function isMemberDirReserved (dataDir: string): boolean {
-  return existsSync(memberFilePath(dataDir))
-}
-
+/** Removes the state file if it exists. */
 export async function removeMemberFile (dataDir: string): Promise<void> {
   await rm(memberFilePath(dataDir), { force: true })
 }
 
-/** The member's name for `--move-aside`. */
-export function moveAsideId (member: MemberFile | undefined): string {
+/** Creates a placeholder state file if there is none, so that a server on this host does not bootstrap a cluster. */
+export async function reserveMemberDir (dataDir: string): Promise<void> {
+  await writeFile(memberFilePath(dataDir), '{}\n', { flag: 'wx', mode: 0o600 }).catch((error: unknown) => {
+    if (!hasErrorCode(error, 'EEXIST')) throw error
+  })
+}
+
+/** Reports whether a directory has a state file or a placeholder. */
+export function isMemberDirReserved (dataDir: string): boolean {
+  return existsSync(memberFilePath(dataDir))
+}
+
+/** Returns the `--move-aside` argument that selects a member. */
+export function moveAsideId (member: Pick<MemberFile, 'memberId'> | undefined): string {
   return member?.memberId ?? 'unknown'
 }
 
-export function wayToJoinAnew (member: MemberFile | undefined): string {
-  return `to join again, run \`lockkeeper join --move-aside ${moveAsideId(member)} TOKEN\` (it renames the old data)`
-}
-
-/** The same node at the same URLs, without a membership. */
+/** Returns the state of the same node before admission, keeping its name, URLs and secret. */
 export function withoutMembership ({ node, peerUrl, clientUrl, secret }: MemberFile): MemberFile {
   return { node, peerUrl, clientUrl, secret, phase: 'intended' }
 }
 
-/** With what the member itself asks the server; undefined before it was let in, and where it has no secret. */
+/** Returns the member's credentials for the join API, or undefined if it was adopted or is not yet admitted. */
 export function memberCredentials ({ server, secret, memberId }: MemberFile): JoinToken | undefined {
   if (server === undefined || secret === undefined || memberId === undefined) return undefined
   return { server: server.url, ca: server.ca, bearer: formatMemberToken(memberId, secret) }

@@ -355,7 +355,7 @@ export class EtcdCluster {
     if (!this.isExiting(node)) return
     const { incarnation } = node
     this.#simulation.after(EXIT_AFTER_REMOVAL_MS, () => {
-      if (node.incarnation === incarnation) this.terminate(node, 'removed')
+      if (node.incarnation === incarnation) this.terminate(node, 'MemberRemoved')
     })
   }
 
@@ -635,16 +635,16 @@ export class EtcdCluster {
     const exitAfter = (delayMs: number, cause: NodeExitCause): void => {
       this.#simulation.after(delayMs, () => { if (isRunning()) this.terminate(node, cause) })
     }
-    if (peerUrl !== node.peerUrl) { exitAfter(300, 'port-taken'); return }
+    if (peerUrl !== node.peerUrl) { exitAfter(300, 'PortInUse'); return }
     this.#simulation.after(this.#random.between(100, 700), () => {
       if (!isRunning()) return
       const peer = this.#findConnectedPeer(node)
-      if (peer === undefined) { exitAfter(0, 'unanswered'); return }
+      if (peer === undefined) { exitAfter(0, 'PeerUnreachable'); return }
       const members = this.localMembers(peer)
       const self = members.find(({ peerUrls }) => peerUrls.includes(peerUrl))
       const urls = members.map(({ peerUrls: [url = ''] }) => url)
       const membersMatch = urls.length === initialCluster.length && urls.every(url => initialCluster.includes(url))
-      if (self === undefined || !membersMatch) { exitAfter(0, 'membership-changed'); return }
+      if (self === undefined || !membersMatch) { exitAfter(0, 'MembershipChanged'); return }
       node.id = self.id
       this.refresh()
       this.#loadData(node, name, isRunning, this.#random.between(...this.config.loadTimeMs))
@@ -654,10 +654,12 @@ export class EtcdCluster {
   /** Transfers the cluster's data to a new member. The transfer stalls while the leader is unreachable. */
   #loadData (node: EtcdNode, name: string, isRunning: () => boolean, remainingMs: number): void {
     if (!isRunning()) return
-    if (node.id !== undefined && this.#removedIds.has(node.id)) { this.terminate(node, 'removed'); return }
+    if (node.id !== undefined && this.#removedIds.has(node.id)) { this.terminate(node, 'MemberRemoved'); return }
     const isLoading = this.isLoading(node)
     if (isLoading && this.#hasLostLog(node)) {
-      this.#simulation.after(this.#random.between(50, 800), () => { if (isRunning()) this.terminate(node, 'log-lost') })
+      this.#simulation.after(this.#random.between(50, 800), () => {
+        if (isRunning()) this.terminate(node, 'RaftLogLost')
+      })
       return
     }
     if (remainingMs > 0) {

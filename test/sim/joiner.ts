@@ -163,7 +163,7 @@ export class SimulatedJoiner {
     this.#observer.trace(`${this.spec.host}: etcd exited (${cause})`)
     if (cause === 'killed') return
     const state = this.#stateFile ?? this.#createStateFile()
-    const neverWroteData = state.phase === 'started' && !this.node.hasData && cause !== 'log-lost'
+    const neverWroteData = state.phase === 'started' && !this.node.hasData && cause !== 'RaftLogLost'
     const { moveDataAside, phase } = planRecovery(cause, neverWroteData ? 'admitted' : state.phase)
     if (moveDataAside) this.node.hasData = false
     this.#stateFile = phase === 'intended' ? withoutMembership(state) : { ...state, phase }

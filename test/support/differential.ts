@@ -67,9 +67,9 @@ const CONVERGENCE_TIMEOUT_MS = 30_000
 const INITIAL_ENTRIES = 100
 const PUT = { success: [{ request_put: { key: Buffer.from('key'), value: Buffer.from('value') } }] }
 const EXIT_PATTERNS: ReadonlyArray<readonly [RegExp, NodeExitCause]> = [
-  [/the member has been permanently removed from the cluster/, 'removed'],
-  [/is out of range \[lastIndex/, 'log-lost'],
-  [/error validating peerURLs/, 'membership-changed']
+  [/the member has been permanently removed from the cluster/, 'MemberRemoved'],
+  [/is out of range \[lastIndex/, 'RaftLogLost'],
+  [/error validating peerURLs/, 'MembershipChanged']
 ]
 const PEER_EVENT_PATTERN = /"(peer became \w+|removed remote peer)\b.*?peer-id":"(\w+)"/g
 

@@ -1,20 +1,23 @@
-/** `lockkeeper join` */
+/** The `lockkeeper join` command. */
 import { statSync } from 'node:fs'
 import { Command } from 'commander'
 import { configOption, joinOptions, membersDir } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
-import type { JoinToken } from '../../tokens/join-token.ts'
+import { errorMessage } from '../../lib/errors.ts'
 import { droppedUser, isRoot } from '../../lib/privileges.ts'
-import { UsageError } from '../../lib/errors.ts'
+import { EtcdExitError, JoinError, joinErrorCode, JoinRefusedError, MemberUsageError } from '../../member/errors.ts'
+import type { JoinEventListener } from '../../member/events.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
 import { CommandError, EXIT } from '../errors.ts'
 
+/** Creates the `join` command. */
 export function joinCommand (): Command {
   const command = new Command('join')
-    .summary('make this host\'s etcd a member of a cluster')
-    .description('Asks the server to let this host in, waits for its turn, ' +
-      'and runs etcd as a member of the existing cluster. It never creates a cluster. ' +
-      'To restart the member, run it again: it then needs neither token nor server.')
-    .argument('[token]', 'output of `lockkeeper token create`; or use --token-file or LOCKKEEPER_TOKEN')
+    .summary('join this host to an existing etcd cluster')
+    .description('Requests a membership from the join server, waits to be admitted, and runs etcd as a member of the ' +
+      'existing cluster. This command never bootstraps a cluster. ' +
+      'Run it again to restart the member; a restart needs neither a token nor the server.')
+    .argument('[token]', 'join token from `lockkeeper token create` (or use --token-file or LOCKKEEPER_TOKEN)')
     .usage('[options] [token] [-- etcd flags]')
     .allowExcessArguments()
     .addHelpText('after', `
@@ -28,102 +31,120 @@ Examples:
 }
 
 async function run (flags: JoinFlags, command: Command): Promise<void> {
-  // Hides the token from `ps`.
+  // Hide the token from `ps`.
   process.title = 'lockkeeper join'
-  const { tokenArgument: argument, etcdFlags } = parseOperands(command)
-
-  const { EtcdExitError, joinCluster } = await import('../../member/join.ts')
-  const { JoinRefusedError } = await import('../../member/request.ts')
-  const { showProgress } = await import('../output/progress.ts')
-  const { listLocalMembers } = await import('../../member/directory.ts')
-  const { dropPrivilegesForMember } = await import('../privileges.ts')
-  // The default directory depends on the user, and the token file may be readable only by root.
-  const parent = membersDir(process.env)
-  const isTokenInFile = isRoot() && flags.tokenFile !== undefined && isRegularFile(flags.tokenFile)
-  const preloadedToken = isTokenInFile ? await readToken(argument, flags.tokenFile).catch(() => undefined) : undefined
-  dropPrivilegesForMember(flags, parent)
-
-  const stopped = new AbortController()
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => { stopped.abort() })
-  const progress = showProgress(process.stdout, flags.json === true)
-  const token = async (): Promise<JoinToken> => {
-    if (preloadedToken !== undefined && droppedUser() !== undefined) return preloadedToken
-    const isNamed = flags.name !== undefined || flags.dataDir !== undefined
-    const others = isNamed ? [] : await listLocalMembers(parent)
-    return readToken(argument, flags.tokenFile, others)
+  const { createProgressPrinter, printErrorEvent } = await import('../output/progress.ts')
+  const progress = createProgressPrinter(process.stdout, flags.json === true)
+  try {
+    await runJoiner(flags, parseOperands(command), progress.onEvent)
+  } catch (error) {
+    const code = joinErrorCode(error)
+    const message = errorMessage(error)
+    if (flags.json === true) printErrorEvent(process.stdout, { kind: 'error', code, message })
+    if (error instanceof JoinRefusedError) throw new CommandError(message, EXIT.refused, { code, cause: error })
+    if (error instanceof EtcdExitError) throw new CommandError(message, error.exitCode, { code, cause: error })
+    throw error
+  } finally {
+    progress.close()
   }
+}
+
+async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEventListener): Promise<void> {
+  const { joinCluster } = await import('../../member/join.ts')
+  const { dropPrivilegesForMember } = await import('../privileges.ts')
+  // Drop privileges last: the default directory depends on the user, and the token file may be readable only by root.
+  const parentDir = membersDir(process.env)
+  const token = await createTokenProvider(flags, operands.tokenArgument, parentDir)
+  dropPrivilegesForMember(flags, parentDir)
+
+  const shutdown = new AbortController()
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => { shutdown.abort() })
   try {
     await joinCluster({
       name: flags.name,
       peerUrl: flags.peerUrl,
       dataDir: flags.dataDir,
-      membersDir: parent,
+      membersDir: parentDir,
       token,
-      etcdFlags,
+      etcdFlags: operands.etcdFlags,
       certDir: flags.certDir,
       etcdEnvFile: flags.etcdEnvFile,
       moveAside: flags.moveAside,
-      isCheck: flags.check === true,
+      checkOnly: flags.check === true,
       timeoutMs: flags.timeout,
-      signal: stopped.signal,
-      tell: progress.tell,
-      // etcd's log is for the journal of a service. On a terminal it would bury the progress.
+      signal: shutdown.signal,
+      onEvent,
+      // etcd's log is useful in a service's journal, but on a terminal it would bury the progress output.
       onEtcdLine: line => { if (!process.stderr.isTTY) process.stderr.write(`${line}\n`) }
     })
-  } catch (error) {
-    // A service joins again through its installation, which knows its place.
-    if (flags.etcdEnvFile !== undefined && error instanceof Error) {
-      error.message = error.message.replace('lockkeeper join --move-aside', 'lockkeeper install member --move-aside')
-    }
-    if (stopped.signal.aborted) throw new CommandError('stopped before it was let in')
-    if (error instanceof JoinRefusedError) throw new CommandError(error.message, EXIT.refused)
-    if (error instanceof EtcdExitError) throw new CommandError(error.message, error.exitCode)
-    throw error
-  } finally {
-    progress.end()
+  } catch (cause) {
+    if (shutdown.signal.aborted) throw new JoinError('Interrupted', 'interrupted before the join completed', { cause })
+    throw cause
   }
 }
 
-/** A pipe can be read only once, and only when a token is needed. */
+/** Returns a function that reads the token on demand. Must be called before root privileges are dropped. */
+async function createTokenProvider (
+  { tokenFile, name, dataDir }: JoinFlags, tokenArgument: string | undefined, parentDir: string
+): Promise<() => Promise<JoinToken>> {
+  const { listLocalMembers } = await import('../../member/directory.ts')
+  // A pipe is not preloaded, because it can be read only once.
+  const shouldPreload = isRoot() && tokenFile !== undefined && isRegularFile(tokenFile)
+  // A restart needs no token, so errors are deferred to the second read below.
+  const preloadedToken = shouldPreload ? await readToken(tokenArgument, tokenFile).catch(() => undefined) : undefined
+  return async () => {
+    if (preloadedToken !== undefined && droppedUser() !== undefined) return preloadedToken
+    const isMemberSelected = name !== undefined || dataDir !== undefined
+    // Best effort: the names are only a hint in an error message.
+    const localMembers = isMemberSelected ? [] : await listLocalMembers(parentDir).catch(() => [])
+    return readToken(tokenArgument, tokenFile, localMembers)
+  }
+}
+
 function isRegularFile (path: string): boolean {
   return statSync(path, { throwIfNoEntry: false })?.isFile() === true
 }
 
 interface Operands {
-  /** The token, if it was given there. */
   readonly tokenArgument: string | undefined
   readonly etcdFlags: readonly string[]
 }
 
-/** @throws UsageError */
+/**
+ * Splits the positional arguments into the token and the etcd flags that follow `--`.
+ * @throws MemberUsageError if more than one argument precedes `--`
+ */
 export function parseOperands (command: Command): Operands {
-  const dashes = process.argv.indexOf('--')
-  const etcdFlags = dashes === -1 ? [] : process.argv.slice(dashes + 1)
-  const [argument, ...more] = command.args.slice(0, command.args.length - etcdFlags.length)
-  if (more.length > 0) throw new UsageError('one token is enough; put flags for etcd after --')
-  return { tokenArgument: argument, etcdFlags }
+  const separatorIndex = process.argv.indexOf('--')
+  const etcdFlags = separatorIndex === -1 ? [] : process.argv.slice(separatorIndex + 1)
+  const [tokenArgument, ...excess] = command.args.slice(0, command.args.length - etcdFlags.length)
+  if (excess.length > 0) {
+    throw new MemberUsageError('MultipleTokens', 'too many arguments: expected one token. Put etcd flags after --')
+  }
+  return { tokenArgument, etcdFlags }
 }
 
 /**
- * @param others members of this host, which need no token to start again
- * @throws UsageError when there is none, or several
+ * Reads the join token from the argument, the token file or LOCKKEEPER_TOKEN.
+ * @param localMembers the existing members to suggest restarting if there is no token
+ * @throws UsageError unless exactly one source is set and holds a valid token
  */
 export async function readToken (
-  argument: string | undefined, file: string | undefined, others: readonly string[] = []
+  argument: string | undefined, file: string | undefined, localMembers: readonly string[] = []
 ): Promise<JoinToken> {
-  const variable = process.env['LOCKKEEPER_TOKEN']
-  const given = [argument, file, variable].filter(source => source !== undefined)
-  if (given.length > 1) {
-    throw new UsageError('the token is given twice: use only the argument, --token-file or LOCKKEEPER_TOKEN')
+  const [source, ...excess] = [argument, file, process.env['LOCKKEEPER_TOKEN']].filter(value => value !== undefined)
+  if (excess.length > 0) {
+    throw new MemberUsageError('MultipleTokens',
+      'more than one token was given. Use only one of the argument, --token-file and LOCKKEEPER_TOKEN')
   }
-  if (given.length === 0) {
-    throw new UsageError('a join token is needed: run `lockkeeper token create` on the host of a server' +
-      (others.length === 0 ? '' : `. To restart a member of this host, give its --name: ${others.join(' or ')}`))
+  if (source === undefined) {
+    const restartHint = `. To restart an existing member, set --name to ${localMembers.join(' or ')}`
+    throw new MemberUsageError('TokenMissing', 'a join token is required. ' +
+      `Run \`lockkeeper token create\` on a server host${localMembers.length === 0 ? '' : restartHint}`)
   }
   const { decodeJoinToken } = await import('../../tokens/join-token.ts')
   const { readOptionFile } = await import('../../etcd/client/credentials.ts')
-  const text = file === undefined ? argument ?? variable ?? '' : String(await readOptionFile('--token-file', file))
-  const decoded = decodeJoinToken(text)
-  if (!decoded.ok) throw new UsageError(decoded.message)
+  const decoded = decodeJoinToken(file === undefined ? source : String(await readOptionFile('--token-file', file)))
+  if (!decoded.ok) throw new MemberUsageError('TokenMalformed', decoded.message)
   return decoded.token
 }

@@ -1,114 +1,106 @@
-/** Prints a joiner's steps, one a line, or as JSON. A terminal also shows how long the current step has taken. */
+/** Prints join events, one per line, as text or JSON. On a terminal, the current step also shows its elapsed time. */
 import { createLogUpdate } from 'log-update'
-import { formatOutput } from '../../lib/sanitize.ts'
-import type { Waiting } from '../../member/request.ts'
-import type { JoinEvent } from '../../member/events.ts'
+import { formatOutput, sanitizeLines } from '../../lib/sanitize.ts'
+import type { JoinErrorEvent, JoinEvent, JoinEventListener, WaitingEvent } from '../../member/events.ts'
 
-export interface Progress {
-  readonly tell: (event: JoinEvent) => void
-  /** Must be called, to restore the terminal. */
-  readonly end: () => void
+type EventKind = JoinEvent['kind']
+
+/** No step is in progress after these events, so they show no timer. */
+const UNTIMED_KINDS: readonly EventKind[] = ['preflight-passed', 'voter', 'left', 'prepared', 'rolled-back', 'warning']
+
+export interface ProgressPrinter {
+  readonly onEvent: JoinEventListener
+  /** Stops the timer and restores the terminal. Must always be called. */
+  readonly close: () => void
 }
 
-export function showProgress (stream: NodeJS.WriteStream, isJson: boolean): Progress {
-  // A terminal without a size (`script` in a pipe) cannot rewrite a line.
-  if (!isJson && stream.isTTY && stream.columns > 0) return showLive(stream)
-  let last = ''
+/** Creates a printer that updates the current line on a terminal, and otherwise prints each change as a new line. */
+export function createProgressPrinter (stream: NodeJS.WriteStream, isJson: boolean): ProgressPrinter {
+  // Lines cannot be rewritten on a terminal that reports no size, such as `script` in a pipeline.
+  if (!isJson && stream.isTTY && stream.columns > 0) return createTerminalPrinter(stream)
+  let previousLine = ''
   return {
-    tell (event) {
-      const line = formatOutput(event, isJson, wordsFor, 0)
-      if (line !== last) stream.write(`${line}\n`)
-      last = line
+    onEvent (event) {
+      const line = formatOutput(event, isJson, formatEvent, 0)
+      if (line !== previousLine) stream.write(`${line}\n`)
+      previousLine = line
     },
-    end: () => undefined
+    close: () => undefined
   }
 }
 
-/** Rewrites the line of the current step every second, with the time that it has taken. */
-function showLive (stream: NodeJS.WriteStream): Progress {
-  const update = createLogUpdate(stream, { showCursor: true })
-  let current: { readonly kind: JoinEvent['kind'], readonly words: string, readonly sinceMs: number } | undefined
-  const draw = (): void => {
-    if (current === undefined) return
-    const seconds = Math.floor((performance.now() - current.sinceMs) / 1_000)
-    update(seconds === 0 ? current.words : `${current.words} [${seconds} s]`)
+/** Prints the final line of a failed `join --json`. */
+export function printErrorEvent (stream: NodeJS.WriteStream, event: JoinErrorEvent): void {
+  stream.write(`${sanitizeLines(JSON.stringify(event))}\n`)
+}
+
+function createTerminalPrinter (stream: NodeJS.WriteStream): ProgressPrinter {
+  const updateLine = createLogUpdate(stream, { showCursor: true })
+  let step: { readonly kind: EventKind, readonly text: string, readonly startedAtMs: number } | undefined
+  const render = (): void => {
+    if (step === undefined) return
+    const elapsedSeconds = Math.floor((performance.now() - step.startedAtMs) / 1_000)
+    updateLine(elapsedSeconds === 0 ? step.text : `${step.text} [${elapsedSeconds} s]`)
   }
-  const ticking = setInterval(draw, 1_000).unref()
-  const settle = (): void => {
-    if (current !== undefined) update(current.words)
-    update.done()
-    current = undefined
+  const finishStep = (): void => {
+    if (step !== undefined) updateLine(step.text)
+    updateLine.done()
+    step = undefined
   }
+  const timer = setInterval(render, 1_000).unref()
   return {
-    tell (event) {
-      // While it waits, the text may change, but the time goes on.
-      const waitingSinceMs = current?.kind === 'waiting' && event.kind === 'waiting' ? current.sinceMs : undefined
-      if (waitingSinceMs === undefined) settle()
-      current = { kind: event.kind, words: formatOutput(event, false, wordsFor), sinceMs: waitingSinceMs ?? performance.now() }
-      draw()
-      if (isLasting(event)) settle()
+    onEvent (event) {
+      // Consecutive `waiting` events share one line and one timer.
+      if (step?.kind !== 'waiting' || event.kind !== 'waiting') finishStep()
+      const text = formatOutput(event, false, formatEvent)
+      step = { kind: event.kind, text, startedAtMs: step?.startedAtMs ?? performance.now() }
+      render()
+      if (UNTIMED_KINDS.includes(event.kind)) finishStep()
     },
-    end () {
-      clearInterval(ticking)
-      settle()
+    close () {
+      clearInterval(timer)
+      finishStep()
     }
   }
 }
 
-/** Nothing is under way after these steps, so no time is counted. */
-function isLasting ({ kind }: JoinEvent): boolean {
-  return ['checked', 'voter', 'left', 'prepared', 'given-back', 'warning'].includes(kind)
+const FORMATTERS: { readonly [Kind in EventKind]: (event: Extract<JoinEvent, { kind: Kind }>) => string } = {
+  'requesting': ({ server, node, peerUrl, dataLost }) =>
+    `requesting membership for ${node} from ${server} with peer URL ${peerUrl}` +
+    (dataLost === undefined ? '' : ` (replacing member ${dataLost}, whose data was lost)`),
+  'preflight-passed': ({ node, peerUrl, message }) =>
+    `${node} can join at ${peerUrl}${message === undefined ? '' : `, but would currently have to wait: ${message}`}`,
+  'waiting': event => `waiting${formatQueuePosition(event)}: ${event.detail}`,
+  'adopted': ({ node, memberId, peerUrl }) => `adopted the existing data of ${node} (member ${memberId} at ${peerUrl})`,
+  'admitted': ({ memberId }) => `admitted as member ${memberId}`,
+  'started': ({ pid, dataDir }) => `started etcd (PID ${pid}, data in ${dataDir})`,
+  'prepared': ({ node, etcdEnvFile }) => `wrote the etcd configuration for ${node} to ${etcdEnvFile}. ` +
+    'A new member must start within a few minutes (the server\'s --start-timeout)',
+  'peer-url-changed': ({ node, from, to }) => `this host's address changed; moving ${node} from ${from} to ${to}`,
+  'client-url-changed': ({ from, to }) => `client URL changed from ${from} to ${to}`,
+  'voter': ({ node, members, clientUrl }) =>
+    `${node} is now a voter in a cluster of ${members} members, serving clients at ${clientUrl}. Press Ctrl-C to stop.`,
+  'warning': ({ message }) => `warning: ${message}`,
+  'data-moved-aside': ({ path }) => `moved the old data to ${path}`,
+  'retrying': ({ message }) => `retrying: ${message}`,
+  'stopping': ({ voters }) => {
+    if (voters !== 2) return 'stopping etcd'
+    return 'stopping etcd. This two-voter cluster loses quorum until this member restarts. ' +
+      'To remove a member permanently, run `lockkeeper leave` while it is running'
+  },
+  'left': ({ node }) => `${node} left the cluster or was removed from it`,
+  'rolled-back': ({ memberId }) => `rolled back the join and removed member ${memberId}`,
+  'rollback-failed': ({ memberId }) => `could not roll back the join. Unless member ${memberId} is already a voter, ` +
+    'it blocks other joiners until it restarts or the server evicts it (--start-timeout)'
 }
 
-function wordsFor (event: JoinEvent): string {
-  switch (event.kind) {
-    case 'asking': {
-      const loss = event.dataLost === undefined ? '' : `the data of member ${event.dataLost} is lost; `
-      return `${loss}asking ${event.server} to let ${event.node} in, with peer URL ${event.peerUrl}`
-    }
-    case 'checked':
-      return `${event.node} can join at ${event.peerUrl}${
-        event.message === undefined ? '' : `, but would have to wait now: ${event.message}`}`
-    case 'waiting':
-      return `waiting${placeIn(event)}: ${event.detail}`
-    case 'taken-over':
-      return `found the data of ${event.node}, member ${event.memberId} at ${event.peerUrl}: continuing as that member`
-    case 'admitted':
-      return `let in as member ${event.memberId}`
-    case 'started':
-      return `etcd has started (process ${event.pid}, data in ${event.dataDir})`
-    case 'new-address':
-      return `this host no longer has the address of ${event.node}, ${event.from}: it is at ${event.to} now`
-    case 'moved':
-      return `clients now reach this member at ${event.to}, no longer at ${event.from}`
-    case 'voter':
-      return `${event.node} is a voter now, one of ${event.members} members; ` +
-        `clients reach it at ${event.clientUrl}. Ctrl-C stops it.`
-    case 'warning':
-      return `warning: ${event.message}`
-    case 'prepared':
-      return `etcd can start as ${event.node}, with the settings in ${event.etcdEnvFile}. ` +
-        'A new member must start within minutes (the server\'s --start-timeout)'
-    case 'set-aside':
-      return `renamed the old data to ${event.path}`
-    case 'retrying':
-      return `trying again: ${event.message}`
-    case 'stopping':
-      if (event.voters !== 2) return 'stopping etcd'
-      return 'stopping etcd. Of two voters the other one has no quorum alone: start this one again soon. ' +
-        'To take a member out for good, run `lockkeeper leave` while it runs'
-    case 'left':
-      return `${event.node} is no longer a member: it left or was removed`
-    case 'given-back':
-      return `gave back the membership ${event.memberId}`
-    case 'left-behind':
-      return `could not give back the membership ${event.memberId}. Unless it is a voter, others must wait ` +
-        'until it starts again, or until the server removes it (--start-timeout)'
-  }
+function formatEvent (event: JoinEvent): string {
+  const format = FORMATTERS[event.kind] as (event: JoinEvent) => string
+  return format(event)
 }
 
-function placeIn ({ position, estimatedWaitMs: expectedInMs }: Waiting): string {
+function formatQueuePosition ({ position, estimatedWaitMs }: WaitingEvent): string {
   if (position === undefined) return ''
-  const estimate = expectedInMs === undefined ? '' : `, about ${Math.max(1, Math.round(expectedInMs / 1_000))} s`
-  return ` (place ${position + 1} in the line${estimate})`
+  const estimate = estimatedWaitMs === undefined ? '' : `, about ${Math.max(1, Math.round(estimatedWaitMs / 1_000))} s`
+  return ` (queue position ${position + 1}${estimate})`
 }

@@ -1,83 +1,139 @@
-/** The flags of an etcd member that both the embedded default and the joiner start. */
+/** Converts between an etcd member's settings and etcd's command-line flags. */
 import { isLoopback } from '../../lib/net.ts'
 
-/** PEM files. */
+/** etcd flag values by flag name, without the leading dashes. */
+export type EtcdFlags = ReadonlyMap<string, string>
+
+/** Paths of a PEM certificate and its private key. */
 export interface KeyFiles {
   readonly cert: string
   readonly key: string
 }
 
-/** Mutual TLS on both ports. */
+/** Paths of the PEM files for mutual TLS on the client and peer ports. */
 export interface MemberTls {
   readonly ca: string
   readonly server: KeyFiles
   readonly peer: KeyFiles
 }
 
+/** The inputs from which a member's default settings are derived. Both URLs are the advertised ones. */
 export interface MemberSpec {
   readonly name: string
   readonly dataDir: string
-  /** Where the other members reach it. */
   readonly peerUrl: string
   readonly clientUrl: string
   readonly tls: MemberTls | undefined
 }
 
-export function buildMemberArgs ({ name, dataDir, peerUrl, clientUrl, tls }: MemberSpec): string[] {
-  return [
-    `--name=${name}`,
-    `--data-dir=${dataDir}`,
-    `--listen-peer-urls=${listenUrl(peerUrl)}`,
-    `--initial-advertise-peer-urls=${peerUrl}`,
-    `--listen-client-urls=${clientListenUrls(clientUrl)}`,
-    `--advertise-client-urls=${clientUrl}`,
-    ...tls === undefined ? [] : [...tlsFlags('', tls.ca, tls.server), ...tlsFlags('peer-', tls.ca, tls.peer)]
-  ]
+/** The TLS settings of one port. `ca`, `cert` and `key` are paths of PEM files. */
+export interface PortTls {
+  readonly clientCertAuth?: boolean | undefined
+  readonly ca?: string | undefined
+  readonly cert?: string | undefined
+  readonly key?: string | undefined
 }
 
-/** @param port the prefix that etcd uses for the flags of the client port or the peer port */
-function tlsFlags (port: '' | 'peer-', ca: string, { cert, key }: KeyFiles): string[] {
-  return [
-    `--${port}client-cert-auth`,
-    `--${port}trusted-ca-file=${ca}`,
-    `--${port}cert-file=${cert}`,
-    `--${port}key-file=${key}`
-  ]
+/** The settings that every member needs, regardless of how it enters its cluster. */
+export interface MemberSettings {
+  readonly name: string
+  readonly etcdDataDir: string
+  readonly peerUrl: string
+  readonly listenPeerUrls: readonly string[]
+  readonly listenClientUrls: readonly string[]
+  readonly advertiseClientUrls: readonly string[]
+  readonly clientTls: PortTls
+  readonly peerTls: PortTls
 }
 
-/** Adds loopback, where programs on the member's own host expect it, such as kubeadm's kube-apiserver. */
-function clientListenUrls (clientUrl: string): string {
-  const url = listenUrl(clientUrl)
-  const { protocol, hostname, port } = new URL(url)
-  return hostname === '0.0.0.0' || isLoopback(hostname) ? url : `${url},${protocol}//127.0.0.1:${port}`
+/** Derives a member's listen URLs and per-port TLS settings. */
+export function defaultMemberSettings ({ name, dataDir, peerUrl, clientUrl, tls }: MemberSpec): MemberSettings {
+  return {
+    name,
+    etcdDataDir: dataDir,
+    peerUrl,
+    listenPeerUrls: [toListenUrl(peerUrl)],
+    listenClientUrls: withLoopback(toListenUrl(clientUrl)),
+    advertiseClientUrls: [clientUrl],
+    clientTls: tls === undefined ? {} : { ...tls.server, ca: tls.ca, clientCertAuth: true },
+    peerTls: tls === undefined ? {} : { ...tls.peer, ca: tls.ca, clientCertAuth: true }
+  }
 }
 
-/** etcd listens on addresses only, not on names. */
-function listenUrl (url: string): string {
+/** etcd can bind only to IP addresses, so a host name becomes the wildcard address. */
+function toListenUrl (url: string): string {
   const { protocol, hostname, port } = new URL(url)
   return /^[\d.]+$|^\[/.test(hostname) ? url : `${protocol}//0.0.0.0:${port}`
 }
 
+/** Local clients, such as kubeadm's kube-apiserver, expect etcd on loopback. */
+function withLoopback (listenUrl: string): string[] {
+  const { protocol, hostname, port } = new URL(listenUrl)
+  return hostname === '0.0.0.0' || isLoopback(hostname) ? [listenUrl] : [listenUrl, `${protocol}//127.0.0.1:${port}`]
+}
+
+type FlagValues = Readonly<Record<string, string | number | boolean | undefined>>
+
+/** Returns the flags for a member's settings, followed by `additional`. Undefined values are omitted. */
+export function buildMemberFlags (settings: MemberSettings, additional: FlagValues = {}): EtcdFlags {
+  const values: FlagValues = {
+    'name': settings.name,
+    'data-dir': settings.etcdDataDir,
+    'listen-peer-urls': settings.listenPeerUrls.join(','),
+    'initial-advertise-peer-urls': settings.peerUrl,
+    'listen-client-urls': settings.listenClientUrls.join(','),
+    'advertise-client-urls': settings.advertiseClientUrls.join(','),
+    ...buildTlsFlags('', settings.clientTls),
+    ...buildTlsFlags('peer-', settings.peerTls),
+    ...additional
+  }
+  return new Map(Object.entries(values).flatMap(([name, value]) => value === undefined ? [] : [[name, String(value)]]))
+}
+
+function buildTlsFlags (prefix: '' | 'peer-', { clientCertAuth, ca, cert, key }: PortTls): FlagValues {
+  return {
+    [`${prefix}client-cert-auth`]: clientCertAuth,
+    [`${prefix}trusted-ca-file`]: ca,
+    [`${prefix}cert-file`]: cert,
+    [`${prefix}key-file`]: key
+  }
+}
+
+/** Formats flags as `--name=value` arguments. */
+export function formatFlags (flags: EtcdFlags): string[] {
+  return [...flags].map(([name, value]) => `--${name}=${value}`)
+}
+
+/** Returns the command-line arguments for a member with default settings. */
+export function buildMemberArgs (spec: MemberSpec): string[] {
+  return formatFlags(buildMemberFlags(defaultMemberSettings(spec)))
+}
+
 /**
- * Reads flags as Go does: `-a`, `--a`, `--a=b` and `--a b`. The last one wins; a flag without a value is `true`.
- * @param environment its `ETCD_*` variables are flags too; those in `args` take precedence
+ * Parses arguments in the syntax of Go's flag package: `-a`, `--a`, `--a=b` and `--a b`. The last occurrence of a flag
+ * wins, and a flag without a value is `true`.
+ * @param environment `ETCD_*` variables also set flags, but `args` take precedence
  */
-export function parseFlags (
-  args: readonly string[],
-  environment: ReadonlyMap<string, string> = new Map()
-): ReadonlyMap<string, string> {
+export function parseFlags (args: readonly string[], environment: ReadonlyMap<string, string> = new Map()): EtcdFlags {
+  return new Map([...parseEnvironment(environment), ...parseArgs(args)])
+}
+
+function parseEnvironment (environment: ReadonlyMap<string, string>): EtcdFlags {
   const flags = new Map<string, string>()
   for (const [variable, value] of environment) {
     const [, name] = /^ETCD_(.+)/.exec(variable) ?? []
     if (name !== undefined) flags.set(name.toLowerCase().replaceAll('_', '-'), value)
   }
-  for (let at = 0; at < args.length; at++) {
-    const [, name, value] = /^--?([^=-][^=]*)(?:=(.*))?$/s.exec(args[at] ?? '') ?? []
+  return flags
+}
+
+function parseArgs (args: readonly string[]): EtcdFlags {
+  const flags = new Map<string, string>()
+  for (const [index, arg] of args.entries()) {
+    const [, name, inlineValue] = /^--?([^=-][^=]*)(?:=(.*))?$/s.exec(arg) ?? []
     if (name === undefined) continue
-    const next = args[at + 1]
-    const isSeparate = value === undefined && next !== undefined && !next.startsWith('-')
-    if (isSeparate) at++
-    flags.set(name, value ?? (isSeparate ? next : 'true'))
+    const nextArg = args[index + 1]
+    flags.set(name, inlineValue ?? (nextArg === undefined || nextArg.startsWith('-') ? 'true' : nextArg))
   }
   return flags
 }

@@ -1,71 +1,67 @@
-/** What this host must have in common with the cluster: the time, etcd's version, and some of its settings. */
-import { parseFlags } from '../../etcd/process/flags.ts'
-import { compareVersions, formatVersion, parseVersion } from '../../etcd/version.ts'
+/** Checks that this host's clock, etcd version and etcd settings are compatible with the cluster. */
+import type { ApiResponse } from '../../api/client.ts'
+import type { DryRunBody } from '../../api/decode.ts'
+import { compareVersions, formatMinorVersion, formatVersion, parseVersion } from '../../etcd/version.ts'
 import type { EtcdVersion } from '../../etcd/version.ts'
 import { CLOCK_SKEW_MS } from '../../pki/certificates.ts'
-import { JoinError } from '../request.ts'
-import type { Reply } from '../../api/client.ts'
+import type { ExtraFlags } from '../config.ts'
+import { JoinError } from '../errors.ts'
+import type { ClusterSettings } from '../state-file.ts'
 
-/** etcd's own: 2 GiB. */
-const DEFAULT_QUOTA = 2 * 1024 ** 3
-
-interface Ours {
-  readonly version: EtcdVersion
-  /** The user's. */
-  readonly etcdFlags: readonly string[]
-}
+/** etcd's default for --quota-backend-bytes. */
+const DEFAULT_QUOTA_BYTES = 2 * 1024 ** 3
 
 /**
- * @param trial the server's answer to a dry run
- * @returns etcd's flags for what the user has left open
- * @throws NotLetIn when a difference would harm this member or the others
+ * Compares this host with the cluster that a dry run describes.
+ * @returns the settings to inherit from the cluster, excluding any that the user has set
+ * @throws JoinError if a difference would harm this member or the cluster
  */
-export function agreeWith (trial: Reply, { version, etcdFlags }: Ours): string[] {
-  const { versions, ...settings } = (trial.json?.['etcd'] ?? {}) as Readonly<Record<string, unknown>>
-  const difference = clockDifference(trial) ??
-    (Array.isArray(versions) ? versionDifference(version, versions.map(String)) : undefined)
-  if (difference !== undefined) throw new JoinError(difference)
-
-  const given = parseFlags(etcdFlags)
-  const wanted = [
-    ['quota-backend-bytes', settings['quotaBytes']],
-    ['heartbeat-interval', settings['heartbeatMs']],
-    ['election-timeout', settings['electionMs']]
-  ] as const
-  return wanted.flatMap(([flag, theirs]) => {
-    if (typeof theirs !== 'number') return []
-    const own = given.get(flag)
-    const isDefault = flag === 'quota-backend-bytes' && theirs === DEFAULT_QUOTA
-    if (own === undefined) return isDefault ? [] : [`--${flag}=${theirs}`]
-    const isFine = flag === 'quota-backend-bytes' ? isAtLeast(Number(own), theirs) : Number(own) === theirs
-    if (isFine) return []
-    const harm = flag === 'quota-backend-bytes'
-      ? 'once this member is full, nobody can write any more'
-      : 'the members would disagree on whether the leader is alive'
-    throw new JoinError(`--${flag}=${own} cannot be used here, because the other members have ${theirs}: ${harm}. ` +
-      'Omit the flag')
-  })
+export function checkCompatibility (
+  dryRun: ApiResponse<DryRunBody>, localVersion: EtcdVersion, extraFlags: ExtraFlags
+): ClusterSettings {
+  const { versions = [], quotaBytes, heartbeatMs, electionMs } = dryRun.body.etcd ?? {}
+  checkClockSkew(dryRun.clockOffsetMs)
+  checkVersion(localVersion, versions)
+  return {
+    quotaBytes: inheritQuota(extraFlags, quotaBytes),
+    heartbeatMs: inheritTiming(extraFlags, 'heartbeat-interval', heartbeatMs),
+    electionMs: inheritTiming(extraFlags, 'election-timeout', electionMs)
+  }
 }
 
-/** @param own 0 stands for the default, a negative one for no limit */
-function isAtLeast (own: number, quota: number): boolean {
-  return own < 0 || (own || DEFAULT_QUOTA) >= quota
+/** With too much skew, the host whose clock is behind would reject new certificates as not yet valid. */
+function checkClockSkew (offsetMs: number): void {
+  if (Math.abs(offsetMs) <= CLOCK_SKEW_MS) return
+  const skew = `${Math.round(Math.abs(offsetMs) / 60_000)} minutes ${offsetMs > 0 ? 'behind' : 'ahead of'}`
+  throw new JoinError('ClockSkew', `cannot join: this host's clock is ${skew} the server's. ` +
+    'Synchronize both clocks, for example with `timedatectl set-ntp true`')
 }
 
-/** New certificates would not be valid yet on one of the hosts. */
-function clockDifference ({ clockAheadMs }: Reply): string | undefined {
-  if (Math.abs(clockAheadMs) <= CLOCK_SKEW_MS) return undefined
-  const minutes = Math.round(Math.abs(clockAheadMs) / 60_000)
-  return `this host's clock is ${minutes} minutes ${clockAheadMs > 0 ? 'behind' : 'ahead of'} the server's: ` +
-    'set the clocks of both, as with `timedatectl set-ntp true`'
+/** etcd can join only a cluster that runs the same or the previous minor version. */
+function checkVersion (local: EtcdVersion, memberVersions: readonly string[]): void {
+  const [oldest] = memberVersions.flatMap(text => parseVersion(text) ?? []).sort(compareVersions)
+  if (oldest === undefined) return
+  const minorsAhead = local.major === oldest.major ? local.minor - oldest.minor : Infinity
+  if (minorsAhead === 0 || minorsAhead === 1) return
+  throw new JoinError('VersionMismatch',
+    `etcd ${formatVersion(local)} cannot join a cluster that runs etcd ${formatVersion(oldest)}. ` +
+    `Install etcd ${formatMinorVersion(oldest)} and set LOCKKEEPER_ETCD_BINARY to its path`)
 }
 
-/** etcd refuses to join a newer cluster. In an older one it is compatible with the minor version before its own. */
-function versionDifference (own: EtcdVersion, theirs: readonly string[]): string | undefined {
-  const [oldest] = theirs.flatMap(text => parseVersion(text) ?? []).sort(compareVersions)
-  if (oldest === undefined) return undefined
-  const minorsAhead = own.major === oldest.major ? own.minor - oldest.minor : Infinity
-  if (minorsAhead === 0 || minorsAhead === 1) return undefined
-  return `etcd ${formatVersion(own)} of this host cannot join a cluster of etcd ${formatVersion(oldest)}: install ` +
-    `etcd ${oldest.major}.${oldest.minor}, and name it with LOCKKEEPER_ETCD_BINARY`
+function inheritQuota ({ values }: ExtraFlags, clusterBytes: number | undefined): number | undefined {
+  const override = values.get('quota-backend-bytes')
+  if (override === undefined) return clusterBytes === DEFAULT_QUOTA_BYTES ? undefined : clusterBytes
+  // In etcd, 0 selects the default quota and a negative value disables the quota.
+  const localBytes = Number(override) || DEFAULT_QUOTA_BYTES
+  if (clusterBytes === undefined || localBytes < 0 || localBytes >= clusterBytes) return undefined
+  throw new JoinError('SettingMismatch', `cannot use --quota-backend-bytes=${override}: the other members use ` +
+    `${clusterBytes}, and the whole cluster rejects writes once any member exceeds its quota. Omit the flag`)
+}
+
+function inheritTiming ({ values }: ExtraFlags, flag: string, clusterMs: number | undefined): number | undefined {
+  const override = values.get(flag)
+  if (override === undefined) return clusterMs
+  if (clusterMs === undefined || Number(override) === clusterMs) return undefined
+  throw new JoinError('SettingMismatch', `cannot use --${flag}=${override}: the other members use ${clusterMs}, ` +
+    'so members would disagree on whether the leader is alive. Omit the flag')
 }

@@ -1,99 +1,78 @@
-/**
- * Finds what would keep etcd from starting before the server is asked: a member that was let in and cannot start keeps
- * everybody else out.
- */
+/** Local preflight checks: etcd's flags, the files that they refer to, and the listen ports. */
 import { once } from 'node:events'
 import { constants } from 'node:fs'
 import { access, readFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
-import { parseFlags } from '../../etcd/process/flags.ts'
 import { validateEtcdArgs } from '../../etcd/process/spawn.ts'
-import { urlHost, listenHost } from '../../lib/net.ts'
+import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
+import { listenHost, urlHost } from '../../lib/net.ts'
 import { validatePeerCertificate } from '../../pki/certificates.ts'
-import { UsageError } from '../../lib/errors.ts'
+import { renderArgs, renderFlags } from '../config.ts'
+import type { MemberConfig } from '../config.ts'
+import { MemberUsageError } from '../errors.ts'
 
-const NOT_TO_BE_GIVEN: ReadonlyArray<readonly [RegExp, string]> = [
-  [/^(name|data-dir)$/, 'give it before the --'],
-  [/^initial-/, 'the joiner sets it from the server\'s answer'],
-  [/^(force-new-cluster|discovery.*)$/, 'it would begin another cluster'],
-  [/^config-file$/, 'etcd would ignore all other flags'],
-  [/^wal-dir$/, 'the joiner needs the WAL in the data directory'],
-  [/^log-outputs?$/, 'the joiner needs etcd\'s log, and passes it on to stderr']
-]
-/** These levels hide "the member has been permanently removed", which is a warning. */
-const TOO_QUIET = /^(error|dpanic|panic|fatal)$/
-
-/** @throws UsageError for an etcd flag that the joiner sets itself, or cannot work with */
-export function checkFlags (etcdFlags: readonly string[]): void {
-  for (const [name, value] of parseFlags(etcdFlags)) {
-    if (name === 'log-level' && TOO_QUIET.test(value)) {
-      throw new UsageError(`--log-level=${value} cannot be used here: ` +
-        'the joiner needs the warnings in etcd\'s log')
-    }
-    const [, why] = NOT_TO_BE_GIVEN.find(([pattern]) => pattern.test(name)) ?? []
-    if (why !== undefined) throw new UsageError(`--${name} cannot be used here: ${why}`)
-  }
-}
+type ListenFlag = '--listen-peer-urls' | '--listen-client-urls'
 
 /**
- * @param args all flags that etcd will be started with
- * @throws UsageError
+ * Checks that etcd could start on this host with the given configuration.
+ * @throws MemberUsageError
  */
-export async function checkStart (binary: string, args: readonly string[]): Promise<void> {
-  const complaint = validateEtcdArgs(binary, args)
-  if (complaint !== undefined) throw new UsageError(`etcd does not take the flags after --: ${complaint}`)
-  const flags = parseFlags(args)
-  for (const [name, value] of flags) {
-    if (!/-file$/.test(name) || value === '') continue
-    await access(value, constants.R_OK).catch((error: unknown) => {
-      throw new UsageError(`--${name}: ${error instanceof Error ? error.message : String(error)}`)
+export async function checkEtcdConfig (binaryPath: string, config: MemberConfig): Promise<void> {
+  const flagError = validateEtcdArgs(binaryPath, renderArgs(config))
+  if (flagError !== undefined) {
+    throw new MemberUsageError('EtcdFlagInvalid', `etcd rejected the flags after --: ${flagError}`)
+  }
+  await checkFilesReadable(config)
+  await checkPeerCertificate(config)
+  for (const url of config.listenPeerUrls) await checkCanListen(url, '--listen-peer-urls')
+  for (const url of config.listenClientUrls) await checkCanListen(url, '--listen-client-urls')
+}
+
+async function checkFilesReadable (config: MemberConfig): Promise<void> {
+  for (const [flag, path] of renderFlags(config)) {
+    if (!flag.endsWith('-file') || path === '') continue
+    await access(path, constants.R_OK).catch((cause: unknown) => {
+      throw new MemberUsageError('FileUnreadable', `cannot read --${flag}: ${errorMessage(cause)}`, { cause })
     })
-  }
-  const certFile = flags.get('peer-cert-file')
-  const peerUrl = flags.get('initial-advertise-peer-urls')
-  if (certFile !== undefined && peerUrl?.startsWith('https:') === true) {
-    const text = await readFile(certFile, 'utf8')
-    let why: string | undefined
-    try {
-      why = validatePeerCertificate(text, urlHost(peerUrl))
-    } catch (error) {
-      throw new UsageError(`${certFile}: ${error instanceof Error ? error.message : String(error)}`)
-    }
-    if (why !== undefined) {
-      const remedy = 'the other members would refuse it. Give another one with --cert-dir'
-      throw new UsageError(`${certFile} ${why}: ${remedy}`)
-    }
-  }
-  for (const name of ['listen-peer-urls', 'listen-client-urls']) {
-    const urls = (flags.get(name) ?? '').split(',')
-    for (const url of urls.filter(each => URL.canParse(each))) await checkListen(name, url)
   }
 }
 
-async function checkListen (flag: string, url: string): Promise<void> {
+async function checkPeerCertificate ({ peerUrl, peerTls: { cert: path } }: MemberConfig): Promise<void> {
+  if (path === undefined || !peerUrl.startsWith('https:')) return
+  const pem = await readFile(path, 'utf8')
+  let problem: string | undefined
+  try {
+    problem = validatePeerCertificate(pem, urlHost(peerUrl))
+  } catch (cause) {
+    throw new MemberUsageError('CertificateInvalid', `cannot parse ${path}: ${errorMessage(cause)}`, { cause })
+  }
+  if (problem === undefined) return
+  throw new MemberUsageError('CertificateInvalid',
+    `${path} ${problem}. The other members would reject it. Provide a different certificate with --cert-dir`)
+}
+
+async function checkCanListen (url: string, flag: ListenFlag): Promise<void> {
+  if (!URL.canParse(url)) return
   const { port, protocol } = new URL(url)
   if (!protocol.startsWith('http')) return
-  const host = urlHost(url)
   const server = createServer()
   try {
-    server.listen(Number(port), listenHost(host))
+    server.listen(Number(port), listenHost(urlHost(url)))
     await once(server, 'listening')
     await new Promise(resolve => { server.close(resolve) })
   } catch (error) {
-    throw new UsageError(`etcd could not listen: ${whyNotListening(error as NodeJS.ErrnoException, flag, host, port)}`)
+    throw toListenError(error, url, flag)
   }
 }
 
-function whyNotListening ({ code, message }: NodeJS.ErrnoException, flag: string, host: string, port: string): string {
-  switch (code) {
-    case 'EADDRINUSE': {
-      const option = flag === 'listen-peer-urls' ? '--peer-url' : `--${flag} after --`
-      return `port ${port} is taken by another program: stop it, or give another ${option}`
-    }
-    case 'EADDRNOTAVAIL':
-      return `${host} is not an address of this host; ` +
-        `if it leads here through NAT or a proxy, also give --${flag} after --`
-    default:
-      return message
+function toListenError (cause: unknown, url: string, flag: ListenFlag): MemberUsageError {
+  if (hasErrorCode(cause, 'EADDRINUSE')) {
+    const option = flag === '--listen-peer-urls' ? '--peer-url' : `${flag} after --`
+    return new MemberUsageError('PortInUse', `cannot listen on ${url}: port ${new URL(url).port} is in use. ` +
+      `Stop the process that is using it, or choose another port with ${option}`, { cause })
   }
+  const detail = hasErrorCode(cause, 'EADDRNOTAVAIL')
+    ? `${urlHost(url)} is not a local address. If this host is behind NAT or a proxy, also pass ${flag} after --`
+    : errorMessage(cause)
+  return new MemberUsageError('ListenFailed', `cannot listen on ${url}: ${detail}`, { cause })
 }

@@ -1,38 +1,42 @@
-import t from 'tap'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
+import t from 'tap'
+import type { Test } from 'tap'
+import { listLocalMembers, lockMemberDir } from '../../../src/member/directory.ts'
+import type { MemberDirLock, MemberDirOptions } from '../../../src/member/directory.ts'
 import { writeMemberFile } from '../../../src/member/state-file.ts'
-import { lockMemberDir, listLocalMembers } from '../../../src/member/directory.ts'
-import type { MemberDirOptions } from '../../../src/member/directory.ts'
-import type { Teardown } from '../../support/etcd.ts'
 
-/** Gives it back before the test's folders are gone: new ones may get their inodes. */
-async function claimFor (t: Teardown, options: MemberDirOptions): ReturnType<typeof lockMemberDir> {
-  const claimed = await lockMemberDir(options)
-  t.teardown(claimed.release)
-  return claimed
+/** The lock must be released on teardown, because a later test directory may reuse the inode. */
+async function lockUntilTeardown (t: Test, options: MemberDirOptions): Promise<MemberDirLock> {
+  const lock = await lockMemberDir(options)
+  t.teardown(lock.release)
+  return lock
 }
 
-t.test('joiners without a name get folders of their own, and one that is given back is taken again', async t => {
+t.test('an unnamed joiner gets the first unlocked directory', async t => {
   const membersDir = t.testdir()
-  const first = await claimFor(t, { membersDir })
-  const second = await claimFor(t, { membersDir })
+  const first = await lockUntilTeardown(t, { membersDir })
+  const second = await lockUntilTeardown(t, { membersDir })
   t.same([first.node, second.node], [hostname(), `${hostname()}-2`])
   first.release()
-  t.equal((await claimFor(t, { membersDir })).node, hostname())
+  t.equal((await lockUntilTeardown(t, { membersDir })).node, hostname())
 })
 
-t.test('a folder that a living joiner has is refused to another one', async t => {
+t.test('rejects a directory that another joiner has locked', async t => {
   const dataDir = t.testdir()
-  await claimFor(t, { dataDir, membersDir: '' })
-  await t.rejects(lockMemberDir({ dataDir, membersDir: '' }), /another joiner uses/)
+  await lockUntilTeardown(t, { dataDir })
+  await t.rejects(lockMemberDir({ dataDir }), { code: 'DataDirLocked' })
 })
 
-t.test('the members of a host are those that were started there and have not left', async t => {
-  const membersDir = t.testdir({ stray: {} })
+t.test('lists only members that have a state file and have not left', async t => {
+  const membersDir = t.testdir({ emptyDirectory: {}, file: '' })
   const member = { node: 'm', peerUrl: 'https://m:2380', clientUrl: 'https://127.0.0.1:2379' }
   await writeMemberFile(join(membersDir, 'a'), { ...member, phase: 'joined' })
   await writeMemberFile(join(membersDir, 'b'), { ...member, phase: 'left' })
   t.same(await listLocalMembers(membersDir), ['a'])
-  t.same(await listLocalMembers(join(membersDir, 'none')), [])
+  t.same(await listLocalMembers(join(membersDir, 'missing')), [])
+})
+
+t.test('does not mistake an unreadable state file for a missing one', async t => {
+  await t.rejects(listLocalMembers(t.testdir({ a: { 'member.json': {} } })), { code: 'EISDIR' })
 })

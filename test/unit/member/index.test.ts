@@ -1,11 +1,11 @@
-import t from 'tap'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import t from 'tap'
 
-t.test('other programs can import what the joiner\'s documentation names', async t => {
-  const text = readFileSync(join(import.meta.dirname, '../../../src/member/index.ts'), 'utf8')
-  const [, names = '', from = ''] = /import \{ (.*) \} from '(.*)'/.exec(text) ?? []
-  t.equal(from, 'lockkeeper/joiner')
-  const joiner = await import(from) as object
+t.test('lockkeeper/joiner exports everything that its usage example imports', async t => {
+  const source = readFileSync(join(import.meta.dirname, '../../../src/member/index.ts'), 'utf8')
+  const [, names = '', specifier = ''] = /import \{ (.*) \} from '(.*)'/.exec(source) ?? []
+  t.equal(specifier, 'lockkeeper/joiner')
+  const joiner = await import(specifier) as object
   t.same(names.split(', ').filter(name => !(name in joiner)), [])
 })

@@ -1,39 +1,48 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import type { Test } from 'tap'
-import { once } from 'node:events'
-import http from 'node:http'
-import type { AddressInfo } from 'node:net'
+import { checkNotSuperseded, fetchPeerReports, isReportedRemoved, withPeerClient } from '../../../src/member/peers.ts'
+import type { PeerReports, PeerUrlLists } from '../../../src/member/peers.ts'
 import type { MemberFile } from '../../../src/member/state-file.ts'
-import { isRemoved } from '../../../src/member/peers.ts'
 
-const member: MemberFile = {
-  node: 'm4', peerUrl: 'http://127.0.0.1:1', clientUrl: 'http://127.0.0.1:2', phase: 'started',
-  memberId: 'ff', clusterId: 'c1'
+const CLOSED_URL = 'http://127.0.0.1:1'
+const MEMBER: MemberFile = {
+  node: 'm4', peerUrl: CLOSED_URL, clientUrl: 'http://127.0.0.1:2', phase: 'started', memberId: 'ff', clusterId: 'c1'
 }
 
-/** A peer port that lists members with these IDs. @returns its URL */
-async function peerPort (t: Test, ids: readonly number[], clusterId = 'c1'): Promise<string> {
-  const server = http.createServer((_request, response) => {
+/** Starts a fake peer that lists the given member IDs, and returns its peer URLs. */
+async function startPeer (t: Test, memberIds: readonly number[], clusterId = 'c1'): Promise<string[]> {
+  const server = createServer((_request, response) => {
     response.setHeader('x-etcd-cluster-id', clusterId)
-    response.end(JSON.stringify(ids.map(id => ({ id, peerURLs: [] }))))
+    response.end(JSON.stringify(memberIds.map(id => ({ id, peerURLs: [] }))))
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.teardown(() => server.close())
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  return [`http://127.0.0.1:${(server.address() as AddressInfo).port}`]
 }
 
-t.test('a member counts as removed when most of the others do not list it', async t => {
-  const [withIt, without, also] = await Promise.all([[1, 0xff], [1], [1]].map(async ids => peerPort(t, ids)))
-  const [one, two, three] = [[withIt!], [without!], [also!]]
-  t.equal(await isRemoved(member, [], [one, two, three]), true)
-  t.equal(await isRemoved(member, [], [one, one, two]), false, 'one may not know of it yet')
-  t.equal(await isRemoved(member, [], [one, one, [without!, also!]]), false, 'each has one voice, however many URLs')
-  t.equal(await isRemoved(member, [], [two, [member.peerUrl], [member.peerUrl]]), false, 'the others may know better')
-  t.equal(await isRemoved(member, [], [[await peerPort(t, [])]]), false, 'it has not read its log yet')
+async function fetchReports (...peers: PeerUrlLists): Promise<PeerReports> {
+  return withPeerClient({}, async client => fetchPeerReports(client, peers))
+}
+
+t.test('a member counts as removed only if a majority of its peers do not list it', async t => {
+  const isRemoved = async (...peers: PeerUrlLists) => isReportedRemoved(MEMBER, await fetchReports(...peers))
+  const listing = await startPeer(t, [1, 0xff])
+  const omitting = await startPeer(t, [1])
+  t.equal(await isRemoved(listing, omitting, omitting), true)
+  t.equal(await isRemoved(listing, listing, omitting), false, 'a minority may be lagging')
+  t.equal(await isRemoved(listing, [...omitting, ...omitting]), false, 'a peer with two URLs counts once')
+  t.equal(await isRemoved(omitting, [CLOSED_URL], [CLOSED_URL]), false, 'unreachable peers are not evidence')
+  t.equal(await isRemoved(await startPeer(t, [])), false, 'a peer that has not replayed its log is not evidence')
+  t.equal(await isRemoved(await startPeer(t, [1], 'c2')), false, 'a foreign peer is not evidence')
 })
 
-t.test('nor does what another cluster lists count, but most of the others there end the start', async t => {
-  const [known, strange] = [[await peerPort(t, [0xff])], [await peerPort(t, [1], 'c2')]]
-  t.equal(await isRemoved(member, [], [known, known, strange]), false)
-  await t.rejects(isRemoved(member, [], [known, strange, strange]), { message: /the others are now the cluster c2/ })
+t.test('a cluster counts as superseded only if foreign peers make quorum impossible', async t => {
+  const peer = await startPeer(t, [0xff])
+  const foreignPeer = await startPeer(t, [1], 'c2')
+  const check = async (...peers: PeerUrlLists) => { checkNotSuperseded(MEMBER, await fetchReports(...peers), 'join') }
+  await t.resolves(check(peer, peer, foreignPeer))
+  await t.rejects(check(peer, foreignPeer, foreignPeer), { code: 'ClusterSuperseded', message: /cluster c2/ })
 })

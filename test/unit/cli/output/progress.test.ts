@@ -1,45 +1,47 @@
+import { Writable } from 'node:stream'
 import t from 'tap'
-import { PassThrough } from 'node:stream'
-import { showProgress } from '../../../../src/cli/output/progress.ts'
+import { createProgressPrinter } from '../../../../src/cli/output/progress.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
 
-const waiting = (position: number): JoinEvent => ({
-  kind: 'waiting',
-  detail: 'JoinInProgress: b is joining',
-  position,
-  estimatedWaitMs: 6_000
-})
-const steps: readonly JoinEvent[] = [waiting(1), waiting(1), waiting(0), { kind: 'admitted', memberId: 'ab' }]
-
-function show (terminal: object, isJson = false): string {
-  const stream = Object.assign(new PassThrough(), terminal)
-  const progress = showProgress(stream as unknown as NodeJS.WriteStream, isJson)
-  for (const step of steps) progress.tell(step)
-  progress.end()
-  const read = (): Buffer | null => stream.read() as Buffer | null
-  let text = ''
-  for (let chunk = read(); chunk !== null; chunk = read()) text += chunk.toString()
-  return text
+function waiting (position: number): JoinEvent {
+  const detail = 'JoinInProgress: b is joining'
+  return { kind: 'waiting', reason: 'JoinInProgress', detail, position, estimatedWaitMs: 6_000 }
 }
 
-t.test('off a terminal, and on one without a size, each step is a line, told once', async t => {
-  const lines = [
-    'waiting (place 2 in the line, about 6 s): JoinInProgress: b is joining',
-    'waiting (place 1 in the line, about 6 s): JoinInProgress: b is joining',
-    'let in as member ab',
+const EVENTS: readonly JoinEvent[] = [waiting(1), waiting(1), waiting(0), { kind: 'admitted', memberId: 'ab' }]
+
+function printEvents (terminal: Partial<NodeJS.WriteStream>, isJson = false): string {
+  let output = ''
+  const stream = new Writable({
+    write (chunk: Buffer, _encoding, done) {
+      output += chunk.toString()
+      done()
+    }
+  })
+  const printer = createProgressPrinter(Object.assign(stream, terminal) as NodeJS.WriteStream, isJson)
+  for (const event of EVENTS) printer.onEvent(event)
+  printer.close()
+  return output
+}
+
+t.test('prints one line per change if lines cannot be rewritten', async t => {
+  const expected = [
+    'waiting (queue position 2, about 6 s): JoinInProgress: b is joining',
+    'waiting (queue position 1, about 6 s): JoinInProgress: b is joining',
+    'admitted as member ab',
     ''
   ].join('\n')
-  t.equal(show({}), lines)
-  t.equal(show({ isTTY: true, columns: 0 }), lines)
+  t.equal(printEvents({}), expected, 'pipe')
+  t.equal(printEvents({ isTTY: true, columns: 0 }), expected, 'terminal without a size')
 })
 
-t.test('on a terminal a place in the line is rewritten, and what was reached stays', async t => {
-  const written = show({ isTTY: true, columns: 80, rows: 24 })
-  t.match(written, /place 2 [^\n]*\n\u001b\[[^\n]*place 1 /)
-  t.match(written, /let in as member ab\n/)
+t.test('updates the queue position in place on a terminal', async t => {
+  const output = printEvents({ isTTY: true, columns: 80, rows: 24 })
+  t.match(output, /position 2,[^\n]*\n\u001b\[[^\n]*position 1,/)
+  t.match(output, /admitted as member ab\n/)
 })
 
-t.test('programs get an object a line', async t => {
-  const lines = show({ isTTY: true, columns: 80 }, true).trim().split('\n')
-  t.same(lines.map(line => JSON.parse(line) as unknown), [steps[0], steps[2], steps[3]])
+t.test('prints one JSON object per line, even on a terminal', async t => {
+  const lines = printEvents({ isTTY: true, columns: 80 }, true).trim().split('\n')
+  t.same(lines.map(line => JSON.parse(line) as unknown), [EVENTS[0], EVENTS[2], EVENTS[3]])
 })

@@ -1,14 +1,19 @@
 import t from 'tap'
 import { buildMemberArgs, parseFlags } from '../../../../src/etcd/process/flags.ts'
 
-t.test('a member that others know by an address is also there for programs of its own host, on loopback', async t => {
-  const listening = (clientUrl: string): string | undefined => {
-    const flags = buildMemberArgs({ name: 'm', dataDir: 'd', peerUrl: 'https://10.0.0.1:2380', clientUrl, tls: undefined })
-    return parseFlags(flags).get('listen-client-urls')
-  }
+t.test('the client listen URLs always cover loopback', async t => {
+  const spec = { name: 'm', dataDir: 'd', peerUrl: 'https://10.0.0.1:2380', tls: undefined }
   for (const [clientUrl, expected] of [
     ['https://10.0.0.1:2379', 'https://10.0.0.1:2379,https://127.0.0.1:2379'],
     ['https://127.0.0.1:2379', 'https://127.0.0.1:2379'],
     ['https://m.example:2379', 'https://0.0.0.0:2379']
-  ] as const) t.equal(listening(clientUrl), expected, clientUrl)
+  ] as const) {
+    t.equal(parseFlags(buildMemberArgs({ ...spec, clientUrl })).get('listen-client-urls'), expected, clientUrl)
+  }
+})
+
+t.test('parses Go flag syntax, and prefers arguments to environment variables', async t => {
+  const environment = new Map([['ETCD_A', 'env'], ['ETCD_DATA_DIR', '/data'], ['HOME', '/root']])
+  const flags = parseFlags(['-a=1', '--b', 'x=y', '--c', '--a=2', '--d='], environment)
+  t.strictSame(Object.fromEntries(flags), { 'a': '2', 'b': 'x=y', 'c': 'true', 'd': '', 'data-dir': '/data' })
 })

@@ -1,0 +1,86 @@
+/**
+ * Decoders for the bodies of join API responses. A response may come from a proxy, from k0s's API or from a newer
+ * server, so each field is checked separately: a missing or mistyped field becomes undefined, and the rest stay usable.
+ * The schemas are imported as types only, which keeps the server's dependencies out of the joiner bundle.
+ */
+import type { CertificateResponse, DryRunResponse, EncodedClusterCa, JoinResponse, ProblemDetails } from './schemas.ts'
+
+/** A schema type in which every field is optional and every enum accepts unknown values. */
+type Lenient<T> =
+  T extends string ? string
+    : T extends number | boolean | readonly unknown[] ? T
+      : { readonly [Key in keyof T]?: Lenient<NonNullable<T[Key]>> | undefined }
+
+export type ProblemBody = Lenient<Pick<ProblemDetails, 'reason' | 'detail' | 'queue'>>
+export type JoinBody = Lenient<Pick<JoinResponse, 'memberId' | 'clusterId' | 'initialCluster' | 'ca' | 'clusterCa'>>
+export type DryRunBody =
+  Lenient<Pick<DryRunResponse, 'verdict' | 'clusterId' | 'peerUrls' | 'etcd' | 'ca' | 'certificateError'>>
+export type CertificateBody = Lenient<CertificateResponse>
+
+/** Decodes the fields that explain an error, or the `wait` verdict of a dry run. */
+export function decodeProblem (json: unknown): ProblemBody {
+  const { reason, detail, title, queue } = asFields<ProblemDetails>(json)
+  const { position } = asFields<NonNullable<ProblemDetails['queue']>>(queue)
+  return { reason: asString(reason), detail: asString(detail ?? title), queue: { position: asNumber(position) } }
+}
+
+/** Decodes the response to a join request. */
+export function decodeJoin (json: unknown): JoinBody {
+  const { memberId, clusterId, initialCluster, ca, clusterCa } = asFields<JoinResponse>(json)
+  const { cert, key } = asFields<JoinResponse['ca']>(ca)
+  return {
+    memberId: asString(memberId),
+    clusterId: asString(clusterId),
+    initialCluster: asStrings(initialCluster),
+    ca: { cert: asString(cert), key: asString(key) },
+    clusterCa: decodeClusterCa(clusterCa)
+  }
+}
+
+function decodeClusterCa (json: unknown): JoinBody['clusterCa'] {
+  const { cert, key, saKey, saPub } = asFields<EncodedClusterCa>(json)
+  return { cert: asString(cert), key: asString(key), saKey: asString(saKey), saPub: asString(saPub) }
+}
+
+/** Decodes the response to a dry run. */
+export function decodeDryRun (json: unknown): DryRunBody {
+  const { verdict, clusterId, peerUrls, etcd, ca, certificateError } = asFields<DryRunResponse>(json)
+  const { versions, databaseBytes, quotaBytes, heartbeatMs, electionMs } = asFields<DryRunResponse['etcd']>(etcd)
+  return {
+    verdict: asString(verdict),
+    clusterId: asString(clusterId),
+    peerUrls: Array.isArray(peerUrls) ? peerUrls.map(urls => asStrings(urls) ?? []) : undefined,
+    etcd: {
+      versions: asStrings(versions),
+      databaseBytes: asNumber(databaseBytes),
+      quotaBytes: asNumber(quotaBytes),
+      heartbeatMs: asNumber(heartbeatMs),
+      electionMs: asNumber(electionMs)
+    },
+    ca: typeof ca === 'boolean' ? ca : undefined,
+    certificateError: asString(certificateError)
+  }
+}
+
+/** Decodes the response to a certificate signing request. */
+export function decodeCertificate (json: unknown): CertificateBody {
+  const { certificate, ca } = asFields<CertificateResponse>(json)
+  return { certificate: asString(certificate), ca: asString(ca) }
+}
+
+/** Exposes the field names of a schema without trusting their values. */
+function asFields<Schema> (value: unknown): { readonly [Key in keyof Schema]?: unknown } {
+  return typeof value === 'object' && value !== null ? value : {}
+}
+
+function asString (value: unknown): string | undefined {
+  return typeof value === 'string' ? value : undefined
+}
+
+function asNumber (value: unknown): number | undefined {
+  return typeof value === 'number' ? value : undefined
+}
+
+function asStrings (value: unknown): string[] | undefined {
+  return Array.isArray(value) ? value.filter(item => typeof item === 'string') : undefined
+}

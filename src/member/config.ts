@@ -1,0 +1,120 @@
+/**
+ * The typed configuration of a member's etcd. The user's extra flags are parsed once and merged into it. Phases read
+ * its fields, and it is rendered as flags only to be validated or passed to etcd.
+ */
+import { buildMemberFlags, defaultMemberSettings, formatFlags, parseFlags } from '../etcd/process/flags.ts'
+import type { EtcdFlags, MemberSettings, MemberTls, PortTls } from '../etcd/process/flags.ts'
+import { findEtcdDataDir } from './directory.ts'
+import { MemberUsageError } from './errors.ts'
+import type { ClusterSettings, MemberFile } from './state-file.ts'
+
+/** The etcd flags that the user passed after `--`. They take precedence over the joiner's settings. */
+export interface ExtraFlags {
+  /** The original arguments. They reach etcd verbatim, because only etcd knows which of its flags take a value. */
+  readonly args: readonly string[]
+  readonly values: EtcdFlags
+}
+
+/** A member's configuration. The URLs and TLS file paths include any overrides from `extraFlags`. */
+export interface MemberConfig extends MemberSettings {
+  /** The client URLs that serve HTTP, including /metrics. */
+  readonly listenClientHttpUrls: readonly string[]
+  readonly peerAutoTls: boolean
+  /** One `name=peerUrl` entry per member. Undefined if a WAL exists, since etcd then ignores the flag. */
+  readonly initialCluster: readonly string[] | undefined
+  readonly clusterSettings: ClusterSettings
+  readonly extraFlags: ExtraFlags
+}
+
+const FORBIDDEN_FLAGS: ReadonlyArray<readonly [name: RegExp, explanation: string]> = [
+  [/^(name|data-dir)$/, 'it is a lockkeeper option. Put it before the --'],
+  [/^initial-/, 'the joiner sets it from the server\'s response'],
+  [/^(force-new-cluster|discovery.*)$/, 'it would bootstrap a second cluster'],
+  [/^config-file$/, 'etcd would ignore all other flags'],
+  [/^wal-dir$/, 'the joiner requires the WAL to be in the data directory'],
+  [/^log-outputs?$/, 'the joiner reads etcd\'s log and forwards it to stderr']
+]
+/** These levels suppress the warning "the member has been permanently removed". */
+const FORBIDDEN_LOG_LEVELS = ['error', 'dpanic', 'panic', 'fatal']
+
+/**
+ * Parses the user's extra etcd flags. Unknown flags are left for etcd to validate.
+ * @throws MemberUsageError if a flag is unsafe or is managed by the joiner
+ */
+export function parseExtraFlags (args: readonly string[]): ExtraFlags {
+  const values = parseFlags(args)
+  for (const [name, value] of values) {
+    if (name === 'log-level' && FORBIDDEN_LOG_LEVELS.includes(value)) {
+      throw new MemberUsageError('EtcdFlagForbidden',
+        `cannot pass --log-level=${value} to etcd: the joiner relies on the warnings in etcd's log`)
+    }
+    const [, explanation] = FORBIDDEN_FLAGS.find(([pattern]) => pattern.test(name)) ?? []
+    if (explanation !== undefined) {
+      throw new MemberUsageError('EtcdFlagForbidden', `cannot pass --${name} to etcd: ${explanation}`)
+    }
+  }
+  return { args, values }
+}
+
+/** Builds a member's configuration from its state, its certificates and the user's extra flags. */
+export function buildMemberConfig (
+  { dataDir, extraFlags }: { readonly dataDir: string, readonly extraFlags: ExtraFlags },
+  { node, peerUrl, clientUrl, clusterSettings = {} }: MemberFile,
+  tls: MemberTls | undefined,
+  initialCluster?: readonly string[]
+): MemberConfig {
+  const defaults = defaultMemberSettings({ name: node, dataDir: findEtcdDataDir(dataDir), peerUrl, clientUrl, tls })
+  const overrides = extraFlags.values
+  const getUrls = (flag: string): string[] | undefined => overrides.get(flag)?.split(',')
+  const customListenUrls = getUrls('listen-client-urls')
+  const listenClientUrls = customListenUrls ?? defaults.listenClientUrls
+  return {
+    ...defaults,
+    listenPeerUrls: getUrls('listen-peer-urls') ?? defaults.listenPeerUrls,
+    listenClientUrls,
+    listenClientHttpUrls: getUrls('listen-client-http-urls') ?? listenClientUrls,
+    advertiseClientUrls: getUrls('advertise-client-urls') ??
+      customListenUrls?.map(url => replaceWildcardHost(url, new URL(peerUrl).hostname)) ??
+      defaults.advertiseClientUrls,
+    clientTls: overrideTlsFiles(defaults.clientTls, overrides, ''),
+    peerTls: overrideTlsFiles(defaults.peerTls, overrides, 'peer-'),
+    peerAutoTls: overrides.get('peer-auto-tls') === 'true',
+    initialCluster,
+    clusterSettings,
+    extraFlags
+  }
+}
+
+function replaceWildcardHost (url: string, host: string): string {
+  return url.replace(/\/\/(0\.0\.0\.0|\[::\]):/, `//${host}:`)
+}
+
+function overrideTlsFiles (defaults: PortTls, overrides: EtcdFlags, prefix: '' | 'peer-'): PortTls {
+  return {
+    clientCertAuth: defaults.clientCertAuth,
+    ca: overrides.get(`${prefix}trusted-ca-file`) ?? defaults.ca,
+    cert: overrides.get(`${prefix}cert-file`) ?? defaults.cert,
+    key: overrides.get(`${prefix}key-file`) ?? defaults.key
+  }
+}
+
+/** Renders etcd's command line. The extra flags come last, because etcd uses the last occurrence of a flag. */
+export function renderArgs (config: MemberConfig): string[] {
+  return [...formatFlags(buildManagedFlags(config)), ...config.extraFlags.args]
+}
+
+/** Returns the effective value of every flag that {@link renderArgs} sets. */
+export function renderFlags (config: MemberConfig): EtcdFlags {
+  return new Map([...buildManagedFlags(config), ...config.extraFlags.values])
+}
+
+function buildManagedFlags (config: MemberConfig): EtcdFlags {
+  return buildMemberFlags(config, {
+    // Set even if a WAL exists. Otherwise etcd would bootstrap a second cluster if it found its data directory empty.
+    'initial-cluster-state': 'existing',
+    'initial-cluster': config.initialCluster?.join(','),
+    'quota-backend-bytes': config.clusterSettings.quotaBytes,
+    'heartbeat-interval': config.clusterSettings.heartbeatMs,
+    'election-timeout': config.clusterSettings.electionMs
+  })
+}

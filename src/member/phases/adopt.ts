@@ -1,0 +1,91 @@
+/**
+ * The adopt phase, which replaces preflight and request if etcd data exists without a recorded membership. Either
+ * another tool ran the member, or the state file was lost.
+ */
+import { parsePeerUrl } from '../../admission/rules/peer-url.ts'
+import { postDryRun } from '../../api/client.ts'
+import type { JoinRequestBody } from '../../api/schemas.ts'
+import type { EtcdBinary } from '../../etcd/process/binary.ts'
+import { readLocalMember } from '../../etcd/storage/local-member.ts'
+import type { LocalMember } from '../../etcd/storage/local-member.ts'
+import { buildMemberConfig } from '../config.ts'
+import type { JoinContext } from '../context.ts'
+import { findEtcdDataDir } from '../directory.ts'
+import { MemberUsageError } from '../errors.ts'
+import { checkEtcdConfig } from '../preflight/etcd-config.ts'
+import { moveAsideHint } from '../remediation.ts'
+import type { MemberFile } from '../state-file.ts'
+import { chooseClientUrl } from '../urls.ts'
+import { ensureCertificates } from './certificates.ts'
+
+/**
+ * Reconstructs a member's state from its etcd data.
+ * @throws MemberUsageError if the data does not identify its member, or cannot be used safely
+ */
+export async function adoptMember (context: JoinContext, binary: EtcdBinary): Promise<MemberFile> {
+  const { dataDir, runner } = context
+  const stored = await readLocalMember(findEtcdDataDir(dataDir))
+  const peerUrl = stored?.peerUrls[0]
+  if (stored === undefined || peerUrl === undefined) {
+    throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${dataDir}: it does not identify ` +
+      `its member. ${moveAsideHint(undefined, runner.rejoinCommand)}`)
+  }
+  checkIdentity(context, stored)
+  checkCluster(context, stored, await fetchClusterId(context, { node: stored.name, peerAddress: peerUrl }))
+
+  const member: MemberFile = {
+    node: stored.name,
+    peerUrl,
+    clientUrl: stored.clientUrls[0] ?? await chooseClientUrl(peerUrl),
+    // Even a learner is recorded as joined. The joiner did not create this membership and must never roll it back.
+    phase: 'joined',
+    memberId: stored.id,
+    clusterId: stored.clusterId
+  }
+  const config = buildMemberConfig(context, member, await ensureCertificates(context, member))
+  if (peerUrl.startsWith('https:') && config.peerTls.cert === undefined) {
+    throw new MemberUsageError('CertificateRequired', `cannot adopt ${stored.name}: it uses peer TLS. ` +
+      'Set --cert-dir to the directory with its certificates, such as /etc/kubernetes/pki/etcd')
+  }
+  // The port check also fails if the member's previous etcd process is still running.
+  await checkEtcdConfig(binary.path, config)
+  context.onEvent({ kind: 'adopted', node: stored.name, memberId: stored.id, peerUrl })
+  return member
+}
+
+function checkIdentity ({ dataDir, name, peerUrl }: JoinContext, stored: LocalMember): void {
+  const nameMatches = name === undefined || name === stored.name
+  const urlMatches = peerUrl === undefined || stored.peerUrls.some(url => isSamePeerUrl(url, peerUrl))
+  if (nameMatches && urlMatches) return
+  throw new MemberUsageError('IdentityMismatch', `cannot adopt the etcd data in ${dataDir}: ` +
+    `it belongs to ${stored.name} at ${stored.peerUrls.join(', ')}. ` +
+    'Omit --name and --peer-url to run that member, or use a different --data-dir')
+}
+
+function checkCluster ({ dataDir, runner }: JoinContext, stored: LocalMember, expectedId: string | undefined): void {
+  const hint = moveAsideHint(undefined, runner.rejoinCommand)
+  if (expectedId !== undefined && expectedId !== stored.clusterId) {
+    throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${dataDir}: ${stored.name} belongs to ` +
+      `cluster ${stored.clusterId}, but the token is for cluster ${expectedId}. ${hint}`)
+  }
+  // A single member has quorum alone, so starting it could cause a split brain (k0s #5149).
+  if (expectedId === undefined && stored.otherPeerUrls.length === 0) {
+    throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt the etcd data in ${dataDir}: it belongs to a ` +
+      'single-member cluster, and no server confirmed that this is the cluster to join. ' +
+      `Provide a token and make sure that its server is reachable. ${hint}`)
+  }
+}
+
+/** Returns the hexadecimal ID of the token's cluster, or undefined if it cannot be determined. */
+async function fetchClusterId ({ token, signal }: JoinContext, params: JoinRequestBody): Promise<string | undefined> {
+  try {
+    return (await postDryRun(await token(), params, signal)).body.clusterId
+  } catch {
+    return undefined // Adoption needs neither a token nor a server, except in the case that `checkCluster` rejects.
+  }
+}
+
+function isSamePeerUrl (a: string, b: string): boolean {
+  const [parsedA, parsedB] = [parsePeerUrl(a), parsePeerUrl(b)]
+  return parsedA.ok && parsedB.ok && parsedA.url === parsedB.url
+}

@@ -1,0 +1,88 @@
+/** The inspect phase: reads the member directory, decides how to proceed, and selects an etcd binary. */
+import { findEtcd } from '../../etcd/process/binary.ts'
+import type { EtcdBinary } from '../../etcd/process/binary.ts'
+import { hasWal } from '../../etcd/storage/data-dir.ts'
+import { readDataVersion, verifyData } from '../../etcd/storage/local-member.ts'
+import { isLocalPeerUrl } from '../address-change.ts'
+import type { JoinContext } from '../context.ts'
+import { decideNextStep } from '../decide.ts'
+import type { NextStep } from '../decide.ts'
+import { findEtcdDataDir, moveEtcdDataAside } from '../directory.ts'
+import { JoinError, MemberUsageError } from '../errors.ts'
+import { moveAsideHint } from '../remediation.ts'
+import { moveAsideId, readMemberFile, removeMemberFile, withoutMembership, writeMemberFile } from '../state-file.ts'
+import type { MemberFile } from '../state-file.ts'
+import { isListening } from '../urls.ts'
+
+export type LocalState = Exclude<NextStep, { kind: 'refuse' }> & {
+  /** The state file of the previous run or attempt. */
+  readonly previous: MemberFile | undefined
+  readonly binary: EtcdBinary
+}
+
+/** The state of a directory without etcd data. */
+export type EmptyLocalState = Extract<LocalState, { kind: 'request' }>
+
+/**
+ * Determines the next step from the member directory. Moves aside any data that the runner cannot reuse.
+ * @throws MemberUsageError if the member has left its cluster
+ * @throws EtcdDataError if the data is unreadable
+ */
+export async function inspectMemberDir (context: JoinContext): Promise<LocalState> {
+  const { dataDir, runner } = context
+  const previous = await readMemberFile(dataDir)
+  const etcdDataDir = findEtcdDataDir(dataDir)
+  const step = decideNextStep(hasWal(etcdDataDir), previous)
+  if (step.kind === 'refuse') {
+    throw new MemberUsageError('MemberRemoved',
+      `cannot start the member in ${dataDir}: ${step.message}. ${moveAsideHint(previous, runner.rejoinCommand)}`)
+  }
+  await verifyData(etcdDataDir)
+  if (step.kind === 'start' && await runner.shouldDiscardData(step.member)) {
+    await moveEtcdDataAside(context)
+    return inspectMemberDir(context)
+  }
+  const dataVersion = step.kind === 'request' ? undefined : await readDataVersion(etcdDataDir, previous?.etcdVersion)
+  return { ...step, previous, binary: await selectBinary(dataVersion) }
+}
+
+/**
+ * Reads the member directory for `--check`, without modifying it.
+ * @throws MemberUsageError if the directory already holds a member
+ */
+export async function inspectEmptyMemberDir ({ dataDir }: JoinContext): Promise<EmptyLocalState> {
+  const previous = await readMemberFile(dataDir)
+  const step = decideNextStep(hasWal(findEtcdDataDir(dataDir)), previous)
+  if (step.kind !== 'request') {
+    throw new MemberUsageError('DataExists', `--check applies only to new members, but ${dataDir} already holds one`)
+  }
+  return { ...step, previous, binary: await selectBinary(undefined) }
+}
+
+/** Finds an etcd binary that is suitable for data last used by the minor version `dataVersion`. */
+async function selectBinary (dataVersion: string | undefined): Promise<EtcdBinary> {
+  const result = await findEtcd({ dataVersion })
+  if (!result.ok) throw new JoinError('EtcdNotFound', result.message)
+  return result.etcd
+}
+
+/**
+ * Moves the existing member's data aside if `--move-aside` names that member. A service can safely pass the option on
+ * every start, because the replacement member has a different ID.
+ * @throws MemberUsageError if the member is still running
+ */
+export async function applyMoveAside (context: JoinContext): Promise<void> {
+  const { dataDir, moveAside, extraFlags } = context
+  const member = await readMemberFile(dataDir)
+  if (moveAside !== moveAsideId(member)) return
+  await context.token() // If there is no token, fail before changing anything.
+  const isLocal = member === undefined || isLocalPeerUrl(member.peerUrl, extraFlags)
+  if (member !== undefined && isLocal && await isListening(member.peerUrl)) {
+    throw new MemberUsageError('MemberRunning',
+      `cannot apply --move-aside: a process is listening at ${member.peerUrl}. Stop etcd first`)
+  }
+  await moveEtcdDataAside(context)
+  // The directory may be a copy from another host. Forget its identity so that the original is not reported as lost.
+  if (!isLocal) await removeMemberFile(dataDir)
+  if (member?.phase === 'left') await writeMemberFile(dataDir, withoutMembership(member))
+}

@@ -1,0 +1,15 @@
+/** The resume phase, which replaces preflight and request if the member already has data and a state file. */
+import { reconcileAddress } from '../address-change.ts'
+import type { JoinContext } from '../context.ts'
+import type { MemberFile } from '../state-file.ts'
+
+/**
+ * Returns the member's state, updated with this host's current address. If a token is available, its server URL and CA
+ * replace the stored ones, so that certificate renewal keeps working after the server moves.
+ */
+export async function resumeMember (context: JoinContext, previous: MemberFile): Promise<MemberFile> {
+  const member = await reconcileAddress(context, previous)
+  // A missing or unusable token must never prevent a member from restarting.
+  const token = await context.token().catch(() => undefined)
+  return token === undefined ? member : { ...member, server: { url: token.server, ca: token.ca } }
+}

@@ -1,0 +1,111 @@
+/** The supervise phase: follows a running etcd through promotion until it exits. */
+import { fetchPeerMembers } from '../../etcd/probe/peer-port.ts'
+import type { EtcdExit } from '../../etcd/process/spawn.ts'
+import { hasWal } from '../../etcd/storage/data-dir.ts'
+import { formatMinorVersion } from '../../etcd/version.ts'
+import { errorMessage } from '../../lib/errors.ts'
+import { publishPeerUrl, stalePeerUrlWarning } from '../address-change.ts'
+import type { JoinContext } from '../context.ts'
+import { findEtcdDataDir, moveEtcdDataAside } from '../directory.ts'
+import { leaveCluster } from '../leave.ts'
+import { PROBE_TIMEOUT_MS } from '../peers.ts'
+import { rollBackMembership } from '../rollback.ts'
+import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
+import { withoutMembership, writeMemberFile } from '../state-file.ts'
+import type { MemberFile } from '../state-file.ts'
+import { awaitPromotion } from './await-promotion.ts'
+import { ensureCertificates } from './certificates.ts'
+
+/** A daily check is enough, because the renewal window (the last third of a certificate's lifetime) lasts months. */
+const RENEWAL_INTERVAL_MS = 24 * 3_600_000
+/** Must exceed the 5 seconds after a membership change during which etcd rejects removals. */
+const LEAVE_TIMEOUT_MS = 8_000
+
+/**
+ * Awaits the member's promotion and then etcd's exit, renewing certificates in the meantime. If the join is aborted,
+ * stops etcd, after first rolling back a member that has not been promoted.
+ * @throws JoinError if etcd was stopped because it is in the wrong cluster
+ */
+export async function superviseEtcd (
+  context: JoinContext, prepared: PreparedMember, etcd: RunningEtcd
+): Promise<EtcdExit> {
+  const { dataDir, signal } = context
+  const member: MemberFile = { ...prepared.member, etcdVersion: formatMinorVersion(prepared.binary.version) }
+  let isVoter = member.phase === 'joined'
+  let rollback = Promise.resolve(false)
+
+  const onPromoted = async (): Promise<void> => {
+    isVoter = true
+    // Best effort: a full disk must not stop a voter. The phase only affects how a later removal is interpreted.
+    await writeMemberFile(dataDir, { ...member, phase: 'joined' }).catch(() => undefined)
+  }
+  const onAbort = (): void => {
+    if (!isVoter && member.memberId !== undefined) rollback = rollBackRunningMember(context, member)
+    void rollback.then(async () => stopEtcd(context, member, etcd))
+  }
+
+  const renewalTimer = scheduleRenewal(context, member)
+  signal.addEventListener('abort', onAbort, { once: true })
+  if (signal.aborted) onAbort()
+  try {
+    const isReady = await awaitPromotion(context, prepared, etcd, onPromoted)
+    if (isReady && prepared.hasNewPeerUrl) void publishPeerUrlOrWarn(context, member)
+    await etcd.exited
+  } catch (error) {
+    etcd.terminate()
+    await etcd.exited
+    throw error
+  } finally {
+    signal.removeEventListener('abort', onAbort)
+    clearInterval(renewalTimer)
+    etcd.client.close()
+  }
+  await recordExit(context, member, await rollback)
+  return etcd.exited
+}
+
+/** Renewal needs no restart, because etcd reloads its certificates for every connection. */
+function scheduleRenewal (context: JoinContext, member: MemberFile): NodeJS.Timeout {
+  return setInterval(() => {
+    ensureCertificates(context, member).catch((error: unknown) => {
+      context.onEvent({ kind: 'warning', code: 'CertificateRenewalFailed', message: errorMessage(error) })
+    })
+  }, RENEWAL_INTERVAL_MS)
+}
+
+async function publishPeerUrlOrWarn ({ onEvent }: JoinContext, member: MemberFile): Promise<void> {
+  try {
+    if (!await publishPeerUrl(member)) onEvent(stalePeerUrlWarning(member))
+  } catch {
+    // Best effort: the voter must keep running, and the next start retries the update.
+  }
+}
+
+/**
+ * Rolls back a member that was last seen as a learner. If it has just been promoted, the server refuses the rollback,
+ * and stopping it could break quorum. In that case the member leaves the cluster through its local etcd.
+ */
+async function rollBackRunningMember (context: JoinContext, member: MemberFile): Promise<boolean> {
+  return rollBackMembership(context, member, async () => {
+    // An error must not prevent shutdown. It is reported as `rollback-failed`.
+    const result = await leaveCluster(context.dataDir, LEAVE_TIMEOUT_MS).catch(() => undefined)
+    return result?.kind === 'left'
+  })
+}
+
+async function stopEtcd ({ onEvent }: JoinContext, member: MemberFile, etcd: RunningEtcd): Promise<void> {
+  const report = await fetchPeerMembers(etcd.client, member.peerUrl, PROBE_TIMEOUT_MS)
+  onEvent({ kind: 'stopping', voters: report?.members.filter(({ isLearner }) => isLearner !== true).length })
+  etcd.terminate()
+}
+
+async function recordExit (context: JoinContext, member: MemberFile, wasRolledBack: boolean): Promise<void> {
+  const { dataDir } = context
+  if (wasRolledBack) {
+    await moveEtcdDataAside(context)
+    await writeMemberFile(dataDir, withoutMembership(member))
+  } else if (member.phase === 'started' && !hasWal(findEtcdDataDir(dataDir))) {
+    // Without a WAL, etcd cannot have participated in Raft, so the membership is still unused.
+    await writeMemberFile(dataDir, { ...member, phase: 'admitted' })
+  }
+}

@@ -1,0 +1,57 @@
+/** Fixtures for the joiner's unit tests. */
+import { once } from 'node:events'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import type { Test } from 'tap'
+import type { ApiResponse } from '../../src/api/client.ts'
+import { decodeDryRun, decodeProblem } from '../../src/api/decode.ts'
+import type { DryRunBody } from '../../src/api/decode.ts'
+import { createCa, issueCertificate } from '../../src/pki/certificates.ts'
+import type { JoinToken } from '../../src/tokens/join-token.ts'
+
+export type RequestKind = 'dry-run' | 'join' | 'delete'
+
+/** An object body is sent as JSON. */
+export type StubResponse = readonly [status: number, body: string | object, headers?: Record<string, string>]
+
+export interface StubServer {
+  readonly token: JoinToken
+  /** The requests received so far. */
+  readonly requests: readonly RequestKind[]
+}
+
+const ca = await createCa('test')
+const serverPair = await issueCertificate(ca, { commonName: 'test', names: ['127.0.0.1'], usages: ['server'] })
+
+/**
+ * Starts a stub join server with real TLS.
+ * @param responses sent in order, regardless of the request. A function is called instead of sending a response.
+ */
+export async function startStubServer (
+  t: Test, responses: ReadonlyArray<StubResponse | (() => void)>
+): Promise<StubServer> {
+  const requests: RequestKind[] = []
+  const server = createServer(serverPair, (request, response) => {
+    request.resume().on('end', () => {
+      const next = responses[requests.length] ?? [400, 'unexpected request']
+      const postKind = request.url?.endsWith('?dryRun=true') === true ? 'dry-run' : 'join'
+      requests.push(request.method === 'DELETE' ? 'delete' : postKind)
+      if (typeof next === 'function') {
+        next()
+        return
+      }
+      const [status, body, headers] = next
+      response.writeHead(status, headers).end(typeof body === 'string' ? body : JSON.stringify(body))
+    })
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  t.teardown(() => { server.close() })
+  const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`
+  return { token: { server: url, ca: ca.cert, bearer: 'abcdef.0123456789abcdef' }, requests }
+}
+
+/** Returns the decoded response to a successful dry run with the given JSON fields. */
+export function dryRunResponse (fields: object, clockOffsetMs = 0): ApiResponse<DryRunBody> {
+  const json = { verdict: 'admit', ...fields }
+  return { status: 200, body: decodeDryRun(json), problem: decodeProblem(json), retryAfterMs: undefined, clockOffsetMs }
+}
