@@ -1,117 +1,110 @@
 /**
- * Does the simulation see? Each of these faults is put into the protocol's source, one at a time, and has to break a
- * promise in one of many worlds.
+ * Mutation tests for the simulation. Each test injects one bug into the production source and expects the invariant
+ * checker to report a violation.
  */
 import t from 'tap'
-import { buildSimulation, simulate } from '../sim/build.ts'
+import { buildSimulation, findViolations, simulate } from '../sim/build.ts'
 import type { Mutation } from '../sim/build.ts'
 
-/** Without a fault, no promise is broken in any of these. */
-const MOST_SEEDS = 3_000
-const core = 'src/admission'
+/** The unmodified source passes all of these seeds. */
+const MAX_SEEDS = 3_000
 
-const faults: Readonly<Record<string, readonly Mutation[]>> = {
-  'a joiner is added as a voter': [{
+const SKIP_REPLICATION_CHECK: Mutation = {
+  file: 'src/admission/promotion.ts',
+  from: 'if (!hasAppliedMarker) {',
+  to: 'if (false) {'
+}
+
+const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
+  'a joiner that is added as a voter': [{
     file: 'src/etcd/client/membership.ts',
     from: 'peerURLs: [peerUrl], isLearner: true',
     to: 'peerURLs: [peerUrl], isLearner: false'
   }],
-  'the slot is given to several': [{
-    file: `${core}/memory/lease.ts`,
+  'a join lock without mutual exclusion': [{
+    file: 'src/admission/state/lease.ts',
     from: 'compare: [{ key, createRevision: 0n }]',
     to: 'compare: []'
   }],
-  'the slot is not given back after a join': [{
-    file: `${core}/attendant.ts`,
-    from: '  await join.slot.release()\n  journal.step(outcome',
-    to: '  journal.step(outcome'
+  'a join lock that is not released after a join': [{
+    file: 'src/admission/reconciler.ts',
+    from: 'await lock.release()\n  logger.step(outcome',
+    to: 'logger.step(outcome'
   }],
-  'nothing is judged again under the slot': [{
-    file: `${core}/admit.ts`,
-    from: 'const verdict = visit.judge(view, slot.revision)\n  if (verdict.kind !== \'admit\' &&',
-    to: 'const verdict = { kind: \'admit\' } as Verdict\n  if (verdict.kind !== \'admit\' &&'
+  'a verdict that is not rechecked under the join lock': [{
+    file: 'src/admission/admit.ts',
+    from: 'const verdict = joiner.evaluate(view, lock.revision)\n  if (verdict.kind !== \'admit\' &&',
+    to: 'const verdict = { kind: \'admit\' }\n  if (verdict.kind !== \'admit\' &&'
   }],
-  'a learner is promoted without another look': [{
-    file: `${core}/promotion.ts`,
-    from: 'if (why !== undefined) return why',
+  'a promotion that ignores the final probe': [{
+    file: 'src/admission/promotion.ts',
+    from: 'if (blocker !== undefined) return blocker',
     to: ''
-  }, {
-    file: `${core}/promotion.ts`,
-    from: 'if (self.status === undefined ? !knowsLease : self.status.raftAppliedIndex < mark.index) {',
-    to: 'if (self.id === \'\') {'
+  }, SKIP_REPLICATION_CHECK],
+  'the promotion of a partitioned learner': [SKIP_REPLICATION_CHECK],
+  'a promotion based on a stale probe': [{
+    file: 'src/admission/promotion.ts',
+    from: 'const probeValidForMs = probedAtMs + PROBE_TTL_MS - clock.now()',
+    to: 'const probeValidForMs = 60_000'
   }],
-  'a learner is promoted that hears no voter': [{
-    file: `${core}/promotion.ts`,
-    from: 'if (self.status === undefined ? !knowsLease : self.status.raftAppliedIndex < mark.index) {',
-    to: 'if (self.id === \'\') {'
+  'the removal of a voter that is needed for quorum': [{
+    file: 'src/admission/rules/quorum.ts',
+    from: 'remaining.some(candidate => remaining.filter(peer => !areDisconnected(candidate, peer)).length >= newQuorum)',
+    to: 'voters(view).length > 1'
   }],
-  'a learner is promoted by what was seen long ago': [{
-    file: `${core}/promotion.ts`,
-    from: 'const freshForMs = askedAtMs + FRESH_FOR_MS - clock.now()',
-    to: 'const freshForMs = 60_000'
+  'the replacement of a voter that may only be restarting': [{
+    file: 'src/admission/rules/verdict.ts',
+    from: 'if (member.unreachableForMs < replaceAfterMs) {',
+    to: 'if (false) {'
   }],
-  'a voter is removed that the others cannot spare': [{
-    file: `${core}/rules/quorum.ts`,
-    from: 'return fit.some(leader => fit.filter(other => !areApart(leader, other)).length >= quorum(others))',
-    to: 'return others > 0'
+  'a membership that is resumed without proof of ownership': [{
+    file: 'src/admission/rules/ownership.ts',
+    from: 'if (secretHash !== undefined && secretHash === owner?.secretHash) return',
+    to: 'return'
   }],
-  'a voter is replaced that may only be restarting': [{
-    file: `${core}/rules/verdict.ts`,
-    from: 'if (member.silentForMs < goneAfterMs) {',
-    to: 'if (member.silentForMs < 0) {'
+  'an unstarted learner that is never evicted': [{
+    file: 'src/admission/rules/plan.ts',
+    from: 'checkStartTimeouts(view, learner, elapsedMs, policy)',
+    to: 'undefined'
   }],
-  'anybody gets a membership that exists': [{
-    file: `${core}/rules/ownership.ts`,
-    from: 'const owner = ownerOf(view, member)\n  if (',
-    to: 'const owner = ownerOf(view, member)\n  if (member.id !== \'\') return \'proven\'\n  if ('
+  'a pending member that is not adopted after its server dies': [{
+    file: 'src/admission/reconciler.ts',
+    from: 'if (view.stale || view.lock !== undefined || orphan === undefined)',
+    to: 'if (true)'
   }],
-  'a joiner that never starts keeps its place': [{
-    file: `${core}/rules/plan.ts`,
-    from: 'if (silentForMs >= policy.startTimeoutMs) {\n    return `it never started',
-    to: 'if (silentForMs < 0) {\n    return `it never started'
-  }, {
-    file: `${core}/rules/plan.ts`,
-    from: 'if (attendedForMs >= Math.min(limitMs, policy.catchUpTimeoutMs)) {',
-    to: 'if (limitMs < 0) {'
-  }],
-  'nobody goes on with the join of a dead server': [{
-    file: `${core}/attendant.ts`,
-    from: 'if (view.stale || view.slot !== undefined || orphan === undefined) return undefined',
-    to: 'if (orphan === undefined || view.takenAtMs > 0) return undefined'
-  }],
-  'a joiner that loads the data is taken for dead': [{
-    file: `${core}/rules/observe.ts`,
-    from: 'return hasData(probe) || (probe.peer === \'undecided\' && !hadData)',
+  'a learner that is considered dead while it loads data': [{
+    file: 'src/admission/rules/observe.ts',
+    from: 'return hasData(probe) || (probe.peer === \'uninitialized\' && !hadData)',
     to: 'return hasData(probe)'
   }],
-  'younger joiners do not wait for older ones': [{
-    file: `${core}/memory/line.ts`,
-    from: 'return [...held.keys()].some(before(view))',
+  'a joiner that overtakes earlier joiners on the same server': [{
+    file: 'src/admission/state/queue.ts',
+    from: 'return [...openRequests.keys()].some(createAheadFilter(view))',
     to: 'return false'
   }],
-  'older joiners at other servers get no head start': [{
-    file: `${core}/memory/line.ts`,
-    from: 'const RANK_DELAY_MS = 500',
-    to: 'const RANK_DELAY_MS = 0'
+  'a joiner that overtakes earlier joiners on other servers': [{
+    file: 'src/admission/state/queue.ts',
+    from: 'const HEAD_START_MS = 500',
+    to: 'const HEAD_START_MS = 0'
   }],
-  'a joiner is refused for what was known before its server stood still': [{
-    file: `${core}/judgement.ts`,
-    from: 'if (verdict.kind !== \'refuse\' && !isToBeNoted(verdict, latest))',
-    to: 'if (latest.takenAtMs > 0)'
+  'a refusal based on a stale view': [{
+    file: 'src/admission/evaluate.ts',
+    from: 'if (verdict.kind !== \'refuse\' && !triggersEviction(verdict, cached))',
+    to: 'if (true)'
   }],
-  'a place in the line outlives its joiner\'s turn': [{
-    file: `${core}/memory/line.ts`,
-    from: 'if (place !== undefined) void revoke(world, place.leaseId)',
+  'a queue entry that is not deleted after admission': [{
+    file: 'src/admission/state/queue.ts',
+    from: 'if (entry !== undefined) void revokeLease(state.deps, entry.leaseId)',
     to: ''
   }]
 }
 
-for (const [fault, mutations] of Object.entries(faults)) {
-  t.test(fault, async t => {
-    const path = await buildSimulation('fault', mutations)
-    const told = await simulate(path, '--seeds', String(MOST_SEEDS), '--first')
-    const broken = /^broken: .*/m.exec(told)?.[0]
-    t.ok(broken, 'is found')
-    t.comment(`${broken} (${/^\d+ seeds/m.exec(told)?.[0]})`)
+for (const [bug, mutations] of Object.entries(BUGS)) {
+  t.test(`detects ${bug}`, async t => {
+    const bundlePath = await buildSimulation('mutant', mutations)
+    const output = await simulate(bundlePath, '--seeds', String(MAX_SEEDS), '--fail-fast')
+    const [violation] = findViolations(output)
+    t.ok(violation, 'the checker reports a violation')
+    t.comment(`${violation ?? 'no violation'} (after ${/^\d+ seeds/m.exec(output)?.[0]})`)
   })
 }
