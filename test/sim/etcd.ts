@@ -16,7 +16,7 @@ import { KvStore } from './kv-store.ts'
 import type { Network } from './network.ts'
 
 /** The reason a simulated etcd exited: one of the causes that the joiner recognizes, or an injected kill. */
-export type NodeExitCause = ExitCause | 'killed'
+export type NodeExitCause = ExitCause | 'Killed'
 
 /** An etcd process and its disk. */
 export interface EtcdNode {

@@ -55,7 +55,7 @@ export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
     case 'stop-server': server?.stop(); return
     case 'freeze-server': server?.freeze(durationMs); return
     case 'freeze-joiner': joiner?.freeze(durationMs); return
-    case 'kill-etcd': if (joiner !== undefined) etcd.terminate(joiner.node, 'killed'); return
+    case 'kill-etcd': if (joiner !== undefined) etcd.terminate(joiner.node, 'Killed'); return
     case 'partition': injectPartition(testbed, [fault.from], fault.to, durationMs); return
     case 'power-cycle':
       joiner?.powerCycle(durationMs, canSurviveLoss(testbed, joiner.node) ? fault.dataLoss : 'none')

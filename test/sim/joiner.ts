@@ -115,7 +115,7 @@ export class SimulatedJoiner {
     this.challenge = undefined
     const { simulation, etcd } = this.#environment
     this.lastPowerLossMs = simulation.nowMs
-    etcd.terminate(this.node, 'killed')
+    etcd.terminate(this.node, 'Killed')
     if (dataLoss !== 'none') this.node.hasData = false
     if (dataLoss === 'whole-disk') this.#stateFile = undefined
     const killedProcess = this.#process
@@ -161,7 +161,7 @@ export class SimulatedJoiner {
   /** Updates the disk after etcd exits, as `lockkeeper join` does. */
   #recoverFromExit (cause: NodeExitCause): void {
     this.#observer.trace(`${this.spec.host}: etcd exited (${cause})`)
-    if (cause === 'killed') return
+    if (cause === 'Killed') return
     const state = this.#stateFile ?? this.#createStateFile()
     const neverWroteData = state.phase === 'started' && !this.node.hasData && cause !== 'RaftLogLost'
     const { moveDataAside, phase } = planRecovery(cause, neverWroteData ? 'admitted' : state.phase)

@@ -215,7 +215,7 @@ export class ClusterPair {
   async killEtcd (host: Host): Promise<void> {
     if (this.model.hasLeader(host.node) && !this.model.isLearner(host.node)) await this.#persistCommitIndex(host)
     await this.#syncClock()
-    this.model.terminate(host.node, 'killed')
+    this.model.terminate(host.node, 'Killed')
     await host.process?.kill9()
   }
 
@@ -324,7 +324,7 @@ export class ClusterPair {
     const lines = await Promise.all(this.hosts.map(async ({ name, process, endpoint }) => {
       if (process === undefined) return `${name}: down`
       if (!process.running) {
-        return `${name}: ${EXIT_PATTERNS.find(([pattern]) => pattern.test(process.log()))?.[1] ?? 'killed'}`
+        return `${name}: ${EXIT_PATTERNS.find(([pattern]) => pattern.test(process.log()))?.[1] ?? 'Killed'}`
       }
       const status = await endpoint.unary('Maintenance.Status', {}, SHORT_TIMEOUT)
       if (!status.ok) return `${name}: unresponsive`
