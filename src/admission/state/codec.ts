@@ -16,7 +16,7 @@ type FieldSchema<T> =
   | (T extends readonly string[] ? typeof STRINGS : never)
   | { readonly enum: readonly T[] }
 
-/** The schemas for all fields of `T`. A missing, unknown, mistyped or wrongly optional field is a compile error. */
+/** The schemas for all fields of `T`. A missing, misnamed, mistyped or wrongly optional field is a compile error. */
 interface Fields<T> {
   readonly required: { [K in keyof T as undefined extends T[K] ? never : K]: FieldSchema<T[K]> }
   readonly optional: { [K in keyof T as undefined extends T[K] ? K : never]-?: FieldSchema<NonNullable<T[K]>> }
