@@ -129,7 +129,7 @@ async function catchAsResult<T extends Result> (operation: () => Promise<T>): Pr
   try {
     return await operation()
   } catch (error) {
-    return { ok: false, message: errorMessage(error) }
+    return { ok: false, message: errorMessage(error), cause: error }
   }
 }
 

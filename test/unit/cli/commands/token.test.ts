@@ -1,5 +1,6 @@
 import { join } from 'node:path'
 import t from 'tap'
+import { tokenCommand } from '../../../../src/cli/commands/token.ts'
 import { createCa } from '../../../../src/pki/certificates.ts'
 import { startKubernetes } from '../../../support/kubernetes.ts'
 import { lockkeeper, temporaryDirectory } from '../../../support/server.ts'
@@ -17,4 +18,11 @@ t.test('creates and revokes Kubernetes tokens on a host without server state', a
   }
   t.match(await run('revoke', ...ids), { code: 0, stdout: ids.map(id => `token ${id} revoked\n`).join('') })
   t.equal(kubernetes.secrets.size, 0)
+})
+
+t.test('preserves the cause if the kubeconfig cannot be read', async t => {
+  const directory = await temporaryDirectory(t)
+  const args = ['list', `--kubeconfig=${join(directory, 'missing.conf')}`, `--data-dir=${directory}`]
+  const error = await tokenCommand().parseAsync(args, { from: 'user' }).catch((error: unknown) => error)
+  t.match((error as Error).cause, { code: 'ENOENT' })
 })
