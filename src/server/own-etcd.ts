@@ -94,7 +94,7 @@ export async function pauseOnForeignPeer (
   const reason = `${await foreignPeer} belongs to another cluster that lists this host as a member`
   for (let attempt = 0; !signal.aborted; attempt++) {
     const view = await views.refresh()
-    // Checking the view also detects a pause that was written although the response was lost.
+    // Rely on the view rather than the result of setPause, whose response may have been lost.
     if (view !== undefined && (view.members.length > 1 || view.pause !== undefined)) return
     if (attempt === 0) {
       logger.error({ event: 'foreign-peer' },

@@ -171,9 +171,11 @@ async function checkLocalProcesses (view: ClusterView | undefined): Promise<Find
       if (view !== undefined) findings.push(...diagnoseDatabase(label, await readLearners(dataDir), view))
     } catch (error) {
       if (!(error instanceof EtcdDataError)) throw error
+      // `dataDir` is a path under /proc, so show the path from the process's command line instead.
+      const message = error.message.replaceAll(dataDir, flags.get('data-dir') ?? '.')
       // This is only a warning, because the process may belong to another cluster.
       findings.push(warningFinding(
-        `Cannot check the database of ${label}: ${error.message.replaceAll(dataDir, flags.get('data-dir') ?? '.')}.`,
+        `Cannot check the database of ${label}: ${message}.`,
         'If the process is a member of this cluster, see "A member\'s data is damaged" in docs/runbooks.md.'
       ))
     }

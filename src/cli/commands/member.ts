@@ -57,9 +57,9 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
   const context = { ...cluster, replicaId: 'command line' }
   const blocker = await removeMember(context, member.id, 'requested by an operator', timeout)
+  if (blocker?.kind === 'refuse') throw new CommandError(blocker.detail, EXIT.refused, { code: blocker.reason })
   if (blocker !== undefined) {
-    const exitCode = blocker.kind === 'refuse' ? EXIT.refused : EXIT.failed
-    throw new CommandError(`member not removed: ${blocker.detail}`, exitCode, { code: blocker.reason })
+    throw new CommandError(`member not removed: ${blocker.detail}`, EXIT.failed, { code: blocker.reason })
   }
   process.stdout.write(`removed ${label}\n${formatFailureTolerance(reportMembers(await requireView(cluster)))}\n`)
 }
