@@ -1,95 +1,91 @@
-/** Lockkeeper in the place of a k0s controller's own join API. */
+/** Tests Lockkeeper as a replacement for the built-in join API of a k0s controller. */
 import t from 'tap'
+import { startMember } from '../support/etcd.ts'
+import { freeUrl } from '../support/free-url.ts'
+import { joinAsK0s, startK0s, startK0sServer } from '../support/k0s.ts'
 import { createRawClient } from '../support/raw-client.ts'
 import type { RawClient } from '../support/raw-client.ts'
-import { joinAsK0s, startK0s } from '../support/k0s.ts'
-import type { K0sController } from '../support/k0s.ts'
-import { lockkeeper, startServer } from '../support/server.ts'
-import type { TestServer } from '../support/server.ts'
-import { startMember } from '../support/etcd.ts'
-import type { Teardown } from '../support/etcd.ts'
-import { freeUrl } from '../support/free-url.ts'
+import { lockkeeper, MEMBERS_PATH } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
-const K0S_PROMOTES_EVERY_MS = 10_000
+const K0S_PROMOTE_INTERVAL_MS = 10_000
 const YEAR_MS = 365 * 24 * 3_600_000
+/** The bearer token inside the first join token that a test controller creates. */
+const FIRST_BEARER_TOKEN = 'ctrl01.0123456789abcdef'
 
-async function standIn (t: Teardown, k0s: K0sController): Promise<TestServer> {
-  return await startServer(t, { flags: [`--k0s=${k0s.dir}`, `--etcd-endpoints=${k0s.etcd.clientUrl}`] })
-}
-
-async function voters (etcd: RawClient, number: number): Promise<void> {
-  await until(`there are ${number} voters`, async () => {
+async function waitForStartedVoters (etcd: RawClient, count: number): Promise<void> {
+  await until(`the cluster has ${count} voters`, async () => {
     const members = await etcd.list(true)
-    return members.length === number && members.every(({ isLearner, name }) => !isLearner && name !== '')
+    return members.length === count && members.every(({ isLearner, name }) => !isLearner && name !== '')
   })
 }
 
-t.test('five controllers join at once, each within three attempts, while k0s promotes learners too', async t => {
+t.test('five concurrent controllers each join within three attempts while k0s also promotes learners', async t => {
   const k0s = await startK0s(t)
-  const server = await standIn(t, k0s)
+  const server = await startK0sServer(t, k0s)
   const etcd = createRawClient(t, k0s.etcd.clientUrl, k0s.etcdTls)
   const promoteLearners = async (): Promise<void> => {
     const started = (await etcd.list()).filter(({ isLearner, name }) => isLearner && name !== '')
     await Promise.all(started.map(async ({ id }) => etcd.promote(id)))
   }
-  const promoter = setInterval(() => { void promoteLearners().catch(() => undefined) }, K0S_PROMOTES_EVERY_MS)
+  // Errors are expected: the learner may not be in sync yet, or Lockkeeper may promote it first.
+  const promoter = setInterval(() => { void promoteLearners().catch(() => undefined) }, K0S_PROMOTE_INTERVAL_MS)
   t.teardown(() => { clearInterval(promoter) })
   const token = k0s.createToken(`https://127.0.0.1:${server.port}`)
-  const joiners = await Promise.all([2, 3, 4, 5, 6].map(async at => joinAsK0s(t, k0s, token, `controller-${at}`)))
-  await voters(etcd, 6)
+  const joiners = await Promise.all([2, 3, 4, 5, 6].map(async id => joinAsK0s(t, k0s, token, `controller-${id}`)))
+  await waitForStartedVoters(etcd, 6)
   const attempts = joiners.map(joiner => joiner.attempts)
-  t.comment(`attempts: ${attempts.join(', ')}; calls of Kubernetes: ${k0s.kubernetes.calls.length}`)
+  t.comment(`attempts: ${attempts.join(', ')}; Kubernetes API calls: ${k0s.kubernetes.calls.length}`)
   t.ok(attempts.every(count => count <= 3))
 })
 
-t.test('k0s starts again underneath, with new certificates, and the next controller joins', async t => {
+t.test('admits a controller after k0s restarts with new certificates', async t => {
   const k0s = await startK0s(t)
-  const server = await standIn(t, k0s)
+  const server = await startK0sServer(t, k0s)
   const token = k0s.createToken(`https://127.0.0.1:${server.port}`)
   k0s.kubernetes.responseStatus = 503
   await k0s.etcd.stop()
   await k0s.renewCertificates()
   await until('the server is not ready', async () => (await server.request('GET', '/readyz')).status === 503)
   const request = { node: 'x', peerAddress: 'https://127.0.0.1:1' }
-  const { status } = await server.request('POST', '/v1beta1/etcd/members', 'ctrl01.0123456789abcdef', request)
-  t.match(status, 503, 'not 401')
+  const { status } = await server.request('POST', MEMBERS_PATH, FIRST_BEARER_TOKEN, request)
+  t.equal(status, 503, 'the outage is not reported as an authentication failure')
   k0s.etcd.restart()
   k0s.kubernetes.responseStatus = 200
   await joinAsK0s(t, k0s, token, 'controller-2')
-  await voters(createRawClient(t, k0s.etcd.clientUrl, k0s.etcdTls), 2)
-  await server.waitForOutput(/the certificate for etcd has been renewed/)
+  await waitForStartedVoters(createRawClient(t, k0s.etcd.clientUrl, k0s.etcdTls), 2)
+  await server.waitForLog({ event: 'certificate-reloaded' }, /etcd/)
 })
 
-t.test('certificates that have expired are told, and mended by their renewal alone', async t => {
+t.test('reports expired certificates and recovers without a restart once they are renewed', async t => {
   const k0s = await startK0s(t)
-  const server = await standIn(t, k0s)
+  const server = await startK0sServer(t, k0s)
   await k0s.renewCertificates(new Date(Date.now() - 2 * YEAR_MS))
-  // Only new connections use the new certificates.
+  // Restart etcd, because only new connections use the expired certificates.
   await k0s.etcd.stop()
   k0s.etcd.restart()
-  await until('the server says why', async () => {
+  await until('/readyz reports the expired certificate', async () => {
     const { text } = await server.request('GET', '/readyz?verbose')
     return text.includes('certificate has expired')
   })
-  await server.waitForOutput(/certificate has expired.*nobody can be let in/)
+  await server.waitForLog({ event: 'etcd-unavailable' }, /certificate has expired/)
   await k0s.renewCertificates()
   await until('the server is ready', async () => (await server.request('GET', '/readyz')).status === 200)
 })
 
-t.test('a controller that began its own cluster keeps nobody else out, and all are told what to do', async t => {
+t.test('evicts and reports a controller that bootstrapped its own cluster, then admits the next joiner', async t => {
   const k0s = await startK0s(t)
-  const server = await standIn(t, k0s)
+  const server = await startK0sServer(t, k0s)
   const token = k0s.createToken(`https://127.0.0.1:${server.port}`)
   const peerUrl = await freeUrl('https')
   const request = { node: 'controller-2', peerAddress: peerUrl }
-  const { status } = await server.request('POST', '/v1beta1/etcd/members', 'ctrl01.0123456789abcdef', request)
+  const { status } = await server.request('POST', MEMBERS_PATH, FIRST_BEARER_TOKEN, request)
   t.equal(status, 200)
   await (await startMember(t, { name: 'controller-2', peerUrl, tls: k0s.etcdTls })).ready()
-  await server.waitForOutput(/controller-2.*another cluster.*2380.*k0s reset/)
+  await server.waitForLog({ node: 'controller-2' }, /another cluster.*2380.*k0s reset/)
   await joinAsK0s(t, k0s, token, 'controller-3')
-  const removal = /controller-2 was let in, and removed again: an etcd of another cluster answers/
+  const evictionFinding = /controller-2 .*evicted.*another cluster/
   for (const command of ['status', 'doctor']) {
-    t.match(await lockkeeper(command, `--data-dir=${server.dataDir}`), { stdout: removal }, command)
+    t.match(await lockkeeper(command, `--data-dir=${server.dataDir}`), { stdout: evictionFinding }, command)
   }
 })

@@ -1,10 +1,9 @@
 /**
- * A k0s controller whose own join API is off: its data directory as k0s lays it out, its etcd with mutual TLS, and its
- * Kubernetes API. And controllers that join as k0s's do.
+ * Emulates k0s controllers. The first controller has k0s's directory layout, an etcd with mutual TLS and a Kubernetes
+ * API, but no join API. Additional controllers join through Lockkeeper, using the k0s protocol.
  */
-import https from 'node:https'
 import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { hostAddresses } from '../../src/lib/net.ts'
 import { issueCertificate } from '../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../src/pki/certificates.ts'
@@ -16,22 +15,26 @@ import type { EtcdTls, MemberOptions, Teardown, TestMember } from './etcd.ts'
 import { freeUrl } from './free-url.ts'
 import { startKubernetes } from './kubernetes.ts'
 import type { TestKubernetes } from './kubernetes.ts'
-import { temporaryDirectory } from './server.ts'
+import { MEMBERS_PATH, sendRequest, startServer, temporaryDirectory } from './server.ts'
+import type { TestServer } from './server.ts'
 
 export interface K0sController {
   readonly dir: string
   readonly etcd: TestMember
   readonly etcdTls: EtcdTls
   readonly kubernetes: TestKubernetes
-  /** Issues all certificates again, as k0s does at every start. */
+  /** Reissues all leaf certificates, as k0s does on every start. */
   renewCertificates: (now?: Date) => Promise<void>
-  /** `k0s token create --role controller` */
+  /** Creates a join token, like `k0s token create --role controller`. */
   createToken: (serverUrl: string) => string
 }
 
-const LOCAL = ['localhost', '127.0.0.1']
+const LOOPBACK_NAMES = ['localhost', '127.0.0.1']
 
-/** @param dir default: a temporary directory */
+/**
+ * Starts the first controller and waits until its etcd is ready.
+ * @param dir the k0s data directory. Default: a temporary directory
+ */
 export async function startK0s (
   t: Teardown, dir?: string, etcdOptions?: Partial<MemberOptions>
 ): Promise<K0sController> {
@@ -41,7 +44,7 @@ export async function startK0s (
   const kubernetes = await startKubernetes(t, clusterCa)
   async function renewCertificates (now?: Date): Promise<void> {
     const write = async (name: string, ca: CertifiedKey, usages: Array<'server' | 'client'>): Promise<void> => {
-      const names = [...LOCAL, ...hostAddresses()]
+      const names = [...LOOPBACK_NAMES, ...hostAddresses()]
       const pair = await issueCertificate(ca, { commonName: name.replace('/', '-'), names, usages }, now)
       await writePair({ cert: join(pkiDir, `${name}.crt`), key: join(pkiDir, `${name}.key`) }, pair)
     }
@@ -59,7 +62,7 @@ export async function startK0s (
   }
   const etcd = await startMember(t, { name: 'controller-1', tls: etcdTls, ...etcdOptions })
   await etcd.ready()
-  let made = 0
+  let tokenCount = 0
   return {
     dir,
     etcd,
@@ -67,7 +70,7 @@ export async function startK0s (
     kubernetes,
     renewCertificates,
     createToken (server) {
-      const id = `ctrl${String(++made).padStart(2, '0')}`
+      const id = `ctrl${String(++tokenCount).padStart(2, '0')}`
       const secret = '0123456789abcdef'
       kubernetes.secrets.set(`bootstrap-token-${id}`, {
         'token-id': id,
@@ -80,19 +83,24 @@ export async function startK0s (
   }
 }
 
-/** The time that a k0s client allows a request, and how often it tries (k0s 1.31 to 1.36). */
-const ATTEMPT_MS = 10_000
+/** Starts `lockkeeper serve --k0s` as the controller's join API. */
+export async function startK0sServer (t: Teardown, k0s: K0sController): Promise<TestServer> {
+  return startServer(t, { flags: [`--k0s=${k0s.dir}`, `--etcd-endpoints=${k0s.etcd.clientUrl}`] })
+}
+
+/** The request timeout and attempt limit of the join client in k0s 1.31 to 1.36. */
+const REQUEST_TIMEOUT_MS = 10_000
 const MAX_ATTEMPTS = 10
 
 export interface K0sJoiner {
   readonly member: TestMember
-  /** How often it had to ask to be let in. */
+  /** The number of join requests sent, including the successful one. */
   readonly attempts: number
 }
 
 /**
- * Joins as `k0s controller --token-file` does, with certificates that it issues from the CA in the answer, and waits
- * until its etcd is ready.
+ * Joins like `k0s controller --token-file`: requests membership, issues certificates from the CA in the response,
+ * starts etcd and waits until it is ready.
  */
 export async function joinAsK0s (
   t: Teardown,
@@ -103,57 +111,52 @@ export async function joinAsK0s (
   const decoded = decodeJoinToken(joinToken)
   if (!decoded.ok) throw new Error(decoded.message)
   const { server, ca, bearer } = decoded.token
-  const ask = async (method: string, path: string, body?: object): Promise<string> => new Promise((resolve, reject) => {
-    // k0s sends no Content-Type, and ignores Retry-After.
-    const headers = { accept: 'application/json', authorization: `Bearer ${bearer}` }
-    const options = { method, ca, agent: false, signal: AbortSignal.timeout(ATTEMPT_MS), headers }
-    const request = https.request(server + path, options, response => {
-      let text = ''
-      response.setEncoding('utf8').on('data', (chunk: string) => { text += chunk }).on('error', reject)
-      response.on('end', () => {
-        if (response.statusCode === 200) resolve(text)
-        else reject(new Error(`${response.statusCode}: ${text}`))
-      })
-    })
-    request.on('error', reject)
-    request.end(body === undefined ? undefined : `${JSON.stringify(body)}\n`)
-  })
-  const clusterCa = await withRetries(async () => ask('GET', '/v1beta1/ca'), 100, Number.POSITIVE_INFINITY)
-  if (!clusterCa.result.includes('saKey')) throw new Error('the answer has no service account key')
+  async function request (method: string, path: string, body?: object): Promise<string> {
+    const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
+    const { status, text } = await sendRequest(server + path, { method, ca, signal }, bearer, body)
+    if (status !== 200) throw new Error(`${method} ${path} returned ${status}: ${text}`)
+    return text
+  }
+  const caResponse = await withRetries(async () => request('GET', '/v1beta1/ca'), 100, Number.POSITIVE_INFINITY)
+  if (!caResponse.result.includes('saKey')) throw new Error('the response has no service account key')
   const peerUrl = await freeUrl('https')
-  const askToJoin = async (): Promise<string> => ask('POST', '/v1beta1/etcd/members', { node, peerAddress: peerUrl })
-  const { result, attempts } = await withRetries(askToJoin, 1_000, 60_000)
-  const answer = JSON.parse(result) as { ca: CertifiedKey, initialCluster: string[] }
-  const pem = (base64: string): string => Buffer.from(base64, 'base64').toString()
+  const requestJoin = async (): Promise<string> => request('POST', MEMBERS_PATH, { node, peerAddress: peerUrl })
+  const { result, attempts } = await withRetries(requestJoin, 1_000, 60_000)
+  const response = JSON.parse(result) as { ca: CertifiedKey, initialCluster: string[] }
+  const decodeBase64 = (base64: string): string => Buffer.from(base64, 'base64').toString()
   const dir = await temporaryDirectory(t)
   const files = { cert: join(dir, 'server.crt'), key: join(dir, 'server.key') }
-  const etcdCa: CertifiedKey = { cert: pem(answer.ca.cert), key: pem(answer.ca.key) }
+  const etcdCa: CertifiedKey = { cert: decodeBase64(response.ca.cert), key: decodeBase64(response.ca.key) }
   await writePair({ cert: join(dir, 'ca.crt'), key: join(dir, 'ca.key') }, etcdCa)
-  await writePair(files, await issueCertificate(etcdCa, { commonName: 'etcd-server', names: LOCAL, usages: ['server', 'client'] }))
+  const serverCert = await issueCertificate(etcdCa, {
+    commonName: 'etcd-server', names: LOOPBACK_NAMES, usages: ['server', 'client']
+  })
+  await writePair(files, serverCert)
   const member = await startMember(t, {
     name: node,
     peerUrl,
-    initialCluster: answer.initialCluster,
+    initialCluster: response.initialCluster,
     state: 'existing',
     tls: { ca: join(dir, 'ca.crt'), ...files },
-    // On hosts of their own all advertise 127.0.0.1:2379, where the server reaches only its own etcd.
+    // Real k0s controllers all advertise 127.0.0.1:2379, so every client URL points to the server's local etcd.
     advertiseClientUrl: controller.etcd.clientUrl
   })
   await member.ready()
   return { member, attempts }
 }
 
+/** Retries with exponential backoff. Like k0s, it ignores Retry-After. */
 async function withRetries (
-  run: () => Promise<string>,
-  baseMs: number,
-  mostMs: number
+  operation: () => Promise<string>,
+  initialDelayMs: number,
+  maxDelayMs: number
 ): Promise<{ result: string, attempts: number }> {
   for (let attempts = 1; ; attempts++) {
     try {
-      return { result: await run(), attempts }
+      return { result: await operation(), attempts }
     } catch (error) {
       if (attempts === MAX_ATTEMPTS) throw error
-      await pause(Math.min(mostMs, baseMs * 2 ** (attempts - 1)))
+      await sleep(Math.min(maxDelayMs, initialDelayMs * 2 ** (attempts - 1)))
     }
   }
 }
