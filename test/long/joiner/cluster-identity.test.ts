@@ -1,0 +1,95 @@
+/** Tests the adoption of existing etcd data, and the handling of data and peers that belong to a different cluster. */
+import { join } from 'node:path'
+import t from 'tap'
+import { startCluster, startMember } from '../../support/etcd.ts'
+import type { TestMember } from '../../support/etcd.ts'
+import { freeUrl } from '../../support/free-url.ts'
+import { createRawClient } from '../../support/raw-client.ts'
+import {
+  createJoinToken, lockkeeper, readEmbeddedPeerUrl, readStatus, runJoin, startJoiner, startServer
+} from '../../support/server.ts'
+import { until } from '../../support/until.ts'
+
+t.test('adopts the data of a stopped member unless the token or name conflicts with it', async t => {
+  const cluster = await startCluster(t, { size: 3 })
+  const member = cluster.members[2]!
+  const dataDirFlag = `--data-dir=${member.dataDir}`
+  const client = createRawClient(t, cluster.first.clientUrl)
+  const listMemberIds = async (): Promise<string[]> => (await client.list(true)).map(({ id }) => id).sort()
+  const memberIds = await listMemberIds()
+  t.match(await runJoin(dataDirFlag), { code: 2, errorCode: 'PortInUse' }, 'refuses while the member is running')
+  await member.stop()
+
+  const foreignToken = await createJoinToken(await startServer(t))
+  t.match(await runJoin(dataDirFlag, foreignToken), {
+    code: 2, errorCode: 'DataForeign', stderr: '--move-aside unknown TOKEN'
+  })
+  t.match(await runJoin(dataDirFlag, '--name=m9'), { code: 2, errorCode: 'IdentityMismatch', stderr: /m3 .*http/ })
+
+  const joiner = startJoiner(t, dataDirFlag)
+  t.has(await joiner.waitForEvent('voter'), { node: 'm3', members: 3 })
+  t.has(joiner.events('adopted'), [{ node: 'm3' }])
+  t.same(await listMemberIds(), memberIds)
+})
+
+t.test('--move-aside=unknown replaces the data of a different cluster and is idempotent', async t => {
+  const { first } = await startCluster(t)
+  await first.stop()
+  const token = await createJoinToken(await startServer(t))
+  const args = [`--data-dir=${first.dataDir}`, '--move-aside=unknown', token]
+  const joiner = startJoiner(t, '--name=m9', ...args)
+  t.has(await joiner.waitForEvent('voter'), { node: 'm9', members: 2 })
+  await joiner.stop('SIGKILL')
+
+  const restarted = startJoiner(t, ...args)
+  t.has(await restarted.waitForEvent('voter'), { node: 'm9', members: 2 })
+})
+
+t.test('a member refuses to start after its peers were restored from a backup, and explains how to rejoin', async t => {
+  const cluster = await startCluster(t, { size: 3 })
+  const [first, second, third] = cluster.members as [TestMember, TestMember, TestMember]
+  await Promise.all(cluster.members.map(async member => member.stop()))
+  const initialCluster = [first.initialClusterEntry, second.initialClusterEntry]
+  const extraArgs = ['--initial-cluster-token=restored']
+  const restored = await Promise.all([first, second].map(async ({ name, peerUrl }) =>
+    startMember(t, { name, peerUrl, initialCluster, extraArgs })))
+  await Promise.all(restored.map(async member => member.ready()))
+
+  const dataDirFlag = `--data-dir=${third.dataDir}`
+  const expected = { code: 1, errorCode: 'ClusterSuperseded', stderr: /^lockkeeper: .*m3.*--move-aside \w+ TOKEN/m }
+  t.match(await runJoin(dataDirFlag), expected, 'with etcd as a child process')
+  t.match(await runJoin(dataDirFlag, `--etcd-env-file=${third.dataDir}/env`), expected, 'with --etcd-env-file')
+})
+
+t.test('a member still starts if only one of its two peers belongs to a different cluster', async t => {
+  const cluster = await startCluster(t, { size: 3 })
+  const [, second, third] = cluster.members as [TestMember, TestMember, TestMember]
+  await Promise.all(cluster.members.map(async member => member.stop()))
+  const foreignMember = await startMember(t, {
+    name: second.name,
+    peerUrl: second.peerUrl,
+    initialCluster: [second.initialClusterEntry],
+    extraArgs: ['--initial-cluster-token=foreign']
+  })
+  await foreignMember.ready()
+  t.match(await runJoin(`--data-dir=${third.dataDir}`, `--etcd-env-file=${third.dataDir}/env`), { code: 0 })
+})
+
+t.test('a server pauses admission when a member of a different cluster contacts it as a peer', async t => {
+  const server = await startServer(t)
+  const tls = {
+    ca: join(server.dataDir, 'pki', 'etcd', 'ca.crt'),
+    cert: join(server.dataDir, 'certs', 'etcd-peer.crt'),
+    key: join(server.dataDir, 'certs', 'etcd-peer.key')
+  }
+  const peerUrl = await freeUrl('https')
+  const initialCluster = [`m2=${peerUrl}`, `lockkeeper=${await readEmbeddedPeerUrl(server)}`]
+  const foreignMember = await startMember(t, { name: 'm2', peerUrl, initialCluster, tls })
+  const pause = await until('admission is paused', async () => (await readStatus(server)).admission.pause ?? undefined)
+  t.match(pause, { user: 'lockkeeper serve', reason: /another cluster/ })
+  await server.waitForLog({ event: 'foreign-peer' })
+
+  await foreignMember.stop()
+  await lockkeeper('resume', `--data-dir=${server.dataDir}`)
+  t.equal((await readStatus(server)).admission.blocker, null)
+})

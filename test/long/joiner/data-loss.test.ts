@@ -1,0 +1,144 @@
+/** Tests the recovery of a voter whose data is corrupt, outdated or lost. */
+import { cp, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import { zeroRootPage } from '../../support/bbolt.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import {
+  createJoinToken, createViewerToken, lockkeeper, readEmbeddedPeerUrl, runJoin, startJoiner, startServer, startVoter,
+  temporaryDirectory, waitForHealthyVoters
+} from '../../support/server.ts'
+import type { TestServer } from '../../support/server.ts'
+import { killAndWait, startEtcdFromEnvFile, startTwoVoterCluster } from './helpers.ts'
+
+/** Lists a directory recursively, with modification times. */
+async function listFiles (directory: string): Promise<string[]> {
+  const names = (await readdir(directory, { recursive: true })).sort()
+  return Promise.all(names.map(async name => `${name} ${(await stat(join(directory, name))).mtimeMs}`))
+}
+
+/** Flips a bit near the start of the member's WAL. */
+async function corruptWal (dataDir: string): Promise<void> {
+  const walDir = join(dataDir, 'etcd', 'member', 'wal')
+  const [segment = ''] = (await readdir(walDir)).filter(name => name.endsWith('.wal'))
+  const bytes = await readFile(join(walDir, segment))
+  bytes[200] = (bytes[200] ?? 0) ^ 1
+  await writeFile(join(walDir, segment), bytes)
+}
+
+/** Adds voters m2 and m3 with the CA keys. Returns the data directory in which a standby server can run next to m2. */
+async function addVotersWithCaKeys (t: Teardown, server: TestServer): Promise<string> {
+  const token = await createJoinToken(server, '--with-ca-keys')
+  const hostDirs = { m2: await temporaryDirectory(t), m3: await temporaryDirectory(t) }
+  for (const [name, hostDir] of Object.entries(hostDirs)) {
+    await startVoter(t, `--data-dir=${join(hostDir, 'members', name)}`, `--name=${name}`, token)
+  }
+  return hostDirs.m2
+}
+
+t.test('a voter with a corrupt WAL rejoins with the suggested --move-aside flag, which is idempotent', async t => {
+  const { server, token, viewerToken } = await startTwoVoterCluster(t)
+  const waitForVoterIds = async (): Promise<string[]> =>
+    (await waitForHealthyVoters(server, viewerToken, 3)).map(({ id }) => id).sort()
+  const dataDir = await temporaryDirectory(t)
+  const args = [`--data-dir=${dataDir}`, '--name=m3', token]
+  const original = await startVoter(t, ...args)
+  await original.stop()
+  await corruptWal(dataDir)
+
+  const { code, stderr } = await runJoin(...args)
+  t.not(code, 0)
+  const [, oldId = ''] = /--move-aside (\w+) TOKEN/.exec(stderr) ?? []
+  const replacement = await startVoter(t, ...args, `--move-aside=${oldId}`)
+  const voterIds = await waitForVoterIds()
+
+  await replacement.stop()
+  await startVoter(t, ...args, `--move-aside=${oldId}`)
+  t.same(await waitForVoterIds(), voterIds)
+})
+
+t.test('join does not modify a corrupt database, and the suggested recovery works', async t => {
+  const { server, token, viewerToken } = await startTwoVoterCluster(t)
+  const dataDir = await temporaryDirectory(t)
+  const envFile = join(dataDir, 'etcd.env')
+  const childArgs = [`--data-dir=${dataDir}`, '--name=m3', token]
+  const serviceArgs = [...childArgs, `--etcd-env-file=${envFile}`]
+  t.match(await runJoin(...serviceArgs), { code: 0 })
+  const etcd = await startEtcdFromEnvFile(t, envFile)
+  const oldId = (await waitForHealthyVoters(server, viewerToken, 3)).find(({ name }) => name === 'm3')?.id ?? ''
+  await killAndWait(etcd)
+  const database = join(dataDir, 'etcd', 'member', 'snap', 'db')
+  await zeroRootPage(database)
+
+  const filesBefore = await listFiles(dataDir)
+  for (const args of [serviceArgs, childArgs]) {
+    const stderr = new RegExp(`${database}: page \\d+ .*invalid header.*--move-aside ${oldId} `)
+    t.match(await runJoin(...args), { code: 1, errorCode: 'DataCorrupt', stderr })
+    t.same(await listFiles(dataDir), filesBefore)
+  }
+
+  t.match(await runJoin(...serviceArgs, `--move-aside=${oldId}`), { code: 0 })
+  await startEtcdFromEnvFile(t, envFile)
+  t.notOk((await waitForHealthyVoters(server, viewerToken, 3)).some(({ id }) => id === oldId))
+})
+
+t.test('serve does not modify a corrupt database, and the suggested recovery works', async t => {
+  const server = await startServer(t)
+  const { dataDir } = server
+  const standbyDir = await addVotersWithCaKeys(t, server)
+  await server.stop()
+  const database = join(dataDir, 'etcd', 'member', 'snap', 'db')
+  await zeroRootPage(database)
+
+  const filesBefore = await listFiles(dataDir)
+  const result = await lockkeeper('serve', `--data-dir=${dataDir}`, '--listen=127.0.0.1:0')
+  t.match(result, { code: 1, stderr: `${database}: page` })
+  t.same(await listFiles(dataDir), filesBefore)
+
+  const [, from = '', to = '', args = ''] = /`mv (\S+) (\S+)`.*`lockkeeper join (.*) TOKEN`/.exec(result.stderr) ?? []
+  await rename(from, to)
+  const standby = await startServer(t, { dataDir: standbyDir })
+  await startVoter(t, ...args.split(' '), await createJoinToken(standby, '--node=lockkeeper'))
+  const restarted = await startServer(t, { dataDir })
+  await waitForHealthyVoters(restarted, await createViewerToken(restarted), 3)
+})
+
+t.test('a voter rejoins as a new member when etcd panics on a disk reverted to an older state', async t => {
+  const { server, token, viewerToken } = await startTwoVoterCluster(t)
+  const dataDir = await temporaryDirectory(t)
+  const etcdDir = join(dataDir, 'etcd')
+  const backupDir = join(dataDir, 'backup')
+  const args = [`--data-dir=${dataDir}`, '--name=m3', token]
+  const original = await startVoter(t, ...args)
+  await original.stop()
+  await cp(etcdDir, backupDir, { recursive: true })
+
+  const restarted = await startVoter(t, ...args)
+  // Advance the Raft log past the backup.
+  for (let writes = 0; writes < 5; writes++) await createJoinToken(server)
+  const oldIds = (await waitForHealthyVoters(server, viewerToken, 3)).map(({ id }) => id)
+  await restarted.stop()
+  await rm(etcdDir, { recursive: true })
+  await cp(backupDir, etcdDir, { recursive: true })
+
+  const reverted = await startVoter(t, ...args)
+  const voters = await waitForHealthyVoters(server, viewerToken, 3)
+  t.match(reverted.events('retrying').find(({ code }) => code === 'RaftLogLost'), { message: 'tocommit' })
+  t.same(voters.filter(({ id }) => !oldIds.includes(id)).map(({ name }) => name), ['m3'], 'only m3 has a new ID')
+})
+
+t.test('the bootstrap host rejoins through a standby server after losing its disk', async t => {
+  const server = await startServer(t)
+  const standbyDir = await addVotersWithCaKeys(t, server)
+  const peerUrl = await readEmbeddedPeerUrl(server)
+  await server.stop()
+
+  const standby = await startServer(t, { dataDir: standbyDir })
+  // A token bound to the node replaces the lost voter immediately, without waiting for --replace-after.
+  const token = await createJoinToken(standby, '--node=lockkeeper')
+  const dataDirFlag = `--data-dir=${await temporaryDirectory(t)}`
+  const joiner = startJoiner(t, dataDirFlag, '--name=lockkeeper', `--peer-url=${peerUrl}`, token)
+  t.has(await joiner.waitForEvent('voter'), { members: 3 })
+  const voters = await waitForHealthyVoters(standby, await createViewerToken(standby), 3)
+  t.same(voters.map(({ name }) => name).sort(), ['lockkeeper', 'm2', 'm3'])
+})
