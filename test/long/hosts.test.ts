@@ -1,196 +1,246 @@
-/** Joins between hosts with names, addresses and firewalls of their own: who could not run is not let in. */
-import t from 'tap'
+/** Tests joins between hosts with separate hostnames, addresses and firewalls. Requires root and iproute2. */
 import { cp } from 'node:fs/promises'
+import t from 'tap'
 import type { Teardown } from '../support/etcd.ts'
 import { createHosts } from '../support/hosts.ts'
 import type { Host } from '../support/hosts.ts'
-import type { Command } from '../support/server.ts'
+import type { Command, StatusOutput } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
-const VOTER = /is a voter now/
-
-interface Site {
-  readonly first: Host
-  readonly others: readonly Host[]
+interface Testbed {
+  readonly hosts: Host[]
   readonly server: Command
   readonly token: string
 }
 
-/** The README's section "On real hosts", on the first of them. */
-async function site (t: Teardown, count: number): Promise<Site> {
-  const [first, ...others] = await createHosts(t, count)
-  if (first === undefined) throw new Error('there is no host')
-  const server = first.start(['serve', '--listen', ':9443'])
-  await server.waitForOutput(/Ctrl-C stops/)
-  const { code, output } = await first.run('token', 'create')
-  if (code !== 0) throw new Error(output)
-  return { first, others, server, token: output }
+async function serve (host: Host, listenAddress = ':9443'): Promise<Command> {
+  const server = host.start(['serve', '--listen', listenAddress])
+  await server.waitForLog({ event: 'ready' })
+  return server
 }
 
-/** Each token is a write to etcd. @returns ends it, with the IDs of the tokens; rejects if a write has failed */
-function writeAllTheTime (host: Host): { readonly end: () => Promise<readonly string[]> } {
-  const over = new AbortController()
-  const writing = (async () => {
+/** Creates `count` hosts and bootstraps a cluster on the first, as described in the README. */
+async function createTestbed (t: Teardown, count: number): Promise<Testbed> {
+  const hosts = await createHosts(t, count)
+  const [first] = hosts as [Host]
+  const server = await serve(first)
+  return { hosts, server, token: await first.mustRun('token', 'create') }
+}
+
+async function readHostStatus (host: Host): Promise<StatusOutput> {
+  return JSON.parse(await host.mustRun('status', '--json')) as StatusOutput
+}
+
+async function readQuorumState (host: Host): Promise<{ voters: number, failureTolerance: number }> {
+  const { members, failureTolerance } = await readHostStatus(host)
+  return { voters: members.filter(({ role }) => role === 'voter').length, failureTolerance }
+}
+
+async function waitForPeerUrl (host: Host, peerUrl: string): Promise<void> {
+  await until(`the member list contains ${peerUrl}`, async () =>
+    (await readHostStatus(host)).members.some(({ peerURLs }) => peerURLs.includes(peerUrl)))
+}
+
+/** Writes to etcd continuously by creating tokens. `stop` returns the token IDs, or rejects if any write failed. */
+function startWriteLoad (host: Host): { readonly stop: () => Promise<readonly string[]> } {
+  const controller = new AbortController()
+  const tokenIds = (async () => {
     const ids: string[] = []
-    while (!over.signal.aborted) {
-      const { code, output } = await host.run('token', 'create', '--format', 'bearer')
-      if (code !== 0) throw new Error(output)
-      ids.push(output.slice(0, 6))
+    while (!controller.signal.aborted) {
+      const token = await host.mustRun('token', 'create', '--format', 'bearer')
+      ids.push(token.slice(0, 6))
     }
     return ids
   })()
-  writing.catch(() => undefined) // It is looked at in the end.
-  return { end: async () => { over.abort(); return writing } }
+  // Avoid an unhandled rejection. `stop` reports the failure.
+  tokenIds.catch(() => undefined)
+  return {
+    async stop () {
+      controller.abort()
+      return tokenIds
+    }
+  }
 }
 
-t.test('three hosts join at once, as the README says, and each member tells its state', async t => {
-  const { first, others, token } = await site(t, 4)
-  await Promise.all(others.map(async host => host.start(['join', token]).waitForOutput(VOTER)))
-  const { output } = await first.run('status')
-  t.match(output, /^4 voters: one more may fail/)
-  t.equal(output.match(/healthy +3\.\d+\.\d+ +\d+ kB/g)?.length, 4, output)
+t.test('three hosts join concurrently, and status reports on every member', async t => {
+  const { hosts, token } = await createTestbed(t, 4)
+  const [first, ...rest] = hosts as [Host, ...Host[]]
+  await Promise.all(rest.map(async host => host.startJoiner([token]).waitForEvent('voter')))
+  const { members, failureTolerance } = await readHostStatus(first)
+  t.equal(members.length, 4)
+  t.equal(failureTolerance, 1)
+  for (const member of members) {
+    t.match(member, { role: 'voter', health: /^healthy$/, version: /^3\.\d+\.\d+/, dbSize: Number }, member.name)
+  }
 })
 
-t.test('a way between two members that is cut later is told, though the cluster goes on', async t => {
-  const { first, others: [second, third], token } = await site(t, 3)
-  if (second === undefined || third === undefined) throw new Error('hosts are missing')
-  await Promise.all([second, third].map(async host => host.start(['join', token]).waitForOutput(VOTER)))
+t.test('status reports a partition between two followers', async t => {
+  const { hosts, token } = await createTestbed(t, 3)
+  const [first, second, third] = hosts as [Host, Host, Host]
+  await Promise.all([second, third].map(async host => host.startJoiner([token]).waitForEvent('voter')))
   await Promise.all([second.blockPort(third, 2380), third.blockPort(second, 2380)])
-  const missing = /host-\d \(\w+\) and host-\d \(\w+\) run, but have no connection to each other/
-  // etcd itself notices it after a minute or two, by TCP's keep-alive.
-  await until('status tells it', async () => missing.test((await first.run('status')).output), 5 * 60_000)
+  // etcd relies on TCP keep-alive, which takes a minute or two to detect the broken connection.
+  await until('a finding names both members', async () => {
+    const { findings } = (await readHostStatus(first)).admission
+    return findings.some(({ message }) => [second.name, third.name, 'connect'].every(part => message.includes(part)))
+  }, 5 * 60_000)
 })
 
-t.test('a host behind a firewall waits, says which port is closed, and keeps nobody else out', async t => {
-  const { first, others: [second, third, fourth], server, token } = await site(t, 4)
-  if (second === undefined || third === undefined || fourth === undefined) throw new Error('hosts are missing')
+t.test('a joiner behind a firewall reports the closed port and waits without blocking other joiners', async t => {
+  const { hosts, server, token } = await createTestbed(t, 4)
+  const [first, second, third, fourth] = hosts as [Host, Host, Host, Host]
   await first.blockPort(second, 2380)
-  const given = second.start(['join', token])
-  await given.waitForOutput(/waiting: JoinerUnreachable: .* does not find the joiner at https:\/\/10\.98\.0\.12:2380: open that/)
-  given.signal('SIGINT')
-  await given.exited
-  t.notMatch(server.output(), /a joiner has been let in/, 'not even for a moment, to give the membership back')
-  const shut = second.start(['join', token])
-  await shut.waitForOutput(/waiting: JoinerUnreachable/)
-  const writes = writeAllTheTime(first)
-  await third.start(['join', token]).waitForOutput(VOTER)
+  const interrupted = second.startJoiner([token])
+  t.match(await interrupted.waitForEvent('waiting', { reason: 'JoinerUnreachable' }), {
+    detail: /https:\/\/10\.98\.0\.12:2380.*open/i
+  })
+  await interrupted.stop('SIGINT')
+  t.same(server.logs({ step: 'admitted' }), [], 'no member is added, not even during rollback')
 
-  // Between two members only: the joiner would reach the leader, and cost the quorum when that fails.
+  const blockedFromServer = second.startJoiner([token])
+  await blockedFromServer.waitForEvent('waiting', { reason: 'JoinerUnreachable' })
+  const writeLoad = startWriteLoad(first)
+  await third.startJoiner([token]).waitForEvent('voter')
+
+  // This joiner can reach the leader but not the follower. If admitted, a leader failure would break quorum.
   await fourth.blockPort(third, 2380)
-  const halfShut = fourth.start(['join', token])
-  await halfShut.waitForOutput(/this host does not reach the member at https:\/\/10\.98\.0\.13:2380, though the server does/)
+  const blockedFromFollower = fourth.startJoiner([token])
+  t.match(await blockedFromFollower.waitForEvent('waiting', { reason: 'PeerUnreachable' }), {
+    detail: 'https://10.98.0.13:2380'
+  })
+
   await Promise.all([first, fourth].map(async host => host.unblockAll()))
-  await Promise.all([shut, halfShut].map(async joiner => joiner.waitForOutput(VOTER)))
-  const written = await writes.end()
-  const { output: kept } = await first.run('token', 'list')
-  t.ok(written.length > 0)
-  t.same(written.filter(id => !kept.includes(id)), [], 'no write is lost')
+  await Promise.all([blockedFromServer, blockedFromFollower].map(async joiner => joiner.waitForEvent('voter')))
+  const tokenIds = await writeLoad.stop()
+  const tokenList = await first.mustRun('token', 'list')
+  t.ok(tokenIds.length > 0)
+  t.same(tokenIds.filter(id => !tokenList.includes(id)), [], 'no write is lost')
 })
 
-t.test('a name or an address that leads elsewhere is found out, and one that appears late will do', async t => {
-  const { first, others: [second, third], token } = await site(t, 3)
-  if (second === undefined || third === undefined) throw new Error('hosts are missing')
-  const join = (host: Host, name: string): Command => host.start(['join', '--peer-url', `https://${name}:2380`, token])
-  const hosts = { 'host-1': first.address, 'host-2': second.address, 'host-3': third.address }
-  await Promise.all([first, second, third].map(async host => host.setHostsEntries(hosts)))
-  const asFirst = join(second, 'host-1')
-  t.equal(await asFirst.exited, 3)
-  t.match(asFirst.output(), /PeerURLInUse: https:\/\/host-1:2380, which leads to \S+, belongs to/)
+t.test('refuses a hostname that resolves to another member, and waits for an unknown hostname to resolve', async t => {
+  const { hosts, token } = await createTestbed(t, 3)
+  const [first, second] = hosts as [Host, Host, Host]
+  const entries = Object.fromEntries(hosts.map(({ name, address }) => [name, address]))
+  await Promise.all(hosts.map(async host => host.setHostsEntries(entries)))
+  const conflicting = second.startJoiner(['--peer-url', 'https://host-1:2380', token])
+  t.match(await conflicting.waitForEvent('error'), {
+    code: 'PeerURLInUse',
+    message: new RegExp(`https://host-1:2380.*${first.address}`)
+  })
+  t.equal(await conflicting.exited, 3)
 
-  const late = join(second, 'new-host')
-  await late.waitForOutput(/does not find the joiner at https:\/\/new-host:2380/)
-  await Promise.all([first, second, third].map(async host => host.setHostsEntries({ ...hosts, 'new-host': second.address })))
-  await late.waitForOutput(VOTER)
+  const joiner = second.startJoiner(['--peer-url', 'https://new-host:2380', token])
+  t.match(await joiner.waitForEvent('waiting', { reason: 'JoinerUnreachable' }), { detail: 'https://new-host:2380' })
+  await Promise.all(hosts.map(async host => host.setHostsEntries({ ...entries, 'new-host': second.address })))
+  await joiner.waitForEvent('voter')
 })
 
-t.test('of several addresses each host takes one that is its own alone', async t => {
-  const { first, others: [second, third], token } = await site(t, 3)
-  if (second === undefined || third === undefined) throw new Error('hosts are missing')
-  // As keepalived has it, and as Vagrant has it: an address that leads to each host itself.
+t.test('a host with several addresses advertises an address that is unique to it', async t => {
+  const { hosts, token } = await createTestbed(t, 3)
+  const [first, second, third] = hosts as [Host, Host, Host]
+  // Add a virtual IP, as keepalived does, and an address that is the same on every host, as Vagrant does.
   await first.addAddress('10.98.0.100/32')
-  for (const host of [first, second, third]) await host.addAddress('10.0.2.15/32')
-  const joiner = second.start(['join', token])
-  await joiner.waitForOutput(VOTER)
-  t.match(joiner.output(), /peer URL https:\/\/10\.98\.0\.12:2380/)
-  const shared = third.start(['join', '--peer-url', 'https://10.0.2.15:2380', token])
-  await shared.waitForOutput(/JoinerUnreachable|PeerURLInUse/)
-  t.match(shared.output(), /10\.98\.0\.13/)
+  for (const host of hosts) await host.addAddress('10.0.2.15/32')
+  const joiner = second.startJoiner([token])
+  await joiner.waitForEvent('voter')
+  t.has(joiner.events('requesting'), [{ peerUrl: 'https://10.98.0.12:2380' }])
+
+  const misconfigured = third.startJoiner(['--peer-url', 'https://10.0.2.15:2380', token])
+  const message = await misconfigured.waitFor('JoinerUnreachable or PeerURLInUse', () =>
+    misconfigured.events('waiting').find(({ reason }) => reason === 'JoinerUnreachable')?.detail ??
+    misconfigured.events('error').find(({ code }) => code === 'PeerURLInUse')?.message)
+  t.match(message, third.address, 'suggests the unique address')
 })
 
-t.test('a member whose host got another address goes on there, and a copy of its data does not', async t => {
-  const { first, others: [second, third, copy], token } = await site(t, 4)
-  if (second === undefined || third === undefined || copy === undefined) throw new Error('hosts are missing')
-  const joiners = [second, third].map(host => host.start(['join', token]))
-  await Promise.all(joiners.map(async joiner => joiner.waitForOutput(VOTER)))
-  joiners[0]?.signal('SIGTERM')
-  await joiners[0]?.exited
+t.test('a member updates its peer URL after an address change, but a clone of a running member is refused', async t => {
+  const { hosts, token } = await createTestbed(t, 4)
+  const [first, second, third, fourth] = hosts as [Host, Host, Host, Host]
+  const joiner = second.startJoiner([token])
+  await Promise.all([joiner.waitForEvent('voter'), third.startJoiner([token]).waitForEvent('voter')])
+  await joiner.stop()
 
   await second.changeAddress('10.98.0.42')
-  const moved = second.start(['join'])
-  await moved.waitForOutput(VOTER)
-  t.match(moved.output(), /no longer has the address of host-2, \S+\.12:2380: it is at \S+\.42:2380 now/)
-  await until('the others know it', async () => (await first.run('status')).output.includes('https://10.98.0.42:2380'))
+  const restarted = second.startJoiner()
+  await restarted.waitForEvent('voter')
+  t.has(restarted.events('peer-url-changed'), [
+    { node: 'host-2', from: 'https://10.98.0.12:2380', to: 'https://10.98.0.42:2380' }
+  ])
+  await waitForPeerUrl(first, 'https://10.98.0.42:2380')
 
-  await cp(third.varLibDir, copy.varLibDir, { recursive: true })
-  const again = copy.start(['join', '--name', 'host-3'])
-  await again.waitForOutput(/host-3 runs at https:\/\/10\.98\.0\.13:2380, and what is here is a copy/)
-  t.equal(await again.exited, 2)
-  t.match((await first.run('status')).output, /^3 voters: one more may fail/)
+  await cp(third.varLibDir, fourth.varLibDir, { recursive: true })
+  const clone = fourth.startJoiner(['--name', 'host-3'])
+  t.match(await clone.waitForEvent('error'), { code: 'DataCloned', message: /host-3.*https:\/\/10\.98\.0\.13:2380/ })
+  t.equal(await clone.exited, 2)
+  t.same(await readQuorumState(first), { voters: 3, failureTolerance: 1 })
 })
 
-t.test('a host whose etcd port is taken is told so, and gets no other one that firewalls do not know', async t => {
-  const { first, others: [second], token } = await site(t, 2)
-  if (second === undefined) throw new Error('a host is missing')
-  const other = second.start(['serve', '--listen', ':9443'])
-  await other.waitForOutput(/Ctrl-C stops/)
-  const joiner = second.start(['join', token])
-  await joiner.waitForOutput(/port 2380 is taken by another program: stop it/)
+t.test('fails if port 2380 is in use, rather than choosing a port that firewalls may block', async t => {
+  const { hosts, token } = await createTestbed(t, 2)
+  const [first, second] = hosts as [Host, Host]
+  await serve(second)
+  const joiner = second.startJoiner([token])
+  t.match(await joiner.waitForEvent('error'), { code: 'PortInUse', message: 'port 2380' })
   t.equal(await joiner.exited, 2)
-  t.match((await first.run('status')).output, /^1 voter/)
+  t.has(await readQuorumState(first), { voters: 1 })
 })
 
-t.test('one of two voters comes back at another address, though nobody has a quorum before', async t => {
-  const { first, others: [second], token } = await site(t, 2)
-  if (second === undefined) throw new Error('a host is missing')
-  const joiner = second.start(['join', token])
-  await joiner.waitForOutput(VOTER)
-  joiner.signal('SIGTERM')
-  await joiner.exited
+t.test('a two-voter cluster regains quorum when a voter restarts at a new address', async t => {
+  const { hosts, token } = await createTestbed(t, 2)
+  const [first, second] = hosts as [Host, Host]
+  const joiner = second.startJoiner([token])
+  await joiner.waitForEvent('voter')
+  await joiner.stop()
   await second.changeAddress('10.98.0.42')
-  await second.start(['join']).waitForOutput(VOTER)
-  await until('the other one knows it', async () => (await first.run('status')).output.includes('.42:2380'))
+  await second.startJoiner().waitForEvent('voter')
+  await waitForPeerUrl(first, 'https://10.98.0.42:2380')
 })
 
-t.test('hosts with IPv6 addresses join as well, by address and by name', async t => {
-  const [first, second, third] = await createHosts(t, 3)
-  if (first === undefined || second === undefined || third === undefined) throw new Error('hosts are missing')
-  for (const [at, host] of [first, second, third].entries()) {
-    await host.addAddress(`fd98::1${at + 1}/64`)
+t.test('IPv6 hosts join by address and by hostname', async t => {
+  const [first, second, third] = await createHosts(t, 3) as [Host, Host, Host]
+  for (const [index, host] of [first, second, third].entries()) {
+    await host.addAddress(`fd98::1${index + 1}/64`)
     await host.setHostsEntries({ 'host-3.': 'fd98::13' })
   }
-  const server = first.start(['serve', '--listen', '[fd98::11]:9443'])
-  await server.waitForOutput(/Ctrl-C stops/)
-  const { output: token } = await first.run('token', 'create')
-  const byAddress = second.start(['join', token])
-  await byAddress.waitForOutput(VOTER)
-  t.match(byAddress.output(), 'peer URL https://[fd98::12]:2380')
-  await third.start(['join', '--peer-url', 'https://host-3.:2380', token]).waitForOutput(VOTER)
-  t.match((await first.run('status')).output, /^3 voters: one more may fail/)
+  await serve(first, '[fd98::11]:9443')
+  const token = await first.mustRun('token', 'create')
+  const joiner = second.startJoiner([token])
+  await joiner.waitForEvent('voter')
+  t.has(joiner.events('requesting'), [{ peerUrl: 'https://[fd98::12]:2380' }])
+  await third.startJoiner(['--peer-url', 'https://host-3.:2380', token]).waitForEvent('voter')
+  t.same(await readQuorumState(first), { voters: 3, failureTolerance: 1 })
 })
 
-t.test('a clock, a quota or an etcd that does not fit is told at once; a proxy is no obstacle', async t => {
-  const { first, others: [second], token } = await site(t, 2)
-  if (second === undefined) throw new Error('hosts are missing')
-  for (const [minutes, words] of [[12, 'ahead of'], [-12, 'behind']] as const) {
-    const clock = encodeURIComponent(`const now = Date.now; Date.now = () => now() + ${minutes * 60_000}`)
-    const joiner = second.start(['join', token], { NODE_OPTIONS: `--import=data:text/javascript,${clock}` })
+t.test('preflight', async t => {
+  const { hosts, token } = await createTestbed(t, 2)
+  const [first, second] = hosts as [Host, Host]
+
+  await t.test('rejects clock skew in either direction', async t => {
+    for (const [minutes, direction] of [[12, 'ahead'], [-12, 'behind']] as const) {
+      const skewScript = encodeURIComponent(`const now = Date.now; Date.now = () => now() + ${minutes * 60_000}`)
+      const joiner = second.startJoiner([token], { NODE_OPTIONS: `--import=data:text/javascript,${skewScript}` })
+      const message = new RegExp(`12 minutes ${direction}.*timedatectl`)
+      t.match(await joiner.waitForEvent('error'), { code: 'ClockSkew', message })
+      t.equal(await joiner.exited, 1)
+    }
+  })
+
+  await t.test('rejects a backend quota that is too small', async t => {
+    const quotaFlag = '--quota-backend-bytes=1000000'
+    const joiner = second.startJoiner([token, '--', quotaFlag])
+    t.match(await joiner.waitForEvent('error'), { code: 'SettingMismatch', message: quotaFlag })
     t.equal(await joiner.exited, 1)
-    t.match(joiner.output(), new RegExp(`this host's clock is 12 minutes ${words} the server's.*timedatectl`))
-  }
-  const small = await second.run('join', token, '--', '--quota-backend-bytes=1000000')
-  t.match(small, { code: 1, output: /--quota-backend-bytes=1000000 cannot be used here/ })
-  t.match(await second.run('join', '--check', token), { code: 0, output: 'host-2 can join at https://10.98.0.12:2380' })
-  t.match((await first.run('status')).output, /^1 voter/)
-  const proxy = 'http://10.98.0.99:3128'
-  await second.start(['join', token], { HTTPS_PROXY: proxy, HTTP_PROXY: proxy, https_proxy: proxy }).waitForOutput(VOTER)
+  })
+
+  await t.test('adds no member with --check', async t => {
+    const joiner = second.startJoiner(['--check', token])
+    t.has(await joiner.waitForEvent('preflight-passed'), { node: 'host-2', peerUrl: 'https://10.98.0.12:2380' })
+    t.equal(await joiner.exited, 0)
+    t.equal((await readHostStatus(first)).members.length, 1)
+  })
+
+  await t.test('ignores HTTP proxy variables', async t => {
+    const proxy = 'http://10.98.0.99:3128'
+    const joiner = second.startJoiner([token], { HTTPS_PROXY: proxy, HTTP_PROXY: proxy, https_proxy: proxy })
+    await t.resolves(joiner.waitForEvent('voter'))
+  })
 })

@@ -1,6 +1,6 @@
 /**
- * Hosts on this machine, each with a name, an address, firewalls, an /etc/hosts and a /var/lib of its own: network
- * namespaces on one bridge. Needs root and iproute2.
+ * Simulates hosts as network namespaces on a shared bridge. Each has its own hostname, addresses, firewall rules,
+ * /etc/hosts and /var/lib. Requires root and iproute2.
  */
 import { execFile } from 'node:child_process'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
@@ -8,38 +8,40 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { findTestEtcd } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
-import { startCommand, temporaryDirectory } from './server.ts'
-import type { Command } from './server.ts'
+import { asJoiner, startCommand, temporaryDirectory } from './server.ts'
+import type { Command, Joiner } from './server.ts'
 
 export interface Host {
   readonly name: string
-  /** Its first one. */
+  /** The initial IP address. */
   readonly address: string
-  /** What it has as /var/lib. */
+  /** The directory that the host mounts at /var/lib. */
   readonly varLibDir: string
-  /** The name of its network namespace. */
+  /** The name of the network namespace. */
   readonly namespace: string
-  /** Starts a command of `lockkeeper` there. */
+  /** Starts a `lockkeeper` command. */
   start: (args: readonly string[], env?: NodeJS.ProcessEnv) => Command
-  /** Runs one to its end. */
-  run: (...args: readonly string[]) => Promise<{ readonly code: number | string, readonly output: string }>
-  /** From now on, neither host reaches that TCP port of the other one. */
-  blockPort: (other: Pick<Host, 'address'>, port: number) => Promise<void>
-  /** All ways are open again. */
+  /** Starts `lockkeeper join --json`. */
+  startJoiner: (args?: readonly string[], env?: NodeJS.ProcessEnv) => Joiner
+  /** Runs a `lockkeeper` command and returns its trimmed stdout. Throws if the command fails. */
+  mustRun: (...args: readonly string[]) => Promise<string>
+  /** Blocks TCP connections to `port` between this host and `peer`, in both directions. */
+  blockPort: (peer: Pick<Host, 'address'>, port: number) => Promise<void>
+  /** Removes all rules added by {@link blockPort}. */
   unblockAll: () => Promise<void>
-  /** Gives it another address, such as `10.98.0.100/32`, which another host may have too. */
-  addAddress: (address: string) => Promise<void>
-  /** As when DHCP gives it another one. */
-  changeAddress: (to: string) => Promise<void>
-  /** What it knows beside its own name. */
-  setHostsEntries: (names: Readonly<Record<string, string>>) => Promise<void>
+  /** Adds an address such as `10.98.0.100/32`. Several hosts may have the same address. */
+  addAddress: (cidr: string) => Promise<void>
+  /** Replaces the initial address, as a new DHCP lease would. */
+  changeAddress: (newAddress: string) => Promise<void>
+  /** Rewrites /etc/hosts with localhost, the host's own name and the given entries. */
+  setHostsEntries: (addressByName: Readonly<Record<string, string>>) => Promise<void>
 }
 
 async function ip (...args: readonly string[]): Promise<void> {
   await promisify(execFile)('ip', args)
 }
 
-/** @returns `host-1`, `host-2` and so on, at 10.98.0.11, 10.98.0.12 and so on */
+/** Creates `host-1` at 10.98.0.11, `host-2` at 10.98.0.12, and so on. The hosts are removed at teardown. */
 export async function createHosts (t: Teardown, count: number): Promise<Host[]> {
   const bridge = `lk-${process.pid}`
   await ip('netns', 'add', bridge)
@@ -47,63 +49,69 @@ export async function createHosts (t: Teardown, count: number): Promise<Host[]> 
   await ip('-n', bridge, 'link', 'add', 'br0', 'type', 'bridge')
   await ip('-n', bridge, 'link', 'set', 'br0', 'up')
   const hosts: Host[] = []
-  for (let number = 1; number <= count; number++) hosts.push(await boot(t, bridge, number))
+  for (let id = 1; id <= count; id++) hosts.push(await createHost(t, bridge, id))
   return hosts
 }
 
-async function boot (t: Teardown, bridge: string, number: number): Promise<Host> {
-  const space = `${bridge}-${number}`
-  const [name, address] = [`host-${number}`, `10.98.0.${10 + number}`]
-  const home = await temporaryDirectory(t)
-  await ip('netns', 'add', space)
-  t.teardown(() => ip('netns', 'delete', space))
-  await ip('-n', bridge, 'link', 'add', `v${number}`, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', space)
-  await ip('-n', bridge, 'link', 'set', `v${number}`, 'master', 'br0', 'up')
-  await ip('-n', space, 'address', 'add', `${address}/24`, 'dev', 'eth0')
-  for (const device of ['lo', 'eth0']) await ip('-n', space, 'link', 'set', device, 'up')
+async function createHost (t: Teardown, bridge: string, id: number): Promise<Host> {
+  const namespace = `${bridge}-${id}`
+  const name = `host-${id}`
+  const address = `10.98.0.${10 + id}`
+  const varLibDir = await temporaryDirectory(t)
+  await ip('netns', 'add', namespace)
+  t.teardown(() => ip('netns', 'delete', namespace))
+  await ip('-n', bridge, 'link', 'add', `v${id}`, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', namespace)
+  await ip('-n', bridge, 'link', 'set', `v${id}`, 'master', 'br0', 'up')
+  await ip('-n', namespace, 'address', 'add', `${address}/24`, 'dev', 'eth0')
+  for (const device of ['lo', 'eth0']) await ip('-n', namespace, 'link', 'set', device, 'up')
 
-  // `ip netns exec` puts it in the place of /etc/hosts.
-  const directory = join('/etc/netns', space)
-  await mkdir(directory, { recursive: true })
-  t.teardown(() => rm(directory, { recursive: true }))
-  const know: Host['setHostsEntries'] = async names => {
-    const lines = Object.entries({ localhost: '127.0.0.1', [name]: address, ...names })
-    await writeFile(join(directory, 'hosts'), lines.map(([host, at]) => `${at} ${host}\n`).join(''))
+  // `ip netns exec` mounts /etc/netns/NAME/hosts over /etc/hosts.
+  const etcDir = join('/etc/netns', namespace)
+  await mkdir(etcDir, { recursive: true })
+  t.teardown(() => rm(etcDir, { recursive: true }))
+  const setHostsEntries: Host['setHostsEntries'] = async addressByName => {
+    const entries = Object.entries({ localhost: '127.0.0.1', [name]: address, ...addressByName })
+    await writeFile(join(etcDir, 'hosts'), entries.map(([host, hostAddress]) => `${hostAddress} ${host}\n`).join(''))
   }
-  await know({})
+  await setHostsEntries({})
 
-  // `ip netns exec` has a mount namespace of its own, so nobody else sees this /var/lib.
-  const enter = `mount --bind ${home} /var/lib && hostname ${name} && exec "$0" "$@"`
-  const via = ['ip', 'netns', 'exec', space, 'unshare', '--uts', 'sh', '-c', enter]
-  const etcd = await findTestEtcd()
+  // `ip netns exec` creates a mount namespace, so the bind mount is private to the command.
+  const setupScript = `mount --bind ${varLibDir} /var/lib && hostname ${name} && exec "$0" "$@"`
+  const wrapper = ['ip', 'netns', 'exec', namespace, 'unshare', '--uts', 'sh', '-c', setupScript]
+  const etcdBinary = await findTestEtcd()
   const start: Host['start'] = (args, env) =>
-    startCommand(t, args, { LOCKKEEPER_ETCD_BINARY: etcd, ...env }, via)
+    startCommand(t, args, { LOCKKEEPER_ETCD_BINARY: etcdBinary, ...env }, wrapper)
+  let ruleCount = 0
   return {
     name,
     address,
-    varLibDir: home,
-    namespace: space,
+    varLibDir,
+    namespace,
     start,
-    async run (...args) {
+    startJoiner: (args = [], env) => asJoiner(start(['join', '--json', ...args], env)),
+    async mustRun (...args) {
       const command = start(args)
-      return { code: await command.exited, output: command.output().trim() }
+      const code = await command.exited
+      if (code !== 0) throw new Error(`\`lockkeeper ${args.join(' ')}\` failed on ${name}:\n${command.output()}`)
+      return command.stdout().trim()
     },
-    async blockPort (other, port) {
-      for (const end of ['sport', 'dport']) {
-        const packets = ['to', other.address, 'ipproto', 'tcp', end, String(port)]
-        await ip('-n', space, 'rule', 'add', ...packets, 'pref', '10', 'prohibit')
+    async blockPort (peer, port) {
+      for (const portField of ['sport', 'dport']) {
+        const selector = ['to', peer.address, 'ipproto', 'tcp', portField, String(port)]
+        await ip('-n', namespace, 'rule', 'add', ...selector, 'pref', '10', 'prohibit')
+        ruleCount++
       }
     },
     async unblockAll () {
-      while (await ip('-n', space, 'rule', 'delete', 'pref', '10').then(() => true, () => false));
+      for (; ruleCount > 0; ruleCount--) await ip('-n', namespace, 'rule', 'delete', 'pref', '10')
     },
-    // Without a look for duplicates, which an IPv6 address would wait for.
-    addAddress: async more => ip('-n', space, 'address', 'add', more, 'dev', 'eth0', 'nodad'),
-    async changeAddress (to) {
-      await ip('-n', space, 'address', 'delete', `${address}/24`, 'dev', 'eth0')
-      await ip('-n', space, 'address', 'add', `${to}/24`, 'dev', 'eth0')
-      await know({ [name]: to })
+    // Without `nodad`, an IPv6 address is unusable until duplicate address detection completes.
+    addAddress: async cidr => ip('-n', namespace, 'address', 'add', cidr, 'dev', 'eth0', 'nodad'),
+    async changeAddress (newAddress) {
+      await ip('-n', namespace, 'address', 'delete', `${address}/24`, 'dev', 'eth0')
+      await ip('-n', namespace, 'address', 'add', `${newAddress}/24`, 'dev', 'eth0')
+      await setHostsEntries({ [name]: newAddress })
     },
-    setHostsEntries: know
+    setHostsEntries
   }
 }
