@@ -1,239 +1,242 @@
 /**
- * Real hosts join at the same time, through a balancer, while faults hit everything. Needs root, systemd and iproute2.
- * CHAOS_RUNS says how many runs, and CHAOS_SEED repeats a run's faults, though not their effects to the millisecond.
+ * Joins several machines concurrently through a load balancer while injecting random faults on every server and joiner.
+ * Requires root, systemd and iproute2.
+ *
+ * CHAOS_RUNS sets the number of runs. CHAOS_SEED reproduces a run's fault schedule, but not its exact timing.
  */
-import t from 'tap'
 import { execFileSync, spawn } from 'node:child_process'
 import { createHash, randomInt } from 'node:crypto'
 import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
+import t from 'tap'
 import { readWalMetadata } from '../../src/etcd/storage/wal.ts'
-import type { AdmissionStatus, MembershipStatus } from '../../src/api/schemas.ts'
 import { decodeJoinToken } from '../../src/tokens/join-token.ts'
-import { findTestEtcd } from '../support/etcd.ts'
 import type { Teardown } from '../support/etcd.ts'
-import { bootMachines } from '../support/machines.ts'
+import { buildExecutable, REPO_ROOT } from '../support/executable.ts'
+import { bootMachines, copyBinaries, readMachineStatus } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { until } from '../support/until.ts'
 
-const ROOT = join(import.meta.dirname, '..', '..')
-const EXECUTABLE = join(ROOT, 'release', `lockkeeper-linux-${process.arch}`)
 const RUNS = Number(process.env['CHAOS_RUNS'] ?? 3)
 const FIRST_SEED = Number(process.env['CHAOS_SEED'] ?? randomInt(1e6))
 
-/** Of each host. The programs take half of it. */
-const DISK = '700M'
-const LONGEST_PAUSE_MS = 10_000
-const LONGEST_FAULT_MS = 15_000
-/** Far more than the joins need once the faults are over, and a learner that is dead has to be removed meanwhile. */
-const RECOVERY_MS = 300_000
+/** The disk size of each host. The binaries fill about half of it. */
+const DISK_SIZE = '700M'
+const MAX_DELAY_MS = 10_000
+const MAX_DURATION_MS = 15_000
+/** Ample time to evict a dead learner and complete all joins after the last fault. */
+const RECOVERY_TIMEOUT_MS = 300_000
 
 interface Fault {
   readonly kind: keyof typeof FAULTS
-  /** After the one before on the same host has ended. */
-  readonly afterMs: number
-  readonly forMs: number
-  /** The other end of a link. */
-  readonly other: Machine
+  /** The delay after the end of the previous fault on the same host. */
+  readonly delayMs: number
+  readonly durationMs: number
+  /** The host whose packets `dropInbound` discards. */
+  readonly peer: Machine
 }
 
-const member = (signal: string): string => `pkill -${signal} -x etcd || pkill -${signal} -f '[l]ockkeeper join'`
-const server = (signal: string): string => `pkill -${signal} -f '[l]ockkeeper serve'`
+const signalMemberCommand = (signal: string): string =>
+  `pkill -${signal} -x etcd || pkill -${signal} -f '[l]ockkeeper join'`
+const signalServerCommand = (signal: string): string => `pkill -${signal} -f '[l]ockkeeper serve'`
 
-const THAW_ALL = 'kill -CONT -1'
+const THAW_ALL_COMMAND = 'kill -CONT -1'
 
-/** Each resolves when the fault is over. */
+/** Each function injects a fault and resolves when the fault ends. */
 const FAULTS = {
-  async killMember (host: Machine) { await host.run(member('KILL')) },
-  async killServer (host: Machine) { await host.run(server('KILL')) },
-  async freezeMember (host: Machine, { forMs }: Fault) {
-    await host.run(member('STOP'))
-    await pause(forMs)
-    await host.run(THAW_ALL)
+  async killMember (host: Machine) { await host.run(signalMemberCommand('KILL')) },
+  async killServer (host: Machine) { await host.run(signalServerCommand('KILL')) },
+  async freezeMember (host: Machine, { durationMs }: Fault) {
+    await host.run(signalMemberCommand('STOP'))
+    await sleep(durationMs)
+    await host.run(THAW_ALL_COMMAND)
   },
-  async freezeServer (host: Machine, { forMs }: Fault) {
-    await host.run(server('STOP'))
-    await pause(forMs)
-    await host.run(THAW_ALL)
+  async freezeServer (host: Machine, { durationMs }: Fault) {
+    await host.run(signalServerCommand('STOP'))
+    await sleep(durationMs)
+    await host.run(THAW_ALL_COMMAND)
   },
-  async cutPower (host: Machine, { forMs }: Fault) {
+  async cutPower (host: Machine, { durationMs }: Fault) {
     await host.cutPower()
-    await pause(forMs)
+    await sleep(durationMs)
     await host.boot()
   },
-  /** It no longer hears the other host, which still hears it. */
-  async goDeaf (host: Machine, { forMs, other }: Fault) {
-    // The kernel asks its table of local addresses first, unless that rule comes later.
+  /** An asymmetric partition: the host drops packets from `peer` but can still send to it. */
+  async dropInbound (host: Machine, { durationMs, peer }: Fault) {
+    // The rule for the local table has priority 0 and would match first, so move it after the blackhole rule.
     await host.run('ip rule add pref 20 table local && ip rule delete pref 0')
-    await host.mustRun(`ip rule add from ${other.address} pref 10 blackhole`)
-    await pause(forMs)
+    await host.mustRun(`ip rule add from ${peer.address} pref 10 blackhole`)
+    await sleep(durationMs)
     await host.mustRun('ip rule delete pref 10')
   },
-  async fillDisk (host: Machine, { forMs }: Fault) {
+  async fillDisk (host: Machine, { durationMs }: Fault) {
     await host.run('cat /dev/zero > /fill')
-    await pause(forMs)
+    await sleep(durationMs)
     await host.mustRun('rm /fill')
   },
-  async dieForGood (host: Machine) { await host.cutPower() }
+  async failPermanently (host: Machine) { await host.cutPower() }
 }
 
-interface Site {
+interface Testbed {
   readonly servers: readonly Machine[]
   readonly joiners: readonly Machine[]
   readonly token: string
 }
 
-t.before(() => { execFileSync('npm', ['run', 'executable', process.arch], { cwd: ROOT, stdio: 'pipe' }) })
+t.before(buildExecutable)
 
 for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
-  t.test(`CHAOS_SEED=${seed}: after all faults there is one cluster, with everybody in it`, async t => {
-    const random = randomFrom(seed)
-    const site = await build(t, 2 + random(3))
-    const { servers, joiners, token } = site
+  t.test(`CHAOS_SEED=${seed}: all surviving hosts converge on a single cluster`, async t => {
+    const random = createRandom(seed)
+    const testbed = await createTestbed(t, 2 + random(3))
+    const { servers, joiners, token } = testbed
     const [first, second] = servers as [Machine, Machine]
     const hosts = [...servers, ...joiners]
-    t.teardown(async () => { if (!t.passing()) await tellStates(seed, hosts) })
+    t.teardown(async () => { if (!t.passing()) await dumpDiagnostics(seed, hosts) })
 
-    const plan = makePlan(site, random)
+    const plan = planFaults(testbed, random)
     for (const [host, faults] of plan) {
-      const words = faults.map(({ kind, afterMs, forMs, other }) => `after ${afterMs} ms ${kind}` +
-        (kind === 'goDeaf' ? ` to ${other.name}` : '') + (/^(kill|die)/.test(kind) ? '' : ` for ${forMs} ms`))
-      t.comment(`${servers.includes(host) ? 'server' : 'joiner'} ${host.name}: ${words.join(', ')}`)
+      t.comment(`${servers.includes(host) ? 'server' : 'joiner'} ${host.name}: ${faults.map(formatFault).join(', ')}`)
     }
-    const installing = joiners.map(async host => host.run(`./lockkeeper install member ${token}`))
+    const installs = joiners.map(async host => host.run(`./lockkeeper install member ${token}`))
     for (const host of joiners) {
-      await until(`systemd runs the joiner on ${host.name}`, async () => host.mustRun('systemctl is-enabled etcd'))
+      await until(`etcd.service is enabled on ${host.name}`, async () => host.mustRun('systemctl is-enabled etcd'))
     }
     await Promise.all([...plan].map(async ([host, faults]) => {
       for (const fault of faults) {
-        await pause(fault.afterMs)
+        await sleep(fault.delayMs)
         await FAULTS[fault.kind](host, fault)
       }
     }))
-    t.comment('the faults are over')
+    t.comment('fault injection finished')
 
-    const survivors = hosts.filter(host => plan.get(host)?.at(-1)?.kind !== 'dieForGood')
-    await until('every survivor is a voter, and nobody else is pending', async () => {
-      const report = await first.mustRun('sleep 1; lockkeeper status --json 2> /dev/null')
-      const { members, stale, admission } = JSON.parse(report) as MembershipStatus & { admission: AdmissionStatus }
-      const isIn = ({ address }: Machine): boolean => members.some(({ peerURLs, role, health }) =>
+    const survivors = hosts.filter(host => plan.get(host)?.at(-1)?.kind !== 'failPermanently')
+    await until('every survivor is a voter and no member is pending', async () => {
+      await sleep(1_000)
+      const { members, stale, admission } = await readMachineStatus(first)
+      const isHealthyVoter = ({ address }: Machine): boolean => members.some(({ peerURLs, role, health }) =>
         peerURLs.includes(`https://${address}:2380`) && role === 'voter' && health === 'healthy')
-      return !stale && survivors.every(isIn) && members.every(({ role }) => role === 'voter') &&
+      return !stale && survivors.every(isHealthyVoter) && members.every(({ role }) => role === 'voter') &&
         admission.lock === null && admission.queue.length === 0
-    }, RECOVERY_MS)
-    await Promise.all(installing)
+    }, RECOVERY_TIMEOUT_MS)
+    await Promise.all(installs)
     for (const host of servers) {
       await until(`the server on ${host.name} is ready`, async () => host.mustRun('lockkeeper health'))
     }
-    const written = (await first.mustRun('lockkeeper token create --format=bearer')).trim()
-    t.match(await second.mustRun('lockkeeper token list'), written.split('.')[0], 'what one writes, another one reads')
+    const [tokenId] = (await first.mustRun('lockkeeper token create --format=bearer')).trim().split('.')
+    t.match(await second.mustRun('lockkeeper token list'), tokenId, 'a write on one server is visible on another')
 
-    const clusters = (await Promise.all(hosts.map(async host => clustersOn(host)))).flat()
-    t.same(clusters, clusters.map(() => clusters[0]), 'all data is from one cluster')
-    const secrets = [...secretsIn(token), ...hosts.flatMap(secretsOn)]
+    const clusterIds = (await Promise.all(hosts.map(async host => readClusterIds(host)))).flat()
+    t.same(clusterIds, clusterIds.map(() => clusterIds[0]), 'all data directories have the same cluster ID')
+    const secrets = [...extractTokenSecrets(token), ...hosts.flatMap(readHostSecrets)]
     for (const host of hosts) {
-      const journal = journalOf(host)
+      const journal = readJournal(host)
       t.match(journal, 'Lockkeeper', `${host.name} has a journal`)
-      t.notOk(secrets.some(secret => journal.includes(secret)), `no secret is in the journal of ${host.name}`)
+      t.notOk(secrets.some(secret => journal.includes(secret)), `the journal of ${host.name} contains no secrets`)
     }
   })
 }
 
-/** @returns a function that gives a whole number from 0 up to the one before its argument */
-function randomFrom (seed: number): (below: number) => number {
+/** Returns a seeded generator of integers in the range [0, limit). */
+function createRandom (seed: number): (limit: number) => number {
   let count = 0
-  return below => createHash('sha256').update(`${seed} ${count++}`).digest().readUInt32BE() % below
+  return limit => createHash('sha256').update(`${seed} ${count++}`).digest().readUInt32BE() % limit
 }
 
-/** Three servers behind a balancer, each beside a voter, and hosts that can join. */
-async function build (t: Teardown, joinerCount: number): Promise<Site> {
-  const machines = await bootMachines(t, 4 + joinerCount, DISK)
+/** Boots a load balancer, three hosts that each run a server and a voter, and `joinerCount` hosts that will join. */
+async function createTestbed (t: Teardown, joinerCount: number): Promise<Testbed> {
+  const machines = await bootMachines(t, 4 + joinerCount, DISK_SIZE)
   const [balancer, ...hosts] = machines as [Machine, ...Machine[]]
-  for (const host of hosts) {
-    await host.copy(EXECUTABLE, '/root/lockkeeper')
-    await host.copy(await findTestEtcd(), '/usr/bin/etcd')
-  }
-  const [first, ...others] = hosts.slice(0, 3) as [Machine, Machine, Machine]
-  const addresses = [first, ...others].map(({ address }) => address)
+  for (const host of hosts) await copyBinaries(host)
+  const servers = hosts.slice(0, 3) as [Machine, Machine, Machine]
+  const [first, ...rest] = servers
+  const addresses = servers.map(({ address }) => address)
   const program = [process.execPath, '--import=tsx', 'test/support/balancer.ts', ...addresses]
-  const balancing = spawn('setpriv', ['--pdeathsig=KILL', 'ip', 'netns', 'exec', balancer.namespace, ...program], {
-    cwd: ROOT, stdio: 'inherit'
+  const child = spawn('setpriv', ['--pdeathsig=KILL', 'ip', 'netns', 'exec', balancer.namespace, ...program], {
+    cwd: REPO_ROOT, stdio: 'inherit'
   })
-  t.teardown(() => balancing.kill())
+  t.teardown(() => child.kill())
 
-  // Shorter than many faults, so that joiners are given up, and come back.
+  // Many faults outlast this start timeout, so some joiners are evicted and must rejoin.
   const install = `./lockkeeper install server --external-url=https://${balancer.address}:9443 --start-timeout=10s`
   await first.mustRun(install)
   const token = (await first.mustRun('lockkeeper token create')).trim()
-  const withKeys = (await first.mustRun('lockkeeper token create --with-ca-keys')).trim()
-  await Promise.all(others.map(async host => {
-    await host.mustRun(`./lockkeeper install member ${withKeys}`)
+  const caKeysToken = (await first.mustRun('lockkeeper token create --with-ca-keys')).trim()
+  await Promise.all(rest.map(async host => {
+    await host.mustRun(`./lockkeeper install member ${caKeysToken}`)
     await host.mustRun(install)
   }))
-  return { servers: [first, ...others], joiners: hosts.slice(3), token }
+  return { servers, joiners: hosts.slice(3), token }
 }
 
-/** Hosts fail at the same time, and one host has one fault after the other. */
-function makePlan ({ servers, joiners }: Site, random: (below: number) => number): Map<Machine, readonly Fault[]> {
+/** Plans the faults for each host. Faults run sequentially on one host and concurrently across hosts. */
+function planFaults ({ servers, joiners }: Testbed, random: (limit: number) => number): Map<Machine, readonly Fault[]> {
   const hosts = [...servers, ...joiners]
-  const kinds = (Object.keys(FAULTS) as Array<Fault['kind']>).filter(kind => kind !== 'dieForGood')
+  const kinds = (Object.keys(FAULTS) as Array<Fault['kind']>).filter(kind => kind !== 'failPermanently')
   const plan = new Map(hosts.map(host => {
-    const possible = servers.includes(host) ? kinds : kinds.filter(kind => !kind.endsWith('Server'))
-    const others = hosts.filter(other => other !== host)
+    const applicableKinds = servers.includes(host) ? kinds : kinds.filter(kind => !kind.endsWith('Server'))
+    const peers = hosts.filter(peer => peer !== host)
     return [host, Array.from({ length: 1 + random(2) }, (): Fault => ({
-      kind: possible[random(possible.length)] as Fault['kind'],
-      afterMs: random(LONGEST_PAUSE_MS),
-      forMs: random(LONGEST_FAULT_MS),
-      other: others[random(others.length)] as Machine
+      kind: applicableKinds[random(applicableKinds.length)] as Fault['kind'],
+      delayMs: random(MAX_DELAY_MS),
+      durationMs: random(MAX_DURATION_MS),
+      peer: peers[random(peers.length)] as Machine
     }))]
   }))
   const [victim] = joiners as [Machine]
   if (random(3) === 0) {
-    plan.set(victim, [{ kind: 'dieForGood', afterMs: random(LONGEST_PAUSE_MS), forMs: Infinity, other: victim }])
+    plan.set(victim, [{ kind: 'failPermanently', delayMs: random(MAX_DELAY_MS), durationMs: Infinity, peer: victim }])
   }
   return plan
 }
 
-function filesOn ({ diskDir: disk }: Machine, name: RegExp): string[] {
-  const files = readdirSync(join(disk, 'var/lib'), { recursive: true, encoding: 'utf8' })
-  return files.filter(file => name.test(file)).map(file => join(disk, 'var/lib', file))
+function formatFault ({ kind, delayMs, durationMs, peer }: Fault): string {
+  const source = kind === 'dropInbound' ? ` from ${peer.name}` : ''
+  const duration = kind.startsWith('kill') || kind === 'failPermanently' ? '' : ` for ${durationMs} ms`
+  return `after ${delayMs} ms ${kind}${source}${duration}`
 }
 
-/** @returns the ID of each cluster that etcd has data of, also of data that was moved aside */
-async function clustersOn (host: Machine): Promise<string[]> {
-  return await Promise.all(filesOn(host, /\/wal$/).map(async log => (await readWalMetadata(log)).clusterId))
+/** Returns the paths under the host's /var/lib that match `pattern`. */
+function findFiles ({ diskDir }: Machine, pattern: RegExp): string[] {
+  const files = readdirSync(join(diskDir, 'var/lib'), { recursive: true, encoding: 'utf8' })
+  return files.filter(file => pattern.test(file)).map(file => join(diskDir, 'var/lib', file))
 }
 
-/** The token, and the secret that is packed into it. */
-function secretsIn (joinToken: string): string[] {
+/** Returns the cluster ID of every etcd data directory on the host, including those that were moved aside. */
+async function readClusterIds (host: Machine): Promise<string[]> {
+  return await Promise.all(findFiles(host, /\/wal$/).map(async walDir => (await readWalMetadata(walDir)).clusterId))
+}
+
+/** Returns the join token and the bearer secret encoded in it. */
+function extractTokenSecrets (joinToken: string): string[] {
   const decoded = decodeJoinToken(joinToken)
   if (!decoded.ok) throw new Error(decoded.message)
   return [joinToken, decoded.token.bearer.split('.')[1] as string]
 }
 
-/** Members' secrets, and the lines of private keys. */
-function secretsOn (host: Machine): string[] {
-  const texts = filesOn(host, /\.key$|member\.json$/).map(file => readFileSync(file, 'utf8'))
-  return texts.flatMap(text => [...text.matchAll(/^([\w+/=]{20,})$|"secret": "(.+)"/gm)])
+/** Returns the host's member secrets and the individual lines of its private keys. */
+function readHostSecrets (host: Machine): string[] {
+  const contents = findFiles(host, /\.key$|member\.json$/).map(file => readFileSync(file, 'utf8'))
+  return contents.flatMap(text => [...text.matchAll(/^([\w+/=]{20,})$|"secret": "(.+)"/gm)])
     .map(([, line, secret]) => line ?? secret ?? '')
 }
 
-/** The host may be off. */
-function journalOf ({ diskDir: disk }: Machine, ...args: readonly string[]): string {
-  const from = `--directory=${join(disk, 'var/log/journal')}`
-  return execFileSync('journalctl', [from, '--quiet', '--all', ...args], { encoding: 'utf8', maxBuffer: 1e9 })
+/** Reads the systemd journal from disk, which works even if the host is powered off. */
+function readJournal ({ diskDir }: Machine, ...args: readonly string[]): string {
+  const source = `--directory=${join(diskDir, 'var/log/journal')}`
+  return execFileSync('journalctl', [source, '--quiet', '--all', ...args], { encoding: 'utf8', maxBuffer: 1e9 })
 }
 
-/** Keeps the journals, which are gone otherwise, and prints how they end. */
-async function tellStates (seed: number, hosts: readonly Machine[]): Promise<void> {
+/** Saves the journals before teardown deletes them, and prints each host's status and last journal lines. */
+async function dumpDiagnostics (seed: number, hosts: readonly Machine[]): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), `chaos-${seed}-`))
   for (const host of hosts) {
     const { output } = await host.run('systemctl is-active lockkeeper etcd | xargs; lockkeeper status')
-    const journal = journalOf(host, '--output=short-precise')
+    const journal = readJournal(host, '--output=short-precise')
     writeFileSync(join(directory, host.name), journal)
     console.error(`\n${host.name}: ${output}\n${journal.trimEnd().split('\n').slice(-10).join('\n')}`)
   }
-  console.error(`\nThe whole journals are in ${directory}`)
+  console.error(`\nFull journals saved to ${directory}`)
 }

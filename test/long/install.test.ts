@@ -1,69 +1,85 @@
-/** `lockkeeper install`, on hosts without Node and npm. Needs root, systemd and iproute2. */
+/** Tests `lockkeeper install` on hosts without Node or npm. Requires root, systemd and iproute2. */
 import t from 'tap'
-import { execFileSync } from 'node:child_process'
-import { join } from 'node:path'
-import { findTestEtcd } from '../support/etcd.ts'
-import { installFakeK0s, bootMachines } from '../support/machines.ts'
+import { buildExecutable, EXECUTABLE } from '../support/executable.ts'
+import {
+  bootMachines, copyBinaries, countVoters, installFakeK0s, readMachineStatus, waitForVoters
+} from '../support/machines.ts'
+import type { Machine } from '../support/machines.ts'
 import { until } from '../support/until.ts'
 
-const ROOT = join(import.meta.dirname, '..', '..')
-const EXECUTABLE = join(ROOT, 'release', `lockkeeper-linux-${process.arch}`)
+t.before(buildExecutable)
 
-t.before(() => { execFileSync('npm', ['run', 'executable', process.arch], { cwd: ROOT, stdio: 'pipe' }) })
+t.test('on a three-host cluster', async t => {
+  const [first, second, third] = await bootMachines(t, 3) as [Machine, Machine, Machine]
+  for (const machine of [first, second, third]) await copyBinaries(machine)
 
-t.test('three hosts become a cluster, which outlives a power cut, an upgrade and a change of options', async t => {
-  const machines = await bootMachines(t, 3)
-  for (const machine of machines) {
-    await machine.copy(EXECUTABLE, '/root/lockkeeper')
-    await machine.copy(await findTestEtcd(), '/usr/bin/etcd')
-  }
-  const [one, two, three] = machines as [typeof machines[0], typeof machines[0], typeof machines[0]]
-  const voters = async (): Promise<string | undefined> =>
-    /^(\d voters?): (?:one more may|none|it must)/.exec((await one.run('lockkeeper status')).output)?.[1]
-
-  t.match(await one.mustRun('./lockkeeper install server --max-members=3'), /starts now, and at each boot/)
-  t.equal(await one.mustRun('lockkeeper health'), 'ok\n')
-  const token = (await one.mustRun('lockkeeper token create')).trim()
-  await Promise.all([two, three].map(async machine => machine.mustRun(`./lockkeeper install member ${token}`)))
-  await until('there are three voters', async () => await voters() === '3 voters')
-  t.notMatch(await two.mustRun('cat /etc/systemd/system/etcd.service; ps aux'), new RegExp(token.slice(0, 30)))
-
-  await two.reboot()
-  await until('the member has started by itself', async () => (await two.run('systemctl is-active etcd')).code === 0)
-  await until('it is a voter again', async () => await voters() === '3 voters')
-
-  // As with a new version: the file is replaced while the old one runs, and the voter does not notice.
-  const etcd = await two.mustRun('pidof etcd')
-  await two.mustRun('./lockkeeper install member')
-  t.equal(await two.mustRun('pidof etcd'), etcd)
-  t.match(await one.mustRun('./lockkeeper install server'), /the options stay as they are: --max-members=3[^]*goes on/)
-  await one.mustRun('./lockkeeper install server --hold=5s')
-  t.match(await one.mustRun('ps -C lockkeeper,MainThread -o args'), /^\/usr\/local\/bin\/lockkeeper serve --hold=5s$/m)
-
-  // What does not work is undone, and a voter goes on.
-  t.match(await two.run('./lockkeeper install member --cert-dir=/nowhere'), {
-    code: 1, output: /does not start: .*\/nowhere[^]*with the options of before/
+  await t.test('install server starts a healthy service', async t => {
+    t.match(await first.mustRun('./lockkeeper install server --max-members=3'), /enabled.*lockkeeper\.service/)
+    t.equal(await first.mustRun('lockkeeper health'), 'ok\n')
   })
-  t.match(await two.mustRun('systemctl is-active etcd'), /^active/)
-  t.match(await one.run('./lockkeeper install server --etcd-ca=/no'), { code: 1, output: /give --etcd-endpoints/ })
-  t.equal(await one.mustRun('lockkeeper health'), 'ok\n')
-  t.match(await one.run('LOCKKEEPER_HOLD=1s ./lockkeeper install server'), { code: 2, output: /LOCKKEEPER_HOLD/ })
-  await one.mustRun('ln -s /dev/null /etc/systemd/system/etcd.service')
-  t.match(await one.run('./lockkeeper install member xyz'), { code: 2 })
-  t.match(await one.mustRun('ls -l /dev/null'), /^c/)
-  await one.mustRun('rm /etc/systemd/system/etcd.service')
 
-  t.match(await three.mustRun('lockkeeper uninstall member'), /has left the cluster.*its data stays in \/var\/lib\/etcd/s)
-  t.match(await three.run('ls /var/lib/etcd/etcd/member; which lockkeeper; systemctl cat etcd'), {
-    code: 1, output: /^snap\nwal\nNo files found for etcd/
+  await t.test('install member joins without exposing the token', async t => {
+    const token = (await first.mustRun('lockkeeper token create')).trim()
+    await Promise.all([second, third].map(async machine => machine.mustRun(`./lockkeeper install member ${token}`)))
+    await waitForVoters(first, 3)
+    t.notOk((await second.mustRun('cat /etc/systemd/system/etcd.service; ps aux')).includes(token.slice(0, 30)))
   })
-  t.equal(await voters(), '2 voters')
-  t.match(await one.run('lockkeeper uninstall server'), { code: 2, output: /own etcd member stops as well.*--yes/ })
-  t.match(await one.mustRun('lockkeeper uninstall server --yes'), /its data stays in \/var\/lib\/lockkeeper/)
+
+  await t.test('a member restarts after a power failure', async t => {
+    await second.reboot()
+    await until('etcd.service is active', async () => (await second.run('systemctl is-active etcd')).code === 0)
+    await t.resolves(waitForVoters(first, 3))
+  })
+
+  await t.test('reinstalling a member, as in an upgrade, does not restart etcd', async t => {
+    const etcdPid = await second.mustRun('pidof etcd')
+    await second.mustRun('./lockkeeper install member')
+    t.equal(await second.mustRun('pidof etcd'), etcdPid)
+  })
+
+  await t.test('reinstalling a server preserves its options unless new ones are given', async t => {
+    t.match(await first.mustRun('./lockkeeper install server'), /--max-members=3.*up to date/s)
+    await first.mustRun('./lockkeeper install server --hold=5s')
+    const commandLines = await first.mustRun('ps -C lockkeeper,MainThread -o args')
+    t.match(commandLines, /^\/usr\/local\/bin\/lockkeeper serve --hold=5s$/m)
+  })
+
+  await t.test('install rolls back options that prevent the service from starting', async t => {
+    t.match(await second.run('./lockkeeper install member --cert-dir=/nowhere'), {
+      code: 1, output: /\/nowhere.*rolled back/is
+    })
+    t.match(await second.mustRun('systemctl is-active etcd'), /^active/)
+    t.match(await first.run('./lockkeeper install server --etcd-ca=/no'), { code: 1, output: /--etcd-endpoints/ })
+    t.equal(await first.mustRun('lockkeeper health'), 'ok\n')
+  })
+
+  await t.test('install rejects options set through the environment', async t => {
+    t.match(await first.run('LOCKKEEPER_HOLD=1s ./lockkeeper install server'), { code: 2, output: /LOCKKEEPER_HOLD/ })
+  })
+
+  await t.test('install does not replace /dev/null when the unit is masked', async t => {
+    await first.mustRun('ln -s /dev/null /etc/systemd/system/etcd.service')
+    t.match(await first.run('./lockkeeper install member xyz'), { code: 2 })
+    t.match(await first.mustRun('ls -l /dev/null'), /^c/)
+    await first.mustRun('rm /etc/systemd/system/etcd.service')
+  })
+
+  await t.test('uninstall member leaves the cluster and preserves the data', async t => {
+    t.match(await third.mustRun('lockkeeper uninstall member'), /left the cluster.*\/var\/lib\/etcd/s)
+    t.match(await third.run('ls /var/lib/etcd/etcd/member; which lockkeeper; systemctl cat etcd'), {
+      code: 1, output: /^snap\nwal\nNo files found for etcd/
+    })
+    t.equal(await countVoters(first), 2)
+  })
+
+  await t.test('uninstall server requires confirmation to stop the embedded etcd', async t => {
+    t.match(await first.run('lockkeeper uninstall server'), { code: 2, output: /etcd member.*--yes/ })
+    t.match(await first.mustRun('lockkeeper uninstall server --yes'), '/var/lib/lockkeeper')
+  })
 })
 
-t.test('on a k0s controller, one command replaces the join API, and one gives it back', async t => {
-  const [machine] = await bootMachines(t, 1) as [Awaited<ReturnType<typeof bootMachines>>[0]]
+t.test('on a k0s controller, install replaces the built-in join API and uninstall restores it', async t => {
+  const [machine] = await bootMachines(t, 1) as [Machine]
   await machine.copy(EXECUTABLE, '/root/lockkeeper')
   await installFakeK0s(machine)
   await machine.mustRun(`cat > /etc/systemd/system/k0scontroller.service << 'END'
@@ -73,18 +89,18 @@ ExecStart=/usr/local/bin/k0s controller --enable-worker=true
 WantedBy=multi-user.target
 END
 systemctl enable --now k0scontroller`)
-  await until('k0s runs', async () => (await machine.run('ls /var/lib/k0s/token')).code === 0)
+  await until('k0s is running', async () => (await machine.run('ls /var/lib/k0s/token')).code === 0)
 
   const output = await machine.mustRun('./lockkeeper install server --k0s')
-  t.match(output, /restarting k0s without its own join API.*k0s token create/s)
+  t.match(output, /restarting k0s.*k0s token create/s)
   await machine.mustRun('systemd-run k0s join')
-  await until('another controller is a voter', async () =>
-    /^controller-2 +(voter|leader)/m.test((await machine.run('lockkeeper status')).output))
+  await until('controller-2 is a voter', async () =>
+    (await readMachineStatus(machine)).members.some(({ name, role }) => name === 'controller-2' && role === 'voter'))
 
-  // Another program's etcd is no obstacle to a server that does not run one.
+  // An unrelated etcd.service does not conflict with a server that has no embedded etcd.
   await machine.mustRun('printf "[Service]\\nExecStart=/bin/sleep infinity\\n" > /etc/systemd/system/etcd.service')
   await machine.mustRun('systemctl start etcd')
-  t.match(await machine.mustRun('./lockkeeper install server'), /the options stay as they are: --k0s[^]*goes on as it was/)
+  t.match(await machine.mustRun('./lockkeeper install server'), /--k0s.*up to date/s)
 
   await machine.mustRun('lockkeeper uninstall server')
   t.notMatch(await machine.mustRun('systemctl cat k0scontroller'), /control-api/)

@@ -1,18 +1,13 @@
-/** Attacks on root by the service user and by other local users. Needs root, systemd and iproute2. */
+/** Checks that the service user and other local users cannot escalate to root. Requires root, systemd and iproute2. */
 import t from 'tap'
-import { execFileSync } from 'node:child_process'
-import { join } from 'node:path'
-import { findTestEtcd } from '../support/etcd.ts'
-import { bootMachines } from '../support/machines.ts'
+import { buildExecutable } from '../support/executable.ts'
+import { bootMachines, copyBinaries, waitForVoters } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
-import { until } from '../support/until.ts'
 
-const ROOT = join(import.meta.dirname, '..', '..')
-const EXECUTABLE = join(ROOT, 'release', `lockkeeper-linux-${process.arch}`)
 const SERVER_FILE = '/var/lib/lockkeeper/server.json'
 const MEMBER_FILE = '/var/lib/etcd/member.json'
 
-execFileSync('npm', ['run', 'executable', process.arch], { cwd: ROOT, stdio: 'pipe' })
+buildExecutable()
 
 async function writeJson (machine: Machine, path: string, content: object): Promise<void> {
   await machine.mustRun(`cat > ${path} << 'END'\n${JSON.stringify(content)}\nEND`)
@@ -21,16 +16,13 @@ async function writeJson (machine: Machine, path: string, content: object): Prom
 t.test('on an installed cluster', async t => {
   const [server, member] = await bootMachines(t, 2) as [Machine, Machine]
   for (const machine of [server, member]) {
-    await machine.copy(EXECUTABLE, '/root/lockkeeper')
-    await machine.copy(await findTestEtcd(), '/usr/bin/etcd')
-    // Group-readable, to detect a switch that keeps root's group.
+    await copyBinaries(machine)
+    // The file is group-readable to detect a privilege drop that retains root's group.
     await machine.mustRun('echo SECRET=of-root > /etc/secret; chmod 640 /etc/secret')
   }
   await server.mustRun('./lockkeeper install server')
   await member.mustRun(`./lockkeeper install member ${await server.mustRun('lockkeeper token create')}`)
-  const awaitVoters = async (): Promise<unknown> =>
-    until('there are two voters', async () => /^2 voters/.test((await server.run('lockkeeper status')).output))
-  await awaitVoters()
+  await waitForVoters(server, 2)
   const state = JSON.parse(await server.mustRun(`cat ${SERVER_FILE}`)) as { etcd: object }
   t.afterEach(async () => writeJson(server, SERVER_FILE, state))
 
@@ -44,7 +36,7 @@ t.test('on an installed cluster', async t => {
         'contexts': [{ name: 'a', context: { cluster: 'a', user: 'a' } }],
         'current-context': 'a'
       })
-      t.match(await server.run('lockkeeper token create'), { code: 1, output: /cannot run the credential plugin/ })
+      t.match(await server.run('lockkeeper token create'), { code: 1, output: /credential plugin/ })
       t.equal((await server.run('test -e /tmp/plugin-ran')).code, 1)
     }
   })
@@ -57,23 +49,24 @@ t.test('on an installed cluster', async t => {
     }
   })
 
-  await t.test('install does not give a hard-linked file to the service user', async t => {
-    await server.mustRun('touch /var/lib/victim; ln /var/lib/victim /var/lib/lockkeeper/link; ./lockkeeper install server')
+  await t.test('install does not chown a hard-linked file to the service user', async t => {
+    await server.mustRun('touch /var/lib/victim; ln /var/lib/victim /var/lib/lockkeeper/link')
+    await server.mustRun('./lockkeeper install server')
     t.equal(await server.mustRun('stat -c %U /var/lib/victim'), 'root\n')
   })
 
-  /** Runs `doctor` beside a fake etcd that has an unsafe flag. */
+  /** Runs `doctor` while `user` runs a fake etcd process with an unsafe flag. */
   async function runDoctor (user: string, dataDir: string, stateDir = '/root/state'): ReturnType<Machine['run']> {
     await server.mustRun(`cp /bin/sh /tmp/etcd; systemd-run --unit=fake-${user} --service-type=exec --uid=${user} ` +
       `/tmp/etcd -c 'sleep 600; :' x --strict-reconfig-check=false --data-dir=${dataDir}`)
-    // With state that root owns, doctor stays root.
+    // doctor does not drop privileges if root owns the state directory.
     await server.mustRun(`mkdir -p /root/state; cp ${SERVER_FILE} /root/state`)
     const result = await server.run(`timeout -s KILL 30 lockkeeper doctor --data-dir=${stateDir} || exit`)
     await server.mustRun(`systemctl stop fake-${user}`)
     return result
   }
 
-  await t.test('doctor skips a process named etcd that an ordinary user runs', async t => {
+  await t.test('doctor skips an etcd process that belongs to an untrusted user', async t => {
     await server.mustRun('mkdir -p /tmp/fake/member/snap; mkfifo /tmp/fake/member/snap/db')
     t.match(await runDoctor('nobody', '/tmp/fake'), { code: 0, output: /were not checked/ })
   })
@@ -103,12 +96,12 @@ t.test('on an installed cluster', async t => {
     t.equal(await server.mustRun('ls /etc/victim'), '')
   })
 
-  await t.test('a root server refuses the service user\'s member', async t => {
+  await t.test('serve, run as root, refuses a member directory owned by the service user', async t => {
     t.match(await member.run('timeout 20 lockkeeper serve'), { code: 1, output: /another user controls/ })
   })
 
   await t.test('systemd does not read a symlinked etcd.env as root', async t => {
-    // Stands in for a process of the service user that swaps the file after `join` has written it.
+    // Simulate an attacker who runs as the service user and replaces the file after `join` writes it.
     await member.mustRun('mkdir /run/systemd/system/etcd.service.d; cd /run/systemd/system/etcd.service.d; ' +
       'printf "%s\\n" [Service] "ExecStartPre=ln -sf /etc/secret /var/lib/etcd/etcd.env" ' +
       '"ExecStartPre=cp /proc/self/environ /var/lib/etcd/stolen" > attack.conf; systemctl daemon-reload')
@@ -116,7 +109,7 @@ t.test('on an installed cluster', async t => {
     t.notMatch(await member.mustRun('cat /var/lib/etcd/stolen'), /of-root/)
     await member.mustRun('rm -r /run/systemd/system/etcd.service.d /var/lib/etcd/etcd.env; ' +
       'systemctl daemon-reload; systemctl restart etcd')
-    await awaitVoters()
+    await waitForVoters(server, 2)
   })
 
   await t.test('a symlinked member.json is not followed as root', async t => {
@@ -129,17 +122,17 @@ t.test('on an installed cluster', async t => {
     await member.mustRun(`mv /root/member.json ${MEMBER_FILE}`)
   })
 
-  await t.test('root can take the service user\'s member out of the cluster', async t => {
+  await t.test('leave, run as root, succeeds and preserves the owner of member.json', async t => {
     t.match(await member.run('./lockkeeper leave --data-dir=/var/lib/etcd'), { code: 0 })
     t.equal(await member.mustRun(`stat -c %U:%G ${MEMBER_FILE}`), 'lockkeeper:lockkeeper\n')
   })
 
-  await t.test('state that root created is transferred to the service user', async t => {
+  await t.test('install transfers root-owned state to the service user', async t => {
     await server.mustRun('systemctl stop lockkeeper; chown -R root: /var/lib/lockkeeper; ./lockkeeper install server')
     t.equal(await server.mustRun('find /var/lib/lockkeeper ! -user lockkeeper'), '')
   })
 
-  await t.test('a root service does not inherit the service user\'s directory', async t => {
+  await t.test('install refuses to run a root service from the service user\'s directory', async t => {
     const result = await server.run('timeout 20 ./lockkeeper install server --etcd-endpoints=http://127.0.0.1:1')
     t.match(result, { code: 2, output: /another user controls/ })
   })

@@ -1,4 +1,4 @@
-/** Hosts with systemd, a disk and a power switch of their own. Need root, systemd and iproute2. */
+/** Simulates machines that run systemd, have their own disk and can lose power. Requires root, systemd and iproute2. */
 import { execFile, spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -7,33 +7,36 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { findTestEtcd } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
+import { EXECUTABLE, REPO_ROOT } from './executable.ts'
 import { createHosts } from './hosts.ts'
 import type { Host } from './hosts.ts'
+import type { StatusOutput } from './server.ts'
 import { until } from './until.ts'
 
-export interface Machine extends Pick<Host, 'name' | 'address'> {
-  /** Runs a shell command there as root. Its output has stderr too. */
-  run: (command: string) => Promise<{ readonly code: number, readonly output: string }>
-  /** As {@link run}, for a command that must succeed. */
-  mustRun: (command: string) => Promise<string>
-  /** Puts a program there. */
-  copy: (file: string, to: string) => Promise<void>
-  /** Cuts the power, and boots it again. */
-  reboot: () => Promise<void>
-  /** Until {@link boot}, commands fail there. */
-  cutPower: () => Promise<void>
-  /** Resolves when systemd runs. Its services may still be starting. */
-  boot: () => Promise<void>
-  /** The name of its network namespace. */
-  readonly namespace: string
-  /** What it has written, as a folder here. It can be read without power too. */
+export interface Machine extends Pick<Host, 'name' | 'address' | 'namespace'> {
+  /** The overlay directory with all files that the machine has written. Readable even while the machine is off. */
   readonly diskDir: string
+  /** Runs a shell command as root. `output` combines stdout and stderr. */
+  run: (command: string) => Promise<{ readonly code: number, readonly output: string }>
+  /** Like {@link run}, but throws if the command fails. */
+  mustRun: (command: string) => Promise<string>
+  /** Copies a local file to the machine. */
+  copy: (source: string, destination: string) => Promise<void>
+  /** Kills all processes without a clean shutdown. Commands fail until the next {@link boot}. */
+  cutPower: () => Promise<void>
+  /** Boots the machine and waits for systemd. Services may still be starting. */
+  boot: () => Promise<void>
+  /** Cuts the power and boots the machine again. */
+  reboot: () => Promise<void>
 }
 
-const BOOT = join(import.meta.dirname, 'boot.sh')
-const IN_ALL = ['--mount', '--uts', '--ipc', '--pid', '--cgroup', '--root', '--wd', '--']
+const BOOT_SCRIPT = join(import.meta.dirname, 'boot.sh')
+const NSENTER_FLAGS = ['--mount', '--uts', '--ipc', '--pid', '--cgroup', '--root', '--wd', '--']
 
-/** @param diskSize such as `1G`; without it, a disk is as large as this machine's */
+/**
+ * Boots `count` machines on a shared network. They are powered off at teardown.
+ * @param diskSize the size limit of each disk, such as `1G`. Default: no limit
+ */
 export async function bootMachines (t: Teardown, count: number, diskSize?: string): Promise<Machine[]> {
   const hosts = await createHosts(t, count)
   return await Promise.all(hosts.map(async host => {
@@ -45,13 +48,13 @@ export async function bootMachines (t: Teardown, count: number, diskSize?: strin
   }))
 }
 
-async function bootMachine (t: Teardown, { name, address, varLibDir: home, namespace: space }: Host): Promise<Machine> {
-  const inNetwork = `--net=/run/netns/${space}`
-  let power: ChildProcess
-  let pid = ''
+async function bootMachine (t: Teardown, { name, address, varLibDir, namespace }: Host): Promise<Machine> {
+  const netFlag = `--net=/run/netns/${namespace}`
+  let launcher: ChildProcess
+  let systemdPid = ''
 
   const run: Machine['run'] = async command => {
-    const args = [inNetwork, `--target=${pid}`, ...IN_ALL, 'sh', '-c', `cd; exec 2>&1; ${command}`]
+    const args = [netFlag, `--target=${systemdPid}`, ...NSENTER_FLAGS, 'sh', '-c', `cd; exec 2>&1; ${command}`]
     const env = { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', HOME: '/root' }
     return await promisify(execFile)('nsenter', args, { env, maxBuffer: 1e8 }).then(
       ({ stdout }) => ({ code: 0, output: stdout }),
@@ -61,28 +64,28 @@ async function bootMachine (t: Teardown, { name, address, varLibDir: home, names
       }
     )
   }
-  async function boot (state = /^(starting|running|degraded)/): Promise<void> {
-    // It ends with this process, whatever happens.
-    const args = ['--pdeathsig=KILL', 'nsenter', inNetwork, 'sh', BOOT, home, name, address, space]
-    power = spawn('setpriv', args, { stdio: 'ignore' })
-    // These become `unshare`, whose only child becomes systemd.
-    const children = `/proc/${power.pid}/task/${power.pid}/children`
+  async function boot (targetState = /^(starting|running|degraded)/): Promise<void> {
+    // --pdeathsig stops the machine even if the test process crashes.
+    const args = ['--pdeathsig=KILL', 'nsenter', netFlag, 'sh', BOOT_SCRIPT, varLibDir, name, address, namespace]
+    launcher = spawn('setpriv', args, { stdio: 'ignore' })
+    // The launcher eventually execs `unshare`, whose only child execs systemd.
+    const childrenFile = `/proc/${launcher.pid}/task/${launcher.pid}/children`
     await until(`${name} has booted`, async () => {
-      pid = (await readFile(children, 'utf8')).trim()
-      return state.test((await run('systemctl is-system-running')).output)
+      systemdPid = (await readFile(childrenFile, 'utf8')).trim()
+      return targetState.test((await run('systemctl is-system-running')).output)
     })
   }
   async function cutPower (): Promise<void> {
-    if (power.exitCode !== null || power.signalCode !== null) return
-    const off = once(power, 'exit')
-    process.kill(Number(pid), 'SIGKILL')
-    await off
+    if (launcher.exitCode !== null || launcher.signalCode !== null) return
+    const exited = once(launcher, 'exit')
+    process.kill(Number(systemdPid), 'SIGKILL')
+    await exited
   }
   await boot(/^running/)
   t.teardown(async () => {
     await cutPower()
-    const group = ['/sys/fs/cgroup', '-depth', '-path', `*/${space}*`, '-type', 'd', '-delete']
-    await promisify(execFile)('find', group)
+    const deleteCgroupArgs = ['/sys/fs/cgroup', '-depth', '-path', `*/${namespace}*`, '-type', 'd', '-delete']
+    await promisify(execFile)('find', deleteCgroupArgs)
   })
   return {
     name,
@@ -90,11 +93,11 @@ async function bootMachine (t: Teardown, { name, address, varLibDir: home, names
     run,
     async mustRun (command) {
       const { code, output } = await run(command)
-      if (code !== 0) throw new Error(`${name}: ${command}: ${code}: ${output}`)
+      if (code !== 0) throw new Error(`\`${command}\` exited with code ${code} on ${name}:\n${output}`)
       return output
     },
-    async copy (file, to) {
-      await promisify(execFile)('cp', [file, `/proc/${pid}/root${to}`])
+    async copy (source, destination) {
+      await promisify(execFile)('cp', [source, `/proc/${systemdPid}/root${destination}`])
     },
     async reboot () {
       await cutPower()
@@ -102,19 +105,42 @@ async function bootMachine (t: Teardown, { name, address, varLibDir: home, names
     },
     cutPower,
     boot: async () => boot(),
-    namespace: space,
-    diskDir: join(home, 'changes')
+    namespace,
+    diskDir: join(varLibDir, 'changes')
   }
 }
 
-/** Puts {@link file://./fake-k0s.ts} there as `k0s`, with an etcd and a Node of its own. */
+/** Copies the Lockkeeper executable to /root/lockkeeper and etcd to /usr/bin/etcd. */
+export async function copyBinaries (machine: Machine): Promise<void> {
+  await machine.copy(EXECUTABLE, '/root/lockkeeper')
+  await machine.copy(await findTestEtcd(), '/usr/bin/etcd')
+}
+
+/** Runs `lockkeeper status --json` on the machine. Throws if etcd is unreachable or has no quorum. */
+export async function readMachineStatus (machine: Machine): Promise<StatusOutput> {
+  return JSON.parse(await machine.mustRun('lockkeeper status --json 2> /dev/null')) as StatusOutput
+}
+
+/** Returns the number of voters in the machine's cluster. Throws unless a quorum of them is ready. */
+export async function countVoters (machine: Machine): Promise<number> {
+  const { members, failureTolerance } = await readMachineStatus(machine)
+  if (failureTolerance < 0) throw new Error(`${machine.name} cannot reach a quorum of voters`)
+  return members.filter(({ role }) => role === 'voter').length
+}
+
+/** Waits until the machine's cluster has quorum and exactly `count` voters. */
+export async function waitForVoters (machine: Machine, count: number): Promise<void> {
+  await until(`the cluster has ${count} voters`, async () => await countVoters(machine) === count)
+}
+
+/** Installs {@link file://./fake-k0s.ts} as `k0s`, with private copies of etcd and Node. */
 export async function installFakeK0s (machine: Machine): Promise<void> {
   await machine.mustRun('mkdir /opt/k0s')
   await machine.copy(await findTestEtcd(), '/opt/k0s/etcd')
   await machine.copy(process.execPath, '/opt/k0s/node')
   await machine.mustRun(`cat > /usr/local/bin/k0s << 'END'
 #!/bin/sh
-cd ${join(import.meta.dirname, '..', '..')}
+cd ${REPO_ROOT}
 LOCKKEEPER_ETCD_BINARY=/opt/k0s/etcd exec /opt/k0s/node --import=tsx test/support/fake-k0s.ts "$@"
 END
 chmod 755 /usr/local/bin/k0s`)
