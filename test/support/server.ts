@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { AdmissionStatus, MembershipStatus, MemberSummary } from '../../src/api/schemas.ts'
 import { findFreePort } from '../../src/lib/free-port.ts'
-import type { JoinEvent } from '../../src/member/events.ts'
+import type { JoinErrorEvent, JoinEvent } from '../../src/member/events.ts'
 import { startMember } from './etcd.ts'
 import type { MemberOptions, Teardown, TestMember } from './etcd.ts'
 import { freeUrl } from './free-url.ts'
@@ -68,7 +68,6 @@ export interface Command {
   waitFor: <T>(description: string, find: () => T | undefined) => Promise<T>
   /** Waits for a log record that has the given field values and, if `pattern` is set, whose JSON text matches it. */
   waitForLog: (fields: JsonRecord, pattern?: RegExp) => Promise<JsonRecord>
-  waitForOutput: (pattern: RegExp) => Promise<void>
   signal: (signal: NodeJS.Signals) => void
   /** Sends `signal` (default: SIGTERM) and waits for the process to exit. */
   stop: (signal?: NodeJS.Signals) => Promise<number | string>
@@ -111,7 +110,6 @@ export function startCommand (
       `a log record with ${JSON.stringify(fields)}${pattern === undefined ? '' : ` matching ${String(pattern)}`}`,
       () => command.logs(fields).find(record => pattern?.test(JSON.stringify(record)) ?? true)
     ),
-    async waitForOutput (pattern) { await command.waitFor(String(pattern), () => pattern.exec(output.combined)?.[0]) },
     signal: signal => { child.kill(signal) },
     async stop (signal = 'SIGTERM') {
       child.kill(signal)
@@ -132,7 +130,7 @@ function hasFields (record: JsonRecord, fields: object): boolean {
 }
 
 /** A line printed by `join --json`. If the command fails, the last line is an error. */
-type JoinOutput = JoinEvent | { readonly kind: 'error', readonly code: string, readonly message: string }
+type JoinOutput = JoinEvent | JoinErrorEvent
 type EventKind = JoinOutput['kind']
 type EventOfKind<Kind extends EventKind> = Extract<JoinOutput, { kind: Kind }>
 
