@@ -139,7 +139,7 @@ function needsAttention (view: ClusterView, learner: ObservedMember, nowMs: numb
 function pendingLearnerFinding (learner: ObservedMember, message: string, policy: Policy): Finding {
   const impact = 'The learner blocks other joins, and will be evicted if the problem persists for ' +
     `${formatDuration(policy.startTimeoutMs)}.`
-  // In these two cases the message already includes the fix.
+  // In these two cases the message already identifies what to fix.
   if (learner.peer === 'foreign' || learner.tlsError !== undefined) return errorFinding(message, impact)
   if (learner.peerUnreachableForMs > 0) {
     const fix = 'Open that port to the other members, or rejoin with the correct `--peer-url`.'
