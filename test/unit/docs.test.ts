@@ -1,7 +1,9 @@
 import t from 'tap'
-import { readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { PAGES, refresh } from '../../scripts/docs.ts'
+
+const ROOT = join(import.meta.dirname, '..', '..')
 
 t.test('the generated tables are up to date (run `npm run docs`)', async t => {
   for (const page of PAGES) {
@@ -12,11 +14,19 @@ t.test('the generated tables are up to date (run `npm run docs`)', async t => {
 })
 
 t.test('the alert rules and dashboard reference only existing metrics', async t => {
-  const root = join(import.meta.dirname, '..', '..')
-  const documented = readFileSync(join(root, 'docs', 'metrics.md'), 'utf8')
+  const documented = readFileSync(join(ROOT, 'docs', 'metrics.md'), 'utf8')
   for (const file of ['prometheus/alerts.yml', 'grafana/lockkeeper.json']) {
-    const referenced = new Set(readFileSync(join(root, 'deploy', file), 'utf8').match(/lockkeeper_\w+/g))
+    const referenced = new Set(readFileSync(join(ROOT, 'deploy', file), 'utf8').match(/lockkeeper_\w+/g))
     t.ok(referenced.size > 5)
     for (const name of referenced) t.ok(documented.includes(`\`${name.replace(/_(bucket|count|sum)$/, '')}\``), name)
   }
+})
+
+t.test('the documentation refers only to source files that exist', async t => {
+  const pages = ['README.md', 'CONTRIBUTING.md', ...readdirSync(join(ROOT, 'docs')).map(name => `docs/${name}`)]
+  const paths = pages.flatMap(page => {
+    return readFileSync(join(ROOT, page), 'utf8').match(/(?<=`|\.\.\/)(src|routes|scripts|test)\/[\w./-]+/g) ?? []
+  })
+  t.ok(paths.length > 0)
+  t.same(paths.filter(path => !existsSync(join(ROOT, path))), [])
 })
