@@ -183,7 +183,7 @@ function logBlocker ({ deps: { clock, logger } }: AdmissionContext, join: Tracke
   join.lastWarning = message
   join.lastWarningMs = clock.now()
   const { node, peerUrl, memberId } = join
-  const fields = { event: 'promotion-delayed', node, peerUrl, member: hexId(memberId), message }
+  const fields = { event: 'promotion-delayed', node, peerUrl, member: hexId(memberId), detail: message }
   logger.warn(fields, 'pending member cannot be promoted yet')
 }
 

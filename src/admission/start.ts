@@ -70,7 +70,7 @@ function logOutages ({ deps: { clock, logger }, views }: AdmissionContext): void
       lastWarningMs = undefined
     } else if (lastWarningMs === undefined || clock.now() - lastWarningMs >= OUTAGE_LOG_INTERVAL_MS) {
       lastWarningMs = clock.now()
-      const fields = { event: 'etcd-unavailable', reason: outage.reason, message: outage.detail }
+      const fields = { event: 'etcd-unavailable', reason: outage.reason, detail: outage.detail }
       logger.warn(fields, 'cannot admit joiners while etcd is unavailable')
     }
   })

@@ -26,7 +26,7 @@ export function logRequests (app: FastifyInstance): void {
       durationMs: Math.round(reply.elapsedTime),
       remoteAddress: request.ip,
       ...request.caller?.kind === 'known' ? { token: request.caller.token.id } : {},
-      ...request.problem === undefined ? {} : { reason: request.problem.reason, message: request.problem.message }
+      ...request.problem === undefined ? {} : { reason: request.problem.reason, detail: request.problem.message }
     }, 'request completed')
   })
 }

@@ -55,7 +55,8 @@ export async function watchRenewals<T> (
       const message = errorMessage(error)
       if (message === lastError && message !== loggedError) {
         loggedError = message
-        logger.warn({ message }, `cannot reload ${description}; keeping the previous one`)
+        const fields = { event: 'certificate-reload-failed', detail: message }
+        logger.warn(fields, `cannot reload ${description}; keeping the previous one`)
       }
       lastError = message
     }

@@ -9,10 +9,10 @@ export function createAdmissionLogger (logger: FastifyBaseLogger, metrics: Metri
   return {
     info: (fields, message) => { logger.info(fields, message) },
     warn: (fields, message) => { logger.warn(fields, message) },
-    step (step, { member, ...fields }) {
+    step (step, { member, message: detail, ...fields }) {
       metrics.recordJoinStep(step, fields.durationMs)
       const level = step === 'evicted' || step === 'replaced' ? 'warn' : 'info'
-      logger[level]({ step, member: hexId(member), ...fields }, JOIN_STEPS[step])
+      logger[level]({ step, member: hexId(member), ...fields, detail }, JOIN_STEPS[step])
     }
   }
 }

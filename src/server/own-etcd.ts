@@ -49,7 +49,7 @@ export async function startEmbeddedMember (
       await requireNoPreviousCluster(dataDir, host)
     },
     log: line => { etcdLogger.debug(line) },
-    onDelay: message => { logger.warn({ event: 'etcd-not-ready', message }, 'waiting for the embedded etcd') }
+    onDelay: detail => { logger.warn({ event: 'etcd-not-ready', detail }, 'waiting for the embedded etcd') }
   })
   onClose(async () => etcd.stop(STOP_TIMEOUT_MS))
   if (!isLoopback(host) && isLoopback(urlHost(etcd.peerUrl))) {

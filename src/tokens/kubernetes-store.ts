@@ -41,7 +41,7 @@ export function createKubernetesTokenStore (secrets: SecretsClient, clock: Clock
     } catch (error) {
       const message = errorMessage(error)
       if (lastError === undefined) {
-        logger.warn({ message }, 'failed to read tokens from Kubernetes; joiners with uncached tokens must retry')
+        logger.warn({ detail: message }, 'cannot read tokens from Kubernetes; joiners with uncached tokens must retry')
       }
       lastError = message
     }
@@ -99,7 +99,7 @@ function createReader (secrets: SecretsClient, logger: Logger): () => Promise<To
         tokens.set(decoded.info.id, decoded)
       } else if (!warned.has(`${secret.name} ${decoded.message}`)) {
         warned.add(`${secret.name} ${decoded.message}`)
-        logger.warn({ secret: secret.name, message: decoded.message }, 'ignoring invalid token Secret in kube-system')
+        logger.warn({ secret: secret.name, detail: decoded.message }, 'ignoring invalid token Secret in kube-system')
       }
     }
     return tokens
