@@ -116,7 +116,7 @@ export interface Store {
 }
 
 /** etcd's membership API. */
-export interface Membership {
+export interface MembershipApi {
   /**
    * Runs a linearizable transaction, then lists the members on the same endpoint. etcd 3.4 serves MemberList from local
    * state, so the transaction acts as a read barrier that brings the endpoint up to date.
@@ -188,7 +188,7 @@ export type HostResolver = (host: string) => Promise<readonly string[]>
 export interface AdmissionDeps {
   readonly clock: Clock
   readonly store: Store
-  readonly membership: Membership
+  readonly membership: MembershipApi
   readonly prober: Prober
   readonly resolveHost: HostResolver
   readonly logger: AdmissionLogger

@@ -1,5 +1,5 @@
 /** Implements the admission core's etcd ports on real endpoints. */
-import type { Membership, Prober, Store } from '../admission/ports.ts'
+import type { MembershipApi, Prober, Store } from '../admission/ports.ts'
 import { systemClock } from '../lib/clock.ts'
 import { createClusterClient } from './client/cluster-client.ts'
 import type { Credentials } from './client/credentials.ts'
@@ -19,7 +19,7 @@ export interface EtcdOptions extends Credentials {
 
 export interface EtcdConnection {
   readonly store: Store
-  readonly membership: Membership
+  readonly membership: MembershipApi
   readonly prober: Prober
   /**
    * Switches to renewed credentials.

@@ -1,7 +1,7 @@
 /** Wraps etcd's membership API and routes each call to a suitable endpoint. */
 import type { IMember } from 'etcd3'
 import { fail, ok } from '../../admission/ports.ts'
-import type { CallOptions, EtcdResult, MemberList, Membership } from '../../admission/ports.ts'
+import type { CallOptions, EtcdResult, MemberList, MembershipApi } from '../../admission/ports.ts'
 import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberId } from '../../admission/rules/types.ts'
 import type { Clock } from '../../lib/clock.ts'
@@ -47,8 +47,8 @@ async function pullLeadership (leader: Endpoint, client: ClusterClient, options:
   if (status.ok) await leader.unary('Maintenance.MoveLeader', { targetID: status.value.header.member_id }, options())
 }
 
-/** Implements the Membership port. Promotions and leadership transfers go directly to the leader if possible. */
-export function createMembership (client: ClusterClient, members: MemberEndpoints, clock: Clock): Membership {
+/** Implements the MembershipApi port. Promotions and leadership transfers go directly to the leader if possible. */
+export function createMembership (client: ClusterClient, members: MemberEndpoints, clock: Clock): MembershipApi {
   return {
     async read (txn, options) {
       const request = encodeTxn(txn)
