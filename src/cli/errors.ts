@@ -48,10 +48,16 @@ export function fileErrorRemediation (error: unknown, dataDir: string, asRoot = 
       'Grant that user access to the file if appropriate, or use a different --data-dir'
   }
   // Never advise root to take over a directory: root would then trust whatever the previous owner left there.
-  if (asRoot || findByCode('EACCES')?.path?.startsWith(dataDir) !== true) return undefined
+  if (asRoot || !affectsDirectory(findByCode('EACCES'), dataDir)) return undefined
   // Typically, root created the directory in a manual run before the service was set up.
   if (existsSync(dataDir)) return `To fix the ownership, run \`chown -R ${userInfo().uid} ${dataDir}\` as root`
   return 'Run this command as root, or use a different --data-dir'
+}
+
+/** Reports whether a system call failed within `directory`, or while creating one of its missing parents. */
+function affectsDirectory (error: NodeJS.ErrnoException | undefined, directory: string): boolean {
+  if (error?.path === undefined) return false
+  return error.path.startsWith(directory) || (error.syscall === 'mkdir' && directory.startsWith(`${error.path}/`))
 }
 
 /** Returns an error followed by its causes, outermost first. */
