@@ -6,7 +6,7 @@ import type { EtcdVersion } from '../../../src/etcd/version.ts'
 
 function mustParse (text: string): EtcdVersion {
   const parsed = parseVersion(text)
-  if (parsed === undefined) throw new Error(`invalid mustParse: ${text}`)
+  if (parsed === undefined) throw new Error(`invalid version: ${text}`)
   return parsed
 }
 

@@ -64,7 +64,7 @@ t.test('does not edit the k0s unit if a drop-in overrides ExecStart', async t =>
 t.test('never makes systemd open a file in a state directory as root', async t => {
   for (const role of ['server', 'member'] as const) {
     const lines = renderUnit(role, ['/bin/lockkeeper'], '').split('\n').filter(line => line.includes('/var/lib/'))
-    // A command disabled a prefix such as `+` runs as the service user.
+    // A command without a prefix such as `+` runs as the service user.
     t.same(lines.filter(line => !/^(#|Environment=|ExecStart(Pre)?=\/)/.test(line)), [], role)
   }
 })
