@@ -2,7 +2,7 @@
 import { X509Certificate } from 'node:crypto'
 import { voters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
-import { createEtcdHttpClient, UNKNOWN_CA_ERROR } from '../etcd/probe/peer-port.ts'
+import { createEtcdHttpClient } from '../etcd/probe/peer-port.ts'
 import type { EtcdHttpResult } from '../etcd/probe/peer-port.ts'
 import { chainsTo, formatName, validateCa, validateName } from '../pki/authority.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
@@ -77,7 +77,7 @@ function handshakeError (url: string, response: EtcdHttpResult): string | undefi
       'Use a CA from that member\'s --peer-trusted-ca-file, and if it sets ' +
       `--peer-cert-allowed-cn, allow ${MEMBER_PROFILE.commonName}; or give joiners their certificates with --cert-dir`
   }
-  if (response?.tlsError !== UNKNOWN_CA_ERROR || response.cert === undefined) return undefined
+  if (response?.hasUnknownCa !== true || response.cert === undefined) return undefined
   const issuer = formatName(new X509Certificate(response.cert).issuer)
   return `a joiner would not trust the member at ${url}, whose certificate was issued by "${issuer}". ` +
     'Append that CA to the file'

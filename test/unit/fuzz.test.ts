@@ -74,7 +74,8 @@ function mutatedJson (valid: object): fc.Arbitrary<string> {
 }
 
 function peerResponding (text: string): EtcdHttpClient {
-  const get = async () => ({ status: 200, text, clusterId: '1', date: '', cert: undefined, tlsError: undefined })
+  const certificate = { cert: undefined, tlsError: undefined, hasUnknownCa: false }
+  const get = async () => ({ status: 200, text, clusterId: '1', date: '', ...certificate })
   return { get, post: get, renew: () => undefined, close: () => undefined }
 }
 

@@ -37,6 +37,8 @@ interface ServerCertificate {
   readonly cert: Buffer | undefined
   /** Set if other members would reject the certificate. Completes the sentence "its certificate ...". */
   readonly tlsError: string | undefined
+  /** Whether the cause of `tlsError` is that the certificate does not chain to the configured CA. */
+  readonly hasUnknownCa: boolean
 }
 
 export interface EtcdHttpClient {
@@ -131,10 +133,12 @@ function send (
 }
 
 async function inspectCertificate (socket: Socket, url: URL, credentials: PeerCredentials): Promise<ServerCertificate> {
-  if (!(socket instanceof TLSSocket)) return { cert: undefined, tlsError: undefined }
+  if (!(socket instanceof TLSSocket)) return { cert: undefined, tlsError: undefined, hasUnknownCa: false }
   const { raw: cert } = socket.getPeerCertificate()
   const isTrusted = await isTrustedServer(socket, urlHost(url), credentials)
-  return { cert, tlsError: isTrusted ? undefined : describeTlsError(String(socket.authorizationError), url.hostname) }
+  if (isTrusted) return { cert, tlsError: undefined, hasUnknownCa: false }
+  const defect = describeDefect(String(socket.authorizationError), url.hostname)
+  return { cert, tlsError: defect ?? 'is signed by an unknown CA', hasUnknownCa: defect === undefined }
 }
 
 export interface PeerMember {
@@ -180,17 +184,14 @@ export async function fetchPeerMembers (
   return members === undefined ? undefined : { clusterId: result.clusterId, members: members ?? [] }
 }
 
-/** The `tlsError` of a certificate that does not chain to the configured CA. */
-export const UNKNOWN_CA_ERROR = 'is signed by an unknown CA'
-
-/** Describes an error code from OpenSSL's verification or Node's hostname check. */
-function describeTlsError (code: string, host: string): string {
+/** Describes an error code from OpenSSL's verification or Node's hostname check. Undefined for chain errors. */
+function describeDefect (code: string, host: string): string | undefined {
   switch (code) {
     case 'ERR_TLS_CERT_ALTNAME_INVALID': return `is not valid for ${host} (reissue it for that host)`
     case 'CERT_HAS_EXPIRED': return 'has expired (renew it)'
     case 'CERT_NOT_YET_VALID': return 'is not yet valid (check the clocks)'
     case 'INVALID_PURPOSE': return 'is not valid for server authentication (it needs extendedKeyUsage=serverAuth)'
-    default: return UNKNOWN_CA_ERROR
+    default: return undefined
   }
 }
 

@@ -7,12 +7,12 @@ import { verifyChallenge } from './challenge.ts'
 import { hasAppliedLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
-import { fetchPeerMembers, UNKNOWN_CA_ERROR } from './peer-port.ts'
+import { fetchPeerMembers } from './peer-port.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from './peer-port.ts'
 import type { StatusReply } from './status.ts'
 
 /** The result of probing one peer URL. */
-type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError'>
+type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError'> & { readonly hasUnknownCa?: boolean }
 
 const UNREACHABLE: PeerProbe = { peer: 'unreachable' }
 /** If a member's peer URLs are in different states, the state listed first wins. */
@@ -55,7 +55,8 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       disconnectedPeers,
       peer,
       version,
-      tlsError,
+      // An unknown CA is inconclusive, because the members may trust more CAs than this server does.
+      tlsError: bestProbe.hasUnknownCa === true ? undefined : tlsError,
       requiresAllVoters: version !== undefined && requiresAllVoters(version)
     }
   }
@@ -65,11 +66,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       const probes = await Promise.all(members.map(async (member): Promise<[MemberId, Probe]> => {
         return [member.id, await probeMember(member, clusterId, timeoutMs)]
       }))
-      return new Map(probes.map(([id, probe]) => {
-        // An unknown CA is inconclusive, because the members may trust more CAs than this server does.
-        const isConclusive = membersVerifyTls && probe.tlsError !== UNKNOWN_CA_ERROR
-        return [id, isConclusive ? probe : { ...probe, tlsError: undefined }]
-      }))
+      return new Map(probes.map(([id, probe]) => [id, membersVerifyTls ? probe : { ...probe, tlsError: undefined }]))
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
       const urls = peerUrls.slice(0, MAX_URLS_PER_MEMBER)
@@ -91,7 +88,7 @@ function parseVersionResponse (response: EtcdHttpResult): PeerProbe {
   const readField = (field: string): string | undefined =>
     new RegExp(`"${field}"\\s*:\\s*"([^"]*)"`).exec(response.text)?.[1]
   const clusterVersion = readField('etcdcluster')
-  const probe = { version: readField('etcdserver'), tlsError: response.tlsError }
+  const probe = { version: readField('etcdserver'), tlsError: response.tlsError, hasUnknownCa: response.hasUnknownCa }
   if (clusterVersion === undefined) return { peer: 'unidentified', ...probe }
   return { peer: clusterVersion === 'not_decided' ? 'uninitialized' : 'member', ...probe }
 }

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import https from 'node:https'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
-import { createEtcdHttpClient, UNKNOWN_CA_ERROR } from '../../../../src/etcd/probe/peer-port.ts'
+import { createEtcdHttpClient } from '../../../../src/etcd/probe/peer-port.ts'
 import { createCa, issueCertificate } from '../../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../../src/pki/certificates.ts'
 
@@ -32,14 +32,15 @@ t.test('reports each kind of invalid peer certificate, and clears the error afte
   const cases = [
     [withoutSans, /not valid for 127\.0\.0\.1/],
     [clientOnly, /serverAuth/],
-    [await issueServerCert(otherCa, '127.0.0.1'), UNKNOWN_CA_ERROR],
     [await issueServerCert(ca, '127.0.0.1', new Date(Date.now() - tenYearsMs)), /has expired/],
     [await issueServerCert(ca, '127.0.0.1', new Date(Date.now() + tenYearsMs)), /not yet valid/]
   ] as const
   for (const [keyPair, tlsError] of cases) {
     server.setSecureContext(keyPair)
-    t.match(await getVersion(), { tlsError })
+    t.match(await getVersion(), { tlsError, hasUnknownCa: false })
   }
+  server.setSecureContext(await issueServerCert(otherCa, '127.0.0.1'))
+  t.match(await getVersion(), { tlsError: /unknown CA/, hasUnknownCa: true })
   server.setSecureContext(await issueServerCert(ca, '127.0.0.1'))
-  t.match(await getVersion(), { tlsError: undefined })
+  t.match(await getVersion(), { tlsError: undefined, hasUnknownCa: false })
 })
