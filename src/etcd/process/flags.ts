@@ -130,10 +130,11 @@ function parseEnvironment (environment: ReadonlyMap<string, string>): EtcdFlags 
 function parseArgs (args: readonly string[]): EtcdFlags {
   const flags = new Map<string, string>()
   for (const [index, arg] of args.entries()) {
-    const [, name, inlineValue] = /^--?([^=-][^=]*)(?:=(.*))?$/s.exec(arg) ?? []
+    const [, name, inlineValue] = /^--?([^\d=-][^=]*)(?:=(.*))?$/s.exec(arg) ?? []
     if (name === undefined) continue
     const nextArg = args[index + 1]
-    flags.set(name, inlineValue ?? (nextArg === undefined || nextArg.startsWith('-') ? 'true' : nextArg))
+    const isNextValue = nextArg !== undefined && !/^-(?!\d)/.test(nextArg) // A negative number is not a flag.
+    flags.set(name, inlineValue ?? (isNextValue ? nextArg : 'true'))
   }
   return flags
 }

@@ -12,6 +12,10 @@ t.test('the client listen URLs always cover loopback', async t => {
   }
 })
 
+t.test('treats a negative number as a value, not as a flag', async t => {
+  t.strictSame([...parseFlags(['--quota-backend-bytes', '-1'])], [['quota-backend-bytes', '-1']])
+})
+
 t.test('parses Go flag syntax, and prefers arguments to environment variables', async t => {
   const environment = new Map([['ETCD_A', 'env'], ['ETCD_DATA_DIR', '/data'], ['HOME', '/root']])
   const flags = parseFlags(['-a=1', '--b', 'x=y', '--c', '--a=2', '--d='], environment)
