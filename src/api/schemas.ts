@@ -39,7 +39,8 @@ export const JoinRequestBody = Type.Object({
   memberSecret: optional(Type.String({
     minLength: 16,
     maxLength: 128,
-    description: 'A random secret that the joiner presents later to prove that it owns the membership'
+    description: 'A random secret that the joiner presents later to prove that it owns the membership. ' +
+      'To also serve in the bearer token `<member ID>.<secret>`, it must consist of 32 lowercase letters or digits'
   })),
   challenge: optional(Type.String({
     maxLength: 128,

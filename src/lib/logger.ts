@@ -10,11 +10,12 @@ export interface Logger {
   warn: (fields: Readonly<Record<string, unknown>>, message: string) => void
 }
 
-/**
- * Matches the secret in a bearer token (`<id>.<secret>`) and the body of a join token (base64-encoded gzip always
- * starts with `H4sI`). A token passed where a path was expected would otherwise leak through the error message.
- */
-const SECRETS = /(?<=(?:\b|%2F)[a-z0-9]{6}(?:\.|%2E))[a-z0-9]{16}\b|(?<=H4sI)[\w+/=%-]+/gi
+/** Matches the secret part of a token, which would otherwise leak if the token is passed where a path is expected. */
+const SECRETS = new RegExp([
+  /(?<=(?:\b|%2F)[a-z0-9]{6}(?:\.|%2E))[a-z0-9]{16}\b/, // A bearer token: <id>.<secret>
+  /(?<=(?:\b|%2F)[a-f0-9]{1,16}(?:\.|%2E))[a-z0-9]{32}\b/, // A member token: <member ID>.<secret>
+  /(?<=H4sI)[\w+/=%-]+/ // A join token: base64-encoded gzip always starts with H4sI.
+].map(({ source }) => source).join('|'), 'gi')
 
 /** Options shared by all loggers. Redaction runs on the serialized line, so that it covers every field. */
 export const LOG_OPTIONS = {

@@ -36,6 +36,14 @@ t.test('keeps secrets out of responses and the log on every GET route', async t 
   t.notMatch(output, /PRIVATE KEY/)
 })
 
+t.test('redacts a member token in the request path', async t => {
+  const { app, log } = await createTestApp(t)
+  const secret = 's'.repeat(32)
+  await app.inject({ url: `/8e9e05c52164694d.${secret}` })
+  t.match(log.join(''), '8e9e05c52164694d.[secret]')
+  t.notMatch(log.join(''), secret)
+})
+
 t.test('redacts tokens in the request path, including on unknown routes', async t => {
   const { app, authorize, log } = await createTestApp(t)
   const headers = await authorize({ role: 'admin' })
