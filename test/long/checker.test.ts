@@ -49,7 +49,8 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
   }],
   'the removal of a voter that is needed for quorum': [{
     file: 'src/admission/rules/quorum.ts',
-    from: 'remaining.some(candidate => remaining.filter(peer => !areDisconnected(candidate, peer)).length >= newQuorum)',
+    from:
+      'remaining.some(candidate => remaining.filter(peer => !areDisconnected(candidate, peer)).length >= newQuorum)',
     to: 'voters(view).length > 1'
   }],
   'the replacement of a voter that may only be restarting': [{
