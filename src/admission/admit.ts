@@ -26,7 +26,7 @@ const STABILIZATION_TIMEOUT_MS = 6_000
 const RETRY_INTERVAL_MS = 100
 /** How long to wait for a removed voter to disappear from the member list. */
 const REMOVAL_TIMEOUT_MS = 3_000
-/** Bounds the time for which a replacement holds the join lock if etcd keeps rejecting the new member. */
+/** Limits how long a replacement holds the join lock if etcd keeps rejecting the new member. */
 const REPLACEMENT_TIMEOUT_MS = 30_000
 /**
  * etcd 3.4 to 3.7 derives a member ID from the peer URL and the wall-clock time in seconds, and never reuses a removed
@@ -46,7 +46,7 @@ interface Attempt {
 
 /**
  * Adds the joiner to the cluster as a learner, first removing its former member if the verdict is `replace`.
- * @returns the join, whose lock the caller must hand to the reconciler, or a blocker, in which case no lock is held
+ * @returns the join or a blocker. Only a join holds the lock, and the caller must hand it to the reconciler.
  */
 export async function admit (context: AdmissionContext, joiner: RequestContext): Promise<ActiveJoin | Wait | Refusal> {
   const { deps, policy, replicaId } = context
@@ -75,7 +75,7 @@ async function admitLocked (attempt: Attempt): Promise<MemberId | Wait | Refusal
   const tokenBlocker = await joiner.redeemToken?.(/* isDryRun */ true)
   if (tokenBlocker !== undefined) return tokenBlocker
 
-  // The gatekeeper's verdict predates the lock. In between, another server replica may have added a member, possibly
+  // The gatekeeper's verdict predates the lock. Since then, another server replica may have added a member, possibly
   // under an alias of this peer URL. Only a view that is read under the lock rules that out.
   const view = await views.refresh()
   if (view === undefined) return describeOutage(views)

@@ -26,7 +26,7 @@ export type NameDecision =
  * belongs to no other host. Secondary addresses are needed because etcd matches a peer's source address against its
  * certificate. Other requested names are dropped.
  *
- * A member may share a host with another member or a server, if it passed the reachability challenge there.
+ * A member may share a host with another member or a server if it passed the reachability challenge on that host.
  */
 export async function approveNames (
   member: Member, requested: readonly string[], context: NamingContext
@@ -44,12 +44,12 @@ export async function approveNames (
   const addressError = validatePeerAddresses(host, addresses, peerCidr)
   if (addressError !== undefined) return deny(`${addressError}. Change the peer URL, or the server's --peer-cidr`)
 
-  // A voter has proven its host too: only a learner that responds at its peer URL is promoted.
-  const proven = [...record?.verifiedAddresses ?? [], ...isPending(member) ? [] : [host]].map(normalizeHost)
+  // A voter's host also counts as verified, because a learner is promoted only if it responds at its peer URL.
+  const verified = [...record?.verifiedAddresses ?? [], ...isPending(member) ? [] : [host]].map(normalizeHost)
   const otherHosts = await listOtherHosts(member, context)
-  const reserved = new Set(otherHosts.filter(names => !names.some(name => proven.includes(name))).flat())
+  const reserved = new Set(otherHosts.filter(names => !names.some(name => verified.includes(name))).flat())
   const memberNames = [host, ...addresses]
-  if (!memberNames.some(name => proven.includes(name)) && memberNames.some(name => reserved.has(name))) {
+  if (!memberNames.some(name => verified.includes(name)) && memberNames.some(name => reserved.has(name))) {
     return deny(`${host} belongs to another member or server, and this member has not proven that it runs there. ` +
       'Join with another peer URL, or run `lockkeeper join` on that host')
   }
@@ -60,7 +60,10 @@ export async function approveNames (
   return { kind: 'approved', host, names: [host, ...secondary] }
 }
 
-/** Lists the names and addresses of each other member and each server. Loopback identifies no host, and is omitted. */
+/**
+ * Lists the names and addresses of the other members and the servers, grouped by host. Loopback addresses are omitted
+ * because they do not identify a host.
+ */
 async function listOtherHosts (member: Member, context: NamingContext): Promise<string[][]> {
   const { view, localNames, apiNames, resolveHost } = context
   const urlsByHost = [

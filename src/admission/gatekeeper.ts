@@ -50,7 +50,7 @@ interface GatekeeperState extends AdmissionContext {
   isAdmitting: boolean
   /** When the join lock was first observed to be free. Head starts count from this time. Undefined while locked. */
   lockFreeSinceMs: number | undefined
-  /** The result of the last failed admission, which is returned in place of a new attempt until `untilMs`. */
+  /** The result of the last failed admission, which is returned without a new attempt until `untilMs`. */
   backoff: { readonly untilMs: number, readonly wait: Wait } | undefined
   cancelHeadStartTimer: () => void
 }
@@ -98,7 +98,7 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Hold
   const { deps: { clock, resolveHost }, views, policy } = state
   const waiter = state.queue.attach(request)
   const done = new AbortController()
-  // Use a flag rather than compare times. A timer can fire just before the clock reaches its deadline, and `hold` would
+  // Use a flag, not a time comparison. A timer can fire just before the clock reaches its deadline, and `hold` would
   // then spin on the resolved promise.
   let isHoldExpired = holdMs <= 0
   const holdExpired = clock.sleep(holdMs, done.signal).then(() => { isHoldExpired = true })
@@ -249,7 +249,7 @@ async function resume (context: AdmissionContext, joiner: HeldRequest, cached?: 
 
 /** Enqueues or dequeues a joiner that must wait. Returns `wait`, or `QueueFull` if there is no room. */
 function updateQueue (waiter: Waiter, view: ClusterView, wait: Wait): Wait {
-  // A joiner that could not use its turn must not delay the joiners behind it.
+  // A joiner that cannot take its turn must not delay the joiners behind it.
   if (wait.isJoinerSpecific === true || FAIL_FAST_REASONS.has(wait.reason)) {
     waiter.dequeue(view)
     return wait

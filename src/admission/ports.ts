@@ -1,5 +1,5 @@
 /**
- * The interfaces through which admission reaches the outside: a clock, etcd's membership API, member probes, and a
+ * The interfaces through which admission performs I/O: a clock, etcd's membership API, member probes, and a
  * key-value store with leases and transactions. Calls return failures as values, so callers must handle them.
  */
 import type { Clock } from '../lib/clock.ts'
@@ -100,7 +100,7 @@ export type WatchEvent =
   /** The watch was disconnected. */
   | { readonly kind: 'lost' }
 
-/** The key-value store. Keys are relative to Lockkeeper's prefix. Implementations never repeat a write. */
+/** The key-value store. Keys are relative to Lockkeeper's prefix. Implementations never retry a write. */
 export interface Store {
   txn: (txn: Txn, options: CallOptions) => Promise<EtcdResult<TxnReply>>
   /** Grants a lease and returns its ID in decimal. The TTL is rounded up to whole seconds and to etcd's minimum. */

@@ -3,7 +3,7 @@
  *
  * etcd considers a learner in sync once it has acknowledged 90% of the leader's log. That remains true after the
  * learner dies, is partitioned from the voters, or restarts on a wiped disk. Promoting such a learner in a one-voter
- * cluster loses quorum, and removing it again requires quorum.
+ * cluster loses quorum, and removing the member requires quorum.
  *
  * We therefore commit a marker to the Raft log, confirm that the learner has applied it, and send MemberPromote before
  * that confirmation expires. This narrows the race but cannot close it: the learner can still die after its last probe.
@@ -16,10 +16,10 @@ import type { ClusterView, MemberId, ObservedMember, Probe } from './rules/types
 import type { JoinLock } from './state/join-lock.ts'
 
 const PROBE_TIMEOUT_MS = 500
-/** Attempts within this time share one marker, which gives the learner time to apply it and limits writes to etcd. */
+/** Attempts within this window share one marker, which gives the learner time to apply it and limits writes to etcd. */
 const MARKER_TTL_MS = 2_000
 
-/** A recent entry in the Raft log. A learner that has applied it was connected to the leader after it was written. */
+/** A recent Raft log entry. A learner that has applied it must have been in contact with the leader since the write. */
 interface Marker {
   readonly createdAtMs: number
   /** The voters' highest applied index just after the write. */

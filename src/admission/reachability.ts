@@ -14,7 +14,10 @@ export const PLACEHOLDER_ID = memberId('0')
 
 interface Passed {
   readonly kind: 'passed'
-  /** The addresses that passed the challenge. Empty if there was none, or this server is outside the peer network. */
+  /**
+   * The addresses that passed the challenge. Empty if the joiner sent no challenge, or if this server is outside the
+   * peer network.
+   */
   readonly verifiedAddresses: readonly string[]
 }
 

@@ -19,7 +19,7 @@ import { createAdoptedRecord, pruneRecords, updateRecord } from './state/records
 
 /** The delay before the first warning about a blocked promotion, and the minimum time between warnings. */
 const WARNING_INTERVAL_MS = 10_000
-/** Caps the time that one step counts toward eviction timeouts. A longer gap means that this server was stalled. */
+/** The most that one step can count toward eviction timeouts. A longer gap means that this server was stalled. */
 const MAX_STEP_INTERVAL_MS = 2_000
 
 /** A pending member and the join lock that is held for it. */
@@ -62,7 +62,7 @@ export function startReconciler (context: AdmissionContext): Reconciler {
   let wake = (): void => undefined
   views.onRefresh(() => wake())
 
-  /** Reports whether the join was accepted. If not, the next lock holder adopts its member. */
+  /** Starts tracking the join. Returns false if it cannot, in which case the next lock holder adopts the member. */
   function track (join: ActiveJoin): boolean {
     // An admission that stalled past its lease can arrive after this loop has adopted the member under a new lock.
     // Overwriting `current` would leak that lock, whose lease would be renewed forever.
@@ -92,8 +92,8 @@ export function startReconciler (context: AdmissionContext): Reconciler {
       logger.step('adopted', { node: adopted.node, peerUrl: adopted.peerUrl, member: adopted.memberId })
       return 'refresh'
     }
-    // A refresh that started before MemberAdd can finish after it. The resulting view lacks the new member, which would
-    // be mistaken for a removal and release the lock.
+    // A refresh that started before MemberAdd can finish after it. The resulting view lacks the new member, so the
+    // reconciler would assume that the member was removed and release the lock.
     if (view.readAtMs <= join.trackedSinceMs) return 'wait'
     const next = join.lock.isHeld() ? await applyNextStep(context, join, view) : handleLostLock(context, join)
     // The step may have released the lock, so `current` may already be the next join.
@@ -140,7 +140,7 @@ async function adoptOrphan (context: AdmissionContext, view: ClusterView): Promi
   if (!acquired.ok || acquired.value === undefined) return undefined
   const lock = acquired.value
   if (owner !== undefined) {
-    // The admitting server did not get to write the join record. Write it now, preserving any fields stored since.
+    // The admitting server never wrote the join record. Write it now, preserving any fields stored since.
     await updateRecord(deps, memberId, (existing): JoinRecord => {
       return { ...createAdoptedRecord(orphan, since), ...owner, origin: 'request', ...existing }
     }, lock.guard, [DELETE_PENDING_OWNER])

@@ -1,6 +1,6 @@
 /**
  * Removes members on request. Removals hold the join lock, because two concurrent membership changes could each pass
- * the quorum check and together lose quorum.
+ * the quorum check but together break quorum.
  */
 import type { AdmissionContext } from './context.ts'
 import { failureToWait } from './failures.ts'
@@ -28,7 +28,7 @@ const RETRY_INTERVAL_MS = 200
  *
  * @param message the cause of the removal, for the log and the join record
  * @param timeoutMs how long to retry while the removal is blocked
- * @returns undefined once the member list no longer contains the member, or else the blocker
+ * @returns the blocker, or undefined once the member is gone from the member list
  */
 export async function removeMember (
   context: AdmissionContext, id: MemberId, message: string, timeoutMs: number
@@ -112,7 +112,10 @@ async function tryLockForRemoval (
   return tryAcquireLock(deps, { node: name, peerAddress, memberId: id, replica: replicaId, since }, policy.lockTtlMs)
 }
 
-/** Tries to move leadership to another voter. Removing the leader would block writes for a 1 to 2 s election. */
+/**
+ * Tries to move leadership to another voter. Removing the leader would force an election, which blocks writes for 1 to
+ * 2 s.
+ */
 async function transferLeadership (
   { deps }: AdmissionContext, view: ClusterView, leader: ObservedMember, lock: JoinLock
 ): Promise<void> {

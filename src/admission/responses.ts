@@ -29,7 +29,7 @@ export interface HoldOptions {
   readonly holdMs: number
   /** Aborts when the client disconnects. */
   readonly signal: AbortSignal
-  /** Runs fallible work, such as reading CA files, before MemberAdd so that a failure leaves no member behind. */
+  /** Work that may fail, such as reading CA files. It runs before MemberAdd, so a failure leaves no member behind. */
   readonly prepare?: (() => Promise<void>) | undefined
   /** Consumes one use of the token, or in a dry run checks that one is available. Returns undefined on success. */
   readonly redeemToken?: ((isDryRun: boolean) => Promise<Wait | Refusal | undefined>) | undefined
@@ -93,7 +93,7 @@ export interface ViewSource {
   latest: () => ClusterView | undefined
   /** Like `latest`, but refreshes first if the server is idle and the cached view is more than a second old. */
   recent: () => Promise<ClusterView | undefined>
-  /** Returns the reason why the view is missing or stale, or undefined if a linearizable read succeeded recently. */
+  /** Returns the reason the view is missing or stale, or undefined if a linearizable read succeeded recently. */
   outage: () => Wait | undefined
 }
 

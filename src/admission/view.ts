@@ -194,7 +194,10 @@ function createMemberObserver (
   }
 }
 
-/** Derives the leader and the alarms from the members' statuses. `knownAlarm` is an alarm that failed the read. */
+/**
+ * Derives the leader and the alarms from the members' statuses. `knownAlarm` is set if an alarm caused the read to
+ * fail.
+ */
 function buildView (base: Omit<ClusterView, 'leader' | 'alarms'>, knownAlarm?: Alarm): ClusterView {
   const errors = base.members.flatMap(({ status }) => status?.errors ?? [])
   const isActive = (alarm: Alarm): boolean =>
@@ -202,7 +205,10 @@ function buildView (base: Omit<ClusterView, 'leader' | 'alarms'>, knownAlarm?: A
   return { ...base, leader: findLeader(base.members), alarms: (['NOSPACE', 'CORRUPT'] as const).filter(isActive) }
 }
 
-/** Prefers the leader's own status and falls back to any voter's. Learners keep reporting a leader that has died. */
+/**
+ * Prefers the leader's own status and falls back to any voter's. Learners are ignored because they keep reporting a
+ * leader that has died.
+ */
 function findLeader (members: readonly ObservedMember[]): MemberId | undefined {
   const reportedLeaders = members.flatMap(({ status, isLearner }) => isLearner ? [] : status?.leader ?? [])
   return members.find(({ id, status }) => status?.leader === id)?.id ?? reportedLeaders[0]

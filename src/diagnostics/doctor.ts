@@ -74,7 +74,7 @@ export function diagnoseCluster (view: ClusterView, policy: Policy): Finding[] {
   }
   if (voterCount > MAX_RECOMMENDED_VOTERS) {
     findings.push(warningFinding(
-      `${voterCount} voters slow down every write.`,
+      `Running ${voterCount} voters slows down every write.`,
       `Remove some members. etcd recommends at most ${MAX_RECOMMENDED_VOTERS}.`
     ))
   }
@@ -145,7 +145,7 @@ export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
     if (skewMs > MAX_CLOCK_SKEW_MS) {
       const direction = clockSkewMs > 0 ? 'ahead of' : 'behind'
       findings.push(errorFinding(
-        `The clock on ${name} is ${(skewMs / 1_000).toFixed(0)} s ${direction} this host.`,
+        `The clock on ${name} is ${(skewMs / 1_000).toFixed(0)} s ${direction} this host's clock.`,
         'Synchronize both hosts with NTP. Certificate and token validity depend on the clock.'
       ))
     }
@@ -185,7 +185,7 @@ export function diagnoseFlags (processLabel: string, flags: ReadonlyMap<string, 
   const findings: Finding[] = []
   if (GO_FALSE.test(flags.get('strict-reconfig-check') ?? '')) {
     findings.push(errorFinding(
-      `${processLabel} runs with --strict-reconfig-check=false, so it accepts membership changes that lose quorum.`,
+      `${processLabel} runs with --strict-reconfig-check=false, so it accepts membership changes that break quorum.`,
       'Restart it without that flag.'
     ))
   }

@@ -14,7 +14,7 @@ export interface LocalEtcd {
   readonly pid: string
   readonly flags: ReadonlyMap<string, string>
   readonly environment: ReadonlyMap<string, string>
-  /** Resolves in the process's own file system, which may be a container's. Valid only during the inspection. */
+  /** A path into the process's own file system, which may be a container's. Valid only until `inspect` returns. */
   readonly dataDir: string
 }
 

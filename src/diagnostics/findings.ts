@@ -13,7 +13,7 @@ import { formatDuration } from '../lib/duration.ts'
 const SLOW_JOIN_MS = 30_000
 /** The time allowed for a member to connect to its peers after starting, and to report those connections. */
 const CONNECT_GRACE_MS = 20_000
-/** How long an eviction is reported. */
+/** How long an eviction continues to be reported. */
 const EVICTION_REPORT_MS = 3_600_000
 
 const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
@@ -82,7 +82,7 @@ function diagnoseMissingVoter (view: ClusterView, voter: ObservedMember, blocksA
   if (voter.alive && voter.peerUnreachableForMs > 0) {
     return errorFinding(
       `${label} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} is unreachable.`,
-      'Open that port to the other members. etcd rejects new members until they can all reach it.'
+      'Open that port to the other members. Until they can all reach it, etcd rejects new members.'
     )
   }
   // Use the ID, because the name is chosen by the joiner and is not safe to paste into a shell.
@@ -102,7 +102,10 @@ function diagnoseMissingVoter (view: ClusterView, voter: ObservedMember, blocksA
   return errorFinding(message, blocksAdmission ? `${remediation} Admission is blocked until then.` : remediation)
 }
 
-/** Reports disconnected pairs of members. They work while both reach the leader, but may fail to elect a new one. */
+/**
+ * Reports disconnected pairs of members. The cluster works as long as both can reach the leader, but it may be unable
+ * to elect a new one.
+ */
 function diagnosePeerConnections ({ members }: ClusterView): Finding[] {
   // Skip members that have just become ready, because they may still be connecting.
   const stable = members.filter(({ ready, readyForMs, observedForMs }) =>

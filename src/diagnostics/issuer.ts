@@ -39,20 +39,20 @@ export function createIssuerCheck ({ caFile, serverCerts }: IssuerCheckOptions):
     if (peers.length === 0) return undefined
     if (cached?.cert !== ca.cert || performance.now() > cached.expiresAtMs) {
       const expiresAtMs = performance.now() + CACHE_TTL_MS
-      cached = { cert: ca.cert, expiresAtMs, error: findError(ca, peers, serverCerts()) }
+      cached = { cert: ca.cert, expiresAtMs, error: findIssuerError(ca, peers, serverCerts()) }
     }
     const error = await cached.error ?? (host === undefined ? undefined : validateName(ca.cert, host, '--peer-url'))
     return error && `cannot issue a working member certificate from ${caFile} on the server: ${error}`
   }
 }
 
-async function findError (
+async function findIssuerError (
   ca: CertifiedKey, peers: readonly ObservedMember[], serverCerts: readonly string[]
 ): Promise<string | undefined> {
   const error = validateCa(ca.cert, MEMBER_PROFILE.usages) ?? await probeVoters(ca, peers)
   if (error !== undefined || serverCerts.some(cert => chainsTo(cert, ca.cert))) return error
-  return 'a joiner would reject this server\'s client certificates, and could not be promoted. ' +
-    'Append their issuer to that file, or set --etcd-peer-cert and --etcd-peer-key to a pair from that CA'
+  return 'a joiner would reject this server\'s client certificates, so it could not be promoted. ' +
+    'Append their issuer to the CA file, or set --etcd-peer-cert and --etcd-peer-key to a key pair issued by that CA'
 }
 
 async function probeVoters (ca: CertifiedKey, peers: readonly ObservedMember[]): Promise<string | undefined> {
@@ -74,11 +74,11 @@ async function probeVoters (ca: CertifiedKey, peers: readonly ObservedMember[]):
 function handshakeError (url: string, response: EtcdHttpResult): string | undefined {
   if (response === 'unidentified') {
     return `the member at ${url} rejected a test certificate. ` +
-      'Use a CA from that member\'s --peer-trusted-ca-file, and if it sets ' +
-      `--peer-cert-allowed-cn, allow ${MEMBER_PROFILE.commonName}; or give joiners their certificates with --cert-dir`
+      'Use a CA from that member\'s --peer-trusted-ca-file. If the member sets --peer-cert-allowed-cn, ' +
+      `allow ${MEMBER_PROFILE.commonName}. Alternatively, give joiners their own certificates with --cert-dir`
   }
   if (response?.hasUnknownCa !== true || response.cert === undefined) return undefined
   const issuer = formatName(new X509Certificate(response.cert).issuer)
   return `a joiner would not trust the member at ${url}, whose certificate was issued by "${issuer}". ` +
-    'Append that CA to the file'
+    'Append that issuer to the CA file'
 }

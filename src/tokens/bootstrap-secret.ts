@@ -67,7 +67,7 @@ export function decodeSecret ({ name, createdAt, data }: BootstrapSecret): Resul
   }
 }
 
-/** Builds the Secret for a token. For controllers, it matches that of `k0s token create --role controller`. */
+/** Builds the Secret for a token. For controllers, it matches what `k0s token create --role controller` writes. */
 export function encodeSecret (
   { id, secret }: TokenParts, role: Role, expiresAtMs: number | undefined, description: string
 ): Omit<BootstrapSecret, 'createdAt'> {

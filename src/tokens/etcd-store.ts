@@ -146,8 +146,9 @@ async function get (store: Store, id: string): Promise<EtcdResult<KeyValue | und
 }
 
 /**
- * Writes a record if its key is still at `modRevision`, which is 0 for a new key. Reads back after a lost response.
- * @returns the stored token; undefined if the comparison failed
+ * Writes a record if its key is still at `modRevision`, which is 0 for a new key. If the response is lost, reads the
+ * key to determine whether the write was applied.
+ * @returns the stored token, or undefined if the comparison failed
  */
 async function compareAndPut (
   store: Store, record: TokenRecord, leaseId: string | undefined, modRevision: bigint
@@ -198,7 +199,7 @@ function createRecord (id: string, hash: string, spec: TokenSpec, clock: Clock):
 
 function isExpired ({ expiresAt, caKeySeal }: TokenRecord, clock: Clock): boolean {
   if (expiresAt === undefined) return false
-  // Any etcd client can keep a lease alive, so a token with CA keys gets no grace period.
+  // Any etcd client can keep a lease alive, so a token that grants the CA keys gets no grace period.
   return Date.parse(clock.date()) > Date.parse(expiresAt) + (caKeySeal === undefined ? EXPIRY_GRACE_MS : 0)
 }
 

@@ -21,7 +21,7 @@ export interface SecretsClient {
 
 /**
  * Creates a client for the bootstrap token Secrets in kube-system.
- * @param kubeconfig a path. The file is reread on each call, because k0s rotates its certificate on every start.
+ * @param kubeconfig the path of the kubeconfig, reread on each call because k0s rotates its certificate on every start
  */
 export function createSecretsClient (kubeconfig: string): SecretsClient {
   /** Runs one API call. Returns undefined if it fails with the HTTP status `ignoredStatus`. */

@@ -139,7 +139,7 @@ function findValidToken (cache: TokensById, { id, secret }: TokenParts, clock: C
   return token !== undefined && secretMatches(secret, token.hash) && !isExpired(token.info, clock) ? token : undefined
 }
 
-/** As in k0s, a token is invalid from the exact time of its expiration. */
+/** As in k0s, a token is already invalid at its exact expiration time. */
 function isExpired ({ expiresAt }: TokenInfo, clock: Clock): boolean {
   return expiresAt !== undefined && Date.parse(clock.date()) >= Date.parse(expiresAt)
 }

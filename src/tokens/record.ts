@@ -55,8 +55,8 @@ export function decodeToken (pair: KeyValue): StoredToken | undefined {
 /**
  * Computes the HMAC that entitles a token to the CA keys.
  *
- * Every member can write to etcd and read its history. The seal therefore covers the token's limits, and the create
- * revision of its key: etcd assigns a new one to a record that is written back after revocation or expiry.
+ * Every member can write to etcd and read its history. The seal therefore covers the token's limits and the create
+ * revision of its key, which changes if the record is written back after revocation or expiry.
  * @param caKey the PEM-encoded CA private key
  */
 export function computeSeal (record: TokenRecord, createRevision: bigint, caKey: string): string {
@@ -68,7 +68,7 @@ export function computeSeal (record: TokenRecord, createRevision: bigint, caKey:
 /** Creating a sealed token takes two writes, because the seal covers the revision of the first. */
 export const SEALED_VERSION = 2
 
-/** After sealing, the only legitimate write is one per use. etcd counts writes, which exposes a rolled-back record. */
+/** After sealing, a record is written once per use. The key's version counts all writes, so it exposes a rollback. */
 function hasValidSeal ({ record, createRevision, version }: StoredToken, caKey: string): boolean {
   const { caKeySeal = '', usedBy, uses = 0 } = record
   return usedBy.length <= uses && version === SEALED_VERSION + usedBy.length &&

@@ -61,7 +61,7 @@ export interface TokenStore {
   list: () => Promise<ListTokensResult>
   /** Deletes a token. Succeeds even if the token does not exist. */
   revoke: (id: string) => Promise<RevokeTokenResult>
-  /** Permanently withdraws the CA keys from exhausted tokens. Idempotent; the next call retries a failed write. */
+  /** Permanently revokes exhausted tokens' access to the CA keys. Idempotent; the next call retries a failed write. */
   retire: (isExhausted: (token: TokenInfo) => boolean) => Promise<void>
   close: () => void
 }

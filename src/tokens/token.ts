@@ -47,7 +47,7 @@ export function isTokenId (text: string): boolean {
   return /^[a-z0-9]{6}$/.test(text)
 }
 
-/** Returns the hexadecimal SHA-256 hash of a secret. With 82 bits of entropy, secrets need no password hash. */
+/** Returns the hexadecimal SHA-256 hash of a secret. Secrets have 82 bits of entropy, so a slow KDF is unnecessary. */
 export function hashSecret (secret: string): string {
   return createHash('sha256').update(secret).digest('hex')
 }

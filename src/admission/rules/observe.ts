@@ -44,7 +44,7 @@ export interface Observation extends Liveness, Readiness, PeerContact {
   readonly lastProbeMs: number
   /** Whether any probe has confirmed that the member had the cluster's data. */
   readonly hadData: boolean
-  /** When the applied index last advanced or matched the leader's. If the index is unknown, the last contact. */
+  /** When the applied index last advanced or matched the leader's. Equals the last contact if the index is unknown. */
   readonly lastProgressMs: number
   /** The most recent probe. */
   readonly probe: Probe
@@ -119,7 +119,7 @@ function updateLiveness (previous: Observation, probe: Probe, { nowMs }: ProbeRo
     return { lastContactMs, aliveSinceMs: undefined, unreachableSinceMs: unreachableSinceMs ?? nowMs }
   }
   const aliveSinceMs = previous.aliveSinceMs ?? nowMs
-  // A member without data must stay up for a while, so that a crash loop does not keep resetting the timer.
+  // A member without data must stay up to count as recovered. Otherwise a crash loop would keep resetting the timer.
   const hasRecovered = hasData(probe) || nowMs - aliveSinceMs >= PROBE_TTL_MS
   return { lastContactMs: nowMs, aliveSinceMs, unreachableSinceMs: hasRecovered ? undefined : unreachableSinceMs }
 }
@@ -177,7 +177,7 @@ export function isReady (probe: Probe, arePeerPortsReachable: boolean): boolean 
   return hasData(probe) && (respondsOnPeerPort(probe) || !arePeerPortsReachable)
 }
 
-/** Reports whether this replica can reach any voter's peer port. A firewall may restrict it to client ports. */
+/** Reports whether this replica can reach any voter's peer port. A firewall may allow only the client ports. */
 export function canReachPeerPorts (
   members: readonly Member[],
   probes: ReadonlyMap<MemberId, Probe>,

@@ -31,7 +31,7 @@ function matchesByTokenAlone (owner: Owner, { token, secretHash }: JoinRequest):
   return owner.secretHash === undefined && secretHash === undefined && owner.tokenId === token?.id
 }
 
-/** Returns the node that a member was admitted for, or undefined if it was added externally and is unclaimed. */
+/** Returns a member's owner, or undefined if the member was added externally and is unclaimed. */
 export function findOwner (view: ClusterView, member: ObservedMember): Owner | undefined {
   const record = view.records.get(member.id)
   if (record !== undefined) return record.origin === 'request' || record.secretHash !== undefined ? record : undefined
@@ -69,7 +69,7 @@ interface FailedJoins {
   readonly peerUrls: ReadonlySet<string>
 }
 
-/** Records rarely change, while a thousand polling joiners may need the same summary. */
+/** Cached because records rarely change, and a thousand polling joiners may need the same summary. */
 const failedJoinsCache = new WeakMap<ClusterView['records'], FailedJoins>()
 
 /** Summarizes the failed joins, so that the queue can deprioritize their tokens and peer URLs. */

@@ -99,7 +99,7 @@ export function validatePeerAddresses (
   return isAllowed ? undefined : `${url} resolves to an address outside --peer-cidr (${ranges.join(', ')})`
 }
 
-/** Normalizes a peer URL for comparison. An invalid URL, as a manually added member may have, is returned as is. */
+/** Normalizes a peer URL for comparison. Invalid URLs, which manually added members may have, are returned as is. */
 export function normalizePeerUrl (text: string): string {
   const parsed = parsePeerUrl(text)
   return parsed.ok ? parsed.url : text

@@ -51,7 +51,7 @@ export function canRemoveSafely (view: ClusterView, voter: ObservedMember): bool
 }
 
 /**
- * Returns true if one member reports the other as disconnected and the other does not contradict it.
+ * Reports whether one member lists the other as disconnected and the other does not contradict it.
  * Both sides are consulted because etcd may report a peer as disconnected indefinitely after an address change.
  */
 export function areDisconnected (a: ObservedMember, b: ObservedMember): boolean {

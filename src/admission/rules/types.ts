@@ -55,7 +55,7 @@ export interface MemberStatus {
  * The result of GET /version on a member's peer port.
  * - unreachable: no response.
  * - unidentified: a response without a version, such as a TLS alert because we have no peer certificate.
- * - uninitialized: an etcd without data. It is either new or was wiped, in which case it usually panics.
+ * - uninitialized: an etcd without data. It is either new or has been wiped. A wiped etcd usually panics.
  * - member: an etcd that reports a cluster version, and therefore has the cluster's data.
  * - foreign: an etcd that belongs to another cluster.
  */
@@ -80,7 +80,7 @@ export interface Probe {
  * A summary of a member's health.
  * - healthy: returns its Status and has a leader.
  * - reachable: responds, but returns no Status or has no leader.
- * - unreachable: does not respond at all, or not at its peer URL.
+ * - unreachable: does not respond at all, or responds only on its client port.
  * - unstarted: has not published its attributes.
  */
 export type Health = 'healthy' | 'reachable' | 'unreachable' | 'unstarted'
@@ -248,7 +248,7 @@ export interface JoinRequest {
   readonly secretHash?: string | undefined
   /** The HMAC key for the reachability challenge. Not sent by k0s. */
   readonly challenge?: string | undefined
-  /** Whether the joiner retries until it is admitted. If so, `status` reports it while it is unreachable. */
+  /** Whether the joiner retries until it is admitted. Only such joiners are listed as unreachable in `status`. */
   readonly isWaiting?: boolean
 }
 

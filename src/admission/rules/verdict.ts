@@ -147,7 +147,7 @@ function checkUnstartedMember (
   if (isStarted(member) || !isResumable) return undefined
   const owner = findOwner(view, member)
   if (owner !== undefined && owner.node !== request.node) {
-    // A refusal is final, and would allow a joiner to lock out another host by claiming that host's address.
+    // Do not refuse: refusals are final, so a joiner could lock out another host by claiming that host's address.
     return mustWait('JoinInProgress', `${formatRequestedUrl(request)} belongs to ${owner.node}, which is joining. ` +
       `Use a different peer URL, or run ${formatRemoveCommand(member)} if that join was abandoned`)
   }
@@ -220,7 +220,7 @@ function checkAdmissionOpen (view: ClusterView): Wait | undefined {
 
 /**
  * Row 8: evicts the joiner's pending member if its data is reported or presumed lost. etcd usually panics when it
- * restarts under its old ID with an empty data directory, so promoting such a member could lose quorum.
+ * restarts under its old ID with an empty data directory, so promoting such a member could break quorum.
  */
 function checkPendingDataLoss (
   { node }: JoinRequest, { member, isDataLost, replaceAfterMs }: ExistingMembership
@@ -254,7 +254,7 @@ function checkChangeInProgress (view: ClusterView, heldLockRevision?: bigint): W
   return undefined
 }
 
-/** Row 10: delays replacing a voter until it is certainly dead and can be removed without losing quorum. */
+/** Row 10: delays replacing a voter until it is confirmed dead and can be removed without losing quorum. */
 function checkReadyToReplace (view: ClusterView, { member, replaceAfterMs }: ExistingMembership): Wait | undefined {
   const cannotReplace = (cause: string): Wait =>
     mustWait('MemberDown', `cannot replace ${formatMember(member)}: ${cause}`)

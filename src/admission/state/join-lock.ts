@@ -17,10 +17,10 @@ export const LOCK_KEY = 'lock'
  * but has no lease and therefore survives the crash.
  */
 export const PENDING_OWNER_KEY = 'pending-owner'
-/** Belongs in the transaction that writes the join record, so that the member has an owner at every revision. */
+/** Include this in the transaction that writes the join record, so that the member has an owner at every revision. */
 export const DELETE_PENDING_OWNER: Op = { op: 'delete', key: PENDING_OWNER_KEY }
 
-/** While another membership change is unapplied, etcd may block a call for its full request timeout of 7 s. */
+/** While another membership change is pending, etcd may block a call for its full request timeout of 7 s. */
 const CALL_TIMEOUT_MS = 3_000
 
 export interface JoinLock extends HeldLease {

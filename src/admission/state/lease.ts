@@ -64,7 +64,7 @@ export async function createLeasedKey (
   return written.ok ? ok(undefined) : written
 }
 
-/** Revokes a lease, with retries because revoking is idempotent. Logs a warning if all attempts fail. */
+/** Revokes a lease. Revocation is idempotent, so failed calls are retried. Logs a warning if all attempts fail. */
 export async function revokeLease ({ clock, store, logger }: AdmissionDeps, leaseId: string): Promise<void> {
   for (let attempt = 0; attempt < MAX_REVOKE_ATTEMPTS; attempt++) {
     const revoked = await store.leaseRevoke(leaseId, { timeoutMs: REVOKE_TIMEOUT_MS })

@@ -20,7 +20,7 @@ export const QUEUE_PREFIX = 'queue/'
 const CALL_TIMEOUT_MS = 2_000
 /** Limits the keep-alives for an entry, however often its joiner retries. */
 const MAX_RENEWALS_PER_TTL = 3
-/** How long to stop creating entries after a write fails, for example during an election or a NOSPACE alarm. */
+/** How long to pause entry creation after a write fails, for example during an election or a NOSPACE alarm. */
 const WRITE_BACKOFF_MS = 1_000
 /**
  * The delay for each joiner ahead in the queue that has no request open on this replica. Such a joiner may be waiting

@@ -1,4 +1,6 @@
-/** Tracks joiners that fail the reachability challenge. The entries are shown to operators and affect no decision. */
+/**
+ * Tracks joiners that fail the reachability challenge. The entries are shown to operators and never affect admission.
+ */
 import type { AdmissionDeps, KeyValue } from '../ports.ts'
 import type { ClusterView, JoinerIdentity, JoinRequest, UnreachableJoiner } from '../rules/types.ts'
 import { parseJoiner } from './codec.ts'
@@ -10,7 +12,7 @@ const TTL_MS = 15_000
 const CALL_TIMEOUT_MS = 2_000
 const MAX_ENTRIES = 16
 
-/** Each view permits one new entry. Otherwise a burst of requests would all see the same count and exceed the limit. */
+/** Allows one new entry per view. Otherwise concurrent requests would all see the same count and exceed the limit. */
 const usedViews = new WeakSet<ClusterView>()
 
 /** Decodes the entry of an unreachable joiner. Returns undefined if it is malformed. */

@@ -157,7 +157,7 @@ t.test('does not promote a learner until its applied index reaches the marker', 
   t.ok(wasPromoteCalled(cluster), 'promoted after the partition heals')
 })
 
-t.test('does not promote a learner without Status until it has applied the marker lease', async t => {
+t.test('does not promote a learner whose Status is unavailable until it has applied the marker lease', async t => {
   const { cluster, join } = await setUp(t)
   const call = join('a')
   await cluster.clock.advance(100)

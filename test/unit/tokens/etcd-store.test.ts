@@ -154,7 +154,7 @@ t.test('accepts a cached token while requests fail but the watch is connected', 
   t.equal((await tokens.authenticate(token)).kind, 'known')
 })
 
-t.test('accepts cached viewer tokens, but not controller tokens, for ten minutes of an outage', async t => {
+t.test('accepts cached viewer tokens, but not controller tokens, for the first ten minutes of an outage', async t => {
   const clock = createVirtualClock()
   const { tokens, store } = setup(t, clock)
   const authenticate = async (bearer = token): Promise<string> => {
@@ -190,10 +190,10 @@ t.test('without quorum, trusts a serializable read to accept a token but not to 
 t.test('counts one use per joiner, regardless of retries', async t => {
   const { tokens } = setup(t)
   const { id } = await createToken(tokens, { uses: 1 })
-  t.same(await tokens.redeem(id, BOB, true), { kind: 'redeemed' }, 'a dry run does not consume a use')
-  t.same(await tokens.redeem(id, ALICE, false), { kind: 'redeemed' })
-  t.same(await tokens.redeem(id, ALICE, false), { kind: 'redeemed' })
-  t.same(await tokens.redeem(id, BOB, false), { kind: 'exhausted' })
+  t.same(await tokens.redeem(id, BOB, /* isDryRun */ true), { kind: 'redeemed' }, 'a dry run is not counted')
+  t.same(await tokens.redeem(id, ALICE, /* isDryRun */ false), { kind: 'redeemed' })
+  t.same(await tokens.redeem(id, ALICE, /* isDryRun */ false), { kind: 'redeemed' })
+  t.same(await tokens.redeem(id, BOB, /* isDryRun */ false), { kind: 'exhausted' })
   t.match(await tokens.list(), { ok: true, tokens: [{ id, used: 1 }] })
 })
 
@@ -201,7 +201,7 @@ t.test('grants the last use to exactly one of several concurrent joiners', async
   const { tokens } = setup(t)
   const { id } = await createToken(tokens, { uses: 1 })
   const joiners = [ALICE, BOB, { ...BOB, node: 'carol' }]
-  const results = await Promise.all(joiners.map(joiner => tokens.redeem(id, joiner, false)))
+  const results = await Promise.all(joiners.map(joiner => tokens.redeem(id, joiner, /* isDryRun */ false)))
   t.same(results.map(({ kind }) => kind).sort(), ['exhausted', 'exhausted', 'redeemed'])
 })
 
@@ -210,7 +210,7 @@ t.test('counts a redemption once if its response is lost', async t => {
   const { id } = await createToken(tokens, { uses: 2 })
   let txnCount = 0
   store.injectFaults(call => call === 'txn' && ++txnCount === 2 ? { failure: TIMEOUT, applied: true } : undefined)
-  t.same(await tokens.redeem(id, ALICE, false), { kind: 'redeemed' })
+  t.same(await tokens.redeem(id, ALICE, /* isDryRun */ false), { kind: 'redeemed' })
   store.injectFaults(undefined)
   t.match(await tokens.list(), { ok: true, tokens: [{ used: 1 }] })
 })
@@ -219,7 +219,7 @@ t.test('preserves the token\'s lease on redemption', async t => {
   const { tokens, store } = setup(t)
   const { id } = await createToken(tokens, { uses: 2, ttlMs: 60_000 })
   const [original] = store.keys()
-  await tokens.redeem(id, ALICE, false)
+  await tokens.redeem(id, ALICE, /* isDryRun */ false)
   t.equal(store.keys()[0]?.leaseId, original?.leaseId)
 })
 
@@ -227,10 +227,10 @@ t.test('does not redeem a token while etcd is unreachable or after revocation', 
   const { tokens, store } = setup(t)
   const { id } = await createToken(tokens, { uses: 1 })
   store.injectFaults(() => ({ failure: TIMEOUT }))
-  t.equal((await tokens.redeem(id, ALICE, false)).kind, 'unavailable')
+  t.equal((await tokens.redeem(id, ALICE, /* isDryRun */ false)).kind, 'unavailable')
   store.injectFaults(undefined)
   await tokens.revoke(id)
-  t.same(await tokens.redeem(id, ALICE, false), { kind: 'exhausted' })
+  t.same(await tokens.redeem(id, ALICE, /* isDryRun */ false), { kind: 'exhausted' })
 })
 
 t.test('after a lost response, returns a new token only if it was stored', async t => {
@@ -260,7 +260,7 @@ t.test('skips malformed and misplaced records', async t => {
 })
 
 /** Creates a token that grants the CA keys, with helpers that simulate an attacker who can write to etcd. */
-async function sealedToken (t: Teardown, clock?: Clock, uses = 1) {
+async function createSealedToken (t: Teardown, clock?: Clock, uses = 1) {
   const { tokens, store } = setup(t, clock)
   const { id, token } = await createToken(tokens, { caKeys: true, uses, node: 'alice', ttlMs: 60_000 })
   const original = store.keys()[0]!
@@ -281,8 +281,8 @@ async function sealedToken (t: Teardown, clock?: Clock, uses = 1) {
 }
 
 for (const cause of ['revocation', 'expiry']) {
-  t.test(`a record restored from history after ${cause} yields no CA keys`, async t => {
-    const token = await sealedToken(t)
+  t.test(`a record restored from history after ${cause} does not grant the CA keys`, async t => {
+    const token = await createSealedToken(t)
     t.ok(await token.hasCaKeys())
     if (cause === 'revocation') await token.tokens.revoke(token.id)
     else token.store.expire(token.original.leaseId)
@@ -295,7 +295,7 @@ for (const cause of ['revocation', 'expiry']) {
 
 t.test('changing a limit invalidates the seal', async t => {
   for (const change of [{ uses: 9 }, { node: undefined }, { expiresAt: undefined }, { role: 'admin' }]) {
-    const token = await sealedToken(t)
+    const token = await createSealedToken(t)
     // Disguised as a redemption, so that the key's version is plausible.
     await token.writeBack({ usedBy: ['x'], ...change })
     t.notOk(await token.hasCaKeys(), Object.keys(change).join())
@@ -304,17 +304,17 @@ t.test('changing a limit invalidates the seal', async t => {
 
 t.test('rolling back or padding the use count invalidates the seal', async t => {
   for (const usedBy of [[], ['x'], ['x', 'y']]) {
-    const token = await sealedToken(t)
-    await token.tokens.redeem(token.id, ALICE, false)
-    t.ok(await token.hasCaKeys(), 'a redemption keeps it valid')
+    const token = await createSealedToken(t)
+    await token.tokens.redeem(token.id, ALICE, /* isDryRun */ false)
+    t.ok(await token.hasCaKeys(), 'the seal is still valid after a redemption')
     await token.writeBack({ usedBy })
     t.notOk(await token.hasCaKeys())
   }
 })
 
-t.test('a token with CA keys expires on time even if its lease is kept alive', async t => {
+t.test('a token that grants the CA keys expires on time even if its lease is kept alive', async t => {
   let nowMs = Date.parse('2030-01-01T00:00:00Z')
-  const token = await sealedToken(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
+  const token = await createSealedToken(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
   nowMs += 61_000
   t.notOk(await token.hasCaKeys())
 })
@@ -332,8 +332,8 @@ t.test('sealing survives lost responses, and leaves no record behind when it fai
 })
 
 t.test('a retired token cannot be revived, even if some of its uses were never counted', async t => {
-  const token = await sealedToken(t, systemClock, 3)
-  await token.tokens.redeem(token.id, ALICE, false)
+  const token = await createSealedToken(t, systemClock, 3)
+  await token.tokens.redeem(token.id, ALICE, /* isDryRun */ false)
   t.ok(await token.hasCaKeys())
   await token.tokens.retire(() => true)
   await token.writeBack({ usedBy: ['x', 'y', 'z'] })

@@ -85,7 +85,7 @@ t.test('accepts a token with the correct secret until its exact expiration time'
   t.match(log, [/invalid token.*bootstrap-token-bad000.*does not match/])
 })
 
-t.test('needs few API calls for a thousand valid or guessed tokens', async t => {
+t.test('makes only a few API calls for a thousand valid or guessed tokens', async t => {
   const { kubernetes, tokens } = await setup(t, systemClock)
   kubernetes.secrets.set('bootstrap-token-abc123', SECRET)
   await Promise.all(Array.from({ length: 1_000 }, () => tokens.authenticate(TOKEN)))
@@ -108,7 +108,7 @@ t.test('reports unavailable rather than unknown while Kubernetes is failing', as
   t.match(await tokens.authenticate(UNKNOWN_TOKEN), { kind: 'unavailable', message: /within 3 s/ })
   kubernetes.responseStatus = 200
   t.equal((await tokens.authenticate(UNKNOWN_TOKEN)).kind, 'unknown')
-  t.match(log, [/failed to read.*403/, /recovered/])
+  t.match(log, [/cannot read.*403/, /recovered/])
 })
 
 t.test('creates Secrets in the k0s format', async t => {

@@ -34,7 +34,7 @@ const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expe
     [view([...voters, unstarted('n', { unreachableForMs: startTimeoutMs })]), startTimeoutMs, { kind: 'evict' }],
   'keeps an unstarted learner past --start-timeout while its peer port responds':
     [view([...voters, unstarted('n', { alive: true, unreachableForMs: 0 })]), 2 * startTimeoutMs, { kind: 'wait' }],
-  'evicts a responding unstarted learner after the catch-up timeout':
+  'evicts an unstarted learner after the catch-up timeout, even if it responds':
     [view([...voters, unstarted('n', { alive: true, unreachableForMs: 0 })]), catchUpTimeoutMs, { kind: 'evict' }],
   'restarts the timeouts when another replica adopts the learner':
     [view([...voters, unstarted('n', { unreachableForMs: 2 * startTimeoutMs })]), 1_000, { kind: 'wait' }],
@@ -98,7 +98,7 @@ const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expe
   ],
   'evicts an unstarted voter whose owner reports data loss':
     [view([...voters, unstarted('n', { isLearner: false })], withDataLoss), 1_000, { kind: 'evict' }],
-  'keeps an unstarted voter with lost data if removal would lose quorum':
+  'keeps an unstarted voter with lost data if removal would break quorum':
     [view([dead(m1), unstarted('n', { isLearner: false })], withDataLoss), 1_000, { kind: 'wait' }],
   'finishes once the member is a voter':
     [view([...voters, voter('n')]), 1_000, { kind: 'finish', outcome: 'promoted' }],

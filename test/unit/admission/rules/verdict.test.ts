@@ -186,7 +186,7 @@ const rows: Record<string, Record<string, Case>> = {
   'rows 5 to 7: cluster-wide blockers': {
     'lists the missing voters during quorum loss':
       [view([m1, dead(m2), dead(m3)], { stale: true }), joinRequest, waits('NoQuorum'), /m2 .*m3 /],
-    'reports the user and reason of a pause':
+    'reports who paused admission and why':
       [view(threeVoters, { pause: paused }), joinRequest, waits('Paused'), /ann: upgrade/],
     'reports an alarm': [view(threeVoters, { alarms: ['NOSPACE'] }), joinRequest, waits('Alarm'), /NOSPACE/],
     'reports a CORRUPT alarm rather than quorum loss':
@@ -293,8 +293,8 @@ const rows: Record<string, Record<string, Case>> = {
     ],
     'waits if another joiner is ahead in the queue':
       [view(threeVoters), joinRequest, waits('Queued'), undefined, { mustYield: true }],
-    'admits to a healthy cluster': [view(threeVoters), joinRequest, { kind: 'admit' }],
-    'admits to a single-voter cluster': [view([m1]), joinRequest, { kind: 'admit' }],
+    'admits a joiner to a healthy cluster': [view(threeVoters), joinRequest, { kind: 'admit' }],
+    'admits a joiner to a single-voter cluster': [view([m1]), joinRequest, { kind: 'admit' }],
     'waits if one of two voters is down': [view([m1, dead(m2)]), joinRequest, waits('MemberDown')]
   }
 }

@@ -40,7 +40,7 @@ t.test('preserves arrival order across server replicas', async t => {
 })
 
 t.test('makes an evicted joiner yield to queued joiners that are between retries', async t => {
-  for (const sleeperRetries of [true, false]) {
+  for (const doesQueuedJoinerRetry of [true, false]) {
     const { cluster, join } = await setUp(t)
     join('a')
     await cluster.clock.advance(policy.startTimeoutMs - 1_000)
@@ -49,10 +49,10 @@ t.test('makes an evicted joiner yield to queued joiners that are between retries
     const retry = join('a', { holdMs: 60_000 })
     await cluster.clock.advance(10_000)
     t.equal(retry.result, undefined)
-    if (sleeperRetries) {
-      const sleeper = join('b')
+    if (doesQueuedJoinerRetry) {
+      const queued = join('b')
       await cluster.clock.advance(100)
-      t.match(sleeper.result, { kind: 'member' })
+      t.match(queued.result, { kind: 'member' })
     } else {
       const entry = listKeys(cluster, QUEUE_PREFIX).find(({ value }) => value.includes('"b"'))
       cluster.store.expire(entry!.leaseId)
@@ -62,7 +62,7 @@ t.test('makes an evicted joiner yield to queued joiners that are between retries
   }
 })
 
-t.test('moves joiners whose token has failed joins to the back', async t => {
+t.test('moves a joiner to the back of the queue if an earlier join with its token failed', async t => {
   const { cluster, join } = await setUp(t)
   const withToken = (node: string, id: string): JoinRequest =>
     request(node, { token: { id, node: undefined, uses: undefined } })
@@ -79,7 +79,7 @@ t.test('moves joiners whose token has failed joins to the back', async t => {
   t.match(sameToken.result, { kind: 'member' })
 })
 
-t.test('observes an entry that is written during a refresh without waiting for the idle poll', async t => {
+t.test('does not wait for the idle poll to pick up an entry that was written during a refresh', async t => {
   const { cluster, views } = await setUp(t)
   await cluster.clock.advance(6_000)
   cluster.readLatencyMs = 90
