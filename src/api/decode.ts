@@ -19,15 +19,15 @@ export type CertificateBody = Lenient<CertificateResponse>
 
 /** Decodes the fields that explain an error, or the `wait` verdict of a dry run. */
 export function decodeProblem (json: unknown): ProblemBody {
-  const { reason, detail, title, queue } = asFields<ProblemDetails>(json)
-  const { position } = asFields<NonNullable<ProblemDetails['queue']>>(queue)
+  const { reason, detail, title, queue }: Unchecked<ProblemDetails> = asObject(json)
+  const { position }: Unchecked<NonNullable<ProblemDetails['queue']>> = asObject(queue)
   return { reason: asString(reason), detail: asString(detail ?? title), queue: { position: asNumber(position) } }
 }
 
 /** Decodes the response to a join request. */
 export function decodeJoin (json: unknown): JoinBody {
-  const { memberId, clusterId, initialCluster, ca, clusterCa } = asFields<JoinResponse>(json)
-  const { cert, key } = asFields<JoinResponse['ca']>(ca)
+  const { memberId, clusterId, initialCluster, ca, clusterCa }: Unchecked<JoinResponse> = asObject(json)
+  const { cert, key }: Unchecked<JoinResponse['ca']> = asObject(ca)
   return {
     memberId: asString(memberId),
     clusterId: asString(clusterId),
@@ -38,14 +38,15 @@ export function decodeJoin (json: unknown): JoinBody {
 }
 
 function decodeClusterCa (json: unknown): JoinBody['clusterCa'] {
-  const { cert, key, saKey, saPub } = asFields<EncodedClusterCa>(json)
+  const { cert, key, saKey, saPub }: Unchecked<EncodedClusterCa> = asObject(json)
   return { cert: asString(cert), key: asString(key), saKey: asString(saKey), saPub: asString(saPub) }
 }
 
 /** Decodes the response to a dry run. */
 export function decodeDryRun (json: unknown): DryRunBody {
-  const { verdict, clusterId, peerUrls, etcd, ca, certificateError } = asFields<DryRunResponse>(json)
-  const { versions, databaseBytes, quotaBytes, heartbeatMs, electionMs } = asFields<DryRunResponse['etcd']>(etcd)
+  const { verdict, clusterId, peerUrls, etcd, ca, certificateError }: Unchecked<DryRunResponse> = asObject(json)
+  const { versions, databaseBytes, quotaBytes, heartbeatMs, electionMs }: Unchecked<DryRunResponse['etcd']> =
+    asObject(etcd)
   return {
     verdict: asString(verdict),
     clusterId: asString(clusterId),
@@ -64,12 +65,14 @@ export function decodeDryRun (json: unknown): DryRunBody {
 
 /** Decodes the response to a certificate signing request. */
 export function decodeCertificate (json: unknown): CertificateBody {
-  const { certificate, ca } = asFields<CertificateResponse>(json)
+  const { certificate, ca }: Unchecked<CertificateResponse> = asObject(json)
   return { certificate: asString(certificate), ca: asString(ca) }
 }
 
-/** Exposes the field names of a schema without trusting their values. */
-function asFields<Schema> (value: unknown): { readonly [Key in keyof Schema]?: unknown } {
+/** The field names of a schema, with values that have yet to be checked. */
+type Unchecked<Schema> = Partial<Record<keyof Schema, unknown>>
+
+function asObject (value: unknown): object {
   return typeof value === 'object' && value !== null ? value : {}
 }
 
