@@ -66,7 +66,7 @@ t.test('grows from three voters to five despite crashes and restarts', { timeout
   await compose(['stop'])
   await compose(['start', 'controller'])
   await compose(['start'])
-  const viewerToken = await execInService('lockkeeper2', 'lockkeeper', 'token', 'create', '--role=viewerToken')
+  const viewerToken = await execInService('lockkeeper2', 'lockkeeper', 'token', 'create', '--role=viewer')
   await until('status, the API and the metrics all report a failure tolerance of 2', async () => {
     const [status, api, metrics] = await Promise.all([
       execInService('lockkeeper1', 'lockkeeper', 'status', '--json'),

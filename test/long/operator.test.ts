@@ -29,7 +29,7 @@ t.test('admin commands need no token on the server\'s host', async t => {
   const dryRunJoin = async (): Promise<HttpResponse> =>
     server.request('POST', `${MEMBERS_PATH}?dryRun=true`, await createBearerToken(server), joinRequest)
 
-  t.match(await run('status'), { code: 0, stdout: /1 voter.*leader/s })
+  t.match(await run('status'), { code: 0, stdout: /^1 voter, failure tolerance: 0.*leader.*Admission: open/s })
   const status = await readStatus(server)
   t.match(status, { failureTolerance: 0, members: [{ role: 'voter', leader: true }] })
   t.equal(status.admission.blocker, null)
@@ -42,6 +42,7 @@ t.test('admin commands need no token on the server\'s host', async t => {
   t.equal((await run('resume')).code, 0)
   await until('admission resumes', async () => (await dryRunJoin()).text.includes('"admit"'))
 
+  t.match(await run('member', 'list'), { code: 0, stdout: /leader +healthy +3\.\d+\.\d+ +[\d.]+ kB .* https:/ })
   const list = await run('member', 'list', '--json')
   const [{ name }] = (JSON.parse(list.stdout) as { members: [{ name: string }] }).members
   t.match(await run('member', 'remove', name, '--yes'), { code: 3, stderr: /last voter/ })

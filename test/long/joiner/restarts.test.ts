@@ -24,6 +24,14 @@ t.test('a restarted member does not report itself as a voter until the cluster h
   t.has(await restarted.waitForEvent('voter'), { members: 2 })
 })
 
+t.test('join without --json warns that stopping one of two voters breaks quorum', async t => {
+  const token = await createJoinToken(await startServer(t))
+  const joiner = startCommand(t, ['join', `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token])
+  await joiner.waitFor('the promotion message', () => /^m2 .*voter.*2 members/m.exec(joiner.stdout())?.[0])
+  t.equal(await joiner.stop(), 0)
+  t.match(joiner.stdout(), /loses quorum/)
+})
+
 t.test('a server bootstrapped on loopback moves to a routable address and admits joiners', async t => {
   const original = await startServer(t)
   await original.stop()
