@@ -1,4 +1,4 @@
-/** Handshakes with a real etcd under other tools' PKIs. test/long/pki.test.ts runs complete joins on the same table. */
+/** Tests TLS handshakes with a real etcd, using third-party PKIs. test/long/pki.test.ts covers complete joins. */
 import t from 'tap'
 import { createIssuerCheck } from '../../src/diagnostics/issuer.ts'
 import { listClientCertificates, readCredentials } from '../../src/etcd/client/credentials.ts'
@@ -17,23 +17,23 @@ import { view, voter } from '../support/views.ts'
 const TIMEOUT_MS = 30_000
 t.jobs = 3
 
-async function attach (t: Teardown, shape: PkiShape) {
+async function setUp (t: Teardown, shape: PkiShape) {
   const { member, tls, pkiDir } = await startClusterWith(t, shape)
   const { etcdCa, etcdCaFile: caFile } = await loadServerPki(await temporaryDirectory(t), pkiDir, { access: tls })
   const credentials = await readCredentials(tls)
   const cluster = view([voter('m1', { peerUrls: [member.peerUrl] })])
-  const check = async (host = '127.0.0.1', certs = listClientCertificates(credentials)) =>
+  const checkIssuer = async (host = '127.0.0.1', certs = listClientCertificates(credentials)) =>
     createIssuerCheck({ caFile, serverCerts: () => certs })(etcdCa!, cluster, host)
-  return { ...credentials, member, ca: etcdCa!, caFile, check }
+  return { ...credentials, member, ca: etcdCa!, caFile, checkIssuer }
 }
 
 for (const [name, shape] of Object.entries(VALID_SHAPES)) {
   t.test(`works with ${name}`, async t => {
-    const { member, credentials, ca, check } = await attach(t, shape)
+    const { member, credentials, ca, checkIssuer } = await setUp(t, shape)
     const endpoint = createEndpoint(member.clientUrl, credentials)
     t.teardown(endpoint.close)
     t.match(await endpoint.unary('Maintenance.Status', {}, { timeoutMs: TIMEOUT_MS }), { ok: true })
-    t.equal(await check(), undefined)
+    t.equal(await checkIssuer(), undefined)
     t.notMatch(ca.cert, 'PRIVATE KEY', 'the bundle is safe to send to joiners')
 
     const names = ['127.0.0.1', '::1', 'localhost']
@@ -48,17 +48,17 @@ for (const [name, shape] of Object.entries(VALID_SHAPES)) {
 
 for (const [name, [shape, diagnosis]] of Object.entries(INVALID_SHAPES)) {
   t.test(`diagnoses ${name}`, async t => {
-    const { caFile, check } = await attach(t, shape)
+    const { caFile, checkIssuer } = await setUp(t, shape)
     // A probe that times out on a busy machine is inconclusive.
-    const error = await until('the check fails', async () => check())
+    const error = await until('the check fails', async () => checkIssuer())
     t.match(error, diagnosis)
     t.match(error, caFile)
   })
 }
 
 t.test('diagnoses a forbidden peer name, and a server that joiners would not trust', async t => {
-  const { check } = await attach(t, VALID_SHAPES['Vault intermediate with name constraints']!)
-  t.equal(await check('m2.example.com'), undefined)
-  for (const host of ['notexample.com', '192.0.2.1']) t.match(await check(host), `do not permit ${host}`)
-  t.match(await check('127.0.0.1', []), '--etcd-peer-cert')
+  const { checkIssuer } = await setUp(t, VALID_SHAPES['Vault intermediate with name constraints']!)
+  t.equal(await checkIssuer('m2.example.com'), undefined)
+  for (const host of ['notexample.com', '192.0.2.1']) t.match(await checkIssuer(host), `do not permit ${host}`)
+  t.match(await checkIssuer('127.0.0.1', []), '--etcd-peer-cert')
 })

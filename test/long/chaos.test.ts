@@ -160,13 +160,14 @@ async function createTestbed (t: Teardown, joinerCount: number): Promise<Testbed
   t.teardown(() => child.kill())
 
   // Many faults outlast this start timeout, so some joiners are evicted and must rejoin.
-  const install = `./lockkeeper install server --external-url=https://${balancer.address}:9443 --start-timeout=10s`
-  await first.mustRun(install)
+  const installCommand =
+    `./lockkeeper install server --external-url=https://${balancer.address}:9443 --start-timeout=10s`
+  await first.mustRun(installCommand)
   const token = (await first.mustRun('lockkeeper token create')).trim()
   const caKeysToken = (await first.mustRun('lockkeeper token create --with-ca-keys')).trim()
   await Promise.all(rest.map(async host => {
     await host.mustRun(`./lockkeeper install member ${caKeysToken}`)
-    await host.mustRun(install)
+    await host.mustRun(installCommand)
   }))
   return { servers, joiners: hosts.slice(3), token }
 }

@@ -62,7 +62,7 @@ t.test('times out a write to a hung endpoint without failing over', async t => {
 })
 
 t.test('times out if an endpoint accepts the connection but never responds', async t => {
-  // grpc-js 1.14 holds an unfinished connection for 20 s, so close it from the server side.
+  // grpc-js 1.14 waits 20 s for the handshake, so close the connection from the server side.
   const hungServer = createServer(socket => { t.teardown(() => socket.destroy()) }).listen(0, '127.0.0.1')
   await once(hungServer, 'listening')
   t.teardown(() => hungServer.close())
@@ -130,7 +130,7 @@ t.test('keeps a lease alive, and reports lease-not-found after it is revoked', a
   t.match(await store.leaseKeepAlive(lease.value, CALL_OPTIONS), { ok: false, failure: { kind: 'lease-not-found' } })
 })
 
-t.test('reopens a broken watch and emits lost, then resync', async t => {
+t.test('reopens a broken watch and emits "lost", then "resync"', async t => {
   const cluster = await startCluster(t)
   const proxy = await startProxy(t, cluster.first.clientUrl)
   const store = createStore(createClient(t, [proxy.url]), systemClock)
@@ -149,7 +149,7 @@ t.test('reopens a broken watch and emits lost, then resync', async t => {
   await until('key b is reported', () => wasReported('b'))
 })
 
-t.test('emits lost if the watched member loses quorum', async t => {
+t.test('emits "lost" if the watched member loses quorum', async t => {
   const cluster = await startCluster(t, { size: 3 })
   const store = createStore(createClient(t, [cluster.first.clientUrl]), systemClock)
   t.teardown(() => { store.close() })

@@ -1,4 +1,4 @@
-/** Tests admission against real etcd processes that are killed, suspended, wiped and partitioned. */
+/** Tests admission against real etcd processes that are killed, frozen, wiped and partitioned. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { fail } from '../../src/admission/ports.ts'
@@ -41,7 +41,7 @@ t.test('restores quorum by resuming a manually added voter that never started', 
   await until('quorum is restored', async () => (await etcd.client.put('healed').value('1')).header)
 })
 
-t.test('reports the missing voters without quorum, and admits the joiner once quorum returns', async t => {
+t.test('lists the unreachable voters when quorum is lost, and admits the joiner once it is restored', async t => {
   const cluster = await startCluster(t, { size: 3 })
   const replica = await startReplica(t, cluster.endpoints)
   const [, second, third] = cluster.members
@@ -57,19 +57,19 @@ t.test('reports the missing voters without quorum, and admits the joiner once qu
   requireMember(await replica.joinWithRetry('m4', peerUrl))
 })
 
-t.test('blocks new joiners while one of three voters is dead, until its node replaces it', async t => {
+t.test('blocks new joiners while one of three voters is down, until that node rejoins', async t => {
   const cluster = await startCluster(t, { size: 3 })
   const replica = await startReplica(t, cluster.endpoints, { policy: { replaceAfterMs: 2_000 } })
   const etcd = createRawClient(t, cluster.first.clientUrl)
-  const dead = cluster.members[2]!
-  const oldMember = (await etcd.list()).find(({ name }) => name === dead.name)
-  await dead.kill9()
+  const failedVoter = cluster.members[2]!
+  const oldMember = (await etcd.list()).find(({ name }) => name === failedVoter.name)
+  await failedVoter.kill9()
   const result = await until('the reason is MemberDown', async () => {
     const attempt = await replica.join('m4', await freeUrl(), { holdMs: 0 })
     return attempt.kind === 'wait' && attempt.reason === 'MemberDown' && attempt
   })
-  t.match(result.detail, dead.name)
-  const { name, peerUrl } = dead
+  t.match(result.detail, failedVoter.name)
+  const { name, peerUrl } = failedVoter
   const { memberId, initialCluster } = requireMember(await replica.joinWithRetry(name, peerUrl))
   t.not(memberId, oldMember?.id)
   await startMember(t, { name, peerUrl, initialCluster, state: 'existing' })
@@ -77,7 +77,7 @@ t.test('blocks new joiners while one of three voters is dead, until its node rep
   requireMember(await replica.joinWithRetry('m4', await freeUrl()))
 })
 
-t.test('reports an outage while etcd is suspended, and admits the joiner after etcd resumes', async t => {
+t.test('reports an outage while etcd is frozen, and admits the joiner after etcd resumes', async t => {
   const cluster = await startCluster(t)
   const replica = await startReplica(t, cluster.endpoints)
   await cluster.first.freeze()
@@ -88,14 +88,14 @@ t.test('reports an outage while etcd is suspended, and admits the joiner after e
   requireMember(await replica.joinWithRetry('m2', peerUrl))
 })
 
-t.test('promotes a learner while one of three voters is suspended', async t => {
+t.test('promotes a learner while one of three voters is frozen', async t => {
   const cluster = await startCluster(t, { size: 3 })
   const replica = await startReplica(t, cluster.endpoints)
   const etcd = createRawClient(t, cluster.first.clientUrl)
   const peerUrl = await freeUrl()
   const result = requireMember(await replica.joinWithRetry('m4', peerUrl))
   const joiner = await startMember(t, { name: 'm4', peerUrl, initialCluster: result.initialCluster, state: 'existing' })
-  // Let the learner start before suspending the voter, because etcd queries each of its peers on startup.
+  // Let the learner start before freezing the voter, because etcd queries each of its peers on startup.
   await joiner.waitForLog(/starting etcd server|starting member|joined/i)
   const leader = (await replica.views.refresh())?.leader
   const leaderName = replica.views.latest()?.members.find(({ id }) => id === leader)?.name
@@ -109,7 +109,7 @@ t.test('retains quorum if a learner is killed during startup, wiped and restarte
     const cluster = await startCluster(t)
     // An in-flight MemberPromote cannot be canceled, and would turn the wiped learner into a voter. Exclude that
     // unavoidable race by blocking new calls during the kill, and awaiting any earlier call before the wipe.
-    let isDead = false
+    let isKilled = false
     let promotion: Promise<unknown> = Promise.resolve()
     const replica = await startReplica(t, cluster.endpoints, {
       wrapDeps: ({ membership, ...deps }) => ({
@@ -117,7 +117,7 @@ t.test('retains quorum if a learner is killed during startup, wiped and restarte
         membership: {
           ...membership,
           async promote (...args) {
-            if (isDead) return fail('never-sent', 'the learner was killed')
+            if (isKilled) return fail('never-sent', 'the learner was killed')
             const call = membership.promote(...args)
             promotion = call
             return call
@@ -130,19 +130,19 @@ t.test('retains quorum if a learner is killed during startup, wiped and restarte
     const { memberId, initialCluster } = requireMember(await replica.joinWithRetry('m2', peerUrl))
     const joiner = await startMember(t, { name: 'm2', peerUrl, initialCluster, state: 'existing' })
     await sleep(100 + round * 10)
-    isDead = true
+    isKilled = true
     await joiner.kill9()
     await promotion
     const wasVoter = (await etcd.list()).some(({ id, isLearner }) => id === memberId && !isLearner)
     if (!wasVoter) await joiner.wipe()
-    isDead = false
+    isKilled = false
     joiner.restart()
     // A wiped learner panics, unless it was killed before receiving any entries, in which case it starts normally.
     const outcome = await until('the joiner is promoted or exits', async () => {
       if (!joiner.running) return 'panic'
       const members = await etcd.list()
-      const areVoters = members.every(({ isLearner, name }) => !isLearner && name !== '')
-      return areVoters && (wasVoter ? 'promoted before the kill' : 'promoted after the restart')
+      const allAreVoters = members.every(({ isLearner, name }) => !isLearner && name !== '')
+      return allAreVoters && (wasVoter ? 'promoted before the kill' : 'promoted after the restart')
     })
     outcomes[outcome] = (outcomes[outcome] ?? 0) + 1
     if (outcome === 'panic') {
@@ -247,9 +247,9 @@ t.test('releases the join lock if an operator removes the pending member', async
   const cluster = await startCluster(t)
   const replica = await startReplica(t, cluster.endpoints)
   const result = requireMember(await replica.join('m2', await freeUrl()))
-  const next = replica.joinWithRetry('m3', await freeUrl())
+  const nextJoin = replica.joinWithRetry('m3', await freeUrl())
   await createRawClient(t, cluster.first.clientUrl).remove(result.memberId)
-  requireMember(await next)
+  requireMember(await nextJoin)
 })
 
 t.test('grows a cluster whose members all advertise the same client URL, as under k0s', async t => {

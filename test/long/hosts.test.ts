@@ -31,7 +31,7 @@ async function readHostStatus (host: Host): Promise<StatusOutput> {
   return JSON.parse(await host.mustRun('status', '--json')) as StatusOutput
 }
 
-async function readQuorumState (host: Host): Promise<{ voters: number, failureTolerance: number }> {
+async function readVoterSummary (host: Host): Promise<{ voters: number, failureTolerance: number }> {
   const { members, failureTolerance } = await readHostStatus(host)
   return { voters: members.filter(({ role }) => role === 'voter').length, failureTolerance }
 }
@@ -102,7 +102,7 @@ t.test('a joiner behind a firewall reports the closed port and waits without blo
   const writeLoad = startWriteLoad(first)
   await third.startJoiner([token]).waitForEvent('voter')
 
-  // This joiner can reach the leader but not the follower. If admitted, a leader failure would break quorum.
+  // This joiner can reach the leader but not the follower. If it joined, a leader failure would break quorum.
   await fourth.blockPort(third, 2380)
   const blockedFromFollower = fourth.startJoiner([token])
   t.match(await blockedFromFollower.waitForEvent('waiting', { reason: 'PeerUnreachable' }), {
@@ -171,7 +171,7 @@ t.test('a member updates its peer URL after an address change, but a clone of a 
   const clone = fourth.startJoiner(['--name', 'host-3'])
   t.match(await clone.waitForEvent('error'), { code: 'DataCloned', message: /host-3.*https:\/\/10\.98\.0\.13:2380/ })
   t.equal(await clone.exited, 2)
-  t.same(await readQuorumState(first), { voters: 3, failureTolerance: 1 })
+  t.same(await readVoterSummary(first), { voters: 3, failureTolerance: 1 })
 })
 
 t.test('fails if port 2380 is in use, rather than choosing a port that firewalls may block', async t => {
@@ -181,7 +181,7 @@ t.test('fails if port 2380 is in use, rather than choosing a port that firewalls
   const joiner = second.startJoiner([token])
   t.match(await joiner.waitForEvent('error'), { code: 'PortInUse', message: 'port 2380' })
   t.equal(await joiner.exited, 2)
-  t.has(await readQuorumState(first), { voters: 1 })
+  t.has(await readVoterSummary(first), { voters: 1 })
 })
 
 t.test('a two-voter cluster regains quorum when a voter restarts at a new address', async t => {
@@ -207,7 +207,7 @@ t.test('IPv6 hosts join by address and by hostname', async t => {
   await joiner.waitForEvent('voter')
   t.has(joiner.events('requesting'), [{ peerUrl: 'https://[fd98::12]:2380' }])
   await third.startJoiner(['--peer-url', 'https://host-3.:2380', token]).waitForEvent('voter')
-  t.same(await readQuorumState(first), { voters: 3, failureTolerance: 1 })
+  t.same(await readVoterSummary(first), { voters: 3, failureTolerance: 1 })
 })
 
 t.test('preflight', async t => {

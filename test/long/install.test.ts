@@ -31,7 +31,7 @@ t.test('on a three-host cluster', async t => {
     await t.resolves(waitForVoters(first, 3))
   })
 
-  await t.test('reinstalling a member, as in an upgrade, does not restart etcd', async t => {
+  await t.test('reinstalling a member to upgrade Lockkeeper does not restart etcd', async t => {
     const etcdPid = await second.mustRun('pidof etcd')
     await second.mustRun('./lockkeeper install member')
     t.equal(await second.mustRun('pidof etcd'), etcdPid)

@@ -58,7 +58,7 @@ const cases: readonly AlertCase[] = [
   }]
 ]
 
-t.test('each alert fires under its intended conditions only', async t => {
+t.test('each alert fires only under its intended conditions', async t => {
   const alerts = await readFile(ALERTS_FILE, 'utf8')
   const names = [...alerts.matchAll(/alert: (\w+)/g)].map(([, name]) => name)
   t.same([...new Set(cases.map(([name]) => name))].sort(), names.sort(), 'every alert has a test case')
@@ -66,7 +66,7 @@ t.test('each alert fires under its intended conditions only', async t => {
   for (const [alert, expectedState, atMinute, series] of cases) {
     const file = join(directory, 'case.yml')
     // ALERTS is the built-in series that tracks active alerts.
-    const firing = `count(ALERTS{alertname="${alert}",alertstate="firing"}) or vector(0)`
+    const firingQuery = `count(ALERTS{alertname="${alert}",alertstate="firing"}) or vector(0)`
     await writeFile(file, JSON.stringify({
       rule_files: [ALERTS_FILE],
       evaluation_interval: '1m',
@@ -74,7 +74,7 @@ t.test('each alert fires under its intended conditions only', async t => {
         interval: '1m',
         input_series: Object.entries(series).map(([name, values]) => ({ series: name, values })),
         promql_expr_test: [{
-          expr: firing,
+          expr: firingQuery,
           eval_time: `${atMinute}m`,
           exp_samples: [{ labels: '{}', value: expectedState === 'firing' ? 1 : 0 }]
         }]
@@ -103,9 +103,9 @@ t.test('the scrape configuration in docs/metrics.md works, and every dashboard q
   const port = await findFreePort()
   await writeFile(join(directory, 'lockkeeper.token'), await createBearerToken(server, '--role=viewer'))
   const page = await readFile(join(DEPLOY_DIR, '..', 'docs', 'metrics.md'), 'utf8')
-  const [, documented = ''] = /```yaml\n([^]*?)```/.exec(page) ?? []
+  const [, documentedConfig = ''] = /```yaml\n([^]*?)```/.exec(page) ?? []
   const { caFile } = JSON.parse(await readFile(join(server.dataDir, 'server.json'), 'utf8')) as { caFile: string }
-  const config = documented
+  const config = documentedConfig
     .replace(/targets: \[.*?\]/, `targets: ['127.0.0.1:${server.port}']`)
     .replace('ca.crt', caFile)
     .replace('alerts.yml', ALERTS_FILE)

@@ -91,14 +91,14 @@ function pickStep (random: Random, pair: ClusterPair): Step {
     // A member that removes itself may exit before it responds.
     return host === via && outcomes.simulated === 'ok' && outcomes.real === UNKNOWN_OUTCOME ? undefined : outcomes
   })
-  addChoice(1, 'list members via', [via], async host => {
+  addChoice(1, 'list members on', [via], async host => {
     return pair.send(host, 'Cluster.MemberList', () => ({ linearizable: true }))
   })
-  addChoice(1, 'write entries via', [via], async host => pair.writeEntries(host))
+  addChoice(1, 'write entries on', [via], async host => pair.writeEntries(host))
   return random.pick(choices)
 }
 
-/** Runs one sequence. Returns its trace and error if it fails, or undefined if the model matches etcd. */
+/** Runs one sequence. Returns the trace and the error on failure, or undefined if the model matches etcd. */
 async function runSequence (binary: string, version: string, seed: number): Promise<string | undefined> {
   const random = new Random(seed)
   const voterCount = random.pick([1, 1, 1, 2, 3])

@@ -44,7 +44,7 @@ async function auditAccessibility (page: Page): Promise<string[]> {
   return violations.map(({ id, nodes }) => `${id}: ${nodes.map(({ html }) => html.slice(0, 120)).join(' | ')}`)
 }
 
-t.test('shows a join live without layout shifts, and reconnects after a server restart', async t => {
+t.test('shows join progress in real time without layout shifts, and reconnects after a server restart', async t => {
   const server = await startServer(t)
   const browser = await startBrowser(t)
   const wide = await openPage(browser, await createSignInLink(server), 1280, 'light')
@@ -76,7 +76,7 @@ t.test('shows a join live without layout shifts, and reconnects after a server r
   await wide.locator('#connection', { hasText: 'Live' }).waitFor(WAIT_OPTIONS)
 })
 
-t.test('prompts for a token if the link has an invalid one', async t => {
+t.test('prompts for a token if the token in the link is invalid', async t => {
   const server = await startServer(t)
   const browser = await startBrowser(t)
   const page = await browser.newPage({ ignoreHTTPSErrors: true })

@@ -1,4 +1,4 @@
-/** End-to-end joins to clusters whose PKI was created by other tools. */
+/** Tests end-to-end joins to clusters whose PKI was created by other tools. */
 import t from 'tap'
 import type { Teardown } from '../support/etcd.ts'
 import { INVALID_SHAPES, newLeaf, startClusterWith, VALID_SHAPES, writeTree } from '../support/pki-shapes.ts'

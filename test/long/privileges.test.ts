@@ -26,7 +26,7 @@ t.test('on an installed cluster', async t => {
   const state = JSON.parse(await server.mustRun(`cat ${SERVER_FILE}`)) as { etcd: object }
   t.afterEach(async () => writeJson(server, SERVER_FILE, state))
 
-  await t.test('a credential plugin named by server.json is not run', async t => {
+  await t.test('a credential plugin referenced in server.json is not run', async t => {
     const exec = { command: 'touch', args: ['/tmp/plugin-ran'] }
     await writeJson(server, SERVER_FILE, { ...state, kubeconfig: '/tmp/kubeconfig' })
     for (const user of [{ exec }, { 'auth-provider': { name: 'exec', config: { exec } } }]) {
@@ -41,7 +41,7 @@ t.test('on an installed cluster', async t => {
     }
   })
 
-  await t.test('files named by server.json are read as the service user', async t => {
+  await t.test('files referenced in server.json are read as the service user', async t => {
     const etcd = { ...state.etcd, username: 'a', passwordFile: '/etc/secret' }
     await writeJson(server, SERVER_FILE, { ...state, etcd })
     for (const command of ['token create', 'status', 'doctor', 'member list', 'pause --yes', 'resume']) {
@@ -71,7 +71,7 @@ t.test('on an installed cluster', async t => {
     t.match(await runDoctor('nobody', '/tmp/fake'), { code: 0, output: /were not checked/ })
   })
 
-  await t.test('doctor checks the etcd account\'s process without root\'s file access', async t => {
+  await t.test('doctor checks a process owned by the etcd user without reading its files as root', async t => {
     await server.mustRun('systemd-sysusers --inline "u etcd -"; mkdir -p /tmp/private/member/snap; ' +
       'mkfifo -m 600 /tmp/private/member/snap/db')
     t.match(await runDoctor('etcd', '/tmp/private'), { code: 1, output: /strict-reconfig-check/ })

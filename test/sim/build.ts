@@ -1,4 +1,4 @@
-/** Builds and runs the simulation as a bundle. It is twice as slow under tsx, which names each closure at run time. */
+/** Builds and runs the simulation as a bundle. tsx would halve its speed by naming each closure at run time. */
 import { execFile } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'

@@ -23,7 +23,7 @@ import type { SimulatedServer } from './server.ts'
 export type Invariant =
   /** At most one member is pending. */
   | 'single-pending-member'
-  /** No promotion or removal loses quorum, and no promotion lowers the failure tolerance. */
+  /** No promotion or removal breaks quorum, and no promotion lowers the failure tolerance. */
   | 'quorum-preserved'
   /** Each joiner has at most one membership, and each membership belongs to one joiner. */
   | 'unique-membership'
@@ -48,7 +48,7 @@ export interface Violation {
   readonly message: string
 }
 
-/** Servers trust a probe for one second (docs/protocol.md). The extra 100 ms cover the probe's latency. */
+/** Servers trust a probe for one second (docs/protocol.md). The extra 100 ms covers the probe's latency. */
 const PROBE_GRACE_MS = 1_100
 /** For two seconds, servers accept a replicated entry as proof that the voters can reach a learner. */
 const REPLICATION_GRACE_MS = 2_100
@@ -119,7 +119,7 @@ export class InvariantChecker {
   authorizeRemoval (id: MemberId): void { this.#authorizedRemovals.add(id) }
   isRemovalAuthorized (id: MemberId): boolean { return this.#authorizedRemovals.has(id) }
 
-  /** Records a joiner's request. `releasedId` is a membership that the joiner gives up. */
+  /** Records a joiner's request. `releasedId` is a membership that the joiner is releasing. */
   onRequest (joiner: SimulatedJoiner, releasedId: MemberId | undefined): void {
     const { nowMs } = this.#simulation
     this.#lastRequestMs.set(joiner.peerUrl, nowMs)
@@ -214,7 +214,7 @@ export class InvariantChecker {
       this.report('quorum-preserved', `${action}, leaving too few ready voters for a quorum`)
     }
     // A joiner with the same peer URL may replace a voter that has been unreachable for longer than a restart takes.
-    // That time counts from the server's last contact, which may be well before the voter actually failed.
+    // That time is measured from the server's last contact, which may be well before the voter actually failed.
     const unhealthyForMs = this.#etcd.unhealthyForMs(this.#etcd.findNode(id))
     const hasReplacement = (this.#lastRequestMs.get(peerUrl) ?? -Infinity) > nowMs - unhealthyForMs
     const lastContactMs = server.lastProbes.get(id)?.lastHadDataMs ?? Infinity

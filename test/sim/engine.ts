@@ -47,7 +47,7 @@ export class Simulation {
     return () => { event.run = undefined }
   }
 
-  /** Runs events until `shouldStop` returns true. It is called after each event, once the microtask queue is empty. */
+  /** Runs events until `shouldStop` returns true. Checks it after each event, once all microtasks have run. */
   async run (shouldStop: () => boolean): Promise<void> {
     for (let event = this.#pop(); event !== undefined; event = this.#pop()) {
       if (event.run === undefined) continue
@@ -97,10 +97,10 @@ function isBefore (a: ScheduledEvent, b: ScheduledEvent): boolean {
 /** Rounds up to a multiple of 2^-10 ms. Such values add exactly in floating point, so no timer ever fires early. */
 function roundUp (ms: number): number { return Math.ceil(ms * 1_024) / 1_024 }
 
-/** A tick scheduled from a microtask runs only after the microtask queue is empty. */
+/** Waits for all pending microtasks. Node runs them before any `nextTick` callback that a microtask schedules. */
 async function drainMicrotasks (): Promise<void> { return new Promise(resolve => { process.nextTick(resolve) }) }
 
-/** A simulated OS process. All timers and I/O pass through `deliver`, so it can crash or freeze at any `await`. */
+/** A simulated OS process. All timers and I/O pass through `deliver`, so a crash or freeze can hit any `await`. */
 export class SimulatedProcess {
   isAlive = true
   isFrozen = false

@@ -30,7 +30,7 @@ export interface EtcdNode {
   hasData: boolean
   /** True once the node has had a leader since it started. Until then, etcd accepts connections but never responds. */
   servesClients: boolean
-  /** The applied index while the node is out of sync. `EtcdCluster.appliedIndex` is valid at all times. */
+  /** The applied index while the node is out of sync. Use `EtcdCluster.appliedIndex` for the current value. */
   index: number
   /** The time at which the node caught up, or will catch up, with the leader. Infinity if it has no leader. */
   inSyncAtMs: number
@@ -123,7 +123,7 @@ export class EtcdCluster {
   readonly #watchers = new Set<Watcher>()
   /** The most recent committed entries. */
   #log: LogEntry[] = []
-  /** Keyed by two host names separated by a space. */
+  /** Keyed by two hostnames separated by a space. */
   readonly #connectedSinceMs = new Map<string, number>()
   /** Requests to retry once there is a leader. */
   readonly #blockedRequests: Array<() => void> = []
@@ -305,11 +305,11 @@ export class EtcdCluster {
   canLead (node: EtcdNode): boolean {
     const { voters } = this
     // A voter that has just started can vote even though its log is still empty.
-    const supporters = voters.filter(({ id }) => {
+    const connectedVoters = voters.filter(({ id }) => {
       const voter = this.findNode(id)
       return voter !== undefined && this.areConnected(node, voter) && !(node === this.leader && this.#hasLostLog(voter))
     })
-    return node.hasData && voters.some(({ id }) => id === node.id) && supporters.length >= quorum(voters.length)
+    return node.hasData && voters.some(({ id }) => id === node.id) && connectedVoters.length >= quorum(voters.length)
   }
 
   /** Reports whether a node has lost entries that it acknowledged to the current leader, which makes etcd panic. */

@@ -14,7 +14,7 @@ import type { EtcdNode, NodeExitCause } from './etcd.ts'
 import type { SimulatedServer } from './server.ts'
 
 /**
- * The way a joiner sends its requests.
+ * How a joiner sends its requests.
  * - normal: behaves like `lockkeeper join`.
  * - short-timeout: disconnects early.
  * - duplicate: sends every request twice, each time to a random server.
@@ -53,7 +53,7 @@ export const WELL_BEHAVED_JOINER = {
 
 /** Receives the joiners' requests and responses, for invariant checking and tracing. */
 export interface JoinerObserver {
-  /** `releasedId` is a membership that the joiner gives up, either after losing its data or in a rollback. */
+  /** `releasedId` is a membership that the joiner is releasing, either after losing its data or in a rollback. */
   readonly onRequest: (joiner: SimulatedJoiner, releasedId: MemberId | undefined) => void
   readonly onResponse: (joiner: SimulatedJoiner, server: SimulatedServer, result: JoinResult) => void
   readonly trace: (line: string) => void

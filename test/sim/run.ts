@@ -20,7 +20,7 @@ export interface RunReport {
   readonly violations: readonly Violation[]
   /** The number of events processed. */
   readonly steps: number
-  /** In virtual time. */
+  /** The length of the run in virtual time. */
   readonly durationMs: number
   readonly changeCounts: InvariantChecker['changeCounts']
 }

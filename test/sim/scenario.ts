@@ -17,7 +17,7 @@ export interface Scenario extends EtcdModelConfig {
   readonly serverCount: number
   /** If true, each server connects to one initial voter instead of all of them. */
   readonly usesSingleEndpoint: boolean
-  /** False models k0s, where all members advertise the same client URL. */
+  /** If false, simulates k0s, where all members advertise the same client URL. */
   readonly hasDistinctClientUrls: boolean
   readonly latencyMs: readonly [number, number]
   /** The probability that an RPC or probe is lost or delayed. */
@@ -50,7 +50,7 @@ const SIMPLEST_SETTINGS = {
   networkFaultRate: 0, hasDistinctClientUrls: true, usesSingleEndpoint: false, requiresAllVoters: false, maxLearners: 1
 } satisfies Partial<Scenario>
 
-/** Returns numbered host names, such as `v1` and `v2`. Initial voters use the prefix `v`, servers `s`, joiners `j`. */
+/** Returns numbered hostnames, such as `v1` and `v2`. Initial voters use the prefix `v`, servers `s`, joiners `j`. */
 export function hostNames (prefix: 'v' | 's' | 'j', count: number): string[] {
   return Array.from({ length: count }, (_, index) => `${prefix}${index + 1}`)
 }

@@ -18,7 +18,7 @@ export interface SimulatedServerOptions {
   /** The etcd hosts that the server connects to. */
   readonly endpoints: readonly string[]
   readonly policy: Policy
-  /** False models k0s, where all members advertise the same client URL and their Status is therefore unavailable. */
+  /** If false, simulates k0s, where all members advertise the same client URL, so their Status is unavailable. */
   readonly hasDistinctClientUrls: boolean
   readonly failpoints: readonly Failpoint[]
   /** The probability that an RPC or probe is lost or delayed. */
@@ -35,7 +35,7 @@ interface ProbeRecord {
   readonly atMs: number
   /** Whether the probe showed that the member has the cluster's data. */
   readonly hasData: boolean
-  /** The time of the last probe that showed data, or of the first probe if none did. */
+  /** The time of the last probe for which `hasData` was true, or of the first probe if it never was. */
   readonly lastHadDataMs: number
 }
 

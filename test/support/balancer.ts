@@ -12,7 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 const PORT = 9443
 const CHECK_INTERVAL_MS = 1_000
 const CONNECT_TIMEOUT_MS = 1_000
-/** Must exceed the time for which a server may hold a join request open. */
+/** Must exceed the longest time that a server holds a join request open. */
 const IDLE_TIMEOUT_MS = 75_000
 
 let backends = process.argv.slice(2)

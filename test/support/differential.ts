@@ -56,7 +56,7 @@ const HOST_NAMES = ['a', 'b', 'c', 'd', 'e']
 const UNASSIGNED_MEMBER_ID = '4711'
 /** etcd rejects membership changes until the voters have been connected for this long. */
 const STABILIZATION_MS = 5_000
-/** No call is sent within this margin of the end of a stabilization period, because its outcome would be a race. */
+/** No call is sent within this margin of the end of a stabilization period, because its outcome would be racy. */
 const RACE_MARGIN_MS = 500
 /** An idle cluster responds immediately or, without quorum, not at all. */
 const DEFAULT_TIMEOUT = { timeoutMs: 5_000 }
@@ -81,7 +81,7 @@ export class ClusterPair {
   readonly #directory: string
   readonly #simulation = new Simulation()
   readonly #teardowns: Array<() => unknown> = []
-  /** The wall-clock time of virtual time 0. It is a whole second because etcd hashes the second into member IDs. */
+  /** The wall-clock time of virtual time 0. It is a whole second because etcd hashes Unix time into member IDs. */
   #epochMs = 0
   /** The wall-clock intervals during which peer connections opened or closed. */
   readonly #connectionChanges: Array<readonly [fromMs: number, toMs: number]> = []

@@ -236,7 +236,7 @@ export async function startMember (t: Teardown, options: MemberOptions): Promise
   }
 }
 
-/** Reports whether all threads are stopped. SIGSTOP takes effect only once they are scheduled, which can be slow. */
+/** Reports whether all threads are stopped. SIGSTOP does not stop a thread until that thread is next scheduled. */
 async function isSuspended (pid: number): Promise<boolean> {
   const threads = await readdir(`/proc/${pid}/task`)
   const states = await Promise.all(threads.map(async id => readFile(`/proc/${pid}/task/${id}/stat`, 'utf8')))

@@ -11,7 +11,7 @@ import type { VirtualClock } from './virtual-clock.ts'
 export interface FakeCluster extends AdmissionDeps {
   readonly clock: VirtualClock
   readonly store: MemoryStore
-  /** Maps host names to IP addresses. Unlisted names resolve to themselves, except that `*.invalid` fails. */
+  /** Maps hostnames to IP addresses. Unlisted names resolve to themselves, except that `*.invalid` fails. */
   readonly hosts: Map<string, string>
   /** The current member list. Tests may modify it directly. */
   members: Member[]

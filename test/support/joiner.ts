@@ -11,7 +11,7 @@ import type { JoinToken } from '../../src/tokens/join-token.ts'
 
 export type RequestKind = 'dry-run' | 'join' | 'delete'
 
-/** An object body is sent as JSON. */
+/** A canned response. If the body is an object, it is sent as JSON. */
 export type StubResponse = readonly [status: number, body: string | object, headers?: Record<string, string>]
 
 export interface StubServer {
@@ -25,7 +25,7 @@ const serverPair = await issueCertificate(ca, { commonName: 'test', names: ['127
 
 /**
  * Starts a stub join server with real TLS.
- * @param responses sent in order, regardless of the request. A function is called instead of sending a response.
+ * @param responses sent in order, regardless of the request. If an entry is a function, it is called instead.
  */
 export async function startStubServer (
   t: Test, responses: ReadonlyArray<StubResponse | (() => void)>

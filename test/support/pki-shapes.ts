@@ -1,4 +1,4 @@
-/** PKIs in the shapes and directory layouts that other tools produce. None of Lockkeeper's PKI code builds them. */
+/** Certificate hierarchies and directory layouts that mimic other tools, built without Lockkeeper's PKI code. */
 import 'reflect-metadata'
 import { createHash, KeyObject, webcrypto } from 'node:crypto'
 import { mkdir, writeFile } from 'node:fs/promises'
@@ -18,7 +18,7 @@ interface CertOptions {
   readonly issuer?: TestCert
   readonly algorithm?: typeof RSA | { name: string, namedCurve?: string }
   readonly keyFormat?: 'pkcs1' | 'sec1' | 'pkcs8'
-  /** How the subject key ID is derived. The default is what Go uses since 1.25. */
+  /** How the subject key ID is derived. Default: SHA-256, as in Go 1.25 and later. */
   readonly keyId?: 'sha256' | 'sha1' | 'none'
   readonly hash?: string
   readonly validDays?: number
@@ -32,7 +32,7 @@ interface TestCert {
   readonly signingKey: webcrypto.CryptoKey
 }
 
-async function generate (commonName: string, options: CertOptions): Promise<TestCert> {
+async function generateCertificate (commonName: string, options: CertOptions): Promise<TestCert> {
   const { issuer, algorithm = { name: 'ECDSA', namedCurve: 'P-256' }, keyFormat = 'pkcs8', keyId = 'sha256' } = options
   const keys = await webcrypto.subtle.generateKey(algorithm, true, ['sign', 'verify']) as webcrypto.CryptoKeyPair
   const extensions = [...options.extensions ?? []]
@@ -58,9 +58,9 @@ async function generate (commonName: string, options: CertOptions): Promise<Test
 
 /** Creates a CA, which is a root unless it has an issuer. */
 export async function newCa (name: string, { extensions = [], ...options }: CertOptions = {}): Promise<TestCert> {
-  const isCa = new x509.BasicConstraintsExtension(true, undefined, true)
-  const canSign = new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true)
-  return generate(name, { ...options, extensions: [isCa, canSign, ...extensions] })
+  const basicConstraints = new x509.BasicConstraintsExtension(true, undefined, true)
+  const keyUsage = new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true)
+  return generateCertificate(name, { ...options, extensions: [basicConstraints, keyUsage, ...extensions] })
 }
 
 export interface LeafOptions extends CertOptions {
@@ -74,7 +74,7 @@ export async function newLeaf (issuer: TestCert, options: LeafOptions = {}): Pro
   const { commonName = 'etcd', ip = '127.0.0.1', usages = [serverAuth, clientAuth] } = options
   const names = new x509.SubjectAlternativeNameExtension([{ type: 'ip', value: ip }])
   const extensions = [names, new x509.ExtendedKeyUsageExtension(usages), ...options.extensions ?? []]
-  return generate(commonName, { ...options, issuer, extensions })
+  return generateCertificate(commonName, { ...options, issuer, extensions })
 }
 
 /** Builds a name constraints extension. */
@@ -85,17 +85,17 @@ export function permitOnly (...names: ReadonlyArray<Partial<asn1.GeneralName>>):
 }
 
 export interface PkiShape {
-  /** The content of `--pki-dir`, by relative path. */
+  /** The files in `--pki-dir`, keyed by relative path. */
   readonly files: Readonly<Record<string, string>>
-  /** Issues the existing member's certificate. */
+  /** The CA that issues the existing member's certificate. */
   readonly issuer: TestCert
-  /** The existing member's CA bundle. Defaults to the issuer; otherwise the member presents the issuer as its chain. */
+  /** The existing member's CA bundle. Default: the issuer. If set, the issuer is appended to the member's chain. */
   readonly trusted?: string
   readonly leaf?: LeafOptions
   readonly etcdFlags?: readonly string[]
 }
 
-function inEtcdDir (issuer: TestCert, bundle = issuer.cert): PkiShape {
+function kubeadmLayout (issuer: TestCert, bundle = issuer.cert): PkiShape {
   return { issuer, files: { 'etcd/ca.crt': bundle, 'etcd/ca.key': issuer.key } }
 }
 
@@ -109,18 +109,18 @@ const constrained = await newCa('vault', {
 })
 const p521 = await newCa('p521', { algorithm: { name: 'ECDSA', namedCurve: 'P-521' }, keyId: 'none' })
 
-/** PKIs under which a join must succeed. */
+/** PKIs with which a join must succeed. */
 export const VALID_SHAPES: Readonly<Record<string, PkiShape>> = {
   'kubeadm built with Go 1.25': {
-    issuer: kubeadm, files: { ...inEtcdDir(kubeadm).files, 'ca.crt': other.cert, 'ca.key': other.key }
+    issuer: kubeadm, files: { ...kubeadmLayout(kubeadm).files, 'ca.crt': other.cert, 'ca.key': other.key }
   },
   'kubeadm with an external cluster CA': {
-    issuer: kubeadm, files: { ...inEtcdDir(kubeadm).files, 'ca.crt': other.cert }
+    issuer: kubeadm, files: { ...kubeadmLayout(kubeadm).files, 'ca.crt': other.cert }
   },
   'cfssl': { issuer: cfssl, files: { 'ca.pem': cfssl.cert, 'ca-key.pem': cfssl.key } },
-  'cfssl, with the same subject for CA and member': { ...inEtcdDir(cfssl), leaf: { commonName: 'cfssl' } },
-  'a member certificate with a wrong authority key ID': {
-    ...inEtcdDir(root), leaf: { extensions: [new x509.AuthorityKeyIdentifierExtension('abcd')] }
+  'cfssl, with the same subject for CA and member': { ...kubeadmLayout(cfssl), leaf: { commonName: 'cfssl' } },
+  'a member certificate with an incorrect authority key ID': {
+    ...kubeadmLayout(root), leaf: { extensions: [new x509.AuthorityKeyIdentifierExtension('abcd')] }
   },
   'cert-manager, with etcd trusting only the root': {
     issuer: intermediate,
@@ -128,21 +128,22 @@ export const VALID_SHAPES: Readonly<Record<string, PkiShape>> = {
     files: { 'ca.crt': root.cert, 'tls.crt': intermediate.cert, 'tls.key': intermediate.key }
   },
   'Vault pem_bundle, with the key first and no final newline':
-    inEtcdDir(intermediate, (intermediate.key + intermediate.cert + root.cert).trim()),
-  'Vault intermediate with name constraints': { ...inEtcdDir(constrained), leaf: { commonName: 'etcd.local' } },
-  'an intermediate without its root': inEtcdDir(intermediate),
+    kubeadmLayout(intermediate, (intermediate.key + intermediate.cert + root.cert).trim()),
+  'Vault intermediate with name constraints': { ...kubeadmLayout(constrained), leaf: { commonName: 'etcd.local' } },
+  'an intermediate without its root': kubeadmLayout(intermediate),
   'a rotation bundle with the signing CA last': {
-    ...inEtcdDir(root, other.cert + root.cert), issuer: other, trusted: other.cert + root.cert
+    ...kubeadmLayout(root, other.cert + root.cert), issuer: other, trusted: other.cert + root.cert
   },
-  'P-521 without a key ID, with comments and CRLF': inEtcdDir(p521, `# CA\n${p521.cert}`.replaceAll('\n', '\r\n')),
-  'Ed25519': inEtcdDir(await newCa('ed25519', { algorithm: { name: 'Ed25519' } })),
-  'RSA-1024': inEtcdDir(await newCa('legacy', { algorithm: { ...RSA, modulusLength: 1_024 } }))
+  'P-521 without a key ID, with comments and CRLF':
+    kubeadmLayout(p521, `# CA\n${p521.cert}`.replaceAll('\n', '\r\n')),
+  'Ed25519': kubeadmLayout(await newCa('ed25519', { algorithm: { name: 'Ed25519' } })),
+  'RSA-1024': kubeadmLayout(await newCa('legacy', { algorithm: { ...RSA, modulusLength: 1_024 } }))
 }
 
-const withSigner = (signer: TestCert): PkiShape => ({ ...inEtcdDir(signer), issuer: root })
+const withSigner = (signer: TestCert): PkiShape => ({ ...kubeadmLayout(signer), issuer: root })
 const serverOnly = await newCa('web', { extensions: [new x509.ExtendedKeyUsageExtension([serverAuth])] })
 
-/** PKIs under which a joiner's certificate would not work, with the expected diagnosis. */
+/** PKIs with which a joiner's certificate would not work, with the expected diagnosis. */
 export const INVALID_SHAPES: Readonly<Record<string, readonly [PkiShape, RegExp]>> = {
   'an expired CA': [withSigner(await newCa('old', { validDays: -1 })), /CN=old" expired/],
   'a certificate that is not a CA': [withSigner(await newLeaf(root)), /CN=etcd" may not sign/],
@@ -150,11 +151,11 @@ export const INVALID_SHAPES: Readonly<Record<string, readonly [PkiShape, RegExp]
   'a CA that etcd does not trust': [withSigner(other), /the member at https:\S+ rejected/],
   'a bundle without the existing member\'s issuer': [withSigner(intermediate), /would not trust .*CN=root/],
   '--peer-cert-allowed-cn': [
-    { ...inEtcdDir(root), etcdFlags: ['--peer-cert-allowed-cn=etcd'] }, /rejected.*allow lockkeeper-member/
+    { ...kubeadmLayout(root), etcdFlags: ['--peer-cert-allowed-cn=etcd'] }, /rejected.*allow lockkeeper-member/
   ]
 }
 
-/** Writes files, given by relative path, to a new temporary directory, and returns its path. */
+/** Writes files, keyed by relative path, to a new temporary directory, and returns its path. */
 export async function writeTree (t: Teardown, files: Readonly<Record<string, string>>): Promise<string> {
   const directory = await temporaryDirectory(t)
   for (const [name, content] of Object.entries(files)) {

@@ -62,7 +62,7 @@ export interface Command {
   stdout: () => string
   /** Returns stdout and stderr, interleaved. */
   output: () => string
-  /** Returns the JSON log records so far that have the given field values. */
+  /** Returns the JSON records logged so far that have the given field values. */
   logs: (fields?: JsonRecord) => JsonRecord[]
   /** Polls `find` until it returns a value. */
   waitFor: <T>(description: string, find: () => T | undefined) => Promise<T>
@@ -173,13 +173,13 @@ export async function startVoter (t: Teardown, ...args: readonly string[]): Prom
   return joiner
 }
 
-export interface JoinResult extends CommandResult {
+export interface JoinCommandResult extends CommandResult {
   /** The code of the final error event, if any. */
   readonly errorCode: string | undefined
 }
 
 /** Runs `lockkeeper join --json` to completion. Use it with --etcd-env-file, or when the join is expected to fail. */
-export async function runJoin (...args: readonly string[]): Promise<JoinResult> {
+export async function runJoin (...args: readonly string[]): Promise<JoinCommandResult> {
   const { code, stdout, stderr } = await lockkeeper('join', '--json', ...args)
   return { code, stdout, stderr, errorCode: findEvents(stdout, 'error')[0]?.code }
 }

@@ -26,7 +26,7 @@ async function corruptWal (dataDir: string): Promise<void> {
   await writeFile(join(walDir, segment), bytes)
 }
 
-/** Adds voters m2 and m3 with the CA keys. Returns the data directory in which a standby server can run next to m2. */
+/** Adds voters m2 and m3 with the CA keys. Returns the data directory for a standby server on m2's host. */
 async function addVotersWithCaKeys (t: Teardown, server: TestServer): Promise<string> {
   const token = await createJoinToken(server, '--with-ca-keys')
   const hostDirs = { m2: await temporaryDirectory(t), m3: await temporaryDirectory(t) }
@@ -103,7 +103,7 @@ t.test('serve does not modify a corrupt database, and the suggested recovery wor
   await waitForHealthyVoters(restarted, await createViewerToken(restarted), 3)
 })
 
-t.test('a voter rejoins as a new member when etcd panics on a disk reverted to an older state', async t => {
+t.test('a voter rejoins as a new member if etcd panics because its disk was reverted', async t => {
   const { server, token, viewerToken } = await startTwoVoterCluster(t)
   const dataDir = await temporaryDirectory(t)
   const etcdDir = join(dataDir, 'etcd')

@@ -12,7 +12,7 @@ import { createRawClient } from '../../support/raw-client.ts'
 import {
   createJoinToken, createViewerToken, runJoin, startServer, temporaryDirectory, waitForHealthyVoters
 } from '../../support/server.ts'
-import type { JoinResult } from '../../support/server.ts'
+import type { JoinCommandResult } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 import { killAndWait, startEtcdFromEnvFile, startTwoVoterCluster } from './helpers.ts'
 
@@ -82,7 +82,7 @@ t.test('a member removed while running rejoins if it was a learner, but not if i
   const dataDir = await temporaryDirectory(t)
   const envFile = join(dataDir, 'etcd.env')
   const args = [`--data-dir=${dataDir}`, '--name=m2', `--peer-url=${await freeUrl()}`, `--etcd-env-file=${envFile}`]
-  const prepareMember = async (): Promise<JoinResult> => runJoin(...args, await createJoinToken(server))
+  const prepareMember = async (): Promise<JoinCommandResult> => runJoin(...args, await createJoinToken(server))
   async function removeMember (etcd: ChildProcess): Promise<void> {
     const exited = once(etcd, 'exit')
     const { id = '' } = (await client.list()).find(({ name }) => name === 'm2') ?? {}

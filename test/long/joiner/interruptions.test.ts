@@ -14,7 +14,7 @@ function readEtcdPid (dataDir: string): number {
   return Number(readFileSync(join(dataDir, 'etcd.pid'), 'utf8').split(' ')[0])
 }
 
-/** Waits for the etcd process to exit. It briefly outlives a killed joiner. */
+/** Waits for etcd to exit, which happens shortly after its joiner is killed. */
 async function waitForEtcdExit (dataDir: string): Promise<void> {
   if (!existsSync(join(dataDir, 'etcd.pid'))) return
   const pid = readEtcdPid(dataDir)

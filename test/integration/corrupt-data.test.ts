@@ -37,7 +37,7 @@ const dataDir = await temporaryDirectory(t)
 const etcdDir = join(dataDir, 'etcd')
 
 function loadFixture (source: string): { readonly path: string, readonly content: Buffer } {
-  // Drops most of the space that etcd preallocates.
+  // Drop most of the space that etcd preallocates.
   const content = readFileSync(source).subarray(0, source.endsWith('.wal') ? 2 ** 14 : 2 ** 20)
   return { path: source.replace(first.dataDir, etcdDir), content }
 }
@@ -56,7 +56,7 @@ function corrupt ({ path, content }: typeof db, mutate: (copy: Buffer) => unknow
   writeFileSync(path, copy)
 }
 
-function writeBranch (page: Buffer, children: readonly bigint[]): void {
+function writeBranchPage (page: Buffer, children: readonly bigint[]): void {
   page.writeUInt16LE(1, 8)
   page.writeUInt16LE(children.length, 10)
   children.forEach((child, index) => page.writeBigUInt64LE(child, 24 + 16 * index))
@@ -87,14 +87,14 @@ t.test('intact data is readable', async t => {
   t.equal(await readLastRole(etcdDir, learnerId), 'learner')
 })
 
-const ROOT_PAGE_DAMAGE: ReadonlyArray<readonly [string, (page: Buffer) => unknown, RegExp]> = [
+const ROOT_PAGE_CORRUPTIONS: ReadonlyArray<readonly [string, (page: Buffer) => unknown, RegExp]> = [
   ['is zeroed', page => page.fill(0), /invalid header/],
-  ['points to itself', page => { writeBranch(page, [page.readBigUInt64LE(0)]) }, /more than once/],
-  ['points outside the file', page => { writeBranch(page, [2n ** 63n]) }, /past the end/],
+  ['points to itself', page => { writeBranchPage(page, [page.readBigUInt64LE(0)]) }, /more than once/],
+  ['points outside the file', page => { writeBranchPage(page, [2n ** 63n]) }, /past the end/],
   ['has a huge overflow count', page => page.writeUInt32LE(0xffffffff, 12), /size limit/],
   ['has overlapping keys', page => page.writeUInt32LE(0, 36), /invalid element/]
 ]
-for (const [name, mutate, message] of ROOT_PAGE_DAMAGE) {
+for (const [name, mutate, message] of ROOT_PAGE_CORRUPTIONS) {
   t.test(`every reader rejects a root page that ${name}`, async t => {
     corrupt(db, copy => mutate(rootPage(copy)))
     for (const read of databaseReaders) await t.rejects(read, { code: 'DataCorrupt', path: db.path, message })
@@ -107,7 +107,7 @@ t.test('a subtree with two parents is rejected', async t => {
     const child = root.readBigUInt64LE(0) === 2n ? 3n : 2n
     root.copy(copy, Number(child) * root.length)
     copy.writeBigUInt64LE(child, Number(child) * root.length)
-    writeBranch(root, [child, child])
+    writeBranchPage(root, [child, child])
   })
   await t.rejects(readBucket(db.path, 'members'), /more than once/)
 })
@@ -119,7 +119,7 @@ t.test('a database that changes during every read is reported as unavailable, no
   const pageSize = rootPage(db.content).length
   let reads = 0
   t.capture(performance, 'now', () => reads * 1_000)
-  // Serves the two meta pages in turn, so that consecutive checks see different transactions.
+  // Serve the two meta pages in turn, so that consecutive checks see different transactions.
   t.capture(prototype, 'read', async (buffer: Buffer, _offset: number, _length: number, position: number) => {
     return { buffer, bytesRead: position === 16 ? db.content.copy(buffer, 0, 16 + reads++ % 2 * pageSize) : 0 }
   })
@@ -148,7 +148,7 @@ t.test('an oversized WAL segment is rejected', async t => {
   await t.rejects(readRole, /larger than/)
 })
 
-t.test('an endless varint is rejected', async t => {
+t.test('an unterminated varint is rejected', async t => {
   writeFileSync(snapshot.path, Buffer.alloc(2 ** 22, 0xff))
   await t.rejects(readRole, { code: 'DataCorrupt', path: snapshot.path, message: /SnapshotFile/ })
 })
@@ -171,7 +171,7 @@ t.test('an incomplete snapshot that the WAL does not record is ignored', async t
   t.equal(await readRole(), 'voter')
 })
 
-t.test('an empty database counts as unused only if the WAL agrees', async t => {
+t.test('an empty database counts as unused only if the WAL is also unused', async t => {
   corrupt(db, copy => rootPage(copy).writeUInt16LE(0, 10))
   t.equal(await hasParticipated(etcdDir), true, 'voter')
   // A new WAL has three records: checksum, metadata and an empty snapshot.
@@ -183,7 +183,7 @@ t.test('an empty database counts as unused only if the WAL agrees', async t => {
   t.equal(await hasParticipated(etcdDir), false, 'learner that crashed before its first write')
 })
 
-t.test('install refuses damaged data unless --move-aside names its member', async t => {
+t.test('install refuses corrupt data unless --move-aside names its member', async t => {
   corrupt(db, copy => rootPage(copy).fill(0))
   await t.rejects(verifyServiceData('server', dataDir, ''), /restore a backup/)
   await t.rejects(verifyServiceData('member', dataDir, '--move-aside=1'), /install member --move-aside unknown/)
