@@ -37,7 +37,7 @@ export default tseslint.config(
     rules: { 'max-lines-per-function': ['error', { max: 60, skipBlankLines: true, skipComments: true }] }
   },
   {
-    // Regular expressions run on untrusted input, on the only thread, so they must match in linear time.
+    // Regular expressions run on untrusted input and block the event loop, so they must match in linear time.
     files: ['src/**/*.ts', 'routes/**/*.ts'],
     plugins: { regexp },
     rules: { 'regexp/no-super-linear-backtracking': 'error', 'regexp/no-super-linear-move': 'error' }

@@ -99,14 +99,14 @@ async function handleJoin (
 type CaMaterial = Pick<JoinResponse, 'ca' | 'clusterCa'>
 
 async function readCaMaterial (
-  { secretHash }: JoinRequest, { caKeys }: TokenInfo, { readEtcdCa, readClusterCa }: CaFiles
+  { secretHash }: JoinRequest, { caKeys: grantsCaKeys }: TokenInfo, { readEtcdCa, readClusterCa }: CaFiles
 ): Promise<CaMaterial> {
   const etcdCa = await readEtcdCa()
   // k0s sends no member secret, and fetches the cluster CA from /v1beta1/ca instead.
-  const clusterCa = caKeys && secretHash !== undefined ? await readClusterCa() : undefined
+  const clusterCa = grantsCaKeys && secretHash !== undefined ? await readClusterCa() : undefined
   return {
     ca: {
-      key: caKeys && etcdCa !== undefined ? encodeBase64(etcdCa.key) : null,
+      key: grantsCaKeys && etcdCa !== undefined ? encodeBase64(etcdCa.key) : null,
       cert: etcdCa === undefined ? null : encodeBase64(etcdCa.cert),
       saKey: null,
       saPub: null

@@ -69,4 +69,4 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The certificate `{{ $labels.certificate }}` of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
-          description: Obtain a new certificate from its issuer. The server picks up the new file without a restart. Lockkeeper renews the certificates that it issued months in advance.
+          description: Obtain a new certificate from its issuer. The server picks up the new file without a restart. Certificates issued by Lockkeeper are renewed automatically, months before they expire.

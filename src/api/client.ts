@@ -15,7 +15,7 @@ const MEMBERS_PATH = '/etcd/members'
 const RESPONSE_TIMEOUT_MS = 20_000
 /** Kept short so that an unreachable server barely delays a member's restart. */
 const SIGN_TIMEOUT_MS = 5_000
-/** A typical response, with a member list and two CAs, has a few thousand characters. */
+/** A typical response, with a member list and two CAs, is a few thousand characters long. */
 const MAX_BODY_LENGTH = 1024 * 1024
 const MAX_DETAIL_LENGTH = 500
 /**

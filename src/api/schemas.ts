@@ -44,7 +44,7 @@ export const JoinRequestBody = Type.Object({
   })),
   challenge: optional(Type.String({
     maxLength: 128,
-    description: 'A random key for the reachability check. If set, the server sends ' +
+    description: 'A random key for the reachability challenge. If set, the server sends ' +
       '`GET http://HOST:PORT/lockkeeper/joiner?nonce=NONCE` to the peer address, and admits the joiner only if the ' +
       'response is a 200 with the hex-encoded HMAC-SHA-256 of NONCE under this key'
   })),
@@ -184,7 +184,7 @@ export type MembershipStatus = Static<typeof MembershipStatus>
 
 // Admission
 
-/** Null stands for a request without a body. */
+/** Null represents a request without a body. */
 export const PauseRequestBody = nullable(Type.Object({
   reason: optional(Type.String({ maxLength: 500, description: 'The reason for the pause, shown to joiners' }))
 }))
@@ -227,7 +227,7 @@ export const AdmissionStatus = Type.Object({
     catchUpTimeoutMs: Type.Number(),
     replaceAfterMs: Type.Number(),
     maxMembers: Unsigned,
-    peerCidr: readonlyArray(Text, { description: 'The address ranges allowed to join. Empty allows any address' }),
+    peerCidr: readonlyArray(Text, { description: 'The address ranges allowed to join. If empty, all are allowed' }),
     maxQueueLength: Unsigned,
     queueTtlMs: Type.Number()
   }, { description: "This server's admission policy" }),

@@ -11,7 +11,7 @@ import { CommandError } from './errors.ts'
 export async function confirm (question: string, assumeYes: boolean): Promise<void> {
   if (assumeYes) return
   if (!process.stdin.isTTY) {
-    throw new UsageError(`cannot prompt "${question}": stdin is not a terminal. Use --yes to confirm`)
+    throw new UsageError(`cannot show the prompt "${question}": stdin is not a terminal. Use --yes to confirm`)
   }
   const terminal = createInterface({ input: process.stdin, output: process.stderr })
   const answer = await terminal.question(`${question} [y/N] `).finally(() => { terminal.close() })

@@ -147,7 +147,7 @@ function policyOptions (): Readonly<Record<ConfigurablePolicyField, Option>> {
       timeout, formatDuration(DEFAULT_POLICY.startTimeoutMs)),
     replaceAfterMs: option('--replace-after <duration>',
       'time a voter must be unreachable before a joiner with the same name and address can replace it without ' +
-      'proof of identity',
+      'proof of ownership',
       timeout, formatDuration(DEFAULT_POLICY.replaceAfterMs)),
     lockTtlMs: option('--lock-ttl <duration>',
       'TTL of the join lock; if a server fails during a join, another takes over after this long',
@@ -193,7 +193,7 @@ export function joinOptions (): Option[] {
     option('--etcd-env-file <file>', 'write the etcd configuration to this environment file and exit, so that ' +
     'a service manager can start etcd (see deploy/systemd/)', path),
     option('--move-aside <member>', 'move the data of the member with this ID aside, and join as a new member; ' +
-    'errors that call for this flag include the ID', anyText),
+    'the error message that suggests this flag gives the ID', anyText),
     new Option('--check', 'check whether this host can join, without making changes'),
     new Option('--json', 'print progress events as JSON, one per line')
   ]

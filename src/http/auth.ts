@@ -7,7 +7,7 @@ import type { Authentication, TokenInfo, TokenStore } from '../tokens/store.ts'
 import type { AppDeps } from './deps.ts'
 import { Problem, requireView } from './problems.ts'
 
-/** Matched as k0s matches it: case-sensitively, with exactly one space. */
+/** As in k0s, the prefix is case-sensitive and has exactly one space. */
 const BEARER_PREFIX = 'Bearer '
 
 declare module 'fastify' {
@@ -58,7 +58,7 @@ export function requireToken (request: FastifyRequest): TokenInfo {
 }
 
 /**
- * Reports whether the request's token still grants access to the CA keys. Call it just before releasing them: the token
+ * Reports whether the request's token still grants access to the CA keys. Call it just before sending them: the token
  * may have been revoked during the request, and an exhausted token is still accepted when its member rejoins.
  * @throws Problem (503) if the token store or etcd is unavailable
  */

@@ -14,14 +14,14 @@ const GRACE_MS = 500
  * idle).
  */
 export function drainOnClose (app: FastifyInstance, gatekeeper: Gatekeeper, connections: Connections): void {
-  let closing = false
+  let isClosing = false
   app.addHook('preClose', async () => {
-    closing = true
+    isClosing = true
     gatekeeper.drain()
     const graceTimer = setTimeout(connections.destroyAll, GRACE_MS)
     app.server.once('close', () => clearTimeout(graceTimer))
   })
   app.addHook('onSend', async (_request, reply) => {
-    if (closing) void reply.header('connection', 'close')
+    if (isClosing) void reply.header('connection', 'close')
   })
 }

@@ -59,7 +59,7 @@ export async function installEtcdBinary (
   return undefined
 }
 
-/** Copies a binary and returns true, unless the target is already an identical file rather than a symlink. */
+/** Copies a binary unless the target is already identical and is not a symlink. Returns true if it made a copy. */
 async function copyIfChanged (source: string, target: string, log: ProgressLog): Promise<boolean> {
   const content = await readFile(source)
   const existing = await readFile(target).catch(ignoreNotFound)

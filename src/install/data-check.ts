@@ -1,4 +1,4 @@
-/** Preflight check of the etcd data that a service would start on. */
+/** Preflight check of the etcd data that a service would use. */
 import { verifyEmbeddedData } from '../etcd/process/identity.ts'
 import { withRemediation } from '../etcd/storage/data-file.ts'
 import { verifyData } from '../etcd/storage/local-member.ts'

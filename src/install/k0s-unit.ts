@@ -14,7 +14,7 @@ const CONTROLLER_COMMAND = /^(ExecStart=\S.*?["\s]controller"?)(?=\s|$)/m
  * Adds the flag that disables the join API to a k0s unit, unless the API is already disabled.
  * @param unit the text of the unit file
  * @param effectiveUnit the text of the unit file and its drop-ins
- * @returns the new text, or undefined if the command is not defined by the unit file alone
+ * @returns the new text, or undefined if ExecStart is not recognized or a drop-in overrides it
  */
 export function disableJoinApi (unit: string, effectiveUnit: string): string | undefined {
   if (/^(?:(?!#).)*--disable-components[= ]\S*control-api/m.test(effectiveUnit)) return unit

@@ -40,7 +40,7 @@ export async function systemctl (...args: readonly string[]): Promise<string> {
 
 /** Returns the text of a unit and all its drop-ins, or undefined if the unit does not exist. */
 export async function readEffectiveUnit (name: string): Promise<string | undefined> {
-  // `systemctl cat` has no distinct exit code for a missing unit, so any failure is treated as one.
+  // `systemctl cat` has no distinct exit code for a missing unit, so treat any failure as "not found".
   return await systemctl('cat', name).catch(() => undefined)
 }
 

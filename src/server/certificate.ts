@@ -14,7 +14,7 @@ import { ensureLeaf, localNames } from '../pki/leaf.ts'
 import { watchRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
 import { renewCertificate } from '../pki/tls.ts'
-import type { StartupContext } from './startup.ts'
+import type { StartupContext } from './context.ts'
 
 /** The certificate that joiners use to verify the API. */
 export interface TrustAnchor {

@@ -11,11 +11,11 @@ import { systemClock } from '../lib/clock.ts'
 import type { PairFiles } from '../pki/files.ts'
 import { watchRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
-import { startEmbeddedMember } from './own-etcd.ts'
-import type { EmbeddedMember } from './own-etcd.ts'
-import type { StartupContext } from './startup.ts'
+import type { StartupContext } from './context.ts'
+import { startEmbeddedMember } from './embedded-member.ts'
+import type { EmbeddedMember } from './embedded-member.ts'
 
-export interface ServedEtcd {
+export interface EtcdBackend {
   readonly connection: EtcdConnection
   readonly access: EtcdAccess
   /** The key pair for peer ports, if it differs from the key pair for client ports. */
@@ -31,7 +31,7 @@ export interface ServedEtcd {
  */
 export async function openEtcd (
   context: StartupContext, existing: EtcdAccess | undefined, pki: ServerPki
-): Promise<ServedEtcd> {
+): Promise<EtcdBackend> {
   const { flags, metrics, logger, shutdownSignal, onClose } = context
   const { access, embedded } = existing === undefined
     ? await startEmbeddedMember(context, pki)

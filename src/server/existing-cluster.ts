@@ -49,8 +49,8 @@ export async function findExistingCluster (
  * Returns the cluster that a member on this host has joined.
  * @param dataDir the server's data directory
  * @returns undefined if there is no such member, or the server already has an embedded cluster
- * @throws LockkeeperError if a local member is still joining a cluster or has left one. Only an operator may decide
- *   to bootstrap in that case.
+ * @throws LockkeeperError if a local member is still joining a cluster or has left one. In that case, only an
+ *   operator may decide to bootstrap.
  */
 export async function findJoinedCluster (dataDir: string): Promise<ExistingCluster | undefined> {
   if (await hasEmbeddedCluster(dataDir)) return undefined

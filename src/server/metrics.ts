@@ -73,7 +73,7 @@ function registerJoinMetrics (registers: Registry[]): Pick<Metrics, 'recordJoinR
   for (const step of Object.keys(JOIN_STEPS)) steps.inc({ step }, 0)
   const joinDuration = new Histogram({
     name: 'lockkeeper_join_duration_seconds',
-    help: 'Time from the admitted join request to promotion',
+    help: 'Time from a successful join request to promotion',
     buckets: JOIN_BUCKETS_SECONDS,
     registers
   })
@@ -124,7 +124,7 @@ function registerCertificateMetrics (registers: Registry[]): Metrics['recordCert
   }
 }
 
-/** Registers gauges that read the latest view on each scrape. Unknown values are omitted, never stale. */
+/** Registers gauges that read the latest view on each scrape. Without a view, their values are omitted. */
 function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'] {
   let views: ViewSource | undefined
   new Gauge({
@@ -145,7 +145,8 @@ function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'
       }
     })
   }
-  gauge('lockkeeper_failure_tolerance', 'Number of voters that can fail without loss of quorum; negative if lost',
+  gauge('lockkeeper_failure_tolerance',
+    'Number of voters that can fail without loss of quorum; negative if quorum is lost',
     view => reportMembers(view).failureTolerance)
   gauge('lockkeeper_queue_length', 'Number of waiting joiners', ({ queue }) => queue.length)
   gauge('lockkeeper_join_lock_acquired_timestamp_seconds', 'Time the join lock was acquired, or 0 if it is free',

@@ -44,7 +44,7 @@ export async function writeServerFile (dataDir: string, file: ServerFile): Promi
 /**
  * Reads `server.json`.
  * @returns undefined if the file does not exist or its format is not recognized
- * @throws UsageError if the invoking user may not read the file
+ * @throws UsageError if the invoking user lacks permission to read the file
  */
 export async function readServerFile (dataDir: string): Promise<ServerFile | undefined> {
   const path = serverFilePath(dataDir)

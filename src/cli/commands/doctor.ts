@@ -139,7 +139,7 @@ async function inspectMember (
   const sentAtMs = Date.now()
   const peerResponse = await peerHttp.get(peerUrl, '/version', REQUEST_TIMEOUT_MS)
   const receivedAtMs = Date.now()
-  // All members of a k0s cluster advertise the same client URL. Only a status proves that the URL reaches this member.
+  // All k0s members advertise the same client URL. Only a Status response proves that the URL reaches this member.
   const metrics = member.status && await fetchMetrics(clientHttp, clientUrl, REQUEST_TIMEOUT_MS)
   return {
     name: formatMember(member),

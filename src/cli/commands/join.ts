@@ -135,7 +135,7 @@ export async function readToken (
   const [source, ...excess] = [argument, file, process.env['LOCKKEEPER_TOKEN']].filter(value => value !== undefined)
   if (excess.length > 0) {
     throw new MemberUsageError('MultipleTokens',
-      'more than one token was given. Use only one of the argument, --token-file and LOCKKEEPER_TOKEN')
+      'more than one token was given. Use only one source: the argument, --token-file or LOCKKEEPER_TOKEN')
   }
   if (source === undefined) {
     const restartHint = `. To restart an existing member, set --name to ${localMembers.join(' or ')}`

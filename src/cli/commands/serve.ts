@@ -106,7 +106,7 @@ async function buildJoinInstructions (server: RunningServer, flags: ServeFlags):
 }
 
 /**
- * Suggests an alternative if the advertised address was picked from several. The choice can be wrong: under Vagrant,
+ * Suggests another address to advertise if the host has several. The automatic choice can be wrong: under Vagrant,
  * for example, every host has the same first address.
  */
 function formatAddressHint ({ listen, externalUrl }: ServeFlags, advertised: string): string {

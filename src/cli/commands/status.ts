@@ -76,7 +76,7 @@ async function printPageLink (flags: StatusFlags): Promise<void> {
     if (probe?.ok === false) {
       process.stderr.write(`warning: cannot reach the server from this host: ${sanitize(probe.message)}\n`)
     }
-    process.stderr.write(`To avoid a certificate warning, import the CA in your browser: ${sanitize(caFile ?? '?')}\n`)
+    process.stderr.write(`To avoid a certificate warning, import the CA into a browser: ${sanitize(caFile ?? '?')}\n`)
   })
 }
 

@@ -61,7 +61,7 @@ function createCommand (): Command {
     .option('--uses <n>', 'maximum number of members that can join with the token (default: unlimited)')
     .option('--node <name>', 'restrict the token to this node (default: any node)')
     .option('--with-ca-keys', 'grant access to the CA keys, which k0s controllers and additional servers need; ' +
-    'on an admin token, allows creating such tokens')
+    'on an admin token, allows creating tokens with this flag')
     .option('--description <text>', 'description to show in `token list`')
     .addHelpText('after', `
 Examples:

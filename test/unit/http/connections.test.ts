@@ -21,7 +21,7 @@ interface Clients {
   readonly openTcp: (localAddress?: string) => Promise<Socket>
 }
 
-/** Starts a server that responds immediately, except to `/held`, which never gets a response. */
+/** Starts a server that responds to every request immediately, but never responds to `/held`. */
 async function serve (t: Teardown, limits: ConnectionLimits): Promise<Clients> {
   const server = createServer(serverTlsOptions(tls), ({ url }, response) => {
     if (url !== '/held') response.end('hello')

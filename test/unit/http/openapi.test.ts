@@ -27,7 +27,7 @@ function toStrictSchema (schema: unknown): unknown {
   return 'properties' in schema ? { ...inner, additionalProperties: false } : inner
 }
 
-/** Builds a request body from the first example of each property that has one */
+/** Builds a request body from the first example of each property that has one. */
 function buildExample ({ properties = {} }: Schema): Record<string, unknown> {
   const body: Record<string, unknown> = {}
   for (const [name, { examples }] of Object.entries(properties)) if (examples !== undefined) body[name] = examples[0]

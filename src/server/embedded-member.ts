@@ -11,8 +11,8 @@ import { isLoopback, urlHost } from '../lib/net.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { ensureLeaf, localNames } from '../pki/leaf.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
+import type { StartupContext } from './context.ts'
 import { embeddedClientFiles, findJoinedCluster, requireNoPreviousCluster } from './existing-cluster.ts'
-import type { StartupContext } from './startup.ts'
 
 const PAUSE_RETRY_MS = 1_000
 /** Must fit within the server's two-second shutdown timeout. */
