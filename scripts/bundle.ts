@@ -97,7 +97,7 @@ function listPackages ({ inputs }: Metafile): Package[] {
 /** Concatenates the license and notice files of the bundled packages. */
 export function formatLicenses (packages: readonly Package[]): string {
   return packages
-    .map(({ name, version, license, licenseTexts }) => [`${name} ${version} (${license})`, ...licenseTexts].join('\n\n'))
+    .map(pkg => [`${pkg.name} ${pkg.version} (${pkg.license})`, ...pkg.licenseTexts].join('\n\n'))
     .join(`\n\n${'='.repeat(80)}\n\n`) + '\n'
 }
 

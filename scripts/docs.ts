@@ -25,7 +25,7 @@ const tables: Readonly<Record<string, () => string>> = {
 }
 
 /** Returns the page with its tables brought up to date. */
-export function refresh (text: string): string {
+export function updateTables (text: string): string {
   return text.replace(/(<!-- (.+) -->\n)[\s\S]*?(<!-- end -->)/g, (whole, begin: string, name: string, end: string) => {
     const render = tables[name]
     return render === undefined ? whole : `${begin}${render()}\n${end}`
@@ -49,5 +49,5 @@ function formatTable (header: readonly string[], rows: ReadonlyArray<readonly st
 }
 
 if (process.argv[1] === import.meta.filename) {
-  for (const page of PAGES) writeFileSync(page, refresh(readFileSync(page, 'utf8')))
+  for (const page of PAGES) writeFileSync(page, updateTables(readFileSync(page, 'utf8')))
 }

@@ -37,7 +37,7 @@ export async function fetchRelease (cache: string, release = RELEASE): Promise<s
   const name = `etcd-v${release.version}-${platform.replace('x64', 'amd64')}`
   const url = `${release.baseUrl}/v${release.version}/${name}.tar.gz`
   const response = await fetch(url)
-  if (!response.ok) throw new Error(`${url}: status ${response.status}`)
+  if (!response.ok) throw new Error(`cannot download ${url}: status ${response.status}`)
   const archive = Buffer.from(await response.arrayBuffer())
   const actual = createHash('sha256').update(archive).digest('hex')
   if (actual !== expected) throw new Error(`checksum mismatch for ${url}: expected ${expected}, got ${actual}`)
@@ -55,8 +55,8 @@ export async function fetchDebian (cache: string, suite: string): Promise<string
   const directories = ['/etc/apt', '/etc/apt/sources.list.d']
   const sources = directories.flatMap(directory => readdirSync(directory).map(name => join(directory, name)))
     .filter(file => /\.(list|sources)$/.test(file)).map(file => readFileSync(file, 'utf8')).join('\n')
-  const archive = /\bhttps?:\S+\/debian\/?(?=\s)/.exec(sources)?.[0]
-  if (archive === undefined) throw new Error('no Debian mirror is configured for apt')
+  const mirrorUrl = /\bhttps?:\S+\/debian\/?(?=\s)/.exec(sources)?.[0]
+  if (mirrorUrl === undefined) throw new Error('no Debian mirror is configured for apt')
   return await withTempDir(async directory => {
     const apt = (...args: string[]): void => {
       const options = { cwd: directory, stdio: 'pipe', timeout: APT_TIMEOUT_MS } as const
@@ -64,7 +64,7 @@ export async function fetchDebian (cache: string, suite: string): Promise<string
     }
     const list = join(directory, 'sources.list')
     const keyring = '/usr/share/keyrings/debian-archive-keyring.gpg'
-    writeFileSync(list, `deb [signed-by=${keyring}] ${archive} ${suite} main\n`)
+    writeFileSync(list, `deb [signed-by=${keyring}] ${mirrorUrl} ${suite} main\n`)
     writeFileSync(join(directory, 'apt.conf'), `
       Dir { State "${directory}"; Cache "${directory}"; Etc { SourceList "${list}"; SourceParts "/dev/null"; } }
       APT::Sandbox::User "root"; Acquire { Languages "none"; http::Timeout "5"; https::Timeout "5"; }

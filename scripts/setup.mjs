@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url'
 
 process.chdir(fileURLToPath(new URL('..', import.meta.url)))
 
-/** npm writes this file last, so an interrupted installation has none. */
+/** npm writes this file last, so it is missing after an interrupted installation. */
 const installed = statSync('node_modules/.package-lock.json', { throwIfNoEntry: false })
 if (installed === undefined || installed.mtimeMs < statSync('package-lock.json').mtimeMs) {
   console.error('setup: Installing packages (npm ci)')

@@ -1,6 +1,6 @@
 /**
  * Removes symbols and debug information from an ELF file, which shrinks Node by an eighth. strip(1) is not used because
- * it is often missing, supports only the host architecture, and its output varies between versions.
+ * it is often missing, supports only the host architecture, and produces different output in different versions.
  *
  * @param elf a 64-bit little-endian ELF file
  * @see https://refspecs.linuxfoundation.org/elf/gabi4+/ch4.eheader.html

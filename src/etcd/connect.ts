@@ -1,11 +1,11 @@
-/** Implements the admission core's etcd ports on real endpoints. */
+/** Implements the admission core's etcd interfaces (src/admission/ports.ts) for a real cluster. */
 import type { MembershipApi, Prober, Store } from '../admission/ports.ts'
 import { systemClock } from '../lib/clock.ts'
 import { createClusterClient } from './client/cluster-client.ts'
 import type { Credentials } from './client/credentials.ts'
 import { createEndpoint } from './client/endpoint.ts'
 import type { EtcdCredentials } from './client/endpoint.ts'
-import { createMembership } from './client/membership.ts'
+import { createMembershipApi } from './client/membership.ts'
 import { createStore } from './client/store.ts'
 import { createMemberClients } from './probe/member-clients.ts'
 import { createEtcdHttpClient } from './probe/peer-port.ts'
@@ -31,7 +31,7 @@ export interface EtcdConnection {
 }
 
 /**
- * Creates the store, membership and prober for an etcd cluster, without waiting for a connection.
+ * Creates the store, membership API and prober for an etcd cluster, without waiting for a connection.
  * @throws Error if a certificate or key is invalid
  */
 export function connectEtcd ({ endpoints, credentials, peerCredentials }: EtcdOptions): EtcdConnection {
@@ -41,7 +41,7 @@ export function connectEtcd ({ endpoints, credentials, peerCredentials }: EtcdOp
   const store = createStore(client, systemClock)
   return {
     store,
-    membership: createMembership(client, memberClients, systemClock),
+    membership: createMembershipApi(client, memberClients, systemClock),
     prober: createProber(memberClients, peerClient),
     renew (newCredentials, newPeerCredentials) {
       peerClient.renew(newPeerCredentials)

@@ -10,7 +10,7 @@ export const MIN_ETCD_VERSION: EtcdVersion = new SemVer('3.4.0')
 
 /**
  * semver tolerates a `v` prefix, surrounding whitespace and long input. Version strings come from untrusted peers and
- * are displayed verbatim once they parse, so these are rejected first.
+ * are displayed verbatim once they parse, so such input is rejected first.
  */
 const BARE_VERSION = /^\d\S{0,63}$/
 

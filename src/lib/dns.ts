@@ -41,7 +41,7 @@ export async function resolveHost (host: string): Promise<readonly string[]> {
 }
 
 /**
- * Node runs at most two lookups per process, and cannot cancel them. Lookups for joiners are therefore serialized, so
+ * Node runs at most two lookups at a time, and cannot cancel them. Lookups for joiners are therefore serialized, so
  * that slow ones cannot prevent the server from resolving its etcd endpoints.
  */
 let lookupQueue: Promise<unknown> = Promise.resolve()

@@ -1,9 +1,9 @@
 /**
  * Allocates ports for processes that need them before they start, as etcd does for its peer URL.
  *
- * A port must stay free until the process binds it. To avoid outgoing connections, ports come from below the kernel's
- * ephemeral range. To avoid other Lockkeeper processes, each process allocates from its own blocks, and claims a block
- * by listening on its first port.
+ * A port must stay free until the process binds it. Ports are chosen below the kernel's ephemeral range, so that
+ * outgoing connections cannot take them. To avoid conflicts between Lockkeeper processes, each process allocates from
+ * its own blocks of ports. It claims a block by listening on the block's first port.
  */
 import { randomInt } from 'node:crypto'
 import { createServer } from 'node:net'

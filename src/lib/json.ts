@@ -30,8 +30,9 @@ export const STRINGS = { type: 'array', items: STRING } as const
 export const UINT64 = { type: 'string', pattern: '^[0-9]{1,20}$' } as const
 
 /**
- * Base schema of a record that is read, modified and written back. Unknown fields are allowed, since a newer version
- * may add some, but not nested ones: `JSON.stringify` overflows the stack on nesting that `JSON.parse` accepts.
+ * Base schema of a record that is read, modified and written back. Unknown fields are allowed, because a newer version
+ * may add them. They must not be nested, because `JSON.stringify` overflows the stack on deeply nested values that
+ * `JSON.parse` accepts.
  */
 export const FLAT_OBJECT = {
   type: 'object',

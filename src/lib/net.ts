@@ -18,7 +18,8 @@ export function stripTrailingDot (host: string): string {
 
 /**
  * Normalizes a host for comparison: lower case, no trailing dot, compressed IPv6, and plain IPv4 for an IPv4-mapped
- * address, which Go treats as the same address. It must be idempotent, or a name could change after approval.
+ * address, which Go treats as the same address. Normalization must be idempotent, or a name could change after it has
+ * been approved.
  * @param host a name, or an address without brackets
  */
 export function normalizeHost (host: string): string {

@@ -10,13 +10,13 @@ const OTHER_WRITE = 0o002
 const MAX_SYMLINKS = 40
 
 export type PathOwner =
-  /** Only root can change it, so the result cannot be invalidated by another user. */
+  /** Only root controls the path, so no other user can invalidate this result. */
   | { readonly kind: 'root' }
   /** `path` is the first component that this user owns. */
   | { readonly kind: 'user', readonly uid: number, readonly path: string }
-  /** `path` is a missing directory in a sticky one such as /tmp: any user may create it first. */
+  /** `path` does not exist and its parent is a sticky directory such as /tmp, so any user could create it first. */
   | { readonly kind: 'unclaimed', readonly path: string }
-  /** No single user controls it. `message` gives the cause and the fix. */
+  /** No single user controls the path. `message` gives the cause and the fix. */
   | { readonly kind: 'unsafe', readonly message: string }
 
 type Entry = Pick<Stats, 'uid' | 'gid' | 'mode' | 'isSymbolicLink'>
@@ -27,25 +27,29 @@ export interface FileSystem {
   readonly readlink: (path: string) => string
 }
 
-const HOST: FileSystem = { lstat: path => lstatSync(path, { throwIfNoEntry: false }), readlink: readlinkSync }
+const HOST_FILE_SYSTEM: FileSystem = {
+  lstat: path => lstatSync(path, { throwIfNoEntry: false }),
+  readlink: readlinkSync
+}
 
 /**
  * Finds the user who controls a file, which need not exist.
  *
  * The owner of a directory can replace anything below it, so every component counts, including those that symbolic
- * links pass through. The walk is top-down: a user can race it only after being identified as the owner.
+ * links pass through. The path is walked top-down, so any user who could change it during the walk has already been
+ * identified as the owner.
  */
-export function findPathOwner (file: string, fs: FileSystem = HOST): PathOwner {
+export function findPathOwner (file: string, fs: FileSystem = HOST_FILE_SYSTEM): PathOwner {
   // In a user namespace, the real root appears as the overflow user.
   const rootUids = [0, fs.lstat('/')?.uid]
-  const pending = components(resolve(file))
+  const pending = splitPath(resolve(file))
   let owner: Extract<PathOwner, { kind: 'root' | 'user' }> = { kind: 'root' }
   let directory = '/'
   let links = 0
   for (let name = pending.shift(); name !== undefined; name = pending.shift()) {
     const parent = fs.lstat(directory)
     const isShared = owner.kind === 'root' && parent !== undefined && isWritableByOthers(parent)
-    // The sticky bit protects a subdirectory, but not the files that may yet be created beside `file`.
+    // The sticky bit protects a subdirectory, but not files that are later created next to `file`.
     if (isShared && ((parent.mode & STICKY) === 0 || pending.length === 0)) {
       return unsafe(`other users can write to ${directory}. Use a private directory, or revoke their write access`)
     }
@@ -55,14 +59,14 @@ export function findPathOwner (file: string, fs: FileSystem = HOST): PathOwner {
     if (!rootUids.includes(entry.uid)) {
       if (owner.kind === 'root') owner = { kind: 'user', uid: entry.uid, path }
       if (owner.uid !== entry.uid) {
-        return unsafe(`${owner.path} belongs to uid ${owner.uid}, but ${path} to uid ${entry.uid}. ` +
+        return unsafe(`${owner.path} belongs to uid ${owner.uid}, but ${path} belongs to uid ${entry.uid}. ` +
           'Use a directory that only one user controls')
       }
     }
     if (entry.isSymbolicLink()) {
       if (++links > MAX_SYMLINKS) return unsafe(`${path} is part of a symbolic link loop. Remove the link`)
       const target = fs.readlink(path)
-      pending.unshift(...components(target))
+      pending.unshift(...splitPath(target))
       if (isAbsolute(target)) directory = '/'
     } else {
       directory = path
@@ -75,7 +79,7 @@ function isWritableByOthers ({ mode, gid }: Entry): boolean {
   return (mode & OTHER_WRITE) !== 0 || ((mode & GROUP_WRITE) !== 0 && gid !== 0)
 }
 
-function components (path: string): string[] {
+function splitPath (path: string): string[] {
   return path.split('/').filter(name => name !== '')
 }
 

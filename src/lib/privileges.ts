@@ -1,8 +1,9 @@
 /**
- * Keeps root from acting on state that another user can write.
+ * Prevents root from acting on state that another user can write.
  *
- * State files name other files, endpoints and processes, and any of them can be swapped for a link between a check and
- * its use. So root validates none of them: it becomes the user who controls the state, and the kernel does the checks.
+ * State files refer to other files, endpoints and processes, and any file can be replaced with a link between the time
+ * of check and the time of use (TOCTOU). Instead of validating these references, the process switches to the user who
+ * controls the state and lets the kernel enforce permissions.
  */
 import { mkdirSync } from 'node:fs'
 import { userInfo } from 'node:os'
@@ -35,7 +36,7 @@ export function isRoot (): boolean {
   return process.geteuid?.() === 0
 }
 
-/** Returns the user that {@link dropPrivilegesFor} switched to, if it did. */
+/** Returns the user that {@link dropPrivilegesFor} switched to, or undefined if privileges were not dropped. */
 export function droppedUser (): StateOwner | undefined {
   return droppedTo
 }
@@ -43,7 +44,7 @@ export function droppedUser (): StateOwner | undefined {
 /**
  * Permanently switches from root to the user who controls a state file. Call it before using the file's directory.
  * Does nothing if the process is not root, or if only root controls the file.
- * @throws UsageError if several users control the file, or the process may not change its user
+ * @throws UsageError if several users control the file, or the process is not permitted to switch users
  */
 export function dropPrivilegesFor (stateFile: string): void {
   const owner = findStateOwner(stateFile)
@@ -57,7 +58,7 @@ export function dropPrivilegesFor (stateFile: string): void {
 /**
  * Runs `work` as the user who controls a state file, for commands that need root again afterwards.
  * The restrictions of {@link withIdentity} apply.
- * @throws UsageError as {@link dropPrivilegesFor} does
+ * @throws UsageError in the same cases as {@link dropPrivilegesFor}
  */
 export async function withOwnerOf<T> (stateFile: string, work: () => Promise<T>): Promise<T> {
   const owner = findStateOwner(stateFile)
@@ -65,7 +66,7 @@ export async function withOwnerOf<T> (stateFile: string, work: () => Promise<T>)
 }
 
 /**
- * Runs `work` with another user's file access, if the process is root.
+ * Runs `work` with another user's file permissions, if the process is root.
  * Credentials are process-wide, so calls must not overlap. `work` must not start programs: they could regain root.
  */
 export async function withIdentity<T> (identity: UserIdentity, work: () => Promise<T>): Promise<T> {
@@ -90,7 +91,8 @@ function findStateOwner (stateFile: string): StateOwner | undefined {
     case 'root': return undefined
     case 'unsafe': throw new UsageError(`cannot use ${stateFile} as root: ${owner.message}`)
     case 'unclaimed':
-      // Another user could create it after the check. `recursive` tolerates losing that race; the next walk detects it.
+      // Another user could create the directory first. With `recursive`, mkdir then still succeeds, and the next check
+      // finds the new owner.
       mkdirSync(owner.path, { recursive: true, mode: 0o700 })
       return findStateOwner(stateFile)
     case 'user':
@@ -103,14 +105,15 @@ function findStateOwner (stateFile: string): StateOwner | undefined {
   }
 }
 
-/** Node queries the account databases only for the current credentials, so this assumes them briefly. */
+/** Looks up an account by briefly switching to its uid, because Node can look up only the current user. */
 function lookUpAccount (uid: number): Omit<StateOwner, 'path'> {
   let account
   posix.seteuid(uid)
   try {
     account = userInfo()
   } catch {
-    // No account, as for a container's volume. The directory's group is no substitute: it may be root's.
+    // The uid has no account, which is common for container volumes. Do not fall back to the directory's group, which
+    // may be root.
     return { uid, gid: NOGROUP, groups: [], name: String(uid) }
   } finally {
     posix.seteuid(0)

@@ -44,7 +44,9 @@ export function clusterPkiPath (dataDir: string): string {
  * @param isRecovery true if the member is rejoining after data loss. An exhausted token grants no CA keys, so the
  * member keeps its existing keys unless the CA has changed.
  */
-export async function storeCas (dataDir: string, { ca, clusterCa }: GrantedCas, isRecovery = false): Promise<void> {
+export async function storeCas (
+  dataDir: string, { ca, clusterCa }: GrantedCas, { isRecovery = false } = {}
+): Promise<void> {
   if (ca === undefined) return
   const files = memberCaFiles(dataDir)
   if (isRecovery && ca.key === undefined && await readFileIfExists(files.cert) === ca.cert) return

@@ -39,6 +39,6 @@ export interface JoinContext
 /** This host's membership in a cluster. */
 export interface Membership {
   readonly member: MemberFile
-  /** Set only if the membership was just granted, so that etcd starts without data. */
+  /** Set only if the membership was just granted, in which case etcd starts without data. */
   readonly initialCluster?: readonly string[]
 }

@@ -14,7 +14,7 @@ export type MemberUsageCode =
   | 'FileUnreadable' // An etcd flag refers to a file that cannot be read.
   | 'CertificateInvalid' // The peer certificate is malformed, has expired, or is not valid for the peer URL.
   | 'CertificateRequired' // The adopted member uses peer TLS, but no certificate was given.
-  | 'PortInUse' // Another process listens on one of etcd's ports.
+  | 'PortInUse' // Another process is listening on one of etcd's ports.
   | 'ListenFailed' // A listen URL cannot be bound for any other reason.
   | 'PeerURLRequired' // There is no route to the server from which to derive a default peer URL.
   | 'IdentityMismatch' // --name or --peer-url differs from the member in the data directory.
@@ -27,10 +27,10 @@ export type MemberUsageCode =
   | 'DataCloned' // The etcd data is a copy of a member that is running on another host.
   | 'ClusterUnconfirmed' // The etcd data is from a single-member cluster whose ID no server has confirmed.
 
-/** A condition that may clear. `join` reports it in `waiting` events and retries; `join --check` fails with it. */
+/** A transient condition. `join` reports it in `waiting` events and retries; `join --check` fails with it. */
 export type TransientCode =
   | 'ServerUnreachable' // The join server did not respond.
-  | 'UnexpectedResponse' // The response is not usable and has no reason, such as a proxy's error page.
+  | 'UnexpectedResponse' // The response, such as a proxy's error page, is unusable and has no reason code.
   | 'JoinerUnreachable' // The server cannot reach this host at its peer URL.
   | 'PeerUnreachable' // This host cannot connect to a member.
   | 'PeerUnresolvable' // This host cannot resolve a member's host name.

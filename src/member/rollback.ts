@@ -49,7 +49,8 @@ export async function rollBackAbortedRequest (
 ): Promise<void> {
   const signal = AbortSignal.timeout(ROLLBACK_TIMEOUT_MS)
   await sleep(MEMBER_ADD_GRACE_MS)
-  // Repeating the request returns the member ID, but would add a member if there were none. Check with a dry run first.
+  // Repeating the request returns the member ID, but would add the member if it did not exist yet, so check with a dry
+  // run first.
   const dryRun = await bestEffort(postDryRun(token, params, signal))
   if (dryRun?.body.verdict !== 'resume') return
   const response = await bestEffort(postJoin(token, params, { waitSeconds: 1, signal }))

@@ -37,8 +37,9 @@ export async function chooseClientUrl (peerUrl: string, previousUrl?: string): P
 
 /**
  * Lists the possible peer URLs of this host, best candidate first.
- * @param serverUrl the route to the join server is assumed to reach the other members too
- * @param previousUrl the URL of an earlier attempt, which is preferred in case it was admitted but lost the response
+ * @param serverUrl the join server's URL. The route to it is assumed to reach the other members too.
+ * @param previousUrl the URL from an earlier attempt, preferred in case that attempt succeeded but its response was
+ *   lost
  * @throws MemberUsageError if there is no route to the server
  */
 export async function listCandidatePeerUrls (serverUrl: string, previousUrl?: string): Promise<readonly string[]> {

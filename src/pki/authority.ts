@@ -1,6 +1,6 @@
 /**
  * Inspects CA certificates, following Go's crypto/x509, which etcd uses. A bundle is a PEM file of trusted
- * certificates; in the bundle of a CA that we sign with, the signing certificate comes first.
+ * certificates. If a bundle is used for signing, the signing certificate comes first.
  */
 import { X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
@@ -50,14 +50,14 @@ export function isSignedBy (subject: X509Certificate, issuer: X509Certificate): 
   return subject.issuer === issuer.subject && subject.verify(issuer.publicKey)
 }
 
-/** Returns the PEM intermediates that this CA's leaves must present to peers that trust only the root. */
+/** Returns the PEM intermediates that must accompany this CA's leaf certificates if peers trust only the root. */
 export function extractIntermediates (bundle: string): string {
   return buildChain(bundle).filter(cert => !isSignedBy(cert, cert)).join('')
 }
 
 /**
  * Reports whether a certificate chains to a CA in the bundle. Ignores validity periods and constraints.
- * @param cert PEM, optionally followed by intermediates
+ * @param cert a PEM certificate, optionally followed by intermediates
  */
 export function chainsTo (cert: string, bundle: string): boolean {
   const anchors = parseBundle(bundle)
@@ -83,8 +83,8 @@ export function allowsUsage (cert: X509Certificate, usage: Usage): boolean {
 }
 
 /**
- * Checks that a CA can issue a valid certificate for these usages now.
- * @returns the cause and the fix, naming the CA's subject; undefined if it can
+ * Checks that a CA can currently issue a valid certificate for the given usages.
+ * @returns an error message with the CA's subject and a remedy, or undefined if the CA is usable
  */
 export function validateCa (bundle: string, usages: readonly Usage[]): string | undefined {
   const ca = new X509Certificate(bundle)
@@ -93,7 +93,7 @@ export function validateCa (bundle: string, usages: readonly Usage[]): string | 
   if (Date.now() < Date.parse(ca.validFrom)) return `${name} is not valid before ${ca.validFrom}. Check the clock`
   // Version 1 certificates have no extensions, and Go accepts them as CAs.
   if (!ca.ca && parseExtensions(ca).length > 0) {
-    return `${name} may not sign certificates. Use one with CA:TRUE and the key usage keyCertSign`
+    return `${name} cannot sign certificates. Use one with CA:TRUE and the key usage keyCertSign`
   }
   const { asymmetricKeyType: keyType, asymmetricKeyDetails: { namedCurve = '' } = {} } = ca.publicKey
   if (keyType !== 'rsa' && keyType !== 'ed25519' && !Object.hasOwn(CURVES, namedCurve)) {
@@ -126,7 +126,7 @@ export function permittedBy (bundle: string): (name: string) => boolean {
 /**
  * Checks that a CA's name constraints permit a host.
  * @param option the flag that sets the host
- * @returns the cause and the fix; undefined if the host is permitted
+ * @returns an error message with a remedy, or undefined if the host is permitted
  */
 export function validateName (bundle: string, host: string, option: string): string | undefined {
   if (permittedBy(bundle)(host)) return undefined
@@ -137,7 +137,8 @@ export function validateName (bundle: string, host: string, option: string): str
 function matchSubtrees (name: string, subtrees: readonly asn1.GeneralSubtree[] = []): boolean[] {
   return [...subtrees].flatMap(({ base: { iPAddress: range, dNSName } }) => {
     if (isIP(name) !== 0) {
-      return range === undefined ? [] : range.includes(':') === name.includes(':') && containsAddress(createAddressSet([range]), name)
+      if (range === undefined) return []
+      return range.includes(':') === name.includes(':') && containsAddress(createAddressSet([range]), name)
     }
     const domain = dNSName?.toLowerCase()
     if (domain === undefined) return []

@@ -23,7 +23,7 @@ export const NO_CA_FILES: CaFiles = { readEtcdCa: async () => undefined, readClu
 
 /**
  * Returns readers for the CAs that were found at startup. They reject with a PkiError if the files are unusable, or if
- * etcd's CA has disappeared: joiners cannot start without it.
+ * the etcd CA has disappeared, because joiners cannot start without it.
  */
 export function openCaFiles (pkiDir: string, { cluster, etcd }: CaLocations): CaFiles {
   return {

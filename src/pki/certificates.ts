@@ -2,13 +2,15 @@
  * Creates CAs, and issues and validates certificates. New keys use ECDSA P-256. An existing CA may use another
  * algorithm; k0s uses RSA.
  */
-// Must come first: @peculiar/x509 needs it while it loads.
+// This import must come first, because @peculiar/x509 needs it at load time.
 import 'reflect-metadata'
 import { createHash, createPrivateKey, KeyObject, webcrypto, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
 import { normalizeHost } from '../lib/net.ts'
-import { allowsUsage, CURVES, extractIntermediates, isIssuedBy, permittedBy, subjectKeyId, USAGE_OIDS } from './authority.ts'
+import {
+  allowsUsage, CURVES, extractIntermediates, isIssuedBy, permittedBy, subjectKeyId, USAGE_OIDS
+} from './authority.ts'
 import type { Usage } from './authority.ts'
 
 const DAY_MS = 24 * 3_600_000
@@ -31,7 +33,7 @@ export interface LeafRequest {
   readonly commonName: string
   /** DNS names and IP addresses. */
   readonly names: readonly string[]
-  /** etcd's server certificate needs both: its gRPC gateway dials itself. */
+  /** etcd's server certificate needs both usages, because the gRPC gateway connects to etcd as a client. */
   readonly usages: readonly Usage[]
 }
 
@@ -84,14 +86,15 @@ export async function createCsr (
 
 /**
  * Issues a certificate for a public key. Names that the CA's name constraints forbid are omitted.
- * @returns PEM: the certificate, followed by any intermediate CAs
+ * @returns the PEM certificate, followed by any intermediate CAs
  */
 export async function signCertificate (
   ca: CertifiedKey, publicKey: KeyObject, request: LeafRequest, now: Date = new Date()
 ): Promise<string> {
   const issuer = new X509Certificate(ca.cert)
   const { subjectName, notAfter } = new x509.X509Certificate(new Uint8Array(issuer.raw))
-  // Copied, not computed (RFC 5280, 4.2.1.2): Go derives key IDs with SHA-256 since 1.25, and with SHA-1 before.
+  // Copy the CA's key ID instead of recomputing it (RFC 5280, 4.2.1.2), because the hash varies: Go 1.25 and later use
+  // SHA-256, and earlier versions use SHA-1.
   const issuerKeyId = subjectKeyId(issuer)
   const names = [...new Set(request.names.map(normalizeHost))].filter(permittedBy(ca.cert))
   const spki = new Uint8Array(publicKey.export({ type: 'spki', format: 'der' }))
@@ -135,7 +138,7 @@ export function validateKeyPair ({ cert, key }: CertifiedKey): string | undefine
   try {
     privateKey = createPrivateKey(key)
   } catch {
-    return 'the key is not a PEM private key or is encrypted'
+    return 'the key is encrypted or is not a PEM private key'
   }
   return certificate.checkPrivateKey(privateKey) ? undefined : 'the key does not match the certificate'
 }

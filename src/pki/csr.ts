@@ -1,5 +1,5 @@
 /** Parses and verifies untrusted certificate signing requests (PKCS #10). */
-// Must come first: @peculiar/x509 needs it while it loads.
+// This import must come first, because @peculiar/x509 needs it at load time.
 import 'reflect-metadata'
 import { createPublicKey } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
@@ -11,7 +11,7 @@ import { decodePem } from './pem.ts'
 /** `names` are the subject alternative names that were requested. The subject and other extensions are ignored. */
 export type ParsedCsr = Result<{ publicKey: KeyObject, names: readonly string[] }>
 
-/** Bounds parsing time. Fits an RSA-8192 key and 300 IPv6 addresses. */
+/** Bounds parsing time. Large enough for an RSA-8192 key and 300 IPv6 addresses. */
 const MAX_DER_BYTES = 8 * 1024
 const MIN_RSA_BITS = 2_048
 /** Go's crypto/tls rejects larger keys and exponents. */

@@ -41,10 +41,10 @@ export async function readFileIfExists (path: string): Promise<string | undefine
 }
 
 /**
- * Reads a certificate file and its key. The file may be a bundle in any order: the key's certificate is moved to the
- * front, and everything but certificates is dropped, since CA files are sent to joiners.
- * @returns undefined when both are missing
- * @throws PkiError when only one is missing, or they do not match
+ * Reads a certificate file and its key. The file may be a bundle in any order: the certificate that matches the key is
+ * moved to the front. Anything other than certificates is dropped, because CA files are sent to joiners.
+ * @returns undefined if both files are missing
+ * @throws PkiError if only one file is missing, or the key does not match the certificate
  */
 export async function readPair (files: PairFiles): Promise<CertifiedKey | undefined> {
   const [cert, key] = await Promise.all([readFileIfExists(files.cert), readFileIfExists(files.key)])

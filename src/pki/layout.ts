@@ -1,6 +1,6 @@
 /**
- * The CA files that a cluster shares, in k0s's layout: `ca.{crt,key}` (the cluster's CA, which also issues our HTTPS
- * certificate), `sa.{key,pub}` (service accounts), `etcd/ca.{crt,key}`.
+ * The CA files that a cluster shares, in k0s's layout: `ca.{crt,key}` (the cluster CA, which also issues the API
+ * certificate), `sa.{key,pub}` (the service account key pair) and `etcd/ca.{crt,key}` (the etcd CA).
  */
 import { createPrivateKey, createPublicKey, generateKeyPair } from 'node:crypto'
 import { rename, rm, stat } from 'node:fs/promises'
@@ -67,8 +67,8 @@ export interface CaLocations {
 
 /**
  * Locates the CAs in a directory that another tool manages. A certificate without a key is an external CA, as in
- * kubeadm. Without an `etcd` subdirectory, the top-level CA also serves as etcd's if it chains to `etcdBundleFile`.
- * @param etcdBundleFile `--etcd-ca`
+ * kubeadm. Without an `etcd` subdirectory, the top-level CA is also the etcd CA if it chains to `etcdBundleFile`.
+ * @param etcdBundleFile the value of `--etcd-ca`
  * @throws UsageError if the directory has no CA key
  * @throws PkiError if files cannot be read, or a key does not match its certificate
  */

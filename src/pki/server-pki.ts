@@ -1,6 +1,7 @@
 /**
- * Selects the CAs that a server uses. A standalone cluster gets a generated PKI. Joiners of an attached cluster receive
- * that cluster's CAs or none, never the CA that was generated only for the API certificate.
+ * Selects the CAs that a server uses. A standalone cluster gets a generated PKI. A server that is attached to an
+ * existing cluster sends joiners that cluster's CAs, if it has them. It never sends a CA that it generated only for its
+ * API certificate.
  */
 import { join } from 'node:path'
 import { openCaFiles, NO_CA_FILES } from './ca-files.ts'
@@ -32,7 +33,7 @@ export interface ReceivedCas {
 
 /**
  * Loads or creates the server's CAs.
- * @param pkiDir `--pki-dir`, if given
+ * @param pkiDir the value of `--pki-dir`, if given
  * @param existing the cluster to serve; undefined for an embedded etcd
  * @throws PkiError if a file is invalid, or cannot be read or written
  */

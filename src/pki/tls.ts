@@ -43,9 +43,9 @@ export interface ClientCredentials {
  */
 export function clientContext ({ ca, cert, key }: ClientCredentials): SecureContext {
   return createSecureContext({
-    // To Go, every certificate in the bundle is a trust anchor. By default, OpenSSL requires a self-signed root.
+    // Go treats every certificate in the bundle as a trust anchor. By default, OpenSSL requires a self-signed root.
     allowPartialTrustChain: true,
-    // Go accepts RSA-1024 keys. So does OpenSSL at level 1, which was Node's default before version 24.
+    // Go accepts RSA-1024 keys. So does OpenSSL at security level 1, which was Node's default before version 24.
     ciphers: `${DEFAULT_CIPHERS}:@SECLEVEL=1`,
     ...ca === undefined ? {} : { ca },
     ...cert === undefined || key === undefined ? {} : { cert, key }
@@ -59,7 +59,7 @@ export function clientContext ({ ca, cert, key }: ClientCredentials): SecureCont
 export function expectHost (host: string): { servername: string, checkServerIdentity: typeof checkServerIdentity } {
   const name = normalizeHost(host)
   return {
-    // An IP address may not be sent as the server name (RFC 6066, 3).
+    // An IP address must not be sent as the server name (RFC 6066, section 3).
     servername: isIP(name) === 0 ? name : '',
     checkServerIdentity (_servername, cert) {
       // Node would fall back to the common name, which Go ignores.

@@ -1,6 +1,6 @@
 /**
- * Accepts the server certificates that Go verifies but OpenSSL does not:
- * - the subject equals the CA's, as when cfssl gets the same names for both. OpenSSL considers it self-signed;
+ * Verifies server certificates that Go accepts but OpenSSL rejects. This happens if:
+ * - the subject equals the CA's (cfssl was given the same names for both), which OpenSSL treats as self-signed;
  * - the authority key ID differs from the CA's subject key ID;
  * - the common name, which Go ignores, violates a name constraint.
  */
@@ -20,7 +20,7 @@ const KNOWN_EXTENSIONS: readonly string[] = [
   asn1.id_ce_basicConstraints, asn1.id_ce_keyUsage, asn1.id_ce_extKeyUsage, asn1.id_ce_subjectAltName
 ]
 
-/** Verifies a server's certificate from scratch. Builds no chains: its direct issuer must be in the bundle. */
+/** Verifies a server's certificate from scratch. No chain is built, so the direct issuer must be in the bundle. */
 export function verifyLikeGo (der: Buffer, host: string, bundle: string): boolean {
   try {
     const cert = new X509Certificate(der)

@@ -7,7 +7,7 @@ import { startAdmission } from '../../src/admission/start.ts'
 import type { AdmissionService } from '../../src/admission/start.ts'
 import { createClusterClient } from '../../src/etcd/client/cluster-client.ts'
 import type { Endpoint, UnaryCalls } from '../../src/etcd/client/endpoint.ts'
-import { createMembership } from '../../src/etcd/client/membership.ts'
+import { createMembershipApi } from '../../src/etcd/client/membership.ts'
 import { createStore } from '../../src/etcd/client/store.ts'
 import { createSimulatedEndpoint } from './endpoint.ts'
 import type { Caller, Environment, Failpoint, RpcFault } from './endpoint.ts'
@@ -130,7 +130,7 @@ export class SimulatedServer {
     return {
       clock,
       store: createStore(client, clock),
-      membership: createMembership(client, { verifiedEndpoint, retainOnly: () => undefined }, clock),
+      membership: createMembershipApi(client, { verifiedEndpoint, retainOnly: () => undefined }, clock),
       prober: this.#createProber(caller),
       resolveHost: async host => [host],
       logger: { ...NOOP_LOGGER, warn: log, step: (step, fields) => { log(fields, step) } }

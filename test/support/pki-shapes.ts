@@ -146,7 +146,7 @@ const serverOnly = await newCa('web', { extensions: [new x509.ExtendedKeyUsageEx
 /** PKIs with which a joiner's certificate would not work, with the expected diagnosis. */
 export const INVALID_SHAPES: Readonly<Record<string, readonly [PkiShape, RegExp]>> = {
   'an expired CA': [withSigner(await newCa('old', { validDays: -1 })), /CN=old" expired/],
-  'a certificate that is not a CA': [withSigner(await newLeaf(root)), /CN=etcd" may not sign/],
+  'a certificate that is not a CA': [withSigner(await newLeaf(root)), /CN=etcd" cannot sign/],
   'a CA restricted to servers': [withSigner(serverOnly), /CN=web" lacks .* clientAuth/],
   'a CA that etcd does not trust': [withSigner(other), /the member at https:\S+ rejected/],
   'a bundle without the existing member\'s issuer': [withSigner(intermediate), /would not trust .*CN=root/],

@@ -1,14 +1,14 @@
 import t from 'tap'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { PAGES, refresh } from '../../scripts/docs.ts'
+import { PAGES, updateTables } from '../../scripts/docs.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 
 t.test('the generated tables are up to date (run `npm run docs`)', async t => {
   for (const page of PAGES) {
     const text = readFileSync(page, 'utf8')
-    t.equal(refresh(text), text)
+    t.equal(updateTables(text), text)
     t.match(text, /<!-- end -->/)
   }
 })

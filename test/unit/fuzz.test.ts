@@ -1,5 +1,5 @@
 /**
- * Fuzzes the parsers of input from clients, peers and etcd. Each must return, without throwing. The seed is fixed;
+ * Fuzzes the parsers that handle input from clients, peers and etcd. No parser may hang or throw. The seed is fixed;
  * set FUZZ_SEED and FUZZ_RUNS to explore further.
  */
 import t from 'tap'
@@ -10,7 +10,7 @@ import { parsePeerUrl, validateNodeName } from '../../src/admission/rules/peer-u
 import { startViewCache } from '../../src/admission/view.ts'
 import { parseDuration } from '../../src/lib/duration.ts'
 import { createFormerPeerDetector } from '../../src/etcd/process/former-peers.ts'
-import { createDisconnectedPeersReader } from '../../src/etcd/probe/connections.ts'
+import { createDisconnectedPeersReader } from '../../src/etcd/probe/disconnected-peers.ts'
 import { classifyGrpcError } from '../../src/etcd/client/errors.ts'
 import { fetchPeerMembers } from '../../src/etcd/probe/peer-port.ts'
 import type { EtcdHttpClient } from '../../src/etcd/probe/peer-port.ts'
@@ -35,7 +35,7 @@ import { createTestApp } from '../support/app.ts'
 import { createFakeCluster } from '../support/fake-cluster.ts'
 import { policy, voter } from '../support/views.ts'
 
-const RUNS = { seed: Number(process.env['FUZZ_SEED'] ?? 1), numRuns: Number(process.env['FUZZ_RUNS'] ?? 150) }
+const FUZZ_OPTIONS = { seed: Number(process.env['FUZZ_SEED'] ?? 1), numRuns: Number(process.env['FUZZ_RUNS'] ?? 150) }
 const BEARER = 'abcdef.0123456789abcdef'
 const DATE = '2030-01-01T00:00:00Z'
 const ca = await createCa('etcd-ca')
@@ -44,10 +44,10 @@ const joinToken = encodeJoinToken({ server: 'https://192.0.2.1:9443', ca: ca.cer
 
 async function fuzz<T> (inputs: fc.Arbitrary<T>, parse: (input: T) => unknown, ...examples: T[]): Promise<void> {
   const property = fc.asyncProperty(inputs, async input => { await parse(input) })
-  await fc.assert(property, { ...RUNS, examples: examples.map((example): [T] => [example]) })
+  await fc.assert(property, { ...FUZZ_OPTIONS, examples: examples.map((example): [T] => [example]) })
 }
 
-/** Repeats or deletes a slice of a valid input, then inserts noise: the pattern that provokes backtracking. */
+/** Repeats or deletes a slice of a valid input, then inserts noise. Such input provokes regex backtracking. */
 function mutatedText (valid: string): fc.Arbitrary<string> {
   const counts = fc.constantFrom(0, 1, 60, 1_000)
   const edits = fc.tuple(fc.nat(valid.length), fc.nat(12), counts, fc.string({ unit: 'binary-ascii' }))
@@ -73,7 +73,7 @@ function mutatedJson (valid: object): fc.Arbitrary<string> {
     .map(([field, replacement]) => JSON.stringify({ ...valid, [field]: replacement }))
 }
 
-function peerResponding (text: string): EtcdHttpClient {
+function stubHttpClient (text: string): EtcdHttpClient {
   const certificate = { cert: undefined, tlsError: undefined, hasUnknownCa: false }
   const get = async () => ({ status: 200, text, clusterId: '1', date: '', ...certificate })
   return { get, post: get, renew: () => undefined, close: () => undefined }
@@ -106,17 +106,21 @@ const TEXT_PARSERS: Readonly<Record<string, readonly [valid: string, parse: (tex
     text => classifyGrpcError(14, text)
   ],
   'etcd metrics': [
-    'etcd_network_active_peers{Local="a",Remote="b"} 0\n', async text => createDisconnectedPeersReader(peerResponding(text))('', 1)
+    'etcd_network_active_peers{Local="a",Remote="b"} 0\n',
+    async text => createDisconnectedPeersReader(stubHttpClient(text))('', 1)
   ],
   'etcd command lines': [
-    '{"cmdline":["etcd","--election-timeout=1000"]}', async text => createSettingsReader(peerResponding(text), () => '')(1)
+    '{"cmdline":["etcd","--election-timeout=1000"]}',
+    async text => createSettingsReader(stubHttpClient(text), () => '')(1)
   ],
   'etcd log lines': ['{"msg":"rejected connection","remote-addr":"192.0.2.2:1"}', createFormerPeerDetector().scanLine],
-  'text for our own log': [`{"url":"/${BEARER}/H4sIAAAA"}`, LOG_OPTIONS.hooks.streamWrite]
+  'Lockkeeper log lines': [`{"url":"/${BEARER}/H4sIAAAA"}`, LOG_OPTIONS.hooks.streamWrite]
 }
 
 t.test('text parsers survive mutated input', async t => {
-  for (const [name, [valid, parse]] of Object.entries(TEXT_PARSERS)) await t.resolves(fuzz(mutatedText(valid), parse), name)
+  for (const [name, [valid, parse]] of Object.entries(TEXT_PARSERS)) {
+    await t.resolves(fuzz(mutatedText(valid), parse), name)
+  }
 })
 
 t.test('DER parsers survive corrupted input', async t => {
@@ -124,13 +128,15 @@ t.test('DER parsers survive corrupted input', async t => {
     const parsed = await parseCsr(text)
     if (parsed.ok) await signCertificate(ca, parsed.publicKey, { ...MEMBER_PROFILE, names: parsed.names })
   }))
-  await t.resolves(fuzz(corruptedPem(ca.cert, 'CERTIFICATE'), text => [chainsTo(text, ca.cert), chainsTo(ca.cert, text)]))
+  await t.resolves(fuzz(corruptedPem(ca.cert, 'CERTIFICATE'), text => {
+    return [chainsTo(text, ca.cert), chainsTo(ca.cert, text)]
+  }))
 })
 
 t.test('a peer\'s member list is either well-formed or ignored', async t => {
   const lists = mutatedJson({ id: 1, peerURLs: ['a'], clientURLs: ['b'], isLearner: true }).map(member => `[${member}]`)
   await t.resolves(fuzz(fc.oneof(lists, fc.json()), async text => {
-    const list = await fetchPeerMembers(peerResponding(text), '', 1)
+    const list = await fetchPeerMembers(stubHttpClient(text), '', 1)
     list?.members.map(({ id, peerURLs }) => [BigInt(id), peerURLs.map(url => url.trim())])
   }))
 })

@@ -73,7 +73,7 @@ export interface EtcdCredentials {
   readonly password?: string | undefined
 }
 
-/** etcd sends GOAWAY if it is pinged more than once in 5 s (`--grpc-keepalive-min-time`, etcd 3.4 to 3.7). */
+/** etcd sends GOAWAY if it is pinged more than once every 5 s (`--grpc-keepalive-min-time`, etcd 3.4 to 3.7). */
 const KEEPALIVE_INTERVAL_MS = 10_000
 const KEEPALIVE_TIMEOUT_MS = 3_000
 /** gRPC's default backoff grows to two minutes, which is too slow to notice that a host has recovered. */
@@ -144,7 +144,7 @@ function connect (url: string, credentials: EtcdCredentials): RawEtcd3 {
     'grpc.max_receive_message_length': 32 * 1024 * 1024,
     // By default, clients of the same address share a connection.
     'grpc.use_local_subchannel_pool': 1,
-    // An https_proxy in the shell is meant for the internet; etcd is nearby, often on loopback.
+    // Ignore https_proxy, which is meant for internet traffic. etcd is on the local network or on loopback.
     'grpc.enable_http_proxy': 0
   }
   if (url.startsWith('https:')) {

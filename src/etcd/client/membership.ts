@@ -29,7 +29,7 @@ function toMember (member: IMember): Member {
 }
 
 async function listMembers (
-  endpoint: Endpoint, linearizable: boolean, options: CallOptions
+  endpoint: Endpoint, { linearizable }: { readonly linearizable: boolean }, options: CallOptions
 ): Promise<EtcdResult<MemberList>> {
   const result = await endpoint.unary('Cluster.MemberList', { linearizable }, options)
   if (!result.ok) return result
@@ -48,7 +48,7 @@ async function pullLeadership (leader: Endpoint, client: ClusterClient, options:
 }
 
 /** Implements the MembershipApi port. Promotions and leadership transfers go directly to the leader if possible. */
-export function createMembership (client: ClusterClient, members: MemberEndpoints, clock: Clock): MembershipApi {
+export function createMembershipApi (client: ClusterClient, members: MemberEndpoints, clock: Clock): MembershipApi {
   return {
     async read (txn, options) {
       const request = encodeTxn(txn)
@@ -58,14 +58,16 @@ export function createMembership (client: ClusterClient, members: MemberEndpoint
         if (!reply.ok) return reply
         const remainingMs = deadlineMs - clock.now()
         if (remainingMs <= 0) return fail('ambiguous', `timed out before listing members at ${endpoint.url}`)
-        const list = await listMembers(endpoint, true, { ...attemptOptions, timeoutMs: remainingMs })
+        const list = await listMembers(endpoint, { linearizable: true }, { ...attemptOptions, timeoutMs: remainingMs })
         if (!list.ok) return list
         members.retainOnly(list.value.members)
         return ok({ reply: decodeTxn(reply.value), list: list.value })
       }, options)
     },
     async readLocal (options) {
-      return client.read(async (endpoint, attemptOptions) => listMembers(endpoint, false, attemptOptions), options)
+      return client.read(async (endpoint, attemptOptions) => {
+        return listMembers(endpoint, { linearizable: false }, attemptOptions)
+      }, options)
     },
     async addLearner (peerUrl, options) {
       const result = await client.unary('Cluster.MemberAdd', { peerURLs: [peerUrl], isLearner: true }, options)

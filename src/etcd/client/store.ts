@@ -26,7 +26,7 @@ export function createStore (client: ClusterClient, clock: Clock): Store & { clo
       return result.ok ? ok(decodeTxn(result.value)) : result
     },
     async readLocal (reads: readonly ReadOp[], options: CallOptions) {
-      const request = encodeTxn({ compare: [], success: reads }, true)
+      const request = encodeTxn({ compare: [], success: reads }, { serializable: true })
       return client.read(async (endpoint, attemptOptions) => {
         const result = await endpoint.unary('KV.Txn', request, attemptOptions)
         return result.ok ? ok(decodeTxn(result.value)) : result

@@ -17,7 +17,7 @@ export function prefixRangeEnd (prefix: string): Buffer {
  * Builds a TxnRequest, prepending {@link KEY_PREFIX} to every key.
  * @param serializable allows the endpoint to serve reads from its local, possibly stale, data
  */
-export function encodeTxn ({ compare, success, failure = [] }: Txn, serializable = false): ITxnRequest {
+export function encodeTxn ({ compare, success, failure = [] }: Txn, { serializable = false } = {}): ITxnRequest {
   return {
     compare: compare.map(encodeCompare),
     success: success.map(op => encodeOp(op, serializable)),

@@ -17,7 +17,7 @@ const requestType = protobuf.parse(`
 
 /**
  * Reports whether the member at a peer URL has applied a lease grant. Returns false if it does not respond.
- * @param leaseId decimal
+ * @param leaseId the lease ID in decimal
  */
 export async function hasAppliedLease (
   httpClient: EtcdHttpClient, peerUrl: string, leaseId: string, timeoutMs: number

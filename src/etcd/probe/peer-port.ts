@@ -33,7 +33,7 @@ interface EtcdHttpResponse extends ServerCertificate {
 }
 
 interface ServerCertificate {
-  /** DER. Undefined over plain HTTP. */
+  /** The DER-encoded certificate. Undefined over plain HTTP. */
   readonly cert: Buffer | undefined
   /** Set if other members would reject the certificate. Completes the sentence "its certificate ...". */
   readonly tlsError: string | undefined
@@ -142,7 +142,7 @@ async function inspectCertificate (socket: Socket, url: URL, credentials: PeerCr
 }
 
 export interface PeerMember {
-  /** Decimal. */
+  /** The member ID in decimal. */
   readonly id: string
   readonly peerURLs: readonly string[]
   /** Missing until the member has started. */
@@ -151,7 +151,7 @@ export interface PeerMember {
 }
 
 export interface PeerMembers {
-  /** Hexadecimal. */
+  /** The cluster ID in hexadecimal. */
   readonly clusterId: string
   readonly members: readonly PeerMember[]
 }

@@ -29,7 +29,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       peerClient.get(url, '/version', timeoutMs),
       fetchPeerMembers(peerClient, url, timeoutMs)
     ])
-    // A host that was wiped and bootstrapped a new cluster also responds, but is no longer this member.
+    // A host that was wiped and then bootstrapped a new cluster also responds, but is no longer this member.
     const isForeign = members !== undefined && BigInt(`0x${members.clusterId}`) !== BigInt(clusterId)
     return { ...parseVersionResponse(version), ...isForeign ? { peer: 'foreign' } : {} }
   }

@@ -1,4 +1,4 @@
-/** Reads the etcd settings that a joiner must match from a member's client port (etcd 3.4 to 3.7). */
+/** Queries a member's client port for the etcd settings that a joiner must match (etcd 3.4 to 3.7). */
 import type { EtcdSettings } from '../../admission/ports.ts'
 import { jsonParser, STRINGS } from '../../lib/json.ts'
 import { parseFlags } from '../process/flags.ts'

@@ -22,8 +22,8 @@ interface MigrateOptions {
 
 /**
  * Moves the embedded member's peer URL to the host's current address. This is needed if the host no longer has the old
- * address, or if a member that was bootstrapped on loopback (as by `npm start`) must now be reachable from other hosts.
- * A member moves to or from loopback only if it has no peers, because they could no longer reach it.
+ * address, or if a member that was bootstrapped on loopback (by `npm start`) must now be reachable from other hosts.
+ * A member moves to or from loopback only if it has no peers, because peers would be unable to reach it.
  * @returns the new peer URL, which etcd listens on after a restart, or undefined if nothing changed
  */
 export async function migratePeerUrl (options: MigrateOptions): Promise<string | undefined> {

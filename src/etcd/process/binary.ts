@@ -12,7 +12,7 @@ import {
 import type { EtcdVersion } from '../version.ts'
 import { etcdEnvironment } from './spawn.ts'
 
-/** `etcd --version` normally returns within milliseconds. A timeout indicates another program or a hung disk. */
+/** `etcd --version` normally returns within milliseconds. A timeout indicates the wrong binary or a hung disk. */
 const VERSION_TIMEOUT_MS = 5000
 
 /** The environment variable that selects the etcd binary. It overrides PATH and the cache. */

@@ -35,13 +35,13 @@ export interface EmbeddedOptions {
   readonly files: EmbeddedFiles
   /** The address at which other members reach this host. Used to bootstrap, and to migrate the peer URL. */
   readonly peerHost: string
-  /** Aborts the start. */
+  /** Aborts startup. */
   readonly signal: AbortSignal
   /** Called just before a new cluster is bootstrapped. A rejection prevents the bootstrap. */
   readonly onBootstrap: () => Promise<void>
   /** Receives each line of etcd's output. */
   readonly log: (line: string) => void
-  /** Receives the cause of a startup delay, repeated every few seconds until etcd serves. */
+  /** Receives the cause of a startup delay, repeated every few seconds until etcd is serving. */
   readonly onDelay: (message: string) => void
 }
 
@@ -252,7 +252,7 @@ function buildArgs (identity: Identity, clientUrl: string, options: EmbeddedOpti
   ]
 }
 
-/** Polls until etcd serves. Returns false if etcd exits, the start is aborted, or the deadline passes. */
+/** Polls until etcd is serving. Returns false if etcd exits, startup is aborted, or the deadline passes. */
 async function waitUntilServing (
   clientUrl: string,
   { files, signal, onDelay }: EmbeddedOptions,

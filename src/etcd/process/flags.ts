@@ -34,7 +34,7 @@ export interface PortTls {
   readonly key?: string | undefined
 }
 
-/** The settings that every member needs, regardless of how it enters its cluster. */
+/** The settings that every member needs, whether it bootstraps a cluster or joins one. */
 export interface MemberSettings {
   readonly name: string
   readonly etcdDataDir: string

@@ -13,7 +13,7 @@ import { isLoopback, unmapIPv4, urlHost } from '../../lib/net.ts'
 const LOOPBACK_LISTEN_MS = 1_000
 /** A remote peer may first have to wait out its 2 s dial timeout, and this host's network may come up late. */
 const NETWORK_LISTEN_MS = 5_000
-/** The number of dials that identifies a peer. Load balancers and port scanners connect less often. */
+/** A source counts as a peer after this many dials. Load balancers and port scanners connect less often. */
 const MIN_DIALS = 5
 const DIAL_WINDOW_MS = 2_000
 /** Matches the first byte of a TLS handshake (RFC 8446, section 5.1), or a Raft request over plain HTTP. */

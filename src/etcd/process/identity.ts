@@ -26,7 +26,7 @@ export interface Identity {
    * would give the same ID to successive clusters on the same port.
    */
   readonly clusterToken: string
-  /** Whether the member has ever served. Once it has, missing data means data loss and must not trigger a bootstrap. */
+  /** Whether etcd has ever served requests. If so, missing data means data loss and must not trigger a bootstrap. */
   readonly formed: boolean
   /** The minor version of etcd that last ran on the data, such as `3.5`. */
   readonly etcdVersion?: string
@@ -40,7 +40,7 @@ export const EMBEDDED_MEMBER_NAME = 'lockkeeper'
 
 /**
  * Reports whether a cluster was bootstrapped in this directory. A WAL alone is not proof, because etcd may have been
- * stopped before it served.
+ * stopped before it began serving.
  * @throws EmbeddedEtcdError or EtcdDataError if the files are inaccessible
  */
 export async function hasEmbeddedCluster (dataDir: string): Promise<boolean> {
@@ -87,7 +87,7 @@ export async function loadOrCreateIdentity (dataDir: string, peerHost: string, h
     )
   }
   const clientPort = await preferPort(stored?.clientPort ?? CLIENT_PORT)
-  // Only this server uses the client port, so it may change. The peer port is recorded in the membership and may not.
+  // Only this server uses the client port, so it can change. The peer port is fixed by the cluster's membership.
   const identity = hasData && stored !== undefined
     ? { ...stored, clientPort }
     : {

@@ -1,6 +1,7 @@
 /**
- * Buffers a child's output in an unlinked file. etcd logs synchronously, so with a pipe it hangs once the parent stops
- * reading. Writes to a file never wait for the reader, and the kernel frees the file when both processes have exited.
+ * Buffers a child's output in an unlinked file. etcd logs synchronously, so it would block on a pipe if the parent
+ * stopped reading. Writes to a file never wait for the reader, and the kernel frees the file when both processes have
+ * exited.
  */
 import { randomUUID } from 'node:crypto'
 import { closeSync, ftruncateSync, openSync, readSync, statfsSync, unlinkSync } from 'node:fs'

@@ -21,7 +21,7 @@ export function hasWal (etcdDir: string): boolean {
 }
 
 /**
- * Renames the `member` directory and removes nothing. The data stays within `etcdDir`, which may be a mount point.
+ * Renames the `member` directory without deleting anything. The data stays in `etcdDir`, which may be a mount point.
  * @returns the new path, or undefined if there was no data
  */
 export async function moveDataAside (etcdDir: string): Promise<string | undefined> {

@@ -60,7 +60,7 @@ export async function withFile<T> (path: string, read: (file: FileHandle, size: 
 
 /**
  * Reads a whole WAL segment or snapshot and passes it to `parse`.
- * @throws EtcdDataError like {@link withFile}, and if the file is implausibly large
+ * @throws EtcdDataError if {@link withFile} fails or the file is implausibly large
  */
 export async function parseFile<T> (path: string, parse: (content: Buffer) => T): Promise<T> {
   return withFile(path, async (file, size) => {

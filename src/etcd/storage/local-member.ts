@@ -17,7 +17,7 @@ import { readBucket } from './database.ts'
 import { readLastRole, readWalMetadata } from './wal.ts'
 
 export interface LocalMember {
-  /** Hexadecimal, like `clusterId`. */
+  /** The member and cluster IDs are hexadecimal. */
   readonly id: string
   readonly clusterId: string
   readonly name: string
@@ -90,7 +90,7 @@ export async function hasParticipated (etcdDir: string): Promise<boolean> {
 
 /**
  * Reports whether the database lists a member as removed. Removal is permanent.
- * @param memberId hexadecimal
+ * @param memberId the member ID in hexadecimal
  */
 export async function isMarkedRemoved (etcdDir: string, memberId: string): Promise<boolean> {
   return (await readItems(etcdDir, 'members_removed')).has(memberId)

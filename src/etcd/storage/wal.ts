@@ -32,7 +32,7 @@ export async function readWalMetadata (
   if (newestSegment === undefined) throw new EtcdDataError('DataCorrupt', walDir, 'no WAL segment')
   return withFile(newestSegment, async (file, size) => {
     const header = await readAt(file, 0, Math.min(size, SEGMENT_HEADER_BYTES))
-    for (const { type, data } of decodeRecords(header, 0, true)) {
+    for (const { type, data } of decodeRecords(header, 0, { isNewest: true })) {
       if (type !== METADATA_RECORD) continue
       const { nodeId, clusterId } = decodeMessage('WalMetadata', data)
       return { memberId: nodeId.toString(16), clusterId: clusterId.toString(16) }
@@ -44,7 +44,7 @@ export async function readWalMetadata (
 /**
  * Reports whether a member was only ever a learner, even if it has since been removed. The database cannot show this,
  * because it drops the records of removed members and lacks promotions in etcd 3.5.1 to 3.5.19 (etcd #19557).
- * @param memberId hexadecimal
+ * @param memberId the member ID in hexadecimal
  * @returns false if the member became a voter, or if no role is recorded
  * @throws EtcdDataError
  */
@@ -54,8 +54,8 @@ export async function wasNeverPromoted (etcdDir: string, memberId: string): Prom
 
 /**
  * Reads the last role that the WAL and the snapshots record for a member.
- * @param memberId hexadecimal
- * @returns `none` if the log has not reached the member's addition, `unknown` if that may have been compacted away
+ * @param memberId the member ID in hexadecimal
+ * @returns `none` if no log entry has added the member yet, or `unknown` if that entry may have been compacted
  * @throws EtcdDataError
  */
 export async function readLastRole (
@@ -70,7 +70,7 @@ export async function readLastRole (
   const segments = await listNewestFirst(join(etcdDir, 'member', 'wal'), '.wal')
   for (const path of segments.toReversed()) {
     await parseFile(path, segment => {
-      for (const record of decodeRecords(segment, crc, path === segments[0])) {
+      for (const record of decodeRecords(segment, crc, { isNewest: path === segments[0] })) {
         crc = record.crc
         if (record.type === ENTRY_RECORD) observe(parseEntryRole(record.data, memberId))
         if (record.type === SNAPSHOT_RECORD) snapshotIndex = decodeMessage('WalSnapshot', record.data).index
@@ -126,9 +126,11 @@ interface WalRecord {
 /**
  * Yields the verified records of a segment.
  * @param previousCrc the running checksum at the end of the previous segment; 0 if unknown
- * @param isLast whether this is the newest segment, the only one that may end in a torn write
+ * @param isNewest whether this is the newest segment, the only one that may end in a torn write
  */
-function * decodeRecords (segment: Buffer, previousCrc: number, isLast: boolean): Generator<WalRecord> {
+function * decodeRecords (
+  segment: Buffer, previousCrc: number, { isNewest }: { readonly isNewest: boolean }
+): Generator<WalRecord> {
   let crc = previousCrc
   for (let offset = 0; offset + FRAME_HEADER_BYTES <= segment.length;) {
     // The frame header has 7 bytes for the record length and 1 byte for the padding to a multiple of 8.
@@ -143,7 +145,7 @@ function * decodeRecords (segment: Buffer, previousCrc: number, isLast: boolean)
       record = decodeRecord(segment.subarray(start, start + length), crc)
     } catch (cause) {
       if (!(cause instanceof FormatError)) throw cause
-      if (isLast && isTornWrite(segment, start, end)) return
+      if (isNewest && isTornWrite(segment, start, end)) return
       throw new FormatError(`record at offset ${offset}: ${cause.message}`, { cause })
     }
     yield record
@@ -160,7 +162,7 @@ function decodeRecord (encoded: Buffer, previousCrc: number): WalRecord {
   return { type, data, crc }
 }
 
-/** Follows etcd's `isTornEntry`: a record is torn if it is cut short, or if its part of any sector is all zeros. */
+/** Follows etcd's `isTornEntry`: a record is torn if it is cut short, or if it is all zeros within any sector. */
 function isTornWrite (segment: Buffer, start: number, end: number): boolean {
   if (end > segment.length) return true
   for (let sector = start - start % SECTOR_BYTES; sector < end; sector += SECTOR_BYTES) {

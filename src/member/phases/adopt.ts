@@ -1,6 +1,6 @@
 /**
- * The adopt phase, which replaces preflight and request if etcd data exists without a recorded membership. Either
- * another tool ran the member, or the state file was lost.
+ * The adopt phase, which replaces the preflight and request phases if etcd data exists without a recorded membership.
+ * Either another tool ran the member, or the state file was lost.
  */
 import { parsePeerUrl } from '../../admission/rules/peer-url.ts'
 import { postDryRun } from '../../api/client.ts'
@@ -68,7 +68,7 @@ function checkCluster ({ dataDir, runner }: JoinContext, stored: LocalMember, ex
     throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${dataDir}: ${stored.name} belongs to ` +
       `cluster ${stored.clusterId}, but the token is for cluster ${expectedId}. ${hint}`)
   }
-  // A single member has quorum alone, so starting it could cause a split brain (k0s #5149).
+  // A single member has quorum on its own, so starting it could cause a split brain (k0s #5149).
   if (expectedId === undefined && stored.otherPeerUrls.length === 0) {
     throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt the etcd data in ${dataDir}: it belongs to a ` +
       'single-member cluster, and no server confirmed that this is the cluster to join. ' +

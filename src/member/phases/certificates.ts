@@ -39,7 +39,7 @@ export async function ensureCertificates (
   if (context.certDir !== undefined) return findCertificates(context.certDir)
   const caFiles = memberCaFiles(context.dataDir)
   const caCert = member.peerUrl.startsWith('https:') ? await readFileIfExists(caFiles.cert) : undefined
-  // If the member used the CA file before, the file was lost. The server returns it along with the new certificate.
+  // Continue if the member has lost a CA file that it used before: the server sends the CA with the new certificate.
   if (caCert === undefined && member.etcd?.ca !== caFiles.cert) return undefined
 
   const leafFiles = memberLeafFiles(context.dataDir)
@@ -137,13 +137,14 @@ async function submitCsr (credentials: JoinToken, csr: string): Promise<SignResu
 }
 
 function listRemedies ({ dataDir, runner }: CertificateContext, member: MemberFile): string[] {
-  // A new membership is rolled back, and the next run requests another.
+  // A newly admitted member needs no remedy: its membership is rolled back, and the next run requests a new one.
   if (member.phase === 'admitted') return []
   return [
     memberCredentials(member) === undefined
       ? moveAsideHint(member, runner.rejoinCommand)
       : 'If the server has moved, start this member with a new token',
-    // This remedy needs no server. After a long outage, the server may itself be waiting for the expired members.
+    // This remedy needs no server. After a long outage, the server may itself be waiting for members whose certificates
+    // have expired.
     'Alternatively, copy the etcd CA key (pki/etcd/ca.key in the data directory of the first server) to ' +
     `${memberCaFiles(dataDir).key}, start this member, and delete the copy`
   ]

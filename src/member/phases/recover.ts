@@ -44,7 +44,7 @@ export async function recoverFromExit (
   return signal.aborted ? 'done' : 'retry'
 }
 
-/** Records a removal detected before etcd started. The next attempt rejoins a learner, but fails for a voter. */
+/** Records a removal detected before etcd started. On the next attempt, a learner rejoins and a voter fails. */
 export async function recoverFromRemoval (context: JoinContext, member: MemberFile, wasVoter: boolean): Promise<void> {
   await applyRecoveryPlan(context, member, planRecovery('MemberRemoved', wasVoter ? 'joined' : 'started'))
 }

@@ -25,7 +25,7 @@ export interface MembershipGrant extends GrantedCas {
 /**
  * Obtains a membership and stores it along with the CAs. Rolls the membership back if the request is aborted or the
  * result cannot be stored. Always closes the challenge listener.
- * @param deadlineMs on the `performance.now()` clock
+ * @param deadlineMs the deadline on the `performance.now()` clock
  * @throws JoinRefusedError or JoinError if the joiner is not admitted
  */
 export async function requestMembership (
@@ -44,7 +44,7 @@ export async function requestMembership (
   try {
     await writeMemberFile(dataDir, member)
     onEvent({ kind: 'admitted', memberId })
-    await storeCas(dataDir, grant, params.dataLost !== undefined)
+    await storeCas(dataDir, grant, { isRecovery: params.dataLost !== undefined })
     return { member, initialCluster }
   } catch (error) {
     await rollBackMembership(context, member)
@@ -54,7 +54,7 @@ export async function requestMembership (
 
 /**
  * Repeats a join request until the server returns a valid grant.
- * @throws JoinRefusedError or JoinError, like {@link pollServer}
+ * @throws JoinRefusedError or JoinError in the same cases as {@link pollServer}
  */
 export async function awaitGrant (
   token: JoinToken, params: JoinRequestBody, options: PollOptions

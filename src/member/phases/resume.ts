@@ -1,4 +1,4 @@
-/** The resume phase, which replaces preflight and request if the member already has data and a state file. */
+/** The resume phase, which replaces the preflight and request phases if the member has data and a state file. */
 import { reconcileAddress } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 import type { MemberFile } from '../state-file.ts'

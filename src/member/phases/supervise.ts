@@ -1,4 +1,4 @@
-/** The supervise phase: follows a running etcd through promotion until it exits. */
+/** The supervise phase: monitors a running etcd through promotion until it exits. */
 import { fetchPeerMembers } from '../../etcd/probe/peer-port.ts'
 import type { EtcdExit } from '../../etcd/process/spawn.ts'
 import { hasWal } from '../../etcd/storage/data-dir.ts'
@@ -83,7 +83,7 @@ async function publishPeerUrlOrWarn ({ onEvent }: JoinContext, member: MemberFil
 
 /**
  * Rolls back a member that was last seen as a learner. If it has just been promoted, the server refuses the rollback,
- * and stopping it could break quorum. In that case the member leaves the cluster through its local etcd.
+ * and stopping etcd could break quorum. In that case the member leaves the cluster through its local etcd.
  */
 async function rollBackRunningMember (context: JoinContext, member: MemberFile): Promise<boolean> {
   return rollBackMembership(context, member, async () => {

@@ -33,7 +33,7 @@ t.test('orders versions numerically, with pre-releases before their release', as
   t.equal(compareVersions(mustParse('3.5.16'), mustParse('3.5.16')), 0)
 })
 
-t.test('compares two-part versions numerically, with a missing version as the oldest', async t => {
+t.test('compares minor versions numerically, with a missing version as the oldest', async t => {
   t.ok(isNewerMinorVersion('3.10', '3.9'))
   t.ok(isNewerMinorVersion('3.5', undefined))
   t.notOk(isNewerMinorVersion('3.5', '3.5'))

@@ -14,7 +14,7 @@ t.test('reserves a preferred port for one process, and falls back while the port
   const script = `import { preferPort } from ${source}; console.log(await preferPort(${preferred}))`
   const flags = ['--import=tsx', '--input-type=module', '--eval', script]
   const { stdout } = await promisify(execFile)(process.execPath, flags)
-  t.not(Number(stdout), preferred, 'another process gets a different port before the first is bound')
+  t.not(Number(stdout), preferred, 'another process gets a different port, even before the reserved one is bound')
   t.ok(Number(stdout) > 1_000)
   const server = createServer().listen(preferred, '127.0.0.1')
   await once(server, 'listening')

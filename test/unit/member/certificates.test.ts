@@ -30,7 +30,7 @@ t.test('keeps the CA key during recovery from data loss, but not on a new join',
   const ca = await createCa('etcd-ca')
   const withoutKey = { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined }
   await storeCas(dataDir, { ca, clusterCa: undefined })
-  await storeCas(dataDir, withoutKey, true)
+  await storeCas(dataDir, withoutKey, { isRecovery: true })
   t.same(await readPair(files), ca)
   await storeCas(dataDir, withoutKey)
   t.equal(existsSync(files.cert), true)

@@ -194,7 +194,7 @@ t.test('rereads the CA files for each request', async t => {
   await t.rejects(files.readEtcdCa(), { name: 'PkiError' }, 'fails if the CA has been deleted')
 })
 
-/** Creates a CA like k0s does: RSA-2048, with the key in PKCS #1. */
+/** Creates a CA as k0s does: RSA-2048, with the key in PKCS #1. */
 async function createRsaCa (): Promise<{ cert: string, key: string }> {
   const algorithm = { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256' }
   const rsa2048 = { ...algorithm, modulusLength: 2048, publicExponent: Uint8Array.of(1, 0, 1) }

@@ -13,7 +13,7 @@ import type { LeafOptions } from '../../support/pki-shapes.ts'
 const TIMEOUT_MS = 30_000
 const ca = await newCa('etcd')
 
-/** Reports whether the gRPC client sends a request to, and the peer client trusts, a server with this certificate. */
+/** Starts a server with this certificate, and reports whether the gRPC client and the HTTP client each accept it. */
 async function isAccepted (options: LeafOptions, issuer = ca, trusted = issuer): Promise<boolean[]> {
   const { cert, key } = await newLeaf(issuer, options)
   let sawGrpc = false
@@ -32,11 +32,11 @@ async function isAccepted (options: LeafOptions, issuer = ca, trusted = issuer):
   return [sawGrpc, typeof response === 'object' && response.tlsError === undefined]
 }
 
-t.test('a certificate with its CA\'s subject is accepted', async t => {
+t.test('accepts a certificate that has the same subject as its CA', async t => {
   t.same(await isAccepted({}), [true, true])
 })
 
-t.test('the same certificate is rejected if it has any real defect', async t => {
+t.test('rejects a certificate that has the same subject as its CA but is otherwise invalid', async t => {
   const defects: Record<string, Parameters<typeof isAccepted>> = {
     'signed by another key': [{}, await newCa('etcd'), ca],
     'for another host': [{ ip: '192.0.2.1' }],

@@ -77,7 +77,7 @@ t.test('explains how to replace an expired certificate without a server', async 
   t.ok(await ensureCertificates(context, withoutSecret), 'signs locally once the CA key is copied')
 })
 
-t.test('reports the read error for an unreadable key instead of calling it missing', async t => {
+t.test('reports an unreadable key as a read error, not as missing', async t => {
   const { files, member, context } = await setUp(t, 0)
   // Root ignores file modes, so provoke EISDIR instead of EACCES.
   await rm(files.key)
