@@ -7,7 +7,7 @@ import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { Problem, requireView } from '../src/http/problems.ts'
 import { describeRoute } from '../src/http/route-schema.ts'
-import { validateCa, validateName } from '../src/pki/authority.ts'
+import { validateCa, validateNameConstraints } from '../src/pki/authority.ts'
 import { MEMBER_PROFILE, signCertificate, subjectAltNames } from '../src/pki/certificates.ts'
 import { parseCsr } from '../src/pki/csr.ts'
 import { localNames } from '../src/pki/leaf.ts'
@@ -33,7 +33,8 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { resolveHost, ca
       view, peerCidr: policy.peerCidr, localNames: localNames([]), apiNames: subjectAltNames(tls.cert), resolveHost
     })
     if (decision.kind === 'denied') throw certificateDenied(decision.message)
-    const caError = validateCa(ca.cert, MEMBER_PROFILE.usages) ?? validateName(ca.cert, decision.host, '--peer-url')
+    const caError = validateCa(ca.cert, MEMBER_PROFILE.usages) ??
+      validateNameConstraints(ca.cert, decision.host, '--peer-url')
     if (caError !== undefined) throw certificateDenied(caError)
 
     const certificate = await signCertificate(ca, csr.publicKey, { ...MEMBER_PROFILE, names: decision.names })

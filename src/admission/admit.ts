@@ -108,8 +108,8 @@ function detachFromClient (attempt: Attempt): Attempt {
 /** Removes the voter that the joiner replaces. Returns undefined once its peer URL can be added again. */
 async function removeDeadVoter ({ context, joiner, lock }: Attempt, id: MemberId): Promise<Wait | Refusal | undefined> {
   const { deps: { clock, logger, membership }, views } = context
-  // The reachability check took up to a second. Meanwhile the dead voter may have recovered, or a voter that is needed
-  // for quorum after the removal may have failed.
+  // The reachability challenge takes up to a second. In that time, the dead voter may have recovered, or a voter that
+  // is needed for quorum after the removal may have failed.
   const viewBefore = await views.refresh()
   if (viewBefore === undefined) return describeOutage(views)
   const verdict = joiner.evaluate(viewBefore, lock.revision)

@@ -1,5 +1,6 @@
 /** Connection settings for an existing etcd cluster, and validation of the options that depend on each other. */
 import { UsageError } from '../lib/errors.ts'
+import type { KeyPairPaths } from '../pki/files.ts'
 import type { ClusterFlags } from './options.ts'
 
 /** The endpoints and credentials of an etcd cluster. `ca`, `cert` and `key` are paths to PEM files. */
@@ -42,17 +43,14 @@ export function parseEtcdAccess (flags: ClusterFlags): EtcdAccess | undefined {
 
 type FlagValue = readonly [flag: string, value: string | undefined]
 
-export interface KeyPair {
-  readonly cert: string
-  readonly key: string
-}
-
 /**
  * Validates two options that must be set together, such as a certificate and its key.
  * @returns both values, or undefined if neither is set
  * @throws UsageError if only one is set
  */
-export function requireBothOrNeither ([certFlag, cert]: FlagValue, [keyFlag, key]: FlagValue): KeyPair | undefined {
+export function requireBothOrNeither (
+  [certFlag, cert]: FlagValue, [keyFlag, key]: FlagValue
+): KeyPairPaths | undefined {
   if (cert !== undefined && key !== undefined) return { cert, key }
   if (cert !== undefined) throw new UsageError(`${certFlag} requires ${keyFlag}`)
   if (key !== undefined) throw new UsageError(`${keyFlag} requires ${certFlag}`)

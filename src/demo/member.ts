@@ -1,7 +1,7 @@
 /** The demo's etcd members, which run on loopback without TLS. */
 import { join } from 'node:path'
-import { fetchPeerMembers } from '../etcd/probe/peer-port.ts'
-import type { EtcdHttpClient } from '../etcd/probe/peer-port.ts'
+import { fetchPeerMembers } from '../etcd/probe/http-client.ts'
+import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { buildMemberArgs } from '../etcd/process/flags.ts'
 import type { EtcdExit } from '../etcd/process/spawn.ts'
 import { findFreePort } from '../lib/free-port.ts'

@@ -2,9 +2,9 @@
 import { X509Certificate } from 'node:crypto'
 import { voters } from '../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
-import { createEtcdHttpClient } from '../etcd/probe/peer-port.ts'
-import type { EtcdHttpResult } from '../etcd/probe/peer-port.ts'
-import { chainsTo, formatName, validateCa, validateName } from '../pki/authority.ts'
+import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
+import type { EtcdHttpResult } from '../etcd/probe/http-client.ts'
+import { chainsTo, formatName, validateCa, validateNameConstraints } from '../pki/authority.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { localNames } from '../pki/leaf.ts'
@@ -41,7 +41,8 @@ export function createIssuerCheck ({ caFile, serverCerts }: IssuerCheckOptions):
       const expiresAtMs = performance.now() + CACHE_TTL_MS
       cached = { cert: ca.cert, expiresAtMs, error: findIssuerError(ca, peers, serverCerts()) }
     }
-    const error = await cached.error ?? (host === undefined ? undefined : validateName(ca.cert, host, '--peer-url'))
+    const error = await cached.error ??
+      (host === undefined ? undefined : validateNameConstraints(ca.cert, host, '--peer-url'))
     return error && `cannot issue a working member certificate from ${caFile} on the server: ${error}`
   }
 }

@@ -8,8 +8,8 @@ import type { EtcdCredentials } from './client/endpoint.ts'
 import { createMembershipApi } from './client/membership.ts'
 import { createStore } from './client/store.ts'
 import { createMemberClients } from './probe/member-clients.ts'
-import { createEtcdHttpClient } from './probe/peer-port.ts'
-import type { PeerCredentials } from './probe/peer-port.ts'
+import { createEtcdHttpClient } from './probe/http-client.ts'
+import type { PeerCredentials } from './probe/http-client.ts'
 import { createProber } from './probe/prober.ts'
 
 export interface EtcdOptions extends Credentials {

@@ -5,7 +5,7 @@
 import { memberIdFromHex } from '../admission/rules/types.ts'
 import { readCredentials } from '../etcd/client/credentials.ts'
 import { createEndpoint } from '../etcd/client/endpoint.ts'
-import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/peer-port.ts'
+import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/http-client.ts'
 import { ensurePeerUrl } from '../etcd/process/address-change.ts'
 import type { PortTls } from '../etcd/process/flags.ts'
 import { readLocalMember } from '../etcd/storage/local-member.ts'

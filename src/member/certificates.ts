@@ -1,11 +1,12 @@
 /** The layout of a member's certificate and CA files. */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { KeyFiles, MemberTls } from '../etcd/process/flags.ts'
+import type { MemberTls } from '../etcd/process/flags.ts'
 import { writeClusterCa } from '../pki/ca-files.ts'
 import type { ClusterCa } from '../pki/ca-files.ts'
 import { findCaBundle, findPair, pairPaths } from '../pki/discovery.ts'
 import { readFileIfExists, writePublic, writeSecret } from '../pki/files.ts'
+import type { KeyPairPaths } from '../pki/files.ts'
 
 /** The PEM CAs from a join response. Private keys are included only if the token grants them. */
 export interface GrantedCas {
@@ -25,12 +26,12 @@ export function findCertificates (certDir: string): MemberTls {
 }
 
 /** Returns the paths of the certificate and key that the joiner manages for both of etcd's ports. */
-export function memberLeafFiles (dataDir: string): KeyFiles {
+export function memberLeafFiles (dataDir: string): KeyPairPaths {
   return pairPaths(join(dataDir, 'pki'), 'etcd')
 }
 
 /** Returns the paths of the member's copy of the etcd CA. The key exists only if the token granted CA keys. */
-export function memberCaFiles (dataDir: string): KeyFiles {
+export function memberCaFiles (dataDir: string): KeyPairPaths {
   return pairPaths(join(dataDir, 'pki'), 'ca')
 }
 

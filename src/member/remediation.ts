@@ -11,7 +11,7 @@ export function moveAsideHint (member: Pick<MemberFile, 'memberId'> | undefined,
     '(the old data is renamed, not deleted)'
 }
 
-/** Returns recovery instructions for a member whose data is damaged. */
+/** Returns recovery instructions for a member whose data is corrupt. */
 export function rejoinRemediation (member: MemberFile | undefined, command: RejoinCommand): string {
   return 'If the other members have quorum, replace this one: ' +
     `run \`lockkeeper ${command} --move-aside ${moveAsideId(member)} TOKEN\` with the same options as before ` +

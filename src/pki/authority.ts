@@ -128,7 +128,7 @@ export function permittedBy (bundle: string): (name: string) => boolean {
  * @param option the flag that sets the host
  * @returns an error message with a remedy, or undefined if the host is permitted
  */
-export function validateName (bundle: string, host: string, option: string): string | undefined {
+export function validateNameConstraints (bundle: string, host: string, option: string): string | undefined {
   if (permittedBy(bundle)(host)) return undefined
   return `the CA's name constraints do not permit ${host}. Choose a permitted name or address with ${option}`
 }

@@ -154,7 +154,7 @@ export function renewalCause (
   names: readonly string[],
   now: Date = new Date()
 ): string | undefined {
-  if (validateKeyPair(leaf) !== undefined) return 'it is damaged'
+  if (validateKeyPair(leaf) !== undefined) return 'it is corrupt'
   const certificate = new X509Certificate(leaf.cert)
   if (!isIssuedBy(leaf.cert, ca)) return 'it was issued by another CA'
   const [notBeforeMs, notAfterMs] = [Date.parse(certificate.validFrom), Date.parse(certificate.validTo)]

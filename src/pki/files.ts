@@ -22,7 +22,8 @@ export class PkiError extends LockkeeperError {
   }
 }
 
-export interface PairFiles {
+/** The paths of a PEM certificate and its private key. */
+export interface KeyPairPaths {
   readonly cert: string
   readonly key: string
 }
@@ -46,7 +47,7 @@ export async function readFileIfExists (path: string): Promise<string | undefine
  * @returns undefined if both files are missing
  * @throws PkiError if only one file is missing, or the key does not match the certificate
  */
-export async function readPair (files: PairFiles): Promise<CertifiedKey | undefined> {
+export async function readPair (files: KeyPairPaths): Promise<CertifiedKey | undefined> {
   const [cert, key] = await Promise.all([readFileIfExists(files.cert), readFileIfExists(files.key)])
   if (cert === undefined && key === undefined) return undefined
   if (cert === undefined || key === undefined) {
@@ -74,7 +75,7 @@ function orderBundle (bundle: string, key: string): string {
 }
 
 /** Writes a key and then its certificate, so that a crash never leaves a certificate without a key. */
-export async function writePair (files: PairFiles, pair: CertifiedKey): Promise<void> {
+export async function writePair (files: KeyPairPaths, pair: CertifiedKey): Promise<void> {
   await writeSecret(files.key, pair.key)
   await writePublic(files.cert, pair.cert)
 }

@@ -12,15 +12,15 @@ import { createCa } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { findPair } from './discovery.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from './files.ts'
-import type { PairFiles } from './files.ts'
+import type { KeyPairPaths } from './files.ts'
 
 /** Returns the paths of the cluster CA. */
-export function clusterCaFiles (pkiDir: string): PairFiles {
+export function clusterCaFiles (pkiDir: string): KeyPairPaths {
   return { cert: join(pkiDir, 'ca.crt'), key: join(pkiDir, 'ca.key') }
 }
 
 /** Returns the paths of the etcd CA. */
-export function etcdCaFiles (pkiDir: string): PairFiles {
+export function etcdCaFiles (pkiDir: string): KeyPairPaths {
   return { cert: join(pkiDir, 'etcd', 'ca.crt'), key: join(pkiDir, 'etcd', 'ca.key') }
 }
 
@@ -61,8 +61,8 @@ async function ensureFiles (pkiDir: string): Promise<Pki> {
 
 /** The files of the CAs whose keys are available. */
 export interface CaLocations {
-  readonly cluster: PairFiles | undefined
-  readonly etcd: PairFiles | undefined
+  readonly cluster: KeyPairPaths | undefined
+  readonly etcd: KeyPairPaths | undefined
 }
 
 /**
@@ -90,7 +90,7 @@ export async function locateCas (pkiDir: string, etcdBundleFile: string | undefi
  * Loads a CA, or creates it if neither file exists.
  * @throws PkiError if the pair is incomplete or mismatched, or a file cannot be read or written
  */
-export async function ensureCa (files: PairFiles, commonName: string): Promise<CertifiedKey> {
+export async function ensureCa (files: KeyPairPaths, commonName: string): Promise<CertifiedKey> {
   const found = await readPair(files)
   if (found !== undefined) return found
   const created = await createCa(commonName)

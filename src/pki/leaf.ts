@@ -3,13 +3,13 @@ import { hostname, networkInterfaces } from 'node:os'
 import { issueCertificate, renewalCause } from './certificates.ts'
 import type { CertifiedKey, LeafRequest } from './certificates.ts'
 import { PkiError, readPair, writePair } from './files.ts'
-import type { PairFiles } from './files.ts'
+import type { KeyPairPaths } from './files.ts'
 
 /**
  * Returns the certificate on disk, reissuing it first if it is missing, invalid or due for renewal.
  * @throws PkiError if it cannot be written
  */
-export async function ensureLeaf (files: PairFiles, ca: CertifiedKey, request: LeafRequest): Promise<CertifiedKey> {
+export async function ensureLeaf (files: KeyPairPaths, ca: CertifiedKey, request: LeafRequest): Promise<CertifiedKey> {
   let existing: CertifiedKey | undefined
   try {
     existing = await readPair(files)

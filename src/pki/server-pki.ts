@@ -8,7 +8,7 @@ import { openCaFiles, NO_CA_FILES } from './ca-files.ts'
 import type { CaFiles } from './ca-files.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { readPair } from './files.ts'
-import type { PairFiles } from './files.ts'
+import type { KeyPairPaths } from './files.ts'
 import { clusterCaFiles, ensureCa, ensurePki, etcdCaFiles, locateCas } from './layout.ts'
 
 export interface ServerPki {
@@ -26,7 +26,7 @@ export interface ServerPki {
 
 /** The paths of the CAs that a member received by joining with a `--with-ca-keys` token. */
 export interface ReceivedCas {
-  readonly etcdCa: PairFiles
+  readonly etcdCa: KeyPairPaths
   /** Contains the cluster CA and service account key, if the admitting server had them. */
   readonly clusterPkiDir: string
 }

@@ -26,7 +26,7 @@ export function serverTlsOptions ({ cert, key }: CertifiedKey): TlsOptions {
  * Replaces the server's certificate for new connections. Open connections are unaffected.
  * @throws Error if the certificate and key are not a valid pair
  */
-export function renewCertificate (server: HttpServer, pair: CertifiedKey): void {
+export function replaceCertificate (server: HttpServer, pair: CertifiedKey): void {
   if (server instanceof Server) server.setSecureContext(serverTlsOptions(pair))
 }
 

@@ -7,13 +7,13 @@ import { readOptionFile } from '../etcd/client/credentials.ts'
 import { systemClock } from '../lib/clock.ts'
 import { UsageError } from '../lib/errors.ts'
 import { urlHost } from '../lib/net.ts'
-import { isIssuedBy, validateCa, validateName } from '../pki/authority.ts'
+import { isIssuedBy, validateCa, validateNameConstraints } from '../pki/authority.ts'
 import { isValidForHost, validateKeyPair } from '../pki/certificates.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import { ensureLeaf, localNames } from '../pki/leaf.ts'
 import { watchRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
-import { renewCertificate } from '../pki/tls.ts'
+import { replaceCertificate } from '../pki/tls.ts'
 import type { StartupContext } from './context.ts'
 
 /** The certificate that joiners use to verify the API. */
@@ -47,8 +47,9 @@ async function ensureApiCertificate (flags: ServeFlags, pki: ServerPki, host: st
   const { dataDir, externalUrl, san = [] } = flags
   const files = { cert: join(dataDir, 'certs', 'server.crt'), key: join(dataDir, 'certs', 'server.key') }
   const names = localNames([host, ...externalUrl === undefined ? [] : [urlHost(externalUrl)], ...san])
+  const externalHost = externalUrl === undefined ? host : urlHost(externalUrl)
   const error = validateCa(pki.serverCa.cert, ['server']) ??
-    validateName(pki.serverCa.cert, externalUrl === undefined ? host : urlHost(externalUrl), '--external-url')
+    validateNameConstraints(pki.serverCa.cert, externalHost, '--external-url')
   if (error !== undefined) throw new UsageError(`cannot issue the API certificate from ${pki.serverCaFile}: ${error}`)
   return ensureLeaf(files, pki.serverCa, { commonName: 'lockkeeper', names, usages: ['server'] })
 }
@@ -63,7 +64,7 @@ export function watchApiCertificate (
     description: 'the API certificate',
     read: async () => loadApiCertificate(flags, pki, host),
     apply (pair) {
-      renewCertificate(server, pair)
+      replaceCertificate(server, pair)
       metrics.recordCertificate('api', pair.cert)
     }
   }, initial, systemClock, logger.child({ certificate: 'api' }), shutdownSignal)

@@ -8,7 +8,7 @@ import type { Credentials } from '../etcd/client/credentials.ts'
 import { connectEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
 import { systemClock } from '../lib/clock.ts'
-import type { PairFiles } from '../pki/files.ts'
+import type { KeyPairPaths } from '../pki/files.ts'
 import { watchRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
 import type { StartupContext } from './context.ts'
@@ -19,7 +19,7 @@ export interface EtcdBackend {
   readonly connection: EtcdConnection
   readonly access: EtcdAccess
   /** The key pair for peer ports, if it differs from the key pair for client ports. */
-  readonly peer: PairFiles | undefined
+  readonly peer: KeyPairPaths | undefined
   readonly embedded: EmbeddedMember | undefined
   readonly checkIssuer: IssuerCheck
 }

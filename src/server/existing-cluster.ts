@@ -17,7 +17,7 @@ import { clusterPkiPath, memberCaFiles } from '../member/certificates.ts'
 import { isMemberDirLocked } from '../member/directory.ts'
 import { isMemberDirReserved, memberFilePath, moveAsideId, readMemberFile } from '../member/state-file.ts'
 import type { MemberFile } from '../member/state-file.ts'
-import type { PairFiles } from '../pki/files.ts'
+import type { KeyPairPaths } from '../pki/files.ts'
 import type { ReceivedCas } from '../pki/server-pki.ts'
 import { readServerFile } from './state-file.ts'
 
@@ -131,6 +131,6 @@ function bootstrapRefusal (code: string, message: string): LockkeeperError {
 }
 
 /** Returns the paths of the key pair that the server uses to connect to its embedded etcd. */
-export function embeddedClientFiles (dataDir: string): PairFiles {
+export function embeddedClientFiles (dataDir: string): KeyPairPaths {
   return { cert: join(dataDir, 'certs', 'etcd-client.crt'), key: join(dataDir, 'certs', 'etcd-client.key') }
 }

@@ -9,7 +9,7 @@ import type { Policy } from '../admission/rules/policy.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import { hasErrorCode, UsageError } from '../lib/errors.ts'
 import { droppedUser } from '../lib/privileges.ts'
-import type { PairFiles } from '../pki/files.ts'
+import type { KeyPairPaths } from '../pki/files.ts'
 
 export interface ServerFile {
   /** The URL advertised to joiners. */
@@ -24,7 +24,7 @@ export interface ServerFile {
   readonly etcdCaFile?: string | undefined
   readonly etcd: EtcdAccess
   /** The key pair for peer ports, if it differs from the key pair for client ports. */
-  readonly peer?: PairFiles | undefined
+  readonly peer?: KeyPairPaths | undefined
   readonly policy: Policy
   /** Set if tokens are stored in Kubernetes rather than in etcd. */
   readonly kubeconfig?: string | undefined

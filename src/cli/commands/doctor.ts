@@ -15,7 +15,7 @@ import { errorFinding, unavailableFinding, warningFinding } from '../../diagnost
 import type { Finding } from '../../diagnostics/findings.ts'
 import { listClientCertificates } from '../../etcd/client/credentials.ts'
 import { fetchMetrics } from '../../etcd/probe/metrics.ts'
-import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/peer-port.ts'
+import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/http-client.ts'
 import { EtcdDataError } from '../../etcd/storage/data-file.ts'
 import { readLearners } from '../../etcd/storage/local-member.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
@@ -59,7 +59,7 @@ function formatFindings ({ findings }: { readonly findings: readonly Finding[] }
 async function runChecks (cluster: Cluster): Promise<Finding[]> {
   const { views, policy, server, credentials, peerCredentials } = cluster
   const view = await readConfirmedView(views)
-  const { createEtcdHttpClient } = await import('../../etcd/probe/peer-port.ts')
+  const { createEtcdHttpClient } = await import('../../etcd/probe/http-client.ts')
   const clientHttp = createEtcdHttpClient(credentials)
   const peerHttp = createEtcdHttpClient(peerCredentials)
   try {
@@ -176,7 +176,7 @@ async function checkLocalProcesses (view: ClusterView | undefined): Promise<Find
       // This is only a warning, because the process may belong to another cluster.
       findings.push(warningFinding(
         `Cannot check the database of ${label}: ${message}.`,
-        'If the process is a member of this cluster, see "A member\'s data is damaged" in docs/runbooks.md.'
+        'If the process is a member of this cluster, see "A member\'s data is corrupt" in docs/runbooks.md.'
       ))
     }
   })

@@ -83,7 +83,7 @@ export function findMember (view: ClusterView, nameOrId: string): ObservedMember
     throw new UsageError(`member ${nameOrId} not found. See \`lockkeeper member list\``, { code: 'MemberNotFound' })
   }
   if (duplicate !== undefined) {
-    throw new UsageError(`multiple members are named ${nameOrId}. Specify the ID instead`, { code: 'AmbiguousMember' })
+    throw new UsageError(`multiple members are named ${nameOrId}. Specify the ID instead`, { code: 'MemberAmbiguous' })
   }
   return byName
 }

@@ -6,7 +6,7 @@ import { createHmac, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { listenHost, urlHost } from '../../lib/net.ts'
-import type { EtcdHttpClient } from './peer-port.ts'
+import type { EtcdHttpClient } from './http-client.ts'
 
 const CHALLENGE_PATH = '/lockkeeper/joiner?nonce='
 

@@ -1,7 +1,7 @@
 /** Detects broken peer connections from each member's metrics. */
 import type { MemberId } from '../../admission/rules/types.ts'
 import { fetchMetrics } from './metrics.ts'
-import type { EtcdHttpClient } from './peer-port.ts'
+import type { EtcdHttpClient } from './http-client.ts'
 
 /** The metrics response is large, and connectivity rarely changes. */
 const CACHE_TTL_MS = 10_000

@@ -3,7 +3,7 @@
  * Unlike Status, this also works for k0s controllers, whose client port is reachable only from their own host.
  */
 import protobuf from 'protobufjs'
-import type { EtcdHttpClient } from './peer-port.ts'
+import type { EtcdHttpClient } from './http-client.ts'
 
 const LEASE_PATH = '/leases/internal'
 /** Only the leader tracks remaining TTLs. Any other member that has the lease responds with this error. */

@@ -1,7 +1,7 @@
 /** Reads etcd's Prometheus metrics. The metrics used here are the same in etcd 3.4 to 3.7. */
 import { memberId } from '../../admission/rules/types.ts'
 import type { MemberId } from '../../admission/rules/types.ts'
-import type { EtcdHttpClient } from './peer-port.ts'
+import type { EtcdHttpClient } from './http-client.ts'
 
 /** A member's own view of its state. A field is undefined if its metric is missing or malformed. */
 export interface EtcdMetrics {

@@ -7,8 +7,8 @@ import { verifyChallenge } from './challenge.ts'
 import { hasAppliedLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
-import { fetchPeerMembers } from './peer-port.ts'
-import type { EtcdHttpClient, EtcdHttpResult } from './peer-port.ts'
+import { fetchPeerMembers } from './http-client.ts'
+import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
 import type { StatusReply } from './status.ts'
 
 /** The result of probing one peer URL. */

@@ -3,7 +3,7 @@ import type { EtcdSettings } from '../../admission/ports.ts'
 import { jsonParser, STRINGS } from '../../lib/json.ts'
 import { parseFlags } from '../process/flags.ts'
 import { fetchMetrics } from './metrics.ts'
-import type { EtcdHttpClient } from './peer-port.ts'
+import type { EtcdHttpClient } from './http-client.ts'
 
 /** Keeps the load on etcd independent of the number of joiners. */
 const CACHE_TTL_MS = 5_000

@@ -6,7 +6,7 @@ import type { ClusterClient } from '../client/cluster-client.ts'
 import type { Endpoint } from '../client/endpoint.ts'
 import { parseMetrics } from './metrics.ts'
 import type { EtcdMetrics } from './metrics.ts'
-import type { EtcdHttpClient } from './peer-port.ts'
+import type { EtcdHttpClient } from './http-client.ts'
 
 /** The fields of etcd's StatusResponse that Lockkeeper uses. */
 export interface StatusReply extends Pick<

@@ -3,6 +3,7 @@ import { mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { hasErrorCode } from '../../lib/errors.ts'
 import { formatUrl, isLocalAddress, isLoopback, urlHost } from '../../lib/net.ts'
+import type { KeyPairPaths } from '../../pki/files.ts'
 import { createEndpoint } from '../client/endpoint.ts'
 import type { Endpoint } from '../client/endpoint.ts'
 import { moveDataAside } from '../storage/data-dir.ts'
@@ -12,7 +13,6 @@ import { migratePeerUrl } from './address-change.ts'
 import { findEtcd } from './binary.ts'
 import type { EtcdBinary } from './binary.ts'
 import { buildMemberArgs } from './flags.ts'
-import type { KeyFiles } from './flags.ts'
 import { createFormerPeerDetector, listenForFormerPeers } from './former-peers.ts'
 import {
   EmbeddedEtcdError, formatRejoinHint, hasEmbeddedCluster, loadOrCreateIdentity, recordStart, verifyEmbeddedData,
@@ -25,9 +25,9 @@ import type { EtcdExit, EtcdProcess } from './spawn.ts'
 /** Paths of PEM files. */
 export interface EmbeddedFiles {
   readonly ca: string
-  readonly server: KeyFiles
-  readonly peer: KeyFiles
-  readonly client: KeyFiles
+  readonly server: KeyPairPaths
+  readonly peer: KeyPairPaths
+  readonly client: KeyPairPaths
 }
 
 export interface EmbeddedOptions {

@@ -1,20 +1,15 @@
 /** Converts between an etcd member's settings and etcd's command-line flags. */
 import { isLoopback } from '../../lib/net.ts'
+import type { KeyPairPaths } from '../../pki/files.ts'
 
 /** etcd flag values by flag name, without the leading dashes. */
 export type EtcdFlags = ReadonlyMap<string, string>
 
-/** Paths of a PEM certificate and its private key. */
-export interface KeyFiles {
-  readonly cert: string
-  readonly key: string
-}
-
 /** Paths of the PEM files for mutual TLS on the client and peer ports. */
 export interface MemberTls {
   readonly ca: string
-  readonly server: KeyFiles
-  readonly peer: KeyFiles
+  readonly server: KeyPairPaths
+  readonly peer: KeyPairPaths
 }
 
 /** The inputs from which a member's default settings are derived. Both URLs are the advertised ones. */

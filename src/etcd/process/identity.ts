@@ -60,7 +60,7 @@ export async function verifyEmbeddedData (dataDir: string): Promise<void> {
     const { name = EMBEDDED_MEMBER_NAME, peerUrl = 'URL' } = await readIdentity(dataDir) ?? {}
     throw withRemediation(error,
       'If the cluster has no quorum without this member, restore a backup (docs/backup.md). ' +
-      `Otherwise run \`mv ${etcdDir} ${etcdDir}.damaged\` and rejoin. ${formatRejoinHint(dataDir, name, peerUrl)}`)
+      `Otherwise run \`mv ${etcdDir} ${etcdDir}.corrupt\` and rejoin. ${formatRejoinHint(dataDir, name, peerUrl)}`)
   }
 }
 
@@ -74,7 +74,7 @@ export async function loadOrCreateIdentity (dataDir: string, peerHost: string, h
   const stored = await readIdentity(dataDir)
   if (hasData && stored === undefined) {
     throw new EmbeddedEtcdError(
-      `${identityFile(dataDir)} is missing or damaged, but ${etcdDir} contains data. Restore the file. ` +
+      `${identityFile(dataDir)} is missing or corrupt, but ${etcdDir} contains data. Restore the file. ` +
       formatBootstrapHint(dataDir),
       { code: 'IdentityLost' }
     )

@@ -32,7 +32,7 @@ export class FormatError extends Error {
 /** Appends recovery instructions to an error that reports corrupt data. Returns any other error unchanged. */
 export function withRemediation (error: unknown, remediation: string): unknown {
   if (error instanceof EtcdDataError && error.code === 'DataCorrupt') {
-    error.message += `. The data is damaged and was left untouched. ${remediation}`
+    error.message += `. The data is corrupt and was left untouched. ${remediation}`
   }
   return error
 }

@@ -1,8 +1,8 @@
 /** The promotion phase: polls the local etcd until it is a voter in the expected cluster and has a leader. */
 import { memberIdFromHex } from '../../admission/rules/types.ts'
 import { parseMetrics } from '../../etcd/probe/metrics.ts'
-import { fetchPeerMembers } from '../../etcd/probe/peer-port.ts'
-import type { EtcdHttpClient, PeerMembers } from '../../etcd/probe/peer-port.ts'
+import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
+import type { EtcdHttpClient, PeerMembers } from '../../etcd/probe/http-client.ts'
 import type { MemberConfig } from '../config.ts'
 import type { JoinContext } from '../context.ts'
 import { JoinError } from '../errors.ts'

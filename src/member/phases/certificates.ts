@@ -5,13 +5,14 @@
 import { isIP } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describeResponse, postCsr } from '../../api/client.ts'
-import type { KeyFiles, MemberTls } from '../../etcd/process/flags.ts'
+import type { MemberTls } from '../../etcd/process/flags.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
 import { chainsTo } from '../../pki/authority.ts'
 import { createCsr, MEMBER_PROFILE, renewalCause, validatePeerCertificate } from '../../pki/certificates.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic } from '../../pki/files.ts'
+import type { KeyPairPaths } from '../../pki/files.ts'
 import { ensureLeaf, localNames } from '../../pki/leaf.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { findCertificates, memberCaFiles, memberLeafFiles } from '../certificates.ts'
@@ -89,7 +90,7 @@ interface Renewal {
 
 /** Returns undefined if the current certificate does not need renewal. */
 async function assessRenewal (
-  files: KeyFiles, caCert: string | undefined, peerHost: string, names: readonly string[]
+  files: KeyPairPaths, caCert: string | undefined, peerHost: string, names: readonly string[]
 ): Promise<Renewal | undefined> {
   if (caCert === undefined) return { urgency: 'required', cause: 'the CA certificate is missing' }
   try {

@@ -35,7 +35,7 @@ export async function recoverFromExit (
     return 'done'
   }
 
-  if (cause === undefined) throw new EtcdExitError(exit, damagedDataHint(context, member))
+  if (cause === undefined) throw new EtcdExitError(exit, corruptDataHint(context, member))
   if (member.phase === 'joined') budget.reset()
   if (cause === 'PeerUnreachable') await checkPeerTls(prepared.config.peerTls, listInitialPeerUrls(prepared.config))
   if (!plan.retry || budget.isExpired) throw new EtcdExitError(exit)
@@ -57,9 +57,9 @@ async function applyRecoveryPlan (
   await writeMemberFile(context.dataDir, phase === 'intended' ? withoutMembership(member) : { ...member, phase })
 }
 
-function damagedDataHint ({ dataDir, runner }: JoinContext, member: MemberFile): string | undefined {
+function corruptDataHint ({ dataDir, runner }: JoinContext, member: MemberFile): string | undefined {
   if (!hasWal(findEtcdDataDir(dataDir))) return undefined
-  return `If this happens on every start, the data may be damaged. ${moveAsideHint(member, runner.rejoinCommand)}`
+  return `If this happens on every start, the data may be corrupt. ${moveAsideHint(member, runner.rejoinCommand)}`
 }
 
 function listInitialPeerUrls ({ initialCluster = [], peerUrl }: MemberConfig): string[] {

@@ -1,5 +1,5 @@
 /** The supervise phase: monitors a running etcd through promotion until it exits. */
-import { fetchPeerMembers } from '../../etcd/probe/peer-port.ts'
+import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
 import type { EtcdExit } from '../../etcd/process/spawn.ts'
 import { hasWal } from '../../etcd/storage/data-dir.ts'
 import { formatMinorVersion } from '../../etcd/version.ts'

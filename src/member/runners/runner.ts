@@ -1,5 +1,5 @@
 /** The interface that hides whether etcd runs as a child process or under a service manager. */
-import type { EtcdHttpClient } from '../../etcd/probe/peer-port.ts'
+import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import type { EtcdBinary } from '../../etcd/process/binary.ts'
 import type { EtcdExit } from '../../etcd/process/spawn.ts'
 import type { MemberConfig } from '../config.ts'

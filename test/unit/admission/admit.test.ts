@@ -115,7 +115,7 @@ t.test('does not replace a dead voter that recovers just after the lock is acqui
   t.same(cluster.changes, [])
 })
 
-t.test('does not replace a dead voter that recovers during the reachability check', async t => {
+t.test('does not replace a dead voter that recovers during the reachability challenge', async t => {
   const { cluster, join, m3 } = await setUpDeadVoter(t)
   cluster.prober.verifyJoiner = async () => {
     cluster.peerPorts.set(m3, 'member')

@@ -58,7 +58,7 @@ t.test('requires renewal if a certificate lacks a name, is near expiry, or has a
   t.match(renewalCause(leaf, ca.cert, [], new Date(Date.now() + 300 * DAY_MS)), 'expires on')
   t.match(renewalCause(leaf, ca.cert, [], new Date(Date.now() - DAY_MS)), 'not valid before')
   t.match(renewalCause(leaf, (await createCa('test-ca')).cert, []), 'another CA')
-  t.match(renewalCause({ ...leaf, cert: 'x' }, ca.cert, []), 'damaged')
+  t.match(renewalCause({ ...leaf, cert: 'x' }, ca.cert, []), 'corrupt')
 })
 
 t.test('rejects a peer certificate that other members would reject', async t => {

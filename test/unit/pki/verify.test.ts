@@ -6,7 +6,7 @@ import { createSecureServer } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import { ExtendedKeyUsage, Extension } from '@peculiar/x509'
 import { createEndpoint } from '../../../src/etcd/client/endpoint.ts'
-import { createEtcdHttpClient } from '../../../src/etcd/probe/peer-port.ts'
+import { createEtcdHttpClient } from '../../../src/etcd/probe/http-client.ts'
 import { newCa, newLeaf, permitOnly } from '../../support/pki-shapes.ts'
 import type { LeafOptions } from '../../support/pki-shapes.ts'
 

@@ -15,7 +15,7 @@ const { failure: NO_QUORUM } = fail('no-quorum', 'etcdserver: request timed out'
 const ALICE = { node: 'alice', peerUrl: 'https://192.0.2.1:2380' }
 const BOB = { node: 'bob', peerUrl: 'https://192.0.2.2:2380' }
 
-function setup (t: Teardown, clock: Clock = systemClock): { store: MemoryStore, tokens: TokenStore } {
+function setUp (t: Teardown, clock: Clock = systemClock): { store: MemoryStore, tokens: TokenStore } {
   const store = createMemoryStore()
   const tokens = createEtcdTokenStore(store, clock, NOOP_LOGGER, 'CA key')
   t.teardown(() => { tokens.close() })
@@ -29,7 +29,7 @@ async function createToken (tokens: TokenStore, overrides: Partial<TokenSpec> = 
 }
 
 t.test('authenticates a new token and returns its metadata', async t => {
-  const { tokens } = setup(t)
+  const { tokens } = setUp(t)
   const { token, id } = await createToken(tokens, { role: 'admin', node: 'alice', uses: 2, description: 'for alice' })
   const found = await tokens.authenticate(token)
   t.match(found, {
@@ -39,13 +39,13 @@ t.test('authenticates a new token and returns its metadata', async t => {
 })
 
 t.test('does not store the secret', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   const { token } = await createToken(tokens)
   t.notMatch(JSON.stringify(store.keys().map(pair => pair.value)), token.slice(7))
 })
 
 t.test('does not query etcd for a cached or malformed token', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   const { token } = await createToken(tokens)
   await tokens.authenticate(token)
   const callsBefore = store.calls.length
@@ -56,7 +56,7 @@ t.test('does not query etcd for a cached or malformed token', async t => {
 
 t.test('does not reveal which token IDs exist through timing or results', async t => {
   let nowMs = Date.parse('2030-01-01T00:00:00Z')
-  const { tokens, store } = setup(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
+  const { tokens, store } = setUp(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
   const [{ id }, expired] = [await createToken(tokens), await createToken(tokens, { ttlMs: 60_000 })]
   nowMs += 2 * 3_600_000
   const invalidTokens = [`${id}.0000000000000000`, expired.token, 'zzzzzz.0000000000000000']
@@ -72,7 +72,7 @@ t.test('does not reveal which token IDs exist through timing or results', async 
 })
 
 t.test('coalesces concurrent lookups of unknown tokens', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   await tokens.authenticate('aaaaaa.0000000000000000')
   const callsBefore = store.calls.length
   const unknown = Array.from({ length: 100 }, (_, index) => `a${String(index).padStart(5, '0')}.0000000000000000`)
@@ -96,7 +96,7 @@ t.test('finds a token created by another replica before the watch event arrives'
 })
 
 t.test('rejects a revoked token immediately', async t => {
-  const { tokens } = setup(t)
+  const { tokens } = setUp(t)
   const { token, id } = await createToken(tokens)
   await tokens.authenticate(token)
   t.same(await tokens.revoke(id), { ok: true, existed: true })
@@ -105,14 +105,14 @@ t.test('rejects a revoked token immediately', async t => {
 })
 
 t.test('revokes the lease along with the token', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   const { id } = await createToken(tokens, { ttlMs: 60_000 })
   await tokens.revoke(id)
   t.ok(store.calls.includes('leaseRevoke'))
 })
 
 t.test('rejects a token after its lease expires', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   const { token } = await createToken(tokens, { ttlMs: 60_000 })
   t.equal((await tokens.authenticate(token)).kind, 'known')
   const [pair] = store.keys()
@@ -123,7 +123,7 @@ t.test('rejects a token after its lease expires', async t => {
 
 t.test('expires a token by wall clock if its lease keeps being renewed', async t => {
   let nowMs = Date.parse('2030-01-01T00:00:00Z')
-  const { tokens } = setup(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
+  const { tokens } = setUp(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
   const { token } = await createToken(tokens, { ttlMs: 60_000 })
   nowMs += 2 * 3_600_000
   t.equal((await tokens.authenticate(token)).kind, 'unknown')
@@ -131,14 +131,14 @@ t.test('expires a token by wall clock if its lease keeps being renewed', async t
 
 t.test('tolerates a one-hour clock jump, even for short-lived tokens', async t => {
   let nowMs = Date.parse('2030-01-01T00:00:00Z')
-  const { tokens } = setup(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
+  const { tokens } = setUp(t, { ...systemClock, date: () => new Date(nowMs).toISOString() })
   const created = await Promise.all([60_000, 600_000, 3_600_000].map(ttlMs => createToken(tokens, { ttlMs })))
   nowMs += 3_600_000
   for (const { token } of created) t.equal((await tokens.authenticate(token)).kind, 'known')
 })
 
 t.test('reports unavailable rather than unknown while etcd is unreachable', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   store.injectFaults(() => ({ failure: TIMEOUT }))
   t.equal((await tokens.authenticate('aaaaaa.0000000000000000')).kind, 'unavailable')
   t.match(await tokens.create({ role: 'viewer', ttlMs: undefined }), { ok: false })
@@ -147,7 +147,7 @@ t.test('reports unavailable rather than unknown while etcd is unreachable', asyn
 })
 
 t.test('accepts a cached token while requests fail but the watch is connected', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   const { token } = await createToken(tokens)
   await tokens.authenticate(token)
   store.injectFaults(() => ({ failure: TIMEOUT }))
@@ -156,7 +156,7 @@ t.test('accepts a cached token while requests fail but the watch is connected', 
 
 t.test('accepts cached viewer tokens, but not controller tokens, for the first ten minutes of an outage', async t => {
   const clock = createVirtualClock()
-  const { tokens, store } = setup(t, clock)
+  const { tokens, store } = setUp(t, clock)
   const authenticate = async (bearer = token): Promise<string> => {
     const result = tokens.authenticate(bearer)
     await clock.advance(1_000)
@@ -178,7 +178,7 @@ t.test('accepts cached viewer tokens, but not controller tokens, for the first t
 })
 
 t.test('without quorum, trusts a serializable read to accept a token but not to reject one', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   const { token } = await createToken(tokens)
   await tokens.authenticate(token)
   store.emit({ kind: 'lost' })
@@ -188,7 +188,7 @@ t.test('without quorum, trusts a serializable read to accept a token but not to 
 })
 
 t.test('counts one use per joiner, regardless of retries', async t => {
-  const { tokens } = setup(t)
+  const { tokens } = setUp(t)
   const { id } = await createToken(tokens, { uses: 1 })
   t.same(await tokens.redeem(id, BOB, /* isDryRun */ true), { kind: 'redeemed' }, 'a dry run is not counted')
   t.same(await tokens.redeem(id, ALICE, /* isDryRun */ false), { kind: 'redeemed' })
@@ -198,7 +198,7 @@ t.test('counts one use per joiner, regardless of retries', async t => {
 })
 
 t.test('grants the last use to exactly one of several concurrent joiners', async t => {
-  const { tokens } = setup(t)
+  const { tokens } = setUp(t)
   const { id } = await createToken(tokens, { uses: 1 })
   const joiners = [ALICE, BOB, { ...BOB, node: 'carol' }]
   const results = await Promise.all(joiners.map(joiner => tokens.redeem(id, joiner, /* isDryRun */ false)))
@@ -206,7 +206,7 @@ t.test('grants the last use to exactly one of several concurrent joiners', async
 })
 
 t.test('counts a redemption once if its response is lost', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   const { id } = await createToken(tokens, { uses: 2 })
   let txnCount = 0
   store.injectFaults(call => call === 'txn' && ++txnCount === 2 ? { failure: TIMEOUT, applied: true } : undefined)
@@ -216,7 +216,7 @@ t.test('counts a redemption once if its response is lost', async t => {
 })
 
 t.test('preserves the token\'s lease on redemption', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   const { id } = await createToken(tokens, { uses: 2, ttlMs: 60_000 })
   const [original] = store.keys()
   await tokens.redeem(id, ALICE, /* isDryRun */ false)
@@ -224,7 +224,7 @@ t.test('preserves the token\'s lease on redemption', async t => {
 })
 
 t.test('does not redeem a token while etcd is unreachable or after revocation', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   const { id } = await createToken(tokens, { uses: 1 })
   store.injectFaults(() => ({ failure: TIMEOUT }))
   t.equal((await tokens.redeem(id, ALICE, /* isDryRun */ false)).kind, 'unavailable')
@@ -234,7 +234,7 @@ t.test('does not redeem a token while etcd is unreachable or after revocation', 
 })
 
 t.test('after a lost response, returns a new token only if it was stored', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   let txnCount = 0
   store.injectFaults(call => call === 'txn' && ++txnCount === 1 ? { failure: TIMEOUT, applied: true } : undefined)
   const created = await createToken(tokens)
@@ -245,7 +245,7 @@ t.test('after a lost response, returns a new token only if it was stored', async
 })
 
 t.test('skips malformed and misplaced records', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   const { token } = await createToken(tokens)
   const [validEntry] = store.keys()
   await store.txn({
@@ -261,7 +261,7 @@ t.test('skips malformed and misplaced records', async t => {
 
 /** Creates a token that grants the CA keys, with helpers that simulate an attacker who can write to etcd. */
 async function createSealedToken (t: Teardown, clock?: Clock, uses = 1) {
-  const { tokens, store } = setup(t, clock)
+  const { tokens, store } = setUp(t, clock)
   const { id, token } = await createToken(tokens, { caKeys: true, uses, node: 'alice', ttlMs: 60_000 })
   const original = store.keys()[0]!
   return {
@@ -320,7 +320,7 @@ t.test('a token that grants the CA keys expires on time even if its lease is kep
 })
 
 t.test('sealing survives lost responses, and leaves no record behind when it fails', async t => {
-  const { tokens, store } = setup(t)
+  const { tokens, store } = setUp(t)
   const isPut = (txn: Txn | undefined, text: string): boolean =>
     txn?.success.some(op => op.op === 'put' && op.value.includes(text)) === true
   store.injectFaults((_call, txn) => isPut(txn, 'caKeySeal') ? { failure: TIMEOUT } : undefined)

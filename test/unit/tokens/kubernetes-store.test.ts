@@ -37,7 +37,7 @@ interface Fixture {
   readonly log: readonly string[]
 }
 
-async function setup (t: Teardown, clock: Clock = fastClock): Promise<Fixture> {
+async function setUp (t: Teardown, clock: Clock = fastClock): Promise<Fixture> {
   const kubernetes = await startKubernetes(t, ca)
   const kubeconfig = join(await temporaryDirectory(t), 'admin.conf')
   await kubernetes.writeKubeconfig(kubeconfig)
@@ -75,7 +75,7 @@ t.test('decodes Secrets by the same rules as k0s', async t => {
 
 t.test('accepts a token with the correct secret until its exact expiration time', async t => {
   let date = '2029-12-31T23:59:59Z'
-  const { kubernetes, tokens, log } = await setup(t, { ...fastClock, date: () => date })
+  const { kubernetes, tokens, log } = await setUp(t, { ...fastClock, date: () => date })
   kubernetes.secrets.set('bootstrap-token-abc123', SECRET)
   kubernetes.secrets.set('bootstrap-token-bad000', SECRET)
   t.match(await tokens.authenticate(TOKEN), { kind: 'known', token: { role: 'controller' } })
@@ -86,7 +86,7 @@ t.test('accepts a token with the correct secret until its exact expiration time'
 })
 
 t.test('makes only a few API calls for a thousand valid or guessed tokens', async t => {
-  const { kubernetes, tokens } = await setup(t, systemClock)
+  const { kubernetes, tokens } = await setUp(t, systemClock)
   kubernetes.secrets.set('bootstrap-token-abc123', SECRET)
   await Promise.all(Array.from({ length: 1_000 }, () => tokens.authenticate(TOKEN)))
   const guesses = Array.from({ length: 1_000 }, (_, index) => `a${String(index).padStart(5, '0')}.0000000000000000`)
@@ -95,7 +95,7 @@ t.test('makes only a few API calls for a thousand valid or guessed tokens', asyn
 })
 
 t.test('reports unavailable rather than unknown while Kubernetes is failing', async t => {
-  const { kubernetes, tokens, log } = await setup(t)
+  const { kubernetes, tokens, log } = await setUp(t)
   kubernetes.secrets.set('bootstrap-token-abc123', SECRET)
   t.equal((await tokens.authenticate(TOKEN)).kind, 'known')
   kubernetes.responseStatus = 403
@@ -112,7 +112,7 @@ t.test('reports unavailable rather than unknown while Kubernetes is failing', as
 })
 
 t.test('creates Secrets in the k0s format', async t => {
-  const { kubernetes, tokens } = await setup(t)
+  const { kubernetes, tokens } = await setUp(t)
   const created = await tokens.create({ role: 'controller', ttlMs: 3_600_000 })
   if (!created.ok) throw new Error(created.message)
   const [[name, data] = ['', {}]] = [...kubernetes.secrets]

@@ -58,7 +58,7 @@ async function createToken (tokens: TokenStore, overrides: Partial<TokenSpec> = 
 for (const [name, open] of Object.entries(STORES)) {
   t.test(`${name} token store`, async t => {
     let date = '2030-01-01T00:00:00.000Z'
-    const setup = async (t: Teardown): Promise<Fixture> => {
+    const setUp = async (t: Teardown): Promise<Fixture> => {
       date = '2030-01-01T00:00:00.000Z'
       const fixture = await open(t, createFastClock(() => date))
       t.teardown(() => { fixture.tokens.close() })
@@ -66,7 +66,7 @@ for (const [name, open] of Object.entries(STORES)) {
     }
 
     t.test('requires the correct secret, and returns the role and description', async t => {
-      const { tokens } = await setup(t)
+      const { tokens } = await setUp(t)
       for (const role of ['controller', 'viewer', 'admin'] as const) {
         const { token, id } = await createToken(tokens, { role, description: 'for the test' })
         const info = { id, role, description: 'for the test', expiresAt: undefined }
@@ -77,7 +77,7 @@ for (const [name, open] of Object.entries(STORES)) {
     })
 
     t.test('lists a token until it is revoked', async t => {
-      const { tokens } = await setup(t)
+      const { tokens } = await setUp(t)
       const { token, id } = await createToken(tokens)
       const joiner = { node: 'alice', peerUrl: 'https://192.0.2.1:2380' }
       await tokens.authenticate(token)
@@ -90,7 +90,7 @@ for (const [name, open] of Object.entries(STORES)) {
     })
 
     t.test('rejects an expired token', async t => {
-      const { tokens } = await setup(t)
+      const { tokens } = await setUp(t)
       const { token } = await createToken(tokens, { ttlMs: 3_600_000 })
       t.match(await tokens.authenticate(token), { kind: 'known', token: { expiresAt: '2030-01-01T01:00:00.000Z' } })
       date = '2030-01-01T03:00:00.000Z'
@@ -98,7 +98,7 @@ for (const [name, open] of Object.entries(STORES)) {
     })
 
     t.test('reports a backend outage instead of rejecting tokens', async t => {
-      const { tokens, startOutage } = await setup(t)
+      const { tokens, startOutage } = await setUp(t)
       const { token } = await createToken(tokens, { role: 'viewer' })
       t.equal((await tokens.authenticate(token)).kind, 'known')
       startOutage()

@@ -16,7 +16,7 @@ t.test('finds started and unstarted members by the name or ID that `member list`
 
 t.test('rejects an ambiguous or unknown name', async t => {
   const members = [voter('m1'), voter('m2', { name: 'm1' })]
-  t.throws(() => findMember(view(members), 'm1'), { code: 'AmbiguousMember' })
+  t.throws(() => findMember(view(members), 'm1'), { code: 'MemberAmbiguous' })
   t.throws(() => findMember(view(members), 'm3'), { code: 'MemberNotFound', message: /m3/ })
 })
 

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts'
-import type { EtcdHttpClient } from '../../../../src/etcd/probe/peer-port.ts'
+import type { EtcdHttpClient } from '../../../../src/etcd/probe/http-client.ts'
 import { createProber } from '../../../../src/etcd/probe/prober.ts'
 import { memberId } from '../../../../src/admission/rules/types.ts'
 

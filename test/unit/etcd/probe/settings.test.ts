@@ -1,5 +1,5 @@
 import t from 'tap'
-import type { EtcdHttpClient } from '../../../../src/etcd/probe/peer-port.ts'
+import type { EtcdHttpClient } from '../../../../src/etcd/probe/http-client.ts'
 import { createSettingsReader } from '../../../../src/etcd/probe/settings.ts'
 
 t.test('returns the last known settings if the member stops responding', async t => {

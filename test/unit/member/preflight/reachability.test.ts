@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import { verifyChallenge } from '../../../../src/etcd/probe/challenge.ts'
-import { createEtcdHttpClient } from '../../../../src/etcd/probe/peer-port.ts'
+import { createEtcdHttpClient } from '../../../../src/etcd/probe/http-client.ts'
 import { findFreePort } from '../../../../src/lib/free-port.ts'
 import { startChallengeListener } from '../../../../src/member/preflight/reachability.ts'
 

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import https from 'node:https'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
-import { createEtcdHttpClient } from '../../../../src/etcd/probe/peer-port.ts'
+import { createEtcdHttpClient } from '../../../../src/etcd/probe/http-client.ts'
 import { createCa, issueCertificate } from '../../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../../src/pki/certificates.ts'
 
