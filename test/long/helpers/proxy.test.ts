@@ -66,6 +66,10 @@ t.test('holds frozen requests until pass()', async t => {
   proxy.freeze()
   socket.write('hello')
   proxy.set('toClient', 'pass')
+  // A round trip through a second proxy gives the first one time to forward the request, if it were going to.
+  const control = await (await setUp(t)).dial()
+  control.write('ping')
+  await readReply(control)
   t.same(received, [])
   proxy.pass()
   t.equal(await readReply(socket), 'HELLO')
