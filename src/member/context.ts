@@ -1,30 +1,8 @@
-/** The options of a join, and the values that its phases share. */
-import type { JoinToken } from '../tokens/join-token.ts'
+/** The values that the phases of a join share. */
 import type { ExtraFlags } from './config.ts'
-import type { MemberDirOptions } from './directory.ts'
-import type { JoinEventListener } from './events.ts'
-import type { Runner, RunnerOptions } from './runners/runner.ts'
+import type { JoinOptions } from './options.ts'
+import type { Runner } from './runners/runner.ts'
 import type { MemberFile } from './state-file.ts'
-
-export interface JoinOptions extends MemberDirOptions, RunnerOptions {
-  /** Provides the join token. It may reject if there is none: restarting a member does not require a token. */
-  readonly token: () => Promise<JoinToken>
-  /** Defaults to an address of this host that the server can reach. */
-  readonly peerUrl?: string | undefined
-  /** A directory with the member's certificates. By default they are issued by the cluster's etcd CA. */
-  readonly certDir?: string | undefined
-  /** Extra etcd flags, which override the joiner's settings. */
-  readonly etcdFlags?: readonly string[]
-  /** If the existing member has this ID, its data is renamed and the host rejoins. Use `unknown` if it has no ID. */
-  readonly moveAside?: string | undefined
-  /** Runs the preflight checks without joining. */
-  readonly checkOnly?: boolean
-  /** How long to keep retrying. Defaults to 30 minutes. The timeout never stops a running etcd. */
-  readonly timeoutMs?: number
-  /** Cancels the join and stops etcd. */
-  readonly signal: AbortSignal
-  readonly onEvent: JoinEventListener
-}
 
 export interface JoinContext
   extends Pick<JoinOptions, 'name' | 'token' | 'peerUrl' | 'certDir' | 'moveAside' | 'signal' | 'onEvent'> {

@@ -2,6 +2,7 @@
  * The joiner's decisions, as pure functions. etcd's data takes precedence over the state file, other leftover files are
  * ignored, and no decision bootstraps a cluster.
  */
+import type { ExitCause } from './events.ts'
 import type { MemberFile, MemberPhase } from './state-file.ts'
 
 export type NextStep =
@@ -24,9 +25,6 @@ export function decideNextStep (hasWal: boolean, member: MemberFile | undefined)
   const hadData = phase === 'started' || phase === 'joined'
   return { kind: 'request', dataLost: hadData ? memberId : undefined }
 }
-
-/** The causes of an etcd exit that the joiner can handle. They are also the codes of `retrying` events. */
-export type ExitCause = 'RaftLogLost' | 'MemberRemoved' | 'MembershipChanged' | 'PeerUnreachable' | 'PortInUse'
 
 const EXIT_PATTERNS: ReadonlyArray<readonly [ExitCause, RegExp]> = [
   // etcd started on an empty disk with an ID that had acknowledged log entries. It now panics on every start.

@@ -8,16 +8,8 @@ import { hasWal, moveDataAside } from '../etcd/storage/data-dir.ts'
 import { hasErrorCode, ignoreNotFound, UsageError } from '../lib/errors.ts'
 import { JoinError } from './errors.ts'
 import type { JoinEventListener } from './events.ts'
+import type { MemberDirOptions } from './options.ts'
 import { readMemberFile } from './state-file.ts'
-
-export interface MemberDirOptions {
-  /** The member name. Defaults to the host name. */
-  readonly name?: string | undefined
-  /** The member directory. */
-  readonly dataDir?: string | undefined
-  /** If `dataDir` is not set, the member directory is `<membersDir>/<name>`. */
-  readonly membersDir?: string | undefined
-}
 
 export interface MemberDirLock {
   readonly dataDir: string

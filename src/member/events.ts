@@ -1,5 +1,7 @@
 /** Progress events. They are passed to `onEvent` and printed by `join --json`. All IDs are hexadecimal. */
-import type { ExitCause } from './decide.ts'
+
+/** The causes of an etcd exit that the joiner can handle. They are also the codes of `retrying` events. */
+export type ExitCause = 'RaftLogLost' | 'MemberRemoved' | 'MembershipChanged' | 'PeerUnreachable' | 'PortInUse'
 
 export interface WaitingEvent {
   readonly kind: 'waiting'

@@ -3,17 +3,8 @@ import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import type { EtcdBinary } from '../../etcd/process/binary.ts'
 import type { EtcdExit } from '../../etcd/process/spawn.ts'
 import type { MemberConfig } from '../config.ts'
-import type { JoinEventListener } from '../events.ts'
 import type { RejoinCommand } from '../remediation.ts'
 import type { MemberFile } from '../state-file.ts'
-
-export interface RunnerOptions {
-  /** If set, etcd's configuration is written to this file as ETCD_* variables, and a service manager starts etcd. */
-  readonly etcdEnvFile?: string | undefined
-  /** Receives each log line of the etcd child process. */
-  readonly onEtcdLine?: (line: string) => void
-  readonly onEvent: JoinEventListener
-}
 
 export interface Runner {
   /** The command that error messages recommend for rejoining. */

@@ -1,5 +1,6 @@
+import type { RunnerOptions } from '../options.ts'
 import { createChildProcessRunner } from './child-process.ts'
-import type { Runner, RunnerOptions } from './runner.ts'
+import type { Runner } from './runner.ts'
 import { createSystemdRunner } from './systemd.ts'
 
 /** Returns the systemd runner if an environment file is configured, and the child process runner otherwise. */

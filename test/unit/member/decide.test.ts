@@ -1,6 +1,7 @@
 import t from 'tap'
 import { decideNextStep, findExitCause, planRecovery } from '../../../src/member/decide.ts'
-import type { ExitCause, NextStep, RecoveryPlan } from '../../../src/member/decide.ts'
+import type { NextStep, RecoveryPlan } from '../../../src/member/decide.ts'
+import type { ExitCause } from '../../../src/member/events.ts'
 import type { MemberPhase } from '../../../src/member/state-file.ts'
 
 const MEMBER = { node: 'm2', peerUrl: 'https://m2:2380', clientUrl: 'https://127.0.0.1:2379', memberId: 'ab' }

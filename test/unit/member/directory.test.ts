@@ -3,7 +3,8 @@ import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { listLocalMembers, lockMemberDir } from '../../../src/member/directory.ts'
-import type { MemberDirLock, MemberDirOptions } from '../../../src/member/directory.ts'
+import type { MemberDirLock } from '../../../src/member/directory.ts'
+import type { MemberDirOptions } from '../../../src/member/options.ts'
 import { writeMemberFile } from '../../../src/member/state-file.ts'
 
 /** The lock must be released on teardown, because a later test directory may reuse the inode. */
