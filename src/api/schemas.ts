@@ -202,7 +202,7 @@ export const AdmissionStatus = Type.Object({
     message: nullable(Type.String({ description: 'Explains why the member is still pending' }))
   }, { description: 'The join in progress' })),
   queue: readonlyArray(Type.Object({
-    position: Unsigned,
+    position: Type.Integer({ minimum: 0, description: 'Zero-based' }),
     node: Text,
     peerAddress: Text,
     replica: Text,

@@ -183,7 +183,7 @@ export function joinOptions (): Option[] {
   return [
     ...memberOptions(),
     option('--peer-url <url>',
-      'peer URL to advertise to the other members (default: this host\'s address, port 2380)', peerUrl),
+      'peer URL to advertise to the other members (default: this host\'s address, port 2380 if available)', peerUrl),
     option('--token-file <file>', 'file containing the join token', path),
     option('--timeout <duration>', 'maximum time to wait for admission', duration(1_000, 7 * 24 * HOUR_MS), '30m'),
     option('--cert-dir <dir>', 'directory containing the member\'s certificates (ca.crt, server.{crt,key}, ' +

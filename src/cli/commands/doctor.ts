@@ -182,7 +182,7 @@ async function checkLocalProcesses (view: ClusterView | undefined): Promise<Find
   })
   if (skippedPids.length > 0) {
     findings.push(warningFinding(
-      `etcd processes owned by other users were not checked: PID ${skippedPids.join(', ')}.`,
+      `etcd processes owned by other users were not checked (PIDs: ${skippedPids.join(', ')}).`,
       'If any of them is a member of this cluster, run `lockkeeper doctor --etcd-endpoints …` as its owner.'
     ))
   }

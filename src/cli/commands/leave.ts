@@ -17,7 +17,7 @@ export function leaveCommand (): Command {
   const command = new Command('leave')
     .summary('remove this host\'s member from its cluster')
     .description('Permanently removes this host\'s member from its cluster, provided that the remaining voters keep ' +
-      'quorum. etcd then stops, and its data stays on disk. To rejoin later, run `lockkeeper join --move-aside`.')
+      'quorum. etcd then stops, and its data stays on disk. To rejoin, run `lockkeeper join --move-aside ID TOKEN`.')
   for (const option of [configOption(), ...leaveOptions()]) command.addOption(option)
   return command.action(async (flags: LeaveFlags) => {
     const { dropPrivilegesForMember } = await import('../privileges.ts')

@@ -110,7 +110,7 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
     lines.push('Admission: open')
   } else if (findings.length === 0) {
     // If there are findings, they already explain the blocker.
-    lines.push(`Admission: blocked (${blocker.detail})`)
+    lines.push(`Admission: blocked; ${blocker.detail}`)
   }
   return [...lines, ...findings.flatMap(finding => ['', formatFinding(finding)])].join('\n')
 }

@@ -54,7 +54,8 @@ export async function inspectEmptyMemberDir ({ dataDir }: JoinContext): Promise<
   const previous = await readMemberFile(dataDir)
   const step = decideNextStep(hasWal(findEtcdDataDir(dataDir)), previous)
   if (step.kind !== 'request') {
-    throw new MemberUsageError('DataExists', `--check applies only to new members, but ${dataDir} already holds one`)
+    throw new MemberUsageError('DataExists', `cannot run --check: ${dataDir} already contains a member. ` +
+      'To check a new member, use a different --name or --data-dir')
   }
   return { ...step, previous, binary: await selectBinary(undefined) }
 }
