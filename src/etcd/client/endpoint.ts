@@ -184,12 +184,16 @@ export function createEndpoint (url: string, credentials: EtcdCredentials): Endp
   return {
     url,
     async unary (call, request, options) {
+      const deadlineMs = performance.now() + options.timeoutMs
       const result = await callOnce(session, call, request, options)
       if (result.ok || session.credentials.username === undefined || session.closed) return result
       // A call with a rejected token had no effect, so even a write is safe to retry.
       if (!STALE_TOKEN_ERRORS.has(result.failure.message)) return result
       session.authMetadata = undefined
-      return callOnce(session, call, request, options)
+      // The retry shares the original deadline, because a membership call must not outlive the join lock.
+      const timeoutMs = Math.floor(deadlineMs - performance.now())
+      if (timeoutMs <= 0) return fail('never-sent', 'timed out before the auth token could be renewed')
+      return callOnce(session, call, request, { ...options, timeoutMs })
     },
     stream: (service, method, timeoutMs) => openStream(session, service, method, timeoutMs),
     renew (newCredentials) {
