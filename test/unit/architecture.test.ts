@@ -7,8 +7,9 @@ const ROOT = join(import.meta.dirname, '..', '..')
 
 /** A layer may import only from itself and from the layers listed before it. */
 const LAYERS = [
-  'src/lib/', 'src/pki/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/', 'src/diagnostics/',
-  'src/member/', 'src/http/', 'routes/', 'src/app.ts', 'src/server/', 'src/install/', 'src/demo/', 'src/cli/'
+  'src/lib/', 'src/k0s/', 'src/pki/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/',
+  'src/diagnostics/', 'src/member/', 'src/http/', 'routes/', 'src/app.ts', 'src/server/', 'src/install/', 'src/demo/',
+  'src/cli/'
 ]
 
 const files = ['src', 'routes']

@@ -1,0 +1,75 @@
+/** Reads systemd unit files and their drop-ins from disk. See systemd.unit(5) and systemd.syntax(7). */
+import { readdir, readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { ignoreNotFound } from './errors.ts'
+
+/** The directory for the administrator's units, which override those from packages. */
+export const UNIT_DIR = '/etc/systemd/system'
+
+/** Highest precedence first. */
+const SEARCH_PATH = [
+  UNIT_DIR, '/run/systemd/system', '/usr/local/lib/systemd/system', '/usr/lib/systemd/system', '/lib/systemd/system'
+]
+const ARGUMENT = /(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.|[^\s"'\\])+/g
+const QUOTED_OR_ESCAPED = /\\.|"((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)'/g
+
+export interface UnitFile {
+  readonly path: string
+  readonly text: string
+}
+
+/** Returns a service's unit file, or undefined if there is none. A masked unit has empty text. */
+export async function readUnitFile (name: string, searchPath = SEARCH_PATH): Promise<UnitFile | undefined> {
+  return (await readExisting(searchPath.map(directory => join(directory, `${name}.service`))))[0]
+}
+
+/** Returns a service's drop-ins in the order that systemd applies them. The unit itself need not exist. */
+export async function readDropIns (name: string, searchPath = SEARCH_PATH): Promise<UnitFile[]> {
+  const paths = new Map<string, string>()
+  for (const directory of [`${name}.service.d`, 'service.d'].flatMap(dir => searchPath.map(root => join(root, dir)))) {
+    for (const file of await readdir(directory).catch(ignoreNotFound) ?? []) {
+      if (/^[^.].*\.conf$/.test(file) && !paths.has(file)) paths.set(file, join(directory, file))
+    }
+  }
+  return readExisting([...paths].sort(([a], [b]) => a < b ? -1 : 1).map(([, path]) => path))
+}
+
+async function readExisting (paths: readonly string[]): Promise<UnitFile[]> {
+  const files = await Promise.all(paths.map(async path => {
+    const text = await readFile(path, 'utf8').catch(ignoreNotFound)
+    return text === undefined ? [] : [{ path, text }]
+  }))
+  return files.flat()
+}
+
+/** Returns every value that is assigned to a directive, including the empty values that reset a list. */
+export function listAssignments (text: string, directive: string): string[] {
+  const lines = text.replace(/^[ \t]*[#;].*\r?\n?/gm, '').replace(/\\\r?\n/g, ' ').split('\n')
+  return lines.flatMap(line => {
+    const [, name, value = ''] = /^(\w+)\s*=\s*(.*)$/.exec(line.trim()) ?? []
+    return name === directive ? [value] : []
+  })
+}
+
+/** Returns the values of a list directive, such as ExecStart, that remain after the last reset. */
+export function effectiveValues (files: readonly UnitFile[], directive: string): string[] {
+  const values = files.flatMap(({ text }) => listAssignments(text, directive))
+  return values.slice(values.lastIndexOf('') + 1)
+}
+
+/** Quotes arguments for a systemd command line, and escapes `$` and `%` to prevent their expansion. */
+export function quoteCommandLine (args: readonly string[]): string {
+  return args.map(arg => {
+    const text = arg.replaceAll('%', '%%').replaceAll('$', '$$$$')
+    return /^[^\s"'\\;]+$/.test(text) ? text : `"${text.replace(/["\\]/g, '\\$&').replaceAll('\n', '\\x0a')}"`
+  }).join(' ')
+}
+
+/** Splits a systemd command line into arguments. Variables and specifiers are not expanded. */
+export function splitCommandLine (line: string): string[] {
+  return (line.match(ARGUMENT) ?? []).map(arg => arg
+    .replace(QUOTED_OR_ESCAPED, (escape, double?: string, single?: string) => double ?? single ?? escape)
+    .replace(/\\(x[\da-f]{2}|.)/gi, (_, code: string) =>
+      code.length === 1 ? code : String.fromCharCode(parseInt(code.slice(1), 16)))
+    .replace(/([%$])\1/g, '$1'))
+}
