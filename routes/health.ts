@@ -1,5 +1,6 @@
 /** GET /livez, /readyz and /healthz: health checks for load balancers. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
+import { SERVER_NAME } from '../src/api/identify.ts'
 import { HealthQuery } from '../src/api/schemas.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { describeRoute, PlainText } from '../src/http/route-schema.ts'
@@ -11,7 +12,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views }) => {
     // A full queue, a pause or an alarm does not affect readiness: joiners must reach the server to get the reason.
     app.get(url, { schema }, async (request, reply) => {
       const etcdError = checksEtcd ? views.outage()?.detail : undefined
-      void reply.status(etcdError === undefined ? 200 : 503).type('text/plain')
+      void reply.status(etcdError === undefined ? 200 : 503).type('text/plain').header('server', SERVER_NAME)
       if (etcdError === undefined && request.query.verbose === undefined) return 'ok'
       const lines = ['[+]process ok']
       if (checksEtcd) lines.push(etcdError === undefined ? '[+]etcd ok' : `[-]etcd failed: ${etcdError}`)

@@ -1,5 +1,6 @@
 import https from 'node:https'
 import { text } from 'node:stream/consumers'
+import { FOREIGN_RESPONDER_MESSAGES, identifyResponder } from '../api/identify.ts'
 import type { Result } from '../lib/result.ts'
 import { readServerFile } from './state-file.ts'
 
@@ -20,8 +21,10 @@ export async function checkServerReady (dataDir: string): Promise<Result> {
       resolve({ ok: false, message: `no response from ${url}. Start the server, or check its log` })
     }
     https.get(`${url}/readyz?verbose`, options, response => {
+      const responder = identifyResponder(response)
       text(response).then(body => {
-        if (response.statusCode === 200) resolve({ ok: true })
+        if (responder !== 'lockkeeper') resolve({ ok: false, message: FOREIGN_RESPONDER_MESSAGES[responder] })
+        else if (response.statusCode === 200) resolve({ ok: true })
         else resolve({ ok: false, message: FAILED_CHECK.exec(body)?.[1] ?? body })
       }, onError)
     }).on('error', onError)
