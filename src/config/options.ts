@@ -67,7 +67,6 @@ type ConfigurablePolicyField = Exclude<keyof Policy, 'maxQueueLength' | 'queueTt
 const HOUR_MS = 3_600_000
 const EXISTING_CLUSTER_HEADING = 'Options for an existing etcd cluster:'
 const ADVANCED_HEADING = 'Advanced options:'
-export const K0S_DIR = '/var/lib/k0s'
 
 /** Returns the --config option. */
 export function configOption (): Option {
@@ -105,7 +104,7 @@ export function serveOptions (): Option[] {
   const { maxMembers, peerCidr, startTimeoutMs, replaceAfterMs, ...advanced } = policyOptions()
   return [
     option('--k0s [dir]', 'replace the join API of the local k0s controller, using its etcd and the certificates ' +
-    `in its data directory (default: ${K0S_DIR}); see docs/k0s.md`, parseK0sDir),
+    'in its data directory (default: detected); see docs/k0s.md', parseK0sDir),
     option('--listen <host:port>', 'listen address of the HTTPS API; use :9443 for all interfaces', listenAddress,
       '127.0.0.1:9443'),
     ...clusterOptions(),
@@ -246,7 +245,7 @@ function helpGroup (heading: string, options: readonly Option[]): Option[] {
  * Parses --k0s, which also accepts a boolean for use in the environment and the config file. False becomes an empty
  * string, because commander would turn undefined into true.
  */
-function parseK0sDir (text: string): string {
+function parseK0sDir (text: string): string | true {
   if (/^(false|no|off|0)$/i.test(text)) return ''
-  return path(/^(true|yes|on|1)$/i.test(text) ? K0S_DIR : text)
+  return /^(true|yes|on|1)$/i.test(text) || path(text)
 }

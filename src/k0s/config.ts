@@ -1,0 +1,144 @@
+/** Reads the settings of the local k0s controller that determine where its join API must listen. */
+import { readFile, stat } from 'node:fs/promises'
+import { isIP } from 'node:net'
+import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
+import { formatUrl, isLoopback, normalizeHost } from '../lib/net.ts'
+import { listFlagValues, readK0sUnit } from './unit.ts'
+
+const DEFAULT_DATA_DIR = '/var/lib/k0s'
+const DEFAULT_API_PORT = 9443
+const WILDCARD_ADDRESSES = ['0.0.0.0', '::']
+
+export interface K0sConfig {
+  readonly dataDir: string
+  /** `spec.api.k0sApiPort` */
+  readonly apiPort: number
+  /** `spec.api.address`. If it is not configured, it is known only while k0s is running. */
+  readonly address: string | undefined
+  /** The address that k0s would bind its join API to, or undefined for all interfaces. */
+  readonly bindAddress: string | undefined
+  /** `spec.api.externalAddress`, which may include a port. */
+  readonly externalAddress: string | undefined
+  /** Known only while k0s is running. */
+  readonly statusSocket: string | undefined
+}
+
+export interface K0sListenAddress {
+  /** Undefined for all interfaces. */
+  readonly host?: string | undefined
+  readonly port: number
+}
+
+/** Where k0s keeps its configuration. */
+export interface K0sPaths {
+  /** The effective configuration, which k0s writes at startup and removes at shutdown. */
+  readonly runtimeConfig: string
+  readonly defaultConfig: string
+  readonly unitSearchPath?: string[]
+}
+
+const SYSTEM_PATHS: K0sPaths = { runtimeConfig: '/run/k0s/k0s.yaml', defaultConfig: '/etc/k0s/k0s.yaml' }
+
+/**
+ * Returns the configuration of the running k0s controller or, if k0s is stopped, the one that it will start with.
+ * @param dataDir the data directory that the operator specified, if any
+ * @throws UsageError if a configuration file is unreadable, or if k0s is running with another data directory
+ */
+export async function readK0sConfig (dataDir?: string, paths = SYSTEM_PATHS): Promise<K0sConfig> {
+  const running = await readRuntimeConfig(paths.runtimeConfig)
+  if (running !== undefined && dataDir !== undefined && !await isSameDirectory(dataDir, running.dataDir)) {
+    throw new UsageError(`cannot use --k0s ${dataDir}: the k0s data directory is ${running.dataDir}. ` +
+      'Specify --k0s without a directory')
+  }
+  const config = running ?? await readStartupConfig(paths)
+  return { ...config, dataDir: dataDir ?? config.dataDir }
+}
+
+/** Returns the URL that `k0s token create` writes into controller tokens, if it is known. */
+export function k0sJoinUrl ({ externalAddress, address, apiPort }: K0sConfig): string | undefined {
+  const host = externalAddress ?? address
+  if (host === undefined) return undefined
+  const hasPort = isIP(host) === 0 && host.includes(':')
+  return hasPort ? `https://${host}` : formatUrl('https', host, apiPort)
+}
+
+/** Returns a message if the tokens of `k0s token create` would not reach a server that listens on `listen`. */
+export function validateK0sListen (config: K0sConfig, { host, port }: K0sListenAddress): string | undefined {
+  // A load balancer can forward to any address and port.
+  if (config.externalAddress !== undefined) return undefined
+  if (port !== config.apiPort) {
+    return `k0s tokens point to port ${config.apiPort} (spec.api.k0sApiPort), but the listen port is ${port}`
+  }
+  if (host === undefined || WILDCARD_ADDRESSES.includes(host) || host === config.bindAddress) return undefined
+  const { address } = config
+  const isReachable = address === undefined || isIP(host) === 0
+    ? isLoopback(host) === isLoopback(address ?? '')
+    : normalizeHost(host) === normalizeHost(address)
+  if (isReachable) return undefined
+  return `k0s tokens point to ${address ?? 'a public address'} (spec.api.address), but the listen address is ${host}`
+}
+
+async function readRuntimeConfig (path: string): Promise<K0sConfig | undefined> {
+  const spec = lookup(await readYaml(path), 'spec')
+  const dataDir = lookupString(spec, 'k0sVars', 'DataDir')
+  if (dataDir === undefined) return undefined
+  const statusSocket = lookupString(spec, 'k0sVars', 'StatusSocketPath')
+  return { ...parseApiSpec(lookup(spec, 'nodeConfig')), dataDir, statusSocket }
+}
+
+async function readStartupConfig ({ defaultConfig, unitSearchPath }: K0sPaths): Promise<K0sConfig> {
+  const command = (await readK0sUnit(unitSearchPath))?.command ?? []
+  const flag = (name: string): string | undefined => listFlagValues(command, name).at(-1)
+  const clusterConfig = await readYaml(flag('--config') ?? flag('-c') ?? defaultConfig)
+  return { ...parseApiSpec(clusterConfig), dataDir: flag('--data-dir') ?? DEFAULT_DATA_DIR, statusSocket: undefined }
+}
+
+/** Follows `buildServer` in k0s's cmd/api/api.go. */
+function parseApiSpec (clusterConfig: unknown): Omit<K0sConfig, 'dataDir' | 'statusSocket'> {
+  const api = lookup(clusterConfig, 'spec', 'api')
+  const address = lookupString(api, 'address')
+  const bindAddress = lookupString(api, 'extraArgs', 'bind-address') ??
+    (lookup(api, 'onlyBindToAddress') === true ? address : undefined)
+  return {
+    apiPort: Number(lookup(api, 'k0sApiPort')) || DEFAULT_API_PORT,
+    address,
+    bindAddress: WILDCARD_ADDRESSES.includes(bindAddress ?? '') ? undefined : bindAddress,
+    externalAddress: lookupString(api, 'externalAddress')
+  }
+}
+
+/** Returns the first document of a YAML file, as k0s does, or undefined if the file does not exist. */
+async function readYaml (path: string): Promise<unknown> {
+  try {
+    const text = await readFile(path, 'utf8')
+    const [document] = (await import('yaml')).parseAllDocuments(text, { version: '1.1' })
+    const [syntaxError] = document?.errors ?? []
+    if (syntaxError !== undefined) throw syntaxError
+    return document?.toJS()
+  } catch (cause) {
+    if (hasErrorCode(cause, 'ENOENT')) return undefined
+    const prefix = `cannot read the k0s configuration ${path}`
+    if (hasErrorCode(cause, 'EACCES')) {
+      const message = `${prefix}: permission denied. Run this command as root`
+      throw new UsageError(message, { code: 'InsufficientPrivileges', cause })
+    }
+    const [summary = ''] = errorMessage(cause).split(/:?\n/)
+    throw new UsageError(`${prefix}: ${summary}. Check it with \`k0s config validate\``, { cause })
+  }
+}
+
+function lookup (root: unknown, ...keys: readonly string[]): unknown {
+  return keys.reduce((value, key): unknown => value instanceof Object ? Reflect.get(value, key) : undefined, root)
+}
+
+function lookupString (root: unknown, ...keys: readonly string[]): string | undefined {
+  const value = lookup(root, ...keys)
+  return typeof value === 'string' && value !== '' ? value : undefined
+}
+
+/** Compares inodes, so that symlinks and bind mounts match. */
+async function isSameDirectory (first: string, second: string): Promise<boolean> {
+  const identify = async (path: string): Promise<string> =>
+    stat(path).then(({ dev, ino }) => `${dev}:${ino}`, () => path)
+  return await identify(first) === await identify(second)
+}
