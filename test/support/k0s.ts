@@ -36,12 +36,12 @@ const LOOPBACK_NAMES = ['localhost', '127.0.0.1']
  * @param dir the k0s data directory. Default: a temporary directory
  */
 export async function startK0s (
-  t: Teardown, dir?: string, etcdOptions?: Partial<MemberOptions>
+  t: Teardown, dir?: string, etcdOptions?: Partial<MemberOptions>, kubernetesPort?: number
 ): Promise<K0sController> {
   dir ??= await temporaryDirectory(t)
   const pkiDir = join(dir, 'pki')
   const { clusterCa, etcdCa } = await ensurePki(pkiDir)
-  const kubernetes = await startKubernetes(t, clusterCa)
+  const kubernetes = await startKubernetes(t, clusterCa, kubernetesPort)
   async function renewCertificates (now?: Date): Promise<void> {
     const write = async (name: string, ca: CertifiedKey, usages: Array<'server' | 'client'>): Promise<void> => {
       const names = [...LOOPBACK_NAMES, ...hostAddresses()]
@@ -108,28 +108,15 @@ export async function joinAsK0s (
   joinToken: string,
   node: string
 ): Promise<K0sJoiner> {
-  const decoded = decodeJoinToken(joinToken)
-  if (!decoded.ok) throw new Error(decoded.message)
-  const { server, ca, bearer } = decoded.token
-  async function request (method: string, path: string, body?: object): Promise<string> {
-    const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
-    const { status, text } = await sendRequest(server + path, { method, ca, signal }, bearer, body)
-    if (status !== 200) throw new Error(`${method} ${path} returned ${status}: ${text}`)
-    return text
-  }
-  const caResponse = await withRetries(async () => request('GET', '/v1beta1/ca'), 100, Number.POSITIVE_INFINITY)
-  if (!caResponse.result.includes('saKey')) throw new Error('the response has no service account key')
   const peerUrl = await freeUrl('https')
-  const requestJoin = async (): Promise<string> => request('POST', MEMBERS_PATH, { node, peerAddress: peerUrl })
-  const { result, attempts } = await withRetries(requestJoin, 1_000, 60_000)
-  const response = JSON.parse(result) as { ca: CertifiedKey, initialCluster: string[] }
+  const { response, attempts } = await requestK0sMembership(joinToken, node, peerUrl)
   const decodeBase64 = (base64: string): string => Buffer.from(base64, 'base64').toString()
   const dir = await temporaryDirectory(t)
   const files = { cert: join(dir, 'server.crt'), key: join(dir, 'server.key') }
   const etcdCa: CertifiedKey = { cert: decodeBase64(response.ca.cert), key: decodeBase64(response.ca.key) }
   await writePair({ cert: join(dir, 'ca.crt'), key: join(dir, 'ca.key') }, etcdCa)
   const serverCert = await issueCertificate(etcdCa, {
-    commonName: 'etcd-server', names: LOOPBACK_NAMES, usages: ['server', 'client']
+    commonName: 'etcd-server', names: [...LOOPBACK_NAMES, ...hostAddresses()], usages: ['server', 'client']
   })
   await writePair(files, serverCert)
   const member = await startMember(t, {
@@ -143,6 +130,31 @@ export async function joinAsK0s (
   })
   await member.ready()
   return { member, attempts }
+}
+
+interface K0sMembership extends Pick<K0sJoiner, 'attempts'> {
+  /** All keys and certificates are in base64. */
+  readonly clusterCa: CertifiedKey
+  readonly response: { readonly ca: CertifiedKey, readonly initialCluster: string[] }
+}
+
+/** Sends the two requests of a joining k0s controller, with its retries. */
+export async function requestK0sMembership (joinToken: string, node: string, peerUrl: string): Promise<K0sMembership> {
+  const decoded = decodeJoinToken(joinToken)
+  if (!decoded.ok) throw new Error(decoded.message)
+  const { server, ca, bearer } = decoded.token
+  async function request (method: string, path: string, body?: object): Promise<string> {
+    const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
+    const { status, text } = await sendRequest(server + path, { method, ca, signal }, bearer, body)
+    if (status !== 200) throw new Error(`${method} ${path} returned ${status}: ${text}`)
+    return text
+  }
+  const caResponse = await withRetries(async () => request('GET', '/v1beta1/ca'), 100, Number.POSITIVE_INFINITY)
+  if (!caResponse.result.includes('saKey')) throw new Error('the response has no service account key')
+  const requestJoin = async (): Promise<string> => request('POST', MEMBERS_PATH, { node, peerAddress: peerUrl })
+  const { result, attempts } = await withRetries(requestJoin, 1_000, 60_000)
+  const response = JSON.parse(result) as K0sMembership['response']
+  return { clusterCa: JSON.parse(caResponse.result) as CertifiedKey, response, attempts }
 }
 
 /** Retries with exponential backoff. Like k0s, it ignores Retry-After. */

@@ -22,7 +22,7 @@ const SECRETS_PATH = '/api/v1/namespaces/kube-system/secrets'
 const TOKEN_TYPE = 'bootstrap.kubernetes.io/token'
 
 /** Starts the fake API server with a certificate from `ca`, and stops it on teardown. */
-export async function startKubernetes (t: Teardown, ca: CertifiedKey): Promise<TestKubernetes> {
+export async function startKubernetes (t: Teardown, ca: CertifiedKey, port = 0): Promise<TestKubernetes> {
   const calls: string[] = []
   const kubernetes: TestKubernetes = {
     secrets: new Map(),
@@ -67,7 +67,7 @@ users:
       response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(content))
     })
   })
-  server.listen(0)
+  server.listen(port)
   await once(server, 'listening')
   t.teardown(() => {
     server.close()

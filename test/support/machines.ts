@@ -145,3 +145,25 @@ LOCKKEEPER_ETCD_BINARY=/opt/k0s/etcd exec /opt/k0s/node --import=tsx test/suppor
 END
 chmod 755 /usr/local/bin/k0s`)
 }
+
+/** Waits until the fake k0s controller is ready. */
+export async function waitForK0s (machine: Machine): Promise<void> {
+  await until(`k0s is ready on ${machine.name}`, async () =>
+    machine.mustRun('curl --silent --fail --unix-socket /run/k0s/status.sock http://localhost/status'))
+}
+
+/**
+ * Installs and starts a fake k0s controller, and waits until it is ready.
+ * @param options.joinThrough the controller that creates the join token. Default: bootstrap a cluster
+ */
+export async function startFakeK0s (
+  machine: Machine, { flags = '', joinThrough }: { readonly flags?: string, readonly joinThrough?: Machine } = {}
+): Promise<void> {
+  await installFakeK0s(machine)
+  if (joinThrough !== undefined) {
+    await machine.mustRun(`echo ${(await joinThrough.mustRun('k0s token create 2> /dev/null')).trim()} > /root/token`)
+    flags += ' --token-file=/root/token'
+  }
+  await machine.mustRun(`k0s install controller ${flags} && systemctl start k0scontroller`)
+  await waitForK0s(machine)
+}
