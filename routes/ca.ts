@@ -7,11 +7,12 @@ import type { AppDeps } from '../src/http/deps.ts'
 import { encodeClusterCa } from '../src/http/encoded-ca.ts'
 import { Problem } from '../src/http/problems.ts'
 import { describeRoute } from '../src/http/route-schema.ts'
+import { getDirectSourceAddress } from '../src/http/source-address.ts'
 
 /** Kept short because k0s retries for only ten seconds, and then reports a timeout instead of the reason. */
 const RETRY_AFTER_SECONDS = 2
 
-const routes: FastifyPluginAsync<AppDeps> = async (app, { caFiles, gatekeeper, views }) => {
+const routes: FastifyPluginAsync<AppDeps> = async (app, { caFiles, gatekeeper, trustProxy, views }) => {
   app.get('/v1beta1/ca', {
     onRequest: requireRole('controller'),
     schema: describeRoute('Get the cluster CA and service account keys', ['controller'], { 200: EncodedClusterCa })
@@ -27,7 +28,8 @@ const routes: FastifyPluginAsync<AppDeps> = async (app, { caFiles, gatekeeper, v
     }
     // k0s up to 1.28, 1.29.12, 1.30.8 and 1.31.4 treats these files as proof that it has joined. If its join then
     // fails, it bootstraps a second cluster on its next start. Withhold the files while a join cannot succeed.
-    const blocker = await gatekeeper.findPersistentBlocker(request.ip)
+    const sourceAddress = getDirectSourceAddress(request, trustProxy)
+    const blocker = await gatekeeper.findPersistentBlocker({ address: request.ip, sourceAddress, token })
     if (blocker !== undefined) {
       const { kind, reason, detail } = blocker
       throw new Problem(reason, detail, kind === 'wait' ? { retryAfterSeconds: RETRY_AFTER_SECONDS } : {})

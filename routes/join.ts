@@ -13,6 +13,7 @@ import { encodeBase64, encodeClusterCa } from '../src/http/encoded-ca.ts'
 import { parsePreferWait } from '../src/http/prefer.ts'
 import { encodeJoinStatus, Problem } from '../src/http/problems.ts'
 import { describeRoute } from '../src/http/route-schema.ts'
+import { getDirectSourceAddress } from '../src/http/source-address.ts'
 import { urlHost } from '../src/lib/net.ts'
 import type { CaFiles } from '../src/pki/ca-files.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
@@ -40,7 +41,8 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
     }
   }, async (request, reply) => {
     const token = requireToken(request)
-    const joiner = parseJoinRequest(request.body, token)
+    const sourceAddress = getDirectSourceAddress(request, deps.trustProxy)
+    const joiner = { ...parseJoinRequest(request.body, token), sourceAddress }
     // The admission log uses the same two fields, so a join can be traced from request to promotion.
     request.log = request.log.child({ node: joiner.node, peerUrl: joiner.peerUrl })
     return isDryRunRequest(request) ? handleDryRun(joiner, token, deps) : handleJoin(joiner, deps, reply)

@@ -79,7 +79,8 @@ async function admitLocked (attempt: Attempt): Promise<MemberId | Wait | Refusal
   // under an alias of this peer URL. Only a view that is read under the lock rules that out.
   const view = await views.refresh()
   if (view === undefined) return describeOutage(views)
-  await joiner.resolveAliases(view)
+  // This also repeats the host proof, which may be as old as the held request.
+  await joiner.identify(view)
   const verdict = joiner.evaluate(view, lock.revision)
   if (verdict.kind !== 'admit' && verdict.kind !== 'replace') return verdictToBlocker(verdict)
   if (joiner.signal.aborted) return REQUEST_CANCELED
@@ -116,7 +117,8 @@ async function removeDeadVoter ({ context, joiner, lock }: Attempt, id: MemberId
   if (verdict.kind !== 'replace' || verdict.remove !== id) return verdictToBlocker(verdict)
   if (!lock.isHeld()) return LOCK_LOST
 
-  logger.step('replaced', { node: joiner.request.node, peerUrl: joiner.request.peerUrl, member: id })
+  const { node, peerUrl, hostProof } = joiner.request
+  logger.step('replaced', { node, peerUrl, member: id, message: hostProof && `host verified by ${hostProof.kind}` })
   const removed = await membership.remove(id, lock.callOptions(PROBE_TTL_MS))
   lock.hasUnconfirmedChange = !removed.ok && isOutcomeUnknown(removed.failure)
 

@@ -25,8 +25,8 @@ export interface RequestContext extends Pick<HoldOptions, 'redeemToken'> {
   canWait: () => boolean
   /** Reports whether the server is shutting down. */
   isDraining: () => boolean
-  /** Updates `request` by matching its peer URL against the members in `view`. See `resolvePeerUrl`. */
-  resolveAliases: (view: ClusterView | undefined) => Promise<void>
+  /** Updates `request` by matching the joiner against the members in `view`. See `identifyJoiner`. */
+  identify: (view: ClusterView | undefined) => Promise<void>
   /** Returns the verdict on the request. The lock holder passes its lock revision so that it does not block itself. */
   evaluate: (view: ClusterView, heldLockRevision?: bigint) => Verdict
 }

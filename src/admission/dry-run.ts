@@ -1,10 +1,12 @@
 /** Predicts the outcome of a join request without acquiring the join lock or entering the queue. */
-import { resolvePeerUrl, resolvesToAddress } from './address-aliases.ts'
+import { unmapIPv4 } from '../lib/net.ts'
+import { resolvesToAddress } from './address-aliases.ts'
 import type { AdmissionContext } from './context.ts'
 import { evaluateLatest } from './evaluate.ts'
+import { identifyJoiner } from './host-proof.ts'
 import { checkJoinerAddress } from './reachability.ts'
 import { buildJoinStatus, describeOutage } from './responses.ts'
-import type { DryRunResult } from './responses.ts'
+import type { DryRunResult, UnnamedClient } from './responses.ts'
 import { retryAfterSeconds } from './rules/estimate.ts'
 import { displayName } from './rules/quorum.ts'
 import type { JoinRequest, Refusal, Wait } from './rules/types.ts'
@@ -15,7 +17,7 @@ const SETTINGS_TIMEOUT_MS = 1_000
 /** Returns the verdict that a request would get now, and the cluster details that the joiner's preflight needs. */
 export async function dryRun (context: AdmissionContext, unresolved: JoinRequest): Promise<DryRunResult> {
   const { deps, views, policy } = context
-  const request = await resolvePeerUrl(unresolved, await views.recent(), deps.resolveHost)
+  const request = await identifyJoiner(deps, unresolved, await views.recent())
   const evaluation = await evaluateLatest(views, view => decideJoin(view, request, { policy, mustYield: false }))
   const { view, verdict: ruleVerdict } = evaluation ?? { view: undefined, verdict: describeOutage(views) }
   const mayAddMember = view !== undefined && ruleVerdict.kind !== 'refuse' && ruleVerdict.kind !== 'resume'
@@ -45,17 +47,24 @@ export async function dryRun (context: AdmissionContext, unresolved: JoinRequest
  * evaluated as that node.
  */
 export async function findPersistentBlocker (
-  { deps, views, policy }: AdmissionContext, remoteAddress: string
+  { deps, views, policy }: AdmissionContext, { address, ...evidence }: UnnamedClient
 ): Promise<Wait | Refusal | undefined> {
   const view = await views.recent()
   if (view === undefined) return describeOutage(views)
   const blocker = persistentBlocker(view, policy)
   if (blocker === undefined) return undefined
+  let ownBlocker: Wait | Refusal | undefined
   for (const member of view.members.filter(({ alive }) => !alive)) {
     const [peerUrl = ''] = member.normalizedPeerUrls
-    if (!await resolvesToAddress(peerUrl, remoteAddress, deps.resolveHost)) continue
-    const request = { node: displayName(view, member), peerUrl, peerAddress: peerUrl }
-    if (!isPersistentBlocker(decideJoin(view, request, { policy, mustYield: false }))) return undefined
+    if (!await resolvesToAddress(peerUrl, address, deps.resolveHost)) continue
+    const request = { ...evidence, node: displayName(view, member), peerUrl, peerAddress: peerUrl }
+    const verdict = decideJoin(view, await identifyJoiner(deps, request, view), { policy, mustYield: false })
+    if (!isPersistentBlocker(verdict)) return undefined
+    ownBlocker = verdict
   }
-  return blocker
+  if (ownBlocker !== undefined) return ownBlocker
+  if (blocker.reason !== 'MemberDown') return blocker
+  const hint = `The request came from ${unmapIPv4(address)}, so it counts as a new node. If it is a reinstalled ` +
+    'voter behind a load balancer or NAT, remove its old member with `lockkeeper member remove`'
+  return { ...blocker, detail: `${blocker.detail}. ${hint}` }
 }

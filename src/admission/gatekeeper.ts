@@ -3,13 +3,13 @@
  * after every refresh of the shared view.
  */
 import { LockkeeperError } from '../lib/errors.ts'
-import { resolvePeerUrl } from './address-aliases.ts'
 import { admit } from './admit.ts'
 import { recordClaim } from './claim.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
 import { dryRun, findPersistentBlocker } from './dry-run.ts'
 import { evaluateLatest, triggersEviction } from './evaluate.ts'
 import { REQUEST_CANCELED, verdictToBlocker } from './failures.ts'
+import { identifyJoiner } from './host-proof.ts'
 import type { Reconciler } from './reconciler.ts'
 import { buildJoinResult, describeOutage } from './responses.ts'
 import type { Gatekeeper, HoldOptions, JoinResult, Outcome } from './responses.ts'
@@ -20,6 +20,8 @@ import type { Verdict } from './rules/verdict.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
 import type { JoinQueue, Waiter } from './state/queue.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
+import { createReplacementReporter } from './state/replacements.ts'
+import type { ReplacementReporter } from './state/replacements.ts'
 
 /**
  * A request gets its response at most this long after its hold expires, even if a call to etcd hangs. k0s times out
@@ -43,6 +45,7 @@ const FAIL_FAST_REASONS: ReadonlySet<WaitReason> = new Set(['QueueFull', 'Joiner
 interface GatekeeperState extends AdmissionContext {
   readonly reconciler: Reconciler
   readonly queue: JoinQueue
+  readonly reportReplacement: ReplacementReporter
   /** Wakes all held requests for reevaluation. */
   readonly notifier: Notifier
   isDraining: boolean
@@ -66,6 +69,7 @@ export function createGatekeeper (context: AdmissionContext, reconciler: Reconci
     ...context,
     reconciler,
     queue,
+    reportReplacement: createReplacementReporter(context.deps, context.policy),
     notifier: createNotifier(),
     isDraining: false,
     isAdmitting: false,
@@ -85,7 +89,11 @@ export function createGatekeeper (context: AdmissionContext, reconciler: Reconci
   return {
     join: async (request, options) => join(state, request, options),
     dryRun: async request => dryRun(context, request),
-    findPersistentBlocker: async remoteAddress => findPersistentBlocker(context, remoteAddress),
+    async findPersistentBlocker (client) {
+      const blocker = await findPersistentBlocker(context, client)
+      if (blocker?.kind === 'wait') void state.reportReplacement(blocker)
+      return blocker
+    },
     drain () {
       state.isDraining = true
       state.notifier.notifyAll()
@@ -95,7 +103,7 @@ export function createGatekeeper (context: AdmissionContext, reconciler: Reconci
 
 async function join (state: GatekeeperState, request: JoinRequest, options: HoldOptions): Promise<JoinResult> {
   const { holdMs, signal: clientSignal, prepare, redeemToken } = options
-  const { deps: { clock, resolveHost }, views, policy } = state
+  const { deps: { clock }, views, policy } = state
   const waiter = state.queue.attach(request)
   const done = new AbortController()
   // Use a flag, not a time comparison. A timer can fire just before the clock reaches its deadline, and `hold` would
@@ -111,7 +119,7 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Hold
     redeemToken,
     canWait: () => !state.isDraining && !done.signal.aborted && !isHoldExpired,
     isDraining: () => state.isDraining,
-    async resolveAliases (view) { joiner.request = await resolvePeerUrl(request, view, resolveHost) },
+    async identify (view) { joiner.request = await identifyJoiner(state.deps, request, view) },
     evaluate: (view, heldLockRevision) =>
       decideJoin(view, joiner.request, { policy, mustYield: waiter.mustYield(view), heldLockRevision })
   }
@@ -138,7 +146,7 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Hold
 
 /** Processes the request repeatedly until its outcome is final or its hold expires. */
 async function hold (state: GatekeeperState, joiner: HeldRequest, holdExpired: Promise<void>): Promise<Outcome> {
-  await joiner.resolveAliases(await state.views.recent())
+  await joiner.identify(await state.views.recent())
   for (;;) {
     // Subscribe first, so that a notification sent during `processOnce` is not lost.
     const notified = state.notifier.next()
@@ -162,6 +170,7 @@ async function processOnce (state: GatekeeperState, joiner: HeldRequest): Promis
       return resume(state, joiner, view)
     case 'wait':
       if (triggersEviction(verdict, view)) await markDataLost(state, verdict.evict, joiner.request)
+      void state.reportReplacement(verdict)
       return updateQueue(waiter, view, verdict)
     case 'admit':
     case 'replace': {

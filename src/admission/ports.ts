@@ -146,6 +146,8 @@ export interface Prober {
   hasLease: (member: Member, leaseId: string, timeoutMs: number) => Promise<boolean>
   /** Reports whether the process listening at `peerUrl` proves knowledge of `challenge`. */
   verifyJoiner: (peerUrl: string, challenge: string, timeoutMs: number) => Promise<boolean>
+  /** Reports whether the host at `peerUrl` actively refuses connections to that port. False on a timeout. */
+  refusesConnections: (peerUrl: string, timeoutMs: number) => Promise<boolean>
   readSettings: (timeoutMs: number) => Promise<EtcdSettings>
 }
 

@@ -2,7 +2,7 @@
  * Verifies a joiner's peer URL before admission. A learner with the wrong peer URL never starts, and blocks all other
  * joins until it is evicted.
  */
-import { formatUrl, urlHost } from '../lib/net.ts'
+import { formatUrl, urlHost, urlPort } from '../lib/net.ts'
 import type { AdmissionDeps } from './ports.ts'
 import { memberId, mustWait, refuse } from './rules/types.ts'
 import type { ClusterView, JoinRequest, Member, Refusal, Wait } from './rules/types.ts'
@@ -46,18 +46,24 @@ export async function checkJoinerAddress (
 }
 
 /** Runs the reachability challenge and returns the IP addresses at which the joiner passed it. */
-export async function runChallenge ({ prober }: AdmissionDeps, request: JoinRequest): Promise<string[]> {
+export async function runChallenge (
+  { prober }: AdmissionDeps, request: JoinRequest, timeoutMs = PROBE_TIMEOUT_MS
+): Promise<string[]> {
   const { addresses = [], challenge } = request
   if (challenge === undefined) return []
   const urls = toIpUrls(request)
-  const passed = await Promise.all(urls.map(async url => prober.verifyJoiner(url, challenge, PROBE_TIMEOUT_MS)))
+  const passed = await Promise.all(urls.map(async url => prober.verifyJoiner(url, challenge, timeoutMs)))
   return addresses.filter((_, index) => passed[index])
 }
 
 /** Returns one peer URL per resolved address. Dialing by name would let one slow DNS lookup delay other joiners. */
 function toIpUrls ({ peerUrl, addresses = [] }: JoinRequest): string[] {
-  const { protocol, port } = new URL(peerUrl)
-  return addresses.map(address => formatUrl(protocol === 'https:' ? 'https' : 'http', address, Number(port)))
+  return addresses.map(address => toIpUrl(peerUrl, address))
+}
+
+/** Replaces the host of a peer URL with an IP address. */
+export function toIpUrl (peerUrl: string, address: string): string {
+  return formatUrl(peerUrl.startsWith('https:') ? 'https' : 'http', address, urlPort(peerUrl))
 }
 
 function explainUnreachable ({ peerUrl, addresses = [] }: JoinRequest): string {

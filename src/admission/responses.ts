@@ -19,9 +19,15 @@ export interface Gatekeeper {
    * Returns the blocker that is likely to outlast a joiner's retries, if any. Used before the joiner has sent its name
    * and peer URL, when only its IP address is known.
    */
-  findPersistentBlocker: (remoteAddress: string) => Promise<Wait | Refusal | undefined>
+  findPersistentBlocker: (client: UnnamedClient) => Promise<Wait | Refusal | undefined>
   /** Completes all held requests with a short Retry-After, and stops holding new ones. */
   drain: () => void
+}
+
+/** A client that has not sent a join request yet. */
+export interface UnnamedClient extends Pick<JoinRequest, 'token' | 'sourceAddress'> {
+  /** The client's apparent IP address. Unlike `sourceAddress`, it may come from a proxy and proves nothing. */
+  readonly address: string
 }
 
 export interface HoldOptions {

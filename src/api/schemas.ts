@@ -192,6 +192,14 @@ export const PauseRequestBody = nullable(Type.Object({
 export const PauseStatus = Type.Object({ user: Text, reason: Text, since: Timestamp })
 export type PauseStatus = Static<typeof PauseStatus>
 
+const ReplacementStatus = Type.Object({
+  node: Text,
+  memberId: HexId,
+  verified: Type.Boolean({ description: 'Whether the joiner proved that it is that node' }),
+  remainingSeconds: Seconds
+})
+export type ReplacementStatus = Static<typeof ReplacementStatus>
+
 export const AdmissionStatus = Type.Object({
   lock: nullable(Type.Object({
     node: Text,
@@ -209,6 +217,7 @@ export const AdmissionStatus = Type.Object({
     since: Timestamp,
     estimatedWaitSeconds: Seconds
   }), { description: 'The waiting joiners, in queue order' }),
+  replacements: readonlyArray(ReplacementStatus, { description: 'The joiners waiting to replace a dead voter' }),
   pause: nullable(PauseStatus),
   blocker: nullable(Type.Object({
     reason: Reason,

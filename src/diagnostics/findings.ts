@@ -8,6 +8,7 @@ import { hexId, isStarted } from '../admission/rules/types.ts'
 import type { Alarm, ClusterView, ObservedMember, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import { formatDuration } from '../lib/duration.ts'
+import { formatReplacementTime, reportReplacements } from './replacements.ts'
 
 /** A learner is reported once it has been pending for this long. */
 const SLOW_JOIN_MS = 30_000
@@ -60,7 +61,7 @@ export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date
     ))
   }
   findings.push(
-    ...missing.map(voter => diagnoseMissingVoter(view, voter, blocker?.reason === 'MemberDown')),
+    ...missing.map(voter => diagnoseMissingVoter(view, voter, blocker?.reason === 'MemberDown', nowMs)),
     ...diagnosePeerConnections(view),
     ...diagnosePendingLearners(view, policy, nowMs),
     ...diagnoseUnreachableJoiners(view),
@@ -77,7 +78,9 @@ export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date
   return findings
 }
 
-function diagnoseMissingVoter (view: ClusterView, voter: ObservedMember, blocksAdmission: boolean): Finding {
+function diagnoseMissingVoter (
+  view: ClusterView, voter: ObservedMember, blocksAdmission: boolean, nowMs: number
+): Finding {
   const label = formatMember(voter)
   if (voter.alive && voter.peerUnreachableForMs > 0) {
     return errorFinding(
@@ -97,6 +100,16 @@ function diagnoseMissingVoter (view: ClusterView, voter: ObservedMember, blocksA
   if (view.stale) {
     return errorFinding(message, 'Start the member; it cannot be removed without quorum. ' +
       'If a majority of voters is permanently lost, follow the etcd documentation on disaster recovery.')
+  }
+  const replacement = reportReplacements(view, nowMs).find(({ memberId }) => memberId === hexId(voter.id))
+  if (replacement !== undefined) {
+    return errorFinding(
+      `${message} A joiner is waiting, and can replace it ${formatReplacementTime(replacement)}.`,
+      replacement.verified
+        ? 'No action is needed. The joiner is verified as that node.'
+        : `The joiner is not verified as that node. If the host was reinstalled, run ${removeCommand} to skip the ` +
+          'wait. Otherwise start the member, or run `lockkeeper pause`.'
+    )
   }
   const remediation = `Start the member. If it is permanently lost, run ${removeCommand} and add a replacement.`
   return errorFinding(message, blocksAdmission ? `${remediation} Admission is blocked until then.` : remediation)

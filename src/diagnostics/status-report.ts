@@ -10,6 +10,7 @@ import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary } from '../api/schemas.ts'
 import { collectFindings } from './findings.ts'
+import { reportReplacements } from './replacements.ts'
 
 /** Returns a member's identity, role and health. */
 export function reportMember (view: ClusterView, member: ObservedMember): MemberSummary {
@@ -74,6 +75,7 @@ export function reportAdmission (view: ClusterView, policy: Policy): AdmissionSt
       since,
       estimatedWaitSeconds: estimateWaitSeconds(view, position)
     })),
+    replacements: reportReplacements(view),
     pause: view.pause ?? null,
     blocker: blocker === undefined ? null : {
       reason: blocker.reason,

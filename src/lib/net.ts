@@ -11,6 +11,12 @@ export function urlHost (url: string | URL): string {
   return stripBrackets(new URL(url).hostname)
 }
 
+/** Returns the port of an HTTP or HTTPS URL. Unlike `URL.port`, it also returns the scheme's default port. */
+export function urlPort (url: string): number {
+  const { port, protocol } = new URL(url)
+  return Number(port || (protocol === 'https:' ? 443 : 80))
+}
+
 /** Removes the trailing dot from a fully qualified name. Go's TLS servers reject a server name that has one. */
 export function stripTrailingDot (host: string): string {
   return host.replace(/\.$/, '')

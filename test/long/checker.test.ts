@@ -55,8 +55,8 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
   }],
   'the replacement of a voter that may only be restarting': [{
     file: 'src/admission/rules/verdict.ts',
-    from: 'if (member.unreachableForMs < replaceAfterMs) {',
-    to: 'if (false) {'
+    from: 'const isDelayed = member.unreachableForMs < replaceAfterMs',
+    to: 'const isDelayed = false'
   }],
   'a membership that is resumed without proof of ownership': [{
     file: 'src/admission/rules/ownership.ts',

@@ -229,6 +229,11 @@ export class SimulatedServer {
         if (node === undefined || !network.areConnected(name, node.host)) return undefined
         return this.options.findChallenge(peerUrl) === challenge
       }, false),
+      refusesConnections: async (peerUrl, timeoutMs) => roundTrip(timeoutMs, () => {
+        const node = etcd.findNodeByPeerUrl(peerUrl)
+        if (node === undefined || !network.areConnected(name, node.host)) return undefined
+        return !node.isUp && this.options.findChallenge(peerUrl) === undefined
+      }, false),
       readSettings: async () => ({})
     }
   }

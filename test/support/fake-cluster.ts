@@ -13,6 +13,8 @@ export interface FakeCluster extends AdmissionDeps {
   readonly store: MemoryStore
   /** Maps hostnames to IP addresses. Unlisted names resolve to themselves, except that `*.invalid` fails. */
   readonly hosts: Map<string, string>
+  /** Looks up `hosts`. Replace it to return several addresses. */
+  resolveHost: AdmissionDeps['resolveHost']
   /** The current member list. Tests may modify it directly. */
   members: Member[]
   /** Overrides peer port states. The default is `member` for a started member and `unreachable` otherwise. */
@@ -23,6 +25,8 @@ export interface FakeCluster extends AdmissionDeps {
   readonly partitioned: Set<MemberId>
   /** Maps each peer URL to the challenge of the joiner that listens there. */
   readonly challenges: Map<string, string>
+  /** The peer URLs that refuse connections. */
+  readonly closedPorts: Set<string>
   /** Handles MemberAdd. Replace it to inject faults. */
   addLearner: (peerUrl: string) => Promise<EtcdResult<MemberId>>
   /** Handles MemberPromote. Replace it to inject faults. */
@@ -79,6 +83,7 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
     appliedIndexes: new Map(),
     partitioned: new Set(),
     challenges: new Map(),
+    closedPorts: new Set(),
     readLatencyMs: 0,
     noQuorum: false,
     authError: undefined,
@@ -126,6 +131,7 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
         return [id, { status: buildStatus(cluster.appliedIndexes.get(id)), peer }]
       })),
       hasLease: async ({ id }) => !cluster.partitioned.has(id),
+      refusesConnections: async peerUrl => cluster.closedPorts.has(peerUrl),
       readSettings: async () => ({}),
       verifyJoiner: async (peerUrl, challenge) => cluster.challenges.get(peerUrl) === challenge
     }

@@ -83,6 +83,7 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     lock: undefined,
     pendingOwner: undefined,
     unreachable: [],
+    replacements: [],
     queue: [],
     pause: undefined,
     records: new Map(),

@@ -1,7 +1,7 @@
 /** Derives member ownership and token usage from the join records. */
 import { normalizePeerUrl } from './peer-url.ts'
 import { isPending } from './types.ts'
-import type { ClusterView, JoinerIdentity, JoinRequest, ObservedMember, Owner, TokenScope } from './types.ts'
+import type { ClusterView, HostProof, JoinerIdentity, JoinRequest, ObservedMember, Owner, TokenScope } from './types.ts'
 
 /**
  * The evidence that a joiner owns an existing member, from strongest to weakest.
@@ -29,6 +29,20 @@ export function evaluateClaim (view: ClusterView, member: ObservedMember, reques
  */
 function matchesByTokenAlone (owner: Owner, { token, secretHash }: JoinRequest): boolean {
   return owner.secretHash === undefined && secretHash === undefined && owner.tokenId === token?.id
+}
+
+/**
+ * Returns the host proof that the server should try to verify, or undefined if the joiner is not eligible for one.
+ * A host proof is not a {@link Claim}: it only shortens the wait for a dead member, and never grants its membership.
+ */
+export function selectHostProof (view: ClusterView, request: JoinRequest): HostProof | undefined {
+  const { node, peerUrl, token, challenge, secretHash } = request
+  const member = view.members.find(({ normalizedPeerUrls }) => normalizedPeerUrls.includes(peerUrl))
+  if (member?.name !== node || (token !== undefined && isTokenExhausted(view, token))) return undefined
+  if (challenge !== undefined) return { kind: 'challenge', member: member.id }
+  // The weaker proof exists for k0s. A node that has used a secret runs `lockkeeper join`, which answers challenges.
+  const isK0s = secretHash === undefined && findOwner(view, member)?.secretHash === undefined
+  return isK0s ? { kind: 'source-address', member: member.id } : undefined
 }
 
 /** Returns a member's owner, or undefined if the member was added externally and is unclaimed. */

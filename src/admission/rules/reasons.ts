@@ -165,9 +165,17 @@ export const REASONS = {
     status: 503,
     title: 'A member is down',
     meaning: 'Too few voters are ready to keep quorum after the change, a voter is down and this etcd version ' +
-      'requires all voters (up to 3.5.29 and 3.6.10), or the member being replaced may still be alive.',
+      'requires all voters (up to 3.5.29 and 3.6.10), or the member being replaced is still alive.',
     retryAfter: 10,
     remediation: 'Start or remove the unavailable member.'
+  },
+  ReplacementDelayed: {
+    status: 503,
+    title: 'The joiner is waiting to replace a voter',
+    meaning: 'A voter with this name and peer URL is down, but may only be restarting. The error detail gives the ' +
+      'time left. A joiner that cannot prove that it is that node waits for `--replace-after`.',
+    retryAfter: 5,
+    remediation: 'Wait, or remove the voter with the command in the error detail if it is permanently lost.'
   },
   NoQuorum: {
     status: 503,

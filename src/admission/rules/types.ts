@@ -154,6 +154,20 @@ export interface UnreachableJoiner {
   readonly leaseId: string
 }
 
+/** The time that a joiner must still wait before it can replace a voter. */
+export interface ReplacementDelay {
+  readonly memberId: MemberId
+  readonly remainingMs: number
+  /** Whether the joiner proved that it owns the voter or runs on its host. */
+  readonly isVerified: boolean
+}
+
+/** A joiner that is waiting to replace a voter. */
+export interface WaitingReplacement extends ReplacementDelay {
+  /** When `remainingMs` was measured. An RFC 3339 timestamp, for display only. */
+  readonly recordedAt: string
+}
+
 export interface Pause {
   readonly user: string
   readonly reason: string
@@ -214,6 +228,7 @@ export interface ClusterView {
   /** Oldest first. */
   readonly queue: readonly QueueEntry[]
   readonly unreachable: readonly UnreachableJoiner[]
+  readonly replacements: readonly WaitingReplacement[]
   readonly pause: Pause | undefined
   /** Oldest first. */
   readonly records: ReadonlyMap<MemberId, JoinRecord>
@@ -227,6 +242,16 @@ export interface TokenScope {
   readonly node: string | undefined
   /** The maximum number of members that can join with the token, or undefined if unlimited. */
   readonly uses: number | undefined
+}
+
+/**
+ * Evidence that a joiner runs on a member's host, and that the member's etcd does not.
+ * - challenge: the joiner answered the reachability challenge at the member's peer URL.
+ * - source-address: the request came from the member's address, where the peer port refuses connections.
+ */
+export interface HostProof {
+  readonly kind: 'challenge' | 'source-address'
+  readonly member: MemberId
 }
 
 /** A syntactically valid join request. */
@@ -248,6 +273,10 @@ export interface JoinRequest {
   readonly secretHash?: string | undefined
   /** The HMAC key for the reachability challenge. Not sent by k0s. */
   readonly challenge?: string | undefined
+  /** The IP address that the request came from. Undefined if it cannot be trusted to identify the joiner's host. */
+  readonly sourceAddress?: string | undefined
+  /** Set by the server once it has verified the proof. */
+  readonly hostProof?: HostProof
   /** Whether the joiner retries until it is admitted. Only such joiners are listed as unreachable in `status`. */
   readonly isWaiting?: boolean
 }
@@ -256,6 +285,7 @@ export interface JoinRequest {
 export type WaitReason =
   | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
   | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
+  | 'ReplacementDelayed'
 
 /** Non-retryable reasons. */
 export type RefusalReason =
@@ -268,6 +298,8 @@ export interface Wait {
   readonly detail: string
   /** Set if the cause affects only this joiner, which therefore must not hold up the queue. */
   readonly isJoinerSpecific?: true
+  /** Set if the reason is `ReplacementDelayed`. */
+  readonly replacement?: ReplacementDelay
 }
 
 export interface Refusal {

@@ -18,10 +18,15 @@ import {
 } from './quorum.ts'
 import { REASONS } from './reasons.ts'
 import { hexId, isPending, isStarted, mustWait, refuse } from './types.ts'
-import type { ClusterView, JoinRequest, MemberId, ObservedMember, Refusal, Wait } from './types.ts'
+import type { ClusterView, HostProof, JoinRequest, MemberId, ObservedMember, Refusal, Wait } from './types.ts'
 
 /** How long a member must be unreachable before its owner can replace it. Longer than an etcd restart. */
 const OWNER_REPLACE_AFTER_MS = 10_000
+/** The same delay for a joiner on the member's host. systemd waits 10 s before it even restarts a failed k0s. */
+const HOST_REPLACE_AFTER_MS: Readonly<Record<HostProof['kind'], number>> = {
+  'challenge': OWNER_REPLACE_AFTER_MS,
+  'source-address': 20_000
+}
 /** A join normally takes seconds, so a learner that has been pending for this long is considered stuck. */
 const STUCK_AFTER_MS = 30_000
 
@@ -54,6 +59,8 @@ interface ExistingMembership {
   readonly isResumable: boolean
   /** How long the member must be unreachable before this joiner can replace it. */
   readonly replaceAfterMs: number
+  /** Whether the joiner proved that it owns the member or runs on its host. */
+  readonly isVerified: boolean
 }
 
 /** Returns the verdict on a join request. The first check that matches decides. */
@@ -103,9 +110,10 @@ export function persistentBlocker (view: ClusterView, policy: Policy): Wait | Re
   return isStuck ? admissionBlocker(view, policy) : checkAdmissionOpen(view) ?? checkReadyToGrow(view, policy)
 }
 
-/** Reports whether a verdict is a refusal, or a wait that will not clear as the queue advances. */
+/** Reports whether a verdict is a refusal, or a wait that will not clear shortly or as the queue advances. */
 export function isPersistentBlocker (verdict: Verdict): verdict is Wait | Refusal {
-  return verdict.kind === 'refuse' || (verdict.kind === 'wait' && REASONS[verdict.reason].retryAfter !== 'estimate')
+  if (verdict.kind !== 'wait') return verdict.kind === 'refuse'
+  return REASONS[verdict.reason].retryAfter !== 'estimate' && verdict.replacement?.isVerified !== true
 }
 
 function findExistingMembership (
@@ -116,11 +124,19 @@ function findExistingMembership (
   const claim = evaluateClaim(view, member, request)
   const isVerifiedOwner = claim === 'secret' || claim === 'bound-token'
   const isDataLost = isVerifiedOwner && request.dataLost === member.id
-  if (isDataLost) return { member, claim, isDataLost, isResumable: false, replaceAfterMs: 0 }
+  if (isDataLost) return { member, claim, isDataLost, isResumable: false, replaceAfterMs: 0, isVerified: true }
 
   const isOwner = isVerifiedOwner || (claim === 'same-token' && isPending(member))
-  const replaceAfterMs = isOwner ? OWNER_REPLACE_AFTER_MS : policy.replaceAfterMs
-  return { member, claim, isDataLost, isResumable: !isMarkedForRemoval(view, member), replaceAfterMs }
+  const hostProof = request.hostProof?.member === member.id ? request.hostProof : undefined
+  const hostDelayMs = hostProof === undefined ? Infinity : HOST_REPLACE_AFTER_MS[hostProof.kind]
+  return {
+    member,
+    claim,
+    isDataLost,
+    isResumable: !isMarkedForRemoval(view, member),
+    replaceAfterMs: isOwner ? OWNER_REPLACE_AFTER_MS : Math.min(hostDelayMs, policy.replaceAfterMs),
+    isVerified: isOwner || hostProof !== undefined
+  }
 }
 
 function isMarkedForRemoval (view: ClusterView, member: ObservedMember): boolean {
@@ -255,18 +271,28 @@ function checkChangeInProgress (view: ClusterView, heldLockRevision?: bigint): W
 }
 
 /** Row 10: delays replacing a voter until it is confirmed dead and can be removed without losing quorum. */
-function checkReadyToReplace (view: ClusterView, { member, replaceAfterMs }: ExistingMembership): Wait | undefined {
+function checkReadyToReplace (view: ClusterView, existing: ExistingMembership): Wait | undefined {
+  const { member, replaceAfterMs } = existing
   const cannotReplace = (cause: string): Wait =>
     mustWait('MemberDown', `cannot replace ${formatMember(member)}: ${cause}`)
 
   if (member.alive) return { ...cannotReplace('its old process is still responding'), isJoinerSpecific: true }
-  if (member.unreachableForMs < replaceAfterMs) {
-    const cause = `it may be restarting. Wait until it has been unreachable for ${formatDuration(replaceAfterMs)}, ` +
-      `or run ${formatRemoveCommand(member)} if it is permanently lost`
-    return { ...cannotReplace(cause), isJoinerSpecific: true }
-  }
-  if (canRemoveSafely(view, member)) return undefined
-  return cannotReplace(`the remaining voters would not have quorum${missingVotersSuffix(view)}`)
+  const isDelayed = member.unreachableForMs < replaceAfterMs
+  if (canRemoveSafely(view, member)) return isDelayed ? delayReplacement(existing) : undefined
+  const wait = cannotReplace(`the remaining voters would not have quorum${missingVotersSuffix(view)}`)
+  return isDelayed ? { ...wait, isJoinerSpecific: true } : wait
+}
+
+function delayReplacement ({ member, replaceAfterMs, isVerified }: ExistingMembership): Wait {
+  const remainingMs = Math.ceil((replaceAfterMs - member.unreachableForMs) / 1_000) * 1_000
+  const cause = isVerified
+    ? 'The joiner is verified as that node'
+    : 'The member may be restarting, and the server cannot verify that the joiner runs on its host (--replace-after)'
+  const detail = `the joiner can replace ${formatMember(member)} in ${formatDuration(remainingMs)}, once that member ` +
+    `has been down for ${formatDuration(replaceAfterMs)}. ${cause}. ` +
+    `To skip the wait, run ${formatRemoveCommand(member)}`
+  const replacement = { memberId: member.id, remainingMs, isVerified }
+  return { ...mustWait('ReplacementDelayed', detail), isJoinerSpecific: true, replacement }
 }
 
 /** Rows 11 and 12: requires room for another member, and enough healthy voters to add it safely. */

@@ -2,7 +2,9 @@
 import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { KeyValue } from '../ports.ts'
-import type { JoinerIdentity, JoinRecord, LockValue, MemberId, Pause, ReplicaInfo } from '../rules/types.ts'
+import type {
+  JoinerIdentity, JoinRecord, LockValue, MemberId, Pause, ReplicaInfo, WaitingReplacement
+} from '../rules/types.ts'
 
 /** Parses JSON text. Returns undefined for a malformed value. */
 type Parser<T> = (text: string) => T | undefined
@@ -37,6 +39,12 @@ export const parseJoiner = createParser<JoinerIdentity>({
 export const parseLockValue = createParser<LockValue>({
   required: { node: STRING, peerAddress: STRING, replica: STRING, since: STRING },
   optional: { tokenId: STRING, secretHash: STRING, memberId: UINT64, message: STRING }
+})
+
+/** Parses the entry of a joiner that is waiting to replace a voter. */
+export const parseReplacement = createParser<WaitingReplacement>({
+  required: { memberId: UINT64, remainingMs: NUMBER, isVerified: BOOLEAN, recordedAt: STRING },
+  optional: {}
 })
 
 /** Parses the value of the pause key. */

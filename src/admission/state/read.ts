@@ -1,24 +1,27 @@
 /** Builds and decodes the transaction that reads all admission state at a single revision. */
 import type { ReadOp, TxnReply } from '../ports.ts'
 import type { ClusterView, LockValue, Member, Pause } from '../rules/types.ts'
-import { parseJoiner, parseLockValue, parsePause, parseReplica } from './codec.ts'
+import { parseJoiner, parseLockValue, parsePause, parseReplacement, parseReplica } from './codec.ts'
 import type { Decoder } from './codec.ts'
 import { LOCK_KEY, PENDING_OWNER_KEY } from './join-lock.ts'
 import { PAUSE_KEY } from './pause.ts'
 import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
 import { decodeRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
+import { REPLACEMENTS_PREFIX } from './replacements.ts'
 import { REPLICAS_PREFIX } from './replicas.ts'
 import { decodeUnreachable, UNREACHABLE_PREFIX } from './unreachable.ts'
 
 /** The part of the view that is stored under Lockkeeper's prefix. */
-export type StoredState =
-  Pick<ClusterView, 'lock' | 'pendingOwner' | 'queue' | 'unreachable' | 'pause' | 'replicas' | 'records'>
+export type StoredState = Pick<
+  ClusterView, 'lock' | 'pendingOwner' | 'queue' | 'unreachable' | 'replacements' | 'pause' | 'replicas' | 'records'
+>
 
 export const EMPTY_STATE: StoredState = {
   lock: undefined,
   pendingOwner: undefined,
   queue: [],
   unreachable: [],
+  replacements: [],
   pause: undefined,
   replicas: [],
   records: new Map()
@@ -35,6 +38,7 @@ export function buildStateReads (lastRevision: bigint): ReadOp[] {
     { op: 'get', key: PENDING_OWNER_KEY },
     { op: 'range', prefix: QUEUE_PREFIX },
     { op: 'range', prefix: UNREACHABLE_PREFIX },
+    { op: 'range', prefix: REPLACEMENTS_PREFIX },
     { op: 'get', key: PAUSE_KEY },
     { op: 'range', prefix: REPLICAS_PREFIX },
     { op: 'range', prefix: RECORDS_PREFIX, ...lastRevision > 0n ? { minModRevision: lastRevision + 1n } : {} }
@@ -45,7 +49,10 @@ export function buildStateReads (lastRevision: bigint): ReadOp[] {
 export function decodeState (
   { reads }: TxnReply, members: readonly Member[], cachedRecords: StoredState['records'], decode: Decoder
 ): StoredState {
-  const [lock = [], pendingOwner = [], queue = [], unreachable = [], pause = [], replicas = [], records = []] = reads
+  const [
+    lock = [], pendingOwner = [], queue = [], unreachable = [], replacements = [], pause = [], replicas = [],
+    records = []
+  ] = reads
   const [lockValue = MALFORMED_LOCK] = decode(lock, ({ value }) => parseLockValue(value))
   const [pauseValue = MALFORMED_PAUSE] = decode(pause, ({ value }) => parsePause(value))
   return {
@@ -53,6 +60,7 @@ export function decodeState (
     pendingOwner: decode(pendingOwner, ({ value }) => parseJoiner(value))[0],
     queue: decode(queue, decodeQueueEntry).sort((a, b) => a.createRevision < b.createRevision ? -1 : 1),
     unreachable: decode(unreachable, decodeUnreachable),
+    replacements: decode(replacements, ({ value }) => parseReplacement(value)),
     pause: pause[0] && pauseValue,
     replicas: decode(replicas, ({ value }) => parseReplica(value)),
     records: mergeRecords(cachedRecords, decode(sortByModRevision(records), decodeRecord), members)

@@ -7,6 +7,7 @@ import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { unavailableFinding } from '../../diagnostics/findings.ts'
 import type { Finding } from '../../diagnostics/findings.ts'
+import { formatReplacementTime } from '../../diagnostics/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportMembers } from '../../diagnostics/status-report.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -106,6 +107,9 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
     lines.push(`Joining: ${lock.node} (${lock.peerAddress})${lock.message === null ? '' : `; ${lock.message}`}`)
   }
   if (queue.length > 0) lines.push(`Queued: ${queue.map(({ node }) => node).join(', ')}`)
+  for (const entry of admission.replacements) {
+    lines.push(`Waiting: ${entry.node}, to replace member ${entry.memberId} ${formatReplacementTime(entry)}`)
+  }
   if (blocker === null) {
     lines.push('Admission: open')
   } else if (findings.length === 0) {

@@ -4,6 +4,7 @@ import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberId, MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
 import { parseVersion, requiresAllVoters } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
+import { refusesConnections } from './closed-port.ts'
 import { hasAppliedLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
@@ -73,6 +74,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       const results = await Promise.all(urls.map(async url => hasAppliedLease(peerClient, url, leaseId, timeoutMs)))
       return results.includes(true)
     },
+    refusesConnections,
     readSettings: clients.settings,
     verifyJoiner: async (peerUrl, challenge, timeoutMs) => verifyChallenge(peerClient, peerUrl, challenge, timeoutMs)
   }

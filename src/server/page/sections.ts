@@ -6,6 +6,7 @@ import { hexId } from '../../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
 import type { AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
 import { unavailableFinding } from '../../diagnostics/findings.ts'
+import { formatReplacementTime } from '../../diagnostics/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportJoins, reportMembers } from '../../diagnostics/status-report.ts'
 import { formatSize } from '../../lib/size.ts'
 
@@ -137,10 +138,18 @@ function catchUpPercent (view: ClusterView, { id, role }: MemberSummary): number
   return Math.min(100, Number(learner.raftAppliedIndex * 100n / leader.raftIndex))
 }
 
-function renderAdmission (view: ClusterView, { lock, queue }: AdmissionStatus): string {
+function renderAdmission (view: ClusterView, { lock, queue, replacements }: AdmissionStatus): string {
   return html`!${renderCurrentJoin(view, lock)}
 <h3 class="queue">Queue</h3>
-!${renderQueue(queue)}`
+!${renderQueue(queue)}!${renderReplacements(replacements)}`
+}
+
+function renderReplacements (replacements: AdmissionStatus['replacements']): string {
+  if (replacements.length === 0) return ''
+  return html`<h3 class="queue">Waiting to rejoin</h3><ol class="queue">!${replacements.map(entry => {
+    const details = `replaces its old member ${formatReplacementTime(entry)}`
+    return html`<li><span>${entry.node}</span> <span class="details">${details}</span></li>`
+  })}</ol>`
 }
 
 function renderCurrentJoin (view: ClusterView, lock: AdmissionStatus['lock']): string {

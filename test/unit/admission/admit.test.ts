@@ -118,7 +118,7 @@ t.test('does not replace a dead voter that recovers just after the lock is acqui
 t.test('does not replace a dead voter that recovers during the reachability challenge', async t => {
   const { cluster, join, m3 } = await setUpDeadVoter(t)
   cluster.prober.verifyJoiner = async () => {
-    cluster.peerPorts.set(m3, 'member')
+    if (findLock(cluster) !== undefined) cluster.peerPorts.set(m3, 'member')
     return true
   }
   const call = join({ ...request('m3'), challenge: 'challenge' })

@@ -38,6 +38,26 @@ t.test('withholds the cluster CA while joins are blocked, since old k0s treats i
   t.equal(await fetchStatus(), 200, 'served to the host of that voter, which may have lost its data')
 })
 
+t.test('accepts a source address as proof only on a direct connection with a token for the CA keys', async t => {
+  const { app, authorize, cluster } = await createTestApp(t, WITH_CLUSTER_CA, { trustProxy: ['10.0.0.8'] })
+  const [withKeys, noKeys] = [await authorize({ caKeys: true }), await authorize()]
+  const fetchCa = async (remoteAddress: string, headers = {}) =>
+    app.inject({ url: '/v1beta1/ca', remoteAddress, headers: { ...withKeys, ...headers } })
+  cluster.members = ['m1', 'm2', 'm3'].map(name => voter(name))
+  cluster.peerPorts.set(voter('m3').id, 'unreachable')
+  cluster.hosts.set('m3.example', '10.0.0.3')
+  cluster.closedPorts.add('https://10.0.0.3:2380').add('https://10.0.0.8:2380')
+  await cluster.clock.advance(6_000)
+  const delayed = { statusCode: 503, body: /can replace m3 .*--replace-after/ }
+  t.match(await fetchCa('::ffff:10.0.0.3'), { statusCode: 200 })
+  t.match(await fetchCa('10.0.0.9', { 'x-forwarded-for': '10.0.0.3' }), { body: /10\.0\.0\.9, so .* new node/ })
+  t.match(await fetchCa('10.0.0.8', { 'x-forwarded-for': '10.0.0.3' }), delayed, 'a forwarded address')
+  t.match(await fetchCa('10.0.0.3', { 'x-forwarded-for': '10.0.0.9' }), delayed, 'an HTTP proxy on that host')
+  t.match(await app.inject({ ...buildJoinRequest('m3', noKeys), remoteAddress: '10.0.0.3' }), delayed, 'no CA keys')
+  cluster.hosts.set('m3.example', '10.0.0.8')
+  t.match(await fetchCa('10.0.0.8'), delayed, 'a declared TCP proxy on that host')
+})
+
 t.test('releases the CA keys only to tokens created with caKeys', async t => {
   const { app, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
   const [noKeys, withKeys] = [await authorize(), await authorize({ caKeys: true })]

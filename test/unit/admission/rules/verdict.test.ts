@@ -250,12 +250,21 @@ const rows: Record<string, Record<string, Case>> = {
   'row 10: dead voter with the same name and peer URL': {
     'replaces the voter after --replace-after':
       [view([m1, m2, longDead(m3)]), request('m3'), { kind: 'replace', remove: fakeMemberId('m3') }],
-    'waits until --replace-after has elapsed':
-      [view([m1, m2, dead(m3, policy.replaceAfterMs - 1)]), request('m3'), waits('MemberDown'), /for 5m/],
+    'waits until --replace-after has elapsed': [
+      view([m1, m2, dead(m3, policy.replaceAfterMs - 1)]), request('m3'), waits('ReplacementDelayed'), /in 1s,.*for 5m/
+    ],
+    'ignores a host proof for a previous member ID': [
+      view([m1, m2, dead(m3, 60_000)]),
+      request('m3', { hostProof: { kind: 'challenge', member: fakeMemberId('previous') } }),
+      waits('ReplacementDelayed'),
+      /in 4m,/
+    ],
+    'promises no time if the remaining voters would not have quorum':
+      [view([m1, dead(m2), dead(m3)]), request('m3'), waits('MemberDown'), /not have quorum/],
     'ignores a data loss report without proof of ownership': [
       view([m1, m2, dead(m3, 60_000)]),
       request('m3', { ...otherToken, dataLost: fakeMemberId('m3') }),
-      waits('MemberDown')
+      waits('ReplacementDelayed')
     ],
     'replaces after 10 s if the token is bound to the node':
       [view([m1, m2, dead(m3, 10_000)]), request('m3', boundToken('m3')), { kind: 'replace' }],
