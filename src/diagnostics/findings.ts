@@ -1,7 +1,11 @@
 /** Derives findings from a cluster view for `status`, `doctor` and the status page. */
+import {
+  explainForeignPeer, foreignPeerRemediation, hasNoContact, noContactRemediation
+} from '../admission/rules/diagnosis.ts'
+import { FOREIGN_PEER_GRACE_MS } from '../admission/rules/plan.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import {
-  areDisconnected, displayName, explainForeignPeer, explainPending, formatMember, missingVoters, pendingMembers
+  areDisconnected, displayName, explainPending, formatMember, missingVoters, pendingMembers
 } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
@@ -93,7 +97,7 @@ function diagnoseMissingVoter (
   if (voter.peer === 'foreign') {
     return errorFinding(
       `${label} is unavailable: ${explainForeignPeer(voter)}.`,
-      `Run ${removeCommand} before rejoining the node.`
+      `${foreignPeerRemediation(view, voter)}. To continue without that host, run ${removeCommand}.`
     )
   }
   const message = isStarted(voter) ? `${label} is not responding.` : `${label} counts toward quorum but is not running.`
@@ -142,25 +146,27 @@ function diagnosePendingLearners (view: ClusterView, policy: Policy, nowMs: numb
     if (view.lock === undefined && view.replicas.length === 0) {
       return errorFinding(message, 'No server is running to complete the join. Start one with `lockkeeper serve`.')
     }
-    return pendingLearnerFinding(learner, message, policy)
+    return pendingLearnerFinding(view, learner, message, policy)
   })
 }
 
 function needsAttention (view: ClusterView, learner: ObservedMember, nowMs: number): boolean {
   const addedAt = view.records.get(learner.id)?.addedAt ?? view.lock?.value.since ?? ''
   const isSlow = learner.unreachableForMs >= SLOW_JOIN_MS || nowMs - Date.parse(addedAt) >= SLOW_JOIN_MS
-  return isSlow || learner.peerUnreachableForMs > 0 || learner.tlsError !== undefined
+  return isSlow || learner.peer === 'foreign' || learner.peerUnreachableForMs > 0 || learner.tlsError !== undefined
 }
 
-function pendingLearnerFinding (learner: ObservedMember, message: string, policy: Policy): Finding {
+function pendingLearnerFinding (view: ClusterView, learner: ObservedMember, message: string, policy: Policy): Finding {
+  const timeoutMs = learner.peer === 'foreign' ? FOREIGN_PEER_GRACE_MS : policy.startTimeoutMs
   const impact = 'The learner blocks other joins, and will be evicted if the problem persists for ' +
-    `${formatDuration(policy.startTimeoutMs)}.`
+    `${formatDuration(timeoutMs)}.`
   // In these two cases the message already identifies what to fix.
   if (learner.peer === 'foreign' || learner.tlsError !== undefined) return errorFinding(message, impact)
   if (learner.peerUnreachableForMs > 0) {
     const fix = 'Open that port to the other members, or rejoin with the correct `--peer-url`.'
     return errorFinding(message, `${fix} ${impact}`)
   }
+  if (hasNoContact(learner)) return errorFinding(message, `${noContactRemediation(view, learner)}. ${impact}`)
   if (!learner.alive) {
     const fix = `Check the learner's log, and verify that the other members can reach ${learner.peerUrls.join(', ')}.`
     return errorFinding(message, `${fix} ${impact}`)

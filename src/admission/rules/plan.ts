@@ -1,11 +1,12 @@
 /** Plans the reconciler's next step for a pending member, without side effects. */
+import { explainForeignLearner, explainNoContact, hasNoContact, noContactRemediation } from './diagnosis.ts'
 import type { Policy } from './policy.ts'
-import { canRemoveSafely, explainForeignPeer, promotionBlocker } from './quorum.ts'
+import { canRemoveSafely, promotionBlocker } from './quorum.ts'
 import { isPending, isStarted } from './types.ts'
 import type { ClusterView, MemberId, ObservedMember } from './types.ts'
 
 /** k0s may send its join request shortly before it stops an etcd that is left over from an earlier run. */
-const FOREIGN_PEER_GRACE_MS = 30_000
+export const FOREIGN_PEER_GRACE_MS = 30_000
 /** The slowest expected snapshot transfer: 1 MB/s, as on a slow link between sites. */
 const MIN_TRANSFER_BYTES_PER_MS = 1_000
 
@@ -38,7 +39,8 @@ export function planNextStep (view: ClusterView, id: MemberId, elapsedMs: number
   const cause = findEvictionCause(view, member, elapsedMs, policy)
   if (cause !== undefined) return { kind: 'evict', member, message: cause }
   const blocker = promotionBlocker(view, member)
-  return blocker === undefined ? { kind: 'promote', member } : { kind: 'wait', message: blocker }
+  if (blocker === undefined) return { kind: 'promote', member }
+  return { kind: 'wait', message: hasNoContact(member) ? `${blocker}. ${noContactRemediation(view, member)}` : blocker }
 }
 
 /** Returns a message if the learner must be evicted, or undefined if it can stay. */
@@ -47,7 +49,7 @@ function findEvictionCause (
 ): string | undefined {
   const record = view.records.get(learner.id)
   if (record?.evictingAt !== undefined) return record.message ?? 'removal was requested'
-  const cause = checkDataLoss(view, learner, elapsedMs, policy) ?? checkForeignPeer(learner, elapsedMs)
+  const cause = checkDataLoss(view, learner, elapsedMs, policy) ?? checkForeignPeer(view, learner, elapsedMs)
   if (cause !== undefined) return cause
   return isStarted(learner)
     ? checkCatchUpTimeouts(learner, elapsedMs, policy)
@@ -62,9 +64,9 @@ function checkDataLoss (
 }
 
 /** An etcd with another cluster's data can never join, so there is no point in waiting for the start timeout. */
-function checkForeignPeer (learner: ObservedMember, elapsedMs: number): string | undefined {
+function checkForeignPeer (view: ClusterView, learner: ObservedMember, elapsedMs: number): string | undefined {
   const isGraceOver = Math.min(learner.unreachableForMs, elapsedMs) >= FOREIGN_PEER_GRACE_MS
-  return learner.peer === 'foreign' && isGraceOver ? explainForeignPeer(learner) : undefined
+  return learner.peer === 'foreign' && isGraceOver ? explainForeignLearner(view, learner) : undefined
 }
 
 function checkStartTimeouts (
@@ -72,7 +74,8 @@ function checkStartTimeouts (
 ): string | undefined {
   const unreachableForMs = learner.alive ? 0 : Math.min(elapsedMs, learner.unreachableForMs)
   if (unreachableForMs >= policy.startTimeoutMs) {
-    return `the member never started and was unreachable for ${formatSeconds(unreachableForMs)}`
+    return `${explainNoContact(learner)} (no response for ${formatSeconds(unreachableForMs)}). ` +
+      noContactRemediation(view, learner)
   }
   // The learner may be receiving a snapshot, but an unrelated process could also be listening on that port.
   // Extend the timeout only by the time that the transfer could take.

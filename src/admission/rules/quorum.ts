@@ -1,4 +1,5 @@
 /** Quorum arithmetic, the safety checks built on it, and member descriptions for messages. */
+import { explainForeignLearner, explainNoContact } from './diagnosis.ts'
 import { hexId, isPending, isStarted } from './types.ts'
 import type { ClusterView, ObservedMember } from './types.ts'
 
@@ -69,14 +70,14 @@ export function promotionBlocker (view: ClusterView, learner: ObservedMember): s
   const record = view.records.get(learner.id)
   if (record?.evictingAt !== undefined) return `eviction in progress: ${record.message ?? 'removal was requested'}`
   if (record?.dataLost === true) return 'the member lost its data and will be evicted'
-  return checkLearnerReady(learner) ?? checkClusterReady(view)
+  return checkLearnerReady(view, learner) ?? checkClusterReady(view)
 }
 
-function checkLearnerReady (learner: ObservedMember): string | undefined {
+function checkLearnerReady (view: ClusterView, learner: ObservedMember): string | undefined {
   const loading = 'the member is still loading the cluster\'s data'
-  if (learner.peer === 'foreign') return explainForeignPeer(learner)
+  if (learner.peer === 'foreign') return explainForeignLearner(view, learner)
   if (learner.tlsError !== undefined) return `peers reject the member because its certificate ${learner.tlsError}`
-  if (!isStarted(learner)) return learner.alive ? loading : 'the member has not started'
+  if (!isStarted(learner)) return learner.alive ? loading : explainNoContact(learner)
   if (learner.ready) return undefined
   if (!learner.alive) return 'the member is not responding'
   return learner.peerUnreachableForMs > 0 ? `the peer URL ${learner.peerUrls.join(', ')} is unreachable` : loading
@@ -97,16 +98,6 @@ function checkClusterReady (view: ClusterView): string | undefined {
 export function explainPending (view: ClusterView, member: ObservedMember): string | undefined {
   const lock = view.lock?.value
   return promotionBlocker(view, member) ?? (lock?.memberId === member.id ? lock.message : undefined)
-}
-
-/**
- * Explains a cluster ID mismatch at a member's peer URL, and how to fix it.
- * k0s (as of 1.36) bootstraps a new cluster if it cannot reach the existing members' peer ports for two minutes.
- */
-export function explainForeignPeer ({ peerUrls }: ObservedMember): string {
-  return `the etcd at ${peerUrls.join(', ')} belongs to another cluster. ` +
-    'k0s bootstraps a new cluster if it cannot reach port 2380 on the existing members. ' +
-    'Open that port, run `k0s reset` on the joining host, and join again'
 }
 
 /** Returns a member's name. An unstarted member has none, so this falls back to its join record and then its ID. */

@@ -1,0 +1,28 @@
+/** Tests the findings for members that do not respond or belong to another cluster. */
+import t from 'tap'
+import type { JoinRecord, ObservedMember } from '../../../../src/admission/rules/types.ts'
+import { collectFindings } from '../../../../src/diagnostics/findings.ts'
+import { dead, lockHeldFor, policy, records, unstarted, view, voter } from '../../../support/views.ts'
+
+function diagnose (member: ObservedMember, record: Partial<JoinRecord> = {}): string {
+  const cluster = view([voter('m1'), voter('m2'), member], { records: records({ n: record }), lock: lockHeldFor('n') })
+  return collectFindings(cluster, policy).map(({ message, remediation }) => `${message} ${remediation}`).join('\n')
+}
+
+t.test('names the port for an unresponsive learner, and `k0s reset` only if it may run k0s', async t => {
+  const learner = unstarted('n', { unreachableForMs: 30_000 })
+  t.match(diagnose(learner), /open port 2380.*k0s reset/)
+  t.notMatch(diagnose(learner, { secretHash: 'secret' }), /k0s/)
+})
+
+t.test('quotes the grace period for a learner of another cluster', async t => {
+  t.match(diagnose(unstarted('n', { peer: 'foreign' })), /port 2380.*persists for 30s/)
+})
+
+t.test('does not blame the port for a split that predates Lockkeeper', async t => {
+  for (const member of [dead(voter('n')), unstarted('n', { isLearner: false }), unstarted('n')]) {
+    const text = diagnose({ ...member, peer: 'foreign' }, { origin: 'adopted' })
+    t.match(text, /another cluster.*k0s reset/)
+    t.notMatch(text, /\bport\b/)
+  }
+})
