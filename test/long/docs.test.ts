@@ -58,6 +58,8 @@ async function runCodeBlocks (page: string, [first, ...rest]: Machines, heading?
     'On every other host': rest,
     'On every other host, with that token': rest,
     'On the host to remove': rest.slice(-1),
+    // Requires kubeadm and a Kubernetes control plane.
+    'On every new control plane node': [],
     'In a clone': []
   }
   const text = readFileSync(join(REPO_ROOT, 'docs', page), 'utf8')
