@@ -62,6 +62,12 @@ export async function preferPort (preferred: number): Promise<number> {
   return preferred
 }
 
+/** Releases the reservations of {@link preferPort}, so that another process can pick the same ports. */
+export function releasePreferredPorts (): void {
+  for (const lock of reservations.values()) lock.close()
+  reservations.clear()
+}
+
 async function claimBlock (): Promise<void> {
   for (let attempt = 0; attempt < 20 * BLOCK_COUNT; attempt++) {
     const first = FIRST_PORT + BLOCK_SIZE * randomInt(BLOCK_COUNT)

@@ -46,8 +46,8 @@ async function readExisting (paths: readonly string[]): Promise<UnitFile[]> {
 export function listAssignments (text: string, directive: string): string[] {
   const lines = text.replace(/^[ \t]*[#;].*\r?\n?/gm, '').replace(/\\\r?\n/g, ' ').split('\n')
   return lines.flatMap(line => {
-    const [, name, value = ''] = /^(\w+)\s*=\s*(.*)$/.exec(line.trim()) ?? []
-    return name === directive ? [value] : []
+    const [, name, value = ''] = /^(\w+)\s*=(.*)$/.exec(line.trim()) ?? []
+    return name === directive ? [value.trim()] : []
   })
 }
 

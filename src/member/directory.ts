@@ -1,11 +1,10 @@
 /** Selects and locks the member directory, which holds the state file, the certificates and etcd's data. */
-import { once } from 'node:events'
-import { mkdir, readdir, stat } from 'node:fs/promises'
-import { createServer } from 'node:net'
+import { mkdir, readdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { hasWal, moveDataAside } from '../etcd/storage/data-dir.ts'
-import { hasErrorCode, ignoreNotFound, UsageError } from '../lib/errors.ts'
+import { tryLockDirectory } from '../lib/directory-lock.ts'
+import { ignoreNotFound, UsageError } from '../lib/errors.ts'
 import { JoinError } from './errors.ts'
 import type { JoinEventListener } from './events.ts'
 import type { MemberDirOptions } from './options.ts'
@@ -49,7 +48,7 @@ export async function lockMemberDir ({ name, dataDir, membersDir }: MemberDirOpt
     const node = (name ?? hostname()) + (suffix === 1 ? '' : `-${suffix}`)
     const directory = dataDir ?? join(parent, node)
     await mkdir(directory, { recursive: true, mode: 0o700 })
-    const release = await tryLock(directory)
+    const release = await tryLockDirectory(directory)
     if (release !== undefined) return { dataDir: directory, node, release }
     if (name !== undefined || dataDir !== undefined) {
       throw new JoinError('DataDirLocked',
@@ -60,27 +59,9 @@ export async function lockMemberDir ({ name, dataDir, membersDir }: MemberDirOpt
 
 /** Reports whether a running joiner has locked a directory. */
 export async function isMemberDirLocked (directory: string): Promise<boolean> {
-  const release = await tryLock(directory)
+  const release = await tryLockDirectory(directory)
   release?.()
   return release === undefined
-}
-
-/**
- * Locks a directory by binding an abstract Unix socket (see unix(7)), which needs no disk space and is released even if
- * the process crashes. The socket is named after the inode, so all paths to the directory share one lock.
- * @returns a function that releases the lock, or undefined if the lock is already held
- */
-async function tryLock (directory: string): Promise<(() => void) | undefined> {
-  const { dev, ino } = await stat(directory, { bigint: true })
-  const server = createServer().unref()
-  try {
-    server.listen(`\0lockkeeper/join/${dev}/${ino}`)
-    await once(server, 'listening')
-    return () => { server.close() }
-  } catch (error) {
-    if (hasErrorCode(error, 'EADDRINUSE')) return undefined
-    throw error
-  }
 }
 
 /**

@@ -29,7 +29,8 @@ export async function rollBackMembership (
   return isRemoved
 }
 
-async function requestRemoval (credentials: JoinToken | undefined, memberId: string): Promise<boolean> {
+/** Asks the join server to remove a pending member. Returns true if the member is no longer in the cluster. */
+export async function requestRemoval (credentials: JoinToken | undefined, memberId: string): Promise<boolean> {
   if (credentials === undefined) return false
   const options = { waitSeconds: REMOVAL_WAIT_SECONDS, signal: AbortSignal.timeout(ROLLBACK_TIMEOUT_MS) }
   const response = await bestEffort(deleteMember(credentials, memberId, options))

@@ -77,7 +77,9 @@ function checkCluster ({ dataDir, runner }: JoinContext, stored: LocalMember, ex
 }
 
 /** Returns the hexadecimal ID of the token's cluster, or undefined if it cannot be determined. */
-async function fetchClusterId ({ token, signal }: JoinContext, params: JoinRequestBody): Promise<string | undefined> {
+export async function fetchClusterId (
+  { token, signal }: Pick<JoinContext, 'token' | 'signal'>, params: JoinRequestBody
+): Promise<string | undefined> {
   try {
     return (await postDryRun(await token(), params, signal)).body.clusterId
   } catch {

@@ -1,0 +1,22 @@
+import { once } from 'node:events'
+import { stat } from 'node:fs/promises'
+import { createServer } from 'node:net'
+import { hasErrorCode } from './errors.ts'
+
+/**
+ * Locks a directory by binding an abstract Unix socket (see unix(7)), which needs no disk space and is released even if
+ * the process crashes. The socket is named after the inode, so all paths to the directory share one lock.
+ * @returns a function that releases the lock, or undefined if the lock is already held
+ */
+export async function tryLockDirectory (directory: string): Promise<(() => void) | undefined> {
+  const { dev, ino } = await stat(directory, { bigint: true })
+  const server = createServer().unref()
+  try {
+    server.listen(`\0lockkeeper/lock/${dev}/${ino}`)
+    await once(server, 'listening')
+    return () => { server.close() }
+  } catch (error) {
+    if (hasErrorCode(error, 'EADDRINUSE')) return undefined
+    throw error
+  }
+}
