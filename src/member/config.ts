@@ -26,12 +26,18 @@ export interface MemberConfig extends MemberSettings {
   readonly extraFlags: ExtraFlags
 }
 
-const FORBIDDEN_FLAGS: ReadonlyArray<readonly [name: RegExp, explanation: string]> = [
+type FlagRule = readonly [name: RegExp, explanation: string]
+
+/** Settings that defeat the joiner's configuration, even if they come from the environment. */
+const UNSAFE_FLAGS: readonly FlagRule[] = [
+  [/^(force-new-cluster|discovery.*)$/, 'it would bootstrap a second cluster'],
+  [/^config-file$/, 'etcd would ignore all other flags, and could bootstrap a second cluster'],
+  [/^wal-dir$/, 'the joiner requires the WAL to be in the data directory']
+]
+const FORBIDDEN_FLAGS: readonly FlagRule[] = [
+  ...UNSAFE_FLAGS,
   [/^(name|data-dir)$/, 'it is a lockkeeper option. Put it before the --'],
   [/^initial-/, 'the joiner sets it from the server\'s response'],
-  [/^(force-new-cluster|discovery.*)$/, 'it would bootstrap a second cluster'],
-  [/^config-file$/, 'etcd would ignore all other flags'],
-  [/^wal-dir$/, 'the joiner requires the WAL to be in the data directory'],
   [/^log-outputs?$/, 'the joiner reads etcd\'s log and forwards it to stderr']
 ]
 /** These levels suppress the warning "the member has been permanently removed". */
@@ -54,6 +60,17 @@ export function parseExtraFlags (args: readonly string[]): ExtraFlags {
     }
   }
   return { args, values }
+}
+
+/** Describes an ETCD_* variable that would defeat the joiner's configuration. Returns undefined if there is none. */
+export function findUnsafeVariable (environment: Readonly<Record<string, string | undefined>>): string | undefined {
+  for (const [variable, value = ''] of Object.entries(environment)) {
+    if (value === '' || (variable === 'ETCD_FORCE_NEW_CLUSTER' && /^(0|f|false)$/i.test(value))) continue
+    const [name = ''] = parseFlags([], new Map([[variable, value]])).keys()
+    const [, explanation] = UNSAFE_FLAGS.find(([pattern]) => pattern.test(name)) ?? []
+    if (explanation !== undefined) return `${variable} is set (${explanation})`
+  }
+  return undefined
 }
 
 /** Builds a member's configuration from its state, its certificates and the user's extra flags. */

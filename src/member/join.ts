@@ -5,10 +5,10 @@
 import { rmdir } from 'node:fs/promises'
 import { stopOrphan } from '../etcd/process/spawn.ts'
 import { EtcdDataError, withRemediation } from '../etcd/storage/data-file.ts'
-import { parseExtraFlags } from './config.ts'
+import { findUnsafeVariable, parseExtraFlags } from './config.ts'
 import type { JoinContext, Membership } from './context.ts'
 import { etcdPidPath, findEtcdDataDir, lockMemberDir, moveEtcdDataAside } from './directory.ts'
-import { JoinRefusedError } from './errors.ts'
+import { JoinRefusedError, MemberUsageError } from './errors.ts'
 import type { JoinOptions } from './options.ts'
 import { adoptMember } from './phases/adopt.ts'
 import { ensureCertificates } from './phases/certificates.ts'
@@ -36,6 +36,7 @@ const DEFAULT_TIMEOUT_MS = 30 * 60_000
 export async function joinCluster (options: JoinOptions): Promise<void> {
   const { etcdFlags = [], checkOnly = false, timeoutMs = DEFAULT_TIMEOUT_MS } = options
   const extraFlags = parseExtraFlags(etcdFlags)
+  if (options.etcdEnvFile !== undefined) checkServiceEnvironment()
   const { dataDir, node, release } = await lockMemberDir(options)
   const runner = selectRunner(options, dataDir)
   const context: JoinContext = { ...options, dataDir, defaultName: node, extraFlags, runner }
@@ -47,6 +48,13 @@ export async function joinCluster (options: JoinOptions): Promise<void> {
     // Best effort: rmdir succeeds only if the join left the directory empty.
     await rmdir(dataDir).catch(() => undefined)
   }
+}
+
+/** A service manager gives etcd the same environment as the joiner. A child process gets no ETCD_* variables. */
+function checkServiceEnvironment (): void {
+  const problem = findUnsafeVariable(process.env)
+  if (problem === undefined) return
+  throw new MemberUsageError('EtcdFlagForbidden', `refusing to configure etcd: ${problem}. Unset the variable`)
 }
 
 /** Runs one attempt. Every attempt starts from the state on disk, so a retry behaves like a restart after a crash. */
