@@ -1,0 +1,94 @@
+/** Applies a list of steps to the host, and undoes them in reverse order if one fails. */
+import { errorMessage, LockkeeperError } from '../lib/errors.ts'
+import type { InstallContext } from './context.ts'
+
+/** Limits each rollback action, independently of --timeout. A k0s restart can take two minutes. */
+const ROLLBACK_TIMEOUT_MS = 180_000
+
+type Action = (context: InstallContext) => Promise<unknown>
+
+export interface Step {
+  /** `apply` steps change the host. `verify` steps only observe it. */
+  readonly phase: 'apply' | 'verify'
+  /** An imperative phrase, such as "write /etc/lockkeeper/token". */
+  readonly description: string
+  readonly run: (transaction: Transaction) => Promise<void>
+}
+
+export interface Transaction extends InstallContext {
+  /** Registers an action that undoes a change. Actions run in reverse order. */
+  readonly onRollback: (description: string, undo: Action) => void
+  /** Registers an action that needs the restored files, such as a restart. Actions run in registration order. */
+  readonly afterRollback: (description: string, action: Action) => void
+  /** Registers a cleanup that runs if the changes are kept. */
+  readonly onCommit: (cleanup: () => Promise<void>) => void
+}
+
+/** Thrown by an undo action if continuing the rollback would endanger the cluster. All earlier changes are kept. */
+export class RollbackHaltedError extends LockkeeperError {
+  override readonly name = 'RollbackHaltedError'
+}
+
+interface RollbackAction {
+  readonly description: string
+  readonly action: Action
+}
+
+/** Creates a step that changes the host. */
+export function applyStep (description: string, run: Step['run']): Step {
+  return { phase: 'apply', description, run }
+}
+
+/** Creates a step that checks the outcome. */
+export function verifyStep (description: string, run: Step['run']): Step {
+  return { phase: 'verify', description, run }
+}
+
+/**
+ * Runs the steps in order. If one fails or the context aborts, rolls back the changes made so far.
+ * @throws LockkeeperError with the code of the original failure, or `RollbackIncomplete` if any change remains
+ */
+export async function runTransaction (steps: readonly Step[], context: InstallContext): Promise<void> {
+  const rollbackActions: RollbackAction[] = []
+  const cleanups: Array<() => Promise<void>> = []
+  const transaction: Transaction = {
+    ...context,
+    onRollback: (description, action) => { rollbackActions.unshift({ description, action }) },
+    afterRollback: (description, action) => { rollbackActions.push({ description, action }) },
+    onCommit: cleanup => { cleanups.push(cleanup) }
+  }
+  for (const step of steps) {
+    try {
+      context.signal.throwIfAborted()
+      context.onEvent({ kind: 'step', phase: step.phase, message: step.description })
+      await step.run(transaction)
+    } catch (cause) {
+      const message = `cannot ${step.description}: ${errorMessage(cause)}`
+      const failures = await rollBack(rollbackActions, context)
+      if (failures.length > 0) {
+        const lines = [message, 'The rollback is incomplete:', ...failures.map(failure => `  - ${failure}`)]
+        throw new LockkeeperError(lines.join('\n'), { code: 'RollbackIncomplete', cause })
+      }
+      const outcome = rollbackActions.length === 0 ? 'No changes were made' : 'All changes were rolled back'
+      const code = cause instanceof LockkeeperError ? cause.code : 'Failed'
+      throw new LockkeeperError(`${message}\n${outcome}`, { code, cause })
+    }
+  }
+  // The result is already verified, so a leftover backup file is not a failure.
+  await Promise.allSettled(cleanups.map(async cleanup => cleanup()))
+}
+
+/** Runs every action, even if an earlier one fails, and returns the error messages. */
+async function rollBack (actions: readonly RollbackAction[], { onEvent }: InstallContext): Promise<string[]> {
+  const failures: string[] = []
+  for (const { description, action } of actions) {
+    onEvent({ kind: 'step', phase: 'rollback', message: description })
+    try {
+      await action({ onEvent, signal: AbortSignal.timeout(ROLLBACK_TIMEOUT_MS) })
+    } catch (error) {
+      failures.push(`cannot ${description}: ${errorMessage(error)}`)
+      if (error instanceof RollbackHaltedError) break
+    }
+  }
+  return failures
+}
