@@ -10,7 +10,7 @@ import { serverFilePath } from '../server/state-file.ts'
 import { demoCommand } from './commands/demo.ts'
 import { doctorCommand } from './commands/doctor.ts'
 import { healthCommand } from './commands/health.ts'
-import { installCommand, uninstallCommand } from './commands/install.ts'
+import { installCommand } from './commands/install.ts'
 import { joinCommand } from './commands/join.ts'
 import { leaveCommand } from './commands/leave.ts'
 import { memberCommand } from './commands/member.ts'
@@ -18,6 +18,7 @@ import { pauseCommands } from './commands/pause.ts'
 import { serveCommand } from './commands/serve.ts'
 import { statusCommand } from './commands/status.ts'
 import { tokenCommand } from './commands/token.ts'
+import { uninstallCommand } from './commands/uninstall.ts'
 import { applyConfigFile } from './config-file.ts'
 import { describeError, EXIT, fileErrorRemediation } from './errors.ts'
 import { applyK0sDefaults } from './k0s.ts'
@@ -37,6 +38,8 @@ async function main (): Promise<number> {
     .version(VERSION)
     .configureHelp({ showGlobalOptions: true })
     .hook('preAction', async (_program, command) => {
+      // The installer needs root throughout, and resolves the service's options itself.
+      if (command.parent?.name() === 'install') return
       await applyConfigFile(program, command)
       await applyK0sDefaults(command)
       const flags = command.opts<{ dataDir?: string }>()

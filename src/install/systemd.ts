@@ -1,16 +1,32 @@
 /** Wrappers for systemctl and journalctl. */
-import { execFile, spawn } from 'node:child_process'
+import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { createInterface } from 'node:readline'
+import { readFile } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { findFatalMessage } from '../etcd/process/spawn.ts'
-import { ERROR_PREFIX, LockkeeperError, UsageError } from '../lib/errors.ts'
+import { ERROR_PREFIX, hasErrorCode, LockkeeperError, UsageError } from '../lib/errors.ts'
+import { listAssignments, UNIT_DIR } from '../lib/unit-file.ts'
 
-const execFileAsync = promisify(execFile)
+/**
+ * - preparing: the start is queued, or the commands that precede the main process are running.
+ * - starting: the main process has not reported that it is ready.
+ * - restart-pending: the service exited, and systemd will start it again.
+ */
+export type ServiceStatus = 'stopped' | 'preparing' | 'starting' | 'running' | 'restart-pending'
+
+export interface ServiceState {
+  readonly status: ServiceStatus
+  /** Identifies the latest start. Empty if there was none. */
+  readonly invocationId: string
+  /** 0 if there is no main process. */
+  readonly pid: number
+  /** Whether the unit's files have changed since systemd loaded them. */
+  readonly needsReload: boolean
+}
 
 /** Returns the path of a service's unit file in /etc, which overrides any unit from a distribution package. */
 export function unitFilePath (name: string): string {
-  return `/etc/systemd/system/${name}.service`
+  return `${UNIT_DIR}/${name}.service`
 }
 
 /**
@@ -26,69 +42,72 @@ export function requireSystemd (): void {
 }
 
 /**
- * Runs systemctl and returns its trimmed output.
- * @throws LockkeeperError with the first line of stderr if systemctl fails
+ * Runs a program and returns its trimmed output.
+ * @throws LockkeeperError with the first line of stderr if the program fails
  */
-export async function systemctl (...args: readonly string[]): Promise<string> {
+export async function runCommand (program: string, ...args: readonly string[]): Promise<string> {
   try {
-    return (await execFileAsync('systemctl', args)).stdout.trim()
+    return (await promisify(execFile)(program, args, { maxBuffer: Infinity })).stdout.trim()
   } catch (cause) {
-    const { stderr, message } = cause as Error & { readonly stderr?: string }
-    throw new LockkeeperError(`systemctl ${args.join(' ')}: ${stderr?.trim().split('\n')[0] ?? message}`, { cause })
+    const { stderr = '', message } = cause as Error & { readonly stderr?: string }
+    const [summary = ''] = (stderr.trim() || message).split('\n')
+    throw new LockkeeperError(`${program} ${args.join(' ')}: ${summary}`, { cause })
   }
 }
 
-/** Returns the text of a unit and all its drop-ins, or undefined if the unit does not exist. */
-export async function readEffectiveUnit (name: string): Promise<string | undefined> {
-  // `systemctl cat` has no distinct exit code for a missing unit, so treat any failure as "not found".
-  return await systemctl('cat', name).catch(() => undefined)
+/** Runs systemctl; see {@link runCommand}. */
+export async function systemctl (...args: readonly string[]): Promise<string> {
+  return runCommand('systemctl', ...args)
 }
 
-/** Returns a unit property, as reported by `systemctl show`. */
-export async function readUnitProperty (name: string, property: 'ActiveState' | 'LoadState'): Promise<string> {
-  return await systemctl('show', `--property=${property}`, '--value', name)
+/** Returns properties of a unit as systemd has loaded it. Multiple values are separated by newlines. */
+export async function readProperties<Key extends string> (name: string, ...keys: Key[]): Promise<Record<Key, string>> {
+  const output = await systemctl('show', `--property=${keys.join(',')}`, name)
+  return Object.fromEntries(keys.map(key => [key, listAssignments(output, key).join('\n')])) as Record<Key, string>
 }
 
-/**
- * Returns the reason a service exited: the fatal error from Lockkeeper or etcd, or else the unit's last journal lines.
- * @param sinceMs the Unix time at which the service was started
- */
-export async function readFailureMessage (name: string, sinceMs: number): Promise<string> {
-  const lines = await readJournal(serviceOutputFilter(name), sinceMs)
-  const errorIndex = lines.findLastIndex(line => line.startsWith(ERROR_PREFIX))
-  if (errorIndex !== -1) return lines.slice(errorIndex).filter(isPlainText).join('\n').slice(ERROR_PREFIX.length)
-  return findFatalMessage(lines) ?? (await readJournal(`--unit=${name}`, sinceMs)).slice(-3).join('\n')
+/** Returns a service's state. A service that does not exist is `stopped`. */
+export async function readServiceState (name: string): Promise<ServiceState> {
+  const unit = await readProperties(name, 'SubState', 'Job', 'InvocationID', 'MainPID', 'NeedDaemonReload')
+  return {
+    status: toStatus(unit.SubState, unit.Job !== ''),
+    invocationId: unit.InvocationID,
+    pid: Number(unit.MainPID),
+    needsReload: unit.NeedDaemonReload === 'yes'
+  }
 }
 
-async function readJournal (filter: string, sinceMs: number): Promise<string[]> {
-  const args = [filter, `--since=@${Math.floor(sinceMs / 1_000)}`, '--output=cat', '--quiet', '--lines=200']
-  // Best effort: a journalctl error must not mask the service failure that is being reported.
-  const { stdout } = await execFileAsync('journalctl', args).catch(() => ({ stdout: '' }))
-  return stdout.trimEnd().split('\n')
+function toStatus (subState: string, hasJob: boolean): ServiceStatus {
+  if (subState.includes('auto-restart')) return 'restart-pending'
+  if (subState === 'start') return 'starting'
+  if (hasJob) return 'preparing'
+  if (subState === 'running') return 'running'
+  return subState === 'dead' || subState === 'failed' ? 'stopped' : 'preparing'
 }
 
-/** Streams a service's plain-text output to `onLine` while `action` runs. */
-export async function followJournal<T> (
-  name: string, onLine: (line: string) => void, action: () => Promise<T>
-): Promise<T> {
-  const args = [serviceOutputFilter(name), '--output=cat', '--quiet', '--lines=0', '--follow']
-  const journalctl = spawn('journalctl', args, { stdio: ['ignore', 'pipe', 'ignore'] })
-  // Best effort: without journalctl, only the progress output is lost.
-  journalctl.on('error', () => undefined)
-  createInterface({ input: journalctl.stdout }).on('line', line => { if (isPlainText(line)) onLine(line) })
+/** Returns the arguments or the `NAME=value` environment of a service's main process, or nothing if it has none. */
+export async function readProcessInfo ({ pid }: ServiceState, file: 'cmdline' | 'environ'): Promise<string[]> {
   try {
-    return await action()
-  } finally {
-    journalctl.kill()
+    return (await readFile(`/proc/${pid}/${file}`, 'utf8')).split('\0')
+  } catch (error) {
+    if (hasErrorCode(error, 'ENOENT', 'ESRCH')) return []
+    throw error
   }
 }
 
-/** Distinguishes messages for the operator from the JSON log records of etcd and the server. */
-function isPlainText (line: string): boolean {
-  return line !== '' && !line.startsWith('{')
+/** Returns the last journal lines of one start of a service, including systemd's messages about it. */
+export async function readJournal (invocationId: string): Promise<string[]> {
+  const filter = [`_SYSTEMD_INVOCATION_ID=${invocationId}`, '+', `INVOCATION_ID=${invocationId}`]
+  // Best effort: a journalctl error must not mask the service failure that is being reported.
+  const output = await runCommand('journalctl', ...filter, '--output=cat', '--quiet', '--lines=200').catch(() => '')
+  return output.split('\n').filter(line => line !== '')
 }
 
-/** Returns a journal filter for a service's output. Unlike --unit, it excludes systemd's messages about the service. */
-function serviceOutputFilter (name: string): string {
-  return `_SYSTEMD_UNIT=${name}.service`
+/** Returns the reason a service exited: the fatal error from Lockkeeper or etcd, or else its last journal lines. */
+export function findFailureMessage (lines: readonly string[]): string {
+  const errorIndex = lines.findLastIndex(line => line.startsWith(ERROR_PREFIX))
+  if (errorIndex === -1) return findFatalMessage(lines) ?? (lines.slice(-5).join('\n') || 'see `journalctl -xe`')
+  // The error may span several lines. Skip the JSON log records and systemd's messages that follow it.
+  const errorLines = lines.slice(errorIndex).filter(line => !/^(\{|\S+\.service: |Failed to start )/.test(line))
+  return errorLines.join('\n').slice(ERROR_PREFIX.length)
 }

@@ -1,14 +1,21 @@
 /** Renders unit files from the templates in deploy/systemd/, and parses their settings back out. */
+import { createHash } from 'node:crypto'
+import { listAssignments, quoteCommandLine, readUnitFile, splitCommandLine } from '../lib/unit-file.ts'
 import { MEMBER_UNIT, SERVER_UNIT } from './assets.ts'
+import { unitFilePath } from './systemd.ts'
 
 export type ServiceRole = 'server' | 'member'
+
+export const SERVICE_USER = 'lockkeeper'
+export const TOKEN_FILE = '/etc/lockkeeper/token'
 
 interface Service {
   /** The unit name, without the `.service` suffix. */
   readonly name: string
   readonly template: string
-  /** Matches the line that runs Lockkeeper. Captures the directive, program, fixed arguments and custom options. */
+  /** Matches the line that runs Lockkeeper. Captures the fixed part and the custom options. */
   readonly commandPattern: RegExp
+  /** The path at which all commands find the data. It is a symlink if the data is stored elsewhere. */
   readonly dataDir: string
 }
 
@@ -16,13 +23,13 @@ export const SERVICES: Readonly<Record<ServiceRole, Service>> = {
   server: {
     name: 'lockkeeper',
     template: SERVER_UNIT,
-    commandPattern: /^(ExecStart=)(.+?)( serve)\b(.*)$/m,
+    commandPattern: /^(ExecStart=.+? serve)\b(.*)$/m,
     dataDir: '/var/lib/lockkeeper'
   },
   member: {
     name: 'etcd',
     template: MEMBER_UNIT,
-    commandPattern: /^(ExecStartPre=)(.+?)( join --data-dir=\S+ --token-file=\S+ --etcd-env-file=\S+)( .*|)$/m,
+    commandPattern: /^(ExecStartPre=.+? join --data-dir=\S+ --token-file=\S+ --etcd-env-file=\S+)( .*|)$/m,
     dataDir: '/var/lib/etcd'
   }
 }
@@ -31,57 +38,80 @@ export const SERVICES: Readonly<Record<ServiceRole, Service>> = {
 const RUN_AS_ROOT = `# The service can read all files, but can write only to its state directory.
 User=root`
 
-/**
- * Returns the text of the unit file for a role.
- * @param program the command that runs Lockkeeper
- * @param options the service's options, quoted with {@link quoteCommandLine}
- * @param etcdBinary the path to etcd, or undefined to search the PATH
- */
-export function renderUnit (
-  role: ServiceRole, program: readonly string[], options: string, etcdBinary?: string
-): string {
-  const { template, commandPattern } = SERVICES[role]
+/** The settings that a reinstall preserves. */
+export interface UnitSettings {
+  /** The options of `serve` or `join`. */
+  readonly args: readonly string[]
+  /** The path to etcd, or undefined to search the PATH. */
+  readonly etcdBinary?: string | undefined
+}
+
+export interface UnitSpec extends UnitSettings {
+  readonly role: ServiceRole
+  /** The command that runs Lockkeeper. */
+  readonly program: readonly string[]
+  /** The data directory, with symlinks resolved. */
+  readonly dataDir: string
+  /** Set for a server whose etcd is managed by k0s or by another tool. */
+  readonly attachedTo?: 'k0s' | 'etcd' | undefined
+  /** Values outside the unit whose change requires a restart. They affect only the checksum. */
+  readonly restartTriggers?: readonly unknown[]
+}
+
+export interface RenderedUnit {
+  readonly text: string
+  /** A `NAME=value` entry that is in a process's environment only if it was started from this version of the unit. */
+  readonly checksumVariable: string
+}
+
+/** Renders a service's unit file. */
+export function renderUnit (spec: UnitSpec): RenderedUnit {
+  const { role, program, args, dataDir, attachedTo, etcdBinary, restartTriggers } = spec
+  const { template, commandPattern, dataDir: defaultDir } = SERVICES[role]
   let unit = template.slice(template.indexOf('[Unit]'))
-    .replace(commandPattern, (_line, directive: string, _program, fixedArgs: string) =>
-      `${directive}${quoteCommandLine(program)}${fixedArgs}${options === '' ? '' : ` ${options}`}`)
-  if (isAttachedServer(role, options)) {
+    .replaceAll('/usr/bin/env lockkeeper', () => quoteCommandLine(program))
+    .replace(commandPattern, line => `${line} ${quoteCommandLine(args)}`.trimEnd())
+  if (attachedTo !== undefined) {
     unit = unit
-      .replace('User=lockkeeper', RUN_AS_ROOT)
-      .replace(/^CapabilityBoundingSet=$/m, 'CapabilityBoundingSet=CAP_DAC_READ_SEARCH')
-      .replace(/^After=.*$/m, line => `${line} k0scontroller.service`)
+      .replace(`User=${SERVICE_USER}`, RUN_AS_ROOT)
+      .replace(/^CapabilityBoundingSet=$/m, '$&CAP_DAC_READ_SEARCH')
+  }
+  if (attachedTo === 'k0s') {
+    // The listen address comes from k0s's configuration.
+    unit = unit.replace(/^After=.*$/m, '$& k0scontroller.service').replace(/^Environment=LOCKKEEPER_LISTEN=.*\n/m, '')
+  }
+  if (dataDir !== defaultDir) {
+    // StateDirectory= fails on a symlink (status 238).
+    const path = quoteCommandLine([dataDir])
+    unit = unit
+      .replace(/^After=.*$/m, line => `${line}\nRequiresMountsFor=${path}`)
+      .replace(/^StateDirectory=.*\nStateDirectoryMode=.*$/m, () => `ReadWritePaths=${path}`)
   }
   if (etcdBinary !== undefined) {
-    const variable = quoteCommandLine([`LOCKKEEPER_ETCD_BINARY=${etcdBinary}`])
-    unit = unit
-      .replace('[Service]\n', () => `[Service]\nEnvironment=${variable}\n`)
-      .replace(/^(ExecStart=.*) etcd$/m, (_line, launcher: string) => `${launcher} ${quoteCommandLine([etcdBinary])}`)
+    unit = addVariable(unit, `LOCKKEEPER_ETCD_BINARY=${etcdBinary}`)
+      .replace(/^(ExecStart=\/bin\/sh .*) etcd$/m, (_, shell: string) => `${shell} ${quoteCommandLine([etcdBinary])}`)
   }
-  return `# Generated by \`lockkeeper install ${role}\`. Rerun that command to change the options.\n${unit}`
+  const checksum = createHash('sha256').update(JSON.stringify([unit, restartTriggers])).digest('hex')
+  const checksumVariable = `LOCKKEEPER_UNIT_CHECKSUM=${checksum.slice(0, 16)}`
+  const header = `# Generated by \`lockkeeper install ${role}\`. Rerun that command to change the options.\n`
+  return { text: header + addVariable(unit, checksumVariable), checksumVariable }
 }
 
-/** Reports whether the service is a server for an etcd cluster that another tool, such as k0s, manages. */
-export function isAttachedServer (role: ServiceRole, options: string): boolean {
-  return role === 'server' && /(^| )"?--(k0s|etcd-endpoints)\b/.test(options)
-}
-
-/** The settings that a unit was rendered with. */
-export interface UnitSettings {
-  /** The service's options, quoted with {@link quoteCommandLine}. */
-  readonly options: string
-  readonly etcdBinary: string | undefined
+function addVariable (unit: string, variable: string): string {
+  return unit.replace('[Service]\n', heading => `${heading}Environment=${quoteCommandLine([variable])}\n`)
 }
 
 /** Extracts the settings from a unit. Returns undefined if the unit does not run Lockkeeper. */
 export function parseUnitSettings (role: ServiceRole, unit: string): UnitSettings | undefined {
-  const options = SERVICES[role].commandPattern.exec(unit)?.[4]?.trim()
-  const etcdBinary = /^Environment="?LOCKKEEPER_ETCD_BINARY=([^"\n]+)/m.exec(unit)?.[1]?.replaceAll('%%', '%')
-  return options === undefined ? undefined : { options, etcdBinary }
+  const options = SERVICES[role].commandPattern.exec(unit.replaceAll('\\\n', ' '))?.[2]
+  const [etcdBinary] = listAssignments(unit, 'Environment').flatMap(splitCommandLine)
+    .flatMap(variable => /^LOCKKEEPER_ETCD_BINARY=(.+)/.exec(variable)?.[1] ?? [])
+  return options === undefined ? undefined : { args: splitCommandLine(options), etcdBinary }
 }
 
-/** Quotes arguments for a systemd command line, and escapes `$` and `%` to prevent their expansion. */
-export function quoteCommandLine (args: readonly string[]): string {
-  return args.map(arg => {
-    const text = arg.replaceAll('%', '%%').replaceAll('$', '$$$$')
-    return /^[^\s"'\\;]+$/.test(text) ? text : `"${text.replace(/["\\]/g, '\\$&')}"`
-  }).join(' ')
+/** Returns the settings of the unit that Lockkeeper installed for a role, or undefined if there is none. */
+export async function readInstalledSettings (role: ServiceRole): Promise<UnitSettings | undefined> {
+  const { name } = SERVICES[role]
+  const unit = await readUnitFile(name)
+  return unit?.path === unitFilePath(name) ? parseUnitSettings(role, unit.text) : undefined
 }

@@ -6,6 +6,7 @@ import type { FileHandle } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import fc from 'fast-check'
 import t from 'tap'
+import { verifyEmbeddedData } from '../../src/etcd/process/identity.ts'
 import { hasWal } from '../../src/etcd/storage/data-dir.ts'
 import { EtcdDataError, listNewestFirst } from '../../src/etcd/storage/data-file.ts'
 import { readBucket } from '../../src/etcd/storage/database.ts'
@@ -13,7 +14,7 @@ import {
   hasParticipated, isMarkedRemoved, readDataVersion, readLearners, readLocalMember, readOtherPeerUrls, verifyData
 } from '../../src/etcd/storage/local-member.ts'
 import { readLastRole, readWalMetadata } from '../../src/etcd/storage/wal.ts'
-import { verifyServiceData } from '../../src/install/data-check.ts'
+import { inspectMemberData } from '../../src/install/preflight/data.ts'
 import { rootPage } from '../support/bbolt.ts'
 import { startCluster } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
@@ -185,9 +186,9 @@ t.test('an empty database counts as unused only if the WAL is also unused', asyn
 
 t.test('install refuses corrupt data unless --move-aside names its member', async t => {
   corrupt(db, copy => rootPage(copy).fill(0))
-  await t.rejects(verifyServiceData('server', dataDir, ''), /restore a backup/)
-  await t.rejects(verifyServiceData('member', dataDir, '--move-aside=1'), /install member --move-aside unknown/)
-  await t.resolves(verifyServiceData('member', dataDir, '--move-aside=unknown'))
+  await t.rejects(verifyEmbeddedData(dataDir), /restore a backup/)
+  await t.rejects(inspectMemberData(dataDir, '1'), /install member --move-aside unknown/)
+  await t.resolves(inspectMemberData(dataDir, 'unknown'))
 })
 
 for (const [name, file] of Object.entries(files)) {

@@ -100,7 +100,8 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
     for (const [host, faults] of plan) {
       t.comment(`${servers.includes(host) ? 'server' : 'joiner'} ${host.name}: ${faults.map(formatFault).join(', ')}`)
     }
-    const installs = joiners.map(async host => host.run(`./lockkeeper install member ${token}`))
+    const install = `./lockkeeper install member ${token}`
+    const installs = new Map(joiners.map(host => [host, host.run(install)]))
     for (const host of joiners) {
       await until(`etcd.service is enabled on ${host.name}`, async () => host.mustRun('systemctl is-enabled etcd'))
     }
@@ -113,6 +114,13 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
     t.comment('fault injection finished')
 
     const survivors = hosts.filter(host => plan.get(host)?.at(-1)?.kind !== 'failPermanently')
+    // A fault may have made the installer roll back, or may have killed it. In both cases a rerun must succeed.
+    const reinstalls = Promise.all([...installs].map(async ([host, firstRun]) => {
+      const { code, output } = await firstRun
+      if (code === 0 || !survivors.includes(host)) return
+      t.comment(`rerunning the installer on ${host.name} after: ${output}`)
+      t.match(await host.run(install), { code: 0 })
+    }))
     await until('every survivor is a voter and no member is pending', async () => {
       await sleep(1_000)
       const { members, stale, admission } = await readMachineStatus(first)
@@ -121,7 +129,7 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
       return !stale && survivors.every(isHealthyVoter) && members.every(({ role }) => role === 'voter') &&
         admission.lock === null && admission.queue.length === 0
     }, RECOVERY_TIMEOUT_MS)
-    await Promise.all(installs)
+    await reinstalls
     for (const host of servers) {
       await until(`the server on ${host.name} is ready`, async () => host.mustRun('lockkeeper health'))
     }

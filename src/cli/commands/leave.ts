@@ -34,7 +34,7 @@ export function leaveCommand (): Command {
  * @throws CommandError if the member cannot be found or removed
  * @throws MemberUsageError if this host has several members and none is selected
  */
-export async function leave (flags: LeaveFlags, parentDir = membersDir(process.env)): Promise<void> {
+async function leave (flags: LeaveFlags, parentDir: string): Promise<void> {
   const { leaveCluster } = await import('../../member/leave.ts')
   const dataDir = flags.dataDir ?? join(parentDir, flags.name ?? await findDefaultMember(parentDir))
   const result = await leaveCluster(dataDir, flags.timeout)

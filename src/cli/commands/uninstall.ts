@@ -1,0 +1,39 @@
+/** The `lockkeeper uninstall` command. */
+import { Command } from 'commander'
+import { addInstallerOptions, runInstaller } from '../installer.ts'
+import type { InstallerFlags } from '../installer.ts'
+import { parseServiceOptions } from '../service-options.ts'
+
+/** Creates the `lockkeeper uninstall` command and its subcommands. */
+export function uninstallCommand (): Command {
+  return new Command('uninstall')
+    .summary('remove an installed systemd service')
+    .addCommand(uninstallServerCommand())
+    .addCommand(uninstallMemberCommand())
+}
+
+function uninstallServerCommand (): Command {
+  return addInstallerOptions(new Command('server'), '5m')
+    .summary('uninstall the join API')
+    .description('Stops the server and removes its service. Data is not deleted. On a k0s controller, ' +
+      'also restarts k0s with its built-in join API enabled.')
+    .action(async (flags: InstallerFlags) => runInstaller(flags, async () => {
+      const { planK0sUninstall, planServerUninstall } = await import('../../install/uninstall.ts')
+      const { readInstalledSettings } = await import('../../install/units.ts')
+      const k0sArgs = (await readInstalledSettings('server'))?.args.filter(arg => arg.startsWith('--k0s')) ?? []
+      const isK0s = Boolean((await parseServiceOptions('server', k0sArgs)).getOptionValue('k0s'))
+      return isK0s ? planK0sUninstall() : planServerUninstall()
+    }))
+}
+
+function uninstallMemberCommand (): Command {
+  return addInstallerOptions(new Command('member'), '5m')
+    .summary('remove the member from its cluster and uninstall it')
+    .description('Removes the member from its cluster, provided that quorum is preserved, and then removes its ' +
+      'service. Data is not deleted. To stop the member temporarily, use `systemctl stop etcd` instead.')
+    .option('--force', 'uninstall the service without leaving the cluster')
+    .action(async (flags: InstallerFlags & { readonly force?: true }) => runInstaller(flags, async () => {
+      const { planMemberUninstall } = await import('../../install/uninstall.ts')
+      return planMemberUninstall(flags.force === true)
+    }))
+}

@@ -1,0 +1,72 @@
+/** The options, output and signal handling that `install` and `uninstall` share. */
+import { Option } from 'commander'
+import type { Command } from 'commander'
+import { duration } from '../config/parse.ts'
+import type { InstallEvent } from '../install/context.ts'
+import type { Planner } from '../install/plan.ts'
+import { formatDuration } from '../lib/duration.ts'
+import { errorMessage, LockkeeperError } from '../lib/errors.ts'
+import { formatOutput } from '../lib/sanitize.ts'
+import { joinErrorCode, JoinRefusedError } from '../member/errors.ts'
+import { confirm } from './confirm.ts'
+import { CommandError, EXIT } from './errors.ts'
+
+export interface InstallerFlags {
+  readonly dryRun?: true
+  readonly json?: true
+  readonly yes?: true
+  /** In milliseconds. */
+  readonly timeout: number
+}
+
+/** Adds the options for {@link InstallerFlags}. */
+export function addInstallerOptions (command: Command, defaultTimeout: string): Command {
+  const parseTimeout = duration(1_000, 7 * 24 * 3_600_000)
+  return command
+    .option('--dry-run', 'run the preflight checks and print the planned changes, without making them')
+    .option('--json', 'print progress events as JSON, one per line')
+    .addOption(new Option('--timeout <duration>', 'roll back if the result is not verified within this time')
+      .argParser(parseTimeout).default(parseTimeout(defaultTimeout), defaultTimeout))
+    .option('-y, --yes', 'do not ask for confirmation, even if the cluster will lose quorum')
+}
+
+/** Plans and applies changes to this host, and prints the progress. A signal or the timeout causes a rollback. */
+export async function runInstaller (flags: InstallerFlags, planner: Planner): Promise<void> {
+  const { dryRun = false, json = false, yes = false, timeout } = flags
+  const { executePlan } = await import('../install/plan.ts')
+  const { printErrorEvent } = await import('./output/progress.ts')
+  const controller = new AbortController()
+  const abort = (code: string, message: string): void => { controller.abort(new LockkeeperError(message, { code })) }
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
+    process.on(signal, () => { abort('Interrupted', `interrupted by ${signal}`) })
+  }
+  const timer = setTimeout(() => { abort('Timeout', `timed out after ${formatDuration(timeout)}`) }, timeout)
+  try {
+    await executePlan(planner, {
+      dryRun,
+      signal: controller.signal,
+      onEvent: event => process.stdout.write(`${formatOutput(event, json, formatEvent, 0)}\n`),
+      async confirm ({ requiresConsent }) {
+        if (requiresConsent || process.stdin.isTTY) await confirm('Continue?', yes, controller.signal)
+        timer.refresh()
+      }
+    })
+  } catch (error) {
+    const [code, message] = [joinErrorCode(error), errorMessage(error)]
+    if (json) printErrorEvent(process.stdout, { kind: 'error', code, message })
+    const isRefusal = error instanceof Error && [error, error.cause].some(cause => cause instanceof JoinRefusedError)
+    throw isRefusal ? new CommandError(message, EXIT.refused, { code, cause: error }) : error
+  } finally {
+    clearTimeout(timer)
+  }
+}
+
+function formatEvent (event: InstallEvent): string {
+  switch (event.kind) {
+    case 'step': return `[${event.phase}] ${event.message}`
+    case 'planned': return `[dry-run] would ${event.message}`
+    case 'progress': return `  ${event.message}`
+    case 'warning': return `warning: ${event.message}`
+    case 'done': return event.message
+  }
+}

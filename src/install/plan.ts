@@ -1,0 +1,82 @@
+/** The flow shared by `install` and `uninstall`: preflight, confirm, apply, verify, and roll back on failure. */
+import type { AdmissionDeps } from '../admission/ports.ts'
+import type { EtcdOptions } from '../etcd/connect.ts'
+import { tryLockDirectory } from '../lib/directory-lock.ts'
+import { LockkeeperError } from '../lib/errors.ts'
+import { UNIT_DIR } from '../lib/unit-file.ts'
+import type { InstallContext } from './context.ts'
+import { acquireRestartLock, assessRestart, readCluster, withEtcd } from './quorum.ts'
+import type { QuorumRisk } from './quorum.ts'
+import { requireSystemd } from './systemd.ts'
+import { runTransaction } from './transaction.ts'
+import type { Step } from './transaction.ts'
+
+export interface Plan {
+  /** The changes that the host still needs, and the checks of their outcome. */
+  readonly steps: readonly Step[]
+  /** Connects to the local etcd member, if the steps restart it. */
+  readonly restartedMember?: EtcdOptions | undefined
+  /** Set if the steps stop an etcd member permanently. */
+  readonly risk?: QuorumRisk | undefined
+  /** Describes the outcome, after all steps have succeeded. */
+  readonly summarize: () => Promise<string>
+}
+
+/** Runs the preflight checks and compares the host with the desired state, without changing anything. */
+export type Planner = (context: InstallContext) => Promise<Plan>
+
+export interface ExecuteOptions extends InstallContext {
+  readonly dryRun: boolean
+  /** Rejects unless the operator accepts the risk. */
+  readonly confirm: (risk: QuorumRisk) => Promise<void>
+}
+
+/**
+ * Creates a plan and applies it. Resolves only once the outcome has been observed.
+ * @throws LockkeeperError if a preflight check fails, or after a rollback (see {@link runTransaction})
+ */
+export async function executePlan (planner: Planner, options: ExecuteOptions): Promise<void> {
+  requireSystemd()
+  const unlock = await tryLockDirectory(UNIT_DIR)
+  if (unlock === undefined) {
+    throw new LockkeeperError('another install or uninstall is running on this host. Wait for it to finish', {
+      code: 'InstallInProgress'
+    })
+  }
+  // Steps choose their file modes, which a strict umask must not narrow: the service user has to read those files.
+  const umask = process.umask(0o022)
+  try {
+    options.onEvent({ kind: 'step', phase: 'preflight', message: 'check this host' })
+    const plan = await planner(options)
+    if (plan.restartedMember === undefined) await applyPlan(plan, options)
+    else await withEtcd(plan.restartedMember, async deps => applyWithRestart(plan, deps, options))
+  } finally {
+    process.umask(umask)
+    unlock()
+  }
+}
+
+async function applyWithRestart (plan: Plan, deps: AdmissionDeps, options: ExecuteOptions): Promise<void> {
+  options.onEvent({ kind: 'step', phase: 'preflight', message: 'check that the cluster can tolerate a restart' })
+  const lock = options.dryRun ? undefined : await acquireRestartLock(deps, options)
+  try {
+    await applyPlan({ ...plan, risk: assessRestart(await readCluster(deps)) }, options)
+  } finally {
+    await lock?.release()
+  }
+}
+
+async function applyPlan ({ steps, risk, summarize }: Plan, options: ExecuteOptions): Promise<void> {
+  const { dryRun, confirm, signal, onEvent } = options
+  const changes = steps.filter(({ phase }) => phase === 'apply')
+  const changed = changes.length > 0
+  if (risk !== undefined) onEvent({ kind: 'warning', code: 'QuorumAtRisk', message: risk.message })
+  if (dryRun) {
+    for (const { description } of changes) onEvent({ kind: 'planned', message: description })
+    onEvent({ kind: 'done', changed, message: changed ? 'Dry run: no changes were made.' : 'No changes are needed.' })
+    return
+  }
+  if (risk !== undefined) await confirm(risk)
+  await runTransaction(steps, { signal, onEvent })
+  onEvent({ kind: 'done', changed, message: `${changed ? '' : 'Already up to date. '}${await summarize()}` })
+}

@@ -1,0 +1,62 @@
+/** Inspects the etcd data that a member's service would use. */
+import { join } from 'node:path'
+import { hasWal } from '../../etcd/storage/data-dir.ts'
+import { withRemediation } from '../../etcd/storage/data-file.ts'
+import { readLocalMember, verifyData } from '../../etcd/storage/local-member.ts'
+import type { LocalMember } from '../../etcd/storage/local-member.ts'
+import { isLoopback, urlHost } from '../../lib/net.ts'
+import { withOwnerOf } from '../../lib/privileges.ts'
+import { findEtcdDataDir } from '../../member/directory.ts'
+import { rejoinRemediation } from '../../member/remediation.ts'
+import { memberFilePath, moveAsideId, readMemberFile } from '../../member/state-file.ts'
+import type { MemberFile } from '../../member/state-file.ts'
+import { entryExists } from '../steps/files.ts'
+
+/** The subdirectories of /var/lib/etcd in which the Debian and Fedora packages store etcd's data. */
+export const PACKAGE_DATA_DIRS = ['default', 'default.etcd']
+
+export interface ExistingData {
+  readonly state: MemberFile | undefined
+  /** The member that the service will resume or adopt. Undefined if there is no data, or --move-aside discards it. */
+  readonly stored: LocalMember | undefined
+  /** Set if the data is in one of the {@link PACKAGE_DATA_DIRS}. */
+  readonly packageDir: string | undefined
+  /** Whether the directory has neither a state file nor a member's data. */
+  readonly isEmpty: boolean
+}
+
+/**
+ * Reads a member directory as its owner, and checks that the data is intact unless `moveAside` discards it.
+ * @throws EtcdDataError with recovery instructions
+ */
+export async function inspectMemberData (dataDir: string, moveAside: string | undefined): Promise<ExistingData> {
+  return withOwnerOf(memberFilePath(dataDir), async () => {
+    const state = await readMemberFile(dataDir)
+    if (moveAside === moveAsideId(state)) return { state, stored: undefined, packageDir: undefined, isEmpty: false }
+    try {
+      const hasOwnData = state !== undefined || hasWal(dataDir) || await entryExists(join(dataDir, 'etcd'))
+      const packageDir = hasOwnData ? undefined : await findPackageMember(dataDir)
+      const etcdDir = packageDir === undefined ? findEtcdDataDir(dataDir) : join(dataDir, packageDir)
+      await verifyData(etcdDir)
+      const isEmpty = state === undefined && !hasWal(etcdDir)
+      return { state, stored: hasWal(etcdDir) ? await readLocalMember(etcdDir) : undefined, packageDir, isEmpty }
+    } catch (error) {
+      throw withRemediation(error, rejoinRemediation(state, 'install member'))
+    }
+  })
+}
+
+/**
+ * Returns the subdirectory in which a distribution's etcd service stored a member, if any. Ignores the throwaway
+ * cluster on localhost that Debian's package starts when it is installed.
+ */
+export async function findPackageMember (dataDir: string): Promise<string | undefined> {
+  for (const name of PACKAGE_DATA_DIRS) {
+    const etcdDir = join(dataDir, name)
+    const member = await withOwnerOf(join(etcdDir, 'member'), async () => {
+      return hasWal(etcdDir) ? readLocalMember(etcdDir) : undefined
+    })
+    if (member?.peerUrls.some(url => !isLoopback(urlHost(url))) === true) return name
+  }
+  return undefined
+}

@@ -1,0 +1,79 @@
+/** Checks a member's token and existing data against the cluster, before the installer changes anything. */
+import { existsSync } from 'node:fs'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { hasErrorCode } from '../../lib/errors.ts'
+import { releasePreferredPorts } from '../../lib/free-port.ts'
+import { memberCaFiles } from '../../member/certificates.ts'
+import { JoinError, MemberUsageError } from '../../member/errors.ts'
+import type { JoinErrorCode } from '../../member/errors.ts'
+import { joinCluster } from '../../member/join.ts'
+import type { JoinOptions } from '../../member/options.ts'
+import { fetchClusterId } from '../../member/phases/adopt.ts'
+import { moveAsideHint } from '../../member/remediation.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
+import type { InstallContext } from '../context.ts'
+import type { ExistingData } from './data.ts'
+
+/** Conditions that the service waits out. Hosts that are provisioned in parallel may start before their server. */
+const TRANSIENT_CODES: readonly JoinErrorCode[] = [
+  'ServerUnreachable', 'ServerUnavailable', 'UnexpectedResponse', 'JoinerUnreachable', 'PeerUnreachable',
+  'PeerUnresolvable'
+]
+
+/**
+ * Runs the checks of `lockkeeper join --check` for a new member.
+ * @param canWait turns transient failures into warnings
+ * @throws LockkeeperError if this host cannot join
+ */
+export async function checkCanJoin (
+  options: Pick<JoinOptions, 'token' | 'name' | 'peerUrl' | 'certDir' | 'etcdFlags'>,
+  canWait: boolean,
+  { signal, onEvent }: InstallContext
+): Promise<void> {
+  const dataDir = await mkdtemp(join(tmpdir(), 'lockkeeper-check-'))
+  try {
+    await joinCluster({ ...options, dataDir, checkOnly: true, signal, onEvent: () => undefined })
+  } catch (error) {
+    signal.throwIfAborted()
+    // The scratch directory may be on another disk. The service checks the real one.
+    if (hasErrorCode(error, 'InsufficientDiskSpace')) return
+    if (!canWait || !(error instanceof JoinError) || !TRANSIENT_CODES.includes(error.code)) throw error
+    onEvent({ kind: 'warning', code: error.code, message: `${error.message}. The service will retry until --timeout` })
+  } finally {
+    releasePreferredPorts() // Otherwise the service would avoid 2379 and 2380.
+    await rm(dataDir, { recursive: true, force: true })
+  }
+}
+
+/**
+ * Checks that existing data belongs to the token's cluster. Otherwise the service would restart the old member, and
+ * the operator would believe that it had joined the new cluster.
+ * @throws MemberUsageError
+ */
+export async function checkSameCluster (
+  { state, stored }: ExistingData, token: JoinToken, { signal }: InstallContext
+): Promise<void> {
+  if (stored === undefined) return
+  const request = { node: stored.name, peerAddress: stored.peerUrls[0] ?? '' }
+  const clusterId = await fetchClusterId({ token: async () => token, signal }, request)
+  // A rerun may use a token that has since expired. Its CA still identifies the cluster.
+  const hasSameCa = state?.server === undefined || state.server.ca === token.ca
+  if (clusterId === undefined ? hasSameCa : clusterId === stored.clusterId) return
+  const tokenCluster = clusterId === undefined ? 'a server with a different CA' : `cluster ${clusterId}`
+  throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
+    `${stored.clusterId}, but the token is for ${tokenCluster}. To keep the member, omit the token. ` +
+    moveAsideHint(state, 'install member'))
+}
+
+/**
+ * Checks that a member from another tool can be adopted without certificates in the options.
+ * @throws MemberUsageError if the member uses peer TLS
+ */
+export function checkAdoptableWithoutCertificates (dataDir: string, { state, stored }: ExistingData): void {
+  if (state !== undefined || stored?.peerUrls[0]?.startsWith('https:') !== true) return
+  if (existsSync(memberCaFiles(dataDir).cert)) return
+  throw new MemberUsageError('CertificateRequired', `cannot adopt ${stored.name}: it uses peer TLS. ` +
+    'Set --cert-dir to the directory with its certificates')
+}

@@ -1,0 +1,86 @@
+/** Detects units and drop-ins that conflict with Lockkeeper's, typically left over from an earlier etcd. */
+import { readFile } from 'node:fs/promises'
+import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
+import { effectiveValues, listAssignments, readDropIns, readUnitFile, splitCommandLine } from '../../lib/unit-file.ts'
+import type { UnitFile } from '../../lib/unit-file.ts'
+import { findUnsafeVariable } from '../../member/config.ts'
+import { readProperties, readServiceState, unitFilePath } from '../systemd.ts'
+import { readInstalledSettings, SERVICES } from '../units.ts'
+import type { ServiceRole } from '../units.ts'
+
+/** Matches the ExecStart property of deploy/systemd/etcd.service, which passes no arguments to etcd. */
+const ETCD_LAUNCHER = /argv\[\]=\/bin\/sh -ac \. \S+ && exec "\$\$0" /
+
+/**
+ * Checks that a service's name is free, or is used by Lockkeeper.
+ * @throws UsageError if the unit is masked or belongs to another program
+ */
+export async function requireOwnUnit (role: ServiceRole): Promise<void> {
+  const { name } = SERVICES[role]
+  const unit = await readUnitFile(name)
+  if (unit?.text === '') throw conflict(`${name}.service is masked. Run \`systemctl unmask ${name}\` first`)
+  if (await readInstalledSettings(role) !== undefined) return
+  const isLocalUnit = unit?.path === unitFilePath(name)
+  // Distribution packages ship a unit even if the service is never used.
+  if (!isLocalUnit && (await readServiceState(name)).status === 'stopped') return
+  throw conflict(`${name}.service already exists and is not managed by Lockkeeper. To replace it, ` +
+    `run \`systemctl disable --now ${name}\`${isLocalUnit ? ` and move ${unit.path} aside` : ''}`)
+}
+
+/**
+ * Checks that a drop-in leaves the service's commands and user intact, and cannot make etcd bootstrap a cluster.
+ * @throws UsageError with the name of the drop-in
+ */
+export async function checkDropIn (role: ServiceRole, dropIn: UnitFile, user: string): Promise<void> {
+  const assigns = (directive: string, isConflict: (value: string) => boolean): string[] =>
+    listAssignments(dropIn.text, directive).some(isConflict) ? [`${directive}=`] : []
+  const overrides = [
+    ...assigns('ExecStart', () => true),
+    ...['ExecCondition', 'ExecStartPre'].flatMap(directive => assigns(directive, value => value === '')),
+    ...['User', 'Group'].flatMap(directive => assigns(directive, value => value !== user))
+  ]
+  const unsafeVariable = role === 'member' ? findUnsafeVariable(await readEnvironment([dropIn])) : undefined
+  const problem = overrides.length > 0 ? `it overrides ${overrides.join(' and ')}` : unsafeVariable
+  if (problem === undefined) return
+  throw conflict(`cannot install ${SERVICES[role].name}.service with the drop-in ${dropIn.path}: ${problem}. ` +
+    'Remove that setting, or move the drop-in aside')
+}
+
+/**
+ * Checks the member's unit before every start, because a drop-in can appear at any time. This uses the unit that
+ * systemd has loaded: a deleted drop-in stays in effect until the next reload.
+ * @param environment the environment that systemd gives to the unit's commands
+ * @throws UsageError if etcd would not run with the joiner's configuration
+ */
+export async function checkLoadedUnit (name: string, environment: NodeJS.ProcessEnv): Promise<void> {
+  const unit = await readProperties(name, 'ExecStart', 'ExecStartPre', 'DropInPaths', 'FragmentPath')
+  const usesJoiner = ETCD_LAUNCHER.test(unit.ExecStart) && / join .*--etcd-env-file/.test(unit.ExecStartPre)
+  const problem = usesJoiner
+    ? findUnsafeVariable(environment)
+    : 'ExecStart= or ExecStartPre= is overridden, so etcd could bootstrap a second cluster'
+  if (problem === undefined) return
+  throw conflict(`refusing to start ${name}: ${problem}. Remove the setting from ` +
+    `${unit.DropInPaths || unit.FragmentPath}, then run \`systemctl daemon-reload\``)
+}
+
+/** Returns the variables that the operator has set for a service, in drop-ins and in environment files. */
+export async function readServiceEnvironment (role: ServiceRole): Promise<Record<string, string>> {
+  const { name, template } = SERVICES[role]
+  return readEnvironment([{ path: '', text: template.replace(/^Environment=.*$/gm, '') }, ...await readDropIns(name)])
+}
+
+/** As in systemd, EnvironmentFile= takes precedence over Environment=. */
+async function readEnvironment (files: readonly UnitFile[]): Promise<Record<string, string>> {
+  const assignments = effectiveValues(files, 'Environment').flatMap(splitCommandLine)
+  for (const path of effectiveValues(files, 'EnvironmentFile')) {
+    assignments.push(...(await readFile(path.replace(/^-/, ''), 'utf8').catch(ignoreNotFound))?.split('\n') ?? [])
+  }
+  return Object.fromEntries(assignments.flatMap(assignment => {
+    const [, variable, , value = ''] = /^(\w+)\s*=\s*(?!\s)(["']?)(.*)\2$/.exec(assignment.trim()) ?? []
+    return variable === undefined ? [] : [[variable, value]]
+  }))
+}
+
+function conflict (message: string): UsageError {
+  return new UsageError(message, { code: 'UnitConflict' })
+}

@@ -1,0 +1,131 @@
+/** Undoes the changes that the member's service makes when it starts: to the cluster, and to its data directory. */
+import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import writeFileAtomic from 'write-file-atomic'
+import { readOtherPeerUrls } from '../../etcd/storage/local-member.ts'
+import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
+import { withOwnerOf } from '../../lib/privileges.ts'
+import { findEtcdDataDir } from '../../member/directory.ts'
+import { leaveCluster } from '../../member/leave.ts'
+import { fetchPeerReports, isReportedRemoved, withPeerClient } from '../../member/peers.ts'
+import { requestRemoval } from '../../member/rollback.ts'
+import { memberCredentials, memberFilePath, readMemberFile } from '../../member/state-file.ts'
+import type { MemberFile } from '../../member/state-file.ts'
+import { RollbackHaltedError } from '../transaction.ts'
+import type { Transaction } from '../transaction.ts'
+
+/** The joiner's entries in the member directory, apart from etcd's data. */
+const STATE_ENTRIES = ['member.json', 'etcd.env', 'pki']
+/** Allows for other joiners that hold the join lock, and for etcd's five-second pause after a membership change. */
+const LEAVE_TIMEOUT_MS = 30_000
+
+export interface MemberSnapshot {
+  readonly memberId: string | undefined
+  readonly entries: readonly string[]
+  readonly files: ReadonlyMap<string, { readonly content: Buffer, readonly mode: number }>
+  readonly etcdDir: string
+  /** Identifies etcd's `member` directory, even after the joiner has moved it aside. */
+  readonly dataInode: bigint | undefined
+}
+
+/** Runs `start`, and arranges for a rollback to remove a new membership and restore the member directory. */
+export async function guardMemberStart (
+  dataDir: string, transaction: Transaction, start: () => Promise<void>
+): Promise<void> {
+  const asOwner = async <T> (work: () => Promise<T>): Promise<T> => withOwnerOf(memberFilePath(dataDir), work)
+  const snapshot = await asOwner(async () => snapshotMemberDir(dataDir))
+  const settledIds = new Set([snapshot.memberId])
+  const removeNewMember = async (): Promise<void> => {
+    await asOwner(async () => removeMembership(dataDir, settledIds)).catch((cause: unknown) => {
+      throw new RollbackHaltedError(`${errorMessage(cause)}. etcd.service was left installed, because quorum may ` +
+        'depend on this member. Rerun this command to finish, or run `lockkeeper uninstall member`', { cause })
+    })
+  }
+  transaction.onRollback(`restore the contents of ${dataDir}`, async () => {
+    await removeNewMember() // The joiner may have been admitted just before it was stopped.
+    await asOwner(async () => restoreMemberDir(dataDir, snapshot))
+  })
+  try {
+    await start()
+  } finally {
+    // Registered last, so that it runs before etcd is stopped: stopping a new voter first could break quorum.
+    transaction.onRollback('remove any new member from the cluster', removeNewMember)
+  }
+}
+
+/** Removes the local member from its cluster, unless it was adopted or is in `settledIds`, and adds it to that set. */
+async function removeMembership (dataDir: string, settledIds: Set<string | undefined>): Promise<void> {
+  const member = await readMemberFile(dataDir)
+  const credentials = member && memberCredentials(member)
+  if (member?.memberId === undefined || credentials === undefined || settledIds.has(member.memberId)) return
+  // The server removes only pending members. A voter must leave through its own etcd.
+  if (!await requestRemoval(credentials, member.memberId) && !await isRemoved(dataDir, member)) {
+    const result = await leaveCluster(dataDir, LEAVE_TIMEOUT_MS)
+    if (result.kind === 'not-found') throw new Error(`${credentials.server} did not confirm the removal`)
+    if (result.kind !== 'left' && !await isRemoved(dataDir, member)) throw new Error(result.detail)
+  }
+  settledIds.add(member.memberId)
+}
+
+/** Asks the peers. After an eviction or a lost response, the server no longer accepts the member's credentials. */
+async function isRemoved (dataDir: string, member: MemberFile): Promise<boolean> {
+  const peers = await readOtherPeerUrls(findEtcdDataDir(dataDir), member.memberId ?? '')
+  const reports = await withPeerClient(member.etcd ?? {}, async client => fetchPeerReports(client, peers))
+  return isReportedRemoved(member, reports)
+}
+
+/** Records the joiner's state files and the location of etcd's data. The data itself is not copied. */
+export async function snapshotMemberDir (dataDir: string): Promise<MemberSnapshot> {
+  const etcdDir = findEtcdDataDir(dataDir)
+  const files = await Promise.all((await listStateFiles(dataDir)).map(async path => {
+    return [path, { content: await readFile(path), mode: (await stat(path)).mode }] as const
+  }))
+  return {
+    memberId: (await readMemberFile(dataDir))?.memberId,
+    entries: await readdir(dataDir),
+    files: new Map(files),
+    etcdDir,
+    dataInode: await readInode(join(etcdDir, 'member'))
+  }
+}
+
+/**
+ * Restores a member directory. etcd must be stopped, and any new member must have been removed from the cluster,
+ * because its data is deleted. Data that existed before the snapshot is never deleted.
+ */
+export async function restoreMemberDir (dataDir: string, snapshot: MemberSnapshot): Promise<void> {
+  const { memberId, entries, files, etcdDir, dataInode } = snapshot
+  const dataPath = join(etcdDir, 'member')
+  const currentPath = join(findEtcdDataDir(dataDir), 'member')
+  const currentInode = await readInode(currentPath)
+  if (currentInode !== undefined && currentInode !== dataInode) {
+    // An earlier, interrupted join has resumed. Its member is still in the cluster, and needs this data.
+    if (memberId !== undefined && (await readMemberFile(dataDir))?.memberId === memberId) return
+    await rm(currentPath, { recursive: true })
+  }
+  for (const name of dataInode === undefined ? [] : await readdir(etcdDir)) {
+    const path = join(etcdDir, name)
+    if (name.startsWith('member.aside-') && await readInode(path) === dataInode) await rename(path, dataPath)
+  }
+  for (const name of [...STATE_ENTRIES, 'etcd'].filter(name => !entries.includes(name))) {
+    await rm(join(dataDir, name), { recursive: true, force: true })
+  }
+  for (const path of await listStateFiles(dataDir)) if (!files.has(path)) await rm(path)
+  for (const [path, { content, mode }] of files) {
+    if ((await readFile(path).catch(ignoreNotFound))?.equals(content) === true) continue
+    await mkdir(dirname(path), { recursive: true, mode: 0o700 })
+    await writeFileAtomic(path, content, { mode })
+  }
+}
+
+async function listStateFiles (dataDir: string): Promise<string[]> {
+  const entries = [
+    ...(await readdir(dataDir, { withFileTypes: true })).filter(({ name }) => STATE_ENTRIES.includes(name)),
+    ...await readdir(join(dataDir, 'pki'), { withFileTypes: true, recursive: true }).catch(ignoreNotFound) ?? []
+  ]
+  return entries.filter(entry => entry.isFile()).map(({ parentPath, name }) => join(parentPath, name))
+}
+
+async function readInode (path: string): Promise<bigint | undefined> {
+  return (await stat(path, { bigint: true }).catch(ignoreNotFound))?.ino
+}

@@ -1,0 +1,115 @@
+/** Installs, enables and restarts a systemd service, and returns it to its previous state on rollback. */
+import { errorMessage } from '../../lib/errors.ts'
+import { UNIT_DIR } from '../../lib/unit-file.ts'
+import type { InstallContext } from '../context.ts'
+import { readProcessInfo, readServiceState, systemctl, unitFilePath } from '../systemd.ts'
+import type { ServiceState } from '../systemd.ts'
+import { applyStep, RollbackHaltedError } from '../transaction.ts'
+import type { Step, Transaction } from '../transaction.ts'
+import type { RenderedUnit } from '../units.ts'
+import { waitForService, waitUntil } from '../wait.ts'
+import type { Check } from '../wait.ts'
+import { createSymlink, ensureFile, entryExists } from './files.ts'
+
+export interface ServiceSpec {
+  readonly name: string
+  readonly unit: RenderedUnit
+  /** Restarts the service even if it is running with the current unit. */
+  readonly forceRestart: boolean
+  /** Starts the service through `start`, and registers the rollback of whatever the service itself changes. */
+  readonly guardStart: (transaction: Transaction, start: () => Promise<void>) => Promise<void>
+  /** Confirms that a service that was running has recovered after a rollback. */
+  readonly checkRecovered?: Check | undefined
+}
+
+export interface ServicePlan {
+  /** Stops a failing service, which could otherwise restart with a partially applied configuration. */
+  readonly stop: readonly Step[]
+  readonly configure: readonly Step[]
+  readonly start: readonly Step[]
+  /** Whether `start` interrupts a running service. */
+  readonly isRestart: boolean
+}
+
+/** Plans the steps after which a service is enabled and runs with the given unit. */
+export async function planService (spec: ServiceSpec): Promise<ServicePlan> {
+  const { name, unit, forceRestart, guardStart, checkRecovered } = spec
+  const state = await readServiceState(name)
+  const isRunning = state.status === 'running'
+  const writeUnit = await ensureFile(unitFilePath(name), unit.text, 0o644)
+  const fileSteps = [...writeUnit, ...await ensureEnabled(name)]
+  const configure = fileSteps.length > 0 || state.needsReload ? [...fileSteps, reloadStep()] : []
+  // An earlier install may have been killed after it wrote the unit, but before the restart.
+  const isCurrent = writeUnit.length === 0 && (await readProcessInfo(state, 'environ')).includes(unit.checksumVariable)
+  if (isRunning && isCurrent && !forceRestart) return { stop: [], configure, start: [], isRestart: false }
+
+  const start = applyStep(`${isRunning ? 'restart' : 'start'} ${name}.service`, async transaction => {
+    if (isRunning) restartAfterRollback(name, state, transaction, checkRecovered)
+    await guardStart(transaction, async () => {
+      transaction.onRollback(`stop ${name}.service`, async () => stopForRollback(name))
+      await restartService(name, transaction)
+    })
+  })
+  return { stop: isRunning ? [] : ensureStopped(name, state), configure, start: [start], isRestart: isRunning }
+}
+
+/** Returns the symlink that `systemctl enable` creates. Managing it directly keeps a package's aliases intact. */
+export function enablementLinkPath (name: string): string {
+  return `${UNIT_DIR}/multi-user.target.wants/${name}.service`
+}
+
+async function ensureEnabled (name: string): Promise<Step[]> {
+  const path = enablementLinkPath(name)
+  if (await entryExists(path)) return []
+  return [applyStep(`enable ${name}.service`, async transaction => {
+    await createSymlink(unitFilePath(name), path, transaction)
+  })]
+}
+
+/** Returns a step that makes systemd reread its unit files. */
+export function reloadStep (): Step {
+  return applyStep('reload systemd', async ({ afterRollback }) => {
+    afterRollback('reload systemd', async () => systemctl('daemon-reload'))
+    await systemctl('daemon-reload')
+  })
+}
+
+/** Plans to stop a service. */
+export function ensureStopped (name: string, state: ServiceState): Step[] {
+  if (state.status === 'stopped') return []
+  return [applyStep(`stop ${name}.service`, async transaction => {
+    restartAfterRollback(name, state, transaction)
+    await systemctl('stop', name)
+  })]
+}
+
+/** Starts or restarts a service, and returns once the previous process has exited. */
+export async function restartService (name: string, context: InstallContext): Promise<void> {
+  const previous = await readServiceState(name)
+  // A single job, unlike a stop followed by a start, completes even if this process is killed.
+  await systemctl('restart', '--no-block', name)
+  await waitUntil(async () => {
+    const { status, invocationId } = await readServiceState(name)
+    if (invocationId !== previous.invocationId || status === 'stopped') return { ok: true }
+    return { ok: false, message: `${name}.service is ${previous.pid === 0 ? 'queued in systemd' : 'stopping'}` }
+  }, context)
+}
+
+/** Restarts a service with its restored files after a rollback. If it was running before, waits until it is again. */
+export function restartAfterRollback (
+  name: string, previous: ServiceState, transaction: Transaction, check: Check = async () => ({ ok: true })
+): void {
+  transaction.afterRollback(`restart ${name}.service with its previous configuration`, async context => {
+    await systemctl('daemon-reload')
+    await restartService(name, context)
+    if (previous.status === 'running') await waitForService(name, check, context)
+  })
+}
+
+async function stopForRollback (name: string): Promise<void> {
+  await systemctl('stop', name).catch((cause: unknown) => {
+    throw new RollbackHaltedError(`${errorMessage(cause)}. Its files were kept, because it may be running`, { cause })
+  })
+  // This fails if systemd has already unloaded the unit, in which case there is nothing to reset.
+  await systemctl('reset-failed', name).catch(() => undefined)
+}

@@ -1,0 +1,121 @@
+/** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
+import { isSea } from 'node:sea'
+import { hasEmbeddedCluster } from '../etcd/process/identity.ts'
+import { readK0sConfig } from '../k0s/config.ts'
+import { DISABLE_JOIN_API_FLAG } from '../k0s/unit.ts'
+import { LockkeeperError, UsageError } from '../lib/errors.ts'
+import { formatUrl } from '../lib/net.ts'
+import { withOwnerOf } from '../lib/privileges.ts'
+import { JoinRefusedError } from '../member/errors.ts'
+import { leaveCluster } from '../member/leave.ts'
+import { memberFilePath, readMemberFile } from '../member/state-file.ts'
+import { isListening } from '../member/urls.ts'
+import { serverFilePath } from '../server/state-file.ts'
+import type { Plan } from './plan.ts'
+import { loadServerEtcdOptions } from './server.ts'
+import { INSTALLED_BINARY } from './steps/binaries.ts'
+import { ensureAbsent } from './steps/files.ts'
+import { checkK0sUsable, planK0sJoinApi, verifyK0sStep } from './steps/k0s.ts'
+import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.ts'
+import { readServiceState, unitFilePath } from './systemd.ts'
+import { applyStep, RollbackHaltedError, verifyStep } from './transaction.ts'
+import type { Step } from './transaction.ts'
+import { readInstalledSettings, SERVICES, TOKEN_FILE } from './units.ts'
+import type { ServiceRole } from './units.ts'
+import { waitUntil } from './wait.ts'
+
+/** Matches the default of `lockkeeper leave --timeout`. */
+const LEAVE_TIMEOUT_MS = 60_000
+
+/**
+ * Plans to remove a server that does not replace k0s's join API.
+ * @throws UsageError if no server is installed
+ */
+export async function planServerUninstall (): Promise<Plan> {
+  const { dataDir } = SERVICES.server
+  // Unreadable state must not prevent uninstalling, so fall back to asking for consent.
+  const mayRunEtcd = await withOwnerOf(serverFilePath(dataDir), async () => hasEmbeddedCluster(dataDir))
+    .catch(() => true)
+  const message = 'this command also stops the embedded etcd member, which still counts toward quorum'
+  return {
+    steps: await planRemoval('server'),
+    risk: mayRunEtcd ? { message, requiresConsent: true } : undefined,
+    summarize: async () => describeRemoval('server')
+  }
+}
+
+/**
+ * Plans to remove the server from a k0s controller, and to enable k0s's join API regardless of what disabled it.
+ * @throws UsageError if no server is installed, or the k0s unit cannot be edited
+ */
+export async function planK0sUninstall (): Promise<Plan> {
+  const { dataDir } = SERVICES.server
+  const config = await readK0sConfig()
+  const k0s = await planK0sJoinApi(config, true)
+  const url = formatUrl('https', config.bindAddress ?? '127.0.0.1', config.apiPort)
+  const verifyApi = verifyStep('confirm that the built-in join API is listening', async transaction => {
+    await waitUntil(async () => await isListening(url) ? { ok: true } : { ok: false, message: `${url} is closed` },
+      transaction)
+  })
+  // A controller that is already broken must not prevent uninstalling.
+  const canVerify = k0s.isRestart && (await checkK0sUsable(config)).ok
+  return {
+    steps: await planRemoval('server', [...k0s.steps, ...canVerify ? [verifyK0sStep(config, k0s), verifyApi] : []]),
+    restartedMember: k0s.isRestart ? await loadServerEtcdOptions(dataDir) : undefined,
+    summarize: async () => `${describeRemoval('server')} If k0sctl or another tool starts k0s, remove ` +
+      `${DISABLE_JOIN_API_FLAG} from its configuration too, or this controller will be left without a join API.`
+  }
+}
+
+/**
+ * Plans to remove the member from its cluster, and then to remove its service.
+ * @param force skips leaving the cluster
+ * @throws UsageError if no member is installed
+ */
+export async function planMemberUninstall (force: boolean): Promise<Plan> {
+  const { dataDir } = SERVICES.member
+  const removal = await planRemoval('member', await ensureAbsent(TOKEN_FILE))
+  const member = force ? undefined : await withOwnerOf(memberFilePath(dataDir), async () => readMemberFile(dataDir))
+  const node = member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
+  return {
+    steps: node === undefined ? removal : [leaveStep(node, dataDir), ...removal],
+    summarize: async () => (node === undefined ? '' : `${node} left the cluster. `) + describeRemoval('member')
+  }
+}
+
+function leaveStep (node: string, dataDir: string): Step {
+  return applyStep(`remove ${node} from the cluster`, async ({ onRollback }) => {
+    const result = await withOwnerOf(memberFilePath(dataDir), async () => leaveCluster(dataDir, LEAVE_TIMEOUT_MS))
+    if (result.kind === 'refuse' || result.kind === 'wait') {
+      const message = `${result.detail}. To uninstall anyway, use --force. The member then counts toward quorum ` +
+        'until you run `lockkeeper member remove`'
+      throw result.kind === 'refuse'
+        ? new JoinRefusedError(result.reason, message)
+        : new LockkeeperError(message, { code: result.reason })
+    }
+    onRollback(`restore the membership of ${node}`, async () => {
+      throw new RollbackHaltedError('leaving a cluster is permanent. Rerun this command to finish uninstalling')
+    })
+  })
+}
+
+/** @param whileStopped steps that run before the unit is removed, so that an interrupted uninstall can be rerun */
+async function planRemoval (role: ServiceRole, whileStopped: readonly Step[] = []): Promise<Step[]> {
+  const { name } = SERVICES[role]
+  if (await readInstalledSettings(role) === undefined) {
+    throw new UsageError(`no ${role} is installed on this host`, { code: 'NotInstalled' })
+  }
+  const isBinaryShared = await readInstalledSettings(role === 'server' ? 'member' : 'server') !== undefined
+  return [
+    ...ensureStopped(name, await readServiceState(name)),
+    ...whileStopped,
+    ...await ensureAbsent(enablementLinkPath(name)),
+    ...await ensureAbsent(unitFilePath(name)),
+    reloadStep(),
+    ...isSea() && !isBinaryShared ? await ensureAbsent(INSTALLED_BINARY) : []
+  ]
+}
+
+function describeRemoval (role: ServiceRole): string {
+  return `Removed ${SERVICES[role].name}.service. Its data remains in ${SERVICES[role].dataDir}.`
+}

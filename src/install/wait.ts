@@ -1,0 +1,69 @@
+/** Waits for conditions and services, and reports the reason for a long wait. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { errorMessage, LockkeeperError } from '../lib/errors.ts'
+import type { Result } from '../lib/result.ts'
+import { findExitCause } from '../member/decide.ts'
+import type { InstallContext } from './context.ts'
+import { findFailureMessage, readJournal, readServiceState } from './systemd.ts'
+
+const POLL_INTERVAL_MS = 500
+/** Shorter waits are normal, and are not reported. */
+const QUIET_PERIOD_MS = 2_000
+/** A service must stay healthy for this long, so that a crash right after startup does not count as success. */
+const MIN_READY_MS = 2_000
+const MAX_RECOVERABLE_EXITS = 2
+
+export type Check = () => Promise<Result>
+
+/**
+ * Polls until `check` succeeds.
+ * @throws LockkeeperError with the last failure if the context aborts, or any error that `check` throws
+ */
+export async function waitUntil (check: Check, { signal, onEvent }: InstallContext): Promise<void> {
+  const startedAtMs = performance.now()
+  let reported = ''
+  for (let result = await check(); !result.ok; result = await check()) {
+    if (signal.aborted) {
+      const cause: unknown = signal.reason
+      const code = cause instanceof LockkeeperError ? cause.code : 'Timeout'
+      throw new LockkeeperError(`${errorMessage(cause)}. Last status: ${result.message}`, { code, cause })
+    }
+    if (result.message !== reported && performance.now() - startedAtMs >= QUIET_PERIOD_MS) {
+      reported = result.message
+      onEvent({ kind: 'progress', message: reported })
+    }
+    await sleep(POLL_INTERVAL_MS)
+  }
+}
+
+/**
+ * Waits until a service is active and `check` succeeds, without a restart in between.
+ * @throws LockkeeperError with the code `ServiceFailed` and the service's own error message if it exits
+ */
+export async function waitForService (name: string, check: Check, context: InstallContext): Promise<void> {
+  const failedInvocations = new Set<string>()
+  await waitUntil(async () => {
+    const { status, invocationId } = await readServiceState(name)
+    if (status === 'restart-pending' || status === 'stopped') {
+      const lines = await readJournal(invocationId)
+      // The joiner recovers from some etcd exits at its next start, such as a peer that was slow to respond.
+      const isRecoverable = status === 'restart-pending' && findExitCause(lines) !== undefined
+      const message = `${name}.service exited: ${findFailureMessage(lines)}`
+      if (isRecoverable && failedInvocations.add(invocationId).size <= MAX_RECOVERABLE_EXITS) {
+        return { ok: false, message }
+      }
+      throw new LockkeeperError(message, { code: 'ServiceFailed' })
+    }
+    const starting = { ok: false, message: `${name}.service is starting` } as const
+    // The joiner runs before etcd starts, and its latest line explains the wait.
+    if (status === 'preparing') {
+      return { ok: false, message: (await readJournal(invocationId)).at(-1) ?? starting.message }
+    }
+    const result = await check()
+    if (!result.ok) return result
+    if (status !== 'running') return starting
+    await sleep(MIN_READY_MS)
+    const later = await readServiceState(name)
+    return later.status === 'running' && later.invocationId === invocationId ? check() : starting
+  }, context)
+}

@@ -1,0 +1,75 @@
+import type { Machine } from '../../support/machines.ts'
+
+interface OutputEvent {
+  readonly kind: string
+  readonly phase?: string
+  readonly code?: string
+  readonly message: string
+}
+
+export interface InstallResult {
+  readonly code: number
+  readonly output: string
+  readonly events: readonly OutputEvent[]
+  /** The `done` or `error` event. */
+  readonly last: OutputEvent | undefined
+}
+
+/**
+ * Runs `lockkeeper install` with --json.
+ * @param args the role, followed by its arguments
+ * @param prefix shell text that precedes the command
+ */
+export async function install (machine: Machine, args: string, prefix = ''): Promise<InstallResult> {
+  const { code, output } = await machine.run(`${prefix} ./lockkeeper install ${args.replace(/^\w+/, '$& --json')}`)
+  const events = output.split('\n').filter(line => line.startsWith('{"kind"'))
+    .map(line => JSON.parse(line) as OutputEvent)
+  return { code, output, events, last: events.at(-1) }
+}
+
+/**
+ * Like {@link install}, but injects a fault as a step begins, by hooking the output of that step's event.
+ * @param step a zero-based index among the apply and verify steps, or a fragment of a step's description
+ * @param fault JavaScript code to run in the installer
+ */
+export async function installWithFault (
+  machine: Machine, args: string, step: number | string, fault = 'throw new Error("injected fault")'
+): Promise<InstallResult> {
+  const isTarget = typeof step === 'number' ? `index++ === ${step}` : `text.includes(${JSON.stringify(step)})`
+  await machine.mustRun(`cat > /root/fault.cjs << 'END'
+const write = process.stdout.write.bind(process.stdout)
+let index = 0
+process.stdout.write = (text, ...rest) => {
+  if (/"phase":"(apply|verify)"/.test(text) && ${isTarget}) { ${fault} }
+  return write(text, ...rest)
+}
+END`)
+  return install(machine, args, 'NODE_OPTIONS=--require=/root/fault.cjs')
+}
+
+/**
+ * Describes everything that the installer may change: files with their owners, modes and checksums, accounts, and
+ * services. The files within etcd's `member` directory are omitted, because a running etcd rewrites them.
+ */
+export async function snapshotHost (machine: Machine): Promise<string> {
+  return machine.mustRun(`
+    find /etc/systemd/system /etc/lockkeeper /usr/local/bin /var/lib/etcd* /var/lib/lockkeeper* /srv \\
+      -path '*/member/*/*' -prune -o -printf '%p %y %U:%G %m %l\\n' -type f -exec cksum {} + 2> /dev/null | sort
+    cksum /etc/passwd /etc/group
+    systemctl show --property=Id,LoadState,ActiveState,UnitFileState,NeedDaemonReload etcd lockkeeper k0scontroller`)
+}
+
+/** Creates a join token on a server. */
+export async function createToken (server: Machine, options = ''): Promise<string> {
+  return (await server.mustRun(`lockkeeper token create ${options}`)).trim()
+}
+
+/** Writes a drop-in for a service, and reloads systemd. */
+export async function writeDropIn (machine: Machine, service: string, directives: string): Promise<void> {
+  const directory = `/etc/systemd/system/${service}.service.d`
+  await machine.mustRun(`mkdir -p ${directory}; cat > ${directory}/override.conf << 'END'
+[Service]
+${directives}
+END
+systemctl daemon-reload`)
+}

@@ -1,0 +1,45 @@
+import t from 'tap'
+import type { ObservedMember } from '../../../src/admission/rules/types.ts'
+import { runChecks } from '../../../src/install/preflight/checks.ts'
+import { checkDropIn } from '../../../src/install/preflight/unit.ts'
+import { assessRestart } from '../../../src/install/quorum.ts'
+import { UsageError } from '../../../src/lib/errors.ts'
+import { dead, learner, view, voter } from '../../support/views.ts'
+
+const check = async (text: string): Promise<void> => checkDropIn('member', { path: 'old.conf', text }, 'lockkeeper')
+
+t.test('rejects drop-ins that replace the command or the user, or could bootstrap a cluster', async t => {
+  const directory = t.testdir({ env: '# comment\nETCD_CONFIG_FILE="/etc/etcd.yml"\n' })
+  for (const text of [
+    'Environment=A=1 "ETCD_CONFIG_FILE=/etc/etcd.yml"', 'Environment=ETCD_FORCE_NEW_CLUSTER=true',
+    'Environment=ETCD_DISCOVERY_SRV=example.com', 'Environment=ETCD_WAL_DIR=/wal', `EnvironmentFile=-${directory}/env`,
+    'ExecStart=\nExecStart=/usr/bin/etcd', 'ExecStartPre=', 'ExecCondition=', 'User=etcd'
+  ]) {
+    await t.rejects(check(text), { code: 'UnitConflict', message: /old\.conf/ }, text)
+  }
+})
+
+t.test('accepts drop-ins that only tune the service', async t => {
+  for (const text of [
+    'IOSchedulingClass=realtime', 'Environment=ETCD_METRICS=extensive ETCD_FORCE_NEW_CLUSTER=false ETCD_CONFIG_FILE=',
+    'EnvironmentFile=-/missing', '#ExecStart=/usr/bin/etcd', 'ExecStartPre=/bin/true', 'User=lockkeeper'
+  ]) {
+    await t.resolves(check(text), text)
+  }
+})
+
+t.test('reports every failed check, and keeps the code of a single failure', async t => {
+  const fail = (code: string) => (): never => { throw new UsageError(code, { code }) }
+  await t.rejects(runChecks([fail('First'), fail('Second')]), { code: 'PreflightFailed', message: /First.*Second/s })
+  await t.rejects(runChecks([() => undefined, fail('Only')]), { code: 'Only' })
+})
+
+t.test('warns if a restart breaks quorum, and requires consent if waiting would avoid that', async t => {
+  const assess = (...members: ObservedMember[]): unknown => assessRestart({ ok: true, view: view(members) })
+  const [a, b, c] = [voter('a'), voter('b'), voter('c')]
+  t.match(assess(a), { requiresConsent: false })
+  t.match(assess(a, b, learner('c')), { requiresConsent: false })
+  t.equal(assess(a, b, c), undefined)
+  t.match(assess(a, b, dead(voter('lost'))), { requiresConsent: true, message: /lost/ })
+  t.equal(assess(a, b, c, voter('d'), dead(voter('lost'))), undefined)
+})
