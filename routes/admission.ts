@@ -9,14 +9,14 @@ import { createEventStreamHandler } from '../src/http/event-stream.ts'
 import { Problem, requireView } from '../src/http/problems.ts'
 import { describeRoute, EventStream, NoContent } from '../src/http/route-schema.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, setPause, tokens }) => {
+const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, protection, setPause, tokens }) => {
   const readRoles = ['viewer', 'admin'] as const
   const onRequest = requireRole(...readRoles)
 
   app.get('/v1beta1/admission', {
     onRequest,
     schema: describeRoute('Get the admission status', readRoles, { 200: AdmissionStatus })
-  }, async () => reportAdmission(await requireView(views), policy))
+  }, async () => reportAdmission(await requireView(views), policy, protection()))
 
   app.get('/v1beta1/admission/history', {
     onRequest,
@@ -30,7 +30,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, 
     return {
       unavailable,
       members: reportMembers(view),
-      admission: reportAdmission(view, policy),
+      admission: reportAdmission(view, policy, protection()),
       history: reportJoins(view)
     }
   })

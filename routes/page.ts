@@ -5,7 +5,7 @@ import { requireRole } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { createEventStreamHandler } from '../src/http/event-stream.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { page, policy, tokens, views }) => {
+const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { page, policy, protection, tokens, views }) => {
   app.get('/', { schema: { hide: true } }, async (_request, reply) => reply
     .header('content-security-policy', page.contentSecurityPolicy)
     .type('text/html; charset=utf-8')
@@ -13,7 +13,8 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { page, policy, t
 
   const streamSections = createEventStreamHandler(app, tokens, async () => {
     const view = await views.recent()
-    return view === undefined ? page.renderUnavailable(describeOutage(views)) : page.renderSections(view, policy)
+    if (view === undefined) return page.renderUnavailable(describeOutage(views))
+    return page.renderSections(view, policy, protection())
   })
   app.get('/page', {
     onRequest: requireRole('viewer', 'admin'),

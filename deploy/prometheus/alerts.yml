@@ -70,3 +70,19 @@ groups:
         annotations:
           summary: The certificate `{{ $labels.certificate }}` of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: Obtain a new certificate from its issuer. The server picks up the new file without a restart. Certificates issued by Lockkeeper are renewed automatically, months before they expire.
+
+      - alert: LockkeeperControllerUnprotected
+        expr: max by (job) (lockkeeper_k0s_controllers{state="unprotected"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} k0s controllers are unprotected"
+          description: Joins through these controllers can bypass admission or fail. Run `lockkeeper doctor` to identify them, then `lockkeeper install server --k0s` on each, one at a time.
+
+      - alert: LockkeeperAdmissionBypassed
+        # Limited to k0s, because tools such as kubeadm add members themselves.
+        expr: max by (job) (increase(lockkeeper_members_added_externally_total[1h])) > 0 and on (job) lockkeeper_k0s_controllers
+        labels: { severity: warning }
+        annotations:
+          summary: A controller joined without admission in the last hour
+          description: Search the server log for `member-added-externally` to identify it. Run `lockkeeper doctor` to find the controllers that run the built-in k0s join API.

@@ -6,7 +6,7 @@ import { startReconciler } from './reconciler.ts'
 import { cancelJoins, removeMember } from './removal.ts'
 import type { Gatekeeper } from './responses.ts'
 import type { Policy } from './rules/policy.ts'
-import type { MemberId, Pause, Refusal, ReplicaInfo, Wait } from './rules/types.ts'
+import type { MemberId, Pause, Refusal, ReplicaInfo, ReplicaReport, Wait } from './rules/types.ts'
 import { setPause } from './state/pause.ts'
 import { createQueue } from './state/queue.ts'
 import { registerReplica } from './state/replicas.ts'
@@ -26,6 +26,8 @@ export interface AdmissionService {
   cancelJoins: (tokenId: string) => Promise<void>
   /** Pauses admission on all replicas, or resumes it if `pause` is undefined. */
   setPause: (pause: Pause | undefined) => Promise<EtcdResult<void>>
+  /** Shares a report with the other replicas. Best effort: call it periodically. */
+  publishReport: (report: ReplicaReport) => Promise<void>
   /** Stops background work, releases the join lock and deregisters the replica. Call `gatekeeper.drain` first. */
   close: () => Promise<void>
 }
@@ -55,6 +57,7 @@ export async function startAdmission (
     removeMember: async (id, message, timeoutMs) => removeMember(context, id, message, timeoutMs),
     cancelJoins: async tokenId => cancelJoins(context, tokenId),
     setPause: async pause => setPause(deps.store, pause),
+    publishReport: async report => registration.publishReport(report, views.latest()),
     async close () {
       await Promise.all([views.close(), reconciler.close(), registration.close()])
     }

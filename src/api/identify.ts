@@ -2,7 +2,8 @@
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
-import type { TLSSocket } from 'node:tls'
+import { TLSSocket } from 'node:tls'
+import type { PeerCertificate } from 'node:tls'
 import { errorMessage } from '../lib/errors.ts'
 import { urlHost } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
@@ -26,25 +27,31 @@ export type ApiIdentity = Result<{
 }>
 
 /** Identifies the server from its response to a health check. Call this before consuming the response. */
-export function identifyResponder ({ headers, statusCode, socket }: IncomingMessage): Responder {
-  if (headers['server'] === SERVER_NAME) return 'lockkeeper'
-  const subject = (socket as TLSSocket).getPeerCertificate().subject as { CN?: string } | undefined
+export function identifyResponder (response: IncomingMessage): Responder {
+  if (response.headers['server'] === SERVER_NAME) return 'lockkeeper'
   // k0s has no health endpoints.
-  return statusCode === 404 && subject?.CN === 'k0s-api' ? 'k0s' : 'other'
+  return response.statusCode === 404 && readCertificate(response).subject?.CN === 'k0s-api' ? 'k0s' : 'other'
 }
 
-/** Identifies the server at `url`, verifying its certificate as a joiner would. Sends no credentials. */
-export async function identifyApi (url: string, ca: string | Buffer): Promise<ApiIdentity> {
+/** Identifies the server at `url`, without sending credentials. Verifies its certificate only if `ca` is given. */
+export async function identifyApi (url: string, ca?: string | Buffer): Promise<ApiIdentity> {
   const signal = AbortSignal.timeout(TIMEOUT_MS)
-  const options = { secureContext: clientContext({ ca }), ...expectHost(urlHost(url)), agent: false, signal }
-  const request = https.get(`${url.replace(/\/$/, '')}/livez`, options)
+  const tls = ca === undefined
+    ? { rejectUnauthorized: false }
+    : { secureContext: clientContext({ ca }), ...expectHost(urlHost(url)) }
+  const request = https.get(`${url.replace(/\/$/, '')}/livez`, { ...tls, agent: false, signal })
   try {
     const [response] = await once(request, 'response') as [IncomingMessage]
-    const cert = (response.socket as TLSSocket).getPeerCertificate().raw
+    const cert = readCertificate(response).raw
+    if (cert === undefined) return { ok: false, message: 'the server presented no certificate' }
     return { ok: true, responder: identifyResponder(response), cert }
   } catch (error) {
     return { ok: false, message: signal.aborted ? 'connection timed out' : errorMessage(error) }
   } finally {
     request.on('error', () => undefined).destroy()
   }
+}
+
+function readCertificate ({ socket }: IncomingMessage): Partial<PeerCertificate> {
+  return socket instanceof TLSSocket ? socket.getPeerCertificate() : {}
 }

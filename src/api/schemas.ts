@@ -200,6 +200,29 @@ const ReplacementStatus = Type.Object({
 })
 export type ReplacementStatus = Static<typeof ReplacementStatus>
 
+export const PROTECTION_STATES = ['protected', 'unprotected', 'unverified'] as const
+export type ProtectionState = typeof PROTECTION_STATES[number]
+
+/** Most urgent first. See "Verify the protection" in docs/k0s.md. */
+export const PROTECTION_REASONS = [
+  'BuiltInApiServing', 'BuiltInApiEnabled', 'UnitFlagMissing', 'ServerDown', 'ListenMismatch', 'K0sStatusUnknown',
+  'NoJoinApi', 'Verified'
+] as const
+export type ProtectionReason = typeof PROTECTION_REASONS[number]
+
+export const ControllerProtection = Type.Object({
+  id: nullable(HexId),
+  name: Text,
+  state: stringEnum(PROTECTION_STATES),
+  reason: stringEnum(PROTECTION_REASONS)
+})
+export type ControllerProtection = Static<typeof ControllerProtection>
+
+export const ProtectionStatus = Type.Object({
+  controllers: readonlyArray(ControllerProtection, { description: 'The local controller comes first' })
+}, { description: 'Whether joins through each k0s controller are subject to admission. Requires --k0s' })
+export type ProtectionStatus = Static<typeof ProtectionStatus>
+
 export const AdmissionStatus = Type.Object({
   lock: nullable(Type.Object({
     node: Text,
@@ -229,6 +252,7 @@ export const AdmissionStatus = Type.Object({
     message: Text,
     remediation: Text
   }), { description: 'Problems detected in the cluster' }),
+  protection: optional(ProtectionStatus),
   policy: Type.Object({
     lockTtlMs: Type.Number(),
     startTimeoutMs: Type.Number(),

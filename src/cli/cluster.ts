@@ -12,6 +12,7 @@ import { parseEtcdAccess } from '../config/etcd-access.ts'
 import type { ClusterFlags } from '../config/options.ts'
 import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
 import type { PeerCredentials } from '../etcd/probe/http-client.ts'
+import { readK0sUnit } from '../k0s/unit.ts'
 import { readServerFile } from '../server/state-file.ts'
 import type { ServerFile } from '../server/state-file.ts'
 import { CommandError } from './errors.ts'
@@ -58,8 +59,10 @@ export async function withClusterAccess<T> (
   const explicitAccess = parseEtcdAccess(flags)
   const access = explicitAccess ?? server?.etcd
   if (access === undefined) {
-    throw new CommandError(`cannot locate etcd: no server state found in ${flags.dataDir}. ` +
-      'Run `lockkeeper serve`, or specify the server\'s --data-dir or the cluster\'s --etcd-endpoints')
+    const remediation = await readK0sUnit() === undefined
+      ? 'Run `lockkeeper serve`, or specify the server\'s --data-dir or the cluster\'s --etcd-endpoints'
+      : 'To protect this k0s controller, run `lockkeeper install server --k0s` as root'
+    throw new CommandError(`cannot locate etcd: no server state found in ${flags.dataDir}. ${remediation}`)
   }
   const { connectEtcd } = await import('../etcd/connect.ts')
   const { readCredentials } = await import('../etcd/client/credentials.ts')

@@ -8,8 +8,9 @@ import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
 import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
-import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary } from '../api/schemas.ts'
+import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, ProtectionStatus } from '../api/schemas.ts'
 import { collectFindings } from './findings.ts'
+import { diagnoseProtection } from './protection.ts'
 import { reportReplacements } from './replacements.ts'
 
 /** Returns a member's identity, role and health. */
@@ -54,7 +55,7 @@ export function formatFailureTolerance (status: MembershipStatus): string {
 }
 
 /** Returns the join in progress, the queue, and any condition that blocks new joiners. */
-export function reportAdmission (view: ClusterView, policy: Policy): AdmissionStatus {
+export function reportAdmission (view: ClusterView, policy: Policy, protection?: ProtectionStatus): AdmissionStatus {
   const lock = view.lock?.value
   const pending = pendingMembers(view).find(({ id }) => lock?.memberId === undefined || id === lock.memberId)
   const blocker = admissionBlocker(view, policy)
@@ -82,7 +83,8 @@ export function reportAdmission (view: ClusterView, policy: Policy): AdmissionSt
       detail: blocker.detail,
       remediation: REASONS[blocker.reason].remediation
     },
-    findings: collectFindings(view, policy),
+    findings: [...collectFindings(view, policy), ...diagnoseProtection(protection, view)],
+    protection,
     policy,
     estimate: {
       medianJoinSeconds: medianJoinMs(view) / 1_000,
@@ -91,7 +93,7 @@ export function reportAdmission (view: ClusterView, policy: Policy): AdmissionSt
         ? retryAfterSeconds(blocker.reason, view, undefined)
         : estimateWaitSeconds(view, undefined)
     },
-    replicas: view.replicas,
+    replicas: view.replicas.map(({ id, address, version, caFingerprint }) => ({ id, address, version, caFingerprint })),
     stale: view.stale
   }
 }

@@ -4,6 +4,7 @@ import type { ViewSource } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView, Wait } from '../admission/rules/types.ts'
 import type { AdmissionService } from '../admission/start.ts'
+import type { ProtectionStatus } from '../api/schemas.ts'
 import type { IssuerCheck } from '../diagnostics/issuer.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
@@ -26,7 +27,7 @@ export interface StatusPage {
   /** The static document, which contains no cluster data. */
   readonly html: string
   readonly contentSecurityPolicy: string
-  renderSections: (view: ClusterView, policy: Policy) => HtmlFragments
+  renderSections: (view: ClusterView, policy: Policy, protection?: ProtectionStatus) => HtmlFragments
   renderUnavailable: (outage: Wait) => HtmlFragments
 }
 
@@ -34,6 +35,8 @@ type AdmissionOperation = 'gatekeeper' | 'resolveHost' | 'removeMember' | 'cance
 
 export interface AppDeps extends Pick<AdmissionService, AdmissionOperation> {
   readonly views: ViewSource
+  /** Returns the latest state of the k0s controllers, if the server runs with --k0s. */
+  readonly protection: () => ProtectionStatus | undefined
   readonly tokens: TokenStore
   /** Encodes a bearer token as a join token for `lockkeeper join`. */
   readonly toJoinToken: (bearer: string) => string

@@ -6,7 +6,7 @@ import { formatUrl, isLoopback, normalizeHost } from '../lib/net.ts'
 import { listFlagValues, readK0sUnit } from './unit.ts'
 
 const DEFAULT_DATA_DIR = '/var/lib/k0s'
-const DEFAULT_API_PORT = 9443
+export const DEFAULT_API_PORT = 9443
 const WILDCARD_ADDRESSES = ['0.0.0.0', '::']
 
 export interface K0sConfig {

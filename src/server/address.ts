@@ -44,7 +44,8 @@ function toListenError (cause: unknown, port: number, isK0s: boolean): UsageErro
   }
   if (hasErrorCode(cause, 'EADDRINUSE')) {
     const remediation = isK0s
-      ? 'If the built-in k0s join API is using it, start k0s with `k0s controller --disable-components=control-api`'
+      ? 'If the built-in k0s join API is using it, run `lockkeeper install server --k0s`, ' +
+      'or start k0s with --disable-components=control-api'
       : `Choose a different port, such as --listen 127.0.0.1:${port + 1}`
     return new UsageError(`${prefix}: address already in use. ${remediation}`, { cause })
   }

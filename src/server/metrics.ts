@@ -6,6 +6,8 @@ import { JOIN_STEPS } from '../admission/ports.ts'
 import type { JoinStep } from '../admission/ports.ts'
 import type { ViewSource } from '../admission/responses.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
+import { PROTECTION_STATES } from '../api/schemas.ts'
+import type { ProtectionStatus } from '../api/schemas.ts'
 import { reportMembers } from '../diagnostics/status-report.ts'
 import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
 import type { EtcdCall } from '../etcd/client/endpoint.ts'
@@ -27,6 +29,10 @@ export interface Metrics extends RouteMetrics {
   recordJoinStep: (step: JoinStep, durationMs?: number) => void
   /** Records the validity period of a certificate in use. */
   recordCertificate: (name: string, pem: string | Buffer | undefined) => void
+  /** Counts a member that was added without admission. */
+  recordExternalMember: () => void
+  /** Sets the gauge of k0s controllers, or omits it if their state is unknown. */
+  recordProtection: (protection: ProtectionStatus | undefined) => void
   close: () => void
 }
 
@@ -47,6 +53,7 @@ export function createMetrics (): Metrics {
     contentType: registry.contentType,
     render: async () => registry.metrics(),
     ...joinMetrics,
+    ...registerBypassMetrics([registry]),
     recordCertificate,
     setViewSource,
     close () {
@@ -82,6 +89,29 @@ function registerJoinMetrics (registers: Registry[]): Pick<Metrics, 'recordJoinR
     recordJoinStep (step, durationMs) {
       steps.inc({ step })
       if (durationMs !== undefined) joinDuration.observe(durationMs / 1_000)
+    }
+  }
+}
+
+function registerBypassMetrics (registers: Registry[]): Pick<Metrics, 'recordExternalMember' | 'recordProtection'> {
+  const controllers = new Gauge({
+    name: 'lockkeeper_k0s_controllers',
+    help: `Number of k0s controllers, by state: ${PROTECTION_STATES.join(', ')}`,
+    labelNames: ['state'],
+    registers
+  })
+  const externalMembers = new Counter({
+    name: 'lockkeeper_members_added_externally_total',
+    help: 'Number of members added without admission; every server counts each one, so aggregate with `max`',
+    registers
+  })
+  return {
+    recordExternalMember: () => { externalMembers.inc() },
+    recordProtection (protection) {
+      controllers.reset()
+      if (protection === undefined) return
+      for (const state of PROTECTION_STATES) controllers.set({ state }, 0)
+      for (const { state } of protection.controllers) controllers.inc({ state })
     }
   }
 }

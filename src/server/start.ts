@@ -2,6 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import type { AddressInfo } from 'node:net'
 import type { FastifyBaseLogger } from 'fastify'
+import type { Store } from '../admission/ports.ts'
 import { startAdmission } from '../admission/start.ts'
 import type { AdmissionService } from '../admission/start.ts'
 import { buildApp } from '../app.ts'
@@ -20,7 +21,7 @@ import { loadServerPki } from '../pki/server-pki.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
 import { openTokenStore } from '../tokens/open.ts'
 import { retireExhaustedTokens } from '../tokens/retire.ts'
-import type { TokenSpec } from '../tokens/store.ts'
+import type { TokenSpec, TokenStore } from '../tokens/store.ts'
 import { checkListenAddress, chooseAdvertiseHost } from './address.ts'
 import { createAdmissionLogger } from './admission-logger.ts'
 import { certificateWarnings, chooseTrustAnchor, loadApiCertificate, watchApiCertificate } from './certificate.ts'
@@ -28,8 +29,10 @@ import type { StartupContext } from './context.ts'
 import { pauseOnForeignPeer } from './embedded-member.ts'
 import { openEtcd } from './etcd.ts'
 import { findExistingCluster } from './existing-cluster.ts'
+import { watchExternalMembers } from './external-members.ts'
 import { createMetrics } from './metrics.ts'
 import { statusPage } from './page/index.ts'
+import { createProtectionMonitor, readAttachment } from './protection.ts'
 import { writeServerFile } from './state-file.ts'
 
 /** Must fit within the two-second shutdown timeout. Leases that are not revoked in time simply expire. */
@@ -93,10 +96,7 @@ async function startComponents (context: StartupContext): Promise<Omit<RunningSe
 
   const { connection, access, peer, embedded, checkIssuer } = await openEtcd(context, existing?.access, pki)
   const { caKeyFile, caFiles } = pki
-  const caKey = caKeyFile === undefined ? undefined : await readFileIfExists(caKeyFile)
-  const tokenLocation = kubeconfig === undefined ? { store: connection.store, caKey } : { kubeconfig }
-  const tokens = openTokenStore(tokenLocation, systemClock, logger)
-  onClose(tokens.close)
+  const tokens = await openTokens(context, connection.store, caKeyFile)
 
   const policy = policyFromFlags(flags)
   const advertiseUrl = (port: number): string => flags.externalUrl ?? formatUrl('https', host, port)
@@ -105,6 +105,8 @@ async function startComponents (context: StartupContext): Promise<Omit<RunningSe
     id: randomUUID(), address: advertiseUrl(listen.port), version: VERSION, caFingerprint: fingerprint(anchor.pem)
   })
   retireExhaustedTokens(admission.views, tokens)
+  watchExternalMembers(context, admission.views)
+  const monitor = createProtectionMonitor(context, admission)
   const closeAdmission = createAdmissionCloser(admission)
   onClose(closeAdmission)
   const issuerError = pki.etcdCa && await checkIssuer(pki.etcdCa, admission.views.latest())
@@ -116,15 +118,17 @@ async function startComponents (context: StartupContext): Promise<Omit<RunningSe
     encodeJoinToken({ server: advertiseUrl(boundPort()), ca: anchor.pem, bearer })
   const app = await buildApp({
     ...admission, tokens, toJoinToken, caFiles, checkIssuer, policy, tls, holdMs, trustProxy, logger, metrics,
-    page: statusPage
+    page: statusPage, protection: monitor.latest
   })
   onClose(async () => Promise.all([app.close(), closeAdmission()]))
   await app.listen({ port: listen.port, host: bindAddress, listenTextResolver: address => `listening on ${address}` })
   const url = advertiseUrl(boundPort())
   const localUrl = formatUrl('https', listen.host ?? '127.0.0.1', boundPort())
   const caPaths = { caFile: anchor.file, caKeyFile, etcdCaFile: pki.etcdCa && pki.etcdCaFile }
-  await writeServerFile(dataDir, { url, localUrl, ...caPaths, etcd: access, peer, policy, kubeconfig })
+  const k0s = await readAttachment(flags, boundPort())
+  await writeServerFile(dataDir, { url, localUrl, ...caPaths, etcd: access, peer, policy, kubeconfig, k0s })
 
+  if (k0s !== undefined) monitor.start(k0s)
   if (embedded !== undefined) void pauseOnForeignPeer(embedded, dataDir, admission, logger, shutdownSignal)
   metrics.recordCertificate('ca', anchor.pem)
   watchApiCertificate(context, pki, app.server, tls)
@@ -141,6 +145,15 @@ async function startComponents (context: StartupContext): Promise<Omit<RunningSe
     etcdFinding: outage && unavailableFinding(outage),
     failed: embedded?.failed ?? new Promise(() => undefined)
   }
+}
+
+async function openTokens (context: StartupContext, store: Store, caKeyFile: string | undefined): Promise<TokenStore> {
+  const { flags: { kubeconfig }, logger, onClose } = context
+  const caKey = caKeyFile === undefined ? undefined : await readFileIfExists(caKeyFile)
+  const tokenLocation = kubeconfig === undefined ? { store, caKey } : { kubeconfig }
+  const tokens = openTokenStore(tokenLocation, systemClock, logger)
+  onClose(tokens.close)
+  return tokens
 }
 
 /** Returns an idempotent function that closes the admission service, with a timeout. */

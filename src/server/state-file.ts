@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
+import type { K0sAttachment } from '../diagnostics/protection.ts'
 import { hasErrorCode, UsageError } from '../lib/errors.ts'
 import { droppedUser } from '../lib/privileges.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
@@ -28,6 +29,8 @@ export interface ServerFile {
   readonly policy: Policy
   /** Set if tokens are stored in Kubernetes rather than in etcd. */
   readonly kubeconfig?: string | undefined
+  /** Set if the server runs with --k0s. */
+  readonly k0s?: K0sAttachment | undefined
 }
 
 /** Returns the path of `server.json` in a data directory. */

@@ -43,6 +43,16 @@ const cases: readonly AlertCase[] = [
   ['LockkeeperJoinStuck', 'inactive', 20, { lockkeeper_join_lock_acquired_timestamp_seconds: '0x30' }],
   ['LockkeeperFrequentEvictions', 'firing', 59, { 'lockkeeper_join_steps_total{step="evicted"}': '0+1x60' }],
   ['LockkeeperEtcdAlarm', 'firing', 1, { 'lockkeeper_etcd_alarm{alarm="NOSPACE"}': '1x10' }],
+  ['LockkeeperControllerUnprotected', 'firing', 12, { 'lockkeeper_k0s_controllers{state="unprotected"}': '2x15' }],
+  ['LockkeeperControllerUnprotected', 'inactive', 12, {
+    'lockkeeper_k0s_controllers{state="unprotected"}': '0x15',
+    'lockkeeper_k0s_controllers{state="unverified"}': '1x15'
+  }],
+  ['LockkeeperAdmissionBypassed', 'firing', 8, {
+    'lockkeeper_members_added_externally_total': '0x4 1x5',
+    'lockkeeper_k0s_controllers{state="protected"}': '1x10'
+  }],
+  ['LockkeeperAdmissionBypassed', 'inactive', 8, { lockkeeper_members_added_externally_total: '0x4 1x5' }],
   ['LockkeeperPaused', 'firing', 250, { lockkeeper_paused: '1x300' }],
   ['LockkeeperCertificateExpiringSoon', 'firing', 1, {
     'lockkeeper_certificate_expiry_timestamp_seconds{certificate="api"}': '86400x10',

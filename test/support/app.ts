@@ -45,6 +45,7 @@ export async function createTestApp (
     tokens,
     toJoinToken: bearer => encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: tls.cert, bearer }),
     caFiles: { readEtcdCa: async () => tls, readClusterCa: async () => undefined, ...caFiles },
+    protection: () => undefined,
     checkIssuer: async () => undefined,
     policy,
     tls,

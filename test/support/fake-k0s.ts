@@ -44,7 +44,7 @@ const args = process.argv.slice(2)
 const { values: flags } = parseArgs({
   strict: false,
   options: {
-    config: { type: 'string', short: 'c', default: '/etc/k0s/k0s.yaml' },
+    'config': { type: 'string', short: 'c', default: '/etc/k0s/k0s.yaml' },
     'data-dir': { type: 'string', default: process.env['K0S_DIR'] ?? '/var/lib/k0s' },
     'token-file': { type: 'string' },
     'disable-components': { type: 'string', multiple: true }

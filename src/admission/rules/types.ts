@@ -200,8 +200,16 @@ export interface JoinRecord extends Owner {
   readonly durationMs?: number
 }
 
+/** What a server with --k0s observes on its own host. Admission decisions never depend on it. */
+export interface ReplicaReport {
+  /** The etcd member on the same host. */
+  readonly memberId?: MemberId | undefined
+  /** A `ProtectionReason`, possibly one that only a newer version knows. */
+  readonly protection?: string | undefined
+}
+
 /** A server replica's registration, stored under a lease. */
-export interface ReplicaInfo {
+export interface ReplicaInfo extends ReplicaReport {
   readonly id: string
   readonly address: string
   readonly version: string

@@ -56,7 +56,7 @@ export const parsePause = createParser<Pause>({
 /** Parses the registration of a server replica. */
 export const parseReplica = createParser<ReplicaInfo>({
   required: { id: STRING, address: STRING, version: STRING, caFingerprint: STRING },
-  optional: {}
+  optional: { memberId: UINT64, protection: STRING }
 })
 
 /** Parses a join record. */

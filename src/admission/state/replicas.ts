@@ -1,10 +1,10 @@
 /**
  * The registry of running server replicas. Replicas use it to detect a CA mismatch, which would give joiners
- * certificates that the other members reject.
+ * certificates that the other members reject, and to share the state of their k0s controllers.
  */
 import { once } from 'node:events'
 import type { AdmissionDeps } from '../ports.ts'
-import type { ClusterView, ReplicaInfo } from '../rules/types.ts'
+import type { ClusterView, ReplicaInfo, ReplicaReport } from '../rules/types.ts'
 import { createLeasedKey } from './lease.ts'
 
 export const REPLICAS_PREFIX = 'replicas/'
@@ -12,10 +12,13 @@ export const REPLICAS_PREFIX = 'replicas/'
 /** How long a crashed replica stays registered. */
 const TTL_MS = 30_000
 const RETRY_INTERVAL_MS = 2_000
+const CALL_TIMEOUT_MS = 2_000
 
 export interface Registration {
   /** Logs one warning for each replica that serves the same address with a different CA. */
   warnOnCaMismatch: (view: ClusterView) => void
+  /** Stores the report in the registration, unless `view` shows that it is already there. */
+  publishReport: (report: ReplicaReport, view: ClusterView | undefined) => Promise<void>
   /** Deregisters the replica. */
   close: () => Promise<void>
 }
@@ -24,18 +27,22 @@ export interface Registration {
 export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Registration {
   const closed = new AbortController()
   const reportedIds = new Set<string>()
+  const key = REPLICAS_PREFIX + local.id
+  let leaseId: string | undefined
 
   async function run (): Promise<void> {
     while (!closed.signal.aborted) {
-      const created = await createLeasedKey(deps, REPLICAS_PREFIX + local.id, JSON.stringify(local), TTL_MS)
+      const created = await createLeasedKey(deps, key, JSON.stringify(local), TTL_MS)
       if (!created.ok || created.value === undefined) {
         await deps.clock.sleep(RETRY_INTERVAL_MS, closed.signal)
         continue
       }
       const lease = created.value
+      leaseId = lease.leaseId
       const leaseLost = lease.signal.aborted ? undefined : once(lease.signal, 'abort', { signal: closed.signal })
       // `once` rejects only when `closed` aborts, which is a normal shutdown.
       await leaseLost?.catch(() => undefined)
+      leaseId = undefined
       await lease.release()
     }
   }
@@ -50,6 +57,14 @@ export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Regis
         const fields = { replica: id, address, remoteCa: caFingerprint, localCa: local.caFingerprint }
         deps.logger.warn(fields, 'another server replica has a different CA; use the same --pki-dir on all replicas')
       }
+    },
+    async publishReport (report, view) {
+      if (leaseId === undefined || view?.stale !== false) return
+      const stored = view.replicas.find(({ id }) => id === local.id)
+      if (stored?.memberId === report.memberId && stored?.protection === report.protection) return
+      const put = { op: 'put', key, value: JSON.stringify({ ...local, ...report }), leaseId } as const
+      // If this write is lost or applied late, the next call sees the difference and repeats it.
+      await deps.store.txn({ compare: [], success: [put] }, { timeoutMs: CALL_TIMEOUT_MS })
     },
     async close () {
       closed.abort()

@@ -4,6 +4,7 @@ import { Command } from 'commander'
 import { describeOutage } from '../../admission/responses.ts'
 import { formatMember } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
+import type { ProtectionStatus } from '../../api/schemas.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import {
@@ -13,6 +14,7 @@ import type { CertificateValidity, MemberFacts } from '../../diagnostics/doctor.
 import { inspectEtcdProcesses, trustedUids } from '../../diagnostics/etcd-processes.ts'
 import { errorFinding, unavailableFinding, warningFinding } from '../../diagnostics/findings.ts'
 import type { Finding } from '../../diagnostics/findings.ts'
+import { diagnoseProtection, formatProtection } from '../../diagnostics/protection.ts'
 import { listClientCertificates } from '../../etcd/client/credentials.ts'
 import { fetchMetrics } from '../../etcd/probe/metrics.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/http-client.ts'
@@ -24,9 +26,15 @@ import type { ApiProbeResult } from '../api-probe.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { CommandError } from '../errors.ts'
+import { readProtection } from '../protection.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
 const SEVERITY_WIDTH = 'WARNING  '.length
+
+interface Report {
+  readonly findings: readonly Finding[]
+  readonly protection: ProtectionStatus | undefined
+}
 
 interface InspectedMember extends MemberFacts {
   readonly peerCert: Buffer | undefined
@@ -37,18 +45,22 @@ export function doctorCommand (): Command {
   const command = new Command('doctor')
     .summary('diagnose problems and suggest fixes')
     .description('Checks the local server, its certificates, the etcd version and flags, and every member. ' +
-      'Exits with status 1 if any check reports an error.')
+      'On k0s, also checks that no controller bypasses admission. Exits with status 1 if any check reports an error.')
     .option('--json', 'print output as JSON')
   for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
   return command.action(async (flags: ClusterFlags & { readonly json?: true }) => {
-    const findings = await withCluster(flags, runChecks)
-    const errorCount = findings.filter(({ severity }) => severity === 'error').length
-    process.stdout.write(`${formatOutput({ ok: errorCount === 0, findings }, flags.json === true, formatFindings)}\n`)
+    const report = await withCluster(flags, runChecks)
+    const errorCount = report.findings.filter(({ severity }) => severity === 'error').length
+    process.stdout.write(`${formatOutput({ ok: errorCount === 0, ...report }, flags.json === true, formatReport)}\n`)
     if (errorCount > 0) throw new CommandError(`found ${errorCount} ${errorCount === 1 ? 'error' : 'errors'}`)
   })
 }
 
-function formatFindings ({ findings }: { readonly findings: readonly Finding[] }): string {
+function formatReport ({ findings, protection }: Report): string {
+  return (protection === undefined ? '' : `${formatProtection(protection)}\n`) + formatFindings(findings)
+}
+
+function formatFindings (findings: readonly Finding[]): string {
   if (findings.length === 0) return 'No problems found.'
   return findings.flatMap(({ severity, message, remediation }) => [
     severity.toUpperCase().padEnd(SEVERITY_WIDTH) + message,
@@ -56,34 +68,38 @@ function formatFindings ({ findings }: { readonly findings: readonly Finding[] }
   ]).join('\n')
 }
 
-async function runChecks (cluster: Cluster): Promise<Finding[]> {
+async function runChecks (cluster: Cluster): Promise<Report> {
   const { views, policy, server, credentials, peerCredentials } = cluster
   const view = await readConfirmedView(views)
   const { createEtcdHttpClient } = await import('../../etcd/probe/http-client.ts')
   const clientHttp = createEtcdHttpClient(credentials)
   const peerHttp = createEtcdHttpClient(peerCredentials)
   try {
-    const [api, members] = await Promise.all([
+    const [api, protection, members] = await Promise.all([
       server === undefined ? undefined : probeApi(server),
+      readProtection(server, view),
       Promise.all((view?.members ?? []).map(async member => inspectMember(member, clientHttp, peerHttp)))
     ])
     // This check changes the effective user, so it must not overlap with the file reads above.
     const processFindings = await checkLocalProcesses(view)
     const findings = view === undefined ? [unavailableFinding(describeOutage(views))] : diagnoseCluster(view, policy)
-    if (api?.ok === false) {
+    findings.push(...diagnoseProtection(protection, view))
+    // An unprotected local controller has a more specific finding.
+    if (api?.ok === false && protection?.controllers[0]?.state !== 'unprotected') {
       findings.push(errorFinding(
         `Cannot connect to the join API at ${server?.url ?? ''}: ${api.message}.`,
         'Start the server with `lockkeeper serve`. If it is already running, check its certificate, ' +
         '`--external-url`, and network connectivity.'
       ))
     }
-    return [
-      ...findings,
+    findings.push(
       ...diagnoseCertificates(collectCertificates(api, credentials.cert, members), Date.now()),
       ...await checkIssuer(cluster, view),
       ...diagnoseMembers(members),
       ...processFindings
-    ]
+    )
+    // Without a view, the number of controllers is unknown.
+    return { findings, protection: view && protection }
   } finally {
     clientHttp.close()
     peerHttp.close()

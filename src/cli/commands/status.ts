@@ -7,6 +7,7 @@ import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { unavailableFinding } from '../../diagnostics/findings.ts'
 import type { Finding } from '../../diagnostics/findings.ts'
+import { formatProtection } from '../../diagnostics/protection.ts'
 import { formatReplacementTime } from '../../diagnostics/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportMembers } from '../../diagnostics/status-report.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
@@ -16,6 +17,7 @@ import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { CommandError } from '../errors.ts'
 import { formatColumns } from '../output/columns.ts'
+import { readProtection } from '../protection.ts'
 import { withTokens } from './token.ts'
 
 const WATCH_INTERVAL_MS = 500
@@ -45,19 +47,20 @@ export function statusCommand (): Command {
   })
 }
 
-async function printStatus ({ views, policy }: Cluster, flags: StatusFlags): Promise<void> {
+async function printStatus ({ views, policy, server }: Cluster, flags: StatusFlags): Promise<void> {
   const isJson = flags.json === true
-  const render = (view: ClusterView | undefined): string => {
+  const render = async (view: ClusterView | undefined): Promise<string> => {
     if (view === undefined) {
       if (isJson) return JSON.stringify({ members: [], stale: true })
       return formatOutput(unavailableFinding(describeOutage(views)), false, formatFinding)
     }
-    const report: StatusReport = { ...reportMembers(view), admission: reportAdmission(view, policy) }
+    const admission = reportAdmission(view, policy, await readProtection(server, view))
+    const report: StatusReport = { ...reportMembers(view), admission }
     return formatOutput(report, isJson, formatStatus, flags.watch === true ? 0 : 2)
   }
   if (flags.watch === true) return watch(async () => render(await views.refresh()))
   const view = await readConfirmedView(views)
-  process.stdout.write(`${render(view)}\n`)
+  process.stdout.write(`${await render(view)}\n`)
   if (view === undefined) throw new CommandError('cannot determine the cluster status')
   if (view.stale) throw new CommandError('etcd has no quorum')
 }
@@ -101,8 +104,9 @@ async function watch (render: () => Promise<string>): Promise<void> {
 }
 
 function formatStatus ({ admission, ...membership }: StatusReport): string {
-  const { lock, queue, blocker, findings } = admission
+  const { lock, queue, blocker, findings, protection } = admission
   const lines = [formatFailureTolerance(membership), '', formatMemberTable(membership.members)]
+  if (protection !== undefined) lines.push(formatProtection(protection))
   if (lock !== null) {
     lines.push(`Joining: ${lock.node} (${lock.peerAddress})${lock.message === null ? '' : `; ${lock.message}`}`)
   }
@@ -112,8 +116,8 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
   }
   if (blocker === null) {
     lines.push('Admission: open')
-  } else if (findings.length === 0) {
-    // If there are findings, they already explain the blocker.
+  } else if (findings.length === 0 || protection !== undefined) {
+    // Findings already explain the blocker, except for those about k0s controllers.
     lines.push(`Admission: blocked; ${blocker.detail}`)
   }
   return [...lines, ...findings.flatMap(finding => ['', formatFinding(finding)])].join('\n')

@@ -4,8 +4,11 @@ import type { Policy } from '../../admission/rules/policy.ts'
 import { displayName, pendingMembers } from '../../admission/rules/quorum.ts'
 import { hexId } from '../../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
-import type { AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
+import type {
+  AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary, ProtectionStatus
+} from '../../api/schemas.ts'
 import { unavailableFinding } from '../../diagnostics/findings.ts'
+import { formatProtection } from '../../diagnostics/protection.ts'
 import { formatReplacementTime } from '../../diagnostics/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportJoins, reportMembers } from '../../diagnostics/status-report.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -16,9 +19,9 @@ const MAX_RECENT_JOINS = 12
 export type Sections = Readonly<Record<'summary' | 'members' | 'admission' | 'joins' | 'servers', string>>
 
 /** Renders every section from a view of the cluster. */
-export function renderSections (view: ClusterView, policy: Policy): Sections {
+export function renderSections (view: ClusterView, policy: Policy, protection?: ProtectionStatus): Sections {
   const membership = reportMembers(view)
-  const admission = reportAdmission(view, policy)
+  const admission = reportAdmission(view, policy, protection)
   return {
     summary: renderSummary(membership, admission, view.alarms.length > 0),
     members: renderQuorumBar(membership) + renderMembers(view, membership),
@@ -43,15 +46,17 @@ const BANNER_ICONS: Readonly<Record<BannerLevel, string>> = {
 }
 
 function renderSummary (
-  membership: MembershipStatus, { findings, blocker }: AdmissionStatus, hasAlarm: boolean
+  membership: MembershipStatus, { findings, blocker, protection }: AdmissionStatus, hasAlarm: boolean
 ): string {
   const { quorum, failureTolerance, stale } = membership
   let level: BannerLevel = 'ok'
-  if (hasAlarm || (failureTolerance === 0 && quorum > 1)) level = 'warning'
+  const isUnprotected = protection?.controllers.some(({ state }) => state === 'unprotected') === true
+  if (hasAlarm || isUnprotected || (failureTolerance === 0 && quorum > 1)) level = 'warning'
   if (stale || failureTolerance < 0) level = 'critical'
   let subtitle = ''
   if (blocker === null) subtitle = 'Ready to admit new members.'
   else if (findings.length === 0) subtitle = 'A join is in progress. New joiners will be queued.'
+  if (protection !== undefined) subtitle = `${formatProtection(protection)}. ${subtitle}`.trim()
   return renderBanner(level, formatFailureTolerance(membership), findings, subtitle)
 }
 

@@ -1,0 +1,81 @@
+/** Monitors the k0s controllers for the status page, the metrics, the log and the other server replicas. */
+import type { ClusterView } from '../admission/rules/types.ts'
+import type { AdmissionService } from '../admission/start.ts'
+import type { ProtectionStatus } from '../api/schemas.ts'
+import type { ServeFlags } from '../config/options.ts'
+import { findLocalMember, surveyControllers } from '../diagnostics/k0s-survey.ts'
+import { diagnoseProtection, formatProtection } from '../diagnostics/protection.ts'
+import type { K0sAttachment } from '../diagnostics/protection.ts'
+import { readK0sConfig } from '../k0s/config.ts'
+import { errorMessage } from '../lib/errors.ts'
+import type { Logger } from '../lib/logger.ts'
+import type { StartupContext } from './context.ts'
+
+const SURVEY_INTERVAL_MS = 10_000
+
+export interface ProtectionMonitor {
+  /** Surveys the controllers periodically and after membership changes, until the admission service closes. */
+  start: (attachment: K0sAttachment) => void
+  /** Returns the result of the last survey, if it succeeded. */
+  latest: () => ProtectionStatus | undefined
+}
+
+/** Returns the settings that surveys compare k0s's configuration with, or undefined without --k0s. */
+export async function readAttachment ({ k0s, listen }: ServeFlags, port: number): Promise<K0sAttachment | undefined> {
+  if (k0s === undefined) return undefined
+  const { dataDir, apiPort } = await readK0sConfig(k0s)
+  return { dataDir, apiPort, listen: { host: listen.host, port } }
+}
+
+/** Creates a monitor. Start it once the server is listening. */
+export function createProtectionMonitor (
+  { logger, metrics }: StartupContext, admission: AdmissionService
+): ProtectionMonitor {
+  const { views } = admission
+  const logChange = createChangeLogger(logger)
+  let latest: ProtectionStatus | undefined
+  let isSurveying = false
+  let dueAtMs = 0
+  let lastInputs = ''
+
+  async function surveyIfDue (attachment: K0sAttachment): Promise<void> {
+    const view = views.latest()
+    const inputs = JSON.stringify([view?.members.map(({ id, isLearner }) => [id, isLearner]), view?.replicas])
+    if (isSurveying || (inputs === lastInputs && performance.now() < dueAtMs)) return
+    isSurveying = true
+    lastInputs = inputs
+    dueAtMs = performance.now() + SURVEY_INTERVAL_MS
+    try {
+      latest = await surveyControllers(attachment, view, { isServerRunning: true })
+      logChange(latest, view)
+    } catch (error) {
+      latest = undefined
+      logger.warn({ event: 'protection-unknown', detail: errorMessage(error) }, 'cannot check the k0s controllers')
+    }
+    metrics.recordProtection(latest)
+    const memberId = view && findLocalMember(view)?.id
+    await admission.publishReport({ memberId, protection: latest?.controllers[0]?.reason })
+    isSurveying = false
+  }
+
+  return {
+    start (attachment) {
+      views.onRefresh(() => { void surveyIfDue(attachment) })
+      void surveyIfDue(attachment)
+    },
+    latest: () => latest
+  }
+}
+
+function createChangeLogger (logger: Logger): (protection: ProtectionStatus, view: ClusterView | undefined) => void {
+  let previous = ''
+  return (protection, view) => {
+    // Without a view, the survey covers only the local controller, so its count would mislead.
+    if (view === undefined || JSON.stringify(protection) === previous) return
+    previous = JSON.stringify(protection)
+    logger.info({ event: 'protection-changed' }, formatProtection(protection).toLowerCase())
+    for (const { severity, message: detail, remediation } of diagnoseProtection(protection, view)) {
+      if (severity === 'error') logger.warn({ event: 'unprotected', detail, remediation }, 'controller is unprotected')
+    }
+  }
+}
