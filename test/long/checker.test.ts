@@ -58,6 +58,31 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     from: 'const isDelayed = member.unreachableForMs < replaceAfterMs',
     to: 'const isDelayed = false'
   }],
+  'a host proof that ignores a failed challenge': [{
+    file: 'src/admission/host-proof.ts',
+    from: 'await answersAtPeerUrl(deps, request)',
+    to: 'true'
+  }],
+  'a host proof that accepts any source address': [{
+    file: 'src/admission/host-proof.ts',
+    from: '!isMemberAddress || ',
+    to: ''
+  }],
+  'a host proof that mistakes a partition for a closed port': [{
+    file: 'src/admission/host-proof.ts',
+    from: 'return prober.refusesConnections(',
+    to: 'return true || ('
+  }],
+  'a host proof that rejects a reinstalled k0s controller': [{
+    file: 'src/admission/host-proof.ts',
+    from: 'await callsFromStoppedMember(deps, request, view, hostProof)',
+    to: 'false'
+  }],
+  'a host proof that rejects a correct answer to the challenge': [{
+    file: 'src/admission/host-proof.ts',
+    from: 'await answersAtPeerUrl(deps, request)',
+    to: 'false'
+  }],
   'a membership that is resumed without proof of ownership': [{
     file: 'src/admission/rules/ownership.ts',
     from: 'if (secretHash !== undefined && secretHash === owner?.secretHash) return',

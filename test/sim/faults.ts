@@ -1,4 +1,5 @@
 /** Injects process, host and network faults into a run. Faults in individual RPCs are in endpoint.ts. */
+import { urlHost } from '../../src/lib/net.ts'
 import type { InvariantChecker } from './checker.ts'
 import type { Environment } from './endpoint.ts'
 import { quorum } from './etcd.ts'
@@ -6,10 +7,12 @@ import type { EtcdNode } from './etcd.ts'
 import type { DataLoss, SimulatedJoiner } from './joiner.ts'
 import type { SimulatedServer } from './server.ts'
 
+const IMPOSTOR_HOLD_MS = 3_000
+
 /** A fault that is injected at a fixed time. */
 export type TimedFault = { readonly atMs: number, readonly durationMs: number } & (
   | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server', readonly server: string }
-  | { readonly kind: 'kill-etcd' | 'freeze-joiner' | 'remove-member', readonly host: string }
+  | { readonly kind: 'kill-etcd' | 'freeze-joiner' | 'remove-member' | 'impersonate', readonly host: string }
   | { readonly kind: 'power-cycle', readonly host: string, readonly dataLoss: DataLoss }
   | { readonly kind: 'partition', readonly from: string, readonly to: string }
 )
@@ -60,6 +63,7 @@ export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
     case 'power-cycle':
       joiner?.powerCycle(durationMs, canSurviveLoss(testbed, joiner.node) ? fault.dataLoss : 'none')
       return
+    case 'impersonate': if (joiner !== undefined) impersonate(testbed, joiner.node, durationMs); return
     case 'remove-member': if (joiner !== undefined) removeAsOperator(testbed, joiner.node)
   }
 }
@@ -100,6 +104,27 @@ function injectPartition (
     for (const source of sources) network.heal(source, destination)
     etcd.refresh()
   })
+}
+
+/**
+ * Repeatedly requests a voter's name and peer URL from another host. The checker is not told of these requests, so it
+ * reports any removal that they cause.
+ */
+function impersonate (testbed: Testbed, { id, host, peerUrl }: EtcdNode, durationMs: number): void {
+  const { simulation, random, network, etcd, servers } = testbed
+  const sendRequest = (): void => {
+    const { name, process, admission } = random.pick(servers)
+    if (process.isFrozen || !etcd.voters.some(voter => voter.id === id)) return
+    const evidence = random.pick([
+      { challenge: 'impostor', secretHash: 'impostor' },
+      // Not even the voter's own address, as behind its NAT gateway, may replace a voter that is partitioned.
+      { sourceAddress: network.areConnected(name, host) ? 'impostor.example' : urlHost(peerUrl) }
+    ])
+    const request = { node: host, peerUrl, peerAddress: peerUrl, ...evidence }
+    const { signal } = new AbortController()
+    process.deliver(() => { void admission?.gatekeeper.join(request, { holdMs: IMPOSTOR_HOLD_MS, signal }) })
+  }
+  for (let atMs = 0; atMs + IMPOSTOR_HOLD_MS < durationMs; atMs += IMPOSTOR_HOLD_MS) simulation.after(atMs, sendRequest)
 }
 
 function removeAsOperator (testbed: Testbed, node: EtcdNode): void {

@@ -5,6 +5,7 @@
 import type { JoinResult } from '../../src/admission/responses.ts'
 import { hexId, memberIdFromHex } from '../../src/admission/rules/types.ts'
 import type { JoinRequest, MemberId } from '../../src/admission/rules/types.ts'
+import { urlHost } from '../../src/lib/net.ts'
 import { decideNextStep, planRecovery } from '../../src/member/decide.ts'
 import { withoutMembership } from '../../src/member/state-file.ts'
 import type { MemberFile } from '../../src/member/state-file.ts'
@@ -175,7 +176,7 @@ export class SimulatedJoiner {
     const { spec } = this
     const { random, simulation } = this.#environment
     this.#stateFile = { ...this.#createStateFile(), ...this.#stateFile }
-    this.challenge = `${spec.host} at ${simulation.nowMs}`
+    this.challenge = spec.client === 'k0s' ? undefined : `${spec.host} at ${simulation.nowMs}`
     const result = await this.#requestWithRetry(dataLost === undefined ? undefined : memberIdFromHex(dataLost))
     this.challenge = undefined
     if (result.kind === 'refuse') {
@@ -319,7 +320,8 @@ export class SimulatedJoiner {
   #buildRequest (dataLost: MemberId | undefined): JoinRequest {
     const { spec: { name, client }, peerUrl, challenge } = this
     const request: JoinRequest = {
-      node: name, peerUrl, peerAddress: peerUrl, token: { id: 't', node: undefined, uses: undefined }
+      node: name, peerUrl, peerAddress: peerUrl, sourceAddress: urlHost(this.node.peerUrl),
+      token: { id: 't', node: undefined, uses: undefined }
     }
     if (client === 'k0s') return request
     return { ...request, dataLost, secretHash: this.#stateFile?.secret, challenge, isWaiting: true }

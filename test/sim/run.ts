@@ -30,8 +30,7 @@ const POLICY: Policy = {
   ...DEFAULT_POLICY,
   startTimeoutMs: 10_000,
   stallTimeoutMs: 10_000,
-  catchUpTimeoutMs: 30_000,
-  replaceAfterMs: 15_000
+  catchUpTimeoutMs: 30_000
 }
 /** The cluster must converge within this time after fault injection stops. */
 const CONVERGENCE_TIMEOUT_MS = 15 * 60_000
@@ -60,7 +59,8 @@ function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | 
   const etcd = new EtcdCluster(simulation, random, network, scenario)
   const environment = { simulation, random, network, etcd, latencyMs: scenario.latencyMs }
   const trace = (line: string): void => { onTrace?.(`${(simulation.nowMs / 1_000).toFixed(3).padStart(9)} ${line}`) }
-  const checker = new InvariantChecker(environment, POLICY, trace)
+  const policy = { ...POLICY, replaceAfterMs: scenario.replaceAfterMs }
+  const checker = new InvariantChecker(environment, policy, trace)
   const isHealed = (): boolean => simulation.nowMs >= scenario.healAtMs
 
   const voterHosts = hostNames('v', scenario.initialVoterCount)
@@ -69,7 +69,7 @@ function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | 
   const servers = hostNames('s', scenario.serverCount).map((name, index) => new SimulatedServer(environment, {
     name,
     endpoints: scenario.usesSingleEndpoint ? [voterHosts[index % voterHosts.length]!] : voterHosts,
-    policy: POLICY,
+    policy,
     hasDistinctClientUrls: scenario.hasDistinctClientUrls,
     failpoints: scenario.failpoints,
     networkFaultRate: scenario.networkFaultRate,
@@ -83,7 +83,9 @@ function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | 
     trace
   }))
   const observer = { onRequest: checker.onRequest.bind(checker), onResponse: checker.onResponse.bind(checker), trace }
-  const voterSpecs = voterHosts.map(host => ({ host, name: host, advertisedHost: host, ...WELL_BEHAVED_JOINER }))
+  const voterSpecs = voterHosts.map(host => ({
+    host, name: host, advertisedHost: host, ...WELL_BEHAVED_JOINER, client: scenario.initialVoterClient
+  }))
   for (const spec of [...voterSpecs, ...scenario.joiners]) {
     joiners.push(new SimulatedJoiner(environment, spec, servers, observer, scenario.healAtMs))
   }

@@ -14,6 +14,9 @@ import type { ClientBehavior, JoinerSpec, StartupBehavior } from './joiner.ts'
 export interface Scenario extends EtcdModelConfig {
   readonly seed: number
   readonly initialVoterCount: number
+  /** The client with which the initial voters rejoin after losing their data. */
+  readonly initialVoterClient: ClientBehavior
+  readonly replaceAfterMs: number
   readonly serverCount: number
   /** If true, each server connects to one initial voter instead of all of them. */
   readonly usesSingleEndpoint: boolean
@@ -41,10 +44,13 @@ const FAILPOINT_KINDS: ReadonlyArray<RpcFault['kind']> = [
   'crash-before', 'crash-after', 'freeze-before', 'freeze-after', 'drop-request', 'drop-response', 'drop-response',
   'slow', 'late'
 ]
-const TIMED_FAULT_KINDS: ReadonlyArray<TimedFault['kind']> = [
+const TIMED_FAULT_KINDS: ReadonlyArray<Exclude<TimedFault['kind'], 'impersonate'>> = [
   'crash-server', 'stop-server', 'freeze-server', 'freeze-server', 'kill-etcd', 'kill-etcd', 'freeze-joiner',
   'power-cycle', 'power-cycle', 'partition', 'partition', 'partition', 'remove-member'
 ]
+
+/** Longer than the delay of either host proof, plus the time to detect the outage. */
+const VOTER_OUTAGE_MS = 35_000
 
 const SIMPLEST_SETTINGS = {
   networkFaultRate: 0, hasDistinctClientUrls: true, usesSingleEndpoint: false, requiresAllVoters: false, maxLearners: 1
@@ -58,6 +64,33 @@ export function hostNames (prefix: 'v' | 's' | 'j', count: number): string[] {
 /** Generates the scenario for a seed. */
 export function generateScenario (seed: number): Scenario {
   const random = new Random(seed)
+  const scenario = generateBaseScenario(random, seed)
+  return scenario.initialVoterCount >= 3 && random.chance(0.15) ? addVoterOutage(random, scenario) : scenario
+}
+
+/**
+ * Reinstalls, reboots or isolates a voter while an impostor tries to replace it. `replaceAfterMs` outlasts the run, so
+ * a reinstalled host can rejoin only with a host proof.
+ */
+function addVoterOutage (random: Random, scenario: Scenario): Scenario {
+  const host = `v${scenario.initialVoterCount}`
+  const timing = { atMs: random.between(0, scenario.healAtMs), durationMs: VOTER_OUTAGE_MS }
+  const outage = random.pick<TimedFault>([
+    { ...timing, kind: 'power-cycle', host, dataLoss: 'whole-disk', durationMs: 2_000 },
+    { ...timing, kind: 'power-cycle', host, dataLoss: 'none' },
+    { ...timing, kind: 'partition', from: '*', to: host }
+  ])
+  const { atMs, durationMs } = outage
+  return {
+    ...scenario,
+    initialVoterClient: random.pick(['normal', 'k0s']),
+    replaceAfterMs: 3_600_000,
+    healAtMs: Math.max(scenario.healAtMs, atMs + durationMs),
+    timedFaults: [...scenario.timedFaults, outage, { atMs, durationMs, kind: 'impersonate', host }]
+  }
+}
+
+function generateBaseScenario (random: Random, seed: number): Scenario {
   const initialVoterCount = random.pick([1, 2, 3, 3, 4])
   const serverCount = random.integer(1, 3)
   const healAtMs = random.integer(3, 20) * 1_000
@@ -68,6 +101,8 @@ export function generateScenario (seed: number): Scenario {
   return {
     seed,
     initialVoterCount,
+    initialVoterClient: 'normal',
+    replaceAfterMs: 15_000,
     serverCount,
     usesSingleEndpoint: random.chance(0.3),
     requiresAllVoters: random.chance(0.5),

@@ -231,7 +231,8 @@ export class SimulatedServer {
       }, false),
       refusesConnections: async (peerUrl, timeoutMs) => roundTrip(timeoutMs, () => {
         const node = etcd.findNodeByPeerUrl(peerUrl)
-        if (node === undefined || !network.areConnected(name, node.host)) return undefined
+        if (node === undefined) return true // The host runs no etcd.
+        if (!network.areConnected(name, node.host)) return undefined
         return !node.isUp && this.options.findChallenge(peerUrl) === undefined
       }, false),
       readSettings: async () => ({})

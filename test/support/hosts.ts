@@ -25,6 +25,8 @@ export interface Host {
   startJoiner: (args?: readonly string[], env?: NodeJS.ProcessEnv) => Joiner
   /** Runs a `lockkeeper` command and returns its trimmed stdout. Throws if the command fails. */
   mustRun: (...args: readonly string[]) => Promise<string>
+  /** Runs any other program in the host's network namespace and returns its stdout. `signal` kills it. */
+  exec: (command: readonly string[], signal?: AbortSignal) => Promise<string>
   /** Blocks TCP connections to `port` between this host and `peer`, in both directions. */
   blockPort: (peer: Pick<Host, 'address'>, port: number) => Promise<void>
   /** Removes all rules added by {@link blockPort}. */
@@ -39,6 +41,13 @@ export interface Host {
 
 async function ip (...args: readonly string[]): Promise<void> {
   await promisify(execFile)('ip', args)
+}
+
+async function execInNamespace (namespace: string, command: readonly string[], signal?: AbortSignal): Promise<string> {
+  const running = promisify(execFile)('ip', ['netns', 'exec', namespace, ...command])
+  // execFile's own `signal` option rejects before the process has exited.
+  signal?.addEventListener('abort', () => running.child.kill('SIGKILL'))
+  return (await running).stdout
 }
 
 /** Creates `host-1` at 10.98.0.11, `host-2` at 10.98.0.12, and so on. The hosts are removed at teardown. */
@@ -95,6 +104,7 @@ async function createHost (t: Teardown, bridge: string, id: number): Promise<Hos
       if (code !== 0) throw new Error(`\`lockkeeper ${args.join(' ')}\` failed on ${name}:\n${command.output()}`)
       return command.stdout().trim()
     },
+    exec: async (command, signal) => execInNamespace(namespace, command, signal),
     async blockPort (peer, port) {
       for (const portField of ['sport', 'dport']) {
         const selector = ['to', peer.address, 'ipproto', 'tcp', portField, String(port)]
