@@ -39,7 +39,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     const deadlineMs = performance.now() + timeoutMs
     const [{ reply, disconnectedPeers }, ...peerProbes] = await Promise.all([
       clients.status(member, { timeoutMs }).then(async status => {
-        const remainingMs = deadlineMs - performance.now()
+        const remainingMs = Math.max(0, deadlineMs - performance.now())
         const peers = status.ok ? await clients.disconnectedPeers(member, remainingMs) : undefined
         return { reply: status, disconnectedPeers: peers }
       }),
