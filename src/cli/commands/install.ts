@@ -5,6 +5,7 @@ import type { JoinFlags, ServeFlags } from '../../config/options.ts'
 import { path } from '../../config/parse.ts'
 import type { InstallContext } from '../../install/context.ts'
 import type { ServiceRole } from '../../install/units.ts'
+import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { setOptionIfUnset } from '../config-file.ts'
 import { CommandError } from '../errors.ts'
@@ -58,12 +59,27 @@ Examples:
   const getServiceArgs = addServiceOptions(command, options)
   return command.action(async (flags: InstallFlags) => runInstaller(flags, async context => {
     const { planServerInstall } = await import('../../install/server.ts')
-    const args = await chooseArgs('server', getServiceArgs(), flags, context)
-    const service = await parseServiceOptions('server', args)
-    await applyK0sDefaults(service)
-    setOptionIfUnset(service, 'listen', SERVICE_LISTEN, 'env')
-    return planServerInstall({ args, flags: service.opts<ServeFlags>(), dataDir: flags.dataDir }, context)
+    const givenArgs = getServiceArgs()
+    const chosenArgs = await chooseArgs('server', givenArgs, flags, context)
+    const args = chosenArgs === givenArgs ? givenArgs : await dropStaleListen(chosenArgs, context)
+    return planServerInstall({ args, flags: await parseServeFlags(args), dataDir: flags.dataDir }, context)
   }))
+}
+
+async function parseServeFlags (args: readonly string[]): Promise<ServeFlags> {
+  const service = await parseServiceOptions('server', args)
+  await applyK0sDefaults(service)
+  setOptionIfUnset(service, 'listen', SERVICE_LISTEN, 'env')
+  return service.opts()
+}
+
+/** Removes --listen from an installed service's options if k0s's tokens no longer point to that address. */
+async function dropStaleListen (args: readonly string[], { onEvent }: InstallContext): Promise<readonly string[]> {
+  const { k0s, listen } = await parseServeFlags(args)
+  const mismatch = k0s === undefined ? undefined : validateK0sListen(await readK0sConfig(k0s), listen)
+  if (mismatch === undefined) return args
+  onEvent({ kind: 'warning', code: 'ListenMismatch', message: `dropping --listen: ${mismatch}` })
+  return args.filter(arg => !arg.startsWith('--listen='))
 }
 
 function installMemberCommand (): Command {

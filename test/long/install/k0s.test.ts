@@ -1,7 +1,7 @@
 /** Installs and uninstalls the server on k0s controllers. */
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
-import { bootMachines, copyBinaries, startFakeK0s, waitForVoters } from '../../support/machines.ts'
+import { bootMachines, copyBinaries, startFakeK0s, waitForK0s, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { install, snapshotHost, writeDropIn } from './helpers.ts'
 
@@ -53,6 +53,13 @@ t.test('on three controllers', async t => {
     await first.mustRun('k0s install controller --force; ./lockkeeper install server --k0s')
     t.match(await first.mustRun('systemctl cat k0scontroller lockkeeper'), /control-api.*--hold=7s/s)
     t.equal(await first.mustRun(K0S_PID), pid)
+  })
+
+  await t.test('a rerun drops a --listen address that k0s no longer uses', async t => {
+    await second.mustRun('./lockkeeper install server --k0s --listen=:9443; mkdir -p /etc/k0s; ' +
+      'echo "spec: {api: {k0sApiPort: 9444}}" > /etc/k0s/k0s.yaml; systemctl restart k0scontroller')
+    await waitForK0s(second)
+    t.match(await install(second, 'server --k0s'), { code: 0, last: { message: /:9444/ } })
   })
 
   await t.test('an unrelated etcd.service does not conflict with the server', async t => {
