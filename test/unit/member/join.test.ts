@@ -94,6 +94,13 @@ t.test('rolls back the membership if the CA cannot be stored', async t => {
   t.equal(existsSync(etcdEnvFile), false)
 })
 
+t.test('refuses to write the environment file if the service\'s environment would override it', async t => {
+  const { options } = await setUp(t, [])
+  process.env['ETCD_CONFIG_FILE'] = '/etc/etcd.yml'
+  t.teardown(() => { delete process.env['ETCD_CONFIG_FILE'] })
+  await t.rejects(joinCluster(options), { code: 'EtcdFlagForbidden' })
+})
+
 t.test('recommends the rejoin command that matches the runner', async t => {
   const { options, dataDir } = await setUp(t, [])
   await writeMemberFile(dataDir, { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'left', memberId: 'ab' })
