@@ -1,8 +1,7 @@
 /** Plans `lockkeeper install member`. */
-import { chmod, chown, readFile, rm, stat, symlink } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { rm, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
 import type { JoinFlags } from '../config/options.ts'
-import { ignoreNotFound } from '../lib/errors.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
 import { readDropIns } from '../lib/unit-file.ts'
 import { findCertificates } from '../member/certificates.ts'
@@ -11,29 +10,30 @@ import type { ExtraFlags } from '../member/config.ts'
 import { MemberUsageError } from '../member/errors.ts'
 import { checkVoter } from '../member/local-status.ts'
 import { memberFilePath, readMemberFile } from '../member/state-file.ts'
-import { encodeJoinToken } from '../tokens/join-token.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 import type { InstallContext } from './context.ts'
 import type { Plan } from './plan.ts'
-import { findAccessError, mayGrantAccess, requireAccess } from './preflight/access.ts'
+import { mayGrantAccess, requireAccess } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
 import { inspectMemberData } from './preflight/data.ts'
 import type { ExistingData } from './preflight/data.ts'
-import { checkAdoptableWithoutCertificates, checkCanJoin, checkSameCluster } from './preflight/join.ts'
+import { checkAdoptable, checkCanJoin, checkSameCluster } from './preflight/join.ts'
 import { checkDropIn, requireOwnUnit } from './preflight/unit.ts'
 import { loadEtcdOptions } from './quorum.ts'
 import { planEtcdBinary, planProgram } from './steps/binaries.ts'
-import { ensureDataDir, resolveDataDir } from './steps/data-dir.ts'
-import { ensureFile, entryExists } from './steps/files.ts'
+import { ensureDataDir, ensurePrivate, resolveDataDir } from './steps/data-dir.ts'
+import { entryExists } from './steps/files.ts'
 import { guardMemberStart } from './steps/membership.ts'
 import { planService } from './steps/service.ts'
-import { ensureUser, requireUser } from './steps/user.ts'
+import { ensureToken } from './steps/token.ts'
+import { ensureUser } from './steps/user.ts'
 import { applyStep, verifyStep } from './transaction.ts'
 import type { Step } from './transaction.ts'
 import { readInstalledSettings, renderUnit, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
 import { waitForService } from './wait.ts'
 
 const { name: SERVICE } = SERVICES.member
+const DEBIAN_PURGE_SCRIPT = '/var/lib/dpkg/info/etcd-server.postrm'
 
 export interface MemberRequest {
   /** The options for the unit file, including any etcd flags. */
@@ -57,7 +57,7 @@ export async function planMemberInstall (request: MemberRequest, context: Instal
   const dataDir = await resolveDataDir('member', request.dataDir, SERVICE_USER)
   const asOwner = async <T> (work: () => Promise<T>): Promise<T> => withOwnerOf(memberFilePath(dataDir), work)
   const program = await planProgram(SERVICE_USER)
-  const etcd = await planEtcdBinary((await readInstalledSettings('member'))?.etcdBinary)
+  const etcd = await planEtcdBinary((await readInstalledSettings('member'))?.etcdBinary, request.etcdFlags)
   const existing = await inspectMemberData(dataDir, flags.moveAside)
   await runPreflight({ ...request, dataDir }, existing, context)
 
@@ -67,10 +67,12 @@ export async function planMemberInstall (request: MemberRequest, context: Instal
     // A new Lockkeeper version needs no restart, because it runs only before etcd starts.
     unit: renderUnit({ role: 'member', program: program.command, args, dataDir, etcdBinary: etcd.path }),
     // Only a start recreates a missing state file.
-    forceRestart: dataSteps.length > 0 || existing.state === undefined,
+    forceRestart: dataSteps.length > 0 || etcd.steps.length > 0 || existing.state === undefined,
     guardStart: async (transaction, start) => guardMemberStart(dataDir, transaction, start)
   })
-  const local = service.isRestart ? existing.state?.etcd : undefined
+  const local = existing.state?.etcd
+  const loadLocalEtcd: Plan['restartedMember'] = async () =>
+    local && asOwner(async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
   return {
     steps: [
       ...service.stop,
@@ -78,6 +80,7 @@ export async function planMemberInstall (request: MemberRequest, context: Instal
       ...program.steps,
       ...etcd.steps,
       ...dataSteps,
+      ...await ensurePrivate(dataDir),
       ...await ensureToken(token),
       ...service.configure,
       ...service.start,
@@ -85,9 +88,7 @@ export async function planMemberInstall (request: MemberRequest, context: Instal
         await waitForService(SERVICE, async () => asOwner(async () => checkVoter(dataDir, extraFlags)), transaction)
       })
     ],
-    // Missing certificates must not prevent the restart, which reissues them.
-    restartedMember: local && await asOwner(async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
-      .catch(() => undefined),
+    restartedMember: service.isRestart ? loadLocalEtcd : undefined,
     async summarize () {
       const { node = '', clusterId = '', etcd } = await asOwner(async () => readMemberFile(dataDir)) ?? {}
       return `${node} is a voter in cluster ${clusterId}, serving clients at ${etcd?.endpoint ?? ''}.`
@@ -104,12 +105,18 @@ async function runPreflight (
   // The service will own the files in its data directory.
   const outsideFiles = files.filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
   await runChecks([
-    async () => token === undefined ? requireDataOrToken(existing) : checkSameCluster(existing, token, context),
-    () => { if (files.length === 0) checkAdoptableWithoutCertificates(dataDir, existing) },
+    async () => {
+      await (token === undefined ? requireDataOrToken(existing) : checkSameCluster(existing, token, context))
+      checkAdoptable(dataDir, existing, files.length > 0)
+    },
     ...mayGrantAccess(dropIns) ? [] : outsideFiles.map(path => async () => requireAccess(path, SERVICE_USER)),
     ...dropIns.map(dropIn => async () => checkDropIn('member', dropIn, SERVICE_USER)),
     async () => requireOwnUnit('member')
   ])
+  if (existing.state === undefined && await entryExists(DEBIAN_PURGE_SCRIPT)) {
+    const message = `do not purge the etcd-server package: that stops etcd and deletes ${SERVICES.member.dataDir}`
+    context.onEvent({ kind: 'warning', code: 'PackageOwnsDataDir', message })
+  }
   // An installed service may be in the middle of joining, and then holds the peer port.
   if (token !== undefined && existing.isEmpty && await readInstalledSettings('member') === undefined) {
     await checkCanJoin({ token: async () => token, name, peerUrl, certDir, etcdFlags }, !dryRun, context)
@@ -142,24 +149,5 @@ function linkPackageData (dataDir: string, { packageDir }: ExistingData): Step[]
   return [applyStep(`adopt the member in ${join(dataDir, packageDir)}`, async ({ onRollback }) => {
     await symlink(packageDir, path)
     onRollback(`remove ${path}`, async () => rm(path, { force: true }))
-  })]
-}
-
-/** Plans to store a new token, or to repair the permissions of the installed one. */
-async function ensureToken (token: JoinToken | undefined): Promise<Step[]> {
-  const content = token === undefined ? await readFile(TOKEN_FILE).catch(ignoreNotFound) : `${encodeJoinToken(token)}\n`
-  if (content === undefined) return []
-  const steps = await ensureFile(TOKEN_FILE, content, 0o600, SERVICE_USER)
-  const directory = dirname(TOKEN_FILE)
-  const stats = await stat(directory).catch(ignoreNotFound)
-  if (stats === undefined || await findAccessError(directory, SERVICE_USER) === undefined) return steps
-  // The directory may hold other secrets, so open it to the service's group only.
-  return [...steps, applyStep(`allow user ${SERVICE_USER} to enter ${directory}`, async ({ onRollback }) => {
-    onRollback(`restore the permissions of ${directory}`, async () => {
-      await chown(directory, stats.uid, stats.gid)
-      await chmod(directory, stats.mode)
-    })
-    await chmod(directory, (stats.mode & ~0o070) | 0o010)
-    await chown(directory, stats.uid, (await requireUser(SERVICE_USER)).gid)
   })]
 }

@@ -1,5 +1,4 @@
 /** The flow shared by `install` and `uninstall`: preflight, confirm, apply, verify, and roll back on failure. */
-import type { AdmissionDeps } from '../admission/ports.ts'
 import type { EtcdOptions } from '../etcd/connect.ts'
 import { tryLockDirectory } from '../lib/directory-lock.ts'
 import { LockkeeperError } from '../lib/errors.ts'
@@ -14,8 +13,8 @@ import type { Step } from './transaction.ts'
 export interface Plan {
   /** The changes that the host still needs, and the checks of their outcome. */
   readonly steps: readonly Step[]
-  /** Connects to the local etcd member, if the steps restart it. */
-  readonly restartedMember?: EtcdOptions | undefined
+  /** Set if the steps restart the local etcd member. Loads the options for connecting to that member. */
+  readonly restartedMember?: (() => Promise<EtcdOptions | undefined>) | undefined
   /** Set if the steps stop an etcd member permanently. */
   readonly risk?: QuorumRisk | undefined
   /** Describes the outcome, after all steps have succeeded. */
@@ -48,22 +47,29 @@ export async function executePlan (planner: Planner, options: ExecuteOptions): P
   try {
     options.onEvent({ kind: 'step', phase: 'preflight', message: 'check this host' })
     const plan = await planner(options)
-    if (plan.restartedMember === undefined) await applyPlan(plan, options)
-    else await withEtcd(plan.restartedMember, async deps => applyWithRestart(plan, deps, options))
+    await (plan.restartedMember === undefined ? applyPlan(plan, options) : applyWithRestart(plan, options))
   } finally {
     process.umask(umask)
     unlock()
   }
 }
 
-async function applyWithRestart (plan: Plan, deps: AdmissionDeps, options: ExecuteOptions): Promise<void> {
+async function applyWithRestart (plan: Plan, options: ExecuteOptions): Promise<void> {
   options.onEvent({ kind: 'step', phase: 'preflight', message: 'check that the cluster can tolerate a restart' })
-  const lock = options.dryRun ? undefined : await acquireRestartLock(deps, options)
-  try {
-    await applyPlan({ ...plan, risk: assessRestart(await readCluster(deps)) }, options)
-  } finally {
-    await lock?.release()
+  // Missing files must not prevent the restart, which may recreate them.
+  const etcd = await plan.restartedMember?.().catch(() => undefined)
+  if (etcd === undefined) {
+    const risk = assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' })
+    return applyPlan({ ...plan, risk }, options)
   }
+  return withEtcd(etcd, async deps => {
+    const lock = options.dryRun ? undefined : await acquireRestartLock(deps, options)
+    try {
+      await applyPlan({ ...plan, risk: assessRestart(await readCluster(deps)) }, options)
+    } finally {
+      await lock?.release()
+    }
+  })
 }
 
 async function applyPlan ({ steps, risk, summarize }: Plan, options: ExecuteOptions): Promise<void> {

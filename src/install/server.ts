@@ -16,7 +16,9 @@ import { findPathOwner } from '../lib/path-owner.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
 import type { Result } from '../lib/result.ts'
 import { readDropIns } from '../lib/unit-file.ts'
-import { checkListenAddress } from '../server/address.ts'
+import { isMemberDirReserved } from '../member/state-file.ts'
+import { checkListenAddress, chooseAdvertiseHost } from '../server/address.ts'
+import { requireNoPreviousCluster } from '../server/existing-cluster.ts'
 import { checkServerReady } from '../server/health.ts'
 import { readServerFile, serverFilePath } from '../server/state-file.ts'
 import type { InstallContext } from './context.ts'
@@ -26,7 +28,7 @@ import { runChecks } from './preflight/checks.ts'
 import { checkDropIn, requireOwnUnit } from './preflight/unit.ts'
 import { loadEtcdOptions, readCluster, withEtcd } from './quorum.ts'
 import { planEtcdBinary, planProgram } from './steps/binaries.ts'
-import { ensureDataDir, listEntries, resolveDataDir } from './steps/data-dir.ts'
+import { ensureDataDir, ensurePrivate, listEntries, pinDirectory, resolveDataDir } from './steps/data-dir.ts'
 import { planK0sJoinApi, verifyK0sStep } from './steps/k0s.ts'
 import { planService } from './steps/service.ts'
 import type { ServicePlan } from './steps/service.ts'
@@ -66,6 +68,7 @@ async function planStandalone ({ args, flags, dataDir: requestedDir }: ServerReq
   const etcd = await planEtcdBinary((await readInstalledSettings('server'))?.etcdBinary)
   await runChecks([
     async () => asOwner(dataDir, async () => verifyEmbeddedData(dataDir)),
+    async () => asOwner(dataDir, async () => requireSameCluster(dataDir, flags)),
     ...await listCommonChecks(flags, dataDir, SERVICE_USER),
     async () => requireOwnUnit('member') // Another program's etcd would occupy the embedded member's ports.
   ])
@@ -73,13 +76,13 @@ async function planStandalone ({ args, flags, dataDir: requestedDir }: ServerReq
   const dataSteps = await ensureDataDir('server', dataDir, SERVICE_USER)
   const service = await planServerService({
     program: program.command, args, dataDir, etcdBinary: etcd.path, restartTriggers: [program.digest, flags]
-  }, dataSteps.length > 0 || !existsSync(serverFilePath(dataDir)))
+  }, dataSteps.length > 0 || etcd.steps.length > 0 || !existsSync(serverFilePath(dataDir)))
   return {
     steps: [
       ...service.stop, ...await ensureUser(SERVICE_USER), ...program.steps, ...etcd.steps, ...dataSteps,
-      ...service.configure, ...service.start, verifyServerStep(dataDir)
+      ...await ensurePrivate(dataDir), ...service.configure, ...service.start, verifyServerStep(dataDir)
     ],
-    restartedMember: service.isRestart && isEmbedded ? await loadServerEtcdOptions(dataDir) : undefined,
+    restartedMember: service.isRestart && isEmbedded ? async () => loadServerEtcdOptions(dataDir) : undefined,
     summarize: async () => summarize(dataDir, flags)
   }
 }
@@ -112,6 +115,7 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
       ...service.stop,
       ...program.steps,
       ...await ensureDataDir('server', dataDir, 'root'),
+      ...await ensurePrivate(dataDir),
       // Enable the service before editing k0s, so that the host has a join API even after a power failure in between.
       ...service.configure,
       ...k0sPlan.steps,
@@ -119,7 +123,7 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
       ...service.start,
       verifyServerStep(dataDir)
     ],
-    restartedMember: k0sPlan.isRestart ? etcd : undefined,
+    restartedMember: k0sPlan.isRestart ? async () => etcd : undefined,
     summarize: async () => summarize(dataDir, flags)
   }
 }
@@ -141,9 +145,11 @@ async function planServerService (spec: Omit<UnitSpec, 'role'>, forceRestart: bo
 /** Arranges for a rollback to restore `server.json`, or to empty the data directory if this is its first use. */
 async function restoreStateOnRollback (dataDir: string, { onRollback }: Transaction): Promise<void> {
   const path = serverFilePath(dataDir)
+  const requireSameDirectory = await pinDirectory(dataDir)
   const wasEmpty = (await listEntries(dataDir)).length === 0
   const content = await asOwner(dataDir, async () => readFile(path).catch(ignoreNotFound))
   onRollback(`restore the contents of ${dataDir}`, async () => asOwner(dataDir, async () => {
+    await requireSameDirectory()
     if (wasEmpty) for (const name of await listEntries(dataDir)) await rm(join(dataDir, name), { recursive: true })
     if (content !== undefined) await writeFileAtomic(path, content)
   }))
@@ -177,6 +183,13 @@ async function readCurrentPort (dataDir: string): Promise<number | undefined> {
   return server === undefined ? 9443 : Number(new URL(server.localUrl).port || 443)
 }
 
+/** Rejects options with which a server would try to bootstrap instead of serving its previous cluster. */
+async function requireSameCluster (dataDir: string, flags: ServeFlags): Promise<void> {
+  const mayHaveMember = isMemberDirReserved(SERVICES.member.dataDir) || existsSync(join(dataDir, 'members'))
+  if (mayHaveMember || await hasEmbeddedCluster(dataDir)) return
+  await requireNoPreviousCluster(SERVICES.server.dataDir, await chooseAdvertiseHost(flags))
+}
+
 /** A server that runs as root must not trust the files and links that another user left in its data directory. */
 function requireRootOwnedState (dataDir: string): void {
   if (findPathOwner(serverFilePath(dataDir)).kind === 'root') return
@@ -199,12 +212,12 @@ async function requireEtcd (etcd: EtcdOptions, context: InstallContext): Promise
   }, context)
 }
 
-/** Returns the installed server's etcd connection options, or undefined if its state is missing or damaged. */
+/** Returns the installed server's etcd connection options, or undefined if it has no state file. */
 export async function loadServerEtcdOptions (dataDir: string): Promise<EtcdOptions | undefined> {
   return asOwner(dataDir, async () => {
     const server = await readServerFile(dataDir)
     return server && loadEtcdOptions(server.etcd, server.peer)
-  }).catch(() => undefined)
+  })
 }
 
 function verifyServerStep (dataDir: string): Step {

@@ -61,7 +61,7 @@ export async function planK0sUninstall (): Promise<Plan> {
   const canVerify = k0s.isRestart && (await checkK0sUsable(config)).ok
   return {
     steps: await planRemoval('server', [...k0s.steps, ...canVerify ? [verifyK0sStep(config, k0s), verifyApi] : []]),
-    restartedMember: k0s.isRestart ? await loadServerEtcdOptions(dataDir) : undefined,
+    restartedMember: k0s.isRestart ? async () => loadServerEtcdOptions(dataDir) : undefined,
     summarize: async () => `${describeRemoval('server')} If k0sctl or another tool starts k0s, remove ` +
       `${DISABLE_JOIN_API_FLAG} from its configuration too, or this controller will be left without a join API.`
   }

@@ -1,5 +1,5 @@
 /** The joiner's state file, `member.json`, which is stored next to etcd's data. */
-import { existsSync } from 'node:fs'
+import { constants, existsSync } from 'node:fs'
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -60,7 +60,9 @@ export function memberFilePath (dataDir: string): string {
  * @throws Error if the file exists but cannot be read
  */
 export async function readMemberFile (dataDir: string): Promise<MemberFile | undefined> {
-  const text = await readFile(memberFilePath(dataDir), 'utf8').catch(ignoreNotFound)
+  // Without O_NONBLOCK, the directory's owner could hang root's commands by replacing the file with a FIFO.
+  const flag = constants.O_RDONLY | constants.O_NONBLOCK
+  const text = await readFile(memberFilePath(dataDir), { encoding: 'utf8', flag }).catch(ignoreNotFound)
   if (text === undefined) return undefined
   try {
     const member = JSON.parse(text) as MemberFile

@@ -122,6 +122,11 @@ t.test('on an installed cluster', async t => {
     await member.mustRun(`mv /root/member.json ${MEMBER_FILE}`)
   })
 
+  await t.test('install does not copy a file that the service user linked as the token', async t => {
+    await member.mustRun('cd /etc/lockkeeper; chown lockkeeper .; ln -sf /etc/secret token')
+    t.match(await member.run('./lockkeeper install member'), { code: 2, output: /another user controls/ })
+  })
+
   await t.test('leave, run as root, succeeds and preserves the owner of member.json', async t => {
     t.match(await member.run('./lockkeeper leave --data-dir=/var/lib/etcd'), { code: 0 })
     t.equal(await member.mustRun(`stat -c %U:%G ${MEMBER_FILE}`), 'lockkeeper:lockkeeper\n')

@@ -4,6 +4,7 @@ import { hasWal } from '../../etcd/storage/data-dir.ts'
 import { withRemediation } from '../../etcd/storage/data-file.ts'
 import { readLocalMember, verifyData } from '../../etcd/storage/local-member.ts'
 import type { LocalMember } from '../../etcd/storage/local-member.ts'
+import { hasErrorCode, UsageError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { findEtcdDataDir } from '../../member/directory.ts'
@@ -41,6 +42,10 @@ export async function inspectMemberData (dataDir: string, moveAside: string | un
       const isEmpty = state === undefined && !hasWal(etcdDir)
       return { state, stored: hasWal(etcdDir) ? await readLocalMember(etcdDir) : undefined, packageDir, isEmpty }
     } catch (error) {
+      if (error instanceof Error && hasErrorCode(error.cause, 'EACCES')) {
+        const message = `${error.message}. Give that file the same owner as ${dataDir}`
+        throw new UsageError(message, { code: 'FileUnreadable', cause: error })
+      }
       throw withRemediation(error, rejoinRemediation(state, 'install member'))
     }
   })

@@ -68,12 +68,19 @@ export async function checkSameCluster (
 }
 
 /**
- * Checks that a member from another tool can be adopted without certificates in the options.
- * @throws MemberUsageError if the member uses peer TLS
+ * Checks that a member from another tool can be adopted, while that tool may still be running it.
+ * @param hasCertificates whether the options name any certificates
+ * @throws MemberUsageError
  */
-export function checkAdoptableWithoutCertificates (dataDir: string, { state, stored }: ExistingData): void {
-  if (state !== undefined || stored?.peerUrls[0]?.startsWith('https:') !== true) return
-  if (existsSync(memberCaFiles(dataDir).cert)) return
+export function checkAdoptable (dataDir: string, { state, stored }: ExistingData, hasCertificates: boolean): void {
+  if (state !== undefined || stored === undefined) return
+  // The joiner starts a single member only if a server confirms its cluster, which is impossible while it is stopped.
+  if (stored.otherPeerUrls.length === 0) {
+    throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt ${stored.name}: it is the only member of its ` +
+      'cluster. Keep it running, and first add members on other hosts (see docs/existing-etcd.md)')
+  }
+  const usesTls = stored.peerUrls[0]?.startsWith('https:') === true
+  if (!usesTls || hasCertificates || existsSync(memberCaFiles(dataDir).cert)) return
   throw new MemberUsageError('CertificateRequired', `cannot adopt ${stored.name}: it uses peer TLS. ` +
     'Set --cert-dir to the directory with its certificates')
 }

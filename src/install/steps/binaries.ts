@@ -3,7 +3,9 @@ import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { isSea } from 'node:sea'
 import { ETCD_BINARY_VARIABLE, findEtcd } from '../../etcd/process/binary.ts'
+import { validateEtcdArgs } from '../../etcd/process/spawn.ts'
 import { UsageError } from '../../lib/errors.ts'
+import { findPathOwner } from '../../lib/path-owner.ts'
 import { SELF_COMMAND } from '../../lib/program.ts'
 import { findAccessError, requireAccess } from '../preflight/access.ts'
 import type { Step } from '../transaction.ts'
@@ -39,8 +41,9 @@ export async function planProgram (user: string): Promise<ProgramPlan> {
     return { steps: await ensureFile(INSTALLED_BINARY, content, 0o755), command: [INSTALLED_BINARY], digest }
   }
   for (const path of SELF_COMMAND.filter(arg => arg.startsWith('/'))) {
-    if (await findAccessError(path, user) === undefined) continue
-    throw new UsageError(`cannot install from ${path}: the service cannot access that path. ` +
+    // An attached server, and the member's unit check, run this program as root.
+    if (findPathOwner(path).kind === 'root' && await findAccessError(path, user) === undefined) continue
+    throw new UsageError(`cannot install from ${path}: the service cannot read it, or another user can modify it. ` +
       'Use the standalone executable instead (`npm run executable`)')
   }
   return { steps: [], command: SELF_COMMAND, digest }
@@ -49,14 +52,21 @@ export async function planProgram (user: string): Promise<ProgramPlan> {
 /**
  * Finds the etcd binary, and plans to copy it to /usr/local/bin if the service cannot access it where it is.
  * @param currentPath the binary configured in the installed unit, if any
- * @throws UsageError if no usable binary is found
+ * @throws UsageError if no usable binary is found, or the binary rejects `etcdFlags`
  */
-export async function planEtcdBinary (currentPath: string | undefined): Promise<EtcdBinaryPlan> {
+export async function planEtcdBinary (
+  currentPath: string | undefined, etcdFlags: readonly string[] = []
+): Promise<EtcdBinaryPlan> {
   const lookup = await findEtcd({ env: { [ETCD_BINARY_VARIABLE]: currentPath, ...process.env } })
   if (!lookup.ok) throw new UsageError(lookup.message, { code: 'EtcdNotFound' })
-  const { path } = lookup.etcd
-  if (await findAccessError(path, SERVICE_USER) !== undefined) {
-    return { steps: await ensureFile(`${BIN_DIR}/etcd`, await readFile(path), 0o755), path: undefined }
+  const { path: foundPath, source } = lookup.etcd
+  // The service passes flags as variables, and etcd only warns about those that it does not know.
+  const flagError = etcdFlags.length === 0 ? undefined : validateEtcdArgs(foundPath, etcdFlags)
+  if (flagError !== undefined) {
+    throw new UsageError(`etcd rejected the flags after --: ${flagError}`, { code: 'EtcdFlagInvalid' })
   }
-  return { steps: [], path: /^\/usr\/(local\/)?s?bin\/etcd$/.test(path) ? undefined : path }
+  const isAccessible = await findAccessError(foundPath, SERVICE_USER) === undefined
+  const path = isAccessible ? foundPath : `${BIN_DIR}/etcd`
+  const steps = isAccessible ? [] : await ensureFile(path, await readFile(foundPath), 0o755)
+  return { steps, path: source !== 'environment' && /^\/usr\/(local\/)?s?bin\/etcd$/.test(path) ? undefined : path }
 }

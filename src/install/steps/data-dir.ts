@@ -3,13 +3,14 @@
  * commands, and the server's guard against bootstrapping next to an existing member, find it without options.
  */
 import { existsSync, realpathSync } from 'node:fs'
-import { readdir, readlink, rename, stat } from 'node:fs/promises'
+import { chmod, readdir, readlink, rename, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import { isHiddenFromServices, requireAccess } from '../preflight/access.ts'
 import { findPackageMember, PACKAGE_DATA_DIRS } from '../preflight/data.ts'
-import { applyStep } from '../transaction.ts'
+import { readProperties, runCommand } from '../systemd.ts'
+import { applyStep, RollbackHaltedError } from '../transaction.ts'
 import type { Step } from '../transaction.ts'
 import { SERVICES } from '../units.ts'
 import type { ServiceRole } from '../units.ts'
@@ -46,6 +47,9 @@ async function findLocationProblem (
 ): Promise<string | undefined> {
   if (isHiddenFromServices(dataDir)) return 'systemd hides it from the service. Use a directory under /var or /srv'
   if (dataDir.startsWith(`${currentDir}/`)) return `it is inside ${currentDir}. Omit --data-dir, or choose another one`
+  // Starting the service would mount it, and reveal data that preflight has not seen.
+  const mountPoint = await findUnmounted(dataDir)
+  if (mountPoint !== undefined) return `${mountPoint} is not mounted. Mount it first`
   // The owner of a parent directory could redirect root's changes to any other directory.
   if (findPathOwner(join(dirname(dataDir), '.probe')).kind !== 'root') {
     return `another user controls ${dirname(dataDir)}. Use a directory whose parents only root can modify`
@@ -60,6 +64,14 @@ async function findLocationProblem (
   if (!isInUse) return undefined
   return `${currentDir} already contains data. To relocate it, stop the service, move the contents of ${currentDir} ` +
     `to ${dataDir}, and rerun this command`
+}
+
+/** Returns the closest directory, starting with `path`, that has an inactive mount unit or fstab entry. */
+async function findUnmounted (path: string): Promise<string | undefined> {
+  if (path === '/') return undefined
+  const name = await runCommand('systemd-escape', '--path', '--suffix=mount', path)
+  const unit = await readProperties(name, 'FragmentPath', 'ActiveState')
+  return unit.FragmentPath !== '' && unit.ActiveState !== 'active' ? path : findUnmounted(dirname(path))
 }
 
 /** Plans to create the data directory, give it to `user`, and link it from the default path. */
@@ -88,8 +100,32 @@ export async function ensureDataDir (role: ServiceRole, dataDir: string, user: s
   ]
 }
 
+/** Plans to revoke other users' access to an existing data directory. */
+export async function ensurePrivate (dataDir: string): Promise<Step[]> {
+  const stats = await stat(dataDir).catch(ignoreNotFound)
+  if (stats === undefined || (stats.mode & 0o777) === 0o700) return []
+  return [applyStep(`change the mode of ${dataDir} to 0700`, async ({ onRollback }) => {
+    await chmod(dataDir, 0o700)
+    onRollback(`restore the mode of ${dataDir}`, async () => chmod(dataDir, stats.mode))
+  })]
+}
+
+/**
+ * Returns a check that halts a rollback if `path` no longer refers to the same directory, for example because a disk
+ * was mounted on it. The rollback would otherwise mistake that disk's files for new ones, and delete them.
+ */
+export async function pinDirectory (path: string): Promise<() => Promise<void>> {
+  const pinned = await stat(path, { bigint: true })
+  return async () => {
+    const { dev, ino } = await stat(path, { bigint: true })
+    if (dev === pinned.dev && ino === pinned.ino) return
+    throw new RollbackHaltedError(`${path} was mounted or replaced during the install, so its contents were kept. ` +
+      'Rerun this command')
+  }
+}
+
 /** Returns the closest directory that exists, starting with `path` itself. */
-export function findExistingAncestor (path: string): string {
+function findExistingAncestor (path: string): string {
   return existsSync(path) ? path : findExistingAncestor(dirname(path))
 }
 

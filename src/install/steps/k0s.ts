@@ -1,9 +1,9 @@
 /** Disables or restores k0s's built-in join API, which listens on the same port as Lockkeeper. */
 import { stat } from 'node:fs/promises'
-import { get } from 'node:http'
 import { join } from 'node:path'
 import { NOOP_LOGGER } from '../../admission/ports.ts'
 import type { K0sConfig } from '../../k0s/config.ts'
+import { readRunningCommand } from '../../k0s/status.ts'
 import { DISABLE_JOIN_API_FLAG, isJoinApiEnabled, K0S_SERVICE, readK0sUnit, setJoinApiEnabled } from '../../k0s/unit.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { UsageError } from '../../lib/errors.ts'
@@ -15,8 +15,6 @@ import type { Step } from '../transaction.ts'
 import { waitForService, waitUntil } from '../wait.ts'
 import { ensureFile } from './files.ts'
 import { reloadStep, restartAfterRollback, restartService } from './service.ts'
-
-const STATUS_TIMEOUT_MS = 5_000
 
 export interface K0sPlan {
   readonly steps: readonly Step[]
@@ -35,7 +33,8 @@ export async function planK0sJoinApi (config: K0sConfig, enabled: boolean): Prom
   const { file } = unit
   const state = await readServiceState(K0S_SERVICE)
   const text = setJoinApiEnabled(file, enabled)
-  const isRestart = state.status === 'running' && isJoinApiEnabled(await readProcessInfo(state, 'cmdline')) !== enabled
+  const runningCommand = await readRunningCommand(config) ?? await readProcessInfo(state, 'cmdline')
+  const isRestart = state.status === 'running' && isJoinApiEnabled(runningCommand) !== enabled
   // A wrapper script may set the flag, and a package upgrade would overwrite a unit outside /etc.
   const isEditable = text === file.text || (text !== undefined && file.path.startsWith('/etc/'))
   if (!isEditable && isRestart) {
@@ -69,7 +68,7 @@ export function verifyK0sStep (config: K0sConfig, { isRestart }: K0sPlan): Step 
 
 /** Checks the two things that `k0s token create` needs: k0s's status socket, and the Secrets in Kubernetes. */
 export async function checkK0sUsable ({ statusSocket, dataDir }: K0sConfig): Promise<Result> {
-  if (statusSocket !== undefined && !await isStatusServed(statusSocket)) {
+  if (statusSocket !== undefined && await readRunningCommand({ statusSocket }) === undefined) {
     return { ok: false, message: `k0s is not responding at ${statusSocket}` }
   }
   const tokens = openTokenStore({ kubeconfig: join(dataDir, 'pki', 'admin.conf') }, systemClock, NOOP_LOGGER)
@@ -78,12 +77,4 @@ export async function checkK0sUsable ({ statusSocket, dataDir }: K0sConfig): Pro
   } finally {
     tokens.close()
   }
-}
-
-async function isStatusServed (socketPath: string): Promise<boolean> {
-  return new Promise(resolve => {
-    get({ socketPath, path: '/status', agent: false, signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) }, response => {
-      resolve(response.resume().statusCode === 200)
-    }).on('error', () => { resolve(false) })
-  })
 }

@@ -13,6 +13,7 @@ import { memberCredentials, memberFilePath, readMemberFile } from '../../member/
 import type { MemberFile } from '../../member/state-file.ts'
 import { RollbackHaltedError } from '../transaction.ts'
 import type { Transaction } from '../transaction.ts'
+import { pinDirectory } from './data-dir.ts'
 
 /** The joiner's entries in the member directory, apart from etcd's data. */
 const STATE_ENTRIES = ['member.json', 'etcd.env', 'pki']
@@ -34,8 +35,10 @@ export async function guardMemberStart (
 ): Promise<void> {
   const asOwner = async <T> (work: () => Promise<T>): Promise<T> => withOwnerOf(memberFilePath(dataDir), work)
   const snapshot = await asOwner(async () => snapshotMemberDir(dataDir))
+  const requireSameDirectory = await pinDirectory(dataDir)
   const settledIds = new Set([snapshot.memberId])
   const removeNewMember = async (): Promise<void> => {
+    await requireSameDirectory()
     await asOwner(async () => removeMembership(dataDir, settledIds)).catch((cause: unknown) => {
       throw new RollbackHaltedError(`${errorMessage(cause)}. etcd.service was left installed, because quorum may ` +
         'depend on this member. Rerun this command to finish, or run `lockkeeper uninstall member`', { cause })

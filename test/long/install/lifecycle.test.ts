@@ -45,6 +45,7 @@ t.test('on a three-host cluster', async t => {
     await second.mustRun('systemctl disable --now etcd; chmod 700 /usr/local/bin/lockkeeper; ' +
       'chown -R root: /etc/lockkeeper /var/lib/etcd; sed -i /^Restart=/d /etc/systemd/system/etcd.service')
     t.match(await install(second, 'member'), { code: 0, last: { changed: true } })
+    await second.mustRun('chmod 755 /var/lib/etcd; ./lockkeeper install member')
     t.equal(await snapshotHost(second), before)
     t.match(await install(second, 'member'), { code: 0, last: { changed: false } })
   })
@@ -79,7 +80,19 @@ t.test('on a three-host cluster', async t => {
     t.equal(await first.mustRun('lockkeeper health'), 'ok\n')
   })
 
+  await t.test('a restart is announced even if the state file is missing', async t => {
+    await second.mustRun('mv /var/lib/etcd/member.json .')
+    t.match(await install(second, 'member --dry-run'), { code: 0, output: /QuorumAtRisk/ })
+    await second.mustRun('mv member.json /var/lib/etcd')
+  })
+
+  await t.test('an explicit etcd binary is recorded even if it is on the PATH', async t => {
+    const result = await install(second, 'member --dry-run', 'LOCKKEEPER_ETCD_BINARY=/usr/bin/etcd')
+    t.match(result, { last: { changed: true } })
+  })
+
   await t.test('preflight rejects invalid options', async t => {
+    t.match(await install(second, 'member -- --snapshot-cuont=5'), { last: { code: 'EtcdFlagInvalid' } })
     t.match(await second.run('./lockkeeper install member --cert-dir=/nowhere'), { code: 2, output: /\/nowhere/ })
     t.match(await first.run('./lockkeeper install server --etcd-ca=/no'), { code: 2, output: /--etcd-endpoints/ })
     t.equal(await first.mustRun('lockkeeper health'), 'ok\n')

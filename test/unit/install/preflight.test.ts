@@ -1,6 +1,7 @@
 import t from 'tap'
 import type { ObservedMember } from '../../../src/admission/rules/types.ts'
 import { runChecks } from '../../../src/install/preflight/checks.ts'
+import { checkAdoptable } from '../../../src/install/preflight/join.ts'
 import { checkDropIn } from '../../../src/install/preflight/unit.ts'
 import { assessRestart } from '../../../src/install/quorum.ts'
 import { UsageError } from '../../../src/lib/errors.ts'
@@ -26,6 +27,16 @@ t.test('accepts drop-ins that only tune the service', async t => {
   ]) {
     await t.resolves(check(text), text)
   }
+})
+
+t.test('rejects an adoption that would fail only after the old etcd has been stopped', async t => {
+  const adopt = (otherPeerUrls: string[][], hasCertificates: boolean) => (): void => {
+    const stored = { id: '1', clusterId: '2', name: 'a', peerUrls: ['https://a:2380'], clientUrls: [], otherPeerUrls }
+    checkAdoptable('/missing', { state: undefined, stored, packageDir: undefined, isEmpty: false }, hasCertificates)
+  }
+  t.throws(adopt([], true), { code: 'ClusterUnconfirmed' })
+  t.throws(adopt([['https://b:2380']], false), { code: 'CertificateRequired' })
+  t.doesNotThrow(adopt([['https://b:2380']], true))
 })
 
 t.test('reports every failed check, and keeps the code of a single failure', async t => {
