@@ -1,3 +1,6 @@
+import { execFileSync } from 'node:child_process'
+import { join } from 'node:path'
+import { buildExecutable, REPO_ROOT } from '../../support/executable.ts'
 import type { Machine } from '../../support/machines.ts'
 
 interface OutputEvent {
@@ -15,13 +18,23 @@ export interface InstallResult {
   readonly last: OutputEvent | undefined
 }
 
+/** Builds the executable, and the script that it embeds. */
+export function buildRelease (): void {
+  buildExecutable()
+  execFileSync('npm', ['run', 'bundle'], { cwd: REPO_ROOT, stdio: 'pipe' })
+}
+
 /**
  * Runs `lockkeeper install` with --json.
  * @param args the role, followed by its arguments
  * @param prefix shell text that precedes the command
  */
 export async function install (machine: Machine, args: string, prefix = ''): Promise<InstallResult> {
-  const { code, output } = await machine.run(`${prefix} ./lockkeeper install ${args.replace(/^\w+/, '$& --json')}`)
+  return runInstaller(machine, `${prefix} ./lockkeeper`, args)
+}
+
+async function runInstaller (machine: Machine, program: string, args: string): Promise<InstallResult> {
+  const { code, output } = await machine.run(`${program} install ${args.replace(/^\w+/, '$& --json')}`)
   const events = output.split('\n').filter(line => line.startsWith('{"kind"'))
     .map(line => JSON.parse(line) as OutputEvent)
   return { code, output, events, last: events.at(-1) }
@@ -29,6 +42,8 @@ export async function install (machine: Machine, args: string, prefix = ''): Pro
 
 /**
  * Like {@link install}, but injects a fault as a step begins, by hooking the output of that step's event.
+ * The executable ignores NODE_OPTIONS, so this runs its script under Node, posing as the executable. Requires
+ * {@link buildRelease}.
  * @param step a zero-based index among the apply and verify steps, or a fragment of a step's description
  * @param fault JavaScript code to run in the installer
  */
@@ -37,6 +52,8 @@ export async function installWithFault (
 ): Promise<InstallResult> {
   const isTarget = typeof step === 'number' ? `index++ === ${step}` : `text.includes(${JSON.stringify(step)})`
   await machine.mustRun(`cat > /root/fault.cjs << 'END'
+require('node:sea').isSea = () => true
+process.execPath = '/root/lockkeeper'
 const write = process.stdout.write.bind(process.stdout)
 let index = 0
 process.stdout.write = (text, ...rest) => {
@@ -44,7 +61,9 @@ process.stdout.write = (text, ...rest) => {
   return write(text, ...rest)
 }
 END`)
-  return install(machine, args, 'NODE_OPTIONS=--require=/root/fault.cjs')
+  await machine.copy(process.execPath, '/root/node')
+  await machine.copy(join(REPO_ROOT, 'release', 'lockkeeper.cjs'), '/root/lockkeeper.cjs')
+  return runInstaller(machine, './node --require=./fault.cjs lockkeeper.cjs', args)
 }
 
 /**

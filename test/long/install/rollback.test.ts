@@ -1,0 +1,120 @@
+/** Fails the installer at every step, and checks that the host and the cluster are unchanged. */
+import t from 'tap'
+import type { Test } from 'tap'
+import {
+  bootMachines, copyBinaries, countVoters, readMachineStatus, startFakeK0s, waitForVoters
+} from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
+import { buildRelease, createToken, install, installWithFault, snapshotHost, writeDropIn } from './helpers.ts'
+
+t.before(buildRelease)
+
+/** Fails the first step, then the second, and so on, until no step is left to fail and the install succeeds. */
+async function failEachStep (t: Test, machine: Machine, args: string, probe = async () => ''): Promise<void> {
+  const snapshot = async (): Promise<string> => await snapshotHost(machine) + await probe()
+  const before = await snapshot()
+  const planned = (await install(machine, args.replace(/^\w+/, '$& --dry-run'))).events
+    .filter(({ kind }) => kind === 'planned').map(({ message }) => message)
+  t.equal(await snapshot(), before, 'a dry run changes nothing')
+  for (let step = 0; ; step++) {
+    const { code, output, events, last } = await installWithFault(machine, args, step)
+    if (!output.includes('injected fault')) {
+      t.equal(code, 0, 'the install succeeds without a fault', { output })
+      t.same(events.filter(({ phase }) => phase === 'apply').map(({ message }) => message), planned)
+      t.ok(step > planned.length, 'every change and the verification have failed once')
+      return
+    }
+    t.match({ code, last }, { code: 1, last: { code: /^Failed$/ } })
+    t.equal(await snapshot(), before, last?.message.split('\n')[0] ?? output)
+  }
+}
+
+t.test('in a standalone cluster', async t => {
+  const [first, second, third] = await bootMachines(t, 3) as [Machine, Machine, Machine]
+  for (const machine of [first, second, third]) await copyBinaries(machine)
+  const listMembers = async (): Promise<string> => {
+    return (await readMachineStatus(first)).members.map(({ id }) => id).sort().join()
+  }
+  async function expectUnchanged (t: Test, machine: Machine, action: () => Promise<unknown>): Promise<void> {
+    const before = [await snapshotHost(machine), await listMembers()]
+    await action()
+    t.same([await snapshotHost(machine), await listMembers()], before)
+  }
+
+  await t.test('a server that crashes after bootstrapping is removed', async t => {
+    await writeDropIn(first, 'lockkeeper',
+      'ExecStartPost=/bin/sh -c "until test -e /var/lib/lockkeeper/server.json; do sleep 0.1; done; exit 1"')
+    const before = await snapshotHost(first)
+    t.match(await install(first, 'server'), { code: 1, last: { code: 'ServiceFailed' } })
+    t.equal(await snapshotHost(first), before)
+    await writeDropIn(first, 'lockkeeper', '')
+  })
+
+  await t.test('a new server is rolled back from every step', async t => {
+    await failEachStep(t, first, 'server --data-dir=/srv/data/lockkeeper')
+  })
+  const token = await createToken(first)
+
+  await t.test('a new second voter leaves before it is stopped, so the first keeps quorum', async t => {
+    await expectUnchanged(t, second, async () => {
+      // The service never finishes starting, so the installer is still waiting when the member has been promoted.
+      await writeDropIn(second, 'etcd', 'ExecStartPost=/bin/sleep infinity')
+      const result = install(second, `member ${token}`, 'echo $$ > pid; exec')
+      await waitForVoters(first, 2)
+      await second.mustRun('kill -TERM $(cat pid)')
+      t.match(await result, { code: 1, last: { code: 'Interrupted' } })
+      await second.mustRun('rm -r /etc/systemd/system/etcd.service.d')
+    })
+    t.equal(await countVoters(first), 1)
+  })
+
+  await t.test('a new member is rolled back from every step', async t => {
+    await second.mustRun('mkdir -m 700 /etc/lockkeeper; install -d -o 4242 -g 4243 -m 750 /var/lib/etcd')
+    await failEachStep(t, second, `member ${token}`, listMembers)
+  })
+
+  await t.test('a member whose etcd cannot start is removed from the cluster', async t => {
+    await writeDropIn(third, 'etcd', 'Environment=ETCD_LOG_LEVEL=nonsense')
+    await expectUnchanged(t, third, async () => {
+      t.match(await install(third, `member ${token}`), { last: { code: 'ServiceFailed', message: /nonsense/ } })
+    })
+    await writeDropIn(third, 'etcd', '')
+  })
+
+  await t.test('a timeout rolls back, and reports what the joiner was waiting for', async t => {
+    await first.mustRun('lockkeeper pause --yes')
+    await expectUnchanged(t, third, async () => {
+      t.match(await install(third, `member --timeout=20s ${token}`), { last: { code: 'Timeout', message: /paused/ } })
+    })
+    await first.mustRun('lockkeeper resume')
+  })
+
+  await t.test('a full disk leaves no partial file', async t => {
+    await third.mustRun('mount -t tmpfs -o size=1m,mode=755 tmpfs /usr/local/bin')
+    await expectUnchanged(t, third, async () => {
+      t.match(await install(third, `member ${token}`), { code: 1, last: { message: /ENOSPC/ } })
+    })
+    await third.mustRun('umount /usr/local/bin')
+  })
+
+  await t.test('a rerun completes an install that was killed before the start or restart', async t => {
+    for (const args of [`member ${token}`, 'member -- --metrics=extensive']) {
+      t.not((await installWithFault(third, args, 'start etcd', 'process.kill(process.pid, "SIGKILL")')).code, 0)
+      t.match(await install(third, args), { code: 0, last: { changed: true } })
+    }
+    t.match(await third.mustRun('cat /proc/$(pidof etcd)/environ'), 'ETCD_METRICS=extensive')
+    t.equal(await countVoters(first), 3)
+  })
+
+  await t.test('an upgrade of a running member is rolled back from every step', async t => {
+    await second.mustRun('echo new-version >> lockkeeper')
+    await failEachStep(t, second, 'member -- --metrics=extensive', listMembers)
+  })
+})
+
+t.test('on a k0s controller, the built-in join API is restored from every step', async t => {
+  const [machine] = await bootMachines(t, 1) as [Machine]
+  await copyBinaries(machine)
+  await startFakeK0s(machine)
+  await failEachStep(t, machine, 'server --k0s', async () => machine.mustRun('curl -sk https://localhost:9443/livez'))
+})

@@ -1,0 +1,155 @@
+/** Installs members on hosts that have files and units from an earlier etcd. */
+import t from 'tap'
+import { bootMachines, copyBinaries, countVoters, readMachineStatus, waitForVoters } from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
+import { buildRelease, createToken, install, installWithFault, snapshotHost, writeDropIn } from './helpers.ts'
+
+t.before(buildRelease)
+
+/** Installs and starts etcd with the unit, user and data directory of Debian's etcd-server package. */
+async function startPackagedEtcd (machine: Machine, variables: readonly string[] = []): Promise<void> {
+  await machine.mustRun(`set -e
+systemd-sysusers --inline 'u etcd -'
+install -d -o etcd -g etcd -m 700 /var/lib/etcd
+cat > /lib/systemd/system/etcd.service << 'END'
+[Service]
+Environment=ETCD_NAME=%H ETCD_DATA_DIR=/var/lib/etcd/default ${variables.join(' ')}
+Type=notify
+User=etcd
+ExecStart=/usr/bin/etcd
+[Install]
+WantedBy=multi-user.target
+Alias=etcd2.service
+END
+systemctl enable --now etcd`)
+}
+
+t.test('in a standalone cluster', async t => {
+  const machines = await bootMachines(t, 4) as [Machine, Machine, Machine, Machine]
+  const [first, second, third, other] = machines
+  for (const machine of machines) await copyBinaries(machine)
+  await first.mustRun('./lockkeeper install server')
+  const token = await createToken(first)
+
+  await t.test('preflight rejects a leftover drop-in', async t => {
+    await writeDropIn(second, 'etcd', 'Environment=ETCD_CONFIG_FILE=/etc/etcd.yml')
+    t.match(await install(second, `member ${token}`), { code: 2, last: { message: /override\.conf.*CONFIG_FILE/ } })
+    await writeDropIn(second, 'etcd', 'Nice=1')
+  })
+
+  await t.test('a symlinked data directory works once its target exists', async t => {
+    await second.mustRun('ln -s /srv/etcd /var/lib/etcd')
+    t.match(await install(second, `member ${token}`), { code: 2, last: { code: 'DataDirUnusable' } })
+    t.match(await install(second, `member ${token}`, 'mkdir /srv/etcd;'), { code: 0 })
+    t.match(await second.mustRun('ls /srv/etcd/etcd/member'), 'wal')
+  })
+
+  await t.test('--data-dir rejects directories that the service must not own or cannot use', async t => {
+    await third.mustRun('install -d -o 4242 /srv/user')
+    for (const directory of ['/var/lib', '/home/etcd', '/srv/user/etcd']) {
+      t.match(await install(third, `member --data-dir=${directory} ${token}`), { last: { code: 'DataDirUnusable' } })
+    }
+    t.match(await install(second, 'member --data-dir=/srv/new'), { last: { code: 'DataDirUnusable' } })
+  })
+
+  await t.test('--data-dir replaces the throwaway cluster of a new package, and survives a reboot', async t => {
+    await startPackagedEtcd(third)
+    await third.mustRun('systemctl disable --now etcd')
+    t.match(await install(third, `member --data-dir=/srv/disk/etcd ${token}`, 'umask 077;'), { code: 0 })
+    await third.reboot()
+    await third.mustRun('systemctl start etcd')
+    t.match(await install(third, 'member'), { code: 0, last: { changed: false } })
+    t.equal(await countVoters(first), 3)
+  })
+
+  await t.test('a server finds the relocated member instead of bootstrapping', async t => {
+    await third.mustRun('./lockkeeper install server')
+    t.equal(await countVoters(third), 3)
+  })
+
+  await t.test('etcd does not start with an unsafe drop-in that was added after the install', async t => {
+    await second.mustRun('echo "data-dir: /var/lib/etcd/split" > /etc/etcd.yml')
+    for (const directives of [
+      'Environment=ETCD_CONFIG_FILE=/etc/etcd.yml',
+      'Environment=ETCD_FORCE_NEW_CLUSTER=true',
+      'ExecStartPre=\nExecStart=\nExecStart=/usr/bin/etcd --config-file=/etc/etcd.yml'
+    ]) {
+      await writeDropIn(second, 'etcd', directives)
+      t.not((await second.run('systemctl restart etcd')).code, 0, directives)
+    }
+    t.match(await second.mustRun('journalctl -u etcd'), /refusing to start.*override\.conf/)
+    await second.mustRun('rm -r /etc/systemd/system/etcd.service.d')
+    t.not((await second.run('systemctl restart etcd')).code, 0, 'a deleted drop-in applies until the next reload')
+    t.match(await install(second, 'member'), { code: 0 })
+    t.notMatch(await second.mustRun('ls /var/lib/etcd/'), 'split')
+  })
+
+  await t.test('a rollback keeps the data of a disk that is mounted during the install', async t => {
+    await other.mustRun('mkdir /srv/disk; echo data > /srv/disk/member.json')
+    for (const [service, args] of [['lockkeeper', 'server'], ['etcd', `member ${token}`]] as const) {
+      const mount = `mount --bind /srv/disk /var/lib/${service}`
+      await writeDropIn(other, service, 'ExecCondition=/bin/sleep infinity')
+      const fault = `require('child_process').execSync('${mount}'); throw new Error()`
+      t.match(await installWithFault(other, args, 'confirm', fault), { last: { code: 'RollbackIncomplete' } })
+      t.equal(await other.mustRun('cat /srv/disk/member.json'), 'data\n')
+      await other.mustRun(`systemctl stop ${service}; umount /var/lib/${service}`)
+      await other.mustRun(`rm -r /etc/systemd/system/${service}.*; systemctl daemon-reload`)
+    }
+  })
+
+  await t.test('preflight rejects a data directory whose disk is not mounted', async t => {
+    await other.mustRun('(echo [Mount]; echo What=/dev/sdz; echo Where=/data) > /etc/systemd/system/data.mount')
+    t.match(await install(other, 'server --data-dir=/data/lockkeeper'), { code: 2, last: { message: /not mounted/ } })
+  })
+
+  await t.test('a member rejects a token for another cluster', async t => {
+    await other.mustRun('./lockkeeper install server')
+    t.match(await install(second, `member ${await createToken(other)}`), { code: 2, last: { code: 'DataForeign' } })
+    t.match(await install(second, `member ${token}`), { code: 0, last: { changed: false } })
+  })
+})
+
+t.test('in a cluster that runs Debian\'s package', async t => {
+  const machines = await bootMachines(t, 3) as [Machine, Machine, Machine]
+  const [first, , member] = machines
+  await Promise.all(machines.map(async machine => {
+    await copyBinaries(machine)
+    await startPackagedEtcd(machine, [
+      `ETCD_INITIAL_CLUSTER=${machines.map(({ name, address }) => `${name}=http://${address}:2380`).join()}`,
+      ...['LISTEN', 'INITIAL_ADVERTISE'].map(kind => `ETCD_${kind}_PEER_URLS=http://${machine.address}:2380`),
+      ...['LISTEN', 'ADVERTISE'].map(kind => `ETCD_${kind}_CLIENT_URLS=http://${machine.address}:2379`)
+    ])
+  }))
+  await first.mustRun(`./lockkeeper install server --etcd-endpoints=http://${first.address}:2379`)
+  await waitForVoters(first, 3)
+  const listIds = async (): Promise<string[]> => (await readMachineStatus(first)).members.map(({ id }) => id).sort()
+  const ids = await listIds()
+
+  await t.test('options that would make an attached server bootstrap are rejected in preflight', async t => {
+    t.match(await install(first, 'server --max-members=5'), { code: 2, last: { message: /refusing to bootstrap/ } })
+  })
+
+  await t.test('unreadable keys are reported while the old service is still running', async t => {
+    await member.mustRun('install -m 600 /dev/null /etc/etcd.key')
+    t.match(await install(member, 'member -- --key-file=/etc/etcd.key'), {
+      code: 2, last: { message: /etcd\.key as user lockkeeper.*setfacl.*systemctl disable --now etcd/s }
+    })
+  })
+
+  await t.test('the package\'s etcd starts again after a failed install', async t => {
+    await member.mustRun('systemctl stop etcd')
+    await writeDropIn(member, 'etcd', 'ExecStartPost=/bin/sh -c "test $(id -un) = etcd"')
+    const before = await snapshotHost(member)
+    t.match(await install(member, 'member'), { code: 1, last: { code: 'ServiceFailed' } })
+    t.equal(await snapshotHost(member), before)
+    t.equal(await member.mustRun('find /var/lib/etcd ! -user etcd -o ! -group etcd'), '')
+    t.equal((await member.run('systemctl start etcd')).code, 0)
+    await writeDropIn(member, 'etcd', '')
+  })
+
+  await t.test('the package\'s member is adopted with its ID', async t => {
+    await member.mustRun('systemctl disable --now etcd')
+    t.match(await install(member, `member ${await createToken(first)}`), { code: 0 })
+    t.same(await listIds(), ids)
+  })
+})
