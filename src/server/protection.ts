@@ -11,7 +11,10 @@ import { errorMessage } from '../lib/errors.ts'
 import type { Logger } from '../lib/logger.ts'
 import type { StartupContext } from './context.ts'
 
-const SURVEY_INTERVAL_MS = 10_000
+/** A survey parses YAML and may open TLS connections, which is a large share of an idle server's work. */
+const SURVEY_INTERVAL_MS = 30_000
+/** Applies while the local controller has a problem, so that the other controllers learn of its repair sooner. */
+const RECHECK_INTERVAL_MS = 10_000
 
 export interface ProtectionMonitor {
   /** Surveys the controllers periodically and after membership changes, until the admission service closes. */
@@ -44,7 +47,6 @@ export function createProtectionMonitor (
     if (isSurveying || (inputs === lastInputs && performance.now() < dueAtMs)) return
     isSurveying = true
     lastInputs = inputs
-    dueAtMs = performance.now() + SURVEY_INTERVAL_MS
     try {
       latest = await surveyControllers(attachment, view, { isServerRunning: true })
       logChange(latest, view)
@@ -53,8 +55,10 @@ export function createProtectionMonitor (
       logger.warn({ event: 'protection-unknown', detail: errorMessage(error) }, 'cannot check the k0s controllers')
     }
     metrics.recordProtection(latest)
+    const protection = latest?.controllers[0]?.reason
+    dueAtMs = performance.now() + (protection === 'Verified' ? SURVEY_INTERVAL_MS : RECHECK_INTERVAL_MS)
     const memberId = view && findLocalMember(view)?.id
-    await admission.publishReport({ memberId, protection: latest?.controllers[0]?.reason })
+    await admission.publishReport({ memberId, protection })
     isSurveying = false
   }
 
