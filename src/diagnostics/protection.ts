@@ -61,7 +61,7 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>>
     state: 'unprotected',
     describe: hosts => `On ${hosts}, Lockkeeper is not listening where k0s tokens point ` +
       '(spec.api.address and spec.api.k0sApiPort).',
-    remediation: `Run ${INSTALL} there, without \`--listen\`.`
+    remediation: `Run ${INSTALL} there. If it rejects the current \`--listen\` option, add \`--defaults\`.`
   },
   K0sStatusUnknown: {
     state: 'unverified',

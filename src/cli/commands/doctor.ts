@@ -21,6 +21,7 @@ import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/http-clien
 import { EtcdDataError } from '../../etcd/storage/data-file.ts'
 import { readLearners } from '../../etcd/storage/local-member.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
+import type { ServerFile } from '../../server/state-file.ts'
 import { probeApi } from '../api-probe.ts'
 import type { ApiProbeResult } from '../api-probe.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
@@ -85,13 +86,8 @@ async function runChecks (cluster: Cluster): Promise<Report> {
     const findings = view === undefined ? [unavailableFinding(describeOutage(views))] : diagnoseCluster(view, policy)
     findings.push(...diagnoseProtection(protection, view))
     // An unprotected local controller has a more specific finding.
-    if (api?.ok === false && protection?.controllers[0]?.state !== 'unprotected') {
-      findings.push(errorFinding(
-        `Cannot connect to the join API at ${server?.url ?? ''}: ${api.message}.`,
-        'Start the server with `lockkeeper serve`. If it is already running, check its certificate, ' +
-        '`--external-url`, and network connectivity.'
-      ))
-    }
+    const isExplained = protection?.controllers[0]?.state === 'unprotected'
+    if (server !== undefined && api?.ok === false && !isExplained) findings.push(apiFinding(server, api.message))
     findings.push(
       ...diagnoseCertificates(collectCertificates(api, credentials.cert, members), Date.now()),
       ...await checkIssuer(cluster, view),
@@ -104,6 +100,15 @@ async function runChecks (cluster: Cluster): Promise<Report> {
     clientHttp.close()
     peerHttp.close()
   }
+}
+
+function apiFinding ({ url, k0s }: ServerFile, cause: string): Finding {
+  const remediation = k0s === undefined
+    ? 'Start the server with `lockkeeper serve`. If it is already running, check its certificate, ' +
+    '`--external-url`, and network connectivity.'
+    : 'Tokens point to this URL. Check spec.api.externalAddress and spec.api.address in the k0s configuration, ' +
+      'and that every controller behind that address runs Lockkeeper.'
+  return errorFinding(`Cannot connect to the join API at ${url}: ${cause}.`, remediation)
 }
 
 /** Checks that the server can issue certificates that the cluster accepts. */
