@@ -105,7 +105,7 @@ t.test('existing-etcd.md: adds a member to a kubeadm cluster', async t => {
   const [first] = machines
   await installFakeK0s(first)
   // k0s can stand in for kubeadm because both use the same PKI file names.
-  await first.mustRun(`systemd-run --setenv=K0S_DIR=/etc/kubernetes --setenv=K0S_HOST=${first.address} ` +
+  await first.mustRun('systemd-run --setenv=K0S_DIR=/etc/kubernetes ' +
     'k0s controller --disable-components=control-api')
   await until('etcd is running', async () => (await first.run('ls /etc/kubernetes/token')).code === 0)
   await runCodeBlocks('existing-etcd.md', machines)
