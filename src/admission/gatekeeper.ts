@@ -277,6 +277,8 @@ async function markDataLost ({ deps }: AdmissionContext, id: MemberId, request: 
 }
 
 function explainTimeout ({ policy, views }: AdmissionContext, request: JoinRequest, view?: ClusterView): Wait {
+  const isOwnAdmission = view?.stale === false && view.lock?.value.node === request.node
+  if (isOwnAdmission) return mustWait('JoinInProgress', `the server is still admitting ${request.node}`)
   const verdict = view === undefined ? describeOutage(views) : decideJoin(view, request, { policy, mustYield: false })
   if (verdict.kind === 'wait') return verdict
   return mustWait('JoinInProgress', 'the request timed out before admission completed. Retry to continue')

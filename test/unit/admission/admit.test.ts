@@ -129,8 +129,9 @@ t.test('does not replace a dead voter that recovers during the reachability chal
 
 t.test('completes a replacement after the request has timed out', async t => {
   const { cluster, join, m3 } = await setUpDeadVoter(t)
-  join('m3', { holdMs: 0 })
+  const call = join('m3', { holdMs: 0 })
   await cluster.clock.advance(5_000)
+  t.match(call.result, { reason: 'JoinInProgress', detail: /still admitting m3/ })
   t.same(cluster.changes, [`remove ${m3}`, `add ${fakePeerUrl('m3')}`])
 })
 
