@@ -62,6 +62,11 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     file: 'src/admission/host-proof.ts',
     from: 'await answersAtPeerUrl(deps, request)',
     to: 'true'
+  }, {
+    // The reachability check before admission would also stop the impostor.
+    file: 'src/admission/reachability.ts',
+    from: 'request.challenge === undefined || !isInPeerNetwork',
+    to: 'true'
   }],
   'a host proof that accepts any source address': [{
     file: 'src/admission/host-proof.ts',
