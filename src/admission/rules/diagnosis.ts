@@ -7,6 +7,9 @@
 import { isStarted } from './types.ts'
 import type { ClusterView, ObservedMember } from './types.ts'
 
+/** A healthy joiner starts etcd within this time, so until then there is no reason to suspect the network. */
+const NORMAL_STARTUP_MS = 5_000
+
 /** Reports whether a member is unstarted and nothing responds at its peer URL. */
 export function hasNoContact (member: ObservedMember): boolean {
   return !isStarted(member) && !member.alive && member.peer === 'unreachable'
@@ -14,6 +17,7 @@ export function hasNoContact (member: ObservedMember): boolean {
 
 /** Gives the possible causes of {@link hasNoContact}. */
 export function explainNoContact (member: ObservedMember): string {
+  if (member.unreachableForMs < NORMAL_STARTUP_MS) return 'the member has not started'
   return `the member has not started, or ${formatPeerPort(member)} is blocked`
 }
 
