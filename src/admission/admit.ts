@@ -79,7 +79,7 @@ async function admitLocked (attempt: Attempt): Promise<MemberId | Wait | Refusal
   // under an alias of this peer URL. Only a view that is read under the lock rules that out.
   const view = await views.refresh()
   if (view === undefined) return describeOutage(views)
-  // This also repeats the host proof, which may be as old as the held request.
+  // Verify the host proof again, because it may have become stale while the request was held.
   await joiner.identify(view)
   const verdict = joiner.evaluate(view, lock.revision)
   if (verdict.kind !== 'admit' && verdict.kind !== 'replace') return verdictToBlocker(verdict)

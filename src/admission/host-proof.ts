@@ -9,7 +9,7 @@ import { runChallenge, toIpUrl } from './reachability.ts'
 import { selectHostProof } from './rules/ownership.ts'
 import type { ClusterView, HostProof, JoinRequest } from './rules/types.ts'
 
-/** Leaves time to evaluate a request that is not held, which must be answered within a second. */
+/** A request that is not held needs a response within a second, so the probe must leave time to evaluate it. */
 const PROBE_TIMEOUT_MS = 700
 
 /** Returns the request with its peer URL resolved (see `resolvePeerUrl`), and with its host proof if it has one. */
@@ -21,7 +21,7 @@ export async function identifyJoiner (
   if (view === undefined || hostProof === undefined) return request
   const isVerified = hostProof.kind === 'challenge'
     ? await answersAtPeerUrl(deps, request)
-    : await callsFromStoppedMember(deps, request, view, hostProof)
+    : await isFromStoppedMemberHost(deps, request, view, hostProof)
   return isVerified ? { ...request, hostProof } : request
 }
 
@@ -32,7 +32,7 @@ async function answersAtPeerUrl (deps: AdmissionDeps, request: JoinRequest): Pro
   return (await runChallenge(deps, { ...request, addresses }, PROBE_TIMEOUT_MS)).length > 0
 }
 
-async function callsFromStoppedMember (
+async function isFromStoppedMemberHost (
   { prober, resolveHost }: AdmissionDeps, { peerUrl, sourceAddress }: JoinRequest, view: ClusterView, proof: HostProof
 ): Promise<boolean> {
   if (sourceAddress === undefined || isLoopback(sourceAddress)) return false

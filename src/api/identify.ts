@@ -1,4 +1,4 @@
-/** Tells Lockkeeper from k0s's built-in join API. Both use the same certificate, so a handshake proves nothing. */
+/** Distinguishes Lockkeeper from k0s's built-in join API. They share a certificate, so a handshake is not enough. */
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import https from 'node:https'

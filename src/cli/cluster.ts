@@ -65,8 +65,8 @@ export async function withClusterAccess<T> (
     throw new CommandError(`cannot locate etcd: no server state found in ${flags.dataDir}. ${remediation}`)
   }
   if (explicitAccess === undefined && server?.k0s !== undefined && !existsSync(join(server.k0s.dataDir, 'pki'))) {
-    throw new CommandError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates, as after \`k0s reset\`. ` +
-      'Join this controller again, then run `lockkeeper install server --k0s`')
+    throw new CommandError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates. ` +
+      'If you ran `k0s reset`, join this controller again, then run `lockkeeper install server --k0s`')
   }
   const { connectEtcd } = await import('../etcd/connect.ts')
   const { readCredentials } = await import('../etcd/client/credentials.ts')

@@ -3,7 +3,7 @@ import { identifyApi } from '../api/identify.ts'
 import type { ProtectionStatus } from '../api/schemas.ts'
 import type { ServerFile } from '../server/state-file.ts'
 
-/** Surveys the k0s controllers, even if the local server is down. Returns undefined unless it ran with --k0s. */
+/** Surveys the k0s controllers, even if the local server is down. Returns undefined for a server without --k0s. */
 export async function readProtection (
   server: ServerFile | undefined, view: ClusterView | undefined
 ): Promise<ProtectionStatus | undefined> {

@@ -61,7 +61,7 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>>
     state: 'unprotected',
     describe: hosts => `On ${hosts}, Lockkeeper is not listening where k0s tokens point ` +
       '(spec.api.address and spec.api.k0sApiPort).',
-    remediation: `Run ${INSTALL} there. If it rejects the current \`--listen\` option, add \`--defaults\`.`
+    remediation: `Run ${INSTALL} there. If the service keeps an outdated \`--listen\` option, add \`--defaults\`.`
   },
   K0sStatusUnknown: {
     state: 'unverified',
@@ -104,7 +104,7 @@ export function formatProtection ({ controllers }: ProtectionStatus): string {
   return `Protected: ${count('protected')} of ${total}${suffix}`
 }
 
-/** Returns one finding per problem, which names the affected controllers. */
+/** Returns one finding per problem, naming the affected controllers. */
 export function diagnoseProtection (
   protection: ProtectionStatus | undefined, view: ClusterView | undefined
 ): Finding[] {

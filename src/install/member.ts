@@ -48,7 +48,7 @@ export interface MemberRequest {
 }
 
 /**
- * Plans the steps after which this host is a voter in the token's cluster, or in the cluster of its existing data.
+ * Plans the steps that make this host a voter in the token's cluster, or in the cluster of its existing data.
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planMemberInstall (request: MemberRequest, context: InstallContext): Promise<Plan> {
@@ -66,7 +66,7 @@ export async function planMemberInstall (request: MemberRequest, context: Instal
     name: SERVICE,
     // A new Lockkeeper version needs no restart, because it runs only before etcd starts.
     unit: renderUnit({ role: 'member', program: program.command, args, dataDir, etcdBinary: etcd.path }),
-    // Only a start recreates a missing state file.
+    // A missing state file is recreated only when the service starts.
     forceRestart: dataSteps.length > 0 || etcd.steps.length > 0 || existing.state === undefined,
     guardStart: async (transaction, start) => guardMemberStart(dataDir, transaction, start)
   })
@@ -117,7 +117,7 @@ async function runPreflight (
     const message = `do not purge the etcd-server package: that stops etcd and deletes ${SERVICES.member.dataDir}`
     context.onEvent({ kind: 'warning', code: 'PackageOwnsDataDir', message })
   }
-  // An installed service may be in the middle of joining, and then holds the peer port.
+  // An installed service may be in the middle of joining, in which case it holds the peer port.
   if (token !== undefined && existing.isEmpty && await readInstalledSettings('member') === undefined) {
     await checkCanJoin({ token: async () => token, name, peerUrl, certDir, etcdFlags }, !dryRun, context)
   }

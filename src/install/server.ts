@@ -53,7 +53,7 @@ export interface ServerRequest {
 }
 
 /**
- * Plans the steps after which this host serves the join API.
+ * Plans the steps that set up the join API on this host.
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planServerInstall (request: ServerRequest, context: InstallContext): Promise<Plan> {
@@ -237,8 +237,8 @@ async function summarize (dataDir: string, { k0s }: ServeFlags): Promise<string>
     const { url = '', caKeyFile = '' } = await readServerFile(dataDir) ?? {}
     const status = `The join API is ready at ${url}.`
     if (k0s !== undefined) {
-      return `${status} Install it on every controller, one at a time, and check with \`lockkeeper doctor\`. ` +
-        'Create tokens as usual: `k0s token create --role controller`.'
+      return `${status} Install Lockkeeper on every controller, one at a time, then run ` +
+        '`lockkeeper doctor`. Create tokens as usual: `k0s token create --role controller`.'
     }
     return existsSync(caKeyFile)
       ? `${status} To add members, run \`lockkeeper token create\` here, then \`lockkeeper install member TOKEN\` on ` +

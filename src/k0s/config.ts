@@ -75,7 +75,7 @@ export function validateK0sListen (config: K0sConfig, { host, port }: K0sListenA
     ? isLoopback(host) === isLoopback(address ?? '')
     : normalizeHost(host) === normalizeHost(address)
   if (isReachable) return undefined
-  return `k0s tokens point to ${address ?? 'a public address'} (spec.api.address), but the listen address is ${host}`
+  return `k0s tokens point to ${address ?? 'a routable address'} (spec.api.address), but the listen address is ${host}`
 }
 
 async function readRuntimeConfig (path: string): Promise<K0sConfig | undefined> {

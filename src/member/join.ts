@@ -50,7 +50,7 @@ export async function joinCluster (options: JoinOptions): Promise<void> {
   }
 }
 
-/** A service manager gives etcd the same environment as the joiner. A child process gets no ETCD_* variables. */
+/** Rejects unsafe ETCD_* variables. Under a service manager, etcd inherits them and the joiner cannot unset them. */
 function checkServiceEnvironment (): void {
   const problem = findUnsafeVariable(process.env)
   if (problem === undefined) return

@@ -23,7 +23,7 @@ export interface ProtectionMonitor {
   latest: () => ProtectionStatus | undefined
 }
 
-/** Returns the settings that surveys compare k0s's configuration with, or undefined without --k0s. */
+/** Returns the server's startup settings, which surveys check against k0s's configuration. Undefined without --k0s. */
 export async function readAttachment ({ k0s, listen }: ServeFlags, port: number): Promise<K0sAttachment | undefined> {
   if (k0s === undefined) return undefined
   const { dataDir, apiPort } = await readK0sConfig(k0s)

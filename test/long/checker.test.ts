@@ -80,7 +80,7 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
   }],
   'a host proof that rejects a reinstalled k0s controller': [{
     file: 'src/admission/host-proof.ts',
-    from: 'await callsFromStoppedMember(deps, request, view, hostProof)',
+    from: 'await isFromStoppedMemberHost(deps, request, view, hostProof)',
     to: 'false'
   }],
   'a host proof that rejects a correct answer to the challenge': [{

@@ -117,7 +117,7 @@ function impersonate (testbed: Testbed, { id, host, peerUrl }: EtcdNode, duratio
     if (process.isFrozen || !etcd.voters.some(voter => voter.id === id)) return
     const evidence = random.pick([
       { challenge: 'impostor', secretHash: 'impostor' },
-      // Not even the voter's own address, as behind its NAT gateway, may replace a voter that is partitioned.
+      // A partitioned voter must not be replaced, even by a client that shares its address through NAT.
       { sourceAddress: network.areConnected(name, host) ? 'impostor.example' : urlHost(peerUrl) }
     ])
     const request = { node: host, peerUrl, peerAddress: peerUrl, ...evidence }

@@ -253,7 +253,7 @@ export interface TokenScope {
 }
 
 /**
- * Evidence that a joiner runs on a member's host, and that the member's etcd does not.
+ * Evidence that a joiner runs on a member's host, and that the member's etcd is not running.
  * - challenge: the joiner answered the reachability challenge at the member's peer URL.
  * - source-address: the request came from the member's address, where the peer port refuses connections.
  */

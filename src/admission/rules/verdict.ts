@@ -22,7 +22,7 @@ import type { ClusterView, HostProof, JoinRequest, MemberId, ObservedMember, Ref
 
 /** How long a member must be unreachable before its owner can replace it. Longer than an etcd restart. */
 const OWNER_REPLACE_AFTER_MS = 10_000
-/** The same delay for a joiner on the member's host. systemd waits 10 s before it even restarts a failed k0s. */
+/** The replacement delay for each host proof. k0s needs longer, because systemd waits 10 s before restarting it. */
 const HOST_REPLACE_AFTER_MS: Readonly<Record<HostProof['kind'], number>> = {
   'challenge': OWNER_REPLACE_AFTER_MS,
   'source-address': 20_000

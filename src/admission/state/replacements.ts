@@ -16,7 +16,7 @@ const CALL_OPTIONS = { timeoutMs: 2_000 }
 /** Logs and stores a wait if it delays a replacement. Ignores etcd failures and never rejects. */
 export type ReplacementReporter = (wait: Wait) => Promise<void>
 
-/** Creates the reporter of a server replica. Like a queue entry, an entry expires once its joiner stops retrying. */
+/** Creates a server replica's reporter. As in the queue, an entry expires once its joiner stops retrying. */
 export function createReplacementReporter (deps: AdmissionDeps, policy: Policy): ReplacementReporter {
   const { clock, logger, store } = deps
   const writtenAtMs = new Map<string, number>()

@@ -117,7 +117,7 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
   if (blocker === null) {
     lines.push('Admission: open')
   } else if (findings.length === 0 || protection !== undefined) {
-    // Findings already explain the blocker, except for those about k0s controllers.
+    // Findings normally explain the blocker, but on k0s they may only concern protection.
     lines.push(`Admission: blocked; ${blocker.detail}`)
   }
   return [...lines, ...findings.flatMap(finding => ['', formatFinding(finding)])].join('\n')

@@ -68,13 +68,13 @@ export async function checkSameCluster (
 }
 
 /**
- * Checks that a member from another tool can be adopted, while that tool may still be running it.
+ * Checks that a member created by another tool can be adopted. The member may still be running.
  * @param hasCertificates whether the options name any certificates
  * @throws MemberUsageError
  */
 export function checkAdoptable (dataDir: string, { state, stored }: ExistingData, hasCertificates: boolean): void {
   if (state !== undefined || stored === undefined) return
-  // The joiner starts a single member only if a server confirms its cluster, which is impossible while it is stopped.
+  // Adopting a cluster's only member requires a server to confirm the cluster ID, which fails once that member stops.
   if (stored.otherPeerUrls.length === 0) {
     throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt ${stored.name}: it is the only member of its ` +
       'cluster. Keep it running, and first add members on other hosts (see docs/existing-etcd.md)')

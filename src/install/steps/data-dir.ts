@@ -33,7 +33,7 @@ export async function resolveDataDir (role: ServiceRole, requested: string | und
   const { dataDir: defaultDir } = SERVICES[role]
   const currentDir = await resolvePath(defaultDir)
   const requestedDir = await resolvePath(requested ?? defaultDir)
-  // The installer finds a distribution package's subdirectory by itself, and needs to own its parent.
+  // The installer detects a distribution package's subdirectory, and the service must own its parent.
   const isPackageDir = PACKAGE_DATA_DIRS.some(name => requestedDir === join(currentDir, name))
   const dataDir = isPackageDir ? currentDir : requestedDir
   const problem = await findLocationProblem(role, dataDir, currentDir)

@@ -1,4 +1,4 @@
-/** Reversible changes to files. Each function returns no steps if the host is already in the desired state. */
+/** Reversible changes to files. The `ensure` functions return no steps if the host is already in the desired state. */
 import { chown, link, lstat, mkdir, readFile, rename, rm, rmdir, stat, symlink, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { ignoreNotFound } from '../../lib/errors.ts'

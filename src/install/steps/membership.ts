@@ -70,7 +70,7 @@ async function removeMembership (dataDir: string, settledIds: Set<string | undef
   settledIds.add(member.memberId)
 }
 
-/** Asks the peers. After an eviction or a lost response, the server no longer accepts the member's credentials. */
+/** Checks with the peers whether the member was removed, because the server rejects a removed member's credentials. */
 async function isRemoved (dataDir: string, member: MemberFile): Promise<boolean> {
   const peers = await readOtherPeerUrls(findEtcdDataDir(dataDir), member.memberId ?? '')
   const reports = await withPeerClient(member.etcd ?? {}, async client => fetchPeerReports(client, peers))

@@ -30,7 +30,7 @@ export async function transferOwnership (
 }
 
 /**
- * Visits a tree bottom-up, so that an interrupted transfer is still detected by the owner of the top directory.
+ * Visits a tree bottom-up, so that the top directory changes owner last and a rerun detects an interrupted transfer.
  * Entries are opened relative to their parent's descriptor and symlinks are skipped, so the tree's owner cannot
  * redirect the walk by renaming a directory.
  */

@@ -31,7 +31,7 @@ export interface ServicePlan {
   readonly isRestart: boolean
 }
 
-/** Plans the steps after which a service is enabled and runs with the given unit. */
+/** Plans the steps that enable a service and run it with the given unit. */
 export async function planService (spec: ServiceSpec): Promise<ServicePlan> {
   const { name, unit, forceRestart, guardStart, checkRecovered } = spec
   const state = await readServiceState(name)
@@ -95,7 +95,7 @@ export async function restartService (name: string, context: InstallContext): Pr
   }, context)
 }
 
-/** Restarts a service with its restored files after a rollback. If it was running before, waits until it is again. */
+/** Restarts a service with its restored files after a rollback. If it was running before, waits until it recovers. */
 export function restartAfterRollback (
   name: string, previous: ServiceState, transaction: Transaction, check: Check = async () => ({ ok: true })
 ): void {
@@ -108,7 +108,9 @@ export function restartAfterRollback (
 
 async function stopForRollback (name: string): Promise<void> {
   await systemctl('stop', name).catch((cause: unknown) => {
-    throw new RollbackHaltedError(`${errorMessage(cause)}. Its files were kept, because it may be running`, { cause })
+    throw new RollbackHaltedError(`${errorMessage(cause)}. The service may still be running, so its files were kept`, {
+      cause
+    })
   })
   // This fails if systemd has already unloaded the unit, in which case there is nothing to reset.
   await systemctl('reset-failed', name).catch(() => undefined)

@@ -80,7 +80,7 @@ t.test('on a three-host cluster', async t => {
     t.equal(await first.mustRun('lockkeeper health'), 'ok\n')
   })
 
-  await t.test('a restart is announced even if the state file is missing', async t => {
+  await t.test('install warns about a restart even if the state file is missing', async t => {
     await second.mustRun('mv /var/lib/etcd/member.json .')
     t.match(await install(second, 'member --dry-run'), { code: 0, output: /QuorumAtRisk/ })
     await second.mustRun('mv member.json /var/lib/etcd')

@@ -50,7 +50,7 @@ t.test('in a standalone cluster', async t => {
     await writeDropIn(first, 'lockkeeper', '')
   })
 
-  await t.test('a new server is rolled back from every step', async t => {
+  await t.test('a new server is rolled back after a failure at any step', async t => {
     await failEachStep(t, first, 'server --data-dir=/srv/data/lockkeeper')
   })
   const token = await createToken(first)
@@ -68,7 +68,7 @@ t.test('in a standalone cluster', async t => {
     t.equal(await countVoters(first), 1)
   })
 
-  await t.test('a new member is rolled back from every step', async t => {
+  await t.test('a new member is rolled back after a failure at any step', async t => {
     await second.mustRun('mkdir -m 700 /etc/lockkeeper; install -d -o 4242 -g 4243 -m 750 /var/lib/etcd')
     await failEachStep(t, second, `member ${token}`, listMembers)
   })
@@ -106,13 +106,13 @@ t.test('in a standalone cluster', async t => {
     t.equal(await countVoters(first), 3)
   })
 
-  await t.test('an upgrade of a running member is rolled back from every step', async t => {
+  await t.test('an upgrade of a running member is rolled back after a failure at any step', async t => {
     await second.mustRun('echo new-version >> lockkeeper')
     await failEachStep(t, second, 'member -- --metrics=extensive', listMembers)
   })
 })
 
-t.test('on a k0s controller, the built-in join API is restored from every step', async t => {
+t.test('on a k0s controller, the built-in join API is restored after a failure at any step', async t => {
   const [machine] = await bootMachines(t, 1) as [Machine]
   await copyBinaries(machine)
   await startFakeK0s(machine)

@@ -15,7 +15,7 @@ t.test('names the port for an unresponsive learner, and `k0s reset` only if it m
   t.notMatch(diagnose(learner, { secretHash: 'secret' }), /k0s/)
 })
 
-t.test('quotes the grace period for a learner of another cluster', async t => {
+t.test('reports the grace period for a learner that belongs to another cluster', async t => {
   t.match(diagnose(unstarted('n', { peer: 'foreign' })), /port 2380.*persists for 30s/)
 })
 

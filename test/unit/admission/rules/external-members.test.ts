@@ -10,7 +10,7 @@ function detect (...views: ClusterView[]): string[] {
   return [view(before), ...views].flatMap(createExternalMemberDetector()).map(({ name }) => name)
 }
 
-t.test('reports a new member without an owner once, even if it is adopted or removed', async t => {
+t.test('reports an unowned new member exactly once, even if it is adopted or removed', async t => {
   t.same(detect(view(after), view(after), view(after)), ['d'])
   t.same(detect(view(after), view(after, { records: records({ d: { origin: 'adopted' } }) })), ['d'])
   t.same(detect(view(after), view(before)), ['d'])

@@ -259,7 +259,7 @@ const rows: Record<string, Record<string, Case>> = {
       waits('ReplacementDelayed'),
       /in 4m,/
     ],
-    'promises no time if the remaining voters would not have quorum':
+    'reports no time estimate if the remaining voters would not have quorum':
       [view([m1, dead(m2), dead(m3)]), request('m3'), waits('MemberDown'), /not have quorum/],
     'ignores a data loss report without proof of ownership': [
       view([m1, m2, dead(m3, 60_000)]),
