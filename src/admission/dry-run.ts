@@ -8,7 +8,7 @@ import { checkJoinerAddress } from './reachability.ts'
 import { buildJoinStatus, describeOutage } from './responses.ts'
 import type { DryRunResult, UnnamedClient } from './responses.ts'
 import { retryAfterSeconds } from './rules/estimate.ts'
-import { displayName } from './rules/quorum.ts'
+import { displayName, voters } from './rules/quorum.ts'
 import type { JoinRequest, Refusal, Wait } from './rules/types.ts'
 import { decideJoin, isPersistentBlocker, persistentBlocker } from './rules/verdict.ts'
 
@@ -52,9 +52,10 @@ export async function findPersistentBlocker (
   const view = await views.recent()
   if (view === undefined) return describeOutage(views)
   const blocker = persistentBlocker(view, policy)
-  if (blocker === undefined) return undefined
+  // Even if new nodes can join, a reinstalled voter may have to wait for --replace-after.
+  const candidates = blocker === undefined ? voters(view) : view.members
   let ownBlocker: Wait | Refusal | undefined
-  for (const member of view.members.filter(({ alive }) => !alive)) {
+  for (const member of candidates.filter(({ alive }) => !alive)) {
     const [peerUrl = ''] = member.normalizedPeerUrls
     if (!await resolvesToAddress(peerUrl, address, deps.resolveHost)) continue
     const request = { ...evidence, node: displayName(view, member), peerUrl, peerAddress: peerUrl }
@@ -63,7 +64,7 @@ export async function findPersistentBlocker (
     ownBlocker = verdict
   }
   if (ownBlocker !== undefined) return ownBlocker
-  if (blocker.reason !== 'MemberDown') return blocker
+  if (blocker?.reason !== 'MemberDown') return blocker
   const hint = `The request came from ${unmapIPv4(address)}, so it counts as a new node. If it is a reinstalled ` +
     'voter behind a load balancer or NAT, remove its old member with `lockkeeper member remove`'
   return { ...blocker, detail: `${blocker.detail}. ${hint}` }

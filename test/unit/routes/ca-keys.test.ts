@@ -58,6 +58,18 @@ t.test('accepts a source address as proof only on a direct connection with a tok
   t.match(await fetchCa('10.0.0.8'), delayed, 'a declared TCP proxy on that host')
 })
 
+t.test('withholds the cluster CA from an unverified replacement even if new nodes can join', async t => {
+  const { app, authorize, cluster } = await createTestApp(t, WITH_CLUSTER_CA)
+  const headers = await authorize({ caKeys: true })
+  const fetchCa = async (remoteAddress: string) => app.inject({ url: '/v1beta1/ca', remoteAddress, headers })
+  cluster.members = ['m1', 'm2', 'm3', 'm4', 'm5'].map(name => voter(name))
+  cluster.peerPorts.set(voter('m3').id, 'unreachable')
+  cluster.hosts.set('m3.example', '10.0.0.3')
+  await cluster.clock.advance(6_000)
+  t.match(await fetchCa('10.0.0.9'), { statusCode: 200 })
+  t.match(await fetchCa('10.0.0.3'), { statusCode: 503, body: /ReplacementDelayed/ })
+})
+
 t.test('releases the CA keys only to tokens created with caKeys', async t => {
   const { app, authorize } = await createTestApp(t, WITH_CLUSTER_CA)
   const [noKeys, withKeys] = [await authorize(), await authorize({ caKeys: true })]
