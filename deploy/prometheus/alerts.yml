@@ -79,6 +79,14 @@ groups:
           summary: "{{ $value }} k0s controllers are unprotected"
           description: Joins through these controllers can bypass admission or fail. Run `lockkeeper doctor` to identify them, then `lockkeeper install server --k0s` on each, one at a time.
 
+      - alert: LockkeeperControllerUnverified
+        expr: max by (job) (lockkeeper_k0s_controllers{state="unverified"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: The protection of {{ $value }} k0s controllers cannot be verified
+          description: These controllers are down, have no join API, or run one that the servers cannot reach. Run `lockkeeper doctor` to identify them.
+
       - alert: LockkeeperAdmissionBypassed
         # Limited to k0s, because tools such as kubeadm add members themselves.
         expr: max by (job) (increase(lockkeeper_members_added_externally_total[1h])) > 0 and on (job) lockkeeper_k0s_controllers

@@ -112,9 +112,10 @@ export function diagnoseProtection (
   const liveIds = view?.stale === false ? view.members.filter(({ alive }) => alive).map(({ id }) => hexId(id)) : []
   const reportable = (protection?.controllers ?? [])
     .filter(({ id, state }) => state === 'unprotected' || liveIds.includes(id ?? ''))
-  return Object.entries(PROBLEMS).flatMap(([reason, { state, describe, remediation }]) => {
+  return Object.entries(PROBLEMS).flatMap(([reason, { describe, remediation }]) => {
     const names = reportable.filter(controller => controller.reason === reason).map(({ name }) => name).sort()
     if (names.length === 0) return []
-    return (state === 'unprotected' ? errorFinding : warningFinding)(describe(names.join(', ')), remediation)
+    // A live controller that shows no API either has none, or may serve k0s's on an address that was not probed.
+    return (reason === 'K0sStatusUnknown' ? warningFinding : errorFinding)(describe(names.join(', ')), remediation)
   })
 }

@@ -125,10 +125,10 @@ t.test('detects and repairs a change of the k0s port and bind address', async t 
   t.match(await second.mustRun('lockkeeper status --open'), `https://${second.address}:9444/`)
 })
 
-t.test('a controller without any join API is an error locally, and only unverified elsewhere', async t => {
+t.test('a controller without any join API is an error, both there and elsewhere', async t => {
   await third.mustRun('systemctl stop lockkeeper')
   await expectError(t, third, third, 'ServerDown')
-  t.equal((await waitForReason(first, third, 'NoJoinApi')).code, 0)
+  await expectError(t, first, third, 'NoJoinApi')
   await applyRemedy(third)
   await expectAllProtected(t)
 })

@@ -48,6 +48,7 @@ const cases: readonly AlertCase[] = [
     'lockkeeper_k0s_controllers{state="unprotected"}': '0x15',
     'lockkeeper_k0s_controllers{state="unverified"}': '1x15'
   }],
+  ['LockkeeperControllerUnverified', 'firing', 32, { 'lockkeeper_k0s_controllers{state="unverified"}': '1x35' }],
   ['LockkeeperAdmissionBypassed', 'firing', 8, {
     'lockkeeper_members_added_externally_total': '0x4 1x5',
     'lockkeeper_k0s_controllers{state="protected"}': '1x10'

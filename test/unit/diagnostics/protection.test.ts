@@ -52,11 +52,11 @@ t.test('controllers that run the built-in API share one error, and learners are 
   t.match(diagnoseProtection(protection, cluster), { length: 1, 0: { severity: 'error', message: /on b, c\./ } })
 })
 
-t.test('an unresponsive controller is unverified, with a warning only if its member is alive', async t => {
+t.test('an unresponsive controller is unverified, with an error only if its member is alive', async t => {
   const cluster = view([local, voter('b'), dead(voter('c'))], { replicas: [registration('c', 'Verified')] })
   const protection = await survey(cluster)
   t.equal(formatProtection(protection), 'Protected: 1 of 3 controllers (2 unverified)')
-  t.match(diagnoseProtection(protection, cluster), { length: 1, 0: { severity: 'warning', message: /on b\./ } })
+  t.match(diagnoseProtection(protection, cluster), { length: 1, 0: { severity: 'error', message: /on b\./ } })
 })
 
 t.test("uses another server's most urgent report, unless it is stale or unknown", async t => {
