@@ -14,6 +14,7 @@ import { connectEtcd } from '../etcd/connect.ts'
 import type { EtcdOptions } from '../etcd/connect.ts'
 import { systemClock } from '../lib/clock.ts'
 import { resolveHost } from '../lib/dns.ts'
+import { hostAddresses } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 import type { InstallContext } from './context.ts'
@@ -24,6 +25,7 @@ const RESTART_LOCK_KEY = 'restart-lock'
 const RESTART_LOCK_TTL_MS = 120_000
 /** Outlasts the election that another host's restart may cause. */
 const MAX_LOCK_FAILURES = 5
+const CALL_OPTIONS = { timeoutMs: 2_000 }
 
 export interface QuorumRisk {
   readonly message: string
@@ -70,16 +72,31 @@ export async function readCluster (deps: AdmissionDeps): Promise<Result<{ view: 
 export async function acquireRestartLock (
   deps: AdmissionDeps, context: InstallContext
 ): Promise<HeldLease | undefined> {
+  const holder = `${hostname()} (${hostAddresses().join(', ')})`
+  await clearStaleLock(deps, holder)
   let lease: HeldLease | undefined
   let failures = 0
   await waitUntil(async () => {
-    const created = await createLeasedKey(deps, RESTART_LOCK_KEY, hostname(), RESTART_LOCK_TTL_MS)
+    const created = await createLeasedKey(deps, RESTART_LOCK_KEY, holder, RESTART_LOCK_TTL_MS)
     failures = created.ok ? 0 : failures + 1
     lease = created.ok ? created.value : undefined
     if (lease !== undefined || failures >= MAX_LOCK_FAILURES) return { ok: true }
     return { ok: false, message: created.ok ? 'waiting for another host to restart its member' : 'waiting for etcd' }
   }, context)
   return lease
+}
+
+/**
+ * Deletes a lock that a killed installer left behind. Only one installer runs per host, so this host's lock is stale.
+ * Best effort: otherwise the lock expires.
+ */
+async function clearStaleLock ({ store }: AdmissionDeps, holder: string): Promise<void> {
+  const key = RESTART_LOCK_KEY
+  const read = await store.txn({ compare: [], success: [{ op: 'get', key }] }, CALL_OPTIONS)
+  const lock = read.ok ? read.value.reads[0]?.[0] : undefined
+  if (lock?.value !== holder) return
+  const compare = [{ key, createRevision: lock.createRevision }]
+  await store.txn({ compare, success: [{ op: 'delete', key }] }, CALL_OPTIONS)
 }
 
 /** Returns the risk of restarting the local voter, or undefined if the other voters keep quorum. */

@@ -124,7 +124,8 @@ async function chooseArgs (
   const current = (await readInstalledSettings(role))?.args ?? []
   // Remedies suggest `install server --k0s`, which must not discard the other options.
   const keepsCurrent = given.length === 0 || (given.join() === '--k0s' && current.some(arg => arg.startsWith('--k0s')))
-  const args = keepsCurrent && defaults !== true ? current : given
+  const kept = given.length === 0 ? current : current.map(arg => arg.startsWith('--k0s=') ? '--k0s' : arg)
+  const args = keepsCurrent && defaults !== true ? kept : given
   if (current.length > 0) {
     const verb = args.join() === current.join() ? 'keeping' : 'replacing'
     onEvent({ kind: 'progress', message: `${verb} the current options: ${current.join(' ')}` })

@@ -100,7 +100,9 @@ t.test('in a standalone cluster', async t => {
   await t.test('a rerun completes an install that was killed before the start or restart', async t => {
     for (const args of [`member ${token}`, 'member -- --metrics=extensive']) {
       t.not((await installWithFault(third, args, 'start etcd', 'process.kill(process.pid, "SIGKILL")')).code, 0)
-      t.match(await install(third, args), { code: 0, last: { changed: true } })
+      const rerun = await install(third, args)
+      t.match(rerun, { code: 0, last: { changed: true } })
+      t.notMatch(rerun.output, 'waiting for another host')
     }
     t.match(await third.mustRun('cat /proc/$(pidof etcd)/environ'), 'ETCD_METRICS=extensive')
     t.equal(await countVoters(first), 3)
