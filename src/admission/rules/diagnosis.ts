@@ -23,7 +23,8 @@ export function explainNoContact (member: ObservedMember): string {
 
 /** Returns the remedy for {@link explainNoContact}. */
 export function noContactRemediation (view: ClusterView, member: ObservedMember): string {
-  const fix = `Check the joiner's log, and open ${formatPeerPort(member)} in both directions between it and all members`
+  const fix = `Check the joiner's log, and open ${formatPeerPort(member)} in both directions between ` +
+    `${member.peerUrls.join(', ')} and all members`
   if (!mayBeK0s(view, member)) return fix
   return `${fix}. A k0s controller that is blocked for two minutes bootstraps its own cluster: ` +
     'run `k0s reset` on it before it joins again'
