@@ -9,7 +9,7 @@ export const DISABLE_JOIN_API_FLAG = `--disable-components=${JOIN_API_COMPONENT}
 /** An ExecStart directive, including its continuation lines. */
 const EXEC_START = /^[ \t]*ExecStart[ \t]*=(?:.*\\\n)*.*$/gm
 const SUBCOMMAND = /\s(["']?)controller\1(?=\s|$)/
-const DISABLED_COMPONENTS = /([ \t]*["']?--disable-components(?:=|["']?[ \t]+)["']?)([\w,-]+)(["']?)/g
+const DISABLED_COMPONENTS = /([ \t]?["']?--disable-components(?:=|["']?[ \t]+)["']?)([\w,-]+)(["']?)/g
 
 export interface K0sUnit {
   /** The unit file or drop-in that sets the effective ExecStart. */

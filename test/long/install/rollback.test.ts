@@ -109,7 +109,8 @@ t.test('in a standalone cluster', async t => {
   })
 
   await t.test('an upgrade of a running member is rolled back after a failure at any step', async t => {
-    await second.mustRun('echo new-version >> lockkeeper')
+    // The first restart after a join drops the initial cluster from etcd.env, with or without a rollback.
+    await second.mustRun('systemctl restart etcd; echo new-version >> lockkeeper')
     await failEachStep(t, second, 'member -- --metrics=extensive', listMembers)
   })
 })

@@ -97,7 +97,7 @@ t.test('does not block other joiners while a node waits to replace its voter', a
   cluster.members.push(voter('m4'))
   cluster.peerPorts.set(m3, 'unreachable')
   await cluster.clock.advance(5_000)
-  t.match((await gatekeeper.dryRun(request('m3'))).verdict, { reason: 'MemberDown', detail: /restarting/ })
+  t.match((await gatekeeper.dryRun(request('m3'))).verdict, { reason: 'ReplacementDelayed', detail: /restarting/ })
   const retry = join('m3')
   await cluster.clock.advance(1_000)
   const other = join('b')
