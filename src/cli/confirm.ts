@@ -1,3 +1,4 @@
+import { EOL } from 'node:os'
 import { createInterface } from 'node:readline'
 import { UsageError } from '../lib/errors.ts'
 import { CommandError } from './errors.ts'
@@ -16,9 +17,10 @@ export async function confirm (question: string, assumeYes: boolean, signal?: Ab
     })
   }
   const terminal = createInterface({ input: process.stdin, output: process.stderr, signal })
-  const answer = await new Promise<string>(resolve => {
-    terminal.once('close', () => { resolve('') }).question(`${question} [y/N] `, resolve)
+  const answer = await new Promise<string | undefined>(resolve => {
+    terminal.once('close', () => { resolve(undefined) }).question(`${question} [y/N] `, resolve)
   })
   terminal.close()
-  if (!/^y(es)?$/i.test(answer.trim())) throw new CommandError('aborted; no changes were made')
+  if (answer === undefined) process.stderr.write(EOL)
+  if (!/^y(es)?$/i.test(answer?.trim() ?? '')) throw new CommandError('aborted; no changes were made')
 }

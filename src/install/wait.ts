@@ -5,6 +5,7 @@ import type { Result } from '../lib/result.ts'
 import { findExitCause } from '../member/decide.ts'
 import type { InstallContext } from './context.ts'
 import { findFailureMessage, readJournal, readServiceState } from './systemd.ts'
+import type { ServiceStatus } from './systemd.ts'
 
 const POLL_INTERVAL_MS = 500
 /** Shorter waits are normal, and are not reported. */
@@ -42,6 +43,12 @@ export async function waitUntil (check: Check, { signal, onEvent }: InstallConte
  */
 export async function waitForService (name: string, check: Check, context: InstallContext): Promise<void> {
   const failedInvocations = new Set<string>()
+  const reported = new Set<string>()
+  const report: InstallContext['onEvent'] = event => {
+    if (!reported.has(event.message)) context.onEvent(event)
+    reported.add(event.message)
+  }
+  let previous: ServiceStatus | undefined
   await waitUntil(async () => {
     const { status, invocationId } = await readServiceState(name)
     if (status === 'restart-pending' || status === 'stopped') {
@@ -55,15 +62,24 @@ export async function waitForService (name: string, check: Check, context: Insta
       throw new LockkeeperError(message, { code: 'ServiceFailed' })
     }
     const starting = { ok: false, message: `${name}.service is starting` } as const
-    // The joiner runs before etcd starts, and its latest line explains the wait.
-    if (status === 'preparing') {
-      return { ok: false, message: (await readJournal(invocationId)).at(-1) ?? starting.message }
-    }
+    // The joiner runs before etcd starts. Read once more afterward, to get its last lines.
+    const hasOutput = status === 'preparing' || previous === 'preparing' || (status === 'starting' && !previous)
+    const joinerStatus = hasOutput ? await relayJournal(invocationId, report) : undefined
+    previous = status
+    if (status === 'preparing') return { ok: false, message: joinerStatus ?? starting.message }
     const result = await check()
     if (!result.ok) return result
     if (status !== 'running') return starting
     await sleep(MIN_READY_MS)
     const later = await readServiceState(name)
     return later.status === 'running' && later.invocationId === invocationId ? check() : starting
-  }, context)
+  }, { ...context, onEvent: report })
+}
+
+/** Reports a service's messages for the operator, and returns the latest one. */
+async function relayJournal (invocationId: string, onEvent: InstallContext['onEvent']): Promise<string | undefined> {
+  // Skip log records (JSON, or timestamped text from etcd 3.4 and k0s) and systemd's own messages.
+  const lines = (await readJournal(invocationId)).filter(line => !/^([{[\d]|raft\d|time=|Start(ing|ed) )/.test(line))
+  for (const message of lines) onEvent({ kind: 'progress', message })
+  return lines.at(-1)
 }

@@ -18,7 +18,7 @@ export async function checkServerReady (dataDir: string): Promise<Result> {
     // `lockkeeper doctor` verifies the certificate.
     const options = { rejectUnauthorized: false, agent: false, signal: AbortSignal.timeout(TIMEOUT_MS) }
     const onError = (): void => {
-      resolve({ ok: false, message: `no response from ${url}. Start the server, or check its log` })
+      resolve({ ok: false, message: `no response from ${url}. If this persists, check the server's log` })
     }
     https.get(`${url}/readyz?verbose`, options, response => {
       const responder = identifyResponder(response)
