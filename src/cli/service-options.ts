@@ -63,3 +63,17 @@ function createParser (name: string, options: readonly Option[]): Command {
   for (const option of [configOption(), ...options]) command.addOption(option)
   return command
 }
+
+/**
+ * Returns a service's options after a reinstall. New options replace all current ones, except that the commands that
+ * error messages suggest (only `--k0s`, or only `--move-aside`) change just that option.
+ */
+export function mergeArgs (current: readonly string[], given: readonly string[]): readonly string[] {
+  const [first, ...rest] = given
+  if (first === undefined) return current
+  const [name] = first.split('=')
+  const index = current.findIndex(arg => arg.split('=')[0] === name)
+  const isRepair = rest.length === 0 && (name === '--move-aside' || (first === '--k0s' && index !== -1))
+  if (!isRepair) return given
+  return index === -1 ? [first, ...current] : current.with(index, first)
+}

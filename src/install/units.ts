@@ -109,6 +109,12 @@ export function parseUnitSettings (role: ServiceRole, unit: string): UnitSetting
   return options === undefined ? undefined : { args: splitCommandLine(options), etcdBinary }
 }
 
+/** Returns the custom data directory that the installed unit was rendered with, if any. */
+export async function readInstalledDataDir (role: ServiceRole): Promise<string | undefined> {
+  const { text = '' } = await readUnitFile(SERVICES[role].name) ?? {}
+  return parseUnitSettings(role, text) && listAssignments(text, 'RequiresMountsFor').flatMap(splitCommandLine)[0]
+}
+
 /** Returns the settings of the unit that Lockkeeper installed for a role, or undefined if there is none. */
 export async function readInstalledSettings (role: ServiceRole): Promise<UnitSettings | undefined> {
   const { name } = SERVICES[role]

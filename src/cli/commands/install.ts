@@ -12,7 +12,7 @@ import { CommandError } from '../errors.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { applyK0sDefaults } from '../k0s.ts'
-import { addServiceOptions, parseServiceOptions } from '../service-options.ts'
+import { addServiceOptions, mergeArgs, parseServiceOptions } from '../service-options.ts'
 import { parseOperands, readToken } from './join.ts'
 
 const COMMON_HELP = 'If any step fails, all changes are rolled back. Rerun this command without options to upgrade ' +
@@ -122,13 +122,12 @@ async function chooseArgs (
 ): Promise<readonly string[]> {
   const { readInstalledSettings } = await import('../../install/units.ts')
   const current = (await readInstalledSettings(role))?.args ?? []
-  // Remedies suggest `install server --k0s`, which must not discard the other options.
-  const keepsCurrent = given.length === 0 || (given.join() === '--k0s' && current.some(arg => arg.startsWith('--k0s')))
-  const kept = given.length === 0 ? current : current.map(arg => arg.startsWith('--k0s=') ? '--k0s' : arg)
-  const args = keepsCurrent && defaults !== true ? kept : given
+  const args = defaults === true ? given : mergeArgs(current, given)
   if (current.length > 0) {
-    const verb = args.join() === current.join() ? 'keeping' : 'replacing'
-    onEvent({ kind: 'progress', message: `${verb} the current options: ${current.join(' ')}` })
+    const message = args.join() === current.join()
+      ? `keeping the current options: ${current.join(' ')}`
+      : `changing the options from "${current.join(' ')}" to "${args.join(' ')}"`
+    onEvent({ kind: 'progress', message })
   }
   return args
 }

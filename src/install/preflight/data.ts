@@ -8,7 +8,8 @@ import { hasErrorCode, UsageError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { findEtcdDataDir } from '../../member/directory.ts'
-import { rejoinRemediation } from '../../member/remediation.ts'
+import { MemberUsageError } from '../../member/errors.ts'
+import { moveAsideHint, rejoinRemediation } from '../../member/remediation.ts'
 import { memberFilePath, moveAsideId, readMemberFile } from '../../member/state-file.ts'
 import type { MemberFile } from '../../member/state-file.ts'
 import { entryExists } from '../steps/files.ts'
@@ -28,12 +29,17 @@ export interface ExistingData {
 
 /**
  * Reads a member directory as its owner, and checks that the data is intact unless `moveAside` discards it.
+ * @throws UsageError if the member has left its cluster, or its files are inaccessible
  * @throws EtcdDataError with recovery instructions
  */
 export async function inspectMemberData (dataDir: string, moveAside: string | undefined): Promise<ExistingData> {
   return withOwnerOf(memberFilePath(dataDir), async () => {
     const state = await readMemberFile(dataDir)
     if (moveAside === moveAsideId(state)) return { state, stored: undefined, packageDir: undefined, isEmpty: false }
+    if (state?.phase === 'left') {
+      throw new MemberUsageError('MemberRemoved', `cannot use the data in ${dataDir}: ${state.node} left its cluster ` +
+        `or was removed from it. ${moveAsideHint(state, 'install member')}`)
+    }
     try {
       const hasOwnData = state !== undefined || hasWal(dataDir) || await entryExists(join(dataDir, 'etcd'))
       const packageDir = hasOwnData ? undefined : await findPackageMember(dataDir)

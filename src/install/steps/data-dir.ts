@@ -12,7 +12,7 @@ import { findPackageMember, PACKAGE_DATA_DIRS } from '../preflight/data.ts'
 import { readProperties, runCommand } from '../systemd.ts'
 import { applyStep, RollbackHaltedError } from '../transaction.ts'
 import type { Step } from '../transaction.ts'
-import { SERVICES } from '../units.ts'
+import { readInstalledDataDir, SERVICES } from '../units.ts'
 import type { ServiceRole } from '../units.ts'
 import { createDirectories, createSymlink, entryExists } from './files.ts'
 import { transferOwnership } from './ownership.ts'
@@ -32,7 +32,11 @@ const STATE_FILES: Readonly<Record<ServiceRole, readonly string[]>> = {
 export async function resolveDataDir (role: ServiceRole, requested: string | undefined, user: string): Promise<string> {
   const { dataDir: defaultDir } = SERVICES[role]
   const currentDir = await resolvePath(defaultDir)
-  const requestedDir = await resolvePath(requested ?? defaultDir)
+  // If the symlink was deleted, the unit still records its target.
+  const lostTarget = (await listEntries(currentDir)).length === 0 && currentDir === defaultDir
+    ? await readInstalledDataDir(role)
+    : undefined
+  const requestedDir = await resolvePath(requested ?? lostTarget ?? defaultDir)
   // The installer detects a distribution package's subdirectory, and the service must own its parent.
   const isPackageDir = PACKAGE_DATA_DIRS.some(name => requestedDir === join(currentDir, name))
   const dataDir = isPackageDir ? currentDir : requestedDir

@@ -4,7 +4,7 @@ import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, copyBinaries, countVoters, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
-import { install, snapshotHost } from './helpers.ts'
+import { createToken, install, snapshotHost } from './helpers.ts'
 
 t.before(buildExecutable)
 
@@ -115,6 +115,14 @@ t.test('on a three-host cluster', async t => {
       code: 1, output: /^snap\nwal\nNo files found for etcd/
     })
     t.equal(await countVoters(first), 2)
+  })
+
+  await t.test('a former member is rejected in preflight, and rejoins with the suggested option', async t => {
+    const token = await createToken(first)
+    const rejected = await install(third, `member --dry-run ${token}`)
+    t.match(rejected, { code: 2, last: { code: 'MemberRemoved' } })
+    const [option = ''] = /--move-aside \w+/.exec(rejected.output) ?? []
+    t.match(await install(third, `member ${option} ${token}`), { code: 0, output: /member\.aside-/ })
   })
 
   await t.test('uninstall server requires confirmation to stop the embedded etcd', async t => {

@@ -62,6 +62,11 @@ t.test('in a standalone cluster', async t => {
     t.equal(await countVoters(first), 3)
   })
 
+  await t.test('a rerun restores a deleted link to the data directory', async t => {
+    await third.mustRun('systemctl stop etcd; rm /var/lib/etcd; ./lockkeeper install member')
+    t.match(await third.mustRun('readlink /var/lib/etcd'), '/srv/disk/etcd')
+  })
+
   await t.test('a server finds the relocated member instead of bootstrapping', async t => {
     await third.mustRun('./lockkeeper install server')
     t.equal(await countVoters(third), 3)
