@@ -85,7 +85,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The protection of {{ $value }} k0s controllers cannot be verified
-          description: These controllers are down, have no join API, or run one that the servers cannot reach. Run `lockkeeper doctor` to identify them.
+          description: These controllers are down, have no reachable join API, or run a Lockkeeper server that cannot read k0s's status. Run `lockkeeper doctor` to identify them.
 
       - alert: LockkeeperAdmissionBypassed
         # Limited to k0s, because tools such as kubeadm add members themselves.

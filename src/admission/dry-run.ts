@@ -65,7 +65,7 @@ export async function findPersistentBlocker (
   }
   if (ownBlocker !== undefined) return ownBlocker
   if (blocker?.reason !== 'MemberDown') return blocker
-  const hint = `The request came from ${unmapIPv4(address)}, so it counts as a new node. If it is a reinstalled ` +
-    'voter behind a load balancer or NAT, remove its old member with `lockkeeper member remove`'
+  const hint = `The request came from ${unmapIPv4(address)}, which matches no unavailable member. If the joiner is ` +
+    'a reinstalled voter behind a load balancer or NAT, remove its old member with `lockkeeper member remove ID`'
   return { ...blocker, detail: `${blocker.detail}. ${hint}` }
 }

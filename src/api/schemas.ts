@@ -195,7 +195,7 @@ export type PauseStatus = Static<typeof PauseStatus>
 const ReplacementStatus = Type.Object({
   node: Text,
   memberId: HexId,
-  verified: Type.Boolean({ description: 'Whether the joiner proved that it is that node' }),
+  verified: Type.Boolean({ description: 'Whether the joiner proved that it owns the voter or runs on its host' }),
   remainingSeconds: Seconds
 })
 export type ReplacementStatus = Static<typeof ReplacementStatus>

@@ -27,7 +27,7 @@ export function addInstallerOptions (command: Command, defaultTimeout: string): 
     .option('--json', 'print progress events as JSON, one per line')
     .addOption(new Option('--timeout <duration>', 'roll back if the result is not verified within this time')
       .argParser(parseTimeout).default(parseTimeout(defaultTimeout), defaultTimeout))
-    .option('-y, --yes', 'do not ask for confirmation, even if the cluster will lose quorum')
+    .option('-y, --yes', 'do not ask before stopping or restarting a member that quorum depends on')
 }
 
 /** Plans and applies changes to this host, and prints the progress. A signal or the timeout causes a rollback. */

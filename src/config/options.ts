@@ -146,7 +146,7 @@ function policyOptions (): Readonly<Record<ConfigurablePolicyField, Option>> {
       timeout, formatDuration(DEFAULT_POLICY.startTimeoutMs)),
     replaceAfterMs: option('--replace-after <duration>',
       'time a voter must be unreachable before a joiner with the same name and address can replace it without ' +
-      'proof that it is that node',
+      'proof that it owns the voter or runs on its host',
       timeout, formatDuration(DEFAULT_POLICY.replaceAfterMs)),
     lockTtlMs: option('--lock-ttl <duration>',
       'TTL of the join lock; if a server fails during a join, another takes over after this long',

@@ -110,8 +110,8 @@ function diagnoseMissingVoter (
     return errorFinding(
       `${message} A joiner is waiting, and can replace it ${formatReplacementTime(replacement)}.`,
       replacement.verified
-        ? 'No action is needed. The joiner is verified as that node.'
-        : `The joiner is not verified as that node. If the host was reinstalled, run ${removeCommand} to skip the ` +
+        ? 'No action is needed. The joiner\'s identity is verified.'
+        : `The joiner's identity is not verified. If the host was reinstalled, run ${removeCommand} to skip the ` +
           'wait. Otherwise start the member, or run `lockkeeper pause`.'
     )
   }

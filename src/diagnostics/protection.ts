@@ -43,7 +43,7 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>>
   BuiltInApiEnabled: {
     state: 'unprotected',
     describe: hosts => `k0s is running with its built-in join API enabled on ${hosts}, ` +
-      'and will take over the port when Lockkeeper restarts.',
+      'and will take over the join API port when Lockkeeper restarts.',
     remediation: RESTORE_FLAG
   },
   UnitFlagMissing: {
@@ -61,17 +61,19 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>>
     state: 'unprotected',
     describe: hosts => `On ${hosts}, Lockkeeper is not listening where k0s tokens point ` +
       '(spec.api.address and spec.api.k0sApiPort).',
-    remediation: `Run ${INSTALL} there. If the service keeps an outdated \`--listen\` option, add \`--defaults\`.`
+    remediation: `Run ${INSTALL} there. If the service keeps an outdated \`--listen\`, pass all the options that it ` +
+      'needs, or `--defaults` to discard them all.'
   },
   K0sStatusUnknown: {
     state: 'unverified',
-    describe: hosts => `Lockkeeper is running on ${hosts}, but has not confirmed that the k0s join API is disabled.`,
+    describe: hosts => `Lockkeeper is running on ${hosts}, but has not confirmed that the built-in k0s join API is ` +
+      'disabled.',
     remediation: 'This is expected while k0s starts. If it persists, check `k0s status` there, ' +
       'and that the server runs with `--k0s`.'
   },
   NoJoinApi: {
     state: 'unverified',
-    describe: hosts => `No join API responded on ${hosts}. It is disabled, or unreachable from this host.`,
+    describe: hosts => `No join API responded on ${hosts}. Either none is running, or this host cannot reach it.`,
     remediation: `Run ${INSTALL} there, so that its tokens work and its protection can be verified.`
   }
 }
@@ -115,7 +117,7 @@ export function diagnoseProtection (
   return Object.entries(PROBLEMS).flatMap(([reason, { describe, remediation }]) => {
     const names = reportable.filter(controller => controller.reason === reason).map(({ name }) => name).sort()
     if (names.length === 0) return []
-    // A live controller that shows no API either has none, or may serve k0s's on an address that was not probed.
+    // NoJoinApi is an error, because the controller might serve the built-in API on an address that was not probed.
     return (reason === 'K0sStatusUnknown' ? warningFinding : errorFinding)(describe(names.join(', ')), remediation)
   })
 }

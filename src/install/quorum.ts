@@ -107,7 +107,7 @@ export function assessRestart (cluster: Result<{ view: ClusterView }>): QuorumRi
   }
   const voterCount = voters(cluster.view).length
   if (readyVoters(cluster.view).length > quorum(voterCount)) return undefined
-  const message = `${action}, and the cluster will have no quorum until it is back`
+  const message = `${action}. The cluster loses quorum during the restart`
   const missing = missingVoters(cluster.view).map(formatMember).join(', ')
   return missing === ''
     ? { message: `${message}, because it has ${voterCount === 1 ? 'one voter' : 'two voters'}`, requiresConsent: false }

@@ -36,7 +36,8 @@ export async function planServerUninstall (): Promise<Plan> {
   // Unreadable state must not prevent uninstalling, so fall back to asking for consent.
   const mayRunEtcd = await withOwnerOf(serverFilePath(dataDir), async () => hasEmbeddedCluster(dataDir))
     .catch(() => true)
-  const message = 'this command also stops the embedded etcd member, which still counts toward quorum'
+  const message = 'this command stops the embedded etcd member but does not remove it from the cluster. ' +
+    'The cluster loses quorum unless a majority of its voters keep running'
   return {
     steps: await planRemoval('server'),
     risk: mayRunEtcd ? { message, requiresConsent: true } : undefined,
@@ -54,8 +55,8 @@ export async function planK0sUninstall (): Promise<Plan> {
   const k0s = await planK0sJoinApi(config, true)
   const url = formatUrl('https', config.bindAddress ?? '127.0.0.1', config.apiPort)
   const verifyApi = verifyStep('confirm that the built-in join API is listening', async transaction => {
-    await waitUntil(async () => await isListening(url) ? { ok: true } : { ok: false, message: `${url} is closed` },
-      transaction)
+    const message = `nothing is listening at ${url}`
+    await waitUntil(async () => await isListening(url) ? { ok: true } : { ok: false, message }, transaction)
   })
   // A controller that is already broken must not prevent uninstalling.
   const canVerify = k0s.isRestart && (await checkK0sUsable(config)).ok

@@ -79,7 +79,7 @@ function createChangeLogger (logger: Logger): (protection: ProtectionStatus, vie
     previous = JSON.stringify(protection)
     logger.info({ event: 'protection-changed' }, formatProtection(protection).toLowerCase())
     for (const { severity, message: detail, remediation } of diagnoseProtection(protection, view)) {
-      if (severity === 'error') logger.warn({ event: 'unprotected', detail, remediation }, 'controller is unprotected')
+      if (severity === 'error') logger.warn({ event: 'unprotected', detail, remediation }, 'protection check failed')
     }
   }
 }

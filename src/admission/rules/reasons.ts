@@ -172,8 +172,8 @@ export const REASONS = {
   ReplacementDelayed: {
     status: 503,
     title: 'The joiner is waiting to replace a voter',
-    meaning: 'A voter with this name and peer URL is down, but may only be restarting. The error detail gives the ' +
-      'time left. A joiner that cannot prove that it is that node waits for `--replace-after`.',
+    meaning: 'A voter with this name and peer URL is down, but might be restarting. The error detail gives the ' +
+      'time left. A joiner that cannot prove that it owns the voter or runs on its host waits for `--replace-after`.',
     retryAfter: 5,
     remediation: 'Wait, or remove the voter with the command in the error detail if it is permanently lost.'
   },

@@ -286,8 +286,8 @@ function checkReadyToReplace (view: ClusterView, existing: ExistingMembership): 
 function delayReplacement ({ member, replaceAfterMs, isVerified }: ExistingMembership): Wait {
   const remainingMs = Math.ceil((replaceAfterMs - member.unreachableForMs) / 1_000) * 1_000
   const cause = isVerified
-    ? 'The joiner is verified as that node'
-    : 'The member may be restarting, and the server cannot verify that the joiner runs on its host (--replace-after)'
+    ? 'The server has verified the joiner\'s identity'
+    : 'The member might be restarting, and the server cannot verify the joiner\'s identity, so --replace-after applies'
   const detail = `the joiner can replace ${formatMember(member)} in ${formatDuration(remainingMs)}, once that member ` +
     `has been down for ${formatDuration(replaceAfterMs)}. ${cause}. ` +
     `To skip the wait, run ${formatRemoveCommand(member)}`

@@ -15,8 +15,8 @@ import { applyK0sDefaults } from '../k0s.ts'
 import { addServiceOptions, mergeArgs, parseServiceOptions } from '../service-options.ts'
 import { parseOperands, readToken } from './join.ts'
 
-const COMMON_HELP = 'If any step fails, all changes are rolled back. Rerun this command without options to upgrade ' +
-  'or repair the service, or with the complete set of options to reconfigure it.'
+const COMMON_HELP = 'If a step fails, the installer rolls back its changes. Rerun this command without options to ' +
+  'upgrade or repair the service, or with the complete set of options to reconfigure it.'
 /** The default of --listen in deploy/systemd/lockkeeper.service. */
 const SERVICE_LISTEN = ':9443'
 /** Any lower exit code from ExecCondition= makes systemd skip the service silently, without retrying. */

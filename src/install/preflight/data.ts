@@ -19,7 +19,7 @@ export const PACKAGE_DATA_DIRS = ['default', 'default.etcd']
 
 export interface ExistingData {
   readonly state: MemberFile | undefined
-  /** The member that the service will resume or adopt. Undefined if there is no data, or --move-aside discards it. */
+  /** The member that the service will resume or adopt. Undefined if there is no data, or it will be moved aside. */
   readonly stored: LocalMember | undefined
   /** Set if the data is in one of the {@link PACKAGE_DATA_DIRS}. */
   readonly packageDir: string | undefined
@@ -28,7 +28,7 @@ export interface ExistingData {
 }
 
 /**
- * Reads a member directory as its owner, and checks that the data is intact unless `moveAside` discards it.
+ * Reads a member directory as its owner, and checks that the data is intact unless it will be moved aside.
  * @throws UsageError if the member has left its cluster, or its files are inaccessible
  * @throws EtcdDataError with recovery instructions
  */

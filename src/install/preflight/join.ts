@@ -40,7 +40,7 @@ export async function checkCanJoin (
     // The scratch directory may be on another disk. The service checks the real one.
     if (hasErrorCode(error, 'InsufficientDiskSpace')) return
     if (!canWait || !(error instanceof JoinError) || !TRANSIENT_CODES.includes(error.code)) throw error
-    onEvent({ kind: 'warning', code: error.code, message: `${error.message}. The service will retry until --timeout` })
+    onEvent({ kind: 'warning', code: error.code, message: `${error.message}. Retrying until --timeout expires` })
   } finally {
     releasePreferredPorts() // Otherwise the service would avoid 2379 and 2380.
     await rm(dataDir, { recursive: true, force: true })

@@ -59,8 +59,8 @@ export async function checkLoadedUnit (name: string, environment: NodeJS.Process
     ? findUnsafeVariable(environment)
     : 'ExecStart= or ExecStartPre= is overridden, so etcd could bootstrap a second cluster'
   if (problem === undefined) return
-  throw conflict(`refusing to start ${name}: ${problem}. Remove the setting from ` +
-    `${unit.DropInPaths || unit.FragmentPath}, then run \`systemctl daemon-reload\``)
+  throw conflict(`refusing to start ${name}: ${problem}. Find the setting in ` +
+    `${unit.DropInPaths || unit.FragmentPath} or an EnvironmentFile=, remove it, and run \`systemctl daemon-reload\``)
 }
 
 /** Returns the variables that the operator has set for a service, in drop-ins and in environment files. */

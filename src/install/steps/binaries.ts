@@ -63,7 +63,7 @@ export async function planEtcdBinary (
   // The service passes flags as variables, and etcd only warns about those that it does not know.
   const flagError = etcdFlags.length === 0 ? undefined : validateEtcdArgs(foundPath, etcdFlags)
   if (flagError !== undefined) {
-    throw new UsageError(`etcd rejected the flags after --: ${flagError}`, { code: 'EtcdFlagInvalid' })
+    throw new UsageError(`invalid etcd flags: ${flagError}`, { code: 'EtcdFlagInvalid' })
   }
   const isAccessible = await findAccessError(foundPath, SERVICE_USER) === undefined
   const path = isAccessible ? foundPath : `${BIN_DIR}/etcd`

@@ -39,8 +39,8 @@ export async function planK0sJoinApi (config: K0sConfig, enabled: boolean): Prom
   const isEditable = text === file.text || (text !== undefined && file.path.startsWith('/etc/'))
   if (!isEditable && isRestart) {
     const edit = enabled ? `Remove ${DISABLE_JOIN_API_FLAG} from` : `Add ${DISABLE_JOIN_API_FLAG} to`
-    throw new UsageError(`cannot edit the k0s command in ${file.path} automatically. ${edit} the command, ` +
-      'restart k0s, and rerun this command', { code: 'K0sUnitUnsupported' })
+    throw new UsageError(`cannot edit ExecStart= in ${file.path} automatically. ${edit} the arguments of ` +
+      '`k0s controller`, restart k0s, and try again', { code: 'K0sUnitUnsupported' })
   }
 
   // The unit may contain secrets in its environment, so keep its mode.

@@ -52,7 +52,7 @@ export async function guardMemberStart (
     await start()
   } finally {
     // Registered last, so that it runs before etcd is stopped: stopping a new voter first could break quorum.
-    transaction.onRollback('remove any new member from the cluster', removeNewMember)
+    transaction.onRollback('roll back this host\'s cluster membership', removeNewMember)
   }
 }
 

@@ -20,7 +20,7 @@ type ListenFlag = '--listen-peer-urls' | '--listen-client-urls'
 export async function checkEtcdConfig (binaryPath: string, config: MemberConfig): Promise<void> {
   const flagError = validateEtcdArgs(binaryPath, renderArgs(config))
   if (flagError !== undefined) {
-    throw new MemberUsageError('EtcdFlagInvalid', `etcd rejected the flags after --: ${flagError}`)
+    throw new MemberUsageError('EtcdFlagInvalid', `invalid etcd flags: ${flagError}`)
   }
   await checkFilesReadable(config)
   await checkPeerCertificate(config)

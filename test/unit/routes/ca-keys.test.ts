@@ -50,7 +50,7 @@ t.test('accepts a source address as proof only on a direct connection with a tok
   await cluster.clock.advance(6_000)
   const delayed = { statusCode: 503, body: /can replace m3 .*--replace-after/ }
   t.match(await fetchCa('::ffff:10.0.0.3'), { statusCode: 200 })
-  t.match(await fetchCa('10.0.0.9', { 'x-forwarded-for': '10.0.0.3' }), { body: /10\.0\.0\.9, so .* new node/ })
+  t.match(await fetchCa('10.0.0.9', { 'x-forwarded-for': '10.0.0.3' }), { body: /10\.0\.0\.9.*member remove/ })
   t.match(await fetchCa('10.0.0.8', { 'x-forwarded-for': '10.0.0.3' }), delayed, 'a forwarded address')
   t.match(await fetchCa('10.0.0.3', { 'x-forwarded-for': '10.0.0.9' }), delayed, 'an HTTP proxy on that host')
   t.match(await app.inject({ ...buildJoinRequest('m3', noKeys), remoteAddress: '10.0.0.3' }), delayed, 'no CA keys')
