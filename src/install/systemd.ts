@@ -1,10 +1,11 @@
 /** Wrappers for systemctl and journalctl. */
-import { execFile } from 'node:child_process'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
-import { promisify } from 'node:util'
+import { text } from 'node:stream/consumers'
 import { findFatalMessage } from '../etcd/process/spawn.ts'
-import { ERROR_PREFIX, hasErrorCode, LockkeeperError, UsageError } from '../lib/errors.ts'
+import { ERROR_PREFIX, errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../lib/errors.ts'
 import { listAssignments, UNIT_DIR } from '../lib/unit-file.ts'
 
 /**
@@ -46,13 +47,14 @@ export function requireSystemd (): void {
  * @throws LockkeeperError with the first line of stderr if the program fails
  */
 export async function runCommand (program: string, ...args: readonly string[]): Promise<string> {
-  try {
-    return (await promisify(execFile)(program, args, { maxBuffer: Infinity })).stdout.trim()
-  } catch (cause) {
-    const { stderr = '', message } = cause as Error & { readonly stderr?: string }
-    const [summary = ''] = (stderr.trim() || message).split('\n')
-    throw new LockkeeperError(`${program} ${args.join(' ')}: ${summary}`, { cause })
-  }
+  const command = [program, ...args].join(' ')
+  // A separate session shields the child from Ctrl-C and hangups, which could abort a rollback while etcd is stopped.
+  const child = spawn(program, args, { detached: true, stdio: ['ignore', 'pipe', 'pipe'] })
+  const [stdout, stderr] = await Promise.all([text(child.stdout), text(child.stderr), once(child, 'close')])
+    .catch((cause: unknown) => { throw new LockkeeperError(`${command}: ${errorMessage(cause)}`, { cause }) })
+  if (child.exitCode === 0) return stdout.trim()
+  const [summary = ''] = stderr.trim().split('\n')
+  throw new LockkeeperError(`${command}: ${summary || (child.signalCode ?? `exit status ${child.exitCode}`)}`)
 }
 
 /** Runs systemctl; see {@link runCommand}. */

@@ -113,6 +113,20 @@ t.test('in a standalone cluster', async t => {
     await second.mustRun('systemctl restart etcd; echo new-version >> lockkeeper')
     await failEachStep(t, second, 'member -- --metrics=extensive', listMembers)
   })
+
+  await t.test('repeated signals to the process group do not abort a rollback while etcd is stopped', async t => {
+    // A terminal sends Ctrl-C and hangups to the installer's children too. This wrapper does so from each `stop`.
+    await second.mustRun(`mkdir shim; cat > shim/systemctl << 'END'
+#!/bin/sh
+if [ "$1" = stop ]; then kill -HUP -$PPID; fi
+exec /usr/bin/systemctl "$@"
+END
+chmod +x shim/systemctl`)
+    await expectUnchanged(t, second, async () => {
+      const result = await install(second, 'member -- --heartbeat-interval=5000', 'PATH=/root/shim:$PATH setsid --wait')
+      t.match(result, { code: 1, last: { code: 'ServiceFailed' } })
+    })
+  })
 })
 
 t.test('on a k0s controller, the built-in join API is restored after a failure at any step', async t => {
