@@ -3,11 +3,14 @@ import { mkdir, readdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { hasWal, moveDataAside } from '../etcd/storage/data-dir.ts'
+import { EtcdDataError } from '../etcd/storage/data-file.ts'
+import { readWalMetadata } from '../etcd/storage/wal.ts'
 import { tryLockDirectory } from '../lib/directory-lock.ts'
 import { ignoreNotFound, UsageError } from '../lib/errors.ts'
 import { JoinError } from './errors.ts'
 import type { JoinEventListener } from './events.ts'
 import type { MemberDirOptions } from './options.ts'
+import { UNKNOWN_MEMBER_ID } from './remediation.ts'
 import { readMemberFile } from './state-file.ts'
 
 export interface MemberDirLock {
@@ -26,6 +29,22 @@ export function findEtcdDataDir (dataDir: string): string {
 /** Returns the path of the etcd child process's PID file. */
 export function etcdPidPath (dataDir: string): string {
   return join(dataDir, 'etcd.pid')
+}
+
+/**
+ * Returns the `--move-aside` argument that selects the member in a directory. Without a state file, the ID comes from
+ * the WAL, so that an option left in a unit cannot match a later member.
+ */
+export async function readMoveAsideId (dataDir: string): Promise<string> {
+  const memberId = (await readMemberFile(dataDir))?.memberId
+  if (memberId !== undefined) return memberId
+  try {
+    const etcdDir = findEtcdDataDir(dataDir)
+    return hasWal(etcdDir) ? (await readWalMetadata(join(etcdDir, 'member', 'wal'))).memberId : UNKNOWN_MEMBER_ID
+  } catch (error) {
+    if (error instanceof EtcdDataError) return UNKNOWN_MEMBER_ID
+    throw error
+  }
 }
 
 /** Renames etcd's data, if there is any, and emits `data-moved-aside`. */

@@ -7,7 +7,7 @@ import { stopOrphan } from '../etcd/process/spawn.ts'
 import { EtcdDataError, withRemediation } from '../etcd/storage/data-file.ts'
 import { findUnsafeVariable, parseExtraFlags } from './config.ts'
 import type { JoinContext, Membership } from './context.ts'
-import { etcdPidPath, findEtcdDataDir, lockMemberDir, moveEtcdDataAside } from './directory.ts'
+import { etcdPidPath, findEtcdDataDir, lockMemberDir, moveEtcdDataAside, readMoveAsideId } from './directory.ts'
 import { JoinRefusedError, MemberUsageError } from './errors.ts'
 import type { JoinOptions } from './options.ts'
 import { adoptMember } from './phases/adopt.ts'
@@ -102,7 +102,7 @@ async function runMember (context: JoinContext, timeoutMs: number): Promise<void
     while (await runPhases(context, budget) === 'retry') continue
   } catch (error) {
     if (error instanceof EtcdDataError) {
-      throw withRemediation(error, rejoinRemediation(await readMemberFile(dataDir), runner.rejoinCommand))
+      throw withRemediation(error, rejoinRemediation(await readMoveAsideId(dataDir), runner.rejoinCommand))
     }
     if (error instanceof JoinRefusedError) await discardIntent(dataDir)
     // Removing the state file also removes the reservation. A failure to restore it must not mask the original error.

@@ -75,13 +75,13 @@ export async function fetchPeerReports (client: EtcdHttpClient, peers: PeerUrlLi
  * @throws JoinError if too many peers report a different cluster ID
  */
 export function checkNotSuperseded (member: MemberFile, reports: PeerReports, rejoinCommand: RejoinCommand): void {
-  const { node, clusterId } = member
+  const { node, memberId, clusterId } = member
   if (clusterId === undefined) return
   const foreignIds = reports.flatMap(report => report?.clusterId ?? []).filter(id => id !== clusterId)
   const voterCount = reports.length + 1
   if (foreignIds[0] === undefined || voterCount - foreignIds.length >= quorum(voterCount)) return
   throw new JoinError('ClusterSuperseded', `cannot run ${node}: it belongs to cluster ${clusterId}, but its peers ` +
-    `now belong to cluster ${foreignIds[0]}, possibly after a restore. ${moveAsideHint(member, rejoinCommand)}`)
+    `now belong to cluster ${foreignIds[0]}, possibly after a restore. ${moveAsideHint(memberId, rejoinCommand)}`)
 }
 
 /** Reports whether a majority of the peers no longer list the member. A minority may simply be lagging. */

@@ -99,11 +99,6 @@ export function isMemberDirReserved (dataDir: string): boolean {
   return existsSync(memberFilePath(dataDir))
 }
 
-/** Returns the `--move-aside` argument that selects a member. */
-export function moveAsideId (member: Pick<MemberFile, 'memberId'> | undefined): string {
-  return member?.memberId ?? 'unknown'
-}
-
 /** Returns the state of the same node before admission, keeping its name, URLs and secret. */
 export function withoutMembership ({ node, peerUrl, clientUrl, secret }: MemberFile): MemberFile {
   return { node, peerUrl, clientUrl, secret, phase: 'intended' }

@@ -14,8 +14,8 @@ import { formatUrl } from '../lib/net.ts'
 import { findPathOwner } from '../lib/path-owner.ts'
 import { isRoot } from '../lib/privileges.ts'
 import { clusterPkiPath, memberCaFiles } from '../member/certificates.ts'
-import { isMemberDirLocked } from '../member/directory.ts'
-import { isMemberDirReserved, memberFilePath, moveAsideId, readMemberFile } from '../member/state-file.ts'
+import { isMemberDirLocked, readMoveAsideId } from '../member/directory.ts'
+import { isMemberDirReserved, memberFilePath, readMemberFile } from '../member/state-file.ts'
 import type { MemberFile } from '../member/state-file.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 import type { ReceivedCas } from '../pki/server-pki.ts'
@@ -70,8 +70,9 @@ export async function findJoinedCluster (dataDir: string): Promise<ExistingClust
       return existsSync(receivedCas.etcdCa.key) ? { access, receivedCas } : { access }
     }
     if (member?.phase === 'left') {
+      const memberId = await readMoveAsideId(directory)
       refusal ??= bootstrapRefusal('LocalMemberLeft', `member ${member.node} left an existing cluster. ` +
-      `To rejoin, run \`lockkeeper join --data-dir ${directory} --move-aside ${moveAsideId(member)} TOKEN\`. ` +
+      `To rejoin, run \`lockkeeper join --data-dir ${directory} --move-aside ${memberId} TOKEN\`. ` +
       `To bootstrap a new cluster instead, move ${directory} aside`)
       continue
     }

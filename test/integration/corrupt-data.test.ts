@@ -187,8 +187,16 @@ t.test('an empty database counts as unused only if the WAL is also unused', asyn
 t.test('install refuses corrupt data unless --move-aside names its member', async t => {
   corrupt(db, copy => rootPage(copy).fill(0))
   await t.rejects(verifyEmbeddedData(dataDir), /restore a backup/)
-  await t.rejects(inspectMemberData(dataDir, '1'), /install member --move-aside unknown/)
-  await t.resolves(inspectMemberData(dataDir, 'unknown'))
+  await t.rejects(inspectMemberData(dataDir, '1'), new RegExp(`install member --move-aside ${memberId} `))
+  await t.resolves(inspectMemberData(dataDir, memberId))
+})
+
+t.test('--move-aside=unknown selects only data that does not identify its member', async t => {
+  corrupt(db, () => undefined)
+  t.match(await inspectMemberData(dataDir, 'unknown'), { stored: { id: memberId } })
+  corrupt(wal, copy => copy.fill(0))
+  await t.rejects(inspectMemberData(dataDir, undefined), /--move-aside unknown /)
+  t.equal((await inspectMemberData(dataDir, 'unknown')).stored, undefined)
 })
 
 for (const [name, file] of Object.entries(files)) {

@@ -7,10 +7,10 @@ import type { LocalMember } from '../../etcd/storage/local-member.ts'
 import { hasErrorCode, UsageError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
-import { findEtcdDataDir } from '../../member/directory.ts'
+import { findEtcdDataDir, readMoveAsideId } from '../../member/directory.ts'
 import { MemberUsageError } from '../../member/errors.ts'
 import { moveAsideHint, rejoinRemediation } from '../../member/remediation.ts'
-import { memberFilePath, moveAsideId, readMemberFile } from '../../member/state-file.ts'
+import { memberFilePath, readMemberFile } from '../../member/state-file.ts'
 import type { MemberFile } from '../../member/state-file.ts'
 import { entryExists } from '../steps/files.ts'
 
@@ -19,6 +19,8 @@ export const PACKAGE_DATA_DIRS = ['default', 'default.etcd']
 
 export interface ExistingData {
   readonly state: MemberFile | undefined
+  /** The value of --move-aside that selects this data. */
+  readonly moveAsideId: string
   /** The member that the service will resume or adopt. Undefined if there is no data, or it will be moved aside. */
   readonly stored: LocalMember | undefined
   /** Set if the data is in one of the {@link PACKAGE_DATA_DIRS}. */
@@ -35,10 +37,13 @@ export interface ExistingData {
 export async function inspectMemberData (dataDir: string, moveAside: string | undefined): Promise<ExistingData> {
   return withOwnerOf(memberFilePath(dataDir), async () => {
     const state = await readMemberFile(dataDir)
-    if (moveAside === moveAsideId(state)) return { state, stored: undefined, packageDir: undefined, isEmpty: false }
+    const moveAsideId = await readMoveAsideId(dataDir)
+    if (moveAside === moveAsideId) {
+      return { state, moveAsideId, stored: undefined, packageDir: undefined, isEmpty: false }
+    }
     if (state?.phase === 'left') {
       throw new MemberUsageError('MemberRemoved', `cannot use the data in ${dataDir}: ${state.node} left its cluster ` +
-        `or was removed from it. ${moveAsideHint(state, 'install member')}`)
+        `or was removed from it. ${moveAsideHint(moveAsideId, 'install member')}`)
     }
     try {
       const hasOwnData = state !== undefined || hasWal(dataDir) || await entryExists(join(dataDir, 'etcd'))
@@ -46,13 +51,13 @@ export async function inspectMemberData (dataDir: string, moveAside: string | un
       const etcdDir = packageDir === undefined ? findEtcdDataDir(dataDir) : join(dataDir, packageDir)
       await verifyData(etcdDir)
       const isEmpty = state === undefined && !hasWal(etcdDir)
-      return { state, stored: hasWal(etcdDir) ? await readLocalMember(etcdDir) : undefined, packageDir, isEmpty }
+      return { state, moveAsideId, stored: await readLocalMember(etcdDir), packageDir, isEmpty }
     } catch (error) {
       if (error instanceof Error && hasErrorCode(error.cause, 'EACCES')) {
         const message = `${error.message}. Give that file the same owner as ${dataDir}`
         throw new UsageError(message, { code: 'FileUnreadable', cause: error })
       }
-      throw withRemediation(error, rejoinRemediation(state, 'install member'))
+      throw withRemediation(error, rejoinRemediation(moveAsideId, 'install member'))
     }
   })
 }

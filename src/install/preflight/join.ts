@@ -53,7 +53,7 @@ export async function checkCanJoin (
  * @throws MemberUsageError
  */
 export async function checkSameCluster (
-  { state, stored }: ExistingData, token: JoinToken, { signal }: InstallContext
+  { state, stored, moveAsideId }: ExistingData, token: JoinToken, { signal }: InstallContext
 ): Promise<void> {
   if (stored === undefined) return
   const request = { node: stored.name, peerAddress: stored.peerUrls[0] ?? '' }
@@ -64,7 +64,7 @@ export async function checkSameCluster (
   const tokenCluster = clusterId === undefined ? 'a server with a different CA' : `cluster ${clusterId}`
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
     `${stored.clusterId}, but the token is for ${tokenCluster}. To keep the member, omit the token. ` +
-    moveAsideHint(state, 'install member'))
+    moveAsideHint(moveAsideId, 'install member'))
 }
 
 /**

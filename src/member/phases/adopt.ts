@@ -10,7 +10,7 @@ import { readLocalMember } from '../../etcd/storage/local-member.ts'
 import type { LocalMember } from '../../etcd/storage/local-member.ts'
 import { buildMemberConfig } from '../config.ts'
 import type { JoinContext } from '../context.ts'
-import { findEtcdDataDir } from '../directory.ts'
+import { findEtcdDataDir, readMoveAsideId } from '../directory.ts'
 import { MemberUsageError } from '../errors.ts'
 import { checkEtcdConfig } from '../preflight/etcd-config.ts'
 import { moveAsideHint } from '../remediation.ts'
@@ -28,7 +28,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   const peerUrl = stored?.peerUrls[0]
   if (stored === undefined || peerUrl === undefined) {
     throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${dataDir}: it does not identify ` +
-      `its member. ${moveAsideHint(undefined, runner.rejoinCommand)}`)
+      `its member. ${moveAsideHint(await readMoveAsideId(dataDir), runner.rejoinCommand)}`)
   }
   checkIdentity(context, stored)
   checkCluster(context, stored, await fetchClusterId(context, { node: stored.name, peerAddress: peerUrl }))
@@ -63,7 +63,7 @@ function checkIdentity ({ dataDir, name, peerUrl }: JoinContext, stored: LocalMe
 }
 
 function checkCluster ({ dataDir, runner }: JoinContext, stored: LocalMember, expectedId: string | undefined): void {
-  const hint = moveAsideHint(undefined, runner.rejoinCommand)
+  const hint = moveAsideHint(stored.id, runner.rejoinCommand)
   if (expectedId !== undefined && expectedId !== stored.clusterId) {
     throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${dataDir}: ${stored.name} belongs to ` +
       `cluster ${stored.clusterId}, but the token is for cluster ${expectedId}. ${hint}`)

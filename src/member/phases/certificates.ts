@@ -142,7 +142,7 @@ function listRemedies ({ dataDir, runner }: CertificateContext, member: MemberFi
   if (member.phase === 'admitted') return []
   return [
     memberCredentials(member) === undefined
-      ? moveAsideHint(member, runner.rejoinCommand)
+      ? moveAsideHint(member.memberId, runner.rejoinCommand)
       : 'If the server has moved, start this member with a new token',
     // This remedy needs no server. After a long outage, the server may itself be waiting for members whose certificates
     // have expired.

@@ -29,7 +29,7 @@ export async function configureMember (
   if (hasNewPeerUrl && await isRunningAtOldAddress(stored, config.peerTls)) {
     throw new MemberUsageError('DataCloned', `cannot start ${stored.name}: it is already running at ` +
       `${stored.peerUrls.join(', ')}, and the data on this host is a copy. ` +
-      moveAsideHint({ memberId: stored.id }, runner.rejoinCommand))
+      moveAsideHint(stored.id, runner.rejoinCommand))
   }
 
   const member = await writeMemberFile(dataDir, {

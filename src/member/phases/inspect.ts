@@ -7,10 +7,10 @@ import { isLocalPeerUrl } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 import { decideNextStep } from '../decide.ts'
 import type { NextStep } from '../decide.ts'
-import { findEtcdDataDir, moveEtcdDataAside } from '../directory.ts'
+import { findEtcdDataDir, moveEtcdDataAside, readMoveAsideId } from '../directory.ts'
 import { JoinError, MemberUsageError } from '../errors.ts'
 import { moveAsideHint } from '../remediation.ts'
-import { moveAsideId, readMemberFile, removeMemberFile, withoutMembership, writeMemberFile } from '../state-file.ts'
+import { readMemberFile, removeMemberFile, withoutMembership, writeMemberFile } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
 import { isListening } from '../urls.ts'
 
@@ -34,8 +34,8 @@ export async function inspectMemberDir (context: JoinContext): Promise<LocalStat
   const etcdDataDir = findEtcdDataDir(dataDir)
   const step = decideNextStep(hasWal(etcdDataDir), previous)
   if (step.kind === 'refuse') {
-    throw new MemberUsageError('MemberRemoved',
-      `cannot start the member in ${dataDir}: ${step.message}. ${moveAsideHint(previous, runner.rejoinCommand)}`)
+    throw new MemberUsageError('MemberRemoved', `cannot start the member in ${dataDir}: ${step.message}. ` +
+      moveAsideHint(await readMoveAsideId(dataDir), runner.rejoinCommand))
   }
   await verifyData(etcdDataDir)
   if (step.kind === 'start' && await runner.shouldDiscardData(step.member)) {
@@ -74,8 +74,8 @@ async function selectBinary (dataVersion: string | undefined): Promise<EtcdBinar
  */
 export async function applyMoveAside (context: JoinContext): Promise<void> {
   const { dataDir, moveAside, extraFlags } = context
+  if (moveAside === undefined || moveAside !== await readMoveAsideId(dataDir)) return
   const member = await readMemberFile(dataDir)
-  if (moveAside !== moveAsideId(member)) return
   await context.token() // If there is no token, fail before changing anything.
   const isLocal = member === undefined || isLocalPeerUrl(member.peerUrl, extraFlags)
   if (member !== undefined && isLocal && await isListening(member.peerUrl)) {

@@ -57,9 +57,9 @@ async function applyRecoveryPlan (
   await writeMemberFile(context.dataDir, phase === 'intended' ? withoutMembership(member) : { ...member, phase })
 }
 
-function corruptDataHint ({ dataDir, runner }: JoinContext, member: MemberFile): string | undefined {
+function corruptDataHint ({ dataDir, runner }: JoinContext, { memberId }: MemberFile): string | undefined {
   if (!hasWal(findEtcdDataDir(dataDir))) return undefined
-  return `If this happens on every start, the data may be corrupt. ${moveAsideHint(member, runner.rejoinCommand)}`
+  return `If this happens on every start, the data may be corrupt. ${moveAsideHint(memberId, runner.rejoinCommand)}`
 }
 
 function listInitialPeerUrls ({ initialCluster = [], peerUrl }: MemberConfig): string[] {

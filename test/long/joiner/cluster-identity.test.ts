@@ -1,4 +1,5 @@
 /** Tests the adoption of existing etcd data, and the handling of data and peers that belong to a different cluster. */
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { startCluster, startMember } from '../../support/etcd.ts'
@@ -22,7 +23,7 @@ t.test('adopts the data of a stopped member unless the token or name conflicts w
 
   const foreignToken = await createJoinToken(await startServer(t))
   t.match(await runJoin(dataDirFlag, foreignToken), {
-    code: 2, errorCode: 'DataForeign', stderr: '--move-aside unknown TOKEN'
+    code: 2, errorCode: 'DataForeign', stderr: /--move-aside [\da-f]+ TOKEN/
   })
   t.match(await runJoin(dataDirFlag, '--name=m9'), { code: 2, errorCode: 'IdentityMismatch', stderr: /m3 .*http/ })
 
@@ -32,17 +33,21 @@ t.test('adopts the data of a stopped member unless the token or name conflicts w
   t.same(await listMemberIds(), memberIds)
 })
 
-t.test('--move-aside=unknown replaces the data of a different cluster and is idempotent', async t => {
+t.test('--move-aside replaces the data of a different cluster, and never matches the new member', async t => {
   const { first } = await startCluster(t)
   await first.stop()
   const token = await createJoinToken(await startServer(t))
-  const args = [`--data-dir=${first.dataDir}`, '--move-aside=unknown', token]
+  const dataDirFlag = `--data-dir=${first.dataDir}`
+  const [, oldId = ''] = /--move-aside (\w+) TOKEN/.exec((await runJoin(dataDirFlag, token)).stderr) ?? []
+  const args = [dataDirFlag, `--move-aside=${oldId}`, token]
   const joiner = startJoiner(t, '--name=m9', ...args)
   t.has(await joiner.waitForEvent('voter'), { node: 'm9', members: 2 })
   await joiner.stop('SIGKILL')
 
+  await rm(join(first.dataDir, 'member.json'))
   const restarted = startJoiner(t, ...args)
   t.has(await restarted.waitForEvent('voter'), { node: 'm9', members: 2 })
+  t.same(restarted.events('data-moved-aside'), [])
 })
 
 t.test('a member refuses to start after its peers were restored from a backup, and explains how to rejoin', async t => {

@@ -32,7 +32,8 @@ t.test('accepts drop-ins that only tune the service', async t => {
 t.test('rejects an adoption that would fail only after the old etcd has been stopped', async t => {
   const adopt = (otherPeerUrls: string[][], hasCertificates: boolean) => (): void => {
     const stored = { id: '1', clusterId: '2', name: 'a', peerUrls: ['https://a:2380'], clientUrls: [], otherPeerUrls }
-    checkAdoptable('/missing', { state: undefined, stored, packageDir: undefined, isEmpty: false }, hasCertificates)
+    const existing = { state: undefined, moveAsideId: '1', stored, packageDir: undefined, isEmpty: false }
+    checkAdoptable('/missing', existing, hasCertificates)
   }
   t.throws(adopt([], true), { code: 'ClusterUnconfirmed' })
   t.throws(adopt([['https://b:2380']], false), { code: 'CertificateRequired' })
