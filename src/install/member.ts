@@ -18,6 +18,7 @@ import { runChecks } from './preflight/checks.ts'
 import { inspectMemberData } from './preflight/data.ts'
 import type { ExistingData } from './preflight/data.ts'
 import { checkAdoptable, checkCanJoin, checkSameCluster } from './preflight/join.ts'
+import { requireDataNotInUse } from './preflight/running.ts'
 import { checkDropIn, requireOwnUnit } from './preflight/unit.ts'
 import { loadEtcdOptions } from './quorum.ts'
 import { planEtcdBinary, planProgram } from './steps/binaries.ts'
@@ -99,7 +100,7 @@ export async function planMemberInstall (request: MemberRequest, context: Instal
 async function runPreflight (
   request: MemberRequest & { readonly dataDir: string }, existing: ExistingData, context: InstallContext
 ): Promise<void> {
-  const { flags: { name, peerUrl, certDir }, etcdFlags, dataDir, token, dryRun } = request
+  const { flags: { name, peerUrl, certDir, moveAside }, etcdFlags, dataDir, token, dryRun } = request
   const dropIns = await readDropIns(SERVICE)
   const files = listFiles(certDir, parseExtraFlags(etcdFlags))
   // The service will own the files in its data directory.
@@ -107,11 +108,12 @@ async function runPreflight (
   await runChecks([
     async () => {
       await (token === undefined ? requireDataOrToken(existing) : checkSameCluster(existing, token, context))
-      checkAdoptable(dataDir, existing, files.length > 0)
+      checkAdoptable({ dataDir, name, peerUrl }, existing, files.length > 0)
     },
     ...mayGrantAccess(dropIns) ? [] : outsideFiles.map(path => async () => requireAccess(path, SERVICE_USER)),
     ...dropIns.map(dropIn => async () => checkDropIn('member', dropIn, SERVICE_USER)),
-    async () => requireOwnUnit('member')
+    async () => requireOwnUnit('member'),
+    async () => requireDataNotInUse(dataDir, moveAside === existing.moveAsideId)
   ])
   if (existing.state === undefined && await entryExists(DEBIAN_PURGE_SCRIPT)) {
     const message = `do not purge the etcd-server package: that stops etcd and deletes ${SERVICES.member.dataDir}`

@@ -19,7 +19,7 @@ export type MemberUsageCode =
   | 'PeerURLRequired' // There is no route to the server from which to derive a default peer URL.
   | 'IdentityMismatch' // --name or --peer-url differs from the member in the data directory.
   | 'MemberRemoved' // The member left its cluster or was removed from it.
-  | 'MemberRunning' // --move-aside names a member whose etcd is still running.
+  | 'MemberRunning' // An etcd is running on data that would be moved aside or adopted.
   | 'MemberAmbiguous' // `leave` found several members on this host.
   | 'DataExists' // --check was run on a data directory that already holds a member.
   | 'DataUnidentified' // The etcd data does not identify its member.

@@ -6,11 +6,12 @@ import { join } from 'node:path'
 import { hasErrorCode } from '../../lib/errors.ts'
 import { releasePreferredPorts } from '../../lib/free-port.ts'
 import { memberCaFiles } from '../../member/certificates.ts'
+import type { JoinContext } from '../../member/context.ts'
 import { JoinError, MemberUsageError } from '../../member/errors.ts'
 import type { JoinErrorCode } from '../../member/errors.ts'
 import { joinCluster } from '../../member/join.ts'
 import type { JoinOptions } from '../../member/options.ts'
-import { fetchClusterId } from '../../member/phases/adopt.ts'
+import { checkIdentity, fetchClusterId } from '../../member/phases/adopt.ts'
 import { moveAsideHint } from '../../member/remediation.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import type { InstallContext } from '../context.ts'
@@ -64,6 +65,7 @@ export async function checkSameCluster (
   const tokenCluster = clusterId === undefined ? 'a server with a different CA' : `cluster ${clusterId}`
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
     `${stored.clusterId}, but the token is for ${tokenCluster}. To keep the member, omit the token. ` +
+    'Otherwise remove it from that cluster first, for example with `lockkeeper uninstall member`. ' +
     moveAsideHint(moveAsideId, 'install member'))
 }
 
@@ -72,15 +74,18 @@ export async function checkSameCluster (
  * @param hasCertificates whether the options name any certificates
  * @throws MemberUsageError
  */
-export function checkAdoptable (dataDir: string, { state, stored }: ExistingData, hasCertificates: boolean): void {
+export function checkAdoptable (
+  options: Pick<JoinContext, 'dataDir' | 'name' | 'peerUrl'>, { state, stored }: ExistingData, hasCertificates: boolean
+): void {
   if (state !== undefined || stored === undefined) return
+  checkIdentity(options, stored)
   // Adopting a cluster's only member requires a server to confirm the cluster ID, which fails once that member stops.
   if (stored.otherPeerUrls.length === 0) {
     throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt ${stored.name}: it is the only member of its ` +
       'cluster. Keep it running, and first add members on other hosts (see docs/existing-etcd.md)')
   }
   const usesTls = stored.peerUrls[0]?.startsWith('https:') === true
-  if (!usesTls || hasCertificates || existsSync(memberCaFiles(dataDir).cert)) return
+  if (!usesTls || hasCertificates || existsSync(memberCaFiles(options.dataDir).cert)) return
   throw new MemberUsageError('CertificateRequired', `cannot adopt ${stored.name}: it uses peer TLS. ` +
     'Set --cert-dir to the directory with its certificates')
 }

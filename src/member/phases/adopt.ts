@@ -53,7 +53,13 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   return member
 }
 
-function checkIdentity ({ dataDir, name, peerUrl }: JoinContext, stored: LocalMember): void {
+/**
+ * Checks that --name and --peer-url, if given, match the data to adopt.
+ * @throws MemberUsageError with the code `IdentityMismatch`
+ */
+export function checkIdentity (
+  { dataDir, name, peerUrl }: Pick<JoinContext, 'dataDir' | 'name' | 'peerUrl'>, stored: LocalMember
+): void {
   const nameMatches = name === undefined || name === stored.name
   const urlMatches = peerUrl === undefined || stored.peerUrls.some(url => isSamePeerUrl(url, peerUrl))
   if (nameMatches && urlMatches) return

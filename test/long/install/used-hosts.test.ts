@@ -112,6 +112,15 @@ t.test('in a standalone cluster', async t => {
     t.match(await install(second, `member ${await createToken(other)}`), { code: 2, last: { code: 'DataForeign' } })
     t.match(await install(second, `member ${token}`), { code: 0, last: { changed: false } })
   })
+
+  await t.test('--move-aside does not abandon a running voter', async t => {
+    const { memberId } = JSON.parse(await second.mustRun('cat /var/lib/etcd/member.json')) as { memberId: string }
+    const etcdPid = await second.mustRun('pidof etcd')
+    t.match(await install(second, `member --move-aside=${memberId} ${await createToken(other)}`), {
+      code: 2, last: { code: 'MemberRunning' }
+    })
+    t.equal(await second.mustRun('pidof etcd'), etcdPid)
+  })
 })
 
 t.test('in a cluster that runs Debian\'s package', async t => {
@@ -152,8 +161,14 @@ t.test('in a cluster that runs Debian\'s package', async t => {
     await writeDropIn(member, 'etcd', '')
   })
 
+  await t.test('the data of an etcd that runs under another unit is left alone', async t => {
+    await member.mustRun('systemctl disable --now etcd; ' +
+      'cp /lib/systemd/system/etcd.service /run/systemd/system/other.service; systemctl start other')
+    t.match(await install(member, 'member'), { code: 2, last: { code: 'MemberRunning' } })
+    await member.mustRun('systemctl stop other')
+  })
+
   await t.test('the package\'s member is adopted with its ID', async t => {
-    await member.mustRun('systemctl disable --now etcd')
     t.match(await install(member, `member ${await createToken(first)}`), { code: 0 })
     t.same(await listIds(), ids)
   })

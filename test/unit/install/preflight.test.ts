@@ -30,13 +30,14 @@ t.test('accepts drop-ins that only tune the service', async t => {
 })
 
 t.test('rejects an adoption that would fail only after the old etcd has been stopped', async t => {
-  const adopt = (otherPeerUrls: string[][], hasCertificates: boolean) => (): void => {
+  const adopt = (otherPeerUrls: string[][], hasCertificates: boolean, name?: string) => (): void => {
     const stored = { id: '1', clusterId: '2', name: 'a', peerUrls: ['https://a:2380'], clientUrls: [], otherPeerUrls }
     const existing = { state: undefined, moveAsideId: '1', stored, packageDir: undefined, isEmpty: false }
-    checkAdoptable('/missing', existing, hasCertificates)
+    checkAdoptable({ dataDir: '/missing', name }, existing, hasCertificates)
   }
   t.throws(adopt([], true), { code: 'ClusterUnconfirmed' })
   t.throws(adopt([['https://b:2380']], false), { code: 'CertificateRequired' })
+  t.throws(adopt([['https://b:2380']], true, 'other'), { code: 'IdentityMismatch' })
   t.doesNotThrow(adopt([['https://b:2380']], true))
 })
 
