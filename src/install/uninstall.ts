@@ -1,11 +1,14 @@
 /** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
 import { isSea } from 'node:sea'
 import { hasEmbeddedCluster } from '../etcd/process/identity.ts'
+import { hasWal } from '../etcd/storage/data-dir.ts'
 import { readK0sConfig } from '../k0s/config.ts'
 import { DISABLE_JOIN_API_FLAG } from '../k0s/unit.ts'
 import { LockkeeperError, UsageError } from '../lib/errors.ts'
 import { formatUrl } from '../lib/net.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
+import { decideNextStep } from '../member/decide.ts'
+import { findEtcdDataDir } from '../member/directory.ts'
 import { JoinRefusedError } from '../member/errors.ts'
 import { leaveCluster } from '../member/leave.ts'
 import { memberFilePath, readMemberFile } from '../member/state-file.ts'
@@ -26,6 +29,8 @@ import { waitUntil } from './wait.ts'
 
 /** Matches the default of `lockkeeper leave --timeout`. */
 const LEAVE_TIMEOUT_MS = 60_000
+const FORCE_HINT = 'To uninstall anyway, use --force. The member then counts toward quorum until you run ' +
+  '`lockkeeper member remove`'
 
 /**
  * Plans to remove a server that does not replace k0s's join API.
@@ -71,25 +76,33 @@ export async function planK0sUninstall (): Promise<Plan> {
 /**
  * Plans to remove the member from its cluster, and then to remove its service.
  * @param force skips leaving the cluster
- * @throws UsageError if no member is installed
+ * @throws UsageError if no member is installed, or its state file is missing
  */
 export async function planMemberUninstall (force: boolean): Promise<Plan> {
   const { dataDir } = SERVICES.member
   const removal = await planRemoval('member', await ensureAbsent(TOKEN_FILE))
-  const member = force ? undefined : await withOwnerOf(memberFilePath(dataDir), async () => readMemberFile(dataDir))
-  const node = member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
+  const node = force ? undefined : await withOwnerOf(memberFilePath(dataDir), async () => findNodeToRemove(dataDir))
   return {
     steps: node === undefined ? removal : [leaveStep(node, dataDir), ...removal],
     summarize: async () => (node === undefined ? '' : `${node} left the cluster. `) + describeRemoval('member')
   }
 }
 
+/** Returns the name of the local member, or undefined if it has never started or has already left. */
+async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
+  const member = await readMemberFile(dataDir)
+  if (decideNextStep(hasWal(findEtcdDataDir(dataDir)), member).kind === 'adopt') {
+    throw new UsageError(`cannot leave the cluster: ${memberFilePath(dataDir)} does not describe the member. ` +
+      `Run \`lockkeeper install member\` to recreate it. ${FORCE_HINT}`, { code: 'DataUnidentified' })
+  }
+  return member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
+}
+
 function leaveStep (node: string, dataDir: string): Step {
   return applyStep(`remove ${node} from the cluster`, async ({ onRollback }) => {
     const result = await withOwnerOf(memberFilePath(dataDir), async () => leaveCluster(dataDir, LEAVE_TIMEOUT_MS))
     if (result.kind === 'refuse' || result.kind === 'wait') {
-      const message = `${result.detail}. To uninstall anyway, use --force. The member then counts toward quorum ` +
-        'until you run `lockkeeper member remove`'
+      const message = `${result.detail}. ${FORCE_HINT}`
       throw result.kind === 'refuse'
         ? new JoinRefusedError(result.reason, message)
         : new LockkeeperError(message, { code: result.reason })

@@ -109,6 +109,13 @@ t.test('on a three-host cluster', async t => {
     await first.mustRun('rm /etc/systemd/system/etcd.service')
   })
 
+  await t.test('uninstall member does not stop a voter whose state file is missing', async t => {
+    await third.mustRun('rm /var/lib/etcd/member.json')
+    t.match(await third.run('lockkeeper uninstall member --json'), { code: 2, output: /DataUnidentified/ })
+    t.equal(await third.mustRun('systemctl is-active etcd'), 'active\n')
+    t.match(await install(third, 'member'), { code: 0 }, 'the suggested command recreates the file')
+  })
+
   await t.test('uninstall member leaves the cluster and preserves the data', async t => {
     t.match(await third.mustRun('lockkeeper uninstall member'), /left the cluster.*\/var\/lib\/etcd/s)
     t.match(await third.run('ls /var/lib/etcd/etcd/member; which lockkeeper; systemctl cat etcd'), {
