@@ -188,6 +188,10 @@ async function requireSameCluster (dataDir: string, flags: ServeFlags): Promise<
   const mayHaveMember = isMemberDirReserved(SERVICES.member.dataDir) || existsSync(join(dataDir, 'members'))
   if (mayHaveMember || await hasEmbeddedCluster(dataDir)) return
   await requireNoPreviousCluster(SERVICES.server.dataDir, await chooseAdvertiseHost(flags))
+  if (await readInstalledSettings('server') === undefined) return
+  throw new UsageError(`refusing to bootstrap: ${SERVICE}.service is installed, but ${dataDir} has no cluster. ` +
+    'If the data was moved, specify its location with --data-dir. To bootstrap a new cluster, run ' +
+    '`lockkeeper uninstall server` first', { code: 'PreviousClusterFound' })
 }
 
 /** A server that runs as root must not trust the files and links that another user left in its data directory. */

@@ -113,6 +113,12 @@ t.test('in a standalone cluster', async t => {
     t.match(await install(second, `member ${token}`), { code: 0, last: { changed: false } })
   })
 
+  await t.test('a rerun does not bootstrap a cluster after the server\'s data was moved', async t => {
+    await other.mustRun('systemctl stop lockkeeper; mkdir /srv/moved; mv /var/lib/lockkeeper/* /srv/moved')
+    t.match(await install(other, 'server'), { code: 2, last: { code: 'PreviousClusterFound' } })
+    t.match(await install(other, 'server --data-dir=/srv/moved'), { code: 0 })
+  })
+
   await t.test('--move-aside does not abandon a running voter', async t => {
     const { memberId } = JSON.parse(await second.mustRun('cat /var/lib/etcd/member.json')) as { memberId: string }
     const etcdPid = await second.mustRun('pidof etcd')
