@@ -1,5 +1,6 @@
 /** Detects units and drop-ins that conflict with Lockkeeper's, typically left over from an earlier etcd. */
 import { readFile } from 'node:fs/promises'
+import { ETCD_BINARY_VARIABLE } from '../../etcd/process/binary.ts'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
 import { effectiveValues, listAssignments, readDropIns, readUnitFile, splitCommandLine } from '../../lib/unit-file.ts'
 import type { UnitFile } from '../../lib/unit-file.ts'
@@ -8,8 +9,8 @@ import { readProperties, readServiceState, unitFilePath } from '../systemd.ts'
 import { readInstalledSettings, SERVICES } from '../units.ts'
 import type { ServiceRole } from '../units.ts'
 
-/** Matches the ExecStart property of deploy/systemd/etcd.service, which passes no arguments to etcd. */
-const ETCD_LAUNCHER = /argv\[\]=\/bin\/sh -ac \. \S+ && exec "\$\$0" /
+/** Matches the ExecStart property of deploy/systemd/etcd.service. Captures the environment file and the binary. */
+const ETCD_LAUNCHER = /argv\[\]=\/bin\/sh -ac \. (\S+) && exec "\$\$0" ([^;]+) ;/
 
 /**
  * Checks that a service's name is free, or is used by Lockkeeper.
@@ -54,7 +55,10 @@ export async function checkDropIn (role: ServiceRole, dropIn: UnitFile, user: st
  */
 export async function checkLoadedUnit (name: string, environment: NodeJS.ProcessEnv): Promise<void> {
   const unit = await readProperties(name, 'ExecStart', 'ExecStartPre', 'DropInPaths', 'FragmentPath')
-  const usesJoiner = ETCD_LAUNCHER.test(unit.ExecStart) && / join .*--etcd-env-file/.test(unit.ExecStartPre)
+  const [, envFile = '', binary = ''] = ETCD_LAUNCHER.exec(unit.ExecStart) ?? []
+  // systemd does not quote arguments. Any besides the binary could be flags, which override the joiner's settings.
+  const hasArguments = binary.includes(' ') && binary !== environment[ETCD_BINARY_VARIABLE]
+  const usesJoiner = !hasArguments && envFile === / --etcd-env-file[= ](\S+)/.exec(unit.ExecStartPre)?.[1]
   const problem = usesJoiner
     ? findUnsafeVariable(environment)
     : 'ExecStart= or ExecStartPre= is overridden, so etcd could bootstrap a second cluster'

@@ -74,10 +74,13 @@ t.test('in a standalone cluster', async t => {
 
   await t.test('etcd does not start with an unsafe drop-in that was added after the install', async t => {
     await second.mustRun('echo "data-dir: /var/lib/etcd/split" > /etc/etcd.yml')
+    await second.mustRun('echo ETCD_CONFIG_FILE=/etc/etcd.yml > /etc/etcd.env')
     for (const directives of [
       'Environment=ETCD_CONFIG_FILE=/etc/etcd.yml',
       'Environment=ETCD_FORCE_NEW_CLUSTER=true',
-      'ExecStartPre=\nExecStart=\nExecStart=/usr/bin/etcd --config-file=/etc/etcd.yml'
+      'ExecStartPre=\nExecStart=\nExecStart=/usr/bin/etcd --config-file=/etc/etcd.yml',
+      'ExecStart=\nExecStart=/bin/sh -ac \'. /var/lib/etcd/etcd.env && exec "$$0" --config-file=/etc/etcd.yml\' etcd',
+      'ExecStart=\nExecStart=/bin/sh -ac \'. /etc/etcd.env && exec "$$0"\' etcd'
     ]) {
       await writeDropIn(second, 'etcd', directives)
       t.not((await second.run('systemctl restart etcd')).code, 0, directives)
