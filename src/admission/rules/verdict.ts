@@ -86,6 +86,7 @@ function decideExistingMember (
   view: ClusterView, request: JoinRequest, existing: ExistingMembership, context: VerdictContext
 ): Verdict {
   return checkTokenUses(view, request, existing) ??
+    checkSameScheme(request, existing) ??
     checkUnstartedMember(view, request, existing) ??
     checkRunningLearner(view, request, existing) ??
     checkPeerUrlConflict(request, existing) ??
@@ -154,6 +155,14 @@ function checkTokenUses (
   if (token === undefined || view.stale || !isTokenExhausted(view, token)) return undefined
   if (existing?.claim === 'secret' && findOwner(view, existing.member)?.tokenId === token.id) return undefined
   return refuse('TokenExhausted', `token ${token.id} has reached its use limit. Create a new token`)
+}
+
+/** Row 3: refuses an alias with another scheme, because the member would keep a URL that the joiner does not serve. */
+function checkSameScheme (request: JoinRequest, { member }: ExistingMembership): Refusal | undefined {
+  const usesTls = (url: string): boolean => normalizePeerUrl(url).startsWith('https:')
+  if (usesTls(request.peerAddress) === usesTls(request.peerUrl)) return undefined
+  return refuse('BadPeerAddress', `${request.peerAddress} differs in scheme from ${request.peerUrl}, the peer URL of ` +
+    `member ${hexId(member.id)}. Use the same scheme. To change it, first run ${formatRemoveCommand(member)}`)
 }
 
 /** Row 1: resumes an unstarted member, unless it belongs to another joiner. */

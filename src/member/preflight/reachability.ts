@@ -27,36 +27,40 @@ export async function startChallengeListener (listenUrls: readonly string[]): Pr
 }
 
 /**
- * Chooses a default peer URL: the first candidate that the server can reach, or the best candidate if it reaches none.
+ * Chooses a default peer URL: the first candidate that the server can reach. If there is none, prefers a candidate that
+ * the cluster can use, so that preflight reports the real blocker instead of an unsuitable URL.
  * @param previousUrl the peer URL of an earlier attempt
  */
 export async function choosePeerUrl (token: JoinToken, node: string, previousUrl: string | undefined): Promise<string> {
   const candidates = await listCandidatePeerUrls(token.server, previousUrl)
   // Try both schemes, because only the server can determine whether the cluster uses peer TLS.
   const plainCandidates = candidates.map(url => url.replace(/^https:/, 'http:'))
-  for (const url of new Set([...candidates, ...plainCandidates])) {
+  const allowedUrls = new Set([...candidates, ...plainCandidates])
+  for (const url of allowedUrls) {
     const outcome = await tryPeerUrl(token, node, url)
     // A port conflict does not disqualify the URL. The port check reports it, with a remedy.
     if (outcome === 'reachable' || outcome === 'port-in-use') return url
     if (outcome === 'server-unreachable') break
+    if (outcome === 'bad-address') allowedUrls.delete(url)
   }
-  return candidates[0] ?? ''
+  return [...allowedUrls, ...candidates][0] ?? ''
 }
 
 async function tryPeerUrl (
   token: JoinToken, node: string, url: string
-): Promise<'reachable' | 'unusable' | 'port-in-use' | 'server-unreachable'> {
+): Promise<'reachable' | 'blocked' | 'bad-address' | 'port-in-use' | 'server-unreachable'> {
   let listener: ChallengeListener
   try {
     listener = await startChallengeListener([url])
   } catch (error) {
     // Other bind errors usually mean that this host no longer has the address.
-    return hasErrorCode(error, 'EADDRINUSE') ? 'port-in-use' : 'unusable'
+    return hasErrorCode(error, 'EADDRINUSE') ? 'port-in-use' : 'bad-address'
   }
   try {
     const params = { node, peerAddress: url, challenge: listener.challenge }
     const { status, problem } = await postDryRun(token, params, AbortSignal.timeout(REACHABILITY_TIMEOUT_MS))
-    return status === 200 && problem.reason !== 'JoinerUnreachable' ? 'reachable' : 'unusable'
+    if (problem.reason === 'BadPeerAddress') return 'bad-address'
+    return status === 200 && problem.reason !== 'JoinerUnreachable' ? 'reachable' : 'blocked'
   } catch {
     return 'server-unreachable' // The next dry run reports the error if it persists.
   } finally {

@@ -181,4 +181,11 @@ t.test('in a cluster that runs Debian\'s package', async t => {
     t.match(await install(member, `member ${await createToken(first)}`), { code: 0 })
     t.same(await listIds(), ids)
   })
+
+  await t.test('a reinstalled host rejoins without TLS, like the member that it replaces', async t => {
+    await member.mustRun('./lockkeeper uninstall member --force; rm -r /var/lib/etcd')
+    t.match(await install(member, `member ${await createToken(first)}`), { code: 0 })
+    t.equal(await countVoters(first), 3)
+    t.equal((await listIds()).filter(id => ids.includes(id)).length, 2)
+  })
 })

@@ -229,6 +229,16 @@ t.test('replaces a dead voter whose node rejoins under an alias of its peer URL'
   t.match(call.result, { kind: 'member', initialCluster: [/m1/, /m2/, 'm3=https://10.0.0.3:2380'] })
 })
 
+t.test('does not replace a dead voter for a joiner that uses the other scheme', async t => {
+  const { cluster, join } = await setUpDeadVoter(t)
+  const peerUrl = 'http://m3.example:2380'
+  cluster.hosts.set('m3.example', '10.0.0.3')
+  const call = join(request('m3', { peerUrl, peerAddress: peerUrl }))
+  await cluster.clock.advance(5_000)
+  t.match(call.result, { kind: 'refuse', reason: 'BadPeerAddress' })
+  t.same(cluster.changes, [])
+})
+
 t.test('admits only one of two concurrent joiners with equivalent peer URLs', async t => {
   const { cluster, join } = await setUp(t)
   cluster.hosts.set('a.example', '10.0.0.7')

@@ -5,7 +5,8 @@ import t from 'tap'
 import { verifyChallenge } from '../../../../src/etcd/probe/challenge.ts'
 import { createEtcdHttpClient } from '../../../../src/etcd/probe/http-client.ts'
 import { findFreePort } from '../../../../src/lib/free-port.ts'
-import { startChallengeListener } from '../../../../src/member/preflight/reachability.ts'
+import { choosePeerUrl, startChallengeListener } from '../../../../src/member/preflight/reachability.ts'
+import { startStubServer } from '../../../support/joiner.ts'
 
 const client = createEtcdHttpClient({})
 t.teardown(() => { client.close() })
@@ -35,4 +36,9 @@ t.test('a web server with a predictable response does not pass the challenge', a
     t.teardown(() => { server.close().closeAllConnections() })
     t.notOk(await verifyChallenge(client, `https://127.0.0.1:${(server.address() as AddressInfo).port}`, body, 5_000))
   }
+})
+
+t.test('keeps the scheme that the cluster uses when the join is blocked for another reason', async t => {
+  const { token } = await startStubServer(t, [[400, { reason: 'BadPeerAddress' }], [409, { reason: 'ClusterFull' }]])
+  t.match(await choosePeerUrl(token, 'm2', undefined), /^http:/)
 })
