@@ -2,6 +2,7 @@
 import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
+import { hasWal } from '../../etcd/storage/data-dir.ts'
 import { readOtherPeerUrls } from '../../etcd/storage/local-member.ts'
 import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
@@ -37,15 +38,20 @@ export async function guardMemberStart (
   const snapshot = await asOwner(async () => snapshotMemberDir(dataDir))
   const requireSameDirectory = await pinDirectory(dataDir)
   const settledIds = new Set([snapshot.memberId])
-  const removeNewMember = async (): Promise<void> => {
+  const removeNewMember = async (): Promise<boolean> => {
     await requireSameDirectory()
-    await asOwner(async () => removeMembership(dataDir, settledIds)).catch((cause: unknown) => {
+    return asOwner(async () => removeMembership(dataDir, settledIds)).catch((cause: unknown) => {
       throw new RollbackHaltedError(`${errorMessage(cause)}. etcd.service was left installed, because quorum may ` +
         'depend on this member. Rerun this command to finish, or run `lockkeeper uninstall member`', { cause })
     })
   }
-  transaction.onRollback(`restore the contents of ${dataDir}`, async () => {
-    await removeNewMember() // The joiner may have been admitted just before it was stopped.
+  transaction.onRollback(`restore the contents of ${dataDir}`, async ({ onEvent }) => {
+    // The joiner may have been admitted just before it was stopped.
+    if (!await removeNewMember()) {
+      const message = 'the server did not confirm that the new member was removed. Its etcd never started, so it ' +
+        'does not count toward quorum. If it is still listed, the server evicts it after --start-timeout'
+      onEvent({ kind: 'warning', code: 'RemovalUnconfirmed', message })
+    }
     await asOwner(async () => restoreMemberDir(dataDir, snapshot))
   })
   try {
@@ -56,18 +62,23 @@ export async function guardMemberStart (
   }
 }
 
-/** Removes the local member from its cluster, unless it was adopted or is in `settledIds`, and adds it to that set. */
-async function removeMembership (dataDir: string, settledIds: Set<string | undefined>): Promise<void> {
+/**
+ * Removes the local member from its cluster, unless it was adopted or is in `settledIds`, and adds it to that set.
+ * @returns false if the removal is unconfirmed, but the member has no data and so was never promoted
+ */
+async function removeMembership (dataDir: string, settledIds: Set<string | undefined>): Promise<boolean> {
   const member = await readMemberFile(dataDir)
   const credentials = member && memberCredentials(member)
-  if (member?.memberId === undefined || credentials === undefined || settledIds.has(member.memberId)) return
+  if (member?.memberId === undefined || credentials === undefined || settledIds.has(member.memberId)) return true
   // The server removes only pending members. A voter must leave through its own etcd.
   if (!await requestRemoval(credentials, member.memberId) && !await isRemoved(dataDir, member)) {
+    if (!hasWal(findEtcdDataDir(dataDir))) return false
     const result = await leaveCluster(dataDir, LEAVE_TIMEOUT_MS)
     if (result.kind === 'not-found') throw new Error(`${credentials.server} did not confirm the removal`)
     if (result.kind !== 'left' && !await isRemoved(dataDir, member)) throw new Error(result.detail)
   }
   settledIds.add(member.memberId)
+  return true
 }
 
 /** Checks with the peers whether the member was removed, because the server rejects a removed member's credentials. */

@@ -5,6 +5,7 @@ import {
   bootMachines, copyBinaries, countVoters, readMachineStatus, startFakeK0s, waitForVoters
 } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
+import { until } from '../../support/until.ts'
 import { buildRelease, createToken, install, installWithFault, snapshotHost, writeDropIn } from './helpers.ts'
 
 t.before(buildRelease)
@@ -77,6 +78,19 @@ t.test('in a standalone cluster', async t => {
     await writeDropIn(third, 'etcd', 'Environment=ETCD_LOG_LEVEL=nonsense')
     await expectUnchanged(t, third, async () => {
       t.match(await install(third, `member ${token}`), { last: { code: 'ServiceFailed', message: /nonsense/ } })
+    })
+    await writeDropIn(third, 'etcd', '')
+  })
+
+  await t.test('a member that was removed before its etcd started does not halt the rollback', async t => {
+    await writeDropIn(third, 'etcd', 'ExecStartPre=/bin/sleep infinity')
+    await expectUnchanged(t, third, async () => {
+      const result = install(third, `member ${token}`, 'echo $$ > pid; exec')
+      await until('the joiner has exited', async () => third.mustRun('pgrep -x sleep'))
+      const { memberId } = JSON.parse(await third.mustRun('cat /var/lib/etcd/member.json')) as { memberId: string }
+      await first.mustRun(`lockkeeper member remove --yes ${memberId}`)
+      await third.mustRun('kill -TERM $(cat pid)')
+      t.match(await result, { code: 1, last: { code: 'Interrupted' } })
     })
     await writeDropIn(third, 'etcd', '')
   })
