@@ -16,6 +16,7 @@ export interface WaitingEvent {
 
 export type WarningCode =
   | 'CertificateRenewalFailed' // The member keeps using its current certificate.
+  | 'OptionIgnored' // --name or --peer-url differs from the existing member's.
   | 'PeerURLNotUpdated' // The cluster still lists the member's previous peer URL.
 
 export type JoinEvent =

@@ -86,6 +86,11 @@ t.test('on a three-host cluster', async t => {
     await second.mustRun('mv member.json /var/lib/etcd')
   })
 
+  await t.test('install warns that an existing member keeps its name', async t => {
+    t.match(await install(second, 'member --name=other'), { code: 0, output: /ignoring --name:/ })
+    t.notMatch((await install(second, 'member --defaults')).output, /ignoring/)
+  })
+
   await t.test('an explicit etcd binary is recorded even if it is on the PATH', async t => {
     const result = await install(second, 'member --dry-run', 'LOCKKEEPER_ETCD_BINARY=/usr/bin/etcd')
     t.match(result, { last: { changed: true } })
