@@ -1,6 +1,6 @@
 /** Derives findings from a cluster view for `status`, `doctor` and the status page. */
 import {
-  explainForeignPeer, foreignPeerRemediation, hasNoContact, noContactRemediation
+  explainForeignPeer, explainProlongedNoContact, foreignPeerRemediation, hasNoContact, noContactRemediation
 } from '../admission/rules/diagnosis.ts'
 import { FOREIGN_PEER_GRACE_MS } from '../admission/rules/plan.ts'
 import type { Policy } from '../admission/rules/policy.ts'
@@ -140,7 +140,8 @@ function diagnosePeerConnections ({ members }: ClusterView): Finding[] {
 /** Reports learners that are failing or are taking unusually long, because they block all other joins. */
 function diagnosePendingLearners (view: ClusterView, policy: Policy, nowMs: number): Finding[] {
   return pendingMembers(view).filter(({ isLearner }) => isLearner).flatMap(learner => {
-    const cause = explainPending(view, learner)
+    // A command has only just started observing the learner, so it cannot tell how long there has been no contact.
+    const cause = hasNoContact(learner) ? explainProlongedNoContact(learner) : explainPending(view, learner)
     if (cause === undefined || !needsAttention(view, learner, nowMs)) return []
     const message = `${displayName(view, learner)} was admitted but is not a voter yet: ${cause}.`
     if (view.lock === undefined && view.replicas.length === 0) {

@@ -17,7 +17,11 @@ export function hasNoContact (member: ObservedMember): boolean {
 
 /** Gives the possible causes of {@link hasNoContact}. */
 export function explainNoContact (member: ObservedMember): string {
-  if (member.unreachableForMs < NORMAL_STARTUP_MS) return 'the member has not started'
+  return member.unreachableForMs < NORMAL_STARTUP_MS ? 'the member has not started' : explainProlongedNoContact(member)
+}
+
+/** Gives the possible causes of {@link hasNoContact} once a normal start would have finished. */
+export function explainProlongedNoContact (member: ObservedMember): string {
   return `the member has not started, or ${formatPeerPort(member)} is blocked`
 }
 

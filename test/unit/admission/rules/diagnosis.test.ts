@@ -15,6 +15,11 @@ t.test('names the port for an unresponsive learner, and `k0s reset` only if it m
   t.notMatch(diagnose(learner, { secretHash: 'secret' }), /k0s/)
 })
 
+t.test('suspects the port of a long-pending learner in the first probe of a command', async t => {
+  const learner = unstarted('n', { unreachableForMs: 0 })
+  t.match(diagnose(learner, { addedAt: new Date(0).toISOString() }), /or port 2380 is blocked/)
+})
+
 t.test('reports the grace period for a learner that belongs to another cluster', async t => {
   t.match(diagnose(unstarted('n', { peer: 'foreign' })), /port 2380.*persists for 30s/)
 })
