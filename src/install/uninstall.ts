@@ -11,7 +11,7 @@ import { decideNextStep } from '../member/decide.ts'
 import { findEtcdDataDir } from '../member/directory.ts'
 import { JoinRefusedError } from '../member/errors.ts'
 import { leaveCluster } from '../member/leave.ts'
-import { memberFilePath, readMemberFile } from '../member/state-file.ts'
+import { isMemberDirReserved, memberFilePath, readMemberFile } from '../member/state-file.ts'
 import { isListening } from '../member/urls.ts'
 import { serverFilePath } from '../server/state-file.ts'
 import type { Plan } from './plan.ts'
@@ -91,9 +91,11 @@ export async function planMemberUninstall (force: boolean): Promise<Plan> {
 /** Returns the name of the local member, or undefined if it has never started or has already left. */
 async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
   const member = await readMemberFile(dataDir)
-  if (decideNextStep(hasWal(findEtcdDataDir(dataDir)), member).kind === 'adopt') {
-    throw new UsageError(`cannot leave the cluster: ${memberFilePath(dataDir)} does not describe the member. ` +
-      `Run \`lockkeeper install member\` to recreate it. ${FORCE_HINT}`, { code: 'DataUnidentified' })
+  // The service creates the file when it first starts, so a missing file does not prove that it never joined.
+  if (!isMemberDirReserved(dataDir) || decideNextStep(hasWal(findEtcdDataDir(dataDir)), member).kind === 'adopt') {
+    throw new UsageError(`cannot leave the cluster: ${memberFilePath(dataDir)} is missing or incomplete. Run ` +
+      `\`lockkeeper install member\` to repair it, with --data-dir if the data was moved. ${FORCE_HINT}`,
+    { code: 'DataUnidentified' })
   }
   return member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
 }

@@ -21,7 +21,7 @@ import { findUser, requireUser } from './user.ts'
 /** Entries that identify a directory as a service's data directory. */
 const STATE_FILES: Readonly<Record<ServiceRole, readonly string[]>> = {
   server: ['server.json', 'etcd.json', 'pki/etcd/ca.key'],
-  member: ['member.json', 'member/wal', ...PACKAGE_DATA_DIRS.map(name => `${name}/member/wal`)]
+  member: ['member.json', 'member/wal', ...['etcd', ...PACKAGE_DATA_DIRS].map(name => `${name}/member/wal`)]
 }
 
 /**

@@ -62,8 +62,13 @@ t.test('in a standalone cluster', async t => {
     t.equal(await countVoters(first), 3)
   })
 
-  await t.test('a rerun restores a deleted link to the data directory', async t => {
-    await third.mustRun('systemctl stop etcd; rm /var/lib/etcd; ./lockkeeper install member')
+  await t.test('uninstall does not mistake a deleted link for a member that never joined', async t => {
+    await third.mustRun('systemctl stop etcd; rm /var/lib/etcd')
+    t.match(await third.run('lockkeeper uninstall member --json'), { code: 2, output: /DataUnidentified/ })
+  })
+
+  await t.test('a rerun restores a deleted link to the data directory, and a deleted state file', async t => {
+    await third.mustRun('rm /srv/disk/etcd/member.json; ./lockkeeper install member')
     t.match(await third.mustRun('readlink /var/lib/etcd'), '/srv/disk/etcd')
   })
 
