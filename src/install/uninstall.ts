@@ -76,15 +76,20 @@ export async function planK0sUninstall (): Promise<Plan> {
 /**
  * Plans to remove the member from its cluster, and then to remove its service.
  * @param force skips leaving the cluster
+ * @param timeoutMs limits the wait for the cluster to allow the removal
  * @throws UsageError if no member is installed, or its state file is missing
  */
-export async function planMemberUninstall (force: boolean): Promise<Plan> {
+export async function planMemberUninstall (force: boolean, timeoutMs: number): Promise<Plan> {
   const { dataDir } = SERVICES.member
   const removal = await planRemoval('member', await ensureAbsent(TOKEN_FILE))
   const node = force ? undefined : await withOwnerOf(memberFilePath(dataDir), async () => findNodeToRemove(dataDir))
+  const outcome = node === undefined ? '' : `${node} left the cluster. `
+  const serverHint = await readInstalledSettings('server') === undefined
+    ? ''
+    : ' If the server on this host connects to this member, run `lockkeeper uninstall server` too.'
   return {
-    steps: node === undefined ? removal : [leaveStep(node, dataDir), ...removal],
-    summarize: async () => (node === undefined ? '' : `${node} left the cluster. `) + describeRemoval('member')
+    steps: node === undefined ? removal : [leaveStep(node, dataDir, Math.min(timeoutMs, LEAVE_TIMEOUT_MS)), ...removal],
+    summarize: async () => outcome + describeRemoval('member') + serverHint
   }
 }
 
@@ -100,11 +105,12 @@ async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
   return member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
 }
 
-function leaveStep (node: string, dataDir: string): Step {
+function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
   return applyStep(`remove ${node} from the cluster`, async ({ onRollback }) => {
-    const result = await withOwnerOf(memberFilePath(dataDir), async () => leaveCluster(dataDir, LEAVE_TIMEOUT_MS))
+    const result = await withOwnerOf(memberFilePath(dataDir), async () => leaveCluster(dataDir, timeoutMs))
     if (result.kind === 'refuse' || result.kind === 'wait') {
-      const message = `${result.detail}. ${FORCE_HINT}`
+      const startHint = result.reason === 'EtcdUnreachable' ? 'If the member is stopped, start it first. ' : ''
+      const message = `${result.detail}. ${startHint}${FORCE_HINT}`
       throw result.kind === 'refuse'
         ? new JoinRefusedError(result.reason, message)
         : new LockkeeperError(message, { code: result.reason })

@@ -34,6 +34,6 @@ function uninstallMemberCommand (): Command {
     .option('--force', 'uninstall the service without leaving the cluster')
     .action(async (flags: InstallerFlags & { readonly force?: true }) => runInstaller(flags, async () => {
       const { planMemberUninstall } = await import('../../install/uninstall.ts')
-      return planMemberUninstall(flags.force === true)
+      return planMemberUninstall(flags.force === true, flags.timeout)
     }))
 }
