@@ -17,7 +17,7 @@ import { mayGrantAccess, requireAccess } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
 import { inspectMemberData } from './preflight/data.ts'
 import type { ExistingData } from './preflight/data.ts'
-import { checkAdoptable, checkCanJoin, checkSameCluster } from './preflight/join.ts'
+import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } from './preflight/join.ts'
 import { requireDataNotInUse } from './preflight/running.ts'
 import { checkDropIn, requireOwnUnit } from './preflight/unit.ts'
 import { loadEtcdOptions } from './quorum.ts'
@@ -102,13 +102,15 @@ async function runPreflight (
 ): Promise<void> {
   const { flags: { name, peerUrl, certDir, moveAside }, etcdFlags, dataDir, token, dryRun } = request
   const dropIns = await readDropIns(SERVICE)
-  const files = listFiles(certDir, parseExtraFlags(etcdFlags))
+  const extraFlags = parseExtraFlags(etcdFlags)
+  const files = listFiles(certDir, extraFlags)
   // The service will own the files in its data directory.
   const outsideFiles = files.filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
   await runChecks([
     async () => {
       await (token === undefined ? requireDataOrToken(existing) : checkSameCluster(existing, token, context))
-      checkAdoptable({ dataDir, name, peerUrl }, existing, files.length > 0)
+      await checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
+      checkAdoptable(dataDir, existing, files.length > 0)
     },
     ...mayGrantAccess(dropIns) ? [] : outsideFiles.map(path => async () => requireAccess(path, SERVICE_USER)),
     ...dropIns.map(dropIn => async () => checkDropIn('member', dropIn, SERVICE_USER)),

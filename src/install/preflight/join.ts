@@ -3,8 +3,12 @@ import { existsSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { findEquivalentUrl } from '../../admission/address-aliases.ts'
+import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import { resolveHost } from '../../lib/dns.ts'
 import { hasErrorCode } from '../../lib/errors.ts'
 import { releasePreferredPorts } from '../../lib/free-port.ts'
+import { isLocalPeerUrl } from '../../member/address-change.ts'
 import { memberCaFiles } from '../../member/certificates.ts'
 import type { JoinContext } from '../../member/context.ts'
 import { JoinError, MemberUsageError } from '../../member/errors.ts'
@@ -70,22 +74,37 @@ export async function checkSameCluster (
 }
 
 /**
+ * Checks that --name and --peer-url match the existing member. The service would ignore other values at first, and
+ * then be unable to replace its own member after data loss.
+ * @throws MemberUsageError
+ */
+export async function checkSameIdentity (
+  options: Pick<JoinContext, 'dataDir' | 'name' | 'peerUrl' | 'extraFlags'>, { state, stored }: ExistingData
+): Promise<void> {
+  if (stored === undefined) return
+  const { peerUrl, extraFlags } = options
+  const registeredUrls = stored.peerUrls.map(normalizePeerUrl)
+  // A joined member may have moved to a new address, or may have replaced a voter under an alias of its URL.
+  const mayDiffer = state !== undefined && peerUrl !== undefined && (
+    !registeredUrls.some(url => isLocalPeerUrl(url, extraFlags)) ||
+    await findEquivalentUrl(registeredUrls, normalizePeerUrl(peerUrl), resolveHost) !== undefined)
+  checkIdentity({ ...options, peerUrl: mayDiffer ? undefined : peerUrl }, stored)
+}
+
+/**
  * Checks that a member created by another tool can be adopted. The member may still be running.
  * @param hasCertificates whether the options name any certificates
  * @throws MemberUsageError
  */
-export function checkAdoptable (
-  options: Pick<JoinContext, 'dataDir' | 'name' | 'peerUrl'>, { state, stored }: ExistingData, hasCertificates: boolean
-): void {
+export function checkAdoptable (dataDir: string, { state, stored }: ExistingData, hasCertificates: boolean): void {
   if (state !== undefined || stored === undefined) return
-  checkIdentity(options, stored)
   // Adopting a cluster's only member requires a server to confirm the cluster ID, which fails once that member stops.
   if (stored.otherPeerUrls.length === 0) {
     throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt ${stored.name}: it is the only member of its ` +
       'cluster. Keep it running, and first add members on other hosts (see docs/existing-etcd.md)')
   }
   const usesTls = stored.peerUrls[0]?.startsWith('https:') === true
-  if (!usesTls || hasCertificates || existsSync(memberCaFiles(options.dataDir).cert)) return
+  if (!usesTls || hasCertificates || existsSync(memberCaFiles(dataDir).cert)) return
   throw new MemberUsageError('CertificateRequired', `cannot adopt ${stored.name}: it uses peer TLS. ` +
     'Set --cert-dir to the directory with its certificates')
 }

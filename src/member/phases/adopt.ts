@@ -54,7 +54,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
 }
 
 /**
- * Checks that --name and --peer-url, if given, match the data to adopt.
+ * Checks that --name and --peer-url, if given, match the existing data.
  * @throws MemberUsageError with the code `IdentityMismatch`
  */
 export function checkIdentity (
@@ -63,7 +63,7 @@ export function checkIdentity (
   const nameMatches = name === undefined || name === stored.name
   const urlMatches = peerUrl === undefined || stored.peerUrls.some(url => isSamePeerUrl(url, peerUrl))
   if (nameMatches && urlMatches) return
-  throw new MemberUsageError('IdentityMismatch', `cannot adopt the etcd data in ${dataDir}: ` +
+  throw new MemberUsageError('IdentityMismatch', `cannot use the etcd data in ${dataDir}: ` +
     `it belongs to ${stored.name} at ${stored.peerUrls.join(', ')}. ` +
     'Omit --name and --peer-url to run that member, or use a different --data-dir')
 }

@@ -86,11 +86,6 @@ t.test('on a three-host cluster', async t => {
     await second.mustRun('mv member.json /var/lib/etcd')
   })
 
-  await t.test('install warns that an existing member keeps its name', async t => {
-    t.match(await install(second, 'member --name=other'), { code: 0, output: /ignoring --name:/ })
-    t.notMatch((await install(second, 'member --defaults')).output, /ignoring/)
-  })
-
   await t.test('an explicit etcd binary is recorded even if it is on the PATH', async t => {
     const result = await install(second, 'member --dry-run', 'LOCKKEEPER_ETCD_BINARY=/usr/bin/etcd')
     t.match(result, { last: { changed: true } })
@@ -98,6 +93,7 @@ t.test('on a three-host cluster', async t => {
 
   await t.test('preflight rejects invalid options', async t => {
     t.match(await install(second, 'member -- --snapshot-cuont=5'), { last: { code: 'EtcdFlagInvalid' } })
+    t.match(await install(second, 'member --name=other'), { code: 2, last: { code: 'IdentityMismatch' } })
     t.match(await second.run('./lockkeeper install member --cert-dir=/nowhere'), { code: 2, output: /\/nowhere/ })
     t.match(await first.run('./lockkeeper install server --etcd-ca=/no'), { code: 2, output: /--etcd-endpoints/ })
     t.equal(await first.mustRun('lockkeeper health'), 'ok\n')

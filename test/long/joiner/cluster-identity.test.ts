@@ -31,6 +31,11 @@ t.test('adopts the data of a stopped member unless the token or name conflicts w
   t.has(await joiner.waitForEvent('voter'), { node: 'm3', members: 3 })
   t.has(joiner.events('adopted'), [{ node: 'm3' }])
   t.same(await listMemberIds(), memberIds)
+
+  await joiner.stop()
+  const renamed = startJoiner(t, dataDirFlag, '--name=m9')
+  t.has(await renamed.waitForEvent('voter'), { node: 'm3' }, 'an outdated option does not prevent a restart')
+  t.has(renamed.events('warning'), [{ code: 'OptionIgnored' }])
 })
 
 t.test('--move-aside replaces the data of a different cluster, and never matches the new member', async t => {

@@ -1,10 +1,11 @@
 import t from 'tap'
 import type { ObservedMember } from '../../../src/admission/rules/types.ts'
 import { runChecks } from '../../../src/install/preflight/checks.ts'
-import { checkAdoptable } from '../../../src/install/preflight/join.ts'
+import { checkAdoptable, checkSameIdentity } from '../../../src/install/preflight/join.ts'
 import { checkDropIn } from '../../../src/install/preflight/unit.ts'
 import { assessRestart } from '../../../src/install/quorum.ts'
 import { UsageError } from '../../../src/lib/errors.ts'
+import { parseExtraFlags } from '../../../src/member/config.ts'
 import { dead, learner, view, voter } from '../../support/views.ts'
 
 const check = async (text: string): Promise<void> => checkDropIn('member', { path: 'old.conf', text }, 'lockkeeper')
@@ -30,15 +31,28 @@ t.test('accepts drop-ins that only tune the service', async t => {
 })
 
 t.test('rejects an adoption that would fail only after the old etcd has been stopped', async t => {
-  const adopt = (otherPeerUrls: string[][], hasCertificates: boolean, name?: string) => (): void => {
+  const adopt = (otherPeerUrls: string[][], hasCertificates: boolean) => (): void => {
     const stored = { id: '1', clusterId: '2', name: 'a', peerUrls: ['https://a:2380'], clientUrls: [], otherPeerUrls }
     const existing = { state: undefined, moveAsideId: '1', stored, packageDir: undefined, isEmpty: false }
-    checkAdoptable({ dataDir: '/missing', name }, existing, hasCertificates)
+    checkAdoptable('/missing', existing, hasCertificates)
   }
   t.throws(adopt([], true), { code: 'ClusterUnconfirmed' })
   t.throws(adopt([['https://b:2380']], false), { code: 'CertificateRequired' })
-  t.throws(adopt([['https://b:2380']], true, 'other'), { code: 'IdentityMismatch' })
   t.doesNotThrow(adopt([['https://b:2380']], true))
+})
+
+t.test('rejects a --name or --peer-url that the existing member would ignore', async t => {
+  const check = async (url: string, options: { name?: string, peerUrl?: string }): Promise<void> => {
+    const stored = { id: '1', clusterId: '2', name: 'a', peerUrls: [url], clientUrls: [], otherPeerUrls: [] }
+    const state = { node: 'a', peerUrl: url, clientUrl: url, phase: 'joined' } as const
+    const existing = { state, moveAsideId: '1', stored, packageDir: undefined, isEmpty: false }
+    return checkSameIdentity({ dataDir: '/missing', extraFlags: parseExtraFlags([]), ...options }, existing)
+  }
+  const localUrl = 'https://127.0.0.1:2380'
+  await t.rejects(check(localUrl, { name: 'other' }), { code: 'IdentityMismatch' })
+  await t.rejects(check(localUrl, { peerUrl: 'https://127.0.0.1:2390' }), { code: 'IdentityMismatch' })
+  await t.resolves(check('https://localhost:2380', { name: 'a', peerUrl: localUrl }), 'an alias')
+  await t.resolves(check('https://198.51.100.1:2380', { peerUrl: localUrl }), 'a new address')
 })
 
 t.test('reports every failed check, and keeps the code of a single failure', async t => {
