@@ -42,7 +42,7 @@ export type JoinEvent =
   /** etcd was started as a child process. */
   | { readonly kind: 'started', readonly pid: number, readonly dataDir: string }
   /** The environment file was written, and the service manager can start etcd. */
-  | { readonly kind: 'prepared', readonly node: string, readonly etcdEnvFile: string }
+  | { readonly kind: 'prepared', readonly node: string, readonly etcdEnvFile: string, readonly isNewMember: boolean }
   /** This host no longer has the address of the member's registered peer URL. */
   | { readonly kind: 'peer-url-changed', readonly node: string, readonly from: string, readonly to: string }
   /** The client URL changed, for example because another process is using the previous port. */

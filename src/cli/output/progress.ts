@@ -74,8 +74,8 @@ const FORMATTERS: { readonly [Kind in EventKind]: (event: Extract<JoinEvent, { k
   'adopted': ({ node, memberId, peerUrl }) => `adopted the existing data of ${node} (member ${memberId} at ${peerUrl})`,
   'admitted': ({ memberId }) => `admitted as member ${memberId}`,
   'started': ({ pid, dataDir }) => `started etcd (PID ${pid}, data in ${dataDir})`,
-  'prepared': ({ node, etcdEnvFile }) => `wrote the etcd configuration for ${node} to ${etcdEnvFile}. ` +
-    'A new member must start within a few minutes (the server\'s --start-timeout)',
+  'prepared': ({ node, etcdEnvFile, isNewMember }) => `wrote the etcd configuration for ${node} to ${etcdEnvFile}` +
+    (isNewMember ? '. A new member must start within a few minutes (the server\'s --start-timeout)' : ''),
   'peer-url-changed': ({ node, from, to }) => `this host's address changed; moving ${node} from ${from} to ${to}`,
   'client-url-changed': ({ from, to }) => `client URL changed from ${from} to ${to}`,
   'voter': ({ node, members, clientUrl }) =>

@@ -44,7 +44,7 @@ export function createSystemdRunner (dataDir: string, onEvent: JoinEventListener
         return { kind: 'removed', wasVoter: !await wasNeverPromoted(config.etcdDataDir, member.memberId ?? '') }
       }
       await writeEnvFile(etcdEnvFile, renderFlags(config))
-      onEvent({ kind: 'prepared', node: member.node, etcdEnvFile })
+      onEvent({ kind: 'prepared', node: member.node, etcdEnvFile, isNewMember: config.initialCluster !== undefined })
       if (hasNewPeerUrl) onEvent(stalePeerUrlWarning(member))
       return { kind: 'delegated' }
     }
