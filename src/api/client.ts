@@ -1,10 +1,15 @@
-/** A typed HTTPS client for the join API. It trusts only the token's CA and does not follow redirects. */
+/**
+ * A typed HTTPS client for the join API. It fails over between the token's servers, trusts only the token's CA, and
+ * does not follow redirects.
+ */
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
+import type { Socket } from 'node:net'
 import { LockkeeperError } from '../lib/errors.ts'
 import { urlHost } from '../lib/net.ts'
 import { clientContext, expectHost } from '../pki/tls.ts'
+import { listServers } from '../tokens/join-token.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 import { decodeCertificate, decodeDryRun, decodeJoin, decodeProblem } from './decode.ts'
 import type { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './decode.ts'
@@ -15,6 +20,12 @@ const MEMBERS_PATH = '/etcd/members'
 const RESPONSE_TIMEOUT_MS = 20_000
 /** Kept short so that an unreachable server barely delays a member's restart. */
 const SIGN_TIMEOUT_MS = 5_000
+/** Limits the TCP and TLS handshakes if there is another server to try. Allows for one lost SYN. */
+const FAILOVER_CONNECT_TIMEOUT_MS = 2_500
+/** TCP keep-alive detects a server whose host dies during a long poll. */
+const KEEPALIVE_DELAY_MS = 2_000
+/** These reasons may apply to one server only, for example because its member is down or partitioned. */
+const SERVER_SPECIFIC_REASONS = ['EtcdUnreachable', 'NoQuorum', 'TokenStoreUnavailable']
 /** A typical response, with a member list and two CAs, is a few thousand characters long. */
 const MAX_BODY_LENGTH = 1024 * 1024
 const MAX_DETAIL_LENGTH = 500
@@ -80,9 +91,8 @@ export async function deleteMember (token: JoinToken, memberId: string, options:
  * @throws ApiConnectionError
  */
 export async function postCsr (credentials: JoinToken, csr: string): Promise<ApiResponse<CertificateBody>> {
-  const signal = AbortSignal.timeout(SIGN_TIMEOUT_MS)
-  const payload = { request: csr }
-  return send(credentials, { signal, method: 'POST', path: '/certificates', payload }, decodeCertificate)
+  const request = { method: 'POST', path: '/certificates', payload: { request: csr } } as const
+  return send(credentials, { ...request, attemptTimeoutMs: SIGN_TIMEOUT_MS }, decodeCertificate)
 }
 
 /** Formats a response as `Reason: detail`. The detail is truncated and reduced to one line of printable text. */
@@ -99,16 +109,59 @@ export function parseRetryAfterMs (header: string | undefined, nowMs: number = D
   return Number.isNaN(dateMs) ? undefined : Math.max(0, dateMs - nowMs)
 }
 
-interface ApiRequest extends RequestOptions {
+interface ApiRequest extends Partial<RequestOptions> {
   readonly method: 'POST' | 'DELETE'
   readonly path: string
   readonly payload?: JoinRequestBody | CertificateRequestBody
+  /** Limits the total time spent on each server. Applies only without `signal`. */
+  readonly attemptTimeoutMs?: number
 }
 
+/** When each server last failed, on the `performance.now()` clock. Later requests try those servers last. */
+const failedAtMs = new Map<string, number>()
+
+/**
+ * Sends a request to one server after another, until one can handle it. All requests are idempotent, so failing over
+ * is safe even if a server applied the request and its response was lost.
+ * @returns the response of that server, or else any server's error response
+ * @throws ApiConnectionError if no server responds. The code is `ServerUntrusted` only if it applies to all servers.
+ */
 async function send<Body> (
+  token: JoinToken, request: ApiRequest, decode: (json: unknown) => Body
+): Promise<ApiResponse<Body>> {
+  const servers = listServers(token).sort((a, b) => (failedAtMs.get(a) ?? 0) - (failedAtMs.get(b) ?? 0))
+  const errors = new Map<string, ApiConnectionError>()
+  let errorResponse: ApiResponse<Body> | undefined
+  for (const server of servers) {
+    try {
+      const response = await sendTo({ ...token, server }, request, decode, servers.length > 1)
+      if (!isServerSpecific(response)) return response
+      errorResponse ??= response
+    } catch (error) {
+      if (!(error instanceof ApiConnectionError) || request.signal?.aborted === true) throw error
+      errors.set(server, error)
+    }
+    failedAtMs.set(server, performance.now())
+  }
+  if (errorResponse !== undefined) return errorResponse
+  throw combineErrors(listServers(token).flatMap(server => errors.get(server) ?? []))
+}
+
+/** A 5xx response without a reason comes from a load balancer that has no healthy backend. */
+function isServerSpecific ({ status, problem: { reason } }: ApiResponse): boolean {
+  return status >= 500 && (reason === undefined || SERVER_SPECIFIC_REASONS.includes(reason))
+}
+
+function combineErrors (errors: readonly ApiConnectionError[]): ApiConnectionError {
+  const code = errors.every(error => error.code === 'ServerUntrusted') ? 'ServerUntrusted' : 'ServerUnreachable'
+  return new ApiConnectionError(errors.map(({ message }) => message).join('; '), { code, cause: errors[0]?.cause })
+}
+
+async function sendTo<Body> (
   { server, ca, bearer }: JoinToken,
-  { method, path, payload, waitSeconds = 0, signal }: ApiRequest,
-  decode: (json: unknown) => Body
+  { method, path, payload, waitSeconds = 0, signal, attemptTimeoutMs }: ApiRequest,
+  decode: (json: unknown) => Body,
+  canFailOver: boolean
 ): Promise<ApiResponse<Body>> {
   const url = new URL(`${server.replace(/(?<!\/)\/+$/, '')}/v1beta1${path}`)
   const request = https.request(url, {
@@ -116,7 +169,7 @@ async function send<Body> (
     secureContext: clientContext({ ca }),
     ...expectHost(urlHost(url)),
     agent: false,
-    signal,
+    signal: signal ?? (attemptTimeoutMs === undefined ? undefined : AbortSignal.timeout(attemptTimeoutMs)),
     timeout: waitSeconds * 1_000 + RESPONSE_TIMEOUT_MS,
     headers: {
       authorization: `Bearer ${bearer}`,
@@ -126,6 +179,7 @@ async function send<Body> (
     }
   } as https.RequestOptions)
   request.on('timeout', () => request.destroy(new Error('timed out')))
+  request.on('socket', socket => { monitorConnection(socket, canFailOver) })
   request.end(payload === undefined ? undefined : JSON.stringify(payload))
   try {
     const [response] = await once(request, 'response') as [IncomingMessage]
@@ -133,6 +187,13 @@ async function send<Body> (
   } catch (error) {
     throw toConnectionError(error, url.host)
   }
+}
+
+function monitorConnection (socket: Socket, canFailOver: boolean): void {
+  socket.once('secureConnect', () => socket.setKeepAlive(true, KEEPALIVE_DELAY_MS))
+  if (!canFailOver) return
+  const timer = setTimeout(() => socket.destroy(new Error('timed out')), FAILOVER_CONNECT_TIMEOUT_MS)
+  for (const event of ['secureConnect', 'close']) socket.once(event, () => { clearTimeout(timer) })
 }
 
 async function readResponse<Body> (

@@ -38,7 +38,7 @@ export async function reconcileAddress (context: JoinContext, member: MemberFile
 
 async function moveToNewAddress (context: JoinContext, member: MemberFile, oldUrl: string): Promise<MemberFile> {
   const { node, clientUrl, server } = member
-  const host = urlHost(context.peerUrl ?? (await listCandidatePeerUrls(server?.url ?? oldUrl))[0] ?? oldUrl)
+  const host = urlHost(context.peerUrl ?? (await listCandidatePeerUrls(server?.urls ?? [oldUrl]))[0] ?? oldUrl)
   const peerUrl = context.peerUrl ?? replaceHost(oldUrl, host)
   context.onEvent({ kind: 'peer-url-changed', node, from: oldUrl, to: peerUrl })
   return { ...member, peerUrl, clientUrl: isLoopback(urlHost(clientUrl)) ? clientUrl : replaceHost(clientUrl, host) }

@@ -38,8 +38,8 @@ export interface MemberFile {
   readonly clusterSettings?: ClusterSettings
   /** Authenticates the member to the join server. See src/tokens/member-secret.ts. */
   readonly secret?: string | undefined
-  /** The join server's URL and PEM CA certificate. */
-  readonly server?: { readonly url: string, readonly ca: string } | undefined
+  /** The server URLs and the PEM CA certificate from the member's token. */
+  readonly server?: { readonly urls: readonly string[], readonly ca: string } | undefined
   /** The endpoint and PEM file paths for local etcd clients. Set just before etcd first starts. */
   readonly etcd?: {
     readonly endpoint: string
@@ -104,8 +104,14 @@ export function withoutMembership ({ node, peerUrl, clientUrl, secret }: MemberF
   return { node, peerUrl, clientUrl, secret, phase: 'intended' }
 }
 
-/** Returns the member's credentials for the join API, or undefined if it was adopted or is not yet admitted. */
-export function memberCredentials ({ server, secret, memberId }: MemberFile): JoinToken | undefined {
-  if (server === undefined || secret === undefined || memberId === undefined) return undefined
-  return { server: server.url, ca: server.ca, bearer: formatMemberToken(memberId, secret) }
+/**
+ * Returns the member's credentials for the join API, or undefined if it was adopted or is not yet admitted.
+ * @param knownServers server URLs that are more recent than those from the token
+ */
+export function memberCredentials (
+  { server, secret, memberId }: MemberFile, knownServers: readonly string[] = []
+): JoinToken | undefined {
+  const [url, ...fallbackServers] = [...knownServers, ...server?.urls ?? []]
+  if (url === undefined || server === undefined || secret === undefined || memberId === undefined) return undefined
+  return { server: url, fallbackServers, ca: server.ca, bearer: formatMemberToken(memberId, secret) }
 }

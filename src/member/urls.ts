@@ -37,13 +37,15 @@ export async function chooseClientUrl (peerUrl: string, previousUrl?: string): P
 
 /**
  * Lists the possible peer URLs of this host, best candidate first.
- * @param serverUrl the join server's URL. The route to it is assumed to reach the other members too.
+ * @param serverUrls the join servers' URLs. The route to a server is assumed to reach the other members too.
  * @param previousUrl the URL from an earlier attempt, preferred in case that attempt succeeded but its response was
  *   lost
- * @throws MemberUsageError if there is no route to the server
+ * @throws MemberUsageError if there is no route to any server
  */
-export async function listCandidatePeerUrls (serverUrl: string, previousUrl?: string): Promise<readonly string[]> {
-  const sourceAddress = await findSourceAddress(serverUrl)
+export async function listCandidatePeerUrls (
+  serverUrls: readonly string[], previousUrl?: string
+): Promise<readonly string[]> {
+  const { serverUrl, sourceAddress } = await findRoute(serverUrls)
   if (isLoopback(sourceAddress)) {
     if (previousUrl !== undefined && isLoopback(urlHost(previousUrl))) return [previousUrl]
     return [formatUrl('https', sourceAddress, await findFreePort())]
@@ -54,6 +56,18 @@ export async function listCandidatePeerUrls (serverUrl: string, previousUrl?: st
   const hosts = addresses.includes(sourceAddress) ? [sourceAddress, ...addresses] : [...addresses, sourceAddress]
   const urls = hosts.map(host => formatUrl('https', host, port))
   return [...new Set(previousUrl === undefined ? urls : [previousUrl, ...urls])]
+}
+
+/** Returns the first server to which there is a route. The name of a server that is gone may no longer resolve. */
+async function findRoute (
+  [serverUrl = '', ...rest]: readonly string[]
+): Promise<{ readonly serverUrl: string, readonly sourceAddress: string }> {
+  try {
+    return { serverUrl, sourceAddress: await findSourceAddress(serverUrl) }
+  } catch (error) {
+    if (rest.length === 0) throw error
+    return findRoute(rest)
+  }
 }
 
 /** Returns the local address of the route to a URL. Connecting a UDP socket selects a route without sending packets. */

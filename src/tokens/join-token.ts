@@ -12,13 +12,18 @@ import { parseToken } from './token.ts'
 const CONTROLLER_USER = 'controller-bootstrap'
 const WORKER_USER = 'kubelet-bootstrap'
 const CONTEXT_NAME = 'k0s'
+const FALLBACK_PREFIX = 'fallback-'
 /** Guards against gzip bombs. Even with a long certificate chain, a kubeconfig is only a few kilobytes. */
 const MAX_KUBECONFIG_BYTES = 256 * 1024
+/** Covers the largest recommended cluster, and bounds the time that a request spends on servers that are down. */
+export const MAX_FALLBACK_SERVERS = 8
 
 export interface JoinToken {
   /** The base URL of the join API, which may include a path prefix. */
   readonly server: string
-  /** The PEM-encoded CA that verifies the server certificate. */
+  /** The base URLs to try if `server` is unavailable. k0s ignores them. */
+  readonly fallbackServers?: readonly string[] | undefined
+  /** The PEM-encoded CA that verifies every server's certificate. */
   readonly ca: string
   /** `<id>.<secret>` */
   readonly bearer: string
@@ -26,12 +31,25 @@ export interface JoinToken {
 
 export type DecodedJoinToken = Result<{ token: JoinToken }>
 
+/** Returns a token's distinct server URLs, in order of preference. */
+export function listServers ({ server, fallbackServers = [] }: Omit<JoinToken, 'ca' | 'bearer'>): string[] {
+  return [...new Set([server, ...fallbackServers.filter(isHttpsUrl)])].slice(0, 1 + MAX_FALLBACK_SERVERS)
+}
+
+function isHttpsUrl (value: unknown): value is string {
+  return typeof value === 'string' && URL.canParse(value) && new URL(value).protocol === 'https:'
+}
+
 /** Encodes a controller join token. Anything in `ca` other than certificates is dropped. */
-export function encodeJoinToken ({ server, ca, bearer }: JoinToken): string {
+export function encodeJoinToken (token: JoinToken): string {
+  const { server, ca, bearer } = token
   const caData = Buffer.from(certificatesOnly(ca)).toString('base64')
+  // No context refers to these entries. They come last, because k0sctl reads the first cluster.
+  const fallbacks = listServers(token).slice(1)
+    .map((url, index) => ({ cluster: { server: url }, name: `${FALLBACK_PREFIX}${index + 1}` }))
   const kubeconfig = {
     'apiVersion': 'v1',
-    'clusters': [{ cluster: { 'certificate-authority-data': caData, server }, name: CONTEXT_NAME }],
+    'clusters': [{ cluster: { 'certificate-authority-data': caData, server }, name: CONTEXT_NAME }, ...fallbacks],
     'contexts': [{ context: { cluster: CONTEXT_NAME, user: CONTROLLER_USER }, name: CONTEXT_NAME }],
     'current-context': CONTEXT_NAME,
     'kind': 'Config',
@@ -47,7 +65,7 @@ export function encodeJoinToken ({ server, ca, bearer }: JoinToken): string {
  */
 export function decodeJoinToken (text: string): DecodedJoinToken {
   const base64 = text.replace(/[\s"']/g, '')
-  if (base64 === '') return invalid('the join token is empty. Run `lockkeeper token create` on the server')
+  if (base64 === '') return invalid('the join token is empty. Run `lockkeeper token create` on any node')
   if (parseToken(base64) !== undefined) {
     return invalid('this is a bearer token (id.secret), not a join token, so it lacks the server URL and CA. ' +
       'Create a join token with `lockkeeper token create --format join`')
@@ -85,9 +103,7 @@ function fromKubeconfig (kubeconfig: unknown): DecodedJoinToken {
 
   const cluster = field(findEntry(kubeconfig, 'clusters', field(context, 'cluster')), 'cluster')
   const server = field(cluster, 'server')
-  if (typeof server !== 'string' || !URL.canParse(server) || new URL(server).protocol !== 'https:') {
-    return invalid('the join token has no https server URL')
-  }
+  if (!isHttpsUrl(server)) return invalid('the join token has no https server URL')
   const caData = field(cluster, 'certificate-authority-data')
   const ca = typeof caData === 'string' ? Buffer.from(caData, 'base64').toString('utf8') : ''
   if (!ca.includes('-----BEGIN CERTIFICATE-----')) {
@@ -97,7 +113,14 @@ function fromKubeconfig (kubeconfig: unknown): DecodedJoinToken {
   if (typeof bearer !== 'string' || parseToken(bearer) === undefined) {
     return invalid('the join token has no bearer token of the form id.secret')
   }
-  return { ok: true, token: { server, ca, bearer } }
+  const fallbackServers = readFallbackServers(kubeconfig)
+  return { ok: true, token: { server, ...fallbackServers.length === 0 ? {} : { fallbackServers }, ca, bearer } }
+}
+
+function readFallbackServers (kubeconfig: unknown): string[] {
+  return Array.from({ length: MAX_FALLBACK_SERVERS }, (_, index) => `${FALLBACK_PREFIX}${index + 1}`)
+    .map(name => field(field(findEntry(kubeconfig, 'clusters', name), 'cluster'), 'server'))
+    .filter(isHttpsUrl)
 }
 
 function invalid (message: string): DecodedJoinToken {

@@ -5,6 +5,7 @@
 import { describeResponse, postDryRun } from '../../api/client.ts'
 import type { DryRunBody } from '../../api/decode.ts'
 import type { JoinRequestBody } from '../../api/schemas.ts'
+import { listServers } from '../../tokens/join-token.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { generateMemberSecret } from '../../tokens/member-secret.ts'
 import { findCertificates } from '../certificates.ts'
@@ -104,7 +105,7 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
     peerUrl,
     clientUrl: await chooseClientUrl(peerUrl, previous?.clientUrl),
     secret: previous?.secret ?? generateMemberSecret(),
-    server: { url: token.server, ca: token.ca },
+    server: { urls: listServers(token), ca: token.ca },
     etcdVersion: undefined // There is no data yet, so any etcd version may run.
   }
   const tls = context.certDir === undefined ? undefined : findCertificates(context.certDir)

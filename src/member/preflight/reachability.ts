@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { postDryRun } from '../../api/client.ts'
 import { serveChallenge } from '../../etcd/probe/challenge.ts'
 import { hasErrorCode } from '../../lib/errors.ts'
+import { listServers } from '../../tokens/join-token.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { listCandidatePeerUrls } from '../urls.ts'
 
@@ -32,7 +33,7 @@ export async function startChallengeListener (listenUrls: readonly string[]): Pr
  * @param previousUrl the peer URL of an earlier attempt
  */
 export async function choosePeerUrl (token: JoinToken, node: string, previousUrl: string | undefined): Promise<string> {
-  const candidates = await listCandidatePeerUrls(token.server, previousUrl)
+  const candidates = await listCandidatePeerUrls(listServers(token), previousUrl)
   // Try both schemes, because only the server can determine whether the cluster uses peer TLS.
   const plainCandidates = candidates.map(url => url.replace(/^https:/, 'http:'))
   const allowedUrls = new Set([...candidates, ...plainCandidates])
@@ -58,7 +59,8 @@ async function tryPeerUrl (
   }
   try {
     const params = { node, peerAddress: url, challenge: listener.challenge }
-    const { status, problem } = await postDryRun(token, params, AbortSignal.timeout(REACHABILITY_TIMEOUT_MS))
+    const signal = AbortSignal.timeout(REACHABILITY_TIMEOUT_MS * listServers(token).length)
+    const { status, problem } = await postDryRun(token, params, signal)
     if (problem.reason === 'BadPeerAddress') return 'bad-address'
     return status === 200 && problem.reason !== 'JoinerUnreachable' ? 'reachable' : 'blocked'
   } catch {

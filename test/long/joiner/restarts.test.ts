@@ -62,7 +62,7 @@ t.test('a member restarted with a new token stores the server\'s new URL', async
   const restarted = startJoiner(t, `--data-dir=${dataDir}`, token)
   t.has(await restarted.waitForEvent('voter'), { node: 'm2' })
   t.match(JSON.parse(await readFile(join(dataDir, 'member.json'), 'utf8')), {
-    server: { url: `https://127.0.0.1:${moved.port}` }
+    server: { urls: [`https://127.0.0.1:${moved.port}`] }
   })
 })
 

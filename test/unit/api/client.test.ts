@@ -1,5 +1,10 @@
+import { once } from 'node:events'
+import { createServer } from 'node:net'
+import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import { describeResponse, parseRetryAfterMs, postDryRun } from '../../../src/api/client.ts'
+import { createCa } from '../../../src/pki/certificates.ts'
+import { freeUrl } from '../../support/free-url.ts'
 import { startStubServer } from '../../support/joiner.ts'
 
 const PARAMS = { node: 'm2', peerAddress: 'https://m2:2380' }
@@ -30,4 +35,38 @@ t.test('describes a response by its detail, its title or its plain text', async 
     const { token } = await startStubServer(t, [[502, body]])
     t.equal(describeResponse(await postDryRun(token, PARAMS, signal)), expected)
   }
+})
+
+t.test('fails over from a server that is down, hangs or has lost quorum, and then prefers the working one', async t => {
+  const hanging = createServer(socket => { t.teardown(() => socket.destroy()) }).listen(0, '127.0.0.1')
+  await once(hanging, 'listening')
+  t.teardown(() => hanging.close())
+  const partitioned = await startStubServer(t, [[503, { reason: 'NoQuorum' }]])
+  const working = await startStubServer(t, [[200, { verdict: 'admit' }], [200, { verdict: 'resume' }]])
+  const hangingUrl = `https://127.0.0.1:${(hanging.address() as AddressInfo).port}`
+  const fallbackServers = [hangingUrl, partitioned.token.server, working.token.server]
+  const token = { ...working.token, server: await freeUrl('https'), fallbackServers }
+
+  t.equal((await postDryRun(token, PARAMS, signal)).body.verdict, 'admit')
+  t.equal((await postDryRun(token, PARAMS, signal)).body.verdict, 'resume')
+  t.equal(partitioned.requests.length, 1)
+})
+
+t.test('does not fail over after a refusal, or a wait that applies to the whole cluster', async t => {
+  for (const [status, reason] of [[401, 'Unauthorized'], [503, 'JoinInProgress']] as const) {
+    const { token } = await startStubServer(t, [[status, { reason }]])
+    const fallback = await startStubServer(t, [])
+    const response = await postDryRun({ ...token, fallbackServers: [fallback.token.server] }, PARAMS, signal)
+    t.equal(response.problem.reason, reason)
+    t.same(fallback.requests, [])
+  }
+})
+
+t.test('reports an untrusted server as permanent only if no other server could become available', async t => {
+  const { token, requests } = await startStubServer(t, [])
+  const untrusting = { ...token, ca: (await createCa('other')).cert }
+  await t.rejects(postDryRun(untrusting, PARAMS, signal), { code: 'ServerUntrusted' })
+  await t.rejects(postDryRun({ ...untrusting, fallbackServers: [await freeUrl('https')] }, PARAMS, signal),
+    { code: 'ServerUnreachable', message: /does not match the join token.*ECONNREFUSED/ })
+  t.same(requests, [], 'the token is never sent to an untrusted server')
 })

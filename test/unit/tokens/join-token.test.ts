@@ -81,3 +81,11 @@ t.test('does not include the secret in error messages', async t => {
 t.test('rejects a gzip bomb', async t => {
   t.match(decodeError(gzipSync(Buffer.alloc(64 * 1024 * 1024)).toString('base64')), 'corrupt')
 })
+
+t.test('lists fallback servers after the cluster that k0s uses', async t => {
+  const token = { ...TOKEN, fallbackServers: ['https://192.0.2.8:9443', 'https://[2001:db8::9]:9443'] }
+  const encoded = encodeJoinToken({ ...token, fallbackServers: [TOKEN.server, 'http://x', ...token.fallbackServers] })
+  t.same(decodeJoinToken(encoded), { ok: true, token }, 'duplicates and URLs without TLS are dropped')
+  const yaml = gunzipSync(Buffer.from(encoded, 'base64')).toString()
+  t.equal(yaml.replace(/- cluster:\n.*\n {2}name: fallback-\d\n/g, ''), k0sYaml().replace('preferences: {}\n', ''))
+})

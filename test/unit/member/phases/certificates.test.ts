@@ -45,7 +45,7 @@ async function setUp (t: Test, ageDays: number) {
     phase: 'joined',
     memberId: 'a',
     secret: 'secret',
-    server: { url: `https://${HOST}:${(server.address() as AddressInfo).port}`, ca: ca.cert },
+    server: { urls: [`https://${HOST}:${(server.address() as AddressInfo).port}`], ca: ca.cert },
     etcd: { endpoint: '', ca: join(pkiDir, 'ca.crt'), ...files }
   }
   const events: JoinEvent[] = []
