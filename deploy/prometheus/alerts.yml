@@ -65,11 +65,20 @@ groups:
 
       - alert: LockkeeperCertificateExpiringSoon
         # Short-lived certificates alert only in the last quarter of their lifetime.
-        expr: (lockkeeper_certificate_expiry_timestamp_seconds - time() < 7 * 86400) and (lockkeeper_certificate_expiry_timestamp_seconds - time()) / (lockkeeper_certificate_expiry_timestamp_seconds - lockkeeper_certificate_start_timestamp_seconds) < 0.25
+        expr: (lockkeeper_certificate_expiry_timestamp_seconds - time() < 7 * 86400) and (lockkeeper_certificate_expiry_timestamp_seconds - time()) / lockkeeper_certificate_lifetime_seconds < 0.25
         labels: { severity: critical }
         annotations:
           summary: The certificate `{{ $labels.certificate }}` of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: Obtain a new certificate from its issuer. The server picks up the new file without a restart. Certificates issued by Lockkeeper are renewed automatically, months before they expire.
+
+      - alert: LockkeeperMemberCertificateExpiringSoon
+        # Certificates are renewed when a third of their lifetime remains. Every server reports every member.
+        expr: (max by (job, member) (lockkeeper_member_certificate_expiry_timestamp_seconds) - time() < 30 * 86400) and (max by (job, member) (lockkeeper_member_certificate_expiry_timestamp_seconds) - time()) / max by (job, member) (lockkeeper_member_certificate_lifetime_seconds) < 0.25
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The certificate of member {{ $labels.member }} expires in {{ $value | humanizeDuration }}
+          description: After it expires, the other members and clients reject new connections to this member. Run `lockkeeper member sync` on its host to renew the certificate or to see why renewal fails. If another tool issued it, renew it with that tool.
 
       - alert: LockkeeperControllerUnprotected
         expr: max by (job) (lockkeeper_k0s_controllers{state="unprotected"}) > 0

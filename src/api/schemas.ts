@@ -168,7 +168,8 @@ export const MemberSummary = Type.Object({
   leader: Type.Boolean(),
   version: nullable(Text),
   dbSize: nullable(Type.Integer({ description: 'The database size in bytes' })),
-  raftLag: nullable(Type.Integer({ description: 'The number of log entries by which the member trails the leader' }))
+  raftLag: nullable(Type.Integer({ description: 'The number of log entries by which the member trails the leader' })),
+  certificateExpiresAt: nullable(Type.String({ description: 'When the peer certificate expires, in RFC 3339 format' }))
 })
 export type MemberSummary = Static<typeof MemberSummary>
 

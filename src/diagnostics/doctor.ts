@@ -23,12 +23,6 @@ export interface MemberFacts {
   readonly hasRoleMismatch?: boolean
 }
 
-export interface CertificateValidity {
-  readonly name: string
-  readonly notBeforeMs: number
-  readonly notAfterMs: number
-}
-
 /** Known etcd bugs that affect membership changes. */
 const KNOWN_BUGS: ReadonlyArray<readonly [since: string, fixedIn: string, Finding['severity'], symptom: string]> = [
   ['3.4.0', '3.4.4', 'error', 'never allows the second member of a cluster to vote (etcd #11633)'],
@@ -48,12 +42,6 @@ const KNOWN_BUGS: ReadonlyArray<readonly [since: string, fixedIn: string, Findin
 const MAX_CLOCK_SKEW_MS = 2_000
 /** The fraction of the quota at which a database is reported as almost full. */
 const QUOTA_USAGE_THRESHOLD = 0.8
-/**
- * A certificate is reported once its remaining lifetime is below both thresholds. Certificates are normally renewed
- * when a third of their lifetime remains.
- */
-const EXPIRY_THRESHOLD_MS = 30 * 24 * 3_600_000
-const EXPIRY_THRESHOLD_FRACTION = 0.25
 const MAX_RECOMMENDED_VOTERS = 7
 
 /** Returns the findings from {@link collectFindings}, plus those on cluster size, member names and etcd versions. */
@@ -157,19 +145,6 @@ export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
       ))
     }
     return findings
-  })
-}
-
-/** Reports certificates that have expired or are overdue for renewal. */
-export function diagnoseCertificates (certificates: readonly CertificateValidity[], nowMs: number): Finding[] {
-  return certificates.flatMap(({ name, notBeforeMs, notAfterMs }) => {
-    const remainingMs = notAfterMs - nowMs
-    if (remainingMs >= Math.min(EXPIRY_THRESHOLD_MS, (notAfterMs - notBeforeMs) * EXPIRY_THRESHOLD_FRACTION)) return []
-    const date = new Date(notAfterMs).toISOString().slice(0, 10)
-    return errorFinding(
-      `${name} ${remainingMs < 0 ? 'expired' : 'expires'} on ${date}.`,
-      'Renew the certificate with its issuer. Running processes reload it automatically.'
-    )
   })
 }
 

@@ -11,7 +11,9 @@ import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
 import type { Alarm, ClusterView, ObservedMember, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
-import { formatDuration } from '../lib/duration.ts'
+import { formatDuration, formatExpiry } from '../lib/duration.ts'
+import { isRenewalOverdue } from '../pki/validity.ts'
+import type { Validity } from '../pki/validity.ts'
 import { formatReplacementTime, reportReplacements } from './replacements.ts'
 
 /** A learner is reported once it has been pending for this long. */
@@ -70,7 +72,8 @@ export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date
     ...diagnosePendingLearners(view, policy, nowMs),
     ...diagnoseUnreachableJoiners(view),
     ...diagnoseRecentEvictions(view, nowMs),
-    ...diagnoseCaMismatch(view)
+    ...diagnoseCaMismatch(view),
+    ...diagnoseMemberCertificates(view, nowMs)
   )
   if (view.pause !== undefined) {
     const { user, reason } = view.pause
@@ -80,6 +83,24 @@ export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date
     findings.push(warningFinding(`Admission is blocked: ${blocker.detail}.`, REASONS.ClusterFull.remediation))
   }
   return findings
+}
+
+/**
+ * Reports a certificate that has expired or is overdue for renewal.
+ * @param label names the certificate at the start of a sentence
+ */
+export function diagnoseCertificate (label: string, validity: Validity, nowMs: number, remediation: string): Finding[] {
+  if (!isRenewalOverdue(validity, nowMs)) return []
+  const expiry = formatExpiry(new Date(validity.notAfterMs).toISOString(), nowMs)
+  return [errorFinding(`${label} ${validity.notAfterMs < nowMs ? 'expired' : 'expires'} on ${expiry}.`, remediation)]
+}
+
+function diagnoseMemberCertificates ({ members }: ClusterView, nowMs: number): Finding[] {
+  const remediation = 'If Lockkeeper issued it, run `lockkeeper member sync` on that host to renew it or to see why ' +
+    'renewal fails. Otherwise renew it with its issuer. etcd needs no restart.'
+  return members.flatMap(member => member.certificate === undefined
+    ? []
+    : diagnoseCertificate(`The peer certificate of ${formatMember(member)}`, member.certificate, nowMs, remediation))
 }
 
 function diagnoseMissingVoter (

@@ -16,7 +16,7 @@ import { reportReplacements } from './replacements.ts'
 /** Returns a member's identity, role and health. */
 export function reportMember (view: ClusterView, member: ObservedMember): MemberSummary {
   const leader = view.members.find(({ id }) => id === view.leader)?.status
-  const { status } = member
+  const { status, certificate } = member
   return {
     id: hexId(member.id),
     name: displayName(view, member),
@@ -30,7 +30,8 @@ export function reportMember (view: ClusterView, member: ObservedMember): Member
     dbSize: status?.dbSizeBytes ?? null,
     raftLag: status === undefined || leader === undefined
       ? null
-      : Math.max(0, Number(leader.raftIndex - status.raftAppliedIndex))
+      : Math.max(0, Number(leader.raftIndex - status.raftAppliedIndex)),
+    certificateExpiresAt: certificate === undefined ? null : new Date(certificate.notAfterMs).toISOString()
   }
 }
 

@@ -33,3 +33,9 @@ export function formatDuration (ms: number): string {
   }
   return text
 }
+
+/** Formats an RFC 3339 UTC timestamp as a date, with the time only if it is less than a day away. */
+export function formatExpiry (timestamp: string, nowMs = Date.now()): string {
+  const isNear = Math.abs(Date.parse(timestamp) - nowMs) < 24 * 3_600_000
+  return isNear ? timestamp.replace(/\.\d+Z$/, 'Z') : timestamp.slice(0, 10)
+}

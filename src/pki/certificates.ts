@@ -4,7 +4,7 @@
  */
 // This import must come first, because @peculiar/x509 needs it at load time.
 import 'reflect-metadata'
-import { createHash, createPrivateKey, KeyObject, webcrypto, X509Certificate } from 'node:crypto'
+import { createHash, createPrivateKey, createPublicKey, KeyObject, webcrypto, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
 import { normalizeHost } from '../lib/net.ts'
@@ -12,14 +12,11 @@ import {
   allowsUsage, CURVES, extractIntermediates, isIssuedBy, permittedBy, subjectKeyId, USAGE_OIDS
 } from './authority.ts'
 import type { Usage } from './authority.ts'
+import { CLOCK_SKEW_MS, DEFAULT_CERT_TTL_MS, readValidity, renewalTimeMs } from './validity.ts'
 
 const DAY_MS = 24 * 3_600_000
 /** Same as k0s and kubeadm. */
 const CA_LIFETIME_MS = 10 * 365 * DAY_MS
-/** Same as k0s and kubeadm. A certificate is renewed in the last third of its lifetime. */
-const LEAF_LIFETIME_MS = 365 * DAY_MS
-/** Certificates are backdated by this much to tolerate clock skew. */
-export const CLOCK_SKEW_MS = 5 * 60_000
 
 const KEY_ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256' } as const
 
@@ -35,6 +32,8 @@ export interface LeafRequest {
   readonly names: readonly string[]
   /** etcd's server certificate needs both usages, because the gRPC gateway connects to etcd as a client. */
   readonly usages: readonly Usage[]
+  /** Defaults to one year. */
+  readonly ttlMs?: number | undefined
 }
 
 /**
@@ -71,11 +70,14 @@ export async function issueCertificate (
   return { cert, key: privateKeyToPem(keys.privateKey) }
 }
 
-/** Generates a key pair and a certificate signing request (PKCS #10). Both results are PEM-encoded. */
+/**
+ * Creates a certificate signing request (PKCS #10). Both results are PEM-encoded.
+ * @param existingKey a PEM key that Lockkeeper generated earlier. By default, a new key is generated.
+ */
 export async function createCsr (
-  names: readonly string[]
+  names: readonly string[], existingKey?: string
 ): Promise<{ readonly request: string, readonly key: string }> {
-  const keys = await generateKeys()
+  const keys = existingKey === undefined ? await generateKeys() : await importKeys(existingKey)
   const request = await x509.Pkcs10CertificateRequestGenerator.create({
     keys,
     signingAlgorithm: { name: 'ECDSA', hash: 'SHA-256' },
@@ -106,7 +108,7 @@ export async function signCertificate (
     signingKey: signer,
     notBefore: new Date(now.getTime() - CLOCK_SKEW_MS),
     // No certificate outlives its CA.
-    notAfter: new Date(Math.min(now.getTime() + LEAF_LIFETIME_MS, notAfter.getTime())),
+    notAfter: new Date(Math.min(now.getTime() + (request.ttlMs ?? DEFAULT_CERT_TTL_MS), notAfter.getTime())),
     signingAlgorithm: { ...signer.algorithm, hash: 'SHA-256' },
     extensions: [
       new x509.BasicConstraintsExtension(false, undefined, true),
@@ -145,21 +147,24 @@ export function validateKeyPair ({ cert, key }: CertifiedKey): string | undefine
 
 /**
  * Determines whether a certificate must be reissued.
- * @param names the subject alternative names that it must contain
+ * @param request the names that it must contain, and the longest time for which it may remain valid
  * @returns the cause, such as "it expires on …"; undefined if no renewal is needed
  */
 export function renewalCause (
   leaf: CertifiedKey,
   ca: string,
-  names: readonly string[],
-  now: Date = new Date()
+  { names, ttlMs = Infinity }: Pick<LeafRequest, 'names' | 'ttlMs'>,
+  nowMs = Date.now()
 ): string | undefined {
   if (validateKeyPair(leaf) !== undefined) return 'it is corrupt'
-  const certificate = new X509Certificate(leaf.cert)
   if (!isIssuedBy(leaf.cert, ca)) return 'it was issued by another CA'
-  const [notBeforeMs, notAfterMs] = [Date.parse(certificate.validFrom), Date.parse(certificate.validTo)]
-  if (now.getTime() > notBeforeMs + (notAfterMs - notBeforeMs) * 2 / 3) return `it expires on ${certificate.validTo}`
-  if (now.getTime() < notBeforeMs) return `it is not valid before ${certificate.validFrom}`
+  const { validFrom, validTo } = new X509Certificate(leaf.cert)
+  const validity = readValidity(leaf.cert)
+  // A certificate that expires together with its CA cannot be extended.
+  const canExtend = validity.notAfterMs !== readValidity(ca).notAfterMs
+  if (canExtend && nowMs >= renewalTimeMs(validity)) return `it expires on ${validTo}`
+  if (nowMs < validity.notBeforeMs) return `it is not valid before ${validFrom}`
+  if (validity.notAfterMs > nowMs + ttlMs + CLOCK_SKEW_MS) return 'the configured lifetime has been shortened'
   const missing = names.filter(name => !isValidForHost(leaf.cert, name)).filter(permittedBy(ca))
   return missing.length === 0 ? undefined : `it is not valid for ${missing.join(', ')}`
 }
@@ -201,6 +206,15 @@ export function subjectAltNames (cert: string): string[] {
 
 async function generateKeys (): Promise<webcrypto.CryptoKeyPair> {
   return await webcrypto.subtle.generateKey(KEY_ALGORITHM, true, ['sign', 'verify'])
+}
+
+async function importKeys (key: string): Promise<webcrypto.CryptoKeyPair> {
+  const spki = createPublicKey(key).export({ type: 'spki', format: 'der' })
+  const pkcs8 = createPrivateKey(key).export({ type: 'pkcs8', format: 'der' })
+  return {
+    publicKey: await webcrypto.subtle.importKey('spki', spki, KEY_ALGORITHM, true, ['verify']),
+    privateKey: await webcrypto.subtle.importKey('pkcs8', pkcs8, KEY_ALGORITHM, true, ['sign'])
+  }
 }
 
 /** Imports a CA's key from PKCS #8, PKCS #1 or SEC 1 PEM. */

@@ -1,8 +1,10 @@
 /** Locally issued leaf certificates, which are stored on disk and reissued when needed. */
+import { createPublicKey } from 'node:crypto'
 import { hostname, networkInterfaces } from 'node:os'
-import { issueCertificate, renewalCause } from './certificates.ts'
+import { isIssuedBy } from './authority.ts'
+import { issueCertificate, renewalCause, signCertificate } from './certificates.ts'
 import type { CertifiedKey, LeafRequest } from './certificates.ts'
-import { PkiError, readPair, writePair } from './files.ts'
+import { PkiError, readPair, writePair, writePublic } from './files.ts'
 import type { KeyPairPaths } from './files.ts'
 
 /**
@@ -10,17 +12,26 @@ import type { KeyPairPaths } from './files.ts'
  * @throws PkiError if it cannot be written
  */
 export async function ensureLeaf (files: KeyPairPaths, ca: CertifiedKey, request: LeafRequest): Promise<CertifiedKey> {
-  let existing: CertifiedKey | undefined
-  try {
-    existing = await readPair(files)
-  } catch (error) {
+  const existing = await readPair(files).catch((error: unknown) => {
     // Unlike a CA, an unusable leaf can safely be replaced.
     if (!(error instanceof PkiError)) throw error
-  }
-  if (existing !== undefined && renewalCause(existing, ca.cert, request.names) === undefined) return existing
-  const issued = await issueCertificate(ca, request)
-  await writePair(files, issued)
+    return undefined
+  })
+  if (existing !== undefined && renewalCause(existing, ca.cert, request) === undefined) return existing
+  const key = findReusableKey(existing, ca.cert)
+  const issued = key === undefined
+    ? await issueCertificate(ca, request)
+    : { cert: await signCertificate(ca, createPublicKey(key), request), key }
+  await (key === undefined ? writePair(files, issued) : writePublic(files.cert, issued.cert))
   return issued
+}
+
+/**
+ * Returns the key to keep when a certificate is renewed by the same CA. etcd rereads both files at every handshake, and
+ * two files cannot be replaced atomically. Keeping the key also makes concurrent renewals safe.
+ */
+export function findReusableKey (existing: CertifiedKey | undefined, caCert: string): string | undefined {
+  return existing !== undefined && isIssuedBy(existing.cert, caCert) ? existing.key : undefined
 }
 
 /** Returns the subject alternative names for this host: its host name, its addresses and `configured`. */

@@ -7,6 +7,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../lib/clock.ts'
 import { errorMessage } from '../lib/errors.ts'
 import type { Logger } from '../lib/logger.ts'
+import { readValidity, renewalTimeMs } from './validity.ts'
 
 const POLL_INTERVAL_MS = 30_000
 /** A partially written bundle can look valid, so a change is applied only after two identical reads. */
@@ -19,6 +20,8 @@ export interface Renewable<T> {
   readonly read: () => Promise<T>
   /** Activates the renewed value. Throws if it is invalid. */
   readonly apply: (renewed: T) => void
+  /** Returns the certificate within a value, so that a short-lived one is polled in time. */
+  readonly certificateOf?: (value: T) => string | Buffer | undefined
 }
 
 /**
@@ -26,7 +29,7 @@ export interface Renewable<T> {
  * @param initial the value that is currently active
  */
 export async function watchRenewals<T> (
-  { description, read, apply }: Renewable<T>,
+  { description, read, apply, certificateOf }: Renewable<T>,
   initial: T,
   clock: Clock,
   logger: Logger,
@@ -39,7 +42,7 @@ export async function watchRenewals<T> (
   let loggedError: string | undefined
   for (;;) {
     const isSettled = lastError === undefined ? isDeepStrictEqual(previous, active) : lastError === loggedError
-    await clock.sleep(isSettled ? POLL_INTERVAL_MS : CONFIRM_DELAY_MS, signal)
+    await clock.sleep(isSettled ? pollDelayMs(certificateOf?.(active)) : CONFIRM_DELAY_MS, signal)
     if (signal.aborted) return
     try {
       const latest = await read()
@@ -61,4 +64,12 @@ export async function watchRenewals<T> (
       lastError = message
     }
   }
+}
+
+/** Polls when the certificate becomes due, and then several more times before it expires. */
+function pollDelayMs (cert: string | Buffer | undefined): number {
+  if (cert === undefined) return POLL_INTERVAL_MS
+  const validity = readValidity(cert)
+  const delayMs = Math.max(renewalTimeMs(validity) - Date.now(), (validity.notAfterMs - Date.now()) / 10)
+  return Math.min(POLL_INTERVAL_MS, Math.max(CONFIRM_DELAY_MS, delayMs))
 }

@@ -63,6 +63,7 @@ export function watchApiCertificate (
   void watchRenewals({
     description: 'the API certificate',
     read: async () => loadApiCertificate(flags, pki, host),
+    certificateOf: ({ cert }) => cert,
     apply (pair) {
       replaceCertificate(server, pair)
       metrics.recordCertificate('api', pair.cert)

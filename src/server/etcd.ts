@@ -48,6 +48,7 @@ export async function openEtcd (
   void watchRenewals({
     description: 'the etcd client certificate',
     read: loadCredentials,
+    certificateOf: ({ credentials }) => credentials.cert,
     apply (renewed) {
       connection.renew(renewed.credentials, renewed.peerCredentials)
       current = renewed

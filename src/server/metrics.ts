@@ -1,10 +1,10 @@
 /** Prometheus metrics. docs/metrics.md is generated from their names and help strings. */
-import { X509Certificate } from 'node:crypto'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from 'prom-client'
 import { JOIN_STEPS } from '../admission/ports.ts'
 import type { JoinStep } from '../admission/ports.ts'
 import type { ViewSource } from '../admission/responses.ts'
+import { displayName } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { PROTECTION_STATES } from '../api/schemas.ts'
 import type { ProtectionStatus } from '../api/schemas.ts'
@@ -12,6 +12,8 @@ import { reportMembers } from '../diagnostics/status-report.ts'
 import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
 import type { EtcdCall } from '../etcd/client/endpoint.ts'
 import type { RouteMetrics } from '../http/deps.ts'
+import { lifetimeMs, readValidity } from '../pki/validity.ts'
+import type { Validity } from '../pki/validity.ts'
 
 /** Covers the maximum hold time of a request. */
 const REQUEST_BUCKETS_SECONDS = [0.01, 0.05, 0.25, 1, 2.5, 5, 8, 10, 30, 60]
@@ -136,22 +138,46 @@ function registerEtcdCallMetrics (registers: Registry[]): () => void {
 function registerCertificateMetrics (registers: Registry[]): Metrics['recordCertificate'] {
   const expiry = new Gauge({
     name: 'lockkeeper_certificate_expiry_timestamp_seconds',
-    help: 'Expiry time of each certificate in use',
+    help: 'Expiry time of each certificate that this server uses',
     labelNames: ['certificate'],
     registers
   })
-  const start = new Gauge({
-    name: 'lockkeeper_certificate_start_timestamp_seconds',
-    help: 'Start of the validity period of each certificate in use',
+  const lifetime = new Gauge({
+    name: 'lockkeeper_certificate_lifetime_seconds',
+    help: 'Total lifetime of each certificate that this server uses',
     labelNames: ['certificate'],
     registers
   })
   return (certificate, pem) => {
     if (pem === undefined) return
-    const { validFrom, validTo } = new X509Certificate(pem)
-    start.set({ certificate }, Date.parse(validFrom) / 1_000)
-    expiry.set({ certificate }, Date.parse(validTo) / 1_000)
+    const validity = readValidity(pem)
+    expiry.set({ certificate }, validity.notAfterMs / 1_000)
+    lifetime.set({ certificate }, lifetimeMs(validity) / 1_000)
   }
+}
+
+function registerMemberCertificateMetrics (registers: Registry[], getView: () => ClusterView | undefined): void {
+  const gauge = (name: string, help: string, readMs: (validity: Validity) => number): void => {
+    new Gauge({
+      name,
+      help,
+      labelNames: ['member'],
+      registers,
+      collect () {
+        this.reset()
+        const view = getView()
+        if (view === undefined) return
+        for (const member of view.members) {
+          if (member.certificate === undefined) continue
+          this.set({ member: displayName(view, member) }, readMs(member.certificate) / 1_000)
+        }
+      }
+    })
+  }
+  gauge('lockkeeper_member_certificate_expiry_timestamp_seconds',
+    'Expiry time of the peer certificate of each reachable member', ({ notAfterMs }) => notAfterMs)
+  gauge('lockkeeper_member_certificate_lifetime_seconds',
+    'Total lifetime of the peer certificate of each reachable member', lifetimeMs)
 }
 
 /** Registers gauges that read the latest view on each scrape. Without a view, their values are omitted. */
@@ -207,5 +233,6 @@ function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'
       for (const alarm of ALARMS) this.set({ alarm }, view.alarms.includes(alarm) ? 1 : 0)
     }
   })
+  registerMemberCertificateMetrics(registers, () => views?.latest())
   return source => { views = source }
 }

@@ -39,7 +39,7 @@ for (const [name, shape] of Object.entries(VALID_SHAPES)) {
     const names = ['127.0.0.1', '::1', 'localhost']
     const leaf = await issueCertificate(ca, { ...MEMBER_PROFILE, names })
     t.ok(isIssuedBy(leaf.cert, ca.cert), 'OpenSSL finds the issuer')
-    t.equal(renewalCause(leaf, ca.cert, names), undefined)
+    t.equal(renewalCause(leaf, ca.cert, { names }), undefined)
     const httpClient = createEtcdHttpClient(leaf)
     t.teardown(httpClient.close)
     t.match(await httpClient.get(member.peerUrl, '/version', TIMEOUT_MS), { status: 200 }, 'etcd accepts the chain')

@@ -55,17 +55,25 @@ const cases: readonly AlertCase[] = [
   }],
   ['LockkeeperAdmissionBypassed', 'inactive', 8, { lockkeeper_members_added_externally_total: '0x4 1x5' }],
   ['LockkeeperPaused', 'firing', 250, { lockkeeper_paused: '1x300' }],
+  ['LockkeeperMemberCertificateExpiringSoon', 'firing', 3, {
+    'lockkeeper_member_certificate_expiry_timestamp_seconds{member="m2"}': '2000000x10',
+    'lockkeeper_member_certificate_lifetime_seconds{member="m2"}': '31536000x10'
+  }],
+  ['LockkeeperMemberCertificateExpiringSoon', 'inactive', 3, {
+    'lockkeeper_member_certificate_expiry_timestamp_seconds{member="short-lived"}': '43200x10',
+    'lockkeeper_member_certificate_lifetime_seconds{member="short-lived"}': '86400x10'
+  }],
   ['LockkeeperCertificateExpiringSoon', 'firing', 1, {
     'lockkeeper_certificate_expiry_timestamp_seconds{certificate="api"}': '86400x10',
-    'lockkeeper_certificate_start_timestamp_seconds{certificate="api"}': '-31536000x10'
+    'lockkeeper_certificate_lifetime_seconds{certificate="api"}': '31536000x10'
   }],
   ['LockkeeperCertificateExpiringSoon', 'inactive', 1, {
     'lockkeeper_certificate_expiry_timestamp_seconds{certificate="short-lived"}': '43200x10',
-    'lockkeeper_certificate_start_timestamp_seconds{certificate="short-lived"}': '-43200x10'
+    'lockkeeper_certificate_lifetime_seconds{certificate="short-lived"}': '86400x10'
   }],
   ['LockkeeperCertificateExpiringSoon', 'inactive', 1, {
     'lockkeeper_certificate_expiry_timestamp_seconds{certificate="api"}': '864000x10',
-    'lockkeeper_certificate_start_timestamp_seconds{certificate="api"}': '-31536000x10'
+    'lockkeeper_certificate_lifetime_seconds{certificate="api"}': '31536000x10'
   }]
 ]
 

@@ -74,6 +74,8 @@ export interface Probe {
   readonly requiresAllVoters?: boolean | undefined
   /** Set if peers would reject the member's certificate. Completes the sentence "its certificate …". */
   readonly tlsError?: string | undefined
+  /** The validity period of the member's peer certificate, in milliseconds since the epoch. */
+  readonly certificate?: { readonly notBeforeMs: number, readonly notAfterMs: number } | undefined
 }
 
 /**

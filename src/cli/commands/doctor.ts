@@ -8,11 +8,11 @@ import type { ProtectionStatus } from '../../api/schemas.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import {
-  diagnoseCertificates, diagnoseCluster, diagnoseDatabase, diagnoseFlags, diagnoseMembers, diagnoseProxy
+  diagnoseCluster, diagnoseDatabase, diagnoseFlags, diagnoseMembers, diagnoseProxy
 } from '../../diagnostics/doctor.ts'
-import type { CertificateValidity, MemberFacts } from '../../diagnostics/doctor.ts'
+import type { MemberFacts } from '../../diagnostics/doctor.ts'
 import { inspectEtcdProcesses, trustedUids } from '../../diagnostics/etcd-processes.ts'
-import { errorFinding, unavailableFinding, warningFinding } from '../../diagnostics/findings.ts'
+import { diagnoseCertificate, errorFinding, unavailableFinding, warningFinding } from '../../diagnostics/findings.ts'
 import type { Finding } from '../../diagnostics/findings.ts'
 import { diagnoseProtection, formatProtection } from '../../diagnostics/protection.ts'
 import { listClientCertificates } from '../../etcd/client/credentials.ts'
@@ -21,6 +21,7 @@ import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/http-clien
 import { EtcdDataError } from '../../etcd/storage/data-file.ts'
 import { readLearners } from '../../etcd/storage/local-member.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
+import { readValidity } from '../../pki/validity.ts'
 import type { ServerFile } from '../../server/state-file.ts'
 import { probeApi } from '../api-probe.ts'
 import type { ApiProbeResult } from '../api-probe.ts'
@@ -35,10 +36,6 @@ const SEVERITY_WIDTH = 'WARNING  '.length
 interface Report {
   readonly findings: readonly Finding[]
   readonly protection: ProtectionStatus | undefined
-}
-
-interface InspectedMember extends MemberFacts {
-  readonly peerCert: Buffer | undefined
 }
 
 /** Creates the `lockkeeper doctor` command. */
@@ -89,7 +86,7 @@ async function runChecks (cluster: Cluster): Promise<Report> {
     const isExplained = protection?.controllers[0]?.state === 'unprotected'
     if (server !== undefined && api?.ok === false && !isExplained) findings.push(apiFinding(server, api.message))
     findings.push(
-      ...diagnoseCertificates(collectCertificates(api, credentials.cert, members), Date.now()),
+      ...checkLocalCertificates(api, credentials),
       ...await checkIssuer(cluster, view),
       ...diagnoseMembers(members),
       ...processFindings
@@ -129,32 +126,26 @@ async function checkIssuer (cluster: Cluster, view: ClusterView | undefined): Pr
   }
 }
 
-/**
- * Returns the validity period of every certificate in use. A certificate with several purposes, such as a self-signed
- * certificate that is also the CA, is listed once.
- */
-function collectCertificates (
-  api: ApiProbeResult | undefined, clientCert: string | Buffer | undefined, members: readonly InspectedMember[]
-): CertificateValidity[] {
-  const byFingerprint = new Map<string, CertificateValidity>()
-  const add = (name: string, cert: string | Buffer | undefined): void => {
-    if (cert === undefined) return
-    const { validFrom, validTo, fingerprint256 } = new X509Certificate(cert)
-    if (byFingerprint.has(fingerprint256)) return
-    byFingerprint.set(fingerprint256, { name, notBeforeMs: Date.parse(validFrom), notAfterMs: Date.parse(validTo) })
-  }
-  if (api?.ok === true) {
-    add('The API certificate', api.cert)
-    add('The API CA certificate', api.ca)
-  }
-  add('The etcd client certificate', clientCert)
-  for (const { name, peerCert } of members) add(`The peer certificate of ${name}`, peerCert)
-  return [...byFingerprint.values()]
+/** Checks this host's certificates. One with several purposes, such as a self-signed one, is reported once. */
+function checkLocalCertificates (api: ApiProbeResult | undefined, { cert }: Cluster['credentials']): Finding[] {
+  const certificates = Object.entries({
+    ...api?.ok === true && { 'The API certificate': api.cert, 'The API CA certificate': api.ca },
+    'The etcd client certificate': cert
+  })
+  const remediation = 'Renew the certificate with its issuer. Running processes reload it automatically.'
+  const seen = new Set<string>()
+  return certificates.flatMap(([label, certificate]) => {
+    if (certificate === undefined) return []
+    const { fingerprint256 } = new X509Certificate(certificate)
+    if (seen.has(fingerprint256)) return []
+    seen.add(fingerprint256)
+    return diagnoseCertificate(label, readValidity(certificate), Date.now(), remediation)
+  })
 }
 
 async function inspectMember (
   member: ObservedMember, clientHttp: EtcdHttpClient, peerHttp: EtcdHttpClient
-): Promise<InspectedMember> {
+): Promise<MemberFacts> {
   const [peerUrl = ''] = member.peerUrls
   const [clientUrl = ''] = member.clientUrls
   const sentAtMs = Date.now()
@@ -164,7 +155,6 @@ async function inspectMember (
   const metrics = member.status && await fetchMetrics(clientHttp, clientUrl, REQUEST_TIMEOUT_MS)
   return {
     name: formatMember(member),
-    peerCert: typeof peerResponse === 'object' ? peerResponse.cert : undefined,
     clockSkewMs: estimateClockSkewMs(peerResponse, sentAtMs, receivedAtMs),
     dbSizeBytes: member.status?.dbSizeBytes,
     hasRoleMismatch: !member.isLearner && metrics?.isLearner === true,

@@ -10,6 +10,7 @@ import type { Finding } from '../../diagnostics/findings.ts'
 import { formatProtection } from '../../diagnostics/protection.ts'
 import { formatReplacementTime } from '../../diagnostics/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportMembers } from '../../diagnostics/status-report.ts'
+import { formatExpiry } from '../../lib/duration.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import { probeApi } from '../api-probe.ts'
@@ -129,14 +130,15 @@ function formatFinding ({ message, remediation }: Finding): string {
 
 /** Formats the member table that `status` and `member list` print. */
 export function formatMemberTable (members: readonly MemberSummary[]): string {
-  const header = ['NAME', 'ROLE', 'HEALTH', 'VERSION', 'DB SIZE', 'RAFT LAG', 'ID', 'PEER URL']
-  const rows = members.map(({ name, role, leader, health, version, dbSize, raftLag, id, peerURLs }) => [
+  const header = ['NAME', 'ROLE', 'HEALTH', 'VERSION', 'DB SIZE', 'RAFT LAG', 'CERT EXPIRY', 'ID', 'PEER URL']
+  const rows = members.map(({ name, role, leader, health, version, dbSize, raftLag, id, peerURLs, ...member }) => [
     name === '' ? '-' : name,
     leader ? 'leader' : role,
     health,
     version ?? '-',
     dbSize === null ? '-' : formatSize(dbSize),
     raftLag === null ? '-' : String(raftLag),
+    member.certificateExpiresAt === null ? '-' : formatExpiry(member.certificateExpiresAt),
     id,
     peerURLs.join(',')
   ])

@@ -9,6 +9,8 @@ import { TLSSocket } from 'node:tls'
 import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../../lib/json.ts'
 import { urlHost } from '../../lib/net.ts'
 import { clientContext, expectHost, isTrustedServer } from '../../pki/tls.ts'
+import { renewalTimeMs } from '../../pki/validity.ts'
+import type { Validity } from '../../pki/validity.ts'
 
 export interface PeerCredentials {
   /** The PEM CA bundle that members use to verify each other. */
@@ -35,6 +37,7 @@ interface EtcdHttpResponse extends ServerCertificate {
 interface ServerCertificate {
   /** The DER-encoded certificate. Undefined over plain HTTP. */
   readonly cert: Buffer | undefined
+  readonly validity?: Validity | undefined
   /** Set if other members would reject the certificate. Completes the sentence "its certificate ...". */
   readonly tlsError: string | undefined
   /** Whether the cause of `tlsError` is that the certificate does not chain to the configured CA. */
@@ -56,6 +59,9 @@ export interface EtcdHttpClient {
 
 /** The largest expected response is `/metrics`, at about 100 kB. A server that sends far more is not etcd. */
 const MAX_RESPONSE_LENGTH = 1024 * 1024
+const MAX_CONNECTION_AGE_MS = 5 * 60_000
+/** Replaces {@link MAX_CONNECTION_AGE_MS} while the server's certificate is due for renewal. */
+const DUE_CONNECTION_AGE_MS = 3_000
 
 /**
  * Creates an HTTP client with keep-alive connections. An untrusted server certificate does not fail a request, so
@@ -120,8 +126,7 @@ function send (
       const { statusCode: status = 0, headers } = response
       const clusterId = /^[0-9a-f]{1,16}$/i.exec(String(headers['x-etcd-cluster-id']))?.[0] ?? ''
       const certificate = await inspectCertificate(response.socket, url, credentials)
-      // Reconnect next time, because a renewed certificate is only presented on a new connection.
-      if (certificate.tlsError !== undefined) request.shouldKeepAlive = false
+      if (mayBeOutdated(certificate, response.socket)) request.shouldKeepAlive = false
       let text = ''
       response.setEncoding('utf8').on('data', (chunk: string) => {
         text += chunk
@@ -134,11 +139,26 @@ function send (
 
 async function inspectCertificate (socket: Socket, url: URL, credentials: PeerCredentials): Promise<ServerCertificate> {
   if (!(socket instanceof TLSSocket)) return { cert: undefined, tlsError: undefined, hasUnknownCa: false }
-  const { raw: cert } = socket.getPeerCertificate()
+  const { raw: cert, valid_from: validFrom, valid_to: validTo } = socket.getPeerCertificate()
+  const [notBeforeMs, notAfterMs] = [Date.parse(validFrom), Date.parse(validTo)]
+  const validity = Number.isNaN(notBeforeMs + notAfterMs) ? undefined : { notBeforeMs, notAfterMs }
   const isTrusted = await isTrustedServer(socket, urlHost(url), credentials)
-  if (isTrusted) return { cert, tlsError: undefined, hasUnknownCa: false }
+  if (isTrusted) return { cert, validity, tlsError: undefined, hasUnknownCa: false }
   const defect = describeDefect(String(socket.authorizationError), url.hostname)
-  return { cert, tlsError: defect ?? 'is signed by an unknown CA', hasUnknownCa: defect === undefined }
+  return { cert, validity, tlsError: defect ?? 'is signed by an unknown CA', hasUnknownCa: defect === undefined }
+}
+
+/** When each connection was first used, on the `performance.now()` clock. */
+const connectedAtMs = new WeakMap<Socket, number>()
+
+/** Reports whether to reconnect for the next request. A renewed certificate is presented only on a new connection. */
+function mayBeOutdated ({ validity, tlsError }: ServerCertificate, socket: Socket): boolean {
+  if (tlsError !== undefined) return true
+  if (validity === undefined) return false
+  const startMs = connectedAtMs.get(socket) ?? performance.now()
+  connectedAtMs.set(socket, startMs)
+  const ageMs = performance.now() - startMs
+  return ageMs >= (Date.now() >= renewalTimeMs(validity) ? DUE_CONNECTION_AGE_MS : MAX_CONNECTION_AGE_MS)
 }
 
 export interface PeerMember {

@@ -13,7 +13,7 @@ import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
 import type { StatusReply } from './status.ts'
 
 /** The result of probing one peer URL. */
-type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError'> & { readonly hasUnknownCa?: boolean }
+type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError' | 'certificate'> & { readonly hasUnknownCa?: boolean }
 
 const UNREACHABLE: PeerProbe = { peer: 'unreachable' }
 /** If a member's peer URLs are in different states, the state listed first wins. */
@@ -56,6 +56,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       disconnectedPeers,
       peer,
       version,
+      certificate: bestProbe.certificate,
       // An unknown CA is inconclusive, because the members may trust more CAs than this server does.
       tlsError: bestProbe.hasUnknownCa === true ? undefined : tlsError,
       requiresAllVoters: version !== undefined && requiresAllVoters(version)
@@ -90,7 +91,8 @@ function parseVersionResponse (response: EtcdHttpResult): PeerProbe {
   const readField = (field: string): string | undefined =>
     new RegExp(`"${field}"\\s*:\\s*"([^"]*)"`).exec(response.text)?.[1]
   const clusterVersion = readField('etcdcluster')
-  const probe = { version: readField('etcdserver'), tlsError: response.tlsError, hasUnknownCa: response.hasUnknownCa }
+  const { tlsError, hasUnknownCa, validity: certificate } = response
+  const probe = { version: readField('etcdserver'), tlsError, hasUnknownCa, certificate }
   if (clusterVersion === undefined) return { peer: 'unidentified', ...probe }
   return { peer: clusterVersion === 'not_decided' ? 'uninitialized' : 'member', ...probe }
 }

@@ -96,10 +96,10 @@ async function assessRenewal (
   try {
     const current = await readPair(files)
     if (current === undefined) return { urgency: 'required', cause: 'the file is missing' }
-    const cause = renewalCause(current, caCert, names)
+    const cause = renewalCause(current, caCert, { names })
     if (cause === undefined) return undefined
     if (validatePeerCertificate(current.cert, peerHost) !== undefined) return { urgency: 'required', cause }
-    return { urgency: renewalCause(current, caCert, [peerHost]) === undefined ? 'optional' : 'due', cause }
+    return { urgency: renewalCause(current, caCert, { names: [peerHost] }) === undefined ? 'optional' : 'due', cause }
   } catch (error) {
     // An unreadable or mismatched key pair is replaced.
     if (error instanceof PkiError) return { urgency: 'required', cause: error.message }

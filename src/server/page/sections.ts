@@ -11,6 +11,7 @@ import { unavailableFinding } from '../../diagnostics/findings.ts'
 import { formatProtection } from '../../diagnostics/protection.ts'
 import { formatReplacementTime } from '../../diagnostics/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportJoins, reportMembers } from '../../diagnostics/status-report.ts'
+import { formatExpiry } from '../../lib/duration.ts'
 import { formatSize } from '../../lib/size.ts'
 
 const MAX_RECENT_JOINS = 12
@@ -107,7 +108,8 @@ function renderMembers (view: ClusterView, { members }: MembershipStatus): strin
     const details = [
       member.version === null ? '' : `etcd ${member.version}`,
       member.dbSize === null ? '' : formatSize(member.dbSize),
-      member.raftLag === null || member.raftLag < 100 ? '' : `${member.raftLag} entries behind`
+      member.raftLag === null || member.raftLag < 100 ? '' : `${member.raftLag} entries behind`,
+      member.certificateExpiresAt === null ? '' : `certificate valid until ${formatExpiry(member.certificateExpiresAt)}`
     ]
     return html`<li class="${member.health} ${member.role}">
   !${renderMemberIcon(member, percent)}

@@ -1,9 +1,9 @@
 import t from 'tap'
 import { hexId } from '../../../src/admission/rules/types.ts'
 import {
-  diagnoseCertificates, diagnoseCluster, diagnoseDatabase, diagnoseFlags, diagnoseMembers, diagnoseProxy,
-  diagnoseVersion
+  diagnoseCluster, diagnoseDatabase, diagnoseFlags, diagnoseMembers, diagnoseProxy, diagnoseVersion
 } from '../../../src/diagnostics/doctor.ts'
+import { collectFindings } from '../../../src/diagnostics/findings.ts'
 import type { Finding } from '../../../src/diagnostics/findings.ts'
 import { dead, policy, unstarted, view, voter } from '../../support/views.ts'
 
@@ -17,12 +17,13 @@ const pause = { user: 'me', reason: 'an upgrade', since: '' }
 const replicas = ['a', 'b'].map(id => ({ id, address: '', version: '', caFingerprint: id }))
 const separateReplicas = replicas.map(replica => ({ ...replica, address: replica.id }))
 const unreachable = [{ node: 'm4', peerAddress: 'https://m4:2380', leaseId: '1' }]
-const certificates = [
+const certificateHolders = [
   { name: 'A', notBeforeMs: -355 * DAY_MS, notAfterMs: 10 * DAY_MS },
   { name: 'B', notBeforeMs: -9 * DAY_MS, notAfterMs: -DAY_MS },
   { name: 'C', notBeforeMs: 0, notAfterMs: 90 * DAY_MS },
-  { name: 'short-lived', notBeforeMs: -DAY_MS / 2, notAfterMs: DAY_MS / 2 }
-]
+  { name: 'short-lived', notBeforeMs: -DAY_MS / 2, notAfterMs: DAY_MS / 2 },
+  { name: 'backdated', notBeforeMs: -340_000, notAfterMs: 20_000 }
+].map(({ name, ...certificate }) => voter(name, { certificate }))
 
 type Case = readonly [findings: readonly Finding[], severities: ReadonlyArray<Finding['severity']>, pattern?: RegExp]
 
@@ -89,7 +90,7 @@ t.test('reports each problem with the expected severity', async t => {
       /m1 is listed as a voter.*#21694/
     ],
     'expiring and expired certificates':
-      [diagnoseCertificates(certificates, 0), ['error', 'error'], /A expires on 1970-01-11.*B expired/s],
+      [collectFindings(view(certificateHolders), policy, 0), ['error', 'error'], /A .*on 1970-01-11.*B .*expired/s],
     'flags that disable safety checks':
       [diagnoseFlags('etcd', new Map([['strict-reconfig-check', '0'], ['max-learners', '3']])), ['error', 'warning']],
     'database with two stale learners': [

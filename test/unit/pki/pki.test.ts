@@ -39,7 +39,7 @@ t.test('issues valid member certificates for IPv4, IPv6 and DNS hosts', async t 
     const { cert, key } = await issueCertificate(ca, { ...MEMBER_PROFILE, names: [peerHost, extraName] })
     t.equal(validatePeerCertificate(cert, peerHost), undefined, peerHost)
     t.equal(validatePeerCertificate(cert, extraName), undefined, extraName)
-    t.equal(renewalCause({ cert, key }, ca.cert, [peerHost, extraName]), undefined)
+    t.equal(renewalCause({ cert, key }, ca.cert, { names: [peerHost, extraName] }), undefined)
   }
 })
 
@@ -52,13 +52,13 @@ t.test('requires renewal if a certificate lacks a name, is near expiry, or has a
   const ca = await createCa('test-ca')
   const leaf = await issueCertificate(ca, SERVER)
   const equivalent = ['LOCALHOST', '0:0:0:0:0:0:0:1']
-  t.equal(renewalCause(leaf, ca.cert, equivalent), undefined, 'names are normalized')
-  t.match(renewalCause(leaf, ca.cert, ['localhost', 'lock.example']), 'not valid for lock.example')
-  t.equal(renewalCause(leaf, ca.cert, [], new Date(Date.now() + 200 * DAY_MS)), undefined)
-  t.match(renewalCause(leaf, ca.cert, [], new Date(Date.now() + 300 * DAY_MS)), 'expires on')
-  t.match(renewalCause(leaf, ca.cert, [], new Date(Date.now() - DAY_MS)), 'not valid before')
-  t.match(renewalCause(leaf, (await createCa('test-ca')).cert, []), 'another CA')
-  t.match(renewalCause({ ...leaf, cert: 'x' }, ca.cert, []), 'corrupt')
+  t.equal(renewalCause(leaf, ca.cert, { names: equivalent }), undefined, 'names are normalized')
+  t.match(renewalCause(leaf, ca.cert, { names: ['localhost', 'lock.example'] }), 'not valid for lock.example')
+  t.equal(renewalCause(leaf, ca.cert, { names: [] }, Date.now() + 200 * DAY_MS), undefined)
+  t.match(renewalCause(leaf, ca.cert, { names: [] }, Date.now() + 300 * DAY_MS), 'expires on')
+  t.match(renewalCause(leaf, ca.cert, { names: [] }, Date.now() - DAY_MS), 'not valid before')
+  t.match(renewalCause(leaf, (await createCa('test-ca')).cert, { names: [] }), 'another CA')
+  t.match(renewalCause({ ...leaf, cert: 'x' }, ca.cert, { names: [] }), 'corrupt')
 })
 
 t.test('rejects a peer certificate that other members would reject', async t => {
@@ -160,7 +160,7 @@ t.test('rejects incomplete or mismatched pairs without overwriting them', async 
 t.test('issues certificates from an RSA CA with a PKCS #1 key, as used by k0s', async t => {
   const ca = await createRsaCa()
   const leaf = await issueCertificate(ca, SERVER)
-  t.equal(renewalCause(leaf, ca.cert, SERVER.names), undefined)
+  t.equal(renewalCause(leaf, ca.cert, { names: SERVER.names }), undefined)
 })
 
 t.test('reuses a valid leaf certificate, and reissues it when a name is added', async t => {
@@ -173,6 +173,33 @@ t.test('reuses a valid leaf certificate, and reissues it when a name is added', 
   t.ok(new X509Certificate(second.cert).checkHost('lock.example'))
   rmSync(files.key)
   t.not((await ensureLeaf(files, ca, SERVER)).cert, second.cert, 'replaces an incomplete pair')
+})
+
+t.test('renews a short-lived certificate in the last third of its lifetime, not counting the backdating', async t => {
+  const ca = await createCa('test-ca')
+  const request = { ...SERVER, ttlMs: 60_000 }
+  const now = new Date()
+  const leaf = await issueCertificate(ca, request, now)
+  t.equal(renewalCause(leaf, ca.cert, request, now.getTime() + 38_000), undefined)
+  t.match(renewalCause(leaf, ca.cert, request, now.getTime() + 40_000), 'expires on')
+  t.match(renewalCause(await issueCertificate(ca, SERVER), ca.cert, request), 'shortened')
+})
+
+t.test('does not keep renewing a certificate that expires together with its CA', async t => {
+  const ca = await createCa('test-ca', new Date(Date.now() - 3_600 * DAY_MS))
+  const leaf = await issueCertificate(ca, SERVER)
+  t.equal(renewalCause(leaf, ca.cert, SERVER, Date.now() + 49 * DAY_MS), undefined)
+})
+
+t.test('keeps the key when it renews a certificate, unless the CA has changed', async t => {
+  const root = t.testdir()
+  const files = { cert: join(root, 'server.crt'), key: join(root, 'server.key') }
+  const ca = await createCa('test-ca')
+  const first = await ensureLeaf(files, ca, SERVER)
+  const renewed = await ensureLeaf(files, ca, { ...SERVER, ttlMs: 60_000 })
+  t.not(renewed.cert, first.cert)
+  t.equal(renewed.key, first.key)
+  t.not((await ensureLeaf(files, await createCa('other-ca'), SERVER)).key, first.key)
 })
 
 t.test('local names include loopback and configured names, without duplicates or link-local addresses', async t => {
