@@ -3,16 +3,18 @@ import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { approveNames } from '../src/admission/certificate-names.ts'
 import { hexId } from '../src/admission/rules/types.ts'
 import { CertificateRequestBody, CertificateResponse } from '../src/api/schemas.ts'
+import { certTtlMs } from '../src/config/settings.ts'
 import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
-import { Problem, requireView } from '../src/http/problems.ts'
+import { Problem } from '../src/http/problems.ts'
 import { describeRoute } from '../src/http/route-schema.ts'
 import { validateCa, validateNameConstraints } from '../src/pki/authority.ts'
 import { MEMBER_PROFILE, signCertificate, subjectAltNames } from '../src/pki/certificates.ts'
 import { parseCsr } from '../src/pki/csr.ts'
 import { localNames } from '../src/pki/leaf.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { resolveHost, caFiles, policy, tls, views }) => {
+const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
+  const { resolveHost, caFiles, policy, settings, tls, readRoster } = deps
   app.post('/v1beta1/certificates', {
     onRequest: requireRole('member'),
     schema: {
@@ -25,19 +27,22 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { resolveHost, ca
     const csr = await parseCsr(request.body.request)
     if (!csr.ok) throw new Problem('BadRequest', `invalid certificate request: ${csr.message}`)
 
-    const view = await requireView(views)
+    // Signing must work without quorum, which may depend on the member whose certificate has expired.
+    const roster = await readRoster()
+    if (roster === undefined) throw new Problem('EtcdUnreachable', 'cannot read the member list')
     const { id } = requireToken(request)
-    const member = view.members.find(candidate => hexId(candidate.id) === id)
+    const member = roster.members.find(candidate => hexId(candidate.id) === id)
     if (member === undefined) throw certificateDenied('the member has been removed. Join again')
     const decision = await approveNames(member, csr.names, {
-      view, peerCidr: policy.peerCidr, localNames: localNames([]), apiNames: subjectAltNames(tls.cert), resolveHost
+      roster, peerCidr: policy.peerCidr, localNames: localNames([]), apiNames: subjectAltNames(tls.cert), resolveHost
     })
     if (decision.kind === 'denied') throw certificateDenied(decision.message)
     const caError = validateCa(ca.cert, MEMBER_PROFILE.usages) ??
       validateNameConstraints(ca.cert, decision.host, '--peer-url')
     if (caError !== undefined) throw certificateDenied(caError)
 
-    const certificate = await signCertificate(ca, csr.publicKey, { ...MEMBER_PROFILE, names: decision.names })
+    const profile = { ...MEMBER_PROFILE, names: decision.names, ttlMs: certTtlMs(settings()) }
+    const certificate = await signCertificate(ca, csr.publicKey, profile)
     request.log.info({ member: id, names: subjectAltNames(certificate) }, 'issued a member certificate')
     return { certificate, ca: ca.cert }
   })

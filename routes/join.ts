@@ -6,6 +6,7 @@ import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.
 import { hexId, memberId, memberIdFromHex, mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest } from '../src/admission/rules/types.ts'
 import { DryRunResponse, JoinQuery, JoinRequestBody, JoinResponse } from '../src/api/schemas.ts'
+import { filterSettings } from '../src/config/settings.ts'
 import { isEntitledToCaKeys, requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { createDisconnectSignal } from '../src/http/disconnect.ts'
@@ -119,7 +120,7 @@ async function readCaMaterial (
 
 /** Returns the verdict and the data for the preflight checks, without adding a member. */
 async function handleDryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDeps): Promise<DryRunResponse> {
-  const { gatekeeper, caFiles, checkIssuer, views } = deps
+  const { gatekeeper, caFiles, checkIssuer, views, isStandalone, serverUrls } = deps
   const { verdict, isAuthoritative, retryAfterSeconds, joinStatus, peerUrls, etcd } = await gatekeeper.dryRun(joiner)
   if (verdict.kind === 'refuse') throw new Problem(verdict.reason, verdict.detail, { joinStatus })
   // Without quorum the cluster's settings are unknown, and the joiner's compatibility checks would pass vacuously.
@@ -135,6 +136,10 @@ async function handleDryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDep
     ...encodeJoinStatus(joinStatus),
     peerUrls,
     etcd,
+    standalone: isStandalone,
+    settings: filterSettings(views.latest()?.settings ?? {}),
+    servers: serverUrls(),
+    caKeys: token.caKeys,
     ca: ca !== undefined,
     certificateError: ca && await checkIssuer(ca, views.latest(), urlHost(joiner.peerAddress))
   }

@@ -8,7 +8,8 @@ import { describeRoute, NoContent } from '../src/http/route-schema.ts'
 import { parseTokenRequest } from '../src/tokens/spec.ts'
 import { isTokenId } from '../src/tokens/token.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, toJoinToken, cancelJoins }) => {
+const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
+  const { tokens, isStandalone, toJoinToken, cancelJoins } = deps
   const onRequest = requireRole('admin')
 
   app.post('/v1beta1/tokens', {
@@ -21,11 +22,13 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { tokens, views, 
     const spec = parseTokenRequest(request.body)
     if ('field' in spec) throw new Problem('BadRequest', `${spec.field}: ${spec.message}`)
     const { id } = requireToken(request)
-    if (spec.caKeys === true && !await isEntitledToCaKeys(request, { tokens, views })) {
+    const wantsCaKeys = spec.caKeys ?? (isStandalone && spec.role === 'controller')
+    const caKeys = wantsCaKeys && await isEntitledToCaKeys(request, deps)
+    if (spec.caKeys === true && !caKeys) {
       throw new Problem('NoCaKeys', `token ${id} does not grant access to the CA keys. ` +
         'Use a token created with `lockkeeper token create --role admin --with-ca-keys`')
     }
-    const created = await tokens.create(spec)
+    const created = await tokens.create({ ...spec, caKeys })
     if (!created.ok) throw storeUnavailable(created.message)
     return reply.status(201).send({
       ...created.info,

@@ -1,6 +1,5 @@
 /** Downloads etcd into the user's cache directory, which `findEtcd` searches. */
 import { execFileSync } from 'node:child_process'
-import { createHash } from 'node:crypto'
 import {
   copyFileSync,
   mkdirSync,
@@ -14,38 +13,11 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { etcdCacheDir, readBinaryVersion } from '../src/etcd/process/binary.ts'
+import { downloadRelease } from '../src/etcd/process/download.ts'
 import { formatVersion } from '../src/etcd/version.ts'
-
-/** The pinned etcd release and the SHA-256 checksums of its archives. */
-export const RELEASE = {
-  version: '3.6.14',
-  baseUrl: 'https://github.com/etcd-io/etcd/releases/download',
-  sha256: {
-    'linux-x64': 'ffe840ff9295808e88cce2794a18a5ac87f12a5203c8314d0bf6aa119b41bac5',
-    'linux-arm64': 'fa1b80565ee6fc2df1ae6f57a508b221f3ecc7d591c317c581cd8281b0842b3e'
-  } as Readonly<Record<string, string>>
-}
 
 /** Long enough to download the package index of a suite (about 10 MB) from any usable mirror. */
 const APT_TIMEOUT_MS = 120_000
-
-/** Downloads and verifies the official release, and returns the path of the binary in `cache`. */
-export async function fetchRelease (cache: string, release = RELEASE): Promise<string> {
-  const platform = `${process.platform}-${process.arch}`
-  const expected = release.sha256[platform]
-  if (expected === undefined) throw new Error(`no release archive is known for ${platform}`)
-  const name = `etcd-v${release.version}-${platform.replace('x64', 'amd64')}`
-  const url = `${release.baseUrl}/v${release.version}/${name}.tar.gz`
-  const response = await fetch(url)
-  if (!response.ok) throw new Error(`cannot download ${url}: status ${response.status}`)
-  const archive = Buffer.from(await response.arrayBuffer())
-  const actual = createHash('sha256').update(archive).digest('hex')
-  if (actual !== expected) throw new Error(`checksum mismatch for ${url}: expected ${expected}, got ${actual}`)
-  return await withTempDir(async directory => {
-    execFileSync('tar', ['-xzf', '-', '-C', directory, `${name}/etcd`], { input: archive, stdio: 'pipe' })
-    return await addToCache(cache, join(directory, name, 'etcd'))
-  })
-}
 
 /**
  * Downloads etcd from a Debian suite through the host's mirror, and returns the path of the binary in `cache`. apt
@@ -108,7 +80,7 @@ export async function fetchEtcd (): Promise<boolean> {
   const cache = etcdCacheDir()
   // Debian sid has the most recent etcd, but may require newer libraries than this host has.
   const sources = {
-    'the release archive': () => fetchRelease(cache),
+    'the release archive': () => downloadRelease(cache),
     'Debian sid': () => fetchDebian(cache, 'sid'),
     'Debian trixie': () => fetchDebian(cache, 'trixie')
   }
@@ -119,7 +91,7 @@ export async function fetchEtcd (): Promise<boolean> {
       return true
     } catch (error) {
       if (!(error instanceof Error)) throw error
-      console.error(`setup: Download failed: ${error.cause instanceof Error ? error.cause.message : error.message}`)
+      console.error(`setup: Download failed: ${error.message}`)
     }
   }
   return false

@@ -65,7 +65,7 @@ export async function buildApp (deps: AppDeps): Promise<FastifyInstance> {
   logRequests(app)
   registerSecurityHeaders(app)
   registerErrorHandlers(app)
-  registerAuthentication(app, deps.tokens, deps.views)
+  registerAuthentication(app, deps)
   await limitAuthFailures(app)
   await registerOpenApi(app)
   const rejectOtherMethods = trackAllowedMethods(app)

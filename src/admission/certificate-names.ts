@@ -4,10 +4,10 @@ import { isLoopback, normalizeHost, urlHost } from '../lib/net.ts'
 import type { HostResolver } from './ports.ts'
 import { validatePeerAddresses } from './rules/peer-url.ts'
 import { isPending } from './rules/types.ts'
-import type { ClusterView, Member } from './rules/types.ts'
+import type { Member, Roster } from './rules/types.ts'
 
 export interface NamingContext {
-  readonly view: ClusterView
+  readonly roster: Roster
   /** `--peer-cidr`; empty allows any address. */
   readonly peerCidr: readonly string[]
   /** The names and addresses of this server's host. */
@@ -24,15 +24,16 @@ export type NameDecision =
 /**
  * Approves the host of the member's peer URL, loopback, and each requested IP address that is within `--peer-cidr` and
  * belongs to no other host. Secondary addresses are needed because etcd matches a peer's source address against its
- * certificate. Other requested names are dropped.
+ * certificate. The member's host name is approved if it is the member's name or resolves to an approved address. Other
+ * requested names are dropped.
  *
  * A member may share a host with another member or a server if it passed the reachability challenge on that host.
  */
 export async function approveNames (
   member: Member, requested: readonly string[], context: NamingContext
 ): Promise<NameDecision> {
-  const { view, peerCidr, resolveHost } = context
-  const record = view.records.get(member.id)
+  const { roster, peerCidr, resolveHost } = context
+  const record = roster.records.get(member.id)
   const [host] = extractHosts(member.peerUrls)
   if (host === undefined) return deny('the member has no valid peer URL. Correct it with `etcdctl member update`')
   if (isPending(member) && record?.evictingAt !== undefined) return deny('the member is being removed. Join again')
@@ -57,7 +58,21 @@ export async function approveNames (
     if (isIP(name) === 0) return name === 'localhost'
     return isLoopback(name) || (!reserved.has(name) && validatePeerAddresses(name, [name], peerCidr) === undefined)
   })
-  return { kind: 'approved', host, names: [host, ...secondary] }
+  const hostName = requested.map(normalizeHost).find(name => isIP(name) === 0 && !isLoopback(name) && name !== host)
+  const approved = [...memberNames, ...secondary]
+  const isOwnName = hostName !== undefined && !reserved.has(hostName) &&
+    await isOwnHostName(hostName, member, approved, context)
+  return { kind: 'approved', host, names: [host, ...secondary, ...isOwnName ? [hostName] : []] }
+}
+
+/** A name that does not resolve on this server is accepted only as the member's own name, without a domain. */
+async function isOwnHostName (
+  name: string, member: Member, approved: readonly string[], { roster, resolveHost }: NamingContext
+): Promise<boolean> {
+  if (!isValidHost(name)) return false
+  const addresses = (await resolveHost(name)).map(normalizeHost)
+  if (addresses.length > 0) return addresses.every(address => !isLoopback(address) && approved.includes(address))
+  return !name.includes('.') && name === normalizeHost(roster.records.get(member.id)?.node ?? member.name)
 }
 
 /**
@@ -65,10 +80,10 @@ export async function approveNames (
  * because they do not identify a host.
  */
 async function listOtherHosts (member: Member, context: NamingContext): Promise<string[][]> {
-  const { view, localNames, apiNames, resolveHost } = context
+  const { roster, localNames, apiNames, resolveHost } = context
   const urlsByHost = [
-    ...view.members.filter(({ id }) => id !== member.id).map(other => [...other.peerUrls, ...other.clientUrls]),
-    ...view.replicas.map(({ address }) => [address])
+    ...roster.members.filter(({ id }) => id !== member.id).map(other => [...other.peerUrls, ...other.clientUrls]),
+    ...roster.replicas.map(({ address }) => [address])
   ]
   const resolved = await Promise.all(urlsByHost.map(extractHosts).map(async names => {
     return [...names, ...(await Promise.all(names.map(resolveHost))).flat()]

@@ -1,5 +1,5 @@
 /** Predicts the outcome of a join request without acquiring the join lock or entering the queue. */
-import { unmapIPv4 } from '../lib/net.ts'
+import { isLoopback, unmapIPv4, urlHost } from '../lib/net.ts'
 import { resolvesToAddress } from './address-aliases.ts'
 import type { AdmissionContext } from './context.ts'
 import { evaluateLatest } from './evaluate.ts'
@@ -36,9 +36,14 @@ export async function dryRun (context: AdmissionContext, unresolved: JoinRequest
     etcd: {
       versions: [...new Set(reachableMembers.flatMap(({ version }) => version ?? []))],
       databaseBytes: Math.max(0, ...reachableMembers.map(({ status }) => status?.dbSizeBytes ?? 0)),
+      servesRemoteClients: reachableMembers.some(({ clientUrls }) => clientUrls.some(isRemoteUrl)),
       ...settings
     }
   }
+}
+
+function isRemoteUrl (url: string): boolean {
+  return URL.canParse(url) && url.startsWith('http') && !isLoopback(urlHost(url))
 }
 
 /**

@@ -132,11 +132,12 @@ export interface MembershipApi {
   moveLeader: (leader: Member, to: MemberId, options: CallOptions) => Promise<EtcdResult<void>>
 }
 
-/** Settings that should match on all members. A setting is undefined if etcd does not report it. */
+/** The etcd flags that must match on all members, as far as a member exposes them. */
 export interface EtcdSettings {
-  readonly quotaBytes?: number | undefined
-  readonly heartbeatMs?: number | undefined
-  readonly electionMs?: number | undefined
+  /** The known values by flag name. */
+  readonly flags: Readonly<Record<string, string>>
+  /** The flags that may be set in the member's environment or configuration file. Any others have etcd's defaults. */
+  readonly unknownFlags: readonly string[]
 }
 
 /** Probes members and joiners directly. Every method resolves within `timeoutMs` and never rejects. */

@@ -13,8 +13,11 @@ type Lenient<T> =
 
 export type ProblemBody = Lenient<Pick<ProblemDetails, 'reason' | 'detail' | 'queue'>>
 export type JoinBody = Lenient<Pick<JoinResponse, 'memberId' | 'clusterId' | 'initialCluster' | 'ca' | 'clusterCa'>>
-export type DryRunBody =
-  Lenient<Pick<DryRunResponse, 'verdict' | 'clusterId' | 'peerUrls' | 'etcd' | 'ca' | 'certificateError'>>
+export type DryRunBody = Lenient<Pick<
+  DryRunResponse,
+  'verdict' | 'clusterId' | 'peerUrls' | 'etcd' | 'standalone' | 'settings' | 'servers' | 'caKeys' | 'ca' |
+  'certificateError'
+>>
 export type CertificateBody = Lenient<CertificateResponse>
 
 /** Decodes the fields that explain an error, or the `wait` verdict of a dry run. */
@@ -44,22 +47,25 @@ function decodeClusterCa (json: unknown): JoinBody['clusterCa'] {
 
 /** Decodes the response to a dry run. */
 export function decodeDryRun (json: unknown): DryRunBody {
-  const { verdict, clusterId, peerUrls, etcd, ca, certificateError }: Unchecked<DryRunResponse> = asObject(json)
-  const { versions, databaseBytes, quotaBytes, heartbeatMs, electionMs }: Unchecked<DryRunResponse['etcd']> =
-    asObject(etcd)
+  const body: Unchecked<DryRunResponse> = asObject(json)
+  const etcd: Unchecked<DryRunResponse['etcd']> = asObject(body.etcd)
   return {
-    verdict: asString(verdict),
-    clusterId: asString(clusterId),
-    peerUrls: Array.isArray(peerUrls) ? peerUrls.map(urls => asStrings(urls) ?? []) : undefined,
+    verdict: asString(body.verdict),
+    clusterId: asString(body.clusterId),
+    peerUrls: Array.isArray(body.peerUrls) ? body.peerUrls.map(urls => asStrings(urls) ?? []) : undefined,
     etcd: {
-      versions: asStrings(versions),
-      databaseBytes: asNumber(databaseBytes),
-      quotaBytes: asNumber(quotaBytes),
-      heartbeatMs: asNumber(heartbeatMs),
-      electionMs: asNumber(electionMs)
+      versions: asStrings(etcd.versions),
+      databaseBytes: asNumber(etcd.databaseBytes),
+      servesRemoteClients: asBoolean(etcd.servesRemoteClients),
+      flags: asTextByName(etcd.flags),
+      unknownFlags: asStrings(etcd.unknownFlags)
     },
-    ca: typeof ca === 'boolean' ? ca : undefined,
-    certificateError: asString(certificateError)
+    standalone: asBoolean(body.standalone),
+    settings: asTextByName(body.settings),
+    servers: asStrings(body.servers),
+    caKeys: asBoolean(body.caKeys),
+    ca: asBoolean(body.ca),
+    certificateError: asString(body.certificateError)
   }
 }
 
@@ -86,4 +92,13 @@ function asNumber (value: unknown): number | undefined {
 
 function asStrings (value: unknown): string[] | undefined {
   return Array.isArray(value) ? value.filter(item => typeof item === 'string') : undefined
+}
+
+function asBoolean (value: unknown): boolean | undefined {
+  return typeof value === 'boolean' ? value : undefined
+}
+
+function asTextByName (value: unknown): Record<string, string> | undefined {
+  if (typeof value !== 'object' || value === null) return undefined
+  return Object.fromEntries(Object.entries(value).filter(([, text]) => typeof text === 'string'))
 }

@@ -25,6 +25,8 @@ const HexId = Type.String({ description: 'An etcd member or cluster ID, in hex',
 const Base64Pem = Type.String({ description: 'A base64-encoded PEM file' })
 const MemberRole = stringEnum(['learner', 'voter'])
 const Reason = stringEnum(Object.keys(REASONS) as ReasonCode[])
+const TextByName = (description: string) =>
+  Type.Unsafe<Readonly<Record<string, string>>>(Type.Object({}, { additionalProperties: Text, description }))
 const Stale = Type.Boolean({ description: 'True if etcd has no quorum, so the data comes from a single member' })
 
 // Joining
@@ -61,7 +63,7 @@ export const JoinQuery = Type.Object({
 export type JoinQuery = Static<typeof JoinQuery>
 
 export const EncodedClusterCa = Type.Object({ key: Base64Pem, cert: Base64Pem, saKey: Base64Pem, saPub: Base64Pem }, {
-  description: 'The cluster CA and service account keys. Requires a token created with `--with-ca-keys`'
+  description: 'The cluster CA and service account keys. Requires a token that grants the CA keys'
 })
 export type EncodedClusterCa = Static<typeof EncodedClusterCa>
 
@@ -113,10 +115,14 @@ export const DryRunResponse = Type.Object({
   etcd: Type.Object({
     versions: readonlyArray(Text, { description: 'The etcd versions that the members run' }),
     databaseBytes: Unsigned,
-    quotaBytes: optional(Unsigned),
-    heartbeatMs: optional(Unsigned),
-    electionMs: optional(Unsigned)
-  }, { description: "The cluster's versions and settings, for compatibility checks. Unknown settings are omitted" }),
+    servesRemoteClients: Type.Boolean({ description: 'True if any member serves clients beyond loopback' }),
+    flags: TextByName('The etcd flags that must match on all members, as read from a running member'),
+    unknownFlags: readonlyArray(Text, { description: 'The flags that the member does not expose' })
+  }, { description: "The cluster's etcd versions and flags, for compatibility checks" }),
+  standalone: Type.Boolean({ description: 'True if Lockkeeper bootstrapped the cluster' }),
+  settings: TextByName('The cluster settings that are stored in etcd'),
+  servers: readonlyArray(Text, { description: 'The URLs of the running servers' }),
+  caKeys: Type.Boolean({ description: 'True if the token grants access to the CA keys' }),
   ca: Type.Boolean({ description: 'True if the joiner can obtain a certificate signed by the etcd CA' }),
   certificateError: optional(Type.String({
     description: 'Present if a certificate signed by the etcd CA would not work. Gives the cause and the fix'
@@ -315,7 +321,10 @@ export const CreateTokenRequestBody = Type.Object({
   })),
   uses: Type.Optional(Type.Integer({ description: 'The maximum number of members that can join with the token' })),
   node: Type.Optional(Type.String({ description: 'Restricts the token to this node' })),
-  caKeys: Type.Optional(Type.Boolean({ description: 'Grants access to the CA keys, which k0s controllers require' })),
+  caKeys: Type.Optional(Type.Boolean({
+    description: 'Grants access to the CA keys, which k0s controllers and servers require. In a standalone cluster, ' +
+      'this is the default for a controller token if the caller has that access too'
+  })),
   description: Type.Optional(Type.String({ maxLength: 500 }))
 })
 

@@ -1,30 +1,30 @@
 /** Direct etcd access for operator commands, which need neither a token nor a running server. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { AdmissionDeps } from '../admission/ports.ts'
-import { DEFAULT_POLICY } from '../admission/rules/policy.ts'
+import { describeOutage } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import { missingVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { ViewCache } from '../admission/view.ts'
 import { parseEtcdAccess } from '../config/etcd-access.ts'
 import type { ClusterFlags } from '../config/options.ts'
+import { resolveSettings, toPolicy } from '../config/settings.ts'
 import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
 import type { PeerCredentials } from '../etcd/probe/http-client.ts'
 import { readK0sUnit } from '../k0s/unit.ts'
-import { readServerFile } from '../server/state-file.ts'
 import type { ServerFile } from '../server/state-file.ts'
 import { CommandError } from './errors.ts'
+import { findLocalNode } from './node.ts'
+import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
-
-/** A server's first start normally takes a few seconds. */
-const FIRST_START_TIMEOUT_MS = 15_000
-const POLL_INTERVAL_MS = 200
 
 export interface ClusterAccess {
   readonly deps: AdmissionDeps
-  /** Undefined if no server has run on this host and the cluster was specified with --etcd-endpoints. */
+  readonly endpoints: readonly string[]
+  /** Undefined if this host has no state, and the cluster was specified with --etcd-endpoints. */
+  readonly node: LocalNode | undefined
+  /** Undefined if no server has run on this host. */
   readonly server: ServerFile | undefined
   readonly credentials: EtcdCredentials
   readonly peerCredentials: PeerCredentials
@@ -32,37 +32,26 @@ export interface ClusterAccess {
 
 export interface Cluster extends ClusterAccess {
   readonly views: ViewCache
+  /** The admission policy according to the latest view. */
   readonly policy: Policy
-}
-
-/** Returns the local server's state file, if any. Waits for the file if the server is starting for the first time. */
-export async function findServer ({ dataDir, etcdEndpoints }: ClusterFlags): Promise<ServerFile | undefined> {
-  for (let attempt = 0; ; attempt++) {
-    const server = await readServerFile(dataDir)
-    // A server creates its PKI first, and writes the state file only once it is listening.
-    const isStarting = server === undefined && etcdEndpoints === undefined && existsSync(join(dataDir, 'pki'))
-    // The timeout counts from process start, because a command may call this function several times.
-    if (!isStarting || performance.now() >= FIRST_START_TIMEOUT_MS) return server
-    if (attempt === 0) process.stderr.write('waiting for the server to start…\n')
-    await sleep(POLL_INTERVAL_MS)
-  }
 }
 
 /**
  * Connects to etcd, runs `action`, and closes the connection.
- * @throws CommandError if neither the flags nor the server's state file specify etcd endpoints
+ * @throws CommandError if neither the flags nor this host's state specify etcd endpoints
  */
 export async function withClusterAccess<T> (
   flags: ClusterFlags, action: (access: ClusterAccess) => Promise<T>
 ): Promise<T> {
-  const server = await findServer(flags)
+  const node = await findLocalNode(flags)
+  const server = node?.server
   const explicitAccess = parseEtcdAccess(flags)
-  const access = explicitAccess ?? server?.etcd
+  const access = explicitAccess ?? node?.etcd
   if (access === undefined) {
     const remediation = await readK0sUnit() === undefined
-      ? 'Run `lockkeeper serve`, or specify the server\'s --data-dir or the cluster\'s --etcd-endpoints'
+      ? 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints'
       : 'To protect this k0s controller, run `lockkeeper install server --k0s` as root'
-    throw new CommandError(`cannot locate etcd: no server state found in ${flags.dataDir}. ${remediation}`)
+    throw new CommandError(`cannot locate etcd: no server or member found in ${flags.dataDir}. ${remediation}`)
   }
   if (explicitAccess === undefined && server?.k0s !== undefined && !existsSync(join(server.k0s.dataDir, 'pki'))) {
     throw new CommandError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates. ` +
@@ -76,19 +65,24 @@ export async function withClusterAccess<T> (
   const etcd = connectEtcd({ endpoints: access.endpoints, ...credentials })
   try {
     const deps = { ...etcd, clock: systemClock, resolveHost, logger: WARNINGS_ONLY }
-    return await action({ deps, server, ...credentials })
+    return await action({ deps, endpoints: access.endpoints, node, server, ...credentials })
   } finally {
     etcd.close()
   }
 }
 
-/** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the server's admission policy. */
+/** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */
 export async function withCluster<T> (flags: ClusterFlags, action: (cluster: Cluster) => Promise<T>): Promise<T> {
   const { startViewCache } = await import('../admission/view.ts')
   return await withClusterAccess(flags, async access => {
     const views = startViewCache(access.deps)
+    const { standalone = false, overrides } = access.node ?? {}
+    const readPolicy = (): Policy =>
+      toPolicy({ ...resolveSettings(views.latest()?.settings ?? {}, standalone), ...overrides })
+    const policy = readPolicy()
+    views.onRefresh(() => { Object.assign(policy, readPolicy()) })
     try {
-      return await action({ ...access, views, policy: { ...DEFAULT_POLICY, ...access.server?.policy } })
+      return await action({ ...access, views, policy })
     } finally {
       await views.close()
     }
@@ -103,4 +97,14 @@ export async function readConfirmedView (views: ViewCache): Promise<ClusterView 
   const view = await views.refresh()
   const isDegraded = view !== undefined && (view.stale || missingVoters(view).length > 0)
   return isDegraded ? views.refresh() : view
+}
+
+/**
+ * Returns a view like {@link readConfirmedView}.
+ * @throws CommandError if etcd is unavailable
+ */
+export async function requireView ({ views }: Cluster): Promise<ClusterView> {
+  const view = await readConfirmedView(views)
+  if (view === undefined) throw new CommandError(describeOutage(views).detail)
+  return view
 }

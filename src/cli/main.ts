@@ -7,6 +7,7 @@ import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { sanitizeLines } from '../lib/sanitize.ts'
 import { VERSION } from '../lib/version.ts'
 import { serverFilePath } from '../server/state-file.ts'
+import { certCommand } from './commands/cert.ts'
 import { demoCommand } from './commands/demo.ts'
 import { doctorCommand } from './commands/doctor.ts'
 import { healthCommand } from './commands/health.ts'
@@ -16,15 +17,17 @@ import { leaveCommand } from './commands/leave.ts'
 import { memberCommand } from './commands/member.ts'
 import { pauseCommands } from './commands/pause.ts'
 import { serveCommand } from './commands/serve.ts'
+import { settingsCommand } from './commands/settings.ts'
 import { statusCommand } from './commands/status.ts'
 import { tokenCommand } from './commands/token.ts'
 import { uninstallCommand } from './commands/uninstall.ts'
 import { applyConfigFile } from './config-file.ts'
 import { describeError, EXIT, fileErrorRemediation } from './errors.ts'
 import { applyK0sDefaults } from './k0s.ts'
+import { findStateFile } from './node.ts'
 
-/** Commands whose --data-dir belongs to a member rather than the server. They drop privileges themselves. */
-const MEMBER_COMMANDS = ['join', 'leave']
+/** These commands drop privileges themselves, because they select a member directory or also write files as root. */
+const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'issue']
 
 async function main (): Promise<number> {
   // Treat empty variables as unset, so that `LOCKKEEPER_X: ${X:-}` works in a Compose file.
@@ -45,7 +48,8 @@ async function main (): Promise<number> {
       const flags = command.opts<{ dataDir?: string }>()
       if (flags.dataDir === undefined) return
       dataDir = flags.dataDir
-      if (!MEMBER_COMMANDS.includes(command.name())) dropPrivilegesFor(serverFilePath(dataDir))
+      if (SELF_MANAGED_COMMANDS.includes(command.name())) return
+      dropPrivilegesFor(command.name() === 'serve' ? serverFilePath(dataDir) : findStateFile(dataDir))
     })
   const commands = [
     serveCommand(),
@@ -58,6 +62,8 @@ async function main (): Promise<number> {
     doctorCommand(),
     memberCommand(),
     tokenCommand(),
+    certCommand(),
+    settingsCommand(),
     ...pauseCommands(),
     demoCommand()
   ]

@@ -2,12 +2,13 @@
 import { Command, CommanderError } from 'commander'
 import type { Option } from 'commander'
 import { configOption, joinOptions, serveOptions } from '../config/options.ts'
+import type { ServeFlags } from '../config/options.ts'
 import type { ServiceRole } from '../install/units.ts'
 import { UsageError } from '../lib/errors.ts'
 import { applyConfigFile, setOptionIfUnset } from './config-file.ts'
 
 /** Options that the unit files already set, that the installer redefines, or that make no sense for a service. */
-const EXCLUDED_OPTIONS = ['data-dir', 'log-format', 'timeout', 'etcd-env-file', 'check', 'json']
+const EXCLUDED_OPTIONS = ['data-dir', 'log-format', 'timeout', 'etcd-env-file', 'check', 'json', 'init', 'member-dir']
 
 /**
  * Adds the options that apply to a service, and records their values as the command line is parsed.
@@ -56,6 +57,15 @@ export async function parseServiceOptions (role: ServiceRole, args: readonly str
   }
   await applyConfigFile(new Command().addCommand(commands.server).addCommand(commands.member), command)
   return command
+}
+
+/** Reports whether the installed server, if there is one, serves an etcd other than the local member. */
+export async function hasAttachedServer (): Promise<boolean> {
+  const { readInstalledSettings } = await import('../install/units.ts')
+  const installed = await readInstalledSettings('server')
+  if (installed === undefined) return false
+  const { k0s, etcdEndpoints } = (await parseServiceOptions('server', installed.args)).opts<Partial<ServeFlags>>()
+  return Boolean(k0s) || etcdEndpoints !== undefined
 }
 
 function createParser (name: string, options: readonly Option[]): Command {

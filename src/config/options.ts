@@ -5,19 +5,17 @@
 import { homedir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { Option } from 'commander'
-import { DEFAULT_POLICY } from '../admission/rules/policy.ts'
-import type { Policy } from '../admission/rules/policy.ts'
-import { formatDuration } from '../lib/duration.ts'
 import {
-  addressRange, anyText, duration, etcdEndpoint, hostName, httpsUrl, integer, listenAddress, listOf, oneOf, path,
-  peerUrl, rejectValue
+  addressRange, anyText, duration, etcdEndpoint, hostName, listenAddress, listOf, oneOf, path, peerUrl, rejectValue
 } from './parse.ts'
 import type { ListenAddress, OptionParser } from './parse.ts'
+import { fallbackValue, normalizeSetting } from './settings.ts'
+import type { LockkeeperSettingName, Settings } from './settings.ts'
 
 /** Flags that locate a server's state and its etcd cluster, shared by `serve` and the operator commands. */
 export interface ClusterFlags {
   readonly dataDir: string
-  readonly externalUrl?: string
+  readonly externalUrl?: string | undefined
   readonly etcdEndpoints?: readonly string[]
   readonly etcdCa?: string
   readonly etcdCert?: string
@@ -27,7 +25,7 @@ export interface ClusterFlags {
   readonly kubeconfig?: string
 }
 
-/** Flags of `lockkeeper serve`. Use {@link policyFromFlags} to read the admission policy flags. */
+/** Flags of `lockkeeper serve`. Use {@link settingsFromFlags} to read those that are cluster settings. */
 export interface ServeFlags extends ClusterFlags {
   readonly listen: ListenAddress
   /** The k0s data directory. src/cli/k0s.ts has already applied the options that it implies. */
@@ -43,6 +41,12 @@ export interface ServeFlags extends ClusterFlags {
   readonly logFormat?: string
   readonly etcdPeerCert?: string
   readonly etcdPeerKey?: string
+  readonly memberDir?: string
+  readonly init?: true
+  /** The remaining fields apply to the member that the server bootstraps and runs. */
+  readonly name?: string
+  readonly peerUrl?: string
+  readonly etcdFlags: readonly string[]
 }
 
 /** Flags of `lockkeeper join`. */
@@ -62,11 +66,11 @@ export interface JoinFlags {
 }
 
 type Environment = Readonly<Record<string, string | undefined>>
-type ConfigurablePolicyField = Exclude<keyof Policy, 'maxQueueLength' | 'queueTtlMs'>
 
 const HOUR_MS = 3_600_000
 const EXISTING_CLUSTER_HEADING = 'Options for an existing etcd cluster:'
-const ADVANCED_HEADING = 'Advanced options:'
+const SETTINGS_HEADING = 'Cluster settings (stored at bootstrap; otherwise they override them for this server):'
+const MEMBER_HEADING = 'Options for a standalone cluster:'
 
 /** Returns the --config option. */
 export function configOption (): Option {
@@ -76,7 +80,7 @@ export function configOption (): Option {
 
 /** Returns the server's --data-dir option. */
 export function dataDirOption (): Option {
-  return option('--data-dir <dir>', 'directory for the server\'s state, certificates and embedded etcd', path,
+  return option('--data-dir <dir>', 'directory for the server\'s state and certificates', path,
     defaultDataDir(process.env))
 }
 
@@ -84,8 +88,7 @@ export function dataDirOption (): Option {
 export function clusterOptions (): Option[] {
   return [
     dataDirOption(),
-    option('--external-url <url>',
-      'URL of the server or its load balancer to advertise to joiners (default: derived from --listen)', httpsUrl),
+    settingOptions()['external-url'],
     ...helpGroup(EXISTING_CLUSTER_HEADING, [
       option('--etcd-endpoints <urls>', 'comma-separated list of etcd client URLs', listOf(etcdEndpoint)),
       option('--etcd-ca <file>', 'CA certificate used to verify etcd', path),
@@ -101,16 +104,16 @@ export function clusterOptions (): Option[] {
 
 /** Returns the options of `lockkeeper serve`. */
 export function serveOptions (): Option[] {
-  const { maxMembers, peerCidr, startTimeoutMs, replaceAfterMs, ...advanced } = policyOptions()
+  const { 'external-url': externalUrl, ...settings } = settingOptions()
   return [
     option('--k0s [dir]', 'replace the join API of the local k0s controller, using its etcd and the certificates ' +
     'in its data directory (default: detected); see docs/k0s.md', parseK0sDir),
     option('--listen <host:port>', 'listen address of the HTTPS API; use :9443 for all interfaces', listenAddress,
       '127.0.0.1:9443'),
-    ...clusterOptions(),
+    ...clusterOptions().filter(option => option.name() !== externalUrl.name()),
     option('--pki-dir <dir>', 'directory containing the CA files for joiners, in k0s layout (ca.{crt,key}, ' +
     'sa.{key,pub}, etcd/ca.{crt,key}) or in cfssl or cert-manager layout ' +
-    '(default: generated for an embedded etcd, otherwise none)', path),
+    '(default: the local member\'s CAs)', path),
     option('--tls-cert <file>', 'certificate for the HTTPS API (default: issued automatically)', path),
     option('--tls-key <file>', 'private key for --tls-cert', path),
     option('--san <names>', 'extra host names and IP addresses for the automatically issued certificate',
@@ -119,7 +122,6 @@ export function serveOptions (): Option[] {
       'IP addresses or CIDR ranges of proxies trusted to set X-Forwarded-For (default: none)', listOf(addressRange)),
     option('--hold <duration>', 'maximum time to hold a waiting joiner\'s request open; k0s times out after 10s',
       duration(0, 60_000), '8s'),
-    maxMembers, peerCidr, startTimeoutMs, replaceAfterMs,
     option('--log-level <level>', 'log level: debug, info, warn or error', oneOf('debug', 'info', 'warn', 'error'),
       'info'),
     option('--log-format <format>', 'log format: pretty or json (default: pretty on a terminal, otherwise json)',
@@ -128,47 +130,60 @@ export function serveOptions (): Option[] {
       option('--etcd-peer-cert <file>', 'client certificate for etcd peer ports (default: --etcd-cert)', path),
       option('--etcd-peer-key <file>', 'private key for --etcd-peer-cert', path)
     ]),
-    ...helpGroup(ADVANCED_HEADING, Object.values(advanced))
+    ...helpGroup(MEMBER_HEADING, [
+      new Option('--init', 'bootstrap a cluster if this host has no member; implied if --listen is on loopback')
+        .conflicts(['etcdEndpoints', 'k0s', 'memberDir']),
+      option('--name <name>', 'name of the first member (default: the host name, or "lockkeeper" on loopback)',
+        anyText),
+      option('--peer-url <url>', 'peer URL of the first member (default: derived from --listen)', peerUrl),
+      option('--member-dir <dir>', 'serve the member in this directory, and never bootstrap (default: detected)', path)
+    ]),
+    ...helpGroup(SETTINGS_HEADING, [externalUrl, ...Object.values(settings)])
   ]
 }
 
-function policyOptions (): Readonly<Record<ConfigurablePolicyField, Option>> {
-  const timeout = duration(1_000, 24 * HOUR_MS)
+/** Returns the options for Lockkeeper's cluster settings. Their values are text, and are set only if given. */
+export function settingOptions (): Readonly<Record<LockkeeperSettingName, Option>> {
   return {
-    maxMembers: option('--max-members <n>',
-      'maximum number of members in the cluster',
-      integer(1, 50), String(DEFAULT_POLICY.maxMembers)),
-    peerCidr: option('--peer-cidr <ranges>',
-      'admit only joiners whose peer URL resolves to these IP addresses or CIDR ranges',
-      listOf(addressRange)).default(DEFAULT_POLICY.peerCidr, 'any'),
-    startTimeoutMs: option('--start-timeout <duration>',
-      'evict a joiner that is down, or unreachable from the other members, for this long',
-      timeout, formatDuration(DEFAULT_POLICY.startTimeoutMs)),
-    replaceAfterMs: option('--replace-after <duration>',
+    'external-url': settingOption('external-url', '<url>',
+      'URL of a load balancer or DNS name to advertise to joiners (default: the address of each server)'),
+    'cert-ttl': settingOption('cert-ttl', '<duration>', 'lifetime of member and API certificates'),
+    'max-members': settingOption('max-members', '<n>', 'maximum number of members in the cluster'),
+    'peer-cidr': settingOption('peer-cidr', '<ranges>',
+      'admit only joiners whose peer URL resolves to these IP addresses or CIDR ranges'),
+    'start-timeout': settingOption('start-timeout', '<duration>',
+      'evict a joiner that is down, or unreachable from the other members, for this long'),
+    'replace-after': settingOption('replace-after', '<duration>',
       'time a voter must be unreachable before a joiner with the same name and address can replace it without ' +
-      'proof that it owns the voter or runs on its host',
-      timeout, formatDuration(DEFAULT_POLICY.replaceAfterMs)),
-    lockTtlMs: option('--lock-ttl <duration>',
-      'TTL of the join lock; if a server fails during a join, another takes over after this long',
-      duration(3_000, 5 * 60_000), formatDuration(DEFAULT_POLICY.lockTtlMs)),
-    stallTimeoutMs: option('--stall-timeout <duration>',
-      'evict a learner that is reachable but makes no progress for this long',
-      timeout, formatDuration(DEFAULT_POLICY.stallTimeoutMs)),
-    catchUpTimeoutMs: option('--catch-up-timeout <duration>',
-      'maximum time for a learner to catch up if its progress cannot be measured',
-      timeout, formatDuration(DEFAULT_POLICY.catchUpTimeoutMs))
+      'proof that it owns the voter or runs on its host'),
+    'lock-ttl': settingOption('lock-ttl', '<duration>',
+      'TTL of the join lock; if a server fails during a join, another takes over after this long'),
+    'stall-timeout': settingOption('stall-timeout', '<duration>',
+      'evict a learner that is reachable but makes no progress for this long'),
+    'catch-up-timeout': settingOption('catch-up-timeout', '<duration>',
+      'maximum time for a learner to catch up if its progress cannot be measured')
   }
 }
 
-/** Builds the admission policy from the parsed flags of `lockkeeper serve`. */
-export function policyFromFlags (flags: ServeFlags): Policy {
+function settingOption (name: LockkeeperSettingName, placeholder: string, help: string): Option {
+  const fallback = fallbackValue(name)
+  const description = fallback === undefined ? help : `${help} (default: ${fallback})`
+  const parse: OptionParser<unknown> = text => normalizeSetting(name, text)
+  // A list accumulates if the option is repeated.
+  return option(`--${name} ${placeholder}`, description, name === 'peer-cidr' ? text => [parse(text)] : parse)
+}
+
+/** Returns the cluster settings that a command's parsed flags specify. */
+export function settingsFromFlags (flags: object): Settings {
   const values = new Map<string, unknown>(Object.entries(flags))
-  const entries = Object.entries(policyOptions()).map(([field, option]) => [field, values.get(option.attributeName())])
-  return { ...DEFAULT_POLICY, ...Object.fromEntries(entries) as Pick<Policy, ConfigurablePolicyField> }
+  return Object.fromEntries(Object.entries(settingOptions()).flatMap(([name, option]) => {
+    const value = values.get(option.attributeName()) as string | string[] | undefined
+    return value === undefined ? [] : [[name, [value].flat().join(',')]]
+  }))
 }
 
 /** Returns the options that select a local member. */
-function memberOptions (): Option[] {
+export function memberOptions (): Option[] {
   return [
     option('--name <name>', 'member name (default: the host name)', anyText),
     // LOCKKEEPER_DATA_DIR already sets the server's data directory.

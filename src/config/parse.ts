@@ -102,3 +102,7 @@ export const addressRange: OptionParser<string> = text => {
   const isValid = isIP(address) !== 0 && extra.length === 0 && /^\d{1,3}$/.test(bits) && Number(bits) <= maxBits
   return isValid ? text : rejectValue(`Expected an IP address or CIDR range, such as 10.0.0.0/8, but got ${text}.`)
 }
+
+/** Accepts a minor version of etcd. */
+export const minorVersion: OptionParser<string> = text =>
+  /^3\.[1-9]\d?$/.test(text) ? text : rejectValue('Expected a minor version, such as 3.6.')

@@ -1,6 +1,9 @@
 /** Finds the etcd processes that `doctor` can trust. Any user can start a process named `etcd`, with any flags. */
+import { constants } from 'node:fs'
 import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
+import { normalizePeerUrl } from '../admission/rules/peer-url.ts'
+import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
 import { parseFlags } from '../etcd/process/flags.ts'
 import { hasErrorCode } from '../lib/errors.ts'
 import { withIdentity } from '../lib/privileges.ts'
@@ -16,6 +19,10 @@ export interface LocalEtcd {
   readonly environment: ReadonlyMap<string, string>
   /** A path into the process's own file system, which may be a container's. Valid only until `inspect` returns. */
   readonly dataDir: string
+  /** The YAML configuration, if any, as a path of the same kind. */
+  readonly configFile: string | undefined
+  /** Whether any flags come from the environment or the YAML configuration. */
+  readonly hasHiddenFlags: boolean
 }
 
 /** Returns the users whose etcd processes are trusted: root, the current user and the etcd service accounts. */
@@ -88,5 +95,34 @@ async function readProcess (pid: string, directory: string): Promise<LocalEtcd |
   }))
   const flags = parseFlags(args, environment)
   const cwd = await readlink(join(directory, 'cwd'))
-  return { pid, flags, environment, dataDir: join(directory, 'root', resolve(cwd, flags.get('data-dir') ?? '')) }
+  const locate = (path = ''): string => join(directory, 'root', resolve(cwd, path))
+  const configFile = flags.has('config-file') ? locate(flags.get('config-file')) : undefined
+  const hasHiddenFlags = configFile !== undefined || flags.size > parseFlags(args).size
+  return { pid, flags, environment, dataDir: locate(flags.get('data-dir')), configFile, hasHiddenFlags }
+}
+
+/**
+ * Returns the flags that are in effect for a process. With a YAML configuration, etcd ignores all other sources.
+ * @returns undefined if the configuration cannot be read
+ */
+export async function readEffectiveFlags ({ flags, configFile }: LocalEtcd): Promise<LocalEtcd['flags'] | undefined> {
+  if (configFile === undefined) return flags
+  const { parse } = await import('yaml')
+  try {
+    const text = await readFile(configFile, { encoding: 'utf8', flag: constants.O_RDONLY | constants.O_NONBLOCK })
+    // The failsafe schema keeps every scalar as text.
+    const config = parse(text, { schema: 'failsafe', logLevel: 'error' }) as Record<string, unknown>
+    return new Map(Object.entries(config).flatMap(([name, value]) => typeof value === 'string' ? [[name, value]] : []))
+  } catch {
+    return undefined // The file has been moved or edited since etcd started.
+  }
+}
+
+/** Returns the member that a process with these flags runs, or undefined if the process is not in this cluster. */
+export function findMemberOf (flags: LocalEtcd['flags'], { members }: ClusterView): ObservedMember | undefined {
+  const peerUrls = flags.get('initial-advertise-peer-urls')?.split(',').map(normalizePeerUrl) ?? []
+  const clientUrls = flags.get('advertise-client-urls')?.split(',') ?? []
+  return members.find(member => member.name === (flags.get('name') ?? 'default') && (peerUrls.length > 0
+    ? peerUrls.some(url => member.normalizedPeerUrls.includes(url))
+    : clientUrls.some(url => member.clientUrls.includes(url))))
 }

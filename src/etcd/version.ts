@@ -45,6 +45,11 @@ export function isNewerMinorVersion (candidate: string | undefined, baseline: st
   return coerce(candidate)?.compare(coerce(baseline) ?? '0.0.0') === 1
 }
 
+/** Reports whether data from one minor version, such as `3.5`, can be used by another: the same one or the next. */
+export function isUpgradeSupported (from: string, to: string): boolean {
+  return to === from || coerce(from)?.inc('minor').version === coerce(to)?.version
+}
+
 /**
  * Reports whether this etcd version rejects new members while any voter is down. Later versions only require enough
  * live voters (etcd #21640, fixed in 3.5.30, 3.6.11 and 3.7.0). Returns false if the version is invalid.

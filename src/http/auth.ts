@@ -1,9 +1,8 @@
 /** Authentication and authorization. A global hook authenticates each request, and each route checks the role. */
 import type { FastifyInstance, FastifyRequest, onRequestAsyncHookHandler } from 'fastify'
-import type { ViewSource } from '../admission/responses.ts'
 import { isTokenExhausted } from '../admission/rules/ownership.ts'
 import { authenticateMember } from '../tokens/member-secret.ts'
-import type { Authentication, TokenInfo, TokenStore } from '../tokens/store.ts'
+import type { Authentication, TokenInfo } from '../tokens/store.ts'
 import type { AppDeps } from './deps.ts'
 import { Problem, requireView } from './problems.ts'
 
@@ -18,12 +17,14 @@ declare module 'fastify' {
 }
 
 /** Sets `request.caller` on every request. Rejecting a request is left to {@link requireRole}. */
-export function registerAuthentication (app: FastifyInstance, tokens: TokenStore, views: ViewSource): void {
+export function registerAuthentication (
+  app: FastifyInstance, { tokens, readRoster }: Pick<AppDeps, 'tokens' | 'readRoster'>
+): void {
   app.decorateRequest('caller')
   app.addHook('onRequest', async request => {
     const bearer = getBearerToken(request)
     if (bearer === undefined) return
-    request.caller = await authenticateMember(bearer, views.recent) ?? await tokens.authenticate(bearer)
+    request.caller = await authenticateMember(bearer, readRoster) ?? await tokens.authenticate(bearer)
   })
 }
 

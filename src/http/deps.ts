@@ -2,9 +2,10 @@
 import type { FastifyBaseLogger } from 'fastify'
 import type { ViewSource } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
-import type { ClusterView, Wait } from '../admission/rules/types.ts'
+import type { ClusterView, Roster, Wait } from '../admission/rules/types.ts'
 import type { AdmissionService } from '../admission/start.ts'
 import type { ProtectionStatus } from '../api/schemas.ts'
+import type { Settings } from '../config/settings.ts'
 import type { IssuerCheck } from '../diagnostics/issuer.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
@@ -37,6 +38,14 @@ export interface AppDeps extends Pick<AdmissionService, AdmissionOperation> {
   readonly views: ViewSource
   /** Returns the latest state of the k0s controllers, if the server runs with --k0s. */
   readonly protection: () => ProtectionStatus | undefined
+  /** Returns the current members, or the last known ones if etcd has no quorum. */
+  readonly readRoster: () => Promise<Roster | undefined>
+  /** True if Lockkeeper bootstrapped the cluster. */
+  readonly isStandalone: boolean
+  /** Returns the cluster settings, overridden by this server's options. */
+  readonly settings: () => Settings
+  /** Returns the URLs at which joiners can reach a server, in order of preference. */
+  readonly serverUrls: () => readonly string[]
   readonly tokens: TokenStore
   /** Encodes a bearer token as a join token for `lockkeeper join`. */
   readonly toJoinToken: (bearer: string) => string

@@ -5,3 +5,4 @@ const read = (name: string): string => readFileSync(new URL(`../../deploy/system
 
 export const SERVER_UNIT = read('lockkeeper.service')
 export const MEMBER_UNIT = read('etcd.service')
+export const SYNC_UNIT = read('lockkeeper-sync.service')

@@ -3,13 +3,17 @@ import { rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { JoinFlags } from '../config/options.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
+import type { Result } from '../lib/result.ts'
 import { readDropIns } from '../lib/unit-file.ts'
 import { findCertificates } from '../member/certificates.ts'
 import { parseExtraFlags } from '../member/config.ts'
 import type { ExtraFlags } from '../member/config.ts'
+import { findMemberCas } from '../member/discovery.ts'
 import { MemberUsageError } from '../member/errors.ts'
 import { checkVoter } from '../member/local-status.ts'
-import { memberFilePath, readMemberFile } from '../member/state-file.ts'
+import { isActive, memberFilePath, readMemberFile } from '../member/state-file.ts'
+import { listPendingFlags } from '../member/sync.ts'
+import { readServerFile, serverFilePath } from '../server/state-file.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 import type { InstallContext } from './context.ts'
 import type { Plan } from './plan.ts'
@@ -21,17 +25,25 @@ import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } fro
 import { requireDataNotInUse } from './preflight/running.ts'
 import { checkDropIn, requireOwnUnit } from './preflight/unit.ts'
 import { loadEtcdOptions } from './quorum.ts'
-import { planEtcdBinary, planProgram } from './steps/binaries.ts'
+import { checkMemberServer, planMemberServer } from './server.ts'
+import type { ServerRequest } from './server.ts'
+import { planBootstrap } from './steps/bootstrap.ts'
+import type { InitRequest } from './steps/bootstrap.ts'
 import { ensureDataDir, ensurePrivate, resolveDataDir } from './steps/data-dir.ts'
+import { planEtcdBinary } from './steps/etcd-binary.ts'
+import type { EtcdBinaryPlan } from './steps/etcd-binary.ts'
 import { entryExists } from './steps/files.ts'
 import { guardMemberStart } from './steps/membership.ts'
+import { planProgram } from './steps/program.ts'
+import type { ProgramPlan } from './steps/program.ts'
 import { planService } from './steps/service.ts'
+import type { ServicePlan } from './steps/service.ts'
 import { ensureToken } from './steps/token.ts'
 import { ensureUser } from './steps/user.ts'
-import { applyStep, verifyStep } from './transaction.ts'
+import { applyStep, deferredStep, verifyStep } from './transaction.ts'
 import type { Step } from './transaction.ts'
 import { readInstalledSettings, renderUnit, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
-import { waitForService } from './wait.ts'
+import { waitForService, waitUntilRunning } from './wait.ts'
 
 const { name: SERVICE } = SERVICES.member
 const DEBIAN_PURGE_SCRIPT = '/var/lib/dpkg/info/etcd-server.postrm'
@@ -45,91 +57,179 @@ export interface MemberRequest {
   readonly dataDir: string | undefined
   /** Replaces the installed token. */
   readonly token: JoinToken | undefined
+  /** Set with --init. */
+  readonly init: InitRequest | undefined
+  /** The minor version of etcd to install or upgrade to. */
+  readonly etcdVersion: string | undefined
+  /** The options of the join API beside the member. Undefined if this host has a server for another etcd. */
+  readonly server: ServerRequest | undefined
   readonly dryRun: boolean
 }
 
 /**
- * Plans the steps that make this host a voter in the token's cluster, or in the cluster of its existing data.
+ * Plans the steps that make this host a voter: in a new cluster, the token's cluster, or that of its existing data.
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planMemberInstall (request: MemberRequest, context: InstallContext): Promise<Plan> {
-  const { args, flags, token } = request
-  const extraFlags = parseExtraFlags(request.etcdFlags)
+  const { flags: { name, peerUrl, moveAside }, token, init, etcdFlags, etcdVersion: requestedVersion } = request
+  const extraFlags = parseExtraFlags(etcdFlags)
   const dataDir = await resolveDataDir('member', request.dataDir, SERVICE_USER)
-  const asOwner = async <T> (work: () => Promise<T>): Promise<T> => withOwnerOf(memberFilePath(dataDir), work)
   const program = await planProgram(SERVICE_USER)
-  const etcd = await planEtcdBinary((await readInstalledSettings('member'))?.etcdBinary, request.etcdFlags)
-  const existing = await inspectMemberData(dataDir, flags.moveAside)
-  await runPreflight({ ...request, dataDir }, existing, context)
+  const existing = await inspectMemberData(dataDir, moveAside)
+  await checkHost({ ...request, dataDir }, existing, context)
+  const currentPath = (await readInstalledSettings('member'))?.etcdBinary
+  const { dataVersion, state } = existing
+  const etcd = await planEtcdBinary({ currentPath, dataVersion, requestedVersion, etcdFlags }, context)
+  await checkCluster(request, existing, etcd.sourcePath, context)
+  const host = { dataDir, extraFlags, existing, program: program.command, etcd }
+  const bootstrapSteps = init === undefined ? [] : await planBootstrap({ ...init, ...host, name, peerUrl }, context)
 
   const dataSteps = [...await ensureDataDir('member', dataDir, SERVICE_USER), ...linkPackageData(dataDir, existing)]
-  const service = await planService({
-    name: SERVICE,
-    // A new Lockkeeper version needs no restart, because it runs only before etcd starts.
-    unit: renderUnit({ role: 'member', program: program.command, args, dataDir, etcdBinary: etcd.path }),
-    // A missing state file is recreated only when the service starts.
-    forceRestart: dataSteps.length > 0 || etcd.steps.length > 0 || existing.state === undefined,
-    guardStart: async (transaction, start) => guardMemberStart(dataDir, transaction, start)
-  })
-  const local = existing.state?.etcd
+  const service = await planEtcdService(host, request.args, dataSteps.length > 0, context)
+  const syncUnit = renderUnit({ role: 'sync', program: program.command, dataDir, args: [] })
+  const sync = await planService({ name: SERVICES.sync.name, unit: syncUnit, forceRestart: false })
+  const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, dataDir, program)
+  const local = state?.etcd
   const loadLocalEtcd: Plan['restartedMember'] = async () =>
-    local && asOwner(async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
+    local && asOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
   return {
     steps: [
       ...service.stop,
+      ...sync.stop,
       ...await ensureUser(SERVICE_USER),
       ...program.steps,
       ...etcd.steps,
       ...dataSteps,
       ...await ensurePrivate(dataDir),
       ...await ensureToken(token),
+      ...bootstrapSteps,
+      ...sync.configure,
       ...service.configure,
       ...service.start,
       verifyStep('confirm that the member is a voter', async transaction => {
-        await waitForService(SERVICE, async () => asOwner(async () => checkVoter(dataDir, extraFlags)), transaction)
-      })
+        const check = async (): Promise<Result> => asOwner(dataDir, async () => checkVoter(dataDir, extraFlags))
+        await waitForService(SERVICE, check, transaction)
+      }),
+      ...sync.start,
+      verifyStep('confirm that certificate renewal is running', async transaction => {
+        await waitUntilRunning(SERVICES.sync.name, transaction)
+      }),
+      // Starting the service may change the member's identity and its CAs.
+      ...service.start.length === 0
+        ? await planServer()
+        : [deferredStep('set up the join API, if this node serves it', planServer)]
     ],
     restartedMember: service.isRestart ? loadLocalEtcd : undefined,
-    async summarize () {
-      const { node = '', clusterId = '', etcd } = await asOwner(async () => readMemberFile(dataDir)) ?? {}
-      return `${node} is a voter in cluster ${clusterId}, serving clients at ${etcd?.endpoint ?? ''}.`
-    }
+    summarize: async () => summarize(dataDir, bootstrapSteps.length > 0)
   }
 }
 
-async function runPreflight (
+/** What preflight has learned about this host. */
+interface Host {
+  readonly dataDir: string
+  readonly extraFlags: ExtraFlags
+  readonly existing: ExistingData
+  readonly program: readonly string[]
+  readonly etcd: EtcdBinaryPlan
+}
+
+/** Plans etcd.service. A new Lockkeeper version needs no restart, because it runs there only while etcd starts. */
+async function planEtcdService (
+  { dataDir, extraFlags, existing: { state, stored }, program, etcd }: Host,
+  args: readonly string[],
+  isDataDirChanging: boolean,
+  { onEvent }: InstallContext
+): Promise<ServicePlan> {
+  const pendingFlags = stored !== undefined && isActive(state)
+    ? await asOwner(dataDir, async () => listPendingFlags(state, extraFlags))
+    : []
+  if (pendingFlags.length > 0) {
+    onEvent({ kind: 'progress', message: `etcd must restart to apply: ${pendingFlags.join(', ')}` })
+  }
+  return planService({
+    name: SERVICE,
+    unit: renderUnit({ role: 'member', program, dataDir, args, etcdBinary: etcd.path, etcdVersion: etcd.minorVersion }),
+    // A missing state file is recreated only when the service starts.
+    forceRestart: isDataDirChanging || etcd.needsRestart || state === undefined || pendingFlags.length > 0,
+    guardStart: async (transaction, start) => guardMemberStart(dataDir, transaction, start)
+  })
+}
+
+async function asOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
+  return withOwnerOf(memberFilePath(dataDir), work)
+}
+
+/** Plans the join API if the member has the CA keys of a standalone cluster, or if it is already installed. */
+async function planServerIfWanted (
+  server: ServerRequest | undefined, dataDir: string, program: ProgramPlan
+): Promise<Step[]> {
+  const canServe = await asOwner(dataDir, async () =>
+    (await readMemberFile(dataDir))?.standalone === true && findMemberCas(dataDir) !== undefined)
+  const isWanted = canServe || await readInstalledSettings('server') !== undefined
+  return server !== undefined && isWanted ? planMemberServer(server, program) : []
+}
+
+async function summarize (dataDir: string, isNewCluster: boolean): Promise<string> {
+  const { dataDir: serverDir } = SERVICES.server
+  const { node = '', clusterId = '', etcd } = await asOwner(dataDir, async () => readMemberFile(dataDir)) ?? {}
+  const server = await readInstalledSettings('server') &&
+    await withOwnerOf(serverFilePath(serverDir), async () => readServerFile(serverDir))
+  return [
+    `${node} is a voter in cluster ${clusterId}, serving clients at ${etcd?.endpoint ?? ''}.`,
+    ...server?.memberDir === undefined ? [] : [`The join API is ready at ${server.url}.`],
+    ...isNewCluster
+      ? ['To add nodes, run `lockkeeper token create`, then `lockkeeper install member TOKEN` on each new host.']
+      : []
+  ].join(' ')
+}
+
+/** Runs the checks that need no etcd binary, so that they fail before one is downloaded. */
+async function checkHost (
   request: MemberRequest & { readonly dataDir: string }, existing: ExistingData, context: InstallContext
 ): Promise<void> {
-  const { flags: { name, peerUrl, certDir, moveAside }, etcdFlags, dataDir, token, dryRun } = request
+  const { flags: { name, peerUrl, certDir, moveAside }, etcdFlags, dataDir, token, init, server } = request
   const dropIns = await readDropIns(SERVICE)
+  const syncDropIns = await readDropIns(SERVICES.sync.name)
   const extraFlags = parseExtraFlags(etcdFlags)
   const files = listFiles(certDir, extraFlags)
   // The service will own the files in its data directory.
   const outsideFiles = files.filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
   await runChecks([
     async () => {
-      await (token === undefined ? requireDataOrToken(existing) : checkSameCluster(existing, token, context))
+      if (token !== undefined) await checkSameCluster(existing, token, context)
+      else if (init === undefined) await requireDataOrToken(existing)
       await checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
-      checkAdoptable(dataDir, existing, files.length > 0)
+      if (init === undefined) checkAdoptable(dataDir, existing, files.length > 0)
     },
     ...mayGrantAccess(dropIns) ? [] : outsideFiles.map(path => async () => requireAccess(path, SERVICE_USER)),
     ...dropIns.map(dropIn => async () => checkDropIn('member', dropIn, SERVICE_USER)),
+    ...syncDropIns.map(dropIn => async () => checkDropIn('sync', dropIn, SERVICE_USER)),
     async () => requireOwnUnit('member'),
-    async () => requireDataNotInUse(dataDir, moveAside === existing.moveAsideId)
+    async () => requireOwnUnit('sync'),
+    async () => requireDataNotInUse(dataDir, moveAside === existing.moveAsideId),
+    ...init === undefined || server === undefined ? [] : [async () => checkMemberServer(server)]
   ])
   if (existing.state === undefined && await entryExists(DEBIAN_PURGE_SCRIPT)) {
     const message = `do not purge the etcd-server package: that stops etcd and deletes ${SERVICES.member.dataDir}`
     context.onEvent({ kind: 'warning', code: 'PackageOwnsDataDir', message })
   }
+}
+
+/** Checks that a new member can join the token's cluster, and then run the join API if it will have to. */
+async function checkCluster (
+  request: MemberRequest, { isEmpty }: ExistingData, etcdBinary: string, context: InstallContext
+): Promise<void> {
+  const { flags: { name, peerUrl, certDir }, etcdFlags, token, server, dryRun } = request
   // An installed service may be in the middle of joining, in which case it holds the peer port.
-  if (token !== undefined && existing.isEmpty && await readInstalledSettings('member') === undefined) {
-    await checkCanJoin({ token: async () => token, name, peerUrl, certDir, etcdFlags }, !dryRun, context)
-  }
+  if (token === undefined || !isEmpty || await readInstalledSettings('member') !== undefined) return
+  const options = { token: async () => token, name, peerUrl, certDir, etcdFlags, etcdBinary }
+  if (await checkCanJoin(options, !dryRun, context) && server !== undefined) await checkMemberServer(server)
 }
 
 async function requireDataOrToken ({ stored }: ExistingData): Promise<void> {
   if (stored !== undefined || await entryExists(TOKEN_FILE)) return
-  throw new MemberUsageError('TokenMissing', 'a join token is required. Run `lockkeeper token create` on a server host')
+  throw new MemberUsageError('TokenMissing', 'a join token is required. Run `lockkeeper token create` on a node of ' +
+    'the cluster. To bootstrap a new cluster instead, use --init')
 }
 
 /** Lists the certificates and keys that the options refer to. */

@@ -15,8 +15,6 @@ export interface Plan {
   readonly steps: readonly Step[]
   /** Set if the steps restart the local etcd member. Loads the options for connecting to that member. */
   readonly restartedMember?: (() => Promise<EtcdOptions | undefined>) | undefined
-  /** Set if the steps stop an etcd member permanently. */
-  readonly risk?: QuorumRisk | undefined
   /** Describes the outcome, after all steps have succeeded. */
   readonly summarize: () => Promise<string>
 }
@@ -60,19 +58,19 @@ async function applyWithRestart (plan: Plan, options: ExecuteOptions): Promise<v
   const etcd = await plan.restartedMember?.().catch(() => undefined)
   if (etcd === undefined) {
     const risk = assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' })
-    return applyPlan({ ...plan, risk }, options)
+    return applyPlan(plan, options, risk)
   }
   return withEtcd(etcd, async deps => {
     const lock = options.dryRun ? undefined : await acquireRestartLock(deps, options)
     try {
-      await applyPlan({ ...plan, risk: assessRestart(await readCluster(deps)) }, options)
+      await applyPlan(plan, options, assessRestart(await readCluster(deps)))
     } finally {
       await lock?.release()
     }
   })
 }
 
-async function applyPlan ({ steps, risk, summarize }: Plan, options: ExecuteOptions): Promise<void> {
+async function applyPlan ({ steps, summarize }: Plan, options: ExecuteOptions, risk?: QuorumRisk): Promise<void> {
   const { dryRun, confirm, signal, onEvent } = options
   const changes = steps.filter(({ phase }) => phase === 'apply')
   const changed = changes.length > 0

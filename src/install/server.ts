@@ -3,11 +3,11 @@ import { existsSync } from 'node:fs'
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
+import type { ClusterView } from '../admission/rules/types.ts'
 import { parseEtcdAccess, requireBothOrNeither } from '../config/etcd-access.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import type { ServeFlags } from '../config/options.ts'
 import type { EtcdOptions } from '../etcd/connect.ts'
-import { hasEmbeddedCluster, verifyEmbeddedData } from '../etcd/process/identity.ts'
 import { readK0sConfig, validateK0sListen } from '../k0s/config.ts'
 import type { K0sConfig } from '../k0s/config.ts'
 import { errorMessage, hasErrorCode, ignoreNotFound, LockkeeperError, UsageError } from '../lib/errors.ts'
@@ -16,9 +16,8 @@ import { findPathOwner } from '../lib/path-owner.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
 import type { Result } from '../lib/result.ts'
 import { readDropIns } from '../lib/unit-file.ts'
-import { isMemberDirReserved } from '../member/state-file.ts'
-import { checkListenAddress, chooseAdvertiseHost } from '../server/address.ts'
-import { requireNoPreviousCluster } from '../server/existing-cluster.ts'
+import { isActive, memberFilePath, readMemberFile } from '../member/state-file.ts'
+import { checkListenAddress } from '../server/address.ts'
 import { checkServerReady } from '../server/health.ts'
 import { readServerFile, serverFilePath } from '../server/state-file.ts'
 import type { InstallContext } from './context.ts'
@@ -27,16 +26,17 @@ import { mayGrantAccess, requireAccess } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
 import { checkDropIn, requireOwnUnit } from './preflight/unit.ts'
 import { loadEtcdOptions, readCluster, withEtcd } from './quorum.ts'
-import { planEtcdBinary, planProgram } from './steps/binaries.ts'
 import { ensureDataDir, ensurePrivate, listEntries, pinDirectory, resolveDataDir } from './steps/data-dir.ts'
 import { planK0sJoinApi, verifyK0sStep } from './steps/k0s.ts'
+import { planProgram } from './steps/program.ts'
+import type { ProgramPlan } from './steps/program.ts'
 import { planService } from './steps/service.ts'
 import type { ServicePlan } from './steps/service.ts'
-import { ensureUser } from './steps/user.ts'
+import { importLocalSettings } from './steps/settings.ts'
 import { readServiceState } from './systemd.ts'
 import { verifyStep } from './transaction.ts'
 import type { Step, Transaction } from './transaction.ts'
-import { readInstalledSettings, renderUnit, SERVICE_USER, SERVICES } from './units.ts'
+import { renderUnit, SERVICE_USER, SERVICES } from './units.ts'
 import type { UnitSpec } from './units.ts'
 import { waitForService, waitUntil } from './wait.ts'
 
@@ -58,33 +58,49 @@ export interface ServerRequest {
  */
 export async function planServerInstall (request: ServerRequest, context: InstallContext): Promise<Plan> {
   const access = parseEtcdAccess(request.flags)
-  return access === undefined ? planStandalone(request) : planAttached(request, access, context)
+  if (access !== undefined) return planAttached(request, access, context)
+  const { dataDir: memberDir } = SERVICES.member
+  if (!isActive(await withOwnerOf(memberFilePath(memberDir), async () => readMemberFile(memberDir)))) {
+    throw new UsageError('cannot install the join API: this host has no member to serve. To bootstrap a cluster, run ' +
+      '`lockkeeper install member --init`. To join one, run `lockkeeper install member TOKEN`. ' +
+      'To serve another etcd, specify --k0s or --etcd-endpoints', { code: 'MemberNotFound' })
+  }
+  const program = await planProgram(SERVICE_USER)
+  return {
+    steps: [...program.steps, ...await planMemberServer(request, program)],
+    summarize: async () => summarize(SERVICES.server.dataDir, request.flags)
+  }
 }
 
-/** Plans a server that runs the embedded etcd, or that serves the cluster of the local member. */
-async function planStandalone ({ args, flags, dataDir: requestedDir }: ServerRequest): Promise<Plan> {
+/**
+ * Checks that a server for the local member can be installed. The member need not exist yet.
+ * @returns the server's data directory
+ * @throws LockkeeperError if a preflight check fails
+ */
+export async function checkMemberServer ({ flags, dataDir: requestedDir }: ServerRequest): Promise<string> {
   const dataDir = await resolveDataDir('server', requestedDir, SERVICE_USER)
-  const program = await planProgram(SERVICE_USER)
-  const etcd = await planEtcdBinary((await readInstalledSettings('server'))?.etcdBinary)
-  await runChecks([
-    async () => asOwner(dataDir, async () => verifyEmbeddedData(dataDir)),
-    async () => asOwner(dataDir, async () => requireSameCluster(dataDir, flags)),
-    ...await listCommonChecks(flags, dataDir, SERVICE_USER),
-    async () => requireOwnUnit('member') // Another program's etcd would occupy the embedded member's ports.
-  ])
-  const isEmbedded = await asOwner(dataDir, async () => hasEmbeddedCluster(dataDir))
+  await runChecks(await listCommonChecks(flags, dataDir, SERVICE_USER))
+  return dataDir
+}
+
+/**
+ * Plans the service that serves the local member's cluster. The caller installs the program and the user.
+ * @throws LockkeeperError if a preflight check fails
+ */
+export async function planMemberServer (request: ServerRequest, program: ProgramPlan): Promise<Step[]> {
+  const { args, flags } = request
+  const { dataDir: memberDir } = SERVICES.member
+  const dataDir = await checkMemberServer(request)
+  const member = await withOwnerOf(memberFilePath(memberDir), async () => readMemberFile(memberDir))
   const dataSteps = await ensureDataDir('server', dataDir, SERVICE_USER)
-  const service = await planServerService({
-    program: program.command, args, dataDir, etcdBinary: etcd.path, restartTriggers: [program.digest, flags]
-  }, dataSteps.length > 0 || etcd.steps.length > 0 || !existsSync(serverFilePath(dataDir)))
-  return {
-    steps: [
-      ...service.stop, ...await ensureUser(SERVICE_USER), ...program.steps, ...etcd.steps, ...dataSteps,
-      ...await ensurePrivate(dataDir), ...service.configure, ...service.start, verifyServerStep(dataDir)
-    ],
-    restartedMember: service.isRestart && isEmbedded ? async () => loadServerEtcdOptions(dataDir) : undefined,
-    summarize: async () => summarize(dataDir, flags)
-  }
+  // The server reads the member's address and CAs only at startup.
+  const restartTriggers = [program.digest, flags, member?.memberId, member?.etcd]
+  const service = await planServerService({ program: program.command, args, dataDir, restartTriggers },
+    dataSteps.length > 0 || !existsSync(serverFilePath(dataDir)))
+  return [
+    ...service.stop, ...dataSteps, ...await ensurePrivate(dataDir), ...service.configure, ...service.start,
+    verifyServerStep(dataDir)
+  ]
 }
 
 /** Plans a server for an etcd that k0s or another tool manages. */
@@ -101,7 +117,7 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
     ...await listCommonChecks(flags, dataDir, 'root', k0sPlan.isRestart ? k0s?.apiPort : undefined)
   ])
   const etcd = await loadEtcdOptions(access, peer)
-  await requireEtcd(etcd, context)
+  const view = await requireEtcd(etcd, context)
 
   const attachedTo = k0s === undefined ? 'etcd' : 'k0s'
   const { localUrl } = await readServerFile(dataDir) ?? {}
@@ -120,6 +136,7 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
       ...service.configure,
       ...k0sPlan.steps,
       ...k0s === undefined ? [] : [verifyK0sStep(k0s, k0sPlan)],
+      ...k0s === undefined ? await importLocalSettings(view, etcd) : [],
       ...service.start,
       verifyServerStep(dataDir)
     ],
@@ -183,22 +200,11 @@ async function readCurrentPort (dataDir: string): Promise<number | undefined> {
   return server === undefined ? 9443 : Number(new URL(server.localUrl).port || 443)
 }
 
-/** Rejects options with which a server would try to bootstrap instead of serving its previous cluster. */
-async function requireSameCluster (dataDir: string, flags: ServeFlags): Promise<void> {
-  const mayHaveMember = isMemberDirReserved(SERVICES.member.dataDir) || existsSync(join(dataDir, 'members'))
-  if (mayHaveMember || await hasEmbeddedCluster(dataDir)) return
-  await requireNoPreviousCluster(SERVICES.server.dataDir, await chooseAdvertiseHost(flags))
-  if (await readInstalledSettings('server') === undefined) return
-  throw new UsageError(`refusing to bootstrap: ${SERVICE}.service is installed, but ${dataDir} has no cluster. ` +
-    'If the data was moved, specify its location with --data-dir. To bootstrap a new cluster, run ' +
-    '`lockkeeper uninstall server` first', { code: 'PreviousClusterFound' })
-}
-
 /** A server that runs as root must not trust the files and links that another user left in its data directory. */
 function requireRootOwnedState (dataDir: string): void {
   if (findPathOwner(serverFilePath(dataDir)).kind === 'root') return
-  throw new UsageError(`cannot install a server that runs as root: another user controls ${dataDir}. If its keys and ` +
-    `etcd data are no longer in use, run \`systemctl stop ${SERVICE}\`, move the directory aside, and try again`)
+  throw new UsageError(`cannot install a server that runs as root: another user controls ${dataDir}. If the server ` +
+    `that used it is no longer needed, run \`systemctl stop ${SERVICE}\`, move the directory aside, and try again`)
 }
 
 function requireK0sAddress (config: K0sConfig, { listen }: ServeFlags): void {
@@ -206,14 +212,15 @@ function requireK0sAddress (config: K0sConfig, { listen }: ServeFlags): void {
   if (message !== undefined) throw new UsageError(`cannot use this listen address: ${message}. Omit --listen`)
 }
 
-async function requireEtcd (etcd: EtcdOptions, context: InstallContext): Promise<void> {
+async function requireEtcd (etcd: EtcdOptions, context: InstallContext): Promise<ClusterView> {
   const deadlineMs = performance.now() + ETCD_TIMEOUT_MS
-  await waitUntil(async () => {
+  const { view } = await waitUntil(async () => {
     const result = await withEtcd(etcd, readCluster)
     if (result.ok || performance.now() < deadlineMs) return result
     throw new LockkeeperError(`cannot use etcd at ${etcd.endpoints.join(', ')}: ${result.message}. Check that it ` +
       'is running, and that the endpoints and credentials are correct', { code: 'EtcdUnavailable' })
   }, context)
+  return view
 }
 
 /** Returns the installed server's etcd connection options, or undefined if it has no state file. */

@@ -44,6 +44,19 @@ export function verifyStep (description: string, run: Step['run']): Step {
   return { phase: 'verify', description, run }
 }
 
+/** Creates a step that plans its changes only when it runs, because they depend on the outcome of earlier steps. */
+export function deferredStep (description: string, plan: () => Promise<readonly Step[]>): Step {
+  return applyStep(description, async transaction => {
+    for (const step of await plan()) await runStep(step, transaction)
+  })
+}
+
+async function runStep ({ phase, description, run }: Step, transaction: Transaction): Promise<void> {
+  transaction.signal.throwIfAborted()
+  transaction.onEvent({ kind: 'step', phase, message: description })
+  await run(transaction)
+}
+
 /**
  * Runs the steps in order. If one fails or the context aborts, rolls back the changes made so far.
  * @throws LockkeeperError with the code of the original failure, or `RollbackIncomplete` if any change remains
@@ -59,9 +72,7 @@ export async function runTransaction (steps: readonly Step[], context: InstallCo
   }
   for (const step of steps) {
     try {
-      context.signal.throwIfAborted()
-      context.onEvent({ kind: 'step', phase: step.phase, message: step.description })
-      await step.run(transaction)
+      await runStep(step, transaction)
     } catch (cause) {
       const message = `cannot ${step.description}: ${errorMessage(cause)}`
       const failures = await rollBack(rollbackActions, context)

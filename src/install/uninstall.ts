@@ -1,6 +1,5 @@
 /** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
 import { isSea } from 'node:sea'
-import { hasEmbeddedCluster } from '../etcd/process/identity.ts'
 import { hasWal } from '../etcd/storage/data-dir.ts'
 import { readK0sConfig } from '../k0s/config.ts'
 import { DISABLE_JOIN_API_FLAG } from '../k0s/unit.ts'
@@ -13,18 +12,17 @@ import { JoinRefusedError } from '../member/errors.ts'
 import { leaveCluster } from '../member/leave.ts'
 import { isMemberDirReserved, memberFilePath, readMemberFile } from '../member/state-file.ts'
 import { isListening } from '../member/urls.ts'
-import { serverFilePath } from '../server/state-file.ts'
 import type { Plan } from './plan.ts'
 import { loadServerEtcdOptions } from './server.ts'
-import { INSTALLED_BINARY } from './steps/binaries.ts'
 import { ensureAbsent } from './steps/files.ts'
 import { checkK0sUsable, planK0sJoinApi, verifyK0sStep } from './steps/k0s.ts'
+import { INSTALLED_BINARY } from './steps/program.ts'
 import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.ts'
 import { readServiceState, unitFilePath } from './systemd.ts'
 import { applyStep, RollbackHaltedError, verifyStep } from './transaction.ts'
 import type { Step } from './transaction.ts'
 import { readInstalledSettings, SERVICES, TOKEN_FILE } from './units.ts'
-import type { ServiceRole } from './units.ts'
+import type { ServiceRole, UnitRole } from './units.ts'
 import { waitUntil } from './wait.ts'
 
 /** Matches the default of `lockkeeper leave --timeout`. */
@@ -37,17 +35,7 @@ const FORCE_HINT = 'To uninstall anyway, use --force. The member then counts tow
  * @throws UsageError if no server is installed
  */
 export async function planServerUninstall (): Promise<Plan> {
-  const { dataDir } = SERVICES.server
-  // Unreadable state must not prevent uninstalling, so fall back to asking for consent.
-  const mayRunEtcd = await withOwnerOf(serverFilePath(dataDir), async () => hasEmbeddedCluster(dataDir))
-    .catch(() => true)
-  const message = 'this command stops the embedded etcd member but does not remove it from the cluster. ' +
-    'The cluster loses quorum unless a majority of its voters keep running'
-  return {
-    steps: await planRemoval('server'),
-    risk: mayRunEtcd ? { message, requiresConsent: true } : undefined,
-    summarize: async () => describeRemoval('server')
-  }
+  return { steps: await planRemoval('server'), summarize: async () => describeRemoval('server') }
 }
 
 /**
@@ -65,8 +53,9 @@ export async function planK0sUninstall (): Promise<Plan> {
   })
   // A controller that is already broken must not prevent uninstalling.
   const canVerify = k0s.isRestart && (await checkK0sUsable(config)).ok
+  const verifySteps = canVerify ? [verifyK0sStep(config, k0s), verifyApi] : []
   return {
-    steps: await planRemoval('server', [...k0s.steps, ...canVerify ? [verifyK0sStep(config, k0s), verifyApi] : []]),
+    steps: await planRemoval('server', [], [...k0s.steps, ...verifySteps]),
     restartedMember: k0s.isRestart ? async () => loadServerEtcdOptions(dataDir) : undefined,
     summarize: async () => `${describeRemoval('server')} If k0sctl or another tool starts k0s, remove ` +
       `${DISABLE_JOIN_API_FLAG} from its configuration too, or this controller will be left without a join API.`
@@ -74,22 +63,22 @@ export async function planK0sUninstall (): Promise<Plan> {
 }
 
 /**
- * Plans to remove the member from its cluster, and then to remove its service.
+ * Plans to remove the member from its cluster, and then to remove its services.
  * @param force skips leaving the cluster
  * @param timeoutMs limits the wait for the cluster to allow the removal
+ * @param withServer also removes the join API, because it serves this member
  * @throws UsageError if no member is installed, or its state file is missing
  */
-export async function planMemberUninstall (force: boolean, timeoutMs: number): Promise<Plan> {
+export async function planMemberUninstall (force: boolean, timeoutMs: number, withServer: boolean): Promise<Plan> {
   const { dataDir } = SERVICES.member
-  const removal = await planRemoval('member', await ensureAbsent(TOKEN_FILE))
+  const dependents: UnitRole[] = withServer ? ['server', 'sync'] : ['sync']
+  const removal = await planRemoval('member', dependents, await ensureAbsent(TOKEN_FILE))
   const node = force ? undefined : await withOwnerOf(memberFilePath(dataDir), async () => findNodeToRemove(dataDir))
   const outcome = node === undefined ? '' : `${node} left the cluster. `
-  const serverHint = await readInstalledSettings('server') === undefined
-    ? ''
-    : ' If the server on this host connects to this member, run `lockkeeper uninstall server` too.'
+  const serverOutcome = withServer ? ' The join API was removed too.' : ''
   return {
     steps: node === undefined ? removal : [leaveStep(node, dataDir, Math.min(timeoutMs, LEAVE_TIMEOUT_MS)), ...removal],
-    summarize: async () => outcome + describeRemoval('member') + serverHint
+    summarize: async () => outcome + describeRemoval('member') + serverOutcome
   }
 }
 
@@ -121,21 +110,30 @@ function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
   })
 }
 
-/** @param whileStopped steps that run before the unit is removed, so that an interrupted uninstall can be rerun */
-async function planRemoval (role: ServiceRole, whileStopped: readonly Step[] = []): Promise<Step[]> {
-  const { name } = SERVICES[role]
+/**
+ * @param dependents services that are removed first, if they are installed
+ * @param whileStopped steps that run before the unit is removed, so that an interrupted uninstall can be rerun
+ */
+async function planRemoval (
+  role: ServiceRole, dependents: readonly UnitRole[] = [], whileStopped: readonly Step[] = []
+): Promise<Step[]> {
   if (await readInstalledSettings(role) === undefined) {
     throw new UsageError(`no ${role} is installed on this host`, { code: 'NotInstalled' })
   }
-  const isBinaryShared = await readInstalledSettings(role === 'server' ? 'member' : 'server') !== undefined
-  return [
-    ...ensureStopped(name, await readServiceState(name)),
-    ...whileStopped,
-    ...await ensureAbsent(enablementLinkPath(name)),
-    ...await ensureAbsent(unitFilePath(name)),
-    reloadStep(),
-    ...isSea() && !isBinaryShared ? await ensureAbsent(INSTALLED_BINARY) : []
-  ]
+  const steps: Step[] = []
+  for (const unitRole of [...dependents, role]) {
+    const { name } = SERVICES[unitRole]
+    if (await readInstalledSettings(unitRole) === undefined) continue
+    steps.push(
+      ...ensureStopped(name, await readServiceState(name)),
+      ...unitRole === role ? whileStopped : [],
+      ...await ensureAbsent(enablementLinkPath(name)),
+      ...await ensureAbsent(unitFilePath(name))
+    )
+  }
+  const otherRole = role === 'server' ? 'member' : 'server'
+  const isBinaryShared = !dependents.includes(otherRole) && await readInstalledSettings(otherRole) !== undefined
+  return [...steps, reloadStep(), ...isSea() && !isBinaryShared ? await ensureAbsent(INSTALLED_BINARY) : []]
 }
 
 function describeRemoval (role: ServiceRole): string {

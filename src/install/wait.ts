@@ -17,13 +17,17 @@ const MAX_RECOVERABLE_EXITS = 2
 export type Check = () => Promise<Result>
 
 /**
- * Polls until `check` succeeds.
+ * Polls until `check` succeeds, and returns its result.
  * @throws LockkeeperError with the last failure if the context aborts, or any error that `check` throws
  */
-export async function waitUntil (check: Check, { signal, onEvent }: InstallContext): Promise<void> {
+export async function waitUntil<Value extends object> (
+  check: () => Promise<Result<Value>>, { signal, onEvent }: InstallContext
+): Promise<Value> {
   const startedAtMs = performance.now()
   let reported = ''
-  for (let result = await check(); !result.ok; result = await check()) {
+  for (;;) {
+    const result = await check()
+    if (result.ok) return result
     if (signal.aborted) {
       const cause: unknown = signal.reason
       const code = cause instanceof LockkeeperError ? cause.code : 'Timeout'
@@ -82,4 +86,15 @@ async function relayJournal (invocationId: string, onEvent: InstallContext['onEv
   const lines = (await readJournal(invocationId)).filter(line => !/^([{[\d]|raft\d|time=|Start(ing|ed) )/.test(line))
   for (const message of lines) onEvent({ kind: 'progress', message })
   return lines.at(-1)
+}
+
+/** Waits until a service that reports no readiness is running. */
+export async function waitUntilRunning (name: string, context: InstallContext): Promise<void> {
+  await waitUntil(async () => {
+    const { status, invocationId } = await readServiceState(name)
+    if (status === 'running') return { ok: true }
+    if (status === 'preparing' || status === 'starting') return { ok: false, message: `${name}.service is starting` }
+    const message = `${name}.service exited: ${findFailureMessage(await readJournal(invocationId))}`
+    throw new LockkeeperError(message, { code: 'ServiceFailed' })
+  }, context)
 }

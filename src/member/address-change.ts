@@ -29,7 +29,14 @@ export function isLocalPeerUrl (url: string, extraFlags: ExtraFlags): boolean {
 /** Returns the member with URLs that match this host's current addresses. */
 export async function reconcileAddress (context: JoinContext, member: MemberFile): Promise<MemberFile> {
   // Prefer etcd's data to the state file, because an operator may have run `etcdctl member update`.
-  const registeredUrls = (await readLocalMember(findEtcdDataDir(context.dataDir)))?.peerUrls ?? [member.peerUrl]
+  const stored = await readLocalMember(findEtcdDataDir(context.dataDir))
+  const registeredUrls = stored?.peerUrls ?? [member.peerUrl]
+  // The only member of a cluster on loopback can move to the network, because no peer depends on its address.
+  const isOnLoopback = stored?.otherPeerUrls.length === 0 && registeredUrls.every(url => isLoopback(urlHost(url)))
+  if (isOnLoopback && context.peerUrl !== undefined && !isLoopback(urlHost(context.peerUrl))) {
+    const moved = await moveToNewAddress(context, member, registeredUrls[0] ?? member.peerUrl)
+    return { ...moved, clientUrl: replaceHost(member.clientUrl, urlHost(moved.peerUrl)) }
+  }
   const localUrls = registeredUrls.filter(url => isLocalPeerUrl(url, context.extraFlags))
   if (localUrls.includes(member.peerUrl)) return member
   if (localUrls[0] !== undefined) return { ...member, peerUrl: localUrls[0] }
@@ -38,7 +45,7 @@ export async function reconcileAddress (context: JoinContext, member: MemberFile
 
 async function moveToNewAddress (context: JoinContext, member: MemberFile, oldUrl: string): Promise<MemberFile> {
   const { node, clientUrl, server } = member
-  const host = urlHost(context.peerUrl ?? (await listCandidatePeerUrls(server?.urls ?? [oldUrl]))[0] ?? oldUrl)
+  const host = urlHost(context.peerUrl ?? (await listCandidatePeerUrls([...server?.urls ?? [], oldUrl]))[0] ?? oldUrl)
   const peerUrl = context.peerUrl ?? replaceHost(oldUrl, host)
   context.onEvent({ kind: 'peer-url-changed', node, from: oldUrl, to: peerUrl })
   return { ...member, peerUrl, clientUrl: isLoopback(urlHost(clientUrl)) ? clientUrl : replaceHost(clientUrl, host) }

@@ -2,11 +2,12 @@
  * The typed configuration of a member's etcd. The user's extra flags are parsed once and merged into it. Phases read
  * its fields, and it is rendered as flags only to be validated or passed to etcd.
  */
+import type { Settings } from '../config/settings.ts'
 import { buildMemberFlags, defaultMemberSettings, formatFlags, parseFlags } from '../etcd/process/flags.ts'
 import type { EtcdFlags, MemberSettings, MemberTls, PortTls } from '../etcd/process/flags.ts'
 import { findEtcdDataDir } from './directory.ts'
 import { MemberUsageError } from './errors.ts'
-import type { ClusterSettings, MemberFile } from './state-file.ts'
+import type { MemberFile } from './state-file.ts'
 
 /** The etcd flags that the user passed after `--`. They take precedence over the joiner's settings. */
 export interface ExtraFlags {
@@ -22,7 +23,8 @@ export interface MemberConfig extends MemberSettings {
   readonly peerAutoTls: boolean
   /** One `name=peerUrl` entry per member. Undefined if a WAL exists, since etcd then ignores the flag. */
   readonly initialCluster: readonly string[] | undefined
-  readonly clusterSettings: ClusterSettings
+  /** The flags that come from the cluster settings or were inherited from another member. */
+  readonly sharedFlags: Settings
   readonly extraFlags: ExtraFlags
 }
 
@@ -76,9 +78,9 @@ export function findUnsafeVariable (environment: Readonly<Record<string, string 
 /** Builds a member's configuration from its state, its certificates and the user's extra flags. */
 export function buildMemberConfig (
   { dataDir, extraFlags }: { readonly dataDir: string, readonly extraFlags: ExtraFlags },
-  { node, peerUrl, clientUrl, clusterSettings = {} }: MemberFile,
+  { node, peerUrl, clientUrl }: MemberFile,
   tls: MemberTls | undefined,
-  initialCluster?: readonly string[]
+  { sharedFlags = {}, initialCluster }: Partial<Pick<MemberConfig, 'sharedFlags' | 'initialCluster'>> = {}
 ): MemberConfig {
   const defaults = defaultMemberSettings({ name: node, dataDir: findEtcdDataDir(dataDir), peerUrl, clientUrl, tls })
   const overrides = extraFlags.values
@@ -97,7 +99,7 @@ export function buildMemberConfig (
     peerTls: overrideTlsFiles(defaults.peerTls, overrides, 'peer-'),
     peerAutoTls: overrides.get('peer-auto-tls') === 'true',
     initialCluster,
-    clusterSettings,
+    sharedFlags,
     extraFlags
   }
 }
@@ -130,8 +132,6 @@ function buildManagedFlags (config: MemberConfig): EtcdFlags {
     // Set even if a WAL exists. Otherwise etcd would bootstrap a second cluster if it found its data directory empty.
     'initial-cluster-state': 'existing',
     'initial-cluster': config.initialCluster?.join(','),
-    'quota-backend-bytes': config.clusterSettings.quotaBytes,
-    'heartbeat-interval': config.clusterSettings.heartbeatMs,
-    'election-timeout': config.clusterSettings.electionMs
+    ...config.sharedFlags
   })
 }

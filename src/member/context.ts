@@ -4,8 +4,9 @@ import type { JoinOptions } from './options.ts'
 import type { Runner } from './runners/runner.ts'
 import type { MemberFile } from './state-file.ts'
 
-export interface JoinContext
-  extends Pick<JoinOptions, 'name' | 'token' | 'peerUrl' | 'certDir' | 'moveAside' | 'signal' | 'onEvent'> {
+export interface JoinContext extends Pick<
+  JoinOptions, 'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'moveAside' | 'signal' | 'onEvent'
+> {
   /** The member directory, which this process has locked. */
   readonly dataDir: string
   /** The member name to use if neither `name` nor the state file provides one. */

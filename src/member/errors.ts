@@ -21,6 +21,7 @@ export type MemberUsageCode =
   | 'MemberRemoved' // The member left its cluster or was removed from it.
   | 'MemberRunning' // An etcd is running on data that would be moved aside or adopted.
   | 'MemberAmbiguous' // `leave` found several members on this host.
+  | 'InitRequired' // `serve` found no member, and may not bootstrap a cluster without --init.
   | 'DataExists' // --check was run on a data directory that already holds a member.
   | 'DataUnidentified' // The etcd data does not identify its member.
   | 'DataForeign' // The etcd data belongs to a different cluster than the token.
@@ -56,7 +57,7 @@ export type JoinErrorCode =
   | 'PeerUntrusted' // The other members' certificates fail verification.
   | 'ClusterIdMismatch' // The local etcd is not in the cluster that admitted it.
   | 'ClusterSuperseded' // The other voters now belong to a different cluster, as after a restore.
-  | 'MemberNotFound' // `leave` found no member that was started from the data directory.
+  | 'MemberNotFound' // `leave` or `member sync` found no member that was started from the data directory.
 
 /** A usage error of `join` or `leave`. */
 export class MemberUsageError extends UsageError {

@@ -18,6 +18,7 @@ export type WarningCode =
   | 'CertificateRenewalFailed' // The member keeps using its current certificate.
   | 'OptionIgnored' // --name or --peer-url differs from the existing member's.
   | 'PeerURLNotUpdated' // The cluster still lists the member's previous peer URL.
+  | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.
 
 export type JoinEvent =
   /** The joiner is requesting a membership. `dataLost` is the ID of the former member whose data was lost. */
@@ -34,6 +35,8 @@ export type JoinEvent =
     readonly node: string
     readonly peerUrl: string
     readonly message: string | undefined
+    /** True if the member would receive the CA keys of a standalone cluster. */
+    readonly canServe: boolean
   }
   | WaitingEvent
   /** The joiner found etcd data without a matching state file, and will run the member that owns the data. */

@@ -13,7 +13,7 @@ import { systemClock } from '../lib/clock.ts'
 import { resolveHost } from '../lib/dns.ts'
 import { PROBE_TIMEOUT_MS } from './peers.ts'
 import { readMemberFile, writeMemberFile } from './state-file.ts'
-import type { MemberFile } from './state-file.ts'
+import type { ActiveMember, MemberFile } from './state-file.ts'
 
 /** Kept short because a removed member cannot release the join lock, so joiners must wait for the lease to expire. */
 const LOCK_TTL_MS = 3_000
@@ -37,10 +37,8 @@ export async function leaveCluster (dataDir: string, timeoutMs: number): Promise
   return removeLocalMember(dataDir, { ...member, etcd: member.etcd }, memberId, timeoutMs)
 }
 
-type StartedMember = MemberFile & Required<Pick<MemberFile, 'etcd'>>
-
 async function removeLocalMember (
-  dataDir: string, member: StartedMember, memberId: MemberId, timeoutMs: number
+  dataDir: string, member: ActiveMember, memberId: MemberId, timeoutMs: number
 ): Promise<LeaveResult> {
   const { endpoint, ...files } = member.etcd
   const credentials = await readCredentials(files)

@@ -11,6 +11,8 @@ export interface JoinOptions extends MemberDirOptions, RunnerOptions {
   readonly certDir?: string | undefined
   /** Extra etcd flags, which override the joiner's settings. */
   readonly etcdFlags?: readonly string[]
+  /** The path of the etcd binary. Defaults to LOCKKEEPER_ETCD_BINARY, or else the first suitable one on PATH. */
+  readonly etcdBinary?: string | undefined
   /** If the existing member has this ID, its data is renamed and the host rejoins. Use `unknown` if it has no ID. */
   readonly moveAside?: string | undefined
   /** Runs the preflight checks without joining. */

@@ -4,6 +4,7 @@ import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import writeFileAtomic from 'write-file-atomic'
+import type { Settings } from '../config/settings.ts'
 import { hasErrorCode, ignoreNotFound } from '../lib/errors.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 import { formatMemberToken } from '../tokens/member-secret.ts'
@@ -18,13 +19,6 @@ import { formatMemberToken } from '../tokens/member-secret.ts'
  */
 export type MemberPhase = 'intended' | 'admitted' | 'started' | 'joined' | 'left'
 
-/** The etcd settings that a member inherited from its cluster when it joined. */
-export interface ClusterSettings {
-  readonly quotaBytes?: number | undefined
-  readonly heartbeatMs?: number | undefined
-  readonly electionMs?: number | undefined
-}
-
 export interface MemberFile {
   readonly node: string
   readonly peerUrl: string
@@ -35,7 +29,12 @@ export interface MemberFile {
   readonly clusterId?: string
   /** The etcd minor version that last ran on the data, such as `3.5`. */
   readonly etcdVersion?: string | undefined
-  readonly clusterSettings?: ClusterSettings
+  /** True if Lockkeeper bootstrapped the cluster. */
+  readonly standalone?: boolean | undefined
+  /** In an attached cluster, the etcd flags that were read from another member when this one joined. */
+  readonly inheritedFlags?: Settings | undefined
+  /** The values with which etcd last started, for the flags that must match on all members. */
+  readonly runningFlags?: Settings | undefined
   /** Authenticates the member to the join server. See src/tokens/member-secret.ts. */
   readonly secret?: string | undefined
   /** The server URLs and the PEM CA certificate from the member's token. */
@@ -47,6 +46,14 @@ export interface MemberFile {
     readonly cert: string | undefined
     readonly key: string | undefined
   }
+}
+
+/** A member that has started and has not left its cluster. */
+export type ActiveMember = MemberFile & Required<Pick<MemberFile, 'etcd'>>
+
+/** Reports whether a member is active. Under systemd, no joiner records the promotion, so `started` counts too. */
+export function isActive (member: MemberFile | undefined): member is ActiveMember {
+  return member?.etcd !== undefined && (member.phase === 'started' || member.phase === 'joined')
 }
 
 /** Returns the path of the state file in a member directory. */

@@ -24,15 +24,24 @@ export async function isListening (url: string): Promise<boolean> {
 }
 
 /**
- * Chooses a client URL. With TLS it uses the host of the peer URL, so that remote clients can connect. Without TLS it
- * uses loopback. A previous non-loopback URL is always kept, because other hosts may depend on it.
+ * Chooses a client URL on the host of the peer URL, so that remote clients can connect. A previous non-loopback URL is
+ * always kept, because other hosts may depend on it.
+ * @param allowsPlainRemote without TLS, etcd serves clients only on loopback unless this is set
  */
-export async function chooseClientUrl (peerUrl: string, previousUrl?: string): Promise<string> {
+export async function chooseClientUrl (
+  peerUrl: string, previousUrl?: string, allowsPlainRemote = false
+): Promise<string> {
   if (previousUrl !== undefined && !isLoopback(urlHost(previousUrl))) return previousUrl
   const host = urlHost(peerUrl)
   const port = await preferPort(previousUrl === undefined ? CLIENT_PORT : Number(new URL(previousUrl).port))
-  if (peerUrl.startsWith('http:')) return formatUrl('http', '127.0.0.1', port)
-  return formatUrl('https', isLoopback(host) ? '127.0.0.1' : host, port)
+  const scheme = peerUrl.startsWith('http:') ? 'http' : 'https'
+  const isRemote = !isLoopback(host) && (scheme === 'https' || allowsPlainRemote)
+  return formatUrl(scheme, isRemote ? host : '127.0.0.1', port)
+}
+
+/** Returns the default peer URL of a cluster's first member. On loopback, any free port works. */
+export async function chooseFirstPeerUrl (host: string): Promise<string> {
+  return formatUrl('https', host, isLoopback(host) ? await preferPort(PEER_PORT) : PEER_PORT)
 }
 
 /**

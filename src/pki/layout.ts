@@ -2,16 +2,14 @@
  * The CA files that a cluster shares, in k0s's layout: `ca.{crt,key}` (the cluster CA, which also issues the API
  * certificate), `sa.{key,pub}` (the service account key pair) and `etcd/ca.{crt,key}` (the etcd CA).
  */
-import { createPrivateKey, createPublicKey, generateKeyPair } from 'node:crypto'
-import { rename, rm, stat } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
-import { promisify } from 'node:util'
+import { stat } from 'node:fs/promises'
+import { join } from 'node:path'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
 import { chainsTo } from './authority.ts'
 import { createCa } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { findPair } from './discovery.ts'
-import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from './files.ts'
+import { PkiError, readFileIfExists, readPair, writePair } from './files.ts'
 import type { KeyPairPaths } from './files.ts'
 
 /** Returns the paths of the cluster CA. */
@@ -27,36 +25,6 @@ export function etcdCaFiles (pkiDir: string): KeyPairPaths {
 /** Returns the paths of the service account key pair. */
 export function serviceAccountFiles (pkiDir: string): { readonly key: string, readonly pub: string } {
   return { key: join(pkiDir, 'sa.key'), pub: join(pkiDir, 'sa.pub') }
-}
-
-export interface Pki {
-  readonly clusterCa: CertifiedKey
-  readonly etcdCa: CertifiedKey
-}
-
-/**
- * Loads the PKI of a standalone cluster, creating any missing parts.
- * @throws PkiError if a pair is incomplete or mismatched, or a file cannot be read or written
- */
-export async function ensurePki (pkiDir: string): Promise<Pki> {
-  if (await pathExists(pkiDir)) return await ensureFiles(pkiDir)
-  // Build in a staging directory and rename it, so that a crash cannot leave a partial PKI.
-  const stagingDir = `${pkiDir}.new`
-  try {
-    await rm(stagingDir, { recursive: true, force: true })
-    const pki = await ensureFiles(stagingDir)
-    await rename(stagingDir, pkiDir)
-    return pki
-  } catch (error) {
-    if (error instanceof PkiError) throw error
-    throw new PkiError(`cannot write to ${dirname(pkiDir)}: ${errorMessage(error)}`, { cause: error })
-  }
-}
-
-async function ensureFiles (pkiDir: string): Promise<Pki> {
-  const clusterCa = await ensureCa(clusterCaFiles(pkiDir), 'kubernetes-ca')
-  await ensureServiceAccountKey(pkiDir)
-  return { clusterCa, etcdCa: await ensureCa(etcdCaFiles(pkiDir), 'etcd-ca') }
 }
 
 /** The files of the CAs whose keys are available. */
@@ -96,48 +64,6 @@ export async function ensureCa (files: KeyPairPaths, commonName: string): Promis
   const created = await createCa(commonName)
   await writePair(files, created)
   return created
-}
-
-/** Creates the key that Kubernetes signs service account tokens with. Uses RSA, as k0s and kubeadm do. */
-async function ensureServiceAccountKey (pkiDir: string): Promise<void> {
-  const files = serviceAccountFiles(pkiDir)
-  const [key, pub] = await Promise.all([readFileIfExists(files.key), readFileIfExists(files.pub)])
-  if (key !== undefined && pub !== undefined) {
-    if (keysMatch(key, pub)) return
-    throw new PkiError(`${files.pub} and ${files.key}: the public key does not match the private key`)
-  }
-  if (pub !== undefined) {
-    throw new PkiError(`${files.key} is missing, but ${files.pub} exists. Restore the private key, ` +
-      'or remove the public key to generate a new pair')
-  }
-  // The public key can be derived from the private one.
-  if (key !== undefined) {
-    await writePublic(files.pub, derivePublicKey(key))
-    return
-  }
-  const created = await promisify(generateKeyPair)('rsa', {
-    modulusLength: 2048,
-    privateKeyEncoding: { type: 'pkcs1', format: 'pem' },
-    publicKeyEncoding: { type: 'spki', format: 'pem' }
-  })
-  await writeSecret(files.key, created.privateKey)
-  await writePublic(files.pub, created.publicKey)
-}
-
-function derivePublicKey (key: string): string {
-  try {
-    return createPublicKey(createPrivateKey(key)).export({ type: 'spki', format: 'pem' }).toString()
-  } catch (cause) {
-    throw new PkiError('sa.key is not a PEM private key', { cause })
-  }
-}
-
-function keysMatch (key: string, pub: string): boolean {
-  try {
-    return createPublicKey(pub).equals(createPublicKey(createPrivateKey(key)))
-  } catch {
-    return false // A malformed key matches nothing.
-  }
 }
 
 async function pathExists (path: string): Promise<boolean> {

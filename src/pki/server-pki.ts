@@ -1,15 +1,14 @@
 /**
- * Selects the CAs that a server uses. A standalone cluster gets a generated PKI. A server that is attached to an
- * existing cluster sends joiners that cluster's CAs, if it has them. It never sends a CA that it generated only for its
- * API certificate.
+ * Selects the CAs that a server uses: those that the local member holds, or those in `--pki-dir`. A server never sends
+ * joiners a CA that it generated only for its API certificate.
  */
 import { join } from 'node:path'
 import { openCaFiles, NO_CA_FILES } from './ca-files.ts'
 import type { CaFiles } from './ca-files.ts'
 import type { CertifiedKey } from './certificates.ts'
-import { readPair } from './files.ts'
+import { PkiError, readPair } from './files.ts'
 import type { KeyPairPaths } from './files.ts'
-import { clusterCaFiles, ensureCa, ensurePki, etcdCaFiles, locateCas } from './layout.ts'
+import { clusterCaFiles, ensureCa, etcdCaFiles, locateCas } from './layout.ts'
 
 export interface ServerPki {
   /** Issues the API certificate, unless one is configured. */
@@ -24,55 +23,45 @@ export interface ServerPki {
   readonly caKeyFile: string | undefined
 }
 
-/** The paths of the CAs that a member received by joining with a `--with-ca-keys` token. */
-export interface ReceivedCas {
+/** The paths of a member's CAs, if it bootstrapped the cluster or its token granted the CA keys. */
+export interface MemberCas {
   readonly etcdCa: KeyPairPaths
   /** Contains the cluster CA and service account key, if the admitting server had them. */
   readonly clusterPkiDir: string
 }
 
 /**
- * Loads or creates the server's CAs.
+ * Loads a member's CAs. All servers of a cluster then share one issuer, so that a join token works with any of them.
+ * @throws PkiError if a file is invalid or cannot be read
+ */
+export async function loadMemberPki ({ etcdCa: etcdFiles, clusterPkiDir }: MemberCas): Promise<ServerPki> {
+  const clusterFiles = clusterCaFiles(clusterPkiDir)
+  const caFiles = openCaFiles(clusterPkiDir, { cluster: clusterFiles, etcd: etcdFiles })
+  const [etcdCa, clusterCa] = await Promise.all([readPair(etcdFiles), caFiles.readClusterCa()])
+  if (etcdCa === undefined) throw new PkiError(`${etcdFiles.cert} is missing. Copy it from another node`)
+  return {
+    serverCa: clusterCa ?? etcdCa,
+    serverCaFile: (clusterCa === undefined ? etcdFiles : clusterFiles).cert,
+    etcdCa,
+    etcdCaFile: etcdFiles.cert,
+    caFiles,
+    caKeyFile: etcdFiles.key
+  }
+}
+
+/**
+ * Loads the CAs in `--pki-dir`. If there is no cluster CA, creates a CA for the API certificate.
  * @param pkiDir the value of `--pki-dir`, if given
- * @param existing the cluster to serve; undefined for an embedded etcd
+ * @param etcdBundleFile the CA bundle that verifies etcd
  * @throws PkiError if a file is invalid, or cannot be read or written
  */
 export async function loadServerPki (
-  dataDir: string,
-  pkiDir: string | undefined,
-  existing: { readonly access: { readonly ca?: string | undefined }, readonly receivedCas?: ReceivedCas } | undefined
+  dataDir: string, pkiDir: string | undefined, etcdBundleFile: string | undefined
 ): Promise<ServerPki> {
   const defaultDir = join(dataDir, 'pki')
   const dir = pkiDir ?? defaultDir
   const etcdCaFile = etcdCaFiles(dir).cert
-  if (existing === undefined) {
-    const { clusterCa, etcdCa } = await ensurePki(dir)
-    return {
-      serverCa: clusterCa,
-      serverCaFile: clusterCaFiles(dir).cert,
-      etcdCa,
-      etcdCaFile,
-      caFiles: openCaFiles(dir, { cluster: clusterCaFiles(dir), etcd: etcdCaFiles(dir) }),
-      caKeyFile: etcdCaFiles(dir).key
-    }
-  }
-  const received = existing.receivedCas
-  const etcdCa = pkiDir === undefined && received !== undefined ? await readPair(received.etcdCa) : undefined
-  if (received !== undefined && etcdCa !== undefined) {
-    const cluster = clusterCaFiles(received.clusterPkiDir)
-    const caFiles = openCaFiles(received.clusterPkiDir, { cluster, etcd: received.etcdCa })
-    // Use the same issuer as the first server, so that one join token works with both.
-    const clusterCa = await caFiles.readClusterCa()
-    return {
-      serverCa: clusterCa ?? etcdCa,
-      serverCaFile: clusterCa === undefined ? received.etcdCa.cert : cluster.cert,
-      etcdCa,
-      etcdCaFile: received.etcdCa.cert,
-      caFiles,
-      caKeyFile: received.etcdCa.key
-    }
-  }
-  const locations = pkiDir === undefined ? undefined : await locateCas(pkiDir, existing.access.ca)
+  const locations = pkiDir === undefined ? undefined : await locateCas(pkiDir, etcdBundleFile)
   const serverCaFiles = locations?.cluster ?? clusterCaFiles(defaultDir)
   const caFiles = locations === undefined ? NO_CA_FILES : openCaFiles(dir, locations)
   return {

@@ -5,14 +5,17 @@ import type { AddressInfo } from 'node:net'
 import type { ServeFlags } from '../config/options.ts'
 import { resolveHost } from '../lib/dns.ts'
 import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
-import { hostAddresses, urlHost } from '../lib/net.ts'
+import { hostAddresses, isLoopback, urlHost } from '../lib/net.ts'
 
 /**
- * Returns the host to advertise for the server and its embedded member. In order of preference: the --listen host, a
- * local address that --external-url resolves to (it may point to a load balancer instead), or the first local address.
+ * Returns the host to advertise for the server. In order of preference: the --listen host, the host of the local
+ * member, a local address that --external-url resolves to (if it is not a load balancer), or the first local address.
  */
-export async function chooseAdvertiseHost ({ listen, externalUrl }: ServeFlags): Promise<string> {
+export async function chooseAdvertiseHost (
+  { listen, externalUrl }: Pick<ServeFlags, 'listen' | 'externalUrl'>, memberPeerUrl?: string
+): Promise<string> {
   if (listen.host !== undefined) return listen.host
+  if (memberPeerUrl !== undefined && !isLoopback(urlHost(memberPeerUrl))) return urlHost(memberPeerUrl)
   const localAddresses = hostAddresses()
   const externalAddresses = externalUrl === undefined ? [] : await resolveHost(urlHost(externalUrl))
   return externalAddresses.find(address => localAddresses.includes(address)) ?? localAddresses[0] ?? '127.0.0.1'
@@ -23,7 +26,9 @@ export async function chooseAdvertiseHost ({ listen, externalUrl }: ServeFlags):
  * @returns the IP address to bind. For all interfaces, this is `::` if the host supports IPv6.
  * @throws UsageError if the address cannot be bound
  */
-export async function checkListenAddress ({ listen: { host, port }, k0s }: ServeFlags): Promise<string> {
+export async function checkListenAddress (
+  { listen: { host, port }, k0s }: Pick<ServeFlags, 'listen' | 'k0s'>
+): Promise<string> {
   const server = createServer()
   try {
     server.listen(port, host)

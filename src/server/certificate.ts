@@ -3,6 +3,7 @@ import type { Server } from 'node:http'
 import { join } from 'node:path'
 import { requireBothOrNeither } from '../config/etcd-access.ts'
 import type { ServeFlags } from '../config/options.ts'
+import { certTtlMs } from '../config/settings.ts'
 import { readOptionFile } from '../etcd/client/credentials.ts'
 import { systemClock } from '../lib/clock.ts'
 import { UsageError } from '../lib/errors.ts'
@@ -24,12 +25,12 @@ export interface TrustAnchor {
 
 /**
  * Loads the key pair from --tls-cert and --tls-key. Without those flags, issues one and stores it for reuse.
- * @param host the server's advertised host
  * @throws UsageError if the configured key pair is unusable, or the CA cannot issue the certificate
  */
-export async function loadApiCertificate (flags: ServeFlags, pki: ServerPki, host: string): Promise<CertifiedKey> {
+export async function loadApiCertificate (context: StartupContext, pki: ServerPki): Promise<CertifiedKey> {
+  const { flags } = context
   const files = requireBothOrNeither(['--tls-cert', flags.tlsCert], ['--tls-key', flags.tlsKey])
-  if (files === undefined) return ensureApiCertificate(flags, pki, host)
+  if (files === undefined) return ensureApiCertificate(context, pki)
   if (flags.san !== undefined) {
     const target = flags.k0s === undefined ? 'the --tls-cert certificate' : 'spec.api.sans in the k0s configuration'
     throw new UsageError(`--san applies only to automatically issued certificates. Add the names to ${target} instead`)
@@ -43,26 +44,28 @@ export async function loadApiCertificate (flags: ServeFlags, pki: ServerPki, hos
   return pair
 }
 
-async function ensureApiCertificate (flags: ServeFlags, pki: ServerPki, host: string): Promise<CertifiedKey> {
-  const { dataDir, externalUrl, san = [] } = flags
+async function ensureApiCertificate ({ flags, host, settings }: StartupContext, pki: ServerPki): Promise<CertifiedKey> {
+  const { dataDir, san = [] } = flags
+  const externalUrl = settings()['external-url']
   const files = { cert: join(dataDir, 'certs', 'server.crt'), key: join(dataDir, 'certs', 'server.key') }
   const names = localNames([host, ...externalUrl === undefined ? [] : [urlHost(externalUrl)], ...san])
   const externalHost = externalUrl === undefined ? host : urlHost(externalUrl)
   const error = validateCa(pki.serverCa.cert, ['server']) ??
     validateNameConstraints(pki.serverCa.cert, externalHost, '--external-url')
   if (error !== undefined) throw new UsageError(`cannot issue the API certificate from ${pki.serverCaFile}: ${error}`)
-  return ensureLeaf(files, pki.serverCa, { commonName: 'lockkeeper', names, usages: ['server'] })
+  const ttlMs = certTtlMs(settings())
+  return ensureLeaf(files, pki.serverCa, { commonName: 'lockkeeper', names, usages: ['server'], ttlMs })
 }
 
 /** Reloads or reissues the API certificate, and exports its expiry as a metric, until the server shuts down. */
 export function watchApiCertificate (
   context: StartupContext, pki: ServerPki, server: Server, initial: CertifiedKey
 ): void {
-  const { flags, host, metrics, logger, shutdownSignal } = context
+  const { metrics, logger, shutdownSignal } = context
   metrics.recordCertificate('api', initial.cert)
   void watchRenewals({
     description: 'the API certificate',
-    read: async () => loadApiCertificate(flags, pki, host),
+    read: async () => loadApiCertificate(context, pki),
     certificateOf: ({ cert }) => cert,
     apply (pair) {
       replaceCertificate(server, pair)

@@ -1,5 +1,6 @@
 import type { FastifyBaseLogger } from 'fastify'
 import type { ServeFlags } from '../config/options.ts'
+import type { Settings } from '../config/settings.ts'
 import type { Metrics } from './metrics.ts'
 
 /** The configuration and lifecycle hooks that each server component receives at startup. */
@@ -9,6 +10,8 @@ export interface StartupContext {
   readonly metrics: Metrics
   /** The host name or IP address to advertise. */
   readonly host: string
+  /** Returns the cluster settings, overridden by `flags`. */
+  readonly settings: () => Settings
   /** Aborts if startup is canceled. */
   readonly startupSignal: AbortSignal
   /** Aborts when the server shuts down. */

@@ -12,35 +12,24 @@ import type { KeyPairPaths } from '../pki/files.ts'
 import { watchRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
 import type { StartupContext } from './context.ts'
-import { startEmbeddedMember } from './embedded-member.ts'
-import type { EmbeddedMember } from './embedded-member.ts'
 
 export interface EtcdBackend {
   readonly connection: EtcdConnection
-  readonly access: EtcdAccess
   /** The key pair for peer ports, if it differs from the key pair for client ports. */
   readonly peer: KeyPairPaths | undefined
-  readonly embedded: EmbeddedMember | undefined
+  /** The PEM CA bundle that verified etcd at startup. */
+  readonly etcdCa: string | undefined
   readonly checkIssuer: IssuerCheck
 }
 
 /**
  * Connects to etcd, and reloads the client credentials whenever they change.
- * @param existing the cluster to connect to, or undefined to start the embedded member
- * @throws if the credentials cannot be read, or the embedded member fails to start
+ * @throws UsageError if the credentials cannot be read
  */
-export async function openEtcd (
-  context: StartupContext, existing: EtcdAccess | undefined, pki: ServerPki
-): Promise<EtcdBackend> {
+export async function openEtcd (context: StartupContext, access: EtcdAccess, pki: ServerPki): Promise<EtcdBackend> {
   const { flags, metrics, logger, shutdownSignal, onClose } = context
-  const { access, embedded } = existing === undefined
-    ? await startEmbeddedMember(context, pki)
-    : { access: existing, embedded: undefined }
   const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
-  const loadCredentials = async (): Promise<Credentials> => {
-    await embedded?.renewCertificates()
-    return readCredentials(access, peer)
-  }
+  const loadCredentials = async (): Promise<Credentials> => readCredentials(access, peer)
   let current = await loadCredentials()
   const connection = connectEtcd({ endpoints: access.endpoints, ...current })
   onClose(connection.close)
@@ -56,5 +45,5 @@ export async function openEtcd (
     }
   }, current, systemClock, logger.child({ certificate: 'etcd-client' }), shutdownSignal)
   const checkIssuer = createIssuerCheck({ caFile: pki.etcdCaFile, serverCerts: () => listClientCertificates(current) })
-  return { connection, access, peer, embedded, checkIssuer }
+  return { connection, peer, etcdCa: current.credentials.ca?.toString(), checkIssuer }
 }

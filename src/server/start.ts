@@ -1,12 +1,16 @@
-/** Starts a server's components in order (certificates, etcd, tokens, admission, HTTPS) and stops them in reverse. */
+/** Starts a server's components in order (member, etcd client, tokens, admission, HTTPS) and stops them in reverse. */
 import { randomUUID } from 'node:crypto'
 import type { AddressInfo } from 'node:net'
+import { isDeepStrictEqual } from 'node:util'
 import type { FastifyBaseLogger } from 'fastify'
 import type { Store } from '../admission/ports.ts'
+import type { ReplicaInfo } from '../admission/rules/types.ts'
 import { startAdmission } from '../admission/start.ts'
 import type { AdmissionService } from '../admission/start.ts'
 import { buildApp } from '../app.ts'
-import { policyFromFlags } from '../config/options.ts'
+import { parseEtcdAccess } from '../config/etcd-access.ts'
+import type { EtcdAccess } from '../config/etcd-access.ts'
+import { settingsFromFlags } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { unavailableFinding } from '../diagnostics/findings.ts'
 import type { Finding } from '../diagnostics/findings.ts'
@@ -15,25 +19,34 @@ import { resolveHost } from '../lib/dns.ts'
 import { formatUrl } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
 import { VERSION } from '../lib/version.ts'
+import { readClusterCache } from '../member/cluster-cache.ts'
+import { findMemberCas } from '../member/discovery.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import { readFileIfExists } from '../pki/files.ts'
-import { loadServerPki } from '../pki/server-pki.ts'
+import { loadMemberPki, loadServerPki } from '../pki/server-pki.ts'
+import type { ServerPki } from '../pki/server-pki.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
 import { openTokenStore } from '../tokens/open.ts'
 import { retireExhaustedTokens } from '../tokens/retire.ts'
+import { listServerUrls, toJoinToken } from '../tokens/servers.ts'
 import type { TokenSpec, TokenStore } from '../tokens/store.ts'
 import { checkListenAddress, chooseAdvertiseHost } from './address.ts'
 import { createAdmissionLogger } from './admission-logger.ts'
 import { certificateWarnings, chooseTrustAnchor, loadApiCertificate, watchApiCertificate } from './certificate.ts'
 import type { StartupContext } from './context.ts'
-import { pauseOnForeignPeer } from './embedded-member.ts'
 import { openEtcd } from './etcd.ts'
-import { findExistingCluster } from './existing-cluster.ts'
+import type { EtcdBackend } from './etcd.ts'
 import { watchExternalMembers } from './external-members.ts'
+import { openLocalMember } from './local-member.ts'
+import type { ServedMember } from './local-member.ts'
 import { createMetrics } from './metrics.ts'
 import { statusPage } from './page/index.ts'
 import { createProtectionMonitor, readAttachment } from './protection.ts'
+import { trackRoster } from './roster.ts'
+import { createLiveSettings } from './settings.ts'
+import type { LiveSettings } from './settings.ts'
 import { writeServerFile } from './state-file.ts'
+import type { ServerFile } from './state-file.ts'
 
 /** Must fit within the two-second shutdown timeout. Leases that are not revoked in time simply expire. */
 const ADMISSION_CLOSE_TIMEOUT_MS = 500
@@ -46,13 +59,12 @@ export interface RunningServer {
   readonly hasEtcdCaKey: boolean
   /** Creates a join token that is valid for one hour. */
   readonly createJoinToken: () => Promise<Result<{ token: string }>>
-  /** A human-readable summary of the etcd backend. */
-  readonly etcdDescription: string
+  readonly etcdEndpoints: readonly string[]
   /** Set if etcd was unavailable at startup. */
   readonly etcdFinding: Finding | undefined
-  /** Resolves with an error message if the embedded etcd exits. */
-  readonly failed: Promise<string>
-  /** Responds to held requests, revokes the server's leases, and shuts down within two seconds. */
+  /** See {@link ServedMember.stopped}. Undefined if another process runs etcd. */
+  readonly memberStopped: Promise<void> | undefined
+  /** Responds to held requests and revokes the server's leases within two seconds. Then stops its member, if any. */
   close: () => Promise<void>
 }
 
@@ -73,77 +85,153 @@ export async function startServer (
   const metrics = createMetrics()
   onClose(metrics.close)
   try {
-    const host = await chooseAdvertiseHost(flags)
-    const context = { flags, logger, metrics, host, startupSignal, shutdownSignal: shutdown.signal, onClose }
-    return { ...await startComponents(context), close }
+    // Check the port first, so that a conflict does not leave a new cluster behind.
+    const bindAddress = await checkListenAddress(flags)
+    const lifecycle = { flags, logger, metrics, startupSignal, shutdownSignal: shutdown.signal, onClose }
+    const backend = await openBackend(lifecycle)
+    const host = await chooseAdvertiseHost(flags, backend.local?.member.peerUrl)
+    const context = { ...lifecycle, host, settings: backend.settings.current }
+    return { ...await startComponents(context, backend, bindAddress), close }
   } catch (error) {
     await close()
     throw error
   }
 }
 
-async function startComponents (context: StartupContext): Promise<Omit<RunningServer, 'close'>> {
-  const { flags, logger, metrics, host, shutdownSignal, onClose } = context
-  const { dataDir, kubeconfig, listen, hold: holdMs, trustProxy = [] } = flags
-  // Check the port before starting etcd, which could otherwise accept a joiner only to shut down moments later.
-  const bindAddress = await checkListenAddress(flags)
+/** The cluster that a server serves. */
+interface Backend {
+  readonly access: EtcdAccess
+  /** Undefined with --etcd-endpoints. */
+  readonly local: ServedMember | undefined
+  readonly isStandalone: boolean
+  readonly pki: ServerPki
+  readonly settings: LiveSettings
+}
 
-  const existing = await findExistingCluster(flags, logger)
-  const pki = await loadServerPki(dataDir, flags.pkiDir, existing)
-  const tls = await loadApiCertificate(flags, pki, host)
+async function openBackend (context: Omit<StartupContext, 'host' | 'settings'>): Promise<Backend> {
+  const { flags, logger } = context
+  const overrides = settingsFromFlags(flags)
+  const explicitAccess = parseEtcdAccess(flags)
+  if (explicitAccess !== undefined) {
+    const pki = await loadServerPki(flags.dataDir, flags.pkiDir, explicitAccess.ca)
+    const settings = createLiveSettings({}, overrides, false, logger)
+    return { access: explicitAccess, local: undefined, isStandalone: false, pki, settings }
+  }
+  const local = await openLocalMember(context)
+  const { etcd: { endpoint, ...files }, standalone: isStandalone = false } = local.member
+  const cas = isStandalone || flags.pkiDir === undefined ? findMemberCas(local.dataDir) : undefined
+  const pki = cas === undefined ? await loadServerPki(flags.dataDir, flags.pkiDir, files.ca) : await loadMemberPki(cas)
+  const settings = createLiveSettings((await readClusterCache(local.dataDir)).settings, overrides, isStandalone, logger)
+  return { access: { endpoints: [endpoint], ...files }, local, isStandalone, pki, settings }
+}
+
+async function startComponents (
+  context: StartupContext, backend: Backend, bindAddress: string
+): Promise<Omit<RunningServer, 'close'>> {
+  const { flags, logger, metrics, host, onClose } = context
+  const { access, local, isStandalone, pki, settings } = backend
+  const { dataDir, listen, hold: holdMs, trustProxy = [] } = flags
+  const tls = await loadApiCertificate(context, pki)
   const anchor = chooseTrustAnchor(tls, flags, pki)
   for (const warning of certificateWarnings(tls, flags, pki)) logger.warn({ event: 'api-certificate-invalid' }, warning)
+  const etcd = await openEtcd(context, access, pki)
+  const tokens = await openTokens(context, etcd.connection.store, pki.caKeyFile)
 
-  const { connection, access, peer, embedded, checkIssuer } = await openEtcd(context, existing?.access, pki)
-  const { caKeyFile, caFiles } = pki
-  const tokens = await openTokens(context, connection.store, caKeyFile)
-
-  const policy = policyFromFlags(flags)
-  const advertiseUrl = (port: number): string => flags.externalUrl ?? formatUrl('https', host, port)
-  const deps = { ...connection, clock: systemClock, resolveHost, logger: createAdmissionLogger(logger, metrics) }
-  const admission = await startAdmission(deps, policy, {
-    id: randomUUID(), address: advertiseUrl(listen.port), version: VERSION, caFingerprint: fingerprint(anchor.pem)
-  })
-  retireExhaustedTokens(admission.views, tokens)
-  watchExternalMembers(context, admission.views)
+  // The servers of a standalone cluster can all be reached directly, so they register their own addresses.
+  const advertiseUrl = (port: number): string =>
+    (isStandalone ? undefined : flags.externalUrl) ?? formatUrl('https', host, port)
+  const replica = { address: advertiseUrl(listen.port), caFingerprint: fingerprint(anchor.pem) }
+  const admission = await openAdmission(context, backend, etcd, replica)
+  const { views } = admission
+  retireExhaustedTokens(views, tokens)
   const monitor = createProtectionMonitor(context, admission)
-  const closeAdmission = createAdmissionCloser(admission)
-  onClose(closeAdmission)
-  const issuerError = pki.etcdCa && await checkIssuer(pki.etcdCa, admission.views.latest())
-  if (issuerError !== undefined) logger.error({ event: 'issuer-check-failed' }, issuerError)
 
   // With port 0, the actual port is unknown until the app is listening.
   const boundPort = (): number => (app.server.address() as AddressInfo).port
-  const toJoinToken = (bearer: string): string =>
-    encodeJoinToken({ server: advertiseUrl(boundPort()), ca: anchor.pem, bearer })
+  const serverUrls = memoizeLast(listServerUrls, () => ({
+    externalUrl: settings.current()['external-url'],
+    localUrls: [advertiseUrl(boundPort())],
+    ca: anchor.pem,
+    etcdCa: etcd.etcdCa,
+    replicas: views.latest()?.replicas ?? []
+  }))
+  const encodeToken = (bearer: string): string => encodeJoinToken(toJoinToken(serverUrls(), anchor.pem, bearer))
   const app = await buildApp({
-    ...admission, tokens, toJoinToken, caFiles, checkIssuer, policy, tls, holdMs, trustProxy, logger, metrics,
-    page: statusPage, protection: monitor.latest
+    ...admission, tokens, tls, holdMs, trustProxy, logger, metrics, isStandalone, serverUrls, caFiles: pki.caFiles,
+    checkIssuer: etcd.checkIssuer, toJoinToken: encodeToken, policy: settings.policy, settings: settings.current,
+    readRoster: await trackRoster(dataDir, views, logger), page: statusPage, protection: monitor.latest
   })
-  onClose(async () => Promise.all([app.close(), closeAdmission()]))
+  onClose(async () => Promise.all([app.close(), admission.close()]))
   await app.listen({ port: listen.port, host: bindAddress, listenTextResolver: address => `listening on ${address}` })
   const url = advertiseUrl(boundPort())
-  const localUrl = formatUrl('https', listen.host ?? '127.0.0.1', boundPort())
-  const caPaths = { caFile: anchor.file, caKeyFile, etcdCaFile: pki.etcdCa && pki.etcdCaFile }
   const k0s = await readAttachment(flags, boundPort())
-  await writeServerFile(dataDir, { url, localUrl, ...caPaths, etcd: access, peer, policy, kubeconfig, k0s })
+  const localUrl = formatUrl('https', listen.host ?? '127.0.0.1', boundPort())
+  await saveState(flags, backend, { url, localUrl, caFile: anchor.file, peer: etcd.peer, k0s })
 
   if (k0s !== undefined) monitor.start(k0s)
-  if (embedded !== undefined) void pauseOnForeignPeer(embedded, dataDir, admission, logger, shutdownSignal)
   metrics.recordCertificate('ca', anchor.pem)
   watchApiCertificate(context, pki, app.server, tls)
-  const outage = admission.views.outage()
+  const outage = views.outage()
   return {
     url,
     caFile: anchor.file,
     async createJoinToken () {
-      const created = await tokens.create(BANNER_TOKEN)
-      return created.ok ? { ok: true, token: toJoinToken(created.token) } : created
+      const created = await tokens.create({ ...BANNER_TOKEN, caKeys: isStandalone && pki.caKeyFile !== undefined })
+      return created.ok ? { ok: true, token: encodeToken(created.token) } : created
     },
     hasEtcdCaKey: pki.etcdCa !== undefined,
-    etcdDescription: embedded ? `${embedded.clientUrl}  (embedded, ${embedded.version})` : access.endpoints.join(', '),
+    etcdEndpoints: access.endpoints,
     etcdFinding: outage && unavailableFinding(outage),
-    failed: embedded?.failed ?? new Promise(() => undefined)
+    memberStopped: local?.stopped
+  }
+}
+
+/** Starts the admission service. Its `close` is idempotent, and has a timeout. */
+async function openAdmission (
+  context: StartupContext,
+  { pki, settings }: Backend,
+  { connection, checkIssuer }: EtcdBackend,
+  replica: Pick<ReplicaInfo, 'address' | 'caFingerprint'>
+): Promise<AdmissionService> {
+  const { logger, metrics, onClose } = context
+  const deps = { ...connection, clock: systemClock, resolveHost, logger: createAdmissionLogger(logger, metrics) }
+  const admission = await startAdmission(deps, settings.policy, { ...replica, id: randomUUID(), version: VERSION })
+  let closed: Promise<void> | undefined
+  const close = async (): Promise<void> => {
+    await (closed ??= Promise.race([admission.close(), systemClock.sleep(ADMISSION_CLOSE_TIMEOUT_MS)]))
+  }
+  onClose(close)
+  settings.follow(admission.views)
+  watchExternalMembers(context, admission.views)
+  const issuerError = pki.etcdCa && await checkIssuer(pki.etcdCa, admission.views.latest())
+  if (issuerError !== undefined) logger.error({ event: 'issuer-check-failed' }, issuerError)
+  return { ...admission, close }
+}
+
+async function saveState (
+  flags: ServeFlags,
+  { access, local, isStandalone, pki }: Backend,
+  running: Pick<ServerFile, 'url' | 'localUrl' | 'caFile' | 'peer' | 'k0s'>
+): Promise<void> {
+  await writeServerFile(flags.dataDir, {
+    ...running,
+    caKeyFile: pki.caKeyFile,
+    etcdCaFile: pki.etcdCa && pki.etcdCaFile,
+    etcd: access,
+    overrides: settingsFromFlags(flags),
+    memberDir: local?.dataDir,
+    standalone: isStandalone,
+    kubeconfig: flags.kubeconfig
+  })
+}
+
+/** Returns a function that calls `compute` again only if its input has changed. Every dry run lists the servers. */
+function memoizeLast<Input, Output> (compute: (input: Input) => Output, getInput: () => Input): () => Output {
+  let last: { readonly input: Input, readonly output: Output } | undefined
+  return () => {
+    const input = getInput()
+    if (last === undefined || !isDeepStrictEqual(last.input, input)) last = { input, output: compute(input) }
+    return last.output
   }
 }
 
@@ -154,13 +242,4 @@ async function openTokens (context: StartupContext, store: Store, caKeyFile: str
   const tokens = openTokenStore(tokenLocation, systemClock, logger)
   onClose(tokens.close)
   return tokens
-}
-
-/** Returns an idempotent function that closes the admission service, with a timeout. */
-function createAdmissionCloser (admission: AdmissionService): () => Promise<void> {
-  let closed: Promise<void> | undefined
-  return () => {
-    closed ??= Promise.race([admission.close(), systemClock.sleep(ADMISSION_CLOSE_TIMEOUT_MS)])
-    return closed
-  }
 }

@@ -5,8 +5,8 @@
 import { mkdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
-import type { Policy } from '../admission/rules/policy.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
+import type { Settings } from '../config/settings.ts'
 import type { K0sAttachment } from '../diagnostics/protection.ts'
 import { hasErrorCode, UsageError } from '../lib/errors.ts'
 import { droppedUser } from '../lib/privileges.ts'
@@ -19,14 +19,19 @@ export interface ServerFile {
   readonly localUrl: string
   /** Path to the CA certificate that verifies the API. */
   readonly caFile: string
-  /** Path to a CA key that --with-ca-keys tokens grant access to. */
+  /** Path to a CA key that tokens can grant access to. */
   readonly caKeyFile?: string | undefined
   /** Path to the CA certificate that signs member certificates, if any. Its key is `caKeyFile`. */
   readonly etcdCaFile?: string | undefined
   readonly etcd: EtcdAccess
   /** The key pair for peer ports, if it differs from the key pair for client ports. */
   readonly peer?: KeyPairPaths | undefined
-  readonly policy: Policy
+  /** The cluster settings that this server's options override. */
+  readonly overrides: Settings
+  /** Set if the server uses the member in this directory instead of --etcd-endpoints. */
+  readonly memberDir?: string | undefined
+  /** True if Lockkeeper bootstrapped the cluster. */
+  readonly standalone: boolean
   /** Set if tokens are stored in Kubernetes rather than in etcd. */
   readonly kubeconfig?: string | undefined
   /** Set if the server runs with --k0s. */

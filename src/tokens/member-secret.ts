@@ -3,7 +3,7 @@
  * and later presents it as the bearer token `<member ID>.<secret>`. The join record stores its hash.
  */
 import { hexId, memberIdFromHex } from '../admission/rules/types.ts'
-import type { ClusterView } from '../admission/rules/types.ts'
+import type { Roster } from '../admission/rules/types.ts'
 import type { Authentication } from './store.ts'
 import { randomText, secretMatches } from './token.ts'
 
@@ -21,19 +21,19 @@ export function formatMemberToken (memberId: string, secret: string): string {
 
 /**
  * Authenticates a member's bearer token against its join record.
- * @param readView resolves to undefined if etcd is unreachable
+ * @param readRoster resolves to undefined if the members are unknown
  * @returns undefined if `bearer` is not in the member token format
  */
 export async function authenticateMember (
-  bearer: string, readView: () => Promise<ClusterView | undefined>
+  bearer: string, readRoster: () => Promise<Roster | undefined>
 ): Promise<Authentication | undefined> {
   const [, hex = '', secret = ''] = /^([0-9a-f]{1,16})\.([a-z0-9]{32})$/.exec(bearer) ?? []
   const id = memberIdFromHex(hex)
   if (id === undefined) return undefined
-  const view = await readView()
-  if (view === undefined) return { kind: 'unavailable', message: 'etcd is unreachable' }
-  const record = view.records.get(id)
-  const isMember = view.members.some(member => member.id === id)
+  const roster = await readRoster()
+  if (roster === undefined) return { kind: 'unavailable', message: 'etcd is unreachable' }
+  const record = roster.records.get(id)
+  const isMember = roster.members.some(member => member.id === id)
   if (!isMember || record?.secretHash === undefined || !secretMatches(secret, record.secretHash)) {
     return { kind: 'unknown' }
   }

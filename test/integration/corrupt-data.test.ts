@@ -6,7 +6,6 @@ import type { FileHandle } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import fc from 'fast-check'
 import t from 'tap'
-import { verifyEmbeddedData } from '../../src/etcd/process/identity.ts'
 import { hasWal } from '../../src/etcd/storage/data-dir.ts'
 import { EtcdDataError, listNewestFirst } from '../../src/etcd/storage/data-file.ts'
 import { readBucket } from '../../src/etcd/storage/database.ts'
@@ -186,7 +185,6 @@ t.test('an empty database counts as unused only if the WAL is also unused', asyn
 
 t.test('install refuses corrupt data unless --move-aside names its member', async t => {
   corrupt(db, copy => rootPage(copy).fill(0))
-  await t.rejects(verifyEmbeddedData(dataDir), /restore a backup/)
   await t.rejects(inspectMemberData(dataDir, '1'), new RegExp(`install member --move-aside ${memberId} `))
   await t.resolves(inspectMemberData(dataDir, memberId))
 })

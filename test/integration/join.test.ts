@@ -2,8 +2,8 @@ import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import {
-  createJoinToken, createViewerToken, listMembers, lockkeeper, presetEmbeddedPorts, readEmbeddedPeerUrl, runJoin,
-  startJoiner, startServer, startVoter, temporaryDirectory, waitForHealthyVoters
+  createJoinToken, createViewerToken, listMembers, lockkeeper, readFirstPeerUrl, runJoin, startJoiner,
+  startServer, startVoter, temporaryDirectory, waitForHealthyVoters
 } from '../support/server.ts'
 
 t.test('README quick start: a second voter joins, restarts with the same member ID, and leaves', async t => {
@@ -51,13 +51,12 @@ t.test('joins the existing cluster after a failed start left a database but no W
 t.test('a server that lost its disk refuses to bootstrap when a former peer contacts it', async t => {
   const server = await startServer(t)
   await startVoter(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', await createJoinToken(server))
-  const peerUrl = await readEmbeddedPeerUrl(server)
+  const peerUrl = await readFirstPeerUrl(server)
   await server.stop('SIGKILL')
   await rm(server.dataDir, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
-  // A real host would reuse the standard peer port. The test's port is random, so it must be restored.
-  await mkdir(server.dataDir)
-  await presetEmbeddedPorts(server.dataDir, peerUrl, 1)
 
-  const result = await lockkeeper('serve', `--data-dir=${server.dataDir}`, '--listen=127.0.0.1:0')
-  t.match(result, { code: 1, stderr: `--name NAME --peer-url ${peerUrl} TOKEN` })
+  // A real host would reuse the standard peer port. The test's port is random, so it must be given again.
+  const flags = [`--data-dir=${server.dataDir}`, '--listen=127.0.0.1:0', `--peer-url=${peerUrl}`]
+  const result = await lockkeeper('serve', ...flags)
+  t.match(result, { code: 1, stderr: `--name lockkeeper --peer-url ${peerUrl} TOKEN` })
 })

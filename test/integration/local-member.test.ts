@@ -35,7 +35,8 @@ t.test('reads the identity, peers and etcd version of a joined member from its d
     name: 'm2',
     peerUrls: [peerUrl],
     clientUrls: [second.clientUrl],
-    otherPeerUrls: [[first.peerUrl]]
+    otherPeerUrls: [[first.peerUrl]],
+    otherClientUrls: [first.clientUrl]
   }
   t.same(await readLocalMember(second.dataDir), expected)
   const [segment = ''] = await readdir(join(second.dataDir, 'member', 'wal'))

@@ -19,7 +19,7 @@ t.jobs = 3
 
 async function setUp (t: Teardown, shape: PkiShape) {
   const { member, tls, pkiDir } = await startClusterWith(t, shape)
-  const { etcdCa, etcdCaFile: caFile } = await loadServerPki(await temporaryDirectory(t), pkiDir, { access: tls })
+  const { etcdCa, etcdCaFile: caFile } = await loadServerPki(await temporaryDirectory(t), pkiDir, tls.ca)
   const credentials = await readCredentials(tls)
   const cluster = view([voter('m1', { peerUrls: [member.peerUrl] })])
   const checkIssuer = async (host = '127.0.0.1', certs = listClientCertificates(credentials)) =>

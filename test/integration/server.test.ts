@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
@@ -23,7 +24,7 @@ t.test('restarts immediately after SIGKILL with its members and tokens intact', 
 
   await t.test('a second server refuses to use the same data directory', async t => {
     const result = await lockkeeper('serve', `--data-dir=${server.dataDir}`, '--listen=127.0.0.1:0')
-    t.match(result, { code: 1, stderr: new RegExp(`\\b${restarted.pid}\\b`) })
+    t.match(result, { code: 1, stderr: 'another server' })
     t.equal((await restarted.request('GET', '/readyz')).status, 200, 'the running server is unaffected')
   })
 })
@@ -51,13 +52,14 @@ t.test('responds to a held join request before shutting down', async t => {
   t.equal(await server.exited, 0)
 })
 
-t.test('logs the cause of a stalled startup and exits cleanly on SIGTERM', async t => {
+t.test('exits cleanly on SIGTERM during a stalled bootstrap, and bootstraps on the next start', async t => {
   const dataDir = await temporaryDirectory(t)
   const hangingEtcd = join(dataDir, 'hanging-etcd')
   const script = '#!/bin/sh\ncase "$*" in *--version*) echo "etcd Version: 3.5.16" ;; *) exec sleep 600 ;; esac\n'
   await writeFile(hangingEtcd, script, { mode: 0o755 })
   const args = ['serve', '--listen=127.0.0.1:0', `--data-dir=${dataDir}`]
   const server = startCommand(t, args, { LOCKKEEPER_ETCD_BINARY: hangingEtcd })
-  await server.waitForLog({ event: 'etcd-not-ready' }, /ECONNREFUSED/)
+  await until('etcd has been spawned', () => existsSync(join(dataDir, 'member', 'etcd.pid')))
   t.equal(await server.stop(), 0)
+  await t.resolves(startServer(t, { dataDir, flags: [`--peer-url=${await freeUrl('https')}`] }))
 })

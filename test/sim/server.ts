@@ -235,7 +235,7 @@ export class SimulatedServer {
         if (!network.areConnected(name, node.host)) return undefined
         return !node.isUp && this.options.findChallenge(peerUrl) === undefined
       }, false),
-      readSettings: async () => ({})
+      readSettings: async () => ({ flags: {}, unknownFlags: [] })
     }
   }
 }

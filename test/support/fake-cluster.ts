@@ -132,7 +132,7 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
       })),
       hasLease: async ({ id }) => !cluster.partitioned.has(id),
       refusesConnections: async peerUrl => cluster.closedPorts.has(peerUrl),
-      readSettings: async () => ({}),
+      readSettings: async () => ({ flags: {}, unknownFlags: [] }),
       verifyJoiner: async (peerUrl, challenge) => cluster.challenges.get(peerUrl) === challenge
     }
   }

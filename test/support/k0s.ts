@@ -8,12 +8,12 @@ import { hostAddresses } from '../../src/lib/net.ts'
 import { issueCertificate } from '../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../src/pki/certificates.ts'
 import { writePair } from '../../src/pki/files.ts'
-import { ensurePki } from '../../src/pki/layout.ts'
 import { decodeJoinToken, encodeJoinToken } from '../../src/tokens/join-token.ts'
 import { startMember } from './etcd.ts'
 import type { EtcdTls, MemberOptions, Teardown, TestMember } from './etcd.ts'
 import { freeUrl } from './free-url.ts'
 import { startKubernetes } from './kubernetes.ts'
+import { ensurePkiDir } from './pki-dir.ts'
 import type { TestKubernetes } from './kubernetes.ts'
 import { MEMBERS_PATH, sendRequest, startServer, temporaryDirectory } from './server.ts'
 import type { TestServer } from './server.ts'
@@ -40,7 +40,7 @@ export async function startK0s (
 ): Promise<K0sController> {
   dir ??= await temporaryDirectory(t)
   const pkiDir = join(dir, 'pki')
-  const { clusterCa, etcdCa } = await ensurePki(pkiDir)
+  const { clusterCa, etcdCa } = await ensurePkiDir(pkiDir)
   const kubernetes = await startKubernetes(t, clusterCa, kubernetesPort)
   async function renewCertificates (now?: Date): Promise<void> {
     const write = async (name: string, ca: CertifiedKey, usages: Array<'server' | 'client'>): Promise<void> => {

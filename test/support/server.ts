@@ -1,7 +1,7 @@
 /** Runs the `lockkeeper` CLI as a child process and observes it through its machine-readable output. */
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import type { IncomingHttpHeaders } from 'node:http'
 import https from 'node:https'
 import { tmpdir } from 'node:os'
@@ -223,11 +223,12 @@ export interface TestServer extends Command {
 export async function startServer (t: Teardown, options: ServerOptions = {}): Promise<TestServer> {
   const dataDir = options.dataDir ?? await temporaryDirectory(t)
   const port = options.port ?? await findFreePort()
-  // The embedded etcd prefers ports 2379 and 2380. A concurrent test could bind them while this server is down and
-  // prevent its restart, so use random ports.
-  if (options.dataDir === undefined) await presetEmbeddedPorts(dataDir, await freeUrl('https'), await findFreePort())
+  // The first member prefers port 2380. A concurrent test could bind it while this server is down and prevent its
+  // restart, so use a random port.
+  const peerFlags = options.dataDir === undefined ? [`--peer-url=${await freeUrl('https')}`] : []
+  const args = ['serve', `--listen=127.0.0.1:${port}`, `--data-dir=${dataDir}`, ...peerFlags, ...options.flags ?? []]
   const server: TestServer = {
-    ...startCommand(t, ['serve', `--listen=127.0.0.1:${port}`, `--data-dir=${dataDir}`, ...options.flags ?? []]),
+    ...startCommand(t, args),
     dataDir,
     port,
     request: async (method, path, token, body) =>
@@ -238,14 +239,9 @@ export async function startServer (t: Teardown, options: ServerOptions = {}): Pr
   return server
 }
 
-/** Sets the ports that the embedded etcd will use when a server first starts in `dataDir`. */
-export async function presetEmbeddedPorts (dataDir: string, peerUrl: string, clientPort: number): Promise<void> {
-  await writeFile(join(dataDir, 'etcd.json'), JSON.stringify({ peerUrl, clientPort, formed: false }))
-}
-
-/** Returns the peer URL of the server's embedded etcd. */
-export async function readEmbeddedPeerUrl ({ dataDir }: TestServer): Promise<string> {
-  return (JSON.parse(await readFile(join(dataDir, 'etcd.json'), 'utf8')) as { peerUrl: string }).peerUrl
+/** Returns the peer URL of the member that the server bootstrapped. */
+export async function readFirstPeerUrl ({ dataDir }: TestServer): Promise<string> {
+  return (JSON.parse(await readFile(join(dataDir, 'member', 'member.json'), 'utf8')) as { peerUrl: string }).peerUrl
 }
 
 /** Creates a token for `lockkeeper join`. `flags` are passed to `lockkeeper token create`. */

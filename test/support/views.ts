@@ -88,6 +88,7 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     pause: undefined,
     records: new Map(),
     replicas: [],
+    settings: {},
     ...overrides
   }
 }

@@ -9,7 +9,6 @@ import { gunzipSync, gzipSync } from 'node:zlib'
 import { parsePeerUrl, validateNodeName } from '../../src/admission/rules/peer-url.ts'
 import { startViewCache } from '../../src/admission/view.ts'
 import { parseDuration } from '../../src/lib/duration.ts'
-import { createFormerPeerDetector } from '../../src/etcd/process/former-peers.ts'
 import { createDisconnectedPeersReader } from '../../src/etcd/probe/disconnected-peers.ts'
 import { classifyGrpcError } from '../../src/etcd/client/errors.ts'
 import { fetchPeerMembers } from '../../src/etcd/probe/http-client.ts'
@@ -113,7 +112,6 @@ const TEXT_PARSERS: Readonly<Record<string, readonly [valid: string, parse: (tex
     '{"cmdline":["etcd","--election-timeout=1000"]}',
     async text => createSettingsReader(stubHttpClient(text), () => '')(1)
   ],
-  'etcd log lines': ['{"msg":"rejected connection","remote-addr":"192.0.2.2:1"}', createFormerPeerDetector().scanLine],
   'Lockkeeper log lines': [`{"url":"/${BEARER}/H4sIAAAA"}`, LOG_OPTIONS.hooks.streamWrite]
 }
 

@@ -209,9 +209,10 @@ function toObservedMember (member: Member, observation: Observation, nowMs: numb
   const failureDurationMs = (sinceMs = Infinity): number => Math.max(0, observation.lastProbeMs - sinceMs)
   const peerUnreachableForMs = ready ? 0 : failureDurationMs(observation.peerUnreachableSinceMs)
   const { id, name, peerUrls, clientUrls, isLearner } = member
-  const { status, disconnectedPeers, peer, version, requiresAllVoters, tlsError } = observation.probe
+  const { status, disconnectedPeers, peer, version, requiresAllVoters, tlsError, certificate } = observation.probe
   return {
     id, name, peerUrls, clientUrls, isLearner, status, disconnectedPeers, peer, version, requiresAllVoters, tlsError,
+    certificate,
     normalizedPeerUrls: peerUrls.map(normalizePeerUrl),
     health: classifyHealth(member, observation.probe, alive && peerUnreachableForMs === 0),
     alive,

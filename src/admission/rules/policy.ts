@@ -1,4 +1,4 @@
-/** Admission limits and timeouts. Some can be set with `serve` flags. */
+/** Admission limits and timeouts. Most are cluster settings that can change at any time, so do not copy them. */
 export interface Policy {
   /** The TTL of the join lock, after which another replica takes over from a failed one. */
   readonly lockTtlMs: number

@@ -218,6 +218,9 @@ export interface ReplicaInfo extends ReplicaReport {
   readonly caFingerprint: string
 }
 
+/** Cluster settings by name, as stored in etcd. The values are not validated; see src/config/settings.ts. */
+export type StoredSettings = Readonly<Record<string, string>>
+
 /** A snapshot of the cluster state. Every verdict and plan is computed from a single view. */
 export interface ClusterView {
   /** When the read started, on this replica's monotonic clock. */
@@ -243,6 +246,12 @@ export interface ClusterView {
   /** Oldest first. */
   readonly records: ReadonlyMap<MemberId, JoinRecord>
   readonly replicas: readonly ReplicaInfo[]
+  readonly settings: StoredSettings
+}
+
+/** The part of a view that identifies the members and the servers. */
+export interface Roster extends Pick<ClusterView, 'records' | 'replicas'> {
+  readonly members: readonly Member[]
 }
 
 /** The ID and limits of the token that a joiner presented. */

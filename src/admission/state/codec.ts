@@ -3,7 +3,7 @@ import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } fro
 import type { Logger } from '../../lib/logger.ts'
 import type { KeyValue } from '../ports.ts'
 import type {
-  JoinerIdentity, JoinRecord, LockValue, MemberId, Pause, ReplicaInfo, WaitingReplacement
+  JoinerIdentity, JoinRecord, LockValue, MemberId, Pause, ReplicaInfo, StoredSettings, WaitingReplacement
 } from '../rules/types.ts'
 
 /** Parses JSON text. Returns undefined for a malformed value. */
@@ -58,6 +58,10 @@ export const parseReplica = createParser<ReplicaInfo>({
   required: { id: STRING, address: STRING, version: STRING, caFingerprint: STRING },
   optional: { memberId: UINT64, protection: STRING }
 })
+
+/** Parses the cluster settings, or a member's report of its etcd flags. */
+export const parseStoredSettings =
+  jsonParser({ type: 'object', additionalProperties: STRING }) as Parser<StoredSettings>
 
 /** Parses a join record. */
 export const parseJoinRecord = createParser<JoinRecord>({

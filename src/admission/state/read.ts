@@ -1,7 +1,9 @@
 /** Builds and decodes the transaction that reads all admission state at a single revision. */
 import type { ReadOp, TxnReply } from '../ports.ts'
 import type { ClusterView, LockValue, Member, Pause } from '../rules/types.ts'
-import { parseJoiner, parseLockValue, parsePause, parseReplacement, parseReplica } from './codec.ts'
+import {
+  parseJoiner, parseLockValue, parsePause, parseReplacement, parseReplica, parseStoredSettings
+} from './codec.ts'
 import type { Decoder } from './codec.ts'
 import { LOCK_KEY, PENDING_OWNER_KEY } from './join-lock.ts'
 import { PAUSE_KEY } from './pause.ts'
@@ -9,11 +11,13 @@ import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
 import { decodeRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
 import { REPLACEMENTS_PREFIX } from './replacements.ts'
 import { REPLICAS_PREFIX } from './replicas.ts'
+import { SETTINGS_KEY } from './settings.ts'
 import { decodeUnreachable, UNREACHABLE_PREFIX } from './unreachable.ts'
 
 /** The part of the view that is stored under Lockkeeper's prefix. */
 export type StoredState = Pick<
-  ClusterView, 'lock' | 'pendingOwner' | 'queue' | 'unreachable' | 'replacements' | 'pause' | 'replicas' | 'records'
+  ClusterView,
+  'lock' | 'pendingOwner' | 'queue' | 'unreachable' | 'replacements' | 'pause' | 'replicas' | 'settings' | 'records'
 >
 
 export const EMPTY_STATE: StoredState = {
@@ -24,6 +28,7 @@ export const EMPTY_STATE: StoredState = {
   replacements: [],
   pause: undefined,
   replicas: [],
+  settings: {},
   records: new Map()
 }
 
@@ -41,6 +46,7 @@ export function buildStateReads (lastRevision: bigint): ReadOp[] {
     { op: 'range', prefix: REPLACEMENTS_PREFIX },
     { op: 'get', key: PAUSE_KEY },
     { op: 'range', prefix: REPLICAS_PREFIX },
+    { op: 'get', key: SETTINGS_KEY },
     { op: 'range', prefix: RECORDS_PREFIX, ...lastRevision > 0n ? { minModRevision: lastRevision + 1n } : {} }
   ]
 }
@@ -51,7 +57,7 @@ export function decodeState (
 ): StoredState {
   const [
     lock = [], pendingOwner = [], queue = [], unreachable = [], replacements = [], pause = [], replicas = [],
-    records = []
+    settings = [], records = []
   ] = reads
   const [lockValue = MALFORMED_LOCK] = decode(lock, ({ value }) => parseLockValue(value))
   const [pauseValue = MALFORMED_PAUSE] = decode(pause, ({ value }) => parsePause(value))
@@ -63,6 +69,7 @@ export function decodeState (
     replacements: decode(replacements, ({ value }) => parseReplacement(value)),
     pause: pause[0] && pauseValue,
     replicas: decode(replicas, ({ value }) => parseReplica(value)),
+    settings: decode(settings, ({ value }) => parseStoredSettings(value))[0] ?? {},
     records: mergeRecords(cachedRecords, decode(sortByModRevision(records), decodeRecord), members)
   }
 }

@@ -7,10 +7,12 @@ import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts
 import type { ProtectionStatus } from '../../api/schemas.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
+import { filterSettings } from '../../config/settings.ts'
 import {
   diagnoseCluster, diagnoseDatabase, diagnoseFlags, diagnoseMembers, diagnoseProxy
 } from '../../diagnostics/doctor.ts'
 import type { MemberFacts } from '../../diagnostics/doctor.ts'
+import { diagnoseDrift, diagnoseOverrides } from '../../diagnostics/drift.ts'
 import { inspectEtcdProcesses, trustedUids } from '../../diagnostics/etcd-processes.ts'
 import { diagnoseCertificate, errorFinding, unavailableFinding, warningFinding } from '../../diagnostics/findings.ts'
 import type { Finding } from '../../diagnostics/findings.ts'
@@ -28,6 +30,7 @@ import type { ApiProbeResult } from '../api-probe.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { CommandError } from '../errors.ts'
+import { readDrift } from '../member-flags.ts'
 import { readProtection } from '../protection.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
@@ -43,6 +46,7 @@ export function doctorCommand (): Command {
   const command = new Command('doctor')
     .summary('diagnose problems and suggest fixes')
     .description('Checks the local server, its certificates, the etcd version and flags, and every member. ' +
+      'Reports members whose flags differ from the cluster settings. ' +
       'On k0s, also checks that no controller bypasses admission. Exits with status 1 if any check reports an error.')
     .option('--json', 'print output as JSON')
   for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
@@ -78,8 +82,9 @@ async function runChecks (cluster: Cluster): Promise<Report> {
       readProtection(server, view),
       Promise.all((view?.members ?? []).map(async member => inspectMember(member, clientHttp, peerHttp)))
     ])
-    // This check changes the effective user, so it must not overlap with the file reads above.
+    // These checks change the effective user, so they must not overlap with the file reads above.
     const processFindings = await checkLocalProcesses(view)
+    const drift = view === undefined || view.stale ? [] : await readDrift(cluster, view)
     const findings = view === undefined ? [unavailableFinding(describeOutage(views))] : diagnoseCluster(view, policy)
     findings.push(...diagnoseProtection(protection, view))
     // An unprotected local controller has a more specific finding.
@@ -89,6 +94,8 @@ async function runChecks (cluster: Cluster): Promise<Report> {
       ...checkLocalCertificates(api, credentials),
       ...await checkIssuer(cluster, view),
       ...diagnoseMembers(members),
+      ...diagnoseDrift(drift),
+      ...diagnoseOverrides(filterSettings(view?.settings ?? {}), server?.overrides ?? {}),
       ...processFindings
     )
     // Without a view, the number of controllers is unknown.
@@ -101,8 +108,8 @@ async function runChecks (cluster: Cluster): Promise<Report> {
 
 function apiFinding ({ url, k0s }: ServerFile, cause: string): Finding {
   const remediation = k0s === undefined
-    ? 'Start the server with `lockkeeper serve`. If it is already running, check its certificate, ' +
-    '`--external-url`, and network connectivity.'
+    ? 'Start the server (`systemctl start lockkeeper`, or `lockkeeper serve`). If it is already running, ' +
+    'check its certificate, `--external-url`, and network connectivity.'
     : 'Tokens point to this URL. Check spec.api.externalAddress and spec.api.address in the k0s configuration, ' +
       'and that every controller behind that address runs Lockkeeper.'
   return errorFinding(`Cannot connect to the join API at ${url}: ${cause}.`, remediation)
@@ -110,7 +117,7 @@ function apiFinding ({ url, k0s }: ServerFile, cause: string): Finding {
 
 /** Checks that the server can issue certificates that the cluster accepts. */
 async function checkIssuer (cluster: Cluster, view: ClusterView | undefined): Promise<Finding[]> {
-  const { etcdCaFile: caFile, caKeyFile } = cluster.server ?? {}
+  const { etcdCaFile: caFile, caKeyFile } = cluster.node ?? {}
   if (caFile === undefined || caKeyFile === undefined) return []
   const { createIssuerCheck } = await import('../../diagnostics/issuer.ts')
   const { PkiError, readPair } = await import('../../pki/files.ts')

@@ -51,7 +51,7 @@ async function run (flags: JoinFlags, command: Command): Promise<void> {
 
 async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEventListener): Promise<void> {
   const { joinCluster } = await import('../../member/join.ts')
-  const { dropPrivilegesForMember } = await import('../privileges.ts')
+  const { dropPrivilegesForMember } = await import('../member-dir.ts')
   // Drop privileges last: the default directory depends on the user, and the token file may be readable only by root.
   const parentDir = membersDir(process.env)
   const token = await createTokenProvider(flags, operands.tokenArgument, parentDir)
@@ -140,7 +140,7 @@ export async function readToken (
   if (source === undefined) {
     const restartHint = `. To restart an existing member, set --name to ${localMembers.join(' or ')}`
     throw new MemberUsageError('TokenMissing', 'a join token is required. ' +
-      `Run \`lockkeeper token create\` on a server host${localMembers.length === 0 ? '' : restartHint}`)
+      `Run \`lockkeeper token create\` on a node of the cluster${localMembers.length === 0 ? '' : restartHint}`)
   }
   const { decodeJoinToken } = await import('../../tokens/join-token.ts')
   const { readOptionFile } = await import('../../etcd/client/credentials.ts')

@@ -1,5 +1,4 @@
 import { Command } from 'commander'
-import { describeOutage } from '../../admission/responses.ts'
 import { displayName } from '../../admission/rules/quorum.ts'
 import { hexId } from '../../admission/rules/types.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
@@ -8,11 +7,12 @@ import type { ClusterFlags } from '../../config/options.ts'
 import { formatFailureTolerance, reportMembers } from '../../diagnostics/status-report.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
-import { readConfirmedView, withCluster } from '../cluster.ts'
+import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
 import { CommandError, EXIT } from '../errors.ts'
 import { formatMemberTable } from './status.ts'
+import { syncCommand } from './sync.ts'
 
 interface RemoveFlags extends ClusterFlags {
   readonly yes?: true
@@ -41,12 +41,12 @@ export function memberCommand (): Command {
       await withCluster(flags, async cluster => { await confirmAndRemove(cluster, nameOrId, flags) })
     })
 
-  const command = new Command('member').summary('list and remove members')
+  const command = new Command('member').summary('list, remove and sync members')
   for (const subcommand of [list, remove]) {
     for (const option of [configOption(), ...clusterOptions()]) subcommand.addOption(option)
     command.addCommand(subcommand)
   }
-  return command
+  return command.addCommand(syncCommand())
 }
 
 async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, timeout }: RemoveFlags): Promise<void> {
@@ -62,12 +62,6 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
     throw new CommandError(`member not removed: ${blocker.detail}`, EXIT.failed, { code: blocker.reason })
   }
   process.stdout.write(`removed ${label}\n${formatFailureTolerance(reportMembers(await requireView(cluster)))}\n`)
-}
-
-async function requireView ({ views }: Cluster): Promise<ClusterView> {
-  const view = await readConfirmedView(views)
-  if (view === undefined) throw new CommandError(describeOutage(views).detail)
-  return view
 }
 
 /**

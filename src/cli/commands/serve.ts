@@ -3,34 +3,45 @@ import { isIP } from 'node:net'
 import { Command } from 'commander'
 import { configOption, defaultDataDir, serveOptions } from '../../config/options.ts'
 import type { ServeFlags } from '../../config/options.ts'
+import { UsageError } from '../../lib/errors.ts'
 import { hostAddresses, isLoopback, urlHost } from '../../lib/net.ts'
 import { commandName } from '../../lib/program.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { VERSION } from '../../lib/version.ts'
 import type { RunningServer } from '../../server/start.ts'
-import { CommandError, EXIT } from '../errors.ts'
+import { EXIT } from '../errors.ts'
+import { parseOperands } from './join.ts'
 
 /** The process exits this long after a signal, even if graceful shutdown hangs. */
 const SHUTDOWN_TIMEOUT_MS = 2_000
+/** Applies if the server may be running etcd, which takes up to ten seconds to transfer leadership and stop. */
+const MEMBER_SHUTDOWN_TIMEOUT_MS = 15_000
 
 /** Creates the `lockkeeper serve` command. */
 export function serveCommand (): Command {
   const command = new Command('serve')
     .summary('run the join API')
-    .description('Runs the HTTPS join API. By default, also runs an embedded etcd member and creates its PKI ' +
-      'in the data directory. Use --etcd-endpoints to serve an existing cluster instead.')
+    .description('Runs the HTTPS join API for the member on this host, or for the cluster at --etcd-endpoints. ' +
+      'If there is neither, and --listen is on loopback or --init is set, bootstraps a cluster and runs its first ' +
+      'member as a child process.')
+    .usage('[options] [-- etcd flags]')
+    .allowExcessArguments()
     .addHelpText('after', `
 Options can also be set in the environment or in the --config file.
 
 Examples:
   lockkeeper serve
-  lockkeeper serve --listen :9443
+  lockkeeper serve --listen :9443 --init
   lockkeeper serve --k0s
   lockkeeper serve --etcd-endpoints https://10.0.0.1:2379,https://10.0.0.2:2379 \\
     --etcd-ca ca.crt --etcd-cert client.crt --etcd-key client.key --pki-dir /var/lib/k0s/pki
 `)
   for (const option of [configOption(), ...serveOptions()]) command.addOption(option)
-  return command.action(async (flags: ServeFlags) => { await serve(flags) })
+  return command.action(async (flags: Omit<ServeFlags, 'etcdFlags'>) => {
+    const { tokenArgument, etcdFlags } = parseOperands(command)
+    if (tokenArgument !== undefined) throw new UsageError('`serve` takes no arguments. Put etcd flags after --')
+    await serve({ ...flags, etcdFlags })
+  })
 }
 
 async function serve (flags: ServeFlags): Promise<void> {
@@ -39,9 +50,10 @@ async function serve (flags: ServeFlags): Promise<void> {
   const { startServer } = await import('../../server/start.ts')
   const logger = createLogger(flags.logLevel, flags.logFormat)
   const shutdown = new AbortController()
+  const mayRunEtcd = flags.etcdEndpoints === undefined && flags.memberDir === undefined
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.on(signal, () => {
-      setTimeout(() => process.exit(EXIT.failed), SHUTDOWN_TIMEOUT_MS).unref()
+      setTimeout(() => process.exit(EXIT.failed), mayRunEtcd ? MEMBER_SHUTDOWN_TIMEOUT_MS : SHUTDOWN_TIMEOUT_MS).unref()
       shutdown.abort(signal)
     })
   }
@@ -55,15 +67,16 @@ async function serve (flags: ServeFlags): Promise<void> {
   process.stdout.write(await buildBanner(server, flags))
   logger.info({ event: 'ready', url: server.url }, 'server started')
 
-  const etcdFailed = server.failed.then(message => new CommandError(`the embedded etcd stopped: ${message}`))
-  const reason = await Promise.race([signalReceived, etcdFailed])
-  logger.info({ event: 'stopping', signal: reason instanceof CommandError ? undefined : reason }, 'shutting down')
-  await server.close()
-  if (reason instanceof CommandError) throw reason
+  try {
+    const signal = await Promise.race([signalReceived, server.memberStopped ?? signalReceived])
+    logger.info({ event: 'stopping', signal }, 'shutting down')
+  } finally {
+    await server.close()
+  }
 }
 
 async function buildBanner (server: RunningServer, flags: ServeFlags): Promise<string> {
-  const { url, caFile, etcdDescription, etcdFinding } = server
+  const { url, caFile, etcdEndpoints, etcdFinding } = server
   const instructions = etcdFinding === undefined
     ? await buildJoinInstructions(server, flags)
     : `Members cannot join yet. ${sanitize(etcdFinding.message)}\n${etcdFinding.remediation}`
@@ -71,13 +84,11 @@ async function buildBanner (server: RunningServer, flags: ServeFlags): Promise<s
 Lockkeeper ${VERSION} admits controllers to etcd, one at a time.
 
   API    ${url}  (CA: ${caFile})
-  etcd   ${etcdDescription}
+  etcd   ${etcdEndpoints.join(', ')}
   data   ${flags.dataDir}
 
 ${instructions}
-
-Press Ctrl-C to stop the server. Its data is preserved.
-
+${process.stdout.isTTY ? '\nPress Ctrl-C to stop the server. Its data is preserved.\n' : ''}
 `
 }
 
@@ -109,9 +120,9 @@ async function buildJoinInstructions (server: RunningServer, flags: ServeFlags):
  * Suggests another address to advertise if the host has several. The automatic choice can be wrong: under Vagrant,
  * for example, every host has the same first address.
  */
-function formatAddressHint ({ listen, externalUrl }: ServeFlags, advertised: string): string {
+function formatAddressHint ({ listen, externalUrl, memberDir }: ServeFlags, advertised: string): string {
   const alternative = hostAddresses().find(address => address !== advertised && isIP(address) === isIP(advertised))
-  if (listen.host !== undefined || externalUrl !== undefined || alternative === undefined) return ''
+  if ((listen.host ?? externalUrl ?? memberDir) !== undefined || alternative === undefined) return ''
   return ` This host advertises ${advertised}. If other hosts cannot reach that address, restart the server ` +
     `with a different one, such as --listen ${alternative}:${listen.port}.`
 }

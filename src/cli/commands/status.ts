@@ -68,11 +68,9 @@ async function printStatus ({ views, policy, server }: Cluster, flags: StatusFla
 
 /** Prints a link to the status page. The token goes in the URL fragment, which browsers never send in requests. */
 async function printPageLink (flags: StatusFlags): Promise<void> {
-  await withTokens(flags, async ({ tokens, url, caFile, toError }) => {
-    if (url === undefined) {
-      throw new CommandError(`cannot determine the server URL: no server state found in ${flags.dataDir}. ` +
-        'Start a server, or specify its --data-dir')
-    }
+  await withTokens(flags, async ({ tokens, node, findServers, toError }) => {
+    const { urls: [url = ''] } = await findServers()
+    const caFile = node?.server?.caFile
     const description = 'lockkeeper status --open'
     const created = await tokens.create({ role: 'viewer', ttlMs: PAGE_TOKEN_TTL_MS, description })
     if (!created.ok) throw toError('create a token for the status page', created)
@@ -81,7 +79,8 @@ async function printPageLink (flags: StatusFlags): Promise<void> {
     if (probe?.ok === false) {
       process.stderr.write(`warning: cannot reach the server from this host: ${sanitize(probe.message)}\n`)
     }
-    process.stderr.write(`To avoid a certificate warning, import the CA into a browser: ${sanitize(caFile ?? '?')}\n`)
+    if (caFile === undefined) return
+    process.stderr.write(`To avoid a certificate warning, import the CA into a browser: ${sanitize(caFile)}\n`)
   })
 }
 

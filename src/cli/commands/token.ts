@@ -2,16 +2,22 @@ import { readFile } from 'node:fs/promises'
 import { Command, Option } from 'commander'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
+import { resolveSettings } from '../../config/settings.ts'
 import { hasErrorCode, UsageError } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import type { TokenLocation } from '../../tokens/open.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
 import type { Role, TokenInfo, TokenSpec, TokenStore } from '../../tokens/store.ts'
 import { isTokenId } from '../../tokens/token.ts'
-import { findServer, withCluster, withClusterAccess } from '../cluster.ts'
+import { withCluster, withClusterAccess } from '../cluster.ts'
+import type { ClusterAccess } from '../cluster.ts'
 import { CommandError, EXIT } from '../errors.ts'
+import { findLocalNode } from '../node.ts'
+import type { LocalNode } from '../node.ts'
 import { formatColumns } from '../output/columns.ts'
 import { WARNINGS_ONLY } from '../output/warnings.ts'
+
+const READ_TIMEOUT_MS = 2_000
 
 type TokenFormat = 'join' | 'bearer'
 
@@ -22,16 +28,20 @@ interface CreateFlags extends ClusterFlags {
   readonly uses?: string
   readonly node?: string
   readonly withCaKeys?: true
+  /** False with --no-ca-keys. */
+  readonly caKeys: boolean
   readonly description?: string
 }
 
-/** The local server's token store, and the connection details that go into a join token. */
+/** The cluster's token store, and the connection details that go into a join token. */
 interface TokenAccess {
   readonly tokens: TokenStore
-  /** The server's external URL, if known. */
-  readonly url: string | undefined
-  /** The CA that joiners use to verify the server, if known. */
-  readonly caFile: string | undefined
+  readonly node: LocalNode | undefined
+  /**
+   * Returns the server URLs in order of preference, and the PEM CA that verifies them.
+   * @throws CommandError if this host does not know them
+   */
+  readonly findServers: () => Promise<{ readonly urls: readonly string[], readonly ca: string }>
   /** Converts a failed store operation to an error, with a hint that suits the store's backend. */
   readonly toError: (operation: string, failure: { readonly message: string, readonly cause?: unknown }) => CommandError
 }
@@ -40,7 +50,7 @@ interface TokenAccess {
 export function tokenCommand (): Command {
   const command = new Command('token').summary('create, list and revoke tokens')
     .description('Manages tokens, which are stored in etcd with their secrets hashed. ' +
-      'Run these commands on a server host, where they discover the etcd endpoints automatically.')
+      'Run these commands on any node of a standalone cluster, or on a host that runs a server.')
   for (const subcommand of [createCommand(), listCommand(), revokeCommand()]) {
     for (const option of [configOption(), ...clusterOptions()]) subcommand.addOption(option)
     command.addCommand(subcommand)
@@ -60,8 +70,10 @@ function createCommand (): Command {
       .choices(['join', 'bearer']))
     .option('--uses <n>', 'maximum number of members that can join with the token (default: unlimited)')
     .option('--node <name>', 'restrict the token to this node (default: any node)')
-    .option('--with-ca-keys', 'grant access to the CA keys, which k0s controllers and additional servers need; ' +
-    'on an admin token, allows creating tokens with this flag')
+    .addOption(new Option('--with-ca-keys', 'grant access to the CA keys, which k0s controllers and servers need ' +
+    '(default for controllers in a standalone cluster); on an admin token, allows creating such tokens')
+      .conflicts('caKeys'))
+    .option('--no-ca-keys', 'withhold the CA keys; the member runs no join API, and a server signs its certificate')
     .option('--description <text>', 'description to show in `token list`')
     .addHelpText('after', `
 Examples:
@@ -81,30 +93,36 @@ Examples:
         throw new UsageError(`--format join requires --role controller. Use --format bearer for ${flags.role} tokens`)
       }
       await withTokens(flags, async access => {
-        process.stdout.write(`${await createToken(access, spec, format)}\n`)
+        const token = await createToken(access, { ...spec, caKeys: grantsCaKeys(flags, access) }, format)
+        process.stdout.write(`${token}\n`)
       })
     })
 }
 
-function parseCreateFlags ({ uses, withCaKeys, ...flags }: CreateFlags): TokenSpec {
+function parseCreateFlags ({ uses, ...flags }: CreateFlags): TokenSpec {
   const useLimit = uses === undefined ? {} : { uses: /^\d+$/.test(uses) ? Number(uses) : NaN }
-  const parsed = parseTokenRequest({ ...flags, ...useLimit, caKeys: withCaKeys === true })
+  const parsed = parseTokenRequest({ ...flags, ...useLimit })
   if ('field' in parsed) throw new UsageError(`--${parsed.field}: ${parsed.message}`)
   return parsed
 }
 
+function grantsCaKeys ({ role, withCaKeys, caKeys }: CreateFlags, { node }: TokenAccess): boolean {
+  if (withCaKeys === true) return true
+  if (!caKeys || role !== 'controller' || node?.standalone !== true) return false
+  if (node.caKeyFile !== undefined) return true
+  process.stderr.write('warning: this node does not have the CA keys, so the token does not grant them. ' +
+    'Members that join with it run no join API\n')
+  return false
+}
+
 async function createToken (access: TokenAccess, spec: TokenSpec, format: TokenFormat): Promise<string> {
-  const { tokens, url, caFile, toError } = access
-  if (format === 'join' && (url === undefined || caFile === undefined)) {
-    throw new CommandError('cannot determine the server URL and CA for the join token: no server state found in ' +
-      'the data directory. Start a server, or specify its --data-dir')
-  }
-  const ca = caFile === undefined ? '' : await readFile(caFile, 'utf8')
-  const created = await tokens.create(spec)
-  if (!created.ok) throw toError('create token', created)
-  if (format === 'bearer') return created.token
+  const servers = format === 'join' ? await access.findServers() : undefined
+  const created = await access.tokens.create(spec)
+  if (!created.ok) throw access.toError('create token', created)
+  if (servers === undefined) return created.token
   const { encodeJoinToken } = await import('../../tokens/join-token.ts')
-  return encodeJoinToken({ server: url ?? '', ca, bearer: created.token })
+  const { toJoinToken } = await import('../../tokens/servers.ts')
+  return encodeJoinToken(toJoinToken(servers.urls, servers.ca, created.token))
 }
 
 function listCommand (): Command {
@@ -147,30 +165,55 @@ function revokeCommand (): Command {
     }))
 }
 
-/** Opens the local server's token store in etcd or Kubernetes, runs `action`, and closes the store. */
+/** Opens the cluster's token store in etcd or Kubernetes, runs `action`, and closes the store. */
 export async function withTokens (flags: ClusterFlags, action: (access: TokenAccess) => Promise<void>): Promise<void> {
-  const server = await findServer(flags)
+  const node = await findLocalNode(flags)
+  if (node !== undefined && node.server === undefined && !node.standalone && flags.kubeconfig === undefined) {
+    throw new CommandError('cannot manage tokens on this host: in an attached cluster, only the servers know where ' +
+      'tokens are stored. Run this command on a host that runs a server')
+  }
   const [{ openTokenStore }, { systemClock }] =
     await Promise.all([import('../../tokens/open.ts'), import('../../lib/clock.ts')])
 
-  async function runWithStore (location: TokenLocation, hint: string): Promise<void> {
+  async function runWithStore (location: TokenLocation, cluster?: ClusterAccess): Promise<void> {
     const tokens = openTokenStore(location, systemClock, WARNINGS_ONLY)
+    const hint = cluster === undefined ? '' : '. Check that etcd is running and has quorum'
     const toError: TokenAccess['toError'] = (operation, { message, cause }) =>
       new CommandError(`cannot ${operation}: ${message}${hint}`, EXIT.failed, { cause })
     try {
-      await action({ tokens, url: flags.externalUrl ?? server?.url, caFile: server?.caFile, toError })
+      await action({ tokens, node, findServers: async () => findServers(flags, node, cluster), toError })
     } finally {
       tokens.close()
     }
   }
-  const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? server?.kubeconfig : undefined)
-  if (kubeconfig !== undefined) return runWithStore({ kubeconfig }, '')
-  const hint = '. Check that the server is running and that etcd has quorum'
-  const caKey = server?.caKeyFile === undefined ? undefined : await readCaKey(server.caKeyFile)
-  return withClusterAccess(flags, async ({ deps: { store } }) => runWithStore({ store, caKey }, hint))
+  const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? node?.server?.kubeconfig : undefined)
+  if (kubeconfig !== undefined) return runWithStore({ kubeconfig })
+  const caKey = node?.caKeyFile === undefined ? undefined : await readCaKey(node.caKeyFile)
+  return withClusterAccess(flags, async cluster => runWithStore({ store: cluster.deps.store, caKey }, cluster))
 }
 
-/** Returns the CA key, or undefined if it is missing or inaccessible. Only --with-ca-keys tokens depend on it. */
+async function findServers (
+  flags: ClusterFlags, node: LocalNode | undefined, cluster: ClusterAccess | undefined
+): ReturnType<TokenAccess['findServers']> {
+  const { readClusterConfig } = await import('../../admission/state/settings.ts')
+  const { listServerUrls } = await import('../../tokens/servers.ts')
+  const ca = await node?.readServerCa()
+  if (node === undefined || ca === undefined) {
+    throw new CommandError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir}. ` +
+      'Start a server, or specify its --data-dir')
+  }
+  // If etcd does not respond, creating the token fails too, and reports the cause.
+  const read = cluster && await readClusterConfig(cluster.deps.store, READ_TIMEOUT_MS)
+  const { settings = {}, replicas = [] } = read?.ok === true ? read.value : {}
+  const externalUrl = flags.externalUrl ?? node.overrides['external-url'] ??
+    resolveSettings(settings, node.standalone)['external-url']
+  const etcdCa = cluster?.credentials.ca?.toString()
+  const urls = listServerUrls({ externalUrl, localUrls: node.serverUrls, ca, etcdCa, replicas })
+  if (urls.length === 0) throw new CommandError('cannot determine the server URL: no server is running. Start one')
+  return { urls, ca }
+}
+
+/** Returns the CA key, or undefined if it is missing or inaccessible. Only tokens that grant it depend on it. */
 async function readCaKey (path: string): Promise<string | undefined> {
   try {
     return await readFile(path, 'utf8')

@@ -2,7 +2,7 @@
 import { Command } from 'commander'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
-import { parseServiceOptions } from '../service-options.ts'
+import { hasAttachedServer, parseServiceOptions } from '../service-options.ts'
 
 /** Creates the `lockkeeper uninstall` command and its subcommands. */
 export function uninstallCommand (): Command {
@@ -30,10 +30,13 @@ function uninstallMemberCommand (): Command {
   return addInstallerOptions(new Command('member'), '5m')
     .summary('remove the member from its cluster and uninstall it')
     .description('Removes the member from its cluster, provided that quorum is preserved, and then removes its ' +
-      'service. Data is not deleted. To stop the member temporarily, use `systemctl stop etcd` instead.')
+      'services, including the join API beside it. Data is not deleted. ' +
+      'To stop the member temporarily, use `systemctl stop etcd` instead.')
     .option('--force', 'uninstall the service without leaving the cluster')
     .action(async (flags: InstallerFlags & { readonly force?: true }) => runInstaller(flags, async () => {
       const { planMemberUninstall } = await import('../../install/uninstall.ts')
-      return planMemberUninstall(flags.force === true, flags.timeout)
+      const { readInstalledSettings } = await import('../../install/units.ts')
+      const withServer = await readInstalledSettings('server') !== undefined && !await hasAttachedServer()
+      return planMemberUninstall(flags.force === true, flags.timeout, withServer)
     }))
 }

@@ -4,7 +4,6 @@ import { constants } from 'node:fs'
 import { access, readdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { delimiter, join, resolve } from 'node:path'
-import type { Result } from '../../lib/result.ts'
 import {
   compareVersions, formatMinorVersion, formatVersion, isNewerMinorVersion, MIN_ETCD_VERSION, parseVersion,
   parseVersionOutput
@@ -18,6 +17,12 @@ const VERSION_TIMEOUT_MS = 5000
 /** The environment variable that selects the etcd binary. It overrides PATH and the cache. */
 export const ETCD_BINARY_VARIABLE = 'LOCKKEEPER_ETCD_BINARY'
 
+/**
+ * The environment variable with the only minor version that may run on existing data. The installer sets it, so that a
+ * package update cannot upgrade the data.
+ */
+export const ETCD_VERSION_VARIABLE = 'LOCKKEEPER_ETCD_VERSION'
+
 export interface EtcdBinary {
   /** An absolute path. */
   readonly path: string
@@ -25,7 +30,10 @@ export interface EtcdBinary {
   readonly source: 'environment' | 'path' | 'cache'
 }
 
-export type FindEtcdResult = Result<{ etcd: EtcdBinary }>
+export type FindEtcdResult =
+  | { readonly ok: true, readonly etcd: EtcdBinary }
+  /** `hasOtherVersion` is set if the only problem is that no binary matches the data. */
+  | { readonly ok: false, readonly message: string, readonly hasOtherVersion?: true }
 
 type Environment = Readonly<Record<string, string | undefined>>
 
@@ -39,6 +47,10 @@ export interface FindEtcdOptions {
    * minor version is used only if the operator selects its binary explicitly.
    */
   readonly dataVersion?: string | undefined
+  /** Takes the place of LOCKKEEPER_ETCD_BINARY. */
+  readonly path?: string | undefined
+  /** A binary to try before those on PATH. */
+  readonly preferredPath?: string | undefined
 }
 
 /**
@@ -47,9 +59,9 @@ export interface FindEtcdOptions {
  * @returns the binary, or an error message that lists the operator's options
  */
 export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcdResult> {
-  const { env = process.env, readVersion = readBinaryVersion, dataVersion } = options
+  const { env = process.env, readVersion = readBinaryVersion, dataVersion, preferredPath } = options
 
-  const override = env[ETCD_BINARY_VARIABLE] ?? ''
+  const override = options.path ?? env[ETCD_BINARY_VARIABLE] ?? ''
   if (override !== '') {
     const path = resolve(override)
     const version = await isExecutable(path) ? await readVersion(path) : undefined
@@ -60,22 +72,28 @@ export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcd
       const message = `${ETCD_BINARY_VARIABLE}: ${override} is etcd ${formatVersion(version)}, but 3.4+ is required`
       return { ok: false, message }
     }
-    return { ok: true, etcd: { path, version, source: 'environment' } }
+    const etcd = { path, version, source: 'environment' } as const
+    const approved = env[ETCD_VERSION_VARIABLE] ?? formatMinorVersion(version)
+    if (dataVersion === undefined || approved === formatMinorVersion(version)) return { ok: true, etcd }
+    return { ok: false, message: formatVersionMismatch(approved, etcd), hasOtherVersion: true }
   }
 
   let mismatched: EtcdBinary | undefined
-  for await (const etcd of findCandidates(env, readVersion)) {
+  for await (const etcd of findCandidates(env, preferredPath, readVersion)) {
     if (dataVersion === undefined || dataVersion === formatMinorVersion(etcd.version)) return { ok: true, etcd }
     mismatched ??= etcd
   }
   const cacheDir = etcdCacheDir(env)
   if (dataVersion === undefined || mismatched === undefined) return { ok: false, message: formatNotFound(cacheDir) }
-  return { ok: false, message: formatVersionMismatch(dataVersion, mismatched, cacheDir) }
+  return { ok: false, message: formatVersionMismatch(dataVersion, mismatched), hasOtherVersion: true }
 }
 
 /** Yields the supported binaries on PATH and in the cache, in order of preference. */
-async function * findCandidates (env: Environment, readVersion: typeof readBinaryVersion): AsyncGenerator<EtcdBinary> {
-  for (const path of listPathCandidates(env['PATH'] ?? '')) {
+async function * findCandidates (
+  env: Environment, preferredPath: string | undefined, readVersion: typeof readBinaryVersion
+): AsyncGenerator<EtcdBinary> {
+  const paths = listPathCandidates(env['PATH'] ?? '')
+  for (const path of preferredPath === undefined ? paths : [preferredPath, ...paths]) {
     if (!await isExecutable(path)) continue
     const version = await readVersion(path)
     if (version !== undefined && !isTooOld(version)) yield { path, version, source: 'path' }
@@ -115,16 +133,15 @@ function formatNotFound (cacheDir: string): string {
   ].join('\n')
 }
 
-function formatVersionMismatch (dataVersion: string, { path, version }: EtcdBinary, cacheDir: string): string {
-  const isNewer = isNewerMinorVersion(formatMinorVersion(version), dataVersion)
-  const upgradeHint = `  - to upgrade to ${formatMinorVersion(version)}, read https://etcd.io/docs/latest/upgrades/, ` +
-    `then start once with ${ETCD_BINARY_VARIABLE}=${path}`
+function formatVersionMismatch (dataVersion: string, { path, version }: EtcdBinary): string {
+  const minorVersion = formatMinorVersion(version)
+  const upgradeHint = `  - to upgrade, run \`lockkeeper install member --etcd-version ${minorVersion}\`. ` +
+    `Without systemd, start once with ${ETCD_BINARY_VARIABLE}=${path}`
   return [
     `the data was written by etcd ${dataVersion}, but the available binary is ${formatVersion(version)} (${path}). ` +
     'Lockkeeper does not upgrade data automatically.',
-    `  - to stay on ${dataVersion}, put its binary at ${join(cacheDir, `${dataVersion}.N`, 'etcd')}, ` +
-    'where N is the patch version (https://github.com/etcd-io/etcd/releases)',
-    isNewer ? upgradeHint : `  - etcd ${formatMinorVersion(version)} cannot read newer data`
+    `  - to stay on ${dataVersion}, install that version again (https://github.com/etcd-io/etcd/releases)`,
+    isNewerMinorVersion(minorVersion, dataVersion) ? upgradeHint : `  - etcd ${minorVersion} cannot read newer data`
   ].join('\n')
 }
 

@@ -15,37 +15,8 @@ const LOOPBACK_LISTEN_MS = 1_000
 const NETWORK_LISTEN_MS = 5_000
 /** A source counts as a peer after this many dials. Load balancers and port scanners connect less often. */
 const MIN_DIALS = 5
-const DIAL_WINDOW_MS = 2_000
 /** Matches the first byte of a TLS handshake (RFC 8446, section 5.1), or a Raft request over plain HTTP. */
 const PEER_REQUEST = /^(\x16|(GET|POST) \/raft)/
-/** Matches the log line for a peer that etcd rejects because of an unknown CA or a cluster ID mismatch (3.4 to 3.7). */
-const REJECTED_PEER =
-  /"msg":"(?:rejected connection|request cluster ID mismatch).*"remote-(?:addr|peer-server-name)":"(.+?)(?::\d+)?"/
-/** Bounds matching time. The line quotes text that the rejected peer controls. */
-const MAX_LINE_LENGTH = 2_000
-
-interface FormerPeerDetector {
-  readonly scanLine: (line: string) => void
-  /** Resolves with the address or member ID of the first former peer. */
-  readonly detected: Promise<string>
-}
-
-/** Creates a detector that finds former peers in the log of a running etcd. */
-export function createFormerPeerDetector (): FormerPeerDetector {
-  let reportPeer: (peer: string) => void
-  const detected = new Promise<string>(resolve => { reportPeer = resolve })
-  let recentDials: Array<{ readonly source: string, readonly atMs: number }> = []
-  return {
-    scanLine (line) {
-      const source = REJECTED_PEER.exec(line.slice(0, MAX_LINE_LENGTH))?.[1]
-      if (source === undefined || isLoopback(source)) return
-      const nowMs = performance.now()
-      recentDials = [...recentDials.filter(({ atMs }) => nowMs - atMs < DIAL_WINDOW_MS), { source, atMs: nowMs }]
-      if (recentDials.filter(dial => dial.source === source).length >= MIN_DIALS) reportPeer(source)
-    },
-    detected
-  }
-}
 
 /**
  * Listens briefly for former peers on the port that etcd is about to use. Unless the URL is on loopback, this listens

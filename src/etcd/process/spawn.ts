@@ -97,9 +97,7 @@ const FATAL_ERROR_HINTS: ReadonlyArray<readonly [RegExp, string]> = [
     /too many learner members in cluster/,
     'After an upgrade from 3.5, this means that the database lists voters as learners, ' +
     'because etcd up to 3.5.19 did not persist promotions there. ' +
-    'To fix this, start the member once with `-- --max-learners=9`, then restart it without that flag. ' +
-    'With `lockkeeper serve`, which accepts no etcd flags, go back to the latest etcd 3.5 (LOCKKEEPER_ETCD_BINARY), ' +
-    'restart each of the other members, then upgrade again'
+    'To fix this, start the member once with `-- --max-learners=9`, then restart it without that flag'
   ]
 ]
 

@@ -25,6 +25,8 @@ export interface LocalMember {
   readonly clientUrls: readonly string[]
   /** The peer URLs of the other members, one list per member. */
   readonly otherPeerUrls: ReadonlyArray<readonly string[]>
+  /** The first client URL of each of the other members, if known. */
+  readonly otherClientUrls: readonly string[]
 }
 
 /** The attributes that a member publishes at startup, with etcd's field names. */
@@ -63,7 +65,9 @@ export async function readLocalMember (etcdDir: string): Promise<LocalMember | u
     : local
   if (name === undefined) return undefined
   const otherPeerUrls = listOtherPeerUrls(members, memberId)
-  return { id: memberId, clusterId, name, peerUrls: local.peerURLs, clientUrls: clientURLs ?? [], otherPeerUrls }
+  const otherClientUrls = [...members].flatMap(([id, other]) => id === memberId ? [] : other.clientURLs?.[0] ?? [])
+  const urls = { peerUrls: local.peerURLs, clientUrls: clientURLs ?? [], otherPeerUrls, otherClientUrls }
+  return { id: memberId, clusterId, name, ...urls }
 }
 
 /**

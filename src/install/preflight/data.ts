@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { hasWal } from '../../etcd/storage/data-dir.ts'
 import { withRemediation } from '../../etcd/storage/data-file.ts'
-import { readLocalMember, verifyData } from '../../etcd/storage/local-member.ts'
+import { readDataVersion, readLocalMember, verifyData } from '../../etcd/storage/local-member.ts'
 import type { LocalMember } from '../../etcd/storage/local-member.ts'
 import { hasErrorCode, UsageError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
@@ -23,6 +23,8 @@ export interface ExistingData {
   readonly moveAsideId: string
   /** The member that the service will resume or adopt. Undefined if there is no data, or it will be moved aside. */
   readonly stored: LocalMember | undefined
+  /** The minor version of etcd that last ran on the data of `stored`. */
+  readonly dataVersion?: string | undefined
   /** Set if the data is in one of the {@link PACKAGE_DATA_DIRS}. */
   readonly packageDir: string | undefined
   /** Whether the directory has neither a state file nor a member's data. */
@@ -51,7 +53,9 @@ export async function inspectMemberData (dataDir: string, moveAside: string | un
       const etcdDir = packageDir === undefined ? findEtcdDataDir(dataDir) : join(dataDir, packageDir)
       await verifyData(etcdDir)
       const isEmpty = state === undefined && !hasWal(etcdDir)
-      return { state, moveAsideId, stored: await readLocalMember(etcdDir), packageDir, isEmpty }
+      const stored = await readLocalMember(etcdDir)
+      const dataVersion = stored && await readDataVersion(etcdDir, state?.etcdVersion)
+      return { state, moveAsideId, stored, dataVersion, packageDir, isEmpty }
     } catch (error) {
       if (error instanceof Error && hasErrorCode(error.cause, 'EACCES')) {
         const message = `${error.message}. Give that file the same owner as ${dataDir}`

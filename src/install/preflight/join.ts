@@ -13,9 +13,10 @@ import { memberCaFiles } from '../../member/certificates.ts'
 import type { JoinContext } from '../../member/context.ts'
 import { JoinError, MemberUsageError } from '../../member/errors.ts'
 import type { JoinErrorCode } from '../../member/errors.ts'
+import type { JoinEvent } from '../../member/events.ts'
 import { joinCluster } from '../../member/join.ts'
 import type { JoinOptions } from '../../member/options.ts'
-import { checkIdentity, fetchClusterId } from '../../member/phases/adopt.ts'
+import { checkIdentity, describeCluster } from '../../member/phases/adopt.ts'
 import { moveAsideHint } from '../../member/remediation.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import type { InstallContext } from '../context.ts'
@@ -30,26 +31,34 @@ const TRANSIENT_CODES: readonly JoinErrorCode[] = [
 /**
  * Runs the checks of `lockkeeper join --check` for a new member.
  * @param canWait turns transient failures into warnings
+ * @returns true if the member is known to receive the CA keys of a standalone cluster
  * @throws LockkeeperError if this host cannot join
  */
 export async function checkCanJoin (
-  options: Pick<JoinOptions, 'token' | 'name' | 'peerUrl' | 'certDir' | 'etcdFlags'>,
+  options: Pick<JoinOptions, 'token' | 'name' | 'peerUrl' | 'certDir' | 'etcdFlags' | 'etcdBinary'>,
   canWait: boolean,
   { signal, onEvent }: InstallContext
-): Promise<void> {
+): Promise<boolean> {
   const dataDir = await mkdtemp(join(tmpdir(), 'lockkeeper-check-'))
+  let canServe = false
+  const onJoinEvent = (event: JoinEvent): void => {
+    if (event.kind === 'preflight-passed') canServe = event.canServe
+    // Otherwise the service repeats the warning.
+    if (event.kind === 'warning' && !canWait) onEvent(event)
+  }
   try {
-    await joinCluster({ ...options, dataDir, checkOnly: true, signal, onEvent: () => undefined })
+    await joinCluster({ ...options, dataDir, checkOnly: true, signal, onEvent: onJoinEvent })
   } catch (error) {
     signal.throwIfAborted()
     // The scratch directory may be on another disk. The service checks the real one.
-    if (hasErrorCode(error, 'InsufficientDiskSpace')) return
+    if (hasErrorCode(error, 'InsufficientDiskSpace')) return false
     if (!canWait || !(error instanceof JoinError) || !TRANSIENT_CODES.includes(error.code)) throw error
     onEvent({ kind: 'warning', code: error.code, message: `${error.message}. Retrying until --timeout expires` })
   } finally {
     releasePreferredPorts() // Otherwise the service would avoid 2379 and 2380.
     await rm(dataDir, { recursive: true, force: true })
   }
+  return canServe
 }
 
 /**
@@ -62,7 +71,7 @@ export async function checkSameCluster (
 ): Promise<void> {
   if (stored === undefined) return
   const request = { node: stored.name, peerAddress: stored.peerUrls[0] ?? '' }
-  const clusterId = await fetchClusterId({ token: async () => token, signal }, request)
+  const { clusterId } = await describeCluster({ token: async () => token, signal }, request)
   // A rerun may use a token that has since expired. Its CA still identifies the cluster.
   const hasSameCa = state?.server === undefined || state.server.ca === token.ca
   if (clusterId === undefined ? hasSameCa : clusterId === stored.clusterId) return

@@ -7,7 +7,7 @@ import type { UnitFile } from '../../lib/unit-file.ts'
 import { findUnsafeVariable } from '../../member/config.ts'
 import { readProperties, readServiceState, unitFilePath } from '../systemd.ts'
 import { readInstalledSettings, SERVICES } from '../units.ts'
-import type { ServiceRole } from '../units.ts'
+import type { ServiceRole, UnitRole } from '../units.ts'
 
 /** Matches the ExecStart property of deploy/systemd/etcd.service. Captures the environment file and the binary. */
 const ETCD_LAUNCHER = /argv\[\]=\/bin\/sh -ac \. (\S+) && exec "\$\$0" ([^;]+) ;/
@@ -16,7 +16,7 @@ const ETCD_LAUNCHER = /argv\[\]=\/bin\/sh -ac \. (\S+) && exec "\$\$0" ([^;]+) ;
  * Checks that a service's name is free, or is used by Lockkeeper.
  * @throws UsageError if the unit is masked or belongs to another program
  */
-export async function requireOwnUnit (role: ServiceRole): Promise<void> {
+export async function requireOwnUnit (role: UnitRole): Promise<void> {
   const { name } = SERVICES[role]
   const unit = await readUnitFile(name)
   if (unit?.text === '') throw conflict(`${name}.service is masked. Run \`systemctl unmask ${name}\` first`)
@@ -32,7 +32,7 @@ export async function requireOwnUnit (role: ServiceRole): Promise<void> {
  * Checks that a drop-in leaves the service's commands and user intact, and cannot make etcd bootstrap a cluster.
  * @throws UsageError with the name of the drop-in
  */
-export async function checkDropIn (role: ServiceRole, dropIn: UnitFile, user: string): Promise<void> {
+export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: string): Promise<void> {
   const assigns = (directive: string, isConflict: (value: string) => boolean): string[] =>
     listAssignments(dropIn.text, directive).some(isConflict) ? [`${directive}=`] : []
   const overrides = [

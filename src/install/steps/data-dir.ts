@@ -20,7 +20,7 @@ import { findUser, requireUser } from './user.ts'
 
 /** Entries that identify a directory as a service's data directory. */
 const STATE_FILES: Readonly<Record<ServiceRole, readonly string[]>> = {
-  server: ['server.json', 'etcd.json', 'pki/etcd/ca.key'],
+  server: ['server.json'],
   member: ['member.json', 'member/wal', ...['etcd', ...PACKAGE_DATA_DIRS].map(name => `${name}/member/wal`)]
 }
 

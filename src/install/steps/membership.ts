@@ -6,18 +6,20 @@ import { hasWal } from '../../etcd/storage/data-dir.ts'
 import { readOtherPeerUrls } from '../../etcd/storage/local-member.ts'
 import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
+import { CLUSTER_CACHE_FILE } from '../../member/cluster-cache.ts'
 import { findEtcdDataDir } from '../../member/directory.ts'
 import { leaveCluster } from '../../member/leave.ts'
 import { fetchPeerReports, isReportedRemoved, withPeerClient } from '../../member/peers.ts'
 import { requestRemoval } from '../../member/rollback.ts'
 import { memberCredentials, memberFilePath, readMemberFile } from '../../member/state-file.ts'
 import type { MemberFile } from '../../member/state-file.ts'
+import { SCHEDULE_FILE } from '../../member/sync.ts'
 import { RollbackHaltedError } from '../transaction.ts'
 import type { Transaction } from '../transaction.ts'
 import { pinDirectory } from './data-dir.ts'
 
 /** The joiner's entries in the member directory, apart from etcd's data. */
-const STATE_ENTRIES = ['member.json', 'etcd.env', 'pki']
+const STATE_ENTRIES = ['member.json', CLUSTER_CACHE_FILE, SCHEDULE_FILE, 'etcd.env', 'pki']
 /** Allows for other joiners that hold the join lock, and for etcd's five-second pause after a membership change. */
 const LEAVE_TIMEOUT_MS = 30_000
 
@@ -74,7 +76,7 @@ async function removeMembership (dataDir: string, settledIds: Set<string | undef
   if (!await requestRemoval(credentials, member.memberId) && !await isRemoved(dataDir, member)) {
     if (!hasWal(findEtcdDataDir(dataDir))) return false
     const result = await leaveCluster(dataDir, LEAVE_TIMEOUT_MS)
-    if (result.kind === 'not-found') throw new Error(`${credentials.server} did not confirm the removal`)
+    if (result.kind === 'not-found') throw new Error(`the server did not confirm the removal`)
     if (result.kind !== 'left' && !await isRemoved(dataDir, member)) throw new Error(result.detail)
   }
   settledIds.add(member.memberId)

@@ -17,7 +17,7 @@ export interface ServiceSpec {
   /** Restarts the service even if it is running with the current unit. */
   readonly forceRestart: boolean
   /** Starts the service through `start`, and registers the rollback of whatever the service itself changes. */
-  readonly guardStart: (transaction: Transaction, start: () => Promise<void>) => Promise<void>
+  readonly guardStart?: (transaction: Transaction, start: () => Promise<void>) => Promise<void>
   /** Confirms that a service that was running has recovered after a rollback. */
   readonly checkRecovered?: Check | undefined
 }
@@ -45,10 +45,11 @@ export async function planService (spec: ServiceSpec): Promise<ServicePlan> {
 
   const start = applyStep(`${isRunning ? 'restart' : 'start'} ${name}.service`, async transaction => {
     if (isRunning) restartAfterRollback(name, state, transaction, checkRecovered)
-    await guardStart(transaction, async () => {
+    const run = async (): Promise<void> => {
       transaction.onRollback(`stop ${name}.service`, async () => stopForRollback(name))
       await restartService(name, transaction)
-    })
+    }
+    await (guardStart?.(transaction, run) ?? run())
   })
   return { stop: isRunning ? [] : ensureStopped(name, state), configure, start: [start], isRestart: isRunning }
 }

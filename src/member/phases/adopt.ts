@@ -2,16 +2,24 @@
  * The adopt phase, which replaces the preflight and request phases if etcd data exists without a recorded membership.
  * Either another tool ran the member, or the state file was lost.
  */
+import type { EtcdSettings } from '../../admission/ports.ts'
 import { parsePeerUrl } from '../../admission/rules/peer-url.ts'
 import { postDryRun } from '../../api/client.ts'
+import type { DryRunBody } from '../../api/decode.ts'
 import type { JoinRequestBody } from '../../api/schemas.ts'
+import { filterSettings, pickEtcdSettings } from '../../config/settings.ts'
+import { fetchSettings, UNKNOWN_SETTINGS } from '../../etcd/probe/settings.ts'
 import type { EtcdBinary } from '../../etcd/process/binary.ts'
 import { readLocalMember } from '../../etcd/storage/local-member.ts'
 import type { LocalMember } from '../../etcd/storage/local-member.ts'
+import { readClusterCache, writeClusterCache } from '../cluster-cache.ts'
 import { buildMemberConfig } from '../config.ts'
+import type { MemberConfig } from '../config.ts'
 import type { JoinContext } from '../context.ts'
 import { findEtcdDataDir, readMoveAsideId } from '../directory.ts'
 import { MemberUsageError } from '../errors.ts'
+import { PROBE_TIMEOUT_MS, withPeerClient } from '../peers.ts'
+import { findInheritanceWarning } from '../preflight/compatibility.ts'
 import { checkEtcdConfig } from '../preflight/etcd-config.ts'
 import { moveAsideHint } from '../remediation.ts'
 import type { MemberFile } from '../state-file.ts'
@@ -31,7 +39,8 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
       `its member. ${moveAsideHint(await readMoveAsideId(dataDir), runner.rejoinCommand)}`)
   }
   checkIdentity(context, stored)
-  checkCluster(context, stored, await fetchClusterId(context, { node: stored.name, peerAddress: peerUrl }))
+  const cluster = await describeCluster(context, { node: stored.name, peerAddress: peerUrl })
+  checkCluster(context, stored, cluster.clusterId)
 
   const member: MemberFile = {
     node: stored.name,
@@ -50,7 +59,31 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   // The port check also fails if the member's previous etcd process is still running.
   await checkEtcdConfig(binary.path, config)
   context.onEvent({ kind: 'adopted', node: stored.name, memberId: stored.id, peerUrl })
-  return member
+  return inherit(context, member, cluster, cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(config, stored))
+}
+
+/** Takes the shared flags from the cluster, because the configuration with which the member last ran is unknown. */
+async function inherit (
+  { dataDir, extraFlags, onEvent }: JoinContext, member: MemberFile, cluster: DryRunBody, etcd: DryRunBody['etcd']
+): Promise<MemberFile> {
+  // If only the state file was lost, the cache is still there.
+  const cache = await readClusterCache(dataDir)
+  const standalone = cluster.standalone ?? cache.standalone
+  const settings = cluster.settings === undefined ? cache.settings : filterSettings(cluster.settings)
+  await writeClusterCache(dataDir, { ...cache, settings })
+  if (standalone === true) return { ...member, standalone }
+  const warning = findInheritanceWarning(etcd?.unknownFlags ?? [], settings, extraFlags)
+  if (warning !== undefined) onEvent(warning)
+  return { ...member, inheritedFlags: pickEtcdSettings(etcd?.flags ?? {}) }
+}
+
+async function fetchFromOthers ({ peerTls }: MemberConfig, { otherClientUrls }: LocalMember): Promise<EtcdSettings> {
+  const results = await withPeerClient(peerTls, async client => {
+    return Promise.all(otherClientUrls.map(async url => fetchSettings(client, url, PROBE_TIMEOUT_MS)))
+  })
+  // Prefer the member that exposes the most.
+  const responses = results.filter(result => result !== undefined)
+  return responses.sort((a, b) => a.unknownFlags.length - b.unknownFlags.length)[0] ?? UNKNOWN_SETTINGS
 }
 
 /**
@@ -82,14 +115,14 @@ function checkCluster ({ dataDir, runner }: JoinContext, stored: LocalMember, ex
   }
 }
 
-/** Returns the hexadecimal ID of the token's cluster, or undefined if it cannot be determined. */
-export async function fetchClusterId (
+/** Returns what the token's server reports about its cluster. The result is empty if there is no token or response. */
+export async function describeCluster (
   { token, signal }: Pick<JoinContext, 'token' | 'signal'>, params: JoinRequestBody
-): Promise<string | undefined> {
+): Promise<DryRunBody> {
   try {
-    return (await postDryRun(await token(), params, signal)).body.clusterId
+    return (await postDryRun(await token(), params, signal)).body
   } catch {
-    return undefined // Adoption needs neither a token nor a server, except in the case that `checkCluster` rejects.
+    return {} // Adoption needs neither a token nor a server, except in the case that `checkCluster` rejects.
   }
 }
 

@@ -2,20 +2,23 @@
  * The certificates phase. Unless the user provides certificates, the joiner generates a key on this host. It signs the
  * certificate locally if it has the etcd CA key, and otherwise sends a signing request to the server.
  */
-import { isIP } from 'node:net'
+import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describeResponse, postCsr } from '../../api/client.ts'
+import { certTtlMs } from '../../config/settings.ts'
 import type { MemberTls } from '../../etcd/process/flags.ts'
 import { errorMessage } from '../../lib/errors.ts'
-import { isLoopback, urlHost } from '../../lib/net.ts'
+import { urlHost } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
 import { chainsTo } from '../../pki/authority.ts'
 import { createCsr, MEMBER_PROFILE, renewalCause, validatePeerCertificate } from '../../pki/certificates.ts'
+import type { LeafRequest } from '../../pki/certificates.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic } from '../../pki/files.ts'
 import type { KeyPairPaths } from '../../pki/files.ts'
-import { ensureLeaf, localNames } from '../../pki/leaf.ts'
+import { ensureLeaf, findReusableKey, localNames } from '../../pki/leaf.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { findCertificates, memberCaFiles, memberLeafFiles } from '../certificates.ts'
+import { readClusterCache } from '../cluster-cache.ts'
 import type { JoinContext } from '../context.ts'
 import { JoinError } from '../errors.ts'
 import { moveAsideHint } from '../remediation.ts'
@@ -28,6 +31,12 @@ const SIGN_RETRY_DELAY_MS = 1_000
 
 type CertificateContext = Pick<JoinContext, 'dataDir' | 'certDir' | 'runner' | 'onEvent'>
 
+export interface RenewalFailure {
+  readonly message: string
+  /** Whether the current certificate is still valid. */
+  readonly isUsable: boolean
+}
+
 /**
  * Returns the paths of the member's certificates, after issuing or renewing them if necessary. Emits a warning if
  * renewal fails while the current certificate is still valid.
@@ -37,45 +46,75 @@ type CertificateContext = Pick<JoinContext, 'dataDir' | 'certDir' | 'runner' | '
 export async function ensureCertificates (
   context: CertificateContext, member: MemberFile
 ): Promise<MemberTls | undefined> {
-  if (context.certDir !== undefined) return findCertificates(context.certDir)
-  const caFiles = memberCaFiles(context.dataDir)
-  const caCert = member.peerUrl.startsWith('https:') ? await readFileIfExists(caFiles.cert) : undefined
+  const { dataDir, certDir, onEvent } = context
+  if (certDir !== undefined) return findCertificates(certDir)
+  const { cert: caFile } = memberCaFiles(dataDir)
+  const hasCa = member.peerUrl.startsWith('https:') && await readFileIfExists(caFile) !== undefined
   // Continue if the member has lost a CA file that it used before: the server sends the CA with the new certificate.
-  if (caCert === undefined && member.etcd?.ca !== caFiles.cert) return undefined
+  if (!hasCa && member.etcd?.ca !== caFile) return undefined
 
-  const leafFiles = memberLeafFiles(context.dataDir)
-  const names = listCertificateNames(urlHost(member.peerUrl))
-  const hasCaKey = caCert !== undefined && await readFileIfExists(caFiles.key) !== undefined
-  const signer = hasCaKey ? await readPair(caFiles) : undefined
-  if (signer === undefined) await renewThroughServer(context, member, caCert, names)
-  else await ensureLeaf(leafFiles, signer, { ...MEMBER_PROFILE, names })
-  return { ca: caFiles.cert, server: leafFiles, peer: leafFiles }
+  const code = 'CertificateRenewalFailed'
+  const failure = await renewCertificate(dataDir, member, 'startup')
+  if (failure?.isUsable === false) {
+    throw new JoinError(code, [failure.message, ...listRemedies(context, member)].join('. '))
+  }
+  if (failure !== undefined) onEvent({ kind: 'warning', code, message: failure.message })
+  const leafFiles = memberLeafFiles(dataDir)
+  return { ca: caFile, server: leafFiles, peer: leafFiles }
 }
 
-/** Includes every local IP address, because peers check a connection's source address against the certificate. */
-function listCertificateNames (peerHost: string): string[] {
-  return localNames([peerHost]).filter(name => name === peerHost || isIP(name) !== 0 || isLoopback(name))
+/**
+ * Issues the member's certificate if it is missing or due for renewal. etcd picks it up at the next handshake.
+ * @param occasion only at startup does the member retry, or request secondary names that a server has omitted before
+ * @returns undefined if the certificate is up to date
+ */
+export async function renewCertificate (
+  dataDir: string, member: MemberFile, occasion: 'startup' | 'periodic'
+): Promise<RenewalFailure | undefined> {
+  const [caFiles, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir)]
+  const { settings, servers } = await readClusterCache(dataDir)
+  const peerHost = urlHost(member.peerUrl)
+  // Include every local address, because peers check a connection's source address against the certificate.
+  const request = { ...MEMBER_PROFILE, names: localNames([peerHost]), ttlMs: certTtlMs(settings) }
+  const caCert = await readFileIfExists(caFiles.cert)
+  // A server may override the lifetime, so only an explicit cluster setting shortens a certificate that it signed.
+  const hasCaKey = caCert !== undefined && existsSync(caFiles.key)
+  const expected = hasCaKey || 'cert-ttl' in settings ? request : { names: request.names }
+  const renewal = await assessRenewal(leafFiles, caCert, peerHost, expected)
+  if (renewal === undefined) return undefined
+  if (renewal.urgency === 'optional' && occasion === 'periodic' && !hasCaKey) return undefined
+
+  let result: Result
+  try {
+    const signer = hasCaKey ? await readPair(caFiles) : undefined
+    const maxAttempts = renewal.urgency === 'required' && occasion === 'startup' ? MAX_SIGN_ATTEMPTS : 1
+    result = signer === undefined
+      ? await renewThroughServer(dataDir, memberCredentials(member, servers), request.names, maxAttempts)
+      : { ok: true, ...await ensureLeaf(leafFiles, signer, request) }
+  } catch (error) {
+    // A full disk must not stop a member whose certificate is still valid.
+    if (!(error instanceof PkiError) || renewal.urgency === 'required') throw error
+    result = { ok: false, message: error.message }
+  }
+  if (result.ok || renewal.urgency === 'optional') return undefined
+  const message = `cannot renew ${leafFiles.cert} (${renewal.cause}): ${result.message}`
+  return { message, isUsable: renewal.urgency !== 'required' }
 }
 
 async function renewThroughServer (
-  context: CertificateContext, member: MemberFile, caCert: string | undefined, names: readonly string[]
-): Promise<void> {
-  const leafFiles = memberLeafFiles(context.dataDir)
-  const renewal = await assessRenewal(leafFiles, caCert, urlHost(member.peerUrl), names)
-  if (renewal === undefined) return
-
-  const { request, key } = await createCsr(names)
-  const maxAttempts = renewal.urgency === 'required' ? MAX_SIGN_ATTEMPTS : 1
-  const result = await requestCertificate(memberCredentials(member), request, caCert, maxAttempts)
-  if (result.ok) {
-    if (caCert === undefined) await writePublic(memberCaFiles(context.dataDir).cert, result.ca)
-    await writePair(leafFiles, { cert: result.cert, key })
-    return
-  }
-  const code = 'CertificateRenewalFailed'
-  const message = `cannot renew ${leafFiles.cert} (${renewal.cause}): ${result.message}`
-  if (renewal.urgency === 'required') throw new JoinError(code, [message, ...listRemedies(context, member)].join('. '))
-  if (renewal.urgency === 'due') context.onEvent({ kind: 'warning', code, message })
+  dataDir: string, credentials: JoinToken | undefined, names: readonly string[], maxAttempts: number
+): Promise<Result> {
+  const [{ cert: caFile }, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir)]
+  const caCert = await readFileIfExists(caFile)
+  // `assessRenewal` has already reported an unusable key pair.
+  const existingKey = caCert && findReusableKey(await readPair(leafFiles).catch(() => undefined), caCert)
+  const { request, key } = await createCsr(names, existingKey)
+  const result = await requestCertificate(credentials, request, caCert, maxAttempts)
+  if (!result.ok) return result
+  const { cert } = result
+  if (caCert === undefined) await writePublic(caFile, result.ca)
+  await (existingKey === undefined ? writePair(leafFiles, { cert, key }) : writePublic(leafFiles.cert, cert))
+  return { ok: true }
 }
 
 interface Renewal {
@@ -83,23 +122,25 @@ interface Renewal {
   /**
    * - required: there is no usable certificate.
    * - due: the certificate is usable for now.
-   * - optional: only secondary addresses are missing, which the server may omit by policy.
+   * - optional: only secondary names are missing, which a server may omit by policy.
    */
   readonly urgency: 'required' | 'due' | 'optional'
 }
 
 /** Returns undefined if the current certificate does not need renewal. */
 async function assessRenewal (
-  files: KeyPairPaths, caCert: string | undefined, peerHost: string, names: readonly string[]
+  files: KeyPairPaths, caCert: string | undefined, peerHost: string, expected: Pick<LeafRequest, 'names' | 'ttlMs'>
 ): Promise<Renewal | undefined> {
   if (caCert === undefined) return { urgency: 'required', cause: 'the CA certificate is missing' }
   try {
     const current = await readPair(files)
     if (current === undefined) return { urgency: 'required', cause: 'the file is missing' }
-    const cause = renewalCause(current, caCert, { names })
+    const cause = renewalCause(current, caCert, expected)
     if (cause === undefined) return undefined
-    if (validatePeerCertificate(current.cert, peerHost) !== undefined) return { urgency: 'required', cause }
-    return { urgency: renewalCause(current, caCert, { names: [peerHost] }) === undefined ? 'optional' : 'due', cause }
+    const isUsable = validatePeerCertificate(current.cert, peerHost) === undefined && chainsTo(current.cert, caCert)
+    if (!isUsable) return { urgency: 'required', cause }
+    const primaryCause = renewalCause(current, caCert, { ...expected, names: [peerHost] })
+    return { urgency: primaryCause === undefined ? 'optional' : 'due', cause: primaryCause ?? cause }
   } catch (error) {
     // An unreadable or mismatched key pair is replaced.
     if (error instanceof PkiError) return { urgency: 'required', cause: error.message }
@@ -121,7 +162,7 @@ async function requestCertificate (
   }
   // The member may have been restarted with a token for a different cluster.
   if (result.ok && !chainsTo(result.cert, caCert ?? result.ca)) {
-    return { ok: false, message: `${credentials.server} uses a different etcd CA` }
+    return { ok: false, message: 'the server uses a different etcd CA' }
   }
   return result
 }
@@ -131,7 +172,7 @@ async function submitCsr (credentials: JoinToken, csr: string): Promise<SignResu
     const response = await postCsr(credentials, csr)
     const { certificate, ca } = response.body
     if (certificate !== undefined && ca !== undefined) return { ok: true, cert: certificate, ca }
-    return { ok: false, message: `request to ${credentials.server} failed: ${describeResponse(response)}` }
+    return { ok: false, message: describeResponse(response) }
   } catch (error) {
     return { ok: false, message: errorMessage(error) }
   }
@@ -143,10 +184,8 @@ function listRemedies ({ dataDir, runner }: CertificateContext, member: MemberFi
   return [
     memberCredentials(member) === undefined
       ? moveAsideHint(member.memberId, runner.rejoinCommand)
-      : 'If the server has moved, start this member with a new token',
-    // This remedy needs no server. After a long outage, the server may itself be waiting for members whose certificates
-    // have expired.
-    'Alternatively, copy the etcd CA key (pki/etcd/ca.key in the data directory of the first server) to ' +
+      : 'Start a server. If all servers have moved, start this member with a new token',
+    'Alternatively, copy the etcd CA key (pki/ca.key in the directory of a member that has it) to ' +
     `${memberCaFiles(dataDir).key}, start this member, and delete the copy`
   ]
 }

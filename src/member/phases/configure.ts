@@ -1,15 +1,23 @@
 /** The configure phase: builds etcd's final configuration and records that the member is starting. */
+import { completeEtcdSettings, pickEtcdSettings } from '../../config/settings.ts'
 import type { EtcdBinary } from '../../etcd/process/binary.ts'
 import type { MemberTls } from '../../etcd/process/flags.ts'
 import { readLocalMember } from '../../etcd/storage/local-member.ts'
+import type { LocalMember } from '../../etcd/storage/local-member.ts'
 import { formatMinorVersion } from '../../etcd/version.ts'
+import { isLoopback, urlHost } from '../../lib/net.ts'
 import { isRunningAtOldAddress } from '../address-change.ts'
-import { buildMemberConfig } from '../config.ts'
+import { readClusterCache, refreshClusterCache, selectSharedFlags } from '../cluster-cache.ts'
+import { buildMemberConfig, renderFlags } from '../config.ts'
 import type { JoinContext, Membership } from '../context.ts'
+import { findEtcdDataDir } from '../directory.ts'
 import { MemberUsageError } from '../errors.ts'
+import { PROBE_TIMEOUT_MS } from '../peers.ts'
 import { moveAsideHint } from '../remediation.ts'
 import type { PreparedMember } from '../runners/runner.ts'
-import { writeMemberFile } from '../state-file.ts'
+import { isActive, writeMemberFile } from '../state-file.ts'
+import type { MemberFile } from '../state-file.ts'
+import { withMemberEtcd } from '../sync.ts'
 
 /**
  * Builds the member's configuration and writes its state file. From then on, missing etcd data counts as data loss.
@@ -21,9 +29,11 @@ export async function configureMember (
   const { dataDir, runner } = context
   const { initialCluster } = membership
   const state = await runner.prepareState(membership.member, binary)
-  const config = buildMemberConfig(context, state, tls, initialCluster)
+  const stored = await readLocalMember(findEtcdDataDir(dataDir))
+  await refreshFromOtherMembers(dataDir, state, stored)
+  const sharedFlags = selectSharedFlags(state, (await readClusterCache(dataDir)).settings)
+  const config = buildMemberConfig(context, state, tls, { sharedFlags, initialCluster })
 
-  const stored = await readLocalMember(config.etcdDataDir)
   const hasNewPeerUrl = stored !== undefined && !stored.peerUrls.includes(config.peerUrl)
   // A cloned virtual machine looks like an address change, but two processes must never share a member ID.
   if (hasNewPeerUrl && await isRunningAtOldAddress(stored, config.peerTls)) {
@@ -37,6 +47,7 @@ export async function configureMember (
     phase: state.phase === 'joined' ? 'joined' : 'started',
     // An upgrade of existing data may fail, so the supervise phase records that version once etcd is working.
     etcdVersion: initialCluster === undefined ? state.etcdVersion : formatMinorVersion(binary.version),
+    runningFlags: completeEtcdSettings(pickEtcdSettings(Object.fromEntries(renderFlags(config)))),
     etcd: {
       endpoint: config.advertiseClientUrls[0] ?? state.clientUrl,
       ca: config.clientTls.ca,
@@ -45,4 +56,18 @@ export async function configureMember (
     }
   })
   return { member, config, binary, hasNewPeerUrl }
+}
+
+/** Fetches any settings that changed since the last sync. Best effort: a member must be able to start on its own. */
+async function refreshFromOtherMembers (
+  dataDir: string, member: MemberFile, stored: LocalMember | undefined
+): Promise<void> {
+  if (stored === undefined || !isActive(member)) return
+  const { protocol, hostname } = new URL(member.peerUrl)
+  const endpoints = stored.otherClientUrls.filter(url => {
+    return url.startsWith(protocol) && URL.canParse(url) && (!isLoopback(urlHost(url)) || isLoopback(hostname))
+  })
+  if (endpoints.length === 0) return
+  await withMemberEtcd(member, endpoints, async etcd => refreshClusterCache(dataDir, member, etcd, PROBE_TIMEOUT_MS))
+    .catch(() => undefined)
 }

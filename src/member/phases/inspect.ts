@@ -43,26 +43,29 @@ export async function inspectMemberDir (context: JoinContext): Promise<LocalStat
     return inspectMemberDir(context)
   }
   const dataVersion = step.kind === 'request' ? undefined : await readDataVersion(etcdDataDir, previous?.etcdVersion)
-  return { ...step, previous, binary: await selectBinary(dataVersion) }
+  return { ...step, previous, binary: await selectBinary(context.etcdBinary, dataVersion) }
 }
 
 /**
  * Reads the member directory for `--check`, without modifying it.
  * @throws MemberUsageError if the directory already holds a member
  */
-export async function inspectEmptyMemberDir ({ dataDir }: JoinContext): Promise<EmptyLocalState> {
+export async function inspectEmptyMemberDir ({ dataDir, etcdBinary }: JoinContext): Promise<EmptyLocalState> {
   const previous = await readMemberFile(dataDir)
   const step = decideNextStep(hasWal(findEtcdDataDir(dataDir)), previous)
   if (step.kind !== 'request') {
     throw new MemberUsageError('DataExists', `cannot run --check: ${dataDir} already contains a member. ` +
       'To check a new member, use a different --name or --data-dir')
   }
-  return { ...step, previous, binary: await selectBinary(undefined) }
+  return { ...step, previous, binary: await selectBinary(etcdBinary) }
 }
 
-/** Finds an etcd binary that is suitable for data last used by the minor version `dataVersion`. */
-async function selectBinary (dataVersion: string | undefined): Promise<EtcdBinary> {
-  const result = await findEtcd({ dataVersion })
+/**
+ * Finds an etcd binary that is suitable for data last used by the minor version `dataVersion`.
+ * @throws JoinError with the code `EtcdNotFound`
+ */
+export async function selectBinary (path: string | undefined, dataVersion?: string): Promise<EtcdBinary> {
+  const result = await findEtcd({ path, dataVersion })
   if (!result.ok) throw new JoinError('EtcdNotFound', result.message)
   return result.etcd
 }

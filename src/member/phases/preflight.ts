@@ -5,22 +5,25 @@
 import { describeResponse, postDryRun } from '../../api/client.ts'
 import type { DryRunBody } from '../../api/decode.ts'
 import type { JoinRequestBody } from '../../api/schemas.ts'
+import { filterSettings, pickEtcdSettings } from '../../config/settings.ts'
+import { errorMessage } from '../../lib/errors.ts'
 import { listServers } from '../../tokens/join-token.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { generateMemberSecret } from '../../tokens/member-secret.ts'
 import { findCertificates } from '../certificates.ts'
+import type { ClusterCache } from '../cluster-cache.ts'
 import { buildMemberConfig } from '../config.ts'
 import type { MemberConfig } from '../config.ts'
 import type { JoinContext } from '../context.ts'
 import { JoinError, MemberUsageError } from '../errors.ts'
 import { pollServer, throwIfRefused } from '../poll.ts'
-import { checkCompatibility } from '../preflight/compatibility.ts'
+import { checkCompatibility, findInheritanceWarning } from '../preflight/compatibility.ts'
 import { checkEtcdConfig } from '../preflight/etcd-config.ts'
 import { choosePeerUrl, startChallengeListener } from '../preflight/reachability.ts'
 import type { ChallengeListener } from '../preflight/reachability.ts'
 import { findPreflightBlocker } from '../preflight/readiness.ts'
 import { writeMemberFile } from '../state-file.ts'
-import type { ClusterSettings, MemberFile } from '../state-file.ts'
+import type { MemberFile } from '../state-file.ts'
 import { chooseClientUrl } from '../urls.ts'
 import type { EmptyLocalState } from './inspect.ts'
 
@@ -34,7 +37,7 @@ interface Candidate {
 }
 
 export interface PreflightResult extends Candidate {
-  readonly clusterSettings: ClusterSettings
+  readonly cache: ClusterCache
   /** Left open, because the server repeats the challenge on admission. The caller must close it. */
   readonly listener: ChallengeListener
 }
@@ -56,21 +59,34 @@ export async function awaitPreflight (
   onEvent({ kind: 'requesting', server: token.server, node, peerUrl, dataLost: local.dataLost })
   const listener = await startChallengeListener(config.listenPeerUrls)
   try {
-    const clusterSettings = await pollServer<DryRunBody, ClusterSettings>({
+    const cluster = await pollServer<DryRunBody, DryRunBody>({
       isLongPoll: false,
       send: async () => postDryRun(token, { ...params, challenge: listener.challenge, waiting: true }, signal),
       async evaluate (dryRun) {
         if (dryRun.body.verdict === undefined) return { done: false }
-        const settings = checkCompatibility(dryRun, local.binary.version, extraFlags)
+        checkCompatibility(dryRun, local.binary.version, extraFlags)
         const blocker = await findPreflightBlocker(dryRun, config)
-        return blocker === undefined ? { done: true, value: settings } : { done: false, blocker }
+        return blocker === undefined ? { done: true, value: dryRun.body } : { done: false, blocker }
       }
     }, { deadlineMs, signal, onEvent })
-    return { ...candidate, clusterSettings, listener }
+    const { settings = {}, servers = [], standalone } = cluster
+    const cache = { settings: filterSettings(settings), servers, standalone }
+    return { ...candidate, member: await inherit(context, member, cluster), cache, listener }
   } catch (error) {
     await listener.close()
     throw error
   }
+}
+
+/** Returns the member with the properties that it takes from its cluster, and warns about those that it cannot. */
+async function inherit (
+  { extraFlags, onEvent }: JoinContext, member: MemberFile, { standalone, settings = {}, etcd = {} }: DryRunBody
+): Promise<MemberFile> {
+  if (standalone === true) return { ...member, standalone, inheritedFlags: undefined }
+  const warning = findInheritanceWarning(etcd.unknownFlags ?? [], settings, extraFlags)
+  if (warning !== undefined) onEvent(warning)
+  const clientUrl = await chooseClientUrl(member.peerUrl, member.clientUrl, etcd.servesRemoteClients)
+  return { ...member, standalone, clientUrl, inheritedFlags: pickEtcdSettings(etcd.flags ?? {}) }
 }
 
 /**
@@ -88,7 +104,9 @@ export async function runPreflightOnce (context: JoinContext, local: EmptyLocalS
     const blocker = await findPreflightBlocker(dryRun, config)
     if (blocker !== undefined) throw new JoinError(blocker.reason, blocker.detail)
     const message = dryRun.body.verdict === 'wait' ? describeResponse(dryRun) : undefined
-    context.onEvent({ kind: 'preflight-passed', node: member.node, peerUrl: member.peerUrl, message })
+    const { node, peerUrl, standalone = false } = await inherit(context, member, dryRun.body)
+    const canServe = standalone && dryRun.body.caKeys === true
+    context.onEvent({ kind: 'preflight-passed', node, peerUrl, message, canServe })
   } finally {
     await listener.close()
   }
@@ -96,7 +114,12 @@ export async function runPreflightOnce (context: JoinContext, local: EmptyLocalS
 
 async function prepareCandidate (context: JoinContext, local: EmptyLocalState): Promise<Candidate> {
   const { previous, dataLost, binary } = local
-  const token = await context.token()
+  const token = await context.token().catch((cause: unknown) => {
+    if (dataLost === undefined) throw cause
+    throw new MemberUsageError('TokenMissing', `the etcd data of ${previous?.node ?? ''} is missing from ` +
+      `${context.dataDir}, and rejoining requires a token: ${errorMessage(cause)}. Restore the data, or create a ` +
+      `token on another node and run \`lockkeeper ${context.runner.rejoinCommand} TOKEN\``, { cause })
+  })
   const { node, peerUrl } = await chooseIdentity(context, previous, token)
   const member: MemberFile = {
     phase: 'intended',
@@ -109,7 +132,7 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
     etcdVersion: undefined // There is no data yet, so any etcd version may run.
   }
   const tls = context.certDir === undefined ? undefined : findCertificates(context.certDir)
-  const config = buildMemberConfig(context, member, tls, [`${node}=${peerUrl}`])
+  const config = buildMemberConfig(context, member, tls, { initialCluster: [`${node}=${peerUrl}`] })
   await checkEtcdConfig(binary.path, config)
   return { token, member, config, params: { node, peerAddress: peerUrl, dataLost, memberSecret: member.secret } }
 }

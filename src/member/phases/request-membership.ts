@@ -6,6 +6,7 @@ import type { JoinRequestBody } from '../../api/schemas.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { storeCas } from '../certificates.ts'
 import type { GrantedCas } from '../certificates.ts'
+import { writeClusterCache } from '../cluster-cache.ts'
 import type { JoinContext, Membership } from '../context.ts'
 import { pollServer } from '../poll.ts'
 import type { PollOptions } from '../poll.ts'
@@ -32,7 +33,7 @@ export async function requestMembership (
   context: JoinContext, preflight: PreflightResult, deadlineMs: number
 ): Promise<Membership> {
   const { dataDir, signal, onEvent } = context
-  const { token, params, listener, clusterSettings } = preflight
+  const { token, params, listener, cache } = preflight
   const grant = await awaitGrant(token, { ...params, challenge: listener.challenge }, { deadlineMs, signal, onEvent })
     .finally(listener.close)
     .catch(async (error: unknown) => {
@@ -40,11 +41,12 @@ export async function requestMembership (
       throw error
     })
   const { memberId, clusterId, initialCluster } = grant
-  const member: MemberFile = { ...preflight.member, phase: 'admitted', memberId, clusterId, clusterSettings }
+  const member: MemberFile = { ...preflight.member, phase: 'admitted', memberId, clusterId }
   try {
     await writeMemberFile(dataDir, member)
     onEvent({ kind: 'admitted', memberId })
     await storeCas(dataDir, grant, { isRecovery: params.dataLost !== undefined })
+    await writeClusterCache(dataDir, cache)
     return { member, initialCluster }
   } catch (error) {
     await rollBackMembership(context, member)

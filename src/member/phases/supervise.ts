@@ -3,7 +3,6 @@ import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
 import type { EtcdExit } from '../../etcd/process/spawn.ts'
 import { hasWal } from '../../etcd/storage/data-dir.ts'
 import { formatMinorVersion } from '../../etcd/version.ts'
-import { errorMessage } from '../../lib/errors.ts'
 import { publishPeerUrl, stalePeerUrlWarning } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../directory.ts'
@@ -13,16 +12,14 @@ import { rollBackMembership } from '../rollback.ts'
 import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
 import { withoutMembership, writeMemberFile } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
+import { requestSync, syncPeriodically } from '../sync.ts'
 import { awaitPromotion } from './await-promotion.ts'
-import { ensureCertificates } from './certificates.ts'
 
-/** A daily check is enough, because the renewal window (the last third of a certificate's lifetime) lasts months. */
-const RENEWAL_INTERVAL_MS = 24 * 3_600_000
 /** Must exceed the 5 seconds after a membership change during which etcd rejects removals. */
 const LEAVE_TIMEOUT_MS = 8_000
 
 /**
- * Awaits the member's promotion and then etcd's exit, renewing certificates in the meantime. If the join is aborted,
+ * Awaits the member's promotion and then etcd's exit, syncing the member in the meantime. If the join is aborted,
  * stops etcd, after first rolling back a member that has not been promoted.
  * @throws JoinError if etcd was stopped because it is in the wrong cluster
  */
@@ -44,11 +41,13 @@ export async function superviseEtcd (
     void rollback.then(async () => stopEtcd(context, member, etcd))
   }
 
-  const renewalTimer = scheduleRenewal(context, member)
+  const exited = new AbortController()
+  void syncPeriodically(dataDir, context.onEvent, exited.signal)
   signal.addEventListener('abort', onAbort, { once: true })
   if (signal.aborted) onAbort()
   try {
     const isReady = await awaitPromotion(context, prepared, etcd, onPromoted)
+    await requestSync(dataDir) // Only a voter can report its flags.
     if (isReady && prepared.hasNewPeerUrl) void publishPeerUrlOrWarn(context, member)
     await etcd.exited
   } catch (error) {
@@ -57,20 +56,11 @@ export async function superviseEtcd (
     throw error
   } finally {
     signal.removeEventListener('abort', onAbort)
-    clearInterval(renewalTimer)
+    exited.abort()
     etcd.client.close()
   }
   await recordExit(context, member, await rollback)
   return etcd.exited
-}
-
-/** Renewal needs no restart, because etcd reloads its certificates for every connection. */
-function scheduleRenewal (context: JoinContext, member: MemberFile): NodeJS.Timeout {
-  return setInterval(() => {
-    ensureCertificates(context, member).catch((error: unknown) => {
-      context.onEvent({ kind: 'warning', code: 'CertificateRenewalFailed', message: errorMessage(error) })
-    })
-  }, RENEWAL_INTERVAL_MS)
 }
 
 async function publishPeerUrlOrWarn ({ onEvent }: JoinContext, member: MemberFile): Promise<void> {

@@ -1,31 +1,50 @@
 /** Checks that this host's clock, etcd version and etcd settings are compatible with the cluster. */
 import type { ApiResponse } from '../../api/client.ts'
 import type { DryRunBody } from '../../api/decode.ts'
+import { completeEtcdSettings, fallbackValue, pickEtcdSettings } from '../../config/settings.ts'
+import type { EtcdSettingName, Settings } from '../../config/settings.ts'
 import { compareVersions, formatMinorVersion, formatVersion, parseVersion } from '../../etcd/version.ts'
 import type { EtcdVersion } from '../../etcd/version.ts'
 import { CLOCK_SKEW_MS } from '../../pki/validity.ts'
+import { selectSharedFlags } from '../cluster-cache.ts'
 import type { ExtraFlags } from '../config.ts'
 import { JoinError } from '../errors.ts'
-import type { ClusterSettings } from '../state-file.ts'
+import type { JoinEvent } from '../events.ts'
 
-/** etcd's default for --quota-backend-bytes. */
-const DEFAULT_QUOTA_BYTES = 2 * 1024 ** 3
+const DEFAULT_QUOTA_BYTES = Number(fallbackValue('quota-backend-bytes'))
 
 /**
  * Compares this host with the cluster that a dry run describes.
- * @returns the settings to inherit from the cluster, excluding any that the user has set
  * @throws JoinError if a difference would harm this member or the cluster
  */
 export function checkCompatibility (
-  dryRun: ApiResponse<DryRunBody>, localVersion: EtcdVersion, extraFlags: ExtraFlags
-): ClusterSettings {
-  const { versions = [], quotaBytes, heartbeatMs, electionMs } = dryRun.body.etcd ?? {}
-  checkClockSkew(dryRun.clockOffsetMs)
-  checkVersion(localVersion, versions)
+  { body, clockOffsetMs }: ApiResponse<DryRunBody>, localVersion: EtcdVersion, extraFlags: ExtraFlags
+): void {
+  const { etcd = {}, standalone, settings = {} } = body
+  checkClockSkew(clockOffsetMs)
+  checkVersion(localVersion, etcd.versions ?? [])
+  const known = selectSharedFlags({ standalone, inheritedFlags: pickEtcdSettings(etcd.flags ?? {}) }, settings)
+  const clusterFlags = standalone === true ? completeEtcdSettings(known) : known
+  checkQuota(extraFlags, clusterFlags)
+  for (const flag of ['heartbeat-interval', 'election-timeout'] as const) checkTiming(extraFlags, clusterFlags, flag)
+}
+
+/**
+ * Returns a warning about the flags that a member of an attached cluster cannot inherit, if there are any.
+ * @param unknownFlags the flags that the other members do not expose
+ * @param settings the cluster settings, which make up for them
+ */
+export function findInheritanceWarning (
+  unknownFlags: readonly string[], settings: object, { values }: ExtraFlags
+): JoinEvent | undefined {
+  const missing = unknownFlags.filter(name => !(name in settings) && !values.has(name))
+  if (missing.length === 0) return undefined
   return {
-    quotaBytes: inheritQuota(extraFlags, quotaBytes),
-    heartbeatMs: inheritTiming(extraFlags, 'heartbeat-interval', heartbeatMs),
-    electionMs: inheritTiming(extraFlags, 'election-timeout', electionMs)
+    kind: 'warning',
+    code: 'SettingsUnknown',
+    message: 'cannot read these etcd flags from the other members, so this member uses etcd\'s defaults: ' +
+      `${missing.join(', ')}. If the other members set any of them, ` +
+      'run `lockkeeper settings set NAME=VALUE` and restart this member'
   }
 }
 
@@ -48,20 +67,19 @@ function checkVersion (local: EtcdVersion, memberVersions: readonly string[]): v
     `Install etcd ${formatMinorVersion(oldest)} and set LOCKKEEPER_ETCD_BINARY to its path`)
 }
 
-function inheritQuota ({ values }: ExtraFlags, clusterBytes: number | undefined): number | undefined {
+function checkQuota ({ values }: ExtraFlags, { 'quota-backend-bytes': clusterBytes }: Settings): void {
   const override = values.get('quota-backend-bytes')
-  if (override === undefined) return clusterBytes === DEFAULT_QUOTA_BYTES ? undefined : clusterBytes
+  if (override === undefined || clusterBytes === undefined) return
   // In etcd, 0 selects the default quota and a negative value disables the quota.
   const localBytes = Number(override) || DEFAULT_QUOTA_BYTES
-  if (clusterBytes === undefined || localBytes < 0 || localBytes >= clusterBytes) return undefined
+  if (localBytes < 0 || localBytes >= Number(clusterBytes)) return
   throw new JoinError('SettingMismatch', `cannot use --quota-backend-bytes=${override}: the other members use ` +
     `${clusterBytes}, and the whole cluster rejects writes once any member exceeds its quota. Omit the flag`)
 }
 
-function inheritTiming ({ values }: ExtraFlags, flag: string, clusterMs: number | undefined): number | undefined {
-  const override = values.get(flag)
-  if (override === undefined) return clusterMs
-  if (clusterMs === undefined || Number(override) === clusterMs) return undefined
+function checkTiming ({ values }: ExtraFlags, cluster: Settings, flag: EtcdSettingName): void {
+  const [override, clusterMs] = [values.get(flag), cluster[flag]]
+  if (override === undefined || clusterMs === undefined || Number(override) === Number(clusterMs)) return
   throw new JoinError('SettingMismatch', `cannot use --${flag}=${override}: the other members use ${clusterMs}, ` +
     'so members would disagree on whether the leader is alive. Omit the flag')
 }

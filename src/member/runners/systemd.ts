@@ -16,6 +16,7 @@ import type { JoinEventListener } from '../events.ts'
 import { checkNotSuperseded, fetchPeerReports, isReportedRemoved, withPeerClient } from '../peers.ts'
 import { reserveMemberDir } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
+import { requestSync } from '../sync.ts'
 import { isListening } from '../urls.ts'
 import type { Runner } from './runner.ts'
 
@@ -44,6 +45,7 @@ export function createSystemdRunner (dataDir: string, onEvent: JoinEventListener
         return { kind: 'removed', wasVoter: !await wasNeverPromoted(config.etcdDataDir, member.memberId ?? '') }
       }
       await writeEnvFile(etcdEnvFile, renderFlags(config))
+      await requestSync(dataDir) // The certificate may have been reissued with a shorter lifetime.
       onEvent({ kind: 'prepared', node: member.node, etcdEnvFile, isNewMember: config.initialCluster !== undefined })
       if (hasNewPeerUrl) onEvent(stalePeerUrlWarning(member))
       return { kind: 'delegated' }

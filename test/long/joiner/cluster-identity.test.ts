@@ -7,7 +7,7 @@ import type { TestMember } from '../../support/etcd.ts'
 import { freeUrl } from '../../support/free-url.ts'
 import { createRawClient } from '../../support/raw-client.ts'
 import {
-  createJoinToken, lockkeeper, readEmbeddedPeerUrl, readStatus, runJoin, startJoiner, startServer
+  createJoinToken, lockkeeper, readFirstPeerUrl, readStatus, runJoin, startJoiner, startServer
 } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 
@@ -93,7 +93,7 @@ t.test('a server pauses admission when a member of a different cluster contacts 
     key: join(server.dataDir, 'certs', 'etcd-peer.key')
   }
   const peerUrl = await freeUrl('https')
-  const initialCluster = [`m2=${peerUrl}`, `lockkeeper=${await readEmbeddedPeerUrl(server)}`]
+  const initialCluster = [`m2=${peerUrl}`, `lockkeeper=${await readFirstPeerUrl(server)}`]
   const foreignMember = await startMember(t, { name: 'm2', peerUrl, initialCluster, tls })
   const pause = await until('admission is paused', async () => (await readStatus(server)).admission.pause ?? undefined)
   t.match(pause, { user: 'lockkeeper serve', reason: /another cluster/ })

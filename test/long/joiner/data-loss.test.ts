@@ -5,7 +5,7 @@ import t from 'tap'
 import { zeroRootPage } from '../../support/bbolt.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import {
-  createJoinToken, createViewerToken, lockkeeper, readEmbeddedPeerUrl, runJoin, startJoiner, startServer, startVoter,
+  createJoinToken, createViewerToken, lockkeeper, readFirstPeerUrl, runJoin, startJoiner, startServer, startVoter,
   temporaryDirectory, waitForHealthyVoters
 } from '../../support/server.ts'
 import type { TestServer } from '../../support/server.ts'
@@ -130,7 +130,7 @@ t.test('a voter rejoins as a new member if etcd panics because its disk was reve
 t.test('the bootstrap host rejoins through a standby server after losing its disk', async t => {
   const server = await startServer(t)
   const standbyDir = await addVotersWithCaKeys(t, server)
-  const peerUrl = await readEmbeddedPeerUrl(server)
+  const peerUrl = await readFirstPeerUrl(server)
   await server.stop()
 
   const standby = await startServer(t, { dataDir: standbyDir })

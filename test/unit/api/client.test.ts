@@ -18,10 +18,10 @@ t.test('parses Retry-After as seconds or as a date', async t => {
 })
 
 t.test('drops mistyped fields and keeps the rest, including unknown enum values', async t => {
-  const etcd = { versions: 3, quotaBytes: '1 --force-new-cluster', heartbeatMs: 100 }
+  const etcd = { versions: 3, databaseBytes: '1', flags: { a: 1, b: '2' } }
   const { token } = await startStubServer(t, [[200, { verdict: 'new', reason: 'New', queue: null, ca: 0, etcd }]])
   const { body, problem } = await postDryRun(token, PARAMS, signal)
-  t.strictSame(JSON.parse(JSON.stringify(body)), { verdict: 'new', etcd: { heartbeatMs: 100 } })
+  t.strictSame(JSON.parse(JSON.stringify(body)), { verdict: 'new', etcd: { flags: { b: '2' } } })
   t.equal(problem.reason, 'New')
 })
 

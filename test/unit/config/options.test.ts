@@ -2,9 +2,9 @@ import { Command, CommanderError } from 'commander'
 import t from 'tap'
 import { DEFAULT_POLICY } from '../../../src/admission/rules/policy.ts'
 import {
-  configOption, defaultDataDir, joinOptions, leaveOptions, membersDir, policyFromFlags, serveOptions
+  configOption, defaultDataDir, joinOptions, leaveOptions, membersDir, serveOptions, settingsFromFlags
 } from '../../../src/config/options.ts'
-import type { ServeFlags } from '../../../src/config/options.ts'
+import { toPolicy } from '../../../src/config/settings.ts'
 
 /** A valid input for an option, its parsed value, and inputs that must be rejected. */
 interface OptionCase {
@@ -49,21 +49,25 @@ const SERVE_CASES: Readonly<Record<string, OptionCase>> = {
     invalid: ['proxy', '10.0.0.0/33', '10.0.0.0/8/8']
   },
   'hold': { text: '0', value: 0, invalid: ['61s', '5', '-1s'] },
-  'max-members': { text: '9', value: 9, invalid: ['0', '51', 'nine', '1.5'] },
+  'max-members': { text: '9', value: '9', invalid: ['0', '51', 'nine', '1.5'] },
   'peer-cidr': {
     text: '10.0.0.0/8,fd00::1',
-    value: ['10.0.0.0/8', 'fd00::1'],
+    value: ['10.0.0.0/8,fd00::1'],
     invalid: ['lan', '10.0.0.0/33']
   },
-  'start-timeout': { text: '1m30s', value: 90_000, invalid: ['999ms', '25h'] },
-  'replace-after': { text: '1s', value: 1_000, invalid: ['0'] },
+  'start-timeout': { text: '1m30s', value: '1m30s', invalid: ['999ms', '25h'] },
+  'replace-after': { text: '1s', value: '1s', invalid: ['0'] },
   'log-level': { text: 'warn', value: 'warn', invalid: ['loud'] },
   'log-format': { text: 'json', value: 'json', invalid: ['xml'] },
   'etcd-peer-cert': PATH_CASE,
   'etcd-peer-key': PATH_CASE,
-  'lock-ttl': { text: '3s', value: 3_000, invalid: ['2s', '6m'] },
-  'stall-timeout': { text: '24h', value: 86_400_000, invalid: ['0'] },
-  'catch-up-timeout': { text: '2h', value: 7_200_000, invalid: ['0'] }
+  'lock-ttl': { text: '3s', value: '3s', invalid: ['2s', '6m'] },
+  'stall-timeout': { text: '24h', value: '24h', invalid: ['0'] },
+  'catch-up-timeout': { text: '2h', value: '2h', invalid: ['0'] },
+  'cert-ttl': { text: '60s', value: '60s', invalid: ['59s', '1y'] },
+  'name': { text: 'm1', value: 'm1' },
+  'peer-url': { text: 'https://10.0.0.1:2380', value: 'https://10.0.0.1:2380', invalid: ['10.0.0.1'] },
+  'member-dir': PATH_CASE
 }
 
 const JOIN_CASES: Readonly<Record<string, OptionCase>> = {
@@ -120,12 +124,13 @@ t.test('every environment variable has the LOCKKEEPER_ prefix and maps to a sing
   }
 })
 
-t.test('builds the policy from flags, falling back to DEFAULT_POLICY', async t => {
+t.test('only the given flags override cluster settings', async t => {
   const command = new Command()
   for (const option of serveOptions()) command.addOption(option)
-  t.same(policyFromFlags(command.opts<ServeFlags>()), DEFAULT_POLICY)
-  command.parse(['--max-members', '9', '--catch-up-timeout', '2h'], { from: 'user' })
-  t.same(policyFromFlags(command.opts<ServeFlags>()), { ...DEFAULT_POLICY, maxMembers: 9, catchUpTimeoutMs: 7_200_000 })
+  t.same(settingsFromFlags(command.opts()), {})
+  command.parse(['--max-members=9', '--peer-cidr=10.0.0.0/8', '--peer-cidr=fd00::/8'], { from: 'user' })
+  t.same(toPolicy(settingsFromFlags(command.opts())),
+    { ...DEFAULT_POLICY, maxMembers: 9, peerCidr: ['10.0.0.0/8', 'fd00::/8'] })
 })
 
 t.test('defaults to /var/lib for root, and to the XDG state directory for other users', async t => {

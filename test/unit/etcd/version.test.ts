@@ -1,6 +1,7 @@
 import t from 'tap'
 import {
-  compareVersions, formatVersion, isNewerMinorVersion, parseVersion, parseVersionOutput, requiresAllVoters
+  compareVersions, formatVersion, isNewerMinorVersion, isUpgradeSupported,
+  parseVersion, parseVersionOutput, requiresAllVoters
 } from '../../../src/etcd/version.ts'
 import type { EtcdVersion } from '../../../src/etcd/version.ts'
 
@@ -44,4 +45,9 @@ t.test('compares minor versions numerically, with a missing version as the oldes
 t.test('identifies the versions that reject new members while a voter is down', async t => {
   for (const text of ['3.4.40', '3.5.29', '3.6.0-rc.1', '3.6.10']) t.ok(requiresAllVoters(text), text)
   for (const text of ['3.5.30', '3.6.11-rc.0', '3.7.0-alpha.0', '4.0.0', '']) t.notOk(requiresAllVoters(text), text)
+})
+
+t.test('supports upgrades by one minor version only', async t => {
+  const supported = ['3.4', '3.5', '3.6', '3.7'].filter(version => isUpgradeSupported('3.5', version))
+  t.same(supported, ['3.5', '3.6'])
 })

@@ -10,6 +10,8 @@ import { dead, learner, view, voter } from '../../support/views.ts'
 
 const check = async (text: string): Promise<void> => checkDropIn('member', { path: 'old.conf', text }, 'lockkeeper')
 
+const STORED = { id: '1', clusterId: '2', name: 'a', clientUrls: [], otherClientUrls: [] }
+
 t.test('rejects drop-ins that replace the command or the user, or could bootstrap a cluster', async t => {
   const directory = t.testdir({ env: '# comment\nETCD_CONFIG_FILE="/etc/etcd.yml"\n' })
   for (const text of [
@@ -32,7 +34,7 @@ t.test('accepts drop-ins that only tune the service', async t => {
 
 t.test('rejects an adoption that would fail only after the old etcd has been stopped', async t => {
   const adopt = (otherPeerUrls: string[][], hasCertificates: boolean) => (): void => {
-    const stored = { id: '1', clusterId: '2', name: 'a', peerUrls: ['https://a:2380'], clientUrls: [], otherPeerUrls }
+    const stored = { ...STORED, peerUrls: ['https://a:2380'], otherPeerUrls }
     const existing = { state: undefined, moveAsideId: '1', stored, packageDir: undefined, isEmpty: false }
     checkAdoptable('/missing', existing, hasCertificates)
   }
@@ -43,7 +45,7 @@ t.test('rejects an adoption that would fail only after the old etcd has been sto
 
 t.test('rejects a --name or --peer-url that the existing member would ignore', async t => {
   const check = async (url: string, options: { name?: string, peerUrl?: string }): Promise<void> => {
-    const stored = { id: '1', clusterId: '2', name: 'a', peerUrls: [url], clientUrls: [], otherPeerUrls: [] }
+    const stored = { ...STORED, peerUrls: [url], otherPeerUrls: [] }
     const state = { node: 'a', peerUrl: url, clientUrl: url, phase: 'joined' } as const
     const existing = { state, moveAsideId: '1', stored, packageDir: undefined, isEmpty: false }
     return checkSameIdentity({ dataDir: '/missing', extraFlags: parseExtraFlags([]), ...options }, existing)

@@ -1,8 +1,8 @@
 import t from 'tap'
 import { parseUnitSettings, renderUnit, SERVICES } from '../../../src/install/units.ts'
-import type { ServiceRole, UnitSpec } from '../../../src/install/units.ts'
+import type { UnitRole, UnitSpec } from '../../../src/install/units.ts'
 
-function render (role: ServiceRole, spec: Partial<UnitSpec> = {}): string {
+function render (role: UnitRole, spec: Partial<UnitSpec> = {}): string {
   return renderUnit({ role, program: ['/bin/lockkeeper'], args: [], dataDir: SERVICES[role].dataDir, ...spec }).text
 }
 
@@ -50,9 +50,9 @@ t.test('returns no settings for a unit that does not run Lockkeeper', async t =>
 })
 
 t.test('never makes systemd open a file in a state directory as root', async t => {
-  for (const role of ['server', 'member'] as const) {
-    const lines = render(role).split('\n').filter(line => line.includes('/var/lib/'))
+  for (const role of ['server', 'member', 'sync'] as const) {
+    const lines = render(role).replaceAll('\\\n', ' ').split('\n').filter(line => line.includes('/var/lib/'))
     // A command without a prefix such as `+` runs as the service user.
-    t.same(lines.filter(line => !/^(#|Environment=|ExecStart(Pre)?=\/)/.test(line)), [], role)
+    t.same(lines.filter(line => !/^(#|Environment=|ExecStart(Pre|Post)?=-?\/)/.test(line)), [], role)
   }
 })

@@ -1,27 +1,29 @@
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { clusterPkiPath, memberCaFiles, storeCas } from '../../../src/member/certificates.ts'
+import { memberCaFiles, storeCas } from '../../../src/member/certificates.ts'
+import { findMemberCas } from '../../../src/member/discovery.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
+import { createClusterPki } from '../../../src/pki/cluster-pki.ts'
 import { readPair } from '../../../src/pki/files.ts'
-import { loadServerPki } from '../../../src/pki/server-pki.ts'
+import { loadMemberPki } from '../../../src/pki/server-pki.ts'
 
-t.test('a server replica loads the first server\'s CAs from a member that received the CA keys', async t => {
-  const root = t.testdir()
-  const memberDir = join(root, 'member')
-  const { serverCa, caFiles } = await loadServerPki(join(root, 'first'), undefined, undefined)
-  const granted = { ca: await caFiles.readEtcdCa(), clusterCa: await caFiles.readClusterCa() }
-  const receivedCas = { etcdCa: memberCaFiles(memberDir), clusterPkiDir: clusterPkiPath(memberDir) }
-  const loadReplicaPki = async () => loadServerPki(join(root, 'replica'), undefined, { access: {}, receivedCas })
+t.test('a server loads the cluster\'s CAs from a member that received the CA keys', async t => {
+  const memberDir = t.testdir()
+  const { etcdCa, clusterCa } = await createClusterPki()
+  t.equal(findMemberCas(memberDir), undefined)
 
-  await storeCas(memberDir, granted)
-  const replica = await loadReplicaPki()
-  t.match(replica.serverCa, serverCa, 'one token works with both servers')
-  t.same(await replica.caFiles.readClusterCa(), granted.clusterCa)
-  t.same(await replica.caFiles.readEtcdCa(), granted.ca)
+  await storeCas(memberDir, { ca: etcdCa, clusterCa })
+  for (const key of ['ca.key', 'cluster/ca.key', 'cluster/sa.key']) {
+    t.equal(statSync(join(memberDir, 'pki', key)).mode & 0o777, 0o600, key)
+  }
+  const pki = await loadMemberPki(findMemberCas(memberDir)!)
+  t.same(pki.serverCa, clusterCa, 'one token works with all servers')
+  t.same(await pki.caFiles.readClusterCa(), clusterCa)
+  t.same(await pki.caFiles.readEtcdCa(), etcdCa)
 
-  await storeCas(memberDir, { ...granted, clusterCa: undefined })
-  t.same((await loadReplicaPki()).serverCa, granted.ca, 'falls back to the etcd CA if there is no cluster CA')
+  await storeCas(memberDir, { ca: etcdCa, clusterCa: undefined })
+  t.same((await loadMemberPki(findMemberCas(memberDir)!)).serverCa, etcdCa, 'falls back to the etcd CA')
 })
 
 t.test('keeps the CA key during recovery from data loss, but not on a new join', async t => {

@@ -9,13 +9,13 @@ const MEMBER: MemberFile = {
   node: 'm2',
   peerUrl: 'https://10.0.0.2:2380',
   clientUrl: 'https://10.0.0.2:2379',
-  phase: 'joined',
-  clusterSettings: { quotaBytes: 100 }
+  phase: 'joined'
 }
 const TLS = { ca: 'ca.crt', server: { cert: 's.crt', key: 's.key' }, peer: { cert: 'p.crt', key: 'p.key' } }
 
 function configure (...args: string[]): MemberConfig {
-  return buildMemberConfig({ dataDir, extraFlags: parseExtraFlags(args) }, MEMBER, TLS)
+  const sharedFlags = { 'quota-backend-bytes': '100' }
+  return buildMemberConfig({ dataDir, extraFlags: parseExtraFlags(args) }, MEMBER, TLS, { sharedFlags })
 }
 
 t.test('renders --initial-cluster-state=existing even without an initial cluster', async t => {

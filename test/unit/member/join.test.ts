@@ -15,7 +15,7 @@ import type { StubResponse } from '../../support/joiner.ts'
 
 const peerUrl = `http://127.0.0.1:${await findFreePort()}`
 const GRANT = { memberId: 'ab', clusterId: 'cd', initialCluster: ['m1=http://m1:2380', `m2=${peerUrl}`] }
-const ADMIT: StubResponse = [200, { verdict: 'admit', etcd: { heartbeatMs: 200 } }]
+const ADMIT: StubResponse = [200, { verdict: 'admit', etcd: { flags: { 'heartbeat-interval': '200' } } }]
 
 /** Sets up a joiner with the systemd runner. In `responses`, `abort` interrupts the joiner during that request. */
 async function setUp (t: Test, responses: ReadonlyArray<StubResponse | 'abort'>) {

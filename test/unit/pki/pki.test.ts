@@ -1,19 +1,20 @@
 import t from 'tap'
 import 'reflect-metadata'
-import { createPublicKey, generateKeyPairSync, KeyObject, webcrypto, X509Certificate } from 'node:crypto'
-import { readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { createPublicKey, KeyObject, webcrypto, X509Certificate } from 'node:crypto'
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { BasicConstraintsExtension, X509CertificateGenerator } from '@peculiar/x509'
 import {
   createCa, fingerprint, issueCertificate, MEMBER_PROFILE, validateKeyPair, renewalCause, validatePeerCertificate
 } from '../../../src/pki/certificates.ts'
+import { createClusterPki } from '../../../src/pki/cluster-pki.ts'
 import { openCaFiles } from '../../../src/pki/ca-files.ts'
-import { ensurePki, locateCas } from '../../../src/pki/layout.ts'
+import { locateCas } from '../../../src/pki/layout.ts'
 import { loadServerPki } from '../../../src/pki/server-pki.ts'
 import { ensureLeaf, localNames } from '../../../src/pki/leaf.ts'
+import { ensurePkiDir } from '../../support/pki-dir.ts'
 
 const SERVER = { commonName: 'lockkeeper', names: ['localhost', '127.0.0.1', '::1'], usages: ['server'] } as const
-const ATTACHED = { access: {} }
 const DAY_MS = 24 * 3_600_000
 
 t.test('an issued certificate verifies against its CA and contains the requested names', async t => {
@@ -82,38 +83,25 @@ t.test('no certificate outlives its CA', async t => {
   t.equal(leaf.validTo, new X509Certificate(ca.cert).validTo)
 })
 
-t.test('creates a PKI in k0s\'s layout, with keys readable only by the owner', async t => {
-  const dir = join(t.testdir(), 'pki')
-  const pki = await ensurePki(dir)
-  const modes = {
-    'ca.crt': 0o644,
-    'ca.key': 0o600,
-    'sa.key': 0o600,
-    'sa.pub': 0o644,
-    'etcd/ca.crt': 0o644,
-    'etcd/ca.key': 0o600
-  }
-  for (const [file, mode] of Object.entries(modes)) t.equal(statSync(join(dir, file)).mode & 0o777, mode, file)
-  t.equal(pki.clusterCa.cert, readFileSync(join(dir, 'ca.crt'), 'utf8'))
-  t.not(pki.etcdCa.cert, pki.clusterCa.cert)
+t.test('generates separate CAs for etcd and for the API', async t => {
+  const { etcdCa, clusterCa } = await createClusterPki()
+  t.not(etcdCa.key, clusterCa.key)
+  t.ok(createPublicKey(clusterCa.saKey).equals(createPublicKey(clusterCa.saPub)))
 })
 
-t.test('reuses an existing PKI', async t => {
+t.test('bootstraps with the keys in an existing PKI directory', async t => {
   const dir = join(t.testdir(), 'pki')
-  const first = await ensurePki(dir)
-  t.same(await ensurePki(dir), first)
-})
-
-t.test('recovers from a crash during PKI creation', async t => {
-  const root = t.testdir({ 'pki.new': { 'ca.key': 'half' } })
-  await ensurePki(join(root, 'pki'))
-  t.same(readdirSync(root), ['pki'])
+  const existing = await ensurePkiDir(dir)
+  t.same(await createClusterPki(dir), existing)
+  const single = await createClusterPki(join(dir, 'etcd'))
+  t.same(single.etcdCa, existing.etcdCa, 'a single CA becomes the etcd CA')
+  t.not(single.clusterCa.key, existing.etcdCa.key)
 })
 
 t.test('serves only an attached cluster\'s existing CAs, and never writes to its PKI directory', async t => {
   const root = t.testdir({ external: { etcd: {} }, empty: {} })
   const [dataDir, external] = [join(root, 'data'), join(root, 'external')]
-  const withoutPki = await loadServerPki(dataDir, undefined, ATTACHED)
+  const withoutPki = await loadServerPki(dataDir, undefined, undefined)
   t.equal(withoutPki.serverCaFile, join(dataDir, 'pki', 'ca.crt'), 'generates a CA for the API certificate')
   t.equal(await withoutPki.caFiles.readClusterCa(), undefined)
   t.equal(await withoutPki.caFiles.readEtcdCa(), undefined)
@@ -121,40 +109,29 @@ t.test('serves only an attached cluster\'s existing CAs, and never writes to its
   const etcdCa = await createCa('etcd-ca')
   writeFileSync(join(external, 'etcd', 'ca.crt'), etcdCa.cert)
   writeFileSync(join(external, 'etcd', 'ca.key'), etcdCa.key)
-  const etcdCaOnly = await loadServerPki(dataDir, external, ATTACHED)
+  const etcdCaOnly = await loadServerPki(dataDir, external, undefined)
   t.same(await etcdCaOnly.caFiles.readEtcdCa(), etcdCa)
   t.equal(await etcdCaOnly.caFiles.readClusterCa(), undefined)
   t.same(etcdCaOnly.serverCa, withoutPki.serverCa)
   t.same(readdirSync(external), ['etcd'])
 
   const noCa = { name: 'UsageError', message: /^--pki-dir: no CA key/ }
-  for (const dir of ['empty', 'mistyped']) await t.rejects(loadServerPki(dataDir, join(root, dir), ATTACHED), noCa)
+  for (const dir of ['empty', 'mistyped']) await t.rejects(loadServerPki(dataDir, join(root, dir), undefined), noCa)
   t.same(readdirSync(root).sort(), ['data', 'empty', 'external'])
 })
 
-t.test('rejects incomplete or mismatched pairs without overwriting them', async t => {
-  const root = t.testdir()
-  const dir = join(root, 'pki')
-  await ensurePki(dir)
+t.test('rejects an incomplete or mismatched CA instead of generating another', async t => {
+  const dir = join(t.testdir(), 'pki')
+  await ensurePkiDir(dir)
   const path = (file: string): string => join(dir, file)
 
-  renameSync(path('ca.key'), join(root, 'backup'))
-  await t.rejects(ensurePki(dir), {
+  rmSync(path('ca.key'))
+  await t.rejects(createClusterPki(dir), {
     name: 'PkiError',
     message: `${path('ca.key')} is missing, but ${path('ca.crt')} exists. Restore the missing file`
   })
   writeFileSync(path('ca.key'), readFileSync(path('etcd/ca.key')))
-  await t.rejects(ensurePki(dir), { message: /the key does not match the certificate/ })
-  renameSync(join(root, 'backup'), path('ca.key'))
-
-  const { publicKey } = generateKeyPairSync('rsa', { modulusLength: 2048 })
-  writeFileSync(path('sa.pub'), publicKey.export({ type: 'spki', format: 'pem' }))
-  await t.rejects(ensurePki(dir), { message: /the public key does not match the private key/ })
-  rmSync(path('sa.pub'))
-  await ensurePki(dir)
-  t.ok(statSync(path('sa.pub')).isFile(), 'derives a missing public key')
-  rmSync(path('sa.key'))
-  await t.rejects(ensurePki(dir), { message: /sa\.key is missing/ })
+  await t.rejects(createClusterPki(dir), { message: /the key does not match the certificate/ })
 })
 
 t.test('issues certificates from an RSA CA with a PKCS #1 key, as used by k0s', async t => {
@@ -211,7 +188,7 @@ t.test('local names include loopback and configured names, without duplicates or
 
 t.test('rereads the CA files for each request', async t => {
   const dir = join(t.testdir(), 'pki')
-  const { etcdCa } = await ensurePki(dir)
+  const { etcdCa } = await ensurePkiDir(dir)
   const files = openCaFiles(dir, await locateCas(dir, undefined))
   t.same(await files.readEtcdCa(), etcdCa)
   t.match(await files.readClusterCa(), { saKey: /BEGIN RSA PRIVATE KEY/, saPub: /BEGIN PUBLIC KEY/ })

@@ -1,5 +1,6 @@
 import 'reflect-metadata'
 import { webcrypto, X509Certificate } from 'node:crypto'
+import { isIP } from 'node:net'
 import { PemConverter, Pkcs10CertificateRequestGenerator, SubjectAlternativeNameExtension } from '@peculiar/x509'
 import type { JsonGeneralName } from '@peculiar/x509'
 import t from 'tap'
@@ -123,4 +124,14 @@ t.test('returns 400 for weak, forged and malformed requests', async t => {
     'PEM headers that cause exponential backtracking': backtracking,
     'the same headers, encoded within a valid block': wrap(Buffer.from(backtracking))
   })) t.match(await post(request), { status: 400, reason: 'BadRequest' }, name)
+})
+
+t.test('signs the member\'s host name only if it is its own name or resolves to its own address', async t => {
+  const { cluster, sign } = await admit(t, 'https://198.51.100.2:2380')
+  cluster.hosts.set('elsewhere', '198.51.100.77')
+  const { resolveHost } = cluster
+  cluster.resolveHost = async host => cluster.hosts.has(host) || isIP(host) !== 0 ? resolveHost(host) : []
+  const isSigned = async (name: string) => subjectAltNames((await sign(name)).certificate).includes(name)
+  for (const name of ['a', 'a.example']) t.ok(await isSigned(name), name)
+  for (const name of ['b', 'elsewhere', 'alias.example', 'api.example']) t.notOk(await isSigned(name), name)
 })

@@ -49,3 +49,16 @@ t.test('revoking a token while its member is being added rolls back the join', a
   t.match(await sendJoin(app, 'a', token), { reason: 'TokenExhausted' })
   t.equal(cluster.members.length, 1)
 })
+
+t.test('in a standalone cluster, a controller token grants the CA keys by default if its creator has them', async t => {
+  const { app, authorize } = await createTestApp(t, {}, { isStandalone: true })
+  const grantsKeys = async (creatorHasKeys: boolean, payload: object): Promise<boolean> => {
+    const headers = await authorize({ role: 'admin', caKeys: creatorHasKeys })
+    const response = await app.inject({ method: 'POST', url: '/v1beta1/tokens', headers, payload })
+    return response.json<CreateTokenResponse>().caKeys
+  }
+  t.equal(await grantsKeys(true, {}), true)
+  t.equal(await grantsKeys(true, { caKeys: false }), false)
+  t.equal(await grantsKeys(true, { role: 'admin' }), false)
+  t.equal(await grantsKeys(false, {}), false)
+})

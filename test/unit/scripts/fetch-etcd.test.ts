@@ -1,38 +1,7 @@
-import t from 'tap'
-import { execFileSync } from 'node:child_process'
-import { createHash } from 'node:crypto'
-import { once } from 'node:events'
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { fetchRelease, addToCache, RELEASE } from '../../../scripts/fetch-etcd.ts'
-
-t.test('caches a release only if its checksum matches', async t => {
-  const directory = t.testdir({ cache: {} })
-  const cache = join(directory, 'cache')
-  const name = `etcd-v9.9.9-${process.platform}-${process.arch.replace('x64', 'amd64')}`
-  mkdirSync(join(directory, name))
-  writeFileSync(join(directory, name, 'etcd'), '#!/bin/sh\necho "etcd Version: 9.9.9"\n', { mode: 0o755 })
-  execFileSync('tar', ['-czf', 'archive', name], { cwd: directory })
-  const archive = readFileSync(join(directory, 'archive'))
-  const server = createServer((request, response) => {
-    response.writeHead(request.url === `/v9.9.9/${name}.tar.gz` ? 200 : 404).end(archive)
-  }).listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  t.teardown(() => server.close())
-  const release = (checksum: string): typeof RELEASE => ({
-    version: '9.9.9',
-    baseUrl: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
-    sha256: { [`${process.platform}-${process.arch}`]: checksum }
-  })
-
-  await t.rejects(fetchRelease(cache, release('0'.repeat(64))), /checksum mismatch/)
-  t.same(readdirSync(cache), [])
-  const checksum = createHash('sha256').update(archive).digest('hex')
-  t.equal(await fetchRelease(cache, release(checksum)), join(cache, '9.9.9', 'etcd'))
-  t.same(readdirSync(join(cache, '9.9.9')), ['etcd'])
-})
+import t from 'tap'
+import { addToCache } from '../../../scripts/fetch-etcd.ts'
 
 t.test('does not cache a binary that fails to run', async t => {
   const directory = t.testdir({ cache: {}, etcd: '#!/bin/sh\nexit 1\n' })

@@ -12,6 +12,7 @@ import { connectEtcd } from '../../../../src/etcd/connect.ts'
 import { createMemberClients } from '../../../../src/etcd/probe/member-clients.ts'
 import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts'
 import { systemClock } from '../../../../src/lib/clock.ts'
+import { UNKNOWN_SETTINGS } from '../../../../src/etcd/probe/settings.ts'
 import { findFreePort } from '../../../../src/lib/free-port.ts'
 import { startMember } from '../../../support/etcd.ts'
 import type { Teardown } from '../../../support/etcd.ts'
@@ -65,9 +66,9 @@ t.test('reads the settings that a joiner must match', async t => {
   const { clientUrl, ready } = await startMember(t, { name: 'm1', extraArgs })
   await ready()
   t.same(await createClients(t, clientUrl).settings(20_000), {
-    quotaBytes: 3_000_000_000, heartbeatMs: undefined, electionMs: 2_000
+    flags: { 'quota-backend-bytes': '3000000000', 'election-timeout': '2000' }, unknownFlags: []
   })
-  t.same(await createClients(t, `http://127.0.0.1:${await findFreePort()}`).settings(20_000), {})
+  t.same(await createClients(t, `http://127.0.0.1:${await findFreePort()}`).settings(20_000), UNKNOWN_SETTINGS)
 })
 
 t.test('never sends the password to an advertised URL that is not a configured endpoint', async t => {

@@ -109,10 +109,18 @@ t.test('requires the minor version of existing data unless LOCKKEEPER_ETCD_BINAR
   const override = { ...env, LOCKKEEPER_ETCD_BINARY: onPath }
   t.match(await findEtcd({ env: override, dataVersion: '3.5' }), { etcd: { path: onPath } })
 
-  const suggestedPath = join(dir, 'lockkeeper', 'etcd', '3.4.N', 'etcd')
-  const upgradeHint = new RegExp(`etcd 3\\.4, .* 3\\.6\\.1 .*${suggestedPath}.*LOCKKEEPER_ETCD_BINARY=${onPath}`, 's')
+  const upgradeHint = new RegExp(`etcd 3\\.4, .* 3\\.6\\.1 .*--etcd-version 3\\.6.*ETCD_BINARY=${onPath}`, 's')
   t.match(await findEtcd({ env, dataVersion: '3.4' }), { ok: false, message: upgradeHint })
   t.match(await findEtcd({ env, dataVersion: '3.7' }), { ok: false, message: /cannot read newer data/ })
   const envWithoutEtcd = { PATH: '', XDG_CACHE_HOME: join(dir, 'bin') }
   t.match(await findEtcd({ env: envWithoutEtcd, dataVersion: '3.7' }), { ok: false, message: /cannot find etcd/ })
+})
+
+t.test('a service refuses a binary that was replaced with another minor version', async t => {
+  const path = await writeFakeEtcd(join(t.testdir(), 'etcd'), '3.6.1')
+  const find = async (approved: string, dataVersion?: string) =>
+    findEtcd({ env: { LOCKKEEPER_ETCD_BINARY: path, LOCKKEEPER_ETCD_VERSION: approved }, dataVersion })
+  t.match(await find('3.5', '3.5'), { ok: false, message: '--etcd-version 3.6' })
+  t.match(await find('3.6', '3.5'), { ok: true }, 'the installer has approved the upgrade')
+  t.match(await find('3.5'), { ok: true }, 'there is no data to protect')
 })

@@ -72,7 +72,7 @@ t.test('explains how to replace an expired certificate without a server', async 
   const { member, context } = await setUp(t, 400)
   const withoutSecret = { ...member, secret: undefined }
   await t.rejects(ensureCertificates(context, withoutSecret),
-    { code: 'CertificateRenewalFailed', message: /--move-aside a TOKEN.*pki\/etcd\/ca\.key.*pki\/ca\.key/ })
+    { code: 'CertificateRenewalFailed', message: /--move-aside a TOKEN.*copy the etcd CA key.*pki\/ca\.key/ })
   await storeCas(context.dataDir, { ca, clusterCa: undefined })
   t.ok(await ensureCertificates(context, withoutSecret), 'signs locally once the CA key is copied')
 })

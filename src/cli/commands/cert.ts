@@ -1,0 +1,100 @@
+/** The `lockkeeper cert` command. */
+import { Command, Option } from 'commander'
+import { clusterOptions, configOption } from '../../config/options.ts'
+import type { ClusterFlags } from '../../config/options.ts'
+import { path } from '../../config/parse.ts'
+import { certificateTtl } from '../../config/settings.ts'
+import { formatDuration, formatExpiry } from '../../lib/duration.ts'
+import { UsageError } from '../../lib/errors.ts'
+import { isLoopback, urlHost } from '../../lib/net.ts'
+import { withOwnerOf } from '../../lib/privileges.ts'
+import { formatOutput } from '../../lib/sanitize.ts'
+import type { ClientBundle, ClientBundleSpec } from '../../pki/client-bundle.ts'
+import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
+import { withClusterAccess } from '../cluster.ts'
+import type { ClusterAccess } from '../cluster.ts'
+import { CommandError } from '../errors.ts'
+import { findStateFile } from '../node.ts'
+
+const LIST_TIMEOUT_MS = 3_000
+/** RFC 5280 limits a common name to 64 characters. */
+const CLIENT_NAME = /^[\w.:@-]{1,64}$/
+
+interface IssueFlags extends ClusterFlags {
+  readonly out: string
+  /** In milliseconds. */
+  readonly ttl: number
+  readonly json?: true
+}
+
+/** Creates the `lockkeeper cert` command and its subcommands. */
+export function certCommand (): Command {
+  const issue = new Command('issue').summary('issue a certificate for an etcd client')
+    .description('Writes ca.crt, client.crt, client.key and etcdctl.env to a directory. Run it again to renew the ' +
+      'certificate. Unless etcd\'s authentication is enabled, the certificate grants full access to the cluster, and ' +
+      'it cannot be revoked.')
+    .argument('<name>', 'the client\'s name, which becomes the common name and etcd\'s user name')
+    .requiredOption('--out <dir>', 'directory to write the files to', path)
+    .addOption(new Option('--ttl <duration>', 'lifetime of the certificate')
+      .argParser(certificateTtl).default(DEFAULT_CERT_TTL_MS, formatDuration(DEFAULT_CERT_TTL_MS)))
+    .option('--json', 'print output as JSON')
+    .addHelpText('after', `
+Examples:
+  lockkeeper cert issue admin --out /root/etcd && . /root/etcd/etcdctl.env && etcdctl member list
+  lockkeeper cert issue kube-apiserver --out /etc/kubernetes/etcd-client
+`)
+    .action(async (name: string, flags: IssueFlags) => {
+      if (!CLIENT_NAME.test(name)) throw new UsageError('invalid name: use 1 to 64 letters, digits or any of _.:@-')
+      const { writeClientBundle } = await import('../../pki/client-bundle.ts')
+      // Read the node's state as its owner, but write the files as the invoking user.
+      const issuer = await withOwnerOf(findStateFile(flags.dataDir), async () => withClusterAccess(flags, readIssuer))
+      const bundle = await writeClientBundle(flags.out, { ...issuer, name, ttlMs: flags.ttl })
+      process.stdout.write(`${formatOutput(bundle, flags.json === true, formatBundle)}\n`)
+    })
+  for (const option of [configOption(), ...clusterOptions()]) issue.addOption(option)
+  return new Command('cert').summary('issue client certificates').addCommand(issue)
+}
+
+async function readIssuer (access: ClusterAccess): Promise<Omit<ClientBundleSpec, 'name' | 'ttlMs'>> {
+  const { validateCa } = await import('../../pki/authority.ts')
+  const { readPair } = await import('../../pki/files.ts')
+  const { certificatesOnly } = await import('../../pki/pem.ts')
+  const { etcdCaFile: cert, caKeyFile: key } = access.node ?? {}
+  if (access.credentials.ca === undefined) {
+    throw new CommandError('cannot issue a certificate: this cluster serves clients without TLS')
+  }
+  const ca = cert === undefined || key === undefined ? undefined : await readPair({ cert, key })
+  if (ca === undefined) {
+    throw new CommandError('cannot issue a certificate: this host does not have the etcd CA key. ' +
+      'Run this command on a node that has it')
+  }
+  const error = validateCa(ca.cert, ['client'])
+  if (error !== undefined) throw new CommandError(`cannot issue a certificate: ${error}`)
+  return { ca, trustBundle: certificatesOnly(access.credentials.ca.toString()), endpoints: await listEndpoints(access) }
+}
+
+/** Lists the voters' client URLs. Loopback URLs are included only if there are no others. */
+async function listEndpoints ({ deps, endpoints: localEndpoints }: ClusterAccess): Promise<readonly string[]> {
+  const list = await deps.membership.readLocal({ timeoutMs: LIST_TIMEOUT_MS })
+  if (!list.ok) {
+    process.stderr.write('warning: etcd is not responding, so etcdctl.env lists only this host\'s endpoint\n')
+    return localEndpoints
+  }
+  const urls = list.value.members.flatMap(({ isLearner, clientUrls }) => isLearner ? [] : clientUrls)
+    .filter(url => url.startsWith('https:') && URL.canParse(url))
+  const remoteUrls = urls.filter(url => !isLoopback(urlHost(url)))
+  return [...new Set(remoteUrls.length > 0 ? remoteUrls : urls)].sort()
+}
+
+function formatBundle ({ name, expiresAt, endpoints, ca, cert, key, env }: ClientBundle): string {
+  return `Issued a certificate for ${name}. It expires on ${formatExpiry(expiresAt)}, and is not renewed automatically.
+
+For etcdctl:
+  . ${env}
+
+For kube-apiserver:
+  --etcd-servers=${endpoints.join(',')}
+  --etcd-cafile=${ca}
+  --etcd-certfile=${cert}
+  --etcd-keyfile=${key}`
+}

@@ -1,0 +1,147 @@
+/** The `lockkeeper settings` command. */
+import { Command } from 'commander'
+import { isOutcomeUnknown } from '../../admission/ports.ts'
+import type { ClusterView, StoredSettings } from '../../admission/rules/types.ts'
+import { clusterOptions, configOption } from '../../config/options.ts'
+import type { ClusterFlags } from '../../config/options.ts'
+import {
+  fallbackValue, filterSettings, isEtcdSettingName, parseSettings, requireSettingName, resolveSettings, SETTING_NAMES
+} from '../../config/settings.ts'
+import type { SettingName, Settings } from '../../config/settings.ts'
+import { formatDriftingMembers } from '../../diagnostics/drift.ts'
+import type { Drift } from '../../diagnostics/drift.ts'
+import { UsageError } from '../../lib/errors.ts'
+import { formatOutput } from '../../lib/sanitize.ts'
+import { formatSize } from '../../lib/size.ts'
+import { requireView, withCluster } from '../cluster.ts'
+import type { Cluster } from '../cluster.ts'
+import { CommandError } from '../errors.ts'
+import { formatColumns } from '../output/columns.ts'
+
+const RESTART_HINT = 'etcd flags take effect when a member restarts. To restart the members safely, run ' +
+  '`lockkeeper install member` on each host.'
+
+interface SettingReport {
+  readonly name: SettingName
+  /** Null if the setting is absent and has no default. In an attached cluster, that includes all etcd flags. */
+  readonly value: string | null
+  readonly source: 'cluster' | 'default' | 'server option'
+  readonly drift: Drift | null
+}
+
+/** Creates the `lockkeeper settings` command and its subcommands. */
+export function settingsCommand (): Command {
+  const show = new Command('show').summary('show the cluster settings, and the members that do not use them yet')
+    .option('--json', 'print output as JSON')
+    .action(async (flags: ClusterFlags & { readonly json?: true }) => withCluster(flags, async cluster => {
+      process.stdout.write(`${formatOutput(await reportSettings(cluster), flags.json === true, formatSettings)}\n`)
+    }))
+
+  const set = new Command('set').summary('change cluster settings')
+    .description(`Changes settings for all nodes. Servers apply their settings immediately. ${RESTART_HINT}`)
+    .argument('<name=value...>', `the settings to change: ${SETTING_NAMES.join(', ')}`)
+    .addHelpText('after', `
+Examples:
+  lockkeeper settings set quota-backend-bytes=8589934592
+  lockkeeper settings set heartbeat-interval=250 election-timeout=2500
+`)
+    .action(async (assignments: readonly string[], flags: ClusterFlags) => {
+      const values = Object.fromEntries(assignments.map(parseAssignment))
+      await withCluster(flags, async cluster => change(cluster, current => ({ ...current, ...values })))
+    })
+
+  const unset = new Command('unset').summary('reset cluster settings to their defaults')
+    .argument('<name...>', 'the settings to reset')
+    .action(async (args: readonly string[], flags: ClusterFlags) => {
+      const names = new Set<string>(args.map(requireSettingName))
+      const omit = (current: Settings): StoredSettings =>
+        Object.fromEntries(Object.entries(current).filter(([name]) => !names.has(name)))
+      await withCluster(flags, async cluster => change(cluster, omit))
+    })
+
+  const command = new Command('settings').summary('show and change the settings that all nodes share')
+  for (const subcommand of [show, set, unset]) {
+    for (const option of [configOption(), ...clusterOptions()]) subcommand.addOption(option)
+    command.addCommand(subcommand, { isDefault: subcommand === show })
+  }
+  return command
+}
+
+function parseAssignment (text: string): [SettingName, string] {
+  const [, name, value] = /^([^=]*)=(.*)$/s.exec(text) ?? []
+  if (name === undefined || value === undefined) throw new UsageError(`expected NAME=VALUE, but got ${text}`)
+  return [requireSettingName(name), value]
+}
+
+async function change (cluster: Cluster, update: (current: Settings) => StoredSettings): Promise<void> {
+  const { deps, node } = cluster
+  const { updateSettings } = await import('../../admission/state/settings.ts')
+  const view = await requireView(cluster)
+  const result = await updateSettings(deps.store, stored => {
+    const current = filterSettings(stored)
+    const updated = parseSettings(update(current))
+    checkChange(current, updated, view, node?.standalone === true)
+    // Keep the settings that only a newer version of Lockkeeper knows.
+    return { ...Object.fromEntries(Object.entries(stored).filter(([name]) => !isKnown(name))), ...updated }
+  })
+  if (!result.ok) {
+    const hint = isOutcomeUnknown(result.failure) ? '. Check `lockkeeper settings show`, or repeat this command' : ''
+    throw new CommandError(`cannot update the settings: ${result.failure.message}${hint}`)
+  }
+  const { before, after } = result.value
+  const changed = SETTING_NAMES.filter(name => before[name] !== after[name])
+  const lines = changed.map(name => `${name}: ${before[name] ?? 'default'} -> ${after[name] ?? 'default'}`)
+  if (changed.some(isEtcdSettingName)) lines.push(RESTART_HINT)
+  process.stdout.write(`${formatOutput(lines, false, text => text.join('\n') || 'No changes are needed.')}\n`)
+
+  if (node?.memberDir === undefined) return
+  const { syncMember } = await import('../../member/sync.ts')
+  // Best effort: a cluster's only member has no peer to fetch the settings from if it restarts before its next sync.
+  await syncMember(node.memberDir).catch(() => undefined)
+}
+
+function isKnown (name: string): boolean {
+  return SETTING_NAMES.some(known => known === name)
+}
+
+/** Rejects changes that are valid in themselves, but not in this cluster. */
+function checkChange (current: Settings, updated: Settings, view: ClusterView, isStandalone: boolean): void {
+  if (!isStandalone && updated['external-url'] !== undefined && updated['external-url'] !== current['external-url']) {
+    throw new UsageError('cannot set external-url in an attached cluster. Pass --external-url to each server instead')
+  }
+  const quota = updated['quota-backend-bytes']
+  if (quota === current['quota-backend-bytes'] || (quota === undefined && !isStandalone)) return
+  const quotaBytes = Number(quota ?? fallbackValue('quota-backend-bytes'))
+  const usedBytes = Math.max(...view.members.map(({ status }) => status?.dbSizeBytes ?? 0))
+  if (quotaBytes < 0 || quotaBytes > usedBytes) return
+  throw new UsageError(`cannot set the quota to ${formatSize(quotaBytes)}: the database already uses ` +
+    `${formatSize(usedBytes)}, so etcd would reject all writes. Compact and defragment it first`)
+}
+
+async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {
+  const { readDrift } = await import('../member-flags.ts')
+  const view = await requireView(cluster)
+  if (view.stale) throw new CommandError('cannot read the settings: etcd has no quorum')
+  const { standalone = false, overrides = {} } = cluster.node ?? {}
+  const effective = resolveSettings(view.settings, standalone)
+  const drift = await readDrift(cluster, view)
+  return SETTING_NAMES.map(name => {
+    // In an attached cluster, the members' own configuration provides the etcd flags.
+    const fallback = standalone || !isEtcdSettingName(name) ? fallbackValue(name) : undefined
+    const source = effective[name] !== undefined && name in view.settings ? 'cluster' : 'default'
+    const isOverridden = overrides[name] !== undefined && overrides[name] !== effective[name]
+    return {
+      name,
+      value: overrides[name] ?? effective[name] ?? fallback ?? null,
+      source: isOverridden ? 'server option' : source,
+      drift: drift.find(({ setting }) => setting === name) ?? null
+    }
+  })
+}
+
+function formatSettings (settings: readonly SettingReport[]): string {
+  const rows = settings.map(({ name, value, source, drift }) =>
+    [name, value ?? '-', source, drift === null ? '' : formatDriftingMembers(drift)])
+  const table = formatColumns([['SETTING', 'VALUE', 'SOURCE', 'DIFFERS ON'], ...rows])
+  return settings.some(({ drift }) => drift !== null) ? `${table}\n\n${RESTART_HINT}` : table
+}

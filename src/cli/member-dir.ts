@@ -1,0 +1,63 @@
+/** Selects the member that a command applies to, and the user that it runs as; see src/lib/privileges.ts. */
+import { readdirSync } from 'node:fs'
+import { hostname } from 'node:os'
+import { dirname, join } from 'node:path'
+import { membersDir } from '../config/options.ts'
+import { hasErrorCode } from '../lib/errors.ts'
+import { dropPrivilegesFor } from '../lib/privileges.ts'
+import { listLocalMembers } from '../member/directory.ts'
+import { serverMemberDir, serviceMemberDir } from '../member/discovery.ts'
+import { MemberUsageError } from '../member/errors.ts'
+import { isMemberDirReserved, memberFilePath, readMemberFile } from '../member/state-file.ts'
+
+interface MemberSelector {
+  readonly name?: string | undefined
+  readonly dataDir?: string | undefined
+}
+
+/**
+ * Returns the directory of an existing member, and drops root privileges to its owner. Without options, selects the
+ * only joiner on this host. If there are no joiners, selects the member of etcd.service or of `lockkeeper serve`.
+ * @throws MemberUsageError if this host has several joiners and none is selected
+ */
+export async function selectMemberDir ({ name, dataDir }: MemberSelector): Promise<string> {
+  // The default directory depends on the user, so resolve it before dropping privileges.
+  const parentDir = membersDir(process.env)
+  const nodeDir = [serviceMemberDir(dirname(parentDir)), serverMemberDir(dirname(parentDir))].find(isMemberDirReserved)
+  if (dataDir === undefined && nodeDir !== undefined) {
+    dropPrivilegesFor(memberFilePath(nodeDir))
+    const isSelected = name === undefined
+      ? listSubdirectories(parentDir).length === 0
+      : name === (await readMemberFile(nodeDir))?.node
+    if (isSelected) return nodeDir
+  }
+  dropPrivilegesForMember({ name, dataDir }, parentDir)
+  return dataDir ?? join(parentDir, name ?? await findOnlyJoiner(parentDir))
+}
+
+async function findOnlyJoiner (parentDir: string): Promise<string> {
+  const names = await listLocalMembers(parentDir)
+  // Count former members too. Otherwise, repeating `leave` by accident would remove the next member.
+  if (names.length > 0 && listSubdirectories(parentDir).length > 1) {
+    throw new MemberUsageError('MemberAmbiguous',
+      `cannot select a member: this host has several member directories. Set --name to ${names.join(' or ')}`)
+  }
+  return names[0] ?? hostname()
+}
+
+/** Drops root privileges to the owner of the joiner's directory that a command is going to use. */
+export function dropPrivilegesForMember ({ name, dataDir }: MemberSelector, parentDir: string): void {
+  dropPrivilegesFor(memberFilePath(dataDir ?? join(parentDir, name ?? '')))
+  if (dataDir !== undefined || name !== undefined) return
+  // Without --name or --data-dir, the command may select any of the existing members.
+  for (const member of listSubdirectories(parentDir)) dropPrivilegesFor(memberFilePath(join(parentDir, member)))
+}
+
+function listSubdirectories (directory: string): string[] {
+  try {
+    return readdirSync(directory, { withFileTypes: true }).filter(entry => !entry.isFile()).map(({ name }) => name)
+  } catch (error) {
+    if (hasErrorCode(error, 'ENOENT')) return []
+    throw error
+  }
+}

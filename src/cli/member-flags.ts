@@ -1,0 +1,50 @@
+/** Collects the etcd flags that each member is running with, for `doctor` and `settings show`. */
+import { displayName } from '../admission/rules/quorum.ts'
+import { hexId } from '../admission/rules/types.ts'
+import type { ClusterView, MemberId } from '../admission/rules/types.ts'
+import { readFlagReports } from '../admission/state/settings.ts'
+import { completeEtcdSettings, pickEtcdSettings, resolveSettings } from '../config/settings.ts'
+import type { Settings } from '../config/settings.ts'
+import { findDrift } from '../diagnostics/drift.ts'
+import type { Drift } from '../diagnostics/drift.ts'
+import { findMemberOf, inspectEtcdProcesses, readEffectiveFlags, trustedUids } from '../diagnostics/etcd-processes.ts'
+import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
+import { fetchSettings } from '../etcd/probe/settings.ts'
+import type { ClusterAccess } from './cluster.ts'
+
+const REQUEST_TIMEOUT_MS = 2_000
+
+/**
+ * Compares the members' flags with the cluster settings. The flags come from the members' own reports, from their
+ * client ports, and from local processes. This may change the effective user, so it must not overlap with file reads.
+ */
+export async function readDrift ({ deps, credentials, node }: ClusterAccess, view: ClusterView): Promise<Drift[]> {
+  const reports = await readFlagReports(deps.store)
+  const local = await readLocalFlags(view)
+  const client = createEtcdHttpClient(credentials)
+  try {
+    const members = await Promise.all(view.members.map(async member => {
+      // All k0s members advertise the same client URL. Only a Status response proves that the URL reaches this member.
+      const exposed = member.status && await fetchSettings(client, member.clientUrls[0] ?? '', REQUEST_TIMEOUT_MS)
+      // A member that is down takes the current settings when it starts.
+      const reported = reports.ok && member.alive ? reports.value.get(hexId(member.id)) : undefined
+      const flags = pickEtcdSettings({ ...reported, ...local.get(member.id), ...exposed?.flags })
+      return { name: displayName(view, member), flags }
+    }))
+    const isStandalone = node?.standalone === true
+    return findDrift(resolveSettings(view.settings, isStandalone), isStandalone, members)
+  } finally {
+    client.close()
+  }
+}
+
+async function readLocalFlags (view: ClusterView): Promise<ReadonlyMap<MemberId, Settings>> {
+  const flagsById = new Map<MemberId, Settings>()
+  await inspectEtcdProcesses(await trustedUids(), async process => {
+    const flags = await readEffectiveFlags(process)
+    const member = flags && findMemberOf(flags, view)
+    if (flags === undefined || member === undefined) return
+    flagsById.set(member.id, completeEtcdSettings(pickEtcdSettings(Object.fromEntries(flags))))
+  })
+  return flagsById
+}

@@ -1,0 +1,81 @@
+/** Locates the state through which operator commands reach the cluster: that of the local server or member. */
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { ClusterFlags } from '../config/options.ts'
+import { hasErrorCode } from '../lib/errors.ts'
+import { findHostMember, findMemberCas, listMemberDirs, serverMemberDir } from '../member/discovery.ts'
+import { isMemberDirReserved, memberFilePath } from '../member/state-file.ts'
+import { readServerFile, serverFilePath } from '../server/state-file.ts'
+import type { ServerFile } from '../server/state-file.ts'
+
+/** A server's first start normally takes a few seconds. */
+const FIRST_START_TIMEOUT_MS = 15_000
+const POLL_INTERVAL_MS = 200
+
+export interface LocalNode
+  extends Pick<ServerFile, 'etcd' | 'peer' | 'caKeyFile' | 'etcdCaFile' | 'overrides' | 'memberDir' | 'standalone'> {
+  /** Undefined if this host has a member but no server. */
+  readonly server: ServerFile | undefined
+  /** The server URLs that this host knows without etcd. */
+  readonly serverUrls: readonly string[]
+  /** Returns the PEM CA that verifies the servers, if known. */
+  readonly readServerCa: () => Promise<string | undefined>
+}
+
+/** Returns the state file that a command will trust, so that it can first switch to the user who controls the file. */
+export function findStateFile (dataDir: string): string {
+  if (existsSync(serverFilePath(dataDir))) return serverFilePath(dataDir)
+  const memberDir = listCandidateDirs(dataDir).find(isMemberDirReserved)
+  return memberDir === undefined ? serverFilePath(dataDir) : memberFilePath(memberDir)
+}
+
+/** The directory given to a command may also be that of a member. */
+function listCandidateDirs (dataDir: string): string[] {
+  try {
+    return [dataDir, ...listMemberDirs(dataDir)]
+  } catch (error) {
+    if (hasErrorCode(error, 'EACCES', 'ENOTDIR')) return [] // Reading the server's state file reports the problem.
+    throw error
+  }
+}
+
+/** Returns the state of the local server, or else that of the local member. Undefined if this host has neither. */
+export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | undefined> {
+  const server = await findServer(flags)
+  // The member that a former server used may have rejoined without the CA keys.
+  if (server !== undefined && (server.memberDir === undefined || existsSync(server.caFile))) {
+    return { ...server, server, serverUrls: [server.url], readServerCa: async () => readFile(server.caFile, 'utf8') }
+  }
+  const found = flags.etcdEndpoints === undefined ? await findHostMember(listCandidateDirs(flags.dataDir)) : undefined
+  if (found === undefined) return undefined
+  const { dataDir, member: { etcd: { endpoint, ...files }, standalone = false, server: known } } = found
+  const { readClusterCache } = await import('../member/cluster-cache.ts')
+  const ca = findMemberCas(dataDir)?.etcdCa
+  return {
+    etcd: { endpoints: [endpoint], ...files },
+    caKeyFile: ca?.key,
+    etcdCaFile: ca?.cert,
+    overrides: {},
+    memberDir: dataDir,
+    standalone,
+    server: undefined,
+    serverUrls: [...(await readClusterCache(dataDir)).servers, ...known?.urls ?? []],
+    readServerCa: async () => known?.ca
+  }
+}
+
+/** Returns the local server's state file, if any. Waits for the file if the server is starting for the first time. */
+async function findServer ({ dataDir, etcdEndpoints }: ClusterFlags): Promise<ServerFile | undefined> {
+  for (let attempt = 0; ; attempt++) {
+    const server = await readServerFile(dataDir)
+    // A server creates its CA or its member first, and writes the state file only once it is listening.
+    const hasBegun = [join(dataDir, 'pki'), serverMemberDir(dataDir)].some(path => existsSync(path))
+    const isStarting = server === undefined && etcdEndpoints === undefined && hasBegun && !isMemberDirReserved(dataDir)
+    // The timeout counts from process start, because a command may call this function several times.
+    if (!isStarting || performance.now() >= FIRST_START_TIMEOUT_MS) return server
+    if (attempt === 0) process.stderr.write('waiting for the server to start…\n')
+    await sleep(POLL_INTERVAL_MS)
+  }
+}

@@ -1,0 +1,214 @@
+/**
+ * Cluster settings: the etcd flags that must match on all members, the admission policy, the external URL and the
+ * certificate lifetime. They are stored in etcd as text, under the names of the corresponding flags.
+ */
+import { InvalidArgumentError } from 'commander'
+import { DEFAULT_POLICY } from '../admission/rules/policy.ts'
+import type { Policy } from '../admission/rules/policy.ts'
+import { formatDuration, parseDuration } from '../lib/duration.ts'
+import { UsageError } from '../lib/errors.ts'
+import { DEFAULT_CERT_TTL_MS } from '../pki/validity.ts'
+import { addressRange, duration, httpsUrl, integer, listOf, oneOf, rejectValue } from './parse.ts'
+import type { OptionParser } from './parse.ts'
+
+interface Definition<T = unknown> {
+  readonly parse: OptionParser<T>
+  /** The value that applies if the setting is absent, in command-line syntax. */
+  readonly fallback: string | undefined
+}
+
+const HOUR_MS = 3_600_000
+/** etcd refuses to start if the election timeout is longer than this, or shorter than five heartbeats. */
+const MAX_ELECTION_MS = 50_000
+const MIN_HEARTBEATS_PER_ELECTION = 5
+
+/** Parses a certificate lifetime. No certificate outlives its CA, which is valid for ten years. */
+export const certificateTtl = duration(60_000, 10 * DEFAULT_CERT_TTL_MS)
+
+const quota: OptionParser<number> = text => /^(-1|0|[1-9]\d{5,14})$/.test(text)
+  ? Number(text)
+  : rejectValue('Expected a number of bytes, such as 8589934592 for 8 GiB.')
+
+const retention: OptionParser<string> = text => /^\d{1,15}$/.test(text) || parseDuration(text).ok
+  ? text
+  : rejectValue('Expected a duration such as 1h, a number of revisions, or 0 to disable compaction.')
+
+const peerCidr: OptionParser<readonly string[]> = text => text === 'any' ? [] : listOf(addressRange)(text)
+
+function durationSetting (defaultMs: number, parse = duration(1_000, 24 * HOUR_MS)): Definition<number> {
+  return { parse, fallback: formatDuration(defaultMs) }
+}
+
+/** The settings that take effect when etcd restarts. The fallbacks are etcd's defaults. */
+const ETCD_SETTINGS = {
+  'quota-backend-bytes': { parse: quota, fallback: String(2 * 1024 ** 3) },
+  'auto-compaction-mode': { parse: oneOf('periodic', 'revision'), fallback: 'periodic' },
+  'auto-compaction-retention': { parse: retention, fallback: '0' },
+  'heartbeat-interval': { parse: integer(1, MAX_ELECTION_MS / MIN_HEARTBEATS_PER_ELECTION), fallback: '100' },
+  'election-timeout': { parse: integer(MIN_HEARTBEATS_PER_ELECTION, MAX_ELECTION_MS), fallback: '1000' },
+  'max-request-bytes': { parse: integer(64 * 1024, 999_999_999), fallback: String(1.5 * 1024 ** 2) }
+} as const satisfies Record<string, Definition>
+
+/** The settings that Lockkeeper applies without a restart. */
+const LOCKKEEPER_SETTINGS = {
+  'external-url': { parse: httpsUrl, fallback: undefined },
+  'cert-ttl': durationSetting(DEFAULT_CERT_TTL_MS, certificateTtl),
+  'max-members': { parse: integer(1, 50), fallback: String(DEFAULT_POLICY.maxMembers) },
+  'peer-cidr': { parse: peerCidr, fallback: 'any' },
+  'start-timeout': durationSetting(DEFAULT_POLICY.startTimeoutMs),
+  'replace-after': durationSetting(DEFAULT_POLICY.replaceAfterMs),
+  'lock-ttl': durationSetting(DEFAULT_POLICY.lockTtlMs, duration(3_000, 5 * 60_000)),
+  'stall-timeout': durationSetting(DEFAULT_POLICY.stallTimeoutMs),
+  'catch-up-timeout': durationSetting(DEFAULT_POLICY.catchUpTimeoutMs)
+} as const satisfies Record<string, Definition>
+
+const DEFINITIONS = { ...ETCD_SETTINGS, ...LOCKKEEPER_SETTINGS }
+
+export type EtcdSettingName = keyof typeof ETCD_SETTINGS
+export type LockkeeperSettingName = keyof typeof LOCKKEEPER_SETTINGS
+export type SettingName = EtcdSettingName | LockkeeperSettingName
+
+/** Validated values by setting name, in command-line syntax. */
+export type Settings = Readonly<Partial<Record<SettingName, string>>>
+
+export const ETCD_SETTING_NAMES = Object.keys(ETCD_SETTINGS) as readonly EtcdSettingName[]
+export const SETTING_NAMES = Object.keys(DEFINITIONS) as readonly SettingName[]
+
+/** By default etcd never compacts, so a cluster without kube-apiserver would eventually fill its database. */
+const STANDALONE_DEFAULTS: Settings = { 'auto-compaction-mode': 'periodic', 'auto-compaction-retention': '1h' }
+
+/** Reports whether a name is that of a cluster setting. */
+export function isSettingName (name: string): name is SettingName {
+  return Object.hasOwn(DEFINITIONS, name)
+}
+
+/** Reports whether a name is that of an etcd flag that must match on all members. */
+export function isEtcdSettingName (name: string): name is EtcdSettingName {
+  return Object.hasOwn(ETCD_SETTINGS, name)
+}
+
+/** Returns the value that applies if a setting is absent. */
+export function fallbackValue (name: SettingName): string | undefined {
+  return DEFINITIONS[name].fallback
+}
+
+/**
+ * Validates one value, and returns its canonical text.
+ * @throws InvalidArgumentError
+ */
+export function normalizeSetting (name: SettingName, text: string): string {
+  const value = DEFINITIONS[name].parse(text)
+  // In etcd, a quota of 0 selects the default.
+  if (name === 'quota-backend-bytes' && value === 0) return ETCD_SETTINGS[name].fallback
+  // Go parses an integer with a leading zero as octal.
+  return typeof value === 'string' || isEtcdSettingName(name) ? String(value) : text
+}
+
+/**
+ * Validates settings from an operator, individually and in combination.
+ * @throws UsageError with the code `InvalidSetting`
+ */
+export function parseSettings (values: Readonly<Record<string, string>>): Settings {
+  const settings = Object.fromEntries(Object.entries(values).map(([name, text]) => {
+    try {
+      return [name, normalizeSetting(requireSettingName(name), text)]
+    } catch (cause) {
+      if (!(cause instanceof InvalidArgumentError)) throw cause
+      throw invalidSetting(`invalid value ${JSON.stringify(text)} for ${name}. ${cause.message}`)
+    }
+  }))
+  const conflict = findTimingConflict(settings) ?? findCompactionConflict(settings)
+  if (conflict !== undefined) throw invalidSetting(conflict)
+  return settings
+}
+
+/**
+ * Checks that a name is that of a cluster setting.
+ * @throws UsageError with the code `InvalidSetting`
+ */
+export function requireSettingName (name: string): SettingName {
+  if (isSettingName(name)) return name
+  throw invalidSetting(`unknown setting ${JSON.stringify(name)}. The settings are: ${SETTING_NAMES.join(', ')}`)
+}
+
+function invalidSetting (message: string): UsageError {
+  return new UsageError(message, { code: 'InvalidSetting' })
+}
+
+function findTimingConflict (settings: Settings): string | undefined {
+  const [heartbeatMs, electionMs] = [readValue(settings, 'heartbeat-interval'), readValue(settings, 'election-timeout')]
+  if (electionMs >= MIN_HEARTBEATS_PER_ELECTION * heartbeatMs) return undefined
+  return `election-timeout (${electionMs}) must be at least ${MIN_HEARTBEATS_PER_ELECTION} times ` +
+    `heartbeat-interval (${heartbeatMs}), or etcd will not start. Set both together`
+}
+
+/** In revision mode, etcd reads a duration as a number of nanoseconds, and then effectively never compacts. */
+function findCompactionConflict (settings: Settings): string | undefined {
+  if (settings['auto-compaction-mode'] !== 'revision') return undefined
+  if (/^\d+$/.test(settings['auto-compaction-retention'] ?? '')) return undefined
+  return 'auto-compaction-mode=revision requires auto-compaction-retention to be a number of revisions'
+}
+
+/**
+ * Returns the usable subset of untrusted settings. Any etcd client can write them, and they must neither pass arbitrary
+ * flags to etcd nor prevent it from starting.
+ */
+export function filterSettings (values: Readonly<Record<string, unknown>>): Settings {
+  const entries = Object.entries(values).flatMap(([name, text]): Array<[SettingName, string]> => {
+    try {
+      return isSettingName(name) && typeof text === 'string' ? [[name, normalizeSetting(name, text)]] : []
+    } catch (error) {
+      if (error instanceof InvalidArgumentError) return []
+      throw error
+    }
+  })
+  const hasConflict = findTimingConflict(Object.fromEntries(entries)) !== undefined
+  const isTiming = (name: SettingName): boolean => name === 'heartbeat-interval' || name === 'election-timeout'
+  return Object.fromEntries(entries.filter(([name]) => !hasConflict || !isTiming(name)))
+}
+
+/** Returns the settings that are etcd flags. */
+export function pickEtcdSettings (values: Readonly<Record<string, unknown>>): Settings {
+  return filterSettings(Object.fromEntries(Object.entries(values).filter(([name]) => isEtcdSettingName(name))))
+}
+
+/** Returns a value for each etcd setting, using etcd's default for those that are absent. */
+export function completeEtcdSettings (settings: Settings): Settings {
+  return Object.fromEntries(ETCD_SETTING_NAMES.map(name => [name, settings[name] ?? fallbackValue(name)]))
+}
+
+/**
+ * Returns the settings that are in effect, given those stored in etcd.
+ * @param isStandalone must come from local state. An attached server ignores a stored external URL, because its members
+ *   can write to etcd but must not be able to redirect tokens that grant the CA keys.
+ */
+export function resolveSettings (stored: Readonly<Record<string, unknown>>, isStandalone: boolean): Settings {
+  return isStandalone
+    ? { ...STANDALONE_DEFAULTS, ...filterSettings(stored) }
+    : filterSettings({ ...stored, 'external-url': undefined })
+}
+
+/** Returns the lifetime of member and API certificates, in milliseconds. */
+export function certTtlMs (settings: Settings): number {
+  return readValue(settings, 'cert-ttl')
+}
+
+/** Returns the admission policy that the settings describe. */
+export function toPolicy (settings: Settings): Policy {
+  return {
+    ...DEFAULT_POLICY,
+    maxMembers: readValue(settings, 'max-members'),
+    peerCidr: readValue(settings, 'peer-cidr'),
+    startTimeoutMs: readValue(settings, 'start-timeout'),
+    replaceAfterMs: readValue(settings, 'replace-after'),
+    lockTtlMs: readValue(settings, 'lock-ttl'),
+    stallTimeoutMs: readValue(settings, 'stall-timeout'),
+    catchUpTimeoutMs: readValue(settings, 'catch-up-timeout')
+  }
+}
+
+type Value<Name extends SettingName> = ReturnType<typeof DEFINITIONS[Name]['parse']>
+
+function readValue<Name extends Exclude<SettingName, 'external-url'>> (settings: Settings, name: Name): Value<Name> {
+  return DEFINITIONS[name].parse(settings[name] ?? fallbackValue(name) ?? '') as Value<Name>
+}

@@ -1,0 +1,72 @@
+/** Downloads the pinned etcd release into the cache that `findEtcd` searches. */
+import { execFileSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { mkdir, mkdtemp, rename, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
+
+/** The environment variable that replaces {@link Release.baseUrl}. The checksum is verified regardless. */
+export const ETCD_MIRROR_VARIABLE = 'LOCKKEEPER_ETCD_MIRROR'
+
+/** The programs in a release besides etcd itself. */
+export const ETCD_TOOLS = ['etcdctl', 'etcdutl']
+
+export interface Release {
+  readonly version: string
+  readonly baseUrl: string
+  /** The checksum of each archive, by `<platform>-<arch>` as Node names them. */
+  readonly sha256: Readonly<Record<string, string>>
+}
+
+export const PINNED_RELEASE: Release = {
+  version: '3.6.14',
+  baseUrl: 'https://github.com/etcd-io/etcd/releases/download',
+  sha256: {
+    'linux-x64': 'ffe840ff9295808e88cce2794a18a5ac87f12a5203c8314d0bf6aa119b41bac5',
+    'linux-arm64': 'fa1b80565ee6fc2df1ae6f57a508b221f3ecc7d591c317c581cd8281b0842b3e'
+  }
+}
+
+/**
+ * Downloads a release, verifies its checksum, and unpacks etcd and its tools into `<cacheDir>/<version>/`.
+ * @returns the path of etcd
+ * @throws LockkeeperError with the code `DownloadFailed`
+ */
+export async function downloadRelease (
+  cacheDir: string, signal?: AbortSignal, release = PINNED_RELEASE
+): Promise<string> {
+  const platform = `${process.platform}-${process.arch}`
+  const name = `etcd-v${release.version}-${platform.replace('x64', 'amd64')}`
+  const baseUrl = (process.env[ETCD_MIRROR_VARIABLE] ?? release.baseUrl).replace(/\/$/, '')
+  const url = `${baseUrl}/v${release.version}/${name}.tar.gz`
+  try {
+    const expected = release.sha256[platform]
+    if (expected === undefined) throw new Error(`no release archive is known for ${platform}`)
+    const response = await fetch(url, { signal: signal ?? null })
+    if (!response.ok) throw new Error(`status ${response.status}`)
+    const archive = Buffer.from(await response.arrayBuffer())
+    const actual = createHash('sha256').update(archive).digest('hex')
+    if (actual !== expected) throw new Error(`checksum mismatch: expected ${expected}, got ${actual}`)
+    await unpack(archive, name, join(cacheDir, release.version))
+    return join(cacheDir, release.version, 'etcd')
+  } catch (cause) {
+    // fetch reports every network error as "fetch failed", with the details in its cause.
+    const detail = cause instanceof TypeError && cause.cause !== undefined ? cause.cause : cause
+    throw new LockkeeperError(`cannot download ${url}: ${errorMessage(detail)}`, { code: 'DownloadFailed', cause })
+  }
+}
+
+async function unpack (archive: Buffer, name: string, directory: string): Promise<void> {
+  await mkdir(directory, { recursive: true })
+  const stagingDir = await mkdtemp(join(directory, 'unpack-'))
+  // etcd is moved last, because its presence marks the directory as complete.
+  const programs = [...ETCD_TOOLS, 'etcd']
+  try {
+    const members = programs.map(program => `${name}/${program}`)
+    const options = { cwd: stagingDir, input: archive, stdio: 'pipe' } as const
+    execFileSync('tar', ['-xzf', '-', '--no-same-owner', ...members], options)
+    for (const program of programs) await rename(join(stagingDir, name, program), join(directory, program))
+  } finally {
+    await rm(stagingDir, { recursive: true, force: true })
+  }
+}

@@ -1,0 +1,83 @@
+/**
+ * A member's copy of the cluster settings and the server URLs, in `cluster.json`. With it, the member can start and
+ * renew its certificate without quorum. It is separate from the state file because other processes update it.
+ */
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import writeFileAtomic from 'write-file-atomic'
+import type { EtcdResult } from '../admission/ports.ts'
+import { readClusterConfig } from '../admission/state/settings.ts'
+import type { ClusterConfig } from '../admission/state/settings.ts'
+import { filterSettings, pickEtcdSettings, resolveSettings } from '../config/settings.ts'
+import type { Settings } from '../config/settings.ts'
+import type { EtcdConnection } from '../etcd/connect.ts'
+import { ignoreNotFound } from '../lib/errors.ts'
+import { BOOLEAN, jsonParser, STRINGS } from '../lib/json.ts'
+import { fingerprint } from '../pki/certificates.ts'
+import { MAX_FALLBACK_SERVERS } from '../tokens/join-token.ts'
+import type { MemberFile } from './state-file.ts'
+
+export const CLUSTER_CACHE_FILE = 'cluster.json'
+
+export interface ClusterCache {
+  /** The settings as stored in etcd, without defaults. */
+  readonly settings: Settings
+  /** The servers that were running at the last update, followed by those that were known before. */
+  readonly servers: readonly string[]
+  /** A copy of the state file's field, for use if that file is lost. */
+  readonly standalone?: boolean | undefined
+}
+
+const parseCache = jsonParser({
+  type: 'object',
+  properties: { settings: { type: 'object' }, servers: STRINGS, standalone: BOOLEAN },
+  required: ['settings', 'servers']
+})
+
+/**
+ * Reads the cache. A missing or malformed file counts as empty, because the next update restores it.
+ * @throws Error if the file exists but cannot be read
+ */
+export async function readClusterCache (dataDir: string): Promise<ClusterCache> {
+  const text = await readFile(join(dataDir, CLUSTER_CACHE_FILE), 'utf8').catch(ignoreNotFound)
+  const { settings = {}, servers = [], standalone } = parseCache(text ?? '') ?? {}
+  return { settings: filterSettings({ ...settings }), servers, standalone }
+}
+
+/** Writes the cache atomically, unless it is unchanged. */
+export async function writeClusterCache (dataDir: string, cache: ClusterCache): Promise<void> {
+  if (isDeepStrictEqual(await readClusterCache(dataDir), cache)) return
+  const text = `${JSON.stringify(cache, undefined, 2)}\n`
+  await writeFileAtomic(join(dataDir, CLUSTER_CACHE_FILE), text, { mode: 0o600 })
+}
+
+/**
+ * Updates the cache from etcd. Needs no quorum.
+ * @throws Error if the file cannot be written
+ */
+export async function refreshClusterCache (
+  dataDir: string, { server, standalone }: MemberFile, { store }: EtcdConnection, timeoutMs: number
+): Promise<EtcdResult<ClusterConfig>> {
+  const read = await readClusterConfig(store, timeoutMs)
+  if (!read.ok) return read
+  const caFingerprint = server && fingerprint(server.ca)
+  const running = read.value.replicas.filter(replica => replica.caFingerprint === caFingerprint)
+  // Keep the servers that are down, because they may be the first to return after an outage.
+  const { servers: previous } = await readClusterCache(dataDir)
+  const servers = [...new Set([...running.map(({ address }) => address).sort(), ...previous])]
+  await writeClusterCache(dataDir, {
+    settings: filterSettings(read.value.settings),
+    servers: servers.slice(0, MAX_FALLBACK_SERVERS),
+    standalone
+  })
+  return read
+}
+
+/** Returns the etcd flags that a member takes from its cluster. Cluster settings override inherited flags. */
+export function selectSharedFlags (
+  { standalone = false, inheritedFlags }: Pick<MemberFile, 'standalone' | 'inheritedFlags'>,
+  stored: Readonly<Record<string, unknown>>
+): Settings {
+  return pickEtcdSettings({ ...inheritedFlags, ...resolveSettings(stored, standalone) })
+}

@@ -1,0 +1,159 @@
+/**
+ * The periodic upkeep of a member: caches the cluster settings and the server list, renews the certificate, and reports
+ * the member's etcd flags. None of this restarts etcd.
+ */
+import { existsSync } from 'node:fs'
+import { readFile, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { hexId } from '../admission/rules/types.ts'
+import { readClusterConfig, reportFlags } from '../admission/state/settings.ts'
+import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../config/settings.ts'
+import { readCredentials } from '../etcd/client/credentials.ts'
+import { connectEtcd } from '../etcd/connect.ts'
+import type { EtcdConnection } from '../etcd/connect.ts'
+import { errorMessage } from '../lib/errors.ts'
+import { readFileIfExists } from '../pki/files.ts'
+import { readValidity, renewalTimeMs } from '../pki/validity.ts'
+import type { Validity } from '../pki/validity.ts'
+import { memberLeafFiles } from './certificates.ts'
+import { refreshClusterCache, selectSharedFlags } from './cluster-cache.ts'
+import type { ExtraFlags } from './config.ts'
+import { JoinError } from './errors.ts'
+import type { JoinEventListener } from './events.ts'
+import { renewCertificate } from './phases/certificates.ts'
+import { sleepUnlessAborted } from './retry.ts'
+import { isActive, readMemberFile } from './state-file.ts'
+import type { ActiveMember } from './state-file.ts'
+
+/**
+ * Holds the time of the next sync, in seconds since the epoch. Any process may renew the certificate, so the schedule
+ * must be shared. deploy/systemd/lockkeeper-sync.service reads this file too.
+ */
+export const SCHEDULE_FILE = 'next-sync'
+
+const SYNC_INTERVAL_MS = 5 * 60_000
+/** Applies after any failure. */
+const RETRY_INTERVAL_MS = 60_000
+const MIN_INTERVAL_MS = 5_000
+const SCHEDULE_POLL_MS = 10_000
+const ETCD_TIMEOUT_MS = 2_000
+
+export interface SyncResult {
+  readonly node: string
+  /** Set if the cache could not be updated from the local etcd. */
+  readonly etcdError: string | undefined
+  /** Set if the certificate is due for renewal but could not be renewed. */
+  readonly renewalError: string | undefined
+  /** Undefined if the member's certificate is not managed by Lockkeeper. */
+  readonly certificate: Validity | undefined
+}
+
+/**
+ * Syncs a member once, and schedules the next sync. Safe to run concurrently with the joiner and with other syncs.
+ * @throws JoinError if the directory has no member, or its member has left the cluster
+ */
+export async function syncMember (dataDir: string): Promise<SyncResult> {
+  const member = await readMemberFile(dataDir)
+  if (!isActive(member)) {
+    await scheduleSync(dataDir, SYNC_INTERVAL_MS)
+    throw new JoinError('MemberNotFound', `cannot sync: ${dataDir} has no member of a cluster`)
+  }
+  // A problem with etcd or with the cache must not prevent the renewal, which may be what repairs it.
+  const { etcdError, isReported = false } =
+    await withMemberEtcd(member, [member.etcd.endpoint], async etcd => exchange(dataDir, member, etcd))
+      .catch((error: unknown): Exchange => ({ etcdError: errorMessage(error) }))
+  const { cert: certFile } = memberLeafFiles(dataDir)
+  const isManaged = member.etcd.cert === certFile || existsSync(certFile)
+  const renewalError = isManaged ? (await renewCertificate(dataDir, member, 'periodic'))?.message : undefined
+  const certificate = isManaged ? await readCertificateValidity(certFile) : undefined
+  const intervalMs = isReported && renewalError === undefined ? SYNC_INTERVAL_MS : RETRY_INTERVAL_MS
+  await scheduleSync(dataDir, Math.min(intervalMs, certificate === undefined ? Infinity : renewalDelayMs(certificate)))
+  return { node: member.node, etcdError, renewalError, certificate }
+}
+
+interface Exchange {
+  readonly etcdError?: string
+  readonly isReported?: boolean
+}
+
+/** Updates the cache, and then the member's report, which a learner or a member without quorum cannot write. */
+async function exchange (dataDir: string, member: ActiveMember, etcd: EtcdConnection): Promise<Exchange> {
+  const refreshed = await refreshClusterCache(dataDir, member, etcd, ETCD_TIMEOUT_MS)
+  if (!refreshed.ok) return { etcdError: refreshed.failure.message }
+  const { memberId = '', runningFlags = {} } = member
+  const list = await etcd.membership.readLocal({ timeoutMs: ETCD_TIMEOUT_MS })
+  const memberIds = list.ok ? list.value.members.map(({ id }) => hexId(id)) : []
+  if (!memberIds.includes(memberId)) return {}
+  return { isReported: (await reportFlags(etcd.store, memberId, runningFlags, memberIds)).ok }
+}
+
+async function readCertificateValidity (path: string): Promise<Validity | undefined> {
+  try {
+    return readValidity(await readFileIfExists(path) ?? '')
+  } catch {
+    return undefined // The renewal has already reported the missing or unreadable file.
+  }
+}
+
+/** Returns the time until the certificate is due. After that, allows for several attempts before it expires. */
+function renewalDelayMs (validity: Validity): number {
+  const untilDueMs = renewalTimeMs(validity) - Date.now()
+  return untilDueMs > 0 ? untilDueMs : Math.abs(validity.notAfterMs - Date.now()) / 4
+}
+
+async function scheduleSync (dataDir: string, delayMs: number): Promise<void> {
+  // Best effort: without the file, the next sync runs early.
+  await writeFile(join(dataDir, SCHEDULE_FILE), `${Math.ceil((Date.now() + delayMs) / 1_000)}\n`, { mode: 0o600 })
+    .catch(() => undefined)
+}
+
+/** Makes the next sync due immediately. */
+export async function requestSync (dataDir: string): Promise<void> {
+  // Best effort: a read-only disk must not stop a member.
+  await rm(join(dataDir, SCHEDULE_FILE)).catch(() => undefined)
+}
+
+/** Syncs a member now and then on schedule, until `signal` aborts. Reports failed renewals as warnings. */
+export async function syncPeriodically (
+  dataDir: string, onEvent: JoinEventListener, signal: AbortSignal
+): Promise<void> {
+  const isStopped = (): boolean => signal.aborted
+  while (!isStopped()) {
+    const message = await syncMember(dataDir).then(({ renewalError }) => renewalError, errorMessage)
+    if (message !== undefined && !isStopped()) onEvent({ kind: 'warning', code: 'CertificateRenewalFailed', message })
+    for (let delayMs = MIN_INTERVAL_MS; delayMs > 0 && !isStopped(); delayMs = await readDelayMs(dataDir)) {
+      await sleepUnlessAborted(Math.min(delayMs, SCHEDULE_POLL_MS), signal)
+    }
+  }
+}
+
+async function readDelayMs (dataDir: string): Promise<number> {
+  const text = await readFile(join(dataDir, SCHEDULE_FILE), 'utf8').catch(() => '0')
+  return Number(text) * 1_000 - Date.now()
+}
+
+/** Lists the etcd flags that would change if the member restarted now. Empty if the local etcd does not respond. */
+export async function listPendingFlags (member: ActiveMember, { values }: ExtraFlags): Promise<string[]> {
+  const { runningFlags, etcd: { endpoint } } = member
+  const read = await withMemberEtcd(member, [endpoint], async ({ store }) => readClusterConfig(store, ETCD_TIMEOUT_MS))
+    .catch(() => undefined) // The certificate is unreadable. A restart reissues it and fetches the settings.
+  if (read?.ok !== true || runningFlags === undefined) return []
+  const flags = { ...selectSharedFlags(member, read.value.settings), ...Object.fromEntries(values) }
+  const desired = completeEtcdSettings(pickEtcdSettings(flags))
+  return ETCD_SETTING_NAMES.filter(name => desired[name] !== runningFlags[name])
+}
+
+/**
+ * Connects to etcd with a member's certificate, runs `action`, and closes the connection.
+ * @throws UsageError if the certificate cannot be read
+ */
+export async function withMemberEtcd<T> (
+  { etcd: { ca, cert, key } }: ActiveMember, endpoints: readonly string[], action: (etcd: EtcdConnection) => Promise<T>
+): Promise<T> {
+  const etcd = connectEtcd({ endpoints, ...await readCredentials({ ca, cert, key }) })
+  try {
+    return await action(etcd)
+  } finally {
+    etcd.close()
+  }
+}

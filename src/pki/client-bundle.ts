@@ -1,0 +1,64 @@
+/** The files with which a client, such as etcdctl or kube-apiserver, connects to etcd. */
+import { X509Certificate } from 'node:crypto'
+import { join } from 'node:path'
+import { UsageError } from '../lib/errors.ts'
+import { isIssuedBy, parseBundle } from './authority.ts'
+import { issueCertificate } from './certificates.ts'
+import type { CertifiedKey } from './certificates.ts'
+import { readFileIfExists, writePair, writePublic } from './files.ts'
+import { readValidity } from './validity.ts'
+
+export interface ClientBundleSpec {
+  /** The common name, which etcd uses as the user name if authentication is enabled. */
+  readonly name: string
+  readonly ttlMs: number
+  readonly ca: CertifiedKey
+  /** The PEM CA bundle that verifies etcd. */
+  readonly trustBundle: string
+  readonly endpoints: readonly string[]
+}
+
+/** The paths of the files, and the details of the certificate. */
+export interface ClientBundle {
+  readonly name: string
+  readonly expiresAt: string
+  readonly endpoints: readonly string[]
+  readonly ca: string
+  readonly cert: string
+  readonly key: string
+  readonly env: string
+}
+
+/**
+ * Issues a client certificate into a directory, replacing an earlier certificate of the same client.
+ * @throws UsageError if that would overwrite any other certificate or key
+ * @throws PkiError if a file cannot be read or written
+ */
+export async function writeClientBundle (directory: string, spec: ClientBundleSpec): Promise<ClientBundle> {
+  const { name, ttlMs, ca, trustBundle, endpoints } = spec
+  const [caFile, env] = [join(directory, 'ca.crt'), join(directory, 'etcdctl.env')]
+  const [cert, key] = [join(directory, 'client.crt'), join(directory, 'client.key')]
+  const [oldCa = trustBundle, oldCert, oldKey] = await Promise.all([caFile, cert, key].map(readFileIfExists))
+  const conflict = oldCa === trustBundle ? findConflict(oldCert, oldKey, spec) : 'ca.crt of another CA'
+  if (conflict !== undefined) {
+    throw new UsageError(`cannot write to ${directory}: it contains a ${conflict}. Choose another directory`)
+  }
+  const issued = await issueCertificate(ca, { commonName: name, names: [], usages: ['client'], ttlMs })
+  await writePublic(caFile, trustBundle)
+  await writePair({ cert, key }, issued)
+  const variables = { ENDPOINTS: endpoints.join(','), CACERT: caFile, CERT: cert, KEY: key }
+  await writePublic(env, Object.entries(variables).map(([suffix, value]) => {
+    return `export ETCDCTL_${suffix}='${value.replaceAll('\'', '\'\\\'\'')}'\n`
+  }).join(''))
+  const expiresAt = new Date(readValidity(issued.cert).notAfterMs).toISOString()
+  return { name, expiresAt, endpoints, ca: caFile, cert, key, env }
+}
+
+function findConflict (
+  cert: string | undefined, key: string | undefined, { name, ca }: ClientBundleSpec
+): string | undefined {
+  if (cert === undefined) return key === undefined ? undefined : 'client.key without a certificate'
+  const isSameClient = parseBundle(cert).length > 0 && isIssuedBy(cert, ca.cert) &&
+    new X509Certificate(cert).toLegacyObject().subject.CN === name
+  return isSameClient ? undefined : 'client.crt of another client'
+}

@@ -1,0 +1,67 @@
+/** The keys that all nodes of a standalone cluster share. */
+import { createPrivateKey, createPublicKey, generateKeyPair } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { promisify } from 'node:util'
+import { validateCa } from './authority.ts'
+import type { Usage } from './authority.ts'
+import type { ClusterCa } from './ca-files.ts'
+import { createCa, MEMBER_PROFILE } from './certificates.ts'
+import type { CertifiedKey } from './certificates.ts'
+import { PkiError, readFileIfExists, readPair } from './files.ts'
+import type { KeyPairPaths } from './files.ts'
+import { clusterCaFiles, etcdCaFiles, locateCas, serviceAccountFiles } from './layout.ts'
+import type { CaLocations } from './layout.ts'
+
+export interface ClusterPki {
+  /** Issues member and client certificates. */
+  readonly etcdCa: CertifiedKey
+  /** Issues API certificates. Includes the service account key pair, which k0s controllers need. */
+  readonly clusterCa: ClusterCa
+}
+
+/**
+ * Generates the keys for a new cluster, without writing any files.
+ * @param pkiDir a directory with existing keys to use instead. If it has a single CA, that becomes the etcd CA.
+ * @throws UsageError if `pkiDir` has no CA key
+ * @throws PkiError if a file in `pkiDir` is unusable
+ */
+export async function createClusterPki (pkiDir?: string): Promise<ClusterPki> {
+  const locations = pkiDir === undefined ? undefined : await locateBootstrapCas(pkiDir)
+  const saKeyFile = pkiDir === undefined ? undefined : serviceAccountFiles(pkiDir).key
+  const saKey = (saKeyFile && await readFileIfExists(saKeyFile)) ?? await generateServiceAccountKey()
+  return {
+    etcdCa: await loadCa(locations?.etcd, MEMBER_PROFILE.usages) ?? await createCa('etcd-ca'),
+    clusterCa: {
+      ...await loadCa(locations?.cluster, ['server']) ?? await createCa('kubernetes-ca'),
+      saKey,
+      saPub: derivePublicKey(saKey, saKeyFile)
+    }
+  }
+}
+
+/** Falls back to the standard paths, so that a certificate without its key is an error rather than being ignored. */
+async function locateBootstrapCas (pkiDir: string): Promise<CaLocations> {
+  const { cluster = clusterCaFiles(pkiDir), etcd = etcdCaFiles(pkiDir) } = await locateCas(pkiDir, undefined)
+  return existsSync(etcd.cert) ? { cluster, etcd } : { cluster: undefined, etcd: cluster }
+}
+
+async function loadCa (files: KeyPairPaths | undefined, usages: readonly Usage[]): Promise<CertifiedKey | undefined> {
+  const ca = files && await readPair(files)
+  const error = ca && validateCa(ca.cert, usages)
+  if (error !== undefined) throw new PkiError(`cannot use ${files?.cert ?? ''}: ${error}`)
+  return ca
+}
+
+/** Kubernetes signs service account tokens with this key. It is RSA, as in k0s and kubeadm. */
+async function generateServiceAccountKey (): Promise<string> {
+  const { privateKey } = await promisify(generateKeyPair)('rsa', { modulusLength: 2048 })
+  return privateKey.export({ type: 'pkcs1', format: 'pem' }).toString()
+}
+
+function derivePublicKey (key: string, path = ''): string {
+  try {
+    return createPublicKey(createPrivateKey(key)).export({ type: 'spki', format: 'pem' }).toString()
+  } catch (cause) {
+    throw new PkiError(`cannot use ${path}: it is not a PEM private key`, { cause })
+  }
+}

@@ -1,0 +1,214 @@
+/**
+ * Connects a server to the member on its host. If there is none, the server bootstraps one, but only on request or on
+ * loopback, and only if there is no evidence of an existing cluster.
+ */
+import { mkdir } from 'node:fs/promises'
+import { hostname } from 'node:os'
+import type { FastifyBaseLogger } from 'fastify'
+import { settingsFromFlags } from '../config/options.ts'
+import type { ServeFlags } from '../config/options.ts'
+import { parseSettings } from '../config/settings.ts'
+import { readOtherPeerUrls } from '../etcd/storage/local-member.ts'
+import { tryLockDirectory } from '../lib/directory-lock.ts'
+import { errorMessage, LockkeeperError } from '../lib/errors.ts'
+import { isLoopback, urlHost } from '../lib/net.ts'
+import {
+  bootstrapCluster, BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, splitSharedFlags
+} from '../member/bootstrap.ts'
+import { parseExtraFlags } from '../member/config.ts'
+import { findEtcdDataDir, isMemberDirLocked, readMoveAsideId } from '../member/directory.ts'
+import {
+  findHostMember, ignoreInaccessible, listMemberDirs, readTrustedMember, serverMemberDir, serviceMemberDir
+} from '../member/discovery.ts'
+import type { HostMember } from '../member/discovery.ts'
+import { joinErrorCode, MemberUsageError } from '../member/errors.ts'
+import type { JoinEvent } from '../member/events.ts'
+import { joinCluster } from '../member/join.ts'
+import { isMemberDirReserved } from '../member/state-file.ts'
+import { chooseFirstPeerUrl } from '../member/urls.ts'
+import { createClusterPki } from '../pki/cluster-pki.ts'
+import { chooseAdvertiseHost } from './address.ts'
+import type { StartupContext } from './context.ts'
+import { readServerFile } from './state-file.ts'
+
+/** On loopback, the host name is left for the joiners, which all run on this host too. */
+const LOOPBACK_MEMBER_NAME = 'lockkeeper'
+/** A restarted member may be waiting for peers that are down. After this time, the server starts anyway. */
+const RESTART_TIMEOUT_MS = 10_000
+
+export interface ServedMember extends HostMember {
+  /** Set if this process runs the member. Resolves once it has left the cluster, and rejects if it fails. */
+  readonly stopped?: Promise<void>
+}
+
+type Context = Omit<StartupContext, 'host' | 'settings'>
+
+/**
+ * Returns the member to serve. Starts it first if it is in the server's own directory and is not running.
+ * @throws BootstrapRefusedError if there is no member, and bootstrapping could create a second cluster
+ */
+export async function openLocalMember (context: Context): Promise<ServedMember> {
+  const { dataDir, memberDir } = context.flags
+  await lockServerDir(context)
+  const ownDir = serverMemberDir(dataDir)
+  const directories = memberDir === undefined ? listMemberDirs(dataDir) : [memberDir]
+  const found = await findHostMember(directories)
+  if (found === undefined || (found.dataDir === ownDir && canBootstrapIn(ownDir))) {
+    await bootstrap(context, directories)
+  } else if (found.dataDir !== ownDir || await isMemberDirLocked(ownDir)) {
+    return found
+  }
+  return runMember(context, ownDir)
+}
+
+async function lockServerDir ({ flags: { dataDir }, onClose }: Context): Promise<void> {
+  await mkdir(dataDir, { recursive: true, mode: 0o700 })
+  const release = await tryLockDirectory(dataDir)
+  if (release === undefined) {
+    throw new LockkeeperError(`cannot use ${dataDir}: another server is using it. ` +
+      'Stop that server, or use a different --data-dir', { code: 'DataDirInUse' })
+  }
+  onClose(release)
+}
+
+async function bootstrap ({ flags, logger, startupSignal }: Context, directories: readonly string[]): Promise<void> {
+  await checkMayBootstrap(flags, directories)
+  const dataDir = serverMemberDir(flags.dataDir)
+  const peerUrl = flags.peerUrl ?? await chooseFirstPeerUrl(await chooseAdvertiseHost(flags))
+  const name = flags.name ?? (isLoopback(urlHost(peerUrl)) ? LOOPBACK_MEMBER_NAME : hostname())
+  const settings = parseSettings({ ...splitSharedFlags(flags.etcdFlags).shared, ...settingsFromFlags(flags) })
+  const spec = { dataDir, name, peerUrl, settings, pki: await createClusterPki(flags.pkiDir) }
+  logger.info({ event: 'bootstrapping', node: name, peerUrl }, 'bootstrapping a cluster, unless one expects this host')
+  await checkCanBootstrap(spec, parseExtraFlags(flags.etcdFlags), 'join', startupSignal)
+  // Check again, because a local joiner may have started in the meantime.
+  await checkMayBootstrap(flags, listMemberDirs(flags.dataDir))
+  await bootstrapCluster(spec, startupSignal)
+}
+
+/**
+ * Checks that the options allow a bootstrap, and that this host has no record of another cluster.
+ * @param directories the candidate member directories
+ * @throws LockkeeperError with instructions for serving the existing cluster
+ */
+export async function checkMayBootstrap (
+  { dataDir, memberDir, init, listen }: Pick<ServeFlags, 'dataDir' | 'memberDir' | 'init' | 'listen'>,
+  directories: readonly string[]
+): Promise<void> {
+  if (memberDir !== undefined) {
+    throw new LockkeeperError(`cannot serve the member in ${memberDir}: it has not joined a cluster yet, or has left ` +
+      'it. Run `lockkeeper install member TOKEN`, or specify --etcd-endpoints', { code: 'MemberNotFound' })
+  }
+  for (const directory of directories) await checkHasNoMember(directory, dataDir)
+  await checkNoPreviousCluster(dataDir, 'join')
+  if (init === true || isLoopback(listen.host ?? '')) return
+  throw new MemberUsageError('InitRequired', 'cannot serve: this host has no member. To join an existing cluster, ' +
+    'run `lockkeeper join TOKEN` first. To serve another etcd, specify --etcd-endpoints. ' +
+    'To bootstrap a new cluster, add --init')
+}
+
+async function checkHasNoMember (directory: string, serverDir: string): Promise<void> {
+  const isOwn = directory === serverMemberDir(serverDir)
+  const isLocked = await isMemberDirLocked(directory).catch(ignoreInaccessible) === true
+  if (isOwn && !isLocked && canBootstrapIn(directory)) return
+  const member = await readTrustedMember(directory)
+  if (member?.phase === 'left') {
+    throw new BootstrapRefusedError('LocalMemberLeft', `member ${member.node} left an existing cluster. To rejoin, ` +
+      `run \`lockkeeper join --data-dir ${directory} --move-aside ${await readMoveAsideId(directory)} TOKEN\`. ` +
+      `To bootstrap a new cluster instead, move ${directory} aside`)
+  }
+  // A service keeps trying to join without holding the lock.
+  const isService = directory === serviceMemberDir(serverDir) && isMemberDirReserved(directory)
+  if (isLocked || isService || (member !== undefined && member.phase !== 'intended')) {
+    throw new BootstrapRefusedError('LocalMemberJoining', `the member in ${directory} is still joining an existing ` +
+      'cluster. To serve that cluster, restart this server after the join completes. ' +
+      `To bootstrap a new cluster instead, stop the joiner and move ${directory} aside`)
+  }
+  if (!isOwn) return
+  throw new BootstrapRefusedError('DataExists', `${directory} has no usable member.json, but is not empty. Restore ` +
+    `that file, or run \`lockkeeper join --data-dir ${directory}\` to recover it from the data`)
+}
+
+/**
+ * Checks that no server has run in a directory. `server.json` is evidence of a cluster even if the member's data or the
+ * original options are lost. Certificates are not, because a failed first start also leaves them behind.
+ * @throws BootstrapRefusedError with instructions for returning to the previous cluster
+ */
+export async function checkNoPreviousCluster (dataDir: string, rejoinCommand: string): Promise<void> {
+  const previous = await readServerFile(dataDir)
+  if (previous === undefined) return
+  const rejoin = `create a token on another node and run \`lockkeeper ${rejoinCommand} TOKEN\``
+  const message = previous.memberDir === undefined
+    ? `this host previously served an existing cluster at ${previous.etcd.endpoints.join(', ')}. ` +
+    'To serve it again, specify --etcd-endpoints and the other original options'
+    : `this host was a member of an existing cluster, but ${previous.memberDir} is missing. To rejoin, ${rejoin}`
+  throw new BootstrapRefusedError('PreviousClusterFound', `${message}. To bootstrap a new cluster instead, move ` +
+    `everything out of ${dataDir}. Do this only if the old cluster is permanently gone`)
+}
+
+/** Runs the joiner on the server's own member directory, and waits briefly for etcd to have a leader. */
+async function runMember ({ flags, logger, startupSignal, onClose }: Context, dataDir: string): Promise<ServedMember> {
+  const stop = new AbortController()
+  const peerUrl = flags.peerUrl ?? await findPublicPeerUrl(flags, dataDir, logger)
+  const etcdLogger = logger.child({ from: 'etcd' })
+  let onStarted = (): void => undefined
+  const started = new Promise<void>(resolve => {
+    onStarted = resolve
+    setTimeout(resolve, RESTART_TIMEOUT_MS).unref()
+  })
+  const stopped = joinCluster({
+    dataDir,
+    name: flags.name,
+    peerUrl,
+    etcdFlags: flags.etcdFlags,
+    token: async () => Promise.reject(new MemberUsageError('TokenMissing', '`lockkeeper serve` takes no token')),
+    signal: stop.signal,
+    onEvent (event) {
+      logMemberEvent(logger, event)
+      if (event.kind === 'voter') onStarted()
+    },
+    onEtcdLine: line => { etcdLogger.debug(line) }
+  }).catch((cause: unknown) => {
+    const message = `cannot run the local member: ${errorMessage(cause)}\n` +
+      `To select this member in \`lockkeeper join\`, pass \`--data-dir ${dataDir}\``
+    throw new LockkeeperError(message, { code: joinErrorCode(cause), cause })
+  })
+  onClose(async () => {
+    stop.abort()
+    await stopped.catch(() => undefined) // The caller has already received this error.
+  })
+  startupSignal.addEventListener('abort', onStarted)
+  startupSignal.throwIfAborted()
+  await Promise.race([started, stopped])
+  startupSignal.throwIfAborted()
+  // The joiner may have chosen another client port.
+  const found = await findHostMember([dataDir])
+  if (found === undefined) throw new MemberUsageError('MemberRemoved', `the member in ${dataDir} left its cluster`)
+  return { ...found, stopped }
+}
+
+/** Returns a peer URL that other hosts can reach, if the server now listens on the network but its member does not. */
+async function findPublicPeerUrl (
+  flags: ServeFlags, dataDir: string, logger: FastifyBaseLogger
+): Promise<string | undefined> {
+  const { peerUrl = '', memberId = '' } = await readTrustedMember(dataDir) ?? {}
+  const host = await chooseAdvertiseHost(flags)
+  if (isLoopback(host) || !isLoopback(urlHost(peerUrl))) return undefined
+  // The joiner reports unreadable data, with instructions for recovery.
+  const peers = await readOtherPeerUrls(findEtcdDataDir(dataDir), memberId).catch(() => [])
+  if (peers.length === 0) return chooseFirstPeerUrl(host)
+  logger.warn({ event: 'etcd-on-loopback' }, `etcd listens on loopback (${peerUrl}), so joiners on other hosts will ` +
+  `be refused. To move it to ${host}, remove the other members (\`lockkeeper leave\`) and restart the server`)
+  return undefined
+}
+
+function logMemberEvent (logger: FastifyBaseLogger, event: JoinEvent): void {
+  if (event.kind === 'warning' || event.kind === 'retrying') {
+    logger.warn({ event: 'member-warning', code: event.code }, event.message)
+  } else if (event.kind === 'waiting') {
+    logger.warn({ event: 'etcd-not-ready', detail: event.detail }, 'waiting for etcd')
+  } else {
+    const { kind, ...fields } = event
+    const level = kind === 'peer-url-changed' || kind === 'client-url-changed' || kind === 'left' ? 'info' : 'debug'
+    logger[level]({ event: `member-${kind}`, member: fields }, `local member: ${kind.replaceAll('-', ' ')}`)
+  }
+}

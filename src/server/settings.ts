@@ -1,0 +1,45 @@
+/** Applies changes to the cluster settings while the server is running. */
+import { isDeepStrictEqual } from 'node:util'
+import type { Policy } from '../admission/rules/policy.ts'
+import type { ViewCache } from '../admission/view.ts'
+import { resolveSettings, toPolicy } from '../config/settings.ts'
+import type { Settings } from '../config/settings.ts'
+import type { Logger } from '../lib/logger.ts'
+
+export interface LiveSettings {
+  /** Returns the cluster settings, overridden by this server's options. */
+  readonly current: () => Settings
+  /** The admission policy. It is updated in place. */
+  readonly policy: Policy
+  /** Applies the settings of every new view, before any request can act on that view. */
+  readonly follow: (views: Pick<ViewCache, 'latest' | 'onRefresh'>) => void
+}
+
+/**
+ * Creates the server's settings.
+ * @param cached the settings to use until etcd responds
+ * @param overrides the settings that the server's options specify
+ */
+export function createLiveSettings (
+  cached: Settings, overrides: Settings, isStandalone: boolean, logger: Logger
+): LiveSettings {
+  let stored: object = cached
+  let current = { ...resolveSettings(cached, isStandalone), ...overrides }
+  const policy = toPolicy(current)
+  return {
+    current: () => current,
+    policy,
+    follow (views) {
+      function apply (): void {
+        const view = views.latest()
+        if (view?.stale !== false || isDeepStrictEqual(view.settings, stored)) return
+        stored = view.settings
+        current = { ...resolveSettings(view.settings, isStandalone), ...overrides }
+        Object.assign(policy, toPolicy(current))
+        logger.info({ event: 'settings-applied', settings: current }, 'applied the cluster settings')
+      }
+      apply()
+      views.onRefresh(apply)
+    }
+  }
+}

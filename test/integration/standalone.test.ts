@@ -1,0 +1,76 @@
+/** Tests a standalone cluster of three members, of which m3 has no CA keys and no server. */
+import { readFile, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import { findFreePort } from '../../src/lib/free-port.ts'
+import { readMemberFile } from '../../src/member/state-file.ts'
+import type { ClientBundle } from '../../src/pki/client-bundle.ts'
+import { lifetimeMs, readValidity } from '../../src/pki/validity.ts'
+import { createRawClient } from '../support/raw-client.ts'
+import {
+  createJoinToken, lockkeeper, readStatus, startServer, startVoter, temporaryDirectory
+} from '../support/server.ts'
+import type { CommandResult } from '../support/server.ts'
+import { until } from '../support/until.ts'
+
+const suite = t
+const QUOTA = '4294967296'
+const first = await startServer(t, { flags: ['--max-members=5', '--', `--quota-backend-bytes=${QUOTA}`] })
+const [secondDir, thirdDir] = [await temporaryDirectory(t), await temporaryDirectory(t)]
+const secondMemberDir = join(secondDir, 'members', 'm2')
+const [, third] = await Promise.all([
+  startVoter(t, `--data-dir=${secondMemberDir}`, '--name=m2', await createJoinToken(first)),
+  startVoter(t, `--data-dir=${thirdDir}`, '--name=m3', await createJoinToken(first, '--no-ca-keys'))
+])
+const second = await startServer(t, { dataDir: secondDir, port: await findFreePort() })
+
+const onSecond = async (...args: string[]): Promise<CommandResult> => lockkeeper(...args, `--data-dir=${secondDir}`)
+const onThird = async (...args: string[]): Promise<CommandResult> => lockkeeper(...args, `--data-dir=${thirdDir}`)
+
+async function findDriftingMembers (setting: string): Promise<string[]> {
+  const settings = JSON.parse((await onSecond('settings', 'show', '--json')).stdout) as
+    Array<{ name: string, drift: { members: Array<{ name: string }> } | null }>
+  return settings.find(({ name }) => name === setting)?.drift?.members.map(({ name }) => name).sort() ?? []
+}
+
+t.test('the settings from the bootstrap reach every node', async t => {
+  for (const dataDir of [secondMemberDir, thirdDir]) {
+    const { runningFlags } = await readMemberFile(dataDir) ?? {}
+    t.match(runningFlags, { 'quota-backend-bytes': QUOTA, 'auto-compaction-retention': '1h' })
+  }
+  const { admission, members } = await readStatus(second)
+  t.equal(admission.policy.maxMembers, 5)
+  for (const { certificateExpiresAt } of members) t.match(certificateExpiresAt, /^\d{4}-/)
+})
+
+t.test('a client can connect with an issued certificate, which requires a node with the CA keys', async t => {
+  const out = `--out=${await temporaryDirectory(t)}`
+  t.match(await onThird('cert', 'issue', 'app', out), { code: 1, stderr: 'etcd CA key' })
+  const bundle = JSON.parse((await onSecond('cert', 'issue', 'app', out, '--json')).stdout) as ClientBundle
+  t.equal(bundle.endpoints.length, 3)
+  t.equal((await createRawClient(t, bundle.endpoints[0] ?? '', bundle).list(true)).length, 3)
+})
+
+t.test('a changed etcd flag is reported as drift until each member has restarted', async t => {
+  t.equal((await onThird('settings', 'set', 'heartbeat-interval=900')).code, 2)
+  t.equal((await onSecond('settings', 'set', 'max-request-bytes=2097152', 'max-members=3')).code, 0)
+  await second.waitForLog({ event: 'settings-applied' }, /"max-members":"3"/)
+  t.same(await findDriftingMembers('max-request-bytes'), ['lockkeeper', 'm2', 'm3'])
+  t.equal((await onSecond('doctor')).code, 1)
+
+  await third.stop()
+  await startVoter(suite, `--data-dir=${thirdDir}`)
+  t.same(await findDriftingMembers('max-request-bytes'), ['lockkeeper', 'm2'])
+})
+
+t.test('after the first node is lost, a member without CA keys renews through a server it has learned of', async t => {
+  t.equal((await onThird('member', 'sync')).code, 0)
+  await first.stop('SIGKILL')
+  await rm(first.dataDir, { recursive: true, maxRetries: 10 })
+  await until('the cluster has a leader', async () => (await onThird('settings', 'set', 'cert-ttl=2h')).code === 0)
+  await until('the certificate has the new lifetime', async () => {
+    await onThird('member', 'sync')
+    return lifetimeMs(readValidity(await readFile(join(thirdDir, 'pki', 'etcd.crt')))) === 2 * 3_600_000
+  })
+  t.equal((await onThird('member', 'remove', '--yes', 'lockkeeper')).code, 0)
+})

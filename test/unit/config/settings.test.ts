@@ -1,0 +1,45 @@
+import t from 'tap'
+import { DEFAULT_POLICY } from '../../../src/admission/rules/policy.ts'
+import { filterSettings, parseSettings, resolveSettings, toPolicy } from '../../../src/config/settings.ts'
+
+t.test('rejects settings with which etcd would not start or would never compact', async t => {
+  for (const [values, message] of [
+    [{ 'heartbeat-interval': '500' }, /election-timeout \(1000\) must be at least 5 times/],
+    [{ 'election-timeout': '60000' }, /between 5 and 50000/],
+    [{ 'quota-backend-bytes': '8GB' }, /number of bytes/],
+    [{ 'quota-backend-bytes': '8' }, /number of bytes/],
+    [{ 'auto-compaction-retention': '1d' }, /duration/],
+    [{ 'auto-compaction-mode': 'revision' }, /number of revisions/],
+    [{ 'force-new-cluster': 'true' }, /unknown setting/]
+  ] as const) {
+    t.throws(() => parseSettings(values), { code: 'InvalidSetting', message })
+  }
+})
+
+t.test('normalizes values that etcd would interpret differently', async t => {
+  t.same(parseSettings({ 'quota-backend-bytes': '0', 'heartbeat-interval': '0100' }),
+    { 'quota-backend-bytes': '2147483648', 'heartbeat-interval': '100' })
+})
+
+t.test('drops stored values that are unknown, invalid or in conflict', async t => {
+  const stored = {
+    'force-new-cluster': 'true',
+    'quota-backend-bytes': '1 --force-new-cluster',
+    'heartbeat-interval': '900',
+    'election-timeout': '2000',
+    'max-members': '5'
+  }
+  t.same(filterSettings(stored), { 'max-members': '5' })
+})
+
+t.test('only a standalone cluster compacts by default and takes its external URL from etcd', async t => {
+  const stored = { 'external-url': 'https://join.example' }
+  t.same(resolveSettings(stored, true),
+    { ...stored, 'auto-compaction-mode': 'periodic', 'auto-compaction-retention': '1h' })
+  t.same(resolveSettings(stored, false), {})
+})
+
+t.test('the policy has defaults for absent settings', async t => {
+  t.same(toPolicy({}), DEFAULT_POLICY)
+  t.same(toPolicy({ 'start-timeout': '90s', 'peer-cidr': 'any' }), { ...DEFAULT_POLICY, startTimeoutMs: 90_000 })
+})

@@ -1,0 +1,33 @@
+import { execFileSync } from 'node:child_process'
+import { X509Certificate } from 'node:crypto'
+import { readFileSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { allowsUsage } from '../../../src/pki/authority.ts'
+import { createCa } from '../../../src/pki/certificates.ts'
+import { writeClientBundle } from '../../../src/pki/client-bundle.ts'
+
+const ca = await createCa('etcd-ca')
+const spec = { name: 'app', ttlMs: 3_600_000, ca, trustBundle: ca.cert, endpoints: ['https://a:2379', 'https://b:2379'] }
+
+t.test('writes a client-only certificate and an environment file that a shell can source', async t => {
+  const bundle = await writeClientBundle(join(t.testdir(), 'it\'s $HOME'), spec)
+  const certificate = new X509Certificate(readFileSync(bundle.cert))
+  t.equal(certificate.subject, 'CN=app')
+  t.same([allowsUsage(certificate, 'client'), allowsUsage(certificate, 'server')], [true, false])
+  t.equal(statSync(bundle.key).mode & 0o777, 0o600)
+  const script = '. "$0"; printenv ETCDCTL_ENDPOINTS ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY'
+  t.same(execFileSync('sh', ['-c', script, bundle.env], { encoding: 'utf8' }).trim().split('\n'),
+    ['https://a:2379,https://b:2379', bundle.ca, bundle.cert, bundle.key])
+})
+
+t.test('renews the same client, but overwrites neither another client nor another CA', async t => {
+  const directory = t.testdir({ kubernetes: { 'ca.crt': 'the Kubernetes CA' }, app: {} })
+  const { cert } = await writeClientBundle(join(directory, 'app'), spec)
+  const first = readFileSync(cert, 'utf8')
+  await t.rejects(writeClientBundle(join(directory, 'app'), { ...spec, name: 'other' }), { message: /another client/ })
+  await t.rejects(writeClientBundle(join(directory, 'kubernetes'), spec), { message: /another CA/ })
+  t.equal(readFileSync(join(directory, 'kubernetes', 'ca.crt'), 'utf8'), 'the Kubernetes CA')
+  await writeClientBundle(join(directory, 'app'), spec)
+  t.not(readFileSync(cert, 'utf8'), first)
+})
