@@ -1,12 +1,11 @@
 /**
- * Handles a host whose IP address has changed, for example through DHCP. etcd starts at the new address, and the joiner
- * then updates the member's peer URL in the cluster.
+ * Handles a host whose IP address has changed, for example through DHCP. etcd starts at the new address, and the next
+ * sync updates the member's peer URL in the cluster.
  */
 import { memberIdFromHex } from '../admission/rules/types.ts'
 import { readCredentials } from '../etcd/client/credentials.ts'
 import { createEndpoint } from '../etcd/client/endpoint.ts'
 import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/http-client.ts'
-import { ensurePeerUrl } from '../etcd/process/address-change.ts'
 import type { PortTls } from '../etcd/process/flags.ts'
 import { readLocalMember } from '../etcd/storage/local-member.ts'
 import type { LocalMember } from '../etcd/storage/local-member.ts'
@@ -14,9 +13,8 @@ import { formatUrl, isLocalAddress, isLoopback, urlHost } from '../lib/net.ts'
 import type { ExtraFlags } from './config.ts'
 import type { JoinContext } from './context.ts'
 import { findEtcdDataDir } from './directory.ts'
-import type { JoinEvent } from './events.ts'
 import { PROBE_TIMEOUT_MS } from './peers.ts'
-import type { MemberFile } from './state-file.ts'
+import type { ActiveMember, MemberFile } from './state-file.ts'
 import { listCandidatePeerUrls } from './urls.ts'
 
 const UPDATE_TIMEOUT_MS = 5_000
@@ -81,26 +79,20 @@ export async function isRunningAtOldAddress (stored: LocalMember, { ca, cert, ke
 }
 
 /**
- * Updates the member's peer URL in the cluster through the local etcd, which must have a leader.
- * @returns false if the update could not be confirmed
+ * Updates the member's peer URL through the local etcd, if the cluster still lists the one from before an address
+ * change. Any other URL was set by an operator, and is kept. Idempotent.
+ * @param listedUrls the member's URLs in the member list
+ * @returns false if the update is unconfirmed, for example because there is no quorum
  */
-export async function publishPeerUrl ({ peerUrl, etcd }: MemberFile): Promise<boolean> {
-  if (etcd === undefined) return false
-  const { endpoint: url, ...files } = etcd
+export async function publishPeerUrl (member: ActiveMember, listedUrls: readonly string[]): Promise<boolean> {
+  const { peerUrl, previousPeerUrl, memberId = '', etcd: { endpoint: url, ...files } } = member
+  const id = memberIdFromHex(memberId)
+  if (id === undefined || previousPeerUrl === undefined || !listedUrls.includes(previousPeerUrl)) return true
   const endpoint = createEndpoint(url, (await readCredentials(files)).credentials)
   try {
-    return await ensurePeerUrl(endpoint, peerUrl, { timeoutMs: UPDATE_TIMEOUT_MS })
+    const request = { ID: id, peerURLs: [peerUrl] }
+    return (await endpoint.unary('Cluster.MemberUpdate', request, { timeoutMs: UPDATE_TIMEOUT_MS })).ok
   } finally {
     endpoint.close()
-  }
-}
-
-/** Returns a warning with instructions for updating the peer URL manually. */
-export function stalePeerUrlWarning ({ node, memberId = 'ID', peerUrl }: MemberFile): JoinEvent {
-  return {
-    kind: 'warning',
-    code: 'PeerURLNotUpdated',
-    message: `the cluster still lists the old peer URL of ${node}. After etcd starts, run ` +
-      `\`etcdctl member update ${memberId} --peer-urls=${peerUrl}\``
   }
 }

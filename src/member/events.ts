@@ -17,7 +17,6 @@ export interface WaitingEvent {
 export type WarningCode =
   | 'CertificateRenewalFailed' // The member keeps using its current certificate.
   | 'OptionIgnored' // --name or --peer-url differs from the existing member's.
-  | 'PeerURLNotUpdated' // The cluster still lists the member's previous peer URL.
   | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.
 
 export type JoinEvent =

@@ -22,6 +22,8 @@ export type MemberPhase = 'intended' | 'admitted' | 'started' | 'joined' | 'left
 export interface MemberFile {
   readonly node: string
   readonly peerUrl: string
+  /** Set after an address change: the URL that the cluster still listed when etcd last started. */
+  readonly previousPeerUrl?: string | undefined
   readonly clientUrl: string
   readonly phase: MemberPhase
   /** Both IDs are hexadecimal, and are set on admission. */

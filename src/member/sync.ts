@@ -1,6 +1,6 @@
 /**
- * The periodic upkeep of a member: caches the cluster settings and the server list, renews the certificate, and reports
- * the member's etcd flags. None of this restarts etcd.
+ * The periodic upkeep of a member: caches the cluster settings and the server list, renews the certificate, and
+ * publishes the member's etcd flags and any new address. None of this restarts etcd.
  */
 import { existsSync } from 'node:fs'
 import { readFile, rm, writeFile } from 'node:fs/promises'
@@ -15,6 +15,7 @@ import { errorMessage } from '../lib/errors.ts'
 import { readFileIfExists } from '../pki/files.ts'
 import { readValidity, renewalTimeMs } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
+import { publishPeerUrl } from './address-change.ts'
 import { memberLeafFiles } from './certificates.ts'
 import { refreshClusterCache, selectSharedFlags } from './cluster-cache.ts'
 import type { ExtraFlags } from './config.ts'
@@ -76,15 +77,17 @@ interface Exchange {
   readonly isReported?: boolean
 }
 
-/** Updates the cache, and then the member's report, which a learner or a member without quorum cannot write. */
+/** Updates the cache, and then publishes the member's state, which requires it to be a voter with quorum. */
 async function exchange (dataDir: string, member: ActiveMember, etcd: EtcdConnection): Promise<Exchange> {
   const refreshed = await refreshClusterCache(dataDir, member, etcd, ETCD_TIMEOUT_MS)
   if (!refreshed.ok) return { etcdError: refreshed.failure.message }
   const { memberId = '', runningFlags = {} } = member
   const list = await etcd.membership.readLocal({ timeoutMs: ETCD_TIMEOUT_MS })
-  const memberIds = list.ok ? list.value.members.map(({ id }) => hexId(id)) : []
-  if (!memberIds.includes(memberId)) return {}
-  return { isReported: (await reportFlags(etcd.store, memberId, runningFlags, memberIds)).ok }
+  const members = list.ok ? list.value.members : []
+  const self = members.find(({ id }) => hexId(id) === memberId)
+  // Before etcd 3.5.31 and 3.6.12, updating a learner's peer URL corrupts its role (etcd #21694).
+  if (self === undefined || self.isLearner || !await publishPeerUrl(member, self.peerUrls)) return {}
+  return { isReported: (await reportFlags(etcd.store, memberId, runningFlags, members.map(({ id }) => hexId(id)))).ok }
 }
 
 async function readCertificateValidity (path: string): Promise<Validity | undefined> {

@@ -4,11 +4,13 @@
  */
 import { mkdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
+import { isDeepStrictEqual } from 'node:util'
 import type { FastifyBaseLogger } from 'fastify'
 import { settingsFromFlags } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { parseSettings } from '../config/settings.ts'
 import { readOtherPeerUrls } from '../etcd/storage/local-member.ts'
+import { systemClock } from '../lib/clock.ts'
 import { tryLockDirectory } from '../lib/directory-lock.ts'
 import { errorMessage, LockkeeperError } from '../lib/errors.ts'
 import { isLoopback, urlHost } from '../lib/net.ts'
@@ -24,7 +26,8 @@ import type { HostMember } from '../member/discovery.ts'
 import { joinErrorCode, MemberUsageError } from '../member/errors.ts'
 import type { JoinEvent } from '../member/events.ts'
 import { joinCluster } from '../member/join.ts'
-import { isMemberDirReserved } from '../member/state-file.ts'
+import { isActive, isMemberDirReserved } from '../member/state-file.ts'
+import type { ActiveMember } from '../member/state-file.ts'
 import { chooseFirstPeerUrl } from '../member/urls.ts'
 import { createClusterPki } from '../pki/cluster-pki.ts'
 import { chooseAdvertiseHost } from './address.ts'
@@ -35,10 +38,14 @@ import { readServerFile } from './state-file.ts'
 const LOOPBACK_MEMBER_NAME = 'lockkeeper'
 /** A restarted member may be waiting for peers that are down. After this time, the server starts anyway. */
 const RESTART_TIMEOUT_MS = 10_000
+const CHANGE_POLL_INTERVAL_MS = 5_000
 
 export interface ServedMember extends HostMember {
-  /** Set if this process runs the member. Resolves once it has left the cluster, and rejects if it fails. */
-  readonly stopped?: Promise<void>
+  /**
+   * Settles when the server must stop. If this process runs the member, resolves once it has left the cluster, and
+   * rejects if it fails. Otherwise rejects if the member has changed in a way that requires the server to restart.
+   */
+  readonly stopped: Promise<void>
 }
 
 type Context = Omit<StartupContext, 'host' | 'settings'>
@@ -56,9 +63,25 @@ export async function openLocalMember (context: Context): Promise<ServedMember> 
   if (found === undefined || (found.dataDir === ownDir && canBootstrapIn(ownDir))) {
     await bootstrap(context, directories)
   } else if (found.dataDir !== ownDir || await isMemberDirLocked(ownDir)) {
-    return found
+    const stopped = watchForChange(found, context.shutdownSignal)
+    stopped.catch(() => undefined) // The caller awaits it only once the server has started.
+    return { ...found, stopped }
   }
   return runMember(context, ownDir)
+}
+
+/** Rejects if the member moves to another address or cluster, since the server reads those only at startup. */
+async function watchForChange ({ dataDir, member }: HostMember, signal: AbortSignal): Promise<void> {
+  const identify = ({ clusterId, peerUrl, etcd }: ActiveMember): unknown => [clusterId, peerUrl, etcd]
+  while (!signal.aborted) {
+    await systemClock.sleep(CHANGE_POLL_INTERVAL_MS, signal)
+    // A missing or unreadable member may come back unchanged. Meanwhile, the server reports that it is not ready.
+    const current = await readTrustedMember(dataDir).catch(() => undefined)
+    if (isActive(current) && !isDeepStrictEqual(identify(current), identify(member))) {
+      throw new LockkeeperError(`the member in ${dataDir} has moved to another address or cluster. Restart the server`,
+        { code: 'MemberChanged' })
+    }
+  }
 }
 
 async function lockServerDir ({ flags: { dataDir }, onClose }: Context): Promise<void> {

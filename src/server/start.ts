@@ -62,7 +62,7 @@ export interface RunningServer {
   readonly etcdEndpoints: readonly string[]
   /** Set if etcd was unavailable at startup. */
   readonly etcdFinding: Finding | undefined
-  /** See {@link ServedMember.stopped}. Undefined if another process runs etcd. */
+  /** See {@link ServedMember.stopped}. Undefined with --etcd-endpoints. */
   readonly memberStopped: Promise<void> | undefined
   /** Responds to held requests and revokes the server's leases within two seconds. Then stops its member, if any. */
   close: () => Promise<void>

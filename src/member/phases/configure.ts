@@ -44,6 +44,7 @@ export async function configureMember (
 
   const member = await writeMemberFile(dataDir, {
     ...state,
+    previousPeerUrl: hasNewPeerUrl ? stored.peerUrls[0] : undefined,
     phase: state.phase === 'joined' ? 'joined' : 'started',
     // An upgrade of existing data may fail, so the supervise phase records that version once etcd is working.
     etcdVersion: initialCluster === undefined ? state.etcdVersion : formatMinorVersion(binary.version),
@@ -55,7 +56,7 @@ export async function configureMember (
       key: config.peerTls.key
     }
   })
-  return { member, config, binary, hasNewPeerUrl }
+  return { member, config, binary }
 }
 
 /** Fetches any settings that changed since the last sync. Best effort: a member must be able to start on its own. */

@@ -3,7 +3,6 @@ import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
 import type { EtcdExit } from '../../etcd/process/spawn.ts'
 import { hasWal } from '../../etcd/storage/data-dir.ts'
 import { formatMinorVersion } from '../../etcd/version.ts'
-import { publishPeerUrl, stalePeerUrlWarning } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../directory.ts'
 import { leaveCluster } from '../leave.ts'
@@ -12,7 +11,7 @@ import { rollBackMembership } from '../rollback.ts'
 import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
 import { withoutMembership, writeMemberFile } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
-import { requestSync, syncPeriodically } from '../sync.ts'
+import { syncMember, syncPeriodically } from '../sync.ts'
 import { awaitPromotion } from './await-promotion.ts'
 
 /** Must exceed the 5 seconds after a membership change during which etcd rejects removals. */
@@ -46,9 +45,8 @@ export async function superviseEtcd (
   signal.addEventListener('abort', onAbort, { once: true })
   if (signal.aborted) onAbort()
   try {
-    const isReady = await awaitPromotion(context, prepared, etcd, onPromoted)
-    await requestSync(dataDir) // Only a voter can report its flags.
-    if (isReady && prepared.hasNewPeerUrl) void publishPeerUrlOrWarn(context, member)
+    // Only a voter can publish its flags and its peer URL. The periodic sync repeats this if it fails.
+    if (await awaitPromotion(context, prepared, etcd, onPromoted)) await syncMember(dataDir).catch(() => undefined)
     await etcd.exited
   } catch (error) {
     etcd.terminate()
@@ -61,14 +59,6 @@ export async function superviseEtcd (
   }
   await recordExit(context, member, await rollback)
   return etcd.exited
-}
-
-async function publishPeerUrlOrWarn ({ onEvent }: JoinContext, member: MemberFile): Promise<void> {
-  try {
-    if (!await publishPeerUrl(member)) onEvent(stalePeerUrlWarning(member))
-  } catch {
-    // Best effort: the voter must keep running, and the next start retries the update.
-  }
 }
 
 /**

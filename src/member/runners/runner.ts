@@ -24,8 +24,6 @@ export interface PreparedMember {
   readonly member: MemberFile
   readonly config: MemberConfig
   readonly binary: EtcdBinary
-  /** True if the cluster still lists the member under a different peer URL. */
-  readonly hasNewPeerUrl: boolean
 }
 
 export type StartResult =

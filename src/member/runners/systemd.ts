@@ -8,7 +8,6 @@ import { hasParticipated, isMarkedRemoved, readOtherPeerUrls } from '../../etcd/
 import { wasNeverPromoted } from '../../etcd/storage/wal.ts'
 import { formatMinorVersion } from '../../etcd/version.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
-import { stalePeerUrlWarning } from '../address-change.ts'
 import { renderFlags } from '../config.ts'
 import type { MemberConfig } from '../config.ts'
 import { findEtcdDataDir } from '../directory.ts'
@@ -40,14 +39,13 @@ export function createSystemdRunner (dataDir: string, onEvent: JoinEventListener
     // the listener may be this member's etcd.
     prepareState: async (member, binary) => ({ ...member, etcdVersion: formatMinorVersion(binary.version) }),
 
-    async start ({ member, config, hasNewPeerUrl }) {
+    async start ({ member, config }) {
       if (await wasRemoved(member, config)) {
         return { kind: 'removed', wasVoter: !await wasNeverPromoted(config.etcdDataDir, member.memberId ?? '') }
       }
       await writeEnvFile(etcdEnvFile, renderFlags(config))
       await requestSync(dataDir) // The certificate may have been reissued with a shorter lifetime.
       onEvent({ kind: 'prepared', node: member.node, etcdEnvFile, isNewMember: config.initialCluster !== undefined })
-      if (hasNewPeerUrl) onEvent(stalePeerUrlWarning(member))
       return { kind: 'delegated' }
     }
   }

@@ -36,7 +36,7 @@ t.test('a server bootstrapped on loopback moves to a routable address and admits
   const original = await startServer(t)
   await original.stop()
   const options = { dataDir: original.dataDir, port: original.port, flags: [`--listen=:${original.port}`] }
-  const stateFile = join(original.dataDir, 'etcd.json')
+  const stateFile = join(original.dataDir, 'member', 'member.json')
   const oldState = await readFile(stateFile, 'utf8')
   const moved = await startServer(t, options)
   await moved.stop()
