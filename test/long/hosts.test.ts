@@ -14,7 +14,7 @@ interface Testbed {
 }
 
 async function serve (host: Host, listenAddress = ':9443'): Promise<Command> {
-  const server = host.start(['serve', '--listen', listenAddress])
+  const server = host.start(['serve', '--init', '--listen', listenAddress])
   await server.waitForLog({ event: 'ready' })
   return server
 }

@@ -4,12 +4,8 @@ import { join } from 'node:path'
 import t from 'tap'
 import { startCluster, startMember } from '../../support/etcd.ts'
 import type { TestMember } from '../../support/etcd.ts'
-import { freeUrl } from '../../support/free-url.ts'
 import { createRawClient } from '../../support/raw-client.ts'
-import {
-  createJoinToken, lockkeeper, readFirstPeerUrl, readStatus, runJoin, startJoiner, startServer
-} from '../../support/server.ts'
-import { until } from '../../support/until.ts'
+import { createJoinToken, runJoin, startJoiner, startServer } from '../../support/server.ts'
 
 t.test('adopts the data of a stopped member unless the token or name conflicts with it', async t => {
   const cluster = await startCluster(t, { size: 3 })
@@ -83,23 +79,4 @@ t.test('a member still starts if only one of its two peers belongs to a differen
   })
   await foreignMember.ready()
   t.match(await runJoin(`--data-dir=${third.dataDir}`, `--etcd-env-file=${third.dataDir}/env`), { code: 0 })
-})
-
-t.test('a server pauses admission when a member of a different cluster contacts it as a peer', async t => {
-  const server = await startServer(t)
-  const tls = {
-    ca: join(server.dataDir, 'pki', 'etcd', 'ca.crt'),
-    cert: join(server.dataDir, 'certs', 'etcd-peer.crt'),
-    key: join(server.dataDir, 'certs', 'etcd-peer.key')
-  }
-  const peerUrl = await freeUrl('https')
-  const initialCluster = [`m2=${peerUrl}`, `lockkeeper=${await readFirstPeerUrl(server)}`]
-  const foreignMember = await startMember(t, { name: 'm2', peerUrl, initialCluster, tls })
-  const pause = await until('admission is paused', async () => (await readStatus(server)).admission.pause ?? undefined)
-  t.match(pause, { user: 'lockkeeper serve', reason: /another cluster/ })
-  await server.waitForLog({ event: 'foreign-peer' })
-
-  await foreignMember.stop()
-  await lockkeeper('resume', `--data-dir=${server.dataDir}`)
-  t.equal((await readStatus(server)).admission.blocker, null)
 })

@@ -1,5 +1,5 @@
 /** Tests the recovery of a voter whose data is corrupt, outdated or lost. */
-import { cp, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { cp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { zeroRootPage } from '../../support/bbolt.ts'
@@ -87,7 +87,7 @@ t.test('serve does not modify a corrupt database, and the suggested recovery wor
   const { dataDir } = server
   const standbyDir = await addVotersWithCaKeys(t, server)
   await server.stop()
-  const database = join(dataDir, 'etcd', 'member', 'snap', 'db')
+  const database = join(dataDir, 'member', 'etcd', 'member', 'snap', 'db')
   await zeroRootPage(database)
 
   const filesBefore = await listFiles(dataDir)
@@ -95,10 +95,10 @@ t.test('serve does not modify a corrupt database, and the suggested recovery wor
   t.match(result, { code: 1, stderr: `${database}: page` })
   t.same(await listFiles(dataDir), filesBefore)
 
-  const [, from = '', to = '', args = ''] = /`mv (\S+) (\S+)`.*`lockkeeper join (.*) TOKEN`/.exec(result.stderr) ?? []
-  await rename(from, to)
+  const [, moveAside = '', memberDir = ''] =
+    /join (--move-aside \w+) TOKEN.*(--data-dir \S+)`/s.exec(result.stderr) ?? []
   const standby = await startServer(t, { dataDir: standbyDir })
-  await startVoter(t, ...args.split(' '), await createJoinToken(standby, '--node=lockkeeper'))
+  await startVoter(t, ...`${moveAside} ${memberDir}`.split(' '), await createJoinToken(standby, '--node=lockkeeper'))
   const restarted = await startServer(t, { dataDir })
   await waitForHealthyVoters(restarted, await createViewerToken(restarted), 3)
 })

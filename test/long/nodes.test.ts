@@ -1,0 +1,150 @@
+/** Tests clusters over time, on systemd hosts. Requires root, systemd, iproute2 and Go. */
+import t from 'tap'
+import { buildEtcd } from '../support/etcd-releases.ts'
+import type { Teardown } from '../support/etcd.ts'
+import { buildExecutable } from '../support/executable.ts'
+import { bootMachines, copyBinaries, readMachineStatus } from '../support/machines.ts'
+import type { Machine } from '../support/machines.ts'
+import { until } from '../support/until.ts'
+
+/** Several lifetimes of the shortest certificate. */
+const RENEWAL_TIMEOUT_MS = 240_000
+
+buildExecutable()
+
+async function boot (t: Teardown, count: number): Promise<[Machine, Machine, Machine, ...Machine[]]> {
+  const machines = await bootMachines(t, count)
+  for (const machine of machines) await copyBinaries(machine)
+  return machines as [Machine, Machine, Machine]
+}
+
+async function createToken (machine: Machine, options = ''): Promise<string> {
+  return (await machine.mustRun(`lockkeeper token create ${options}`)).trim()
+}
+
+async function readEtcdPid (machine: Machine): Promise<string> {
+  return machine.mustRun('systemctl show --property=MainPID etcd')
+}
+
+/** Waits until there are exactly three healthy voters, and returns the expiry times of their certificates. */
+async function waitUntilHealthy (machine: Machine, expiringAfterMs = Date.now()): Promise<number[]> {
+  return until('three voters are healthy and have current certificates', async () => {
+    const { members } = await readMachineStatus(machine)
+    const expiries = members.filter(({ role, health }) => role === 'voter' && health === 'healthy')
+      .map(({ certificateExpiresAt }) => Date.parse(certificateExpiresAt ?? ''))
+    return members.length === 3 && expiries.filter(ms => ms > expiringAfterMs).length === 3 && expiries
+  }, RENEWAL_TIMEOUT_MS)
+}
+
+t.test('certificates renew unattended, although most members have no CA keys', async t => {
+  const machines = await boot(t, 3)
+  const [first, second, third] = machines
+  await first.mustRun('./lockkeeper install member --init --cert-ttl 60s')
+  const token = await createToken(first, '--no-ca-keys')
+  await Promise.all([second, third].map(async machine => machine.mustRun(`./lockkeeper install member ${token}`)))
+  t.not((await third.run('systemctl cat lockkeeper')).code, 0, 'a member without the keys runs no join API')
+
+  await t.test('while etcd keeps running', async t => {
+    const pids = await Promise.all(machines.map(readEtcdPid))
+    await waitUntilHealthy(third, Math.max(...await waitUntilHealthy(third)) + 60_000)
+    t.same(await Promise.all(machines.map(readEtcdPid)), pids)
+    t.match(await first.run('lockkeeper health'), { code: 0 })
+  })
+
+  await t.test('after all hosts were off past expiry, when only the server can restore quorum', async t => {
+    await Promise.all(machines.map(async machine => machine.cutPower()))
+    const expiredAtMs = Date.now() + 61_000
+    await until('every certificate has expired', () => Date.now() > expiredAtMs, RENEWAL_TIMEOUT_MS)
+    for (const machine of machines.toReversed()) await machine.boot()
+    await t.resolves(waitUntilHealthy(third))
+  })
+})
+
+t.test('the cluster does not depend on the host that bootstrapped it', async t => {
+  const [first, second, third, fourth = third] = await boot(t, 4)
+  await first.mustRun('./lockkeeper install member --init -- --quota-backend-bytes=4294967296')
+  const initialToken = await createToken(first)
+  for (const machine of [second, third]) await machine.mustRun(`./lockkeeper install member ${initialToken}`)
+  const token = await createToken(first)
+
+  await t.test('--init is refused after that host has lost everything', async t => {
+    await first.mustRun('./lockkeeper uninstall member --force; rm -r /var/lib/etcd /var/lib/lockkeeper')
+    t.match(await first.run('./lockkeeper install member --init --json'), { code: 1, output: '"ExistingCluster"' })
+  })
+
+  await t.test('its token admits a replacement, which has the same settings', async t => {
+    await first.cutPower()
+    await second.mustRun('lockkeeper member remove --yes host-1')
+    await fourth.mustRun(`./lockkeeper install member ${token}`)
+    await waitUntilHealthy(fourth)
+    t.match(await fourth.mustRun('cat /var/lib/etcd/etcd.env'), 'ETCD_QUOTA_BACKEND_BYTES=4294967296')
+  })
+
+  await t.test('a member that was down picks up a changed setting when it starts', async t => {
+    await third.cutPower()
+    await until('a leader stores it', async () => second.mustRun('lockkeeper settings set max-request-bytes=2097152'))
+    await third.boot()
+    await waitUntilHealthy(second)
+    t.match(await third.mustRun('cat /var/lib/etcd/etcd.env'), 'ETCD_MAX_REQUEST_BYTES=2097152')
+  })
+
+  await t.test('a node that restarts at a new address moves its member and its join API', async t => {
+    const address = '10.98.0.42'
+    await third.mustRun(`ip address delete ${third.address}/24 dev eth0; ip address add ${address}/24 dev eth0`)
+    await third.mustRun('systemctl restart etcd')
+    await waitUntilHealthy(second)
+    await t.resolves(until('the join API has moved', async () => {
+      return (await readMachineStatus(second)).admission.replicas.some(replica => replica.address.includes(address))
+    }))
+  })
+})
+
+t.test('the installer protects the data from an unintended etcd upgrade', async t => {
+  const [first] = await boot(t, 1)
+  await first.copy(await buildEtcd('3.5.33'), '/usr/bin/etcd')
+  await first.mustRun('./lockkeeper install member --init')
+  await first.copy(await buildEtcd('3.6.17'), '/usr/bin/etcd.new')
+  await first.mustRun('mv /usr/bin/etcd.new /usr/bin/etcd')
+  t.match(await first.run('lockkeeper install member'), { code: 2, output: '--etcd-version 3.6' })
+  t.match(await first.run('lockkeeper install member --etcd-version 3.7'), { code: 2, output: 'one minor version' })
+  t.not((await first.run('systemctl restart etcd')).code, 0, 'the service refuses the new binary')
+  await first.mustRun('lockkeeper install member --etcd-version 3.6')
+  t.match((await readMachineStatus(first)).members, [{ version: '3.6.17' }])
+  t.match(await first.mustRun('lockkeeper install member --etcd-version 3.6'), 'Already up to date')
+})
+
+t.test('a host without etcd or internet access is told what to install', async t => {
+  const [first] = await boot(t, 1)
+  await first.mustRun('rm /usr/bin/etcd')
+  const result = await first.run('XDG_CACHE_HOME=/root/empty ./lockkeeper install member --init')
+  t.match(result, { code: 2, output: /cannot download https:.*etcd-server.*LOCKKEEPER_ETCD_MIRROR/ })
+})
+
+t.test('members of an attached cluster inherit flags that etcd does not expose', async t => {
+  const [first, second, third] = await boot(t, 3)
+  const [clientUrl, peerUrl] = [`http://${first.address}:2379`, `http://${first.address}:2380`]
+  const config = {
+    'name': 'm1',
+    'data-dir': '/srv/m1',
+    'listen-client-urls': clientUrl,
+    'advertise-client-urls': clientUrl,
+    'listen-peer-urls': peerUrl,
+    'initial-advertise-peer-urls': peerUrl,
+    'initial-cluster': `m1=${peerUrl}`,
+    'quota-backend-bytes': 8589934592,
+    'heartbeat-interval': 250,
+    'election-timeout': 2500
+  }
+  await first.mustRun(`echo '${JSON.stringify(config)}' > /etc/m1.yaml; systemd-run etcd --config-file=/etc/m1.yaml`)
+  await first.mustRun(`./lockkeeper install server --etcd-endpoints=${clientUrl}`)
+  const token = await createToken(first)
+
+  await second.mustRun(`./lockkeeper install member ${token}`)
+  const environment = await second.mustRun('cat /var/lib/etcd/etcd.env')
+  t.match(environment, /QUOTA_BACKEND_BYTES=8589934592$[^]*HEARTBEAT_INTERVAL=250$[^]*ELECTION_TIMEOUT=2500$/m)
+  t.match(environment, `ADVERTISE_CLIENT_URLS=http://${second.address}:2379`)
+
+  await first.mustRun('lockkeeper settings unset heartbeat-interval election-timeout')
+  t.match(await third.mustRun(`./lockkeeper install member ${token}`), /cannot read .*heartbeat-interval/)
+  t.match(await first.run('lockkeeper doctor'), { code: 1, output: /different values of --heartbeat-interval/ })
+})
