@@ -27,7 +27,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
     const csr = await parseCsr(request.body.request)
     if (!csr.ok) throw new Problem('BadRequest', `invalid certificate request: ${csr.message}`)
 
-    // Signing must work without quorum, which may depend on the member whose certificate has expired.
+    // Signing must work without quorum, because the member with the expired certificate may be needed to restore it.
     const roster = await readRoster()
     if (roster === undefined) throw new Problem('EtcdUnreachable', 'cannot read the member list')
     const { id } = requireToken(request)

@@ -322,8 +322,8 @@ export const CreateTokenRequestBody = Type.Object({
   uses: Type.Optional(Type.Integer({ description: 'The maximum number of members that can join with the token' })),
   node: Type.Optional(Type.String({ description: 'Restricts the token to this node' })),
   caKeys: Type.Optional(Type.Boolean({
-    description: 'Grants access to the CA keys, which k0s controllers and servers require. In a standalone cluster, ' +
-      'this is the default for a controller token if the caller has that access too'
+    description: 'Grants the CA keys, which are needed to run a k0s controller or the join API. In a standalone ' +
+      'cluster, defaults to true for a controller token if the caller\'s token also grants them'
   })),
   description: Type.Optional(Type.String({ maxLength: 500 }))
 })

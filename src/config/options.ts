@@ -69,7 +69,7 @@ type Environment = Readonly<Record<string, string | undefined>>
 
 const HOUR_MS = 3_600_000
 const EXISTING_CLUSTER_HEADING = 'Options for an existing etcd cluster:'
-const SETTINGS_HEADING = 'Cluster settings (stored at bootstrap; otherwise they override them for this server):'
+const SETTINGS_HEADING = 'Cluster settings (stored in etcd at bootstrap; afterwards, overrides for this server):'
 const MEMBER_HEADING = 'Options for a standalone cluster:'
 
 /** Returns the --config option. */

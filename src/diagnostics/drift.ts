@@ -39,7 +39,7 @@ export function formatDriftingMembers ({ members }: Drift): string {
 
 /** Converts drift into findings. */
 export function diagnoseDrift (drift: readonly Drift[]): Finding[] {
-  const restart = 'Run `lockkeeper install member` on each of those hosts to restart its member safely. ' +
+  const restart = 'To restart these members safely, run `lockkeeper install member` on their hosts. ' +
     'If the difference remains, or another tool runs the member, correct the flag in its configuration.'
   return drift.map(entry => {
     const { setting, expected } = entry

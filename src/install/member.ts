@@ -117,7 +117,7 @@ export async function planMemberInstall (request: MemberRequest, context: Instal
       // Starting the service may change the member's identity and its CAs.
       ...service.start.length === 0
         ? await planServer()
-        : [deferredStep('set up the join API, if this node serves it', planServer)]
+        : [deferredStep('set up the join API if this node has the CA keys', planServer)]
     ],
     restartedMember: service.isRestart ? loadLocalEtcd : undefined,
     summarize: async () => summarize(dataDir, bootstrapSteps.length > 0)

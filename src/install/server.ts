@@ -63,7 +63,7 @@ export async function planServerInstall (request: ServerRequest, context: Instal
   if (!isActive(await withOwnerOf(memberFilePath(memberDir), async () => readMemberFile(memberDir)))) {
     throw new UsageError('cannot install the join API: this host has no member to serve. To bootstrap a cluster, run ' +
       '`lockkeeper install member --init`. To join one, run `lockkeeper install member TOKEN`. ' +
-      'To serve another etcd, specify --k0s or --etcd-endpoints', { code: 'MemberNotFound' })
+      'To attach to an existing etcd, specify --k0s or --etcd-endpoints', { code: 'MemberNotFound' })
   }
   const program = await planProgram(SERVICE_USER)
   return {

@@ -61,7 +61,7 @@ export async function readTrustedMember (directory: string): Promise<MemberFile 
   if (!isMemberDirReserved(directory)) return undefined
   if (isRoot() && findPathOwner(memberFilePath(directory)).kind !== 'root') {
     throw new LockkeeperError(`cannot use the member in ${directory} as root: another user controls its files. ` +
-      'Run this command as that user, as `lockkeeper install server` does, or specify --etcd-endpoints')
+      'Run this command as that user, or specify --etcd-endpoints')
   }
   return await readMemberFile(directory).catch(ignoreInaccessible)
 }

@@ -57,7 +57,7 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
   const member = await readMemberFile(dataDir)
   if (!isActive(member)) {
     await scheduleSync(dataDir, SYNC_INTERVAL_MS)
-    throw new JoinError('MemberNotFound', `cannot sync: ${dataDir} has no member of a cluster`)
+    throw new JoinError('MemberNotFound', `cannot sync: no active member found in ${dataDir}`)
   }
   // A problem with etcd or with the cache must not prevent the renewal, which may be what repairs it.
   const { etcdError, isReported = false } =

@@ -39,7 +39,7 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   const [caFile, env] = [join(directory, 'ca.crt'), join(directory, 'etcdctl.env')]
   const [cert, key] = [join(directory, 'client.crt'), join(directory, 'client.key')]
   const [oldCa = trustBundle, oldCert, oldKey] = await Promise.all([caFile, cert, key].map(readFileIfExists))
-  const conflict = oldCa === trustBundle ? findConflict(oldCert, oldKey, spec) : 'ca.crt of another CA'
+  const conflict = oldCa === trustBundle ? findConflict(oldCert, oldKey, spec) : 'ca.crt from a different CA'
   if (conflict !== undefined) {
     throw new UsageError(`cannot write to ${directory}: it contains a ${conflict}. Choose another directory`)
   }
@@ -60,5 +60,5 @@ function findConflict (
   if (cert === undefined) return key === undefined ? undefined : 'client.key without a certificate'
   const isSameClient = parseBundle(cert).length > 0 && isIssuedBy(cert, ca.cert) &&
     new X509Certificate(cert).toLegacyObject().subject.CN === name
-  return isSameClient ? undefined : 'client.crt of another client'
+  return isSameClient ? undefined : 'client.crt that was issued to a different client'
 }

@@ -101,7 +101,7 @@ async function bootstrap ({ flags, logger, startupSignal }: Context, directories
   const name = flags.name ?? (isLoopback(urlHost(peerUrl)) ? LOOPBACK_MEMBER_NAME : hostname())
   const settings = parseSettings({ ...splitSharedFlags(flags.etcdFlags).shared, ...settingsFromFlags(flags) })
   const spec = { dataDir, name, peerUrl, settings, pki: await createClusterPki(flags.pkiDir) }
-  logger.info({ event: 'bootstrapping', node: name, peerUrl }, 'bootstrapping a cluster, unless one expects this host')
+  logger.info({ event: 'bootstrapping', node: name, peerUrl }, 'preparing to bootstrap a cluster')
   await checkCanBootstrap(spec, parseExtraFlags(flags.etcdFlags), 'join', startupSignal)
   // Check again, because a local joiner may have started in the meantime.
   await checkMayBootstrap(flags, listMemberDirs(flags.dataDir))
@@ -125,7 +125,7 @@ export async function checkMayBootstrap (
   await checkNoPreviousCluster(dataDir, 'join')
   if (init === true || isLoopback(listen.host ?? '')) return
   throw new MemberUsageError('InitRequired', 'cannot serve: this host has no member. To join an existing cluster, ' +
-    'run `lockkeeper join TOKEN` first. To serve another etcd, specify --etcd-endpoints. ' +
+    'run `lockkeeper join TOKEN` first. To attach to an existing etcd, specify --etcd-endpoints. ' +
     'To bootstrap a new cluster, add --init')
 }
 

@@ -59,7 +59,7 @@ function installServerCommand (): Command {
     .summary('install the join API')
     .description('Copies Lockkeeper to /usr/local/bin, starts a systemd service that runs `lockkeeper serve` with ' +
       'the given options, and waits until the join API is ready. Never bootstraps a cluster: without --k0s or ' +
-      '--etcd-endpoints, it serves the member on this host. With --k0s, also disables the built-in join API, ' +
+      '--etcd-endpoints, the API uses the member on this host. With --k0s, also disables the built-in join API, ' +
       `restarts k0s if necessary, and waits until k0s is ready. ${COMMON_HELP}`)
     .addHelpText('after', `
 Examples:

@@ -38,7 +38,7 @@ export function settingsCommand (): Command {
     }))
 
   const set = new Command('set').summary('change cluster settings')
-    .description(`Changes settings for all nodes. Servers apply their settings immediately. ${RESTART_HINT}`)
+    .description(`Changes settings for all nodes. Admission settings take effect immediately. ${RESTART_HINT}`)
     .argument('<name=value...>', `the settings to change: ${SETTING_NAMES.join(', ')}`)
     .addHelpText('after', `
 Examples:

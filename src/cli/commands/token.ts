@@ -70,8 +70,8 @@ function createCommand (): Command {
       .choices(['join', 'bearer']))
     .option('--uses <n>', 'maximum number of members that can join with the token (default: unlimited)')
     .option('--node <name>', 'restrict the token to this node (default: any node)')
-    .addOption(new Option('--with-ca-keys', 'grant access to the CA keys, which k0s controllers and servers need ' +
-    '(default for controllers in a standalone cluster); on an admin token, allows creating such tokens')
+    .addOption(new Option('--with-ca-keys', 'grant the CA keys, which are needed to run a k0s controller or the ' +
+    'join API (default for controller tokens in a standalone cluster); an admin token needs this to pass them on')
       .conflicts('caKeys'))
     .option('--no-ca-keys', 'withhold the CA keys; the member runs no join API, and a server signs its certificate')
     .option('--description <text>', 'description to show in `token list`')
@@ -111,7 +111,7 @@ function grantsCaKeys ({ role, withCaKeys, caKeys }: CreateFlags, { node }: Toke
   if (!caKeys || role !== 'controller' || node?.standalone !== true) return false
   if (node.caKeyFile !== undefined) return true
   process.stderr.write('warning: this node does not have the CA keys, so the token does not grant them. ' +
-    'Members that join with it run no join API\n')
+    'Members that join with this token will not run the join API\n')
   return false
 }
 

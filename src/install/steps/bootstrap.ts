@@ -104,7 +104,8 @@ async function requireNoCluster (dataDir: string, isDirEmpty: boolean): Promise<
     const uninstall = isInstalled ? 'run `lockkeeper uninstall member --force`, ' : ''
     throw new BootstrapRefusedError('PreviousClusterFound', 'this host has joined a cluster before, or tried to ' +
       `(${evidence.join('; ')}). ${rejoin}, with --data-dir if the data was moved. ` +
-      `Only if that cluster is permanently gone, ${uninstall}move those files aside and try again`)
+      `To bootstrap a new cluster instead, ${uninstall}move those files aside and try again. ` +
+      'Do this only if the old cluster is permanently gone')
   }
   const { dataDir: serverDir } = SERVICES.server
   await withOwnerOf(serverFilePath(serverDir), async () => checkNoPreviousCluster(serverDir, 'install member'))

@@ -48,7 +48,7 @@ export async function planEtcdBinary (request: EtcdBinaryRequest, context: Insta
   const minorVersion = formatMinorVersion(version)
   if (minorVersion !== (requestedVersion ?? minorVersion)) {
     throw new UsageError(`cannot use --etcd-version ${requestedVersion ?? ''}: ${ETCD_BINARY_VARIABLE} selects ` +
-      `etcd ${formatVersion(version)}. Unset one of them`)
+      `etcd ${formatVersion(version)}. Omit the option, or unset the variable`)
   }
   requireSupportedUpgrade(dataVersion, minorVersion)
   // The service passes flags as variables, and etcd only warns about those that it does not know.
@@ -90,7 +90,7 @@ async function obtainEtcd (request: EtcdBinaryRequest, { signal, onEvent }: Inst
   const missing = `This host needs etcd ${wanted ?? '3.4 or newer'}`
   const remedy = `Install it from https://github.com/etcd-io/etcd/releases into ${BIN_DIR}, ` +
     'or from a package (Debian and Ubuntu: etcd-server and etcd-client)'
-  if (!isPinned) throw notFound(`cannot download any etcd other than ${PINNED_RELEASE.version}. ${missing}. ${remedy}`)
+  if (!isPinned) throw notFound(`${missing}, and Lockkeeper can download only ${PINNED_RELEASE.version}. ${remedy}`)
 
   onEvent({ kind: 'step', phase: 'preflight', message: `download etcd ${PINNED_RELEASE.version}` })
   await downloadRelease(etcdCacheDir(), signal).catch((cause: unknown) => {

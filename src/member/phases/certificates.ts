@@ -65,11 +65,11 @@ export async function ensureCertificates (
 
 /**
  * Issues the member's certificate if it is missing or due for renewal. etcd picks it up at the next handshake.
- * @param occasion only at startup does the member retry, or request secondary names that a server has omitted before
+ * @param trigger at startup, the member also retries failures, and requests names that a server omitted earlier
  * @returns undefined if the certificate is up to date
  */
 export async function renewCertificate (
-  dataDir: string, member: MemberFile, occasion: 'startup' | 'periodic'
+  dataDir: string, member: MemberFile, trigger: 'startup' | 'periodic'
 ): Promise<RenewalFailure | undefined> {
   const [caFiles, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir)]
   const { settings, servers } = await readClusterCache(dataDir)
@@ -82,12 +82,12 @@ export async function renewCertificate (
   const expected = hasCaKey || 'cert-ttl' in settings ? request : { names: request.names }
   const renewal = await assessRenewal(leafFiles, caCert, peerHost, expected)
   if (renewal === undefined) return undefined
-  if (renewal.urgency === 'optional' && occasion === 'periodic' && !hasCaKey) return undefined
+  if (renewal.urgency === 'optional' && trigger === 'periodic' && !hasCaKey) return undefined
 
   let result: Result
   try {
     const signer = hasCaKey ? await readPair(caFiles) : undefined
-    const maxAttempts = renewal.urgency === 'required' && occasion === 'startup' ? MAX_SIGN_ATTEMPTS : 1
+    const maxAttempts = renewal.urgency === 'required' && trigger === 'startup' ? MAX_SIGN_ATTEMPTS : 1
     result = signer === undefined
       ? await renewThroughServer(dataDir, memberCredentials(member, servers), request.names, maxAttempts)
       : { ok: true, ...await ensureLeaf(leafFiles, signer, request) }
