@@ -63,7 +63,7 @@ async function applyWithRestart (plan: Plan, options: ExecuteOptions): Promise<v
   return withEtcd(etcd, async deps => {
     const lock = options.dryRun ? undefined : await acquireRestartLock(deps, options)
     try {
-      await applyPlan(plan, options, assessRestart(await readCluster(deps)))
+      await applyPlan(plan, options, assessRestart(await readCluster(deps), !options.dryRun && lock === undefined))
     } finally {
       await lock?.release()
     }

@@ -67,7 +67,7 @@ export async function readCluster (deps: AdmissionDeps): Promise<Result<{ view: 
 
 /**
  * Waits for the cluster-wide restart lock, so that installs that run in parallel restart one member at a time.
- * @returns undefined if etcd cannot store the lock. The restart may be what repairs it, so the caller proceeds.
+ * @returns undefined if etcd cannot store the lock. The restart may be what repairs etcd, so this is not an error.
  */
 export async function acquireRestartLock (
   deps: AdmissionDeps, context: InstallContext
@@ -99,14 +99,20 @@ async function clearStaleLock ({ store }: AdmissionDeps, holder: string): Promis
   await store.txn({ compare, success: [{ op: 'delete', key }] }, CALL_OPTIONS)
 }
 
-/** Returns the risk of restarting the local voter, or undefined if the other voters keep quorum. */
-export function assessRestart (cluster: Result<{ view: ClusterView }>): QuorumRisk | undefined {
+/**
+ * Returns the risk of restarting the local voter, or undefined if the other voters keep quorum.
+ * @param isLockMissing true if etcd could not store the restart lock
+ */
+export function assessRestart (cluster: Result<{ view: ClusterView }>, isLockMissing = false): QuorumRisk | undefined {
   const action = 'this command restarts the local etcd member'
   if (!cluster.ok) {
     return { message: `${action}, and cannot check the other voters: ${cluster.message}`, requiresConsent: false }
   }
   const voterCount = voters(cluster.view).length
-  if (readyVoters(cluster.view).length > quorum(voterCount)) return undefined
+  if (readyVoters(cluster.view).length > quorum(voterCount)) {
+    const message = `${action}, and etcd cannot store the restart lock. Make sure that no other member is restarting`
+    return isLockMissing ? { message, requiresConsent: true } : undefined
+  }
   const message = `${action}. The cluster loses quorum during the restart`
   const missing = missingVoters(cluster.view).map(formatMember).join(', ')
   return missing === ''

@@ -1,6 +1,7 @@
 /** Tests clusters over time, on systemd hosts. Requires root, systemd, iproute2 and Go. */
+import { join } from 'node:path'
 import t from 'tap'
-import { buildEtcd } from '../support/etcd-releases.ts'
+import { buildEtcd, buildEtcdTools } from '../support/etcd-releases.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { buildExecutable } from '../support/executable.ts'
 import { bootMachines, copyBinaries, readMachineStatus } from '../support/machines.ts'
@@ -97,6 +98,26 @@ t.test('the cluster does not depend on the host that bootstrapped it', async t =
       return (await readMachineStatus(second)).admission.replicas.some(replica => replica.address.includes(address))
     }))
   })
+})
+
+t.test('the quota of a full database can be raised without losing quorum', async t => {
+  const machines = await boot(t, 3)
+  const [first, second, third] = machines
+  await first.mustRun('./lockkeeper install member --init -- --quota-backend-bytes=3000000')
+  const token = await createToken(first)
+  for (const machine of [second, third]) await machine.mustRun(`./lockkeeper install member ${token}`)
+  await first.copy(join(await buildEtcdTools(), 'etcdctl'), '/usr/bin/etcdctl')
+  await first.mustRun('lockkeeper cert issue admin --out /root/etcd')
+  const etcdctl = '. /root/etcd/etcdctl.env; etcdctl'
+  await first.mustRun(`head -c 500000 /dev/zero | tr '\\0' x > value; while (${etcdctl} put k < value); do :; done`)
+
+  const quota = 'quota-backend-bytes=8589934592'
+  t.match(await first.run(`lockkeeper settings set ${quota}`), { code: 1, output: 'alarm disarm' })
+  t.match(await first.run(`lockkeeper install member --json -- --${quota}`), { output: '"ConfirmationRequired"' })
+  for (const machine of machines) await machine.mustRun(`lockkeeper install member --yes -- --${quota}`)
+  await first.mustRun(`${etcdctl} alarm disarm && lockkeeper settings set ${quota}`)
+  await Promise.all(machines.map(async machine => machine.mustRun('lockkeeper install member --defaults')))
+  t.match(await first.run('lockkeeper doctor'), { code: 0 })
 })
 
 t.test('the installer protects the data from an unintended etcd upgrade', async t => {

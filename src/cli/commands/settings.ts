@@ -20,6 +20,8 @@ import { formatColumns } from '../output/columns.ts'
 
 const RESTART_HINT = 'etcd flags take effect when a member restarts. To restart the members safely, run ' +
   '`lockkeeper install member` on each host.'
+const NO_SPACE_HINT = '. To make room, run `lockkeeper install member --yes -- --quota-backend-bytes=BYTES` on one ' +
+  'host at a time, then `etcdctl alarm disarm`. See "The database is full" in docs/runbooks.md'
 
 interface SettingReport {
   readonly name: SettingName
@@ -85,8 +87,10 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
     return { ...Object.fromEntries(Object.entries(stored).filter(([name]) => !isKnown(name))), ...updated }
   })
   if (!result.ok) {
-    const hint = isOutcomeUnknown(result.failure) ? '. Check `lockkeeper settings show`, or repeat this command' : ''
-    throw new CommandError(`cannot update the settings: ${result.failure.message}${hint}`)
+    const { failure } = result
+    const hint = isOutcomeUnknown(failure) ? '. Check `lockkeeper settings show`, or repeat this command' : ''
+    const remedy = failure.kind === 'no-space' ? NO_SPACE_HINT : hint
+    throw new CommandError(`cannot update the settings: ${failure.message}${remedy}`)
   }
   const { before, after } = result.value
   const changed = SETTING_NAMES.filter(name => before[name] !== after[name])

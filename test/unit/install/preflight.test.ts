@@ -72,3 +72,8 @@ t.test('warns if a restart breaks quorum, and requires consent if waiting would 
   t.match(assess(a, b, dead(voter('lost'))), { requiresConsent: true, message: /lost/ })
   t.equal(assess(a, b, c, voter('d'), dead(voter('lost'))), undefined)
 })
+
+t.test('requires consent to restart a healthy voter without the restart lock', async t => {
+  const cluster = { ok: true, view: view([voter('a'), voter('b'), voter('c')]) } as const
+  t.match(assessRestart(cluster, true), { requiresConsent: true })
+})
