@@ -100,6 +100,18 @@ t.test('the cluster does not depend on the host that bootstrapped it', async t =
   })
 })
 
+t.test('--init is refused on a host that has a stopped member outside the service', async t => {
+  const [first, second] = await boot(t, 2)
+  await first.mustRun('./lockkeeper install member --init')
+  await second.mustRun(`systemd-run --unit=joiner /root/lockkeeper join ${await createToken(first)}`)
+  await until('the joiner is a voter', async () => {
+    return (await readMachineStatus(first)).members.filter(({ role }) => role === 'voter').length === 2
+  })
+  await first.cutPower()
+  await second.mustRun('systemctl stop joiner')
+  t.match(await second.run('./lockkeeper install member --init --json'), { output: '"PreviousClusterFound"' })
+})
+
 t.test('the quota of a full database can be raised without losing quorum', async t => {
   const machines = await boot(t, 3)
   const [first, second, third] = machines

@@ -12,6 +12,7 @@ import { BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, claimRestored
 import type { BootstrapSpec } from '../../member/bootstrap.ts'
 import { readClusterCache } from '../../member/cluster-cache.ts'
 import type { ExtraFlags } from '../../member/config.ts'
+import { listMemberDirs } from '../../member/discovery.ts'
 import { memberFilePath } from '../../member/state-file.ts'
 import { chooseFirstPeerUrl } from '../../member/urls.ts'
 import { createClusterPki } from '../../pki/cluster-pki.ts'
@@ -95,8 +96,12 @@ function warnIfIgnored (given: Settings, current: Settings, { onEvent }: Install
 async function requireNoCluster (dataDir: string, isDirEmpty: boolean): Promise<void> {
   const rejoin = 'To rejoin, create a token on another node and run `lockkeeper install member TOKEN`'
   const isInstalled = await readInstalledSettings('member') !== undefined
+  const { dataDir: serverDir } = SERVICES.server
+  // `lockkeeper join` and `lockkeeper serve` keep their members elsewhere.
+  const otherDirs = listMemberDirs(serverDir).filter(dir => dir !== SERVICES.member.dataDir && dir !== dataDir)
+  const usedDirs = [...isDirEmpty ? [] : [dataDir], ...otherDirs.filter(dir => !canBootstrapIn(dir))]
   const evidence = [
-    !isDirEmpty && `${dataDir} has the data or the state file of a member`,
+    ...usedDirs.map(dir => `${dir} has the data or the state file of a member`),
     isInstalled && 'etcd.service is already installed',
     await entryExists(TOKEN_FILE) && `${TOKEN_FILE} exists`
   ].filter(text => text !== false)
@@ -107,7 +112,6 @@ async function requireNoCluster (dataDir: string, isDirEmpty: boolean): Promise<
       `To bootstrap a new cluster instead, ${uninstall}move those files aside and try again. ` +
       'Do this only if the old cluster is permanently gone')
   }
-  const { dataDir: serverDir } = SERVICES.server
   await withOwnerOf(serverFilePath(serverDir), async () => checkNoPreviousCluster(serverDir, 'install member'))
 }
 
