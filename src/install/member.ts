@@ -42,6 +42,7 @@ import { ensureToken } from './steps/token.ts'
 import { ensureUser } from './steps/user.ts'
 import { applyStep, deferredStep, verifyStep } from './transaction.ts'
 import type { Step } from './transaction.ts'
+import { planServerUninstall } from './uninstall.ts'
 import { readInstalledSettings, renderUnit, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
 import { waitForService, waitUntilRunning } from './wait.ts'
 
@@ -159,14 +160,18 @@ async function asOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> 
   return withOwnerOf(memberFilePath(dataDir), work)
 }
 
-/** Plans the join API if the member has the CA keys of a standalone cluster, or if it is already installed. */
+/** Plans the join API. A standalone node runs it only if it has the CA keys; any other keeps it if it is installed. */
 async function planServerIfWanted (
   server: ServerRequest | undefined, dataDir: string, program: ProgramPlan
 ): Promise<Step[]> {
-  const canServe = await asOwner(dataDir, async () =>
-    (await readMemberFile(dataDir))?.standalone === true && findMemberCas(dataDir) !== undefined)
-  const isWanted = canServe || await readInstalledSettings('server') !== undefined
-  return server !== undefined && isWanted ? planMemberServer(server, program) : []
+  if (server === undefined) return []
+  const isInstalled = await readInstalledSettings('server') !== undefined
+  const isWanted = await asOwner(dataDir, async () => {
+    if ((await readMemberFile(dataDir))?.standalone !== true) return isInstalled
+    return findMemberCas(dataDir) !== undefined || server.flags.pkiDir !== undefined
+  })
+  if (isWanted) return planMemberServer(server, program)
+  return isInstalled ? [...(await planServerUninstall()).steps] : []
 }
 
 async function summarize (dataDir: string, isNewCluster: boolean): Promise<string> {

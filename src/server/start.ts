@@ -16,6 +16,7 @@ import { unavailableFinding } from '../diagnostics/findings.ts'
 import type { Finding } from '../diagnostics/findings.ts'
 import { systemClock } from '../lib/clock.ts'
 import { resolveHost } from '../lib/dns.ts'
+import { LockkeeperError } from '../lib/errors.ts'
 import { formatUrl } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
 import { VERSION } from '../lib/version.ts'
@@ -120,6 +121,11 @@ async function openBackend (context: Omit<StartupContext, 'host' | 'settings'>):
   const local = await openLocalMember(context)
   const { etcd: { endpoint, ...files }, standalone: isStandalone = false } = local.member
   const cas = isStandalone || flags.pkiDir === undefined ? findMemberCas(local.dataDir) : undefined
+  // A generated CA would split the servers into two groups, whose tokens do not work with each other.
+  if (isStandalone && cas === undefined && flags.pkiDir === undefined) {
+    throw new LockkeeperError(`cannot run the join API: the member in ${local.dataDir} does not have the CA keys. ` +
+      'Use another node, or rejoin with a token that grants the keys', { code: 'CaKeysMissing' })
+  }
   const pki = cas === undefined ? await loadServerPki(flags.dataDir, flags.pkiDir, files.ca) : await loadMemberPki(cas)
   const settings = createLiveSettings((await readClusterCache(local.dataDir)).settings, overrides, isStandalone, logger)
   return { access: { endpoints: [endpoint], ...files }, local, isStandalone, pki, settings }

@@ -89,6 +89,15 @@ t.test('the cluster does not depend on the host that bootstrapped it', async t =
     t.match(await third.mustRun('cat /var/lib/etcd/etcd.env'), 'ETCD_MAX_REQUEST_BYTES=2097152')
   })
 
+  await t.test('a node that rejoins without the CA keys stops running the join API', async t => {
+    const keylessToken = await createToken(second, '--no-ca-keys')
+    await fourth.mustRun('systemctl stop etcd; rm -r /var/lib/etcd/*')
+    await fourth.mustRun(`lockkeeper install member ${keylessToken}`)
+    t.not((await fourth.run('systemctl cat lockkeeper')).code, 0)
+    t.match(await fourth.run('lockkeeper install server'), { code: 1, output: 'does not have the CA keys' })
+    await waitUntilHealthy(fourth)
+  })
+
   await t.test('a node that restarts at a new address moves its member and its join API', async t => {
     const address = '10.98.0.42'
     await third.mustRun(`ip address delete ${third.address}/24 dev eth0; ip address add ${address}/24 dev eth0`)
