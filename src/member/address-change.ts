@@ -37,7 +37,11 @@ export async function reconcileAddress (context: JoinContext, member: MemberFile
   }
   const localUrls = registeredUrls.filter(url => isLocalPeerUrl(url, context.extraFlags))
   if (localUrls.includes(member.peerUrl)) return member
-  if (localUrls[0] !== undefined) return { ...member, peerUrl: localUrls[0] }
+  const [peerUrl] = localUrls
+  if (peerUrl !== undefined) {
+    const isOnOldHost = urlHost(member.clientUrl) === urlHost(member.peerUrl)
+    return { ...member, peerUrl, ...isOnOldHost && { clientUrl: replaceHost(member.clientUrl, urlHost(peerUrl)) } }
+  }
   return moveToNewAddress(context, member, registeredUrls[0] ?? member.peerUrl)
 }
 

@@ -107,6 +107,17 @@ t.test('the cluster does not depend on the host that bootstrapped it', async t =
       return (await readMachineStatus(second)).admission.replicas.some(replica => replica.address.includes(address))
     }))
   })
+
+  await t.test('a node starts at an address that an operator has already registered', async t => {
+    await second.copy(join(await buildEtcdTools(), 'etcdctl'), '/usr/bin/etcdctl')
+    const { memberId } = JSON.parse(await third.mustRun('cat /var/lib/etcd/member.json')) as { memberId: string }
+    await second.mustRun('lockkeeper cert issue admin --out /root/etcd && . /root/etcd/etcdctl.env && ' +
+      `etcdctl member update ${memberId} --peer-urls=https://${third.address}:2380`)
+    await third.mustRun('lockkeeper status') // A linearizable read, after which this member has applied the update.
+    await third.mustRun(`ip address flush dev eth0; ip address add ${third.address}/24 dev eth0`)
+    await third.mustRun('systemctl restart etcd')
+    await t.resolves(waitUntilHealthy(second))
+  })
 })
 
 t.test('--init is refused on a host that has a stopped member outside the service', async t => {
