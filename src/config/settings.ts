@@ -154,7 +154,17 @@ function findCompactionConflict (settings: Settings): string | undefined {
  * flags to etcd nor prevent it from starting.
  */
 export function filterSettings (values: Readonly<Record<string, unknown>>): Settings {
-  const entries = Object.entries(values).flatMap(([name, text]): Array<[SettingName, string]> => {
+  const omitted = hasTimingConflict(values) ? ['heartbeat-interval', 'election-timeout'] : []
+  return Object.fromEntries(listValidSettings(values).filter(([name]) => !omitted.includes(name)))
+}
+
+/** Reports whether etcd would reject the election timeout as too short for the heartbeat interval. */
+export function hasTimingConflict (values: Readonly<Record<string, unknown>>): boolean {
+  return findTimingConflict(Object.fromEntries(listValidSettings(values))) !== undefined
+}
+
+function listValidSettings (values: Readonly<Record<string, unknown>>): Array<[SettingName, string]> {
+  return Object.entries(values).flatMap(([name, text]): Array<[SettingName, string]> => {
     try {
       return isSettingName(name) && typeof text === 'string' ? [[name, normalizeSetting(name, text)]] : []
     } catch (error) {
@@ -162,9 +172,6 @@ export function filterSettings (values: Readonly<Record<string, unknown>>): Sett
       throw error
     }
   })
-  const hasConflict = findTimingConflict(Object.fromEntries(entries)) !== undefined
-  const isTiming = (name: SettingName): boolean => name === 'heartbeat-interval' || name === 'election-timeout'
-  return Object.fromEntries(entries.filter(([name]) => !hasConflict || !isTiming(name)))
 }
 
 /** Returns the settings that are etcd flags. */

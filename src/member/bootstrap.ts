@@ -201,7 +201,7 @@ async function createData (
   void child.exited.then(exit => { running.abort(new LockkeeperError(describeExit(exit), { code: 'EtcdExited' })) })
   try {
     const stopped = AbortSignal.any([signal, running.signal])
-    return await withMemberEtcd(member, [endpoint], async etcd => storeSettings(etcd, settings, stopped))
+    return await withMemberEtcd(member.etcd, [endpoint], async etcd => storeSettings(etcd, settings, stopped))
   } finally {
     // A clean shutdown flushes the database, from which the joiner reads the member's identity.
     child.signal('SIGTERM')

@@ -9,7 +9,7 @@ import writeFileAtomic from 'write-file-atomic'
 import type { EtcdResult } from '../admission/ports.ts'
 import { readClusterConfig } from '../admission/state/settings.ts'
 import type { ClusterConfig } from '../admission/state/settings.ts'
-import { filterSettings, pickEtcdSettings, resolveSettings } from '../config/settings.ts'
+import { filterSettings, hasTimingConflict, pickEtcdSettings, resolveSettings } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
 import { ignoreNotFound } from '../lib/errors.ts'
@@ -74,10 +74,18 @@ export async function refreshClusterCache (
   return read
 }
 
-/** Returns the etcd flags that a member takes from its cluster. Cluster settings override inherited flags. */
+/**
+ * Returns the etcd flags that a member takes from its cluster. Cluster settings override inherited flags.
+ * @param overrides the member's own etcd flags. If etcd would reject them in combination with the cluster's timing
+ *   settings, the member keeps the timing with which it last started, and `doctor` reports the drift.
+ */
 export function selectSharedFlags (
-  { standalone = false, inheritedFlags }: Pick<MemberFile, 'standalone' | 'inheritedFlags'>,
-  stored: Readonly<Record<string, unknown>>
+  { standalone = false, inheritedFlags, runningFlags }: Partial<MemberFile>,
+  stored: Readonly<Record<string, unknown>>,
+  overrides: Readonly<Record<string, unknown>> = {}
 ): Settings {
-  return pickEtcdSettings({ ...inheritedFlags, ...resolveSettings(stored, standalone) })
+  const shared = pickEtcdSettings({ ...inheritedFlags, ...resolveSettings(stored, standalone) })
+  if (!hasTimingConflict({ ...shared, ...overrides })) return shared
+  const { 'heartbeat-interval': heartbeat, 'election-timeout': election } = runningFlags ?? shared
+  return pickEtcdSettings({ ...shared, 'heartbeat-interval': heartbeat, 'election-timeout': election })
 }

@@ -11,6 +11,7 @@ import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../c
 import { readCredentials } from '../etcd/client/credentials.ts'
 import { connectEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
+import type { PortTls } from '../etcd/process/flags.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { readFileIfExists } from '../pki/files.ts'
 import { readValidity, renewalTimeMs } from '../pki/validity.ts'
@@ -61,7 +62,7 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
   }
   // A problem with etcd or with the cache must not prevent the renewal, which may be what repairs it.
   const { etcdError, isReported = false } =
-    await withMemberEtcd(member, [member.etcd.endpoint], async etcd => exchange(dataDir, member, etcd))
+    await withMemberEtcd(member.etcd, [member.etcd.endpoint], async etcd => exchange(dataDir, member, etcd))
       .catch((error: unknown): Exchange => ({ etcdError: errorMessage(error) }))
   const { cert: certFile } = memberLeafFiles(dataDir)
   const isManaged = member.etcd.cert === certFile || existsSync(certFile)
@@ -137,11 +138,12 @@ async function readDelayMs (dataDir: string): Promise<number> {
 
 /** Lists the etcd flags that would change if the member restarted now. Empty if the local etcd does not respond. */
 export async function listPendingFlags (member: ActiveMember, { values }: ExtraFlags): Promise<string[]> {
-  const { runningFlags, etcd: { endpoint } } = member
-  const read = await withMemberEtcd(member, [endpoint], async ({ store }) => readClusterConfig(store, ETCD_TIMEOUT_MS))
+  const { runningFlags, etcd: { endpoint, ...tls } } = member
+  const read = await withMemberEtcd(tls, [endpoint], async ({ store }) => readClusterConfig(store, ETCD_TIMEOUT_MS))
     .catch(() => undefined) // The certificate is unreadable. A restart reissues it and fetches the settings.
   if (read?.ok !== true || runningFlags === undefined) return []
-  const flags = { ...selectSharedFlags(member, read.value.settings), ...Object.fromEntries(values) }
+  const overrides = Object.fromEntries(values)
+  const flags = { ...selectSharedFlags(member, read.value.settings, overrides), ...overrides }
   const desired = completeEtcdSettings(pickEtcdSettings(flags))
   return ETCD_SETTING_NAMES.filter(name => desired[name] !== runningFlags[name])
 }
@@ -151,7 +153,7 @@ export async function listPendingFlags (member: ActiveMember, { values }: ExtraF
  * @throws UsageError if the certificate cannot be read
  */
 export async function withMemberEtcd<T> (
-  { etcd: { ca, cert, key } }: ActiveMember, endpoints: readonly string[], action: (etcd: EtcdConnection) => Promise<T>
+  { ca, cert, key }: PortTls, endpoints: readonly string[], action: (etcd: EtcdConnection) => Promise<T>
 ): Promise<T> {
   const etcd = connectEtcd({ endpoints, ...await readCredentials({ ca, cert, key }) })
   try {

@@ -197,6 +197,10 @@ t.test('members of an attached cluster inherit flags that etcd does not expose',
   t.match(environment, /QUOTA_BACKEND_BYTES=8589934592$[^]*HEARTBEAT_INTERVAL=250$[^]*ELECTION_TIMEOUT=2500$/m)
   t.match(environment, `ADVERTISE_CLIENT_URLS=http://${second.address}:2379`)
 
+  await second.mustRun('systemctl stop etcd; cd /var/lib/etcd; rm member.json cluster.json /etc/lockkeeper/token')
+  await second.mustRun('lockkeeper install member')
+  t.match(await second.mustRun('cat /var/lib/etcd/etcd.env'), 'HEARTBEAT_INTERVAL=250', 'also when adopted')
+
   await first.mustRun('lockkeeper settings unset heartbeat-interval election-timeout')
   t.match(await third.mustRun(`./lockkeeper install member ${token}`), /cannot read .*heartbeat-interval/)
   t.match(await first.run('lockkeeper doctor'), { code: 1, output: /different values of --heartbeat-interval/ })

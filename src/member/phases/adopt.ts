@@ -25,6 +25,7 @@ import { moveAsideHint } from '../remediation.ts'
 import type { MemberFile } from '../state-file.ts'
 import { chooseClientUrl } from '../urls.ts'
 import { ensureCertificates } from './certificates.ts'
+import { refreshFromOtherMembers } from './configure.ts'
 
 /**
  * Reconstructs a member's state from its etcd data.
@@ -59,6 +60,9 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   // The port check also fails if the member's previous etcd process is still running.
   await checkEtcdConfig(binary.path, config)
   context.onEvent({ kind: 'adopted', node: stored.name, memberId: stored.id, peerUrl })
+  const standalone = cluster.standalone ?? (await readClusterCache(dataDir)).standalone
+  const tls = { ...config.peerTls, ca: config.clientTls.ca }
+  await refreshFromOtherMembers(dataDir, { ...member, standalone }, tls, stored)
   return inherit(context, member, cluster, cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(config, stored))
 }
 
@@ -66,7 +70,6 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
 async function inherit (
   { dataDir, extraFlags, onEvent }: JoinContext, member: MemberFile, cluster: DryRunBody, etcd: DryRunBody['etcd']
 ): Promise<MemberFile> {
-  // If only the state file was lost, the cache is still there.
   const cache = await readClusterCache(dataDir)
   const standalone = cluster.standalone ?? cache.standalone
   const settings = cluster.settings === undefined ? cache.settings : filterSettings(cluster.settings)

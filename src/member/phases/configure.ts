@@ -1,7 +1,7 @@
 /** The configure phase: builds etcd's final configuration and records that the member is starting. */
 import { completeEtcdSettings, pickEtcdSettings } from '../../config/settings.ts'
 import type { EtcdBinary } from '../../etcd/process/binary.ts'
-import type { MemberTls } from '../../etcd/process/flags.ts'
+import type { MemberTls, PortTls } from '../../etcd/process/flags.ts'
 import { readLocalMember } from '../../etcd/storage/local-member.ts'
 import type { LocalMember } from '../../etcd/storage/local-member.ts'
 import { formatMinorVersion } from '../../etcd/version.ts'
@@ -30,8 +30,9 @@ export async function configureMember (
   const { initialCluster } = membership
   const state = await runner.prepareState(membership.member, binary)
   const stored = await readLocalMember(findEtcdDataDir(dataDir))
-  await refreshFromOtherMembers(dataDir, state, stored)
-  const sharedFlags = selectSharedFlags(state, (await readClusterCache(dataDir)).settings)
+  if (stored !== undefined && isActive(state)) await refreshFromOtherMembers(dataDir, state, state.etcd, stored)
+  const { settings } = await readClusterCache(dataDir)
+  const sharedFlags = selectSharedFlags(state, settings, Object.fromEntries(context.extraFlags.values))
   const config = buildMemberConfig(context, state, tls, { sharedFlags, initialCluster })
 
   const hasNewPeerUrl = stored !== undefined && !stored.peerUrls.includes(config.peerUrl)
@@ -59,16 +60,15 @@ export async function configureMember (
   return { member, config, binary }
 }
 
-/** Fetches any settings that changed since the last sync. Best effort: a member must be able to start on its own. */
-async function refreshFromOtherMembers (
-  dataDir: string, member: MemberFile, stored: LocalMember | undefined
+/** Updates a stopped member's copy of the settings. Best effort: a member must be able to start on its own. */
+export async function refreshFromOtherMembers (
+  dataDir: string, member: MemberFile, tls: PortTls, stored: LocalMember
 ): Promise<void> {
-  if (stored === undefined || !isActive(member)) return
   const { protocol, hostname } = new URL(member.peerUrl)
   const endpoints = stored.otherClientUrls.filter(url => {
     return url.startsWith(protocol) && URL.canParse(url) && (!isLoopback(urlHost(url)) || isLoopback(hostname))
   })
   if (endpoints.length === 0) return
-  await withMemberEtcd(member, endpoints, async etcd => refreshClusterCache(dataDir, member, etcd, PROBE_TIMEOUT_MS))
+  await withMemberEtcd(tls, endpoints, async etcd => refreshClusterCache(dataDir, member, etcd, PROBE_TIMEOUT_MS))
     .catch(() => undefined)
 }
