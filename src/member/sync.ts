@@ -133,7 +133,9 @@ export async function syncPeriodically (
 
 async function readDelayMs (dataDir: string): Promise<number> {
   const text = await readFile(join(dataDir, SCHEDULE_FILE), 'utf8').catch(() => '0')
-  return Number(text) * 1_000 - Date.now()
+  const delayMs = Number(text) * 1_000 - Date.now()
+  // The schedule is rounded up to a second. Any longer delay means that the clock was set back.
+  return delayMs <= SYNC_INTERVAL_MS + 1_000 ? delayMs : 0
 }
 
 /** Lists the etcd flags that would change if the member restarted now. Empty if the local etcd does not respond. */

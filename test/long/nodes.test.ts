@@ -47,6 +47,8 @@ t.test('certificates renew unattended, although most members have no CA keys', a
 
   await t.test('while etcd keeps running', async t => {
     const pids = await Promise.all(machines.map(readEtcdPid))
+    // The schedule looks like this after a host's clock has been set back.
+    await third.mustRun('echo $(($(date +%s) + 7200)) > /var/lib/etcd/next-sync')
     await waitUntilHealthy(third, Math.max(...await waitUntilHealthy(third)) + 60_000)
     t.same(await Promise.all(machines.map(readEtcdPid)), pids)
     t.match(await first.run('lockkeeper health'), { code: 0 })
