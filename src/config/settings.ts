@@ -21,6 +21,8 @@ const HOUR_MS = 3_600_000
 /** etcd refuses to start if the election timeout is longer than this, or shorter than five heartbeats. */
 const MAX_ELECTION_MS = 50_000
 const MIN_HEARTBEATS_PER_ELECTION = 5
+/** Thirty days. A larger number without a unit was probably meant as a number of revisions. */
+const MAX_UNITLESS_RETENTION_HOURS = 720
 
 /** Parses a certificate lifetime. No certificate outlives its CA, which is valid for ten years. */
 export const certificateTtl = duration(60_000, 10 * DEFAULT_CERT_TTL_MS)
@@ -142,11 +144,16 @@ function findTimingConflict (settings: Settings): string | undefined {
     `heartbeat-interval (${heartbeatMs}), or etcd will not start. Set both together`
 }
 
-/** In revision mode, etcd reads a duration as a number of nanoseconds, and then effectively never compacts. */
+/** Checks that the retention has the unit of its mode. etcd accepts either in both modes, and misinterprets it. */
 function findCompactionConflict (settings: Settings): string | undefined {
-  if (settings['auto-compaction-mode'] !== 'revision') return undefined
-  if (/^\d+$/.test(settings['auto-compaction-retention'] ?? '')) return undefined
-  return 'auto-compaction-mode=revision requires auto-compaction-retention to be a number of revisions'
+  const { 'auto-compaction-mode': mode, 'auto-compaction-retention': text = '' } = settings
+  const isNumber = /^\d+$/.test(text)
+  if (mode === 'revision') {
+    return isNumber ? undefined : 'in revision mode, auto-compaction-retention must be a number of revisions'
+  }
+  if (!isNumber || Number(text) <= MAX_UNITLESS_RETENTION_HOURS) return undefined
+  return `in periodic mode, etcd reads auto-compaction-retention=${text} as hours. Specify a duration such as 1h, ` +
+    'or set auto-compaction-mode=revision'
 }
 
 /**

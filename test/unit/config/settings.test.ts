@@ -10,6 +10,7 @@ t.test('rejects settings with which etcd would not start or would never compact'
     [{ 'quota-backend-bytes': '8' }, /number of bytes/],
     [{ 'auto-compaction-retention': '1d' }, /duration/],
     [{ 'auto-compaction-mode': 'revision' }, /number of revisions/],
+    [{ 'auto-compaction-retention': '10000' }, /as hours/],
     [{ 'force-new-cluster': 'true' }, /unknown setting/]
   ] as const) {
     t.throws(() => parseSettings(values), { code: 'InvalidSetting', message })
