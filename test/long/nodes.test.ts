@@ -1,5 +1,4 @@
 /** Tests clusters over time, on systemd hosts. Requires root, systemd, iproute2 and Go. */
-import { join } from 'node:path'
 import t from 'tap'
 import { buildEtcd, buildEtcdTools } from '../support/etcd-releases.ts'
 import type { Teardown } from '../support/etcd.ts'
@@ -111,7 +110,7 @@ t.test('the cluster does not depend on the host that bootstrapped it', async t =
   })
 
   await t.test('a node starts at an address that an operator has already registered', async t => {
-    await second.copy(join(await buildEtcdTools(), 'etcdctl'), '/usr/bin/etcdctl')
+    await second.copy(await buildEtcdTools(), '/usr/bin/etcdctl')
     const { memberId } = JSON.parse(await third.mustRun('cat /var/lib/etcd/member.json')) as { memberId: string }
     await second.mustRun('lockkeeper cert issue admin --out /root/etcd && . /root/etcd/etcdctl.env && ' +
       `etcdctl member update ${memberId} --peer-urls=https://${third.address}:2380`)
@@ -140,7 +139,7 @@ t.test('the quota of a full database can be raised without losing quorum', async
   await first.mustRun('./lockkeeper install member --init -- --quota-backend-bytes=3000000')
   const token = await createToken(first)
   for (const machine of [second, third]) await machine.mustRun(`./lockkeeper install member ${token}`)
-  await first.copy(join(await buildEtcdTools(), 'etcdctl'), '/usr/bin/etcdctl')
+  await first.copy(await buildEtcdTools(), '/usr/bin/etcdctl')
   await first.mustRun('lockkeeper cert issue admin --out /root/etcd')
   const etcdctl = '. /root/etcd/etcdctl.env; etcdctl'
   await first.mustRun(`head -c 500000 /dev/zero | tr '\\0' x > value; while (${etcdctl} put k < value); do :; done`)
