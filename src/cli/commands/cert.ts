@@ -1,4 +1,5 @@
 /** The `lockkeeper cert` command. */
+import { join } from 'node:path'
 import { Command, Option } from 'commander'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
@@ -46,9 +47,10 @@ Examples:
     .action(async (name: string, flags: IssueFlags) => {
       if (!CLIENT_NAME.test(name)) throw new UsageError('invalid name: use 1 to 64 letters, digits or any of _.:@-')
       const { writeClientBundle } = await import('../../pki/client-bundle.ts')
-      // Read the node's state as its owner, but write the files as the invoking user.
       const issuer = await withOwnerOf(findStateFile(flags.dataDir), async () => withClusterAccess(flags, readIssuer))
-      const bundle = await writeClientBundle(flags.out, { ...issuer, name, ttlMs: flags.ttl })
+      // A user who controls the output directory could plant links in it, and redirect root's writes to any file.
+      const bundle = await withOwnerOf(join(flags.out, '.probe'), async () =>
+        writeClientBundle(flags.out, { ...issuer, name, ttlMs: flags.ttl }))
       process.stdout.write(`${formatOutput(bundle, flags.json === true, formatBundle)}\n`)
     })
   for (const option of [configOption(), ...clusterOptions()]) issue.addOption(option)
