@@ -56,9 +56,12 @@ type Context = Omit<StartupContext, 'host' | 'settings'>
  */
 export async function openLocalMember (context: Context): Promise<ServedMember> {
   const { dataDir, memberDir } = context.flags
+  const listDirectories = (): string[] => memberDir === undefined ? listMemberDirs(dataDir) : [memberDir]
+  // Reject another user's member first. Commands run as that user, and fail if root has created the server's directory.
+  await findHostMember(listDirectories())
   await lockServerDir(context)
   const ownDir = serverMemberDir(dataDir)
-  const directories = memberDir === undefined ? listMemberDirs(dataDir) : [memberDir]
+  const directories = listDirectories()
   const found = await findHostMember(directories)
   if (found === undefined || (found.dataDir === ownDir && canBootstrapIn(ownDir))) {
     await bootstrap(context, directories)
