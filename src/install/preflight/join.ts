@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { findEquivalentUrl } from '../../admission/address-aliases.ts'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import { ApiConnectionError } from '../../api/client.ts'
 import { resolveHost } from '../../lib/dns.ts'
 import { hasErrorCode } from '../../lib/errors.ts'
 import { releasePreferredPorts } from '../../lib/free-port.ts'
@@ -52,7 +53,8 @@ export async function checkCanJoin (
     signal.throwIfAborted()
     // The scratch directory may be on another disk. The service checks the real one.
     if (hasErrorCode(error, 'InsufficientDiskSpace')) return false
-    if (!canWait || !(error instanceof JoinError) || !TRANSIENT_CODES.includes(error.code)) throw error
+    const isJoinFailure = error instanceof JoinError || error instanceof ApiConnectionError
+    if (!canWait || !isJoinFailure || !TRANSIENT_CODES.includes(error.code)) throw error
     onEvent({ kind: 'warning', code: error.code, message: `${error.message}. Retrying until --timeout expires` })
   } finally {
     releasePreferredPorts() // Otherwise the service would avoid 2379 and 2380.
