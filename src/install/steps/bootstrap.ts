@@ -5,7 +5,7 @@ import { hostname } from 'node:os'
 import { text } from 'node:stream/consumers'
 import type { Settings } from '../../config/settings.ts'
 import { etcdEnvironment } from '../../etcd/process/spawn.ts'
-import { ERROR_PREFIX, LockkeeperError } from '../../lib/errors.ts'
+import { ERROR_PREFIX, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { releasePreferredPorts } from '../../lib/free-port.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, claimRestoredData } from '../../member/bootstrap.ts'
@@ -48,9 +48,15 @@ interface BootstrapOptions extends InitRequest {
 
 /**
  * Plans to bootstrap a cluster. Returns no steps if this host already has a member, so that `--init` can be rerun.
- * @throws BootstrapRefusedError if there is evidence that this host belongs to an existing cluster
+ * @throws UsageError if there is evidence that this host belongs to an existing cluster
  */
 export async function planBootstrap (options: BootstrapOptions, context: InstallContext): Promise<Step[]> {
+  return planSteps(options, context).catch((cause: unknown) => {
+    throw cause instanceof BootstrapRefusedError ? new UsageError(cause.message, { code: cause.code, cause }) : cause
+  })
+}
+
+async function planSteps (options: BootstrapOptions, context: InstallContext): Promise<Step[]> {
   const { dataDir, settings, existing: { state, stored, packageDir }, etcd } = options
   const asOwner = async <T> (work: () => Promise<T>): Promise<T> => withOwnerOf(memberFilePath(dataDir), work)
   if (state !== undefined && stored !== undefined) {
