@@ -3,6 +3,9 @@ import { join } from 'node:path'
 import { buildExecutable, REPO_ROOT } from '../../support/executable.ts'
 import type { Machine } from '../../support/machines.ts'
 
+/** The services of a node in a standalone cluster, as arguments for systemctl. */
+export const SERVICES = 'etcd lockkeeper lockkeeper-sync'
+
 interface OutputEvent {
   readonly kind: string
   readonly phase?: string
@@ -68,14 +71,16 @@ END`)
 
 /**
  * Describes everything that the installer may change: files with their owners, modes and checksums, accounts, and
- * services. The files within etcd's `member` directory are omitted, because a running etcd rewrites them.
+ * services. The files within etcd's `member` directory are omitted, because a running etcd rewrites them. So are the
+ * time of the next sync and the order of the cached server list, which change whenever the member syncs.
  */
 export async function snapshotHost (machine: Machine): Promise<string> {
   return machine.mustRun(`
     find /etc/systemd/system /etc/lockkeeper /usr/local/bin /var/lib/etcd* /var/lib/lockkeeper* /srv \\
-      -path '*/member/*/*' -prune -o -printf '%p %y %U:%G %m %l\\n' -type f -exec cksum {} + 2> /dev/null | sort
+      -path '*/member/*/*' -prune -o -printf '%p %y %U:%G %m %l\\n' -type f ! -name next-sync \\
+      \\( -name cluster.json -exec sed 's/,$//' {} \\; -o -exec cksum {} + \\) 2> /dev/null | sort
     cksum /etc/passwd /etc/group
-    systemctl show --property=Id,LoadState,ActiveState,UnitFileState,NeedDaemonReload etcd lockkeeper k0scontroller`)
+    systemctl show --property=Id,LoadState,ActiveState,UnitFileState,NeedDaemonReload ${SERVICES} k0scontroller`)
 }
 
 /** Creates a join token on a server. */

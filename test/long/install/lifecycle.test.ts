@@ -1,10 +1,13 @@
 /** Tests `lockkeeper install` on hosts without Node or npm. Requires root, systemd and iproute2. */
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
-import { bootMachines, copyBinaries, countVoters, waitForVoters } from '../../support/machines.ts'
+import { bootMachines, copyBinaries, countVoters, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
-import { createToken, install, snapshotHost } from './helpers.ts'
+import { createToken, install, SERVICES, snapshotHost } from './helpers.ts'
+
+const ALL_ACTIVE = 'active\nactive\nactive\n'
+const SERVER_PID = 'systemctl show --property=MainPID lockkeeper'
 
 t.before(buildExecutable)
 
@@ -12,9 +15,45 @@ t.test('on a three-host cluster', async t => {
   const [first, second, third] = await bootMachines(t, 3) as [Machine, Machine, Machine]
   for (const machine of [first, second, third]) await copyBinaries(machine)
 
-  await t.test('install server starts a healthy service', async t => {
-    t.match(await first.mustRun('umask 077; ./lockkeeper install server --max-members=3'), /enable lockkeeper\.service/)
+  await t.test('install server refuses a host without a member', async t => {
+    const before = await snapshotHost(first)
+    t.match(await install(first, 'server'), { code: 2, last: { code: 'MemberNotFound', message: /--init/ } })
+    t.equal(await snapshotHost(first), before)
+  })
+
+  await t.test('install does not replace /dev/null when a unit is masked', async t => {
+    for (const service of SERVICES.split(' ')) {
+      await first.mustRun(`ln -s /dev/null /etc/systemd/system/${service}.service`)
+      t.match(await first.run('./lockkeeper install member --init'), { code: 2, output: /masked/ }, service)
+      t.match(await first.mustRun('ls -l /dev/null'), /^c/)
+      await first.mustRun(`rm /etc/systemd/system/${service}.service`)
+    }
+  })
+
+  await t.test('install member --init starts a healthy node with the given cluster settings', async t => {
+    const output = await first.mustRun('umask 077; ./lockkeeper install member --init --max-members=3')
+    t.match(output, /enable lockkeeper\.service/)
+    t.equal(await first.mustRun(`systemctl is-active ${SERVICES}`), ALL_ACTIVE)
     t.equal(await first.mustRun('lockkeeper health'), 'ok\n')
+    t.equal((await readMachineStatus(first)).admission.policy.maxMembers, 3)
+  })
+
+  await t.test('no unit contains --init or a cluster setting', async t => {
+    t.notMatch(await first.mustRun(`systemctl cat ${SERVICES}`), /--init|LOCKKEEPER_INIT|--max-members/)
+  })
+
+  await t.test('repeating --init changes nothing', async t => {
+    const snapshot = async (): Promise<string> =>
+      await snapshotHost(first) + await first.mustRun(`systemctl show --property=InvocationID ${SERVICES}`)
+    // Otherwise a periodic sync could add the new server to the member's cache between the snapshots.
+    await first.mustRun('lockkeeper member sync')
+    const before = await snapshot()
+    t.match(await install(first, 'member --init --max-members=3'), { code: 0, last: { changed: false } })
+    t.match(await install(first, 'member --init --max-members=5'), {
+      code: 0, output: /OptionIgnored/, last: { changed: false }
+    })
+    t.equal(await snapshot(), before)
+    t.equal((await readMachineStatus(first)).admission.policy.maxMembers, 3)
   })
 
   await t.test('install member returns once the member is a voter, and does not expose the token', async t => {
@@ -27,22 +66,32 @@ t.test('on a three-host cluster', async t => {
     t.notOk((await second.mustRun('cat /etc/systemd/system/etcd.service; ps aux')).includes(token.slice(0, 30)))
   })
 
+  await t.test('a member with the CA keys also runs the join API', async t => {
+    for (const machine of [second, third]) {
+      t.equal(await machine.mustRun(`systemctl is-active ${SERVICES}`), ALL_ACTIVE)
+      t.equal(await machine.mustRun('lockkeeper health'), 'ok\n')
+    }
+  })
+
   await t.test('a member restarts after a power failure', async t => {
     await second.reboot()
-    await until('etcd.service is active', async () => (await second.run('systemctl is-active etcd')).code === 0)
+    await until('all services are active', async () =>
+      await second.mustRun(`systemctl is-active ${SERVICES}`) === ALL_ACTIVE)
     await t.resolves(waitForVoters(first, 3))
   })
 
   await t.test('reinstalling a member to upgrade Lockkeeper does not restart etcd', async t => {
     const etcdPid = await second.mustRun('pidof etcd')
+    const serverPid = await second.mustRun(SERVER_PID)
     await second.mustRun('echo new-version >> lockkeeper; umask 077; ./lockkeeper install member')
     t.equal(await second.mustRun('pidof etcd'), etcdPid)
+    t.not(await second.mustRun(SERVER_PID), serverPid, 'the join API runs the new build')
     t.equal((await second.run('cmp lockkeeper /usr/local/bin/lockkeeper && systemctl restart etcd')).code, 0)
   })
 
   await t.test('reinstalling repairs drift, and then has nothing to change', async t => {
     const before = await snapshotHost(second)
-    await second.mustRun('systemctl disable --now etcd; chmod 700 /usr/local/bin/lockkeeper; ' +
+    await second.mustRun(`systemctl disable --now ${SERVICES}; chmod 700 /usr/local/bin/lockkeeper; ` +
       'chown -R root: /etc/lockkeeper /var/lib/etcd; sed -i /^Restart=/d /etc/systemd/system/etcd.service')
     t.match(await install(second, 'member'), { code: 0, last: { changed: true } })
     await second.mustRun('chmod 755 /var/lib/etcd; ./lockkeeper install member')
@@ -52,18 +101,24 @@ t.test('on a three-host cluster', async t => {
 
   await t.test('a restart that would break quorum needs --yes while another voter is down', async t => {
     await third.mustRun('systemctl stop etcd')
-    for (const [machine, args] of [[first, 'server --hold=1s'], [second, 'member -- --metrics=extensive']] as const) {
+    for (const machine of [first, second]) {
       const etcdPid = await machine.mustRun('pidof etcd')
-      t.match(await install(machine, args), { code: 2, output: /QuorumAtRisk/, last: { code: 'ConfirmationRequired' } })
+      t.match(await install(machine, 'member -- --metrics=extensive'), {
+        code: 2, output: /QuorumAtRisk/, last: { code: 'ConfirmationRequired' }
+      })
       t.equal(await machine.mustRun('pidof etcd'), etcdPid)
     }
+    t.match(await install(first, 'server --hold=1s'), { code: 0 }, 'restarting the join API needs no confirmation')
     t.match(await install(second, 'member --yes -- --metrics=extensive'), { code: 0 })
     await third.mustRun('./lockkeeper install member')
   })
 
   await t.test('reinstalling a server preserves its options unless new ones are given', async t => {
-    t.match(await first.mustRun('./lockkeeper install server'), /--max-members=3.*up to date/s)
+    t.match(await first.mustRun('./lockkeeper install server'), /--hold=1s.*up to date/s)
+    t.match(await install(first, 'member'), { code: 0, last: { changed: false } })
+    const etcdPid = await first.mustRun('pidof etcd')
     await first.mustRun('./lockkeeper install server --hold=5s')
+    t.equal(await first.mustRun('pidof etcd'), etcdPid, 'etcd is not restarted')
     const commandLines = await first.mustRun('ps -C lockkeeper,MainThread -o args')
     t.match(commandLines, /^\/usr\/local\/bin\/lockkeeper serve --hold=5s$/m)
   })
@@ -86,14 +141,16 @@ t.test('on a three-host cluster', async t => {
     await second.mustRun('mv member.json /var/lib/etcd')
   })
 
-  await t.test('an explicit etcd binary is recorded even if it is on the PATH', async t => {
-    const result = await install(second, 'member --dry-run', 'LOCKKEEPER_ETCD_BINARY=/usr/bin/etcd')
+  await t.test('the etcd binary is recorded even if it is on the PATH, and an explicit one replaces it', async t => {
+    t.match(await second.mustRun('systemctl cat etcd'), 'LOCKKEEPER_ETCD_BINARY=/usr/bin/etcd')
+    const result = await install(second, 'member --dry-run', 'cp /usr/bin/etcd /opt; LOCKKEEPER_ETCD_BINARY=/opt/etcd')
     t.match(result, { last: { changed: true } })
   })
 
   await t.test('preflight rejects invalid options', async t => {
     t.match(await install(second, 'member -- --snapshot-cuont=5'), { last: { code: 'EtcdFlagInvalid' } })
     t.match(await install(second, 'member --name=other'), { code: 2, last: { code: 'IdentityMismatch' } })
+    t.match(await second.run('./lockkeeper install member --max-members=5'), { code: 2, output: /requires --init/ })
     t.match(await second.run('./lockkeeper install member --cert-dir=/nowhere'), { code: 2, output: /\/nowhere/ })
     t.match(await first.run('./lockkeeper install server --etcd-ca=/no'), { code: 2, output: /--etcd-endpoints/ })
     t.equal(await first.mustRun('lockkeeper health'), 'ok\n')
@@ -103,13 +160,6 @@ t.test('on a three-host cluster', async t => {
     t.match(await first.run('LOCKKEEPER_HOLD=1s ./lockkeeper install server'), { code: 2, output: /LOCKKEEPER_HOLD/ })
   })
 
-  await t.test('install does not replace /dev/null when the unit is masked', async t => {
-    await first.mustRun('ln -s /dev/null /etc/systemd/system/etcd.service')
-    t.match(await first.run('./lockkeeper install member'), { code: 2, output: /masked/ })
-    t.match(await first.mustRun('ls -l /dev/null'), /^c/)
-    await first.mustRun('rm /etc/systemd/system/etcd.service')
-  })
-
   await t.test('uninstall member does not stop a voter whose state file is missing', async t => {
     await third.mustRun('rm /var/lib/etcd/member.json')
     t.match(await third.run('lockkeeper uninstall member --json'), { code: 2, output: /DataUnidentified/ })
@@ -117,11 +167,13 @@ t.test('on a three-host cluster', async t => {
     t.match(await install(third, 'member'), { code: 0 }, 'the suggested command recreates the file')
   })
 
-  await t.test('uninstall member leaves the cluster and preserves the data', async t => {
+  await t.test('uninstall member leaves the cluster, removes all services, and preserves the data', async t => {
     t.match(await third.mustRun('lockkeeper uninstall member'), /left the cluster.*\/var\/lib\/etcd/s)
     t.match(await third.run('ls /var/lib/etcd/etcd/member; which lockkeeper; systemctl cat etcd'), {
       code: 1, output: /^snap\nwal\nNo files found for etcd/
     })
+    t.equal(await third.mustRun('find /etc/systemd/system -name "etcd*" -o -name "lockkeeper*"'), '')
+    t.equal((await third.run(`systemctl is-active ${SERVICES}`)).output, 'inactive\ninactive\ninactive\n')
     t.equal(await countVoters(first), 2)
   })
 
@@ -133,8 +185,11 @@ t.test('on a three-host cluster', async t => {
     t.match(await install(third, `member ${option} ${token}`), { code: 0, output: /member\.aside-/ })
   })
 
-  await t.test('uninstall server requires confirmation to stop the embedded etcd', async t => {
-    t.match(await first.run('lockkeeper uninstall server'), { code: 2, output: /etcd member.*--yes/s })
-    t.match(await first.mustRun('lockkeeper uninstall server --yes'), '/var/lib/lockkeeper')
+  await t.test('uninstall server leaves the member running', async t => {
+    const etcdPid = await first.mustRun('pidof etcd')
+    t.match(await first.mustRun('lockkeeper uninstall server'), '/var/lib/lockkeeper')
+    t.equal((await first.run(`systemctl is-active ${SERVICES}`)).output, 'active\ninactive\nactive\n')
+    t.equal(await first.mustRun('pidof etcd'), etcdPid)
+    t.equal(await countVoters(first), 3)
   })
 })

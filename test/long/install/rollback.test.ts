@@ -8,10 +8,16 @@ import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
 import { buildRelease, createToken, install, installWithFault, snapshotHost, writeDropIn } from './helpers.ts'
 
+/** This step plans further steps when it runs, so a dry run cannot list them. */
+const JOIN_API_STEP = 'set up the join API, if this node serves it'
+
 t.before(buildRelease)
 
-/** Fails the first step, then the second, and so on, until no step is left to fail and the install succeeds. */
-async function failEachStep (t: Test, machine: Machine, args: string, probe = async () => ''): Promise<void> {
+/**
+ * Fails the first step, then the second, and so on, until no step is left to fail and the install succeeds.
+ * @returns the descriptions of the steps that were failed, one per line
+ */
+async function failEachStep (t: Test, machine: Machine, args: string, probe = async () => ''): Promise<string> {
   const snapshot = async (): Promise<string> => await snapshotHost(machine) + await probe()
   const before = await snapshot()
   const planned = (await install(machine, args.replace(/^\w+/, '$& --dry-run'))).events
@@ -21,9 +27,11 @@ async function failEachStep (t: Test, machine: Machine, args: string, probe = as
     const { code, output, events, last } = await installWithFault(machine, args, step)
     if (!output.includes('injected fault')) {
       t.equal(code, 0, 'the install succeeds without a fault', { output })
-      t.same(events.filter(({ phase }) => phase === 'apply').map(({ message }) => message), planned)
-      t.ok(step > planned.length, 'every change and the verification have failed once')
-      return
+      const steps = events.filter(({ phase }) => phase === 'apply' || phase === 'verify')
+      const applied = steps.filter(({ phase }) => phase === 'apply').map(({ message }) => message)
+      t.same(planned.at(-1) === JOIN_API_STEP ? applied.slice(0, planned.length) : applied, planned)
+      t.ok(step > applied.length, 'every change and the verification have failed once')
+      return steps.slice(0, step).map(({ message }) => message).join('\n')
     }
     t.match({ code, last }, { code: 1, last: { code: /^Failed$/ } })
     t.equal(await snapshot(), before, last?.message.split('\n')[0] ?? output)
@@ -42,16 +50,25 @@ t.test('in a standalone cluster', async t => {
     t.same([await snapshotHost(machine), await listMembers()], before)
   }
 
-  await t.test('a server that crashes after bootstrapping is removed', async t => {
+  await t.test('a new cluster is discarded if its join API crashes', async t => {
     await writeDropIn(first, 'lockkeeper',
       'ExecStartPost=/bin/sh -c "until test -e /var/lib/lockkeeper/server.json; do sleep 0.1; done; exit 1"')
     const before = await snapshotHost(first)
-    t.match(await install(first, 'server'), { code: 1, last: { code: 'ServiceFailed' } })
+    t.match(await install(first, 'member --init'), {
+      code: 1, last: { code: 'ServiceFailed', message: /lockkeeper\.service exited/ }
+    })
     t.equal(await snapshotHost(first), before)
     await writeDropIn(first, 'lockkeeper', '')
   })
 
+  await t.test('a bootstrap is rolled back after a failure at any step', async t => {
+    const failed = await failEachStep(t, first, 'member --init --data-dir=/srv/data/etcd')
+    t.match(failed, /^bootstrap a cluster.*^start etcd\.service.*^set up the join API.*^confirm that the join API/ms)
+  })
+
   await t.test('a new server is rolled back after a failure at any step', async t => {
+    // The sync caches the server's URL now, so that a periodic sync cannot add it between the snapshots.
+    await first.mustRun('lockkeeper member sync && lockkeeper uninstall server && rm -r /var/lib/lockkeeper')
     await failEachStep(t, first, 'server --data-dir=/srv/data/lockkeeper')
   })
   const token = await createToken(first)

@@ -2,7 +2,7 @@
 import t from 'tap'
 import { bootMachines, copyBinaries, countVoters, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
-import { buildRelease, createToken, install, installWithFault, snapshotHost, writeDropIn } from './helpers.ts'
+import { buildRelease, createToken, install, installWithFault, SERVICES, snapshotHost, writeDropIn } from './helpers.ts'
 
 t.before(buildRelease)
 
@@ -28,8 +28,9 @@ t.test('in a standalone cluster', async t => {
   const machines = await bootMachines(t, 4) as [Machine, Machine, Machine, Machine]
   const [first, second, third, other] = machines
   for (const machine of machines) await copyBinaries(machine)
-  await first.mustRun('./lockkeeper install server')
+  await first.mustRun('./lockkeeper install member --init')
   const token = await createToken(first)
+  const keylessToken = await createToken(first, '--no-ca-keys')
 
   await t.test('preflight rejects a leftover drop-in', async t => {
     await writeDropIn(second, 'etcd', 'Environment=ETCD_CONFIG_FILE=/etc/etcd.yml')
@@ -40,8 +41,13 @@ t.test('in a standalone cluster', async t => {
   await t.test('a symlinked data directory works once its target exists', async t => {
     await second.mustRun('ln -s /srv/etcd /var/lib/etcd')
     t.match(await install(second, `member ${token}`), { code: 2, last: { code: 'DataDirUnusable' } })
-    t.match(await install(second, `member ${token}`, 'mkdir /srv/etcd;'), { code: 0 })
+    t.match(await install(second, `member ${keylessToken}`, 'mkdir /srv/etcd;'), { code: 0 })
     t.match(await second.mustRun('ls /srv/etcd/etcd/member'), 'wal')
+  })
+
+  await t.test('a member without the CA keys runs the sync service, but no join API', async t => {
+    t.equal((await second.run(`systemctl is-active ${SERVICES}`)).output, 'active\ninactive\nactive\n')
+    t.equal(await second.mustRun('find /etc/systemd/system -name lockkeeper.service'), '')
   })
 
   await t.test('--data-dir rejects directories that the service must not own or cannot use', async t => {
@@ -72,8 +78,9 @@ t.test('in a standalone cluster', async t => {
     t.match(await third.mustRun('readlink /var/lib/etcd'), '/srv/disk/etcd')
   })
 
-  await t.test('a server finds the relocated member instead of bootstrapping', async t => {
-    await third.mustRun('./lockkeeper install server')
+  await t.test('a new server finds the relocated member', async t => {
+    await third.mustRun('./lockkeeper uninstall server && rm -r /var/lib/lockkeeper && ./lockkeeper install server')
+    t.equal(await third.mustRun('lockkeeper health'), 'ok\n')
     t.equal(await countVoters(third), 3)
   })
 
@@ -98,33 +105,46 @@ t.test('in a standalone cluster', async t => {
   })
 
   await t.test('a rollback keeps the data of a disk that is mounted during the install', async t => {
-    await other.mustRun('mkdir /srv/disk; echo data > /srv/disk/member.json')
-    for (const [service, args] of [['lockkeeper', 'server'], ['etcd', `member ${token}`]] as const) {
-      const mount = `mount --bind /srv/disk /var/lib/${service}`
-      await writeDropIn(other, service, 'ExecCondition=/bin/sleep infinity')
+    await third.mustRun('./lockkeeper uninstall server && rm -r /var/lib/lockkeeper')
+    const cases = [[third, 'lockkeeper', 'server'], [other, 'etcd', `member ${token}`]] as const
+    for (const [machine, service, args] of cases) {
+      await machine.mustRun('mkdir /srv/late; echo data > /srv/late/member.json')
+      const mount = `mount --bind /srv/late /var/lib/${service}`
+      await writeDropIn(machine, service, 'ExecCondition=/bin/sleep infinity')
       const fault = `require('child_process').execSync('${mount}'); throw new Error()`
-      t.match(await installWithFault(other, args, 'confirm', fault), { last: { code: 'RollbackIncomplete' } })
-      t.equal(await other.mustRun('cat /srv/disk/member.json'), 'data\n')
-      await other.mustRun(`systemctl stop ${service}; umount /var/lib/${service}`)
-      await other.mustRun(`rm -r /etc/systemd/system/${service}.*; systemctl daemon-reload`)
+      t.match(await installWithFault(machine, args, 'confirm', fault), { last: { code: 'RollbackIncomplete' } })
+      t.equal(await machine.mustRun('cat /srv/late/member.json'), 'data\n')
+      await machine.mustRun(`systemctl stop ${service}; umount /var/lib/${service}`)
+      await machine.mustRun(`rm -r /etc/systemd/system/${service}.*; systemctl daemon-reload`)
     }
   })
 
+  await t.test('--init refuses a host that has tried to join a cluster', async t => {
+    t.match(await install(other, 'member --init'), { code: 2, last: { code: 'PreviousClusterFound' } })
+    await other.mustRun('rm /etc/lockkeeper/token')
+  })
+
   await t.test('preflight rejects a data directory whose disk is not mounted', async t => {
-    await other.mustRun('(echo [Mount]; echo What=/dev/sdz; echo Where=/data) > /etc/systemd/system/data.mount')
-    t.match(await install(other, 'server --data-dir=/data/lockkeeper'), { code: 2, last: { message: /not mounted/ } })
+    for (const [machine, args] of [[first, 'server'], [other, 'member --init']] as const) {
+      await machine.mustRun('(echo [Mount]; echo What=/dev/sdz; echo Where=/data) > /etc/systemd/system/data.mount')
+      t.match(await install(machine, `${args} --data-dir=/data/new`), { code: 2, last: { message: /not mounted/ } })
+    }
   })
 
   await t.test('a member rejects a token for another cluster', async t => {
-    await other.mustRun('./lockkeeper install server')
+    await other.mustRun('./lockkeeper install member --init')
     t.match(await install(second, `member ${await createToken(other)}`), { code: 2, last: { code: 'DataForeign' } })
-    t.match(await install(second, `member ${token}`), { code: 0, last: { changed: false } })
+    t.match(await install(second, `member ${keylessToken}`), { code: 0, last: { changed: false } })
   })
 
-  await t.test('a rerun does not bootstrap a cluster after the server\'s data was moved', async t => {
-    await other.mustRun('systemctl stop lockkeeper; mkdir /srv/moved; mv /var/lib/lockkeeper/* /srv/moved')
-    t.match(await install(other, 'server'), { code: 2, last: { code: 'PreviousClusterFound' } })
-    t.match(await install(other, 'server --data-dir=/srv/moved'), { code: 0 })
+  await t.test('a rerun does not bootstrap a cluster after the data directory was emptied', async t => {
+    await other.mustRun(`systemctl stop ${SERVICES}; mkdir /srv/moved; mv /var/lib/etcd/* /srv/moved`)
+    const before = await snapshotHost(other)
+    t.match(await install(other, 'member --init'), { code: 2, last: { code: 'PreviousClusterFound' } })
+    t.match(await install(other, 'member'), { code: 2, last: { code: 'TokenMissing' } })
+    t.match(await install(other, 'server'), { code: 2, last: { code: 'MemberNotFound' } })
+    t.equal(await snapshotHost(other), before)
+    t.match(await install(other, 'member --data-dir=/srv/moved'), { code: 0 })
   })
 
   await t.test('--move-aside does not abandon a running voter', async t => {
@@ -153,8 +173,8 @@ t.test('in a cluster that runs Debian\'s package', async t => {
   const listIds = async (): Promise<string[]> => (await readMachineStatus(first)).members.map(({ id }) => id).sort()
   const ids = await listIds()
 
-  await t.test('options that would make an attached server bootstrap are rejected in preflight', async t => {
-    t.match(await install(first, 'server --max-members=5'), { code: 2, last: { message: /refusing to bootstrap/ } })
+  await t.test('options that would detach a server from its etcd are rejected in preflight', async t => {
+    t.match(await install(first, 'server --max-members=5'), { code: 2, last: { code: 'MemberNotFound' } })
   })
 
   await t.test('unreadable keys are reported while the old service is still running', async t => {
