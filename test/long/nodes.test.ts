@@ -71,7 +71,7 @@ t.test('the cluster does not depend on the host that bootstrapped it', async t =
 
   await t.test('--init is refused after that host has lost everything', async t => {
     await first.mustRun('./lockkeeper uninstall member --force; rm -r /var/lib/etcd /var/lib/lockkeeper')
-    t.match(await first.run('./lockkeeper install member --init --json'), { code: 1, output: '"ExistingCluster"' })
+    t.match(await first.run('./lockkeeper install member --init --json'), { code: 2, output: '"ExistingCluster"' })
   })
 
   await t.test('its token admits a replacement, which has the same settings', async t => {
