@@ -6,6 +6,7 @@ import type { Machine } from '../support/machines.ts'
 
 const SERVER_FILE = '/var/lib/lockkeeper/server.json'
 const MEMBER_FILE = '/var/lib/etcd/member.json'
+const CA_KEY = '/var/lib/etcd/pki/ca.key'
 
 buildExecutable()
 
@@ -20,8 +21,8 @@ t.test('on an installed cluster', async t => {
     // The file is group-readable to detect a privilege drop that retains root's group.
     await machine.mustRun('echo SECRET=of-root > /etc/secret; chmod 640 /etc/secret')
   }
-  await server.mustRun('./lockkeeper install server')
-  await member.mustRun(`./lockkeeper install member ${await server.mustRun('lockkeeper token create')}`)
+  await server.mustRun('./lockkeeper install member --init')
+  await member.mustRun(`./lockkeeper install member ${await server.mustRun('lockkeeper token create --no-ca-keys')}`)
   await waitForVoters(server, 2)
   const state = JSON.parse(await server.mustRun(`cat ${SERVER_FILE}`)) as { etcd: object }
   t.afterEach(async () => writeJson(server, SERVER_FILE, state))
@@ -47,6 +48,40 @@ t.test('on an installed cluster', async t => {
     for (const command of ['token create', 'status', 'doctor', 'member list', 'pause --yes', 'resume']) {
       t.match((await server.run(`lockkeeper ${command}`)).output, /EACCES.*secret.*as user lockkeeper/, command)
     }
+  })
+
+  await t.test('cert issue does not read a symlinked CA key as root', async t => {
+    await server.mustRun(`install -m 640 ${CA_KEY} /etc/ca.key; mv ${CA_KEY} /root; ln -s /etc/ca.key ${CA_KEY}`)
+    t.match(await server.run('lockkeeper cert issue admin --out=/root/client'), { code: 1, output: /EACCES.*ca\.key/ })
+    t.equal((await server.run('test -e /root/client')).code, 1)
+    await server.mustRun(`mv /root/ca.key ${CA_KEY}; lockkeeper cert issue admin --out=/root/client`)
+    t.equal(await server.mustRun('stat -c "%U:%G %a" /root/client/client.key'), 'root:root 600\n')
+  })
+
+  await t.test('cert issue does not write through links in a directory of the service user', async t => {
+    await server.mustRun('install -d -o lockkeeper /srv/client; mkdir /etc/target; echo intact > /etc/target/file; ' +
+      'ln -s /etc/target/file /srv/client/etcdctl.env; ln -s /etc/target /srv/client/link')
+    for (const out of ['/srv/client', '/srv/client/link']) {
+      t.match(await server.run(`lockkeeper cert issue admin --out=${out}`), { code: 1, output: /EACCES/ }, out)
+    }
+    t.equal(await server.mustRun('ls /etc/target; cat /etc/target/file'), 'file\nintact\n')
+  })
+
+  await t.test('member sync does not write through links as root', async t => {
+    await server.mustRun('systemctl stop lockkeeper-sync; echo intact > /etc/target.txt')
+    // A failure to write the schedule is ignored. The target is not a valid key, so the sync tries to replace it.
+    const cases = [['next-sync', 0, /is valid/], ['cluster.json', 1, /EACCES/], ['pki/etcd.key', 1, /EACCES/]] as const
+    for (const [file, code, output] of cases) {
+      const path = `/var/lib/etcd/${file}`
+      await server.mustRun(`mv ${path} /root/saved; ln -s /etc/target.txt ${path}`)
+      for (const options of ['', '--data-dir=/var/lib/etcd']) {
+        t.match(await server.run(`lockkeeper member sync ${options}`), { code, output })
+        t.equal(await server.mustRun('cat /etc/target.txt'), 'intact\n', `${file} ${options}`)
+      }
+      await server.mustRun(`mv /root/saved ${path}`)
+    }
+    await server.mustRun('lockkeeper member sync && systemctl start lockkeeper-sync')
+    t.equal(await server.mustRun('find /var/lib/etcd ! -user lockkeeper'), '')
   })
 
   await t.test('install does not chown a hard-linked file to the service user', async t => {
@@ -90,7 +125,7 @@ t.test('on an installed cluster', async t => {
   })
 
   await t.test('serve does not write through a symlinked directory', async t => {
-    await server.mustRun('mkdir /srv/state /etc/victim; ln -s /etc/victim /srv/state/pki; chown -h 4242 /srv/state')
+    await server.mustRun('mkdir /srv/state /etc/victim; ln -s /etc/victim /srv/state/member; chown 4242 /srv/state')
     const { output } = await server.run('timeout 20 lockkeeper serve --data-dir=/srv/state --listen=127.0.0.1:0')
     t.match(output, /EACCES.*as user 4242/)
     t.equal(await server.mustRun('ls /etc/victim'), '')
@@ -98,6 +133,7 @@ t.test('on an installed cluster', async t => {
 
   await t.test('serve, run as root, refuses a member directory owned by the service user', async t => {
     t.match(await member.run('timeout 20 lockkeeper serve'), { code: 1, output: /another user controls/ })
+    t.match(await member.run('lockkeeper status'), { code: 0 }, 'the refusal leaves nothing that breaks other commands')
   })
 
   await t.test('systemd does not read a symlinked etcd.env as root', async t => {
@@ -115,9 +151,12 @@ t.test('on an installed cluster', async t => {
   await t.test('a symlinked member.json is not followed as root', async t => {
     await member.mustRun(`cp ${MEMBER_FILE} /etc/member.json; mv ${MEMBER_FILE} /root`)
     await member.mustRun(`ln -s /etc/member.json ${MEMBER_FILE}`)
-    for (const command of ['leave --data-dir=/var/lib/etcd', 'join --data-dir=/var/lib/etcd', 'uninstall member']) {
+    const commands = ['leave', 'join', 'member sync'].map(name => `${name} --data-dir=/var/lib/etcd`)
+    for (const command of [...commands, 'member sync', 'uninstall member']) {
       t.match((await member.run(`lockkeeper ${command}`)).output, /EACCES.*member\.json/, command)
     }
+    // Commands that search for the local member skip a state file that they cannot read.
+    t.match(await member.run('lockkeeper cert issue admin --out=/root/client'), { code: 1, output: /or member found/ })
     t.equal((await member.run('cmp /etc/member.json /root/member.json')).code, 0)
     await member.mustRun(`mv /root/member.json ${MEMBER_FILE}`)
   })
