@@ -82,7 +82,8 @@ const FAULTS = {
 interface Testbed {
   readonly servers: readonly Machine[]
   readonly joiners: readonly Machine[]
-  readonly token: string
+  /** A token that grants the CA keys, and one that does not. Joiners alternate between them. */
+  readonly tokens: readonly [string, string]
 }
 
 t.before(buildExecutable)
@@ -91,7 +92,7 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
   t.test(`CHAOS_SEED=${seed}: all surviving hosts converge on a single cluster`, async t => {
     const random = createRandom(seed)
     const testbed = await createTestbed(t, 2 + random(3))
-    const { servers, joiners, token } = testbed
+    const { servers, joiners, tokens } = testbed
     const [first, second] = servers as [Machine, Machine]
     const hosts = [...servers, ...joiners]
     t.teardown(async () => { if (!t.passing()) await dumpDiagnostics(seed, hosts) })
@@ -100,8 +101,9 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
     for (const [host, faults] of plan) {
       t.comment(`${servers.includes(host) ? 'server' : 'joiner'} ${host.name}: ${faults.map(formatFault).join(', ')}`)
     }
-    const install = `./lockkeeper install member ${token}`
-    const installs = new Map(joiners.map(host => [host, host.run(install)]))
+    const install = async (host: Machine): ReturnType<Machine['run']> =>
+      host.run(`./lockkeeper install member ${tokens[joiners.indexOf(host) % 2 === 0 ? 0 : 1]}`)
+    const installs = new Map(joiners.map(host => [host, install(host)]))
     for (const host of joiners) {
       await until(`etcd.service is enabled on ${host.name}`, async () => host.mustRun('systemctl is-enabled etcd'))
     }
@@ -119,7 +121,7 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
       const { code, output } = await firstRun
       if (code === 0 || !survivors.includes(host)) return
       t.comment(`rerunning the installer on ${host.name} after: ${output}`)
-      t.match(await host.run(install), { code: 0 })
+      t.match(await install(host), { code: 0 })
     }))
     await until('every survivor is a voter and no member is pending', async () => {
       await sleep(1_000)
@@ -138,7 +140,7 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
 
     const clusterIds = (await Promise.all(hosts.map(async host => readClusterIds(host)))).flat()
     t.same(clusterIds, clusterIds.map(() => clusterIds[0]), 'all data directories have the same cluster ID')
-    const secrets = [...extractTokenSecrets(token), ...hosts.flatMap(readHostSecrets)]
+    const secrets = [...tokens.flatMap(extractTokenSecrets), ...hosts.flatMap(readHostSecrets)]
     for (const host of hosts) {
       const journal = readJournal(host)
       t.match(journal, 'Lockkeeper', `${host.name} has a journal`)
@@ -168,16 +170,12 @@ async function createTestbed (t: Teardown, joinerCount: number): Promise<Testbed
   t.teardown(() => child.kill())
 
   // Many faults outlast this start timeout, so some joiners are evicted and must rejoin.
-  const installCommand =
-    `./lockkeeper install server --external-url=https://${balancer.address}:9443 --start-timeout=10s`
-  await first.mustRun(installCommand)
+  await first.mustRun(
+    `./lockkeeper install member --init --external-url=https://${balancer.address}:9443 --start-timeout=10s`)
   const token = (await first.mustRun('lockkeeper token create')).trim()
-  const caKeysToken = (await first.mustRun('lockkeeper token create --with-ca-keys')).trim()
-  await Promise.all(rest.map(async host => {
-    await host.mustRun(`./lockkeeper install member ${caKeysToken}`)
-    await host.mustRun(installCommand)
-  }))
-  return { servers, joiners: hosts.slice(3), token }
+  await Promise.all(rest.map(async host => host.mustRun(`./lockkeeper install member ${token}`)))
+  const keylessToken = (await first.mustRun('lockkeeper token create --no-ca-keys')).trim()
+  return { servers, joiners: hosts.slice(3), tokens: [token, keylessToken] }
 }
 
 /** Plans the faults for each host. Faults run sequentially on one host and concurrently across hosts. */
