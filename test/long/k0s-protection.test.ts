@@ -3,6 +3,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import type { ProtectionReason, ProtectionStatus } from '../../src/api/schemas.ts'
 import type { Finding } from '../../src/diagnostics/findings.ts'
+import { decodeJoinToken, listServers } from '../../src/tokens/join-token.ts'
 import { buildExecutable, EXECUTABLE } from '../support/executable.ts'
 import { bootMachines, readMachineStatus, startFakeK0s, waitForK0s } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
@@ -94,6 +95,11 @@ t.test('detects and repairs controllers without Lockkeeper', async t => {
     await applyRemedy(machine)
   }
   await expectAllProtected(t)
+})
+
+t.test('a token lists the servers on all controllers', async t => {
+  const decoded = decodeJoinToken(await first.mustRun('lockkeeper token create --with-ca-keys 2> /dev/null'))
+  t.same(decoded.ok && listServers(decoded.token), machines.map(({ address }) => `https://${address}:9443`))
 })
 
 t.test('detects and repairs a unit that lost the flag', async t => {

@@ -181,7 +181,7 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
     const toError: TokenAccess['toError'] = (operation, { message, cause }) =>
       new CommandError(`cannot ${operation}: ${message}${hint}`, EXIT.failed, { cause })
     try {
-      await action({ tokens, node, findServers: async () => findServers(flags, node, cluster), toError })
+      await action({ tokens, node, findServers: async () => findServers(flags, node), toError })
     } finally {
       tokens.close()
     }
@@ -192,9 +192,7 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
   return withClusterAccess(flags, async cluster => runWithStore({ store: cluster.deps.store, caKey }, cluster))
 }
 
-async function findServers (
-  flags: ClusterFlags, node: LocalNode | undefined, cluster: ClusterAccess | undefined
-): ReturnType<TokenAccess['findServers']> {
+async function findServers (flags: ClusterFlags, node: LocalNode | undefined): ReturnType<TokenAccess['findServers']> {
   const { readClusterConfig } = await import('../../admission/state/settings.ts')
   const { listServerUrls } = await import('../../tokens/servers.ts')
   const ca = await node?.readServerCa()
@@ -202,12 +200,13 @@ async function findServers (
     throw new CommandError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir}. ` +
       'Start a server, or specify its --data-dir')
   }
-  // If etcd does not respond, creating the token fails too, and reports the cause.
-  const read = cluster && await readClusterConfig(cluster.deps.store, READ_TIMEOUT_MS)
+  // Best effort: tokens stored in Kubernetes can be created without access to etcd, and then list only this server.
+  const { read, etcdCa } = await withClusterAccess(flags, async ({ deps, credentials }) => {
+    return { read: await readClusterConfig(deps.store, READ_TIMEOUT_MS), etcdCa: credentials.ca?.toString() }
+  }).catch(() => ({ read: undefined, etcdCa: undefined }))
   const { settings = {}, replicas = [] } = read?.ok === true ? read.value : {}
   const externalUrl = flags.externalUrl ?? node.overrides['external-url'] ??
     resolveSettings(settings, node.standalone)['external-url']
-  const etcdCa = cluster?.credentials.ca?.toString()
   const urls = listServerUrls({ externalUrl, localUrls: node.serverUrls, ca, etcdCa, replicas })
   if (urls.length === 0) throw new CommandError('cannot determine the server URL: no server is running. Start one')
   return { urls, ca }
