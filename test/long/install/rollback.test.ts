@@ -9,7 +9,7 @@ import { until } from '../../support/until.ts'
 import { buildRelease, createToken, install, installWithFault, snapshotHost, writeDropIn } from './helpers.ts'
 
 /** This step plans further steps when it runs, so a dry run cannot list them. */
-const JOIN_API_STEP = 'set up the join API, if this node serves it'
+const JOIN_API_STEP = 'set up the join API if this node has the CA keys'
 
 t.before(buildRelease)
 
