@@ -2,7 +2,7 @@
 import type { Server as HttpServer } from 'node:http'
 import { isIP } from 'node:net'
 import { checkServerIdentity, createSecureContext, DEFAULT_CIPHERS, Server } from 'node:tls'
-import type { SecureContext, TlsOptions, TLSSocket } from 'node:tls'
+import type { PeerCertificate, SecureContext, TlsOptions, TLSSocket } from 'node:tls'
 import { normalizeHost } from '../lib/net.ts'
 import type { CertifiedKey } from './certificates.ts'
 
@@ -52,6 +52,11 @@ export function clientContext ({ ca, cert, key }: ClientCredentials): SecureCont
   })
 }
 
+/** Checks that a certificate is valid for a host. Like Go, and unlike Node's default check, ignores the common name. */
+export function checkHostName (host: string, cert: PeerCertificate): Error | undefined {
+  return checkServerIdentity(normalizeHost(host), { ...cert, subject: { ...cert.subject, CN: '' } })
+}
+
 /**
  * Returns the connection options that verify a server's identity as Go does.
  * @param host a name, or an address without brackets
@@ -61,10 +66,7 @@ export function expectHost (host: string): { servername: string, checkServerIden
   return {
     // An IP address must not be sent as the server name (RFC 6066, section 3).
     servername: isIP(name) === 0 ? name : '',
-    checkServerIdentity (_servername, cert) {
-      // Node would fall back to the common name, which Go ignores.
-      return checkServerIdentity(name, { ...cert, subject: { ...cert.subject, CN: '' } })
-    }
+    checkServerIdentity: (_servername, cert) => checkHostName(name, cert)
   }
 }
 

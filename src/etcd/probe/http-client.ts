@@ -8,7 +8,7 @@ import type { Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
 import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../../lib/json.ts'
 import { urlHost } from '../../lib/net.ts'
-import { clientContext, expectHost, isTrustedServer } from '../../pki/tls.ts'
+import { checkHostName, clientContext, expectHost, isTrustedServer } from '../../pki/tls.ts'
 import { renewalTimeMs } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
 
@@ -44,6 +44,12 @@ interface ServerCertificate {
   readonly hasUnknownCa: boolean
 }
 
+interface Connection {
+  readonly certificate: ServerCertificate
+  /** The time of the first response, on the `performance.now()` clock. */
+  readonly openedAtMs: number
+}
+
 export interface EtcdHttpClient {
   /** Sends a GET request for a path such as `/version`. Never rejects. */
   get: (baseUrl: string, path: string, timeoutMs: number) => Promise<EtcdHttpResult>
@@ -63,6 +69,9 @@ const MAX_CONNECTION_AGE_MS = 5 * 60_000
 /** Replaces {@link MAX_CONNECTION_AGE_MS} while the server's certificate is due for renewal. */
 const DUE_CONNECTION_AGE_MS = 3_000
 
+/** Inspecting a certificate costs more than a request, so it is done once per connection. */
+const connections = new WeakMap<Socket, Connection>()
+
 /**
  * Creates an HTTP client with keep-alive connections. An untrusted server certificate does not fail a request, so
  * callers that need an authenticated response must check `tlsError`.
@@ -78,6 +87,8 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
     rejectUnauthorized: false,
     // The server does not present its certificate in a resumed TLS session.
     maxCachedSessions: 0,
+    // Node 24.24 never reuses a connection if its request, rather than the agent, sets this option.
+    checkServerIdentity: checkHostName,
     // The context is reused, because an unstarted member is dialed ten times per second.
     secureContext: clientContext(credentials)
   })
@@ -109,7 +120,7 @@ function send (
   return new Promise(resolve => {
     const method = body === undefined ? 'GET' : 'POST'
     const request = url.protocol === 'https:'
-      ? https.request(url, { method, agent, ...expectHost(urlHost(url)) })
+      ? https.request(url, { method, agent, servername: expectHost(urlHost(url)).servername })
       : http.request(url, { method, agent })
     request.end(body)
     // The timeout covers the whole request, because the kernel accepts connections even if etcd hangs.
@@ -125,8 +136,12 @@ function send (
     async function readResponse (response: http.IncomingMessage): Promise<void> {
       const { statusCode: status = 0, headers } = response
       const clusterId = /^[0-9a-f]{1,16}$/i.exec(String(headers['x-etcd-cluster-id']))?.[0] ?? ''
-      const certificate = await inspectCertificate(response.socket, url, credentials)
-      if (mayBeOutdated(certificate, response.socket)) request.shouldKeepAlive = false
+      const { socket } = response
+      const connection = connections.get(socket) ??
+        { certificate: await inspectCertificate(socket, url, credentials), openedAtMs: performance.now() }
+      connections.set(socket, connection)
+      if (mayBeOutdated(connection)) request.shouldKeepAlive = false
+      const { certificate } = connection
       let text = ''
       response.setEncoding('utf8').on('data', (chunk: string) => {
         text += chunk
@@ -148,17 +163,12 @@ async function inspectCertificate (socket: Socket, url: URL, credentials: PeerCr
   return { cert, validity, tlsError: defect ?? 'is signed by an unknown CA', hasUnknownCa: defect === undefined }
 }
 
-/** When each connection was first used, on the `performance.now()` clock. */
-const connectedAtMs = new WeakMap<Socket, number>()
-
 /** Reports whether to reconnect for the next request. A renewed certificate is presented only on a new connection. */
-function mayBeOutdated ({ validity, tlsError }: ServerCertificate, socket: Socket): boolean {
+function mayBeOutdated ({ certificate: { validity, tlsError }, openedAtMs }: Connection): boolean {
   if (tlsError !== undefined) return true
   if (validity === undefined) return false
-  const startMs = connectedAtMs.get(socket) ?? performance.now()
-  connectedAtMs.set(socket, startMs)
-  const ageMs = performance.now() - startMs
-  return ageMs >= (Date.now() >= renewalTimeMs(validity) ? DUE_CONNECTION_AGE_MS : MAX_CONNECTION_AGE_MS)
+  const maxAgeMs = Date.now() >= renewalTimeMs(validity) ? DUE_CONNECTION_AGE_MS : MAX_CONNECTION_AGE_MS
+  return performance.now() - openedAtMs >= maxAgeMs
 }
 
 export interface PeerMember {

@@ -44,3 +44,23 @@ t.test('reports each kind of invalid peer certificate, and clears the error afte
   server.setSecureContext(await issueServerCert(ca, '127.0.0.1'))
   t.match(await getVersion(), { tlsError: undefined, hasUnknownCa: false })
 })
+
+t.test('reuses the connection to a trusted peer', async t => {
+  const server = https.createServer({ ...await issueServerCert(ca, '127.0.0.1') }, (_request, response) => {
+    response.end('{}')
+  }).listen(0, '127.0.0.1')
+  let handshakes = 0
+  server.on('secureConnection', () => { handshakes++ })
+  await once(server, 'listening')
+  const httpClient = createEtcdHttpClient({ ca: ca.cert })
+  t.teardown(() => {
+    httpClient.close()
+    server.close()
+  })
+  const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`
+  for (let round = 0; round < 3; round++) {
+    const responses = await Promise.all([1, 2, 3].map(async () => httpClient.get(url, '/version', 60_000)))
+    for (const response of responses) t.match(response, { status: 200, tlsError: undefined })
+  }
+  t.equal(handshakes, 2, 'one handshake for each connection in the pool')
+})
