@@ -2,7 +2,6 @@
 import swagger from '@fastify/swagger'
 import type { FastifyInstance } from 'fastify'
 import { VERSION } from '../lib/version.ts'
-import { SWAGGER_SCRIPT, SWAGGER_STYLE } from './assets.ts'
 
 /** Allows only the Swagger UI assets and its "Try it out" requests to this server. */
 const DOCS_CSP = [
@@ -29,12 +28,13 @@ const DOCS_PAGE = `<!doctype html>
 
 const DOCS_INIT_SCRIPT = "SwaggerUIBundle({ url: '/openapi.json', dom_id: '#swagger-ui', deepLinking: true })"
 
+// Swagger UI is loaded on demand. It takes several megabytes of memory, and most servers never serve it.
 const DOCS_FILES = [
-  ['/docs', 'text/html', DOCS_PAGE],
-  ['/docs/', 'text/html', DOCS_PAGE],
-  ['/docs/swagger-ui.css', 'text/css', SWAGGER_STYLE],
-  ['/docs/swagger-ui.js', 'text/javascript', SWAGGER_SCRIPT],
-  ['/docs/start.js', 'text/javascript', DOCS_INIT_SCRIPT]
+  ['/docs', 'text/html', () => DOCS_PAGE],
+  ['/docs/', 'text/html', () => DOCS_PAGE],
+  ['/docs/swagger-ui.css', 'text/css', async () => (await import('./assets.ts')).SWAGGER_STYLE],
+  ['/docs/swagger-ui.js', 'text/javascript', async () => (await import('./assets.ts')).SWAGGER_SCRIPT],
+  ['/docs/start.js', 'text/javascript', () => DOCS_INIT_SCRIPT]
 ] as const
 
 /** Serves /openapi.json and /docs. Only routes registered after this call are documented. */
@@ -61,10 +61,10 @@ export async function registerOpenApi (app: FastifyInstance): Promise<void> {
     }
   })
   app.get('/openapi.json', { schema: { hide: true } }, async () => app.swagger())
-  for (const [path, type, content] of DOCS_FILES) {
+  for (const [path, type, readContent] of DOCS_FILES) {
     app.get(path, { schema: { hide: true } }, async (_request, reply) => reply
       .header('content-security-policy', DOCS_CSP)
       .type(`${type}; charset=utf-8`)
-      .send(content))
+      .send(await readContent()))
   }
 }
