@@ -65,10 +65,10 @@ function applyMutation (source: string, { file, from, to }: Mutation): string {
  * @throws Error if the process fails without reporting a violation
  */
 export async function simulate (bundlePath: string, ...args: readonly string[]): Promise<string> {
-  // tap uses NODE_OPTIONS to track every promise in its child processes.
-  const env = { ...process.env, NODE_OPTIONS: '' }
+  // tap injects NODE_OPTIONS to track every promise in its child processes, even if `env` overrides the variable.
+  const command = ['NODE_OPTIONS=', process.execPath, bundlePath, ...args]
   return new Promise((resolve, reject) => {
-    execFile(process.execPath, [bundlePath, ...args], { env, maxBuffer: 2 ** 26 }, (error, stdout) => {
+    execFile('/usr/bin/env', command, { maxBuffer: 2 ** 26 }, (error, stdout) => {
       if (error === null || findViolations(stdout).length > 0) resolve(stdout)
       else reject(new Error(`the simulation crashed: ${error.message}`, { cause: error }))
     })

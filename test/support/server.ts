@@ -22,6 +22,14 @@ const PROGRAM = process.env['TEST_EXECUTABLE'] === undefined
   ? [process.execPath, join(import.meta.dirname, '..', '..', 'dist', 'lockkeeper.js')]
   : [process.env['TEST_EXECUTABLE']]
 
+/**
+ * Returns the command line that runs the program. tap injects its module loader into all child processes through
+ * NODE_OPTIONS, which doubles their startup time and is not how users run the program.
+ */
+function commandLine (args: readonly string[], nodeOptions = ''): string[] {
+  return ['/usr/bin/env', `NODE_OPTIONS=${nodeOptions}`, ...PROGRAM, ...args]
+}
+
 /** Only a hung command reaches this timeout. */
 const COMMAND_TIMEOUT_MS = 90_000
 
@@ -45,7 +53,7 @@ export interface CommandResult {
 
 /** Runs a `lockkeeper` command to completion. A nonzero exit code is returned, not thrown. */
 export async function lockkeeper (...args: readonly string[]): Promise<CommandResult> {
-  const [file = '', ...rest] = [...PROGRAM, ...args]
+  const [file = '', ...rest] = commandLine(args)
   return promisify(execFile)(file, rest, { timeout: COMMAND_TIMEOUT_MS }).then(
     ({ stdout, stderr }) => ({ code: 0, stdout, stderr }),
     (error: unknown) => error as CommandResult
@@ -80,7 +88,7 @@ export interface Command {
 export function startCommand (
   t: Teardown, args: readonly string[], env: NodeJS.ProcessEnv = {}, wrapper: readonly string[] = []
 ): Command {
-  const [file = '', ...rest] = [...wrapper, ...PROGRAM, ...args]
+  const [file = '', ...rest] = [...wrapper, ...commandLine(args, env['NODE_OPTIONS'])]
   const child = spawn(file, rest, { env: { ...process.env, ...env }, stdio: ['ignore', 'pipe', 'pipe'] })
   const output = { stdout: '', stderr: '', combined: '' }
   for (const stream of ['stdout', 'stderr'] as const) {
