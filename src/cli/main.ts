@@ -24,7 +24,7 @@ import { uninstallCommand } from './commands/uninstall.ts'
 import { applyConfigFile } from './config-file.ts'
 import { describeError, EXIT, fileErrorRemediation } from './errors.ts'
 import { applyK0sDefaults } from './k0s.ts'
-import { findStateFile } from './node.ts'
+import { findStateFile, skipUnusedDataDir } from './node.ts'
 
 /** These commands drop privileges themselves, because they select a member directory or also write files as root. */
 const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'issue']
@@ -49,7 +49,12 @@ async function main (): Promise<number> {
       if (flags.dataDir === undefined) return
       dataDir = flags.dataDir
       if (SELF_MANAGED_COMMANDS.includes(command.name())) return
-      dropPrivilegesFor(command.name() === 'serve' ? serverFilePath(dataDir) : findStateFile(dataDir))
+      if (command.name() === 'serve') {
+        dropPrivilegesFor(serverFilePath(dataDir))
+        return
+      }
+      flags.dataDir = dataDir = skipUnusedDataDir(dataDir)
+      dropPrivilegesFor(findStateFile(dataDir))
     })
   const commands = [
     serveCommand(),

@@ -25,10 +25,10 @@ export async function selectMemberDir ({ name, dataDir }: MemberSelector): Promi
   const parentDir = membersDir(process.env)
   const nodeDir = [serviceMemberDir(dirname(parentDir)), serverMemberDir(dirname(parentDir))].find(isMemberDirReserved)
   if (dataDir === undefined && nodeDir !== undefined) {
+    // The member's user may not be allowed to list the joiners' directory, so do that before dropping privileges.
+    const isOnlyMember = name === undefined && listSubdirectories(parentDir).length === 0
     dropPrivilegesFor(memberFilePath(nodeDir))
-    const isSelected = name === undefined
-      ? listSubdirectories(parentDir).length === 0
-      : name === (await readMemberFile(nodeDir))?.node
+    const isSelected = name === undefined ? isOnlyMember : name === (await readMemberFile(nodeDir))?.node
     if (isSelected) return nodeDir
   }
   dropPrivilegesForMember({ name, dataDir }, parentDir)

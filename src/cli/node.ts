@@ -1,11 +1,14 @@
 /** Locates the state through which operator commands reach the cluster: that of the local server or member. */
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClusterFlags } from '../config/options.ts'
 import { hasErrorCode } from '../lib/errors.ts'
-import { findHostMember, findMemberCas, listMemberDirs, serverMemberDir } from '../member/discovery.ts'
+import { isRoot } from '../lib/privileges.ts'
+import {
+  findHostMember, findMemberCas, listMemberDirs, serverMemberDir, serviceMemberDir
+} from '../member/discovery.ts'
 import { isMemberDirReserved, memberFilePath } from '../member/state-file.ts'
 import { readServerFile, serverFilePath } from '../server/state-file.ts'
 import type { ServerFile } from '../server/state-file.ts'
@@ -29,6 +32,16 @@ export function findStateFile (dataDir: string): string {
   if (existsSync(serverFilePath(dataDir))) return serverFilePath(dataDir)
   const memberDir = listCandidateDirs(dataDir).find(isMemberDirReserved)
   return memberDir === undefined ? serverFilePath(dataDir) : memberFilePath(memberDir)
+}
+
+/**
+ * Returns `dataDir`, or the directory of the member service if `dataDir` is an unused directory that belongs to root.
+ * The command is going to run as the member's user, who could not look inside it. Call this before dropping privileges.
+ */
+export function skipUnusedDataDir (dataDir: string): string {
+  const memberDir = serviceMemberDir(dataDir)
+  if (!isRoot() || findStateFile(dataDir) !== memberFilePath(memberDir)) return dataDir
+  return existsSync(dataDir) && statSync(dataDir).uid === 0 ? memberDir : dataDir
 }
 
 /** The directory given to a command may also be that of a member. */

@@ -44,6 +44,14 @@ t.test('certificates renew unattended, although most members have no CA keys', a
   await Promise.all([second, third].map(async machine => machine.mustRun(`./lockkeeper install member ${token}`)))
   t.not((await third.run('systemctl cat lockkeeper')).code, 0, 'a member without the keys runs no join API')
 
+  await t.test('commands work on such a member, even if root left a server directory behind', async t => {
+    await second.mustRun('mkdir -p -m 700 /var/lib/lockkeeper /var/lib/lockkeeper/members')
+    for (const command of ['status', 'member sync', 'settings show']) {
+      t.match(await second.run(`lockkeeper ${command}`), { code: 0 }, command)
+    }
+    t.match(await second.run('lockkeeper cert issue app --out /root/app'), { output: 'does not have the etcd CA key' })
+  })
+
   await t.test('while etcd keeps running', async t => {
     const pids = await Promise.all(machines.map(readEtcdPid))
     // The schedule looks like this after a host's clock has been set back.
@@ -200,7 +208,8 @@ t.test('members of an attached cluster inherit flags that etcd does not expose',
 
   await second.mustRun('systemctl stop etcd; cd /var/lib/etcd; rm member.json cluster.json /etc/lockkeeper/token')
   await second.mustRun('lockkeeper install member')
-  t.match(await second.mustRun('cat /var/lib/etcd/etcd.env'), 'HEARTBEAT_INTERVAL=250', 'also when adopted')
+  const adopted = await second.mustRun('cat /var/lib/etcd/etcd.env')
+  t.match(adopted, /QUOTA_BACKEND_BYTES=8589934592$[^]*HEARTBEAT_INTERVAL=250$/m, 'also when adopted')
 
   await first.mustRun('lockkeeper settings unset heartbeat-interval election-timeout')
   t.match(await third.mustRun(`./lockkeeper install member ${token}`), /cannot read .*heartbeat-interval/)

@@ -15,7 +15,7 @@ import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
 import { withClusterAccess } from '../cluster.ts'
 import type { ClusterAccess } from '../cluster.ts'
 import { CommandError } from '../errors.ts'
-import { findStateFile } from '../node.ts'
+import { findStateFile, skipUnusedDataDir } from '../node.ts'
 
 const LIST_TIMEOUT_MS = 3_000
 /** RFC 5280 limits a common name to 64 characters. */
@@ -47,7 +47,9 @@ Examples:
     .action(async (name: string, flags: IssueFlags) => {
       if (!CLIENT_NAME.test(name)) throw new UsageError('invalid name: use 1 to 64 letters, digits or any of _.:@-')
       const { writeClientBundle } = await import('../../pki/client-bundle.ts')
-      const issuer = await withOwnerOf(findStateFile(flags.dataDir), async () => withClusterAccess(flags, readIssuer))
+      const dataDir = skipUnusedDataDir(flags.dataDir)
+      const issuer = await withOwnerOf(findStateFile(dataDir), async () =>
+        withClusterAccess({ ...flags, dataDir }, readIssuer))
       // A user who controls the output directory could plant links in it, and redirect root's writes to any file.
       const bundle = await withOwnerOf(join(flags.out, '.probe'), async () =>
         writeClientBundle(flags.out, { ...issuer, name, ttlMs: flags.ttl }))
