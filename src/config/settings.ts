@@ -80,7 +80,7 @@ export const SETTING_NAMES = Object.keys(DEFINITIONS) as readonly SettingName[]
 const STANDALONE_DEFAULTS: Settings = { 'auto-compaction-mode': 'periodic', 'auto-compaction-retention': '1h' }
 
 /** Reports whether a name is that of a cluster setting. */
-export function isSettingName (name: string): name is SettingName {
+function isSettingName (name: string): name is SettingName {
   return Object.hasOwn(DEFINITIONS, name)
 }
 

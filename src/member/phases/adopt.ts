@@ -63,18 +63,19 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   const standalone = cluster.standalone ?? (await readClusterCache(dataDir)).standalone
   const tls = { ...config.peerTls, ca: config.clientTls.ca }
   await refreshFromOtherMembers(dataDir, { ...member, standalone }, tls, stored)
-  return inherit(context, member, cluster, cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(config, stored))
+  const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(config, stored)
+  return inherit(context, member, { ...cluster, etcd }, standalone)
 }
 
 /** Takes the shared flags from the cluster, because the configuration with which the member last ran is unknown. */
 async function inherit (
-  { dataDir, extraFlags, onEvent }: JoinContext, member: MemberFile, cluster: DryRunBody, etcd: DryRunBody['etcd']
+  { dataDir, extraFlags, onEvent }: JoinContext, member: MemberFile, cluster: DryRunBody, standalone = false
 ): Promise<MemberFile> {
+  const { etcd } = cluster
   const cache = await readClusterCache(dataDir)
-  const standalone = cluster.standalone ?? cache.standalone
   const settings = cluster.settings === undefined ? cache.settings : filterSettings(cluster.settings)
   await writeClusterCache(dataDir, { ...cache, settings })
-  if (standalone === true) return { ...member, standalone }
+  if (standalone) return { ...member, standalone }
   const warning = findInheritanceWarning(etcd?.unknownFlags ?? [], settings, extraFlags)
   if (warning !== undefined) onEvent(warning)
   return { ...member, inheritedFlags: pickEtcdSettings(etcd?.flags ?? {}) }
