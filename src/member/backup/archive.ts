@@ -1,0 +1,236 @@
+/**
+ * The backup format: an ordinary .tar.gz, so that `tar` and `etcdutl` can restore it without Lockkeeper. It contains
+ * `manifest.json`, the CAs in the layout of a member directory, and `snapshot.db` exactly as etcd sent it.
+ * gzip's CRC covers the whole archive, and etcd's SHA-256 trailer covers the snapshot.
+ */
+import { createHash } from 'node:crypto'
+import { posix } from 'node:path'
+import { Readable, Writable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
+import { pipeline } from 'node:stream/promises'
+import { constants, createGunzip, createGzip } from 'node:zlib'
+import * as tar from 'tar-stream'
+import { filterSettings } from '../../config/settings.ts'
+import type { Settings } from '../../config/settings.ts'
+import { errorMessage, UsageError } from '../../lib/errors.ts'
+import { BOOLEAN, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
+import type { GrantedCas } from '../certificates.ts'
+
+export interface BackupManifest {
+  /** RFC 3339. */
+  readonly createdAt: string
+  readonly node: string
+  /** Hexadecimal, as in member.json. */
+  readonly clusterId: string
+  /** Decimal. At most the snapshot's revision, because it is read just before the snapshot. */
+  readonly revision: string
+  /** Such as `3.6.17`. */
+  readonly etcdVersion: string
+  readonly standalone: boolean
+  readonly members: ReadonlyArray<{ readonly name: string, readonly peerUrls: readonly string[] }>
+  /** The URLs of the join API. */
+  readonly servers: readonly string[]
+  /** As stored in etcd, without defaults. */
+  readonly settings: Settings
+  /** The size of `snapshot.db`, including its checksum. */
+  readonly snapshotBytes: number
+}
+
+export interface Backup {
+  readonly manifest: BackupManifest
+  readonly cas: GrantedCas
+}
+
+export interface ReadOptions {
+  /** Receives `snapshot.db`, and is then ended. Its content is unverified until {@link readArchive} resolves. */
+  readonly snapshot?: Writable | undefined
+  readonly signal?: AbortSignal | undefined
+  /** Called with the number of snapshot bytes that have been read so far. */
+  readonly onProgress?: ((bytes: number, totalBytes: number) => void) | undefined
+}
+
+/** Increment this for a change that older versions would misread. They ignore unknown fields and entries. */
+const FORMAT_VERSION = 1
+const MANIFEST = 'manifest.json'
+const SNAPSHOT = 'snapshot.db'
+const CA_ENTRIES = {
+  etcdCert: 'pki/ca.crt',
+  etcdKey: 'pki/ca.key',
+  cert: 'pki/cluster/ca.crt',
+  key: 'pki/cluster/ca.key',
+  saKey: 'pki/cluster/sa.key',
+  saPub: 'pki/cluster/sa.pub'
+} as const
+const TEXT_ENTRIES: readonly string[] = [MANIFEST, ...Object.values(CA_ENTRIES)]
+const MAX_TEXT_BYTES = 1024 ** 2
+const CHECKSUM_BYTES = 32
+/** Each chunk is a round trip to zlib's thread, and the default of 16 KiB makes those the bottleneck. */
+const ZLIB_CHUNK_BYTES = 256 * 1024
+
+const parseVersion = jsonParser({ type: 'object', properties: { formatVersion: NUMBER }, required: ['formatVersion'] })
+const parseFields = jsonParser({
+  type: 'object',
+  properties: {
+    createdAt: { type: 'string', format: 'date-time' },
+    node: STRING,
+    clusterId: { type: 'string', pattern: '^[0-9a-f]{1,16}$' },
+    revision: UINT64,
+    etcdVersion: STRING,
+    standalone: BOOLEAN,
+    members: {
+      type: 'array',
+      items: { type: 'object', properties: { name: STRING, peerUrls: STRINGS }, required: ['name', 'peerUrls'] }
+    },
+    servers: STRINGS,
+    settings: { type: 'object' },
+    snapshotBytes: NUMBER
+  },
+  required: [
+    'createdAt', 'node', 'clusterId', 'revision', 'etcdVersion', 'standalone', 'members', 'servers', 'settings',
+    'snapshotBytes'
+  ]
+})
+
+/**
+ * Streams an archive to `destination`, and ends it. Memory use does not depend on the size of the snapshot.
+ * @param snapshot must yield exactly `manifest.snapshotBytes` bytes
+ * @throws the error of `snapshot` or `destination`, or an AbortError
+ */
+export async function writeArchive (
+  destination: Writable, { manifest, cas: { ca, clusterCa } }: Backup, snapshot: AsyncIterable<Uint8Array>,
+  signal?: AbortSignal
+): Promise<void> {
+  const pack = tar.pack()
+  const header = { mode: 0o600, mtime: new Date(manifest.createdAt) }
+  pack.entry({ ...header, name: MANIFEST },
+    `${JSON.stringify({ formatVersion: FORMAT_VERSION, ...manifest }, undefined, 2)}\n`)
+  const pems: Record<string, string | undefined> = { etcdCert: ca?.cert, etcdKey: ca?.key, ...clusterCa }
+  for (const [field, name] of Object.entries(CA_ENTRIES)) {
+    const pem = pems[field]
+    if (pem !== undefined) pack.entry({ ...header, name }, pem)
+  }
+  const entry = pack.entry({ ...header, name: SNAPSHOT, size: manifest.snapshotBytes })
+  pack.finalize()
+  const gzip = createGzip({ level: constants.Z_BEST_SPEED, chunkSize: ZLIB_CHUNK_BYTES })
+  await Promise.all([
+    pipeline(Readable.from(pack, { objectMode: false }), gzip, destination, { signal }),
+    pipeline(snapshot, entry as unknown as Writable)
+  ])
+}
+
+/**
+ * Reads and verifies a whole archive. Never writes to a path that the archive names.
+ * @throws UsageError with the code `BackupInvalid` if it is damaged, truncated or not a backup
+ * @throws the error of `source` or `options.snapshot`, or an AbortError
+ */
+export async function readArchive (source: Readable, options: ReadOptions = {}): Promise<Backup> {
+  const texts = new Map<string, string>()
+  let snapshotBytes: number | undefined
+  try {
+    for await (const { name, size, chunks } of readEntries(source, options.signal)) {
+      if (texts.has(name) || (name === SNAPSHOT && snapshotBytes !== undefined)) throw invalid(`${name} appears twice`)
+      if (name === SNAPSHOT) {
+        snapshotBytes = size
+        const sink = options.snapshot ?? discard()
+        await pipeline(verifySnapshot(chunks, size, options), sink, { signal: options.signal })
+      } else if (TEXT_ENTRIES.includes(name)) {
+        if (size > MAX_TEXT_BYTES) throw invalid(`${name} is too large`)
+        texts.set(name, (await buffer(chunks)).toString())
+        // Reject an unsupported format before reading gigabytes.
+        if (name === MANIFEST) parseManifest(texts.get(name))
+      } else {
+        await pipeline(chunks, discard())
+      }
+    }
+    const manifest = parseManifest(texts.get(MANIFEST))
+    if (snapshotBytes !== manifest.snapshotBytes) throw invalid(`${SNAPSHOT} is missing or has the wrong size`)
+    return { manifest, cas: toCas(texts) }
+  } catch (error) {
+    options.snapshot?.destroy()
+    throw error
+  }
+}
+
+interface Entry {
+  readonly name: string
+  readonly size: number
+  /** Must be consumed before the next entry is requested. */
+  readonly chunks: AsyncIterable<Buffer>
+}
+
+/** Yields the entries of a .tar.gz, and completes only after gzip has checked its CRC. */
+async function * readEntries (source: Readable, signal: AbortSignal | undefined): AsyncGenerator<Entry> {
+  // A pipeline destroys all of its streams with the same error, so record whether it began in the source.
+  let sourceError: Error | undefined
+  const gunzip = createGunzip({ chunkSize: ZLIB_CHUNK_BYTES })
+  const extract = tar.extract()
+  source.once('error', error => { if (!gunzip.destroyed && !extract.destroying) sourceError = error })
+  const rethrow = (cause: unknown): never => {
+    signal?.throwIfAborted()
+    throw sourceError ?? invalid(`it is damaged, truncated or not a .tar.gz file (${errorMessage(cause)})`, cause)
+  }
+  async function * classify<T> (items: AsyncIterable<T>): AsyncGenerator<T> {
+    try {
+      for await (const item of items) yield item
+    } catch (error) {
+      rethrow(error)
+    }
+  }
+  const piped = pipeline(source, gunzip, extract as unknown as Writable, { signal })
+  piped.catch(() => undefined) // The iterators report the same error first.
+  for await (const entry of classify(extract)) {
+    const { name, size } = entry.header
+    yield { name: posix.normalize(name), size, chunks: classify(entry as AsyncIterable<Buffer>) }
+  }
+  await piped.catch(rethrow)
+}
+
+/** Passes a snapshot through, and checks the SHA-256 digest that etcd appends to it. */
+async function * verifySnapshot (
+  chunks: AsyncIterable<Buffer>, size: number, { onProgress }: ReadOptions
+): AsyncGenerator<Buffer> {
+  const hash = createHash('sha256')
+  const trailer: Buffer[] = []
+  let offset = 0
+  for await (const chunk of chunks) {
+    const dataBytes = Math.max(0, size - CHECKSUM_BYTES - offset)
+    hash.update(chunk.subarray(0, dataBytes))
+    if (dataBytes < chunk.length) trailer.push(chunk.subarray(dataBytes))
+    offset += chunk.length
+    yield chunk
+    onProgress?.(offset, size)
+  }
+  if (!hash.digest().equals(Buffer.concat(trailer))) throw invalid(`${SNAPSHOT} does not match its SHA-256 checksum`)
+}
+
+function parseManifest (text: string | undefined): BackupManifest {
+  if (text === undefined) throw invalid(`it has no ${MANIFEST}, so it was not created by \`lockkeeper backup\``)
+  const version = parseVersion(text)?.formatVersion
+  if (version !== undefined && version !== FORMAT_VERSION) {
+    throw new UsageError(`cannot read the backup: its format version is ${version}, and this version of Lockkeeper ` +
+      `supports only ${FORMAT_VERSION}. Upgrade Lockkeeper`, { code: 'BackupInvalid' })
+  }
+  const fields = parseFields(text)
+  if (version === undefined || fields === undefined) throw invalid(`${MANIFEST} is malformed`)
+  Reflect.deleteProperty(fields, 'formatVersion')
+  return { ...fields, settings: filterSettings({ ...fields.settings }) }
+}
+
+function toCas (texts: ReadonlyMap<string, string>): GrantedCas {
+  const read = (field: keyof typeof CA_ENTRIES): string | undefined => texts.get(CA_ENTRIES[field])
+  const etcdCert = read('etcdCert')
+  const [cert, key, saKey, saPub] = [read('cert'), read('key'), read('saKey'), read('saPub')]
+  const isComplete = cert !== undefined && key !== undefined && saKey !== undefined && saPub !== undefined
+  return {
+    ca: etcdCert === undefined ? undefined : { cert: etcdCert, key: read('etcdKey') },
+    clusterCa: isComplete ? { cert, key, saKey, saPub } : undefined
+  }
+}
+
+function discard (): Writable {
+  return new Writable({ write (_chunk, _encoding, done) { done() } })
+}
+
+function invalid (reason: string, cause?: unknown): UsageError {
+  return new UsageError(`cannot read the backup: ${reason}. Use another backup`, { code: 'BackupInvalid', cause })
+}
