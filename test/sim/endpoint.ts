@@ -67,6 +67,7 @@ export function createSimulatedEndpoint (caller: Caller, node: EtcdNode): Endpoi
       ok: true,
       value: service === 'Lease' ? openKeepAliveStream(caller, node, timeoutMs) : openWatchStream(caller, node)
     }),
+    download: async () => fail('invalid', 'snapshots are not simulated'),
     renew: () => undefined,
     close: () => undefined
   }

@@ -8,7 +8,7 @@
  */
 import { channel } from 'node:diagnostics_channel'
 import { Channel, Metadata } from '@grpc/grpc-js'
-import type { ClientOptions } from '@grpc/grpc-js'
+import type { ClientOptions, ClientReadableStream } from '@grpc/grpc-js'
 import { Etcd3 } from 'etcd3'
 import type {
   ILeaseGrantRequest, ILeaseGrantResponse,
@@ -107,6 +107,8 @@ export interface Endpoint {
     method: string,
     timeoutMs?: number
   ) => Promise<EtcdResult<DuplexStream<Request, Reply>>>
+  /** Opens a server stream for a call without arguments. It has no deadline, and does not require a leader. */
+  download: (service: ServiceName, method: string) => Promise<EtcdResult<ClientReadableStream<unknown>>>
   /**
    * Switches to new credentials. In-flight calls may finish with the old ones.
    * @throws Error if a certificate or key is invalid, in which case the old credentials stay in use
@@ -129,6 +131,7 @@ type UnaryMethod = (
   done: (error: unknown, reply: unknown) => void
 ) => { cancel: () => void }
 type StreamMethod = (metadata: unknown, options: { deadline?: number }) => unknown
+type DownloadMethod = (request: object, metadata: unknown) => ClientReadableStream<unknown>
 
 type Policies = NonNullable<IOptions['faultHandling']>
 /** etcd3 runs every call through a fault-handling policy. This policy is a no-op. */
@@ -196,6 +199,7 @@ export function createEndpoint (url: string, credentials: EtcdCredentials): Endp
       return callOnce(session, call, request, { ...options, timeoutMs })
     },
     stream: (service, method, timeoutMs) => openStream(session, service, method, timeoutMs),
+    download: (service, method) => openDownload(session, service, method),
     renew (newCredentials) {
       const oldClient = session.client
       session.client = connect(url, newCredentials)
@@ -308,6 +312,15 @@ async function callOnce<C extends keyof UnaryCalls> (
 function validateReply<C extends keyof UnaryCalls> (call: C, reply: unknown): EtcdResult<UnaryCalls[C][1]> {
   const isMalformed = call === 'Maintenance.Status' && (reply as { header: unknown }).header === null
   return isMalformed ? fail('invalid', 'the Status response has no header') : ok(reply as UnaryCalls[C][1])
+}
+
+async function openDownload (session: Session, service: ServiceName, method: string): ReturnType<Endpoint['download']> {
+  if (session.closed) return fail('never-sent', 'the client is closed')
+  const authMetadata = await getAuthMetadata(session)
+  if (!authMetadata.ok) return authMetadata
+  const stub = await getStub(session, service) as Record<string, DownloadMethod | undefined>
+  const stream = stub[method]?.({}, authMetadata.value)
+  return stream === undefined ? fail('invalid', `etcd3 does not implement ${service}.${method}`) : ok(stream)
 }
 
 async function openStream<Request, Reply> (
