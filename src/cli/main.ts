@@ -7,6 +7,7 @@ import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { sanitizeLines } from '../lib/sanitize.ts'
 import { VERSION } from '../lib/version.ts'
 import { serverFilePath } from '../server/state-file.ts'
+import { backupCommand } from './commands/backup.ts'
 import { certCommand } from './commands/cert.ts'
 import { demoCommand } from './commands/demo.ts'
 import { doctorCommand } from './commands/doctor.ts'
@@ -27,7 +28,7 @@ import { applyK0sDefaults } from './k0s.ts'
 import { findStateFile, skipUnusedDataDir } from './node.ts'
 
 /** These commands drop privileges themselves, because they select a member directory or also write files as root. */
-const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'issue']
+const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'issue', 'backup']
 
 async function main (): Promise<number> {
   // Treat empty variables as unset, so that `LOCKKEEPER_X: ${X:-}` works in a Compose file.
@@ -68,6 +69,7 @@ async function main (): Promise<number> {
     memberCommand(),
     tokenCommand(),
     certCommand(),
+    backupCommand(),
     settingsCommand(),
     ...pauseCommands(),
     demoCommand()

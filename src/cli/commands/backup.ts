@@ -1,0 +1,124 @@
+/** The `lockkeeper backup` command. */
+import { lstat } from 'node:fs/promises'
+import { dirname, resolve } from 'node:path'
+import { Command } from 'commander'
+import { createLogUpdate } from 'log-update'
+import { clusterOptions, configOption } from '../../config/options.ts'
+import type { ClusterFlags } from '../../config/options.ts'
+import { readK0sUnit } from '../../k0s/unit.ts'
+import { errorMessage, hasErrorCode, UsageError } from '../../lib/errors.ts'
+import { withOwnerOf } from '../../lib/privileges.ts'
+import { formatOutput } from '../../lib/sanitize.ts'
+import { formatSize } from '../../lib/size.ts'
+import type { BackupOptions, SourceState } from '../../member/backup/create.ts'
+import { withClusterAccess } from '../cluster.ts'
+import { CommandError } from '../errors.ts'
+import { findLocalNode, findStateFile, skipUnusedDataDir } from '../node.ts'
+
+const TERMINAL_PROGRESS_MS = 200
+const LOG_PROGRESS_MS = 5_000
+
+type BackupReport = Pick<SourceState['manifest'], 'createdAt' | 'node' | 'clusterId' | 'revision' | 'etcdVersion'> & {
+  readonly path: string
+  readonly sizeBytes: number
+  readonly warnings: ReadonlyArray<{ readonly code: string, readonly message: string }>
+}
+
+/** Creates the `lockkeeper backup` command. */
+export function backupCommand (): Command {
+  const command = new Command('backup')
+    .summary('save the cluster\'s data, CAs and settings to a file')
+    .description('Writes a snapshot of the local member, the CAs and the cluster settings to a .tar.gz file with ' +
+      'mode 0600. The file appears, or is replaced, only after it has been verified. Works without quorum. ' +
+      'The file grants full access to the cluster, so store it securely, on another host.')
+    .argument('<file>', 'the archive to write')
+    .option('--json', 'print output as JSON')
+    .addHelpText('after', '\nExample:\n  lockkeeper backup /root/etcd-$(date +%F).tar.gz\n')
+  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
+  return command.action(async (file: string, flags: ClusterFlags & { readonly json?: true }) => {
+    const path = resolve(file)
+    // The rename would replace a device such as /dev/null, or a link such as /dev/stdout.
+    const existing = await lstat(path).catch(() => undefined)
+    if (file === '-' || file.endsWith('/') || existing?.isFile() === false) {
+      const kind = file.endsWith('/') || existing?.isDirectory() === true ? 'a directory' : 'not a regular file'
+      throw new UsageError(`cannot back up to ${file}: it is ${kind}. Specify a file name, such as backup.tar.gz`)
+    }
+    const interrupt = new AbortController()
+    for (const name of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.once(name, () => interrupt.abort())
+    const progress = createProgress(process.stderr)
+    const report = await backUp(path, flags, { signal: interrupt.signal, onProgress: progress.update })
+      .catch((error: unknown) => { throw explainFailure(error, path, interrupt.signal) })
+      .finally(progress.clear)
+    for (const { message } of report.warnings) process.stderr.write(`warning: ${message}\n`)
+    process.stdout.write(`${formatOutput(report, flags.json === true, formatReport)}\n`)
+  })
+}
+
+async function backUp (path: string, givenFlags: ClusterFlags, options: BackupOptions): Promise<BackupReport> {
+  const { withAtomicFile, writeBackup } = await import('../../member/backup/create.ts')
+  const flags = { ...givenFlags, dataDir: skipUnusedDataDir(givenFlags.dataDir) }
+  // The invoking user creates and renames the file. Everything in between runs as the owner of the member's state.
+  return withAtomicFile(path, async file => withOwnerOf(findStateFile(flags.dataDir), async () => {
+    await rejectK0s(flags)
+    const state = await withClusterAccess(flags, async access =>
+      writeBackup(file, { ...access, memberDir: access.node?.memberDir }, options))
+    const { createdAt, node, clusterId, revision, etcdVersion } = state.manifest
+    const { size: sizeBytes } = await file.stat()
+    return { path, sizeBytes, createdAt, node, clusterId, revision, etcdVersion, warnings: listWarnings(state) }
+  }))
+}
+
+async function rejectK0s (flags: ClusterFlags): Promise<void> {
+  if (flags.etcdEndpoints !== undefined) return
+  const node = await findLocalNode(flags)
+  if ((node === undefined ? await readK0sUnit() : node.server?.k0s) === undefined) return
+  throw new UsageError('cannot back up a k0s cluster: k0s owns its etcd and its CAs. ' +
+    'Run `k0s backup`, which includes everything that Lockkeeper needs')
+}
+
+function listWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm }: SourceState): BackupReport['warnings'] {
+  const hasKeys = cas.ca?.key !== undefined && cas.clusterCa !== undefined
+  return Object.entries({
+    NoQuorum: !hasQuorum && 'the member has no quorum, so the backup may lack recent writes',
+    CorruptAlarm: hasCorruptAlarm && 'etcd has a CORRUPT alarm, so the data may be inconsistent. Keep older backups',
+    CaKeysMissing: manifest.standalone && !hasKeys && 'this node does not have the CA keys, so restoring this ' +
+    'backup requires --new-ca, and new certificates for all clients. To avoid that, back up a node that has the keys',
+    AttachedCluster: !manifest.standalone && 'another tool manages this cluster. Back up its certificates and ' +
+    'configuration separately, and restore the archive\'s snapshot.db by following that tool\'s procedure'
+  }).flatMap(([code, message]) => message === false ? [] : { code, message })
+}
+
+/** Rewords file errors, which name the temporary file, and for which the general hints about --data-dir are wrong. */
+function explainFailure (error: unknown, path: string, signal: AbortSignal): unknown {
+  const failure = (reason: string): Error => new CommandError(`cannot back up to ${path}: ${reason}`)
+  if (signal.aborted) return failure('interrupted')
+  if (hasErrorCode(error, 'ENOSPC', 'EDQUOT')) return failure('the disk is full. Free up space, or use another disk')
+  if (hasErrorCode(error, 'EtcdUnreachable', 'SnapshotFailed', 'DiskAlmostFull', 'VerificationFailed')) {
+    return failure(errorMessage(error))
+  }
+  if ((error as NodeJS.ErrnoException).path?.startsWith(`${path}.`) !== true) return error
+  const reason = hasErrorCode(error, 'ENOENT') ? 'does not exist' : `is not writable (${errorMessage(error)})`
+  return new UsageError(`cannot back up to ${path}: ${dirname(path)} ${reason}. Use another directory`)
+}
+
+function formatReport ({ path, sizeBytes, node, revision }: BackupReport): string {
+  return `Saved and verified ${path} (${formatSize(sizeBytes)}, revision ${revision}, from ${node}).`
+}
+
+/** Shows progress on one line of a terminal, and otherwise as an occasional new line. */
+function createProgress (
+  stream: NodeJS.WriteStream
+): { readonly update: NonNullable<BackupOptions['onProgress']>, readonly clear: () => void } {
+  const line = stream.isTTY && stream.columns > 0 ? createLogUpdate(stream, { showCursor: true }) : undefined
+  let printedAtMs = performance.now()
+  return {
+    update (phase, bytes, totalBytes) {
+      if (performance.now() - printedAtMs < (line === undefined ? LOG_PROGRESS_MS : TERMINAL_PROGRESS_MS)) return
+      printedAtMs = performance.now()
+      const text = `${phase}: ${Math.floor(100 * bytes / totalBytes)}% of ${formatSize(totalBytes)}`
+      if (line === undefined) stream.write(`${text}\n`)
+      else line(text)
+    },
+    clear: () => line?.clear()
+  }
+}

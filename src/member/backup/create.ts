@@ -1,0 +1,201 @@
+/** Creates a verified backup of a running member. */
+import { randomBytes } from 'node:crypto'
+import { open, rename, rm, stat, statfs } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
+import { hostname } from 'node:os'
+import { dirname } from 'node:path'
+import { Writable } from 'node:stream'
+import type { EtcdResult } from '../../admission/ports.ts'
+import { hexId, memberId } from '../../admission/rules/types.ts'
+import { readClusterConfig, SETTINGS_KEY } from '../../admission/state/settings.ts'
+import { filterSettings } from '../../config/settings.ts'
+import type { Credentials } from '../../etcd/client/credentials.ts'
+import { createEndpoint } from '../../etcd/client/endpoint.ts'
+import type { Endpoint } from '../../etcd/client/endpoint.ts'
+import { withSnapshot } from '../../etcd/client/snapshot.ts'
+import { connectEtcd } from '../../etcd/connect.ts'
+import { errorMessage, hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
+import { openCaFiles } from '../../pki/ca-files.ts'
+import { readFileIfExists } from '../../pki/files.ts'
+import { clusterCaFiles } from '../../pki/layout.ts'
+import { clusterPkiPath, memberCaFiles } from '../certificates.ts'
+import type { GrantedCas } from '../certificates.ts'
+import { readClusterCache } from '../cluster-cache.ts'
+import { findMemberCas } from '../discovery.ts'
+import { readMemberFile } from '../state-file.ts'
+import { readArchive, writeArchive } from './archive.ts'
+import type { BackupManifest } from './archive.ts'
+
+const CALL_TIMEOUT_MS = 5_000
+/** Flushing gigabytes at once would stall etcd's own fsync calls on the same disk, and could cause an election. */
+const FLUSH_BYTES = 8 * 1024 ** 2
+/** Room for etcd to allocate two more WAL files. */
+const MIN_FREE_BYTES = 128 * 1024 ** 2
+
+export interface BackupSource extends Credentials {
+  /** Client URLs. The first one that responds is used. */
+  readonly endpoints: readonly string[]
+  /** Provides the CAs and the server list, if its member belongs to the same cluster as the endpoint. */
+  readonly memberDir: string | undefined
+}
+
+/** A member and its cluster, as observed just before the snapshot. */
+export interface SourceState {
+  readonly manifest: Omit<BackupManifest, 'snapshotBytes'>
+  readonly cas: GrantedCas
+  readonly dbSizeBytes: number
+  /** If false, the member may lack writes that the cluster has acknowledged. */
+  readonly hasQuorum: boolean
+  readonly hasCorruptAlarm: boolean
+}
+
+export interface BackupOptions {
+  readonly signal: AbortSignal
+  /** Called before anything is written. May throw to cancel the backup. */
+  readonly beforeSnapshot?: (state: SourceState) => Promise<void>
+  /** Counts bytes of the uncompressed snapshot. */
+  readonly onProgress?: (phase: 'saving' | 'verifying', bytes: number, totalBytes: number) => void
+}
+
+/**
+ * Creates or replaces a file with mode 0600, durably and atomically. `write` receives `<path>.<random>.tmp`, open for
+ * reading and writing, which is removed on failure. It may change the effective user while it runs.
+ */
+export async function withAtomicFile<T> (path: string, write: (file: FileHandle) => Promise<T>): Promise<T> {
+  const tempPath = `${path}.${randomBytes(4).toString('hex')}.tmp`
+  const file = await open(tempPath, 'wx+', 0o600)
+  try {
+    const result = await write(file)
+    await file.sync()
+    await rename(tempPath, path)
+    // Best effort: the user may not be allowed to read the directory, and some file systems cannot sync one.
+    await open(dirname(path)).then(async dir => dir.sync().finally(async () => dir.close())).catch(() => undefined)
+    return result
+  } finally {
+    await rm(tempPath, { force: true })
+    await file.close()
+  }
+}
+
+/**
+ * Streams a backup to an empty file, and verifies it by reading it back. Needs no quorum.
+ * @throws LockkeeperError if etcd is unavailable, the CA files are unusable, the member's disk is almost full, or the
+ *   verification fails
+ * @throws Error if the file cannot be written, or `signal` aborts
+ */
+export async function writeBackup (
+  file: FileHandle, source: BackupSource, { signal, beforeSnapshot, onProgress }: BackupOptions
+): Promise<SourceState> {
+  const { endpoint, state } = await selectEndpoint(source, signal)
+  try {
+    await beforeSnapshot?.(state)
+    await withSnapshot(endpoint, signal, async ({ sizeBytes, chunks }) => {
+      async function * withProgress (): AsyncGenerator<Buffer> {
+        let bytes = 0
+        for await (const chunk of chunks) {
+          onProgress?.('saving', bytes += chunk.length, sizeBytes)
+          yield chunk
+        }
+      }
+      const backup = { manifest: { ...state.manifest, snapshotBytes: sizeBytes }, cas: state.cas }
+      await writeArchive(createFlushingStream(file, source.memberDir), backup, withProgress(), signal)
+    })
+  } finally {
+    endpoint.close()
+  }
+  const written = file.createReadStream({ start: 0, autoClose: false, highWaterMark: 256 * 1024 })
+  await readArchive(written, { signal, onProgress: (...counts) => onProgress?.('verifying', ...counts) })
+    .catch((cause: unknown) => {
+      if (!hasErrorCode(cause, 'BackupInvalid')) throw cause
+      throw new LockkeeperError('the archive was damaged when it was read back. Check the disk',
+        { code: 'VerificationFailed', cause })
+    })
+  return state
+}
+
+function createFlushingStream (file: FileHandle, memberDir: string | undefined): Writable {
+  let unflushedBytes = 0
+  const append = async (chunk: Buffer): Promise<void> => {
+    await file.appendFile(chunk)
+    unflushedBytes += chunk.length
+    if (unflushedBytes < FLUSH_BYTES) return
+    unflushedBytes = 0
+    await file.datasync()
+    if (memberDir !== undefined) await protectMemberDisk(file, memberDir)
+  }
+  return new Writable({ write (chunk: Buffer, _encoding, done) { append(chunk).then(() => done(), done) } })
+}
+
+/** Fails before `file` fills the member's file system, because etcd exits if it cannot write. */
+async function protectMemberDisk (file: FileHandle, memberDir: string): Promise<void> {
+  const [target, member, { bavail, bsize }] = await Promise.all([file.stat(), stat(memberDir), statfs(memberDir)])
+  if (target.dev !== member.dev || bavail * bsize >= MIN_FREE_BYTES) return
+  throw new LockkeeperError('the archive would fill etcd\'s disk. Free up space, or use another disk',
+    { code: 'DiskAlmostFull' })
+}
+
+/** Returns the first endpoint that responds, which the caller must close. */
+async function selectEndpoint (
+  source: BackupSource, signal: AbortSignal
+): Promise<{ readonly endpoint: Endpoint, readonly state: SourceState }> {
+  const errors: string[] = []
+  for (const url of source.endpoints) {
+    const endpoint = createEndpoint(url, source.credentials)
+    try {
+      return { endpoint, state: await readState(endpoint, source, signal) }
+    } catch (error) {
+      endpoint.close()
+      if (!hasErrorCode(error, 'EtcdUnreachable')) throw error
+      errors.push(errorMessage(error))
+    }
+  }
+  throw new LockkeeperError(`${errors.join('; ')}. Start etcd, or use another node`, { code: 'EtcdUnreachable' })
+}
+
+async function readState (endpoint: Endpoint, source: BackupSource, signal: AbortSignal): Promise<SourceState> {
+  const options = { timeoutMs: CALL_TIMEOUT_MS, signal }
+  const unwrap = <T> (result: EtcdResult<T>): T => {
+    if (result.ok) return result.value
+    const message = `etcd at ${endpoint.url} is unavailable: ${result.failure.message}`
+    throw new LockkeeperError(message, { code: 'EtcdUnreachable' })
+  }
+  const { header, version, dbSize, errors } = unwrap(await endpoint.unary('Maintenance.Status', {}, options))
+  const etcd = connectEtcd({ ...source, endpoints: [endpoint.url] })
+  try {
+    // After a linearizable read, the member has applied every write that was acknowledged before the backup began.
+    const barrier = await etcd.store.txn({ compare: [], success: [{ op: 'get', key: SETTINGS_KEY }] }, options)
+    const { members } = unwrap(await etcd.membership.readLocal(options))
+    const { settings } = unwrap(await readClusterConfig(etcd.store, CALL_TIMEOUT_MS))
+    const clusterId = hexId(memberId(header.cluster_id))
+    const { cas, ...local } = await readMemberDir(source.memberDir, clusterId)
+    const manifest = {
+      createdAt: new Date().toISOString(),
+      node: members.find(({ id }) => id === header.member_id)?.name ?? hostname(),
+      clusterId,
+      revision: String(barrier.ok ? barrier.value.revision : header.revision),
+      etcdVersion: version,
+      members: members.map(({ name, peerUrls }) => ({ name, peerUrls })),
+      settings: filterSettings(settings),
+      ...local
+    }
+    const hasCorruptAlarm = errors.some(error => error.includes('CORRUPT'))
+    return { manifest, cas, dbSizeBytes: Number(dbSize), hasQuorum: barrier.ok, hasCorruptAlarm }
+  } finally {
+    etcd.close()
+  }
+}
+
+async function readMemberDir (
+  dataDir: string | undefined, clusterId: string
+): Promise<Pick<BackupManifest, 'standalone' | 'servers'> & Pick<SourceState, 'cas'>> {
+  const member = dataDir === undefined ? undefined : await readMemberFile(dataDir)
+  if (dataDir === undefined || member?.clusterId !== clusterId) {
+    return { standalone: false, servers: [], cas: { ca: undefined, clusterCa: undefined } }
+  }
+  const pkiDir = clusterPkiPath(dataDir)
+  const files = openCaFiles(pkiDir, { cluster: clusterCaFiles(pkiDir), etcd: findMemberCas(dataDir)?.etcdCa })
+  const cert = await readFileIfExists(memberCaFiles(dataDir).cert)
+  const ca = await files.readEtcdCa() ?? (cert === undefined ? undefined : { cert, key: undefined })
+  const { servers } = await readClusterCache(dataDir)
+  return { standalone: member.standalone === true, servers, cas: { ca, clusterCa: await files.readClusterCa() } }
+}
