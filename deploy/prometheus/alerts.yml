@@ -80,6 +80,14 @@ groups:
           summary: The certificate of member {{ $labels.member }} expires in {{ $value | humanizeDuration }}
           description: After it expires, the other members and clients reject new connections to this member. Run `lockkeeper member sync` on its host to renew the certificate or to see why renewal fails. If another tool issued it, renew it with that tool.
 
+      - alert: LockkeeperBackupOverdue
+        expr: time() - lockkeeper_backup_due_timestamp_seconds > 1800
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: The scheduled backup on {{ $labels.instance }} is overdue
+          description: Backups are skipped while the disk is short of space or the member has no quorum. Run `lockkeeper doctor` on that host for the reason and the fix.
+
       - alert: LockkeeperControllerUnprotected
         expr: max by (job) (lockkeeper_k0s_controllers{state="unprotected"}) > 0
         for: 10m

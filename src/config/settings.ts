@@ -37,6 +37,11 @@ const retention: OptionParser<string> = text => /^\d{1,15}$/.test(text) || parse
 
 const peerCidr: OptionParser<readonly string[]> = text => text === 'any' ? [] : listOf(addressRange)(text)
 
+/** Members check for a due backup when they sync, which is every five minutes. */
+const backupInterval: OptionParser<number> = text => /^0[smh]?$/.test(text)
+  ? 0
+  : duration(5 * 60_000, 30 * 24 * HOUR_MS)(text)
+
 function durationSetting (defaultMs: number, parse = duration(1_000, 24 * HOUR_MS)): Definition<number> {
   return { parse, fallback: formatDuration(defaultMs) }
 }
@@ -64,11 +69,17 @@ const LOCKKEEPER_SETTINGS = {
   'catch-up-timeout': durationSetting(DEFAULT_POLICY.catchUpTimeoutMs)
 } as const satisfies Record<string, Definition>
 
-const DEFINITIONS = { ...ETCD_SETTINGS, ...LOCKKEEPER_SETTINGS }
+/** The settings that each member's sync applies. They are not options of `serve`, which could not override them. */
+const BACKUP_SETTINGS = {
+  'backup-interval': { parse: backupInterval, fallback: '0' },
+  'backup-keep': { parse: integer(1, 1_000), fallback: '4' }
+} as const satisfies Record<string, Definition>
+
+const DEFINITIONS = { ...ETCD_SETTINGS, ...LOCKKEEPER_SETTINGS, ...BACKUP_SETTINGS }
 
 export type EtcdSettingName = keyof typeof ETCD_SETTINGS
 export type LockkeeperSettingName = keyof typeof LOCKKEEPER_SETTINGS
-export type SettingName = EtcdSettingName | LockkeeperSettingName
+export type SettingName = EtcdSettingName | LockkeeperSettingName | keyof typeof BACKUP_SETTINGS
 
 /** Validated values by setting name, in command-line syntax. */
 export type Settings = Readonly<Partial<Record<SettingName, string>>>
@@ -76,8 +87,12 @@ export type Settings = Readonly<Partial<Record<SettingName, string>>>
 export const ETCD_SETTING_NAMES = Object.keys(ETCD_SETTINGS) as readonly EtcdSettingName[]
 export const SETTING_NAMES = Object.keys(DEFINITIONS) as readonly SettingName[]
 
-/** By default etcd never compacts, so a cluster without kube-apiserver would eventually fill its database. */
-const STANDALONE_DEFAULTS: Settings = { 'auto-compaction-mode': 'periodic', 'auto-compaction-retention': '1h' }
+const STANDALONE_DEFAULTS: Settings = {
+  // By default etcd never compacts, so a cluster without kube-apiserver would eventually fill its database.
+  'auto-compaction-mode': 'periodic',
+  'auto-compaction-retention': '1h',
+  'backup-interval': '6h'
+}
 
 /** Reports whether a name is that of a cluster setting. */
 function isSettingName (name: string): name is SettingName {
@@ -205,6 +220,11 @@ export function resolveSettings (stored: Readonly<Record<string, unknown>>, isSt
 /** Returns the lifetime of member and API certificates, in milliseconds. */
 export function certTtlMs (settings: Settings): number {
   return readValue(settings, 'cert-ttl')
+}
+
+/** Returns the time between scheduled backups, which is 0 if they are disabled, and the number to keep. */
+export function backupPolicy (settings: Settings): { readonly intervalMs: number, readonly keep: number } {
+  return { intervalMs: readValue(settings, 'backup-interval'), keep: readValue(settings, 'backup-keep') }
 }
 
 /** Returns the admission policy that the settings describe. */

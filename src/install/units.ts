@@ -38,7 +38,7 @@ export const SERVICES: Readonly<Record<UnitRole, Service>> = {
   sync: {
     name: 'lockkeeper-sync',
     template: SYNC_UNIT,
-    commandPattern: /( member sync --quiet --data-dir=\S+)()$/m,
+    commandPattern: /( member sync --quiet (?:--backup )?--data-dir=\S+)()$/m,
     dataDir: '/var/lib/etcd'
   }
 }

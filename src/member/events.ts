@@ -15,6 +15,7 @@ export interface WaitingEvent {
 }
 
 export type WarningCode =
+  | 'BackupFailed' // A scheduled backup failed or was skipped. The next sync tries again.
   | 'CertificateRenewalFailed' // The member keeps using its current certificate.
   | 'OptionIgnored' // --name or --peer-url differs from the existing member's.
   | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.

@@ -17,6 +17,7 @@ import { readFileIfExists } from '../pki/files.ts'
 import { readValidity, renewalTimeMs } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 import { publishPeerUrl } from './address-change.ts'
+import { backUpIfDue } from './backup/schedule.ts'
 import { memberLeafFiles } from './certificates.ts'
 import { refreshClusterCache, selectSharedFlags } from './cluster-cache.ts'
 import type { ExtraFlags } from './config.ts'
@@ -117,14 +118,22 @@ export async function requestSync (dataDir: string): Promise<void> {
   await rm(join(dataDir, SCHEDULE_FILE)).catch(() => undefined)
 }
 
-/** Syncs a member now and then on schedule, until `signal` aborts. Reports failed renewals as warnings. */
+/**
+ * Syncs a member now and then on schedule, and takes its scheduled backups, until `signal` aborts. Reports failed
+ * renewals and backups as warnings.
+ */
 export async function syncPeriodically (
   dataDir: string, onEvent: JoinEventListener, signal: AbortSignal
 ): Promise<void> {
   const isStopped = (): boolean => signal.aborted
   while (!isStopped()) {
     const message = await syncMember(dataDir).then(({ renewalError }) => renewalError, errorMessage)
-    if (message !== undefined && !isStopped()) onEvent({ kind: 'warning', code: 'CertificateRenewalFailed', message })
+    if (isStopped()) return
+    if (message !== undefined) onEvent({ kind: 'warning', code: 'CertificateRenewalFailed', message })
+    // Not awaited, because a large backup must not delay the next renewal.
+    backUpIfDue(dataDir, signal).catch((error: unknown) => {
+      if (!isStopped()) onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) })
+    })
     for (let delayMs = MIN_INTERVAL_MS; delayMs > 0 && !isStopped(); delayMs = await readDelayMs(dataDir)) {
       await sleepUnlessAborted(Math.min(delayMs, SCHEDULE_POLL_MS), signal)
     }

@@ -8,6 +8,7 @@ import { displayName } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { PROTECTION_STATES } from '../api/schemas.ts'
 import type { ProtectionStatus } from '../api/schemas.ts'
+import type { BackupStatus } from '../diagnostics/backups.ts'
 import { reportMembers } from '../diagnostics/status-report.ts'
 import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
 import type { EtcdCall } from '../etcd/client/endpoint.ts'
@@ -35,6 +36,8 @@ export interface Metrics extends RouteMetrics {
   recordExternalMember: () => void
   /** Sets the gauge of k0s controllers, or omits it if their state is unknown. */
   recordProtection: (protection: ProtectionStatus | undefined) => void
+  /** Sets the function that reads the state of this node's scheduled backups on each scrape. */
+  setBackupSource: (read: () => Promise<BackupStatus | undefined>) => void
   close: () => void
 }
 
@@ -58,6 +61,7 @@ export function createMetrics (): Metrics {
     ...registerBypassMetrics([registry]),
     recordCertificate,
     setViewSource,
+    setBackupSource: registerBackupMetrics([registry]),
     close () {
       stopTiming()
       registry.clear()
@@ -154,6 +158,29 @@ function registerCertificateMetrics (registers: Registry[]): Metrics['recordCert
     expiry.set({ certificate }, validity.notAfterMs / 1_000)
     lifetime.set({ certificate }, lifetimeMs(validity) / 1_000)
   }
+}
+
+function registerBackupMetrics (registers: Registry[]): Metrics['setBackupSource'] {
+  let readStatus: (() => Promise<BackupStatus | undefined>) | undefined
+  const gauge = (name: string, help: string, readTime: (status: BackupStatus) => string | undefined): void => {
+    new Gauge({
+      name,
+      help,
+      registers,
+      async collect () {
+        // An unreadable directory must not fail the scrape. It counts as overdue, so that the alert fires.
+        const status = await readStatus?.().catch(() => null)
+        if (status === undefined) this.remove()
+        else this.set(Date.parse((status && readTime(status)) ?? '') / 1_000 || 0)
+      }
+    })
+  }
+  gauge('lockkeeper_backup_last_success_timestamp_seconds',
+    'Time of the newest scheduled backup on this node, or 0 if there is none; absent if they are disabled',
+    ({ newest }) => newest?.createdAt)
+  gauge('lockkeeper_backup_due_timestamp_seconds',
+    'Time at which the next scheduled backup on this node is due; absent if they are disabled', ({ dueAt }) => dueAt)
+  return read => { readStatus = read }
 }
 
 function registerMemberCertificateMetrics (registers: Registry[], getView: () => ClusterView | undefined): void {

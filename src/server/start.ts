@@ -20,6 +20,7 @@ import { LockkeeperError } from '../lib/errors.ts'
 import { formatUrl } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
 import { VERSION } from '../lib/version.ts'
+import { readBackupStatus } from '../member/backup/schedule.ts'
 import { readClusterCache } from '../member/cluster-cache.ts'
 import { findMemberCas } from '../member/discovery.ts'
 import { fingerprint } from '../pki/certificates.ts'
@@ -119,6 +120,7 @@ async function openBackend (context: Omit<StartupContext, 'host' | 'settings'>):
     return { access: explicitAccess, local: undefined, isStandalone: false, pki, settings }
   }
   const local = await openLocalMember(context)
+  context.metrics.setBackupSource(async () => readBackupStatus(local.dataDir))
   const { etcd: { endpoint, ...files }, standalone: isStandalone = false } = local.member
   const cas = isStandalone || flags.pkiDir === undefined ? findMemberCas(local.dataDir) : undefined
   // A generated CA would split the servers into two groups, whose tokens do not work with each other.

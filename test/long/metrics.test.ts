@@ -54,6 +54,8 @@ const cases: readonly AlertCase[] = [
     'lockkeeper_k0s_controllers{state="protected"}': '1x10'
   }],
   ['LockkeeperAdmissionBypassed', 'inactive', 8, { lockkeeper_members_added_externally_total: '0x4 1x5' }],
+  ['LockkeeperBackupOverdue', 'firing', 65, { lockkeeper_backup_due_timestamp_seconds: '60x70' }],
+  ['LockkeeperBackupOverdue', 'inactive', 65, { lockkeeper_backup_due_timestamp_seconds: '1800x70' }],
   ['LockkeeperPaused', 'firing', 250, { lockkeeper_paused: '1x300' }],
   ['LockkeeperMemberCertificateExpiringSoon', 'firing', 3, {
     'lockkeeper_member_certificate_expiry_timestamp_seconds{member="m2"}': '2000000x10',

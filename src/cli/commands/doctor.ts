@@ -8,6 +8,8 @@ import type { ProtectionStatus } from '../../api/schemas.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { filterSettings } from '../../config/settings.ts'
+import { diagnoseBackups, formatBackupStatus } from '../../diagnostics/backups.ts'
+import type { BackupStatus } from '../../diagnostics/backups.ts'
 import {
   diagnoseCluster, diagnoseDatabase, diagnoseFlags, diagnoseMembers, diagnoseProxy
 } from '../../diagnostics/doctor.ts'
@@ -22,6 +24,7 @@ import { fetchMetrics } from '../../etcd/probe/metrics.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/http-client.ts'
 import { EtcdDataError } from '../../etcd/storage/data-file.ts'
 import { readLearners } from '../../etcd/storage/local-member.ts'
+import { errorMessage } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { readValidity } from '../../pki/validity.ts'
 import type { ServerFile } from '../../server/state-file.ts'
@@ -39,6 +42,8 @@ const SEVERITY_WIDTH = 'WARNING  '.length
 interface Report {
   readonly findings: readonly Finding[]
   readonly protection: ProtectionStatus | undefined
+  /** Undefined if this host takes no scheduled backups. */
+  readonly backups: BackupStatus | undefined
 }
 
 /** Creates the `lockkeeper doctor` command. */
@@ -58,8 +63,9 @@ export function doctorCommand (): Command {
   })
 }
 
-function formatReport ({ findings, protection }: Report): string {
-  return (protection === undefined ? '' : `${formatProtection(protection)}\n`) + formatFindings(findings)
+function formatReport ({ findings, protection, backups }: Report): string {
+  const summaries = [protection && formatProtection(protection), backups && formatBackupStatus(backups, Date.now())]
+  return [...summaries.filter(line => line !== undefined), formatFindings(findings)].join('\n')
 }
 
 function formatFindings (findings: readonly Finding[]): string {
@@ -85,6 +91,7 @@ async function runChecks (cluster: Cluster): Promise<Report> {
     // These checks change the effective user, so they must not overlap with the file reads above.
     const processFindings = await checkLocalProcesses(view)
     const drift = view === undefined || view.stale ? [] : await readDrift(cluster, view)
+    const { backups, backupFindings } = await checkBackups(cluster)
     const findings = view === undefined ? [unavailableFinding(describeOutage(views))] : diagnoseCluster(view, policy)
     findings.push(...diagnoseProtection(protection, view))
     // An unprotected local controller has a more specific finding.
@@ -96,13 +103,25 @@ async function runChecks (cluster: Cluster): Promise<Report> {
       ...diagnoseMembers(members),
       ...diagnoseDrift(drift),
       ...diagnoseOverrides(filterSettings(view?.settings ?? {}), server?.overrides ?? {}),
+      ...backupFindings,
       ...processFindings
     )
     // Without a view, the number of controllers is unknown.
-    return { findings, protection: view && protection }
+    return { findings, protection: view && protection, backups }
   } finally {
     clientHttp.close()
     peerHttp.close()
+  }
+}
+
+async function checkBackups ({ node }: Cluster): Promise<Pick<Report, 'backups'> & { backupFindings: Finding[] }> {
+  const { readBackupStatus } = await import('../../member/backup/schedule.ts')
+  try {
+    const backups = node?.memberDir === undefined ? undefined : await readBackupStatus(node.memberDir)
+    return { backups, backupFindings: diagnoseBackups(backups, Date.now()) }
+  } catch (error) {
+    const message = `Cannot check the scheduled backups: ${errorMessage(error)}.`
+    return { backups: undefined, backupFindings: [warningFinding(message, 'Give the member\'s user access to them.')] }
   }
 }
 

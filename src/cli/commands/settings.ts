@@ -113,6 +113,9 @@ function checkChange (current: Settings, updated: Settings, view: ClusterView, i
   if (!isStandalone && updated['external-url'] !== undefined && updated['external-url'] !== current['external-url']) {
     throw new UsageError('cannot set external-url in an attached cluster. Pass --external-url to each server instead')
   }
+  if (!isStandalone && updated['backup-interval'] !== undefined && current['backup-interval'] === undefined) {
+    throw new UsageError('cannot set backup-interval in an attached cluster. Schedule backups with cron instead')
+  }
   const quota = updated['quota-backend-bytes']
   if (quota === current['quota-backend-bytes'] || (quota === undefined && !isStandalone)) return
   const quotaBytes = Number(quota ?? fallbackValue('quota-backend-bytes'))

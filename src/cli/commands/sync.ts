@@ -3,8 +3,14 @@ import { Command } from 'commander'
 import { configOption, memberOptions } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { formatExpiry } from '../../lib/duration.ts'
+import { errorMessage } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { CommandError } from '../errors.ts'
+
+interface SyncFlags extends Pick<JoinFlags, 'name' | 'dataDir'> {
+  readonly backup?: true
+  readonly quiet?: true
+}
 
 /** Creates the `sync` subcommand. */
 export function syncCommand (): Command {
@@ -12,13 +18,18 @@ export function syncCommand (): Command {
     .summary('renew the local member\'s certificate if it is due, and fetch the cluster settings')
     .description('Renews the local member\'s certificate if it is due, and updates its copy of the cluster settings ' +
       'and the server list. Never restarts etcd. lockkeeper-sync.service and `lockkeeper join` do this automatically.')
-    .option('-q, --quiet', 'report only a failed renewal')
+    .option('--backup', 'also take the scheduled local backup if it is due')
+    .option('-q, --quiet', 'report only a failed renewal or backup')
   for (const option of [configOption(), ...memberOptions()]) command.addOption(option)
-  return command.action(async (flags: Pick<JoinFlags, 'name' | 'dataDir'> & { readonly quiet?: true }) => {
+  return command.action(async (flags: SyncFlags) => {
     const { syncMember } = await import('../../member/sync.ts')
     const { selectMemberDir } = await import('../member-dir.ts')
-    const { node, etcdError, renewalError, certificate } = await syncMember(await selectMemberDir(flags))
-    if (renewalError !== undefined) throw new CommandError(renewalError)
+    const dataDir = await selectMemberDir(flags)
+    const { node, etcdError, renewalError, certificate } = await syncMember(dataDir)
+    // A failed renewal does not prevent the backup, and a failed backup does not hide a failed renewal.
+    const backupError = flags.backup && await backUp(dataDir, flags).then(() => undefined, errorMessage)
+    const errors = [renewalError, backupError].filter(error => error !== undefined)
+    if (errors.length > 0) throw new CommandError(errors.join('\n'))
     if (flags.quiet === true) return
     const status = certificate === undefined
       ? 'is not managed by Lockkeeper'
@@ -26,4 +37,22 @@ export function syncCommand (): Command {
     process.stdout.write(`The certificate of ${sanitize(node)} ${status}.\n`)
     if (etcdError !== undefined) throw new CommandError(`cannot fetch the cluster settings: ${etcdError}`)
   })
+}
+
+async function backUp (dataDir: string, { quiet }: SyncFlags): Promise<void> {
+  const { backUpIfDue } = await import('../../member/backup/schedule.ts')
+  const { syncPeriodically } = await import('../../member/sync.ts')
+  const done = new AbortController()
+  for (const name of ['SIGINT', 'SIGTERM']) process.once(name, () => done.abort())
+  let syncing: Promise<void> | undefined
+  try {
+    // lockkeeper-sync.service waits for this command, so the command must keep renewing during a long backup.
+    const path = await backUpIfDue(dataDir, done.signal, () => {
+      syncing = syncPeriodically(dataDir, () => undefined, done.signal)
+    })
+    if (path !== undefined && quiet !== true) process.stdout.write(`Saved the backup ${sanitize(path)}.\n`)
+  } finally {
+    done.abort()
+    await syncing
+  }
 }

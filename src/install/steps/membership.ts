@@ -6,6 +6,7 @@ import { hasWal } from '../../etcd/storage/data-dir.ts'
 import { readOtherPeerUrls } from '../../etcd/storage/local-member.ts'
 import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
+import { BACKUP_DIR } from '../../member/backup/schedule.ts'
 import { CLUSTER_CACHE_FILE } from '../../member/cluster-cache.ts'
 import { findEtcdDataDir } from '../../member/directory.ts'
 import { leaveCluster } from '../../member/leave.ts'
@@ -123,7 +124,7 @@ export async function restoreMemberDir (dataDir: string, snapshot: MemberSnapsho
     const path = join(etcdDir, name)
     if (name.startsWith('member.aside-') && await readInode(path) === dataInode) await rename(path, dataPath)
   }
-  for (const name of [...STATE_ENTRIES, 'etcd'].filter(name => !entries.includes(name))) {
+  for (const name of [...STATE_ENTRIES, 'etcd', BACKUP_DIR].filter(name => !entries.includes(name))) {
     await rm(join(dataDir, name), { recursive: true, force: true })
   }
   for (const path of await listStateFiles(dataDir)) if (!files.has(path)) await rm(path)

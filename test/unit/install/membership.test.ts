@@ -37,11 +37,17 @@ for (const [name, files] of Object.entries(LAYOUTS)) {
     write(directory, files)
     const snapshot = await snapshotMemberDir(directory)
     await moveDataAside(snapshot.etcdDir)
-    write(directory, { ...memberFiles('2'), 'etcd.env': '', 'etcd/member/wal/0.wal': 'new' })
+    write(directory, { ...memberFiles('2'), 'etcd.env': '', 'backups/new': '', 'etcd/member/wal/0.wal': 'new' })
     await restoreMemberDir(directory, snapshot)
     t.same(read(directory), files)
   })
 }
+
+t.test('keeps existing backups', async t => {
+  const directory = t.testdir({ backups: { old: 'saved' } })
+  await restoreMemberDir(directory, await snapshotMemberDir(directory))
+  t.same(read(directory), { 'backups/old': 'saved' })
+})
 
 t.test('keeps the data that an existing member wrote in the meantime', async t => {
   for (const data of [{}, { 'etcd/member/wal/0.wal': 'old' }]) {

@@ -1,14 +1,19 @@
 import { execFileSync } from 'node:child_process'
 import { createHash, randomBytes } from 'node:crypto'
-import { createReadStream, readFileSync } from 'node:fs'
+import { createReadStream, readdirSync, readFileSync, utimesSync } from 'node:fs'
 import { join } from 'node:path'
 import { PassThrough, Readable, Writable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { gzipSync } from 'node:zlib'
 import t from 'tap'
 import * as tar from 'tar-stream'
+import { ok } from '../../../src/admission/ports.ts'
+import { diagnoseBackups } from '../../../src/diagnostics/backups.ts'
+import type { Endpoint } from '../../../src/etcd/client/endpoint.ts'
+import { withSnapshot } from '../../../src/etcd/client/snapshot.ts'
 import { readArchive, writeArchive } from '../../../src/member/backup/archive.ts'
 import type { Backup, ReadOptions } from '../../../src/member/backup/archive.ts'
+import { backUpIfDue, readBackupStatus } from '../../../src/member/backup/schedule.ts'
 
 const DATABASE = randomBytes(600 * 1024)
 const SNAPSHOT = Buffer.concat([DATABASE, createHash('sha256').update(DATABASE).digest()])
@@ -133,4 +138,50 @@ t.test('the writer fails if the snapshot or the destination does', async t => {
   await t.rejects(writeArchive(new PassThrough().resume(), BACKUP, broken()), error)
   await t.rejects(writeArchive(failingSink(error), BACKUP, Readable.from([SNAPSHOT])), error)
   await t.rejects(write(BACKUP, DATABASE), 'the snapshot is shorter than announced')
+})
+
+t.test('a snapshot that stalls fails, and its call is canceled', async t => {
+  let isCanceled = false
+  const call = Object.assign(new PassThrough({ objectMode: true }), { cancel: () => { isCanceled = true } })
+  call.write({ blob: DATABASE, remaining_bytes: '4096' })
+  const endpoint = { url: 'https://a', download: async () => ok(call) } as unknown as Endpoint
+  await t.rejects(withSnapshot(endpoint, new AbortController().signal, async ({ chunks }) => buffer(chunks), 10),
+    { code: 'SnapshotFailed' })
+  t.ok(isCanceled)
+})
+
+function memberDirFiles (
+  backups: readonly string[], settings = {}, standalone = true
+): Record<string, string | Record<string, string>> {
+  const urls = { peerUrl: 'https://a:2380', clientUrl: 'https://a:2379' }
+  return {
+    'member.json': JSON.stringify({ node: 'a', ...urls, phase: 'joined', clusterId: 'c1', standalone, etcd: {} }),
+    'cluster.json': JSON.stringify({ settings, servers: [] }),
+    'backups': Object.fromEntries(backups.map(name => [name, '']))
+  }
+}
+
+t.test('the next backup is due an interval after this cluster\'s newest, ignoring those from the future', async t => {
+  const names = ['20200101T000000Z-c1', '20200102T030405Z-c1', '20210101T000000Z-c2', '29990101T000000Z-c1']
+  const status = await readBackupStatus(t.testdir(memberDirFiles(names.map(name => `${name}.tar.gz`))))
+  t.match(status, { newest: { createdAt: '2020-01-02T03:04:05Z' }, dueAt: '2020-01-02T09:04:05.000Z' })
+})
+
+t.test('a member without backups is overdue only once it is no longer new', async t => {
+  const dataDir = t.testdir(memberDirFiles([]))
+  t.same(diagnoseBackups(await readBackupStatus(dataDir), Date.now()), [])
+  utimesSync(join(dataDir, 'member.json'), 0, Date.now() / 1_000 - 3_600)
+  t.match(diagnoseBackups(await readBackupStatus(dataDir), Date.now()), [{ severity: 'warning' }])
+})
+
+t.test('an attached member takes no backups', async t => {
+  t.equal(await readBackupStatus(t.testdir(memberDirFiles([], {}, false))), undefined)
+})
+
+t.test('with backups disabled, a sync removes only the leftovers of earlier attempts', async t => {
+  const kept = ['20200101T000000Z-c1.tar.gz', 'manual.tar.gz.0a0a0a0a.tmp']
+  const leftovers = ['20200102T000000Z-c1.tar.gz.0a0a0a0a.tmp', 'last-error']
+  const dataDir = t.testdir(memberDirFiles([...kept, ...leftovers], { 'backup-interval': '0' }))
+  t.equal(await backUpIfDue(dataDir, new AbortController().signal), undefined)
+  t.same(readdirSync(join(dataDir, 'backups')), kept)
 })

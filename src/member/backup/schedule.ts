@@ -1,0 +1,137 @@
+/**
+ * Scheduled local backups of a standalone member. The file names are the only schedule, so it survives restarts and is
+ * shared between processes.
+ */
+import { existsSync } from 'node:fs'
+import { mkdir, readdir, readFile, rm, stat, statfs, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { backupPolicy, fallbackValue, resolveSettings } from '../../config/settings.ts'
+import type { BackupStatus } from '../../diagnostics/backups.ts'
+import { readCredentials } from '../../etcd/client/credentials.ts'
+import { tryLockDirectory } from '../../lib/directory-lock.ts'
+import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
+import { formatSize } from '../../lib/size.ts'
+import { readClusterCache } from '../cluster-cache.ts'
+import { isActive, memberFilePath, readMemberFile } from '../state-file.ts'
+import type { ActiveMember } from '../state-file.ts'
+import type { SourceState } from './create.ts'
+
+/** The name of the directory within the member directory. */
+export const BACKUP_DIR = 'backups'
+/** Holds the reason why the last attempt failed or was skipped, for `doctor`. */
+const ERROR_FILE = 'last-error'
+/** The time in ISO 8601's basic format, then the cluster ID. */
+const FILE_NAME = /^(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\dZ)-([0-9a-f]+)\.tar\.gz$/
+const TEMP_NAME = /^\d{8}T\d{6}Z-[0-9a-f]+\.tar\.gz\.\w+\.tmp$/
+/** A new cluster has nothing to save, and a new member is busy catching up. */
+const FIRST_BACKUP_DELAY_MS = 10 * 60_000
+/** etcd keeps five WAL files of 64 MB and preallocates another. */
+const WAL_RESERVE_BYTES = 512 * 1024 ** 2
+
+/**
+ * Returns the state of a member's scheduled backups, or undefined if it takes none.
+ * @throws Error if the member directory cannot be read
+ */
+export async function readBackupStatus (dataDir: string): Promise<BackupStatus | undefined> {
+  const member = await readMemberFile(dataDir)
+  if (!isActive(member) || member.standalone !== true) return undefined
+  const { intervalMs } = backupPolicy(resolveSettings((await readClusterCache(dataDir)).settings, true))
+  if (intervalMs === 0) return undefined
+  const directory = join(dataDir, BACKUP_DIR)
+  const [newest] = await listBackups(directory, member.clusterId)
+  const dueAtMs = newest === undefined
+    ? (await stat(memberFilePath(dataDir))).mtimeMs + Math.min(intervalMs, FIRST_BACKUP_DELAY_MS)
+    : Date.parse(newest.createdAt) + intervalMs
+  const lastError = await readFile(join(directory, ERROR_FILE), 'utf8').catch(ignoreNotFound)
+  // The file is empty if the disk was too full to write it.
+  return { newest, dueAt: new Date(dueAtMs).toISOString(), lastError: lastError === '' ? undefined : lastError }
+}
+
+/** Lists the backups of one cluster, newest first. */
+async function listBackups (
+  directory: string, clusterId: string | undefined
+): Promise<Array<NonNullable<BackupStatus['newest']>>> {
+  const names = await readdir(directory).catch(ignoreNotFound) ?? []
+  return names.filter(name => clusterId !== undefined && FILE_NAME.exec(name)?.[6] === clusterId).sort().reverse()
+    .map(name => ({ path: join(directory, name), createdAt: name.replace(FILE_NAME, '$1-$2-$3:$4:$5') }))
+    // After the clock was set back, a backup from the future would postpone the next one, and then displace it.
+    .filter(({ createdAt }) => Date.parse(createdAt) <= Date.now())
+}
+
+/**
+ * Takes a backup if one is due, and deletes the oldest ones. Does nothing while another process is doing so.
+ * @param onStart called if a backup is due
+ * @returns the path of the new backup, if there is one
+ * @throws Error if the backup failed or was skipped, with the reason and the fix
+ */
+export async function backUpIfDue (
+  dataDir: string, signal: AbortSignal, onStart?: () => void
+): Promise<string | undefined> {
+  const directory = join(dataDir, BACKUP_DIR)
+  const isDue = async (): Promise<boolean> => Date.parse((await readBackupStatus(dataDir))?.dueAt ?? '') <= Date.now()
+  let release: (() => void) | undefined
+  try {
+    if (!existsSync(directory) && !await isDue()) return undefined
+    await mkdir(directory, { recursive: true, mode: 0o700 })
+    release = await tryLockDirectory(directory)
+    if (release === undefined) return undefined
+    // Writers hold the lock, so any temporary file is left over from a crash.
+    for (const name of await readdir(directory)) if (TEMP_NAME.test(name)) await rm(join(directory, name))
+    const member = await readMemberFile(dataDir)
+    let path: string | undefined
+    if (isActive(member) && await isDue()) {
+      onStart?.()
+      path = await takeBackup(dataDir, member, signal)
+    }
+    await rm(join(directory, ERROR_FILE), { force: true })
+    return path
+  } catch (cause) {
+    const reason = errorMessage(cause)
+    // Best effort: without the file, `doctor` still reports that the backup is overdue.
+    if (!signal.aborted) await writeFile(join(directory, ERROR_FILE), reason, { mode: 0o600 }).catch(() => undefined)
+    throw new Error(`cannot take the scheduled backup: ${reason}`, { cause })
+  } finally {
+    release?.()
+  }
+}
+
+async function takeBackup (dataDir: string, member: ActiveMember, signal: AbortSignal): Promise<string> {
+  const { withAtomicFile, writeBackup } = await import('./create.ts')
+  const directory = join(dataDir, BACKUP_DIR)
+  const time = new Date().toISOString().replace(/[-:]|\.\d+/g, '')
+  const path = join(directory, `${time}-${member.clusterId ?? ''}.tar.gz`)
+  // The count comes from etcd, because a damaged cache would fall back to the default and delete too many.
+  const prune = async ({ manifest }: SourceState): Promise<void> => {
+    const backups = await listBackups(directory, member.clusterId)
+    for (const backup of backups.slice(backupPolicy(manifest.settings).keep)) await rm(backup.path)
+  }
+  const beforeSnapshot = async (state: SourceState): Promise<void> => {
+    requireHealthy(state, member)
+    await prune(state) // Lowering backup-keep must free up space even if this backup is skipped.
+    await requireSpace(directory, state, member)
+  }
+  const source = { ...await readCredentials(member.etcd), endpoints: [member.etcd.endpoint], memberDir: dataDir }
+  await prune(await withAtomicFile(path, async file => writeBackup(file, source, { signal, beforeSnapshot })))
+  return path
+}
+
+/** Prevents stale or corrupt data from displacing good backups. */
+function requireHealthy ({ manifest, hasQuorum, hasCorruptAlarm }: SourceState, member: ActiveMember): void {
+  if (manifest.clusterId !== member.clusterId) {
+    throw new Error(`etcd at ${member.etcd.endpoint} belongs to another cluster. Run \`lockkeeper doctor\``)
+  }
+  if (hasQuorum && !hasCorruptAlarm) return
+  throw new Error(`${hasQuorum ? 'etcd has a CORRUPT alarm' : 'the member has no quorum'}, so the existing backups ` +
+    'were kept. Repair the cluster, or save the data as it is with `lockkeeper backup FILE`')
+}
+
+async function requireSpace (directory: string, { dbSizeBytes }: SourceState, member: ActiveMember): Promise<void> {
+  const quotaBytes = Number(member.runningFlags?.['quota-backend-bytes'] ?? fallbackValue('quota-backend-bytes'))
+  // The database may grow to its quota, and defragmenting it writes a second copy. The archive may not compress.
+  const neededBytes = dbSizeBytes + Math.max(quotaBytes, 2 * dbSizeBytes) + WAL_RESERVE_BYTES
+  const { bavail, bsize } = await statfs(directory)
+  if (bavail * bsize >= neededBytes) return
+  throw new Error(`${directory} has ${formatSize(bavail * bsize)} free, but needs ${formatSize(neededBytes)} to ` +
+    'leave etcd room to grow and defragment. Free up disk space, or use `lockkeeper settings set` to lower ' +
+    'backup-keep or to disable scheduled backups with backup-interval=0')
+}
