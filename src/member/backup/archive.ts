@@ -64,8 +64,8 @@ const CA_ENTRIES = {
 const TEXT_ENTRIES: readonly string[] = [MANIFEST, ...Object.values(CA_ENTRIES)]
 const MAX_TEXT_BYTES = 1024 ** 2
 const CHECKSUM_BYTES = 32
-/** Each chunk is a round trip to zlib's thread, and the default of 16 KiB makes those the bottleneck. */
-const ZLIB_CHUNK_BYTES = 256 * 1024
+/** Each chunk is a round trip to zlib's thread. Larger chunks are faster, but pile up between garbage collections. */
+const ZLIB_CHUNK_BYTES = 64 * 1024
 
 const parseVersion = jsonParser({ type: 'object', properties: { formatVersion: NUMBER }, required: ['formatVersion'] })
 const parseFields = jsonParser({

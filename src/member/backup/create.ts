@@ -103,7 +103,7 @@ export async function writeBackup (
   } finally {
     endpoint.close()
   }
-  const written = file.createReadStream({ start: 0, autoClose: false, highWaterMark: 256 * 1024 })
+  const written = file.createReadStream({ start: 0, autoClose: false })
   await readArchive(written, { signal, onProgress: (...counts) => onProgress?.('verifying', ...counts) })
     .catch((cause: unknown) => {
       if (!hasErrorCode(cause, 'BackupInvalid')) throw cause
