@@ -7,6 +7,7 @@ import { identifyJoiner } from './host-proof.ts'
 import { checkJoinerAddress } from './reachability.ts'
 import { buildJoinStatus, describeOutage } from './responses.ts'
 import type { DryRunResult, UnnamedClient } from './responses.ts'
+import { findVacancyFor } from './rules/cleanup.ts'
 import { retryAfterSeconds } from './rules/estimate.ts'
 import { displayName, voters } from './rules/quorum.ts'
 import type { JoinRequest, Refusal, Wait } from './rules/types.ts'
@@ -68,6 +69,9 @@ export async function findPersistentBlocker (
     if (!isPersistentBlocker(verdict)) return undefined
     ownBlocker = verdict
   }
+  // Cleanup may be waiting for a join request, which k0s sends only after it has received the CA.
+  const applicable = ownBlocker ?? blocker
+  if (applicable?.kind === 'wait' && findVacancyFor(view, applicable) !== undefined) return undefined
   if (ownBlocker !== undefined) return ownBlocker
   if (blocker?.reason !== 'MemberDown') return blocker
   const hint = `The request came from ${unmapIPv4(address)}, which matches no unavailable member. If the joiner is ` +

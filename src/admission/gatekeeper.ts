@@ -5,6 +5,7 @@
 import { LockkeeperError } from '../lib/errors.ts'
 import { admit } from './admit.ts'
 import { recordClaim } from './claim.ts'
+import { offerSuccessor } from './cleanup.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
 import { dryRun, findPersistentBlocker } from './dry-run.ts'
 import { evaluateLatest, triggersEviction } from './evaluate.ts'
@@ -168,10 +169,14 @@ async function processOnce (state: GatekeeperState, joiner: HeldRequest): Promis
       return verdict
     case 'resume':
       return resume(state, joiner, view)
-    case 'wait':
+    case 'wait': {
       if (triggersEviction(verdict, view)) await markDataLost(state, verdict.evict, joiner.request)
       void state.reportReplacement(verdict)
-      return updateQueue(waiter, view, verdict)
+      const blocker = await offerSuccessor(state, joiner, view, verdict) ?? verdict
+      if (blocker.kind === 'wait') return updateQueue(waiter, view, blocker)
+      waiter.dequeue(view)
+      return blocker
+    }
     case 'admit':
     case 'replace': {
       const blocker = await tryAdmit(state, joiner, view, verdict)

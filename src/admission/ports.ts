@@ -4,7 +4,7 @@
  */
 import type { Clock } from '../lib/clock.ts'
 import type { Logger } from '../lib/logger.ts'
-import type { Member, MemberId, Probe } from './rules/types.ts'
+import type { LeaderTraffic, Member, MemberId, Probe } from './rules/types.ts'
 
 /**
  * The failures that the protocol distinguishes. src/etcd/client/errors.ts derives them from gRPC codes and messages.
@@ -149,6 +149,8 @@ export interface Prober {
   verifyJoiner: (peerUrl: string, challenge: string, timeoutMs: number) => Promise<boolean>
   /** Reports whether the host at `peerUrl` actively refuses connections to that port. False on a timeout. */
   refusesConnections: (peerUrl: string, timeoutMs: number) => Promise<boolean>
+  /** Returns undefined unless the member responds on its client port and confirms that it is the leader. */
+  readLeaderTraffic: (leader: Member, timeoutMs: number) => Promise<LeaderTraffic | undefined>
   readSettings: (timeoutMs: number) => Promise<EtcdSettings>
 }
 
@@ -161,7 +163,8 @@ export const JOIN_STEPS = {
   evicted: 'evicting pending member',
   abandoned: 'join abandoned before promotion',
   replaced: 'removing dead voter to replace it',
-  removed: 'removed member on request'
+  removed: 'removed member on request',
+  pruned: 'removed dead voter'
 } as const
 
 export type JoinStep = keyof typeof JOIN_STEPS

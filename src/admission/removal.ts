@@ -105,7 +105,8 @@ async function requestEviction ({ deps }: AdmissionContext, member: ObservedMemb
   return mustWait('JoinInProgress', `member ${hexId(member.id)} is being removed`)
 }
 
-async function tryLockForRemoval (
+/** Acquires the join lock on behalf of a member that is being removed. See {@link tryAcquireLock}. */
+export async function tryLockForRemoval (
   { deps, policy, replicaId }: AdmissionContext, { id, name, peerUrls: [peerAddress = ''] }: ObservedMember
 ): Promise<EtcdResult<JoinLock | undefined>> {
   const since = deps.clock.date()

@@ -1,4 +1,5 @@
 /** Wires together the view cache, reconciler and gatekeeper of one server replica. */
+import { startCleanup } from './cleanup.ts'
 import type { AdmissionContext } from './context.ts'
 import { createGatekeeper } from './gatekeeper.ts'
 import type { AdmissionDeps, EtcdResult, HostResolver } from './ports.ts'
@@ -48,6 +49,7 @@ export async function startAdmission (
     if (view !== undefined) registration.warnOnCaMismatch(view)
   })
   const reconciler = startReconciler(context)
+  const cleanup = startCleanup(context)
   const gatekeeper = createGatekeeper(context, reconciler, createQueue(deps, policy, replica.id))
   await views.refresh()
   return {
@@ -59,7 +61,7 @@ export async function startAdmission (
     setPause: async pause => setPause(deps.store, pause),
     publishReport: async report => registration.publishReport(report, views.latest()),
     async close () {
-      await Promise.all([views.close(), reconciler.close(), registration.close()])
+      await Promise.all([views.close(), reconciler.close(), cleanup.close(), registration.close()])
     }
   }
 }

@@ -207,6 +207,15 @@ const ReplacementStatus = Type.Object({
 })
 export type ReplacementStatus = Static<typeof ReplacementStatus>
 
+const CleanupStatus = Type.Object({
+  node: Text,
+  memberId: HexId,
+  remainingSeconds: nullable(Type.Number({ description: 'Null if no server is counting down' })),
+  needsSuccessor: Type.Boolean({ description: 'True if --min-voters delays the removal until a joiner is waiting' }),
+  blocker: nullable(Type.String({ description: 'Any other condition that prevents the removal' }))
+})
+export type CleanupStatus = Static<typeof CleanupStatus>
+
 export const PROTECTION_STATES = ['protected', 'unprotected', 'unverified'] as const
 export type ProtectionState = typeof PROTECTION_STATES[number]
 
@@ -248,6 +257,7 @@ export const AdmissionStatus = Type.Object({
     estimatedWaitSeconds: Seconds
   }), { description: 'The waiting joiners, in queue order' }),
   replacements: readonlyArray(ReplacementStatus, { description: 'The joiners waiting to replace a dead voter' }),
+  cleanups: readonlyArray(CleanupStatus, { description: 'The dead voters, if --dead-member-timeout is set' }),
   pause: nullable(PauseStatus),
   blocker: nullable(Type.Object({
     reason: Reason,
@@ -266,6 +276,8 @@ export const AdmissionStatus = Type.Object({
     stallTimeoutMs: Type.Number(),
     catchUpTimeoutMs: Type.Number(),
     replaceAfterMs: Type.Number(),
+    deadMemberTimeoutMs: Type.Number({ description: '0 if dead-member cleanup is disabled' }),
+    minVoters: Unsigned,
     maxMembers: Unsigned,
     peerCidr: readonlyArray(Text, { description: 'The address ranges allowed to join. If empty, all are allowed' }),
     maxQueueLength: Unsigned,
@@ -295,6 +307,7 @@ export const JoinHistoryEntry = Type.Object({
   promotedAt: optional(Timestamp),
   evictingAt: optional(Timestamp),
   evictedAt: optional(Timestamp),
+  removedAt: optional(Type.String({ description: 'When dead-member cleanup removed the voter, in RFC 3339 format' })),
   dataLost: optional(Type.Boolean()),
   message: optional(Text),
   durationMs: optional(Unsigned)

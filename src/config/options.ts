@@ -156,6 +156,10 @@ export function settingOptions (): Readonly<Record<LockkeeperSettingName, Option
     'replace-after': settingOption('replace-after', '<duration>',
       'time a voter must be unreachable before a joiner with the same name and address can replace it without ' +
       'proof that it owns the voter or runs on its host'),
+    'dead-member-timeout': settingOption('dead-member-timeout', '<duration>',
+      'remove a voter that is unreachable from both the server and the leader for this long; allow time for a reboot'),
+    'min-voters': settingOption('min-voters', '<n>',
+      'number of voters that --dead-member-timeout keeps, unless a joiner is waiting to take the place'),
     'lock-ttl': settingOption('lock-ttl', '<duration>',
       'TTL of the join lock; if a server fails during a join, another takes over after this long'),
     'stall-timeout': settingOption('stall-timeout', '<duration>',

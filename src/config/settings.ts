@@ -42,6 +42,9 @@ const backupInterval: OptionParser<number> = text => /^0[smh]?$/.test(text)
   ? 0
   : duration(5 * 60_000, 30 * 24 * HOUR_MS)(text)
 
+const deadMemberTimeout: OptionParser<number> = text =>
+  /^(off|0)$/.test(text) ? 0 : duration(10_000, 720 * HOUR_MS)(text)
+
 function durationSetting (defaultMs: number, parse = duration(1_000, 24 * HOUR_MS)): Definition<number> {
   return { parse, fallback: formatDuration(defaultMs) }
 }
@@ -64,6 +67,8 @@ const LOCKKEEPER_SETTINGS = {
   'peer-cidr': { parse: peerCidr, fallback: 'any' },
   'start-timeout': durationSetting(DEFAULT_POLICY.startTimeoutMs),
   'replace-after': durationSetting(DEFAULT_POLICY.replaceAfterMs),
+  'dead-member-timeout': { parse: deadMemberTimeout, fallback: 'off' },
+  'min-voters': { parse: integer(1, 50), fallback: String(DEFAULT_POLICY.minVoters) },
   'lock-ttl': durationSetting(DEFAULT_POLICY.lockTtlMs, duration(3_000, 5 * 60_000)),
   'stall-timeout': durationSetting(DEFAULT_POLICY.stallTimeoutMs),
   'catch-up-timeout': durationSetting(DEFAULT_POLICY.catchUpTimeoutMs)
@@ -235,6 +240,8 @@ export function toPolicy (settings: Settings): Policy {
     peerCidr: readValue(settings, 'peer-cidr'),
     startTimeoutMs: readValue(settings, 'start-timeout'),
     replaceAfterMs: readValue(settings, 'replace-after'),
+    deadMemberTimeoutMs: readValue(settings, 'dead-member-timeout'),
+    minVoters: readValue(settings, 'min-voters'),
     lockTtlMs: readValue(settings, 'lock-ttl'),
     stallTimeoutMs: readValue(settings, 'stall-timeout'),
     catchUpTimeoutMs: readValue(settings, 'catch-up-timeout')

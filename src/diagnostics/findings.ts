@@ -14,6 +14,7 @@ import { admissionBlocker } from '../admission/rules/verdict.ts'
 import { formatDuration, formatExpiry } from '../lib/duration.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
+import { formatCleanup, reportCleanups } from './cleanup.ts'
 import { formatReplacementTime, reportReplacements } from './replacements.ts'
 
 /** A learner is reported once it has been pending for this long. */
@@ -67,7 +68,7 @@ export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date
     ))
   }
   findings.push(
-    ...missing.map(voter => diagnoseMissingVoter(view, voter, blocker?.reason === 'MemberDown', nowMs)),
+    ...missing.map(voter => diagnoseMissingVoter(view, voter, policy, blocker?.reason === 'MemberDown', nowMs)),
     ...diagnosePeerConnections(view),
     ...diagnosePendingLearners(view, policy, nowMs),
     ...diagnoseUnreachableJoiners(view),
@@ -104,7 +105,7 @@ function diagnoseMemberCertificates ({ members }: ClusterView, nowMs: number): F
 }
 
 function diagnoseMissingVoter (
-  view: ClusterView, voter: ObservedMember, blocksAdmission: boolean, nowMs: number
+  view: ClusterView, voter: ObservedMember, policy: Policy, blocksAdmission: boolean, nowMs: number
 ): Finding {
   const label = formatMember(voter)
   if (voter.alive && voter.peerUnreachableForMs > 0) {
@@ -115,9 +116,11 @@ function diagnoseMissingVoter (
   }
   // Use the ID, because the name is chosen by the joiner and is not safe to paste into a shell.
   const removeCommand = `\`lockkeeper member remove ${hexId(voter.id)}\``
+  const cleanup = reportCleanups(view, policy, nowMs).find(({ memberId }) => memberId === hexId(voter.id))
+  const cleanupSuffix = cleanup === undefined ? '' : ` ${formatCleanup(cleanup)}`
   if (voter.peer === 'foreign') {
     return errorFinding(
-      `${label} is unavailable: ${explainForeignPeer(voter)}.`,
+      `${label} is unavailable: ${explainForeignPeer(voter)}.${cleanupSuffix}`,
       `${foreignPeerRemediation(view, voter)}. To continue without that host, run ${removeCommand}.`
     )
   }
@@ -136,8 +139,13 @@ function diagnoseMissingVoter (
           'wait. Otherwise start the member, or run `lockkeeper pause`.'
     )
   }
+  if (cleanup?.blocker === null) {
+    return errorFinding(message + cleanupSuffix, 'If the member is permanently lost, add a replacement. To keep it, ' +
+      `start it or run \`lockkeeper pause\`. To remove it now, run ${removeCommand}.`)
+  }
   const remediation = `Start the member. If it is permanently lost, run ${removeCommand} and add a replacement.`
-  return errorFinding(message, blocksAdmission ? `${remediation} Admission is blocked until then.` : remediation)
+  const impact = blocksAdmission ? ' Admission is blocked until then.' : ''
+  return errorFinding(message + cleanupSuffix, remediation + impact)
 }
 
 /**

@@ -1,6 +1,6 @@
 /** Reports the joiners that are waiting to replace a voter. */
 import { hexId } from '../admission/rules/types.ts'
-import type { ClusterView } from '../admission/rules/types.ts'
+import type { ClusterView, WaitingReplacement } from '../admission/rules/types.ts'
 import type { ReplacementStatus } from '../api/schemas.ts'
 import { formatDuration } from '../lib/duration.ts'
 
@@ -10,14 +10,18 @@ import { formatDuration } from '../lib/duration.ts'
  */
 export function reportReplacements ({ members, replacements }: ClusterView, nowMs = Date.now()): ReplacementStatus[] {
   return members.filter(({ alive }) => !alive).flatMap(({ id, name }) => {
-    const entries = replacements.filter(({ memberId }) => memberId === id).map(entry => {
-      // The timestamp may come from another host's clock.
-      const ageMs = Math.max(0, nowMs - Date.parse(entry.recordedAt)) || 0
-      const remainingSeconds = Math.max(0, Math.ceil((entry.remainingMs - ageMs) / 1_000))
-      return { node: name, memberId: hexId(id), verified: entry.isVerified, remainingSeconds }
-    })
+    const entries = replacements.filter(({ memberId }) => memberId === id).map(entry => ({
+      node: name, memberId: hexId(id), verified: entry.isVerified, remainingSeconds: secondsLeft(entry, nowMs)
+    }))
     return entries.sort((a, b) => a.remainingSeconds - b.remainingSeconds).slice(0, 1)
   })
+}
+
+/** Returns the time left on a countdown that a server published. `nowMs` is the wall-clock time. */
+export function secondsLeft (entry: Pick<WaitingReplacement, 'remainingMs' | 'recordedAt'>, nowMs: number): number {
+  // The timestamp may come from another host's clock.
+  const ageMs = Math.max(0, nowMs - Date.parse(entry.recordedAt)) || 0
+  return Math.max(0, Math.ceil((entry.remainingMs - ageMs) / 1_000))
 }
 
 /** Formats when a replacement can proceed, such as "in 4m10s". */

@@ -6,9 +6,10 @@ import type { Policy } from '../admission/rules/policy.ts'
 import { displayName, explainPending, pendingMembers, quorum, readyVoters, voters } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
-import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
+import type { ClusterView, MemberId, ObservedMember } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, ProtectionStatus } from '../api/schemas.ts'
+import { reportCleanups } from './cleanup.ts'
 import { collectFindings } from './findings.ts'
 import { diagnoseProtection } from './protection.ts'
 import { reportReplacements } from './replacements.ts'
@@ -78,6 +79,7 @@ export function reportAdmission (view: ClusterView, policy: Policy, protection?:
       estimatedWaitSeconds: estimateWaitSeconds(view, position)
     })),
     replacements: reportReplacements(view),
+    cleanups: reportCleanups(view, policy),
     pause: view.pause ?? null,
     blocker: blocker === undefined ? null : {
       reason: blocker.reason,
@@ -101,11 +103,13 @@ export function reportAdmission (view: ClusterView, policy: Policy, protection?:
 
 /** Returns the join records, newest first, without their secret hashes. */
 export function reportJoins (view: ClusterView): JoinHistory {
+  const isMember = (id: MemberId): boolean => view.members.some(member => member.id === id)
   return {
     joins: [...view.records.values()].reverse().map(({ memberId, replaces, ...record }) => ({
       memberId: hexId(memberId),
       ...replaces === undefined ? {} : { replaces: hexId(replaces) },
       ...record,
+      ...record.removedAt !== undefined && isMember(memberId) ? { removedAt: undefined, message: undefined } : {},
       secretHash: undefined
     }))
   }

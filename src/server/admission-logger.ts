@@ -11,7 +11,7 @@ export function createAdmissionLogger (logger: FastifyBaseLogger, metrics: Metri
     warn: (fields, message) => { logger.warn(fields, message) },
     step (step, { member, message: detail, ...fields }) {
       metrics.recordJoinStep(step, fields.durationMs)
-      const level = step === 'evicted' || step === 'replaced' ? 'warn' : 'info'
+      const level = step === 'evicted' || step === 'replaced' || step === 'pruned' ? 'warn' : 'info'
       logger[level]({ step, member: hexId(member), ...fields, detail }, JOIN_STEPS[step])
     }
   }

@@ -125,6 +125,7 @@ export class EtcdCluster {
   #log: LogEntry[] = []
   /** Keyed by two hostnames separated by a space. */
   readonly #connectedSinceMs = new Map<string, number>()
+  readonly #disconnectedAtMs = new Map<string, number>()
   /** Requests to retry once there is a leader. */
   readonly #blockedRequests: Array<() => void> = []
   #term = 0
@@ -217,6 +218,11 @@ export class EtcdCluster {
     return a.isUp && b.isUp && this.#network.areConnected(a.host, b.host)
   }
 
+  /** Returns the last time that two nodes were connected, or 0 if they never were. */
+  lastConnectedMs (a: EtcdNode, b: EtcdNode): number {
+    return this.areConnected(a, b) ? this.#simulation.nowMs : this.#disconnectedAtMs.get(`${a.host} ${b.host}`) ?? 0
+  }
+
   /** Reports whether a node is a member connected to the leader, and can therefore serve linearizable requests. */
   hasLeader (node: EtcdNode): boolean {
     return this.leader !== undefined && this.areConnected(node, this.leader) && this.isMember(node)
@@ -295,8 +301,9 @@ export class EtcdCluster {
     for (const a of nodes) {
       for (const b of nodes) {
         const pair = `${a.host} ${b.host}`
-        if (!this.areConnected(a, b)) this.#connectedSinceMs.delete(pair)
-        else if (!this.#connectedSinceMs.has(pair)) this.#connectedSinceMs.set(pair, nowMs === 0 ? -Infinity : nowMs)
+        if (!this.areConnected(a, b)) {
+          if (this.#connectedSinceMs.delete(pair)) this.#disconnectedAtMs.set(pair, nowMs)
+        } else if (!this.#connectedSinceMs.has(pair)) this.#connectedSinceMs.set(pair, nowMs === 0 ? -Infinity : nowMs)
       }
     }
   }

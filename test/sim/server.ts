@@ -2,7 +2,7 @@
 import { NOOP_LOGGER } from '../../src/admission/ports.ts'
 import type { AdmissionDeps, Prober } from '../../src/admission/ports.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
-import type { Member, MemberId, Probe } from '../../src/admission/rules/types.ts'
+import type { LeaderTraffic, Member, MemberId, Probe } from '../../src/admission/rules/types.ts'
 import { startAdmission } from '../../src/admission/start.ts'
 import type { AdmissionService } from '../../src/admission/start.ts'
 import { createClusterClient } from '../../src/etcd/client/cluster-client.ts'
@@ -52,6 +52,10 @@ export class SimulatedServer {
   readonly lastProbes = new Map<MemberId, ProbeRecord>()
   /** Callbacks, keyed by host, that run after a probe reaches that host and before the server receives the result. */
   readonly probeHooks = new Map<string, () => void>()
+  /** For how long each member had truly been cut off from the leader when this server last sampled the leader. */
+  lastLeaderSample: { readonly atMs: number, readonly unhealthyForMs: ReadonlyMap<MemberId, number> } | undefined
+  startedAtMs = 0
+  readonly freezes: Array<{ readonly fromMs: number, readonly toMs: number }> = []
   readonly crashListeners = new Set<() => void>()
   readonly #environment: Environment
   readonly #callCounts = new Map<string, number>()
@@ -71,6 +75,8 @@ export class SimulatedServer {
     const { simulation, random } = this.#environment
     const process = new SimulatedProcess(simulation, random)
     this.process = process
+    this.startedAtMs = simulation.nowMs
+    this.freezes.length = 0
     this.admission = undefined
     const replica = { id: `${this.name}.${++this.#startCount}`, address: '', version: '', caFingerprint: '' }
     void startAdmission(this.#createDeps(), this.options.policy, replica).then(admission => {
@@ -102,7 +108,9 @@ export class SimulatedServer {
     const { process } = this
     if (!process.isAlive || process.isFrozen) return
     process.freeze()
-    this.#environment.simulation.after(durationMs, () => { process.thaw() })
+    const { simulation } = this.#environment
+    this.freezes.push({ fromMs: simulation.nowMs, toMs: simulation.nowMs + durationMs })
+    simulation.after(durationMs, () => { process.thaw() })
   }
 
   #createDeps (): AdmissionDeps {
@@ -187,6 +195,19 @@ export class SimulatedServer {
     }
   }
 
+  /** Models the leader's counters as growing by one byte per millisecond of connection. */
+  #sampleLeader ({ id }: Member): LeaderTraffic | undefined {
+    const { simulation, network, etcd, etcd: { leader, members } } = this.#environment
+    if (leader?.id !== id || !network.areConnected(this.name, leader.host)) return undefined
+    const nodes = members.map(member => [member.id, etcd.findNode(member.id)] as const)
+    const unhealthyForMs = new Map(nodes.map(([peerId, node]) => [peerId, etcd.unhealthyForMs(node)]))
+    this.lastLeaderSample = { atMs: simulation.nowMs, unhealthyForMs }
+    const receivedBytes = new Map(nodes.map(([peerId, node]) => {
+      return [peerId, node === undefined ? 0 : etcd.lastConnectedMs(leader, node)]
+    }))
+    return { leader: id, receivedBytes }
+  }
+
   #createProber ({ simulation, random, process, network, etcd, latencyMs, name }: Caller): Prober {
     /** Simulates a request. If `respond` returns undefined, the request times out and resolves to `fallback`. */
     const roundTrip = async <T>(timeoutMs: number, respond: () => T | undefined, fallback: T): Promise<T> => {
@@ -235,6 +256,7 @@ export class SimulatedServer {
         if (!network.areConnected(name, node.host)) return undefined
         return !node.isUp && this.options.findChallenge(peerUrl) === undefined
       }, false),
+      readLeaderTraffic: async (leader, timeoutMs) => roundTrip(timeoutMs, () => this.#sampleLeader(leader), undefined),
       readSettings: async () => ({ flags: {}, unknownFlags: [] })
     }
   }

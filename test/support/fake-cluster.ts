@@ -27,6 +27,8 @@ export interface FakeCluster extends AdmissionDeps {
   readonly challenges: Map<string, string>
   /** The peer URLs that refuse connections. */
   readonly closedPorts: Set<string>
+  /** The bytes that the leader has received from each member, or undefined if its metrics are unavailable. */
+  receivedBytes: Map<MemberId, number> | undefined
   /** Handles MemberAdd. Replace it to inject faults. */
   addLearner: (peerUrl: string) => Promise<EtcdResult<MemberId>>
   /** Handles MemberPromote. Replace it to inject faults. */
@@ -84,6 +86,7 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
     partitioned: new Set(),
     challenges: new Map(),
     closedPorts: new Set(),
+    receivedBytes: new Map(),
     readLatencyMs: 0,
     noQuorum: false,
     authError: undefined,
@@ -132,6 +135,8 @@ export function createFakeCluster (members: readonly Member[]): FakeCluster {
       })),
       hasLease: async ({ id }) => !cluster.partitioned.has(id),
       refusesConnections: async peerUrl => cluster.closedPorts.has(peerUrl),
+      readLeaderTraffic: async ({ id }) =>
+        cluster.receivedBytes && { leader: id, receivedBytes: new Map(cluster.receivedBytes) },
       readSettings: async () => ({ flags: {}, unknownFlags: [] }),
       verifyJoiner: async (peerUrl, challenge) => cluster.challenges.get(peerUrl) === challenge
     }

@@ -84,6 +84,8 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     pendingOwner: undefined,
     unreachable: [],
     replacements: [],
+    cleanups: [],
+    successors: [],
     queue: [],
     pause: undefined,
     records: new Map(),

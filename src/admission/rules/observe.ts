@@ -11,7 +11,7 @@ export const PROBE_TTL_MS = 1_000
 /** How long a response from a voter's peer port counts as evidence that this replica can reach peer ports. */
 const PEER_CONTACT_TTL_MS = 10_000
 /** Unreachable members are probed more often than this, so a longer gap means that this process was suspended. */
-const MAX_PROBE_GAP_MS = 6_000
+export const MAX_PROBE_GAP_MS = 6_000
 
 const NOT_PROBED: Probe = { status: undefined, peer: 'unreachable' }
 

@@ -13,6 +13,10 @@ export interface Policy {
    * of ownership. Should be longer than a reboot.
    */
   readonly replaceAfterMs: number
+  /** How long a voter must be unreachable from both the server and the leader before it is removed. 0 means never. */
+  readonly deadMemberTimeoutMs: number
+  /** Dead-member cleanup leaves at least this many voters, unless a joiner is waiting to take the place. */
+  readonly minVoters: number
   readonly maxMembers: number
   /** The CIDR ranges that a new member's peer URL must resolve to. An empty list allows any address. */
   readonly peerCidr: readonly string[]
@@ -27,6 +31,8 @@ export const DEFAULT_POLICY: Policy = {
   stallTimeoutMs: 5 * 60_000,
   catchUpTimeoutMs: 60 * 60_000,
   replaceAfterMs: 5 * 60_000,
+  deadMemberTimeoutMs: 0,
+  minVoters: 3,
   maxMembers: 7,
   peerCidr: [],
   maxQueueLength: 64,

@@ -23,6 +23,11 @@ export function missingVoters (view: ClusterView): readonly ObservedMember[] {
   return voters(view).filter(member => !member.ready || !isStarted(member))
 }
 
+/** Returns the started voters that do not respond to this server. */
+export function deadVoters (view: ClusterView): readonly ObservedMember[] {
+  return voters(view).filter(member => !member.alive && isStarted(member))
+}
+
 /** Returns the learners and unstarted voters, in the order in which this replica first saw them. */
 export function pendingMembers (view: ClusterView): readonly ObservedMember[] {
   return view.members.filter(isPending)

@@ -167,7 +167,8 @@ export const REASONS = {
     meaning: 'Too few voters are ready to keep quorum after the change, a voter is down and this etcd version ' +
       'requires all voters (up to 3.5.29 and 3.6.10), or the member being replaced is still alive.',
     retryAfter: 10,
-    remediation: 'Start or remove the unavailable member.'
+    remediation: 'Start or remove the unavailable member. With `--dead-member-timeout`, a dead voter is removed ' +
+      'automatically, and `lockkeeper status` shows when.'
   },
   ReplacementDelayed: {
     status: 503,

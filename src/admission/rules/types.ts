@@ -170,6 +170,23 @@ export interface WaitingReplacement extends ReplacementDelay {
   readonly recordedAt: string
 }
 
+/** A server's countdown to the removal of a dead voter. */
+export interface PendingCleanup {
+  readonly memberId: MemberId
+  readonly remainingMs: number
+  /** When `remainingMs` was measured. An RFC 3339 timestamp, for display only. */
+  readonly recordedAt: string
+  /** Whether the removal would leave fewer than --min-voters. */
+  readonly needsSuccessor: boolean
+}
+
+/** The leader's count of the Raft traffic from each peer. A connected follower responds to every heartbeat. */
+export interface LeaderTraffic {
+  readonly leader: MemberId
+  /** Cumulative since the leader's process started. A peer that has sent nothing is absent. */
+  readonly receivedBytes: ReadonlyMap<MemberId, number>
+}
+
 export interface Pause {
   readonly user: string
   readonly reason: string
@@ -196,8 +213,10 @@ export interface JoinRecord extends Owner {
   /** Written before the eviction starts. Once set, the member is never resumed or promoted. */
   readonly evictingAt?: string
   readonly evictedAt?: string
+  /** Written before dead-member cleanup removes the voter. Meaningless while the voter is still a member. */
+  readonly removedAt?: string | undefined
   /** The cause of the removal. */
-  readonly message?: string
+  readonly message?: string | undefined
   /** The time from admission to promotion, measured on a monotonic clock. */
   readonly durationMs?: number
 }
@@ -242,6 +261,9 @@ export interface ClusterView {
   readonly queue: readonly QueueEntry[]
   readonly unreachable: readonly UnreachableJoiner[]
   readonly replacements: readonly WaitingReplacement[]
+  readonly cleanups: readonly PendingCleanup[]
+  /** The dead voters whose place a joiner is ready to take. */
+  readonly successors: readonly MemberId[]
   readonly pause: Pause | undefined
   /** Oldest first. */
   readonly records: ReadonlyMap<MemberId, JoinRecord>

@@ -13,8 +13,8 @@ import type { Claim } from './ownership.ts'
 import { normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
 import type { Policy } from './policy.ts'
 import {
-  canRemoveSafely, clusterRequiresAllVoters, displayName, explainPending, formatMember, missingVoters, pendingMembers,
-  quorum, readyVoters, voters
+  canRemoveSafely, clusterRequiresAllVoters, deadVoters, displayName, explainPending, formatMember, missingVoters,
+  pendingMembers, quorum, readyVoters, voters
 } from './quorum.ts'
 import { REASONS } from './reasons.ts'
 import { hexId, isPending, isStarted, mustWait, refuse } from './types.ts'
@@ -305,23 +305,31 @@ function delayReplacement ({ member, replaceAfterMs, isVerified }: ExistingMembe
 }
 
 /** Rows 11 and 12: requires room for another member, and enough healthy voters to add it safely. */
-function checkReadyToGrow (view: ClusterView, { maxMembers }: Policy): Wait | Refusal | undefined {
+function checkReadyToGrow (view: ClusterView, { maxMembers, deadMemberTimeoutMs }: Policy): Wait | Refusal | undefined {
+  const removableCount = deadMemberTimeoutMs === 0 ? 0 : deadVoters(view).length
+  const memberDown = (cause: string): Wait => {
+    const hint = removableCount === 0
+      ? ''
+      : `. Dead-member cleanup removes a voter that stays unreachable for ${formatDuration(deadMemberTimeoutMs)}`
+    return mustWait('MemberDown', `${cause}${missingVotersSuffix(view)}${hint}`)
+  }
   const memberCount = view.members.length
   if (memberCount >= maxMembers) {
-    return refuse('ClusterFull', `the cluster has ${memberCount} members, and --max-members is ${maxMembers}`)
+    const detail = `the cluster has ${memberCount} members, and --max-members is ${maxMembers}`
+    // A refusal is final, and cleanup may need this joiner to keep waiting.
+    return memberCount - removableCount < maxMembers ? memberDown(detail) : refuse('ClusterFull', detail)
   }
   const voterCount = voters(view).length
   const readyCount = readyVoters(view).length
   const newQuorum = quorum(voterCount + 1)
   if (voterCount > 1 && readyCount < newQuorum) {
-    return mustWait('MemberDown', `only ${readyCount} of ${voterCount} voters are ready, ` +
-      `and quorum would be ${newQuorum} after adding a voter${missingVotersSuffix(view)}`)
+    return memberDown(`only ${readyCount} of ${voterCount} voters are ready, ` +
+      `and quorum would be ${newQuorum} after adding a voter`)
   }
   // Tests `alive` rather than `ready`: a voter whose peer URL this server cannot reach may still be connected to its
   // peers. If it is not, etcd rejects the MemberAdd call.
   if (voters(view).some(voter => !voter.alive) && clusterRequiresAllVoters(view)) {
-    const detail = `this version of etcd rejects new members while any voter is down${missingVotersSuffix(view)}`
-    return mustWait('MemberDown', detail)
+    return memberDown('this version of etcd rejects new members while any voter is down')
   }
   return undefined
 }

@@ -3,7 +3,8 @@ import { BOOLEAN, FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS, UINT64 } fro
 import type { Logger } from '../../lib/logger.ts'
 import type { KeyValue } from '../ports.ts'
 import type {
-  JoinerIdentity, JoinRecord, LockValue, MemberId, Pause, ReplicaInfo, StoredSettings, WaitingReplacement
+  JoinerIdentity, JoinRecord, LockValue, MemberId, Pause, PendingCleanup, ReplicaInfo, StoredSettings,
+  WaitingReplacement
 } from '../rules/types.ts'
 
 /** Parses JSON text. Returns undefined for a malformed value. */
@@ -47,6 +48,18 @@ export const parseReplacement = createParser<WaitingReplacement>({
   optional: {}
 })
 
+/** Parses a server's countdown to the removal of a dead voter. */
+export const parseCleanup = createParser<PendingCleanup>({
+  required: { memberId: UINT64, remainingMs: NUMBER, recordedAt: STRING, needsSuccessor: BOOLEAN },
+  optional: {}
+})
+
+/** Parses the entry of a joiner that is ready to take a dead voter's place. */
+export const parseSuccessor = createParser<{ readonly memberId: MemberId, readonly node: string }>({
+  required: { memberId: UINT64, node: STRING },
+  optional: {}
+})
+
 /** Parses the value of the pause key. */
 export const parsePause = createParser<Pause>({
   required: { user: STRING, reason: STRING, since: STRING },
@@ -83,6 +96,7 @@ export const parseJoinRecord = createParser<JoinRecord>({
     dataLost: BOOLEAN,
     evictingAt: STRING,
     evictedAt: STRING,
+    removedAt: STRING,
     message: STRING,
     durationMs: NUMBER
   }

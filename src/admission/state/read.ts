@@ -1,8 +1,10 @@
 /** Builds and decodes the transaction that reads all admission state at a single revision. */
 import type { ReadOp, TxnReply } from '../ports.ts'
 import type { ClusterView, LockValue, Member, Pause } from '../rules/types.ts'
+import { CLEANUPS_PREFIX, SUCCESSORS_PREFIX } from './cleanup.ts'
 import {
-  parseJoiner, parseLockValue, parsePause, parseReplacement, parseReplica, parseStoredSettings
+  parseCleanup, parseJoiner, parseLockValue, parsePause, parseReplacement, parseReplica, parseStoredSettings,
+  parseSuccessor
 } from './codec.ts'
 import type { Decoder } from './codec.ts'
 import { LOCK_KEY, PENDING_OWNER_KEY } from './join-lock.ts'
@@ -17,7 +19,8 @@ import { decodeUnreachable, UNREACHABLE_PREFIX } from './unreachable.ts'
 /** The part of the view that is stored under Lockkeeper's prefix. */
 export type StoredState = Pick<
   ClusterView,
-  'lock' | 'pendingOwner' | 'queue' | 'unreachable' | 'replacements' | 'pause' | 'replicas' | 'settings' | 'records'
+  | 'lock' | 'pendingOwner' | 'queue' | 'unreachable' | 'replacements' | 'cleanups' | 'successors' | 'pause'
+  | 'replicas' | 'settings' | 'records'
 >
 
 export const EMPTY_STATE: StoredState = {
@@ -26,6 +29,8 @@ export const EMPTY_STATE: StoredState = {
   queue: [],
   unreachable: [],
   replacements: [],
+  cleanups: [],
+  successors: [],
   pause: undefined,
   replicas: [],
   settings: {},
@@ -44,6 +49,8 @@ export function buildStateReads (lastRevision: bigint): ReadOp[] {
     { op: 'range', prefix: QUEUE_PREFIX },
     { op: 'range', prefix: UNREACHABLE_PREFIX },
     { op: 'range', prefix: REPLACEMENTS_PREFIX },
+    { op: 'range', prefix: CLEANUPS_PREFIX },
+    { op: 'range', prefix: SUCCESSORS_PREFIX },
     { op: 'get', key: PAUSE_KEY },
     { op: 'range', prefix: REPLICAS_PREFIX },
     { op: 'get', key: SETTINGS_KEY },
@@ -56,8 +63,8 @@ export function decodeState (
   { reads }: TxnReply, members: readonly Member[], cachedRecords: StoredState['records'], decode: Decoder
 ): StoredState {
   const [
-    lock = [], pendingOwner = [], queue = [], unreachable = [], replacements = [], pause = [], replicas = [],
-    settings = [], records = []
+    lock = [], pendingOwner = [], queue = [], unreachable = [], replacements = [], cleanups = [], successors = [],
+    pause = [], replicas = [], settings = [], records = []
   ] = reads
   const [lockValue = MALFORMED_LOCK] = decode(lock, ({ value }) => parseLockValue(value))
   const [pauseValue = MALFORMED_PAUSE] = decode(pause, ({ value }) => parsePause(value))
@@ -67,6 +74,8 @@ export function decodeState (
     queue: decode(queue, decodeQueueEntry).sort((a, b) => a.createRevision < b.createRevision ? -1 : 1),
     unreachable: decode(unreachable, decodeUnreachable),
     replacements: decode(replacements, ({ value }) => parseReplacement(value)),
+    cleanups: decode(cleanups, ({ value }) => parseCleanup(value)),
+    successors: decode(successors, ({ value }) => parseSuccessor(value)?.memberId),
     pause: pause[0] && pauseValue,
     replicas: decode(replicas, ({ value }) => parseReplica(value)),
     settings: decode(settings, ({ value }) => parseStoredSettings(value))[0] ?? {},

@@ -13,7 +13,8 @@ import { CommandError } from '../errors.ts'
 export function pauseCommands (): Command[] {
   const pause = new Command('pause').summary('pause admission of new members')
     .description('Pauses admission on all servers until you run `lockkeeper resume`, for example during an ' +
-      'upgrade or a backup. A join that is already in progress completes; all other joiners wait.')
+      'upgrade or a backup. A join that is already in progress completes; all other joiners wait. ' +
+      'Dead-member cleanup is suspended too.')
     .option('--reason <text>', 'reason to show to waiting joiners', 'no reason given')
     .option('-y, --yes', 'skip the confirmation prompt')
     .action(async (flags: ClusterFlags & { readonly reason: string, readonly yes?: true }) => {

@@ -9,13 +9,15 @@
  */
 import { fail, ok } from '../../admission/ports.ts'
 import type { CallOptions, EtcdResult, EtcdSettings } from '../../admission/ports.ts'
-import type { Member, MemberId } from '../../admission/rules/types.ts'
+import type { LeaderTraffic, Member, MemberId } from '../../admission/rules/types.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
 import { createEndpoint } from '../client/endpoint.ts'
 import type { Endpoint, EtcdCredentials } from '../client/endpoint.ts'
 import type { MemberEndpoints } from '../client/membership.ts'
 import { createDisconnectedPeersReader } from './disconnected-peers.ts'
 import { createEtcdHttpClient } from './http-client.ts'
+import type { EtcdHttpClient } from './http-client.ts'
+import { fetchMetrics } from './metrics.ts'
 import { createSettingsReader } from './settings.ts'
 import { readStatus } from './status.ts'
 import type { StatusReply } from './status.ts'
@@ -28,6 +30,8 @@ export interface MemberClients extends MemberEndpoints {
   status: (member: Member, options: CallOptions) => Promise<EtcdResult<StatusReply>>
   /** Returns the peers that the member is disconnected from. Requires an earlier successful `status` call. */
   disconnectedPeers: (member: Member, timeoutMs: number) => Promise<readonly MemberId[] | undefined>
+  /** Reads the leader's traffic counters, bypassing any cache. Requires an earlier successful `status` call. */
+  leaderTraffic: (leader: Member, timeoutMs: number) => Promise<LeaderTraffic | undefined>
   /** Returns the settings of the preferred endpoint. */
   settings: (timeoutMs: number) => Promise<EtcdSettings>
   /** Switches all connections to new credentials. See {@link Endpoint.renew}. */
@@ -74,6 +78,8 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
       const url = verifiedEndpoint(member)?.url
       return url === undefined ? undefined : readDisconnectedPeers(url, timeoutMs)
     },
+    leaderTraffic: async (leader, timeoutMs) =>
+      readLeaderTraffic(httpClient, leader.id, verifiedEndpoint(leader)?.url, timeoutMs),
     settings: createSettingsReader(httpClient, () => clusterClient.preferred().url),
     retainOnly (members) {
       const advertisedUrls = new Set(members.flatMap(member => member.clientUrls))
@@ -89,6 +95,15 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
       pool.retainOnly(new Set())
     }
   }
+}
+
+async function readLeaderTraffic (
+  httpClient: EtcdHttpClient, leader: MemberId, url: string | undefined, timeoutMs: number
+): Promise<LeaderTraffic | undefined> {
+  const metrics = url === undefined ? undefined : await fetchMetrics(httpClient, url, timeoutMs)
+  // Without any counter, every peer would appear silent.
+  const isUsable = metrics?.memberId === leader && metrics.isLeader === true && metrics.receivedBytes.size > 0
+  return isUsable ? { leader, receivedBytes: metrics.receivedBytes } : undefined
 }
 
 interface EndpointPool {

@@ -9,6 +9,7 @@ export interface EtcdMetrics {
   /** Untrusted text. Validate it before displaying it. */
   readonly version: string | undefined
   readonly hasLeader: boolean | undefined
+  readonly isLeader: boolean | undefined
   readonly isLearner: boolean | undefined
   readonly dbSizeBytes: number | undefined
   readonly quotaBytes: number | undefined
@@ -16,6 +17,8 @@ export interface EtcdMetrics {
   readonly appliedIndex: number | undefined
   /** The peers that this member has lost its connection to. */
   readonly disconnectedPeers: readonly MemberId[]
+  /** The bytes of Raft messages that this member has received from each peer. */
+  readonly receivedBytes: ReadonlyMap<MemberId, number>
 }
 
 interface Sample {
@@ -56,12 +59,17 @@ export function parseMetrics (text: string): EtcdMetrics {
     memberId: parseMemberIds(labelValues('etcd_server_id', 'server_id', 1))[0],
     version: labelValues('etcd_server_version', 'server_version', 1)[0],
     hasLeader: boolean('etcd_server_has_leader'),
+    isLeader: boolean('etcd_server_is_leader'),
     isLearner: boolean('etcd_server_is_learner'),
     dbSizeBytes: integer('etcd_mvcc_db_total_size_in_bytes'),
     quotaBytes: quotaBytes > 0 ? quotaBytes : undefined,
     committedIndex: integer('etcd_server_proposals_committed_total'),
     appliedIndex: integer('etcd_server_proposals_applied_total'),
-    disconnectedPeers: parseMemberIds(labelValues('etcd_network_active_peers', 'Remote', 0))
+    disconnectedPeers: parseMemberIds(labelValues('etcd_network_active_peers', 'Remote', 0)),
+    receivedBytes: new Map(samples.flatMap(sample => {
+      if (sample.name !== 'etcd_network_peer_received_bytes_total') return []
+      return parseMemberIds([findLabel(sample, 'From') ?? '']).map(id => [id, sample.value] as const)
+    }))
   }
 }
 

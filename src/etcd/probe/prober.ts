@@ -76,6 +76,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       return results.includes(true)
     },
     refusesConnections,
+    readLeaderTraffic: clients.leaderTraffic,
     readSettings: clients.settings,
     verifyJoiner: async (peerUrl, challenge, timeoutMs) => verifyChallenge(peerClient, peerUrl, challenge, timeoutMs)
   }

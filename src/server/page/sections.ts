@@ -234,12 +234,13 @@ function renderJoinRow (join: JoinHistoryEntry, fullWidthMs: number): string {
   const timings = phases
     .filter(({ durationMs }) => durationMs >= 50)
     .map(({ name, durationMs }) => `${PHASE_LABELS[name]} ${formatSeconds(durationMs)}`)
+  const changedAt = join.removedAt ?? join.evictedAt ?? join.promotedAt ?? join.addedAt
   return html`<tr><th scope="row">${join.node}</th>
 <td>
   <svg aria-hidden="true" width="100%" height="8">!${segments}</svg>
   <p>${formatOutcome(join)}</p><p class="details">${timings.join(', ')}</p>
 </td>
-<td><time datetime="${join.evictedAt ?? join.promotedAt ?? join.addedAt}" data-ago></time></td></tr>`
+<td><time datetime="${changedAt}" data-ago></time></td></tr>`
 }
 
 function splitIntoPhases ({ requestedAt, addedAt, startedAt, promotedAt, evictedAt }: JoinHistoryEntry): JoinPhase[] {
@@ -256,8 +257,9 @@ function elapsedMs (from: string | undefined, to: string | undefined): number {
   return from === undefined || to === undefined ? 0 : Math.max(0, Date.parse(to) - Date.parse(from)) || 0
 }
 
-function formatOutcome ({ promotedAt, evictedAt, evictingAt, message, origin }: JoinHistoryEntry): string {
+function formatOutcome ({ promotedAt, evictedAt, evictingAt, removedAt, message, origin }: JoinHistoryEntry): string {
   const suffix = origin === 'adopted' ? ' (added externally)' : ''
+  if (removedAt !== undefined) return `removed: ${message ?? 'unreachable'}`
   if (promotedAt !== undefined) return `promoted to voter${suffix}`
   if (evictedAt === undefined && evictingAt === undefined) return `in progress${suffix}`
   return message === undefined ? `evicted${suffix}` : `evicted: ${message}${suffix}`

@@ -57,6 +57,8 @@ const SERVE_CASES: Readonly<Record<string, OptionCase>> = {
   },
   'start-timeout': { text: '1m30s', value: '1m30s', invalid: ['999ms', '25h'] },
   'replace-after': { text: '1s', value: '1s', invalid: ['0'] },
+  'dead-member-timeout': { text: 'off', value: 'off', invalid: ['9s', '15', 'on'] },
+  'min-voters': { text: '5', value: '5', invalid: ['0', '51'] },
   'log-level': { text: 'warn', value: 'warn', invalid: ['loud'] },
   'log-format': { text: 'json', value: 'json', invalid: ['xml'] },
   'etcd-peer-cert': PATH_CASE,

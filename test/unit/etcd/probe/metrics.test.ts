@@ -7,7 +7,9 @@ t.test('extracts member state from the Prometheus text format', async t => {
     'etcd_mvcc_db_total_size_in_bytes 20480',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="a"} 1',
     'etcd_network_active_peers{Local="ffffffffffffffff",Remote="b"} 0',
+    'etcd_network_peer_received_bytes_total{From="a"} 1.5e+06',
     'etcd_server_has_leader 1',
+    'etcd_server_is_leader 1',
     'etcd_server_id{server_id="ffffffffffffffff"} 1',
     'etcd_server_is_learner 0',
     'etcd_server_proposals_applied_total 1.234566e+06',
@@ -20,12 +22,14 @@ t.test('extracts member state from the Prometheus text format', async t => {
     memberId: '18446744073709551615',
     version: '3.5.16',
     hasLeader: true,
+    isLeader: true,
     isLearner: false,
     dbSizeBytes: 20_480,
     quotaBytes: 2 ** 31,
     committedIndex: 1_234_567,
     appliedIndex: 1_234_566,
-    disconnectedPeers: ['11']
+    disconnectedPeers: ['11'],
+    receivedBytes: new Map([['10', 1_500_000]])
   })
 })
 

@@ -1,0 +1,54 @@
+/** The keys of dead-member cleanup: each server's countdowns, and the joiners that will take a dead voter's place. */
+import type { AdmissionDeps } from '../ports.ts'
+import { hexId } from '../rules/types.ts'
+import type { MemberId, PendingCleanup } from '../rules/types.ts'
+import { createLeasedKey } from './lease.ts'
+import type { HeldLease } from './lease.ts'
+
+export const CLEANUPS_PREFIX = 'cleanups/'
+export const SUCCESSORS_PREFIX = 'successors/'
+
+/** How long an entry outlives its server or its joiner. */
+const TTL_MS = 10_000
+/** A published countdown is rewritten only if it is wrong by more than this. */
+const MAX_DRIFT_MS = 3_000
+const CALL_OPTIONS = { timeoutMs: 2_000 }
+
+type Cleanup = Omit<PendingCleanup, 'recordedAt'>
+
+/** Replaces this server's entries. Ignores etcd failures, so call it periodically, but not concurrently. */
+export type CleanupPublisher = (cleanups: readonly Cleanup[]) => Promise<void>
+
+/** Creates a publisher. It writes only changes, because a removal can wait for a joiner indefinitely. */
+export function createCleanupPublisher (deps: AdmissionDeps, replicaId: string): CleanupPublisher {
+  const { clock } = deps
+  const published = new Map<MemberId, Cleanup & { readonly atMs: number, readonly lease: HeldLease }>()
+  return async cleanups => {
+    for (const [id, { remainingMs, needsSuccessor, atMs, lease }] of published) {
+      const current = cleanups.find(({ memberId }) => memberId === id)
+      const shownMs = Math.max(0, remainingMs - (clock.now() - atMs))
+      const isAccurate = current?.needsSuccessor === needsSuccessor &&
+        (current.remainingMs === 0) === (remainingMs === 0) && Math.abs(current.remainingMs - shownMs) <= MAX_DRIFT_MS
+      if (isAccurate && lease.isHeld()) continue
+      published.delete(id)
+      await lease.release()
+    }
+    for (const cleanup of cleanups.filter(({ memberId }) => !published.has(memberId))) {
+      const key = `${CLEANUPS_PREFIX}${hexId(cleanup.memberId)}/${replicaId}`
+      const atMs = clock.now()
+      const value = JSON.stringify({ ...cleanup, recordedAt: clock.date() } satisfies PendingCleanup)
+      const created = await createLeasedKey(deps, key, value, TTL_MS)
+      const lease = created.ok ? created.value : undefined
+      if (lease !== undefined) published.set(cleanup.memberId, { ...cleanup, atMs, lease })
+    }
+  }
+}
+
+/** Records that a joiner is ready to take a dead voter's place. Ignores etcd failures and never rejects. */
+export async function recordSuccessor ({ store }: AdmissionDeps, memberId: MemberId, node: string): Promise<void> {
+  const granted = await store.leaseGrant(TTL_MS, CALL_OPTIONS)
+  if (!granted.ok) return
+  const key = SUCCESSORS_PREFIX + hexId(memberId)
+  const value = JSON.stringify({ memberId, node })
+  await store.txn({ compare: [], success: [{ op: 'put', key, value, leaseId: granted.value }] }, CALL_OPTIONS)
+}
