@@ -123,6 +123,49 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     from: 'if (verdict.kind !== \'refuse\' && !triggersEviction(verdict, cached))',
     to: 'if (true)'
   }],
+  'a cleanup that ignores the leader\'s contact with the voter': [{
+    file: 'src/admission/rules/cleanup.ts',
+    from: ' && previous.receivedBytes === receivedBytes',
+    to: ''
+  }],
+  'a cleanup that ignores the server\'s contact with the voter': [{
+    file: 'src/admission/rules/cleanup.ts',
+    from: 'Math.min(silentForMs, unreachableForMs)',
+    to: 'silentForMs'
+  }, {
+    file: 'src/admission/rules/quorum.ts',
+    from: '!member.alive && isStarted(member)',
+    to: 'isStarted(member)'
+  }],
+  'a cleanup that counts time during which the server was frozen': [{
+    file: 'src/admission/rules/cleanup.ts',
+    from: 'const MAX_SAMPLE_INTERVAL_MS = 2_000',
+    to: 'const MAX_SAMPLE_INTERVAL_MS = Infinity'
+  }, {
+    file: 'src/admission/rules/observe.ts',
+    from: 'const MAX_PROBE_GAP_MS = 6_000',
+    to: 'const MAX_PROBE_GAP_MS = Infinity'
+  }],
+  'a cleanup that ignores a pause': [{
+    file: 'src/admission/rules/cleanup.ts',
+    from: 'view.pause !== undefined',
+    to: 'false'
+  }],
+  'a cleanup that goes below --min-voters without a joiner': [{
+    file: 'src/admission/rules/cleanup.ts',
+    from: '!view.successors.includes(voter.id)',
+    to: 'false'
+  }],
+  'a cleanup that never makes room for a joiner': [{
+    file: 'src/admission/rules/cleanup.ts',
+    from: '!view.successors.includes(voter.id)',
+    to: 'true'
+  }],
+  'a cleanup that is not rechecked under the join lock': [{
+    file: 'src/admission/cleanup.ts',
+    from: 'selectDeadVoter(view, state.countdowns, sampledAtMs, policy, lock.revision)?.id !== voter.id',
+    to: 'false'
+  }],
   'a queue entry that is not deleted after admission': [{
     file: 'src/admission/state/queue.ts',
     from: 'if (entry !== undefined) void revokeLease(state.deps, entry.leaseId)',
@@ -133,7 +176,8 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
 for (const [bug, mutations] of Object.entries(BUGS)) {
   t.test(`detects ${bug}`, async t => {
     const bundlePath = await buildSimulation('mutant', mutations)
-    const output = await simulate(bundlePath, '--seeds', String(MAX_SEEDS), '--fail-fast')
+    const filter = bug.startsWith('a cleanup') ? ['--cleanup'] : []
+    const output = await simulate(bundlePath, '--seeds', String(MAX_SEEDS), '--fail-fast', ...filter)
     const [violation] = findViolations(output)
     t.ok(violation, 'the checker reports a violation')
     t.comment(`${violation ?? 'no violation'} (after ${/^\d+ seeds/m.exec(output)?.[0]})`)

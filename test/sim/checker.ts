@@ -7,6 +7,7 @@ import type { Policy } from '../../src/admission/rules/policy.ts'
 import { hexId, isPending, isStarted } from '../../src/admission/rules/types.ts'
 import type { JoinRecord, Member, MemberId, QueueEntry, RefusalReason } from '../../src/admission/rules/types.ts'
 import { LOCK_KEY } from '../../src/admission/state/join-lock.ts'
+import { PAUSE_KEY } from '../../src/admission/state/pause.ts'
 import { QUEUE_PREFIX } from '../../src/admission/state/queue.ts'
 import { RECORDS_PREFIX } from '../../src/admission/state/records.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
@@ -27,9 +28,11 @@ export type Invariant =
   | 'quorum-preserved'
   /** Each joiner has at most one membership, and each membership belongs to one joiner. */
   | 'unique-membership'
-  /** A voter is removed only at the request of its node or an operator. */
+  /** A voter is removed only at the request of its node or an operator, or by dead-member cleanup. */
   | 'authorized-removal'
-  /** Once the faults stop, every joiner that is able to start eventually becomes a voter. */
+  /** Cleanup removes only a voter that was observed to be dead, and respects a pause and --min-voters. */
+  | 'justified-cleanup'
+  /** Once the faults stop, every joiner that is able to start becomes a voter, and surplus dead voters are removed. */
   | 'liveness'
   /** A learner that is making progress is never evicted. */
   | 'no-premature-eviction'
@@ -59,6 +62,10 @@ const FAULT_RECOVERY_MS = 15_000
 const MAX_CLOCK_SKEW_MS = 2_500
 /** The longest time that a server may hold a request from a host that has lost power. */
 const ORPHANED_REQUEST_MS = 40_000
+/** Cleanup acts on evidence that is at most three seconds old. */
+const CLEANUP_GRACE_MS = 3_100
+/** A server cannot tell a freeze of this length from the interval between two probes. */
+const UNNOTICED_FREEZE_MS = 2_000
 
 /** Formats a violation as one line of output. `findViolations` in build.ts matches the prefix. */
 export function formatViolation ({ invariant, message }: Violation): string {
@@ -72,6 +79,7 @@ export class InvariantChecker {
   unavoidableRaces = 0
   joiners: readonly SimulatedJoiner[] = []
   readonly changeCounts = { add: 0, promote: 0, remove: 0 }
+  #lastUnpausedMs = 0
   #fifoSuspendedUntilMs = -Infinity
   readonly #authorizedRemovals = new Set<MemberId>()
   /** Keyed by peer URL. */
@@ -131,6 +139,7 @@ export class InvariantChecker {
   onCall (server: SimulatedServer, call: keyof UnaryCalls, request: object): void {
     const { peerURLs: [peerUrl] = [], ID } = request as { peerURLs?: readonly string[], ID?: string }
     const member = this.#etcd.members.find(({ id }) => id === ID)
+    if (!this.#etcd.store.pairs.has(KEY_PREFIX + PAUSE_KEY)) this.#lastUnpausedMs = this.#simulation.nowMs
     if (call === 'Cluster.MemberAdd' && peerUrl !== undefined) this.#checkFifoOrder(server, peerUrl)
     if (call === 'Cluster.MemberPromote' && member?.isLearner === true) this.#checkPromotion(server, member)
     if (call === 'Cluster.MemberRemove' && member?.isLearner === true) this.#checkEviction(server, member)
@@ -220,9 +229,31 @@ export class InvariantChecker {
     const lastContactMs = server.lastProbes.get(id)?.lastHadDataMs ?? Infinity
     const unreachableForMs = unhealthyForMs <= PROBE_GRACE_MS ? 0 : nowMs - lastContactMs
     const isReplaceable = hasReplacement && unreachableForMs >= Math.min(10_000, this.#policy.replaceAfterMs)
-    if (!this.isRemovalAuthorized(id) && !isReplaceable) {
+    if (this.isRemovalAuthorized(id) || isReplaceable) return
+    if (this.#policy.deadMemberTimeoutMs === 0) {
       this.report('authorized-removal', `${action}, which was healthy ${Math.round(unhealthyForMs)} ms ago`)
+      return
     }
+    const objection = this.#findCleanupObjection(server, id)
+    if (objection !== undefined) this.report('justified-cleanup', `${action} ${objection}`)
+  }
+
+  #findCleanupObjection (server: SimulatedServer, id: MemberId): string | undefined {
+    const { nowMs } = this.#simulation
+    const { lastLeaderSample: sample, lastProbes, startedAtMs, freezes } = server
+    if (sample === undefined || nowMs - sample.atMs > CLEANUP_GRACE_MS) return 'without consulting the leader'
+    const leaderContactMs = sample.atMs - (sample.unhealthyForMs.get(id) ?? 0)
+    const sinceMs = Math.max(leaderContactMs, lastProbes.get(id)?.lastHadDataMs ?? nowMs, startedAtMs)
+    const frozenMs = freezes.reduce((sum, { fromMs, toMs }) => {
+      return sum + Math.max(0, toMs - Math.max(fromMs, sinceMs) - UNNOTICED_FREEZE_MS)
+    }, 0)
+    const observedMs = Math.round(nowMs - sinceMs - frozenMs)
+    if (observedMs < this.#policy.deadMemberTimeoutMs) return `after observing it dead for only ${observedMs} ms`
+    if (nowMs - this.#lastUnpausedMs > CLEANUP_GRACE_MS) return 'while admission was paused'
+    const hasSuccessor = this.joiners.some(({ peerUrl }) => {
+      return !this.#isMember(peerUrl) && nowMs - (this.#lastRequestMs.get(peerUrl) ?? -Infinity) < ORPHANED_REQUEST_MS
+    })
+    return this.#etcd.voters.length > this.#policy.minVoters || hasSuccessor ? undefined : 'below --min-voters'
   }
 
   /** Checks that the joiner being added does not overtake an eligible joiner that has waited longer. */

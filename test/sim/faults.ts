@@ -1,4 +1,7 @@
 /** Injects process, host and network faults into a run. Faults in individual RPCs are in endpoint.ts. */
+import type { Pause } from '../../src/admission/rules/types.ts'
+import { PAUSE_KEY } from '../../src/admission/state/pause.ts'
+import { KEY_PREFIX } from '../../src/etcd/client/txn-codec.ts'
 import { urlHost } from '../../src/lib/net.ts'
 import type { InvariantChecker } from './checker.ts'
 import type { Environment } from './endpoint.ts'
@@ -11,8 +14,11 @@ const IMPOSTOR_HOLD_MS = 3_000
 
 /** A fault that is injected at a fixed time. */
 export type TimedFault = { readonly atMs: number, readonly durationMs: number } & (
-  | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server', readonly server: string }
+  | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server' | 'pause', readonly server: string }
   | { readonly kind: 'kill-etcd' | 'freeze-joiner' | 'remove-member' | 'impersonate', readonly host: string }
+  | { readonly kind: 'destroy', readonly host: string }
+  /** Isolates a host for `downMs` at a time, and reconnects it for `upMs` in between. */
+  | { readonly kind: 'flap', readonly host: string, readonly downMs: number, readonly upMs: number }
   | { readonly kind: 'power-cycle', readonly host: string, readonly dataLoss: DataLoss }
   | { readonly kind: 'partition', readonly from: string, readonly to: string }
 )
@@ -63,6 +69,9 @@ export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
     case 'power-cycle':
       joiner?.powerCycle(durationMs, canSurviveLoss(testbed, joiner.node) ? fault.dataLoss : 'none')
       return
+    case 'flap': flap(testbed, fault); return
+    case 'pause': if (server !== undefined) pause(testbed, server, durationMs); return
+    case 'destroy': if (joiner !== undefined && canSurviveLoss(testbed, joiner.node)) joiner.destroy(); return
     case 'impersonate': if (joiner !== undefined) impersonate(testbed, joiner.node, durationMs); return
     case 'remove-member': if (joiner !== undefined) removeAsOperator(testbed, joiner.node)
   }
@@ -104,6 +113,25 @@ function injectPartition (
     for (const source of sources) network.heal(source, destination)
     etcd.refresh()
   })
+}
+
+function flap (testbed: Testbed, { host, downMs, upMs, durationMs }: TimedFault & { readonly kind: 'flap' }): void {
+  for (let atMs = 0; atMs + downMs <= durationMs; atMs += downMs + upMs) {
+    testbed.simulation.after(atMs, () => { injectPartition(testbed, ['*'], host, downMs) })
+  }
+}
+
+/** Pauses admission, and later resumes it. Resuming is repeated until it succeeds, as an operator would do. */
+function pause ({ simulation, etcd }: Testbed, server: SimulatedServer, durationMs: number): void {
+  const setPause = (value: Pause | undefined): void => {
+    server.process.deliver(() => { void server.admission?.setPause(value) })
+  }
+  const resume = (): void => {
+    if (etcd.store.pairs.has(KEY_PREFIX + PAUSE_KEY)) setPause(undefined)
+    simulation.after(2_000, resume)
+  }
+  setPause({ user: 'operator', reason: 'maintenance', since: '' })
+  simulation.after(durationMs, resume)
 }
 
 /**

@@ -76,6 +76,7 @@ export class SimulatedJoiner {
   readonly peerUrl: string
   /** True once the joiner has stopped permanently, for example after a refusal. */
   hasGivenUp = false
+  isDestroyed = false
   /** The challenge that the joiner serves at its peer URL while it waits for admission. */
   challenge: string | undefined
   /** The long polls that servers currently hold open for this joiner. */
@@ -121,6 +122,13 @@ export class SimulatedJoiner {
     if (dataLoss === 'whole-disk') this.#stateFile = undefined
     const killedProcess = this.#process
     simulation.after(downtimeMs, () => { if (this.#process === killedProcess) this.#boot() })
+  }
+
+  /** Terminates the host permanently, as an autoscaling group does. */
+  destroy (): void {
+    this.hasGivenUp = true
+    this.isDestroyed = true
+    this.powerCycle(0, 'whole-disk')
   }
 
   /** Suspends the joiner process. Its etcd keeps running. */

@@ -1,8 +1,8 @@
 /**
  * Deterministic simulation of the join protocol. Exits with status 1 if an invariant is violated.
  *
- *     npm run sim -- --seeds N [--from SEED] [--fail-fast]
- *         Runs N scenarios. --fail-fast stops at the first violation.
+ *     npm run sim -- --seeds N [--from SEED] [--fail-fast] [--cleanup]
+ *         Runs N scenarios. --fail-fast stops at the first violation. --cleanup skips those without cleanup.
  *     npm run sim -- --seed SEED [--shrink] [--lines N]
  *         Replays one scenario and prints the last N lines of its trace. --shrink first minimizes a failing scenario.
  */
@@ -19,6 +19,7 @@ const { values: flags } = parseArgs({
     'seeds': { type: 'string', default: '300' },
     'from': { type: 'string', default: '1' },
     'fail-fast': { type: 'boolean', default: false },
+    'cleanup': { type: 'boolean', default: false },
     'seed': { type: 'string' },
     'shrink': { type: 'boolean', default: false },
     'lines': { type: 'string', default: '200' }
@@ -65,7 +66,9 @@ async function runSeeds (firstSeed: number, seedCount: number): Promise<boolean>
   const failingSeeds = new Map<Invariant, number[]>()
   let completed = 0
   for (let seed = firstSeed; completed < seedCount && !(flags['fail-fast'] && failingSeeds.size > 0); seed++) {
-    const { violations, steps, durationMs, changeCounts } = await runScenario(generateScenario(seed))
+    const scenario = generateScenario(seed)
+    if (flags.cleanup && scenario.deadMemberTimeoutMs === 0) continue
+    const { violations, steps, durationMs, changeCounts } = await runScenario(scenario)
     completed++
     total.steps += steps
     total.virtualMs += durationMs

@@ -59,7 +59,8 @@ function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | 
   const etcd = new EtcdCluster(simulation, random, network, scenario)
   const environment = { simulation, random, network, etcd, latencyMs: scenario.latencyMs }
   const trace = (line: string): void => { onTrace?.(`${(simulation.nowMs / 1_000).toFixed(3).padStart(9)} ${line}`) }
-  const policy = { ...POLICY, replaceAfterMs: scenario.replaceAfterMs }
+  const { replaceAfterMs, deadMemberTimeoutMs } = scenario
+  const policy = { ...POLICY, replaceAfterMs, deadMemberTimeoutMs }
   const checker = new InvariantChecker(environment, policy, trace)
   const isHealed = (): boolean => simulation.nowMs >= scenario.healAtMs
 
@@ -126,13 +127,14 @@ async function runUntilConverged ({ simulation, etcd, joiners, checker }: Testbe
     if (convergedAtMs !== undefined) return nowMs - convergedAtMs > COOLDOWN_MS
     if (nowMs - healAtMs < CONVERGENCE_TIMEOUT_MS) return false
     const hosts = unfinished.map(({ spec }) => spec.host).join(', ')
-    checker.report('liveness', `${hosts} did not join within ${CONVERGENCE_TIMEOUT_MS / 60_000} min of the last fault`)
+    checker.report('liveness', `${hosts} did not join or get removed within ${CONVERGENCE_TIMEOUT_MS / 60_000} min`)
     return true
   })
 }
 
-/** Reports whether a joiner is a healthy voter or can never become one. */
-function isFinished (etcd: EtcdCluster, { node, hasGivenUp, spec }: SimulatedJoiner): boolean {
+/** Reports whether a joiner is a healthy voter or can never become one, and is not awaiting cleanup. */
+function isFinished (etcd: EtcdCluster, { node, hasGivenUp, isDestroyed, spec }: SimulatedJoiner): boolean {
+  if (isDestroyed) return etcd.voters.length <= POLICY.minVoters || etcd.voters.every(({ id }) => id !== node.id)
   // A joiner that advertises another host's address can never start etcd.
   if (hasGivenUp || spec.advertisedHost !== spec.host) return true
   return etcd.isInSync(node) && etcd.voters.some(({ id }) => id === node.id)

@@ -17,6 +17,8 @@ export interface Scenario extends EtcdModelConfig {
   /** The client with which the initial voters rejoin after losing their data. */
   readonly initialVoterClient: ClientBehavior
   readonly replaceAfterMs: number
+  /** 0 disables dead-member cleanup. */
+  readonly deadMemberTimeoutMs: number
   readonly serverCount: number
   /** If true, each server connects to one initial voter instead of all of them. */
   readonly usesSingleEndpoint: boolean
@@ -44,13 +46,15 @@ const FAILPOINT_KINDS: ReadonlyArray<RpcFault['kind']> = [
   'crash-before', 'crash-after', 'freeze-before', 'freeze-after', 'drop-request', 'drop-response', 'drop-response',
   'slow', 'late'
 ]
-const TIMED_FAULT_KINDS: ReadonlyArray<Exclude<TimedFault['kind'], 'impersonate'>> = [
+const TIMED_FAULT_KINDS: ReadonlyArray<Exclude<TimedFault['kind'], 'impersonate' | 'destroy' | 'flap' | 'pause'>> = [
   'crash-server', 'stop-server', 'freeze-server', 'freeze-server', 'kill-etcd', 'kill-etcd', 'freeze-joiner',
   'power-cycle', 'power-cycle', 'partition', 'partition', 'partition', 'remove-member'
 ]
 
 /** Longer than the delay of either host proof, plus the time to detect the outage. */
 const VOTER_OUTAGE_MS = 35_000
+
+const DEAD_MEMBER_TIMEOUT_MS = 10_000
 
 const SIMPLEST_SETTINGS = {
   networkFaultRate: 0, hasDistinctClientUrls: true, usesSingleEndpoint: false, requiresAllVoters: false, maxLearners: 1
@@ -65,7 +69,43 @@ export function hostNames (prefix: 'v' | 's' | 'j', count: number): string[] {
 export function generateScenario (seed: number): Scenario {
   const random = new Random(seed)
   const scenario = generateBaseScenario(random, seed)
-  return scenario.initialVoterCount >= 3 && random.chance(0.15) ? addVoterOutage(random, scenario) : scenario
+  if (scenario.initialVoterCount < 3) return scenario
+  if (random.chance(0.15)) return addVoterOutage(random, scenario)
+  return random.chance(0.25) ? addCleanup(random, scenario) : scenario
+}
+
+/** Enables dead-member cleanup, and makes a voter die or merely appear dead while the servers are disturbed. */
+function addCleanup (random: Random, scenario: Scenario): Scenario {
+  const host = `v${scenario.initialVoterCount}`
+  const servers = hostNames('s', scenario.serverCount)
+  const timing = { atMs: random.between(0, scenario.healAtMs), durationMs: 2.5 * DEAD_MEMBER_TIMEOUT_MS }
+  const healAtMs = timing.atMs + timing.durationMs
+  const isolateFrom = (hosts: readonly string[]): TimedFault[] =>
+    hosts.map(from => ({ ...timing, kind: 'partition', from, to: host }))
+  // Without access to the leader's client port, a destroyed voter would rightly block joins forever.
+  const death: TimedFault[] = scenario.hasDistinctClientUrls ? [{ ...timing, kind: 'destroy', host }] : []
+  const outage = random.pick<readonly TimedFault[]>([
+    death, death, isolateFrom(['*']), isolateFrom(servers), isolateFrom(hostNames('v', scenario.initialVoterCount - 1)),
+    [{ ...timing, kind: 'flap', host, downMs: random.between(3_000, 8_000), upMs: random.between(50, 2_000) }]
+  ])
+  const during = { atMs: timing.atMs + random.between(0, 14_000), durationMs: random.between(3_000, 11_000) }
+  const disturbance = random.pick<readonly TimedFault[]>([
+    [],
+    [{ ...during, kind: 'pause', server: 's1' }],
+    servers.map(server => ({ ...during, kind: 'freeze-server', server })),
+    servers.map(server => ({ ...during, kind: 'crash-server', server })),
+    [{ ...during, kind: 'partition', from: '*', to: 'v2' }]
+  ])
+  return {
+    ...scenario,
+    deadMemberTimeoutMs: DEAD_MEMBER_TIMEOUT_MS,
+    // A server whose only endpoint is removed could never recover.
+    usesSingleEndpoint: false,
+    healAtMs: Math.max(scenario.healAtMs, healAtMs),
+    joiners: scenario.joiners.slice(0, random.integer(0, 2))
+      .map(joiner => ({ ...joiner, bootAtMs: random.between(0, healAtMs) })),
+    timedFaults: [...scenario.timedFaults, ...outage, ...disturbance]
+  }
 }
 
 /**
@@ -103,6 +143,7 @@ function generateBaseScenario (random: Random, seed: number): Scenario {
     initialVoterCount,
     initialVoterClient: 'normal',
     replaceAfterMs: 15_000,
+    deadMemberTimeoutMs: 0,
     serverCount,
     usesSingleEndpoint: random.chance(0.3),
     requiresAllVoters: random.chance(0.5),
