@@ -9,6 +9,7 @@
  */
 import { fail, ok } from '../../admission/ports.ts'
 import type { CallOptions, EtcdResult, EtcdSettings } from '../../admission/ports.ts'
+import { memberId } from '../../admission/rules/types.ts'
 import type { LeaderTraffic, Member, MemberId } from '../../admission/rules/types.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
 import { createEndpoint } from '../client/endpoint.ts'
@@ -64,11 +65,9 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
         if (endpoint === undefined || remainingMs <= 0) continue
         result = await readStatus(endpoint, clusterClient, httpClient, { ...options, timeoutMs: remainingMs })
         if (!result.ok) continue
-        if (result.value.header.member_id === member.id) {
-          memberIdByUrl.set(url, member.id)
-          return ok(result.value)
-        }
-        memberIdByUrl.delete(url)
+        // Record whichever member responded, so that probing the others does not unverify a URL that they all share.
+        memberIdByUrl.set(url, memberId(result.value.header.member_id))
+        if (memberIdByUrl.get(url) === member.id) return ok(result.value)
         result = fail('invalid', `${url} belongs to a different member`)
       }
       return result

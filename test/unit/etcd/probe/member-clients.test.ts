@@ -128,3 +128,14 @@ t.test('reports an empty Status response as invalid', async t => {
   const url = `http://127.0.0.1:${port}`
   t.match(await createClients(t, url).status(createMember(url), CALL_OPTIONS), { failure: { kind: 'invalid' } })
 })
+
+t.test('a shared client URL stays verified for its member while the others are probed, as under k0s', async t => {
+  const etcd = await startMember(t, { name: 'm1' })
+  await etcd.ready()
+  const other = createMember(etcd.clientUrl)
+  const local = { ...other, id: memberId((await createRawClient(t, etcd.clientUrl).list())[0]!.id) }
+  const clients = createClients(t, etcd.clientUrl)
+  await clients.status(local, CALL_OPTIONS)
+  await clients.status(other, CALL_OPTIONS)
+  t.same([local, other].map(member => clients.verifiedEndpoint(member)?.url), [etcd.clientUrl, undefined])
+})
