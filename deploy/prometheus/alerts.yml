@@ -39,7 +39,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A controller has been joining for {{ $value | humanizeDuration }}
-          description: This join blocks all other joiners. Run `lockkeeper status` to identify the node, then check its log. Slow joins are expected with a large database.
+          description: This join blocks all other joiners. Run `lockkeeper status` to identify the node, then check its log. Slow joins are expected with a large database. A long `lockkeeper defrag` holds the same lock.
 
       - alert: LockkeeperFrequentEvictions
         expr: sum by (job) (increase(lockkeeper_join_steps_total{step="evicted"}[1h])) > 2
@@ -53,7 +53,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: etcd alarm {{ $labels.alarm }} is active
-          description: "NOSPACE: the database is full and rejects writes; compact and defragment it, then run `etcdctl alarm disarm`. CORRUPT: the members' data is inconsistent; see etcd's documentation on data corruption."
+          description: "NOSPACE: the database is full and rejects writes; run `lockkeeper defrag` to make room and clear the alarm. CORRUPT: the members' data is inconsistent; see etcd's documentation on data corruption."
 
       - alert: LockkeeperPaused
         expr: max by (job) (lockkeeper_paused) == 1

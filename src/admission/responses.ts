@@ -2,7 +2,7 @@
 import type { EtcdSettings } from './ports.ts'
 import { retryAfterSeconds } from './rules/estimate.ts'
 import { initialCluster } from './rules/initial-cluster.ts'
-import { displayName, missingVoters, pendingMembers } from './rules/quorum.ts'
+import { displayName, findMembershipLock, missingVoters, pendingMembers } from './rules/quorum.ts'
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, JoinRequest, MemberId, Refusal, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
@@ -162,6 +162,6 @@ function findPendingJoin (view: ClusterView): PendingJoin | undefined {
   if (member !== undefined) {
     return { node: displayName(view, member), peerAddress: member.peerUrls[0] ?? '', memberId: member.id }
   }
-  const lock = view.lock?.value
+  const lock = findMembershipLock(view)
   return lock && { node: lock.node, peerAddress: lock.peerAddress, memberId: lock.memberId }
 }

@@ -1,6 +1,7 @@
 /** Direct etcd access for operator commands, which need neither a token nor a running server. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Defragmenter } from '../admission/defrag/ports.ts'
 import type { AdmissionDeps } from '../admission/ports.ts'
 import { describeOutage } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
@@ -21,6 +22,7 @@ import { WARNINGS_ONLY } from './output/warnings.ts'
 
 export interface ClusterAccess {
   readonly deps: AdmissionDeps
+  readonly defragmenter: Defragmenter
   readonly endpoints: readonly string[]
   /** Undefined if this host has no state, and the cluster was specified with --etcd-endpoints. */
   readonly node: LocalNode | undefined
@@ -65,7 +67,8 @@ export async function withClusterAccess<T> (
   const etcd = connectEtcd({ endpoints: access.endpoints, ...credentials })
   try {
     const deps = { ...etcd, clock: systemClock, resolveHost, logger: WARNINGS_ONLY }
-    return await action({ deps, endpoints: access.endpoints, node, server, ...credentials })
+    const { defragmenter } = etcd
+    return await action({ deps, defragmenter, endpoints: access.endpoints, node, server, ...credentials })
   } finally {
     etcd.close()
   }

@@ -9,6 +9,7 @@ import { VERSION } from '../lib/version.ts'
 import { serverFilePath } from '../server/state-file.ts'
 import { backupCommand } from './commands/backup.ts'
 import { certCommand } from './commands/cert.ts'
+import { defragCommand } from './commands/defrag.ts'
 import { demoCommand } from './commands/demo.ts'
 import { doctorCommand } from './commands/doctor.ts'
 import { healthCommand } from './commands/health.ts'
@@ -72,6 +73,7 @@ async function main (): Promise<number> {
     backupCommand(),
     settingsCommand(),
     ...pauseCommands(),
+    defragCommand(),
     demoCommand()
   ]
   for (const command of commands) program.addCommand(command)

@@ -228,6 +228,12 @@ export function removalTimeoutOption (): Option {
     duration(1_000, HOUR_MS), '1m')
 }
 
+/** Returns the --timeout option of `lockkeeper defrag`. */
+export function defragTimeoutOption (): Option {
+  return option('--timeout <duration>', 'maximum time for each step, such as defragmenting one member',
+    duration(2_000, HOUR_MS), '2m')
+}
+
 /** Returns `/var/lib/lockkeeper` for root, and a subdirectory of the XDG state directory for other users. */
 export function defaultDataDir (env: Environment, isRoot: boolean = process.getuid?.() === 0): string {
   if (isRoot) return '/var/lib/lockkeeper'

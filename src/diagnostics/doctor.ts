@@ -140,7 +140,7 @@ export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
     if (quotaBytes !== undefined && dbSizeBytes >= quotaBytes * QUOTA_USAGE_THRESHOLD) {
       findings.push(errorFinding(
         `The database of ${name} uses ${formatSize(dbSizeBytes)} of its quota of ${formatSize(quotaBytes)}.`,
-        'Compact and defragment it, or raise etcd\'s `--quota-backend-bytes`. ' +
+        'Run `lockkeeper defrag`, with `--compact` to discard history, or raise etcd\'s `--quota-backend-bytes`. ' +
         'The cluster rejects writes once the quota is reached.'
       ))
     }

@@ -25,7 +25,7 @@ const CONNECT_GRACE_MS = 20_000
 const EVICTION_REPORT_MS = 3_600_000
 
 const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
-  NOSPACE: 'The database is full, so etcd rejects writes. Compact and defragment it, then run `etcdctl alarm disarm`.',
+  NOSPACE: 'The database is full, so etcd rejects writes. Run `lockkeeper defrag` to make room and clear the alarm.',
   CORRUPT: 'The data is inconsistent between members. Follow the etcd documentation on data corruption.'
 }
 
@@ -80,8 +80,8 @@ export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date
     const { user, reason } = view.pause
     findings.push(warningFinding(`Admission is paused by ${user}: ${reason}.`, REASONS.Paused.remediation))
   }
-  if (blocker?.reason === 'ClusterFull') {
-    findings.push(warningFinding(`Admission is blocked: ${blocker.detail}.`, REASONS.ClusterFull.remediation))
+  if (blocker?.reason === 'ClusterFull' || blocker?.reason === 'Defragmenting') {
+    findings.push(warningFinding(`Admission is blocked: ${blocker.detail}.`, REASONS[blocker.reason].remediation))
   }
   return findings
 }

@@ -3,7 +3,9 @@ import {
   estimateWaitSeconds, medianJoinMs, remainingStabilizationMs, retryAfterSeconds
 } from '../admission/rules/estimate.ts'
 import type { Policy } from '../admission/rules/policy.ts'
-import { displayName, explainPending, pendingMembers, quorum, readyVoters, voters } from '../admission/rules/quorum.ts'
+import {
+  displayName, explainPending, findMembershipLock, pendingMembers, quorum, readyVoters, voters
+} from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
 import type { ClusterView, MemberId, ObservedMember } from '../admission/rules/types.ts'
@@ -58,7 +60,7 @@ export function formatFailureTolerance (status: MembershipStatus): string {
 
 /** Returns the join in progress, the queue, and any condition that blocks new joiners. */
 export function reportAdmission (view: ClusterView, policy: Policy, protection?: ProtectionStatus): AdmissionStatus {
-  const lock = view.lock?.value
+  const lock = findMembershipLock(view)
   const pending = pendingMembers(view).find(({ id }) => lock?.memberId === undefined || id === lock.memberId)
   const blocker = admissionBlocker(view, policy)
   return {

@@ -1,8 +1,10 @@
 /** Implements the admission core's etcd interfaces (src/admission/ports.ts) for a real cluster. */
+import type { Defragmenter } from '../admission/defrag/ports.ts'
 import type { MembershipApi, Prober, Store } from '../admission/ports.ts'
 import { systemClock } from '../lib/clock.ts'
 import { createClusterClient } from './client/cluster-client.ts'
 import type { Credentials } from './client/credentials.ts'
+import { createDefragmenter } from './client/defragmenter.ts'
 import { createEndpoint } from './client/endpoint.ts'
 import type { EtcdCredentials } from './client/endpoint.ts'
 import { createMembershipApi } from './client/membership.ts'
@@ -21,6 +23,7 @@ export interface EtcdConnection {
   readonly store: Store
   readonly membership: MembershipApi
   readonly prober: Prober
+  readonly defragmenter: Defragmenter
   /**
    * Switches to renewed credentials.
    * @throws Error if a certificate or key is invalid
@@ -43,6 +46,7 @@ export function connectEtcd ({ endpoints, credentials, peerCredentials }: EtcdOp
     store,
     membership: createMembershipApi(client, memberClients, systemClock),
     prober: createProber(memberClients, peerClient),
+    defragmenter: createDefragmenter(client, memberClients),
     renew (newCredentials, newPeerCredentials) {
       peerClient.renew(newPeerCredentials)
       memberClients.renew(newCredentials)

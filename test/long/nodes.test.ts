@@ -153,10 +153,10 @@ t.test('the quota of a full database can be raised without losing quorum', async
   await first.mustRun(`head -c 500000 /dev/zero | tr '\\0' x > value; while (${etcdctl} put k < value); do :; done`)
 
   const quota = 'quota-backend-bytes=8589934592'
-  t.match(await first.run(`lockkeeper settings set ${quota}`), { code: 1, output: 'alarm disarm' })
+  t.match(await first.run(`lockkeeper settings set ${quota}`), { code: 1, output: 'lockkeeper defrag' })
   t.match(await first.run(`lockkeeper install member --json -- --${quota}`), { output: '"ConfirmationRequired"' })
   for (const machine of machines) await machine.mustRun(`lockkeeper install member --yes -- --${quota}`)
-  await first.mustRun(`${etcdctl} alarm disarm && lockkeeper settings set ${quota}`)
+  await first.mustRun(`lockkeeper defrag && lockkeeper settings set ${quota}`)
   await Promise.all(machines.map(async machine => machine.mustRun('lockkeeper install member --defaults')))
   t.match(await first.run('lockkeeper doctor'), { code: 0 })
 })

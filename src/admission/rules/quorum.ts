@@ -1,7 +1,7 @@
 /** Quorum arithmetic, the safety checks built on it, and member descriptions for messages. */
 import { explainForeignLearner, explainNoContact } from './diagnosis.ts'
 import { hexId, isPending, isStarted } from './types.ts'
-import type { ClusterView, ObservedMember } from './types.ts'
+import type { ClusterView, LockValue, ObservedMember } from './types.ts'
 
 /** Returns the number of voters that form a majority. */
 export function quorum (voterCount: number): number {
@@ -103,6 +103,11 @@ function checkClusterReady (view: ClusterView): string | undefined {
 export function explainPending (view: ClusterView, member: ObservedMember): string | undefined {
   const lock = view.lock?.value
   return promotionBlocker(view, member) ?? (lock?.memberId === member.id ? lock.message : undefined)
+}
+
+/** Returns the value of the join lock, unless it is free or its holder is not changing the membership. */
+export function findMembershipLock ({ lock }: ClusterView): LockValue | undefined {
+  return lock?.value.operation === undefined ? lock?.value : undefined
 }
 
 /** Returns a member's name. An unstarted member has none, so this falls back to its join record and then its ID. */

@@ -190,8 +190,15 @@ export const REASONS = {
     title: 'etcd has an active alarm',
     meaning: 'The database is full (NOSPACE), or the data is inconsistent between members (CORRUPT).',
     retryAfter: 60,
-    remediation: 'For NOSPACE, compact and defragment the database, then run `etcdctl alarm disarm`. For CORRUPT, ' +
-      'see the etcd documentation on data corruption.'
+    remediation: 'For NOSPACE, run `lockkeeper defrag`. For CORRUPT, see the etcd documentation on data corruption.'
+  },
+  Defragmenting: {
+    status: 503,
+    title: 'The members are being defragmented',
+    meaning: '`lockkeeper defrag` holds the join lock. If it was killed or timed out, the lock expires by itself, by ' +
+      'default within 5 minutes.',
+    retryAfter: 5,
+    remediation: RETRIED_AUTOMATICALLY
   },
   EtcdUnreachable: {
     status: 503,

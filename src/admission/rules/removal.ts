@@ -2,7 +2,7 @@
 import { canRemoveSafely, formatMember, pendingMembers, voters } from './quorum.ts'
 import { isPending, mustWait, refuse } from './types.ts'
 import type { ClusterView, ObservedMember, Refusal, Wait } from './types.ts'
-import { missingVotersSuffix } from './verdict.ts'
+import { checkDefragInProgress, missingVotersSuffix } from './verdict.ts'
 
 export type RemovalVerdict =
   /** Remove the voter while holding the join lock. */
@@ -37,7 +37,8 @@ export function decideRemoval (view: ClusterView, member: ObservedMember, heldLo
   }
   if (view.lock !== undefined && view.lock.createRevision !== heldLockRevision) {
     const { node } = view.lock.value
-    return mustWait('JoinInProgress', `members join and leave one at a time, and ${node} is joining or leaving`)
+    return checkDefragInProgress(view) ??
+      mustWait('JoinInProgress', `members join and leave one at a time, and ${node} is joining or leaving`)
   }
   return { kind: 'remove' }
 }

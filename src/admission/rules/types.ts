@@ -124,6 +124,8 @@ export interface JoinerIdentity extends Owner {
 
 /** The value of the join lock: the joining node, and the server replica that reconciles its member. */
 export interface LockValue extends JoinerIdentity {
+  /** Set if the holder is not changing the membership. `node` is then the host that runs the operation. */
+  readonly operation?: 'defrag'
   /** Absent until MemberAdd returns. */
   readonly memberId?: MemberId
   readonly replica: string
@@ -326,7 +328,7 @@ export interface JoinRequest {
 export type WaitReason =
   | 'JoinInProgress' | 'Queued' | 'JoinerUnreachable' | 'Stabilizing' | 'MemberDown' | 'NoQuorum' | 'Alarm'
   | 'EtcdUnreachable' | 'EtcdPermissionDenied' | 'EtcdBusy' | 'Paused' | 'QueueFull' | 'TokenStoreUnavailable'
-  | 'ReplacementDelayed'
+  | 'ReplacementDelayed' | 'Defragmenting'
 
 /** Non-retryable reasons. */
 export type RefusalReason =

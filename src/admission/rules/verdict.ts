@@ -239,8 +239,8 @@ function checkAdmissionOpen (view: ClusterView): Wait | undefined {
   if (alarms.includes('CORRUPT')) return mustWait('Alarm', 'etcd has an active CORRUPT alarm')
   if (view.stale) return mustWait('NoQuorum', `etcd has no quorum${missingVotersSuffix(view)}`)
   if (pause !== undefined) return mustWait('Paused', `admission is paused by ${pause.user}: ${pause.reason}`)
-  if (alarms.length > 0) return mustWait('Alarm', `etcd has an active ${alarms.join(' and ')} alarm`)
-  return undefined
+  if (!alarms.includes('NOSPACE')) return undefined
+  return mustWait('Alarm', 'etcd has an active NOSPACE alarm. To clear it, run `lockkeeper defrag` on a member')
 }
 
 /**
@@ -274,9 +274,16 @@ function checkChangeInProgress (view: ClusterView, heldLockRevision?: bigint): W
   }
   if (view.lock !== undefined && view.lock.createRevision !== heldLockRevision) {
     const { node } = view.lock.value
-    return mustWait('JoinInProgress', `controllers join one at a time, and ${node} is joining or leaving`)
+    return checkDefragInProgress(view) ??
+      mustWait('JoinInProgress', `controllers join one at a time, and ${node} is joining or leaving`)
   }
   return undefined
+}
+
+/** Returns a wait if `lockkeeper defrag` holds the join lock. */
+export function checkDefragInProgress ({ lock }: ClusterView): Wait | undefined {
+  if (lock?.value.operation !== 'defrag') return undefined
+  return mustWait('Defragmenting', `\`lockkeeper defrag\` on ${lock.value.node} holds the join lock`)
 }
 
 /** Row 10: delays replacing a voter until it is confirmed dead and can be removed without losing quorum. */

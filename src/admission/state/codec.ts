@@ -39,7 +39,7 @@ export const parseJoiner = createParser<JoinerIdentity>({
 /** Parses the value of the join lock, or of a queue entry, which has a subset of the same fields. */
 export const parseLockValue = createParser<LockValue>({
   required: { node: STRING, peerAddress: STRING, replica: STRING, since: STRING },
-  optional: { tokenId: STRING, secretHash: STRING, memberId: UINT64, message: STRING }
+  optional: { tokenId: STRING, secretHash: STRING, memberId: UINT64, message: STRING, operation: { enum: ['defrag'] } }
 })
 
 /** Parses the entry of a joiner that is waiting to replace a voter. */

@@ -24,6 +24,7 @@ export const DELETE_PENDING_OWNER: Op = { op: 'delete', key: PENDING_OWNER_KEY }
 const CALL_TIMEOUT_MS = 3_000
 
 export interface JoinLock extends HeldLease {
+  readonly leaseId: string
   /** The key's create revision, which is unique to this acquisition. */
   readonly revision: bigint
   /** A transaction condition that fails once the lock is lost. Every write that depends on the lock must include it. */

@@ -20,8 +20,8 @@ import { formatColumns } from '../output/columns.ts'
 
 const RESTART_HINT = 'etcd flags take effect when a member restarts. To restart the members safely, run ' +
   '`lockkeeper install member` on each host.'
-const NO_SPACE_HINT = '. To make room, run `lockkeeper install member --yes -- --quota-backend-bytes=BYTES` on one ' +
-  'host at a time, then `etcdctl alarm disarm`. See "The database is full" in docs/runbooks.md'
+const NO_SPACE_HINT = '. To make room, run `lockkeeper defrag`. To raise the quota of a full database, ' +
+  'see "The database is full" in docs/runbooks.md'
 
 interface SettingReport {
   readonly name: SettingName
@@ -122,7 +122,7 @@ function checkChange (current: Settings, updated: Settings, view: ClusterView, i
   const usedBytes = Math.max(...view.members.map(({ status }) => status?.dbSizeBytes ?? 0))
   if (quotaBytes < 0 || quotaBytes > usedBytes) return
   throw new UsageError(`cannot set the quota to ${formatSize(quotaBytes)}: the database already uses ` +
-    `${formatSize(usedBytes)}, so etcd would reject all writes. Compact and defragment it first`)
+    `${formatSize(usedBytes)}, so etcd would reject all writes. Shrink it first with \`lockkeeper defrag\``)
 }
 
 async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {

@@ -11,6 +11,9 @@ import { Channel, Metadata } from '@grpc/grpc-js'
 import type { ClientOptions, ClientReadableStream } from '@grpc/grpc-js'
 import { Etcd3 } from 'etcd3'
 import type {
+  IAlarmRequest, IAlarmResponse,
+  ICompactionRequest, ICompactionResponse,
+  IDefragmentResponse,
   ILeaseGrantRequest, ILeaseGrantResponse,
   ILeaseRevokeRequest, ILeaseRevokeResponse,
   IMemberAddRequest, IMemberAddResponse,
@@ -32,6 +35,7 @@ import { classifyGrpcError } from './errors.ts'
 
 /** The request and response type of each unary call, keyed by its service and method in etcd's rpc.proto. */
 export interface UnaryCalls {
+  'KV.Compact': [ICompactionRequest, ICompactionResponse]
   'KV.Txn': [ITxnRequest, ITxnResponse]
   'Lease.LeaseGrant': [ILeaseGrantRequest, ILeaseGrantResponse]
   'Lease.LeaseRevoke': [ILeaseRevokeRequest, ILeaseRevokeResponse]
@@ -40,6 +44,8 @@ export interface UnaryCalls {
   'Cluster.MemberUpdate': [IMemberUpdateRequest, IMemberUpdateResponse]
   'Cluster.MemberList': [IMemberListRequest & { linearizable?: boolean }, IMemberListResponse]
   'Cluster.MemberPromote': [IMemberPromoteRequest, IMemberPromoteResponse]
+  'Maintenance.Alarm': [IAlarmRequest, IAlarmResponse]
+  'Maintenance.Defragment': [Record<string, never>, IDefragmentResponse]
   'Maintenance.Status': [IStatusRequest, IStatusResponse]
   'Maintenance.MoveLeader': [IMoveLeaderRequest, IMoveLeaderResponse]
 }

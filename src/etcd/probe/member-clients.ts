@@ -33,6 +33,8 @@ export interface MemberClients extends MemberEndpoints {
   disconnectedPeers: (member: Member, timeoutMs: number) => Promise<readonly MemberId[] | undefined>
   /** Reads the leader's traffic counters, bypassing any cache. Requires an earlier successful `status` call. */
   leaderTraffic: (leader: Member, timeoutMs: number) => Promise<LeaderTraffic | undefined>
+  /** Returns the member's backend quota, if it exposes one. Requires an earlier successful `status` call. */
+  quotaBytes: (member: Member, timeoutMs: number) => Promise<number | undefined>
   /** Returns the settings of the preferred endpoint. */
   settings: (timeoutMs: number) => Promise<EtcdSettings>
   /** Switches all connections to new credentials. See {@link Endpoint.renew}. */
@@ -79,6 +81,10 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
     },
     leaderTraffic: async (leader, timeoutMs) =>
       readLeaderTraffic(httpClient, leader.id, verifiedEndpoint(leader)?.url, timeoutMs),
+    async quotaBytes (member, timeoutMs) {
+      const url = verifiedEndpoint(member)?.url
+      return url === undefined ? undefined : (await fetchMetrics(httpClient, url, timeoutMs))?.quotaBytes
+    },
     settings: createSettingsReader(httpClient, () => clusterClient.preferred().url),
     retainOnly (members) {
       const advertisedUrls = new Set(members.flatMap(member => member.clientUrls))

@@ -13,6 +13,8 @@ export interface StatusReply extends Pick<
   IStatusResponse, 'version' | 'dbSize' | 'leader' | 'raftIndex' | 'raftAppliedIndex' | 'errors'
 > {
   readonly header: { readonly member_id: string }
+  /** Absent if the reply was built from metrics. */
+  readonly dbSizeInUse?: string
 }
 
 /**

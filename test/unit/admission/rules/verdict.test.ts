@@ -189,6 +189,8 @@ const rows: Record<string, Record<string, Case>> = {
     'reports who paused admission and why':
       [view(threeVoters, { pause: paused }), joinRequest, waits('Paused'), /ann: upgrade/],
     'reports an alarm': [view(threeVoters, { alarms: ['NOSPACE'] }), joinRequest, waits('Alarm'), /NOSPACE/],
+    'names the command that clears NOSPACE':
+      [view(threeVoters, { alarms: ['NOSPACE'] }), joinRequest, waits('Alarm'), /lockkeeper defrag/],
     'reports a CORRUPT alarm rather than quorum loss':
       [view(threeVoters, { stale: true, alarms: ['CORRUPT'] }), joinRequest, waits('Alarm')]
   },

@@ -25,7 +25,7 @@ t.test('the summary reports each problem together with its remediation', async t
       neverStarts,
       /m4 was admitted.*not started.*\blog\b.*https:\/\/m4\.example:2380/s
     ],
-    'NOSPACE': [view(threeVoters, { alarms: ['NOSPACE'] }), /NOSPACE.*defragment.*<code>etcdctl alarm disarm/s],
+    'NOSPACE': [view(threeVoters, { alarms: ['NOSPACE'] }), /NOSPACE.*<code>lockkeeper defrag/s],
     'paused': [
       view(threeVoters, { pause: { user: 'me', reason: 'an upgrade', since: '' } }),
       /paused by me: an upgrade.*<code>lockkeeper resume/s

@@ -1,0 +1,110 @@
+/** The `lockkeeper defrag` command. */
+import { hostname } from 'node:os'
+import { Command } from 'commander'
+import type { DefragReport } from '../../admission/defrag/run.ts'
+import { clusterOptions, configOption, defragTimeoutOption } from '../../config/options.ts'
+import type { ClusterFlags } from '../../config/options.ts'
+import { formatDuration } from '../../lib/duration.ts'
+import { formatOutput, sanitize } from '../../lib/sanitize.ts'
+import { formatSize } from '../../lib/size.ts'
+import { withCluster } from '../cluster.ts'
+import { CommandError, EXIT } from '../errors.ts'
+import { formatColumns } from '../output/columns.ts'
+
+const RUNBOOK = 'See "The database is full" in docs/runbooks.md'
+
+interface DefragFlags extends ClusterFlags {
+  readonly compact?: true
+  readonly dryRun?: true
+  readonly json?: true
+  /** In milliseconds. */
+  readonly timeout: number
+}
+
+/** Creates the `defrag` command. */
+export function defragCommand (): Command {
+  const command = new Command('defrag').summary('shrink the database of each member, and clear a NOSPACE alarm')
+    .description('Defragments the voters one at a time, leader last, and stops if the cluster is degraded. Joiners ' +
+      'wait meanwhile. Then clears a NOSPACE alarm if there is room. A member serves no requests while it is ' +
+      'defragmented, so a cluster of one or two voters pauses. On k0s, run it on each controller in turn.')
+    .option('--compact', 'first discard all history; clients that watch or read an older revision must resync')
+    .option('--dry-run', 'check the cluster and show the sizes, but change nothing')
+    .option('--json', 'print output as JSON')
+    .addHelpText('after', `
+Exit status: 0 on success, 1 if the run stopped or NOSPACE is still active, 2 for a usage error,
+and 3 if nothing was changed because the cluster is unavailable, degraded or busy.
+`)
+  for (const option of [defragTimeoutOption(), configOption(), ...clusterOptions()]) command.addOption(option)
+  return command.action(defrag)
+}
+
+async function defrag (flags: DefragFlags): Promise<void> {
+  const { defragmentCluster } = await import('../../admission/defrag/run.ts')
+  const onProgress = (message: string): void => { process.stderr.write(`${sanitize(message)}\n`) }
+  const report = await withCluster(flags, async cluster => {
+    const interrupt = new AbortController()
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
+      process.once(signal, () => {
+        onProgress('stopping after the current step. Interrupt again to exit now and leave the join lock to expire')
+        interrupt.abort()
+      })
+    }
+    return defragmentCluster(cluster, {
+      host: hostname(),
+      compact: flags.compact === true,
+      dryRun: flags.dryRun === true,
+      timeoutMs: flags.timeout,
+      signal: interrupt.signal,
+      onProgress
+    })
+  })
+  const output = formatOutput(report, flags.json === true, sanitized => formatReport(sanitized, flags))
+  if (output !== '') process.stdout.write(`${output}\n`)
+  if (report.error === undefined) return
+  const { code, message } = report.error
+  const hasStarted = report.members.length > 0
+  throw new CommandError(
+    `defragmentation ${hasStarted ? 'is incomplete' : 'did not start'}: ${message}. ${suggestFix(report, flags)}`,
+    hasStarted || code === 'Interrupted' ? EXIT.failed : EXIT.refused, { code })
+}
+
+function suggestFix ({ error, alarm }: DefragReport, flags: DefragFlags): string {
+  switch (error?.code ?? '') {
+    case 'NoRoom':
+      return flags.compact === true
+        ? `Delete keys and repeat this command, or raise the quota. ${RUNBOOK}`
+        : 'To discard the history as well, run `lockkeeper defrag --compact`. Watching clients may have to resync'
+    case 'AlarmActive': return `Run \`lockkeeper defrag\` on the host of each of these members. ${RUNBOOK}`
+    case 'LearnerFull': return `Stop the learner, then repeat this command. ${RUNBOOK}`
+    case 'NoAccess': return 'Pass the members\' advertised client URLs in --etcd-endpoints'
+    case 'Timeout': return 'When `lockkeeper status` shows a healthy cluster, repeat this with a longer --timeout'
+    case 'Interrupted':
+    case 'LockLost':
+    case 'JoinInProgress':
+    case 'Defragmenting': return 'It is safe to repeat this command'
+    default: return 'Run `lockkeeper doctor`, fix the cause, and repeat this command' +
+      (alarm === 'active' ? `. ${RUNBOOK}` : '')
+  }
+}
+
+function formatReport ({ members, alarm, error }: DefragReport, flags: DefragFlags): string {
+  if (members.length === 0) return ''
+  const size = (bytes?: number): string => bytes === undefined ? '-' : formatSize(bytes)
+  const rows = members.map(member => [
+    member.name, member.leader ? 'leader' : 'follower', member.outcome, size(member.sizeBeforeBytes),
+    size(flags.dryRun === true ? member.inUseBeforeBytes : member.sizeAfterBytes), size(member.quotaBytes),
+    member.durationMs === undefined ? '-' : formatDuration(member.durationMs)
+  ])
+  const sizeHeaders = flags.dryRun === true ? ['SIZE', 'IN USE'] : ['BEFORE', 'AFTER']
+  const lines = [formatColumns([['NAME', 'ROLE', 'RESULT', ...sizeHeaders, 'QUOTA', 'TIME'], ...rows])]
+  const skipped = members.filter(({ outcome }) => outcome === 'skipped')
+  for (const { name, message = '' } of skipped) lines.push(`Cannot access ${name} from this host: ${message}.`)
+  if (skipped.length > 0) {
+    lines.push('Unless you already have, run `lockkeeper defrag` on the host of each skipped member, one at a time: ' +
+      `${skipped.map(({ name }) => name).join(', then ')}.`)
+  }
+  if (alarm === 'cleared') lines.push('Cleared the NOSPACE alarm; etcd accepts writes again.')
+  if (alarm === 'active' && error === undefined) lines.push('The NOSPACE alarm is active.')
+  if (flags.dryRun === true) lines.push('Dry run: nothing was changed. IN USE includes history that is not compacted.')
+  return lines.join('\n')
+}
