@@ -5,6 +5,7 @@ import type { FastifyInstance } from 'fastify'
 import admissionRoutes from '../routes/admission.ts'
 import caRoutes from '../routes/ca.ts'
 import certificateRoutes from '../routes/certificates.ts'
+import fenceRoutes from '../routes/fences.ts'
 import healthRoutes from '../routes/health.ts'
 import joinRoutes from '../routes/join.ts'
 import memberRoutes from '../routes/members.ts'
@@ -74,6 +75,7 @@ export async function buildApp (deps: AppDeps): Promise<FastifyInstance> {
   await app.register(caRoutes, deps)
   await app.register(certificateRoutes, deps)
   await app.register(admissionRoutes, deps)
+  await app.register(fenceRoutes, deps)
   await app.register(healthRoutes, deps)
   await app.register(metricsRoutes, deps)
   await app.register(pageRoutes, deps)

@@ -157,6 +157,20 @@ export const CertificateResponse = Type.Object({
 })
 export type CertificateResponse = Static<typeof CertificateResponse>
 
+// Fencing
+
+export const FenceNotice = Type.Object({
+  clusterId: Type.String({ pattern: HEX_ID_PATTERN, description: 'The ID of the superseded cluster, in hex' }),
+  supersededBy: Type.String({ pattern: HEX_ID_PATTERN, description: 'The ID of the restored cluster, in hex' }),
+  restoredOn: Type.String({ description: 'The name of the restored member' }),
+  restoredAt: Timestamp,
+  signature: Type.String({ description: "The base64-encoded signature by the superseded cluster's etcd CA" })
+})
+export type FenceNotice = Static<typeof FenceNotice>
+
+export const FenceNoticeList = Type.Object({ notices: readonlyArray(FenceNotice) })
+export type FenceNoticeList = Static<typeof FenceNoticeList>
+
 // Members
 
 export const MemberParams = Type.Object({

@@ -127,7 +127,7 @@ function diagnoseMissingVoter (
   const message = isStarted(voter) ? `${label} is not responding.` : `${label} counts toward quorum but is not running.`
   if (view.stale) {
     return errorFinding(message, 'Start the member; it cannot be removed without quorum. ' +
-      'If a majority of voters is permanently lost, follow the etcd documentation on disaster recovery.')
+      'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md.')
   }
   const replacement = reportReplacements(view, nowMs).find(({ memberId }) => memberId === hexId(voter.id))
   if (replacement !== undefined) {

@@ -4,9 +4,10 @@ import type { ViewSource } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView, Roster, Wait } from '../admission/rules/types.ts'
 import type { AdmissionService } from '../admission/start.ts'
-import type { ProtectionStatus } from '../api/schemas.ts'
+import type { FenceNotice, ProtectionStatus } from '../api/schemas.ts'
 import type { Settings } from '../config/settings.ts'
 import type { IssuerCheck } from '../diagnostics/issuer.ts'
+import type { NoticeVerdict } from '../member/fencing/fence.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import type { TokenStore } from '../tokens/store.ts'
@@ -32,6 +33,13 @@ export interface StatusPage {
   renderUnavailable: (outage: Wait) => HtmlFragments
 }
 
+export interface Fencing {
+  /** Returns the notices against the clusters that this one superseded, and any against this one. */
+  listNotices: () => Promise<readonly FenceNotice[]>
+  /** Stops the local member permanently if the notice is valid for it. */
+  applyNotice: (notice: FenceNotice) => Promise<NoticeVerdict>
+}
+
 type AdmissionOperation = 'gatekeeper' | 'resolveHost' | 'removeMember' | 'cancelJoins' | 'setPause'
 
 export interface AppDeps extends Pick<AdmissionService, AdmissionOperation> {
@@ -46,6 +54,7 @@ export interface AppDeps extends Pick<AdmissionService, AdmissionOperation> {
   readonly settings: () => Settings
   /** Returns the URLs at which joiners can reach a server, in order of preference. */
   readonly serverUrls: () => readonly string[]
+  readonly fencing: Fencing
   readonly tokens: TokenStore
   /** Encodes a bearer token as a join token for `lockkeeper join`. */
   readonly toJoinToken: (bearer: string) => string

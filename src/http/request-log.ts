@@ -7,6 +7,7 @@ export const REQUEST_ID_HEADER = 'x-request-id'
 
 /** Accepts UUIDs and trace IDs, but no characters that could forge a log line. */
 const SAFE_REQUEST_ID = /^[A-Za-z0-9._-]{1,128}$/
+const POLLED_ROUTE = /^\/(livez|readyz|healthz|v1beta1\/fences)$/
 
 /** Returns the client's request ID if it is safe to log, or a new UUID otherwise. */
 export function generateRequestId (request: Pick<IncomingMessage, 'headers'>): string {
@@ -18,7 +19,7 @@ export function generateRequestId (request: Pick<IncomingMessage, 'headers'>): s
 export function logRequests (app: FastifyInstance): void {
   app.addHook('onRequest', async (request, reply) => { void reply.header(REQUEST_ID_HEADER, request.id) })
   app.addHook('onResponse', async (request, reply) => {
-    const isProbe = /^\/(livez|readyz|healthz)$/.test(request.routeOptions.url ?? '')
+    const isProbe = request.method !== 'POST' && POLLED_ROUTE.test(request.routeOptions.url ?? '')
     request.log[isProbe ? 'debug' : 'info']({
       method: request.method,
       path: request.url.split('?')[0],

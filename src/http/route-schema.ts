@@ -15,7 +15,7 @@ export const EventStream = {
   content: { 'text/event-stream': { schema: { type: 'string' } } }
 }
 
-const ErrorResponse = {
+export const ErrorResponse = {
   description: 'The request was refused, or must be retried later',
   content: { 'application/problem+json': { schema: ProblemDetails } }
 }

@@ -9,6 +9,7 @@ import { withOwnerOf } from '../lib/privileges.ts'
 import { decideNextStep } from '../member/decide.ts'
 import { findEtcdDataDir } from '../member/directory.ts'
 import { JoinRefusedError } from '../member/errors.ts'
+import { readFence } from '../member/fencing/fence.ts'
 import { leaveCluster } from '../member/leave.ts'
 import { isMemberDirReserved, memberFilePath, readMemberFile } from '../member/state-file.ts'
 import { isListening } from '../member/urls.ts'
@@ -82,7 +83,7 @@ export async function planMemberUninstall (force: boolean, timeoutMs: number, wi
   }
 }
 
-/** Returns the name of the local member, or undefined if it has never started or has already left. */
+/** Returns the name of the local member, or undefined if it has never started, has already left or is fenced. */
 async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
   const member = await readMemberFile(dataDir)
   // The service creates the file when it first starts, so a missing file does not prove that it never joined.
@@ -91,6 +92,7 @@ async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
       `\`lockkeeper install member\` to repair it, with --data-dir if the data was moved. ${FORCE_HINT}`,
     { code: 'DataUnidentified' })
   }
+  if (await readFence(dataDir, member) !== undefined) return undefined
   return member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
 }
 

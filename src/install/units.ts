@@ -86,6 +86,7 @@ export function renderUnit (spec: UnitSpec): RenderedUnit {
     unit = unit
       .replace(`User=${SERVICE_USER}`, RUN_AS_ROOT)
       .replace(/^CapabilityBoundingSet=$/m, '$&CAP_DAC_READ_SEARCH')
+      .replace(/^#.*\nReadWritePaths=.*\n/m, '')
   }
   if (attachedTo === 'k0s') {
     // The listen address comes from k0s's configuration.

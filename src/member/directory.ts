@@ -1,4 +1,5 @@
 /** Selects and locks the member directory, which holds the state file, the certificates and etcd's data. */
+import { existsSync } from 'node:fs'
 import { mkdir, readdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
@@ -11,6 +12,7 @@ import { JoinError } from './errors.ts'
 import type { JoinEventListener } from './events.ts'
 import type { MemberDirOptions } from './options.ts'
 import { UNKNOWN_MEMBER_ID } from './remediation.ts'
+import type { RejoinCommand } from './remediation.ts'
 import { readMemberFile } from './state-file.ts'
 
 export interface MemberDirLock {
@@ -45,6 +47,11 @@ export async function readMoveAsideId (dataDir: string): Promise<string> {
     if (error instanceof EtcdDataError) return UNKNOWN_MEMBER_ID
     throw error
   }
+}
+
+/** Returns the command with which to replace the member in a directory. Only etcd.service has an `etcd.env` there. */
+export function findRejoinCommand (dataDir: string): RejoinCommand {
+  return existsSync(join(dataDir, 'etcd.env')) ? 'install member' : 'join'
 }
 
 /** Renames etcd's data, if there is any, and emits `data-moved-aside`. */

@@ -20,6 +20,7 @@ export type MemberUsageCode =
   | 'IdentityMismatch' // --name or --peer-url differs from the member in the data directory.
   | 'MemberRemoved' // The member left its cluster or was removed from it.
   | 'MemberRunning' // An etcd is running on data that would be moved aside or adopted.
+  | 'MemberHealthy' // --rejoin was used on a voter whose cluster is working.
   | 'MemberAmbiguous' // `leave` found several members on this host.
   | 'InitRequired' // `serve` found no member, and may not bootstrap a cluster without --init.
   | 'DataExists' // --check was run on a data directory that already holds a member.
@@ -56,7 +57,8 @@ export type JoinErrorCode =
   | 'CertificateRejected' // The other members reject this member's certificate.
   | 'PeerUntrusted' // The other members' certificates fail verification.
   | 'ClusterIdMismatch' // The local etcd is not in the cluster that admitted it.
-  | 'ClusterSuperseded' // The other voters now belong to a different cluster, as after a restore.
+  | 'ClusterSuperseded' // A restore fenced the member, or the other voters now belong to a different cluster.
+  | 'RestoreIncomplete' // `restore` was interrupted while it was replacing the member's files.
   | 'MemberNotFound' // `leave` or `member sync` found no member that was started from the data directory.
 
 /** A usage error of `join` or `leave`. */

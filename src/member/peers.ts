@@ -6,7 +6,7 @@ import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/http-clien
 import type { EtcdHttpClient, PeerMembers } from '../etcd/probe/http-client.ts'
 import type { PortTls } from '../etcd/process/flags.ts'
 import { JoinError } from './errors.ts'
-import { moveAsideHint } from './remediation.ts'
+import { rejoinHint } from './remediation.ts'
 import type { RejoinCommand } from './remediation.ts'
 import type { MemberFile } from './state-file.ts'
 
@@ -81,7 +81,7 @@ export function checkNotSuperseded (member: MemberFile, reports: PeerReports, re
   const voterCount = reports.length + 1
   if (foreignIds[0] === undefined || voterCount - foreignIds.length >= quorum(voterCount)) return
   throw new JoinError('ClusterSuperseded', `cannot run ${node}: it belongs to cluster ${clusterId}, but its peers ` +
-    `now belong to cluster ${foreignIds[0]}, possibly after a restore. ${moveAsideHint(memberId, rejoinCommand)}`)
+    `now belong to cluster ${foreignIds[0]}, possibly after a restore. ${rejoinHint(memberId, rejoinCommand)}`)
 }
 
 /** Reports whether a majority of the peers no longer list the member. A minority may simply be lagging. */

@@ -7,15 +7,19 @@ export const UNKNOWN_MEMBER_ID = 'unknown'
 export type RejoinCommand = 'join' | 'install member'
 
 /** Returns a sentence that explains how to rejoin as a new member. */
-export function moveAsideHint (memberId: string | undefined, command: RejoinCommand): string {
-  return 'To join as a new member, run ' +
-    `\`lockkeeper ${command} --move-aside ${memberId ?? UNKNOWN_MEMBER_ID} TOKEN\` ` +
-    '(the old data is renamed, not deleted)'
+export function rejoinHint (memberId: string | undefined, command: RejoinCommand): string {
+  return `To join as a new member, run ${formatRejoin(memberId, command)} (the old data is renamed, not deleted)`
 }
 
 /** Returns recovery instructions for a member whose data is corrupt. */
 export function rejoinRemediation (memberId: string, command: RejoinCommand): string {
   return 'If the other members have quorum, replace this one: ' +
-    `run \`lockkeeper ${command} --move-aside ${memberId} TOKEN\` with the same options as before ` +
+    `run ${formatRejoin(memberId, command)} with the same options as before ` +
     '(the old data is renamed, not deleted). Otherwise restore a backup (docs/backup.md)'
+}
+
+/** `join` needs the member ID, because a service manager may repeat its options on every start. */
+function formatRejoin (memberId: string | undefined, command: RejoinCommand): string {
+  const option = command === 'join' ? `--move-aside ${memberId ?? UNKNOWN_MEMBER_ID}` : '--rejoin'
+  return `\`lockkeeper ${command} ${option} TOKEN\``
 }

@@ -21,8 +21,10 @@ import { backUpIfDue } from './backup/schedule.ts'
 import { memberLeafFiles } from './certificates.ts'
 import { refreshClusterCache, selectSharedFlags } from './cluster-cache.ts'
 import type { ExtraFlags } from './config.ts'
+import { findRejoinCommand } from './directory.ts'
 import { JoinError } from './errors.ts'
 import type { JoinEventListener } from './events.ts'
+import { enforceFence, fencedError } from './fencing/fence.ts'
 import { renewCertificate } from './phases/certificates.ts'
 import { sleepUnlessAborted } from './retry.ts'
 import { isActive, readMemberFile } from './state-file.ts'
@@ -53,13 +55,19 @@ export interface SyncResult {
 
 /**
  * Syncs a member once, and schedules the next sync. Safe to run concurrently with the joiner and with other syncs.
- * @throws JoinError if the directory has no member, or its member has left the cluster
+ * @throws JoinError if the directory has no member, or its member has left the cluster or is fenced
  */
 export async function syncMember (dataDir: string): Promise<SyncResult> {
   const member = await readMemberFile(dataDir)
   if (!isActive(member)) {
     await scheduleSync(dataDir, SYNC_INTERVAL_MS)
     throw new JoinError('MemberNotFound', `cannot sync: no active member found in ${dataDir}`)
+  }
+  // This is how a member without a server learns that it was superseded. A failure must not prevent the renewal.
+  const notice = await enforceFence(dataDir).catch(() => undefined)
+  if (notice !== undefined) {
+    await scheduleSync(dataDir, SYNC_INTERVAL_MS)
+    throw fencedError(member, notice, findRejoinCommand(dataDir))
   }
   // A problem with etcd or with the cache must not prevent the renewal, which may be what repairs it.
   const { etcdError, isReported = false } =

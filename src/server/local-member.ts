@@ -122,7 +122,7 @@ export async function checkMayBootstrap (
 ): Promise<void> {
   if (memberDir !== undefined) {
     throw new LockkeeperError(`cannot serve the member in ${memberDir}: it has not joined a cluster yet, or has left ` +
-      'it. Run `lockkeeper install member TOKEN`, or specify --etcd-endpoints', { code: 'MemberNotFound' })
+      'it. Run `lockkeeper install member --rejoin TOKEN`, or specify --etcd-endpoints', { code: 'MemberNotFound' })
   }
   for (const directory of directories) await checkHasNoMember(directory, dataDir)
   await checkNoPreviousCluster(dataDir, 'join')

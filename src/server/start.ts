@@ -39,6 +39,7 @@ import type { StartupContext } from './context.ts'
 import { openEtcd } from './etcd.ts'
 import type { EtcdBackend } from './etcd.ts'
 import { watchExternalMembers } from './external-members.ts'
+import { NO_FENCING, startFencing } from './fencing.ts'
 import { openLocalMember } from './local-member.ts'
 import type { ServedMember } from './local-member.ts'
 import { createMetrics } from './metrics.ts'
@@ -153,6 +154,9 @@ async function startComponents (
   const { views } = admission
   retireExhaustedTokens(views, tokens)
   const monitor = createProtectionMonitor(context, admission)
+  const fencing = isStandalone && local
+    ? startFencing(context, local.dataDir, etcd.connection.store, views)
+    : NO_FENCING
 
   // With port 0, the actual port is unknown until the app is listening.
   const boundPort = (): number => (app.server.address() as AddressInfo).port
@@ -167,7 +171,7 @@ async function startComponents (
   const app = await buildApp({
     ...admission, tokens, tls, holdMs, trustProxy, logger, metrics, isStandalone, serverUrls, caFiles: pki.caFiles,
     checkIssuer: etcd.checkIssuer, toJoinToken: encodeToken, policy: settings.policy, settings: settings.current,
-    readRoster: await trackRoster(dataDir, views, logger), page: statusPage, protection: monitor.latest
+    readRoster: await trackRoster(dataDir, views, logger), page: statusPage, protection: monitor.latest, fencing
   })
   onClose(async () => Promise.all([app.close(), admission.close()]))
   await app.listen({ port: listen.port, host: bindAddress, listenTextResolver: address => `listening on ${address}` })

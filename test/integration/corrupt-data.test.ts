@@ -185,7 +185,7 @@ t.test('an empty database counts as unused only if the WAL is also unused', asyn
 
 t.test('install refuses corrupt data unless --move-aside names its member', async t => {
   corrupt(db, copy => rootPage(copy).fill(0))
-  await t.rejects(inspectMemberData(dataDir, '1'), new RegExp(`install member --move-aside ${memberId} `))
+  await t.rejects(inspectMemberData(dataDir, '1'), /install member --rejoin /)
   await t.resolves(inspectMemberData(dataDir, memberId))
 })
 
@@ -193,7 +193,7 @@ t.test('--move-aside=unknown selects only data that does not identify its member
   corrupt(db, () => undefined)
   t.match(await inspectMemberData(dataDir, 'unknown'), { stored: { id: memberId } })
   corrupt(wal, copy => copy.fill(0))
-  await t.rejects(inspectMemberData(dataDir, undefined), /--move-aside unknown /)
+  await t.rejects(inspectMemberData(dataDir, undefined), { code: 'DataCorrupt' })
   t.equal((await inspectMemberData(dataDir, 'unknown')).stored, undefined)
 })
 

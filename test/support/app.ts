@@ -7,6 +7,7 @@ import type { AppDeps } from '../../src/http/deps.ts'
 import { LOG_OPTIONS } from '../../src/lib/logger.ts'
 import type { CaFiles } from '../../src/pki/ca-files.ts'
 import { createCa } from '../../src/pki/certificates.ts'
+import { NO_FENCING } from '../../src/server/fencing.ts'
 import { createMetrics } from '../../src/server/metrics.ts'
 import { statusPage } from '../../src/server/page/index.ts'
 import { createEtcdTokenStore } from '../../src/tokens/etcd-store.ts'
@@ -42,6 +43,7 @@ export async function createTestApp (
   const metrics = createMetrics()
   const app = await buildApp({
     ...admission,
+    fencing: NO_FENCING,
     tokens,
     toJoinToken: bearer => encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: tls.cert, bearer }),
     caFiles: { readEtcdCa: async () => tls, readClusterCa: async () => undefined, ...caFiles },

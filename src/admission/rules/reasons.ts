@@ -68,6 +68,18 @@ export const REASONS = {
     meaning: 'The token reached its `--uses` limit, or was revoked while the joiner was waiting.',
     remediation: 'Create a new token with `lockkeeper token create`.'
   },
+  FenceUnsigned: {
+    status: 403,
+    title: 'The fence notice has an invalid signature',
+    meaning: 'Only a notice that was signed with the key of the cluster\'s etcd CA can stop a member.',
+    remediation: 'Use `lockkeeper restore`, which signs and delivers the notice.'
+  },
+  FenceNotApplicable: {
+    status: 409,
+    title: 'The fence notice is for another cluster',
+    meaning: 'The server\'s member is not in the superseded cluster, for example because it has already rejoined.',
+    remediation: 'No action is needed.'
+  },
   NotFound: {
     status: 404,
     title: 'Not found',

@@ -1,7 +1,6 @@
 /** Gathers the inputs for the checks in src/diagnostics, and prints their findings. */
 import { X509Certificate } from 'node:crypto'
 import { Command } from 'commander'
-import { describeOutage } from '../../admission/responses.ts'
 import { formatMember } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
 import type { ProtectionStatus } from '../../api/schemas.ts'
@@ -16,7 +15,7 @@ import {
 import type { MemberFacts } from '../../diagnostics/doctor.ts'
 import { diagnoseDrift, diagnoseOverrides } from '../../diagnostics/drift.ts'
 import { inspectEtcdProcesses, trustedUids } from '../../diagnostics/etcd-processes.ts'
-import { diagnoseCertificate, errorFinding, unavailableFinding, warningFinding } from '../../diagnostics/findings.ts'
+import { diagnoseCertificate, errorFinding, warningFinding } from '../../diagnostics/findings.ts'
 import type { Finding } from '../../diagnostics/findings.ts'
 import { diagnoseProtection, formatProtection } from '../../diagnostics/protection.ts'
 import { listClientCertificates } from '../../etcd/client/credentials.ts'
@@ -35,6 +34,7 @@ import type { Cluster } from '../cluster.ts'
 import { CommandError } from '../errors.ts'
 import { readDrift } from '../member-flags.ts'
 import { readProtection } from '../protection.ts'
+import { diagnoseOutage, diagnoseSplitBrain } from '../recovery.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
 const SEVERITY_WIDTH = 'WARNING  '.length
@@ -92,8 +92,8 @@ async function runChecks (cluster: Cluster): Promise<Report> {
     const processFindings = await checkLocalProcesses(view)
     const drift = view === undefined || view.stale ? [] : await readDrift(cluster, view)
     const { backups, backupFindings } = await checkBackups(cluster)
-    const findings = view === undefined ? [unavailableFinding(describeOutage(views))] : diagnoseCluster(view, policy)
-    findings.push(...diagnoseProtection(protection, view))
+    const findings = view === undefined ? [await diagnoseOutage(cluster)] : diagnoseCluster(view, policy)
+    findings.push(...await diagnoseSplitBrain(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
     // An unprotected local controller has a more specific finding.
     const isExplained = protection?.controllers[0]?.state === 'unprotected'
     if (server !== undefined && api?.ok === false && !isExplained) findings.push(apiFinding(server, api.message))

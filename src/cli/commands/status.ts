@@ -1,11 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
-import { describeOutage } from '../../admission/responses.ts'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import type { AdmissionStatus, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
-import { unavailableFinding } from '../../diagnostics/findings.ts'
 import type { Finding } from '../../diagnostics/findings.ts'
 import { formatProtection } from '../../diagnostics/protection.ts'
 import { formatReplacementTime } from '../../diagnostics/replacements.ts'
@@ -19,6 +17,7 @@ import type { Cluster } from '../cluster.ts'
 import { CommandError } from '../errors.ts'
 import { formatColumns } from '../output/columns.ts'
 import { readProtection } from '../protection.ts'
+import { diagnoseOutage } from '../recovery.ts'
 import { withTokens } from './token.ts'
 
 const WATCH_INTERVAL_MS = 500
@@ -48,12 +47,13 @@ export function statusCommand (): Command {
   })
 }
 
-async function printStatus ({ views, policy, server }: Cluster, flags: StatusFlags): Promise<void> {
+async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void> {
+  const { views, policy, server } = cluster
   const isJson = flags.json === true
   const render = async (view: ClusterView | undefined): Promise<string> => {
     if (view === undefined) {
       if (isJson) return JSON.stringify({ members: [], stale: true })
-      return formatOutput(unavailableFinding(describeOutage(views)), false, formatFinding)
+      return formatOutput(await diagnoseOutage(cluster), false, formatFinding)
     }
     const admission = reportAdmission(view, policy, await readProtection(server, view))
     const report: StatusReport = { ...reportMembers(view), admission }

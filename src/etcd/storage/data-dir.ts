@@ -27,7 +27,12 @@ export function hasWal (etcdDir: string): boolean {
 export async function moveDataAside (etcdDir: string): Promise<string | undefined> {
   const memberDir = join(etcdDir, 'member')
   if (!existsSync(memberDir)) return undefined
-  const newPath = `${memberDir}.aside-${new Date().toISOString().replaceAll(':', '')}`
+  const newPath = memberDir + asideSuffix()
   await rename(memberDir, newPath)
   return newPath
+}
+
+/** Returns the suffix for a file or directory that is renamed instead of being deleted. */
+export function asideSuffix (): string {
+  return `.aside-${new Date().toISOString().replaceAll(':', '')}`
 }

@@ -9,7 +9,7 @@ import { isLoopback, urlHost } from '../../lib/net.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { findEtcdDataDir, readMoveAsideId } from '../../member/directory.ts'
 import { MemberUsageError } from '../../member/errors.ts'
-import { moveAsideHint, rejoinRemediation } from '../../member/remediation.ts'
+import { rejoinHint, rejoinRemediation } from '../../member/remediation.ts'
 import { memberFilePath, readMemberFile } from '../../member/state-file.ts'
 import type { MemberFile } from '../../member/state-file.ts'
 import { entryExists } from '../steps/files.ts'
@@ -45,7 +45,7 @@ export async function inspectMemberData (dataDir: string, moveAside: string | un
     }
     if (state?.phase === 'left') {
       throw new MemberUsageError('MemberRemoved', `cannot use the data in ${dataDir}: ${state.node} left its cluster ` +
-        `or was removed from it. ${moveAsideHint(moveAsideId, 'install member')}`)
+        `or was removed from it. ${rejoinHint(moveAsideId, 'install member')}`)
     }
     try {
       const hasOwnData = state !== undefined || hasWal(dataDir) || await entryExists(join(dataDir, 'etcd'))

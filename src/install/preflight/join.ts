@@ -18,7 +18,7 @@ import type { JoinEvent } from '../../member/events.ts'
 import { joinCluster } from '../../member/join.ts'
 import type { JoinOptions } from '../../member/options.ts'
 import { checkIdentity, describeCluster } from '../../member/phases/adopt.ts'
-import { moveAsideHint } from '../../member/remediation.ts'
+import { rejoinHint } from '../../member/remediation.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import type { InstallContext } from '../context.ts'
 import type { ExistingData } from './data.ts'
@@ -81,7 +81,7 @@ export async function checkSameCluster (
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
     `${stored.clusterId}, but the token is for ${tokenCluster}. To keep the member, omit the token. ` +
     'Otherwise remove it from that cluster first, for example with `lockkeeper uninstall member`. ' +
-    moveAsideHint(moveAsideId, 'install member'))
+    rejoinHint(moveAsideId, 'install member'))
 }
 
 /**

@@ -21,7 +21,7 @@ import { MemberUsageError } from '../errors.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../peers.ts'
 import { findInheritanceWarning } from '../preflight/compatibility.ts'
 import { checkEtcdConfig } from '../preflight/etcd-config.ts'
-import { moveAsideHint } from '../remediation.ts'
+import { rejoinHint } from '../remediation.ts'
 import type { MemberFile } from '../state-file.ts'
 import { chooseClientUrl } from '../urls.ts'
 import { ensureCertificates } from './certificates.ts'
@@ -37,7 +37,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   const peerUrl = stored?.peerUrls[0]
   if (stored === undefined || peerUrl === undefined) {
     throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${dataDir}: it does not identify ` +
-      `its member. ${moveAsideHint(await readMoveAsideId(dataDir), runner.rejoinCommand)}`)
+      `its member. ${rejoinHint(await readMoveAsideId(dataDir), runner.rejoinCommand)}`)
   }
   checkIdentity(context, stored)
   const cluster = await describeCluster(context, { node: stored.name, peerAddress: peerUrl })
@@ -106,7 +106,7 @@ export function checkIdentity (
 }
 
 function checkCluster ({ dataDir, runner }: JoinContext, stored: LocalMember, expectedId: string | undefined): void {
-  const hint = moveAsideHint(stored.id, runner.rejoinCommand)
+  const hint = rejoinHint(stored.id, runner.rejoinCommand)
   if (expectedId !== undefined && expectedId !== stored.clusterId) {
     throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${dataDir}: ${stored.name} belongs to ` +
       `cluster ${stored.clusterId}, but the token is for cluster ${expectedId}. ${hint}`)

@@ -21,7 +21,7 @@ import { findCertificates, memberCaFiles, memberLeafFiles } from '../certificate
 import { readClusterCache } from '../cluster-cache.ts'
 import type { JoinContext } from '../context.ts'
 import { JoinError } from '../errors.ts'
-import { moveAsideHint } from '../remediation.ts'
+import { rejoinHint } from '../remediation.ts'
 import { memberCredentials } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
 
@@ -183,7 +183,7 @@ function listRemedies ({ dataDir, runner }: CertificateContext, member: MemberFi
   if (member.phase === 'admitted') return []
   return [
     memberCredentials(member) === undefined
-      ? moveAsideHint(member.memberId, runner.rejoinCommand)
+      ? rejoinHint(member.memberId, runner.rejoinCommand)
       : 'Start a server. If all servers have moved, start this member with a new token',
     'Alternatively, copy the etcd CA key (pki/ca.key in the directory of a member that has it) to ' +
     `${memberCaFiles(dataDir).key}, start this member, and delete the copy`

@@ -12,8 +12,9 @@ import { buildMemberConfig, renderFlags } from '../config.ts'
 import type { JoinContext, Membership } from '../context.ts'
 import { findEtcdDataDir } from '../directory.ts'
 import { MemberUsageError } from '../errors.ts'
+import { applyNotice, fencedError, findNotice } from '../fencing/fence.ts'
 import { PROBE_TIMEOUT_MS } from '../peers.ts'
-import { moveAsideHint } from '../remediation.ts'
+import { rejoinHint } from '../remediation.ts'
 import type { PreparedMember } from '../runners/runner.ts'
 import { isActive, writeMemberFile } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
@@ -22,12 +23,14 @@ import { withMemberEtcd } from '../sync.ts'
 /**
  * Builds the member's configuration and writes its state file. From then on, missing etcd data counts as data loss.
  * @throws MemberUsageError if the data is a copy of a member that is running on another host
+ * @throws JoinError if a restored cluster has superseded the member's cluster
  */
 export async function configureMember (
   context: JoinContext, membership: Membership, tls: MemberTls | undefined, binary: EtcdBinary
 ): Promise<PreparedMember> {
   const { dataDir, runner } = context
   const { initialCluster } = membership
+  if (initialCluster === undefined) await checkNotFenced(context, membership.member)
   const state = await runner.prepareState(membership.member, binary)
   const stored = await readLocalMember(findEtcdDataDir(dataDir))
   if (stored !== undefined && isActive(state)) await refreshFromOtherMembers(dataDir, state, state.etcd, stored)
@@ -40,7 +43,7 @@ export async function configureMember (
   if (hasNewPeerUrl && await isRunningAtOldAddress(stored, config.peerTls)) {
     throw new MemberUsageError('DataCloned', `cannot start ${stored.name}: it is already running at ` +
       `${stored.peerUrls.join(', ')}, and the data on this host is a copy. ` +
-      moveAsideHint(stored.id, runner.rejoinCommand))
+      rejoinHint(stored.id, runner.rejoinCommand))
   }
 
   const member = await writeMemberFile(dataDir, {
@@ -58,6 +61,14 @@ export async function configureMember (
     }
   })
   return { member, config, binary }
+}
+
+async function checkNotFenced ({ dataDir, runner }: JoinContext, member: MemberFile): Promise<void> {
+  const notice = await findNotice(dataDir, member)
+  if (notice === undefined) return
+  // Best effort: the member stays stopped even if its disk is full.
+  await applyNotice(dataDir, notice).catch(() => undefined)
+  throw fencedError(member, notice, runner.rejoinCommand)
 }
 
 /** Updates a stopped member's copy of the settings. Best effort: a member must be able to start on its own. */

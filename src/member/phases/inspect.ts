@@ -9,7 +9,8 @@ import { decideNextStep } from '../decide.ts'
 import type { NextStep } from '../decide.ts'
 import { findEtcdDataDir, moveEtcdDataAside, readMoveAsideId } from '../directory.ts'
 import { JoinError, MemberUsageError } from '../errors.ts'
-import { moveAsideHint } from '../remediation.ts'
+import { rejoinHint } from '../remediation.ts'
+import { checkRestoreComplete } from '../restore/commit.ts'
 import { readMemberFile, removeMemberFile, withoutMembership, writeMemberFile } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
 import { isListening } from '../urls.ts'
@@ -27,15 +28,17 @@ export type EmptyLocalState = Extract<LocalState, { kind: 'request' }>
  * Determines the next step from the member directory. Moves aside any data that the runner cannot reuse.
  * @throws MemberUsageError if the member has left its cluster
  * @throws EtcdDataError if the data is unreadable
+ * @throws JoinError if a restore was interrupted
  */
 export async function inspectMemberDir (context: JoinContext): Promise<LocalState> {
   const { dataDir, runner } = context
+  await checkRestoreComplete(dataDir)
   const previous = await readMemberFile(dataDir)
   const etcdDataDir = findEtcdDataDir(dataDir)
   const step = decideNextStep(hasWal(etcdDataDir), previous)
   if (step.kind === 'refuse') {
     throw new MemberUsageError('MemberRemoved', `cannot start the member in ${dataDir}: ${step.message}. ` +
-      moveAsideHint(await readMoveAsideId(dataDir), runner.rejoinCommand))
+      rejoinHint(await readMoveAsideId(dataDir), runner.rejoinCommand))
   }
   await verifyData(etcdDataDir)
   if (step.kind === 'start' && await runner.shouldDiscardData(step.member)) {

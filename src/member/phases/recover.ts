@@ -8,8 +8,9 @@ import { findExitCause, planRecovery } from '../decide.ts'
 import type { RecoveryPlan } from '../decide.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../directory.ts'
 import { EtcdExitError } from '../errors.ts'
+import { fencedError, readFence } from '../fencing/fence.ts'
 import { checkPeerTls } from '../peers.ts'
-import { moveAsideHint } from '../remediation.ts'
+import { rejoinHint } from '../remediation.ts'
 import type { RetryBudget } from '../retry.ts'
 import type { PreparedMember } from '../runners/runner.ts'
 import { readMemberFile, withoutMembership, writeMemberFile } from '../state-file.ts'
@@ -19,7 +20,7 @@ import type { MemberFile } from '../state-file.ts'
  * Handles an unexpected etcd exit, and backs off if another attempt may succeed.
  * @returns `done` if the member left the cluster, or the join was aborted during the backoff
  * @throws EtcdExitError if the cause is not recoverable or the deadline has passed
- * @throws JoinError if a certificate prevented etcd from reaching its peers
+ * @throws JoinError if a certificate prevented etcd from reaching its peers, or the member was fenced
  */
 export async function recoverFromExit (
   context: JoinContext, prepared: PreparedMember, exit: EtcdExit, budget: RetryBudget
@@ -27,6 +28,8 @@ export async function recoverFromExit (
   const { dataDir, signal, onEvent } = context
   // A promotion or `lockkeeper leave` may have changed the phase while etcd was running.
   const member = await readMemberFile(dataDir) ?? prepared.member
+  const notice = await readFence(dataDir, member)
+  if (notice !== undefined) throw fencedError(member, notice, context.runner.rejoinCommand)
   const cause = findExitCause(exit.lastLines)
   const plan = planRecovery(cause, member.phase)
   await applyRecoveryPlan(context, member, plan)
@@ -59,7 +62,7 @@ async function applyRecoveryPlan (
 
 function corruptDataHint ({ dataDir, runner }: JoinContext, { memberId }: MemberFile): string | undefined {
   if (!hasWal(findEtcdDataDir(dataDir))) return undefined
-  return `If this happens on every start, the data may be corrupt. ${moveAsideHint(memberId, runner.rejoinCommand)}`
+  return `If this happens on every start, the data may be corrupt. ${rejoinHint(memberId, runner.rejoinCommand)}`
 }
 
 function listInitialPeerUrls ({ initialCluster = [], peerUrl }: MemberConfig): string[] {

@@ -1,11 +1,16 @@
 /** Tests the adoption of existing etcd data, and the handling of data and peers that belong to a different cluster. */
-import { rm } from 'node:fs/promises'
+import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { deliverFenceNotice } from '../../../src/api/fences.ts'
+import { signNotice } from '../../../src/member/fencing/notice.ts'
+import { readMemberFile } from '../../../src/member/state-file.ts'
 import { startCluster, startMember } from '../../support/etcd.ts'
 import type { TestMember } from '../../support/etcd.ts'
 import { createRawClient } from '../../support/raw-client.ts'
-import { createJoinToken, runJoin, startJoiner, startServer } from '../../support/server.ts'
+import {
+  createJoinToken, lockkeeper, runJoin, startJoiner, startServer, startVoter, temporaryDirectory
+} from '../../support/server.ts'
 
 t.test('adopts the data of a stopped member unless the token or name conflicts with it', async t => {
   const cluster = await startCluster(t, { size: 3 })
@@ -62,7 +67,7 @@ t.test('a member refuses to start after its peers were restored from a backup, a
   await Promise.all(restored.map(async member => member.ready()))
 
   const dataDirFlag = `--data-dir=${third.dataDir}`
-  const expected = { code: 1, errorCode: 'ClusterSuperseded', stderr: /^lockkeeper: .*m3.*--move-aside \w+ TOKEN/m }
+  const expected = { code: 1, errorCode: 'ClusterSuperseded', stderr: /^lockkeeper: .*m3.*To join as a new member/m }
   t.match(await runJoin(dataDirFlag), expected, 'with etcd as a child process')
   t.match(await runJoin(dataDirFlag, `--etcd-env-file=${third.dataDir}/env`), expected, 'with --etcd-env-file')
 })
@@ -79,4 +84,25 @@ t.test('a member still starts if only one of its two peers belongs to a differen
   })
   await foreignMember.ready()
   t.match(await runJoin(`--data-dir=${third.dataDir}`, `--etcd-env-file=${third.dataDir}/env`), { code: 0 })
+})
+
+t.test('a fence notice stops members that run as child processes', async t => {
+  const server = await startServer(t)
+  const token = await createJoinToken(server)
+  const [secondDir, thirdDir] = [await temporaryDirectory(t), await temporaryDirectory(t)]
+  await startVoter(t, `--data-dir=${secondDir}`, '--name=m2', token)
+  const third = await startVoter(t, `--data-dir=${thirdDir}`, '--name=m3', token)
+  const { clusterId = '' } = await readMemberFile(thirdDir) ?? {}
+  const statement = { clusterId, supersededBy: 'b', restoredOn: 'm9', restoredAt: new Date().toISOString() }
+  const notice = signNotice(statement, await readFile(join(thirdDir, 'pki', 'ca.key'), 'utf8'))
+
+  const replica = await startServer(t, { flags: [`--member-dir=${thirdDir}`] })
+  // The first node must know the replica's port.
+  await lockkeeper('member', 'sync', `--data-dir=${join(server.dataDir, 'member')}`)
+  t.equal(await deliverFenceNotice(`https://127.0.0.1:${replica.port}`, notice), 'fenced')
+  t.equal(await third.exited, 1)
+  t.match(third.events('error'), [{ code: 'ClusterSuperseded', message: /m3 is fenced.*--move-aside \w+ TOKEN/ }])
+  t.match(await runJoin(`--data-dir=${thirdDir}`), { code: 1, errorCode: 'ClusterSuperseded' })
+  t.equal(await server.exited, 1, 'the first server fetches the notice once it misses a voter')
+  t.match(server.output(), 'is fenced')
 })

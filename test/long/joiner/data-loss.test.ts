@@ -71,8 +71,8 @@ t.test('join does not modify a corrupt database, and the suggested recovery work
   await zeroRootPage(database)
 
   const filesBefore = await listFiles(dataDir)
-  for (const args of [serviceArgs, childArgs]) {
-    const stderr = new RegExp(`${database}: page \\d+ .*invalid header.*--move-aside ${oldId} `)
+  for (const [args, option] of [[serviceArgs, '--rejoin'], [childArgs, `--move-aside ${oldId}`]] as const) {
+    const stderr = new RegExp(`${database}: page \\d+ .*invalid header.*${option} `)
     t.match(await runJoin(...args), { code: 1, errorCode: 'DataCorrupt', stderr })
     t.same(await listFiles(dataDir), filesBefore)
   }

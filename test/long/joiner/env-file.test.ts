@@ -102,5 +102,5 @@ t.test('a member removed while running rejoins if it was a learner, but not if i
   const voter = await startEtcdFromEnvFile(t, envFile)
   await waitForHealthyVoters(restarted, await createViewerToken(restarted), 2)
   await removeMember(voter)
-  t.match(await prepareMember(), { code: 2, errorCode: 'MemberRemoved', stderr: /m2 .*--move-aside/ })
+  t.match(await prepareMember(), { code: 2, errorCode: 'MemberRemoved', stderr: /m2 .*--rejoin/ })
 })

@@ -52,7 +52,8 @@ t.test('returns no settings for a unit that does not run Lockkeeper', async t =>
 t.test('never makes systemd open a file in a state directory as root', async t => {
   for (const role of ['server', 'member', 'sync'] as const) {
     const lines = render(role).replaceAll('\\\n', ' ').split('\n').filter(line => line.includes('/var/lib/'))
-    // A command without a prefix such as `+` runs as the service user.
-    t.same(lines.filter(line => !/^(#|Environment=|ExecStart(Pre|Post)?=-?\/)/.test(line)), [], role)
+    // A command without a prefix such as `+` runs as the service user. Only root can replace a state directory itself.
+    const allowed = /^(#|Environment=|ExecStart(Pre|Post)?=-?\/|ReadWritePaths=-\/var\/lib\/etcd$)/
+    t.same(lines.filter(line => !allowed.test(line)), [], role)
   }
 })

@@ -104,7 +104,7 @@ t.test('refuses to write the environment file if the service\'s environment woul
 t.test('recommends the rejoin command that matches the runner', async t => {
   const { options, dataDir } = await setUp(t, [])
   await writeMemberFile(dataDir, { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'left', memberId: 'ab' })
-  await t.rejects(joinCluster(options), { code: 'MemberRemoved', message: /lockkeeper install member --move-aside ab/ })
+  await t.rejects(joinCluster(options), { code: 'MemberRemoved', message: /lockkeeper install member --rejoin/ })
   await t.rejects(joinCluster({ ...options, etcdEnvFile: undefined }), { message: /lockkeeper join --move-aside ab/ })
 })
 
