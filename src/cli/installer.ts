@@ -1,4 +1,4 @@
-/** The options, output and signal handling that `install` and `uninstall` share. */
+/** The options, output and signal handling that `install`, `uninstall` and `restore` share. */
 import { Option } from 'commander'
 import type { Command } from 'commander'
 import { duration } from '../config/parse.ts'
@@ -20,14 +20,18 @@ export interface InstallerFlags {
 }
 
 /** Adds the options for {@link InstallerFlags}. */
-export function addInstallerOptions (command: Command, defaultTimeout: string): Command {
+export function addInstallerOptions (
+  command: Command,
+  defaultTimeout: string,
+  yesDescription = 'do not ask before stopping or restarting a member that quorum depends on'
+): Command {
   const parseTimeout = duration(1_000, 7 * 24 * 3_600_000)
   return command
     .option('--dry-run', 'run the preflight checks and print the planned changes, without making them')
     .option('--json', 'print progress events as JSON, one per line')
     .addOption(new Option('--timeout <duration>', 'roll back if the result is not verified within this time')
       .argParser(parseTimeout).default(parseTimeout(defaultTimeout), defaultTimeout))
-    .option('-y, --yes', 'do not ask before stopping or restarting a member that quorum depends on')
+    .option('-y, --yes', yesDescription)
 }
 
 /** Plans and applies changes to this host, and prints the progress. A signal or the timeout causes a rollback. */
@@ -64,6 +68,7 @@ export async function runInstaller (flags: InstallerFlags, planner: Planner): Pr
 function formatEvent (event: InstallEvent): string {
   switch (event.kind) {
     case 'step': return `[${event.phase}] ${event.message}`
+    case 'preview': return `[plan] ${event.message}`
     case 'planned': return `[dry-run] would ${event.message}`
     case 'progress': return `  ${event.message}`
     case 'warning': return `warning: ${event.message}`

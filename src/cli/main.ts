@@ -18,6 +18,7 @@ import { joinCommand } from './commands/join.ts'
 import { leaveCommand } from './commands/leave.ts'
 import { memberCommand } from './commands/member.ts'
 import { pauseCommands } from './commands/pause.ts'
+import { restoreCommand } from './commands/restore.ts'
 import { serveCommand } from './commands/serve.ts'
 import { settingsCommand } from './commands/settings.ts'
 import { statusCommand } from './commands/status.ts'
@@ -44,7 +45,7 @@ async function main (): Promise<number> {
     .configureHelp({ showGlobalOptions: true })
     .hook('preAction', async (_program, command) => {
       // The installer needs root throughout, and resolves the service's options itself.
-      if (command.parent?.name() === 'install') return
+      if (command.parent?.name() === 'install' || command.name() === 'restore') return
       await applyConfigFile(program, command)
       await applyK0sDefaults(command)
       const flags = command.opts<{ dataDir?: string }>()
@@ -64,6 +65,7 @@ async function main (): Promise<number> {
     leaveCommand(),
     installCommand(),
     uninstallCommand(),
+    restoreCommand(),
     statusCommand(),
     healthCommand(),
     doctorCommand(),

@@ -6,6 +6,8 @@ export type InstallPhase = 'preflight' | 'apply' | 'verify' | 'rollback'
 export type InstallEvent =
   /** A step is starting. */
   | { readonly kind: 'step', readonly phase: InstallPhase, readonly message: string }
+  /** One consequence of a restore, printed before the confirmation. */
+  | { readonly kind: 'preview', readonly message: string }
   /** A change that `--dry-run` skipped. */
   | { readonly kind: 'planned', readonly message: string }
   /** Output from the service, or the reason that the current step is waiting. */

@@ -2,12 +2,14 @@
 import { rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { JoinFlags } from '../config/options.ts'
+import { hasWal } from '../etcd/storage/data-dir.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
 import type { Result } from '../lib/result.ts'
 import { readDropIns } from '../lib/unit-file.ts'
 import { findCertificates } from '../member/certificates.ts'
 import { parseExtraFlags } from '../member/config.ts'
 import type { ExtraFlags } from '../member/config.ts'
+import { findEtcdDataDir, readMoveAsideId } from '../member/directory.ts'
 import { findMemberCas } from '../member/discovery.ts'
 import { MemberUsageError } from '../member/errors.ts'
 import { checkVoter } from '../member/local-status.ts'
@@ -22,6 +24,7 @@ import { runChecks } from './preflight/checks.ts'
 import { inspectMemberData } from './preflight/data.ts'
 import type { ExistingData } from './preflight/data.ts'
 import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } from './preflight/join.ts'
+import { checkCanRejoin } from './preflight/rejoin.ts'
 import { requireDataNotInUse } from './preflight/running.ts'
 import { checkDropIn, requireOwnUnit } from './preflight/unit.ts'
 import { loadEtcdOptions } from './quorum.ts'
@@ -60,6 +63,8 @@ export interface MemberRequest {
   readonly token: JoinToken | undefined
   /** Set with --init. */
   readonly init: InitRequest | undefined
+  /** Replaces the existing member, unless it is healthy. Requires `token`. */
+  readonly rejoin: boolean
   /** The minor version of etcd to install or upgrade to. */
   readonly etcdVersion: string | undefined
   /** The options of the join API beside the member. Undefined if this host has a server for another etcd. */
@@ -72,9 +77,32 @@ export interface MemberRequest {
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planMemberInstall (request: MemberRequest, context: InstallContext): Promise<Plan> {
+  const dataDir = await resolveDataDir('member', request.dataDir, SERVICE_USER)
+  return planSteps(request.rejoin ? await prepareRejoin(request, dataDir, context) : request, dataDir, context)
+}
+
+/** Turns --rejoin into --move-aside with the member's ID, which is safe to leave in the unit. */
+async function prepareRejoin (
+  request: MemberRequest, dataDir: string, context: InstallContext
+): Promise<MemberRequest> {
+  const { token, flags, args, etcdFlags } = request
+  if (token === undefined) {
+    throw new MemberUsageError('TokenMissing', '--rejoin requires a token. Run `lockkeeper token create` on a node')
+  }
+  const [member, hasData] = await asOwner(dataDir, async () =>
+    [await readMemberFile(dataDir), hasWal(findEtcdDataDir(dataDir))] as const)
+  if (member === undefined && !hasData) return request
+  if (member !== undefined) await checkCanRejoin(dataDir, member, parseExtraFlags(etcdFlags), token, context)
+  const moveAside = await asOwner(dataDir, async () => readMoveAsideId(dataDir))
+  const otherArgs = args.filter(arg => !arg.startsWith('--move-aside='))
+  // Without a state file the member's health is unknown, so it must be stopped, as for --move-aside.
+  const rejoin = member !== undefined
+  return { ...request, rejoin, flags: { ...flags, moveAside }, args: [`--move-aside=${moveAside}`, ...otherArgs] }
+}
+
+async function planSteps (request: MemberRequest, dataDir: string, context: InstallContext): Promise<Plan> {
   const { flags: { name, peerUrl, moveAside }, token, init, etcdFlags, etcdVersion: requestedVersion } = request
   const extraFlags = parseExtraFlags(etcdFlags)
-  const dataDir = await resolveDataDir('member', request.dataDir, SERVICE_USER)
   const program = await planProgram(SERVICE_USER)
   const existing = await inspectMemberData(dataDir, moveAside)
   await checkHost({ ...request, dataDir }, existing, context)
@@ -86,7 +114,7 @@ export async function planMemberInstall (request: MemberRequest, context: Instal
   const bootstrapSteps = init === undefined ? [] : await planBootstrap({ ...init, ...host, name, peerUrl }, context)
 
   const dataSteps = [...await ensureDataDir('member', dataDir, SERVICE_USER), ...linkPackageData(dataDir, existing)]
-  const service = await planEtcdService(host, request.args, dataSteps.length > 0, context)
+  const service = await planEtcdService(host, request.args, dataSteps.length > 0 || request.rejoin, context)
   const syncUnit = renderUnit({ role: 'sync', program: program.command, dataDir, args: [] })
   const sync = await planService({ name: SERVICES.sync.name, unit: syncUnit, forceRestart: false })
   const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, dataDir, program)
@@ -120,7 +148,7 @@ export async function planMemberInstall (request: MemberRequest, context: Instal
         ? await planServer()
         : [deferredStep('set up the join API if this node has the CA keys', planServer)]
     ],
-    restartedMember: service.isRestart ? loadLocalEtcd : undefined,
+    restartedMember: service.isRestart && !request.rejoin ? loadLocalEtcd : undefined,
     summarize: async () => summarize(dataDir, bootstrapSteps.length > 0)
   }
 }
@@ -138,7 +166,7 @@ interface Host {
 async function planEtcdService (
   { dataDir, extraFlags, existing: { state, stored }, program, etcd }: Host,
   args: readonly string[],
-  isDataDirChanging: boolean,
+  forceRestart: boolean,
   { onEvent }: InstallContext
 ): Promise<ServicePlan> {
   const pendingFlags = stored !== undefined && isActive(state)
@@ -151,7 +179,7 @@ async function planEtcdService (
     name: SERVICE,
     unit: renderUnit({ role: 'member', program, dataDir, args, etcdBinary: etcd.path, etcdVersion: etcd.minorVersion }),
     // A missing state file is recreated only when the service starts.
-    forceRestart: isDataDirChanging || etcd.needsRestart || state === undefined || pendingFlags.length > 0,
+    forceRestart: forceRestart || etcd.needsRestart || state === undefined || pendingFlags.length > 0,
     guardStart: async (transaction, start) => guardMemberStart(dataDir, transaction, start)
   })
 }
@@ -192,32 +220,42 @@ async function summarize (dataDir: string, isNewCluster: boolean): Promise<strin
 async function checkHost (
   request: MemberRequest & { readonly dataDir: string }, existing: ExistingData, context: InstallContext
 ): Promise<void> {
-  const { flags: { name, peerUrl, certDir, moveAside }, etcdFlags, dataDir, token, init, server } = request
-  const dropIns = await readDropIns(SERVICE)
-  const syncDropIns = await readDropIns(SERVICES.sync.name)
+  const { flags: { name, peerUrl, certDir, moveAside }, etcdFlags, dataDir, token, init, server, rejoin } = request
   const extraFlags = parseExtraFlags(etcdFlags)
-  const files = listFiles(certDir, extraFlags)
-  // The service will own the files in its data directory.
-  const outsideFiles = files.filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
   await runChecks([
     async () => {
       if (token !== undefined) await checkSameCluster(existing, token, context)
       else if (init === undefined) await requireDataOrToken(existing)
       await checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
-      if (init === undefined) checkAdoptable(dataDir, existing, files.length > 0)
+      if (init === undefined) checkAdoptable(dataDir, existing, listFiles(certDir, extraFlags).length > 0)
     },
-    ...mayGrantAccess(dropIns) ? [] : outsideFiles.map(path => async () => requireAccess(path, SERVICE_USER)),
-    ...dropIns.map(dropIn => async () => checkDropIn('member', dropIn, SERVICE_USER)),
-    ...syncDropIns.map(dropIn => async () => checkDropIn('sync', dropIn, SERVICE_USER)),
-    async () => requireOwnUnit('member'),
-    async () => requireOwnUnit('sync'),
-    async () => requireDataNotInUse(dataDir, moveAside === existing.moveAsideId),
+    // --rejoin has already established that the cluster does not depend on a running member.
+    ...await listHostChecks(dataDir, request, moveAside === existing.moveAsideId && !rejoin),
     ...init === undefined || server === undefined ? [] : [async () => checkMemberServer(server)]
   ])
   if (existing.state === undefined && await entryExists(DEBIAN_PURGE_SCRIPT)) {
     const message = `do not purge the etcd-server package: that stops etcd and deletes ${SERVICES.member.dataDir}`
     context.onEvent({ kind: 'warning', code: 'PackageOwnsDataDir', message })
   }
+}
+
+/** Returns the checks that the member's services can be installed and started, regardless of their data. */
+export async function listHostChecks (
+  dataDir: string, { flags, etcdFlags }: MemberRequest, requireStopped = false
+): Promise<Array<() => unknown>> {
+  const dropIns = await readDropIns(SERVICE)
+  const syncDropIns = await readDropIns(SERVICES.sync.name)
+  // The service will own the files in its data directory.
+  const outsideFiles = listFiles(flags.certDir, parseExtraFlags(etcdFlags))
+    .filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
+  return [
+    ...mayGrantAccess(dropIns) ? [] : outsideFiles.map(path => async () => requireAccess(path, SERVICE_USER)),
+    ...dropIns.map(dropIn => async () => checkDropIn('member', dropIn, SERVICE_USER)),
+    ...syncDropIns.map(dropIn => async () => checkDropIn('sync', dropIn, SERVICE_USER)),
+    async () => requireOwnUnit('member'),
+    async () => requireOwnUnit('sync'),
+    async () => requireDataNotInUse(dataDir, requireStopped)
+  ]
 }
 
 /** Checks that a new member can join the token's cluster, and then run the join API if it will have to. */

@@ -1,4 +1,4 @@
-/** The flow shared by `install` and `uninstall`: preflight, confirm, apply, verify, and roll back on failure. */
+/** The flow shared by `install`, `uninstall` and `restore`: preflight, confirm, apply, verify, or roll back. */
 import type { EtcdOptions } from '../etcd/connect.ts'
 import { tryLockDirectory } from '../lib/directory-lock.ts'
 import { LockkeeperError } from '../lib/errors.ts'
@@ -11,6 +11,8 @@ import { runTransaction } from './transaction.ts'
 import type { Step } from './transaction.ts'
 
 export interface Plan {
+  /** Sentences that describe an irreversible outcome. If set, the operator must confirm them. */
+  readonly preview?: readonly string[]
   /** The changes that the host still needs, and the checks of their outcome. */
   readonly steps: readonly Step[]
   /** Set if the steps restart the local etcd member. Loads the options for connecting to that member. */
@@ -25,7 +27,7 @@ export type Planner = (context: InstallContext) => Promise<Plan>
 export interface ExecuteOptions extends InstallContext {
   readonly dryRun: boolean
   /** Rejects unless the operator accepts the risk. */
-  readonly confirm: (risk: QuorumRisk) => Promise<void>
+  readonly confirm: (risk: Pick<QuorumRisk, 'requiresConsent'>) => Promise<void>
 }
 
 /**
@@ -36,7 +38,7 @@ export async function executePlan (planner: Planner, options: ExecuteOptions): P
   requireSystemd()
   const unlock = await tryLockDirectory(UNIT_DIR)
   if (unlock === undefined) {
-    throw new LockkeeperError('another install or uninstall is running on this host. Wait for it to finish', {
+    throw new LockkeeperError('another install, uninstall or restore is running on this host. Wait for it to finish', {
       code: 'InstallInProgress'
     })
   }
@@ -70,17 +72,20 @@ async function applyWithRestart (plan: Plan, options: ExecuteOptions): Promise<v
   })
 }
 
-async function applyPlan ({ steps, summarize }: Plan, options: ExecuteOptions, risk?: QuorumRisk): Promise<void> {
+async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk): Promise<void> {
+  const { preview, steps, summarize } = plan
   const { dryRun, confirm, signal, onEvent } = options
   const changes = steps.filter(({ phase }) => phase === 'apply')
   const changed = changes.length > 0
   if (risk !== undefined) onEvent({ kind: 'warning', code: 'QuorumAtRisk', message: risk.message })
+  for (const message of preview ?? []) onEvent({ kind: 'preview', message })
   if (dryRun) {
     for (const { description } of changes) onEvent({ kind: 'planned', message: description })
     onEvent({ kind: 'done', changed, message: changed ? 'Dry run: no changes were made.' : 'No changes are needed.' })
     return
   }
-  if (risk !== undefined) await confirm(risk)
+  if (preview !== undefined) await confirm({ requiresConsent: true })
+  else if (risk !== undefined) await confirm(risk)
   await runTransaction(steps, { signal, onEvent })
   onEvent({ kind: 'done', changed, message: `${changed ? '' : 'Already up to date. '}${await summarize()}` })
 }

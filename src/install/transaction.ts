@@ -22,6 +22,8 @@ export interface Transaction extends InstallContext {
   readonly afterRollback: (description: string, action: Action) => void
   /** Registers a cleanup that runs if the changes are kept. */
   readonly onCommit: (cleanup: () => Promise<void>) => void
+  /** Keeps the changes made so far, even if a later step fails. That error then ends with the sentence `outcome`. */
+  readonly checkpoint: (outcome: string) => void
 }
 
 /** Thrown by an undo action if continuing the rollback would endanger the cluster. All earlier changes are kept. */
@@ -45,9 +47,9 @@ export function verifyStep (description: string, run: Step['run']): Step {
 }
 
 /** Creates a step that plans its changes only when it runs, because they depend on the outcome of earlier steps. */
-export function deferredStep (description: string, plan: () => Promise<readonly Step[]>): Step {
+export function deferredStep (description: string, plan: (context: InstallContext) => Promise<readonly Step[]>): Step {
   return applyStep(description, async transaction => {
-    for (const step of await plan()) await runStep(step, transaction)
+    for (const step of await plan(transaction)) await runStep(step, transaction)
   })
 }
 
@@ -64,11 +66,16 @@ async function runStep ({ phase, description, run }: Step, transaction: Transact
 export async function runTransaction (steps: readonly Step[], context: InstallContext): Promise<void> {
   const rollbackActions: RollbackAction[] = []
   const cleanups: Array<() => Promise<void>> = []
+  let kept: { readonly outcome: string, readonly cleanupCount: number } | undefined
   const transaction: Transaction = {
     ...context,
     onRollback: (description, action) => { rollbackActions.unshift({ description, action }) },
     afterRollback: (description, action) => { rollbackActions.push({ description, action }) },
-    onCommit: cleanup => { cleanups.push(cleanup) }
+    onCommit: cleanup => { cleanups.push(cleanup) },
+    checkpoint (outcome) {
+      rollbackActions.length = 0
+      kept = { outcome, cleanupCount: cleanups.length }
+    }
   }
   for (const step of steps) {
     try {
@@ -76,16 +83,21 @@ export async function runTransaction (steps: readonly Step[], context: InstallCo
     } catch (cause) {
       const message = `cannot ${step.description}: ${errorMessage(cause)}`
       const failures = await rollBack(rollbackActions, context)
+      await cleanUp(cleanups.slice(0, kept?.cleanupCount ?? 0))
       if (failures.length > 0) {
         const lines = [message, 'The rollback is incomplete:', ...failures.map(failure => `  - ${failure}`)]
         throw new LockkeeperError(lines.join('\n'), { code: 'RollbackIncomplete', cause })
       }
       const outcome = rollbackActions.length === 0 ? 'No changes were made' : 'All changes were rolled back'
       const code = cause instanceof LockkeeperError ? cause.code : 'Failed'
-      throw new LockkeeperError(`${message}\n${outcome}`, { code, cause })
+      throw new LockkeeperError(`${message}\n${kept?.outcome ?? outcome}`, { code, cause })
     }
   }
-  // The result is already verified, so a leftover backup file is not a failure.
+  await cleanUp(cleanups)
+}
+
+/** A leftover backup file is not a failure, so errors are ignored. */
+async function cleanUp (cleanups: ReadonlyArray<() => Promise<void>>): Promise<void> {
   await Promise.allSettled(cleanups.map(async cleanup => cleanup()))
 }
 

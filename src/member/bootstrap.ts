@@ -7,46 +7,37 @@
 import { randomUUID } from 'node:crypto'
 import { mkdir, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hexId, memberId } from '../admission/rules/types.ts'
+import { ok } from '../admission/ports.ts'
 import { updateSettings } from '../admission/state/settings.ts'
 import { certTtlMs, isEtcdSettingName } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
-import type { EtcdConnection } from '../etcd/connect.ts'
 import type { EtcdBinary } from '../etcd/process/binary.ts'
-import { buildMemberArgs, parseFlags } from '../etcd/process/flags.ts'
+import { parseFlags } from '../etcd/process/flags.ts'
 import { listenForFormerPeers } from '../etcd/process/former-peers.ts'
-import { describeExit, spawnEtcd, stopOrphan } from '../etcd/process/spawn.ts'
+import { stopOrphan } from '../etcd/process/spawn.ts'
 import { hasWal, moveDataAside } from '../etcd/storage/data-dir.ts'
-import { readLocalMember } from '../etcd/storage/local-member.ts'
 import { formatMinorVersion } from '../etcd/version.ts'
 import { LockkeeperError } from '../lib/errors.ts'
-import { findFreePort } from '../lib/free-port.ts'
-import { formatUrl, urlHost } from '../lib/net.ts'
+import { urlHost } from '../lib/net.ts'
 import { MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { ClusterPki } from '../pki/cluster-pki.ts'
-import { readPair } from '../pki/files.ts'
-import { clusterCaFiles } from '../pki/layout.ts'
 import { ensureLeaf, localNames } from '../pki/leaf.ts'
-import { clusterPkiPath, memberCaFiles, memberLeafFiles, storeCas } from './certificates.ts'
+import { memberLeafFiles, storeCas } from './certificates.ts'
 import { selectSharedFlags, writeClusterCache } from './cluster-cache.ts'
 import { buildMemberConfig } from './config.ts'
 import type { ExtraFlags } from './config.ts'
 import { etcdPidPath, findEtcdDataDir, lockMemberDir } from './directory.ts'
-import { JoinError } from './errors.ts'
 import { selectBinary } from './phases/inspect.ts'
 import { checkEtcdConfig } from './preflight/etcd-config.ts'
 import type { RejoinCommand } from './remediation.ts'
-import { sleepUnlessAborted } from './retry.ts'
+import { describeFirstMember, withStagingEtcd } from './staging.ts'
+import type { MemberIdentity, StagingEtcd } from './staging.ts'
 import { isMemberDirReserved, removeMemberFile, writeMemberFile } from './state-file.ts'
-import type { ActiveMember, MemberFile } from './state-file.ts'
-import { withMemberEtcd } from './sync.ts'
+import type { MemberFile } from './state-file.ts'
 import { chooseClientUrl } from './urls.ts'
 
 /** A new member usually starts in under a second, but can take much longer on a slow disk or a busy machine. */
 const START_TIMEOUT_MS = 60_000
-const STOP_TIMEOUT_MS = 10_000
-const CALL_TIMEOUT_MS = 1_000
-const POLL_INTERVAL_MS = 50
 
 export interface BootstrapSpec {
   readonly dataDir: string
@@ -132,8 +123,9 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
     const profile = { ...MEMBER_PROFILE, names: localNames([urlHost(peerUrl)]), ttlMs: certTtlMs(settings) }
     await ensureLeaf(memberLeafFiles(dataDir), pki.etcdCa, profile)
     const binary = await selectBinary(spec.etcdBinary)
-    const member = await describeFirstMember(spec, pki.clusterCa.cert)
-    const ids = await createData(spec, member, binary, signal)
+    const identity = { node: spec.name, peerUrl, clientUrl: await chooseClientUrl(peerUrl) }
+    const member = describeFirstMember(dataDir, identity, pki.clusterCa.cert)
+    const ids = await createData(spec, identity, binary, signal)
     await writeClusterCache(dataDir, { settings, servers: [], standalone: true })
     await writeMemberFile(dataDir, { ...member, ...ids, etcdVersion: formatMinorVersion(binary.version) })
 
@@ -145,85 +137,16 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
   }
 }
 
-/**
- * Writes the state file for the only member of a cluster, whose data and CA keys are already in place, as after
- * `etcdutl snapshot restore`. The joiner refuses to adopt such data, because only an operator can tell that it is not a
- * second cluster.
- * @throws BootstrapRefusedError if the CA keys are missing, or the data has other members
- */
-export async function claimRestoredData (dataDir: string): Promise<void> {
-  const stored = await readLocalMember(findEtcdDataDir(dataDir))
-  const clusterCa = await readPair(clusterCaFiles(clusterPkiPath(dataDir)))
-  const [peerUrl] = stored?.peerUrls ?? []
-  if (stored?.otherPeerUrls.length !== 0 || peerUrl === undefined || clusterCa === undefined) {
-    throw new BootstrapRefusedError('DataExists', `${dataDir} already contains etcd data. See docs/backup.md`)
-  }
-  const member = await describeFirstMember({ dataDir, name: stored.name, peerUrl }, clusterCa.cert)
-  await writeMemberFile(dataDir, { ...member, memberId: stored.id, clusterId: stored.clusterId })
-}
-
-async function describeFirstMember (
-  { dataDir, name, peerUrl }: Pick<BootstrapSpec, 'dataDir' | 'name' | 'peerUrl'>, serverCa: string
-): Promise<ActiveMember> {
-  const clientUrl = await chooseClientUrl(peerUrl)
-  return {
-    node: name,
-    peerUrl,
-    clientUrl,
-    phase: 'joined',
-    standalone: true,
-    server: { urls: [], ca: serverCa },
-    etcd: { endpoint: clientUrl, ca: memberCaFiles(dataDir).cert, ...memberLeafFiles(dataDir) }
-  }
-}
-
-type Ids = Pick<MemberFile, 'memberId' | 'clusterId'>
-
 /** Runs etcd in the staging directory until it has stored the settings. Returns the hexadecimal IDs. */
 async function createData (
-  { dataDir, name, peerUrl, settings }: BootstrapSpec, member: ActiveMember, binary: EtcdBinary, signal: AbortSignal
-): Promise<Ids> {
-  const privateUrl = async (): Promise<string> => formatUrl('https', '127.0.0.1', await findFreePort())
-  const endpoint = await privateUrl()
-  const leaf = memberLeafFiles(dataDir)
-  const tls = { ca: memberCaFiles(dataDir).cert, server: leaf, peer: leaf }
-  const args = [
-    ...buildMemberArgs({ name, dataDir: stagingPath(dataDir), peerUrl, clientUrl: member.clientUrl, tls }),
-    `--listen-client-urls=${endpoint}`,
-    `--listen-peer-urls=${await privateUrl()}`,
-    `--initial-cluster=${name}=${peerUrl}`,
-    '--initial-cluster-state=new',
-    // etcd derives the cluster ID from this token and the peer URL. Successive clusters must not share an ID.
-    `--initial-cluster-token=lockkeeper-${randomUUID()}`
-  ]
-  const child = await spawnEtcd({ binary: binary.path, args, pidFile: etcdPidPath(dataDir), onLine: () => undefined })
-  const running = new AbortController()
-  void child.exited.then(exit => { running.abort(new LockkeeperError(describeExit(exit), { code: 'EtcdExited' })) })
-  try {
-    const stopped = AbortSignal.any([signal, running.signal])
-    return await withMemberEtcd(member.etcd, [endpoint], async etcd => storeSettings(etcd, settings, stopped))
-  } finally {
-    // A clean shutdown flushes the database, from which the joiner reads the member's identity.
-    child.signal('SIGTERM')
-    const killTimer = setTimeout(() => { child.signal('SIGKILL') }, STOP_TIMEOUT_MS)
-    await child.exited
-    clearTimeout(killTimer)
-  }
-}
-
-async function storeSettings (etcd: EtcdConnection, settings: Settings, signal: AbortSignal): Promise<Ids> {
-  const deadlineMs = performance.now() + START_TIMEOUT_MS
-  for (;;) {
-    signal.throwIfAborted()
-    const list = await etcd.membership.readLocal({ timeoutMs: CALL_TIMEOUT_MS, signal })
-    const stored = list.ok ? await updateSettings(etcd.store, () => settings) : list
-    const [self] = list.ok ? list.value.members : []
-    if (list.ok && stored.ok && self !== undefined) {
-      return { memberId: hexId(self.id), clusterId: hexId(memberId(list.value.clusterId)) }
-    }
-    if (!stored.ok && performance.now() >= deadlineMs) {
-      throw new JoinError('Timeout', `cannot bootstrap: etcd did not become ready: ${stored.failure.message}`)
-    }
-    await sleepUnlessAborted(POLL_INTERVAL_MS, signal)
-  }
+  { dataDir, settings }: BootstrapSpec, identity: MemberIdentity, binary: EtcdBinary, signal: AbortSignal
+): Promise<StagingEtcd['ids']> {
+  // etcd derives the cluster ID from this token and the peer URL. Successive clusters must not share an ID.
+  const args = ['--initial-cluster-state=new', `--initial-cluster-token=lockkeeper-${randomUUID()}`]
+  const paths = { etcdDir: stagingPath(dataDir), pidFile: etcdPidPath(dataDir), certsFrom: dataDir }
+  const options = { ...paths, binary: binary.path, identity, args, timeoutMs: START_TIMEOUT_MS, signal }
+  return withStagingEtcd(options, async ({ store, ids }) => {
+    const stored = await updateSettings(store, () => settings)
+    return stored.ok ? ok(ids) : stored
+  })
 }

@@ -1,5 +1,5 @@
 /** The `lockkeeper install` command. */
-import { json } from 'node:stream/consumers'
+import { createReadStream } from 'node:fs'
 import { Command, Option } from 'commander'
 import { joinOptions, serveOptions, settingOptions, settingsFromFlags } from '../../config/options.ts'
 import type { JoinFlags, ServeFlags } from '../../config/options.ts'
@@ -12,6 +12,7 @@ import type { ServiceRole } from '../../install/units.ts'
 import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
 import { errorMessage, UsageError } from '../../lib/errors.ts'
 import type { BootstrapSpec } from '../../member/bootstrap.ts'
+import type { RestoreSpec } from '../../member/restore/stage.ts'
 import { setOptionIfUnset } from '../config-file.ts'
 import { CommandError } from '../errors.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
@@ -34,6 +35,7 @@ interface InstallFlags extends InstallerFlags {
 
 interface InstallMemberFlags extends InstallFlags, Pick<JoinFlags, 'tokenFile'> {
   readonly init?: true
+  readonly rejoin?: true
   readonly pkiDir?: string
   readonly etcdVersion?: string
 }
@@ -46,6 +48,7 @@ export function installCommand (): Command {
     .addCommand(installMemberCommand())
     .addCommand(checkUnitCommand(), { hidden: true })
     .addCommand(bootstrapCommand(), { hidden: true })
+    .addCommand(stageRestoreCommand(), { hidden: true })
 }
 
 function createSubcommand (role: ServiceRole, defaultDir: string, defaultTimeout: string): Command {
@@ -108,6 +111,8 @@ function installMemberCommand (): Command {
     .allowExcessArguments()
     .addOption(new Option('--init', 'bootstrap a new cluster, unless this host already has a member')
       .conflicts(['tokenFile', 'certDir', 'moveAside']))
+    .addOption(new Option('--rejoin', 'replace this host\'s fenced, removed or corrupt member; its data is renamed')
+      .conflicts(['init', 'moveAside']))
     .option('--etcd-version <minor>', 'install this minor version of etcd, such as 3.6, or upgrade to it', minorVersion)
     .addHelpText('after', `
 Examples:
@@ -115,6 +120,7 @@ Examples:
   lockkeeper install member --init --max-members 5 -- --quota-backend-bytes=8589934592
   lockkeeper install member TOKEN
   lockkeeper install member --token-file token --peer-url https://10.0.0.2:2380 --data-dir /srv/etcd
+  lockkeeper install member --rejoin TOKEN
   lockkeeper install member --etcd-version 3.6
 `)
   const getServiceArgs = addServiceOptions(command, joinOptions())
@@ -127,7 +133,7 @@ Examples:
     process.title = 'lockkeeper install'
     await runInstaller(flags, async context => {
       const { planMemberInstall } = await import('../../install/member.ts')
-      const { tokenFile, dataDir, etcdVersion, dryRun = false } = flags
+      const { tokenFile, dataDir, etcdVersion, rejoin = false, dryRun = false } = flags
       const operands = parseOperands(command)
       const hasToken = (operands.tokenArgument ?? tokenFile ?? process.env['LOCKKEEPER_TOKEN']) !== undefined
       const { init, etcdFlags } = await parseInit(flags, operands.etcdFlags, hasToken)
@@ -137,7 +143,8 @@ Examples:
       const args = await chooseArgs('member', givenArgs, flags, context)
       const service = await parseServiceOptions('member', args)
       const request = { args, flags: service.opts<JoinFlags>(), etcdFlags: service.args, dataDir, token, dryRun }
-      return planMemberInstall({ ...request, init, etcdVersion, server: await readMemberServerOptions() }, context)
+      const server = await readMemberServerOptions()
+      return planMemberInstall({ ...request, init, rejoin, etcdVersion, server }, context)
     })
   })
 }
@@ -161,7 +168,7 @@ async function parseInit (
 }
 
 /** Returns the options for the join API beside the member: those of the installed one, or else the defaults. */
-async function readMemberServerOptions (): Promise<ServerRequest | undefined> {
+export async function readMemberServerOptions (): Promise<ServerRequest | undefined> {
   const { readInstalledSettings } = await import('../../install/units.ts')
   if (await hasAttachedServer()) return undefined
   const { args = [] } = await readInstalledSettings('server') ?? {}
@@ -174,9 +181,24 @@ function bootstrapCommand (): Command {
     .summary('create the first member\'s data')
     .action(async () => {
       const { bootstrapCluster } = await import('../../member/bootstrap.ts')
-      const interrupted = new AbortController()
-      process.on('SIGTERM', () => { interrupted.abort() })
-      await bootstrapCluster(await json(process.stdin) as BootstrapSpec, interrupted.signal)
+      const { receiveInput } = await import('../../install/steps/subcommand.ts')
+      const { input, signal } = await receiveInput()
+      await bootstrapCluster(input as BootstrapSpec, signal)
+    })
+}
+
+/** Creates the command that `restore` runs as the service's user. It reads its input from stdin. */
+function stageRestoreCommand (): Command {
+  return new Command('stage-restore')
+    .summary('create the restored member\'s data')
+    .option('--archive', 'read the backup from the inherited file descriptor')
+    .action(async (flags: { readonly archive?: true }) => {
+      const { stageRestore } = await import('../../member/restore/stage.ts')
+      const { INHERITED_FD, receiveInput } = await import('../../install/steps/subcommand.ts')
+      const { input, signal } = await receiveInput()
+      const archive = flags.archive && createReadStream('', { fd: INHERITED_FD, start: 0 })
+      const onProgress = (message: string): void => { process.stdout.write(`${message}\n`) }
+      await stageRestore(input as RestoreSpec, { archive, signal, onProgress })
     })
 }
 

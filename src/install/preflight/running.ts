@@ -25,12 +25,13 @@ export async function requireDataNotInUse (dataDir: string, willMoveAside: boole
   }
   // `requireOwnUnit` reports an etcd.service that belongs to another program.
   if (!willMoveAside || await readInstalledSettings('member') === undefined) return
-  throw new MemberUsageError('MemberRunning', 'cannot apply --move-aside: the member is running, and would still ' +
+  throw new MemberUsageError('MemberRunning', 'cannot move the data aside: the member is running, and would still ' +
     'count toward its cluster\'s quorum. Run `lockkeeper uninstall member` to leave that cluster first. ' +
     `If the cluster is permanently lost, run \`systemctl stop ${SERVICE}\` instead`)
 }
 
-async function findDirInUse (dataDir: string): Promise<string | undefined> {
+/** Returns the etcd data directory within a member directory on which an etcd is running, if any. */
+export async function findDirInUse (dataDir: string): Promise<string | undefined> {
   for (const name of ['etcd', '.', ...PACKAGE_DATA_DIRS]) {
     if (await isLocked(join(dataDir, name, 'member', 'snap', 'db'))) return join(dataDir, name)
   }

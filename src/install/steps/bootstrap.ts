@@ -1,14 +1,10 @@
 /** The part of `install member --init` that creates the cluster, before the member's service is installed. */
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { hostname } from 'node:os'
-import { text } from 'node:stream/consumers'
 import type { Settings } from '../../config/settings.ts'
-import { etcdEnvironment } from '../../etcd/process/spawn.ts'
-import { ERROR_PREFIX, LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { UsageError } from '../../lib/errors.ts'
 import { releasePreferredPorts } from '../../lib/free-port.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
-import { BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, claimRestoredData } from '../../member/bootstrap.ts'
+import { BootstrapRefusedError, canBootstrapIn, checkCanBootstrap } from '../../member/bootstrap.ts'
 import type { BootstrapSpec } from '../../member/bootstrap.ts'
 import { readClusterCache } from '../../member/cluster-cache.ts'
 import type { ExtraFlags } from '../../member/config.ts'
@@ -23,11 +19,11 @@ import type { InstallContext } from '../context.ts'
 import type { ExistingData } from '../preflight/data.ts'
 import { applyStep } from '../transaction.ts'
 import type { Step, Transaction } from '../transaction.ts'
-import { readInstalledSettings, SERVICE_USER, SERVICES, TOKEN_FILE } from '../units.ts'
+import { readInstalledSettings, SERVICES, TOKEN_FILE } from '../units.ts'
 import { pinDirectory } from './data-dir.ts'
 import { entryExists } from './files.ts'
 import { restoreMemberDir, snapshotMemberDir } from './membership.ts'
-import { requireUser } from './user.ts'
+import { runAsServiceUser } from './subcommand.ts'
 
 export interface InitRequest {
   readonly settings: Settings
@@ -63,29 +59,23 @@ async function planSteps (options: BootstrapOptions, context: InstallContext): P
     warnIfIgnored(settings, (await asOwner(async () => readClusterCache(dataDir))).settings, context)
     return []
   }
-  const isRestored = stored?.otherPeerUrls.length === 0 && packageDir === undefined
   const isEmpty = packageDir === undefined && await asOwner(async () => canBootstrapIn(dataDir))
-  if (!isRestored) await requireNoCluster(dataDir, isEmpty)
+  await requireNoCluster(dataDir, isEmpty)
 
   const listen = { host: undefined, port: 0 }
   const host = await chooseAdvertiseHost({ listen, externalUrl: settings['external-url'] })
-  const name = stored?.name ?? options.name ?? hostname()
-  const peerUrl = stored?.peerUrls[0] ?? options.peerUrl ?? await chooseFirstPeerUrl(host)
+  const name = options.name ?? hostname()
+  const peerUrl = options.peerUrl ?? await chooseFirstPeerUrl(host)
   const spec = { dataDir, name, peerUrl, settings, etcdBinary: etcd.sourcePath }
   const message = `check that no existing cluster expects this host at ${peerUrl}`
   context.onEvent({ kind: 'step', phase: 'preflight', message })
   await checkCanBootstrap(spec, options.extraFlags, 'install member', context.signal).finally(releasePreferredPorts)
 
-  if (isRestored) {
-    return [applyStep(`use the restored data of ${name}`, async transaction => {
-      await restoreOnRollback(dataDir, transaction)
-      await asOwner(async () => claimRestoredData(dataDir)).finally(releasePreferredPorts)
-    })]
-  }
   const pki = await createClusterPki(options.pkiDir)
   return [applyStep(`bootstrap a cluster with ${name} as its first member`, async transaction => {
     await restoreOnRollback(dataDir, transaction)
-    await runBootstrap(options.program, { ...spec, pki, etcdBinary: etcd.path }, transaction.signal)
+    const input: BootstrapSpec = { ...spec, pki, etcdBinary: etcd.path }
+    await runAsServiceUser({ program: options.program, args: ['bootstrap'], input }, transaction)
   })]
 }
 
@@ -129,22 +119,4 @@ async function restoreOnRollback (dataDir: string, { onRollback }: Transaction):
     await requireSameDirectory()
     await asOwner(async () => restoreMemberDir(dataDir, snapshot))
   })
-}
-
-/** Runs `lockkeeper install bootstrap` as the service's user, so that root never runs etcd in that user's directory. */
-async function runBootstrap (
-  [program = '', ...args]: readonly string[], spec: BootstrapSpec, signal: AbortSignal
-): Promise<void> {
-  const { uid, gid } = await requireUser(SERVICE_USER)
-  const options = { uid, gid, cwd: '/', env: etcdEnvironment(), detached: true }
-  const child = spawn(program, [...args, 'install', 'bootstrap'], { ...options, stdio: ['pipe', 'ignore', 'pipe'] })
-  const terminate = (): void => { child.kill() }
-  signal.addEventListener('abort', terminate)
-  // The spec holds the CA keys, which must not appear on a command line. If the child exits early, it reports why.
-  child.stdin.on('error', () => undefined).end(JSON.stringify(spec))
-  const [stderr] = await Promise.all([text(child.stderr), once(child, 'close')])
-    .finally(() => { signal.removeEventListener('abort', terminate) })
-  signal.throwIfAborted()
-  if (child.exitCode === 0) return
-  throw new LockkeeperError(stderr.replace(ERROR_PREFIX, '').trim() || `killed by ${child.signalCode ?? 'a signal'}`)
 }

@@ -5,6 +5,7 @@
 import { existsSync, realpathSync } from 'node:fs'
 import { chmod, readdir, readlink, rename, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
+import { asideSuffix } from '../../etcd/storage/data-dir.ts'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import { isHiddenFromServices, requireAccess } from '../preflight/access.ts'
@@ -92,7 +93,7 @@ export async function ensureDataDir (role: ServiceRole, dataDir: string, user: s
   }
   if (await resolvePath(defaultDir) === dataDir) return steps
   if (await entryExists(defaultDir)) {
-    const asidePath = `${defaultDir}.aside-${new Date().toISOString().replaceAll(':', '')}`
+    const asidePath = defaultDir + asideSuffix()
     steps.push(applyStep(`rename the unused ${defaultDir} to ${asidePath}`, async ({ onRollback }) => {
       await rename(defaultDir, asidePath)
       onRollback(`restore ${defaultDir}`, async () => rename(asidePath, defaultDir))
@@ -129,7 +130,7 @@ export async function pinDirectory (path: string): Promise<() => Promise<void>> 
 }
 
 /** Returns the closest directory that exists, starting with `path` itself. */
-function findExistingAncestor (path: string): string {
+export function findExistingAncestor (path: string): string {
   return existsSync(path) ? path : findExistingAncestor(dirname(path))
 }
 

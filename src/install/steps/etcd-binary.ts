@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path'
 import { ETCD_BINARY_VARIABLE, etcdCacheDir, findEtcd } from '../../etcd/process/binary.ts'
 import type { EtcdBinary } from '../../etcd/process/binary.ts'
 import { downloadRelease, ETCD_MIRROR_VARIABLE, ETCD_TOOLS, PINNED_RELEASE } from '../../etcd/process/download.ts'
+import { findEtcdutl } from '../../etcd/process/etcdutl.ts'
 import { validateEtcdArgs } from '../../etcd/process/spawn.ts'
 import { formatMinorVersion, formatVersion, isUpgradeSupported } from '../../etcd/version.ts'
 import { errorMessage, ignoreNotFound, UsageError } from '../../lib/errors.ts'
@@ -67,6 +68,27 @@ export async function planEtcdBinary (request: EtcdBinaryRequest, context: Insta
     if (existsSync(toolPath)) steps.push(...await ensureFile(join(BIN_DIR, tool), await readFile(toolPath), 0o755))
   }
   return { steps, sourcePath, path, minorVersion, needsRestart }
+}
+
+/**
+ * Finds or downloads an etcdutl that can restore snapshots, and plans to copy it if the service cannot access it.
+ * @throws UsageError if there is none, and the download fails
+ */
+export async function planEtcdutl (
+  etcdPath: string, { signal, onEvent }: InstallContext
+): Promise<Pick<EtcdBinaryPlan, 'steps' | 'path'>> {
+  let sourcePath = await findEtcdutl(etcdPath)
+  if (sourcePath === undefined) {
+    onEvent({ kind: 'step', phase: 'preflight', message: `download etcdutl ${PINNED_RELEASE.version}` })
+    sourcePath = join(dirname(await downloadRelease(etcdCacheDir(), signal).catch((cause: unknown) => {
+      signal.throwIfAborted()
+      throw notFound(`${errorMessage(cause)}. A restore needs etcdutl 3.5.10 or newer. Install it from ` +
+        `https://github.com/etcd-io/etcd/releases into ${BIN_DIR}, or set ${ETCD_MIRROR_VARIABLE}`)
+    })), 'etcdutl')
+  }
+  if (await findAccessError(sourcePath, SERVICE_USER) === undefined) return { steps: [], path: sourcePath }
+  const path = join(BIN_DIR, 'etcdutl')
+  return { steps: await ensureFile(path, await readFile(sourcePath), 0o755), path }
 }
 
 function requireSupportedUpgrade (dataVersion: string | undefined, version: string): void {

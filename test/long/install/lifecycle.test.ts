@@ -181,8 +181,8 @@ t.test('on a three-host cluster', async t => {
     const token = await createToken(first)
     const rejected = await install(third, `member --dry-run ${token}`)
     t.match(rejected, { code: 2, last: { code: 'MemberRemoved' } })
-    const [option = ''] = /--move-aside \w+/.exec(rejected.output) ?? []
-    t.match(await install(third, `member ${option} ${token}`), { code: 0, output: /member\.aside-/ })
+    t.match(rejected.output, 'install member --rejoin TOKEN')
+    t.match(await install(third, `member --rejoin ${token}`), { code: 0, output: /member\.aside-/ })
   })
 
   await t.test('uninstall server leaves the member running', async t => {

@@ -52,3 +52,9 @@ t.test('keeps all earlier changes if an undo halts the rollback', async t => {
   await t.rejects(run([step('a'), step('b', new RollbackHaltedError('')), failure]), { code: 'RollbackIncomplete' })
   t.same(calls, ['a', 'b'])
 })
+
+t.test('a checkpoint keeps the earlier steps, and explains that in the error', async t => {
+  const checkpoint = applyStep('commit', async transaction => { transaction.checkpoint('Run it again') })
+  await t.rejects(run([step('a'), checkpoint, step('b'), failure]), { message: 'cannot verify: crashed\nRun it again' })
+  t.same(calls, ['a', 'b', 'undo b', 'restart b', 'commit a'])
+})

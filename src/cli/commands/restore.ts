@@ -1,0 +1,77 @@
+/** The `lockkeeper restore` command. */
+import { Command, Option } from 'commander'
+import { joinOptions } from '../../config/options.ts'
+import type { JoinFlags } from '../../config/options.ts'
+import { minorVersion, path } from '../../config/parse.ts'
+import { UsageError } from '../../lib/errors.ts'
+import { addInstallerOptions, runInstaller } from '../installer.ts'
+import type { InstallerFlags } from '../installer.ts'
+import { addServiceOptions, parseServiceOptions } from '../service-options.ts'
+import { readMemberServerOptions } from './install.ts'
+
+/** The restored member issues its own certificates, and has a new ID. */
+const OBSOLETE_OPTIONS = ['--cert-dir', '--move-aside']
+
+interface RestoreFlags extends InstallerFlags {
+  readonly fromLocalData?: true
+  readonly newCa?: true
+  readonly fence: boolean
+  readonly force?: true
+  readonly dataDir?: string
+  readonly etcdVersion?: string
+}
+
+/** Creates the `lockkeeper restore` command. */
+export function restoreCommand (): Command {
+  const command = new Command('restore')
+    .summary('start a new one-member cluster from a backup or a survivor, and fence the old one')
+    .description('Restores a standalone cluster on this host, which may be a former node or a new machine, and ' +
+      'installs its services. The members of the old cluster are fenced: they stop permanently, and must rejoin ' +
+      'with `lockkeeper install member --rejoin TOKEN`. Prints a plan and asks first. Existing data is renamed, not ' +
+      'deleted. If the command is interrupted, run it again. On k0s, use `k0s restore` instead.')
+    .argument('[file]', 'archive from `lockkeeper backup`', path)
+    .option('--from-local-data', 'use the data of the member on this host, after quorum is permanently lost')
+    .option('--new-ca', 'replace the CAs, which locks out all existing members and clients')
+    .addOption(new Option('--no-fence', 'restore drill: leave the original cluster running, and never contact it')
+      .conflicts('fromLocalData'))
+    .option('--force', 'restore even if the old cluster has quorum, or another safety check fails')
+    .option('--data-dir <dir>', 'store the data in this directory, and make /var/lib/etcd a symlink to it', path)
+    .option('--etcd-version <minor>', 'run the data on this minor version of etcd, such as 3.6', minorVersion)
+    .addHelpText('after', `
+Examples:
+  lockkeeper restore backup.tar.gz
+  lockkeeper restore --from-local-data
+  lockkeeper restore --no-fence --yes backup.tar.gz
+`)
+  const getGivenArgs = addServiceOptions(command, joinOptions().filter(({ long }) =>
+    long === '--name' || long === '--peer-url'))
+  addInstallerOptions(command, '1h', 'do not ask for confirmation')
+  return command.action(async (file: string | undefined, flags: RestoreFlags) => runInstaller(flags, async context => {
+    const { fromLocalData = false, newCa = false, fence, force = false, dataDir, etcdVersion } = flags
+    if ((file === undefined) !== fromLocalData) throw new UsageError('specify either a backup or --from-local-data')
+    const { planRestore } = await import('../../install/restore/plan.ts')
+    const server = await readMemberServerOptions()
+    if (server === undefined || await isK0sHost()) {
+      throw (await import('../../install/restore/source.ts')).notStandalone('this host is part of')
+    }
+    const args = await mergeInstalledArgs(getGivenArgs())
+    const service = await parseServiceOptions('member', args)
+    const options = { args, flags: service.opts<JoinFlags>(), etcdFlags: service.args, dataDir, etcdVersion, server }
+    const member = { ...options, token: undefined, init: undefined, rejoin: false, dryRun: false }
+    return planRestore({ file, newCa, fence, force, member }, context)
+  }))
+}
+
+async function isK0sHost (): Promise<boolean> {
+  const { readK0sUnit } = await import('../../k0s/unit.ts')
+  return await readK0sUnit() !== undefined
+}
+
+/** Returns the options of the installed member, if any, with the given ones taking precedence. */
+async function mergeInstalledArgs (given: readonly string[]): Promise<readonly string[]> {
+  const { readInstalledSettings } = await import('../../install/units.ts')
+  const { args = [] } = await readInstalledSettings('member') ?? {}
+  const nameOf = (arg: string): string => arg.replace(/=.*/s, '')
+  const dropped = [...OBSOLETE_OPTIONS, ...given.map(nameOf)]
+  return [...given, ...args.filter(arg => !dropped.includes(nameOf(arg)))]
+}

@@ -1,0 +1,81 @@
+/** Locates and runs `etcdutl`, which writes restored data so that Lockkeeper need not know etcd's storage format. */
+import { execFile } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
+import { delimiter, dirname, join, resolve } from 'node:path'
+import { promisify } from 'node:util'
+import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
+import { jsonParser, NUMBER } from '../../lib/json.ts'
+import { etcdCacheDir } from './binary.ts'
+import { PINNED_RELEASE } from './download.ts'
+import { etcdEnvironment } from './spawn.ts'
+
+const HELP_TIMEOUT_MS = 15_000
+/** The increment that etcd's recovery guide suggests. */
+const MIN_REVISION_BUMP = 1_000_000_000
+
+const parseStatus = jsonParser({ type: 'object', properties: { revision: NUMBER }, required: ['revision'] })
+
+export interface SnapshotRestore {
+  readonly snapshotFile: string
+  /** False for a database that was copied from a data directory, which has no checksum. */
+  readonly hasChecksum: boolean
+  /** Must not exist. */
+  readonly etcdDir: string
+  readonly name: string
+  readonly peerUrl: string
+}
+
+/** Finds an etcdutl that can bump the revision (3.5.10 or newer): next to etcd, on PATH, or in the cache. */
+export async function findEtcdutl (etcdBinary: string): Promise<string | undefined> {
+  const onPath = (process.env['PATH'] ?? '').split(delimiter).filter(directory => directory !== '')
+  for (const directory of [dirname(etcdBinary), ...onPath, join(etcdCacheDir(), PINNED_RELEASE.version)]) {
+    const path = resolve(directory, 'etcdutl')
+    const help = await run(path, ['snapshot', 'restore', '--help'], AbortSignal.timeout(HELP_TIMEOUT_MS))
+      .catch(() => '') // The candidate is missing, or cannot run on this machine.
+    if (help.includes('--bump-revision')) return path
+  }
+  return undefined
+}
+
+/**
+ * Creates the data directory of a one-member cluster with a new ID. All of the snapshot's revisions are marked as
+ * compacted, so that watches fail and clients resync.
+ * @returns the snapshot's last revision, and the revision at which the new cluster starts
+ * @throws LockkeeperError with etcdutl's message
+ */
+export async function restoreSnapshot (
+  etcdutl: string, { snapshotFile, hasChecksum, etcdDir, name, peerUrl }: SnapshotRestore, signal: AbortSignal
+): Promise<{ readonly from: number, readonly to: number }> {
+  const status = await run(etcdutl, ['snapshot', 'status', snapshotFile, '--write-out=json'], signal)
+  const from = parseStatus(status)?.revision
+  if (from === undefined) throw new LockkeeperError(`cannot parse the output of \`etcdutl snapshot status\`: ${status}`)
+  const to = chooseRevision(from, Date.now())
+  await run(etcdutl, [
+    'snapshot', 'restore', snapshotFile, `--skip-hash-check=${String(!hasChecksum)}`, `--data-dir=${etcdDir}`,
+    `--name=${name}`, `--initial-advertise-peer-urls=${peerUrl}`, `--initial-cluster=${name}=${peerUrl}`,
+    // etcd derives the cluster ID from this token and the peer URL.
+    `--initial-cluster-token=lockkeeper-${randomUUID()}`,
+    `--bump-revision=${to - from}`, '--mark-compacted'
+  ], signal)
+  return { from, to }
+}
+
+/**
+ * Returns the first revision of a restored cluster: the time in microseconds. No cluster commits a million revisions
+ * per second, so this exceeds every revision that clients have seen. A fixed increment would not, if the same snapshot
+ * is restored twice. The increment is only a fallback for a clock that is wrong.
+ */
+export function chooseRevision (snapshotRevision: number, nowMs: number): number {
+  return nowMs * 1_000 > snapshotRevision ? nowMs * 1_000 : snapshotRevision + MIN_REVISION_BUMP
+}
+
+async function run (etcdutl: string, args: readonly string[], signal: AbortSignal): Promise<string> {
+  try {
+    return (await promisify(execFile)(etcdutl, args, { env: etcdEnvironment(), signal })).stdout
+  } catch (cause) {
+    signal.throwIfAborted()
+    const { stderr = '' } = cause as { readonly stderr?: string }
+    const detail = /^(?:Error|panic): (.*)/m.exec(stderr)?.[1] ?? errorMessage(cause)
+    throw new LockkeeperError(`\`etcdutl ${args.slice(0, 2).join(' ')}\` failed: ${detail}`, { cause })
+  }
+}

@@ -1,0 +1,287 @@
+/**
+ * Plans `lockkeeper restore`: stages the new member, replaces the old one, fences the old cluster, and then installs
+ * the services like `install member`. Fencing comes before the new member starts, so that both never serve at once.
+ */
+import { rm, rmdir, statfs } from 'node:fs/promises'
+import { hostname } from 'node:os'
+import { dirname, join } from 'node:path'
+import { UsageError } from '../../lib/errors.ts'
+import { releasePreferredPorts } from '../../lib/free-port.ts'
+import { urlHost } from '../../lib/net.ts'
+import { withOwnerOf } from '../../lib/privileges.ts'
+import { formatSize } from '../../lib/size.ts'
+import { isLocalPeerUrl } from '../../member/address-change.ts'
+import { buildMemberConfig, parseExtraFlags } from '../../member/config.ts'
+import { JoinError, JoinRefusedError } from '../../member/errors.ts'
+import { checkEtcdConfig } from '../../member/preflight/etcd-config.ts'
+import {
+  commitRestore, completeRestore, readRestoreRecord, removeRestoreRecord, stagingPath
+} from '../../member/restore/commit.ts'
+import type { RestoreRecord } from '../../member/restore/commit.ts'
+import type { RestoreSpec } from '../../member/restore/stage.ts'
+import { surveyClusters } from '../../member/restore/survey.ts'
+import type { KnownCluster } from '../../member/restore/survey.ts'
+import type { MemberIdentity } from '../../member/staging.ts'
+import { memberFilePath } from '../../member/state-file.ts'
+import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls } from '../../member/urls.ts'
+import { createClusterPki } from '../../pki/cluster-pki.ts'
+import type { ClusterPki } from '../../pki/cluster-pki.ts'
+import { chooseAdvertiseHost } from '../../server/address.ts'
+import type { InstallContext } from '../context.ts'
+import { listHostChecks, planMemberInstall } from '../member.ts'
+import type { MemberRequest } from '../member.ts'
+import type { Plan } from '../plan.ts'
+import { runChecks } from '../preflight/checks.ts'
+import { checkMemberServer } from '../server.ts'
+import type { ServerRequest } from '../server.ts'
+import { ensureDataDir, ensurePrivate, findExistingAncestor, resolveDataDir } from '../steps/data-dir.ts'
+import { planEtcdBinary, planEtcdutl } from '../steps/etcd-binary.ts'
+import { ensureAbsent } from '../steps/files.ts'
+import { planProgram } from '../steps/program.ts'
+import { ensureStopped } from '../steps/service.ts'
+import { runAsServiceUser } from '../steps/subcommand.ts'
+import { ensureUser } from '../steps/user.ts'
+import { readServiceState } from '../systemd.ts'
+import { applyStep, deferredStep, verifyStep } from '../transaction.ts'
+import type { Step } from '../transaction.ts'
+import { readInstalledSettings, SERVICE_USER, SERVICES, TOKEN_FILE } from '../units.ts'
+import { deliverFences, verifyFenced } from './fence.ts'
+import { describeRestore, findBlockers, findDrillBlocker } from './rules.ts'
+import type { RestoreFacts } from './rules.ts'
+import { openBackup, openLocalData, readLocalCluster } from './source.ts'
+import type { LocalCluster, RestoreSource } from './source.ts'
+
+/** Covers the preallocated WAL segments of the staged member, and of the copy of the local data. */
+const WAL_RESERVE_BYTES = 512 * 1024 ** 2
+const RERUN_HINT = 'The data was restored, which cannot be rolled back. Run the same command again to finish'
+
+export interface RestoreRequest {
+  /** The path of the backup, or undefined to restore from the local data. */
+  readonly file: string | undefined
+  readonly newCa: boolean
+  /** False for a drill. */
+  readonly fence: boolean
+  readonly force: boolean
+  /** The services to install afterward. */
+  readonly member: MemberRequest & { readonly server: ServerRequest }
+}
+
+/** What preflight has learned. */
+interface Restore {
+  readonly request: RestoreRequest
+  readonly dataDir: string
+  readonly source: RestoreSource
+  readonly local: LocalCluster | undefined
+  /** The clusters to supersede, as far as the source and this host record them. */
+  readonly known: readonly KnownCluster[]
+}
+
+/**
+ * Plans a restore, or the rest of one that was interrupted.
+ * @throws LockkeeperError if a preflight check fails
+ */
+export async function planRestore (request: RestoreRequest, context: InstallContext): Promise<Plan> {
+  const { file, newCa, fence, member } = request
+  const dataDir = await resolveDataDir('member', member.dataDir, SERVICE_USER)
+  const backup = file === undefined ? undefined : await openBackup(file, context)
+  const id = JSON.stringify([backup?.id ?? 'local data', newCa, fence])
+  await runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)])
+  const [unfinished, local] = await asOwner(dataDir, async () =>
+    [await readRestoreRecord(dataDir), await readLocalCluster(dataDir)] as const)
+  // If the restored cluster has grown since, the operator has moved on, and this is a new disaster.
+  const hasGrown = local?.clusterId === unfinished?.clusterId && (local?.peerUrls.length ?? 0) > 1 &&
+    await asOwner(dataDir, async () => readRestoreRecord(stagingPath(dataDir))) === undefined
+  if (unfinished?.request === id && !hasGrown) return planResume(request, dataDir, unfinished, backup?.cluster ?? local)
+
+  const source = backup ?? await asOwner(dataDir, async () => openLocalData(dataDir, local))
+  // A host that has left its cluster has no say in it, unless its data is the source.
+  const known = [source.cluster, ...local === undefined || local.member.phase === 'left' ? [] : [local]]
+  return planNewRestore({ request, dataDir, source, local, known }, id, context)
+}
+
+async function planNewRestore (restore: Restore, id: string, context: InstallContext): Promise<Plan> {
+  const { request: { member, newCa, fence }, dataDir, source, local } = restore
+  const pki = await choosePki(restore)
+  const facts = await checkSafe(restore, context)
+  const program = await planProgram(SERVICE_USER)
+  const etcd = await planEtcdBinary({
+    currentPath: (await readInstalledSettings('member'))?.etcdBinary,
+    dataVersion: source.etcdVersion,
+    requestedVersion: member.etcdVersion,
+    etcdFlags: member.etcdFlags
+  }, context)
+  const etcdutl = await planEtcdutl(etcd.sourcePath, context)
+  const identity = await chooseIdentity(restore, etcd.sourcePath).finally(releasePreferredPorts)
+  await checkDiskSpace(restore)
+
+  const targets = facts.clusters.flatMap(({ clusterId, ca: { key: caKey }, peerUrls, servers }) =>
+    caKey === undefined ? [] : [{ clusterId, caKey, peerUrls, servers }])
+  const binaries = { etcdBinary: etcd.path, etcdutl: etcdutl.path }
+  const stage = stageStep(program.command, source,
+    { dataDir, request: id, identity, pki, targets, isDrill: !fence, ...binaries })
+  const stop = await stopServices()
+  const finish = planFinish(restore.request, dataDir, facts.clusters, [identity.peerUrl, local?.member.peerUrl ?? ''])
+  return {
+    preview: describeRestore(facts, { ...identity, hasNewCa: newCa }),
+    steps: [
+      ...await ensureUser(SERVICE_USER),
+      ...program.steps,
+      ...etcd.steps,
+      ...etcdutl.steps,
+      ...await ensureDataDir('member', dataDir, SERVICE_USER),
+      ...await ensurePrivate(dataDir),
+      // A backup is staged while the old member still runs. Local data can be copied only once it has stopped.
+      ...source.file === undefined ? [...stop, stage] : [stage, ...stop],
+      applyStep('commit to the restore', async ({ checkpoint }) => {
+        await asOwner(dataDir, async () => commitRestore(dataDir))
+        checkpoint(RERUN_HINT)
+      }),
+      ...finish.steps
+    ],
+    summarize: finish.summarize
+  }
+}
+
+/** @param sibling a cluster whose CA is probably that of the superseded clusters */
+function planResume (
+  request: RestoreRequest, dataDir: string, { clusterId, fences }: RestoreRecord, sibling: KnownCluster | undefined
+): Plan {
+  const known = fences.flatMap(({ notice, peerUrls, servers }) =>
+    sibling === undefined ? [] : [{ ...sibling, clusterId: notice.clusterId, peerUrls, servers }])
+  return {
+    preview: [`Finish the interrupted restore of cluster ${clusterId}.`],
+    ...planFinish(request, dataDir, known, [])
+  }
+}
+
+/** Plans the idempotent steps that follow the commit. */
+function planFinish (
+  request: RestoreRequest, dataDir: string, known: readonly KnownCluster[], ownPeerUrls: readonly string[]
+): Plan {
+  let record: RestoreRecord
+  let installed: Plan
+  const steps = [
+    applyStep('move the restored data into place', async ({ checkpoint, onEvent }) => asOwner(dataDir, async () => {
+      checkpoint(RERUN_HINT)
+      for (const path of await completeRestore(dataDir)) onEvent({ kind: 'progress', message: `kept ${path}` })
+      record = await readRestoreRecord(dataDir) ?? record
+    })),
+    ...request.fence
+      ? [applyStep('fence the old members', async transaction => { await deliverFences(record.fences, transaction) })]
+      : [],
+    // The token is no longer valid, and it would override the member's CA and server list.
+    deferredStep('remove the old join token', async () => ensureAbsent(TOKEN_FILE)),
+    deferredStep('set up the services', async context => {
+      installed = await planMemberInstall(request.member, context)
+      return installed.steps
+    }),
+    verifyStep(request.fence ? 'confirm that the old cluster is down' : 'finish the drill', async transaction => {
+      await asOwner(dataDir, async () => removeRestoreRecord(dataDir))
+      transaction.checkpoint('The restored cluster is running, and needs no further action')
+      const { peerUrls = [] } = await asOwner(dataDir, async () => readLocalCluster(dataDir)) ?? {}
+      const restored = { clusterId: record.clusterId, peerUrls: [...peerUrls, ...ownPeerUrls] }
+      await verifyFenced(known, record.fences, restored, transaction)
+    })
+  ]
+  const nextSteps = request.fence
+    ? 'To add nodes, run `lockkeeper token create`, then `lockkeeper install member --rejoin TOKEN` on each host.'
+    : 'To end the drill, run `lockkeeper uninstall member --force`.'
+  return {
+    steps,
+    summarize: async () => `Restored revision ${record.revision}. ${await installed.summarize()} ${nextSteps}`
+  }
+}
+
+/**
+ * Surveys the old clusters, and checks that the restore cannot cause a split brain or needless data loss.
+ * @throws JoinRefusedError unless the restore is forced
+ */
+async function checkSafe (restore: Restore, { onEvent }: InstallContext): Promise<RestoreFacts> {
+  const { request, source, local, known } = restore
+  if (!request.fence) {
+    const message = findDrillBlocker({ source, local })
+    if (message !== undefined) throw new UsageError(message, { code: 'DataExists' })
+    return { source, local, clusters: [] }
+  }
+  onEvent({ kind: 'step', phase: 'preflight', message: 'check whether the old cluster is running' })
+  const facts = { source, local, clusters: await surveyClusters(known) }
+  for (const { code, message } of findBlockers(facts)) {
+    if (!request.force) {
+      throw new JoinRefusedError(code, `refusing to restore: ${message}. To restore anyway, use --force`)
+    }
+    onEvent({ kind: 'warning', code, message })
+  }
+  return facts
+}
+
+async function choosePki ({ request, source: { cas }, local }: Restore): Promise<ClusterPki> {
+  if (request.newCa) return createClusterPki()
+  // A backup from a node without the CA keys can be restored on a node that has them.
+  const { ca, clusterCa } = cas.ca?.key === undefined && local?.ca.cert === cas.ca?.cert ? local?.cas ?? cas : cas
+  if (ca?.key !== undefined && clusterCa !== undefined) return { etcdCa: { cert: ca.cert, key: ca.key }, clusterCa }
+  throw new UsageError('cannot restore: the data comes from a node without the CA keys. Restore on a node that has ' +
+    'them, or add --new-ca', { code: 'CaKeysMissing' })
+}
+
+/** Keeps the local member's name and URLs where possible, and checks that etcd can listen on them. */
+async function chooseIdentity (restore: Restore, etcdBinary: string): Promise<MemberIdentity> {
+  const { request: { member: { flags, etcdFlags } }, dataDir, source, local } = restore
+  const extraFlags = parseExtraFlags(etcdFlags)
+  const previous = local !== undefined && isLocalPeerUrl(local.member.peerUrl, extraFlags) ? local.member : undefined
+  const peerUrl = flags.peerUrl ?? previous?.peerUrl ?? await choosePeerUrl(source.cluster.peerUrls)
+  const isSameHost = previous !== undefined && urlHost(previous.peerUrl) === urlHost(peerUrl)
+  const clientUrl = isSameHost ? previous.clientUrl : await chooseClientUrl(peerUrl)
+  const identity = { node: flags.name ?? previous?.node ?? hostname(), peerUrl, clientUrl }
+  // A running member holds the ports until it is stopped.
+  if (peerUrl !== previous?.peerUrl || (await readServiceState(SERVICES.member.name)).status === 'stopped') {
+    const initialCluster = [`${identity.node}=${peerUrl}`]
+    const config = buildMemberConfig({ dataDir, extraFlags }, { ...identity, phase: 'intended' }, undefined,
+      { initialCluster })
+    await checkEtcdConfig(etcdBinary, config)
+  }
+  return identity
+}
+
+/** Prefers this host's address on the old members' network, because their replacements are likely to be there too. */
+async function choosePeerUrl (oldPeerUrls: readonly string[]): Promise<string> {
+  const [routed] = await listCandidatePeerUrls(oldPeerUrls).catch(() => [])
+  return chooseFirstPeerUrl(routed === undefined
+    ? await chooseAdvertiseHost({ listen: { host: undefined, port: 0 } })
+    : urlHost(routed))
+}
+
+async function checkDiskSpace ({ dataDir, source }: Restore): Promise<void> {
+  const directory = findExistingAncestor(join(dataDir, 'etcd'))
+  const { bavail, bsize } = await asOwner(dataDir, async () => statfs(directory))
+  const requiredBytes = 2 * source.databaseBytes + WAL_RESERVE_BYTES
+  if (bavail * bsize >= requiredBytes) return
+  throw new JoinError('InsufficientDiskSpace', `cannot restore: this needs ${formatSize(requiredBytes)}, but ` +
+    `${directory} has only ${formatSize(bavail * bsize)} available. Free up disk space`)
+}
+
+function stageStep (program: readonly string[], source: RestoreSource, spec: RestoreSpec): Step {
+  const { dataDir } = spec
+  return applyStep('prepare the restored member', async transaction => {
+    // An interrupted restore from another source leaves a member that cannot start, and that staging would corrupt.
+    await asOwner(dataDir, async () => completeRestore(dataDir))
+    transaction.onRollback('discard the restored member', async () => asOwner(dataDir, async () => {
+      await rm(stagingPath(dataDir), { recursive: true, force: true })
+      await rmdir(dirname(stagingPath(dataDir))).catch(() => undefined) // This succeeds only on a new host.
+    }))
+    const args = ['stage-restore', ...source.file === undefined ? [] : ['--archive']]
+    await runAsServiceUser({ program, args, input: spec, file: source.file?.fd }, transaction)
+  })
+}
+
+async function stopServices (): Promise<Step[]> {
+  const steps: Step[] = []
+  // etcd comes first, because a rollback restarts the services in the same order.
+  for (const { name } of [SERVICES.member, SERVICES.server, SERVICES.sync]) {
+    steps.push(...ensureStopped(name, await readServiceState(name)))
+  }
+  return steps
+}
+
+async function asOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
+  return withOwnerOf(memberFilePath(dataDir), work)
+}
