@@ -1,5 +1,6 @@
 /** Builds etcd and its tools from their Go modules, and caches them. Requires Go. */
 import { execFileSync } from 'node:child_process'
+import { hash } from 'node:crypto'
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { addToCache, withTempDir } from '../../scripts/fetch-etcd.ts'
@@ -20,6 +21,7 @@ import ("os"; "path/filepath"; "github.com/spf13/cobra"
 func main() {
   if filepath.Base(os.Args[0]) == "etcdctl" { ctlv3.MustStart(); return }
   root := &cobra.Command{Use: "etcdutl"}
+  root.PersistentFlags().StringVar(&etcdutl.OutputFormat, "write-out", "simple", "")
   root.AddCommand(etcdutl.NewSnapshotCommand())
   if root.Execute() != nil { os.Exit(1) }
 }
@@ -50,7 +52,7 @@ export async function buildEtcd (version: string): Promise<string> {
 
 /** Returns the path of a binary that acts as etcdctl or etcdutl, depending on its file name. */
 export async function buildEtcdTools (): Promise<string> {
-  const path = join(VERSIONS_DIR, TOOLS_VERSION, 'tools')
+  const path = join(VERSIONS_DIR, TOOLS_VERSION, `tools-${hash('sha256', TOOLS_SOURCE).slice(0, 8)}`)
   if (existsSync(path)) return path
   mkdirSync(join(VERSIONS_DIR, TOOLS_VERSION), { recursive: true })
   const modules = ['etcdctl', 'etcdutl'].map(name => `go.etcd.io/etcd/${name}/v3@v${TOOLS_VERSION}`)
