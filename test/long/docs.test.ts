@@ -25,7 +25,7 @@ async function bootWithTools (t: Teardown): Promise<Machines> {
 }
 
 /**
- * Runs a page's shell blocks in order, substituting TOKEN, ADDRESS and ID. The comment on the first line of each block
+ * Runs a page's shell blocks in order, substituting the placeholders. The comment on the first line of each block
  * selects the machines to run it on.
  * @param heading runs only the section whose heading starts with this text
  */
@@ -36,11 +36,14 @@ async function runCodeBlocks (page: string, machines: Machines, heading?: string
     'On a host that runs etcd': [first],
     'On any node': [first],
     'On the host with the backup': [first],
+    'On the surviving host': [first],
+    'On a spare host': [first],
     'On every node': machines,
     'On every node, to upgrade etcd': machines,
     'On every other host': rest,
     'On every other host, with that token': rest,
     'On the host to remove': rest.slice(-1),
+    'On the host to rejoin': rest.slice(-1),
     // Requires kubeadm and a Kubernetes control plane.
     'On every new control plane node': [],
     'In a clone': []
@@ -53,8 +56,8 @@ async function runCodeBlocks (page: string, machines: Machines, heading?: string
     const targets = machinesByComment[comment]
     if (targets === undefined) throw new Error(`${page} has a shell block with an unknown target: "${comment}"`)
     await Promise.all(targets.map(async machine => {
-      const id = /"memberId": "(\w+)"/.exec((await machine.run('cat /var/lib/etcd/member.json')).output)?.[1] ?? ''
-      const script = commands.replaceAll('TOKEN', token).replaceAll('ADDRESS', machine.address).replace(/\bID\b/g, id)
+      const script = commands.replaceAll('TOKEN', token).replace(/\bNAME\b/, rest.at(-1)?.name ?? '')
+        .replace('lockkeeper restore', '$& --yes') // There is no terminal for the prompt.
       const output = await machine.mustRun(`set -e; ${script}`)
       if (commands.includes('token create')) token = output.trim().split('\n').at(-1) ?? ''
     }))
@@ -82,15 +85,53 @@ t.test('cluster.md: bootstraps, connects a client, changes settings, upgrades an
   t.same((await readMachineStatus(second)).members.map(({ name }) => name).sort(), ['host-2', 'host-3'])
 })
 
-t.test('backup.md: restores a lost cluster from a backup', async t => {
+t.test('the recovery runbooks each end with three voters that survive a reboot', async t => {
   const machines = await bootWithTools(t)
   const [first, second, third] = machines
   await runCodeBlocks('cluster.md', machines, 'Bootstrap')
   const etcdctl = 'lockkeeper cert issue test --out test > /dev/null; . test/etcdctl.env; etcdctl'
   await first.mustRun(`${etcdctl} put /registry/pods/a saved`)
-  await runCodeBlocks('backup.md', [second, first, third])
-  await waitForVoters(first, 3)
-  t.match(await first.mustRun(`${etcdctl} get /registry/pods/a`), /saved/)
+  await runCodeBlocks('backup.md', machines, 'Back up')
+
+  async function checkRunbook (name: string, recover: () => Promise<void>): Promise<void> {
+    await t.test(name, async t => {
+      await recover()
+      await Promise.all(machines.map(async machine => machine.reboot()))
+      await until('all members are healthy', async () => {
+        const { members } = await readMachineStatus(third)
+        return members.length === 3 && members.every(({ health }) => health === 'healthy')
+      })
+      t.match(await third.mustRun(`${etcdctl} get /registry/pods/a`), /saved/)
+    })
+  }
+  async function stopEtcd (targets: readonly Machine[]): Promise<void> {
+    for (const machine of targets) await machine.mustRun('systemctl stop etcd lockkeeper')
+  }
+
+  await checkRunbook('a lost member is removed, and later rejoins', async () => {
+    await third.cutPower()
+    await runCodeBlocks('runbooks.md', machines, 'A member is permanently lost')
+    await third.boot()
+    await until('the host explains how to rejoin', async () =>
+      (await third.run('lockkeeper status')).output.includes('install member --rejoin TOKEN'))
+    await runCodeBlocks('runbooks.md', machines, 'A member was fenced or removed')
+  })
+  await checkRunbook('a backup is restored', async () => {
+    await first.mustRun(`${etcdctl} del /registry/pods/a`)
+    await stopEtcd(machines)
+    await runCodeBlocks('backup.md', machines, 'Restore a backup')
+  })
+  await checkRunbook('a survivor is restored', async () => {
+    await stopEtcd([first, third])
+    await runCodeBlocks('backup.md', [second, first, third], 'Restore from a survivor')
+  })
+  await checkRunbook('the CAs are replaced', async () => {
+    await runCodeBlocks('backup.md', machines, 'Lock out')
+  })
+
+  await first.mustRun('lockkeeper uninstall member; rm -r /var/lib/etcd')
+  await runCodeBlocks('backup.md', machines, 'Test a backup')
+  await t.resolves(waitForVoters(second, 2), 'a drill leaves the cluster running')
 })
 
 t.test('existing-etcd.md: adds members to a kubeadm cluster', async t => {
