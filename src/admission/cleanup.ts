@@ -87,7 +87,8 @@ function logBlockers ({ deps, policy, warnings }: CleanupState, view: ClusterVie
   if (view.lock !== undefined) return
   for (const voter of deadVoters(view).filter(member => member.unreachableForMs >= policy.deadMemberTimeoutMs)) {
     const isVacancy = findVacancies(view).includes(voter.id)
-    const detail = explainCleanup(view, voter) ?? (isVacancy ? '--min-voters requires a waiting joiner' : undefined)
+    const detail = explainCleanup(view, voter) ??
+      (isVacancy ? 'the removal would go below --min-voters, and no joiner is waiting' : undefined)
     if (detail === undefined || detail === warnings.get(voter.id)) continue
     warnings.set(voter.id, detail)
     const fields = { event: 'cleanup-blocked', node: voter.name, member: hexId(voter.id), detail }

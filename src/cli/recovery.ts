@@ -35,7 +35,7 @@ export async function diagnoseSplitBrain (
 ): Promise<Finding[]> {
   const local = await readLocalState(cluster)
   const ownId = view === undefined ? local?.member.clusterId : hexId(memberId(view.clusterId))
-  // A fenced member is not running, so it does not compete with its successor.
+  // A fenced member is not running, so it cannot be part of a split brain.
   if (ownId === undefined || local?.notice !== undefined) return []
   const records = view && await readFenceRecords(cluster.deps.store)
   const peerUrls = [

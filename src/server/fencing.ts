@@ -41,7 +41,7 @@ export function startFencing (context: Context, dataDir: string, store: Store, v
   }
 }
 
-/** Checks for a notice while a voter is missing. A member that was restored or fenced is always missing. */
+/** Polls for a notice while a voter is missing, which is the case if a peer has been restored or fenced. */
 async function watchOwnCluster (context: Context, dataDir: string, views: ViewSource): Promise<void> {
   const { logger, shutdownSignal } = context
   let lastMessage: string | undefined

@@ -38,6 +38,7 @@ async function runCodeBlocks (page: string, machines: Machines, heading?: string
     'On the host with the backup': [first],
     'On the surviving host': [first],
     'On a spare host': [first],
+    'On the affected node': [first],
     'On every node': machines,
     'On every node, to upgrade etcd': machines,
     'On every other host': rest,
@@ -127,6 +128,16 @@ t.test('the recovery runbooks each end with three voters that survive a reboot',
   })
   await checkRunbook('the CAs are replaced', async () => {
     await runCodeBlocks('backup.md', machines, 'Lock out')
+    await runCodeBlocks('runbooks.md', machines, 'A certificate is about to expire')
+    await first.mustRun('lockkeeper settings set quota-backend-bytes=8000000') // For the next runbook.
+    for (const machine of machines) await machine.mustRun('lockkeeper member sync')
+  })
+  await checkRunbook('a full database is defragmented', async () => {
+    await first.mustRun(`${etcdctl} version; while head -c 200000 /dev/zero | etcdctl put big; do :; done
+      etcdctl alarm list | grep NOSPACE &&
+      etcdctl compact --physical $(etcdctl del big --write-out=fields | sed -n 's/"Revision" : //p')`)
+    await runCodeBlocks('runbooks.md', machines, 'The database is full')
+    await first.mustRun(`${etcdctl} put small x`)
   })
 
   await first.mustRun('lockkeeper uninstall member; rm -r /var/lib/etcd')

@@ -105,7 +105,7 @@ function listWarnings ({ view }: Survey): string[] {
   if (voterCount < 3) {
     warnings.push(voterCount === 1
       ? 'this cluster has one voter, so it serves no requests while that member is defragmented'
-      : 'this cluster has two voters and needs both for quorum, so expect it to pause while either is defragmented')
+      : 'this cluster has two voters and needs both for quorum, so expect an outage while either is defragmented')
   }
   if (view.alarms.includes('NOSPACE')) {
     warnings.push('etcd cannot store the join lock during a NOSPACE alarm. The alarm blocks joins, but make sure ' +

@@ -20,7 +20,7 @@ export function findCompetingOperation (view: ClusterView): Wait | undefined {
   return view.alarms.includes('NOSPACE') ? undefined : mustWait('JoinInProgress', `${formatMember(learner)} is joining`)
 }
 
-/** Returns the reason that the cluster cannot spare a voter for a while, or undefined if all voters are healthy. */
+/** Returns the reason that no voter can safely be taken offline, or undefined if all voters are healthy. */
 export function findDegradation (view: ClusterView): Wait | undefined {
   if (view.alarms.includes('CORRUPT')) return mustWait('Alarm', 'etcd has an active CORRUPT alarm')
   if (view.stale) return mustWait('NoQuorum', `etcd has no quorum${missingVotersSuffix(view)}`)

@@ -68,7 +68,7 @@ export const REASONS = {
     meaning: 'The token reached its `--uses` limit, or was revoked while the joiner was waiting.',
     remediation: 'Create a new token with `lockkeeper token create`.'
   },
-  FenceUnsigned: {
+  FenceSignatureInvalid: {
     status: 403,
     title: 'The fence notice has an invalid signature',
     meaning: 'Only a notice that was signed with the key of the cluster\'s etcd CA can stop a member.',

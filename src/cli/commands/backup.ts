@@ -82,7 +82,7 @@ function listWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm }: SourceStat
     NoQuorum: !hasQuorum && 'the member has no quorum, so the backup may lack recent writes',
     CorruptAlarm: hasCorruptAlarm && 'etcd has a CORRUPT alarm, so the data may be inconsistent. Keep older backups',
     CaKeysMissing: manifest.standalone && !hasKeys && 'this node does not have the CA keys, so restoring this ' +
-    'backup requires --new-ca, and new certificates for all clients. To avoid that, back up a node that has the keys',
+    'backup on a host without them requires --new-ca and new client certificates. Back up a node that has the keys',
     AttachedCluster: !manifest.standalone && 'another tool manages this cluster. Back up its certificates and ' +
     'configuration separately, and restore the archive\'s snapshot.db by following that tool\'s procedure'
   }).flatMap(([code, message]) => message === false ? [] : { code, message })
@@ -93,7 +93,7 @@ function explainFailure (error: unknown, path: string, signal: AbortSignal): unk
   const failure = (reason: string): Error => new CommandError(`cannot back up to ${path}: ${reason}`)
   if (signal.aborted) return failure('interrupted')
   if (hasErrorCode(error, 'ENOSPC', 'EDQUOT')) return failure('the disk is full. Free up space, or use another disk')
-  if (hasErrorCode(error, 'EtcdUnreachable', 'SnapshotFailed', 'DiskAlmostFull', 'VerificationFailed')) {
+  if (hasErrorCode(error, 'EtcdUnreachable', 'SnapshotFailed', 'InsufficientDiskSpace', 'VerificationFailed')) {
     return failure(errorMessage(error))
   }
   if ((error as NodeJS.ErrnoException).path?.startsWith(`${path}.`) !== true) return error

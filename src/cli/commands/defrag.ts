@@ -26,7 +26,7 @@ export function defragCommand (): Command {
   const command = new Command('defrag').summary('shrink the database of each member, and clear a NOSPACE alarm')
     .description('Defragments the voters one at a time, leader last, and stops if the cluster is degraded. Joiners ' +
       'wait meanwhile. Then clears a NOSPACE alarm if there is room. A member serves no requests while it is ' +
-      'defragmented, so a cluster of one or two voters pauses. On k0s, run it on each controller in turn.')
+      'defragmented, so a cluster of one or two voters has an outage. On k0s, run it on each controller in turn.')
     .option('--compact', 'first discard all history; clients that watch or read an older revision must resync')
     .option('--dry-run', 'check the cluster and show the sizes, but change nothing')
     .option('--json', 'print output as JSON')

@@ -111,7 +111,7 @@ function installMemberCommand (): Command {
     .allowExcessArguments()
     .addOption(new Option('--init', 'bootstrap a new cluster, unless this host already has a member')
       .conflicts(['tokenFile', 'certDir', 'moveAside']))
-    .addOption(new Option('--rejoin', 'replace this host\'s fenced, removed or corrupt member; its data is renamed')
+    .addOption(new Option('--rejoin', 'replace this host\'s member unless it is a healthy voter; its data is renamed')
       .conflicts(['init', 'moveAside']))
     .option('--etcd-version <minor>', 'install this minor version of etcd, such as 3.6, or upgrade to it', minorVersion)
     .addHelpText('after', `

@@ -94,7 +94,7 @@ export async function planRestore (request: RestoreRequest, context: InstallCont
   if (unfinished?.request === id && !hasGrown) return planResume(request, dataDir, unfinished, backup?.cluster ?? local)
 
   const source = backup ?? await asOwner(dataDir, async () => openLocalData(dataDir, local))
-  // A host that has left its cluster has no say in it, unless its data is the source.
+  // Do not fence a cluster that this host has left, unless that cluster is the source of the restore.
   const known = [source.cluster, ...local === undefined || local.member.phase === 'left' ? [] : [local]]
   return planNewRestore({ request, dataDir, source, local, known }, id, context)
 }
@@ -160,6 +160,7 @@ function planFinish (
 ): Plan {
   let record: RestoreRecord
   let installed: Plan
+  const lastStep = request.fence ? 'confirm that the old cluster has no quorum' : 'finish the drill'
   const steps = [
     applyStep('move the restored data into place', async ({ checkpoint, onEvent }) => asOwner(dataDir, async () => {
       checkpoint(RERUN_HINT)
@@ -175,9 +176,9 @@ function planFinish (
       installed = await planMemberInstall(request.member, context)
       return installed.steps
     }),
-    verifyStep(request.fence ? 'confirm that the old cluster is down' : 'finish the drill', async transaction => {
+    verifyStep(lastStep, async transaction => {
       await asOwner(dataDir, async () => removeRestoreRecord(dataDir))
-      transaction.checkpoint('The restored cluster is running, and needs no further action')
+      transaction.checkpoint('The restored cluster is running; do not repeat the restore')
       const { peerUrls = [] } = await asOwner(dataDir, async () => readLocalCluster(dataDir)) ?? {}
       const restored = { clusterId: record.clusterId, peerUrls: [...peerUrls, ...ownPeerUrls] }
       await verifyFenced(known, record.fences, restored, transaction)

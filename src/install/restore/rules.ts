@@ -78,6 +78,6 @@ export function describeRestore (
           ? `Cluster ${clusterId} cannot be fenced without its CA key. Stop its members first: ${peerUrls.join(', ')}.`
           : `Fence cluster ${clusterId}, which stops its members permanently: ${peerUrls.join(', ')}.`),
     ...hasNewCa ? ['Create new CAs. All members and clients need new certificates.'] : [],
-    'Delete all join tokens. Watches fail as compacted, so that clients resync.'
+    'Delete all join tokens. Bump the revision and mark it compacted, so that watching clients resync.'
   ]
 }

@@ -107,7 +107,7 @@ export async function writeBackup (
   await readArchive(written, { signal, onProgress: (...counts) => onProgress?.('verifying', ...counts) })
     .catch((cause: unknown) => {
       if (!hasErrorCode(cause, 'BackupInvalid')) throw cause
-      throw new LockkeeperError('the archive was damaged when it was read back. Check the disk',
+      throw new LockkeeperError('the archive failed verification after it was written. Check the disk',
         { code: 'VerificationFailed', cause })
     })
   return state
@@ -131,7 +131,7 @@ async function protectMemberDisk (file: FileHandle, memberDir: string): Promise<
   const [target, member, { bavail, bsize }] = await Promise.all([file.stat(), stat(memberDir), statfs(memberDir)])
   if (target.dev !== member.dev || bavail * bsize >= MIN_FREE_BYTES) return
   throw new LockkeeperError('the archive would fill etcd\'s disk. Free up space, or use another disk',
-    { code: 'DiskAlmostFull' })
+    { code: 'InsufficientDiskSpace' })
 }
 
 /** Returns the first endpoint that responds, which the caller must close. */

@@ -147,7 +147,7 @@ async function copyLocalData (spec: RestoreSpec, directory: string, options: Sta
     await withStagingEtcd(staging, async ({ store }) => commit(store, [{ op: 'get', key: SETTINGS_KEY }]))
   } catch (error) {
     if (!hasErrorCode(error, 'EtcdExited')) throw error
-    onProgress(`warning: cannot replay the log, so the most recent writes may be missing: ${errorMessage(error)}`)
+    onProgress(`warning: cannot replay the WAL, so the most recent writes may be missing: ${errorMessage(error)}`)
     await cp(join(original, database), join(copy, database), { dereference: true })
   }
   return join(copy, database)
@@ -177,7 +177,7 @@ function stagingOptions (
 }
 
 /**
- * Deletes Lockkeeper's keys except for the settings and earlier fences, and stores the new fences. This includes the
+ * Deletes Lockkeeper's keys except for the settings and earlier fences, and stores the new fences. It also deletes the
  * tokens: one that was revoked or spent after the backup would otherwise be valid again.
  */
 async function resetClusterState (
