@@ -33,10 +33,10 @@ t.test('drops stored values that are unknown, invalid or in conflict', async t =
   t.same(filterSettings(stored), { 'max-members': '5' })
 })
 
-t.test('only a standalone cluster compacts by default and takes its external URL from etcd', async t => {
+t.test('only a standalone cluster compacts and backs up by default, and takes its external URL from etcd', async t => {
   const stored = { 'external-url': 'https://join.example' }
   t.same(resolveSettings(stored, true),
-    { ...stored, 'auto-compaction-mode': 'periodic', 'auto-compaction-retention': '1h' })
+    { ...stored, 'auto-compaction-mode': 'periodic', 'auto-compaction-retention': '1h', 'backup-interval': '6h' })
   t.same(resolveSettings(stored, false), {})
 })
 
