@@ -28,7 +28,7 @@ const parseList = jsonParser({
 
 /** Fetches the unverified notices that a server publishes. Returns an empty list on any failure. */
 export async function fetchFenceNotices (serverUrl: string): Promise<readonly FenceNotice[]> {
-  return parseList((await send(serverUrl))?.text ?? '')?.notices ?? []
+  return parseList((await send(serverUrl, FENCES_PATH))?.text ?? '')?.notices ?? []
 }
 
 /**
@@ -39,14 +39,22 @@ export async function fetchFenceNotices (serverUrl: string): Promise<readonly Fe
 export async function deliverFenceNotice (
   serverUrl: string, notice: FenceNotice
 ): Promise<'fenced' | 'declined' | 'undelivered'> {
-  const { status } = await send(serverUrl, notice) ?? {}
+  const { status } = await send(serverUrl, FENCES_PATH, notice) ?? {}
   if (status === 204) return 'fenced'
   return status === 403 || status === 409 ? 'declined' : 'undelivered'
 }
 
-async function send (serverUrl: string, notice?: FenceNotice): Promise<{ status: number, text: string } | undefined> {
+/** Reports whether a server claims that its etcd has quorum. Never rejects. */
+export async function isServerReady (serverUrl: string): Promise<boolean> {
+  const { status, text } = await send(serverUrl, '/readyz') ?? {}
+  return status === 200 && text === 'ok'
+}
+
+async function send (
+  serverUrl: string, path: string, notice?: FenceNotice
+): Promise<{ status: number, text: string } | undefined> {
   try {
-    const request = https.request(new URL(FENCES_PATH, serverUrl), {
+    const request = https.request(new URL(path, serverUrl), {
       ...notice && { method: 'POST', headers: { 'content-type': 'application/json' } },
       rejectUnauthorized: false,
       agent: false,

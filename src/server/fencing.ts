@@ -2,7 +2,8 @@
 import type { Store } from '../admission/ports.ts'
 import type { ViewSource } from '../admission/responses.ts'
 import { missingVoters } from '../admission/rules/quorum.ts'
-import { deliverFenceNotice } from '../api/fences.ts'
+import { deliverFenceNotice, fetchFenceNotices } from '../api/fences.ts'
+import type { FenceNotice } from '../api/schemas.ts'
 import type { Fencing } from '../http/deps.ts'
 import { systemClock } from '../lib/clock.ts'
 import { errorMessage } from '../lib/errors.ts'
@@ -77,10 +78,23 @@ async function deliver ({ logger, shutdownSignal }: Context, records: readonly F
       const { notice, server } = delivery
       const outcome = await deliverFenceNotice(server, notice)
       if (outcome !== 'undelivered') pending.delete(delivery)
-      if (outcome !== 'fenced') return
-      logger.warn({ event: 'peer-fenced', server, clusterId: notice.clusterId }, 'fenced a superseded member')
+      if (outcome === 'fenced') {
+        logger.warn({ event: 'peer-fenced', server, clusterId: notice.clusterId }, 'fenced a superseded member')
+      }
+      const rival = outcome === 'declined' ? findRival(notice, await fetchFenceNotices(server)) : undefined
+      if (rival === undefined) return
+      logger.error({ event: 'split-brain', server, clusterId: rival.supersededBy },
+        `the same cluster was also restored on ${rival.restoredOn}. Run \`lockkeeper doctor\``)
     }))
     const isRecent = [...pending].some(({ notice }) => Date.now() - Date.parse(notice.restoredAt) < RECENT_MS)
     await systemClock.sleep(isRecent ? INTERVAL_MS : SLOW_INTERVAL_MS, shutdownSignal)
   }
+}
+
+/** Returns the notice of another restore of the same cluster, unless that restore has been superseded in turn. */
+export function findRival (own: FenceNotice, published: readonly FenceNotice[]): FenceNotice | undefined {
+  return published.find(({ clusterId, supersededBy }) => {
+    const isSuperseded = published.some(other => other.clusterId === supersededBy)
+    return clusterId === own.clusterId && supersededBy !== own.supersededBy && !isSuperseded
+  })
 }

@@ -194,11 +194,10 @@ function stageRestoreCommand (): Command {
     .option('--archive', 'read the backup from the inherited file descriptor')
     .action(async (flags: { readonly archive?: true }) => {
       const { stageRestore } = await import('../../member/restore/stage.ts')
-      const { INHERITED_FD, receiveInput } = await import('../../install/steps/subcommand.ts')
+      const { INHERITED_FD, receiveInput, reportToInstaller } = await import('../../install/steps/subcommand.ts')
       const { input, signal } = await receiveInput()
       const archive = flags.archive && createReadStream('', { fd: INHERITED_FD, start: 0 })
-      const onProgress = (message: string): void => { process.stdout.write(`${message}\n`) }
-      await stageRestore(input as RestoreSpec, { archive, signal, onProgress })
+      await stageRestore(input as RestoreSpec, { archive, signal, onProgress: reportToInstaller })
     })
 }
 

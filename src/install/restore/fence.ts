@@ -40,14 +40,14 @@ export async function verifyFenced (
   const rival = clusters.find(({ hasQuorum }) => hasQuorum === true)
   if (rival !== undefined) {
     throw new LockkeeperError(`cluster ${rival.clusterId} still has quorum. Run \`systemctl disable --now etcd\` on ` +
-      rival.running.map(({ peerUrl }) => urlHost(peerUrl)).join(', '), { code: 'SplitBrain' })
+      rival.running.map(({ url }) => urlHost(url)).join(', '), { code: 'SplitBrain' })
   }
   const unfenced = [...new Set(clusters.flatMap(({ peerUrls }) => peerUrls))]
     .filter(url => !restored.peerUrls.includes(url) && !fencedHosts.has(urlHost(url)))
   if (unfenced.length === 0) return
   const outlook = clusters.every(({ ca }) => ca.key !== undefined)
     ? 'Each one stops as soon as it and the new cluster can reach each other. If enough of them start where they ' +
-    'cannot, they revive the old cluster'
+    'cannot, they revive the old cluster. Do not run another restore on them'
     : 'They cannot be fenced without their CA key. If enough of them start, they revive the old cluster'
   const message = `these old members are not fenced: ${unfenced.join(', ')}. ${outlook}`
   context.onEvent({ kind: 'warning', code: 'MembersNotFenced', message })

@@ -5,9 +5,10 @@
 import { rm, rmdir, statfs } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { dirname, join } from 'node:path'
+import { listenForFormerPeers } from '../../etcd/process/former-peers.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { releasePreferredPorts } from '../../lib/free-port.ts'
-import { urlHost } from '../../lib/net.ts'
+import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { formatSize } from '../../lib/size.ts'
 import { isLocalPeerUrl } from '../../member/address-change.ts'
@@ -15,12 +16,12 @@ import { buildMemberConfig, parseExtraFlags } from '../../member/config.ts'
 import { JoinError, JoinRefusedError } from '../../member/errors.ts'
 import { checkEtcdConfig } from '../../member/preflight/etcd-config.ts'
 import {
-  commitRestore, completeRestore, readRestoreRecord, removeRestoreRecord, stagingPath
+  commitRestore, completeRestore, isHalfApplied, readRestoreRecord, removeRestoreRecord, stagingPath
 } from '../../member/restore/commit.ts'
 import type { RestoreRecord } from '../../member/restore/commit.ts'
 import type { RestoreSpec } from '../../member/restore/stage.ts'
 import { surveyClusters } from '../../member/restore/survey.ts'
-import type { KnownCluster } from '../../member/restore/survey.ts'
+import type { KnownCluster, SurveyedCluster } from '../../member/restore/survey.ts'
 import type { MemberIdentity } from '../../member/staging.ts'
 import { memberFilePath } from '../../member/state-file.ts'
 import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls } from '../../member/urls.ts'
@@ -46,8 +47,8 @@ import { applyStep, deferredStep, verifyStep } from '../transaction.ts'
 import type { Step } from '../transaction.ts'
 import { readInstalledSettings, SERVICE_USER, SERVICES, TOKEN_FILE } from '../units.ts'
 import { deliverFences, verifyFenced } from './fence.ts'
-import { describeRestore, findBlockers, findDrillBlocker } from './rules.ts'
-import type { RestoreFacts } from './rules.ts'
+import { describeRestore, findBlockers, findQuorumBlockers } from './rules.ts'
+import type { RestoreBlocker } from './rules.ts'
 import { openBackup, openLocalData, readLocalCluster } from './source.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 
@@ -72,8 +73,6 @@ interface Restore {
   readonly dataDir: string
   readonly source: RestoreSource
   readonly local: LocalCluster | undefined
-  /** The clusters to supersede, as far as the source and this host record them. */
-  readonly known: readonly KnownCluster[]
 }
 
 /**
@@ -86,23 +85,29 @@ export async function planRestore (request: RestoreRequest, context: InstallCont
   const backup = file === undefined ? undefined : await openBackup(file, context)
   const id = JSON.stringify([backup?.id ?? 'local data', newCa, fence])
   await runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)])
-  const [unfinished, local] = await asOwner(dataDir, async () =>
-    [await readRestoreRecord(dataDir), await readLocalCluster(dataDir)] as const)
-  // If the restored cluster has grown since, the operator has moved on, and this is a new disaster.
-  const hasGrown = local?.clusterId === unfinished?.clusterId && (local?.peerUrls.length ?? 0) > 1 &&
-    await asOwner(dataDir, async () => readRestoreRecord(stagingPath(dataDir))) === undefined
-  if (unfinished?.request === id && !hasGrown) return planResume(request, dataDir, unfinished, backup?.cluster ?? local)
-
+  const [local, unfinished] = await asOwner(dataDir, async () => {
+    const cluster = await readLocalCluster(dataDir)
+    return [cluster, await findUnfinished(dataDir, cluster)] as const
+  })
+  if (unfinished?.request === id) return planResume(request, dataDir, unfinished, backup?.cluster ?? local, context)
+  if (!fence && await readInstalledSettings('member') !== undefined) {
+    throw new UsageError('cannot use --no-fence: this host has a member, and a drill would replace it. Use a spare ' +
+      'host. If that member is from a drill, run `lockkeeper uninstall member --force`', { code: 'DataExists' })
+  }
   const source = backup ?? await asOwner(dataDir, async () => openLocalData(dataDir, local))
-  // Do not fence a cluster that this host has left, unless that cluster is the source of the restore.
-  const known = [source.cluster, ...local === undefined || local.member.phase === 'left' ? [] : [local]]
-  return planNewRestore({ request, dataDir, source, local, known }, id, context)
+  return planNewRestore({ request, dataDir, source, local }, id, context)
+}
+
+/** Ignores the record of an interrupted restore if the host has since rejoined, was fenced, or has gained peers. */
+async function findUnfinished (dataDir: string, local: LocalCluster | undefined): Promise<RestoreRecord | undefined> {
+  const record = await readRestoreRecord(dataDir)
+  const isUnchanged = local?.clusterId === record?.clusterId && local?.peerUrls.length === 1 && !local.notice
+  return isUnchanged || await isHalfApplied(dataDir) ? record : undefined
 }
 
 async function planNewRestore (restore: Restore, id: string, context: InstallContext): Promise<Plan> {
   const { request: { member, newCa, fence }, dataDir, source, local } = restore
   const pki = await choosePki(restore)
-  const facts = await checkSafe(restore, context)
   const program = await planProgram(SERVICE_USER)
   const etcd = await planEtcdBinary({
     currentPath: (await readInstalledSettings('member'))?.etcdBinary,
@@ -113,6 +118,8 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
   const etcdutl = await planEtcdutl(etcd.sourcePath, context)
   const identity = await chooseIdentity(restore, etcd.sourcePath).finally(releasePreferredPorts)
   await checkDiskSpace(restore)
+  const facts = { source, local, clusters: fence ? await findOldClusters(restore, identity, context) : [] }
+  if (fence) refuseUnlessForced(findBlockers(facts), restore.request, context)
 
   const targets = facts.clusters.flatMap(({ clusterId, ca: { key: caKey }, peerUrls, servers }) =>
     caKey === undefined ? [] : [{ clusterId, caKey, peerUrls, servers }])
@@ -132,6 +139,12 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
       ...await ensurePrivate(dataDir),
       // A backup is staged while the old member still runs. Local data can be copied only once it has stopped.
       ...source.file === undefined ? [...stop, stage] : [stage, ...stop],
+      // The prompt and the staging can take long enough for the old members to return.
+      ...restore.request.force || !fence
+        ? []
+        : [verifyStep('check again that the old cluster has no quorum', async transaction => {
+            refuseUnlessForced(findQuorumBlockers(await surveyClusters(facts.clusters)), restore.request, transaction)
+          })],
       applyStep('commit to the restore', async ({ checkpoint }) => {
         await asOwner(dataDir, async () => commitRestore(dataDir))
         checkpoint(RERUN_HINT)
@@ -143,11 +156,18 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
 }
 
 /** @param sibling a cluster whose CA is probably that of the superseded clusters */
-function planResume (
-  request: RestoreRequest, dataDir: string, { clusterId, fences }: RestoreRecord, sibling: KnownCluster | undefined
-): Plan {
+async function planResume (
+  request: RestoreRequest,
+  dataDir: string,
+  { clusterId, fences }: RestoreRecord,
+  sibling: KnownCluster | undefined,
+  context: InstallContext
+): Promise<Plan> {
   const known = fences.flatMap(({ notice, peerUrls, servers }) =>
     sibling === undefined ? [] : [{ ...sibling, clusterId: notice.clusterId, peerUrls, servers }])
+  // The old cluster may have recovered since the interruption.
+  const others = (await surveyClusters(known)).filter(cluster => cluster.clusterId !== clusterId)
+  refuseUnlessForced(findQuorumBlockers(others), request, context)
   return {
     preview: [`Finish the interrupted restore of cluster ${clusterId}.`],
     ...planFinish(request, dataDir, known, [])
@@ -193,26 +213,28 @@ function planFinish (
   }
 }
 
-/**
- * Surveys the old clusters, and checks that the restore cannot cause a split brain or needless data loss.
- * @throws JoinRefusedError unless the restore is forced
- */
-async function checkSafe (restore: Restore, { onEvent }: InstallContext): Promise<RestoreFacts> {
-  const { request, source, local, known } = restore
-  if (!request.fence) {
-    const message = findDrillBlocker({ source, local })
-    if (message !== undefined) throw new UsageError(message, { code: 'DataExists' })
-    return { source, local, clusters: [] }
-  }
+/** Surveys the clusters that the restore would supersede. */
+async function findOldClusters (
+  { source, local }: Restore, { peerUrl }: MemberIdentity, { signal, onEvent }: InstallContext
+): Promise<readonly SurveyedCluster[]> {
   onEvent({ kind: 'step', phase: 'preflight', message: 'check whether the old cluster is running' })
-  const facts = { source, local, clusters: await surveyClusters(known) }
-  for (const { code, message } of findBlockers(facts)) {
-    if (!request.force) {
-      throw new JoinRefusedError(code, `refusing to restore: ${message}. To restore anyway, use --force`)
-    }
-    onEvent({ kind: 'warning', code, message })
+  // Do not fence a cluster that this host has left, unless that cluster is the source of the restore.
+  if (local !== undefined) return surveyClusters([source.cluster, ...local.member.phase === 'left' ? [] : [local]])
+  // Members that joined after the backup may still expect this host. They would find the notice, and stop.
+  const addresses = await listenForFormerPeers(peerUrl, signal).catch(() => []) // The port may be behind NAT.
+  const formerPeers = addresses.map(address => formatUrl('https', address, urlPort(peerUrl)))
+  return surveyClusters([{ ...source.cluster, peerUrls: [...source.cluster.peerUrls, ...formerPeers] }])
+}
+
+/** Reports all blockers together, because --force overrides them together. */
+function refuseUnlessForced (
+  blockers: readonly RestoreBlocker[], { force }: RestoreRequest, { onEvent }: InstallContext
+): void {
+  if (blockers[0] !== undefined && !force) {
+    const reasons = blockers.map(({ message }) => message).join('.\nAlso, ')
+    throw new JoinRefusedError(blockers[0].code, `refusing to restore: ${reasons}. To restore anyway, use --force`)
   }
-  return facts
+  for (const blocker of blockers) onEvent({ kind: 'warning', ...blocker })
 }
 
 async function choosePki ({ request, source: { cas }, local }: Restore): Promise<ClusterPki> {

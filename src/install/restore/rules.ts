@@ -15,19 +15,23 @@ export interface RestoreBlocker {
   readonly message: string
 }
 
-/** Lists the reasons not to restore. `--force` overrides all of them. */
-export function findBlockers ({ source, local, clusters }: RestoreFacts): RestoreBlocker[] {
-  const blockers: RestoreBlocker[] = []
-  for (const { clusterId, hasQuorum, running } of clusters) {
-    if (hasQuorum === true) {
-      const message = `cluster ${clusterId} has quorum (running: ${running.map(({ peerUrl }) => peerUrl).join(', ')})` +
-        '. To replace a failed member, or to add this host, run `lockkeeper install member --rejoin TOKEN`'
-      blockers.push({ code: 'ClusterHasQuorum', message })
-    } else if (hasQuorum === undefined) {
+/** Lists the clusters that are working, or may be. Restoring would discard their latest writes. */
+export function findQuorumBlockers (clusters: RestoreFacts['clusters']): RestoreBlocker[] {
+  return clusters.flatMap(({ clusterId, hasQuorum, running }): RestoreBlocker[] => {
+    if (hasQuorum === undefined) {
       const message = `cannot check whether cluster ${clusterId} has quorum, because its CA key is not available here`
-      blockers.push({ code: 'QuorumUnknown', message })
+      return [{ code: 'QuorumUnknown', message }]
     }
-  }
+    const message = `cluster ${clusterId} has quorum (running: ${running.map(({ url }) => url).join(', ')}). ` +
+      'To replace a failed member, or to add this host, run `lockkeeper install member --rejoin TOKEN`'
+    return hasQuorum ? [{ code: 'ClusterHasQuorum', message }] : []
+  })
+}
+
+/** Lists the reasons not to restore. `--force` overrides all of them. */
+export function findBlockers (facts: RestoreFacts): RestoreBlocker[] {
+  const { source, local, clusters } = facts
+  const blockers = findQuorumBlockers(clusters)
   const notice = [local, ...clusters].flatMap(cluster => cluster?.notice ?? [])
     .find(({ supersededBy }) => clusters.every(({ clusterId }) => clusterId !== supersededBy))
   if (notice !== undefined) {
@@ -36,40 +40,41 @@ export function findBlockers ({ source, local, clusters }: RestoreFacts): Restor
     blockers.push({ code: 'AlreadyRestored', message })
   }
   if (local !== undefined && local.ca.cert !== source.cluster.ca.cert) {
-    const message = `this host is a member of cluster ${local.clusterId}, which has a different CA than the backup`
+    const message = `this host is a member of cluster ${local.clusterId}, which has a different CA than the backup. ` +
+      'If that CA was replaced to lock out a host, restoring without --new-ca gives that host access again'
     blockers.push({ code: 'DataForeign', message })
   }
-  const newer = source.file === undefined ? findNewerMember(local, clusters) : undefined
-  return newer === undefined ? blockers : [...blockers, { code: 'NewerMemberExists', message: newer }]
+  const { ownRevision, others } = compareSurvivors(facts)
+  const newer = others.find(({ revision = 0n }) => ownRevision !== undefined && revision > ownRevision)
+  if (newer !== undefined) {
+    const message = `the member at ${newer.url} has newer data (revision ${newer.revision ?? 0n}, ` +
+      `against ${ownRevision ?? 0n} here). Run this command on that host`
+    blockers.push({ code: 'NewerMemberExists', message })
+  }
+  return blockers
 }
 
 /** In a cluster of five, two members can survive without quorum, and one of them may have more of the data. */
-function findNewerMember (local: RestoreFacts['local'], clusters: RestoreFacts['clusters']): string | undefined {
-  const { running = [] } = clusters.find(({ clusterId }) => clusterId === local?.clusterId) ?? {}
-  const own = running.find(({ peerUrl }) => peerUrl === local?.peerUrls[0])?.revision
-  const newer = running.find(({ revision = 0n }) => own !== undefined && revision > own)
-  return newer && `the member at ${newer.peerUrl} has newer data (revision ${newer.revision ?? 0n}, ` +
-    `against ${own ?? 0n} here). Run this command on that host`
-}
-
-/** Returns why a drill must not run on this host, if it must not. `--force` does not override this. */
-export function findDrillBlocker ({ source, local }: Omit<RestoreFacts, 'clusters'>): string | undefined {
-  // A cluster from an earlier drill has the backup's CA, another ID, and usually one member.
-  if (local === undefined || (local.clusterId !== source.cluster.clusterId && local.peerUrls.length === 1)) {
-    return undefined
-  }
-  return `cannot use --no-fence: this host is a member of cluster ${local.clusterId}, and a drill would replace that ` +
-    'member. Use a spare host'
+function compareSurvivors (
+  { source, local, clusters }: RestoreFacts
+): { readonly ownRevision: bigint | undefined, readonly others: SurveyedCluster['running'] } {
+  const cluster = clusters.find(({ clusterId }) => source.file === undefined && clusterId === local?.clusterId)
+  const own = cluster?.running.find(({ url }) => url === local?.peerUrls[0])
+  return { ownRevision: own?.revision, others: cluster?.running.filter(member => member !== own) ?? [] }
 }
 
 /** Describes the restore to the operator, one sentence per line. */
 export function describeRestore (
-  { source, local, clusters }: RestoreFacts,
+  facts: RestoreFacts,
   { node, peerUrl, hasNewCa }: { readonly node: string, readonly peerUrl: string, readonly hasNewCa: boolean }
 ): string[] {
+  const { source, local, clusters } = facts
+  const { ownRevision, others } = compareSurvivors(facts)
   return [
     `Restore ${source.description}.`,
     source.dataLoss,
+    ...others.filter(({ revision }) => revision === undefined || ownRevision === undefined)
+      .map(({ url }) => `The member at ${url} is running too, and may have newer data. The revisions are unknown.`),
     `Start a new cluster with ${node} at ${peerUrl} as its only member.`,
     ...local === undefined ? [] : ['Stop the member on this host. Its data is renamed, not deleted.'],
     ...clusters.length === 0

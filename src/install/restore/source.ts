@@ -55,7 +55,9 @@ export async function openBackup (path: string, { signal, onEvent }: InstallCont
     signal,
     onProgress: reportPercent('verifying', message => { onEvent({ kind: 'progress', message }) })
   })
-  const { clusterId, node, createdAt, members, servers } = manifest
+  const { clusterId, node, createdAt, members, settings: { 'external-url': externalUrl } } = manifest
+  // The load balancer may be the only address that has not changed since the backup.
+  const servers = [...manifest.servers, ...externalUrl === undefined ? [] : [externalUrl]]
   if (!manifest.standalone || cas.ca === undefined) throw notStandalone(`${path} is a backup of`)
   const age = formatDuration(Math.max(1, Math.round((Date.now() - Date.parse(createdAt)) / 60_000)) * 60_000)
   return {
@@ -86,9 +88,14 @@ async function openRegularFile (path: string): Promise<FileHandle> {
 export async function openLocalData (dataDir: string, local: LocalCluster | undefined): Promise<RestoreSource> {
   const etcdDir = findEtcdDataDir(dataDir)
   const database = await stat(join(etcdDir, 'member', 'snap', 'db')).catch(ignoreNotFound)
-  if (local === undefined || database === undefined) {
-    throw new UsageError(`cannot restore from local data: ${dataDir} has no member with data. ` +
+  if (database === undefined) {
+    throw new UsageError(`cannot restore from local data: ${etcdDir} has no database. ` +
       'Run this command on a surviving node, or restore a backup', { code: 'MemberNotFound' })
+  }
+  if (local === undefined) {
+    throw new UsageError(`cannot restore from local data: member.json or pki/ca.crt is missing from ${dataDir}. ` +
+      '`systemctl restart --no-block etcd` recreates the former; copy the latter from another node or a backup',
+    { code: 'DataUnidentified' })
   }
   const { member: { node, etcdVersion }, clusterId } = local
   return {

@@ -6,12 +6,15 @@ import type { Readable, Writable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { etcdEnvironment } from '../../etcd/process/spawn.ts'
 import { ERROR_PREFIX, LockkeeperError } from '../../lib/errors.ts'
+import { jsonParser, STRING } from '../../lib/json.ts'
 import type { InstallContext } from '../context.ts'
 import { SERVICE_USER } from '../units.ts'
 import { requireUser } from './user.ts'
 
 /** The descriptor on which a subcommand receives {@link Subcommand.file}. */
 export const INHERITED_FD = 3
+
+const parseReport = jsonParser({ type: 'object', properties: { code: STRING, message: STRING }, required: ['message'] })
 
 export interface Subcommand {
   /** The command that runs Lockkeeper. */
@@ -24,7 +27,7 @@ export interface Subcommand {
 }
 
 /**
- * Runs a subcommand, and reports each line of its output as progress.
+ * Runs a subcommand, and relays what it sends with {@link reportToInstaller}.
  * @throws LockkeeperError with the subcommand's error message
  */
 export async function runAsServiceUser (
@@ -39,7 +42,10 @@ export async function runAsServiceUser (
   signal.addEventListener('abort', terminate)
   // stdin stays open, so that the child notices if this process is killed. If the child exits early, it reports why.
   stdin.on('error', () => undefined).write(`${JSON.stringify(input)}\n`)
-  createInterface(stdout).on('line', message => { onEvent({ kind: 'progress', message }) })
+  createInterface(stdout).on('line', line => {
+    const { code, message } = parseReport(line) ?? { message: line }
+    onEvent(code === undefined ? { kind: 'progress', message } : { kind: 'warning', code, message })
+  })
   const [output] = await Promise.all([text(stderr), once(child, 'close')])
     .finally(() => { signal.removeEventListener('abort', terminate) })
   signal.throwIfAborted()
@@ -55,4 +61,9 @@ export async function receiveInput (): Promise<{ readonly input: unknown, readon
   const lines = createInterface(process.stdin).on('close', abort)
   const [line] = await once(lines, 'line', { signal: interrupted.signal }) as [string]
   return { input: JSON.parse(line), signal: interrupted.signal }
+}
+
+/** Reports progress from a subcommand, or a warning if `code` is given. */
+export function reportToInstaller (message: string, code?: string): void {
+  process.stdout.write(`${JSON.stringify({ code, message })}\n`)
 }

@@ -97,7 +97,8 @@ export async function checkRestoreComplete (dataDir: string): Promise<void> {
     'Run the same `lockkeeper restore` command again')
 }
 
-async function isHalfApplied (dataDir: string): Promise<boolean> {
+/** Reports whether a restore was committed, but its files are not all in place. */
+export async function isHalfApplied (dataDir: string): Promise<boolean> {
   const committed = await readRestoreRecord(dataDir)
   return committed !== undefined && committed.clusterId === (await readRestoreRecord(stagingPath(dataDir)))?.clusterId
 }

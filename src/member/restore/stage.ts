@@ -62,7 +62,8 @@ export interface StageOptions {
   /** The backup. If undefined, the source is the data of the member in `dataDir`, which must be stopped. */
   readonly archive: Readable | undefined
   readonly signal: AbortSignal
-  readonly onProgress: (message: string) => void
+  /** A message with a `code` is a warning. */
+  readonly onProgress: (message: string, code?: string) => void
 }
 
 /**
@@ -147,7 +148,7 @@ async function copyLocalData (spec: RestoreSpec, directory: string, options: Sta
     await withStagingEtcd(staging, async ({ store }) => commit(store, [{ op: 'get', key: SETTINGS_KEY }]))
   } catch (error) {
     if (!hasErrorCode(error, 'EtcdExited')) throw error
-    onProgress(`warning: cannot replay the WAL, so the most recent writes may be missing: ${errorMessage(error)}`)
+    onProgress(`cannot replay the WAL, so the latest writes may be missing: ${errorMessage(error)}`, 'WalNotReplayed')
     await cp(join(original, database), join(copy, database), { dereference: true })
   }
   return join(copy, database)

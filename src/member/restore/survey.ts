@@ -1,12 +1,13 @@
 /** Finds the clusters that a restore would supersede, and determines whether they are still running. */
 import { quorum } from '../../admission/rules/quorum.ts'
 import { SETTINGS_KEY } from '../../admission/state/settings.ts'
-import { fetchFenceNotices } from '../../api/fences.ts'
+import { fetchFenceNotices, isServerReady } from '../../api/fences.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
 import { connectEtcd } from '../../etcd/connect.ts'
 import { findRunningClusters } from '../../etcd/probe/clusters.ts'
 import type { RunningCluster } from '../../etcd/probe/clusters.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
+import { urlHost } from '../../lib/net.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import { localNames } from '../../pki/leaf.ts'
@@ -28,8 +29,11 @@ export interface KnownCluster {
 }
 
 export interface SurveyedCluster extends KnownCluster {
-  /** The members that responded. The revision is unknown for one that has not had quorum since it started. */
-  readonly running: ReadonlyArray<{ readonly peerUrl: string, readonly revision: bigint | undefined }>
+  /**
+   * The members that responded, by peer URL or else by server URL. The revision is unknown for one that has not had
+   * quorum since it started.
+   */
+  readonly running: ReadonlyArray<{ readonly url: string, readonly revision: bigint | undefined }>
   /** Undefined if there is no certificate with which to query the members. */
   readonly hasQuorum: boolean | undefined
   /** Set if a server of this cluster reports that it has been fenced. */
@@ -54,6 +58,7 @@ async function surveyClustersOfCa (known: readonly KnownCluster[]): Promise<Surv
     : await issueCertificate({ cert: ca.cert, key: ca.key }, { ...MEMBER_PROFILE, names: localNames([]) })
   const client = createEtcdHttpClient({ ca: ca.cert, ...leaf })
   const found = await findRunningClusters(client, known.flatMap(({ peerUrls }) => peerUrls)).finally(client.close)
+  const peerHosts = new Set(found.flatMap(({ respondingUrls }) => respondingUrls.map(urlHost)))
   const clusterIds = new Set([...known, ...found].map(({ clusterId }) => clusterId))
   return Promise.all([...clusterIds].map(async clusterId => {
     const records = known.filter(cluster => cluster.clusterId === clusterId)
@@ -61,13 +66,28 @@ async function surveyClustersOfCa (known: readonly KnownCluster[]): Promise<Surv
     const listedUrls = running?.members.flatMap(({ peerURLs }) => peerURLs) ?? []
     const peerUrls = [...new Set([...records.flatMap(record => record.peerUrls), ...listedUrls])]
     const servers = listApiUrls(records.flatMap(record => record.servers), peerUrls)
-    const [state, notices] = await Promise.all([
+    const [{ running: members = [], hasQuorum = leaf && false } = {}, reports] = await Promise.all([
       leaf && running && inspect(running, ca.cert, leaf),
-      Promise.all(servers.map(fetchFenceNotices))
+      Promise.all(servers.map(async url => inspectServer(url, clusterId, ca.cert)))
     ])
-    const notice = notices.flat().find(notice => notice.clusterId === clusterId && isSignedByCa(notice, ca.cert))
-    return { clusterId, ca, leaf, peerUrls, servers, notice, running: [], hasQuorum: leaf && false, ...state }
+    // A notice can reach a host whose peer port cannot be reached, so its server must be consulted too.
+    const ready = reports.filter(({ url, isReady, notice }) => isReady && !notice && !peerHosts.has(urlHost(url)))
+    return {
+      clusterId, ca, leaf, peerUrls, servers,
+      running: [...members, ...ready.map(({ url }) => ({ url, revision: undefined }))],
+      hasQuorum: ready.length > 0 || hasQuorum,
+      notice: reports.find(({ notice }) => notice !== undefined)?.notice
+    }
   }))
+}
+
+/** A server that has a notice against a cluster is either fenced, or belongs to the cluster that superseded it. */
+async function inspectServer (
+  url: string, clusterId: string, caCert: string
+): Promise<{ readonly url: string, readonly isReady: boolean, readonly notice: FenceNotice | undefined }> {
+  const [isReady, notices] = await Promise.all([isServerReady(url), fetchFenceNotices(url)])
+  const notice = notices.find(candidate => candidate.clusterId === clusterId && isSignedByCa(candidate, caCert))
+  return { url, isReady, notice }
 }
 
 async function inspect (
@@ -75,14 +95,14 @@ async function inspect (
 ): Promise<Pick<SurveyedCluster, 'running' | 'hasQuorum'>> {
   const credentials = { ca: Buffer.from(caCert), cert: Buffer.from(leaf.cert), key: Buffer.from(leaf.key) }
   const reads = [{ op: 'get', key: SETTINGS_KEY }] as const
-  const running = await Promise.all(respondingUrls.map(async peerUrl => {
-    const endpoints = members.find(({ peerURLs }) => peerURLs.includes(peerUrl))?.clientURLs ?? []
-    if (endpoints.length === 0) return { peerUrl, revision: undefined, isServing: false }
+  const running = await Promise.all(respondingUrls.map(async url => {
+    const endpoints = members.find(({ peerURLs }) => peerURLs.includes(url))?.clientURLs ?? []
+    if (endpoints.length === 0) return { url, revision: undefined, isServing: false }
     const { store, close } = connectEtcd({ endpoints, credentials, peerCredentials: credentials })
     const [local, linearizable] = await Promise.all([
       store.readLocal(reads, CALL_OPTIONS), store.txn({ compare: [], success: reads }, CALL_OPTIONS)
     ]).finally(close)
-    return { peerUrl, revision: local.ok ? local.value.revision : undefined, isServing: linearizable.ok }
+    return { url, revision: local.ok ? local.value.revision : undefined, isServing: linearizable.ok }
   }))
   // Either test alone can miss a quorum: this host may reach only one member, or the members may be in an election.
   const voters = members.filter(({ isLearner }) => isLearner !== true)

@@ -13,12 +13,14 @@ export interface ClusterOptions {
   /** The number of machines that are not members. */
   readonly spares?: number
   readonly initOptions?: string
+  /** A command for the first machine, before the others join. */
+  readonly afterInit?: string
   readonly tokenOptions?: string
 }
 
 /** Boots a standalone cluster of three with the key `k` set to `saved`. All machines get a client certificate. */
 export async function bootCluster (
-  t: Teardown, { etcdVersion, spares = 0, initOptions = '', tokenOptions = '' }: ClusterOptions
+  t: Teardown, { etcdVersion, spares = 0, initOptions = '', afterInit = '', tokenOptions = '' }: ClusterOptions
 ): Promise<[Machine, Machine, Machine, ...Machine[]]> {
   const [etcd, tools] = [await buildEtcd(etcdVersion), await buildEtcdTools()]
   const machines = await bootMachines(t, 3 + spares) as [Machine, Machine, Machine]
@@ -29,6 +31,7 @@ export async function bootCluster (
   }
   const [first, second, third] = machines
   await first.mustRun(`./lockkeeper install member --init ${initOptions}`)
+  await first.mustRun(afterInit)
   const token = await createToken(first, tokenOptions)
   await Promise.all([second, third].map(async machine => machine.mustRun(`./lockkeeper install member ${token}`)))
   await first.mustRun(`lockkeeper cert issue test --out client && ${ETCDCTL} put k saved`)
@@ -68,4 +71,11 @@ export async function rejoin (node: Machine, machines: readonly Machine[]): Prom
   const token = await createToken(node)
   await Promise.all(machines.map(async machine => machine.mustRun(`./lockkeeper install member --rejoin ${token}`)))
   await waitForVoters(node, 3)
+}
+
+/** Runs a command until it prints `step`, then kills it. Returns its output. */
+export async function killAtStep (machine: Machine, command: string, step: string): Promise<string> {
+  return machine.mustRun(`: > log; ${command} > log 2>&1 & pid=$!
+    until grep -q '${step}' log || ! kill -0 $pid; do sleep 0.01; done
+    kill -KILL $pid; wait; cat log`)
 }

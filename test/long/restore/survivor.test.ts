@@ -3,7 +3,7 @@ import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import { waitForVoters } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
-import { bootCluster, createToken, ETCDCTL, readKey, rejoin, waitUntilFenced, writeKey } from './helpers.ts'
+import { bootCluster, createToken, ETCDCTL, killAtStep, readKey, rejoin, waitUntilFenced, writeKey } from './helpers.ts'
 
 buildExecutable()
 
@@ -59,9 +59,7 @@ t.test('a restore that is killed at any step can be run again', async t => {
     'set up the services', 'confirm that the member is a voter'
   ]
   for (const [index, step] of steps.entries()) {
-    const output = await first.mustRun(`${restore} > log & pid=$!
-      until grep -q '${step}' log || ! kill -0 $pid; do sleep 0.01; done
-      kill -KILL $pid; wait; cat log`)
+    const output = await killAtStep(first, restore, step)
     t.notMatch(output, 'lockkeeper: ', step)
     if (index % 2 === 1) await first.reboot()
     if (output.includes('Restored revision')) t.fail(`the restore finished before "${step}"`)

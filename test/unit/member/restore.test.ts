@@ -11,7 +11,7 @@ import type { Test } from 'tap'
 import { deliverFenceNotice, fetchFenceNotices } from '../../../src/api/fences.ts'
 import { chooseRevision } from '../../../src/etcd/process/etcdutl.ts'
 import type { Fencing } from '../../../src/http/deps.ts'
-import { findBlockers, findDrillBlocker } from '../../../src/install/restore/rules.ts'
+import { describeRestore, findBlockers } from '../../../src/install/restore/rules.ts'
 import type { RestoreFacts } from '../../../src/install/restore/rules.ts'
 import { storeCas } from '../../../src/member/certificates.ts'
 import { writeClusterCache } from '../../../src/member/cluster-cache.ts'
@@ -24,7 +24,7 @@ import type { SurveyedCluster } from '../../../src/member/restore/survey.ts'
 import { readMemberFile, writeMemberFile } from '../../../src/member/state-file.ts'
 import type { MemberFile } from '../../../src/member/state-file.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
-import { NO_FENCING } from '../../../src/server/fencing.ts'
+import { findRival, NO_FENCING } from '../../../src/server/fencing.ts'
 import { createTestApp } from '../../support/app.ts'
 
 const [ca, otherCa] = [await createCa('etcd-ca'), await createCa('etcd-ca')]
@@ -187,7 +187,7 @@ t.test('the safety rules', async t => {
   const codes = (facts: Partial<RestoreFacts>): string[] =>
     findBlockers({ source, local: down, clusters: [down], ...facts }).map(({ code }) => code)
   const withRevisions = (...revisions: bigint[]): SurveyedCluster[] =>
-    [{ ...down, running: revisions.map((revision, index) => ({ peerUrl: peerUrls[index]!, revision })) }]
+    [{ ...down, running: revisions.map((revision, index) => ({ url: peerUrls[index]!, revision })) }]
 
   t.same(codes({}), [])
   t.same(codes({ clusters: [{ ...down, hasQuorum: true }] }), ['ClusterHasQuorum'])
@@ -197,6 +197,14 @@ t.test('the safety rules', async t => {
   t.same(codes({ local: { ...down, ca: otherCa } }), ['DataForeign'])
   t.same(codes({ clusters: withRevisions(5n, 6n) }), ['NewerMemberExists'])
   t.same(codes({ clusters: withRevisions(6n, 6n) }), [])
-  t.ok(findDrillBlocker({ source, local: { ...down, peerUrls: peerUrls.slice(1) } }), 'no drill on the only member')
-  t.ok(findDrillBlocker({ source, local: { ...down, clusterId: 'c' } }), 'or on a member of another cluster')
+  const clusters = [{ ...down, running: [{ url: peerUrls[1]!, revision: 6n }] }]
+  t.match(describeRestore({ source, local: down, clusters }, { node: 'm1', peerUrl: '', hasNewCa: false }).join(),
+    'https://m2:2380 is running too', 'a survivor is named if the revisions cannot be compared')
+})
+
+t.test('a second restore of the same cluster is a rival, unless it was superseded', async t => {
+  const other = { ...notice, supersededBy: 'c' }
+  t.equal(findRival(notice, [notice]), undefined)
+  t.equal(findRival(notice, [other]), other)
+  t.equal(findRival(notice, [other, { ...notice, clusterId: 'c' }]), undefined)
 })
