@@ -90,7 +90,7 @@ t.test('the recovery runbooks each end with three voters that survive a reboot',
   const machines = await bootWithTools(t)
   const [first, second, third] = machines
   await runCodeBlocks('cluster.md', machines, 'Bootstrap')
-  const etcdctl = 'lockkeeper cert issue test --out test > /dev/null; . test/etcdctl.env; etcdctl'
+  const etcdctl = 'rm -rf test; lockkeeper cert issue test --out test > /dev/null; . test/etcdctl.env; etcdctl'
   await first.mustRun(`${etcdctl} put /registry/pods/a saved`)
   await runCodeBlocks('backup.md', machines, 'Back up')
 
