@@ -68,26 +68,27 @@ async function surveyClustersOfCa (known: readonly KnownCluster[]): Promise<Surv
     const servers = listApiUrls(records.flatMap(record => record.servers), peerUrls)
     const [{ running: members = [], hasQuorum = leaf && false } = {}, reports] = await Promise.all([
       leaf && running && inspect(running, ca.cert, leaf),
-      Promise.all(servers.map(async url => inspectServer(url, clusterId, ca.cert)))
+      Promise.all(servers.map(async url => inspectServer(url, clusterId)))
     ])
-    // A notice can reach a host whose peer port cannot be reached, so its server must be consulted too.
-    const ready = reports.filter(({ url, isReady, notice }) => isReady && !notice && !peerHosts.has(urlHost(url)))
+    // A notice can reach a host whose peer port cannot be reached, so its server must be consulted too. A server that
+    // has a notice against the cluster is either fenced, or belongs to the cluster that superseded it.
+    const ready = reports.filter(({ url, isReady, notices }) =>
+      ca.key !== undefined && isReady && notices.length === 0 && !peerHosts.has(urlHost(url)))
     return {
       clusterId, ca, leaf, peerUrls, servers,
       running: [...members, ...ready.map(({ url }) => ({ url, revision: undefined }))],
       hasQuorum: ready.length > 0 || hasQuorum,
-      notice: reports.find(({ notice }) => notice !== undefined)?.notice
+      notice: reports.flatMap(({ notices }) => notices).find(notice => isSignedByCa(notice, ca.cert))
     }
   }))
 }
 
-/** A server that has a notice against a cluster is either fenced, or belongs to the cluster that superseded it. */
+/** Returns a server's readiness, and its unverified notices against a cluster. */
 async function inspectServer (
-  url: string, clusterId: string, caCert: string
-): Promise<{ readonly url: string, readonly isReady: boolean, readonly notice: FenceNotice | undefined }> {
+  url: string, clusterId: string
+): Promise<{ readonly url: string, readonly isReady: boolean, readonly notices: readonly FenceNotice[] }> {
   const [isReady, notices] = await Promise.all([isServerReady(url), fetchFenceNotices(url)])
-  const notice = notices.find(candidate => candidate.clusterId === clusterId && isSignedByCa(candidate, caCert))
-  return { url, isReady, notice }
+  return { url, isReady, notices: notices.filter(notice => notice.clusterId === clusterId) }
 }
 
 async function inspect (

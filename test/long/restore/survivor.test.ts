@@ -52,11 +52,11 @@ t.test('--new-ca fences members that have no server, and an old alarm does not b
 t.test('a restore that is killed at any step can be run again', async t => {
   const [first, second, third] = await bootCluster(t, { etcdVersion: '3.6.17' })
   await Promise.all([second.cutPower(), third.cutPower()])
-  const restore = 'lockkeeper restore --from-local-data --yes'
+  const restore = 'lockkeeper restore --from-local-data --new-ca --yes'
   // Each attempt continues from the state that the previous one left behind.
   const steps = [
     'copying the local data', 'checking that etcd starts', 'move the restored data', 'fence the old members',
-    'set up the services', 'confirm that the member is a voter'
+    'set up the services', 'confirm that the member is a voter', 'confirm that the join API is ready'
   ]
   for (const [index, step] of steps.entries()) {
     const output = await killAtStep(first, restore, step)
@@ -64,7 +64,7 @@ t.test('a restore that is killed at any step can be run again', async t => {
     if (index % 2 === 1) await first.reboot()
     if (output.includes('Restored revision')) t.fail(`the restore finished before "${step}"`)
   }
-  await first.mustRun(restore)
+  await first.mustRun(`${restore} && rm -r client && lockkeeper cert issue test --out client`)
   t.equal(await readKey(first), 'saved')
   t.match(await first.run(`${restore} --json`), { output: '"ClusterHasQuorum"' }, 'a finished one is not repeated')
   await Promise.all([second.boot(), third.boot()])
