@@ -28,7 +28,7 @@ export function createDefragmenter (client: ClusterClient, members: MemberClient
       })
     },
     async compact (member, revision, options) {
-      // Even if the revision is already compacted, etcd responds only when this member has finished deleting the
+      // Even if the revision is already compacted, etcd responds only when this member has finished removing the
       // history (`compactBarrier`, etcd 3.4 to 3.6).
       const request = { revision: String(revision), physical: true }
       const result = await members.verifiedEndpoint(member)?.unary('KV.Compact', request, options) ?? UNVERIFIED
