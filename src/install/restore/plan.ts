@@ -1,6 +1,6 @@
 /**
  * Plans `lockkeeper restore`: stages the new member, replaces the old one, fences the old cluster, and then installs
- * the services like `install member`. Fencing comes before the new member starts, so that both never serve at once.
+ * the services like `install member`. Reachable old members are therefore stopped before the new member serves.
  */
 import { rm, rmdir, statfs } from 'node:fs/promises'
 import { hostname } from 'node:os'
@@ -155,7 +155,10 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
   }
 }
 
-/** @param sibling a cluster whose CA is probably that of the superseded clusters */
+/**
+ * Plans the rest of a restore that was interrupted after its commit.
+ * @param sibling supplies the CA with which the superseded clusters are queried
+ */
 async function planResume (
   request: RestoreRequest,
   dataDir: string,
