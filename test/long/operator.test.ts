@@ -33,7 +33,7 @@ t.test('admin commands need no token on the server\'s host', async t => {
   const status = await readStatus(server)
   t.match(status, { failureTolerance: 0, members: [{ role: 'voter', leader: true }] })
   t.equal(status.admission.blocker, null)
-  t.match(await run('doctor'), { code: 0, stdout: /^WARNING .* voter/ })
+  t.match(await run('doctor'), { code: 0, stdout: /^WARNING .* voter/m })
 
   t.match(await run('pause'), { code: 2, stderr: /--yes/ })
   t.equal((await run('pause', '--yes', '--reason=an upgrade')).code, 0)
