@@ -42,7 +42,7 @@ export async function readFence (dataDir: string, member: MemberFile | undefined
 }
 
 /** Checks that a notice supersedes the member's cluster, and was signed by that cluster's CA. */
-export async function verifyNotice (
+async function verifyNotice (
   dataDir: string, member: MemberFile | undefined, notice: FenceNotice
 ): Promise<NoticeVerdict> {
   if (member?.standalone !== true || member.clusterId !== notice.clusterId) return 'other-cluster'
