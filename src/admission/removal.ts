@@ -5,7 +5,7 @@
 import type { AdmissionContext } from './context.ts'
 import { failureToWait } from './failures.ts'
 import { isOutcomeUnknown } from './ports.ts'
-import type { EtcdResult } from './ports.ts'
+import type { EtcdFailure, EtcdResult } from './ports.ts'
 import { describeOutage } from './responses.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findOwner } from './rules/ownership.ts'
@@ -57,7 +57,7 @@ export async function removeMember (
         await lock?.release()
         const acquired = await tryLockForRemoval(context, member)
         if (acquired.ok) lock = acquired.value
-        else blocker = failureToWait(acquired.failure)
+        else blocker = explainLockFailure(member, acquired.failure)
       } else if (view.leader === id && !hasAttemptedTransfer) {
         await transferLeadership(context, view, member, lock)
         hasAttemptedTransfer = true
@@ -67,6 +67,8 @@ export async function removeMember (
       }
 
       if (blocker === undefined) continue
+      // An alarm lasts until an operator clears it, so a retry would only delay the message.
+      if (blocker.reason === 'Alarm') return blocker
       if (clock.now() >= deadlineMs) return blocker
       await clock.sleep(RETRY_INTERVAL_MS)
     }
@@ -79,6 +81,14 @@ export async function removeMember (
   } finally {
     await lock?.release()
   }
+}
+
+/** `defrag` refuses to run while a voter is down, so the usual remediation for NOSPACE would lead back here. */
+function explainLockFailure (member: ObservedMember, failure: EtcdFailure): Wait {
+  if (failure.kind !== 'no-space' || member.alive) return failureToWait(failure)
+  return mustWait('Alarm', 'etcd cannot store the join lock during a NOSPACE alarm. If the member is permanently ' +
+    `lost, run \`etcdctl member remove ${hexId(member.id)}\`, then \`lockkeeper defrag\`. ` +
+    'See "The database is full" in docs/runbooks.md')
 }
 
 /** Dequeues the joiners that use a revoked token, and marks the token's unstarted members for eviction. Best effort. */

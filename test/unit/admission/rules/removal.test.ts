@@ -4,7 +4,7 @@ import { fail } from '../../../../src/admission/ports.ts'
 import type { EtcdResult } from '../../../../src/admission/ports.ts'
 import { decideRemoval } from '../../../../src/admission/rules/removal.ts'
 import type { RemovalVerdict } from '../../../../src/admission/rules/removal.ts'
-import { memberId } from '../../../../src/admission/rules/types.ts'
+import { hexId, memberId } from '../../../../src/admission/rules/types.ts'
 import type { ClusterView, MemberId } from '../../../../src/admission/rules/types.ts'
 import { startAdmission } from '../../../../src/admission/start.ts'
 import type { AdmissionService } from '../../../../src/admission/start.ts'
@@ -97,4 +97,25 @@ t.test('removes a voter directly and a learner through the reconciler, logging e
   t.same(cluster.changes, [`remove ${m2.id}`, `remove ${pending}`])
   t.equal(admission.views.latest()?.lock, undefined)
   t.match(await remove(fakeMemberId('m1')), { kind: 'refuse', reason: 'LastVoter' })
+})
+
+t.test('fails at once during a NOSPACE alarm, and names a command that can remove a dead voter', async t => {
+  const base = createFakeCluster([voter('m1'), voter('m2'), voter('m3')])
+  base.peerPorts.set(m3.id, 'unreachable')
+  let isFull = false
+  const leaseGrant: FakeCluster['store']['leaseGrant'] = async (...args) =>
+    isFull ? fail('no-space', 'database space exceeded') : base.store.leaseGrant(...args)
+  const cluster = { ...base, store: { ...base.store, leaseGrant } }
+  const admission = await startService(t, cluster)
+  isFull = true
+  const outcomes: unknown[] = []
+  for (const { id } of [m3, m2]) {
+    void admission.removeMember(id, 'test', 60_000).then(result => outcomes.push(result))
+    await cluster.clock.advance(5_000)
+    base.peerPorts.delete(m3.id)
+  }
+  t.match(outcomes, [
+    { reason: 'Alarm', detail: `etcdctl member remove ${hexId(m3.id)}` },
+    { reason: 'Alarm', detail: 'see `lockkeeper defrag`' }
+  ])
 })
