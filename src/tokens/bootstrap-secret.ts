@@ -49,17 +49,18 @@ export function decodeSecret ({ name, createdAt, data }: BootstrapSecret): Resul
   if (expiration !== '' && (!RFC_3339.test(expiration) || Number.isNaN(Date.parse(expiration)))) {
     return { ok: false, message: `expiration is not a timestamp like 2030-01-31T12:00:00Z: ${expiration.slice(0, 40)}` }
   }
+  const role = USAGES.find(([key]) => data[key] === 'true')?.[1] ?? 'worker'
   return {
     ok: true,
     hash: hashSecret(secret),
     info: {
       id,
-      role: USAGES.find(([key]) => data[key] === 'true')?.[1] ?? 'worker',
+      role,
       node: undefined,
       uses: undefined,
       used: undefined,
-      // The k0s join protocol requires this: a controller cannot start without the CA keys.
-      caKeys: true,
+      // A k0s controller cannot start without the CA keys, and an admin token can create a controller token.
+      caKeys: role === 'controller' || role === 'admin',
       expiresAt: expiration === '' ? undefined : new Date(expiration).toISOString(),
       createdAt,
       description

@@ -55,12 +55,12 @@ t.test('decodes Secrets by the same rules as k0s', async t => {
     'usage-bootstrap-authentication': 'true'
   }
   const cases: Record<string, readonly [overrides: Record<string, string>, expected: object]> = {
-    'controller token': [{}, { info: { id: 'abc123', role: 'controller' } }],
+    'controller token': [{}, { info: { id: 'abc123', role: 'controller', caKeys: true } }],
     'legacy usage key only': [{ 'usage-bootstrap-controller-join': '' }, { info: { role: 'controller' } }],
     'expiration with a UTC offset':
       [{ expiration: '2030-01-01T02:00:00+02:00' }, { info: { expiresAt: '2030-01-01T00:00:00.000Z' } }],
     'no expiration': [{ expiration: '' }, { info: { expiresAt: undefined } }],
-    'worker token': [worker, { info: { role: 'worker' } }],
+    'worker token': [worker, { info: { role: 'worker', caKeys: false } }],
     'malformed expiration': [{ expiration: 'tomorrow' }, { ok: false, message: /expiration.*tomorrow/ }],
     'nonexistent date': [{ expiration: '2030-13-01T00:00:00Z' }, { ok: false, message: /expiration/ }],
     'ID that differs from the Secret name':
