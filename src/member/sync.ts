@@ -70,12 +70,17 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
     throw fencedError(member, notice, findRejoinCommand(dataDir))
   }
   // A problem with etcd or with the cache must not prevent the renewal, which may be what repairs it.
-  const { etcdError, isReported = false } =
-    await withMemberEtcd(member.etcd, [member.etcd.endpoint], async etcd => exchange(dataDir, member, etcd))
+  const tryExchange = async (): Promise<Exchange> =>
+    withMemberEtcd(member.etcd, [member.etcd.endpoint], async etcd => exchange(dataDir, member, etcd))
       .catch((error: unknown): Exchange => ({ etcdError: errorMessage(error) }))
   const { cert: certFile } = memberLeafFiles(dataDir)
+  const readCertificate = async (): Promise<string> => readFile(certFile, 'utf8').catch(() => '')
+  const previousCertificate = await readCertificate()
+  const exchanged = await tryExchange()
   const isManaged = member.etcd.cert === certFile || existsSync(certFile)
   const renewalError = isManaged ? (await renewCertificate(dataDir, member, 'periodic'))?.message : undefined
+  const isRepaired = exchanged.etcdError !== undefined && await readCertificate() !== previousCertificate
+  const { etcdError, isReported = false } = isRepaired ? await tryExchange() : exchanged
   const certificate = isManaged ? await readCertificateValidity(certFile) : undefined
   const intervalMs = isReported && renewalError === undefined ? SYNC_INTERVAL_MS : RETRY_INTERVAL_MS
   await scheduleSync(dataDir, Math.min(intervalMs, certificate === undefined ? Infinity : renewalDelayMs(certificate)))

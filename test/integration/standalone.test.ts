@@ -64,7 +64,8 @@ t.test('a changed etcd flag is reported as drift until each member has restarted
 })
 
 t.test('after the first node is lost, a member without CA keys renews through a server it has learned of', async t => {
-  t.equal((await onThird('member', 'sync')).code, 0)
+  await rm(join(thirdDir, 'pki', 'etcd.key'))
+  t.match(await onThird('member', 'sync'), { code: 0 }, 'a sync replaces a deleted key, and then uses it')
   await first.stop('SIGKILL')
   await rm(first.dataDir, { recursive: true, maxRetries: 10 })
   await until('the cluster has a leader', async () => (await onThird('settings', 'set', 'cert-ttl=2h')).code === 0)
