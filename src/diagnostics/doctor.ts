@@ -56,7 +56,7 @@ export function diagnoseCluster (view: ClusterView, policy: Policy): Finding[] {
   }
   if (voterCount % 2 === 0) {
     findings.push(warningFinding(
-      `${voterCount} voters tolerate no more failures than ${voterCount - 1}.`,
+      `The cluster has ${voterCount} voters. An even number adds no failure tolerance.`,
       'Add one more member.'
     ))
   }

@@ -20,6 +20,9 @@ import { formatColumns } from '../output/columns.ts'
 
 const RESTART_HINT = 'etcd flags take effect when a member restarts. To restart the members safely, run ' +
   '`lockkeeper install member` on each host.'
+const ATTACHED_HINT = 'This changes only the members that Lockkeeper runs, once you rerun ' +
+  '`lockkeeper install member` there. Configure the others in the tool that runs them ' +
+  '(k0s: spec.storage.etcd.extraArgs).'
 const NO_SPACE_HINT = '. To make room, run `lockkeeper defrag`. To raise the quota of a full database, ' +
   'see "The database is full" in docs/runbooks.md'
 
@@ -95,7 +98,7 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
   const { before, after } = result.value
   const changed = SETTING_NAMES.filter(name => before[name] !== after[name])
   const lines = changed.map(name => `${name}: ${before[name] ?? 'default'} -> ${after[name] ?? 'default'}`)
-  if (changed.some(isEtcdSettingName)) lines.push(RESTART_HINT)
+  if (changed.some(isEtcdSettingName)) lines.push(node?.standalone === true ? RESTART_HINT : ATTACHED_HINT)
   process.stdout.write(`${formatOutput(lines, false, text => text.join('\n') || 'No changes are needed.')}\n`)
 
   if (node?.memberDir === undefined) return

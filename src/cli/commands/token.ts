@@ -177,7 +177,7 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
 
   async function runWithStore (location: TokenLocation, cluster?: ClusterAccess): Promise<void> {
     const tokens = openTokenStore(location, systemClock, WARNINGS_ONLY)
-    const hint = cluster === undefined ? '' : '. Check that etcd is running and has quorum'
+    const hint = cluster === undefined ? '' : '. Run `lockkeeper doctor` to diagnose etcd'
     const toError: TokenAccess['toError'] = (operation, { message, cause }) =>
       new CommandError(`cannot ${operation}: ${message}${hint}`, EXIT.failed, { cause })
     try {

@@ -135,7 +135,8 @@ function formatNotFound (cacheDir: string): string {
 
 function formatVersionMismatch (dataVersion: string, { path, version }: EtcdBinary): string {
   const minorVersion = formatMinorVersion(version)
-  const upgradeHint = `  - to upgrade, run \`lockkeeper install member --etcd-version ${minorVersion}\`. ` +
+  const upgradeHint = `  - to upgrade, run \`lockkeeper install member --etcd-version ${minorVersion}\`, ` +
+    'or add that option to `lockkeeper restore`. ' +
     `Without systemd, start once with ${ETCD_BINARY_VARIABLE}=${path}`
   return [
     `the data was written by etcd ${dataVersion}, but the available binary is ${formatVersion(version)} (${path}). ` +

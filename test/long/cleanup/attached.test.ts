@@ -10,9 +10,10 @@ import {
 import type { TestServer } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 
-async function run ({ dataDir }: TestServer, ...args: readonly string[]): Promise<void> {
-  const { code, stderr } = await lockkeeper(...args, `--data-dir=${dataDir}`)
+async function run ({ dataDir }: TestServer, ...args: readonly string[]): Promise<string> {
+  const { code, stdout, stderr } = await lockkeeper(...args, `--data-dir=${dataDir}`)
   if (code !== 0) throw new Error(stderr)
+  return stdout
 }
 
 async function waitForVacancy (server: TestServer): Promise<void> {
@@ -53,7 +54,8 @@ t.test('on k0s, the server on the leader\'s host makes room for a new controller
   const { member: second } = await joinAsK0s(t, k0s, token, 'controller-2')
   const { member: third } = await joinAsK0s(t, k0s, token, 'controller-3')
   await waitForVoters('controller-1', 'controller-2', 'controller-3')
-  await run(server, 'settings', 'set', 'dead-member-timeout=10s')
+  const output = await run(server, 'settings', 'set', 'dead-member-timeout=10s', 'max-request-bytes=2097152')
+  t.match(output, 'spec.storage.etcd.extraArgs', 'an etcd flag does not apply to k0s')
   const ids = new Map((await etcd.list()).map(({ name, id }) => [name, id]))
 
   await etcd.client.maintenance.moveLeader({ targetID: ids.get('controller-2')! })

@@ -1,5 +1,6 @@
 /** Tests how join requests are held, evaluated and drained. */
 import t from 'tap'
+import { failureToWait } from '../../../src/admission/failures.ts'
 import { findLock, requireMemberId, setUp, setUpThreeVoters } from '../../support/admission.ts'
 import { markStarted } from '../../support/fake-cluster.ts'
 import { fakePeerUrl, request, voter } from '../../support/views.ts'
@@ -83,6 +84,10 @@ t.test('reports an authentication failure as EtcdPermissionDenied rather than No
   await cluster.clock.advance(1)
   t.match(call.result, { kind: 'wait', reason: 'EtcdPermissionDenied', detail: /--etcd-username/ })
   t.match(views.outage(), { reason: 'EtcdPermissionDenied' })
+})
+
+t.test('does not report a learner, which rejects reads, as unreachable', async t => {
+  t.match(failureToWait({ kind: 'learner-endpoint', message: 'rpc not supported' }).detail, /still a learner/)
 })
 
 t.test('admits other joiners after prepare hangs or fails', async t => {

@@ -45,7 +45,7 @@ t.test('reports each problem with the expected severity', async t => {
       ['warning'],
       /m4 .*reach.*https:\/\/m4:2380.*firewalls/
     ],
-    'even number of voters': [diagnoseCluster(view([m1, m2]), policy), ['warning'], /no more failures than 1/],
+    'even number of voters': [diagnoseCluster(view([m1, m2]), policy), ['warning'], /2 voters. An even number/],
     'duplicate member names': [
       diagnoseCluster(view([m1, voter('m2', { name: 'm1' }), m3]), policy),
       ['warning'],

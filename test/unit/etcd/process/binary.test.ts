@@ -120,7 +120,7 @@ t.test('a service refuses a binary that was replaced with another minor version'
   const path = await writeFakeEtcd(join(t.testdir(), 'etcd'), '3.6.1')
   const find = async (approved: string, dataVersion?: string) =>
     findEtcd({ env: { LOCKKEEPER_ETCD_BINARY: path, LOCKKEEPER_ETCD_VERSION: approved }, dataVersion })
-  t.match(await find('3.5', '3.5'), { ok: false, message: '--etcd-version 3.6' })
+  t.match(await find('3.5', '3.5'), { ok: false, message: /--etcd-version 3\.6.*lockkeeper restore/ })
   t.match(await find('3.6', '3.5'), { ok: true }, 'the installer has approved the upgrade')
   t.match(await find('3.5'), { ok: true }, 'there is no data to protect')
 })
