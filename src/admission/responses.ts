@@ -2,6 +2,7 @@
 import type { EtcdSettings } from './ports.ts'
 import { retryAfterSeconds } from './rules/estimate.ts'
 import { initialCluster } from './rules/initial-cluster.ts'
+import { listWaiting } from './rules/queue-order.ts'
 import { displayName, findMembershipLock, missingVoters, pendingMembers } from './rules/quorum.ts'
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, JoinRequest, MemberId, Refusal, Wait } from './rules/types.ts'
@@ -152,7 +153,7 @@ export function buildJoinStatus (view: ClusterView | undefined, position: number
     clusterId: view.clusterId,
     pending: findPendingJoin(view),
     // The view may predate the joiner's queue entry.
-    queue: { position, length: Math.max(view.queue.length, position === undefined ? 0 : position + 1) },
+    queue: { position, length: Math.max(listWaiting(view, view.queue).length, (position ?? -1) + 1) },
     missingVoters: missingVoters(view).map(({ id }) => id)
   }
 }

@@ -269,7 +269,7 @@ export const AdmissionStatus = Type.Object({
     replica: Text,
     since: Timestamp,
     estimatedWaitSeconds: Seconds
-  }), { description: 'The waiting joiners, in queue order' }),
+  }), { description: 'The waiting joiners, in admission order. Excludes the join in progress' }),
   replacements: readonlyArray(ReplacementStatus, { description: 'The joiners waiting to replace a dead voter' }),
   cleanups: readonlyArray(CleanupStatus, { description: 'The dead voters, if --dead-member-timeout is set' }),
   pause: nullable(PauseStatus),

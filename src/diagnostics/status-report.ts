@@ -3,6 +3,7 @@ import {
   estimateWaitSeconds, medianJoinMs, remainingStabilizationMs, retryAfterSeconds
 } from '../admission/rules/estimate.ts'
 import type { Policy } from '../admission/rules/policy.ts'
+import { listWaiting } from '../admission/rules/queue-order.ts'
 import {
   displayName, explainPending, findMembershipLock, pendingMembers, quorum, readyVoters, voters
 } from '../admission/rules/quorum.ts'
@@ -72,7 +73,7 @@ export function reportAdmission (view: ClusterView, policy: Policy, protection?:
       memberId: lock.memberId === undefined ? null : hexId(lock.memberId),
       message: (pending && explainPending(view, pending)) ?? null
     },
-    queue: view.queue.map(({ node, peerAddress, replica, since }, position) => ({
+    queue: listWaiting(view, view.queue).map(({ node, peerAddress, replica, since }, position) => ({
       position,
       node,
       peerAddress,

@@ -4,6 +4,7 @@ import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from 'prom
 import { JOIN_STEPS } from '../admission/ports.ts'
 import type { JoinStep } from '../admission/ports.ts'
 import type { ViewSource } from '../admission/responses.ts'
+import { listWaiting } from '../admission/rules/queue-order.ts'
 import { displayName } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { PROTECTION_STATES } from '../api/schemas.ts'
@@ -231,7 +232,7 @@ function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'
   gauge('lockkeeper_failure_tolerance',
     'Number of voters that can fail without loss of quorum; negative if quorum is lost',
     view => reportMembers(view).failureTolerance)
-  gauge('lockkeeper_queue_length', 'Number of waiting joiners', ({ queue }) => queue.length)
+  gauge('lockkeeper_queue_length', 'Number of waiting joiners', view => listWaiting(view, view.queue).length)
   gauge('lockkeeper_join_lock_acquired_timestamp_seconds', 'Time the join lock was acquired, or 0 if it is free',
     ({ lock }) => lock === undefined ? 0 : Date.parse(lock.value.since) / 1_000 || 0)
   gauge('lockkeeper_paused', '1 if admission is paused, otherwise 0', ({ pause }) => pause === undefined ? 0 : 1)

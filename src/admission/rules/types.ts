@@ -259,7 +259,7 @@ export interface ClusterView {
   readonly lock: LockState | undefined
   /** The owner of a member whose join record is not yet written. */
   readonly pendingOwner: JoinerIdentity | undefined
-  /** Oldest first. */
+  /** The stored entries, oldest first. To report the queue, use `listWaiting`. */
   readonly queue: readonly QueueEntry[]
   readonly unreachable: readonly UnreachableJoiner[]
   readonly replacements: readonly WaitingReplacement[]

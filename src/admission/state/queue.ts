@@ -11,6 +11,7 @@ import { createHash } from 'node:crypto'
 import type { AdmissionDeps, EtcdResult, KeyValue, TxnReply } from '../ports.ts'
 import { summarizeFailedJoins } from '../rules/ownership.ts'
 import type { Policy } from '../rules/policy.ts'
+import { createQueueComparator, listWaiting } from '../rules/queue-order.ts'
 import type { ClusterView, JoinRequest, LockValue, QueueEntry } from '../rules/types.ts'
 import { parseLockValue } from './codec.ts'
 import { revokeLease } from './lease.ts'
@@ -41,7 +42,7 @@ export interface Waiter {
   enqueue: (view: ClusterView) => boolean
   /** Deletes the joiner's entry in the background. */
   dequeue: (view: ClusterView) => void
-  /** Returns the joiner's zero-based position, or undefined if it is not queued. */
+  /** Returns the joiner's zero-based position among the waiting joiners, or undefined if it is not one of them. */
   position: (view: ClusterView) => number | undefined
   /** Reports whether another joiner must be admitted first. */
   mustYield: (view: ClusterView) => boolean
@@ -51,10 +52,11 @@ export interface Waiter {
   detach: () => void
 }
 
-interface CachedEntry {
+type QueuedJoiner = Pick<QueueEntry, 'node' | 'peerAddress' | 'tokenId'>
+
+interface CachedEntry extends QueuedJoiner {
   readonly leaseId: string
   readonly createRevision: bigint
-  readonly tokenId: string | undefined
   readonly cachedAtMs: number
   /** When this replica last renewed the lease. */
   renewedAtMs: number
@@ -69,8 +71,8 @@ interface QueueState {
   readonly entries: Map<string, CachedEntry>
   /** The number of open requests per joiner. */
   readonly openRequests: Map<string, number>
-  /** The token ID of each entry that is being written. These count toward the limits, so a burst cannot exceed them. */
-  readonly pendingWrites: Map<string, string | undefined>
+  /** The entries that are being written. These count toward the limits, so a burst cannot exceed them. */
+  readonly pendingWrites: Map<string, QueuedJoiner>
   /** The `readAtMs` of the last view that was merged into `entries`. */
   lastSyncMs: number
   lastWriteFailureMs: number
@@ -107,15 +109,11 @@ function attach (state: QueueState, request: JoinRequest): Waiter {
   /** Returns a predicate that matches the keys of the entries ahead of this joiner. */
   function createAheadFilter (view: ClusterView): (otherKey: string) => boolean {
     syncWithView(state, view)
-    const createRevision = entries.get(key)?.createRevision
-    const { countByToken } = summarizeFailedJoins(view)
-    const failures = countByToken.get(request.token?.id) ?? 0
+    const own = { tokenId: request.token?.id, createRevision: entries.get(key)?.createRevision }
+    const compare = createQueueComparator(view)
     return otherKey => {
       const other = entries.get(otherKey)
-      if (other === undefined || otherKey === key) return false
-      const otherFailures = countByToken.get(other.tokenId) ?? 0
-      if (otherFailures !== failures) return otherFailures < failures
-      return createRevision === undefined || other.createRevision < createRevision
+      return other !== undefined && otherKey !== key && compare(other, own) < 0
     }
   }
 
@@ -128,9 +126,11 @@ function attach (state: QueueState, request: JoinRequest): Waiter {
     enqueue: view => enqueue(state, key, request, view),
     dequeue: view => dequeue(state, key, view),
     position (view) {
-      const keysAhead = listKeysAhead(view)
-      if (entries.has(key)) return keysAhead.length
-      return pendingWrites.has(key) ? entries.size + pendingWrites.size - 1 : undefined
+      syncWithView(state, view)
+      const own = entries.get(key) ?? pendingWrites.get(key)
+      if (own === undefined) return undefined
+      const position = listWaiting(view, [...new Map([...pendingWrites, ...entries]).values()]).indexOf(own)
+      return position === -1 ? undefined : position
     },
     mustYield (view) {
       // A joiner whose last join failed yields to every entry ahead. If it retried immediately after each eviction, it
@@ -165,9 +165,8 @@ function syncWithView (state: QueueState, { queue, readAtMs, stale }: ClusterVie
     // An entry that was written after the read started may be missing from the view even though it exists.
     if (cachedAtMs < readAtMs && !leaseIds.has(leaseId)) entries.delete(key)
   }
-  for (const { key, leaseId, createRevision, tokenId } of queue) {
-    if (entries.has(key)) continue
-    entries.set(key, { leaseId, createRevision, tokenId, cachedAtMs: readAtMs, renewedAtMs: -Infinity })
+  for (const entry of queue) {
+    if (!entries.has(entry.key)) entries.set(entry.key, { ...entry, cachedAtMs: readAtMs, renewedAtMs: -Infinity })
   }
 }
 
@@ -196,7 +195,7 @@ function dequeue (state: QueueState, key: string, view: ClusterView): void {
 
 /** Reports whether the queue is full for a token. One token may occupy at most half of the queue. */
 function isFull ({ policy, entries, pendingWrites }: QueueState, tokenId: string | undefined): boolean {
-  const tokenIds = [...[...entries.values()].map(entry => entry.tokenId), ...pendingWrites.values()]
+  const tokenIds = [...entries.values(), ...pendingWrites.values()].map(entry => entry.tokenId)
   if (tokenIds.length >= policy.maxQueueLength) return true
   return tokenId !== undefined && tokenIds.filter(id => id === tokenId).length >= policy.maxQueueLength / 2
 }
@@ -210,8 +209,8 @@ async function renewEntry ({ deps, entries }: QueueState, key: string, entry: Ca
 async function createEntry (state: QueueState, key: string, request: JoinRequest): Promise<void> {
   const { deps, policy, entries, pendingWrites } = state
   const { clock, store } = deps
-  const tokenId = request.token?.id
-  pendingWrites.set(key, tokenId)
+  const joiner = { node: request.node, peerAddress: request.peerAddress, tokenId: request.token?.id }
+  pendingWrites.set(key, joiner)
   const renewedAtMs = clock.now()
   const granted = await store.leaseGrant(policy.queueTtlMs, { timeoutMs: CALL_TIMEOUT_MS })
   const written = granted.ok ? await putIfAbsent(state, key, request, granted.value) : granted
@@ -220,7 +219,7 @@ async function createEntry (state: QueueState, key: string, request: JoinRequest
   pendingWrites.delete(key)
   if (granted.ok && written.ok && written.value.succeeded && !wasDequeued) {
     const createRevision = written.value.revision
-    entries.set(key, { leaseId: granted.value, createRevision, tokenId, cachedAtMs: clock.now(), renewedAtMs })
+    entries.set(key, { ...joiner, leaseId: granted.value, createRevision, cachedAtMs: clock.now(), renewedAtMs })
     return
   }
 
@@ -230,7 +229,7 @@ async function createEntry (state: QueueState, key: string, request: JoinRequest
   if (existing !== undefined) {
     // The joiner is already queued, typically through another replica, and retains that position.
     const { leaseId, createRevision } = existing
-    entries.set(key, { leaseId, createRevision, tokenId, cachedAtMs: clock.now(), renewedAtMs })
+    entries.set(key, { ...joiner, leaseId, createRevision, cachedAtMs: clock.now(), renewedAtMs })
   } else if (!wasDequeued) {
     state.lastWriteFailureMs = clock.now()
   }

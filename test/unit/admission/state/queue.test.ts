@@ -1,10 +1,15 @@
 /** Tests queue order and limits through the gatekeeper. */
 import t from 'tap'
+import { fail } from '../../../../src/admission/ports.ts'
+import { listWaiting } from '../../../../src/admission/rules/queue-order.ts'
 import type { JoinRequest, WaitReason } from '../../../../src/admission/rules/types.ts'
 import { QUEUE_PREFIX } from '../../../../src/admission/state/queue.ts'
+import { reportAdmission } from '../../../../src/diagnostics/status-report.ts'
 import { listKeys, requireMemberId, setUp, setUpThreeVoters } from '../../../support/admission.ts'
 import { markStarted } from '../../../support/fake-cluster.ts'
-import { fakePeerUrl, policy, request, voter } from '../../../support/views.ts'
+import {
+  dead, fakePeerUrl, lockHeldFor, policy, records, request, unstarted, view, voter
+} from '../../../support/views.ts'
 
 t.test('admits joiners in arrival order', async t => {
   const { cluster, join } = await setUp(t)
@@ -77,6 +82,60 @@ t.test('moves a joiner to the back of the queue if an earlier join with its toke
   markStarted(cluster, requireMemberId(other), 'c')
   await cluster.clock.advance(5_000)
   t.match(sameToken.result, { kind: 'member' })
+})
+
+t.test('reports a deprioritized joiner at the position at which it will be admitted', async t => {
+  const { cluster, views, join } = await setUp(t)
+  const withToken = (node: string, id: string): JoinRequest =>
+    request(node, { token: { id, node: undefined, uses: undefined } })
+  join(withToken('a', 'bad'))
+  await cluster.clock.advance(policy.startTimeoutMs + 10_000)
+  join('x')
+  await cluster.clock.advance(100)
+  const positions = []
+  for (const joiner of [withToken('b', 'bad'), withToken('c', 'good'), withToken('b', 'bad')]) {
+    const call = join(joiner, { holdMs: 0 })
+    await cluster.clock.advance(200)
+    positions.push(call.result?.kind === 'wait' && call.result.joinStatus.queue.position)
+  }
+  t.same(positions, [0, 0, 1])
+  t.same(reportAdmission(views.latest()!, policy).queue.map(({ node }) => node), ['c', 'b'])
+})
+
+t.test('reports a joiner as either joining or queued while etcd rejects its member', async t => {
+  const { cluster, views, join } = await setUp(t)
+  const first = join('a')
+  await cluster.clock.advance(10)
+  const held = join('b', { holdMs: 4_000 })
+  await cluster.clock.advance(200)
+  cluster.addLearner = async () => fail('unhealthy', 'etcdserver: unhealthy cluster')
+  markStarted(cluster, requireMemberId(first), 'a')
+  await cluster.clock.advance(2_000)
+  const behind = join('c', { holdMs: 0 })
+  await cluster.clock.advance(200)
+  t.equal(listKeys(cluster, QUEUE_PREFIX).length, 2, 'the lock holder keeps its entry')
+  t.match(behind.result, { joinStatus: { pending: { node: 'b' }, queue: { position: 0, length: 1 } } })
+  const { lock, queue } = reportAdmission(views.latest()!, policy)
+  t.same([lock?.node, queue.map(({ node, position }) => [node, position])], ['b', [['c', 0]]])
+  await cluster.clock.advance(2_000)
+  t.hasStrict(held.result, {
+    reason: 'Stabilizing',
+    joinStatus: { pending: undefined, queue: { position: 0, length: 2 } }
+  }, 'after releasing the lock, the joiner is first in the queue again')
+})
+
+t.test('omits exactly the entries of joiners that are joining or have joined', async t => {
+  const entry = (node: string, host = node) => ({ node, peerAddress: `https://${host.toUpperCase()}.example:2380` })
+  const cluster = view([voter('m1'), dead(voter('m2')), unstarted('new')], {
+    lock: lockHeldFor('locked'),
+    records: records({ new: {} })
+  })
+  t.same(listWaiting(cluster, [entry('m1'), entry('new'), entry('locked')]), [])
+  const waiting = [entry('m2'), entry('new', 'x'), entry('x', 'new'), entry('locked', 'x'), entry('x', 'locked')]
+  t.same(listWaiting(cluster, waiting), waiting)
+  const unwritten = entry('a')
+  const [older, newer] = [{ ...entry('b'), createRevision: 9n }, { ...entry('c'), createRevision: 10n }]
+  t.same(listWaiting(view([voter('m1')]), [unwritten, newer, older]), [older, newer, unwritten])
 })
 
 t.test('does not wait for the idle poll to pick up an entry that was written during a refresh', async t => {
