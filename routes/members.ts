@@ -53,7 +53,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, removeMe
     const blocker = await removeMember(member.id, `requested with token ${token.id}`, timeoutMs)
     if (blocker?.kind === 'refuse') throw new Problem(blocker.reason, blocker.detail)
     if (blocker?.kind === 'wait') {
-      const delaySeconds = retryAfterSeconds(blocker.reason, views.latest(), 0)
+      const delaySeconds = retryAfterSeconds(blocker.reason, views.latest(), 0, Date.now())
       throw new Problem(blocker.reason, blocker.detail, { retryAfterSeconds: delaySeconds })
     }
     return reply.status(204).send()

@@ -28,10 +28,11 @@ export async function dryRun (context: AdmissionContext, unresolved: JoinRequest
   ])
   const verdict = reachability === undefined || reachability.kind === 'passed' ? ruleVerdict : reachability
   const reachableMembers = view?.members.filter(({ peer }) => peer !== 'unreachable') ?? []
+  const nowMs = Date.parse(deps.clock.date())
   return {
     verdict,
     isAuthoritative: view?.stale === false,
-    retryAfterSeconds: verdict.kind === 'wait' ? retryAfterSeconds(verdict.reason, view, undefined) : 0,
+    retryAfterSeconds: verdict.kind === 'wait' ? retryAfterSeconds(verdict.reason, view, undefined, nowMs) : 0,
     joinStatus: buildJoinStatus(view, undefined),
     peerUrls: reachableMembers.map(({ peerUrls }) => peerUrls),
     etcd: {

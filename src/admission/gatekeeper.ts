@@ -143,7 +143,8 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Hold
   const outcome = result === 'timeout' ? explainTimeout(state, joiner.request, views.latest()) : result
   const view = omitReleasedLock(views.latest(), request, outcome)
   const position = view === undefined ? undefined : waiter.position(view)
-  return buildJoinResult(outcome, request, { view, position, isDraining: state.isDraining })
+  const nowMs = Date.parse(clock.date())
+  return buildJoinResult(outcome, request, { view, position, isDraining: state.isDraining, policy, nowMs })
 }
 
 /** A failed admission has just released the join lock, but the cached view still shows the joiner as its holder. */

@@ -1,7 +1,8 @@
 /** The interface between admission and the HTTP routes, and the functions that build its results. */
 import type { EtcdSettings } from './ports.ts'
-import { retryAfterSeconds } from './rules/estimate.ts'
+import { estimateWaitSeconds, retryAfterSeconds } from './rules/estimate.ts'
 import { initialCluster } from './rules/initial-cluster.ts'
+import type { Policy } from './rules/policy.ts'
 import { listWaiting } from './rules/queue-order.ts'
 import { displayName, findMembershipLock, missingVoters, pendingMembers } from './rules/quorum.ts'
 import { mustWait } from './rules/types.ts'
@@ -63,8 +64,12 @@ export interface JoinStatus {
   readonly clusterId: string | undefined
   /** The join in progress, if any. */
   readonly pending: PendingJoin | undefined
-  /** `position` is zero-based, and undefined if the joiner is not queued. */
-  readonly queue: { readonly position: number | undefined, readonly length: number }
+  readonly queue: {
+    /** Zero-based, and undefined if the joiner is not queued. */
+    readonly position: number | undefined
+    readonly length: number
+    readonly estimatedWaitSeconds?: number | undefined
+  }
   readonly missingVoters: readonly MemberId[]
 }
 
@@ -115,6 +120,9 @@ interface ResponseContext {
   /** The joiner's position in the queue. */
   readonly position: number | undefined
   readonly isDraining: boolean
+  readonly policy: Policy
+  /** The wall-clock time. */
+  readonly nowMs: number
 }
 
 /** Returns the wait to report when no view is available. */
@@ -124,14 +132,19 @@ export function describeOutage (views: ViewSource): Wait {
 
 /** Completes an outcome with the initial cluster for a member, or with the join status for a wait or a refusal. */
 export function buildJoinResult (
-  outcome: Outcome, { node, peerAddress }: JoinRequest, { view, position, isDraining }: ResponseContext
+  outcome: Outcome, { node, peerAddress }: JoinRequest, { view, position, isDraining, policy, nowMs }: ResponseContext
 ): JoinResult {
   if (outcome.kind === 'refuse') return { ...outcome, joinStatus: buildJoinStatus(view, position) }
   if (outcome.kind === 'wait') {
+    const status = buildJoinStatus(view, position)
+    const isQueued = view !== undefined && position !== undefined
+    const estimatedWaitSeconds = isQueued ? estimateWaitSeconds(view, policy, position, nowMs) : undefined
     return {
       ...outcome,
-      retryAfterSeconds: isDraining ? DRAINING_RETRY_AFTER_SECONDS : retryAfterSeconds(outcome.reason, view, position),
-      joinStatus: buildJoinStatus(view, position)
+      retryAfterSeconds: isDraining
+        ? DRAINING_RETRY_AFTER_SECONDS
+        : retryAfterSeconds(outcome.reason, view, position, nowMs),
+      joinStatus: { ...status, queue: { ...status.queue, estimatedWaitSeconds } }
     }
   }
   const { id, view: { members, clusterId } } = outcome

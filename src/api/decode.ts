@@ -23,8 +23,12 @@ export type CertificateBody = Lenient<CertificateResponse>
 /** Decodes the fields that explain an error, or the `wait` verdict of a dry run. */
 export function decodeProblem (json: unknown): ProblemBody {
   const { reason, detail, title, queue }: Unchecked<ProblemDetails> = asObject(json)
-  const { position }: Unchecked<NonNullable<ProblemDetails['queue']>> = asObject(queue)
-  return { reason: asString(reason), detail: asString(detail ?? title), queue: { position: asNumber(position) } }
+  const { position, estimatedWaitSeconds }: Unchecked<NonNullable<ProblemDetails['queue']>> = asObject(queue)
+  return {
+    reason: asString(reason),
+    detail: asString(detail ?? title),
+    queue: { position: asNumber(position), estimatedWaitSeconds: asNumber(estimatedWaitSeconds) }
+  }
 }
 
 /** Decodes the response to a join request. */

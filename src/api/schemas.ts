@@ -85,9 +85,15 @@ export const JoinResponse = Type.Object({
 }, { description: 'The membership granted to the joiner' })
 export type JoinResponse = Static<typeof JoinResponse>
 
+const EstimatedWait = Type.Integer({
+  description: 'The expected time until admission, in seconds. Unknown if admission is blocked, if the current join ' +
+    'is overdue, or if the cluster will be full first. To schedule a retry, use Retry-After instead'
+})
+
 const QueuePosition = Type.Object({
   position: optional(Type.Integer({ minimum: 0, description: 'Zero-based. Absent if the joiner is not queued' })),
-  length: Unsigned
+  length: Unsigned,
+  estimatedWaitSeconds: optional(EstimatedWait)
 })
 
 /** The admission state reported to a joiner, in both dry runs and error responses. */
@@ -268,7 +274,7 @@ export const AdmissionStatus = Type.Object({
     peerAddress: Text,
     replica: Text,
     since: Timestamp,
-    estimatedWaitSeconds: Seconds
+    estimatedWaitSeconds: nullable(EstimatedWait)
   }), { description: 'The waiting joiners, in admission order. Excludes the join in progress' }),
   replacements: readonlyArray(ReplacementStatus, { description: 'The joiners waiting to replace a dead voter' }),
   cleanups: readonlyArray(CleanupStatus, { description: 'The dead voters, if --dead-member-timeout is set' }),
@@ -298,7 +304,7 @@ export const AdmissionStatus = Type.Object({
     queueTtlMs: Type.Number()
   }, { description: "This server's admission policy" }),
   estimate: Type.Object({
-    medianJoinSeconds: Seconds,
+    medianJoinSeconds: Type.Number({ description: 'The typical time from admission to promotion, in seconds' }),
     stabilizationSeconds: Seconds,
     retryAfter: Type.Number({ description: 'The Retry-After that a new joiner would receive, in seconds' })
   }),

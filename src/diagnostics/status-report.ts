@@ -1,6 +1,6 @@
 /** Converts a cluster view into the status reports shared by the API, the CLI and the status page. */
 import {
-  estimateWaitSeconds, medianJoinMs, remainingStabilizationMs, retryAfterSeconds
+  estimateWaitSeconds, medianPhasesMs, remainingStabilizationMs, retryAfterSeconds
 } from '../admission/rules/estimate.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import { listWaiting } from '../admission/rules/queue-order.ts'
@@ -9,7 +9,7 @@ import {
 } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
-import type { ClusterView, MemberId, ObservedMember } from '../admission/rules/types.ts'
+import type { ClusterView, LockValue, MemberId, ObservedMember } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, ProtectionStatus } from '../api/schemas.ts'
 import { reportCleanups } from './cleanup.ts'
@@ -62,8 +62,11 @@ export function formatFailureTolerance (status: MembershipStatus): string {
 /** Returns the join in progress, the queue, and any condition that blocks new joiners. */
 export function reportAdmission (view: ClusterView, policy: Policy, protection?: ProtectionStatus): AdmissionStatus {
   const lock = findMembershipLock(view)
-  const pending = pendingMembers(view).find(({ id }) => lock?.memberId === undefined || id === lock.memberId)
   const blocker = admissionBlocker(view, policy)
+  const queue = listWaiting(view, view.queue)
+  const nowMs = Date.now()
+  const { start, catchUp } = medianPhasesMs(view)
+  const stabilizationMs = remainingStabilizationMs(view, nowMs)
   return {
     lock: lock === undefined ? null : {
       node: lock.node,
@@ -71,15 +74,15 @@ export function reportAdmission (view: ClusterView, policy: Policy, protection?:
       replica: lock.replica,
       since: lock.since,
       memberId: lock.memberId === undefined ? null : hexId(lock.memberId),
-      message: (pending && explainPending(view, pending)) ?? null
+      message: explainJoin(view, lock, stabilizationMs) ?? null
     },
-    queue: listWaiting(view, view.queue).map(({ node, peerAddress, replica, since }, position) => ({
+    queue: queue.map(({ node, peerAddress, replica, since }, position) => ({
       position,
       node,
       peerAddress,
       replica,
       since,
-      estimatedWaitSeconds: estimateWaitSeconds(view, position)
+      estimatedWaitSeconds: estimateWaitSeconds(view, policy, position, nowMs) ?? null
     })),
     replacements: reportReplacements(view),
     cleanups: reportCleanups(view, policy),
@@ -93,15 +96,21 @@ export function reportAdmission (view: ClusterView, policy: Policy, protection?:
     protection,
     policy,
     estimate: {
-      medianJoinSeconds: medianJoinMs(view) / 1_000,
-      stabilizationSeconds: remainingStabilizationMs(view) / 1_000,
-      retryAfter: blocker?.kind === 'wait'
-        ? retryAfterSeconds(blocker.reason, view, undefined)
-        : estimateWaitSeconds(view, undefined)
+      medianJoinSeconds: (start + catchUp) / 1_000,
+      stabilizationSeconds: stabilizationMs / 1_000,
+      retryAfter: retryAfterSeconds(blocker?.kind === 'wait' ? blocker.reason : 'Queued', view, queue.length, nowMs)
     },
     replicas: view.replicas.map(({ id, address, version, caFingerprint }) => ({ id, address, version, caFingerprint })),
     stale: view.stale
   }
+}
+
+/** Explains what the join in progress is waiting for, if that is known. */
+function explainJoin (view: ClusterView, { memberId }: LockValue, stabilizationMs: number): string | undefined {
+  const pending = pendingMembers(view).find(({ id }) => memberId === undefined || id === memberId)
+  if (pending !== undefined) return explainPending(view, pending)
+  const isStabilizing = memberId === undefined && stabilizationMs > 0
+  return isStabilizing ? 'etcd accepts a new member once its voters have been connected for 5 s' : undefined
 }
 
 /** Returns the join records, newest first, without their secret hashes. */

@@ -10,7 +10,7 @@ export interface WaitingEvent {
   readonly detail: string
   /** The zero-based position in the queue. */
   readonly position?: number | undefined
-  /** The server's estimate. Undefined if the wait will not end without intervention. */
+  /** The server's estimate of the time until admission, if it has one. */
   readonly estimatedWaitMs?: number | undefined
 }
 

@@ -12,8 +12,6 @@ const LONG_POLL_SECONDS = 25
 const INITIAL_BACKOFF_MS = 1_000
 const MAX_BACKOFF_MS = 5_000
 const RETRYABLE_CLIENT_ERRORS = [408, 425, 429]
-/** These waits end without intervention, so their Retry-After is a meaningful estimate. */
-const SELF_CLEARING_REASONS = ['JoinInProgress', 'Queued', 'Stabilizing']
 
 export interface PollOptions {
   /** The deadline on the `performance.now()` clock. */
@@ -116,7 +114,7 @@ function toWaitingEvent (response: ApiResponse): WaitingEvent {
     reason,
     detail: describeResponse(response),
     position: queue?.position,
-    estimatedWaitMs: SELF_CLEARING_REASONS.includes(reason) ? response.retryAfterMs : undefined
+    estimatedWaitMs: queue?.estimatedWaitSeconds === undefined ? undefined : queue.estimatedWaitSeconds * 1_000
   }
 }
 

@@ -1,53 +1,155 @@
-/** Estimates wait times for Retry-After. Estimates are hints and never affect admission decisions. */
-import { pendingMembers, voters } from './quorum.ts'
+/**
+ * Predicts when each waiting joiner will be admitted. See "Wait estimates" in docs/protocol.md.
+ *
+ * Predictions never affect admission decisions, so they may rely on the wall-clock timestamps in the join records.
+ * `nowMs` is always wall-clock time. All other times are in milliseconds from now, and are negative if they are past.
+ */
+import type { Policy } from './policy.ts'
+import { clusterRequiresAllVoters, findMembershipLock, pendingMembers, quorum, readyVoters, voters } from './quorum.ts'
 import { REASONS } from './reasons.ts'
-import type { ClusterView, WaitReason } from './types.ts'
+import { isStarted } from './types.ts'
+import type { ClusterView, ObservedMember, WaitReason } from './types.ts'
+import { admissionBlocker } from './verdict.ts'
 
-/** etcd adds a member only after its voters have been connected for this long (HealthInterval, etcd 3.4 to 3.7). */
+/** etcd counts a voter as connected only after this long (HealthInterval, etcd 3.4 to 3.7). */
 const STABILIZATION_MS = 5_000
-/** Assumed until a join has been measured: the stabilization period, plus a second to start and catch up. */
-const DEFAULT_JOIN_MS = 6_000
 const MEDIAN_SAMPLE_SIZE = 9
-const MIN_WAIT_SECONDS = 1
-const MAX_WAIT_SECONDS = 60
+/** Once a phase has exceeded its median by this much, earlier joins no longer predict when it will end. */
+const OVERDUE_MS = 10_000
+const MIN_RETRY_AFTER_SECONDS = 1
+/** Bounds the delay if a turn comes sooner than seemed possible, because the joiners ahead have given up. */
+const MAX_RETRY_AFTER_SECONDS = 5
 
-/** Returns the median time from admission to promotion over the most recent joins. */
-export function medianJoinMs (view: ClusterView): number {
-  const durationsMs = [...view.records.values()].flatMap(record => record.durationMs ?? []).slice(-MEDIAN_SAMPLE_SIZE)
-  durationsMs.sort((a, b) => a - b)
-  return durationsMs[Math.floor(durationsMs.length / 2)] ?? DEFAULT_JOIN_MS
+/** The phases of a join: `start` lasts until the new etcd connects to its peers, and `catchUp` until its promotion. */
+type JoinPhases = Readonly<Record<'start' | 'catchUp', number>>
+/** Assumed until a join has been measured. */
+const DEFAULT_PHASES_MS: JoinPhases = { start: 1_000, catchUp: 200 }
+
+/** Returns the time that remains in a phase, or Infinity if it is unknown. */
+type Forecast = (phase: keyof JoinPhases, elapsedMs: number) => number
+const BEST_CASE: Forecast = () => 0
+
+/** Returns the median duration of each phase over the most recent joins. */
+export function medianPhasesMs (view: ClusterView): JoinPhases {
+  // `durationMs` includes the wait for etcd to accept the member, but it shows that one clock wrote all timestamps.
+  const joins = [...view.records.values()].filter(({ durationMs }) => durationMs !== undefined)
+    .slice(-MEDIAN_SAMPLE_SIZE)
+  return {
+    start: median(joins.map(({ addedAt, startedAt }) => parseTime(startedAt) - parseTime(addedAt))) ??
+      DEFAULT_PHASES_MS.start,
+    catchUp: median(joins.map(({ startedAt, promotedAt }) => parseTime(promotedAt) - parseTime(startedAt))) ??
+      DEFAULT_PHASES_MS.catchUp
+  }
 }
 
-/** Estimates the time until the voters have been connected long enough for etcd to accept a new member. */
-export function remainingStabilizationMs (view: ClusterView): number {
-  const uptimesMs = voters(view).map(voter => voter.readyForMs)
-  return uptimesMs.length < 2 ? 0 : Math.max(0, STABILIZATION_MS - Math.min(...uptimesMs))
-}
-
-/** Returns the Retry-After value for a wait reason. See {@link estimateWaitSeconds} for `position`. */
-export function retryAfterSeconds (
-  reason: WaitReason,
-  view: ClusterView | undefined,
-  position: number | undefined
-): number {
-  const { retryAfter } = REASONS[reason]
-  if (retryAfter !== 'estimate') return retryAfter
-  return view === undefined ? REASONS.EtcdUnreachable.retryAfter : estimateWaitSeconds(view, position)
+/** Returns the time until etcd would accept a member with the current voters. 0 if too few of them are ready. */
+export function remainingStabilizationMs (view: ClusterView, nowMs: number): number {
+  const acceptsAtMs = acceptsMemberAtMs(view, voters(view).length, listConnectionTimesMs(view, nowMs))
+  return acceptsAtMs === Infinity ? 0 : Math.max(0, acceptsAtMs)
 }
 
 /**
- * Estimates the time until a joiner is admitted: one median join for each joiner ahead of it, plus the remainder of the
- * current join, and no less than the remaining stabilization period.
+ * Estimates the time until a joiner is admitted, assuming that the joins ahead of it take as long as recent ones.
  *
- * @param position the zero-based queue position, or undefined if the joiner is not queued
- * @returns whole seconds, from 1 to 60
+ * @param position the joiner's zero-based position among the waiting joiners
+ * @returns whole seconds, at least 1. Undefined if admission is blocked, if the current join is overdue, or if the
+ *   cluster will be full before the joiner's turn.
  */
-export function estimateWaitSeconds (view: ClusterView, position: number | undefined): number {
-  const medianMs = medianJoinMs(view)
-  const [pending] = pendingMembers(view)
-  const isJoinInProgress = pending !== undefined || view.lock !== undefined
-  // Math.abs makes the estimate grow once the join is overdue. A joiner that never starts holds the lock for minutes.
-  const currentJoinMs = isJoinInProgress ? Math.abs(medianMs - (pending?.observedForMs ?? 0)) : 0
-  const waitMs = Math.max((position ?? view.queue.length) * medianMs + currentJoinMs, remainingStabilizationMs(view))
-  return Math.min(MAX_WAIT_SECONDS, Math.max(MIN_WAIT_SECONDS, Math.ceil(waitMs / 1000)))
+export function estimateWaitSeconds (
+  view: ClusterView, policy: Policy, position: number, nowMs: number
+): number | undefined {
+  const blocker = admissionBlocker(view, policy)
+  if (blocker !== undefined && blocker.reason !== 'JoinInProgress') return undefined
+  if (view.members.length + countAdditionsAhead(view, position) >= policy.maxMembers) return undefined
+  const phasesMs = medianPhasesMs(view)
+  const typicalCase: Forecast = (phase, elapsedMs) =>
+    elapsedMs > phasesMs[phase] + OVERDUE_MS ? Infinity : Math.max(0, phasesMs[phase] - elapsedMs)
+  const turnMs = predictTurnMs(view, position, typicalCase, nowMs)
+  return turnMs === Infinity ? undefined : Math.max(1, Math.round(turnMs / 1_000))
+}
+
+/**
+ * Returns the Retry-After value for a wait reason. For a wait in the queue, this is the earliest possible turn, not the
+ * estimate: retrying early costs one request, whereas retrying late stalls the queue or forfeits the turn.
+ *
+ * @param position as for {@link estimateWaitSeconds}. A joiner without one is treated as first.
+ */
+export function retryAfterSeconds (
+  reason: WaitReason, view: ClusterView | undefined, position: number | undefined, nowMs: number
+): number {
+  const { retryAfter } = REASONS[reason]
+  if (retryAfter !== 'estimate') return retryAfter
+  if (view === undefined) return REASONS.EtcdUnreachable.retryAfter
+  const seconds = Math.floor(predictTurnMs(view, position ?? 0, BEST_CASE, nowMs) / 1_000)
+  return Math.min(MAX_RETRY_AFTER_SECONDS, Math.max(MIN_RETRY_AFTER_SECONDS, seconds))
+}
+
+/** Plays through the current join and those ahead of `position`. Returns Infinity if the turn cannot be predicted. */
+function predictTurnMs (view: ClusterView, position: number, forecast: Forecast, nowMs: number): number {
+  const connectedAtMs = listConnectionTimesMs(view, nowMs)
+  let voterCount = voters(view).length
+  let promotedAtMs = 0
+  const addVoter = (connectsAtMs: number): void => {
+    voterCount++
+    connectedAtMs.push(connectsAtMs)
+    promotedAtMs = Math.max(0, connectsAtMs) + forecast('catchUp', Math.max(0, -connectsAtMs))
+  }
+  const nextTurnMs = (): number => Math.max(promotedAtMs, acceptsMemberAtMs(view, voterCount, connectedAtMs))
+
+  for (const member of pendingMembers(view).filter(({ isLearner }) => isLearner)) {
+    // The probes of an unstarted member are ignored. They would reveal whether anything listens at its peer URL.
+    addVoter(isStarted(member)
+      ? -connectedForMs(view, member, nowMs)
+      : forecast('start', ageMs(view.records.get(member.id)?.addedAt, member.observedForMs, nowMs)))
+  }
+  for (let ahead = countAdditionsAhead(view, position); ahead > 0; ahead--) {
+    addVoter(nextTurnMs() + forecast('start', 0))
+  }
+  return nextTurnMs()
+}
+
+/** Counts the joiners ahead in the queue, plus the lock holder if its member has yet to be added. */
+function countAdditionsAhead (view: ClusterView, position: number): number {
+  const lock = findMembershipLock(view)
+  const isAdding = lock !== undefined && lock.memberId === undefined && pendingMembers(view).length === 0
+  return isAdding ? position + 1 : position
+}
+
+/**
+ * Returns when etcd will accept another member, or Infinity if too few voters are connected. Before 3.5.30 and 3.6.11,
+ * all voters must be connected. Later versions need a quorum of the enlarged cluster, so from four voters on, the
+ * newest does not count. The member that handles the call counts itself, and is assumed to be the oldest.
+ */
+function acceptsMemberAtMs (view: ClusterView, voterCount: number, connectedAtMs: readonly number[]): number {
+  if (voterCount === 1) return 0
+  const requiredCount = clusterRequiresAllVoters(view) ? voterCount : quorum(voterCount + 1)
+  return (connectedAtMs.toSorted((a, b) => a - b)[requiredCount - 1] ?? Infinity) + STABILIZATION_MS
+}
+
+/** A voter without a join record predates Lockkeeper, so it counts as long connected. */
+function listConnectionTimesMs (view: ClusterView, nowMs: number): number[] {
+  return readyVoters(view).map(voter => view.records.has(voter.id) ? -connectedForMs(view, voter, nowMs) : -Infinity)
+}
+
+function connectedForMs (view: ClusterView, member: ObservedMember, nowMs: number): number {
+  return ageMs(view.records.get(member.id)?.startedAt, member.readyForMs, nowMs)
+}
+
+/**
+ * Returns the age of an event, which is at least `observedMs`. Neither source is enough alone: the timestamp may come
+ * from a clock that is ahead, and a command or a restarted server has only just begun to observe.
+ */
+function ageMs (timestamp: string | undefined, observedMs: number, nowMs: number): number {
+  return Math.max(observedMs, nowMs - parseTime(timestamp) || 0)
+}
+
+/** Returns NaN if the timestamp is missing or malformed. */
+function parseTime (timestamp: string | undefined): number {
+  return timestamp === undefined ? NaN : Date.parse(timestamp)
+}
+
+/** Ignores the durations that a malformed record or a clock adjustment produces. */
+function median (durationsMs: readonly number[]): number | undefined {
+  const sorted = durationsMs.filter(durationMs => durationMs >= 0).sort((a, b) => a - b)
+  return sorted[Math.floor(sorted.length / 2)]
 }

@@ -186,7 +186,7 @@ function renderQueue (queue: AdmissionStatus['queue']): string {
   if (queue.length === 0) return html`<p class="empty">The queue is empty.</p>`
   return html`<ol class="queue">!${queue.map(({ node, since, estimatedWaitSeconds }) => {
     const elapsed = since === '' ? '' : html`queued for !${renderElapsed(since)}, `
-    const remaining = `about ${estimatedWaitSeconds} s remaining`
+    const remaining = estimatedWaitSeconds === null ? 'no estimate' : `about ${estimatedWaitSeconds} s remaining`
     return html`<li><span>${node}</span> <span class="details">!${elapsed}${remaining}</span></li>`
   })}</ol>`
 }

@@ -33,8 +33,8 @@ t.test('returns the pending join, queue position and retry delay when the hold e
   t.match(immediate.result, {
     kind: 'wait',
     reason: 'JoinInProgress',
-    retryAfterSeconds: Number,
-    joinStatus: { pending: { node: 'a' }, queue: { position: 1, length: 2 } }
+    retryAfterSeconds: 5,
+    joinStatus: { pending: { node: 'a' }, queue: { position: 1, length: 2, estimatedWaitSeconds: 12 } }
   })
   await cluster.clock.advance(7_990)
   t.equal(held.result, undefined)

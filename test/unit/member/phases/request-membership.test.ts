@@ -45,7 +45,7 @@ t.test('retries after a transient error or an invalid grant', async t => {
 })
 
 t.test('reports the reason, queue position and estimate while waiting', async t => {
-  const queued: StubResponse = [503, { reason: 'Queued', queue: { position: 2 } }, { 'retry-after': '7' }]
+  const queued: StubResponse = [503, { reason: 'Queued', queue: { position: 2, estimatedWaitSeconds: 7 } }, RETRY_NOW]
   const { token } = await startStubServer(t, [queued, [502, 'Bad Gateway', RETRY_NOW], [200, GRANT]])
   const events: JoinEvent[] = []
   await requestGrant(token, { onEvent: event => { events.push(event) } })
