@@ -5,13 +5,14 @@ import {
 import type { Policy } from '../admission/rules/policy.ts'
 import { listWaiting } from '../admission/rules/queue-order.ts'
 import {
-  displayName, explainPending, findMembershipLock, pendingMembers, quorum, readyVoters, voters
+  displayName, explainPending, findMembershipLock, LOADING, pendingMembers, quorum, readyVoters, voters
 } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
 import type { ClusterView, LockValue, MemberId, ObservedMember } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, ProtectionStatus } from '../api/schemas.ts'
+import { formatSize } from '../lib/size.ts'
 import { reportCleanups } from './cleanup.ts'
 import { collectFindings } from './findings.ts'
 import { diagnoseProtection } from './protection.ts'
@@ -108,7 +109,12 @@ export function reportAdmission (view: ClusterView, policy: Policy, protection?:
 /** Explains what the join in progress is waiting for, if that is known. */
 function explainJoin (view: ClusterView, { memberId }: LockValue, stabilizationMs: number): string | undefined {
   const pending = pendingMembers(view).find(({ id }) => memberId === undefined || id === memberId)
-  if (pending !== undefined) return explainPending(view, pending)
+  if (pending !== undefined) {
+    const message = explainPending(view, pending)
+    // Only the joiner's host can see how much of a snapshot has arrived, so the server reports just the total.
+    const totalBytes = view.members.find(({ id }) => id === view.leader)?.status?.dbSizeBytes
+    return message === LOADING && totalBytes !== undefined ? `${message} (about ${formatSize(totalBytes)})` : message
+  }
   const isStabilizing = memberId === undefined && stabilizationMs > 0
   return isStabilizing ? 'etcd accepts a new member once its voters have been connected for 5 s' : undefined
 }

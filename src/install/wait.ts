@@ -8,7 +8,7 @@ import { findFailureMessage, readJournal, readServiceState } from './systemd.ts'
 import type { ServiceStatus } from './systemd.ts'
 
 const POLL_INTERVAL_MS = 500
-/** Shorter waits are normal, and are not reported. */
+/** Shorter waits are normal, and are not reported. Also the minimum time between reports. */
 const QUIET_PERIOD_MS = 2_000
 /** A service must stay healthy for this long, so that a crash right after startup does not count as success. */
 const MIN_READY_MS = 2_000
@@ -23,7 +23,7 @@ export type Check = () => Promise<Result>
 export async function waitUntil<Value extends object> (
   check: () => Promise<Result<Value>>, { signal, onEvent }: InstallContext
 ): Promise<Value> {
-  const startedAtMs = performance.now()
+  let quietSinceMs = performance.now()
   let reported = ''
   for (;;) {
     const result = await check()
@@ -33,7 +33,8 @@ export async function waitUntil<Value extends object> (
       const code = cause instanceof LockkeeperError ? cause.code : 'Timeout'
       throw new LockkeeperError(`${errorMessage(cause)}. Last status: ${result.message}`, { code, cause })
     }
-    if (result.message !== reported && performance.now() - startedAtMs >= QUIET_PERIOD_MS) {
+    if (result.message !== reported && performance.now() - quietSinceMs >= QUIET_PERIOD_MS) {
+      quietSinceMs = performance.now()
       reported = result.message
       onEvent({ kind: 'progress', message: reported })
     }

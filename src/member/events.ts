@@ -14,6 +14,16 @@ export interface WaitingEvent {
   readonly estimatedWaitMs?: number | undefined
 }
 
+/** The new member is receiving the cluster's database from the leader. */
+export interface SnapshotEvent {
+  readonly kind: 'receiving-snapshot'
+  readonly receivedBytes: number
+  /** The database size when the joiner passed preflight. Undefined if it is unknown or the snapshot has exceeded it. */
+  readonly totalBytes?: number | undefined
+  /** A whole number from 0 to 100. Undefined if `totalBytes` is. */
+  readonly percent?: number | undefined
+}
+
 export type WarningCode =
   | 'BackupFailed' // A scheduled backup failed or was skipped. The next sync tries again.
   | 'CertificateRenewalFailed' // The member keeps using its current certificate.
@@ -44,6 +54,7 @@ export type JoinEvent =
   | { readonly kind: 'admitted', readonly memberId: string }
   /** etcd was started as a child process. */
   | { readonly kind: 'started', readonly pid: number, readonly dataDir: string }
+  | SnapshotEvent
   /** The environment file was written, and the service manager can start etcd. */
   | { readonly kind: 'prepared', readonly node: string, readonly etcdEnvFile: string, readonly isNewMember: boolean }
   /** This host no longer has the address of the member's registered peer URL. */

@@ -8,6 +8,7 @@ import type { ExtraFlags, MemberConfig } from './config.ts'
 import { JoinError } from './errors.ts'
 import { fetchPeerReports, PROBE_TIMEOUT_MS, withPeerClient } from './peers.ts'
 import type { PeerUrlLists } from './peers.ts'
+import { formatSnapshotProgress, readSnapshotProgress } from './snapshot-progress.ts'
 import { readMemberFile } from './state-file.ts'
 import type { MemberFile } from './state-file.ts'
 
@@ -36,7 +37,11 @@ export async function checkVoter (dataDir: string, extraFlags: ExtraFlags): Prom
       throw new JoinError('ClusterIdMismatch', `etcd is in cluster ${clusterId}, but the member was admitted to ` +
         `cluster ${member.clusterId ?? 'unknown'}. Stop etcd, and check its configuration and data directory`)
     }
-    if (!isVoter) return { ok: false, message: `${member.node} is a learner, and is waiting to be promoted` }
+    if (!isVoter) {
+      const progress = await readSnapshotProgress(config.etcdDataDir, member.databaseBytes)
+      const activity = progress === undefined ? 'waiting to be promoted' : formatSnapshotProgress(progress)
+      return { ok: false, message: `${member.node} is a learner, and is ${activity}` }
+    }
     return await hasLeader(client, config) ? { ok: true } : { ok: false, message: describeNoLeader(otherVoters) }
   })
 }

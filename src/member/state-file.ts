@@ -31,6 +31,8 @@ export interface MemberFile {
   readonly clusterId?: string
   /** The etcd minor version that last ran on the data, such as `3.5`. */
   readonly etcdVersion?: string | undefined
+  /** The size of the cluster's database when this member joined. Used only to display progress. */
+  readonly databaseBytes?: number | undefined
   /** True if Lockkeeper bootstrapped the cluster. */
   readonly standalone?: boolean | undefined
   /** In an attached cluster, the etcd flags that were read from another member when this one joined. */

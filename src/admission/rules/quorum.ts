@@ -3,6 +3,9 @@ import { explainForeignLearner, explainNoContact } from './diagnosis.ts'
 import { hexId, isPending, isStarted } from './types.ts'
 import type { ClusterView, LockValue, ObservedMember } from './types.ts'
 
+/** The promotion blocker of a learner that is running but does not have the data yet. */
+export const LOADING = 'the member is still loading the cluster\'s data'
+
 /** Returns the number of voters that form a majority. */
 export function quorum (voterCount: number): number {
   return Math.floor(voterCount / 2) + 1
@@ -79,13 +82,12 @@ export function promotionBlocker (view: ClusterView, learner: ObservedMember): s
 }
 
 function checkLearnerReady (view: ClusterView, learner: ObservedMember): string | undefined {
-  const loading = 'the member is still loading the cluster\'s data'
   if (learner.peer === 'foreign') return explainForeignLearner(view, learner)
   if (learner.tlsError !== undefined) return `peers reject the member because its certificate ${learner.tlsError}`
-  if (!isStarted(learner)) return learner.alive ? loading : explainNoContact(learner)
+  if (!isStarted(learner)) return learner.alive ? LOADING : explainNoContact(learner)
   if (learner.ready) return undefined
   if (!learner.alive) return 'the member is not responding'
-  return learner.peerUnreachableForMs > 0 ? `the peer URL ${learner.peerUrls.join(', ')} is unreachable` : loading
+  return learner.peerUnreachableForMs > 0 ? `the peer URL ${learner.peerUrls.join(', ')} is unreachable` : LOADING
 }
 
 function checkClusterReady (view: ClusterView): string | undefined {

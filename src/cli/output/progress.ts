@@ -2,11 +2,14 @@
 import { createLogUpdate } from 'log-update'
 import { formatOutput, sanitizeLines } from '../../lib/sanitize.ts'
 import type { JoinErrorEvent, JoinEvent, JoinEventListener, WaitingEvent } from '../../member/events.ts'
+import { formatSnapshotProgress } from '../../member/snapshot-progress.ts'
 
 type EventKind = JoinEvent['kind']
 
 /** No step is in progress after these events, so they show no timer. */
 const UNTIMED_KINDS: readonly EventKind[] = ['preflight-passed', 'voter', 'left', 'prepared', 'rolled-back', 'warning']
+/** Consecutive events of these kinds share one line and one timer. */
+const UPDATING_KINDS: readonly EventKind[] = ['waiting', 'receiving-snapshot']
 
 export interface ProgressPrinter {
   readonly onEvent: JoinEventListener
@@ -50,8 +53,7 @@ function createTerminalPrinter (stream: NodeJS.WriteStream): ProgressPrinter {
   const timer = setInterval(render, 1_000).unref()
   return {
     onEvent (event) {
-      // Consecutive `waiting` events share one line and one timer.
-      if (step?.kind !== 'waiting' || event.kind !== 'waiting') finishStep()
+      if (step?.kind !== event.kind || !UPDATING_KINDS.includes(event.kind)) finishStep()
       const text = formatOutput(event, false, formatEvent)
       step = { kind: event.kind, text, startedAtMs: step?.startedAtMs ?? performance.now() }
       render()
@@ -74,6 +76,7 @@ const FORMATTERS: { readonly [Kind in EventKind]: (event: Extract<JoinEvent, { k
   'adopted': ({ node, memberId, peerUrl }) => `adopted the existing data of ${node} (member ${memberId} at ${peerUrl})`,
   'admitted': ({ memberId }) => `admitted as member ${memberId}`,
   'started': ({ pid, dataDir }) => `started etcd (PID ${pid}, data in ${dataDir})`,
+  'receiving-snapshot': formatSnapshotProgress,
   'prepared': ({ node, etcdEnvFile, isNewMember }) => `wrote the etcd configuration for ${node} to ${etcdEnvFile}` +
     (isNewMember ? '. A new member must start within a few minutes (the server\'s --start-timeout)' : ''),
   'peer-url-changed': ({ node, from, to }) => `this host's address changed; moving ${node} from ${from} to ${to}`,

@@ -1,9 +1,12 @@
-/** Detects member data in an etcd data directory, and moves it aside. */
+/** Inspects the member data in an etcd data directory, and moves it aside. */
 import { existsSync, readdirSync } from 'node:fs'
-import { rename } from 'node:fs/promises'
+import { readdir, rename, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { EtcdDataError } from './data-file.ts'
+
+/** A snapshot file that has not grown for this long is stalled, or was left behind by a crash. */
+const SNAPSHOT_IDLE_MS = 5_000
 
 /**
  * Reports whether a WAL exists. As in etcd, a WAL indicates an initialized member. A `snap/db` does not: etcd creates
@@ -18,6 +21,19 @@ export function hasWal (etcdDir: string): boolean {
     if (hasErrorCode(cause, 'ENOENT') || (hasErrorCode(cause, 'ENOTDIR') && !existsSync(walDir))) return false
     throw new EtcdDataError('DataUnavailable', walDir, errorMessage(cause), { cause })
   }
+}
+
+/**
+ * Returns how many bytes of a snapshot etcd has received, or undefined if none is arriving. Never rejects.
+ *
+ * etcd's metrics count a snapshot only once it is complete, but etcd streams it into `member/snap/tmp<random>`.
+ */
+export async function readIncomingSnapshotBytes (etcdDir: string): Promise<number | undefined> {
+  const snapDir = join(etcdDir, 'member', 'snap')
+  const names = (await readdir(snapDir).catch(() => [])).filter(name => /^tmp\d+$/.test(name))
+  // etcd may rename or delete the file at any time.
+  const files = await Promise.all(names.map(async name => stat(join(snapDir, name)).catch(() => undefined)))
+  return files.find(file => file !== undefined && Date.now() - file.mtimeMs < SNAPSHOT_IDLE_MS)?.size
 }
 
 /**

@@ -7,6 +7,7 @@ import type { LocalStatus } from '../local-status.ts'
 import { checkNotSuperseded, fetchPeerReports, PROBE_TIMEOUT_MS } from '../peers.ts'
 import { sleepUnlessAborted } from '../retry.ts'
 import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
+import { readSnapshotProgress } from '../snapshot-progress.ts'
 import type { MemberFile } from '../state-file.ts'
 
 const POLL_INTERVAL_MS = 100
@@ -15,7 +16,7 @@ const PEER_CHECK_INTERVAL_MS = 1_000
 const LEADER_GRACE_MS = 10_000
 
 /**
- * Waits until the member is a voter with a leader, then emits `voter`.
+ * Waits until the member is a voter with a leader, then emits `voter`. Reports an incoming snapshot every second.
  * @param onPromoted called once, as soon as the member is a voter, even if it has no leader
  * @returns false if etcd exited first
  * @throws JoinError if etcd is in the wrong cluster. The caller must then stop it.
@@ -44,6 +45,8 @@ export async function awaitPromotion (
 
     if (performance.now() - peersCheckedAtMs < PEER_CHECK_INTERVAL_MS) continue
     peersCheckedAtMs = performance.now()
+    const progress = isVoter ? undefined : await readSnapshotProgress(config.etcdDataDir, member.databaseBytes)
+    if (progress !== undefined) onEvent(progress)
     checkNotSuperseded({ ...member, clusterId }, await fetchPeerReports(etcd.client, otherVoters), runner.rejoinCommand)
     if (isVoter && !reportedNoLeader && performance.now() - startedAtMs >= LEADER_GRACE_MS) {
       reportedNoLeader = true

@@ -71,7 +71,8 @@ export async function awaitPreflight (
     }, { deadlineMs, signal, onEvent })
     const { settings = {}, servers = [], standalone } = cluster
     const cache = { settings: filterSettings(settings), servers, standalone }
-    return { ...candidate, member: await inherit(context, member, cluster), cache, listener }
+    const inherited = await inherit(context, { ...member, databaseBytes: cluster.etcd?.databaseBytes }, cluster)
+    return { ...candidate, member: inherited, cache, listener }
   } catch (error) {
     await listener.close()
     throw error

@@ -1,7 +1,10 @@
+import { utimes } from 'node:fs/promises'
+import { join } from 'node:path'
 import { Writable } from 'node:stream'
 import t from 'tap'
 import { createProgressPrinter } from '../../../../src/cli/output/progress.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
+import { readSnapshotProgress } from '../../../../src/member/snapshot-progress.ts'
 
 function waiting (position: number): JoinEvent {
   const detail = 'JoinInProgress: b is joining'
@@ -10,7 +13,7 @@ function waiting (position: number): JoinEvent {
 
 const EVENTS: readonly JoinEvent[] = [waiting(1), waiting(1), waiting(0), { kind: 'admitted', memberId: 'ab' }]
 
-function printEvents (terminal: Partial<NodeJS.WriteStream>, isJson = false): string {
+function printEvents (terminal: Partial<NodeJS.WriteStream>, isJson = false, events = EVENTS): string {
   let output = ''
   const stream = new Writable({
     write (chunk: Buffer, _encoding, done) {
@@ -19,7 +22,7 @@ function printEvents (terminal: Partial<NodeJS.WriteStream>, isJson = false): st
     }
   })
   const printer = createProgressPrinter(Object.assign(stream, terminal) as NodeJS.WriteStream, isJson)
-  for (const event of EVENTS) printer.onEvent(event)
+  for (const event of events) printer.onEvent(event)
   printer.close()
   return output
 }
@@ -44,4 +47,16 @@ t.test('updates the queue position in place on a terminal', async t => {
 t.test('prints one JSON object per line, even on a terminal', async t => {
   const lines = printEvents({ isTTY: true, columns: 80 }, true).trim().split('\n')
   t.same(lines.map(line => JSON.parse(line) as unknown), [EVENTS[0], EVENTS[2], EVENTS[3]])
+})
+
+t.test('shows a percentage only for a snapshot that is arriving and is within its expected size', async t => {
+  const etcdDir = t.testdir({ member: { snap: { db: 'unrelated', tmp123: 'x'.repeat(999) } } })
+  const print = async (totalBytes?: number): Promise<string> =>
+    printEvents({}, false, [(await readSnapshotProgress(etcdDir, totalBytes))!])
+  t.equal(await print(1_000), 'receiving a snapshot: 999 B of about 1 kB (99%)\n')
+  t.match(await print(999), '(100%)')
+  for (const totalBytes of [998, 0, undefined]) t.equal(await print(totalBytes), 'receiving a snapshot: 999 B\n')
+  await utimes(join(etcdDir, 'member', 'snap', 'tmp123'), 0, 0)
+  t.equal(await readSnapshotProgress(etcdDir, 1_000), undefined, 'left behind by a crash')
+  t.equal(await readSnapshotProgress(join(etcdDir, 'missing'), 1_000), undefined)
 })
