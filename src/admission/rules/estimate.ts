@@ -8,7 +8,7 @@ import type { Policy } from './policy.ts'
 import { clusterRequiresAllVoters, findMembershipLock, pendingMembers, quorum, readyVoters, voters } from './quorum.ts'
 import { REASONS } from './reasons.ts'
 import { isStarted } from './types.ts'
-import type { ClusterView, ObservedMember, WaitReason } from './types.ts'
+import type { ClusterView, WaitReason } from './types.ts'
 import { admissionBlocker } from './verdict.ts'
 
 /** etcd counts a voter as connected only after this long (HealthInterval, etcd 3.4 to 3.7). */
@@ -25,9 +25,18 @@ type JoinPhases = Readonly<Record<'start' | 'catchUp', number>>
 /** Assumed until a join has been measured. */
 const DEFAULT_PHASES_MS: JoinPhases = { start: 1_000, catchUp: 200 }
 
-/** Returns the time that remains in a phase, or Infinity if it is unknown. */
-type Forecast = (phase: keyof JoinPhases, elapsedMs: number) => number
-const BEST_CASE: Forecast = () => 0
+/** The timestamp in a join record at which the member is assumed to have connected to its peers. */
+type ConnectionTime = 'addedAt' | 'startedAt'
+
+/** The assumptions behind a prediction. */
+interface Forecast {
+  readonly connectionTime: ConnectionTime
+  /** Returns when a phase that began `elapsedMs` ago ends, or Infinity if that is unknown. */
+  readonly endsAtMs: (phase: keyof JoinPhases, elapsedMs: number) => number
+}
+
+/** Phases take no time. `startedAt` is no lower bound: a member may report its start only after a long snapshot. */
+const BEST_CASE: Forecast = { connectionTime: 'addedAt', endsAtMs: (_phase, elapsedMs) => -elapsedMs }
 
 /** Returns the median duration of each phase over the most recent joins. */
 export function medianPhasesMs (view: ClusterView): JoinPhases {
@@ -44,7 +53,8 @@ export function medianPhasesMs (view: ClusterView): JoinPhases {
 
 /** Returns the time until etcd would accept a member with the current voters. 0 if too few of them are ready. */
 export function remainingStabilizationMs (view: ClusterView, nowMs: number): number {
-  const acceptsAtMs = acceptsMemberAtMs(view, voters(view).length, listConnectionTimesMs(view, nowMs))
+  const connectedAtMs = listConnectionTimesMs(view, 'startedAt', nowMs)
+  const acceptsAtMs = acceptsMemberAtMs(view, voters(view).length, connectedAtMs)
   return acceptsAtMs === Infinity ? 0 : Math.max(0, acceptsAtMs)
 }
 
@@ -62,9 +72,9 @@ export function estimateWaitSeconds (
   if (blocker !== undefined && blocker.reason !== 'JoinInProgress') return undefined
   if (view.members.length + countAdditionsAhead(view, position) >= policy.maxMembers) return undefined
   const phasesMs = medianPhasesMs(view)
-  const typicalCase: Forecast = (phase, elapsedMs) =>
+  const endsAtMs: Forecast['endsAtMs'] = (phase, elapsedMs) =>
     elapsedMs > phasesMs[phase] + OVERDUE_MS ? Infinity : Math.max(0, phasesMs[phase] - elapsedMs)
-  const turnMs = predictTurnMs(view, position, typicalCase, nowMs)
+  const turnMs = predictTurnMs(view, position, { connectionTime: 'startedAt', endsAtMs }, nowMs)
   return turnMs === Infinity ? undefined : Math.max(1, Math.round(turnMs / 1_000))
 }
 
@@ -86,24 +96,26 @@ export function retryAfterSeconds (
 
 /** Plays through the current join and those ahead of `position`. Returns Infinity if the turn cannot be predicted. */
 function predictTurnMs (view: ClusterView, position: number, forecast: Forecast, nowMs: number): number {
-  const connectedAtMs = listConnectionTimesMs(view, nowMs)
+  const { connectionTime, endsAtMs } = forecast
+  const connectedAtMs = listConnectionTimesMs(view, connectionTime, nowMs)
   let voterCount = voters(view).length
   let promotedAtMs = 0
   const addVoter = (connectsAtMs: number): void => {
     voterCount++
     connectedAtMs.push(connectsAtMs)
-    promotedAtMs = Math.max(0, connectsAtMs) + forecast('catchUp', Math.max(0, -connectsAtMs))
+    promotedAtMs = Math.max(0, connectsAtMs) + endsAtMs('catchUp', Math.max(0, -connectsAtMs))
   }
-  const nextTurnMs = (): number => Math.max(promotedAtMs, acceptsMemberAtMs(view, voterCount, connectedAtMs))
+  const nextTurnMs = (): number => Math.max(0, promotedAtMs, acceptsMemberAtMs(view, voterCount, connectedAtMs))
 
   for (const member of pendingMembers(view).filter(({ isLearner }) => isLearner)) {
+    const record = view.records.get(member.id)
     // The probes of an unstarted member are ignored. They would reveal whether anything listens at its peer URL.
     addVoter(isStarted(member)
-      ? -connectedForMs(view, member, nowMs)
-      : forecast('start', ageMs(view.records.get(member.id)?.addedAt, member.observedForMs, nowMs)))
+      ? -ageMs(record?.[connectionTime], member.readyForMs, nowMs)
+      : endsAtMs('start', ageMs(record?.addedAt, member.observedForMs, nowMs)))
   }
   for (let ahead = countAdditionsAhead(view, position); ahead > 0; ahead--) {
-    addVoter(nextTurnMs() + forecast('start', 0))
+    addVoter(nextTurnMs() + endsAtMs('start', 0))
   }
   return nextTurnMs()
 }
@@ -127,12 +139,11 @@ function acceptsMemberAtMs (view: ClusterView, voterCount: number, connectedAtMs
 }
 
 /** A voter without a join record predates Lockkeeper, so it counts as long connected. */
-function listConnectionTimesMs (view: ClusterView, nowMs: number): number[] {
-  return readyVoters(view).map(voter => view.records.has(voter.id) ? -connectedForMs(view, voter, nowMs) : -Infinity)
-}
-
-function connectedForMs (view: ClusterView, member: ObservedMember, nowMs: number): number {
-  return ageMs(view.records.get(member.id)?.startedAt, member.readyForMs, nowMs)
+function listConnectionTimesMs (view: ClusterView, connectionTime: ConnectionTime, nowMs: number): number[] {
+  return readyVoters(view).map(({ id, readyForMs }) => {
+    const record = view.records.get(id)
+    return record === undefined ? -Infinity : -ageMs(record[connectionTime], readyForMs, nowMs)
+  })
 }
 
 /**

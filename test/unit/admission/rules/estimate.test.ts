@@ -115,14 +115,17 @@ t.test('there is no estimate for a turn that will not come by itself', async t =
 })
 
 t.test('Retry-After is the earliest possible turn, rounded down, from 1 to 5 s', async t => {
-  const stabilizing = (ageMs: number): ClusterView => cluster(newlySeenVoters(2), { m2: { startedAt: ago(ageMs) } })
+  const stabilizing = (ageMs: number): ClusterView =>
+    cluster(newlySeenVoters(2), { m2: { addedAt: ago(ageMs), startedAt: ago(0) } })
   t.same([0, 1, 3_000, 3_001, 5_000].map(ageMs => retryAfter(stabilizing(ageMs), 0)), [5, 4, 2, 1, 1])
   t.equal(retryAfter(stabilizing(0), 40), 5)
   t.equal(retryAfter(stabilizing(3_000)), 2, 'not queued')
   const slowJoins = cluster(newlySeenVoters(3), { former: completedJoin(60_000, 60_000) })
   t.same([0, 1, 2].map(position => retryAfter(slowJoins, position)), [1, 1, 5], 'the next join may be fast')
-  const stuck = cluster([...newlySeenVoters(3), unstarted('x', { observedForMs: 200_000 })])
-  t.equal(retryAfter(stuck, 0), 1, 'an overdue join may end at any moment')
+  const stuck = cluster([...newlySeenVoters(2), unstarted('x', { observedForMs: 200_000 })])
+  t.same([retryAfter(stuck, 0), retryAfter(stuck, 2)], [1, 5], 'a long join may end at any moment')
+  const started = cluster([voter('m1'), learner('x', { readyForMs: 0 })], { x: { addedAt: ago(2_000) } })
+  t.equal(retryAfter(started, 0), 3)
 })
 
 t.test('Retry-After is fixed for other reasons, and without a view', async t => {
