@@ -102,21 +102,24 @@ const HEALTH_LABELS = {
 } as const
 
 function renderMembers (view: ClusterView, { members }: MembershipStatus): string {
-  return html`<ul class="members">!${members.map(member => {
+  // etcd lists members by ID, which is arbitrary.
+  const sorted = members.toSorted((a, b) => a.name < b.name ? -1 : 1)
+  return html`<ul class="members">!${sorted.map(member => {
     const role = member.leader ? 'leader' : member.role
     const percent = catchUpPercent(view, member)
     const details = [
       member.version === null ? '' : `etcd ${member.version}`,
       member.dbSize === null ? '' : formatSize(member.dbSize),
-      member.raftLag === null || member.raftLag < 100 ? '' : `${member.raftLag} entries behind`,
-      member.certificateExpiresAt === null ? '' : `certificate valid until ${formatExpiry(member.certificateExpiresAt)}`
+      member.raftLag === null || member.raftLag < 100 ? '' : `${member.raftLag} entries behind`
     ]
+    const { certificateExpiresAt: expiresAt } = member
     return html`<li class="${member.health} ${member.role}">
   !${renderMemberIcon(member, percent)}
   <div>
     <h3>${member.name}</h3>
     <p>${role}, ${HEALTH_LABELS[member.health]}${percent === undefined ? '' : `, ${percent}% caught up`}</p>
     <p class="details">${details.filter(detail => detail !== '').join(' · ')}</p>
+    !${expiresAt === null ? '' : html`<p class="details">certificate expires ${formatExpiry(expiresAt)}</p>`}
     <p class="details" title="member ID and peer URL">${member.id}<br>${member.peerURLs.join(', ')}</p>
   </div>
 </li>`
@@ -210,13 +213,13 @@ interface JoinPhase {
   readonly durationMs: number
 }
 
-/** Renders a table of joins with a timeline for each. The longest successful join determines the scale. */
+/** Renders a table of joins with a timeline for each. The longest join that did not fail determines the scale. */
 function renderJoins (joins: readonly JoinHistoryEntry[]): string {
   if (joins.length === 0) return html`<p class="empty">No joins yet.</p>`
-  const successfulDurationsMs = joins
-    .filter(({ promotedAt }) => promotedAt !== undefined)
+  const durationsMs = joins
+    .filter(({ evictedAt }) => evictedAt === undefined)
     .map(join => splitIntoPhases(join).reduce((sum, { durationMs }) => sum + durationMs, 0))
-  const fullWidthMs = Math.max(1, ...successfulDurationsMs)
+  const fullWidthMs = Math.max(1, ...durationsMs)
   return html`<table>
 <thead><tr><th scope="col">Node</th><th scope="col">Result</th><th scope="col">Time</th></tr></thead>
 <tbody>!${joins.map(join => renderJoinRow(join, fullWidthMs))}</tbody></table>`
