@@ -1,12 +1,10 @@
 /** Tests the status page in Chromium against a real server and joiner. */
-import { existsSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import axe from 'axe-core'
-import { chromium } from 'playwright-core'
 import type { Browser, Page } from 'playwright-core'
 import t from 'tap'
-import type { Teardown } from '../support/etcd.ts'
+import { launchBrowser } from '../support/browser.ts'
 import { createJoinToken, lockkeeper, startJoiner, startServer, temporaryDirectory } from '../support/server.ts'
 import type { TestServer } from '../support/server.ts'
 
@@ -14,15 +12,7 @@ import type { TestServer } from '../support/server.ts'
 const SCREENSHOT_DIR = join(import.meta.dirname, '..', '..', '.tap', 'screenshots')
 const WAIT_OPTIONS = { timeout: 60_000 }
 
-const executablePath = ['/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/google-chrome'].find(existsSync)
-
-async function startBrowser (t: Teardown): Promise<Browser> {
-  if (executablePath === undefined) throw new Error('no browser found. Install one with `apt-get install chromium`')
-  const browser = await chromium.launch({ executablePath, args: ['--no-sandbox'] })
-  t.teardown(() => browser.close())
-  await mkdir(SCREENSHOT_DIR, { recursive: true })
-  return browser
-}
+t.before(async () => { await mkdir(SCREENSHOT_DIR, { recursive: true }) })
 
 async function openPage (browser: Browser, link: string, width: number, colorScheme: 'dark' | 'light'): Promise<Page> {
   const page = await browser.newPage({ viewport: { width, height: 900 }, colorScheme, ignoreHTTPSErrors: true })
@@ -46,7 +36,7 @@ async function auditAccessibility (page: Page): Promise<string[]> {
 
 t.test('shows join progress in real time without layout shifts, and reconnects after a server restart', async t => {
   const server = await startServer(t)
-  const browser = await startBrowser(t)
+  const browser = await launchBrowser(t)
   const wide = await openPage(browser, await createSignInLink(server), 1280, 'light')
   const narrow = await openPage(browser, await createSignInLink(server), 360, 'dark')
   t.notMatch(wide.url(), /#./, 'the token is removed from the URL')
@@ -78,7 +68,7 @@ t.test('shows join progress in real time without layout shifts, and reconnects a
 
 t.test('prompts for a token if the token in the link is invalid', async t => {
   const server = await startServer(t)
-  const browser = await startBrowser(t)
+  const browser = await launchBrowser(t)
   const page = await browser.newPage({ ignoreHTTPSErrors: true })
   await page.goto(`https://127.0.0.1:${server.port}/#abcdef.0123456789abcdef`)
   await page.locator('#login-error', { hasText: 'invalid' }).waitFor(WAIT_OPTIONS)

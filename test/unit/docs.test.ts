@@ -23,7 +23,8 @@ t.test('the alert rules and dashboard reference only existing metrics', async t 
 })
 
 t.test('the documentation refers only to source files that exist', async t => {
-  const pages = ['README.md', 'CONTRIBUTING.md', ...readdirSync(join(ROOT, 'docs')).map(name => `docs/${name}`)]
+  const guides = readdirSync(join(ROOT, 'docs')).filter(name => name.endsWith('.md'))
+  const pages = ['README.md', 'CONTRIBUTING.md', ...guides.map(name => `docs/${name}`)]
   const paths = pages.flatMap(page => {
     return readFileSync(join(ROOT, page), 'utf8').match(/(?<=`|\.\.\/)(src|routes|scripts|test)\/[\w./-]+/g) ?? []
   })
