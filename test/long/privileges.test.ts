@@ -7,6 +7,8 @@ import type { Machine } from '../support/machines.ts'
 const SERVER_FILE = '/var/lib/lockkeeper/server.json'
 const MEMBER_FILE = '/var/lib/etcd/member.json'
 const CA_KEY = '/var/lib/etcd/pki/ca.key'
+/** The kernel's overflow UID, which has an account on every distribution and owns no service. */
+const UNPRIVILEGED_UID = '65534'
 
 buildExecutable()
 
@@ -103,7 +105,7 @@ t.test('on an installed cluster', async t => {
 
   await t.test('doctor skips an etcd process that belongs to an untrusted user', async t => {
     await server.mustRun('mkdir -p /tmp/fake/member/snap; mkfifo /tmp/fake/member/snap/db')
-    t.match(await runDoctor('nobody', '/tmp/fake'), { code: 0, output: /were not checked/ })
+    t.match(await runDoctor(UNPRIVILEGED_UID, '/tmp/fake'), { code: 0, output: /were not checked/ })
   })
 
   await t.test('doctor checks a process owned by the etcd user without reading its files as root', async t => {

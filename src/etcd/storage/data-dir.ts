@@ -37,7 +37,7 @@ export async function readIncomingSnapshotBytes (etcdDir: string): Promise<numbe
 }
 
 /**
- * Renames the `member` directory without deleting anything. The data stays in `etcdDir`, which may be a mount point.
+ * Renames the `member` directory. Nothing is deleted, and the data stays in `etcdDir`, which may be a mount point.
  * @returns the new path, or undefined if there was no data
  */
 export async function moveDataAside (etcdDir: string): Promise<string | undefined> {
