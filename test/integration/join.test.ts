@@ -1,10 +1,18 @@
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
+import { startEtcdFromEnvFile } from '../support/etcd.ts'
 import {
   createJoinToken, createViewerToken, listMembers, lockkeeper, readFirstPeerUrl, runJoin, startJoiner,
   startServer, startVoter, temporaryDirectory, waitForHealthyVoters
 } from '../support/server.ts'
+import type { Joiner } from '../support/server.ts'
+
+/** Returns the --initial-cluster-state flags on the command line of a joiner's running etcd. */
+async function readClusterStateFlags (joiner: Joiner): Promise<string[]> {
+  const args = (await readFile(`/proc/${joiner.events('started').at(-1)?.pid}/cmdline`, 'utf8')).split('\0')
+  return args.filter(arg => arg.startsWith('--initial-cluster-state'))
+}
 
 t.test('README quick start: a second voter joins, restarts with the same member ID, and leaves', async t => {
   const server = await startServer(t)
@@ -17,6 +25,7 @@ t.test('README quick start: a second voter joins, restarts with the same member 
   const joiner = startJoiner(t, dataDirFlag, '--name=m2', token)
   t.has(await joiner.waitForEvent('voter'), { node: 'm2', members: 2 })
   t.notOk((await readFile(`/proc/${joiner.pid}/cmdline`, 'utf8')).includes(token), 'ps does not show the token')
+  t.same(await readClusterStateFlags(joiner), ['--initial-cluster-state=existing'])
   const voterIds = await waitForVoterIds()
 
   const { peerUrl } = await joiner.waitForEvent('requesting')
@@ -30,11 +39,26 @@ t.test('README quick start: a second voter joins, restarts with the same member 
   const restarted = startJoiner(t, dataDirFlag)
   t.has(await restarted.waitForEvent('voter'), { node: 'm2' })
   t.same(await waitForVoterIds(), voterIds)
+  t.same(await readClusterStateFlags(restarted), ['--initial-cluster-state=existing'], 'also when it has data')
 
   t.match(await lockkeeper('leave', dataDirFlag), { code: 0, stdout: /^m2 left/ })
   t.equal(await restarted.exited, 0, 'the joiner exits when its member leaves')
   t.same((await listMembers(server, viewerToken)).map(({ name }) => name), ['lockkeeper'])
   t.match(await runJoin(dataDirFlag), { code: 2, errorCode: 'MemberRemoved', stderr: '--move-aside' })
+})
+
+t.test('an etcd started from the file that --etcd-env-file writes becomes a voter', async t => {
+  const server = await startServer(t)
+  const dataDir = await temporaryDirectory(t)
+  const envFile = join(dataDir, 'etcd.env')
+  const args = [`--data-dir=${dataDir}`, '--name=m2', `--etcd-env-file=${envFile}`, await createJoinToken(server)]
+  t.match(await runJoin(...args), { code: 0 })
+  t.same((await readFile(envFile, 'utf8')).match(/^ETCD_INITIAL_CLUSTER_STATE=.*/gm),
+    ['ETCD_INITIAL_CLUSTER_STATE=existing'])
+
+  await startEtcdFromEnvFile(t, envFile)
+  const voters = await waitForHealthyVoters(server, await createViewerToken(server), 2)
+  t.same(voters.map(({ name }) => name).sort(), ['lockkeeper', 'm2'])
 })
 
 t.test('joins the existing cluster after a failed start left a database but no WAL (k0s #5149)', async t => {

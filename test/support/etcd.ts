@@ -2,6 +2,8 @@
  * Runs real etcd processes for tests, on free ports and in temporary data directories. The processes are killed at
  * teardown, or by the kernel if the test process crashes.
  */
+import { spawn } from 'node:child_process'
+import type { ChildProcess } from 'node:child_process'
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -258,4 +260,13 @@ function tlsFlags (tls: EtcdTls): string[] {
 
 function isPortConflict (reason: unknown): boolean {
   return reason instanceof UnexpectedExitError && reason.log.includes('address already in use')
+}
+
+/** Starts etcd with the environment file written by `join --etcd-env-file`, as the systemd unit does. */
+export async function startEtcdFromEnvFile (t: Teardown, envFile: string): Promise<ChildProcess> {
+  const lines = (await readFile(envFile, 'utf8')).split('\n').filter(line => line.startsWith('ETCD_'))
+  const variables = lines.map(line => [line.slice(0, line.indexOf('=')), line.slice(line.indexOf('=') + 1)] as const)
+  const etcd = spawn(await findTestEtcd(), { env: Object.fromEntries(variables), stdio: 'ignore' })
+  t.teardown(() => etcd.kill('SIGKILL'))
+  return etcd
 }

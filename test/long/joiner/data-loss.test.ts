@@ -3,13 +3,14 @@ import { cp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { zeroRootPage } from '../../support/bbolt.ts'
+import { startEtcdFromEnvFile } from '../../support/etcd.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import {
   createJoinToken, createViewerToken, lockkeeper, readFirstPeerUrl, runJoin, startJoiner, startServer, startVoter,
   temporaryDirectory, waitForHealthyVoters
 } from '../../support/server.ts'
 import type { TestServer } from '../../support/server.ts'
-import { killAndWait, startEtcdFromEnvFile, startTwoVoterCluster } from './helpers.ts'
+import { killAndWait, startTwoVoterCluster } from './helpers.ts'
 
 /** Lists a directory recursively, with modification times. */
 async function listFiles (directory: string): Promise<string[]> {

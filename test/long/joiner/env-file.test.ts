@@ -6,7 +6,7 @@ import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { readLocalMember } from '../../../src/etcd/storage/local-member.ts'
-import { startCluster } from '../../support/etcd.ts'
+import { startCluster, startEtcdFromEnvFile } from '../../support/etcd.ts'
 import { freeUrl } from '../../support/free-url.ts'
 import { createRawClient } from '../../support/raw-client.ts'
 import {
@@ -14,7 +14,7 @@ import {
 } from '../../support/server.ts'
 import type { JoinCommandResult } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
-import { killAndWait, startEtcdFromEnvFile, startTwoVoterCluster } from './helpers.ts'
+import { killAndWait, startTwoVoterCluster } from './helpers.ts'
 
 t.test('etcd becomes a voter on its first start and again after data loss', async t => {
   const { server, token, viewerToken } = await startTwoVoterCluster(t)

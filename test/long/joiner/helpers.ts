@@ -1,23 +1,11 @@
 /** Helpers shared by the joiner tests. */
-import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { readFile } from 'node:fs/promises'
-import { findTestEtcd } from '../../support/etcd.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import {
   createJoinToken, createViewerToken, startServer, startVoter, temporaryDirectory
 } from '../../support/server.ts'
 import type { TestServer } from '../../support/server.ts'
-
-/** Starts etcd with the environment file written by `join --etcd-env-file`, as the systemd unit does. */
-export async function startEtcdFromEnvFile (t: Teardown, envFile: string): Promise<ChildProcess> {
-  const lines = (await readFile(envFile, 'utf8')).split('\n').filter(line => line.startsWith('ETCD_'))
-  const variables = lines.map(line => [line.slice(0, line.indexOf('=')), line.slice(line.indexOf('=') + 1)] as const)
-  const etcd = spawn(await findTestEtcd(), { env: Object.fromEntries(variables), stdio: 'ignore' })
-  t.teardown(() => etcd.kill('SIGKILL'))
-  return etcd
-}
 
 /** Sends SIGKILL and waits for the process to exit. */
 export async function killAndWait (child: ChildProcess): Promise<void> {
