@@ -17,9 +17,11 @@ import type { MemberOptions, Teardown, TestMember } from './etcd.ts'
 import { freeUrl } from './free-url.ts'
 import { until } from './until.ts'
 
+const ROOT = join(import.meta.dirname, '..', '..')
+
 /** The program under test: TEST_EXECUTABLE if set, otherwise the bundle that `npm test` builds. */
 const PROGRAM = process.env['TEST_EXECUTABLE'] === undefined
-  ? [process.execPath, join(import.meta.dirname, '..', '..', 'dist', 'lockkeeper.js')]
+  ? [process.execPath, join(ROOT, 'dist', 'lockkeeper.js')]
   : [process.env['TEST_EXECUTABLE']]
 
 /**
@@ -27,6 +29,11 @@ const PROGRAM = process.env['TEST_EXECUTABLE'] === undefined
  * NODE_OPTIONS, which doubles their startup time and is not how users run the program.
  */
 function commandLine (args: readonly string[], nodeOptions = ''): string[] {
+  // For `npm run coverage`, keep tap's loader, which records the coverage. The bundle would distort the figures: its
+  // branches do not line up with those in the unit tests, and code that was tree-shaken would count as covered.
+  if (process.env['TEST_FROM_SOURCE'] !== undefined) {
+    return [process.execPath, `--import=${ROOT}/test/support/loader.mjs`, `${ROOT}/src/cli/main.ts`, ...args]
+  }
   return ['/usr/bin/env', `NODE_OPTIONS=${nodeOptions}`, ...PROGRAM, ...args]
 }
 
