@@ -23,7 +23,7 @@ if (unknown !== undefined) {
 const failed = []
 for (const name of requested.length > 0 ? requested : suites.keys()) {
   console.log(`\n=== ${name}`)
-  const args = ['tap', '--timeout=3600', '--jobs=1', suites.get(name) ?? '']
+  const args = ['tap', '--timeout=7200', '--jobs=1', suites.get(name) ?? '']
   const { status } = spawnSync('npx', args, { cwd: root, stdio: 'inherit' })
   if (status !== 0) failed.push(name)
 }

@@ -35,11 +35,11 @@ jobs:
           echo "LOCKKEEPER_ETCD_BINARY=$RUNNER_TEMP/$name/etcd" >> "$GITHUB_ENV"
       - run: .ci/run
 
-  # Suites that are slow, or need root, systemd or Docker.
+  # Suites that are slow, or need root, systemd or Docker. nightly.yml runs the other suites.
   long:
     name: ${{ matrix.suite }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 40
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:

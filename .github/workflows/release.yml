@@ -1,7 +1,7 @@
 # Pushing a tag such as v0.2.0 runs the tests, then publishes the executables, the npm package and the image.
 #
 # Build jobs run dependency code, so they get a read-only token. Publish jobs hold the write permissions, so they never
-# check out, install or build. test/unit/release-workflow.test.ts enforces this.
+# check out, install or build. test/unit/workflows.test.ts enforces this.
 name: Release
 on:
   push: { tags: ["v*"] }

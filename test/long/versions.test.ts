@@ -1,5 +1,5 @@
 /** Runs the integration and fault tests against each supported etcd version. Takes about 8 minutes per version. */
-import { spawn, spawnSync } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import t from 'tap'
 import { fetchDebian } from '../../scripts/fetch-etcd.ts'
@@ -7,16 +7,14 @@ import { buildEtcd, VERSIONS_DIR } from '../support/etcd-releases.ts'
 
 // Drop tap's variables: a test filter meant for this file would match nothing in the nested run.
 const childEnv = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('TAP')))
-const skip = spawnSync('go', ['version']).status === 0 ? false : 'building etcd requires Go'
 
 const releases = [
-  { name: 'etcd 3.4.23 (Debian bookworm)', skip: false, fetch: () => fetchDebian(VERSIONS_DIR, 'bookworm') },
-  ...['3.5.16', '3.5.33', '3.6', '3.7'].map(version =>
-    ({ name: `etcd ${version}`, skip, fetch: () => buildEtcd(version) }))
+  { name: 'etcd 3.4.23 (Debian bookworm)', fetch: () => fetchDebian(VERSIONS_DIR, 'bookworm') },
+  ...['3.5.16', '3.5.33', '3.6', '3.7'].map(version => ({ name: `etcd ${version}`, fetch: () => buildEtcd(version) }))
 ]
 
-for (const { name, skip, fetch } of releases) {
-  t.test(name, { skip }, async t => {
+for (const { name, fetch } of releases) {
+  t.test(name, async t => {
     const binary = await fetch()
     t.comment(binary)
     const tests = ['test/integration/*.test.ts', 'test/long/faults.test.ts']

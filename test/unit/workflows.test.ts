@@ -1,16 +1,24 @@
 import t from 'tap'
-import { readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parse } from 'yaml'
 
 interface Job {
   readonly permissions?: unknown
   readonly uses?: string
+  readonly strategy?: { readonly matrix: { readonly suite?: readonly string[] } }
   readonly steps?: ReadonlyArray<{ readonly uses?: string, readonly run?: string, readonly with?: { path?: string } }>
 }
 
-const text = readFileSync(join(import.meta.dirname, '../../.github/workflows/release.yml'), 'utf8')
-const { jobs, ...defaults } = parse(text) as { jobs: Record<string, Job>, permissions: unknown }
+const ROOT = join(import.meta.dirname, '..', '..')
+
+function readWorkflow (file: string): { jobs: Record<string, Job>, permissions: unknown } {
+  return parse(readFileSync(join(ROOT, '.github/workflows', file), 'utf8')) as ReturnType<typeof readWorkflow>
+}
+
+const { jobs, ...defaults } = readWorkflow('release.yml')
+const allJobs = readdirSync(join(ROOT, '.github/workflows')).flatMap(file => Object.values(readWorkflow(file).jobs))
+const longSuites = readdirSync(join(ROOT, 'test/long')).map(name => name.replace(/\.test\.ts$/, '')).sort()
 
 const PUBLISH_ACTION = /^actions\/(download-artifact|setup-node|attest-build-provenance)@/
 const PUBLISH_COMMANDS = [
@@ -43,7 +51,20 @@ t.test('privileged release jobs only download artifacts and publish them', async
   }
 })
 
-t.test('release actions are pinned by commit SHA', async t => {
-  const actions = Object.values(jobs).flatMap(({ steps = [] }) => steps.flatMap(({ uses }) => uses ?? []))
+t.test('actions are pinned by commit SHA', async t => {
+  const actions = allJobs.flatMap(({ steps = [] }) => steps.flatMap(({ uses }) => uses ?? []))
   t.same(actions.filter(action => !/@[0-9a-f]{40}$/.test(action)), [])
+})
+
+t.test('each long suite runs in exactly one workflow', async t => {
+  const suites = allJobs
+    .filter(({ steps = [] }) => steps.some(({ run = '' }) => run.includes('npm run test:long ${{ matrix.suite }}')))
+    .flatMap(({ strategy }) => strategy?.matrix.suite ?? [])
+  t.same(suites.sort(), longSuites)
+})
+
+t.test('the table in CONTRIBUTING.md lists each long suite', async t => {
+  const table = /^\| Suite \|.*\n(?:\|.*\n)+/m.exec(readFileSync(join(ROOT, 'CONTRIBUTING.md'), 'utf8'))?.[0] ?? ''
+  const firstColumn = table.match(/^\|[^|]*/gm)?.join() ?? ''
+  t.same([...firstColumn.matchAll(/`([^`]+)`/g)].map(([, name]) => name).sort(), longSuites)
 })

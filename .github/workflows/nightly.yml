@@ -1,0 +1,83 @@
+# Runs what is too slow for every push. test/unit/workflows.test.ts checks that each long suite is here or in ci.yml.
+name: Nightly
+on:
+  schedule: [{ cron: "23 2 * * *" }]
+  workflow_dispatch:
+permissions: { contents: read }
+
+jobs:
+  # The runner image provides Chromium, Go, curl, iproute2 and systemd. `npm run test:long` downloads etcd.
+  long:
+    name: ${{ matrix.suite }}
+    runs-on: ubuntu-24.04
+    # `versions` is the slowest: it builds four releases of etcd, and tests five.
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [backup, chaos, checker, cleanup, defrag, demo, etcd-client, faults, helpers, metrics, model, page, restore, versions]
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with: { persist-credentials: false }
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with: { node-version: 24 }
+      - name: Install Prometheus and promtool
+        if: matrix.suite == 'metrics'
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends prometheus
+      # scripts/fetch-etcd.ts looks for a mirror in apt's sources. As a comment, the entry does not affect Ubuntu's apt.
+      - name: Provide a Debian mirror for etcd 3.4
+        if: matrix.suite == 'versions'
+        run: |
+          sudo apt-get update && sudo apt-get install --yes debian-archive-keyring
+          echo '# deb http://deb.debian.org/debian bookworm main' | sudo tee /etc/apt/sources.list.d/debian.list
+      - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.suite }}
+
+  simulation:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with: { persist-credentials: false }
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with: { node-version: 24 }
+      - run: npm ci
+      # Each run takes new seeds. A violation prints the command that replays it.
+      - run: npm run sim -- --seeds 5000 --from $((GITHUB_RUN_NUMBER * 5000))
+
+  mutation:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with: { persist-credentials: false }
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with: { node-version: 24 }
+      - run: npm run build
+      - run: npm run mutate
+
+  coverage:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with: { persist-credentials: false }
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with: { node-version: 24 }
+      - run: npm run coverage
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        with: { name: coverage, path: coverage/, if-no-files-found: error }
+
+  benchmark:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with: { persist-credentials: false }
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with: { node-version: 24 }
+      - run: npm run build
+      - run: npm run --silent bench -- --json > bench.json
+      # The figures matter most when a target was missed.
+      - if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        with: { name: benchmark, path: bench.json, if-no-files-found: error }
