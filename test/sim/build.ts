@@ -1,11 +1,13 @@
 /** Builds and runs the simulation as a bundle. tsx would halve its speed by naming each closure at run time. */
 import { execFile } from 'node:child_process'
-import { readFile } from 'node:fs/promises'
+import { readdir, readFile } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'esbuild'
+import { instrumentRules } from './instrument.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
+const RULES_DIR = 'src/admission/rules/'
 
 /** A text replacement that injects a bug into the bundled source. */
 export interface Mutation {
@@ -26,8 +28,10 @@ export async function buildSimulation (name: string, mutations: readonly Mutatio
   // The bundle lives under node_modules so that its package imports resolve.
   const outfile = join(root, 'node_modules', '.cache', 'lockkeeper', `${name}.mjs`)
   const loadedFiles = new Set<string>()
+  // Import every file of rules, so that one which the simulation does not use is reported as uncovered.
+  const imports = [...(await readdir(join(root, RULES_DIR))).map(file => RULES_DIR + file), 'test/sim/main.ts']
   await build({
-    entryPoints: [join(root, 'test', 'sim', 'main.ts')],
+    stdin: { contents: imports.map(file => `import './${file}'`).join('\n'), resolveDir: root },
     outfile,
     inject: [join(root, 'test', 'sim', 'abort.ts')],
     bundle: true,
@@ -43,7 +47,9 @@ export async function buildSimulation (name: string, mutations: readonly Mutatio
           loadedFiles.add(file)
           const source = await readFile(path, 'utf8')
           const contents = mutations.filter(mutation => mutation.file === file).reduce(applyMutation, source)
-          return { contents, loader: 'ts' }
+          // Estimates are only displayed, and types.ts only constructs the decisions of other files.
+          const hasRules = file.startsWith(RULES_DIR) && !/\/(?:estimate|types)\.ts$/.test(file)
+          return { contents: hasRules ? instrumentRules(path, contents) : contents, loader: 'ts' }
         })
       }
     }]

@@ -5,7 +5,9 @@
 import type { JoinResult } from '../../src/admission/responses.ts'
 import type { Policy } from '../../src/admission/rules/policy.ts'
 import { hexId, isPending, isStarted } from '../../src/admission/rules/types.ts'
-import type { JoinRecord, Member, MemberId, QueueEntry, RefusalReason } from '../../src/admission/rules/types.ts'
+import type {
+  JoinRecord, LockValue, Member, MemberId, QueueEntry, RefusalReason
+} from '../../src/admission/rules/types.ts'
 import { LOCK_KEY } from '../../src/admission/state/join-lock.ts'
 import { PAUSE_KEY } from '../../src/admission/state/pause.ts'
 import { QUEUE_PREFIX } from '../../src/admission/state/queue.ts'
@@ -19,6 +21,7 @@ import { filterVoters, quorum } from './etcd.ts'
 import type { EtcdCluster, MembershipChange } from './etcd.ts'
 import type { SimulatedJoiner } from './joiner.ts'
 import type { Network } from './network.ts'
+import { countResponse } from './rule-counts.ts'
 import type { SimulatedServer } from './server.ts'
 
 export type Invariant =
@@ -38,8 +41,14 @@ export type Invariant =
   | 'no-premature-eviction'
   /** Joiners are admitted in queue order. */
   | 'fifo-order'
-  /** Only a learner that is alive and connected to the leader is promoted. */
+  /** Only a learner that is alive, reachable and in sync is promoted, and only if the new quorum has just responded. */
   | 'safe-promotion'
+  /** A voter that still responds is never replaced, even if its owner reports its data as lost. */
+  | 'no-live-replacement'
+  /** No member is added during a pause or beyond --max-members, and none is added or promoted during an alarm. */
+  | 'admission-open'
+  /** Defragmentation starts only if all voters are connected, and excludes membership changes. */
+  | 'safe-defrag'
   /** The reason for a refusal matches the state of the cluster. */
   | 'justified-refusal'
   /** Every wait response has an explanation and a retry delay of 1 to 60 seconds. */
@@ -64,6 +73,8 @@ const MAX_CLOCK_SKEW_MS = 2_500
 const ORPHANED_REQUEST_MS = 40_000
 /** Cleanup acts on evidence that is at most three seconds old. */
 const CLEANUP_GRACE_MS = 3_100
+/** The time from an alarm to a view that shows it, plus the reachability challenge that may follow an older view. */
+const ALARM_GRACE_MS = 2_100
 /** A server cannot tell a freeze of this length from the interval between two probes. */
 const UNNOTICED_FREEZE_MS = 2_000
 
@@ -82,6 +93,7 @@ export class InvariantChecker {
   #lastUnpausedMs = 0
   #fifoSuspendedUntilMs = -Infinity
   readonly #authorizedRemovals = new Set<MemberId>()
+  readonly #reportedDataLosses = new Set<MemberId>()
   /** Keyed by peer URL. */
   readonly #lastRequestMs = new Map<string, number>()
   readonly #waitingSinceMs = new Map<SimulatedJoiner, number>()
@@ -125,14 +137,27 @@ export class InvariantChecker {
 
   /** Records that an operator or the member's own node requested the member's removal. */
   authorizeRemoval (id: MemberId): void { this.#authorizedRemovals.add(id) }
-  isRemovalAuthorized (id: MemberId): boolean { return this.#authorizedRemovals.has(id) }
+  isRemovalAuthorized (id: MemberId): boolean { return this.#authorizedRemovals.has(id) || this.#reportedDataLosses.has(id) }
 
-  /** Records a joiner's request. `releasedId` is a membership that the joiner is releasing. */
-  onRequest (joiner: SimulatedJoiner, releasedId: MemberId | undefined): void {
+  /** Records a report of data loss, which authorizes the member's removal only once it stops responding. */
+  onDataLossReport (id: MemberId | undefined): void { if (id !== undefined) this.#reportedDataLosses.add(id) }
+
+  /** Records a joiner's request. */
+  onRequest (joiner: SimulatedJoiner, dataLost: MemberId | undefined): void {
     const { nowMs } = this.#simulation
     this.#lastRequestMs.set(joiner.peerUrl, nowMs)
     if (!this.#waitingSinceMs.has(joiner)) this.#waitingSinceMs.set(joiner, nowMs)
-    if (releasedId !== undefined) this.authorizeRemoval(releasedId)
+    this.onDataLossReport(dataLost)
+  }
+
+  /** Checks the cluster at the moment that `lockkeeper defrag` would take a voter offline. */
+  onDefragment (server: SimulatedServer): void {
+    const { nowMs } = this.#simulation
+    const etcd = this.#etcd
+    const nodes = etcd.voters.map(({ id }) => etcd.findNode(id))
+    const isDegraded = nodes.some(a => nodes.some(b => !a || !b || nowMs - etcd.lastConnectedMs(a, b) > PROBE_GRACE_MS))
+    const hasLearner = etcd.alarm === undefined && etcd.members.some(isPending)
+    if (isDegraded || hasLearner) this.report('safe-defrag', `${server.name} defragmented a degraded or growing cluster`)
   }
 
   /** Checks an etcd call at the moment a server sends it. */
@@ -140,6 +165,7 @@ export class InvariantChecker {
     const { peerURLs: [peerUrl] = [], ID } = request as { peerURLs?: readonly string[], ID?: string }
     const member = this.#etcd.members.find(({ id }) => id === ID)
     if (!this.#etcd.store.pairs.has(KEY_PREFIX + PAUSE_KEY)) this.#lastUnpausedMs = this.#simulation.nowMs
+    if (/^Cluster\.Member(?:Add|Promote|Remove)$/.test(call)) this.#checkAdmissionOpen(server, call, peerUrl)
     if (call === 'Cluster.MemberAdd' && peerUrl !== undefined) this.#checkFifoOrder(server, peerUrl)
     if (call === 'Cluster.MemberPromote' && member?.isLearner === true) this.#checkPromotion(server, member)
     if (call === 'Cluster.MemberRemove' && member?.isLearner === true) this.#checkEviction(server, member)
@@ -165,13 +191,46 @@ export class InvariantChecker {
     return voters.filter(voter => isStarted(voter) && isReady(voter)).length - quorum(voters.length)
   }
 
+  #checkAdmissionOpen (server: SimulatedServer, call: keyof UnaryCalls, peerUrl: string | undefined): void {
+    const { nowMs } = this.#simulation
+    const { alarm, store: { pairs } } = this.#etcd
+    const lock = pairs.get(KEY_PREFIX + LOCK_KEY)
+    if ((JSON.parse(lock?.value.toString() ?? '{}') as Partial<LockValue>).operation === 'defrag') {
+      this.report('safe-defrag', `${server.name} called ${call} during a defragmentation`)
+    }
+    if (call === 'Cluster.MemberRemove') return
+    // A pause that precedes the lock must be in the view that the server reads under the lock.
+    const pausedAtRevision = Number(pairs.get(KEY_PREFIX + PAUSE_KEY)?.create_revision ?? Infinity)
+    if (call === 'Cluster.MemberAdd' && pausedAtRevision < Number(lock?.create_revision)) {
+      this.report('admission-open', `${server.name} added ${peerUrl} while admission was paused`)
+    }
+    if (alarm === undefined || (peerUrl !== undefined && this.#isReplacement(peerUrl))) return
+    const observableSinceMs = Math.max(alarm.sinceMs, ...server.freezes.map(({ toMs }) => toMs))
+    if (nowMs - observableSinceMs > ALARM_GRACE_MS && [...server.lastProbes.values()].some(probe => probe.hasAlarm)) {
+      this.report('admission-open', `${server.name} called ${call} during a ${alarm.kind} alarm`)
+    }
+  }
+
+  #isReplacement (peerUrl: string): boolean {
+    return (this.#voterRemovedAtMs.get(peerUrl) ?? -Infinity) > this.#simulation.nowMs - 30_000
+  }
+
+  /** Reports whether a member responded to the server, with the cluster's data, within the lifetime of a probe. */
+  #hasJustResponded ({ lastProbes }: SimulatedServer, { id }: Member): boolean {
+    return this.#simulation.nowMs - (lastProbes.get(id)?.lastHadDataMs ?? -Infinity) <= PROBE_GRACE_MS
+  }
+
   #checkPromotion (server: SimulatedServer, learner: Member): void {
     const action = `${server.name} promoted ${this.#displayName(learner.id)}`
     const probe = server.lastProbes.get(learner.id)
-    if (probe?.hasData !== true || this.#simulation.nowMs - probe.atMs > PROBE_GRACE_MS) {
+    const probedAtMs = probe?.atMs ?? -Infinity
+    if (probe?.hasData !== true || this.#simulation.nowMs - probedAtMs > PROBE_GRACE_MS) {
       this.report('safe-promotion', `${action} without a recent successful probe`)
     }
     const node = this.#etcd.findNode(learner.id)
+    if (node?.defect !== undefined && this.#etcd.activeDefect(node) !== undefined && node.defect.sinceMs < probedAtMs) {
+      this.report('safe-promotion', `${action} despite its defect: ${node.defect.kind}`)
+    }
     if (this.#etcd.unhealthyForMs(node) > (node?.isUp === true ? REPLICATION_GRACE_MS : PROBE_GRACE_MS)) {
       this.report('safe-promotion', `${action}, which is down or has no leader`)
       return
@@ -179,6 +238,9 @@ export class InvariantChecker {
     this.#safelyPromoted.add(learner.id)
     const promoted = { ...learner, isLearner: false }
     const members = this.#etcd.members.map(member => member === learner ? promoted : member)
+    if (this.#failureTolerance(members, member => this.#hasJustResponded(server, member)) < 0) {
+      this.report('safe-promotion', `${action}, although too few voters had responded to form the new quorum`)
+    }
     // A promotion sent during an election is safe: it waits for the next leader, whose election requires a quorum.
     const detectsPartitions = server.options.hasDistinctClientUrls && this.#etcd.leader !== undefined
     const isReady = (member: Member): boolean => member === promoted || this.#appearsReady(member, detectsPartitions)
@@ -191,6 +253,7 @@ export class InvariantChecker {
     const { nowMs } = this.#simulation
     const node = this.#etcd.findNode(id)
     if (node === undefined || this.isRemovalAuthorized(id)) return
+    if (nowMs - (node.defect?.untilMs ?? -Infinity) < FAULT_RECOVERY_MS) return
     // Loading counts as progress only for a limited time, because any process could be listening at the peer URL.
     const maxStartupMs = this.#policy.startTimeoutMs + this.#etcd.config.loadTimeMs[1]
     const isLoading = this.#etcd.isLoading(node) && nowMs - (this.#addedAtMs.get(id) ?? 0) < maxStartupMs
@@ -221,6 +284,9 @@ export class InvariantChecker {
     const remaining = this.#etcd.members.filter(member => member !== voter)
     if (this.#failureTolerance(remaining, member => this.#appearsReady(member, hasDistinctClientUrls)) < 0) {
       this.report('quorum-preserved', `${action}, leaving too few ready voters for a quorum`)
+    }
+    if (!this.#authorizedRemovals.has(id) && server.lastProbes.get(id)?.hasData === true && this.#isReady(voter)) {
+      this.report('no-live-replacement', `${action}, which is running and responded to the last probe`)
     }
     // A joiner with the same peer URL may replace a voter that has been unreachable for longer than a restart takes.
     // That time is measured from the server's last contact, which may be well before the voter actually failed.
@@ -263,9 +329,8 @@ export class InvariantChecker {
     if (lockRevision === this.#checkedLockRevision) return
     this.#checkedLockRevision = lockRevision
     const { nowMs } = this.#simulation
-    const isReplacement = (this.#voterRemovedAtMs.get(peerUrl) ?? -Infinity) > nowMs - 30_000
     const [admitted, ...duplicates] = this.joiners.filter(joiner => joiner.peerUrl === peerUrl)
-    if (isReplacement || duplicates.length > 0 || nowMs < this.#fifoSuspendedUntilMs) return
+    if (this.#isReplacement(peerUrl) || duplicates.length > 0 || nowMs < this.#fifoSuspendedUntilMs) return
     // Requests from before and after a reboot share one queue entry, which is deleted when either request finishes.
     if (admitted !== undefined && nowMs - admitted.lastPowerLossMs < ORPHANED_REQUEST_MS) return
     const queue = this.#readQueue()
@@ -322,6 +387,9 @@ export class InvariantChecker {
     if (kind === 'add' && pending.length > 1) {
       this.report('single-pending-member', `${pending.length} members are pending: ${formatNames(pending)}`)
     }
+    if (kind === 'add' && members.length > this.#policy.maxMembers) {
+      this.report('admission-open', `the cluster has ${members.length} members, which exceeds --max-members`)
+    }
     if (kind !== 'promote') return
     const hasData = this.#etcd.findNode(id)?.hasData === true
     if (hasData && this.#failureTolerance(members) >= this.#failureTolerance(previousMembers)) return
@@ -342,6 +410,7 @@ export class InvariantChecker {
         this.#checkMembership(joiner, result.memberId, result.initialCluster)
         return
       case 'wait':
+        countResponse(result.reason)
         if (result.detail === '' || result.retryAfterSeconds < 1 || result.retryAfterSeconds > 60) {
           this.report('explained-wait', `${host} got Retry-After ${result.retryAfterSeconds} with "${result.detail}"`)
         }

@@ -16,11 +16,12 @@ import type { Network } from './network.ts'
  * - slow: the request is delayed by less than its timeout.
  * - late: the request is delayed, and etcd executes it even if the client has already timed out.
  * - reset: etcd executes the request, but the client gets a connection reset.
+ * - overloaded: etcd rejects the request with "too many requests".
  */
 export interface RpcFault {
   readonly kind:
     | 'crash-before' | 'crash-after' | 'freeze-before' | 'freeze-after'
-    | 'drop-request' | 'drop-response' | 'slow' | 'late' | 'reset'
+    | 'drop-request' | 'drop-response' | 'slow' | 'late' | 'reset' | 'overloaded'
   /** The length of a freeze, or the delay of a late request. */
   readonly durationMs: number
 }
@@ -56,6 +57,7 @@ export interface Caller extends Environment {
 
 const CONNECTION_REFUSED =
   classifyGrpcError(14, 'No connection established. Last error: connect ECONNREFUSED. Resolution note: ')
+const TOO_MANY_REQUESTS = classifyGrpcError(8, 'etcdserver: too many requests')
 const TCP_RETRANSMIT_MS = 200
 
 /** Creates an endpoint that connects the production etcd client to a simulated node. */
@@ -110,6 +112,7 @@ async function callUnary<C extends keyof UnaryCalls> (
       if (isExpired || fault?.kind === 'drop-request' || !network.canSend(name, node.host)) return
       if (!node.isUp) { respond({ ok: false, failure: CONNECTION_REFUSED }); return }
       if (!node.servesClients) { wasSent = false; return }
+      if (fault?.kind === 'overloaded') { respond({ ok: false, failure: TOO_MANY_REQUESTS }); return }
       if (fault?.kind === 'crash-after') simulation.after(random.between(0, 20), caller.crash)
       if (fault?.kind === 'freeze-after') caller.freeze(fault.durationMs)
       etcd.handle(node, call, request, fault?.kind === 'late' ? simulation.nowMs + 1_000 : deadlineMs, result => {

@@ -7,7 +7,7 @@ import type { ITxnRequest } from 'etcd3'
 import { ok } from '../../src/admission/ports.ts'
 import type { EtcdResult } from '../../src/admission/ports.ts'
 import { isStarted, memberId } from '../../src/admission/rules/types.ts'
-import type { Member, MemberId } from '../../src/admission/rules/types.ts'
+import type { Alarm, Member, MemberId } from '../../src/admission/rules/types.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
 import { classifyGrpcError } from '../../src/etcd/client/errors.ts'
 import type { ExitCause } from '../../src/member/events.ts'
@@ -17,6 +17,15 @@ import type { Network } from './network.ts'
 
 /** The reason a simulated etcd exited: one of the causes that the joiner recognizes, or an injected kill. */
 export type NodeExitCause = ExitCause | 'Killed'
+
+/**
+ * A condition that only the servers' probes reveal.
+ * - blocked-peer-port: a firewall blocks the servers from the peer port, but not from the client port.
+ * - bad-certificate: peers would reject the node's certificate on their next connection.
+ * - split-brain: an etcd of another cluster listens at the peer URL.
+ * - hang: an etcd without data listens at the peer URL, and never loads any.
+ */
+export type Defect = 'blocked-peer-port' | 'bad-certificate' | 'split-brain' | 'hang'
 
 /** An etcd process and its disk. */
 export interface EtcdNode {
@@ -41,6 +50,7 @@ export interface EtcdNode {
   /** Incremented at every start and exit, to invalidate events that an earlier process scheduled. */
   incarnation: number
   onExit: ((cause: NodeExitCause) => void) | undefined
+  defect?: { readonly kind: Defect, readonly sinceMs: number, readonly untilMs: number }
 }
 
 export interface EtcdModelConfig {
@@ -111,6 +121,7 @@ export class EtcdCluster {
   /** The committed member list. */
   members: readonly Member[] = []
   leader: EtcdNode | undefined
+  alarm: { readonly kind: Alarm, readonly sinceMs: number } | undefined
   onMembershipChange: (change: MembershipChange) => void = () => undefined
   /** Called when a new member has started and published its name. */
   onMemberStarted: (node: EtcdNode) => void = () => undefined
@@ -205,6 +216,11 @@ export class EtcdCluster {
     })
     this.#log = [{ index: this.commitIndex, committedAtMs: -Infinity, members: this.members }]
     this.refresh()
+  }
+
+  /** Returns the defect that a node has now, if any. */
+  activeDefect ({ defect }: EtcdNode): Defect | undefined {
+    return defect !== undefined && this.#simulation.nowMs < defect.untilMs ? defect.kind : undefined
   }
 
   get voters (): readonly Member[] { return filterVoters(this.members) }
@@ -377,7 +393,20 @@ export class EtcdCluster {
     if (this.isLearner(node) && call !== 'Maintenance.Status') { reply(UNSUPPORTED_FOR_LEARNER); return }
     const handler = this.#handlers[call]
     if (handler === undefined) throw new Error(`${call} is not simulated`)
-    handler(node, request, deadlineMs, reply)
+    const rejection = this.#checkAlarm(call, request)
+    if (rejection === undefined) handler(node, request, deadlineMs, reply)
+    else reply(rejection)
+  }
+
+  /** NOSPACE rejects calls that store data, and CORRUPT all key and lease calls. Membership calls still work. */
+  #checkAlarm (call: Call, request: object): EtcdResult<never> | undefined {
+    if (this.alarm === undefined) return undefined
+    if (this.alarm.kind === 'CORRUPT') {
+      return /^(?:KV|Lease)\./.test(call) ? etcdError('etcdserver: corrupt cluster') : undefined
+    }
+    const { success = [], failure = [] } = request as ITxnRequest
+    const storesData = call === 'Lease.LeaseGrant' || [...success, ...failure].some(op => 'request_put' in op)
+    return storesData ? etcdError('etcdserver: mvcc: database space exceeded') : undefined
   }
 
   readonly #handlers: {
@@ -604,7 +633,7 @@ export class EtcdCluster {
   }
 
   #expireLeases (): void {
-    if (this.leader === undefined) return
+    if (this.leader === undefined || this.alarm?.kind === 'CORRUPT') return
     for (const [id, { expiresAtMs }] of this.store.leases) {
       if (expiresAtMs > this.#simulation.nowMs) continue
       this.#commit()

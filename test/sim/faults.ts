@@ -1,12 +1,17 @@
 /** Injects process, host and network faults into a run. Faults in individual RPCs are in endpoint.ts. */
-import type { Pause } from '../../src/admission/rules/types.ts'
+import { awaitHealthyCluster, DefragError } from '../../src/admission/defrag/guard.ts'
+import type { Run } from '../../src/admission/defrag/guard.ts'
+import type { Defragmenter } from '../../src/admission/defrag/ports.ts'
+import { ok } from '../../src/admission/ports.ts'
+import { isStarted } from '../../src/admission/rules/types.ts'
+import type { Alarm, JoinRequest, MemberId, Pause } from '../../src/admission/rules/types.ts'
 import { PAUSE_KEY } from '../../src/admission/state/pause.ts'
 import { KEY_PREFIX } from '../../src/etcd/client/txn-codec.ts'
 import { urlHost } from '../../src/lib/net.ts'
 import type { InvariantChecker } from './checker.ts'
 import type { Environment } from './endpoint.ts'
 import { quorum } from './etcd.ts'
-import type { EtcdNode } from './etcd.ts'
+import type { Defect, EtcdNode } from './etcd.ts'
 import type { DataLoss, SimulatedJoiner } from './joiner.ts'
 import type { SimulatedServer } from './server.ts'
 
@@ -14,9 +19,10 @@ const IMPOSTOR_HOLD_MS = 3_000
 
 /** A fault that is injected at a fixed time. */
 export type TimedFault = { readonly atMs: number, readonly durationMs: number } & (
-  | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server' | 'pause', readonly server: string }
+  | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server' | 'pause' | 'defrag', readonly server: string }
   | { readonly kind: 'kill-etcd' | 'freeze-joiner' | 'remove-member' | 'impersonate', readonly host: string }
-  | { readonly kind: 'destroy', readonly host: string }
+  | { readonly kind: 'destroy' | 'claim' | 'report-data-loss' | 'block-peer-port' | 'add-voter', readonly host: string }
+  | { readonly kind: 'alarm', readonly alarm: Alarm }
   /** Isolates a host for `downMs` at a time, and reconnects it for `upMs` in between. */
   | { readonly kind: 'flap', readonly host: string, readonly downMs: number, readonly upMs: number }
   | { readonly kind: 'power-cycle', readonly host: string, readonly dataLoss: DataLoss }
@@ -39,6 +45,9 @@ export interface PromotionFault {
   readonly downtimeMs: number
   /** Whether powering off also destroys the learner's etcd data. */
   readonly losesData: boolean
+  /** A defect that the learner has for `defectMs`. */
+  readonly defect?: Defect
+  readonly defectMs?: number
 }
 
 /** All components of a run. */
@@ -73,6 +82,12 @@ export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
     case 'pause': if (server !== undefined) pause(testbed, server, durationMs); return
     case 'destroy': if (joiner !== undefined && canSurviveLoss(testbed, joiner.node)) joiner.destroy(); return
     case 'impersonate': if (joiner !== undefined) impersonate(testbed, joiner.node, durationMs); return
+    case 'claim': if (joiner !== undefined) claimIdentity(testbed, joiner.node); return
+    case 'report-data-loss': if (joiner !== undefined) reportDataLoss(testbed, joiner.node, durationMs); return
+    case 'block-peer-port': injectDefect(testbed, etcd.ensureNode(fault.host), 'blocked-peer-port', durationMs); return
+    case 'alarm': raiseAlarm(testbed, fault.alarm, durationMs); return
+    case 'defrag': if (server !== undefined) void defragment(testbed, server, durationMs); return
+    case 'add-voter': addVoterManually(testbed, etcd.ensureNode(fault.host), durationMs); return
     case 'remove-member': if (joiner !== undefined) removeAsOperator(testbed, joiner.node)
   }
 }
@@ -102,6 +117,91 @@ function injectPromotionFault (testbed: Testbed, fault: PromotionFault, node: Et
   if (fault.downtimeMs > 0) joiner?.powerCycle(fault.downtimeMs, fault.losesData ? 'etcd-data' : 'none')
   const peers = [...etcd.nodes.keys()].filter(host => host !== fault.host)
   if (fault.partitionMs > 0) injectPartition(testbed, peers, fault.host, fault.partitionMs)
+  if (fault.defect !== undefined) injectDefect(testbed, node, fault.defect, fault.defectMs ?? 0)
+}
+
+function injectDefect ({ simulation: { nowMs } }: Environment, node: EtcdNode, kind: Defect, durationMs: number): void {
+  node.defect = { kind, sinceMs: nowMs, untilMs: nowMs + durationMs }
+}
+
+function raiseAlarm ({ simulation, etcd }: Environment, kind: Alarm, durationMs: number): void {
+  etcd.alarm = { kind, sinceMs: simulation.nowMs }
+  simulation.after(durationMs, () => { etcd.alarm = undefined })
+}
+
+/** Runs the guard of `lockkeeper defrag` in a server's process, and holds its lock. No member is actually blocked. */
+async function defragment ({ checker }: Testbed, server: SimulatedServer, durationMs: number): Promise<void> {
+  const { admission, deps, name: host } = server
+  if (admission === undefined) return
+  const inspect: Defragmenter['inspect'] = async () => ok({ revision: 0n, sizeBytes: 0, inUseBytes: 0, quotaBytes: 0 })
+  const run: Run = {
+    deps, views: admission.views, defragmenter: { inspect } as Defragmenter, host, compact: false, dryRun: false,
+    timeoutMs: 8_000, signal: new AbortController().signal, onProgress: () => undefined
+  }
+  try {
+    await awaitHealthyCluster(run)
+    checker.onDefragment(server)
+    await deps.clock.sleep(durationMs)
+  } catch (error) {
+    if (!(error instanceof DefragError)) throw error
+  }
+  await run.lock?.release()
+}
+
+/** Runs `etcdctl member add` for a host that never starts. Later, the operator removes the member through a server. */
+function addVoterManually (testbed: Testbed, { peerUrl }: EtcdNode, durationMs: number): void {
+  const { simulation, random, etcd, servers, checker } = testbed
+  etcd.handle(etcd.ensureNode('v1'), 'Cluster.MemberAdd', { peerURLs: [peerUrl] }, Infinity, () => undefined)
+  const remove = (): void => {
+    const member = etcd.members.find(({ peerUrls }) => peerUrls.includes(peerUrl))
+    if (member === undefined) return
+    checker.authorizeRemoval(member.id)
+    const { process, admission } = random.pick(servers)
+    process.deliver(() => { void admission?.removeMember(member.id, 'removed by an operator', 0) })
+    simulation.after(2_000, remove)
+  }
+  simulation.after(durationMs, remove)
+}
+
+/** Sends one request, and reports a violation if the server responds with the victim's membership. */
+function sendClaim ({ random, servers, checker }: Testbed, request: JoinRequest, victim: MemberId): void {
+  const { name, process, admission } = random.pick(servers)
+  process.deliver(() => {
+    void admission?.gatekeeper.join(request, { holdMs: 0, signal: new AbortController().signal }).then(result => {
+      if (result.kind !== 'member' || result.memberId !== victim) return
+      checker.report('unique-membership', `${name} gave an existing membership to ${JSON.stringify(request)}`)
+    })
+  })
+}
+
+/** Requests a member's name, its peer URL or both without proof of ownership, and peer URLs that the cluster cannot use. */
+function claimIdentity (testbed: Testbed, { host, peerUrl }: EtcdNode): void {
+  const victim = testbed.etcd.members.find(({ peerUrls }) => peerUrls.includes(peerUrl))
+  if (victim === undefined) return
+  const otherUrl = 'https://impostor.example:2380'
+  const identities = [
+    [host, peerUrl], [host, otherUrl], ['impostor', peerUrl], ['v1', peerUrl],
+    [host, peerUrl.replace('https', 'http')], ['impostor', otherUrl.replace('https', 'http')],
+    ['impostor', 'https://127.0.0.1:2380']
+  ] as const
+  for (const [node, url] of identities) {
+    // The joiners' token is exhausted once one of them is a voter.
+    for (const uses of [undefined, 1]) {
+      const token = { id: 't', node: undefined, uses }
+      sendClaim(testbed, { node, peerUrl: url, peerAddress: url, token, challenge: 'impostor' }, victim.id)
+    }
+  }
+}
+
+/** Reports a running voter's data as lost, as a clone of its host with a token bound to the node would. */
+function reportDataLoss (testbed: Testbed, { id, host, peerUrl }: EtcdNode, holdMs: number): void {
+  const { random, etcd, servers, checker } = testbed
+  const { process, admission } = random.pick(servers)
+  if (!etcd.voters.some(voter => voter.id === id && isStarted(voter))) return
+  checker.onDataLossReport(id)
+  const token = { id: 'bound', node: host, uses: undefined }
+  const request = { node: host, peerUrl, peerAddress: peerUrl, dataLost: id, token }
+  process.deliver(() => { void admission?.gatekeeper.join(request, { holdMs, signal: new AbortController().signal }) })
 }
 
 function injectPartition (
@@ -158,7 +258,8 @@ function impersonate (testbed: Testbed, { id, host, peerUrl }: EtcdNode, duratio
 function removeAsOperator (testbed: Testbed, node: EtcdNode): void {
   const { etcd, servers, checker } = testbed
   const member = etcd.members.find(({ id }) => id === node.id)
-  if (member === undefined || !canSurviveLoss(testbed, node)) return
+  // The server must refuse to remove the only member.
+  if (member === undefined || (etcd.members.length > 1 && !canSurviveLoss(testbed, node))) return
   checker.authorizeRemoval(member.id)
   const server = servers.find(({ isReady, process }) => isReady && !process.isFrozen)
   void server?.admission?.removeMember(member.id, 'removed by an operator', 8_000)

@@ -29,8 +29,9 @@ export type ClientBehavior = 'normal' | 'short-timeout' | 'duplicate' | 'k0s'
  * - never: neither starts etcd nor retries.
  * - crash-loop: never starts etcd, but keeps rejoining until fault injection stops.
  * - rollback: is interrupted by the operator and rolls back its membership.
+ * - split-brain, hang: stops retrying, and leaves an etcd with that `Defect` at its peer URL.
  */
-export type StartupBehavior = 'normal' | 'never' | 'crash-loop' | 'rollback'
+export type StartupBehavior = 'normal' | 'never' | 'crash-loop' | 'rollback' | 'split-brain' | 'hang'
 
 /** The data that a host loses in a power cycle. `whole-disk` includes the joiner's state file. */
 export type DataLoss = 'none' | 'etcd-data' | 'whole-disk'
@@ -54,8 +55,9 @@ export const WELL_BEHAVED_JOINER = {
 
 /** Receives the joiners' requests and responses, for invariant checking and tracing. */
 export interface JoinerObserver {
-  /** `releasedId` is a membership that the joiner is releasing, either after losing its data or in a rollback. */
-  readonly onRequest: (joiner: SimulatedJoiner, releasedId: MemberId | undefined) => void
+  /** `dataLost` is the membership whose data the joiner reports as lost. */
+  readonly onRequest: (joiner: SimulatedJoiner, dataLost: MemberId | undefined) => void
+  readonly onRollback: (id: MemberId) => void
   readonly onResponse: (joiner: SimulatedJoiner, server: SimulatedServer, result: JoinResult) => void
   readonly trace: (line: string) => void
 }
@@ -198,6 +200,11 @@ export class SimulatedJoiner {
     this.#initialCluster = result.initialCluster.map(entry => entry.slice(entry.indexOf('=') + 1))
     switch (spec.startup) {
       case 'never': this.hasGivenUp = true; return
+      case 'split-brain':
+      case 'hang':
+        this.node.defect = { kind: spec.startup, sinceMs: simulation.nowMs, untilMs: Infinity }
+        this.hasGivenUp = true
+        return
       case 'rollback': this.#rollBack(result.memberId); return
       case 'crash-loop':
         if (simulation.nowMs > this.#healAtMs) this.hasGivenUp = true
@@ -213,7 +220,7 @@ export class SimulatedJoiner {
     this.hasGivenUp = true
     const server = this.#servers.find(({ isReady }) => isReady)
     if (server === undefined) return
-    this.#observer.onRequest(this, id)
+    this.#observer.onRollback(id)
     server.process.deliver(() => { void server.admission?.removeMember(id, 'rolled back', 4_000) })
   }
 

@@ -2,7 +2,8 @@
  * Deterministic simulation of the join protocol. Exits with status 1 if an invariant is violated.
  *
  *     npm run sim -- --seeds N [--from SEED] [--fail-fast] [--cleanup]
- *         Runs N scenarios. --fail-fast stops at the first violation. --cleanup skips those without cleanup.
+ *         Runs N scenarios, and prints how often each rule decided. --fail-fast stops at the first violation.
+ *         --cleanup skips the scenarios without cleanup.
  *     npm run sim -- --seed SEED [--shrink] [--lines N]
  *         Replays one scenario and prints the last N lines of its trace. --shrink first minimizes a failing scenario.
  */
@@ -10,6 +11,7 @@ import { setImmediate } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { formatViolation } from './checker.ts'
 import type { Invariant } from './checker.ts'
+import { formatRuleCounts, startCounting } from './rule-counts.ts'
 import { runScenario } from './run.ts'
 import { generateScenario, shrinkCandidates } from './scenario.ts'
 import type { Scenario } from './scenario.ts'
@@ -68,6 +70,7 @@ async function runSeeds (firstSeed: number, seedCount: number): Promise<boolean>
   for (let seed = firstSeed; completed < seedCount && !(flags['fail-fast'] && failingSeeds.size > 0); seed++) {
     const scenario = generateScenario(seed)
     if (flags.cleanup && scenario.deadMemberTimeoutMs === 0) continue
+    startCounting(seed)
     const { violations, steps, durationMs, changeCounts } = await runScenario(scenario)
     completed++
     total.steps += steps
@@ -82,6 +85,7 @@ async function runSeeds (firstSeed: number, seedCount: number): Promise<boolean>
     if (seed % 10 === 0) await setImmediate()
   }
   const seconds = (performance.now() - startedAtMs) / 1_000
+  console.log(formatRuleCounts())
   console.log(`${completed} seeds in ${seconds.toFixed(1)} s: ${Math.round(total.virtualMs / 60_000)} simulated ` +
     `minutes, ${total.steps} steps; ${total.add} members added, ${total.promote} promoted, ${total.remove} removed`)
   for (const [invariant, seeds] of failingSeeds) {

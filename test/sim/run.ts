@@ -12,7 +12,7 @@ import { armPromotionFaults, injectTimedFault } from './faults.ts'
 import type { Testbed } from './faults.ts'
 import { SimulatedJoiner, WELL_BEHAVED_JOINER } from './joiner.ts'
 import { Network } from './network.ts'
-import { hostNames } from './scenario.ts'
+import { generateScenario, hostNames } from './scenario.ts'
 import type { Scenario } from './scenario.ts'
 import { SimulatedServer } from './server.ts'
 
@@ -28,7 +28,6 @@ export interface RunReport {
 /** Uses shorter timeouts than the defaults, so that runs do not spend most of their time idle. */
 const POLICY: Policy = {
   ...DEFAULT_POLICY,
-  startTimeoutMs: 10_000,
   stallTimeoutMs: 10_000,
   catchUpTimeoutMs: 30_000
 }
@@ -52,6 +51,9 @@ export async function runScenario (scenario: Scenario, onTrace?: (line: string) 
   return { violations, changeCounts, steps: simulation.steps, durationMs: simulation.nowMs }
 }
 
+/** Runs the scenario of a seed. */
+export async function runSeed (seed: number): Promise<RunReport> { return runScenario(generateScenario(seed)) }
+
 function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | undefined): Testbed {
   const simulation = new Simulation()
   const random = new Random(scenario.seed * 7 + 1)
@@ -59,8 +61,8 @@ function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | 
   const etcd = new EtcdCluster(simulation, random, network, scenario)
   const environment = { simulation, random, network, etcd, latencyMs: scenario.latencyMs }
   const trace = (line: string): void => { onTrace?.(`${(simulation.nowMs / 1_000).toFixed(3).padStart(9)} ${line}`) }
-  const { replaceAfterMs, deadMemberTimeoutMs } = scenario
-  const policy = { ...POLICY, replaceAfterMs, deadMemberTimeoutMs }
+  const { replaceAfterMs, deadMemberTimeoutMs, startTimeoutMs, maxMembers, maxQueueLength } = scenario
+  const policy = { ...POLICY, replaceAfterMs, deadMemberTimeoutMs, startTimeoutMs, maxMembers, maxQueueLength }
   const checker = new InvariantChecker(environment, policy, trace)
   const isHealed = (): boolean => simulation.nowMs >= scenario.healAtMs
 
@@ -83,7 +85,12 @@ function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | 
     },
     trace
   }))
-  const observer = { onRequest: checker.onRequest.bind(checker), onResponse: checker.onResponse.bind(checker), trace }
+  const observer = {
+    onRequest: checker.onRequest.bind(checker),
+    onRollback: checker.authorizeRemoval.bind(checker),
+    onResponse: checker.onResponse.bind(checker),
+    trace
+  }
   const voterSpecs = voterHosts.map(host => ({
     host, name: host, advertisedHost: host, ...WELL_BEHAVED_JOINER, client: scenario.initialVoterClient
   }))
@@ -136,7 +143,9 @@ async function runUntilConverged ({ simulation, etcd, joiners, checker }: Testbe
 function isFinished (etcd: EtcdCluster, { node, hasGivenUp, isDestroyed, spec }: SimulatedJoiner): boolean {
   if (isDestroyed) return etcd.voters.length <= POLICY.minVoters || etcd.voters.every(({ id }) => id !== node.id)
   // A joiner that advertises another host's address can never start etcd.
-  if (hasGivenUp || spec.advertisedHost !== spec.host) return true
+  if (spec.advertisedHost !== spec.host) return true
+  // A learner that is left behind would block every later joiner.
+  if (hasGivenUp) return !etcd.members.some(({ isLearner, peerUrls }) => isLearner && peerUrls.includes(node.peerUrl))
   return etcd.isInSync(node) && etcd.voters.some(({ id }) => id === node.id)
 }
 

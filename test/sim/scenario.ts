@@ -2,7 +2,10 @@
  * Generates and shrinks scenarios. Reordering the random draws here, even the properties of an object literal, changes
  * the scenario that each seed produces.
  */
+import { DEFAULT_POLICY } from '../../src/admission/rules/policy.ts'
+import type { Policy } from '../../src/admission/rules/policy.ts'
 import type { UnaryCalls } from '../../src/etcd/client/endpoint.ts'
+import { DIRECTED_SCENARIOS } from './directed.ts'
 import type { Failpoint, RpcFault } from './endpoint.ts'
 import { Random } from './engine.ts'
 import type { EtcdModelConfig } from './etcd.ts'
@@ -11,8 +14,10 @@ import { WELL_BEHAVED_JOINER } from './joiner.ts'
 import type { ClientBehavior, JoinerSpec, StartupBehavior } from './joiner.ts'
 
 /** The topology, workload and fault schedule of one run. */
-export interface Scenario extends EtcdModelConfig {
+export interface Scenario extends EtcdModelConfig, Pick<Policy, 'startTimeoutMs' | 'maxMembers' | 'maxQueueLength'> {
   readonly seed: number
+  /** The key in DIRECTED_SCENARIOS, if any. */
+  readonly theme?: string
   readonly initialVoterCount: number
   /** The client with which the initial voters rejoin after losing their data. */
   readonly initialVoterClient: ClientBehavior
@@ -46,15 +51,17 @@ const FAILPOINT_KINDS: ReadonlyArray<RpcFault['kind']> = [
   'crash-before', 'crash-after', 'freeze-before', 'freeze-after', 'drop-request', 'drop-response', 'drop-response',
   'slow', 'late'
 ]
-const TIMED_FAULT_KINDS: ReadonlyArray<Exclude<TimedFault['kind'], 'impersonate' | 'destroy' | 'flap' | 'pause'>> = [
+const TIMED_FAULT_KINDS = [
   'crash-server', 'stop-server', 'freeze-server', 'freeze-server', 'kill-etcd', 'kill-etcd', 'freeze-joiner',
   'power-cycle', 'power-cycle', 'partition', 'partition', 'partition', 'remove-member'
-]
+] as const
 
 /** Longer than the delay of either host proof, plus the time to detect the outage. */
 const VOTER_OUTAGE_MS = 35_000
 
 const DEAD_MEMBER_TIMEOUT_MS = 10_000
+/** Every fourth seed runs the next directed scenario. */
+const DIRECTED_SEED_INTERVAL = 4
 
 const SIMPLEST_SETTINGS = {
   networkFaultRate: 0, hasDistinctClientUrls: true, usesSingleEndpoint: false, requiresAllVoters: false, maxLearners: 1
@@ -69,9 +76,32 @@ export function hostNames (prefix: 'v' | 's' | 'j', count: number): string[] {
 export function generateScenario (seed: number): Scenario {
   const random = new Random(seed)
   const scenario = generateBaseScenario(random, seed)
+  if (seed % DIRECTED_SEED_INTERVAL === 0) return direct(random, scenario)
   if (scenario.initialVoterCount < 3) return scenario
   if (random.chance(0.15)) return addVoterOutage(random, scenario)
   return random.chance(0.25) ? addCleanup(random, scenario) : scenario
+}
+
+/** Applies the seed's directed scenario. RPC faults and slow links are retained from round four. */
+function direct (random: Random, base: Scenario): Scenario {
+  const themes = Object.entries(DIRECTED_SCENARIOS)
+  const index = base.seed / DIRECTED_SEED_INTERVAL - 1
+  const [theme, generate] = themes.at(index % themes.length)!
+  const scenario: Scenario = {
+    ...base,
+    theme,
+    initialVoterCount: 3,
+    usesSingleEndpoint: false,
+    hasDistinctClientUrls: true,
+    loadTimeMs: [50, 800],
+    joiners: base.joiners.slice(0, 2).map(joiner => ({ ...joiner, bootAtMs: random.between(0, 3_000) })),
+    timedFaults: [],
+    promotionFaults: [],
+    ...index < 3 * themes.length ? { networkFaultRate: 0, failpoints: [], latencyMs: [0.2, 2] as const } : {},
+    ...generate(random)
+  }
+  const faultsEndAtMs = scenario.timedFaults.map(({ atMs, durationMs }) => atMs + durationMs)
+  return { ...scenario, healAtMs: Math.max(5_000, ...faultsEndAtMs) }
 }
 
 /** Enables dead-member cleanup, and makes a voter die or merely appear dead while the servers are disturbed. */
@@ -144,6 +174,9 @@ function generateBaseScenario (random: Random, seed: number): Scenario {
     initialVoterClient: 'normal',
     replaceAfterMs: 15_000,
     deadMemberTimeoutMs: 0,
+    startTimeoutMs: 10_000,
+    maxMembers: DEFAULT_POLICY.maxMembers,
+    maxQueueLength: DEFAULT_POLICY.maxQueueLength,
     serverCount,
     usesSingleEndpoint: random.chance(0.3),
     requiresAllVoters: random.chance(0.5),

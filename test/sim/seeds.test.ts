@@ -3,10 +3,12 @@ import { buildSimulation, findViolations, simulate } from './build.ts'
 
 const bundlePath = await buildSimulation('test')
 
-t.test('all invariants hold in 300 random scenarios', async t => {
+t.test('all invariants hold and every rule decides in 300 random scenarios', async t => {
   const output = await simulate(bundlePath, '--seeds', '300')
   t.match(output, /^300 seeds/m)
   t.same(findViolations(output), [])
+  t.match(output, /^[1-9]\d{2,} of \d+ rules decided/m, 'the rules were found')
+  t.same(output.match(/^uncovered: .*/gm) ?? [], [], 'add a scenario to directed.ts for each uncovered rule')
 })
 
 t.test('the same seed produces the same trace', async t => {

@@ -37,6 +37,8 @@ interface ProbeRecord {
   readonly hasData: boolean
   /** The time of the last probe for which `hasData` was true, or of the first probe if it never was. */
   readonly lastHadDataMs: number
+  /** Whether the member's Status reported an alarm. */
+  readonly hasAlarm: boolean
 }
 
 const SHUTDOWN_TIMEOUT_MS = 2_000
@@ -48,6 +50,7 @@ export class SimulatedServer {
   process: SimulatedProcess
   /** Undefined while the server is down or starting. */
   admission: AdmissionService | undefined
+  deps!: AdmissionDeps
   /** The latest probe of each member. The checker uses it to determine what this server could have observed. */
   readonly lastProbes = new Map<MemberId, ProbeRecord>()
   /** Callbacks, keyed by host, that run after a probe reaches that host and before the server receives the result. */
@@ -79,7 +82,8 @@ export class SimulatedServer {
     this.freezes.length = 0
     this.admission = undefined
     const replica = { id: `${this.name}.${++this.#startCount}`, address: '', version: '', caFingerprint: '' }
-    void startAdmission(this.#createDeps(), this.options.policy, replica).then(admission => {
+    this.deps = this.#createDeps()
+    void startAdmission(this.deps, this.options.policy, replica).then(admission => {
       if (process.isAlive) this.admission = admission
     })
   }
@@ -167,6 +171,9 @@ export class SimulatedServer {
     const node = etcd.findNodeByPeerUrl(peerUrls[0])
     if (node === undefined || !network.areConnected(name, node.host)) return undefined
     if (networkFaultRate > 0 && !isHealed() && random.chance(networkFaultRate)) return undefined
+    const defect = etcd.activeDefect(node)
+    if (defect === 'split-brain') return { status: undefined, peer: 'foreign' }
+    if (defect === 'hang') return { status: undefined, peer: 'uninitialized' }
     if (!node.isUp) return UNREACHABLE
     this.probeHooks.get(node.host)?.()
     const { requiresAllVoters, loadTimeMs: [, maxLoadTimeMs] } = etcd.config
@@ -176,12 +183,14 @@ export class SimulatedServer {
       const peerNode = etcd.findNodeByPeerUrl(peer.peerUrls[0])
       return peerNode === undefined || !etcd.areConnected(node, peerNode)
     }
+    const peer = node.hasData ? 'member' : 'uninitialized'
     return {
       version: requiresAllVoters ? '3.5.16' : '3.6.17',
       requiresAllVoters,
       // The model reports a disconnected peer immediately, whereas real etcd takes a few seconds.
       disconnectedPeers: hasStatus ? etcd.members.filter(isDisconnected).map(peer => peer.id) : undefined,
-      peer: node.hasData ? 'member' : 'uninitialized',
+      peer: defect === 'blocked-peer-port' ? 'unreachable' : peer,
+      tlsError: defect === 'bad-certificate' ? 'has expired' : undefined,
       status: hasStatus
         ? {
             // Matches the load time at 1,000 bytes per ms, the slowest transfer rate that servers allow for.
@@ -189,7 +198,7 @@ export class SimulatedServer {
             leader: node.leader,
             raftIndex: appliedIndex,
             raftAppliedIndex: appliedIndex,
-            errors: []
+            errors: etcd.alarm === undefined ? [] : [`memberID:${id} alarm:${etcd.alarm.kind}`]
           }
         : undefined
     }
@@ -235,7 +244,7 @@ export class SimulatedServer {
         for (const [id, { status, peer }] of probes) {
           const hasData = status !== undefined || peer === 'member'
           const lastHadDataMs = hasData ? atMs : this.lastProbes.get(id)?.lastHadDataMs ?? atMs
-          this.lastProbes.set(id, { atMs, hasData, lastHadDataMs })
+          this.lastProbes.set(id, { atMs, hasData, lastHadDataMs, hasAlarm: (status?.errors.length ?? 0) > 0 })
         }
         return probes
       },

@@ -1,0 +1,185 @@
+/**
+ * Scenarios that aim at rules which random faults rarely or never reach. Each one overrides parts of a quiet scenario
+ * with three voters and two joiners, whose timing, clients and etcd version are still random.
+ */
+import type { Random } from './engine.ts'
+import type { PromotionFault, TimedFault } from './faults.ts'
+import { WELL_BEHAVED_JOINER } from './joiner.ts'
+import type { JoinerSpec } from './joiner.ts'
+import type { Scenario } from './scenario.ts'
+
+/** Longer than the simulation's start and stall timeouts. */
+const PAST_TIMEOUT_MS = 13_000
+
+/** By default, the joiner boots as soon as the servers are ready. */
+function joiner (host: string, overrides: Partial<JoinerSpec> = {}): JoinerSpec {
+  return { host, name: host, advertisedHost: host, ...WELL_BEHAVED_JOINER, bootAtMs: 300, ...overrides }
+}
+
+/** One server and one joiner, whose learner develops a fault as soon as it starts. */
+function faultyLearner (fault: Partial<PromotionFault>): Partial<Scenario> {
+  const none = { afterProbes: 0, delayMs: 0, partitionMs: 0, serverFreezeMs: 0, downtimeMs: 0, losesData: false }
+  return { serverCount: 1, joiners: [joiner('j1')], promotionFaults: [{ host: 'j1', ...none, ...fault }] }
+}
+
+/** A fault that begins during the first joins. */
+function early (random: Random): Pick<TimedFault, 'atMs' | 'durationMs'> {
+  return { atMs: random.between(0, 2_500), durationMs: random.between(5_000, 9_000) }
+}
+
+function wipe (host: string, atMs: number): TimedFault {
+  return { kind: 'power-cycle', host, atMs, durationMs: 200, dataLoss: 'etcd-data' }
+}
+
+function reboot (host: string, atMs: number, durationMs: number): TimedFault {
+  return { kind: 'power-cycle', host, atMs, durationMs, dataLoss: 'none' }
+}
+
+/** Defragments twice at once, and removes a member meanwhile. */
+function defrag (atMs: number): TimedFault[] {
+  return [
+    { kind: 'defrag', server: 's1', atMs, durationMs: 4_000 },
+    { kind: 'defrag', server: 's1', atMs: atMs + 1_000, durationMs: 500 },
+    { kind: 'remove-member', host: 'v3', atMs: atMs + 2_000, durationMs: 0 }
+  ]
+}
+
+export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Partial<Scenario>>> = {
+  'a pause': random => ({
+    timedFaults: [{ ...early(random), kind: 'pause', server: 's1' }, wipe('v3', 3_000)]
+  }),
+  // The second joiner holds the lock while etcd stabilizes, so etcd's own rejection of writes does not stop it.
+  'NOSPACE while a joiner holds the lock': () => ({
+    requiresAllVoters: true,
+    stabilizationMs: 5_000,
+    joiners: [joiner('j1'), joiner('j2', { client: 'k0s', bootAtMs: 400 })],
+    timedFaults: [{ kind: 'alarm', alarm: 'NOSPACE', atMs: 2_500, durationMs: 6_000 }]
+  }),
+  'NOSPACE while a learner starts': random => ({
+    joiners: [joiner('j1', { startDelayMs: 1_000 }), joiner('j2', { bootAtMs: 2_000 })],
+    timedFaults: [{ ...early(random), kind: 'alarm', alarm: 'NOSPACE', atMs: 900 }, ...defrag(2_000)]
+  }),
+  // The partition delays the promotion until the alarm is active.
+  'NOSPACE before a promotion': random => ({
+    ...faultyLearner({ partitionMs: 5_000 }),
+    timedFaults: [{ ...early(random), kind: 'alarm', alarm: 'NOSPACE', atMs: 4_000 }]
+  }),
+  'CORRUPT': random => ({
+    joiners: [joiner('j1', { bootAtMs: 5_500 })],
+    timedFaults: [{ ...early(random), kind: 'alarm', alarm: 'CORRUPT', durationMs: 9_000 }, ...defrag(3_000)]
+  }),
+  'a defragmentation': random => ({ timedFaults: defrag(random.between(0, 500)) }),
+  'a defragmentation during a join': () => ({
+    requiresAllVoters: true,
+    stabilizationMs: 5_000,
+    joiners: [joiner('j1'), joiner('j2', { client: 'k0s', bootAtMs: 400 })],
+    timedFaults: [500, 3_500].map(atMs => ({ kind: 'defrag', server: 's1', atMs, durationMs: 500 }))
+  }),
+  'a defragmentation of a degraded cluster': () => ({
+    joiners: [],
+    timedFaults: [
+      { kind: 'partition', from: 'v2', to: 'v3', atMs: 0, durationMs: 3_000 },
+      reboot('v3', 3_000, 9_000),
+      reboot('v2', 7_000, 5_000),
+      ...[2_000, 5_000, 7_500].map((atMs): TimedFault => ({ kind: 'defrag', server: 's1', atMs, durationMs: 500 }))
+    ]
+  }),
+  'a full cluster': random => ({ maxMembers: random.integer(3, 4) }),
+  'a full cluster with a dead voter': () => ({
+    maxMembers: 3,
+    deadMemberTimeoutMs: 10_000,
+    joiners: [joiner('j1', { bootAtMs: 7_000 })],
+    timedFaults: [{ kind: 'destroy', host: 'v3', atMs: 0, durationMs: 0 }]
+  }),
+  'a dead voter whose host is reinstalled': () => ({
+    replaceAfterMs: 3_600_000,
+    deadMemberTimeoutMs: 10_000,
+    joiners: [],
+    timedFaults: [{ kind: 'power-cycle', host: 'v3', atMs: 0, durationMs: 1_000, dataLoss: 'whole-disk' }],
+    initialVoterClient: 'k0s'
+  }),
+  'a cleanup during a pause and an alarm': () => ({
+    initialVoterCount: 4,
+    deadMemberTimeoutMs: 10_000,
+    joiners: [],
+    timedFaults: [
+      { kind: 'destroy', host: 'v4', atMs: 0, durationMs: 0 },
+      { kind: 'pause', server: 's1', atMs: 7_000, durationMs: 11_000 },
+      { kind: 'alarm', alarm: 'NOSPACE', atMs: 17_500, durationMs: 5_000 }
+    ]
+  }),
+  'a full queue': () => ({ maxQueueLength: 2, joiners: ['j1', 'j2', 'j3', 'j4'].map(host => joiner(host)) }),
+  'claims on a live voter': random => ({
+    joiners: [joiner('j1')],
+    timedFaults: [500, 6_000].map(atMs => ({ kind: 'claim', host: `v${random.integer(1, 3)}`, atMs, durationMs: 0 }))
+  }),
+  // With its peer port blocked, only the voter's client port shows that it is alive.
+  'a false report of data loss': random => ({
+    joiners: [],
+    timedFaults: [
+      { kind: 'block-peer-port', host: 'v3', atMs: 0, durationMs: 6_000 },
+      { kind: 'report-data-loss', host: 'v3', atMs: random.between(1_000, 2_000), durationMs: 3_000 }
+    ]
+  }),
+  'a removal that would lose quorum': () => ({
+    joiners: [],
+    timedFaults: [reboot('v2', 0, 8_000), { kind: 'remove-member', host: 'v3', atMs: 2_000, durationMs: 0 }]
+  }),
+  'a replacement while another voter is not ready': random => ({
+    joiners: [],
+    timedFaults: [
+      { kind: 'block-peer-port', host: 'v2', atMs: 0, durationMs: 22_000 },
+      wipe('v3', random.between(1_000, 3_000))
+    ]
+  }),
+  'claims on a pending member': () => ({
+    ...faultyLearner({ partitionMs: 6_000 }),
+    joiners: [joiner('j1', { startDelayMs: 1_500 })],
+    timedFaults: [1_000, 5_000].map(atMs => ({ kind: 'claim', host: 'j1', atMs, durationMs: 0 }))
+  }),
+  // The learner is marked for eviction, but its removal is delayed, so the rows after row 1 decide.
+  'claims on a member that is being evicted': () => ({
+    serverCount: 2,
+    joiners: [joiner('j1', { startup: 'rollback' })],
+    failpoints: ['s1', 's2'].map(server => ({
+      server, call: 'Cluster.MemberRemove', nth: 1, kind: 'drop-request', durationMs: 0
+    })),
+    timedFaults: [{ kind: 'claim', host: 'j1', atMs: 1_500, durationMs: 0 }]
+  }),
+  'a k0s controller that repeats its request': () => ({
+    ...faultyLearner({ partitionMs: 6_000 }),
+    joiners: [joiner('j1', { client: 'k0s' }), { ...joiner('j1', { client: 'k0s', bootAtMs: 3_000 }), host: 'j2' }]
+  }),
+  'an overloaded etcd': () => ({
+    serverCount: 1,
+    joiners: [joiner('j1')],
+    failpoints: [1, 2, 3].map(nth => ({
+      server: 's1', call: 'Cluster.MemberAdd', nth, kind: 'overloaded', durationMs: 0
+    }))
+  }),
+  'a promotion while most voters are unreachable': () => ({
+    serverCount: 1,
+    usesSingleEndpoint: true,
+    joiners: [joiner('j1', { startDelayMs: 3_000 })],
+    timedFaults: ['v2', 'v3'].map(to => ({ kind: 'partition', from: 's1', to, atMs: 1_500, durationMs: 7_000 }))
+  }),
+  'the removal of the last voter': () => ({
+    initialVoterCount: 1,
+    joiners: [joiner('j1', { bootAtMs: 2_000 })],
+    timedFaults: [{ kind: 'remove-member', host: 'v1', atMs: 1_000, durationMs: 0 }]
+  }),
+  'a voter that was added manually': random => ({
+    joiners: [joiner('j1', { bootAtMs: 1_000 })],
+    timedFaults: [{ ...early(random), kind: 'add-voter', host: 'manual', atMs: 1 }]
+  }),
+  'a joiner that bootstraps its own cluster': () => ({
+    serverCount: 1, startTimeoutMs: 40_000, joiners: [joiner('j1', { client: 'k0s', startup: 'split-brain' })]
+  }),
+  'an etcd that never loads the data': () => ({ serverCount: 1, joiners: [joiner('j1', { startup: 'hang' })] }),
+  'a learner with a bad certificate': () => faultyLearner({ defect: 'bad-certificate', defectMs: PAST_TIMEOUT_MS }),
+  'a learner with a blocked peer port': () => faultyLearner({ defect: 'blocked-peer-port', defectMs: PAST_TIMEOUT_MS }),
+  'a learner that stalls': () => faultyLearner({ partitionMs: PAST_TIMEOUT_MS }),
+  'a learner that dies': () => faultyLearner({ downtimeMs: PAST_TIMEOUT_MS }),
+  'a learner that loses its data': () => faultyLearner({ partitionMs: 2_000, downtimeMs: 50, losesData: true }),
+  'a learner that stalls on k0s': () => ({ ...faultyLearner({ partitionMs: 33_000 }), hasDistinctClientUrls: false })
+}
