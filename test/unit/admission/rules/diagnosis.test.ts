@@ -1,5 +1,8 @@
 /** Tests the findings for members that do not respond or belong to another cluster. */
 import t from 'tap'
+import {
+  explainForeignLearner, explainNoContact, hasNoContact
+} from '../../../../src/admission/rules/diagnosis.ts'
 import type { JoinRecord, ObservedMember } from '../../../../src/admission/rules/types.ts'
 import { collectFindings } from '../../../../src/diagnostics/findings.ts'
 import { dead, lockHeldFor, policy, records, unstarted, view, voter } from '../../../support/views.ts'
@@ -30,4 +33,17 @@ t.test('does not blame the port for a split that predates Lockkeeper', async t =
     t.match(text, /another cluster.*k0s reset/)
     t.notMatch(text, /\bport\b/)
   }
+})
+
+t.test('suspects the network only if nothing has responded for five seconds', async t => {
+  const others = [dead(voter('n')), unstarted('n', { alive: true }), unstarted('n', { peer: 'foreign' })]
+  t.same([unstarted('n'), ...others].map(hasNoContact), [true, false, false, false])
+  t.match(explainNoContact(unstarted('n', { unreachableForMs: 4_999 })), /not started$/)
+  t.match(explainNoContact(unstarted('n', { unreachableForMs: 5_000, peerUrls: ['http://[::1]:70'] })), /port 70 is/)
+  t.match(explainNoContact(unstarted('n', { unreachableForMs: 5_000, peerUrls: [] })), /the peer port is/)
+})
+
+t.test('does not mention k0s for a foreign learner that has a secret', async t => {
+  const cluster = view([], { records: records({ n: { secretHash: 'secret' } }) })
+  t.match(explainForeignLearner(cluster, unstarted('n')), /cluster\. Back up .* data, and join/)
 })

@@ -28,3 +28,7 @@ t.test('ignores a member whose server crashed before writing its record', async 
   const orphaned = view(after, { pendingOwner: { node: 'd', peerAddress: fakePeerUrl('d') } })
   t.same(detect(orphaned, orphaned), [])
 })
+
+t.test('reports the name that the member has published since it appeared', async t => {
+  t.same(detect(view([...before, voter('d', { name: '' })]), view(after)), ['d'])
+})

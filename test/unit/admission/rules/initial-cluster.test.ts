@@ -27,6 +27,7 @@ t.test('replaces duplicate names with member IDs', async t => {
   const [m1, m2] = [voter('m1', { name: 'twin' }), voter('m2', { name: 'twin' })]
   const entries = initialCluster([m1, m2, joiner], joiner.id, 'twin', 'https://n:2380')
   t.same(parseNames(entries), [hexId(m1.id), hexId(m2.id), 'twin'])
+  t.same(parseNames(initialCluster([m1, m2], joiner.id, 'n', 'https://n:2380')), ['twin', hexId(m2.id)])
 })
 
 t.test('replaces names that contain unsafe characters or equal another member\'s ID', async t => {
@@ -35,4 +36,11 @@ t.test('replaces names that contain unsafe characters or equal another member\'s
     .map(name => voter(name, { peerUrls: ['https://m:1'] }))
   const entries = initialCluster([unnamed, ...unsafe, voter('m-1.example_2'), joiner], joiner.id, 'n', 'https://n:1')
   t.same(parseNames(entries), [hexId(unnamed.id), ...unsafe.map(({ id }) => hexId(id)), 'm-1.example_2', 'n'])
+  const impostor = unsafe.at(-1)!
+  t.same(parseNames(initialCluster([impostor, unnamed], joiner.id, 'n', '')), [hexId(impostor.id), hexId(unnamed.id)])
+})
+
+t.test('lists each peer URL of a member', async t => {
+  const member = voter('m1', { peerUrls: ['https://a:1', 'https://b:1'] })
+  t.same(initialCluster([member], joiner.id, 'n', 'https://n:1'), ['m1=https://a:1,m1=https://b:1'])
 })

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { observe, toObservedMembers } from '../../../../src/admission/rules/observe.ts'
+import { canReachPeerPorts, observe, toObservedMembers } from '../../../../src/admission/rules/observe.ts'
 import type { Member, MemberStatus, ObservedMember, Probe } from '../../../../src/admission/rules/types.ts'
 import { learner, unstarted, voter } from '../../../support/views.ts'
 
@@ -115,4 +115,61 @@ t.test('the history of a removed member is discarded', async t => {
   observations = observe(observations, [leader], new Map(), 1_000)
   observations = observe(observations, members, probes, 2_000)
   t.equal(toObservedMembers([joiner], observations, 2_000)[0]!.observedForMs, 0)
+})
+
+t.test('a member that was never probed is neither alive nor failing', async t => {
+  const expected = { alive: false, ready: false, readyForMs: 0, unreachableForMs: 0, peer: 'unreachable' }
+  t.match(toObservedMembers([joiner], new Map(), 0), [expected])
+  t.match(replay([], 5_000), { ...expected, observedForMs: 5_000 })
+})
+
+t.test('only a gap of more than six seconds between probes resets the timers', async t => {
+  t.equal(replay([[1_000, DOWN], [7_000, DOWN]], 7_000).unreachableForMs, 6_000)
+  t.equal(replay([[1_000, DOWN], [7_001, DOWN]], 7_001).unreachableForMs, 0)
+})
+
+t.test('a member has recovered once it has data, or has stayed up for a second', async t => {
+  const unreachableForMs = (...probes: TimedProbe[]): number =>
+    replay([[0, DOWN], ...probes, [3_000, DOWN], [5_000, DOWN]], 5_000).unreachableForMs
+  t.equal(unreachableForMs([1_000, PEER_PORT_ONLY]), 2_000)
+  t.equal(unreachableForMs([1_000, UNINITIALIZED], [2_000, UNINITIALIZED]), 2_000)
+  t.equal(unreachableForMs([1_000, UNINITIALIZED], [1_999, UNINITIALIZED]), 5_000)
+})
+
+t.test('a member counts as wiped however long ago, and on whichever port, it showed its data', async t => {
+  t.equal(replay([[0, CLIENT_PORT_ONLY], [1_000, DOWN], [5_000, UNINITIALIZED]], 5_000).alive, false)
+  t.equal(replay([[0, DOWN], [5_000, UNINITIALIZED]], 5_000).alive, true)
+})
+
+t.test('readyForMs is 0 after a failed probe, and once the last probe has expired', async t => {
+  t.match(replay([[0, healthy()], [500, DOWN]], 600), { ready: true, readyForMs: 0 })
+  t.match(replay([[0, healthy()]], 2_000), { ready: false, readyForMs: 0 })
+})
+
+t.test('peerUnreachableForMs counts only from a response on the client port alone', async t => {
+  t.equal(replay([[0, DOWN], [5_000, DOWN]], 5_000).peerUnreachableForMs, 0)
+  t.equal(replay([[0, CLIENT_PORT_ONLY], [1_000, UNINITIALIZED], [5_000, DOWN]], 5_000).peerUnreachableForMs, 0)
+  t.equal(replay([[0, healthy()], [100, CLIENT_PORT_ONLY], [900, CLIENT_PORT_ONLY]], 900).peerUnreachableForMs, 0)
+  const fallback = [0, 5_000, 11_000].map((atMs): TimedProbe => [atMs, CLIENT_PORT_ONLY])
+  t.equal(replay([...fallback, [13_000, DOWN]], 13_000).peerUnreachableForMs, 0, 'no peer port is reachable')
+})
+
+t.test('only a response from a voter of this cluster shows that peer ports are reachable', async t => {
+  const canReach = (leaderProbe: Probe): boolean => canReachPeerPorts(members, probeRound(leaderProbe, healthy()))
+  t.same([healthy(), CLIENT_PORT_ONLY, { ...DOWN, peer: 'foreign' } as const].map(canReach), [true, false, false])
+})
+
+t.test('progress is measured against the leader, and is assumed if either index is unknown', async t => {
+  const stalledForMs = (...rounds: Array<[Probe, Probe]>): number => {
+    const observations = rounds.reduce(
+      (previous, probes, index) => observe(previous, [joiner, leader], probeRound(...probes), index * 1_000),
+      observe(new Map(), [], new Map(), 0)
+    )
+    return toObservedMembers([joiner], observations, 0)[0]!.stalledForMs
+  }
+  const stuck = { ...healthy(1n), status: { ...healthy(1n).status!, raftIndex: 1n } }
+  t.equal(stalledForMs([healthy(), stuck], [healthy(), stuck]), 1_000, 'its own index is not the leader\'s')
+  t.equal(stalledForMs([DOWN, healthy()], [DOWN, healthy()]), 1_000, 'no leader')
+  t.equal(stalledForMs([healthy(), PEER_PORT_ONLY], [healthy(), stuck]), 0)
+  t.equal(stalledForMs([healthy(), stuck], [healthy(), PEER_PORT_ONLY]), 0)
 })

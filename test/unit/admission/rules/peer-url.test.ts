@@ -7,14 +7,14 @@ import {
 const hostName = fc.domain()
 const port = fc.integer({ min: 1, max: 65_535 })
 const scheme = fc.constantFrom('http', 'https')
-const isAllowedHost = (address: string) => parsePeerUrl(`http://${address}:1`).ok
-const host = fc.oneof(hostName, fc.ipV4().filter(isAllowedHost), fc.ipV6().map(ip => `[${ip}]`).filter(isAllowedHost))
+const host = fc.oneof(hostName, fc.ipV4(), fc.ipV6().map(ip => `[${ip}]`))
 const mixedCase = (text: string, upper: readonly boolean[]) =>
   text.replace(/./g, (char, i: number) => upper[i % upper.length] === true ? char.toUpperCase() : char)
 
 t.test('normalization matches the WHATWG URL parser but keeps the port explicit', async t => {
   fc.assert(fc.property(scheme, host, port, (scheme, host, port) => {
     const result = parsePeerUrl(`${scheme}://${host}:${port}`)
+    fc.pre(result.ok || !result.message.includes('forbidden address'))
     const reference = new URL(`${scheme}://${host}:${port}`)
     return result.ok && result.url === `${scheme}://${reference.hostname}:${port}`
   }))
@@ -51,9 +51,14 @@ const VALID_URLS = [
   ['HTTPS://Controller-1.Example.COM:2380', 'https://controller-1.example.com:2380'],
   ['http://10.0.0.1:2380', 'http://10.0.0.1:2380'],
   ['https://[2001:DB8:0:0::0001]:2380', 'https://[2001:db8::1]:2380'],
+  ['https://host:1', 'https://host:1'],
+  ['https://Host.:65535', 'https://host.:65535'],
+  ['https://a.node1:2380', 'https://a.node1:2380'],
+  ['https://a.1node:2380', 'https://a.1node:2380'],
   ['https://host:443', 'https://host:443'],
   ['http://host:080', 'http://host:80'],
   ['https://127.0.0.1:2380', 'https://127.0.0.1:2380'],
+  [`https://${'a.'.repeat(126)}b:1`, `https://${'a.'.repeat(126)}b:1`],
   ['https://etcd_0.etcd:2380', 'https://etcd_0.etcd:2380']
 ] as const
 for (const [input, normalized] of VALID_URLS) {
@@ -84,6 +89,15 @@ const INVALID_URLS = [
   ['https://010.0.0.1:2380', /neither/],
   ['https://0x7f000001:2380', /neither/],
   ['https://-host:2380', /neither/],
+  ['https://host-:2380', /neither/],
+  ['https://a.-b:2380', /neither/],
+  ['https://1.2.3.4.:2380', /neither/],
+  ['https://1.23:2380', /neither/],
+  ['https://1:22:2380', /brackets/],
+  [`https://${'a.'.repeat(126)}bb:2380`, /neither/],
+  ['http://host:123456', /have the form/],
+  ['http://host:1x', /include a port/],
+  ['http://[::1]', /include a port/],
   ['https://a,b:2380', /neither/],
   ['https://h\u00f6st:2380', /neither/],
   [`https://${'a.'.repeat(130)}b:2380`, /neither/],
@@ -99,7 +113,10 @@ const INVALID_URLS = [
   ['http://100.100.100.200:80', /forbidden address/],
   ['https://[fe80::1]:2380', /forbidden address/],
   ['https://[febf::1]:2380', /forbidden address/],
-  ['https://[fd00:ec2::254]:80', /forbidden address/]
+  ['https://[fd00:ec2::254]:80', /forbidden address/],
+  ['https://[fd20:ce::254]:80', /forbidden address/],
+  ['http://168.63.129.16:80', /forbidden address/],
+  ['http://192.0.0.192:80', /forbidden address/]
 ] as const
 for (const [input, expectedError] of INVALID_URLS) {
   t.test(`rejects ${JSON.stringify(input)}`, async t => {
@@ -133,6 +150,8 @@ const CLUSTER_CASES = [
   ['http://[::ffff:7f00:1]:2380', ['http://a:2380'], /loopback/],
   ['http://127.0.0.1:2380', ['http://127.0.0.1:1', 'http://10.0.0.1:2380'], /10\.0\.0\.1 cannot reach/],
   ['https://b:2380', [], undefined],
+  ['unix://sock', ['https://a:2380'], undefined],
+  ['http://127.0.0.1:2380', ['HTTP://LOCALHOST:2370'], undefined],
   ['https://b:2380', ['unix://sock'], undefined]
 ] as const
 for (const [url, cluster, expectedError] of CLUSTER_CASES) {

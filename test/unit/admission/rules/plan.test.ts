@@ -1,6 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { planNextStep } from '../../../../src/admission/rules/plan.ts'
+import { promotionBlocker } from '../../../../src/admission/rules/quorum.ts'
 import type { ClusterView, MemberStatus } from '../../../../src/admission/rules/types.ts'
 import { dead, fakeMemberId, learner, policy, records, unstarted, view, voter } from '../../../support/views.ts'
 
@@ -23,6 +24,36 @@ const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expe
     [view([m1, dead(m2), learner('n')]), 1_000, { kind: 'promote' }],
   'does not promote while two of three voters are down':
     [view([m1, dead(m2), dead(m3), learner('n')]), 1_000, { kind: 'wait' }],
+  'does not promote during an alarm':
+    [view([...voters, learner('n')], { alarms: ['NOSPACE'] }), 1_000, { kind: 'wait', message: /NOSPACE/ }],
+  'does not promote a learner that responds but has not started':
+    [view([...voters, unstarted('n', { alive: true, ready: true })]), 1_000, { kind: 'wait', message: /data$/ }],
+  'suggests no remedy for a started learner that is down':
+    [view([...voters, dead(learner('n'), 10)]), 1_000, { message: /not responding$/ }],
+  'evicts with the recorded cause': [
+    view([...voters, learner('n')], { records: records({ n: { evictingAt: 'now', message: 'revoked' } }) }),
+    0,
+    { kind: 'evict', message: 'revoked' }
+  ],
+  'evicts a foreign learner as soon as the grace period ends':
+    [view([m1, unstarted('n', { peer: 'foreign', unreachableForMs: 30_000 })]), 30_000, { kind: 'evict' }],
+  'does not apply that grace period to a learner that is merely down':
+    [view([m1, dead(learner('n'), 30_000)]), 30_000, { kind: 'wait' }],
+  'restarts the timeouts of a started learner on adoption': [
+    view([m1, { ...dead(learner('n'), startTimeoutMs), peerUnreachableForMs: startTimeoutMs }]), 1_000, { kind: 'wait' }
+  ],
+  'reports a dead learner as down rather than stalled': [
+    view([m1, { ...dead(learner('n'), 1_000), stalledForMs: stallTimeoutMs }]), stallTimeoutMs, { kind: 'wait' }
+  ],
+  'never times out a learner that makes measurable progress':
+    [view([m1, learner('n', { status: lagging })]), 2 * catchUpTimeoutMs, { kind: 'promote' }],
+  'keeps a learner for as long as its snapshot may take': [
+    view([voter('m1', { status: { ...lagging, dbSizeBytes: 30e6 } }), unstarted('n', { alive: true })]),
+    startTimeoutMs + 29_999,
+    { kind: 'wait' }
+  ],
+  'reports the timeout in seconds':
+    [view([m1, dead(learner('n'), startTimeoutMs)]), startTimeoutMs, { message: /for 300 s/ }],
   'completes an eviction that is in progress': [view([...voters, learner('n')], evicting), 1_000, { kind: 'evict' }],
   'evicts a learner with lost data as soon as it stops responding':
     [view([...voters, dead(learner('n'), 1)], withDataLoss), 1_000, { kind: 'evict' }],
@@ -117,6 +148,10 @@ for (const [title, [cluster, elapsedMs, expected]] of Object.entries(cases)) {
     t.match(planNextStep(cluster, fakeMemberId('n'), elapsedMs, policy), expected)
   })
 }
+
+t.test('the final check blocks the promotion of a learner that was marked for eviction meanwhile', async t => {
+  t.match(promotionBlocker(view([m1, learner('n')], evicting), learner('n')), /eviction in progress: removal/)
+})
 
 t.test('never promotes an unsafe learner or evicts a started voter', async t => {
   const anyScenario = fc.record({

@@ -18,6 +18,7 @@ const target = voter('n')
 const m1 = voter('m1')
 const m2 = voter('m2')
 const m3 = voter('m3')
+const status = { dbSizeBytes: 1, leader: m2.id, raftIndex: 1n, raftAppliedIndex: 1n, errors: [] }
 
 const cases: Record<string, readonly [view: ClusterView, verdict: Partial<RemovalVerdict>]> = {
   'removes one of three voters': [view([target, m2, m3]), { kind: 'remove' }],
@@ -37,6 +38,14 @@ const cases: Record<string, readonly [view: ClusterView, verdict: Partial<Remova
     view([target, { ...m2, disconnectedPeers: [m3.id] }, { ...m3, disconnectedPeers: [] }]),
     { kind: 'remove' }
   ],
+  'does not count a voter that has no leader':
+    [view([target, m2, { ...m3, status: { ...status, leader: undefined } }]), { kind: 'wait', reason: 'MemberDown' }],
+  'counts a voter that has a leader': [view([target, m2, { ...m3, status }]), { kind: 'remove' }],
+  'removes a voter if one of the others is connected to a majority': [
+    view([target, m1, m2, { ...m3, disconnectedPeers: [m1.id, m2.id] }]),
+    { kind: 'remove' }
+  ],
+  'evicts a learner even if the voters are not ready': [view([dead(m1), learner('n')]), { kind: 'evict' }],
   'waits while there is no quorum': [view([target, m2], { stale: true }), { kind: 'wait', reason: 'NoQuorum' }],
   'waits while another member is pending':
     [view([target, m2, unstarted('m3')]), { kind: 'wait', reason: 'JoinInProgress' }],

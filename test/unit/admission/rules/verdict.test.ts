@@ -1,10 +1,16 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { quorum, voters } from '../../../../src/admission/rules/quorum.ts'
+import {
+  clusterRequiresAllVoters, deadVoters, displayName, explainPending, findMembershipLock, formatMember, missingVoters,
+  pendingMembers, quorum, readyVoters, voters
+} from '../../../../src/admission/rules/quorum.ts'
+import { hexId, isStarted, memberId, memberIdFromHex } from '../../../../src/admission/rules/types.ts'
 import type {
   ClusterView, JoinRequest, ObservedMember, RefusalReason, WaitReason
 } from '../../../../src/admission/rules/types.ts'
-import { decideJoin, persistentBlocker } from '../../../../src/admission/rules/verdict.ts'
+import {
+  admissionBlocker, decideJoin, isPersistentBlocker, persistentBlocker
+} from '../../../../src/admission/rules/verdict.ts'
 import type { Verdict, VerdictContext } from '../../../../src/admission/rules/verdict.ts'
 import {
   dead, fakeMemberId, fakePeerUrl, learner, lockHeldFor, policy, records, request, unstarted, view, voter
@@ -35,6 +41,10 @@ const dataLossRequest = (node: string) => request(node, { dataLost: fakeMemberId
 const resumed: Partial<Verdict> = { kind: 'resume', member: fakeMemberId('n') }
 const waits = (reason: WaitReason): Partial<Verdict> => ({ kind: 'wait', reason })
 const refused = (reason: RefusalReason): Partial<Verdict> => ({ kind: 'refuse', reason })
+
+const withPeerCidr = { policy: { ...policy, peerCidr: ['10.0.0.0/8'] } }
+const withCleanup = { policy: { ...policy, deadMemberTimeoutMs: 60_000 } }
+const hostProof = (kind: 'challenge' | 'source-address') => request('m3', { hostProof: { kind, member: m3.id } })
 
 const longDead = (member: ObservedMember): ObservedMember => dead(member, policy.replaceAfterMs)
 
@@ -74,6 +84,15 @@ const rows: Record<string, Record<string, Case>> = {
       request('m3', { ...singleUseToken, secretHash: 'm3-secret', dataLost: fakeMemberId('m3') }),
       { kind: 'replace' }
     ],
+    'refuses the secret of a member that another token admitted': [
+      view([m1, m2, dead(m3)], {
+        records: records({ m2: { tokenId: 'single-use' }, m3: { tokenId: 'other', secretHash: 'm3-secret' } })
+      }),
+      request('m3', { ...singleUseToken, secretHash: 'm3-secret' }),
+      refused('TokenExhausted')
+    ],
+    'does not refuse without quorum':
+      [{ ...exhaustedBy(m3), stale: true }, request('n', singleUseToken), waits('NoQuorum')],
     'allows retries until the member is a voter': [
       view(withUnstarted, { records: records({ n: { tokenId: 'single-use' } }) }),
       request('n', { token: { id: 'single-use', node: undefined, uses: 1 } }),
@@ -126,6 +145,8 @@ const rows: Record<string, Record<string, Case>> = {
       [view([m1, unstarted('n', { isLearner: false })], { stale: true }), joinRequest, resumed],
     'does not resume a learner without quorum':
       [view([m1, unstarted('n')], { stale: true }), joinRequest, waits('NoQuorum')],
+    'does not resume a member that is marked as having lost its data':
+      [view(withUnstarted, { records: records({ n: { dataLost: true } }) }), joinRequest, waits('JoinInProgress')],
     'does not resume a member that is being evicted':
       [view(withUnstarted, evicting), joinRequest, waits('JoinInProgress')],
     'evicts a member whose data is lost':
@@ -143,6 +164,17 @@ const rows: Record<string, Record<string, Case>> = {
       [view([...threeVoters, learner('n')]), dataLossRequest('n'), waits('JoinInProgress')],
     'waits if the learner is being evicted':
       [view([...threeVoters, learner('n')], evicting), joinRequest, waits('JoinInProgress')],
+    'does not resume a dead learner':
+      [view([...threeVoters, dead(learner('n'), 500)], ownedByK0s), request('n', sameToken), waits('JoinInProgress')],
+    'does not resume without quorum':
+      [view([m1, learner('n')], { ...ownedByK0s, stale: true }), request('n', sameToken), waits('NoQuorum')],
+    'does not resume under another name, even with the secret': [
+      view([m1, learner('n')], ownedWithSecret),
+      { ...conflictingRequest, secretHash: 'n-secret' },
+      refused('PeerURLInUse'),
+      /same address as https:\/\/n\..*different peer URL/
+    ],
+    'does not resume a voter': [view([m1, voter('n')], ownedByK0s), request('n', sameToken), refused('AlreadyMember')],
     'waits if the learner just died':
       [view([...threeVoters, dead(learner('n'), 500)]), joinRequest, waits('JoinInProgress')]
   },
@@ -155,14 +187,26 @@ const rows: Record<string, Record<string, Case>> = {
       refused('PeerURLInUse'),
       /m3 .*member remove/
     ],
+    'shows the requested peer URL once if it is not an alias':
+      [view(threeVoters), { ...request('m2'), node: 'n' }, refused('PeerURLInUse'), /^https:\S+ belongs/],
     'refuses the name of a live member':
       [view(threeVoters), request('m2', { peerUrl: fakePeerUrl('n') }), refused('NameInUse'), /m2\.example.*alive/],
+    'refuses a name that another member has, even at the peer URL of a member that is being evicted':
+      [view(withUnstarted, evicting), { ...joinRequest, node: 'm2' }, refused('NameInUse'), /different name/],
     'refuses even without quorum':
       [view(threeVoters, { stale: true }), request('n', { peerUrl: fakePeerUrl('m2') }), refused('PeerURLInUse')]
   },
   'row 3: unusable peer URL': {
     'refuses a different scheme':
       [view(threeVoters), request('n', { peerUrl: 'http://n.example:2380' }), refused('BadPeerAddress'), /https/],
+    'refuses an alias with a different scheme':
+      [view(withUnstarted), request('n', { peerAddress: 'http://n.example:2380' }), refused('BadPeerAddress')],
+    'waits if --peer-cidr is set and the name does not resolve':
+      [view(threeVoters), joinRequest, waits('JoinerUnreachable'), undefined, withPeerCidr],
+    'refuses an address outside --peer-cidr':
+      [view(threeVoters), request('n', { addresses: ['11.0.0.1'] }), refused('BadPeerAddress'), /cidr/, withPeerCidr],
+    'admits an address inside --peer-cidr':
+      [view(threeVoters), request('n', { addresses: ['10.0.0.1'] }), { kind: 'admit' }, undefined, withPeerCidr],
     'refuses a remote joiner if the cluster is on loopback': [
       view([voter('m1', { peerUrls: ['https://127.0.0.1:2380'] })]),
       joinRequest,
@@ -173,6 +217,9 @@ const rows: Record<string, Record<string, Case>> = {
       [view(threeVoters), request('n', { peerUrl: 'https://127.0.0.1:2380' }), refused('BadPeerAddress'), /loopback/]
   },
   'row 4: running voter with the same name and peer URL': {
+    'does not mistake an unstarted voter for a running one': [
+      view([...threeVoters, voter('n', { name: '', clientUrls: [] })], evicting), joinRequest, waits('JoinInProgress')
+    ],
     'refuses the joiner': [view(threeVoters), request('m2'), refused('AlreadyMember')],
     'waits if the voter responds but has no data': [
       view([m1, voter('m2', { ready: false, readyForMs: 0 }), m3]),
@@ -186,6 +233,8 @@ const rows: Record<string, Record<string, Case>> = {
   'rows 5 to 7: cluster-wide blockers': {
     'lists the missing voters during quorum loss':
       [view([m1, dead(m2), dead(m3)], { stale: true }), joinRequest, waits('NoQuorum'), /m2 .*m3 /],
+    'lists no voters if all of them respond':
+      [view(threeVoters, { stale: true }), joinRequest, waits('NoQuorum'), /no quorum$/],
     'reports who paused admission and why':
       [view(threeVoters, { pause: paused }), joinRequest, waits('Paused'), /ann: upgrade/],
     'reports an alarm': [view(threeVoters, { alarms: ['NOSPACE'] }), joinRequest, waits('Alarm'), /NOSPACE/],
@@ -226,7 +275,7 @@ const rows: Record<string, Record<string, Case>> = {
   },
   'row 9: membership change in progress': {
     'waits while another learner is pending':
-      [view([...threeVoters, learner('x')]), joinRequest, waits('JoinInProgress'), /x is joining/],
+      [view([...threeVoters, learner('x')]), joinRequest, waits('JoinInProgress'), /x is joining$/],
     'reports what blocks the pending learner': [
       view([...threeVoters, learner('x', { tlsError: 'has expired' })]),
       joinRequest,
@@ -255,6 +304,23 @@ const rows: Record<string, Record<string, Case>> = {
     'waits until --replace-after has elapsed': [
       view([m1, m2, dead(m3, policy.replaceAfterMs - 1)]), request('m3'), waits('ReplacementDelayed'), /in 1s,.*for 5m/
     ],
+    'replaces 10 s after a challenge': [view([m1, m2, dead(m3, 10_000)]), hostProof('challenge'), { kind: 'replace' }],
+    'delays a replacement for 20 s after a source address proof': [
+      view([m1, m2, dead(m3, 10_000)]),
+      hostProof('source-address'),
+      { isJoinerSpecific: true, replacement: { memberId: m3.id, remainingMs: 10_000, isVerified: true } },
+      /has verified/
+    ],
+    'does not accept a shared token as proof for a voter': [
+      view([m1, m2, dead(voter('n'), 60_000)], ownedByK0s),
+      request('n', sameToken),
+      { replacement: { memberId: fakeMemberId('n'), remainingMs: 240_000, isVerified: false } },
+      /cannot verify/
+    ],
+    'does not queue the joiner while the voter responds':
+      [view(threeVoters), dataLossRequest('m2'), { isJoinerSpecific: true }],
+    'does not queue the joiner before the delay ends':
+      [view([m1, dead(m2), dead(m3)]), request('m3'), { reason: 'MemberDown', isJoinerSpecific: true }],
     'ignores a host proof for a previous member ID': [
       view([m1, m2, dead(m3, 60_000)]),
       request('m3', { hostProof: { kind: 'challenge', member: fakeMemberId('previous') } }),
@@ -287,6 +353,13 @@ const rows: Record<string, Record<string, Case>> = {
   },
   'rows 11 to 14: new member': {
     'refuses if the cluster is full': [view(sevenVoters), joinRequest, refused('ClusterFull')],
+    'refuses if the cluster is full and cleanup is disabled':
+      [view([...sevenVoters.slice(1), dead(m1)]), joinRequest, refused('ClusterFull')],
+    'refuses if cleanup has nothing to remove':
+      [view(sevenVoters), joinRequest, refused('ClusterFull'), undefined, withCleanup],
+    'waits if cleanup can make room':
+      [view([...sevenVoters.slice(1), dead(m1)]), joinRequest, waits('MemberDown'), /cleanup removes/, withCleanup],
+    'does not mention a disabled cleanup': [view([m1, m2, dead(m3)]), joinRequest, waits('MemberDown'), /\)$/],
     'waits and names the dead voter if one of three is down':
       [view([m1, m2, dead(m3)]), joinRequest, waits('MemberDown'), /m3/],
     'admits if one of four voters is down':
@@ -319,6 +392,68 @@ for (const [title, cases] of Object.entries(rows)) {
     }
   })
 }
+
+t.test('never evicts a member that is alive, unstarted or a voter on a presumption', async t => {
+  const decide = (member: ObservedMember, joiner: JoinRequest, overrides = ownedByK0s): Verdict =>
+    decideJoin(view([m1, m2, member], overrides), joiner, { policy, mustYield: false })
+  t.notOk('evict' in decide(learner('n'), dataLossRequest('n')))
+  t.notOk('evict' in decide(dead(learner('n'), 9_999), request('n', sameToken)))
+  t.notOk('evict' in decide(unstarted('n', { unreachableForMs: 3_600_000 }), joinRequest, evicting))
+  t.notOk('evict' in decide(dead(voter('n')), dataLossRequest('n')))
+})
+
+t.test('a blocker is persistent unless it clears by itself', async t => {
+  const reason = (...pending: ObservedMember[]): unknown => persistentBlocker(view([m1, ...pending]), policy)?.reason
+  t.equal(reason(learner('n', { observedForMs: 29_999 })), undefined)
+  t.equal(reason(learner('n', { observedForMs: 30_000 }), unstarted('x')), 'JoinInProgress')
+  t.equal(reason(unstarted('n', { isLearner: false })), 'JoinInProgress')
+  t.equal(reason(dead(m2)), 'MemberDown')
+  for (const findBlocker of [admissionBlocker, persistentBlocker]) {
+    t.match(findBlocker(view([m1], { pause: paused }), policy), waits('Paused'))
+    t.match(findBlocker(view(sevenVoters), policy), refused('ClusterFull'))
+  }
+  const isPersistent = (members: ObservedMember[], joiner = joinRequest): boolean =>
+    isPersistentBlocker(decideJoin(view(members), joiner, { policy, mustYield: false }))
+  t.same([[m1], [m1, learner('x')], [m1, dead(m2)], sevenVoters].map(each => isPersistent(each)),
+    [false, false, true, true])
+  t.same([request('m3'), hostProof('challenge')].map(each => isPersistent([m1, m2, dead(m3, 1)], each)), [true, false])
+})
+
+t.test('an unstarted voter is missing, but neither ready nor dead', async t => {
+  const cluster = view([m1, dead(m2), voter('n', { name: '', clientUrls: [] }), unstarted('x', { isLearner: false })])
+  t.same([readyVoters, deadVoters].map(select => select(cluster).map(({ name }) => name)), [['m1'], ['m2']])
+  t.equal(missingVoters(cluster).length, 3)
+  t.same([voter('n', { name: '' }), voter('n', { clientUrls: [] })].map(isStarted), [true, true])
+})
+
+t.test('pending members are ordered by age, then by ID', async t => {
+  const pending = ([['3', 9], ['9', 5], ['10', 5], ['1', 1]] as const)
+    .map(([id, observedForMs]) => learner(id, { id: memberId(id), observedForMs }))
+  for (const members of [pending, pending.toReversed()]) t.same(pendingMembers(view(members)), pending)
+})
+
+t.test('all voters are required only if every known version requires them', async t => {
+  const current = { ...m2, version: '3.6.17', requiresAllVoters: false }
+  const clusters = [[onOldEtcd(m1), m2], [onOldEtcd(m1), current], [m1]]
+  t.same(clusters.map(members => clusterRequiresAllVoters(view(members))), [true, false, false])
+})
+
+t.test('a pending member is described by its record, its ID and its own lock', async t => {
+  const [started, pending] = [learner('n'), unstarted('n')]
+  const lockedFor = (value: object): ClusterView =>
+    view([m1, started], { lock: { createRevision: 1n, value: { ...lockHeldFor('n').value, ...value } } })
+  t.equal(explainPending(lockedFor({ memberId: started.id, message: 'slow' }), started), 'slow')
+  t.equal(explainPending(lockedFor({ memberId: m1.id, message: 'slow' }), started), undefined)
+  t.same([{}, { operation: 'defrag' }].map(value => findMembershipLock(lockedFor(value))?.node), ['n', undefined])
+  t.equal(findMembershipLock(view([m1])), undefined)
+  t.same([view([]), view([], ownedByK0s)].map(cluster => displayName(cluster, pending)), [hexId(pending.id), 'n'])
+  t.match(formatMember(pending), /n\.example:2380 \(never started/)
+})
+
+t.test('a member ID is at most 16 hexadecimal digits', async t => {
+  t.equal(memberIdFromHex('Ffffffffffffffff'), '18446744073709551615')
+  for (const text of ['', 'x1', '1x', '1'.repeat(17)]) t.equal(memberIdFromHex(text), undefined, text)
+})
 
 t.test('does not reveal whether anything listens at an unstarted member\'s peer URL', async t => {
   const probeResults: ReadonlyArray<Partial<ObservedMember>> = [
