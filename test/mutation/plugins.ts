@@ -1,0 +1,142 @@
+/**
+ * Stryker plugins for `npm run mutate` (see docs/testing.md). Stryker's tap runner starts a process per mutant and test
+ * file, which would take hours. This runner bundles each file once, and evaluates the bundle again for each mutant.
+ *
+ * MUTATE_SEEDS limits the simulation's seeds per mutant. MUTATE_UNIT=0 skips the unit tests.
+ */
+import { readdirSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { basename, resolve } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
+import { pathToFileURL } from 'node:url'
+import { compileFunction } from 'node:vm'
+import { buildSync } from 'esbuild'
+import fc from 'fast-check'
+import type { runSeed } from '../sim/run.ts'
+import { Test } from './tap.ts'
+
+const UNIT_DIR = 'test/unit/admission'
+/** The other tests there exercise the code around the rules, and would make each survivor several times slower. */
+const UNIT_TESTS = /^(?:rules\/.*|cleanup|host-proof)\.test\.ts$/
+const MAX_PROPERTY_RUNS = 300
+const SEEDS_PER_MUTANT = Number(process.env['MUTATE_SEEDS'] ?? 20)
+const SEEDS = SEEDS_PER_MUTANT === 0 ? [] : Array.from({ length: 300 }, (_, index) => String(index + 1))
+
+/** The global through which the instrumented code reads the active mutant and reports coverage. */
+interface Instrumentation { activeMutant?: string, currentTestId?: string, mutantCoverage?: unknown }
+const stryker = (globalThis as { __stryker__?: Instrumentation }).__stryker__ ??= {}
+
+/** A fixed seed makes the score reproducible, and shrinking a counterexample would only waste time. */
+const fastCheck = {
+  ...fc,
+  assert (property: fc.IProperty<unknown>, { numRuns = 100 } = {}): void {
+    fc.assert(property, { numRuns: Math.min(numRuns, MAX_PROPERTY_RUNS), seed: 1, endOnFailure: true })
+  }
+}
+
+/** Returns a function that evaluates a module and our code that it imports afresh, so no state outlives a mutant. */
+function compile (file: string, inject: string[] = []): (t?: Test) => unknown {
+  const { outputFiles: [bundle] } = buildSync({
+    // esbuild was imported before Stryker entered its sandbox, so the default would bundle the unmutated sources.
+    absWorkingDir: process.cwd(),
+    entryPoints: [file], inject, bundle: true, packages: 'external', platform: 'node', format: 'cjs', write: false,
+    // The status page locates its assets when it is imported.
+    define: { 'import.meta.url': JSON.stringify(pathToFileURL('src/server/page/').href) }
+  })
+  const evaluate = compileFunction(bundle!.text, ['module', 'require']) as (module: object, require: unknown) => void
+  const require = createRequire(resolve(file))
+  return t => {
+    const module = { exports: {} }
+    evaluate(module, (name: string): unknown => ({ 'tap': t, 'fast-check': fastCheck })[name] ?? require(name))
+    return module.exports
+  }
+}
+
+/** Implements Stryker's TestRunner. A test is either a unit test file or a seed, and both have per-test coverage. */
+function createRunner (): object {
+  const files = process.env['MUTATE_UNIT'] === '0' ? [] : readdirSync(UNIT_DIR, { recursive: true, encoding: 'utf8' })
+  const units = new Map(files.filter(file => UNIT_TESTS.test(file)).map(file => [file, compile(`${UNIT_DIR}/${file}`)]))
+  const loadSimulation = compile('test/sim/run.ts', ['test/sim/abort.ts'])
+  let simulation: { runSeed: typeof runSeed } | undefined
+  let backgroundError: string | undefined
+  process.on('unhandledRejection', error => { backgroundError = String(error) })
+
+  /** Returns the failure, if any. */
+  async function runTest (id: string): Promise<string | undefined> {
+    backgroundError = undefined
+    // The instrumented code throws at this limit, which ends infinite loops.
+    Object.assign(stryker, { hitCount: 0, hitLimit: 1_000_000 })
+    const unit = units.get(id)
+    const run = async (): Promise<string | undefined> => {
+      if (unit !== undefined) return new Test().run(unit).then(() => undefined)
+      simulation ??= loadSimulation() as NonNullable<typeof simulation>
+      const { violations: [violation] } = await simulation.runSeed(Number(id))
+      return violation && `[${violation.invariant}] ${violation.message}`
+    }
+    // All tests use virtual time, so an idle event loop means a deadlock. Unlike a timeout, this ignores CPU load.
+    const start = performance.eventLoopUtilization()
+    let timer: NodeJS.Timeout | undefined
+    const deadlock = new Promise<string>(resolve => {
+      timer = setInterval(() => { if (performance.eventLoopUtilization(start).idle > 500) resolve('deadlock') }, 500)
+    })
+    const failure = await Promise.race([run().catch(String), deadlock])
+    clearInterval(timer)
+    await setImmediate()
+    return failure ?? backgroundError
+  }
+
+  return {
+    capabilities: () => ({ reloadEnvironment: true }),
+    async dryRun () {
+      // Stryker runs every test for a mutant that is reached outside any test, as the constants are here.
+      if (SEEDS.length > 0) simulation = loadSimulation() as typeof simulation
+      const tests = []
+      for (const id of [...units.keys(), ...SEEDS]) {
+        stryker.currentTestId = id
+        const startedAtMs = performance.now()
+        const failureMessage = await runTest(id)
+        const status = failureMessage === undefined ? 0 : 1
+        tests.push({ id, name: id, status, failureMessage, timeSpentMs: performance.now() - startedAtMs })
+      }
+      delete stryker.currentTestId
+      return { status: 'complete', tests, mutantCoverage: stryker.mutantCoverage }
+    },
+    async mutantRun ({ activeMutant, testFilter = [...units.keys(), ...SEEDS] }: MutantRunOptions) {
+      stryker.activeMutant = activeMutant.id
+      simulation = undefined
+      // The mutated module's own tests are the most likely to fail, and those of the other rules are the fastest.
+      const ownTest = `rules/${basename(activeMutant.fileName, '.ts')}.test.ts`
+      const rank = (id: string): number => Number(id !== ownTest) + Number(!id.startsWith('rules/'))
+      const ids = [
+        ...testFilter.filter(id => units.has(id)).sort((a, b) => rank(a) - rank(b)),
+        ...testFilter.filter(id => !units.has(id)).slice(0, SEEDS_PER_MUTANT)
+      ]
+      for (const [index, id] of ids.entries()) {
+        const failureMessage = await runTest(id)
+        if (failureMessage === undefined) continue
+        return { status: 'killed', killedBy: [id], failureMessage, nrOfTests: index + 1 }
+      }
+      return { status: 'survived', nrOfTests: ids.length }
+    }
+  }
+}
+createRunner.inject = [] as const
+
+interface MutantRunOptions {
+  readonly activeMutant: { readonly id: string, readonly fileName: string }
+  /** The tests that reach the mutant. */
+  readonly testFilter?: readonly string[]
+}
+
+interface SyntaxNode { type: string, value?: unknown, quasis?: Array<{ value: { raw: string } }> }
+
+/** Excludes message text. In the rules, no other string contains a space. */
+function shouldIgnore ({ node }: { node: SyntaxNode }): string | undefined {
+  const text = node.type === 'StringLiteral' ? String(node.value) : node.quasis?.map(({ value }) => value.raw).join('')
+  return text?.includes(' ') === true ? 'message text' : undefined
+}
+
+export const strykerPlugins = [
+  { kind: 'TestRunner', name: 'bundled', factory: createRunner },
+  { kind: 'Ignore', name: 'prose', value: { shouldIgnore } }
+]

@@ -1,0 +1,36 @@
+/**
+ * The part of tap's API that the admission tests use. tap takes seconds to start and runs once per process, whereas
+ * this runs a test file in milliseconds. Comparisons use tap's own library, and a failed assertion throws.
+ */
+import assert from 'node:assert/strict'
+import { match, same } from 'tcompare'
+
+export class Test {
+  readonly #subtests: Array<readonly [name: string, body: (t: Test) => unknown]> = []
+  readonly #teardowns: Array<() => unknown> = []
+
+  test (name: string, body: (t: Test) => unknown): void { this.#subtests.push([name, body]) }
+  teardown (callback: () => unknown): void { this.#teardowns.unshift(callback) }
+  pass (): void { /* Nothing to check. */ }
+  ok (value: unknown): void { assert.ok(value) }
+  notOk (value: unknown): void { assert.ok(!value) }
+  equal (found: unknown, wanted: unknown): void { assert.ok(found === wanted, 'not equal') }
+  not (found: unknown, unwanted: unknown): void { assert.ok(found !== unwanted, 'equal') }
+  same (found: unknown, wanted: unknown): void { assert.ok(same(found, wanted).match, 'not the same') }
+  match (found: unknown, pattern: unknown): void { assert.ok(match(found, pattern).match, 'no match') }
+  notMatch (found: unknown, pattern: unknown): void { assert.ok(!match(found, pattern).match, 'unexpected match') }
+  type (value: unknown, type: string): void { assert.equal(typeof value, type) }
+  async resolves (promise: Promise<unknown>): Promise<void> { await promise }
+
+  /** Runs `body`, then the subtests that it declared. Throws at the first failure. */
+  async run (body: (t: Test) => unknown): Promise<void> {
+    try {
+      await body(this)
+      for (const [name, subtest] of this.#subtests) {
+        await new Test().run(subtest).catch((cause: unknown) => { throw new Error(`${name}: ${String(cause)}`) })
+      }
+    } finally {
+      for (const teardown of this.#teardowns) await teardown()
+    }
+  }
+}
