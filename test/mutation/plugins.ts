@@ -47,7 +47,7 @@ function compile (file: string, inject: string[] = []): (t?: Test) => unknown {
   const require = createRequire(resolve(file))
   return t => {
     const module = { exports: {} }
-    evaluate(module, (name: string): unknown => ({ 'tap': t, 'fast-check': fastCheck })[name] ?? require(name))
+    evaluate(module, (name: string): unknown => ({ 'tap': t, 'fast-check': fastCheck })[name] ?? require(name) as unknown)
     return module.exports
   }
 }

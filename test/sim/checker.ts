@@ -137,7 +137,9 @@ export class InvariantChecker {
 
   /** Records that an operator or the member's own node requested the member's removal. */
   authorizeRemoval (id: MemberId): void { this.#authorizedRemovals.add(id) }
-  isRemovalAuthorized (id: MemberId): boolean { return this.#authorizedRemovals.has(id) || this.#reportedDataLosses.has(id) }
+  isRemovalAuthorized (id: MemberId): boolean {
+    return this.#authorizedRemovals.has(id) || this.#reportedDataLosses.has(id)
+  }
 
   /** Records a report of data loss, which authorizes the member's removal only once it stops responding. */
   onDataLossReport (id: MemberId | undefined): void { if (id !== undefined) this.#reportedDataLosses.add(id) }
@@ -157,7 +159,7 @@ export class InvariantChecker {
     const nodes = etcd.voters.map(({ id }) => etcd.findNode(id))
     const isDegraded = nodes.some(a => nodes.some(b => !a || !b || nowMs - etcd.lastConnectedMs(a, b) > PROBE_GRACE_MS))
     const hasLearner = etcd.alarm === undefined && etcd.members.some(isPending)
-    if (isDegraded || hasLearner) this.report('safe-defrag', `${server.name} defragmented a degraded or growing cluster`)
+    if (isDegraded || hasLearner) this.report('safe-defrag', `${server.name} defragmented an unstable cluster`)
   }
 
   /** Checks an etcd call at the moment a server sends it. */

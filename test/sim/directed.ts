@@ -179,7 +179,9 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
   'a learner with a bad certificate': () => faultyLearner({ defect: 'bad-certificate', defectMs: PAST_TIMEOUT_MS }),
   'a learner with a blocked peer port': () => faultyLearner({ defect: 'blocked-peer-port', defectMs: PAST_TIMEOUT_MS }),
   'a learner that stalls': () => faultyLearner({ partitionMs: PAST_TIMEOUT_MS }),
-  'a learner that dies': () => faultyLearner({ downtimeMs: PAST_TIMEOUT_MS }),
+  'a learner that dies while its server is frozen': random => faultyLearner({
+    afterProbes: random.integer(2, 4), serverFreezeMs: 2_000, downtimeMs: PAST_TIMEOUT_MS + 2_000
+  }),
   'a learner that loses its data': () => faultyLearner({ partitionMs: 2_000, downtimeMs: 50, losesData: true }),
   'a learner that stalls on k0s': () => ({ ...faultyLearner({ partitionMs: 33_000 }), hasDistinctClientUrls: false })
 }

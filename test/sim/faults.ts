@@ -174,7 +174,7 @@ function sendClaim ({ random, servers, checker }: Testbed, request: JoinRequest,
   })
 }
 
-/** Requests a member's name, its peer URL or both without proof of ownership, and peer URLs that the cluster cannot use. */
+/** Requests a member's name, its peer URL or both without proof of ownership, and then unusable peer URLs. */
 function claimIdentity (testbed: Testbed, { host, peerUrl }: EtcdNode): void {
   const victim = testbed.etcd.members.find(({ peerUrls }) => peerUrls.includes(peerUrl))
   if (victim === undefined) return

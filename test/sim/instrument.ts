@@ -1,6 +1,10 @@
 /** Finds the rules in the source of src/admission/rules and adds a counter to each, so none can be overlooked. */
+import { createRequire } from 'node:module'
 import { fileURLToPath } from 'node:url'
-import ts from 'typescript'
+import type TypeScript from 'typescript'
+
+// An import would spend more than a second scanning the compiler for its exports.
+const ts = createRequire(import.meta.url)('typescript') as typeof TypeScript
 
 /** The return types of functions that decide: verdicts, reconciler steps, evidence, blockers and selected members. */
 const DECISION_TYPE =
@@ -31,12 +35,12 @@ export function instrumentRules (path: string, source: string): string {
   ].join('\n')
 }
 
-function findReturnValues (node: ts.Node): ts.Expression[] {
+function findReturnValues (node: TypeScript.Node): TypeScript.Expression[] {
   if (ts.isReturnStatement(node)) return node.expression === undefined ? [] : [node.expression]
   return ts.isFunctionLike(node) ? [] : node.getChildren().flatMap(findReturnValues)
 }
 
-function splitAlternatives (node: ts.Expression): ts.Expression[] {
+function splitAlternatives (node: TypeScript.Expression): TypeScript.Expression[] {
   if (ts.isParenthesizedExpression(node)) return splitAlternatives(node.expression)
   if (ts.isConditionalExpression(node)) return [node.whenTrue, node.whenFalse].flatMap(splitAlternatives)
   if (ts.isBinaryExpression(node) && node.operatorToken.kind === ts.SyntaxKind.QuestionQuestionToken) {
