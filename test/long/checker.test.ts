@@ -1,6 +1,6 @@
 /**
  * Mutation tests for the simulation. Each test injects one bug into the production source and expects the invariant
- * checker to report a violation.
+ * checker to report a violation. `npm run mutate` covers src/admission/rules, so these bugs are in the code around it.
  */
 import t from 'tap'
 import { buildSimulation, findViolations, simulate } from '../sim/build.ts'
@@ -47,17 +47,6 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     from: 'const probeValidForMs = probedAtMs + PROBE_TTL_MS - clock.now()',
     to: 'const probeValidForMs = 60_000'
   }],
-  'the removal of a voter that is needed for quorum': [{
-    file: 'src/admission/rules/quorum.ts',
-    from:
-      'remaining.some(candidate => remaining.filter(peer => !areDisconnected(candidate, peer)).length >= newQuorum)',
-    to: 'voters(view).length > 1'
-  }],
-  'the replacement of a voter that may only be restarting': [{
-    file: 'src/admission/rules/verdict.ts',
-    from: 'const isDelayed = member.unreachableForMs < replaceAfterMs',
-    to: 'const isDelayed = false'
-  }],
   'a host proof that ignores a failed challenge': [{
     file: 'src/admission/host-proof.ts',
     from: 'await answersAtPeerUrl(deps, request)',
@@ -88,25 +77,10 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     from: 'await answersAtPeerUrl(deps, request)',
     to: 'false'
   }],
-  'a membership that is resumed without proof of ownership': [{
-    file: 'src/admission/rules/ownership.ts',
-    from: 'if (secretHash !== undefined && secretHash === owner?.secretHash) return',
-    to: 'return'
-  }],
-  'an unstarted learner that is never evicted': [{
-    file: 'src/admission/rules/plan.ts',
-    from: 'checkStartTimeouts(view, learner, elapsedMs, policy)',
-    to: 'undefined'
-  }],
   'a pending member that is not adopted after its server dies': [{
     file: 'src/admission/reconciler.ts',
     from: 'if (view.stale || view.lock !== undefined || orphan === undefined)',
     to: 'if (true)'
-  }],
-  'a learner that is considered dead while it loads data': [{
-    file: 'src/admission/rules/observe.ts',
-    from: 'return hasData(probe) || (probe.peer === \'uninitialized\' && !hadData)',
-    to: 'return hasData(probe)'
   }],
   'a joiner that overtakes earlier joiners on the same server': [{
     file: 'src/admission/state/queue.ts',
@@ -122,44 +96,6 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
     file: 'src/admission/evaluate.ts',
     from: 'if (verdict.kind !== \'refuse\' && !triggersEviction(verdict, cached))',
     to: 'if (true)'
-  }],
-  'a cleanup that ignores the leader\'s contact with the voter': [{
-    file: 'src/admission/rules/cleanup.ts',
-    from: ' && previous.receivedBytes === receivedBytes',
-    to: ''
-  }],
-  'a cleanup that ignores the server\'s contact with the voter': [{
-    file: 'src/admission/rules/cleanup.ts',
-    from: 'Math.min(silentForMs, unreachableForMs)',
-    to: 'silentForMs'
-  }, {
-    file: 'src/admission/rules/quorum.ts',
-    from: '!member.alive && isStarted(member)',
-    to: 'isStarted(member)'
-  }],
-  'a cleanup that counts time during which the server was frozen': [{
-    file: 'src/admission/rules/cleanup.ts',
-    from: 'const MAX_SAMPLE_INTERVAL_MS = 2_000',
-    to: 'const MAX_SAMPLE_INTERVAL_MS = Infinity'
-  }, {
-    file: 'src/admission/rules/observe.ts',
-    from: 'const MAX_PROBE_GAP_MS = 6_000',
-    to: 'const MAX_PROBE_GAP_MS = Infinity'
-  }],
-  'a cleanup that ignores a pause': [{
-    file: 'src/admission/rules/cleanup.ts',
-    from: 'view.pause !== undefined',
-    to: 'false'
-  }],
-  'a cleanup that goes below --min-voters without a joiner': [{
-    file: 'src/admission/rules/cleanup.ts',
-    from: '!view.successors.includes(voter.id)',
-    to: 'false'
-  }],
-  'a cleanup that never makes room for a joiner': [{
-    file: 'src/admission/rules/cleanup.ts',
-    from: '!view.successors.includes(voter.id)',
-    to: 'true'
   }],
   'a cleanup that is not rechecked under the join lock': [{
     file: 'src/admission/cleanup.ts',
