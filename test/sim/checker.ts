@@ -353,6 +353,16 @@ export class InvariantChecker {
     }
   }
 
+  /** Checks that no voter is still queued, which would delay later joiners. Only valid after a run without faults. */
+  checkQueueDrained (): void {
+    for (const { node, peerAddress } of this.#readQueue()) {
+      const isVoter = this.#etcd.voters.some(({ name, peerUrls }) => name === node && peerUrls.includes(peerAddress))
+      const joiner = this.joiners.find(({ peerUrl }) => peerUrl === peerAddress)
+      if (!isVoter || joiner?.spec.client !== 'normal' || this.#hasIdentityConflict(joiner)) continue
+      this.report('fifo-order', `${node} is a voter but is still queued`)
+    }
+  }
+
   #waitTimeMs (joiner: SimulatedJoiner | undefined): number {
     const sinceMs = joiner === undefined ? undefined : this.#waitingSinceMs.get(joiner)
     return sinceMs === undefined ? 0 : this.#simulation.nowMs - sinceMs

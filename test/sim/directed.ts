@@ -182,6 +182,14 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
   'a learner that dies while its server is frozen': random => faultyLearner({
     afterProbes: random.integer(2, 4), serverFreezeMs: 2_000, downtimeMs: PAST_TIMEOUT_MS + 2_000
   }),
-  'a learner that loses its data': () => faultyLearner({ partitionMs: 2_000, downtimeMs: 50, losesData: true }),
+  // The server's third lease is the join lock, after its registration and its countdown.
+  'a voter that recovers while cleanup takes the lock': random => ({
+    initialVoterCount: 4,
+    serverCount: 1,
+    deadMemberTimeoutMs: 10_000,
+    joiners: [],
+    failpoints: [{ server: 's1', call: 'Lease.LeaseGrant', nth: 3, kind: 'freeze-after', durationMs: 2_500 }],
+    timedFaults: [reboot('v4', 0, random.between(11_500, 12_500))]
+  }),
   'a learner that stalls on k0s': () => ({ ...faultyLearner({ partitionMs: 33_000 }), hasDistinctClientUrls: false })
 }

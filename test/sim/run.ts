@@ -47,6 +47,9 @@ export async function runScenario (scenario: Scenario, onTrace?: (line: string) 
   const { simulation, checker } = testbed
   scheduleFaults(testbed, scenario)
   await runUntilConverged(testbed, scenario.healAtMs)
+  const { networkFaultRate, timedFaults, failpoints, promotionFaults } = scenario
+  const hasFaults = networkFaultRate > 0 || [timedFaults, failpoints, promotionFaults].some(({ length }) => length > 0)
+  if (!hasFaults) checker.checkQueueDrained()
   const { violations, changeCounts } = checker
   return { violations, changeCounts, steps: simulation.steps, durationMs: simulation.nowMs }
 }
