@@ -47,7 +47,8 @@ function compile (file: string, inject: string[] = []): (t?: Test) => unknown {
   const require = createRequire(resolve(file))
   return t => {
     const module = { exports: {} }
-    evaluate(module, (name: string): unknown => ({ 'tap': t, 'fast-check': fastCheck })[name] ?? require(name) as unknown)
+    const standIns: Record<string, unknown> = { 'tap': t, 'fast-check': fastCheck }
+    evaluate(module, (name: string) => standIns[name] ?? require(name) as unknown)
     return module.exports
   }
 }
