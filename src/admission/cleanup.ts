@@ -21,7 +21,7 @@ import type { CleanupPublisher } from './state/cleanup.ts'
 import type { JoinLock } from './state/join-lock.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
-/** Limits the requests for the leader's metrics, because the view is refreshed ten times per second during a join. */
+/** Limits the requests for the leader's metrics, because the view is refreshed many times per second during a join. */
 const MIN_STEP_INTERVAL_MS = 500
 const SAMPLE_TIMEOUT_MS = 1_000
 /** Allows for the sample and two refreshes that each wait for the dead voter's probe to time out. */

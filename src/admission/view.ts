@@ -14,8 +14,13 @@ import { createDecoder } from './state/codec.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
 import { buildStateReads, decodeState, EMPTY_STATE } from './state/read.ts'
 
-/** The poll interval while a member is pending or the join lock is held. It adds directly to the duration of a join. */
-const FAST_POLL_MS = 100
+/**
+ * The poll interval while a member is pending adds directly to the duration of its join, so it is a fraction of that
+ * duration. Most joins are over in a fraction of a second, whereas a member that never starts is polled for minutes.
+ */
+const PENDING_POLL = { fraction: 1 / 20, minMs: 20, maxMs: 250 }
+/** The poll interval while the join lock is held and no member is pending. */
+const LOCKED_POLL_MS = 100
 /** The poll interval while joiners are queued or the cluster is degraded. */
 const NORMAL_POLL_MS = 1_000
 /** The poll interval when idle. Any watch event triggers an earlier refresh. */
@@ -124,7 +129,11 @@ export function startViewCache (deps: AdmissionDeps): ViewCache {
 
 function nextPollDelayMs ({ view, outage }: RefreshResult, unreadChange: UnreadChange): number {
   if (unreadChange === 'lock') return 0
-  if (view?.lock !== undefined || view?.members.some(isPending) === true) return FAST_POLL_MS
+  const pending = view?.members.find(isPending)
+  if (pending !== undefined) {
+    return Math.min(PENDING_POLL.maxMs, Math.max(PENDING_POLL.minMs, pending.observedForMs * PENDING_POLL.fraction))
+  }
+  if (view?.lock !== undefined) return LOCKED_POLL_MS
   const isHealthy = outage === undefined && view?.alarms.length === 0 && missingVoters(view).length === 0
   return isHealthy && view.queue.length === 0 && unreadChange === undefined ? IDLE_POLL_MS : NORMAL_POLL_MS
 }

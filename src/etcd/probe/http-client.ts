@@ -89,7 +89,7 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
     maxCachedSessions: 0,
     // Node 24.24 never reuses a connection if its request, rather than the agent, sets this option.
     checkServerIdentity: checkHostName,
-    // The context is reused, because an unstarted member is dialed ten times per second.
+    // The context is reused, because an unstarted member is dialed several times per second.
     secureContext: clientContext(credentials)
   })
   async function request (
