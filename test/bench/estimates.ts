@@ -1,0 +1,71 @@
+/** Compares the waits that the status page would show with the real waits, while six controllers join at once. */
+import type { AdmissionStatus } from '../../src/api/schemas.ts'
+import { startCluster } from '../support/etcd.ts'
+import { createViewerToken } from '../support/server.ts'
+import { repeatInBackground } from '../support/until.ts'
+import { median, round, withTeardown } from './benchmark.ts'
+import type { Benchmark } from './benchmark.ts'
+import { attachServer, prepareJoiners, timeJoins } from './joins.ts'
+
+const JOINER_COUNT = 6
+
+interface Sample {
+  readonly position: number
+  /** Null if the server gave no estimate. */
+  readonly estimateSeconds: number | null
+  readonly realSeconds: number
+}
+
+type EstimateRow = Record<
+  'position' | 'samples' | 'withoutEstimate' | 'realSeconds' | 'medianErrorSeconds' | 'worstErrorSeconds', number
+>
+
+export const estimates: Benchmark<EstimateRow> = {
+  title: 'Estimated vs. actual wait',
+  columns: {
+    position: 'Joiners ahead in the queue',
+    samples: 'Samples',
+    withoutEstimate: 'Without estimate',
+    realSeconds: 'Median wait (s)',
+    medianErrorSeconds: 'Median error (s)',
+    worstErrorSeconds: 'Worst error (s)'
+  },
+  async run () {
+    const samples = await sampleEstimates()
+    const positions = [...new Set(samples.map(sample => sample.position))].sort((a, b) => a - b)
+    return positions.map(position => {
+      const group = samples.filter(sample => sample.position === position)
+      const errors = group.flatMap(({ estimateSeconds, realSeconds }) =>
+        estimateSeconds === null ? [] : Math.abs(estimateSeconds - realSeconds))
+      return {
+        position,
+        samples: group.length,
+        withoutEstimate: group.length - errors.length,
+        realSeconds: round(median(group.map(sample => sample.realSeconds)), 1),
+        medianErrorSeconds: round(median(errors), 1),
+        worstErrorSeconds: round(Math.max(...errors), 1)
+      }
+    })
+  }
+}
+
+async function sampleEstimates (): Promise<Sample[]> {
+  return withTeardown(async scope => {
+    const { first } = await startCluster(scope)
+    const server = await attachServer(scope, first)
+    const token = await createViewerToken(server)
+    const joinNodes = await prepareJoiners(scope, server)
+    const polls: Array<{ atMs: number, queue: AdmissionStatus['queue'] }> = []
+    const poller = repeatInBackground(async () => {
+      const { text } = await server.request('GET', '/v1beta1/admission', token)
+      polls.push({ atMs: performance.now(), queue: (JSON.parse(text) as AdmissionStatus).queue })
+    })
+    const { launchedAtMs, joins } = await timeJoins(scope, first, joinNodes, JOINER_COUNT).finally(poller.stop)
+    const admittedAtMs = new Map(joins.map(({ node, addedMs }) => [node, launchedAtMs + addedMs]))
+    return polls.flatMap(({ atMs, queue }) => queue.map(({ node, position, estimatedWaitSeconds }) => ({
+      position,
+      estimateSeconds: estimatedWaitSeconds,
+      realSeconds: (admittedAtMs.get(node)! - atMs) / 1_000
+    })))
+  })
+}
