@@ -35,12 +35,12 @@ interface Forecast {
   readonly endsAtMs: (phase: keyof JoinPhases, elapsedMs: number) => number
 }
 
-/** Phases take no time. `startedAt` is no lower bound: a member may report its start only after a long snapshot. */
+/** Assumes that phases take no time. A member that receives a snapshot can connect long before `startedAt`. */
 const BEST_CASE: Forecast = { connectionTime: 'addedAt', endsAtMs: (_phase, elapsedMs) => -elapsedMs }
 
 /** Returns the median duration of each phase over the most recent joins. */
 export function medianPhasesMs (view: ClusterView): JoinPhases {
-  // `durationMs` includes the wait for etcd to accept the member, but it shows that one clock wrote all timestamps.
+  // Only a record with `durationMs` has timestamps from one clock. The value itself includes etcd's 5 s wait.
   const joins = [...view.records.values()].filter(({ durationMs }) => durationMs !== undefined)
     .slice(-MEDIAN_SAMPLE_SIZE)
   return {
@@ -70,6 +70,8 @@ export function estimateWaitSeconds (
 ): number | undefined {
   const blocker = admissionBlocker(view, policy)
   if (blocker !== undefined && blocker.reason !== 'JoinInProgress') return undefined
+  // A voter that another tool added has no known start time, and is not evicted if quorum depends on it.
+  if (pendingMembers(view).some(({ isLearner }) => !isLearner)) return undefined
   if (view.members.length + countAdditionsAhead(view, position) >= policy.maxMembers) return undefined
   const phasesMs = medianPhasesMs(view)
   const endsAtMs: Forecast['endsAtMs'] = (phase, elapsedMs) =>
@@ -94,7 +96,7 @@ export function retryAfterSeconds (
   return Math.min(MAX_RETRY_AFTER_SECONDS, Math.max(MIN_RETRY_AFTER_SECONDS, seconds))
 }
 
-/** Plays through the current join and those ahead of `position`. Returns Infinity if the turn cannot be predicted. */
+/** Simulates the current join and those ahead of `position`. Returns Infinity if the turn cannot be predicted. */
 function predictTurnMs (view: ClusterView, position: number, forecast: Forecast, nowMs: number): number {
   const { connectionTime, endsAtMs } = forecast
   const connectedAtMs = listConnectionTimesMs(view, connectionTime, nowMs)

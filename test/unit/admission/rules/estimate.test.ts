@@ -114,6 +114,10 @@ t.test('there is no estimate for a turn that will not come by itself', async t =
   t.equal(estimate(cluster([...newlySeenVoters(2), unstarted('x', { isLearner: false })])), undefined, 'unstarted')
 })
 
+t.test('there is no estimate behind a voter that has not started', async t => {
+  t.equal(estimate(cluster([...newlySeenVoters(3), unstarted('manual', { isLearner: false })])), undefined)
+})
+
 t.test('Retry-After is the earliest possible turn, rounded down, from 1 to 5 s', async t => {
   const stabilizing = (ageMs: number): ClusterView =>
     cluster(newlySeenVoters(2), { m2: { addedAt: ago(ageMs), startedAt: ago(0) } })
