@@ -83,7 +83,7 @@ export async function removeMember (
   }
 }
 
-/** `defrag` refuses to run while a voter is down, so the usual remediation for NOSPACE would lead back here. */
+/** `defrag` refuses to run while a voter is down, so the usual remediation for NOSPACE would fail too. */
 function explainLockFailure (member: ObservedMember, failure: EtcdFailure): Wait {
   if (failure.kind !== 'no-space' || member.alive) return failureToWait(failure)
   return mustWait('Alarm', 'etcd cannot store the join lock during a NOSPACE alarm. If the member is permanently ' +

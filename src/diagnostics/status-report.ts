@@ -5,7 +5,7 @@ import {
 import type { Policy } from '../admission/rules/policy.ts'
 import { listWaiting } from '../admission/rules/queue-order.ts'
 import {
-  displayName, explainPending, findMembershipLock, LOADING, pendingMembers, quorum, readyVoters, voters
+  displayName, explainPending, findMembershipLock, LOADING_MESSAGE, pendingMembers, quorum, readyVoters, voters
 } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
@@ -113,7 +113,8 @@ function explainJoin (view: ClusterView, { memberId }: LockValue, stabilizationM
     const message = explainPending(view, pending)
     // Only the joiner's host can see how much of a snapshot has arrived, so the server reports just the total.
     const totalBytes = view.members.find(({ id }) => id === view.leader)?.status?.dbSizeBytes
-    return message === LOADING && totalBytes !== undefined ? `${message} (about ${formatSize(totalBytes)})` : message
+    if (message !== LOADING_MESSAGE || totalBytes === undefined) return message
+    return `${message} (about ${formatSize(totalBytes)})`
   }
   const isStabilizing = memberId === undefined && stabilizationMs > 0
   return isStabilizing ? 'etcd accepts a new member once its voters have been connected for 5 s' : undefined

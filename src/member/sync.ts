@@ -79,8 +79,8 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
   const exchanged = await tryExchange()
   const isManaged = member.etcd.cert === certFile || existsSync(certFile)
   const renewalError = isManaged ? (await renewCertificate(dataDir, member, 'periodic'))?.message : undefined
-  const isRepaired = exchanged.etcdError !== undefined && await readCertificate() !== previousCertificate
-  const { etcdError, isReported = false } = isRepaired ? await tryExchange() : exchanged
+  const shouldRetry = exchanged.etcdError !== undefined && await readCertificate() !== previousCertificate
+  const { etcdError, isReported = false } = shouldRetry ? await tryExchange() : exchanged
   const certificate = isManaged ? await readCertificateValidity(certFile) : undefined
   const intervalMs = isReported && renewalError === undefined ? SYNC_INTERVAL_MS : RETRY_INTERVAL_MS
   await scheduleSync(dataDir, Math.min(intervalMs, certificate === undefined ? Infinity : renewalDelayMs(certificate)))

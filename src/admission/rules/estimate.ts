@@ -90,7 +90,7 @@ export function retryAfterSeconds (
   reason: WaitReason, view: ClusterView | undefined, position: number | undefined, nowMs: number
 ): number {
   const { retryAfter } = REASONS[reason]
-  if (retryAfter !== 'estimate') return retryAfter
+  if (retryAfter !== 'computed') return retryAfter
   if (view === undefined) return REASONS.EtcdUnreachable.retryAfter
   const seconds = Math.floor(predictTurnMs(view, position ?? 0, BEST_CASE, nowMs) / 1_000)
   return Math.min(MAX_RETRY_AFTER_SECONDS, Math.max(MIN_RETRY_AFTER_SECONDS, seconds))

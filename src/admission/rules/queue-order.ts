@@ -24,8 +24,8 @@ export function createQueueComparator (view: ClusterView): (a: QueueRank, b: Que
 /**
  * Returns the entries whose joiners are still waiting, in admission order. Every report of the queue must use this.
  *
- * An entry outlasts the wait. Its joiner keeps it while it holds the join lock, so as not to lose its position if etcd
- * rejects the new member. After admission, the entry is deleted in the background or left to expire.
+ * A stored entry does not imply that its joiner is waiting. The lock holder keeps its entry, to retain its position if
+ * etcd rejects the new member. After admission, the entry is deleted in the background or left to expire.
  */
 export function listWaiting<Entry extends Joiner & QueueRank> (view: ClusterView, entries: readonly Entry[]): Entry[] {
   return entries.filter(entry => !holdsJoinLock(view, entry) && !isAdmitted(view, entry))

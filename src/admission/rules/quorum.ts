@@ -4,7 +4,7 @@ import { hexId, isPending, isStarted } from './types.ts'
 import type { ClusterView, LockValue, ObservedMember } from './types.ts'
 
 /** The promotion blocker of a learner that is running but does not have the data yet. */
-export const LOADING = 'the member is still loading the cluster\'s data'
+export const LOADING_MESSAGE = 'the member is still loading the cluster\'s data'
 
 /** Returns the number of voters that form a majority. */
 export function quorum (voterCount: number): number {
@@ -84,10 +84,11 @@ export function promotionBlocker (view: ClusterView, learner: ObservedMember): s
 function checkLearnerReady (view: ClusterView, learner: ObservedMember): string | undefined {
   if (learner.peer === 'foreign') return explainForeignLearner(view, learner)
   if (learner.tlsError !== undefined) return `peers reject the member because its certificate ${learner.tlsError}`
-  if (!isStarted(learner)) return learner.alive ? LOADING : explainNoContact(learner)
+  if (!isStarted(learner)) return learner.alive ? LOADING_MESSAGE : explainNoContact(learner)
   if (learner.ready) return undefined
   if (!learner.alive) return 'the member is not responding'
-  return learner.peerUnreachableForMs > 0 ? `the peer URL ${learner.peerUrls.join(', ')} is unreachable` : LOADING
+  if (learner.peerUnreachableForMs > 0) return `the peer URL ${learner.peerUrls.join(', ')} is unreachable`
+  return LOADING_MESSAGE
 }
 
 function checkClusterReady (view: ClusterView): string | undefined {

@@ -8,8 +8,8 @@ export interface Reason {
   /** An explanation for the status page and the documentation. */
   readonly meaning: string
   readonly remediation: string
-  /** Seconds, or `estimate` if the delay is computed for each request. Absent if the error is not retryable. */
-  readonly retryAfter?: number | 'estimate'
+  /** Seconds, or `computed` if the delay depends on the queue. Absent if the error is not retryable. */
+  readonly retryAfter?: number | 'computed'
 }
 
 /** Makes the compiler check that every wait reason has a Retry-After. */
@@ -140,21 +140,21 @@ export const REASONS = {
     title: 'Too many requests',
     meaning: 'The client address sent too many invalid tokens (valid tokens still work), or the token has too many ' +
       'open event streams.',
-    retryAfter: 'estimate',
+    retryAfter: 'computed',
     remediation: 'Check the token or close some streams, then retry after the Retry-After delay.'
   },
   JoinInProgress: {
     status: 503,
     title: 'Another controller is joining',
     meaning: 'Controllers join one at a time, and the previous joiner is not a voter yet.',
-    retryAfter: 'estimate',
+    retryAfter: 'computed',
     remediation: RETRIED_AUTOMATICALLY
   },
   Queued: {
     status: 503,
     title: 'The joiner is queued',
     meaning: 'Another joiner is ahead in the queue.',
-    retryAfter: 'estimate',
+    retryAfter: 'computed',
     remediation: RETRIED_AUTOMATICALLY
   },
   JoinerUnreachable: {
@@ -170,7 +170,7 @@ export const REASONS = {
     status: 503,
     title: 'The cluster is stabilizing',
     meaning: 'etcd accepts a new member only after its voters have been connected for 5 s.',
-    retryAfter: 'estimate',
+    retryAfter: 'computed',
     remediation: RETRIED_AUTOMATICALLY
   },
   MemberDown: {

@@ -114,7 +114,7 @@ export function persistentBlocker (view: ClusterView, policy: Policy): Wait | Re
 /** Reports whether a verdict is a refusal, or a wait that will not clear shortly or as the queue advances. */
 export function isPersistentBlocker (verdict: Verdict): verdict is Wait | Refusal {
   if (verdict.kind !== 'wait') return verdict.kind === 'refuse'
-  return REASONS[verdict.reason].retryAfter !== 'estimate' && verdict.replacement?.isVerified !== true
+  return REASONS[verdict.reason].retryAfter !== 'computed' && verdict.replacement?.isVerified !== true
 }
 
 function findExistingMembership (

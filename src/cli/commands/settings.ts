@@ -20,8 +20,8 @@ import { formatColumns } from '../output/columns.ts'
 
 const RESTART_HINT = 'etcd flags take effect when a member restarts. To restart the members safely, run ' +
   '`lockkeeper install member` on each host.'
-const ATTACHED_HINT = 'This changes only the members that Lockkeeper runs, once you rerun ' +
-  '`lockkeeper install member` there. Configure the others in the tool that runs them ' +
+const ATTACHED_HINT = 'This applies only to members that Lockkeeper manages, once you rerun ' +
+  '`lockkeeper install member` on their hosts. Configure the others in the tool that runs them ' +
   '(k0s: spec.storage.etcd.extraArgs).'
 const NO_SPACE_HINT = '. To make room, run `lockkeeper defrag`. To raise the quota of a full database, ' +
   'see "The database is full" in docs/runbooks.md'
