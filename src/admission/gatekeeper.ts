@@ -122,8 +122,10 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Hold
     canWait: () => !state.isDraining && !done.signal.aborted && !isHoldExpired,
     isDraining: () => state.isDraining,
     async identify (view) { joiner.request = await identifyJoiner(state.deps, request, view) },
-    evaluate: (view, heldLockRevision) =>
-      decideJoin(view, joiner.request, { policy, mustYield: waiter.mustYield(view), heldLockRevision })
+    evaluate: (view, heldLockRevision) => {
+      const mustYield = waiter.mustYield(view, heldLockRevision)
+      return decideJoin(view, joiner.request, { policy, mustYield, heldLockRevision })
+    }
   }
 
   const disconnected = new Promise<'disconnected'>(resolve => {

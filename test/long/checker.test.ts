@@ -84,7 +84,7 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
   }],
   'a joiner that overtakes earlier joiners on the same server': [{
     file: 'src/admission/state/queue.ts',
-    from: 'return [...openRequests.keys()].some(createAheadFilter(view))',
+    from: 'return [...rivals.keys()].some(isAhead)',
     to: 'return false'
   }],
   'a joiner that overtakes earlier joiners on other servers': [{

@@ -44,8 +44,11 @@ export interface Waiter {
   dequeue: (view: ClusterView) => void
   /** Returns the joiner's zero-based position among the waiting joiners, or undefined if it is not one of them. */
   position: (view: ClusterView) => number | undefined
-  /** Reports whether another joiner must be admitted first. */
-  mustYield: (view: ClusterView) => boolean
+  /**
+   * Reports whether another joiner must be admitted first.
+   * @param heldLockRevision set if the joiner holds the join lock. It serves as the position of a joiner with no entry.
+   */
+  mustYield: (view: ClusterView, heldLockRevision?: bigint) => boolean
   /** Returns how long the join lock must have been free before this joiner may try to acquire it. */
   headStartMs: (view: ClusterView) => number
   /** Unregisters the request. The entry remains, so the joiner retains its position when it retries. */
@@ -107,9 +110,9 @@ function attach (state: QueueState, request: JoinRequest): Waiter {
   openRequests.set(key, (openRequests.get(key) ?? 0) + 1)
 
   /** Returns a predicate that matches the keys of the entries ahead of this joiner. */
-  function createAheadFilter (view: ClusterView): (otherKey: string) => boolean {
+  function createAheadFilter (view: ClusterView, heldLockRevision?: bigint): (otherKey: string) => boolean {
     syncWithView(state, view)
-    const own = { tokenId: request.token?.id, createRevision: entries.get(key)?.createRevision }
+    const own = { tokenId: request.token?.id, createRevision: entries.get(key)?.createRevision ?? heldLockRevision }
     const compare = createQueueComparator(view)
     return otherKey => {
       const other = entries.get(otherKey)
@@ -132,12 +135,13 @@ function attach (state: QueueState, request: JoinRequest): Waiter {
       const position = listWaiting(view, [...new Map([...pendingWrites, ...entries]).values()]).indexOf(own)
       return position === -1 ? undefined : position
     },
-    mustYield (view) {
+    mustYield (view, heldLockRevision) {
       // A joiner whose last join failed yields to every entry ahead. If it retried immediately after each eviction, it
       // would otherwise starve joiners that sleep for up to a minute between requests.
-      if (summarizeFailedJoins(view).peerUrls.has(request.peerUrl)) return listKeysAhead(view).length > 0
       // Other joiners yield only to open requests, so that an abandoned entry does not block the queue.
-      return [...openRequests.keys()].some(createAheadFilter(view))
+      const isAhead = createAheadFilter(view, heldLockRevision)
+      const rivals = summarizeFailedJoins(view).peerUrls.has(request.peerUrl) ? entries : openRequests
+      return [...rivals.keys()].some(isAhead)
     },
     headStartMs (view) {
       const absentCount = listKeysAhead(view).filter(otherKey => !openRequests.has(otherKey)).length

@@ -29,6 +29,19 @@ t.test('admits joiners in arrival order', async t => {
   t.same(added, ['a', 'b', 'c', 'd'].map(node => `add ${fakePeerUrl(node)}`))
 })
 
+t.test('a joiner that acquired the lock without queuing does not yield to later arrivals', async t => {
+  const { cluster, join } = await setUp(t)
+  const { addLearner } = cluster
+  cluster.addLearner = async () => fail('unhealthy', 'etcdserver: unhealthy cluster')
+  for (const node of ['a', 'b']) {
+    join(node, { holdMs: 60_000 })
+    await cluster.clock.advance(1_000)
+  }
+  cluster.addLearner = addLearner
+  await cluster.clock.advance(1_000)
+  t.same(cluster.members.filter(({ isLearner }) => isLearner).map(({ peerUrls }) => peerUrls), [[fakePeerUrl('a')]])
+})
+
 t.test('preserves arrival order across server replicas', async t => {
   const { cluster, join } = await setUp(t)
   const otherReplica = await setUp(t, { cluster, replicaId: 'r2' })
