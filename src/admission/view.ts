@@ -23,8 +23,11 @@ const PENDING_POLL = { fraction: 1 / 20, minMs: 20, maxMs: 250 }
 const LOCKED_POLL_MS = 100
 /** The poll interval while joiners are queued or the cluster is degraded. */
 const NORMAL_POLL_MS = 1_000
-/** The poll interval when idle. Any watch event triggers an earlier refresh. */
-const IDLE_POLL_MS = 5_000
+/**
+ * The poll interval when idle. Any watch event triggers an earlier refresh. etcd closes a peer connection that is idle
+ * for 5 s (rafthttp.DefaultConnReadTimeout), so at a longer interval, every probe would need a TLS handshake.
+ */
+const IDLE_POLL_MS = 4_000
 /** The timeout for a linearizable read. An election takes 1 to 2 s, and anything slower is reported to joiners. */
 const READ_TIMEOUT_MS = 2_000
 const LOCAL_READ_TIMEOUT_MS = 1_000

@@ -118,8 +118,8 @@ t.test('does not refuse a joiner based on a view from before the process was sus
 })
 
 t.test('does not report AlreadyMember for a voter that died less than a second ago', async t => {
-  const { cluster, join, m3 } = await setUpThreeVoters(t)
-  await cluster.clock.advance(5_000)
+  const { cluster, views, join, m3 } = await setUpThreeVoters(t)
+  await views.refresh()
   cluster.peerPorts.set(m3, 'unreachable')
   await cluster.clock.advance(900)
   const call = join('m3', { holdMs: 0 })
