@@ -9,7 +9,7 @@ const PHASES = [
 ] as const
 const WIDTH = 760
 const BARS = { left: 200, top: 44, width: 440, height: 18, pitch: 22, groupGap: 14 }
-const LEGEND_PITCH = 160
+const LEGEND_PITCH = 176
 
 export function drawGrowthChart (rows: readonly GrowthRow[]): string {
   const pixelsPerSecond = BARS.width / Math.max(...rows.map(row => row.totalSeconds))
