@@ -47,9 +47,8 @@ export async function buildSimulation (name: string, mutations: readonly Mutatio
           loadedFiles.add(file)
           const source = await readFile(path, 'utf8')
           const contents = mutations.filter(mutation => mutation.file === file).reduce(applyMutation, source)
-          // Estimates are only displayed, and types.ts only constructs the decisions of other files.
-          const hasRules = file.startsWith(RULES_DIR) && !/\/(?:estimate|types)\.ts$/.test(file)
-          return { contents: hasRules ? instrumentRules(path, contents) : contents, loader: 'ts' }
+          const usesRules = file.startsWith('src/admission/')
+          return { contents: usesRules ? instrumentRules(path, contents) : contents, loader: 'ts' }
         })
       }
     }]

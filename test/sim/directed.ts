@@ -1,5 +1,5 @@
 /**
- * Scenarios that aim at rules which random faults rarely or never reach. Each one overrides parts of a quiet scenario
+ * Scenarios that target rules which random faults rarely or never reach. Each one overrides parts of a quiet scenario
  * with three voters and two joiners, whose timing, clients and etcd version are still random.
  */
 import type { Random } from './engine.ts'
@@ -68,7 +68,9 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
     joiners: [joiner('j1', { bootAtMs: 5_500 })],
     timedFaults: [{ ...early(random), kind: 'alarm', alarm: 'CORRUPT', durationMs: 9_000 }, ...defrag(3_000)]
   }),
-  'a defragmentation': random => ({ timedFaults: defrag(random.between(0, 500)) }),
+  'a defragmentation': random => ({
+    joiners: [joiner('j1', { bootAtMs: 2_000 })], timedFaults: defrag(random.between(300, 800))
+  }),
   'a defragmentation during a join': () => ({
     requiresAllVoters: true,
     stabilizationMs: 5_000,
@@ -118,7 +120,7 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
     joiners: [],
     timedFaults: [
       { kind: 'block-peer-port', host: 'v3', atMs: 0, durationMs: 6_000 },
-      { kind: 'report-data-loss', host: 'v3', atMs: random.between(1_000, 2_000), durationMs: 3_000 }
+      { kind: 'report-data-loss', host: 'v3', server: 's1', atMs: random.between(1_000, 2_000), durationMs: 3_000 }
     ]
   }),
   'a removal that would lose quorum': () => ({
@@ -137,7 +139,8 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
     joiners: [joiner('j1', { startDelayMs: 1_500 })],
     timedFaults: [1_000, 5_000].map(atMs => ({ kind: 'claim', host: 'j1', atMs, durationMs: 0 }))
   }),
-  // The learner is marked for eviction, but its removal is delayed, so the rows after row 1 decide.
+  // Each server's first MemberRemove is lost, so the learner is still a member, but can no longer be resumed, when the
+  // impostor's requests arrive.
   'claims on a member that is being evicted': () => ({
     serverCount: 2,
     joiners: [joiner('j1', { startup: 'rollback' })],
@@ -182,7 +185,8 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
   'a learner that dies while its server is frozen': random => faultyLearner({
     afterProbes: random.integer(2, 4), serverFreezeMs: 2_000, downtimeMs: PAST_TIMEOUT_MS + 2_000
   }),
-  // The server's third lease is the join lock, after its registration and its countdown.
+  // The server freezes just after creating the join lock's lease. That is its third LeaseGrant call: the first is for
+  // its replica key, and the second for the key in which it publishes the dead voter's countdown.
   'a voter that recovers while cleanup takes the lock': random => ({
     initialVoterCount: 4,
     serverCount: 1,
@@ -190,6 +194,17 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
     joiners: [],
     failpoints: [{ server: 's1', call: 'Lease.LeaseGrant', nth: 3, kind: 'freeze-after', durationMs: 2_500 }],
     timedFaults: [reboot('v4', 0, random.between(11_500, 12_500))]
+  }),
+  // s2 is down at first, so s1 holds the join lock. s2 cannot reach the learner and therefore accepts the report, while
+  // s1 still sees the learner alive.
+  'a false report of data loss for a learner': () => ({
+    ...faultyLearner({ partitionMs: 8_000 }),
+    serverCount: 2,
+    timedFaults: [
+      { kind: 'crash-server', server: 's2', atMs: 0, durationMs: 0 },
+      { kind: 'partition', from: 's2', to: 'j1', atMs: 2_000, durationMs: 8_000 },
+      { kind: 'report-data-loss', host: 'j1', server: 's2', atMs: 5_000, durationMs: 2_000 }
+    ]
   }),
   'a learner that stalls on k0s': () => ({ ...faultyLearner({ partitionMs: 33_000 }), hasDistinctClientUrls: false })
 }

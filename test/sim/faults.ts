@@ -21,7 +21,8 @@ const IMPOSTOR_HOLD_MS = 3_000
 export type TimedFault = { readonly atMs: number, readonly durationMs: number } & (
   | { readonly kind: 'crash-server' | 'stop-server' | 'freeze-server' | 'pause' | 'defrag', readonly server: string }
   | { readonly kind: 'kill-etcd' | 'freeze-joiner' | 'remove-member' | 'impersonate', readonly host: string }
-  | { readonly kind: 'destroy' | 'claim' | 'report-data-loss' | 'block-peer-port' | 'add-voter', readonly host: string }
+  | { readonly kind: 'destroy' | 'claim' | 'block-peer-port' | 'add-voter', readonly host: string }
+  | { readonly kind: 'report-data-loss', readonly host: string, readonly server: string }
   | { readonly kind: 'alarm', readonly alarm: Alarm }
   /** Isolates a host for `downMs` at a time, and reconnects it for `upMs` in between. */
   | { readonly kind: 'flap', readonly host: string, readonly downMs: number, readonly upMs: number }
@@ -83,7 +84,9 @@ export function injectTimedFault (testbed: Testbed, fault: TimedFault): void {
     case 'destroy': if (joiner !== undefined && canSurviveLoss(testbed, joiner.node)) joiner.destroy(); return
     case 'impersonate': if (joiner !== undefined) impersonate(testbed, joiner.node, durationMs); return
     case 'claim': if (joiner !== undefined) claimIdentity(testbed, joiner.node); return
-    case 'report-data-loss': if (joiner !== undefined) reportDataLoss(testbed, joiner.node, durationMs); return
+    case 'report-data-loss':
+      if (joiner !== undefined && server !== undefined) reportDataLoss(testbed, server, joiner.node, durationMs)
+      return
     case 'block-peer-port': injectDefect(testbed, etcd.ensureNode(fault.host), 'blocked-peer-port', durationMs); return
     case 'alarm': raiseAlarm(testbed, fault.alarm, durationMs); return
     case 'defrag': if (server !== undefined) void defragment(testbed, server, durationMs); return
@@ -193,11 +196,11 @@ function claimIdentity (testbed: Testbed, { host, peerUrl }: EtcdNode): void {
   }
 }
 
-/** Reports a running voter's data as lost, as a clone of its host with a token bound to the node would. */
-function reportDataLoss (testbed: Testbed, { id, host, peerUrl }: EtcdNode, holdMs: number): void {
-  const { random, etcd, servers, checker } = testbed
-  const { process, admission } = random.pick(servers)
-  if (!etcd.voters.some(voter => voter.id === id && isStarted(voter))) return
+/** Reports a running member's data as lost, as a clone of its host with a token bound to the node would. */
+function reportDataLoss (
+  { etcd, checker }: Testbed, { process, admission }: SimulatedServer, { id, host, peerUrl }: EtcdNode, holdMs: number
+): void {
+  if (!etcd.members.some(member => member.id === id && isStarted(member))) return
   checker.onDataLossReport(id)
   const token = { id: 'bound', node: host, uses: undefined }
   const request = { node: host, peerUrl, peerAddress: peerUrl, dataLost: id, token }

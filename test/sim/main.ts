@@ -2,7 +2,7 @@
  * Deterministic simulation of the join protocol. Exits with status 1 if an invariant is violated.
  *
  *     npm run sim -- --seeds N [--from SEED] [--fail-fast] [--cleanup]
- *         Runs N scenarios, and prints how often each rule decided. --fail-fast stops at the first violation.
+ *         Runs N scenarios, and prints how often each rule fired. --fail-fast stops at the first violation.
  *         --cleanup skips the scenarios without cleanup.
  *     npm run sim -- --seed SEED [--shrink] [--lines N]
  *         Replays one scenario and prints the last N lines of its trace. --shrink first minimizes a failing scenario.

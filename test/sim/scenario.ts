@@ -17,7 +17,7 @@ import type { ClientBehavior, JoinerSpec, StartupBehavior } from './joiner.ts'
 export interface Scenario extends EtcdModelConfig, Pick<Policy, 'startTimeoutMs' | 'maxMembers' | 'maxQueueLength'> {
   readonly seed: number
   /** The key in DIRECTED_SCENARIOS, if any. */
-  readonly theme?: string
+  readonly directedName?: string
   readonly initialVoterCount: number
   /** The client with which the initial voters rejoin after losing their data. */
   readonly initialVoterClient: ClientBehavior
@@ -62,6 +62,8 @@ const VOTER_OUTAGE_MS = 35_000
 const DEAD_MEMBER_TIMEOUT_MS = 10_000
 /** Every fourth seed runs the next directed scenario. */
 const DIRECTED_SEED_INTERVAL = 4
+/** Enough to cover every run of a directed scenario in the default 300 seeds. */
+const QUIET_RUNS = 3
 
 const SIMPLEST_SETTINGS = {
   networkFaultRate: 0, hasDistinctClientUrls: true, usesSingleEndpoint: false, requiresAllVoters: false, maxLearners: 1
@@ -76,20 +78,24 @@ export function hostNames (prefix: 'v' | 's' | 'j', count: number): string[] {
 export function generateScenario (seed: number): Scenario {
   const random = new Random(seed)
   const scenario = generateBaseScenario(random, seed)
-  if (seed % DIRECTED_SEED_INTERVAL === 0) return direct(random, scenario)
+  if (seed % DIRECTED_SEED_INTERVAL === 0) return applyDirectedScenario(random, scenario)
   if (scenario.initialVoterCount < 3) return scenario
   if (random.chance(0.15)) return addVoterOutage(random, scenario)
   return random.chance(0.25) ? addCleanup(random, scenario) : scenario
 }
 
-/** Applies the seed's directed scenario. RPC faults and slow links are retained from round four. */
-function direct (random: Random, base: Scenario): Scenario {
-  const themes = Object.entries(DIRECTED_SCENARIOS)
+/**
+ * Applies the seed's directed scenario. Random RPC faults and slow links could keep a scenario from reaching its target
+ * rule, so they are disabled in its first QUIET_RUNS runs. Its later runs keep those of `base`.
+ */
+function applyDirectedScenario (random: Random, base: Scenario): Scenario {
+  const entries = Object.entries(DIRECTED_SCENARIOS)
   const index = base.seed / DIRECTED_SEED_INTERVAL - 1
-  const [theme, generate] = themes.at(index % themes.length)!
+  const [directedName, generate] = entries.at(index % entries.length)!
+  const isQuiet = index < QUIET_RUNS * entries.length
   const scenario: Scenario = {
     ...base,
-    theme,
+    directedName,
     initialVoterCount: 3,
     usesSingleEndpoint: false,
     hasDistinctClientUrls: true,
@@ -97,7 +103,7 @@ function direct (random: Random, base: Scenario): Scenario {
     joiners: base.joiners.slice(0, 2).map(joiner => ({ ...joiner, bootAtMs: random.between(0, 3_000) })),
     timedFaults: [],
     promotionFaults: [],
-    ...index < 3 * themes.length ? { networkFaultRate: 0, failpoints: [], latencyMs: [0.2, 2] as const } : {},
+    ...isQuiet ? { networkFaultRate: 0, failpoints: [], latencyMs: [0.2, 2] as const } : {},
     ...generate(random)
   }
   const faultsEndAtMs = scenario.timedFaults.map(({ atMs, durationMs }) => atMs + durationMs)
