@@ -18,7 +18,7 @@ import type { Environment } from './endpoint.ts'
 import { parseTimestamp } from './engine.ts'
 import type { Simulation } from './engine.ts'
 import { filterVoters, quorum } from './etcd.ts'
-import type { EtcdCluster, MembershipChange } from './etcd.ts'
+import type { EtcdCluster, EtcdNode, MembershipChange } from './etcd.ts'
 import type { SimulatedJoiner } from './joiner.ts'
 import type { Network } from './network.ts'
 import { countResponse } from './rule-counts.ts'
@@ -37,11 +37,14 @@ export type Invariant =
   | 'justified-cleanup'
   /** Once the faults stop, every joiner that is able to start becomes a voter, and surplus dead voters are removed. */
   | 'liveness'
-  /** A learner that is making progress is never evicted. */
+  /** A learner that is making progress is never evicted, and one with a defect only after the applicable timeout. */
   | 'no-premature-eviction'
   /** Joiners are admitted in queue order. */
   | 'fifo-order'
-  /** Only a learner that is alive, reachable and in sync is promoted, and only if the new quorum has just responded. */
+  /**
+   * A learner is promoted only if it is alive, reachable and in sync, and if enough voters to form a quorum of the
+   * enlarged cluster have responded to the server's probes within the last second.
+   */
   | 'safe-promotion'
   /** A voter that still responds is never replaced, even if its owner reports its data as lost. */
   | 'no-live-replacement'
@@ -73,8 +76,13 @@ const MAX_CLOCK_SKEW_MS = 2_500
 const ORPHANED_REQUEST_MS = 40_000
 /** Cleanup acts on evidence that is at most three seconds old. */
 const CLEANUP_GRACE_MS = 3_100
-/** The time from an alarm to a view that shows it, plus the reachability challenge that may follow an older view. */
+/**
+ * How long a server may keep adding or promoting members after an alarm is raised. Its view can be a second old, and
+ * the reachability challenge between its decision and MemberAdd can take another second.
+ */
 const ALARM_GRACE_MS = 2_100
+/** How long a learner's peer URL must serve another cluster before the learner is evicted (docs/protocol.md). */
+const FOREIGN_PEER_TIMEOUT_MS = 30_000
 /** A server cannot tell a freeze of this length from the interval between two probes. */
 const UNNOTICED_FREEZE_MS = 2_000
 
@@ -251,11 +259,16 @@ export class InvariantChecker {
     }
   }
 
-  #checkEviction (server: SimulatedServer, { id }: Member): void {
+  #checkEviction (server: SimulatedServer, { id, peerUrls: [peerUrl] }: Member): void {
     const { nowMs } = this.#simulation
-    const node = this.#etcd.findNode(id)
-    if (node === undefined || this.isRemovalAuthorized(id)) return
-    if (nowMs - (node.defect?.untilMs ?? -Infinity) < FAULT_RECOVERY_MS) return
+    const node = this.#etcd.findNodeByPeerUrl(peerUrl)
+    if (node === undefined || this.isRemovalAuthorized(id) || this.#hasDefectTimedOut(node, id)) return
+    const defect = this.#etcd.activeDefect(node)
+    if (defect !== undefined) {
+      this.report('no-premature-eviction', `${server.name} evicted ${node.host} before the timeout for ${defect}`)
+      return
+    }
+    if (node.id !== id) return
     // Loading counts as progress only for a limited time, because any process could be listening at the peer URL.
     const maxStartupMs = this.#policy.startTimeoutMs + this.#etcd.config.loadTimeMs[1]
     const isLoading = this.#etcd.isLoading(node) && nowMs - (this.#addedAtMs.get(id) ?? 0) < maxStartupMs
@@ -269,6 +282,17 @@ export class InvariantChecker {
     if (isProgressing && isObservable && !this.#wasEvictionRecordedBefore(id, observableSinceMs)) {
       this.report('no-premature-eviction', `${server.name} evicted ${node.host}, which was making progress`)
     }
+  }
+
+  /** Reports whether a learner's current or recent defect lasted long enough to justify its eviction. */
+  #hasDefectTimedOut ({ defect }: EtcdNode, id: MemberId): boolean {
+    const { nowMs } = this.#simulation
+    if (defect === undefined || nowMs - defect.untilMs >= FAULT_RECOVERY_MS) return false
+    const { startTimeoutMs } = this.#policy
+    const timeoutMs = defect.kind === 'split-brain' ? Math.min(FOREIGN_PEER_TIMEOUT_MS, startTimeoutMs) : startTimeoutMs
+    // A blocked port is timed from when it was blocked. The other timeouts may run from the learner's admission.
+    const sinceMs = Math.max(this.#addedAtMs.get(id) ?? 0, defect.kind === 'blocked-peer-port' ? defect.sinceMs : 0)
+    return Math.min(nowMs, defect.untilMs) - sinceMs >= timeoutMs - PROBE_GRACE_MS
   }
 
   #wasEvictionRecordedBefore (id: MemberId, timeMs: number): boolean {
