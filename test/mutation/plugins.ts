@@ -17,13 +17,21 @@ import { Test } from './tap.ts'
 
 const UNIT_DIR = 'test/unit/admission'
 /** The other tests there exercise the code around the rules, and would make each survivor several times slower. */
-const UNIT_TESTS = /^(?:rules\/.*|cleanup|host-proof)\.test\.ts$/
+const UNIT_TESTS = /^(?:rules\/.*|cleanup|host-proof|state\/queue)\.test\.ts$/
 const MAX_PROPERTY_RUNS = 300
+const DEADLOCK = 'deadlock'
 const SEEDS_PER_MUTANT = Number(process.env['MUTATE_SEEDS'] ?? 20)
 const SEEDS = SEEDS_PER_MUTANT === 0 ? [] : Array.from({ length: 300 }, (_, index) => String(index + 1))
 
 /** The global through which the instrumented code reads the active mutant and reports coverage. */
-interface Instrumentation { activeMutant?: string, currentTestId?: string, mutantCoverage?: unknown }
+interface Instrumentation {
+  activeMutant?: string
+  currentTestId?: string
+  mutantCoverage?: unknown
+  /** How often the active mutant has run. The instrumented code throws above `hitLimit`, which ends infinite loops. */
+  hitCount?: number
+  hitLimit?: number
+}
 const stryker = (globalThis as { __stryker__?: Instrumentation }).__stryker__ ??= {}
 
 /** A fixed seed makes the score reproducible, and shrinking a counterexample would only waste time. */
@@ -65,8 +73,7 @@ function createRunner (): object {
   /** Returns the failure, if any. */
   async function runTest (id: string): Promise<string | undefined> {
     backgroundError = undefined
-    // The instrumented code throws at this limit, which ends infinite loops.
-    Object.assign(stryker, { hitCount: 0, hitLimit: 1_000_000 })
+    stryker.hitCount = 0
     const unit = units.get(id)
     const run = async (): Promise<string | undefined> => {
       if (unit !== undefined) return new Test().run(unit).then(() => undefined)
@@ -78,7 +85,7 @@ function createRunner (): object {
     const start = performance.eventLoopUtilization()
     let timer: NodeJS.Timeout | undefined
     const deadlock = new Promise<string>(resolve => {
-      timer = setInterval(() => { if (performance.eventLoopUtilization(start).idle > 500) resolve('deadlock') }, 500)
+      timer = setInterval(() => { if (performance.eventLoopUtilization(start).idle > 500) resolve(DEADLOCK) }, 500)
     })
     const failure = await Promise.race([run().catch(String), deadlock])
     clearInterval(timer)
@@ -102,18 +109,18 @@ function createRunner (): object {
       delete stryker.currentTestId
       return { status: 'complete', tests, mutantCoverage: stryker.mutantCoverage }
     },
-    async mutantRun ({ activeMutant, testFilter = [...units.keys(), ...SEEDS] }: MutantRunOptions) {
-      stryker.activeMutant = activeMutant.id
+    async mutantRun (options: MutantRunOptions) {
+      const { activeMutant, hitLimit = Infinity, testFilter = [...units.keys(), ...SEEDS] } = options
+      Object.assign(stryker, { activeMutant: activeMutant.id, hitLimit })
       simulation = undefined
-      // The mutated module's own tests are the most likely to fail, and those of the other rules are the fastest.
-      const ownTest = `rules/${basename(activeMutant.fileName, '.ts')}.test.ts`
-      const rank = (id: string): number => Number(id !== ownTest) + Number(!id.startsWith('rules/'))
       const ids = [
-        ...testFilter.filter(id => units.has(id)).sort((a, b) => rank(a) - rank(b)),
+        ...testFilter.filter(id => units.has(id)).sort((a, b) => rank(a, activeMutant) - rank(b, activeMutant)),
         ...testFilter.filter(id => !units.has(id)).slice(0, SEEDS_PER_MUTANT)
       ]
       for (const [index, id] of ids.entries()) {
         const failureMessage = await runTest(id)
+        if (stryker.hitCount! > hitLimit) return { status: 'timeout', reason: `hit limit of ${hitLimit} reached` }
+        if (failureMessage === DEADLOCK) return { status: 'timeout', reason: DEADLOCK }
         if (failureMessage === undefined) continue
         return { status: 'killed', killedBy: [id], failureMessage, nrOfTests: index + 1 }
       }
@@ -123,8 +130,18 @@ function createRunner (): object {
 }
 createRunner.inject = [] as const
 
+/** The mutated module's own tests are the most likely to fail, and those of the other rules are the fastest. */
+function rank (testFile: string, { fileName }: MutantRunOptions['activeMutant']): number {
+  return Number(testFile !== `rules/${basename(fileName, '.ts')}.test.ts`) + Number(!testFile.startsWith('rules/'))
+}
+
 interface MutantRunOptions {
   readonly activeMutant: { readonly id: string, readonly fileName: string }
+  /**
+   * 100 times as many executions as the unmutated code had in all tests together. It is applied to each test
+   * separately, so code that merely runs often cannot reach it.
+   */
+  readonly hitLimit?: number
   /** The tests that reach the mutant. */
   readonly testFilter?: readonly string[]
 }

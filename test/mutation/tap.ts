@@ -3,7 +3,7 @@
  * this runs a test file in milliseconds. Comparisons use tap's own library, and a failed assertion throws.
  */
 import assert from 'node:assert/strict'
-import { match, same } from 'tcompare'
+import { hasStrict, match, same } from 'tcompare'
 
 export class Test {
   readonly #subtests: Array<readonly [name: string, body: (t: Test) => unknown]> = []
@@ -18,6 +18,7 @@ export class Test {
   not (found: unknown, unwanted: unknown): void { assert.ok(found !== unwanted, 'equal') }
   same (found: unknown, wanted: unknown): void { assert.ok(same(found, wanted).match, 'not the same') }
   match (found: unknown, pattern: unknown): void { assert.ok(match(found, pattern).match, 'no match') }
+  hasStrict (found: unknown, wanted: unknown): void { assert.ok(hasStrict(found, wanted).match, 'missing fields') }
   notMatch (found: unknown, pattern: unknown): void { assert.ok(!match(found, pattern).match, 'unexpected match') }
   type (value: unknown, type: string): void { assert.equal(typeof value, type) }
   async resolves (promise: Promise<unknown>): Promise<void> { await promise }
