@@ -90,6 +90,7 @@ t.test('the estimate includes the rest of the current join, unless that join is 
   )
   t.same([1_000, 14_000, 14_001].map(ageMs => estimate(catchingUp(3, ageMs))), [3, 1, undefined])
   t.equal(estimate(catchingUp(2, 1_000)), 4, 'stabilization counts from the start, not from the promotion')
+  t.equal(estimate(cluster([voter('m1'), learner('x', { readyForMs: 2_000 })])), 3, 'a learner without a record')
 })
 
 t.test('the lock holder counts as one join, before and after its member is added', async t => {
@@ -130,6 +131,8 @@ t.test('Retry-After is the earliest possible turn, rounded down, from 1 to 5 s',
   t.same([retryAfter(stuck, 0), retryAfter(stuck, 2)], [1, 5], 'a long join may end at any moment')
   const started = cluster([voter('m1'), learner('x', { readyForMs: 0 })], { x: { addedAt: ago(2_000) } })
   t.equal(retryAfter(started, 0), 3)
+  const manual = cluster([...newlySeenVoters(3), unstarted('x', { isLearner: false })])
+  t.equal(retryAfter(manual, 0), 1, 'an unstarted voter is not counted again as a learner')
 })
 
 t.test('Retry-After is fixed for other reasons, and without a view', async t => {

@@ -100,6 +100,12 @@ t.test('readiness falls back to the client port if no voter\'s peer port is reac
   t.match(toObservedMembers(members, observations, 0), [expected, expected])
 })
 
+t.test('a response on the client port alone does not erase the last contact with the peer port', async t => {
+  const first = observe(new Map(), members, probeRound(CLIENT_PORT_ONLY, healthy()), 100)
+  const second = observe(first, members, probeRound(CLIENT_PORT_ONLY, CLIENT_PORT_ONLY), 200)
+  t.match(second.get(joiner.id), { lastReadyMs: 200, lastPeerContactMs: 100 })
+})
+
 t.test('a member is stalled if it is down or its applied index is stuck behind the leader\'s', async t => {
   const stalledForMs = (first: Probe, second: Probe) => replay([[0, first], [1_000, second]], 1_000).stalledForMs
   t.equal(stalledForMs(healthy(1n), healthy(1n)), 1_000, 'index unchanged')
