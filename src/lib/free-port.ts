@@ -5,7 +5,7 @@
  * outgoing connections cannot take them. To avoid conflicts between Lockkeeper processes, each process allocates from
  * its own blocks of ports. It claims a block by listening on the block's first port.
  */
-import { randomInt } from 'node:crypto'
+import { hash, randomInt } from 'node:crypto'
 import { createServer } from 'node:net'
 import type { Server } from 'node:net'
 
@@ -13,6 +13,7 @@ const FIRST_PORT = 12_000
 const END_PORT = 32_000
 const BLOCK_SIZE = 40
 const BLOCK_COUNT = (END_PORT - FIRST_PORT) / BLOCK_SIZE
+const DERIVED_PORT_COUNT = 1_000
 
 /**
  * A long-running process releases its oldest blocks so that it does not exhaust the range. The next owner of a block
@@ -35,31 +36,41 @@ export async function findFreePort (): Promise<number> {
       await claiming
       continue
     }
-    const server = await tryListen(port)
-    if (server === undefined) continue
-    await new Promise(resolve => { server.close(resolve) })
-    return port
+    if (await isFree(port)) return port
   }
+}
+
+/** Derives a port from a key, outside the range of {@link findFreePort}. The port is not necessarily free. */
+export function derivePort (key: string): number {
+  return FIRST_PORT - 1 - hash('sha256', key, 'buffer').readUInt32BE() % DERIVED_PORT_COUNT
 }
 
 /** The ports that {@link preferPort} has reserved for this process, each with its lock. */
 const reservations = new Map<number, Server>()
 
 /**
- * Returns the preferred port if it is free and no other Lockkeeper process has reserved it, and any free port
- * otherwise. Without the reservation, members that start concurrently would all pick 2379.
+ * Returns the first of the preferred ports that is free and that no other Lockkeeper process has reserved, or else any
+ * free port. Without the reservation, members that start concurrently would all pick 2379.
  */
-export async function preferPort (preferred: number): Promise<number> {
-  if (!reservations.has(preferred)) {
-    // An abstract Unix socket (unix(7)): the kernel releases it even if the process crashes.
-    const lock = await tryListen(`\0lockkeeper/port/${preferred}`)
-    if (lock === undefined) return findFreePort()
-    reservations.set(preferred, lock.unref())
+export async function preferPort (...preferred: readonly number[]): Promise<number> {
+  for (const port of preferred) {
+    if (await tryReserve(port) && await isFree(port)) return port
   }
-  const server = await tryListen(preferred)
-  if (server === undefined) return findFreePort()
-  await new Promise(resolve => { server.close(resolve) })
-  return preferred
+  return findFreePort()
+}
+
+async function tryReserve (port: number): Promise<boolean> {
+  if (reservations.has(port)) return true
+  // An abstract Unix socket (unix(7)): the kernel releases it even if the process crashes.
+  const lock = await tryListen(`\0lockkeeper/port/${port}`)
+  if (lock !== undefined) reservations.set(port, lock.unref())
+  return lock !== undefined
+}
+
+async function isFree (port: number): Promise<boolean> {
+  const server = await tryListen(port)
+  if (server !== undefined) await new Promise(resolve => { server.close(resolve) })
+  return server !== undefined
 }
 
 /** Releases the reservations of {@link preferPort}, so that another process can pick the same ports. */

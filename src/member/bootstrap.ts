@@ -18,7 +18,7 @@ import { stopOrphan } from '../etcd/process/spawn.ts'
 import { hasWal, moveDataAside } from '../etcd/storage/data-dir.ts'
 import { formatMinorVersion } from '../etcd/version.ts'
 import { LockkeeperError } from '../lib/errors.ts'
-import { urlHost } from '../lib/net.ts'
+import { formatUrl, isLoopback, urlHost } from '../lib/net.ts'
 import { MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { ClusterPki } from '../pki/cluster-pki.ts'
 import { ensureLeaf, localNames } from '../pki/leaf.ts'
@@ -34,7 +34,7 @@ import { describeFirstMember, withStagingEtcd } from './staging.ts'
 import type { MemberIdentity, StagingEtcd } from './staging.ts'
 import { isMemberDirReserved, removeMemberFile, writeMemberFile } from './state-file.ts'
 import type { MemberFile } from './state-file.ts'
-import { chooseClientUrl } from './urls.ts'
+import { chooseClientUrl, fallbackPeerPort } from './urls.ts'
 
 /** A new member usually starts in under a second, but can take much longer on a slow disk or a busy machine. */
 const START_TIMEOUT_MS = 60_000
@@ -93,12 +93,20 @@ export async function checkCanBootstrap (
   const config = buildMemberConfig({ dataDir, extraFlags }, member, undefined, { sharedFlags, initialCluster })
   await checkEtcdConfig((await selectBinary(etcdBinary)).path, config)
   const [listenUrl = peerUrl] = extraFlags.values.has('listen-peer-urls') ? config.listenPeerUrls : []
-  const formerPeers = await listenForFormerPeers(listenUrl, signal)
+  const fallbackUrl = formatUrl('https', urlHost(peerUrl), fallbackPeerPort(dataDir))
+  const [peersAtFallback, peers] = await Promise.all([
+    // A lost member may have used the fallback port even if the standard port is available now.
+    isLoopback(urlHost(peerUrl)) && new URL(listenUrl).port !== new URL(fallbackUrl).port
+      ? listenForFormerPeers(fallbackUrl, signal).catch(() => []) // Another program may be using the port.
+      : [],
+    listenForFormerPeers(listenUrl, signal)
+  ])
   signal.throwIfAborted()
+  const [formerUrl, formerPeers] = peersAtFallback.length > 0 ? [fallbackUrl, peersAtFallback] : [peerUrl, peers]
   if (formerPeers.length === 0) return
   throw new BootstrapRefusedError('ExistingCluster', 'this host has no etcd data, but an existing cluster ' +
     `(members at ${formerPeers.join(', ')}) expects it as a member. To rejoin, run \`lockkeeper token create\` on ` +
-    `another node, and then \`lockkeeper ${rejoinCommand} --name ${name} --peer-url ${peerUrl} TOKEN\` here. ` +
+    `another node, and then \`lockkeeper ${rejoinCommand} --name ${name} --peer-url ${formerUrl} TOKEN\` here. ` +
     'If you no longer need that cluster, stop its members first')
 }
 

@@ -2,8 +2,9 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect, isIPv6 } from 'node:net'
+import { resolve } from 'node:path'
 import { errorMessage } from '../lib/errors.ts'
-import { findFreePort, preferPort } from '../lib/free-port.ts'
+import { derivePort, findFreePort, preferPort } from '../lib/free-port.ts'
 import { formatUrl, hostAddresses, isLoopback, urlHost } from '../lib/net.ts'
 import { MemberUsageError } from './errors.ts'
 
@@ -39,9 +40,17 @@ export async function chooseClientUrl (
   return formatUrl(scheme, isRemote ? host : '127.0.0.1', port)
 }
 
-/** Returns the default peer URL of a cluster's first member. On loopback, any free port works. */
-export async function chooseFirstPeerUrl (host: string): Promise<string> {
-  return formatUrl('https', host, isLoopback(host) ? await preferPort(PEER_PORT) : PEER_PORT)
+/** Returns the default peer URL of a cluster's first member. On loopback, the port need not be the standard one. */
+export async function chooseFirstPeerUrl (host: string, dataDir: string): Promise<string> {
+  return formatUrl('https', host, isLoopback(host) ? await preferPort(PEER_PORT, fallbackPeerPort(dataDir)) : PEER_PORT)
+}
+
+/**
+ * Returns the peer port of a first member on loopback if the standard port is in use. It depends only on the path of
+ * the member directory, so a member that has lost that directory still knows which port its former peers dial.
+ */
+export function fallbackPeerPort (dataDir: string): number {
+  return derivePort(resolve(dataDir))
 }
 
 /**

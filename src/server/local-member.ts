@@ -100,7 +100,7 @@ async function lockServerDir ({ flags: { dataDir }, onClose }: Context): Promise
 async function bootstrap ({ flags, logger, startupSignal }: Context, directories: readonly string[]): Promise<void> {
   await checkMayBootstrap(flags, directories)
   const dataDir = serverMemberDir(flags.dataDir)
-  const peerUrl = flags.peerUrl ?? await chooseFirstPeerUrl(await chooseAdvertiseHost(flags))
+  const peerUrl = flags.peerUrl ?? await chooseFirstPeerUrl(await chooseAdvertiseHost(flags), dataDir)
   const name = flags.name ?? (isLoopback(urlHost(peerUrl)) ? LOOPBACK_MEMBER_NAME : hostname())
   const settings = parseSettings({ ...splitSharedFlags(flags.etcdFlags).shared, ...settingsFromFlags(flags) })
   const spec = { dataDir, name, peerUrl, settings, pki: await createClusterPki(flags.pkiDir) }
@@ -221,7 +221,7 @@ async function findPublicPeerUrl (
   if (isLoopback(host) || !isLoopback(urlHost(peerUrl))) return undefined
   // The joiner reports unreadable data, with instructions for recovery.
   const peers = await readOtherPeerUrls(findEtcdDataDir(dataDir), memberId).catch(() => [])
-  if (peers.length === 0) return chooseFirstPeerUrl(host)
+  if (peers.length === 0) return chooseFirstPeerUrl(host, dataDir)
   logger.warn({ event: 'etcd-on-loopback' }, `etcd listens on loopback (${peerUrl}), so joiners on other hosts will ` +
   `be refused. To move it to ${host}, remove the other members (\`lockkeeper leave\`) and restart the server`)
   return undefined

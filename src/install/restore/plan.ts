@@ -254,7 +254,7 @@ async function chooseIdentity (restore: Restore, etcdBinary: string): Promise<Me
   const { request: { member: { flags, etcdFlags } }, dataDir, source, local } = restore
   const extraFlags = parseExtraFlags(etcdFlags)
   const previous = local !== undefined && isLocalPeerUrl(local.member.peerUrl, extraFlags) ? local.member : undefined
-  const peerUrl = flags.peerUrl ?? previous?.peerUrl ?? await choosePeerUrl(source.cluster.peerUrls)
+  const peerUrl = flags.peerUrl ?? previous?.peerUrl ?? await choosePeerUrl(source.cluster.peerUrls, dataDir)
   const isSameHost = previous !== undefined && urlHost(previous.peerUrl) === urlHost(peerUrl)
   const clientUrl = isSameHost ? previous.clientUrl : await chooseClientUrl(peerUrl)
   const identity = { node: flags.name ?? previous?.node ?? hostname(), peerUrl, clientUrl }
@@ -269,11 +269,10 @@ async function chooseIdentity (restore: Restore, etcdBinary: string): Promise<Me
 }
 
 /** Prefers this host's address on the old members' network, because their replacements are likely to be there too. */
-async function choosePeerUrl (oldPeerUrls: readonly string[]): Promise<string> {
+async function choosePeerUrl (oldPeerUrls: readonly string[], dataDir: string): Promise<string> {
   const [routed] = await listCandidatePeerUrls(oldPeerUrls).catch(() => [])
-  return chooseFirstPeerUrl(routed === undefined
-    ? await chooseAdvertiseHost({ listen: { host: undefined, port: 0 } })
-    : urlHost(routed))
+  const listen = { host: undefined, port: 0 }
+  return chooseFirstPeerUrl(routed === undefined ? await chooseAdvertiseHost({ listen }) : urlHost(routed), dataDir)
 }
 
 async function checkDiskSpace ({ dataDir, source }: Restore): Promise<void> {

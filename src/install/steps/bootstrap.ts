@@ -65,7 +65,7 @@ async function planSteps (options: BootstrapOptions, context: InstallContext): P
   const listen = { host: undefined, port: 0 }
   const host = await chooseAdvertiseHost({ listen, externalUrl: settings['external-url'] })
   const name = options.name ?? hostname()
-  const peerUrl = options.peerUrl ?? await chooseFirstPeerUrl(host)
+  const peerUrl = options.peerUrl ?? await chooseFirstPeerUrl(host, dataDir)
   const spec = { dataDir, name, peerUrl, settings, etcdBinary: etcd.sourcePath }
   const message = `check that no existing cluster expects this host at ${peerUrl}`
   context.onEvent({ kind: 'step', phase: 'preflight', message })
