@@ -8,7 +8,7 @@ import type { ViewSource } from './responses.ts'
 import { observe, toObservedMembers } from './rules/observe.ts'
 import type { Observations } from './rules/observe.ts'
 import { missingVoters } from './rules/quorum.ts'
-import { isPending, mustWait } from './rules/types.ts'
+import { ALARMS, isPending, mustWait } from './rules/types.ts'
 import type { Alarm, ClusterView, Member, MemberId, ObservedMember, Wait } from './rules/types.ts'
 import { createDecoder } from './state/codec.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
@@ -214,7 +214,7 @@ function buildView (base: Omit<ClusterView, 'leader' | 'alarms'>, knownAlarm?: A
   const errors = base.members.flatMap(({ status }) => status?.errors ?? [])
   const isActive = (alarm: Alarm): boolean =>
     alarm === knownAlarm || errors.some(error => error.includes(`alarm:${alarm}`))
-  return { ...base, leader: findLeader(base.members), alarms: (['NOSPACE', 'CORRUPT'] as const).filter(isActive) }
+  return { ...base, leader: findLeader(base.members), alarms: ALARMS.filter(isActive) }
 }
 
 /**

@@ -1,5 +1,6 @@
 /** Observes the local etcd: its cluster, its role, and whether it has a leader. */
-import { memberIdFromHex } from '../admission/rules/types.ts'
+import { ALARMS, memberIdFromHex } from '../admission/rules/types.ts'
+import type { Alarm } from '../admission/rules/types.ts'
 import type { EtcdHttpClient, PeerMembers } from '../etcd/probe/http-client.ts'
 import { parseMetrics } from '../etcd/probe/metrics.ts'
 import type { Result } from '../lib/result.ts'
@@ -37,13 +38,16 @@ export async function checkVoter (dataDir: string, extraFlags: ExtraFlags): Prom
       throw new JoinError('ClusterIdMismatch', `etcd is in cluster ${clusterId}, but the member was admitted to ` +
         `cluster ${member.clusterId ?? 'unknown'}. Stop etcd, and check its configuration and data directory`)
     }
-    if (!isVoter) {
-      const progress = await readSnapshotProgress(config.etcdDataDir, member.databaseBytes)
-      const activity = progress === undefined ? 'waiting to be promoted' : formatSnapshotProgress(progress)
-      return { ok: false, message: `${member.node} is a learner, and is ${activity}` }
-    }
+    if (!isVoter) return { ok: false, message: await describeLearner(client, member, config) }
     return await hasLeader(client, config) ? { ok: true } : { ok: false, message: describeNoLeader(otherVoters) }
   })
+}
+
+async function describeLearner (client: EtcdHttpClient, member: MemberFile, config: MemberConfig): Promise<string> {
+  const progress = await readSnapshotProgress(config.etcdDataDir, member.databaseBytes)
+  if (progress !== undefined) return `${member.node} is a learner, and is ${formatSnapshotProgress(progress)}`
+  const alarm = await fetchAlarm(client, config)
+  return alarm === undefined ? `${member.node} is a learner, and is waiting to be promoted` : describeAlarm(alarm)
 }
 
 /** Extracts the local member's status from the member list that its etcd reports. */
@@ -64,13 +68,32 @@ export function toLocalStatus ({ clusterId, members }: PeerMembers, { memberId, 
 
 /** Checks etcd's metrics for a leader. At startup, the client port does not respond at all until there is one. */
 export async function hasLeader (client: EtcdHttpClient, config: MemberConfig): Promise<boolean> {
-  const listenUrl = config.listenClientHttpUrls.find(url => /^https?:/.test(url))
-  if (listenUrl === undefined) return true
-  const localUrl = listenUrl.replace('//0.0.0.0:', '//127.0.0.1:').replace('//[::]:', '//[::1]:')
+  const localUrl = findLocalHttpUrl(config)
+  if (localUrl === undefined) return true
   const response = await client.get(localUrl, '/metrics', PROBE_TIMEOUT_MS)
   // A rejected client certificate also shows that the port is being served.
   if (response === 'unidentified') return true
   return response !== undefined && parseMetrics(response.text).hasLeader !== false
+}
+
+/** Returns the cluster's active alarm, if the local etcd reports one. etcd 3.4 does not name it. Never rejects. */
+export async function fetchAlarm (client: EtcdHttpClient, config: MemberConfig): Promise<Alarm | undefined> {
+  const localUrl = findLocalHttpUrl(config)
+  if (localUrl === undefined) return undefined
+  // A learner rejects the default, linearizable check, and logs a warning each time.
+  const response = await client.get(localUrl, '/health?serializable=true', PROBE_TIMEOUT_MS)
+  return typeof response === 'object' ? ALARMS.find(alarm => response.text.includes(`"ALARM ${alarm}"`)) : undefined
+}
+
+function findLocalHttpUrl ({ listenClientHttpUrls }: MemberConfig): string | undefined {
+  return listenClientHttpUrls.find(url => /^https?:/.test(url))
+    ?.replace('//0.0.0.0:', '//127.0.0.1:').replace('//[::]:', '//[::1]:')
+}
+
+/** Explains why a learner is not being promoted. */
+export function describeAlarm (alarm: Alarm): string {
+  const remediation = alarm === 'NOSPACE' ? 'lockkeeper defrag' : 'lockkeeper doctor'
+  return `this learner cannot be promoted during etcd's ${alarm} alarm. Run \`${remediation}\` on a voter`
 }
 
 /** Explains why a voter has no leader. */

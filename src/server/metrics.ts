@@ -6,6 +6,7 @@ import type { JoinStep } from '../admission/ports.ts'
 import type { ViewSource } from '../admission/responses.ts'
 import { listWaiting } from '../admission/rules/queue-order.ts'
 import { displayName } from '../admission/rules/quorum.ts'
+import { ALARMS } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { PROTECTION_STATES } from '../api/schemas.ts'
 import type { ProtectionStatus } from '../api/schemas.ts'
@@ -26,7 +27,6 @@ const ETCD_CALL_BUCKETS_SECONDS = [0.001, 0.005, 0.02, 0.1, 0.5, 2, 7]
 
 const ROLES = ['voter', 'learner'] as const
 const HEALTH_STATES = ['healthy', 'reachable', 'unreachable', 'unstarted'] as const
-const ALARMS = ['NOSPACE', 'CORRUPT'] as const
 
 export interface Metrics extends RouteMetrics {
   /** Counts a step of a join that this server handles. `durationMs` is the total duration of a completed join. */

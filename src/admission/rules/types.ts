@@ -107,7 +107,8 @@ export interface ObservedMember extends Member, Probe {
   readonly stalledForMs: number
 }
 
-export type Alarm = 'NOSPACE' | 'CORRUPT'
+export const ALARMS = ['NOSPACE', 'CORRUPT'] as const
+export type Alarm = typeof ALARMS[number]
 
 /** The node that a member was added for. */
 export interface Owner {

@@ -1,10 +1,13 @@
 /** The promotion phase: polls the local etcd until it is a voter in the expected cluster and has a leader. */
 import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
+import type { MemberConfig } from '../config.ts'
 import type { JoinContext } from '../context.ts'
 import { JoinError } from '../errors.ts'
-import { describeNoLeader, hasLeader, toLocalStatus } from '../local-status.ts'
+import type { WaitingEvent } from '../events.ts'
+import { describeAlarm, describeNoLeader, fetchAlarm, hasLeader, toLocalStatus } from '../local-status.ts'
 import type { LocalStatus } from '../local-status.ts'
 import { checkNotSuperseded, fetchPeerReports, PROBE_TIMEOUT_MS } from '../peers.ts'
+import type { PeerUrlLists } from '../peers.ts'
 import { sleepUnlessAborted } from '../retry.ts'
 import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
 import { readSnapshotProgress } from '../snapshot-progress.ts'
@@ -16,7 +19,8 @@ const PEER_CHECK_INTERVAL_MS = 1_000
 const LEADER_GRACE_MS = 10_000
 
 /**
- * Waits until the member is a voter with a leader, then emits `voter`. Reports an incoming snapshot every second.
+ * Waits until the member is a voter with a leader, then emits `voter`. Reports an incoming snapshot every second,
+ * and an alarm or a missing leader once.
  * @param onPromoted called once, as soon as the member is a voter, even if it has no leader
  * @returns false if etcd exited first
  * @throws JoinError if etcd is in the wrong cluster. The caller must then stop it.
@@ -30,7 +34,7 @@ export async function awaitPromotion (
   const startedAtMs = performance.now()
   let peersCheckedAtMs = startedAtMs
   let reportedPromotion = false
-  let reportedNoLeader = false
+  let reportedReason: string | undefined
   for await (const { clusterId, memberCount, isVoter, otherVoters } of pollLocalStatus(etcd, member)) {
     checkClusterId(member, clusterId)
     if (isVoter && !reportedPromotion) {
@@ -48,12 +52,24 @@ export async function awaitPromotion (
     const progress = isVoter ? undefined : await readSnapshotProgress(config.etcdDataDir, member.databaseBytes)
     if (progress !== undefined) onEvent(progress)
     checkNotSuperseded({ ...member, clusterId }, await fetchPeerReports(etcd.client, otherVoters), runner.rejoinCommand)
-    if (isVoter && !reportedNoLeader && performance.now() - startedAtMs >= LEADER_GRACE_MS) {
-      reportedNoLeader = true
-      onEvent({ kind: 'waiting', reason: 'NoLeader', detail: describeNoLeader(otherVoters) })
-    }
+    const waiting = isVoter
+      ? explainVoterWait(otherVoters, performance.now() - startedAtMs)
+      : await explainLearnerWait(etcd, config)
+    if (waiting === undefined || waiting.reason === reportedReason) continue
+    reportedReason = waiting.reason
+    onEvent(waiting)
   }
   return false
+}
+
+function explainVoterWait (otherVoters: PeerUrlLists, elapsedMs: number): WaitingEvent | undefined {
+  if (elapsedMs < LEADER_GRACE_MS) return undefined
+  return { kind: 'waiting', reason: 'NoLeader', detail: describeNoLeader(otherVoters) }
+}
+
+async function explainLearnerWait ({ client }: RunningEtcd, config: MemberConfig): Promise<WaitingEvent | undefined> {
+  const alarm = await fetchAlarm(client, config)
+  return alarm === undefined ? undefined : { kind: 'waiting', reason: 'Alarm', detail: describeAlarm(alarm) }
 }
 
 /** Yields the status after every successful poll, until etcd exits. */

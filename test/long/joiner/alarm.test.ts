@@ -1,0 +1,40 @@
+/** Tests what a joiner reports while an alarm blocks its promotion. */
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import { parseExtraFlags } from '../../../src/member/config.ts'
+import { checkVoter } from '../../../src/member/local-status.ts'
+import { findTestEtcd, startCluster } from '../../support/etcd.ts'
+import { createRawClient } from '../../support/raw-client.ts'
+import { asJoiner, createJoinToken, startCommand, startServer, temporaryDirectory } from '../../support/server.ts'
+
+/** Writes a wrapper that delays an admitted member's etcd until `gateFile` exists, and returns its path. */
+async function writeGatedEtcd (dataDir: string, gateFile: string): Promise<string> {
+  const path = `${gateFile}.sh`
+  await writeFile(path, `#!/bin/sh
+while grep -qs memberId ${dataDir}/member.json && [ ! -e ${gateFile} ]; do sleep 0.1; done
+exec ${await findTestEtcd()} "$@"
+`, { mode: 0o755 })
+  return path
+}
+
+t.test('a learner reports the alarm that blocks its promotion, and is promoted once it is cleared', async t => {
+  const { first } = await startCluster(t, { size: 3 })
+  const { client: { maintenance } } = createRawClient(t, first.clientUrl)
+  const server = await startServer(t, { flags: [`--etcd-endpoints=${first.clientUrl}`] })
+  const [dataDir, gateFile] = [await temporaryDirectory(t), join(await temporaryDirectory(t), 'gate')]
+  const args = ['join', '--json', `--data-dir=${dataDir}`, '--name=m4', await createJoinToken(server)]
+  const joiner = asJoiner(startCommand(t, args, { LOCKKEEPER_ETCD_BINARY: await writeGatedEtcd(dataDir, gateFile) }))
+  await joiner.waitForEvent('admitted')
+  const alarm = { alarm: 'Nospace', memberID: (await maintenance.status()).header.member_id } as const
+  await maintenance.alarm({ ...alarm, action: 'Activate' })
+  await writeFile(gateFile, '')
+
+  const message = /learner cannot be promoted.*NOSPACE.*`lockkeeper defrag`/
+  t.match(await joiner.waitForEvent('waiting', { reason: 'Alarm' }), { detail: message })
+  t.match(await checkVoter(dataDir, parseExtraFlags([])), { ok: false, message }, 'so does the installer')
+
+  await maintenance.alarm({ ...alarm, action: 'Deactivate' })
+  await joiner.waitForEvent('voter')
+  t.equal(joiner.events('waiting').filter(({ reason }) => reason === 'Alarm').length, 1, 'reports the alarm once')
+})
