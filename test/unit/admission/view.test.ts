@@ -1,0 +1,36 @@
+/** Tests how often the view cache reads from etcd. */
+import t from 'tap'
+import { startViewCache } from '../../../src/admission/view.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { createFakeCluster, insertLearner } from '../../support/fake-cluster.ts'
+import type { FakeCluster } from '../../support/fake-cluster.ts'
+import { fakePeerUrl, voter } from '../../support/views.ts'
+
+/** Starts a view cache, and returns a function that advances the clock and counts the refreshes meanwhile. */
+function startCounting (t: Teardown, cluster: FakeCluster): (durationMs: number) => Promise<number> {
+  const views = startViewCache(cluster)
+  t.teardown(views.close)
+  let count = 0
+  views.onRefresh(() => { count++ })
+  return async durationMs => {
+    count = 0
+    await cluster.clock.advance(durationMs)
+    return count
+  }
+}
+
+t.test('polls an idle cluster every 4 s, before etcd closes the idle peer connections', async t => {
+  const countRefreshes = startCounting(t, createFakeCluster([voter('m1'), voter('m2'), voter('m3')]))
+  await countRefreshes(10_000)
+  t.equal(await countRefreshes(60_000), 15)
+})
+
+t.test('polls a new learner every 20 ms, and backs off to 250 ms if it does not start', async t => {
+  const cluster = createFakeCluster([voter('m1'), voter('m2'), voter('m3')])
+  insertLearner(cluster, fakePeerUrl('m4'))
+  const countRefreshes = startCounting(t, cluster)
+  await countRefreshes(10)
+  t.equal(await countRefreshes(200), 10)
+  await countRefreshes(10_000)
+  t.equal(await countRefreshes(10_000), 40)
+})
