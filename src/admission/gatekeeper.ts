@@ -12,9 +12,8 @@ import { evaluateLatest, triggersEviction } from './evaluate.ts'
 import { REQUEST_CANCELED, verdictToBlocker } from './failures.ts'
 import { identifyJoiner } from './host-proof.ts'
 import type { Reconciler } from './reconciler.ts'
-import { buildJoinResult, describeOutage } from './responses.ts'
+import { buildJoinResult, describeOutage, omitReleasedLock } from './responses.ts'
 import type { Gatekeeper, HoldOptions, JoinResult, Outcome } from './responses.ts'
-import { holdsJoinLock } from './rules/queue-order.ts'
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, JoinRecord, JoinRequest, MemberId, Refusal, Wait, WaitReason } from './rules/types.ts'
 import { decideJoin } from './rules/verdict.ts'
@@ -147,14 +146,6 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Hold
   const position = view === undefined ? undefined : waiter.position(view)
   const nowMs = Date.parse(clock.date())
   return buildJoinResult(outcome, request, { view, position, isDraining: state.isDraining, policy, nowMs })
-}
-
-/** A failed admission has just released the join lock, but the cached view still shows the joiner as its holder. */
-function omitReleasedLock (
-  view: ClusterView | undefined, request: JoinRequest, outcome: Outcome
-): ClusterView | undefined {
-  const mayStillHoldLock = outcome.kind === 'wait' && outcome.reason === 'JoinInProgress'
-  return view === undefined || mayStillHoldLock || !holdsJoinLock(view, request) ? view : { ...view, lock: undefined }
 }
 
 /** Processes the request repeatedly until its outcome is final or its hold expires. */

@@ -3,7 +3,7 @@ import type { EtcdSettings } from './ports.ts'
 import { estimateWaitSeconds, retryAfterSeconds } from './rules/estimate.ts'
 import { initialCluster } from './rules/initial-cluster.ts'
 import type { Policy } from './rules/policy.ts'
-import { listWaiting } from './rules/queue-order.ts'
+import { holdsJoinLock, listWaiting } from './rules/queue-order.ts'
 import { displayName, findMembershipLock, missingVoters, pendingMembers } from './rules/quorum.ts'
 import { mustWait } from './rules/types.ts'
 import type { ClusterView, JoinRequest, MemberId, Refusal, Wait } from './rules/types.ts'
@@ -128,6 +128,14 @@ interface ResponseContext {
 /** Returns the wait to report when no view is available. */
 export function describeOutage (views: ViewSource): Wait {
   return views.outage() ?? mustWait('EtcdUnreachable', 'etcd did not respond')
+}
+
+/** Hides a join lock that a failed admission has just released, but that the cached view still shows. */
+export function omitReleasedLock (
+  view: ClusterView | undefined, request: JoinRequest, outcome: Outcome
+): ClusterView | undefined {
+  const mayStillHoldLock = outcome.kind === 'wait' && outcome.reason === 'JoinInProgress'
+  return view === undefined || mayStillHoldLock || !holdsJoinLock(view, request) ? view : { ...view, lock: undefined }
 }
 
 /** Completes an outcome with the initial cluster for a member, or with the join status for a wait or a refusal. */
