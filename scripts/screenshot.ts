@@ -2,6 +2,7 @@
 import { mkdir } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { withTeardown } from '../test/bench/benchmark.ts'
 import { launchBrowser } from '../test/support/browser.ts'
 import type { Teardown } from '../test/support/etcd.ts'
 import {
@@ -58,10 +59,5 @@ async function saveScreenshot (t: Teardown): Promise<void> {
   await still.screenshot({ path: OUTPUT, fullPage: true, clip })
 }
 
-const cleanups: Array<() => unknown> = []
-try {
-  await saveScreenshot({ teardown: cleanup => { cleanups.unshift(cleanup) } })
-  console.log(`wrote ${relative(process.cwd(), OUTPUT)}`)
-} finally {
-  for (const cleanup of cleanups) await cleanup()
-}
+await withTeardown(saveScreenshot)
+console.log(`wrote ${relative(process.cwd(), OUTPUT)}`)
