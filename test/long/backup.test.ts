@@ -158,7 +158,8 @@ await t.test('under systemd', async t => {
 
   await t.test('root owns the file, also in a directory that the service user cannot write or shares', async t => {
     for (const path of ['/root/backup.tgz', '/tmp/backup.tgz']) {
-      t.equal(await node.mustRun(`lockkeeper backup ${path} > /dev/null && stat -c '%U %a' ${path}`), 'root 600\n')
+      await node.mustRun(`lockkeeper backup ${path}`)
+      t.equal(await node.mustRun(`stat -c '%U %a' ${path}`), 'root 600\n')
     }
   })
 
