@@ -98,6 +98,6 @@ export function describeAlarm (alarm: Alarm): string {
 
 /** Explains why a voter has no leader. */
 export function describeNoLeader (otherVoters: PeerUrlLists): string {
-  return 'etcd is running but has no leader, because it cannot reach a quorum of voters. ' +
-    `Check the other voters: ${otherVoters.flat().join(', ')}`
+  return 'etcd is running but has no leader yet. If this persists, it cannot reach a quorum; ' +
+    `check the other voters: ${otherVoters.flat().join(', ')}`
 }

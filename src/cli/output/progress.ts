@@ -69,7 +69,7 @@ function createTerminalPrinter (stream: NodeJS.WriteStream): ProgressPrinter {
 const FORMATTERS: { readonly [Kind in EventKind]: (event: Extract<JoinEvent, { kind: Kind }>) => string } = {
   'requesting': ({ server, node, peerUrl, dataLost }) =>
     `requesting membership for ${node} from ${server} with peer URL ${peerUrl}` +
-    (dataLost === undefined ? '' : ` (replacing member ${dataLost}, whose data was lost)`),
+    (dataLost === undefined ? '' : ` (previously member ${dataLost})`),
   'preflight-passed': ({ node, peerUrl, message }) =>
     `${node} can join at ${peerUrl}${message === undefined ? '' : `, but would currently have to wait: ${message}`}`,
   'waiting': event => `waiting${formatQueuePosition(event)}: ${event.detail}`,
