@@ -37,6 +37,9 @@ interface Attributes {
 
 type StoredMember = Attributes & { readonly peerURLs?: readonly string[], readonly isLearner?: boolean }
 
+/** Bounds the number of members for which a file is searched. Far more than any real cluster has. */
+const MAX_SEARCHES = 64
+
 /**
  * Checks that the WAL header and the membership buckets are readable. etcd verifies the rest when it starts.
  * @throws EtcdDataError
@@ -55,18 +58,13 @@ export async function verifyData (etcdDir: string): Promise<void> {
  */
 export async function readLocalMember (etcdDir: string): Promise<LocalMember | undefined> {
   if (!hasWal(etcdDir)) return undefined
-  const directory = join(etcdDir, 'member')
-  const { memberId, clusterId } = await readWalMetadata(join(directory, 'wal'))
-  const members = await readMembers(etcdDir)
-  const local = members.get(memberId)
-  if (local?.peerURLs === undefined) return undefined
-  const { name, clientURLs } = local.clientURLs === undefined
-    ? { ...local, ...await findAttributes(directory, memberId) }
-    : local
-  if (name === undefined) return undefined
+  const { memberId, clusterId } = await readWalMetadata(join(etcdDir, 'member', 'wal'))
+  const members = await readMembersWithAttributes(etcdDir, memberId)
+  const { name, peerURLs, clientURLs } = members.get(memberId) ?? {}
+  if (name === undefined || peerURLs === undefined) return undefined
   const otherPeerUrls = listOtherPeerUrls(members, memberId)
   const otherClientUrls = [...members].flatMap(([id, other]) => id === memberId ? [] : other.clientURLs?.[0] ?? [])
-  const urls = { peerUrls: local.peerURLs, clientUrls: clientURLs ?? [], otherPeerUrls, otherClientUrls }
+  const urls = { peerUrls: peerURLs, clientUrls: clientURLs ?? [], otherPeerUrls, otherClientUrls }
   return { id: memberId, clusterId, name, ...urls }
 }
 
@@ -100,9 +98,6 @@ export async function isMarkedRemoved (etcdDir: string, memberId: string): Promi
   return (await readItems(etcdDir, 'members_removed')).has(memberId)
 }
 
-/** Far more than any real cluster has. Each learner costs one search of the snapshot. */
-const MAX_LEARNERS = 64
-
 /**
  * Returns the members that etcd 3.6 would treat as learners if it started on this data. These are the learners in the
  * database, except those that the newest snapshot lists as voters. Safe to call while etcd is running.
@@ -112,7 +107,7 @@ export async function readLearners (etcdDir: string): Promise<readonly string[]>
   const directory = join(etcdDir, 'member', 'snap')
   const learners = [...await readMembers(etcdDir)].flatMap(([id, { isLearner }]) => isLearner === true ? [id] : [])
   if (learners.length === 0) return []
-  if (learners.length > MAX_LEARNERS) throw new EtcdDataError('DataCorrupt', databasePath(etcdDir), 'too many learners')
+  if (learners.length > MAX_SEARCHES) throw new EtcdDataError('DataCorrupt', databasePath(etcdDir), 'too many learners')
   const [snapshot] = await listNewestFirst(directory, '.snap')
   if (snapshot === undefined) return learners
   return parseFile(snapshot, content => learners.filter(id => {
@@ -121,21 +116,36 @@ export async function readLearners (etcdDir: string): Promise<readonly string[]>
   }))
 }
 
-/** Finds the attributes that a member last published, searching the WAL and then the snapshots, newest first. */
-async function findAttributes (directory: string, memberId: string): Promise<Attributes | undefined> {
-  const segments = await listNewestFirst(join(directory, 'wal'), '.wal')
-  const snapshots = await listNewestFirst(join(directory, 'snap'), '.snap')
-  const key = `/0/members/${memberId}/attributes`
-  for (const file of [...segments, ...snapshots]) {
-    const attributes = await parseFile(file, content => searchAttributes(file, content, key))
-      .catch((error: unknown) => {
-        // A running etcd may have purged the file since it was listed.
-        if (existsSync(file)) throw error
-        return undefined
-      })
-    if (attributes !== undefined) return attributes
+/**
+ * Reads the members, and searches the WAL and then the snapshots, newest first, for attributes that the database lacks.
+ * The search for those of the other members is best effort, because the local member can start without them.
+ */
+async function readMembersWithAttributes (
+  etcdDir: string, localId: string
+): Promise<ReadonlyMap<string, StoredMember>> {
+  const members = new Map(await readMembers(etcdDir))
+  const missingIds = new Set([localId, ...members.keys()].filter(id => {
+    return members.has(id) && members.get(id)?.clientURLs === undefined
+  }).slice(0, MAX_SEARCHES))
+  if (missingIds.size === 0) return members
+  const search = (file: string, content: Buffer): void => {
+    for (const id of missingIds) {
+      const { name, clientURLs = [] } = searchAttributes(file, content, `/0/members/${id}/attributes`) ?? {}
+      if (name === undefined) continue
+      members.set(id, { ...members.get(id), name, clientURLs })
+      missingIds.delete(id)
+    }
   }
-  return undefined
+  const segments = await listNewestFirst(join(etcdDir, 'member', 'wal'), '.wal')
+  const snapshots = await listNewestFirst(join(etcdDir, 'member', 'snap'), '.snap')
+  for (const file of [...segments, ...snapshots]) {
+    await parseFile(file, content => { search(file, content) }).catch((error: unknown) => {
+      // A running etcd may have purged the file since it was listed.
+      if (missingIds.has(localId) && existsSync(file)) throw error
+    })
+    if (missingIds.size === 0) break
+  }
+  return members
 }
 
 /** Large enough to hold a key and the attributes that follow it. */
