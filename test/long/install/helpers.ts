@@ -83,6 +83,11 @@ export async function snapshotHost (machine: Machine): Promise<string> {
     systemctl show --property=Id,LoadState,ActiveState,UnitFileState,NeedDaemonReload ${SERVICES} k0scontroller`)
 }
 
+/** Turns off scheduled backups, so that none appears between two calls of {@link snapshotHost}. */
+export async function disableBackups (first: Machine): Promise<void> {
+  await first.mustRun('lockkeeper settings set backup-interval=0 && lockkeeper member sync')
+}
+
 /** Creates a join token on a server. */
 export async function createToken (server: Machine, options = ''): Promise<string> {
   return (await server.mustRun(`lockkeeper token create ${options}`)).trim()

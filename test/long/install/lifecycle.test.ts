@@ -4,7 +4,7 @@ import { buildExecutable } from '../../support/executable.ts'
 import { bootMachines, copyBinaries, countVoters, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
-import { createToken, install, SERVICES, snapshotHost } from './helpers.ts'
+import { createToken, disableBackups, install, SERVICES, snapshotHost } from './helpers.ts'
 
 const ALL_ACTIVE = 'active\nactive\nactive\n'
 const SERVER_PID = 'systemctl show --property=MainPID lockkeeper'
@@ -37,6 +37,7 @@ t.test('on a three-host cluster', async t => {
     t.equal(await first.mustRun('lockkeeper health'), 'ok\n')
     t.equal((await readMachineStatus(first)).admission.policy.maxMembers, 3)
   })
+  await disableBackups(first)
 
   await t.test('no unit contains --init or a cluster setting', async t => {
     t.notMatch(await first.mustRun(`systemctl cat ${SERVICES}`), /--init|LOCKKEEPER_INIT|--max-members/)

@@ -6,7 +6,9 @@ import {
 } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
-import { buildRelease, createToken, install, installWithFault, snapshotHost, writeDropIn } from './helpers.ts'
+import {
+  buildRelease, createToken, disableBackups, install, installWithFault, snapshotHost, writeDropIn
+} from './helpers.ts'
 
 /** This step plans further steps when it runs, so a dry run cannot list them. */
 const JOIN_API_STEP = 'set up the join API if this node has the CA keys'
@@ -65,6 +67,7 @@ t.test('in a standalone cluster', async t => {
     const failed = await failEachStep(t, first, 'member --init --data-dir=/srv/data/etcd')
     t.match(failed, /^bootstrap a cluster.*^start etcd\.service.*^set up the join API.*^confirm that the join API/ms)
   })
+  await disableBackups(first)
 
   await t.test('a new server is rolled back after a failure at any step', async t => {
     // The sync caches the server's URL now, so that a periodic sync cannot add it between the snapshots.

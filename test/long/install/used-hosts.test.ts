@@ -2,7 +2,9 @@
 import t from 'tap'
 import { bootMachines, copyBinaries, countVoters, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
-import { buildRelease, createToken, install, installWithFault, SERVICES, snapshotHost, writeDropIn } from './helpers.ts'
+import {
+  buildRelease, createToken, disableBackups, install, installWithFault, SERVICES, snapshotHost, writeDropIn
+} from './helpers.ts'
 
 t.before(buildRelease)
 
@@ -29,6 +31,7 @@ t.test('in a standalone cluster', async t => {
   const [first, second, third, other] = machines
   for (const machine of machines) await copyBinaries(machine)
   await first.mustRun('./lockkeeper install member --init')
+  await disableBackups(first)
   const token = await createToken(first)
   const keylessToken = await createToken(first, '--no-ca-keys')
 
