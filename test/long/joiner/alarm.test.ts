@@ -2,6 +2,8 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { findEtcd } from '../../../src/etcd/process/binary.ts'
+import { formatMinorVersion } from '../../../src/etcd/version.ts'
 import { parseExtraFlags } from '../../../src/member/config.ts'
 import { checkVoter } from '../../../src/member/local-status.ts'
 import { findTestEtcd, startCluster } from '../../support/etcd.ts'
@@ -18,7 +20,10 @@ exec ${await findTestEtcd()} "$@"
   return path
 }
 
-t.test('a learner reports the alarm that blocks its promotion, and is promoted once it is cleared', async t => {
+const lookup = await findEtcd()
+const skip = lookup.ok && formatMinorVersion(lookup.etcd.version) === '3.4' && 'etcd 3.4 does not name the alarm'
+
+t.test('a learner reports the alarm that blocks its promotion, and is promoted afterward', { skip }, async t => {
   const { first } = await startCluster(t, { size: 3 })
   const { client: { maintenance } } = createRawClient(t, first.clientUrl)
   const server = await startServer(t, { flags: [`--etcd-endpoints=${first.clientUrl}`] })
