@@ -2,8 +2,8 @@
  * Loads TypeScript in test processes: `node --import=./test/support/loader.mjs FILE`.
  *
  * Loading modules takes most of the time of a test file, because each import passes through tap's hooks, which on Node
- * 20 costs several messages between threads. Unlike tsx, these hooks bypass tap's where they can, and load TypeBox as a
- * bundle instead of as over 500 modules.
+ * 20 costs several messages between threads. Unlike tsx, these hooks bypass tap's where they can, and load TypeBox and
+ * the Kubernetes client as bundles, because each consists of over 500 modules.
  */
 import { createHash } from 'node:crypto'
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
@@ -14,7 +14,15 @@ import { isMainThread } from 'node:worker_threads'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 const CACHE = join(ROOT, '.tap', 'compiled')
-const TYPEBOX_ENTRY = /\/node_modules\/typebox\/build\/(schema\/)?index\.mjs$/
+const BUNDLED_ENTRY = /\/node_modules\/(typebox\/build(\/schema)?|@kubernetes\/client-node\/dist)\/index\.m?js$/
+
+/** @type {import('esbuild').BuildOptions} */
+const BUNDLE_OPTIONS = {
+  bundle: true,
+  platform: 'node',
+  // Bundled CommonJS modules expect `require`.
+  banner: { js: 'const require = process.getBuiltinModule("node:module").createRequire(import.meta.url);' }
+}
 
 /** Besides its source, the output for a module depends on these files. */
 const toolchain = createHash('sha1')
@@ -55,8 +63,8 @@ export function resolve (specifier, context, nextResolve) {
 /** @type {import('node:module').LoadHook} */
 export function load (url, context, nextLoad) {
   const path = url.startsWith('file:') ? fileURLToPath(url) : ''
-  if (!path.endsWith('.ts') && !TYPEBOX_ENTRY.test(path)) return nextLoad(url, context)
-  const source = compile(path, path.endsWith('.ts') ? { sourcemap: 'inline', sourcesContent: false } : { bundle: true })
+  if (!path.endsWith('.ts') && !BUNDLED_ENTRY.test(path)) return nextLoad(url, context)
+  const source = compile(path, path.endsWith('.ts') ? { sourcemap: 'inline', sourcesContent: false } : BUNDLE_OPTIONS)
   return { format: 'module', source, shortCircuit: true }
 }
 
