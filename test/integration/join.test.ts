@@ -1,10 +1,7 @@
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { serverMemberDir } from '../../src/member/discovery.ts'
-import { fallbackPeerPort } from '../../src/member/urls.ts'
 import { startEtcdFromEnvFile } from '../support/etcd.ts'
-import { freeUrl } from '../support/free-url.ts'
 import {
   createJoinToken, createViewerToken, listMembers, lockkeeper, readFirstPeerUrl, runJoin, startJoiner,
   startServer, startVoter, temporaryDirectory, waitForHealthyVoters
@@ -84,19 +81,6 @@ t.test('a server that lost its disk refuses to bootstrap when a former peer cont
 
   // A real host would reuse the standard peer port. The test's port is random, so it must be given again.
   const flags = [`--data-dir=${server.dataDir}`, '--listen=127.0.0.1:0', `--peer-url=${peerUrl}`]
-  const result = await lockkeeper('serve', ...flags)
-  t.match(result, { code: 1, stderr: `--name lockkeeper --peer-url ${peerUrl} TOKEN` })
-})
-
-t.test('a server that lost its disk also detects the former peers of its fallback port', async t => {
-  const dataDir = await temporaryDirectory(t)
-  const peerUrl = `https://127.0.0.1:${fallbackPeerPort(serverMemberDir(dataDir))}`
-  const server = await startServer(t, { dataDir, flags: [`--peer-url=${peerUrl}`] })
-  await startVoter(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', await createJoinToken(server))
-  await server.stop('SIGKILL')
-  await rm(dataDir, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
-
-  const flags = [`--data-dir=${dataDir}`, '--listen=127.0.0.1:0', `--peer-url=${await freeUrl('https')}`]
   const result = await lockkeeper('serve', ...flags)
   t.match(result, { code: 1, stderr: `--name lockkeeper --peer-url ${peerUrl} TOKEN` })
 })

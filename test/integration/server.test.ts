@@ -1,12 +1,7 @@
-import { existsSync } from 'node:fs'
-import { writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import t from 'tap'
 import type { AdmissionStatus } from '../../src/api/schemas.ts'
 import { freeUrl } from '../support/free-url.ts'
-import {
-  createBearerToken, createViewerToken, lockkeeper, MEMBERS_PATH, startCommand, startServer, temporaryDirectory
-} from '../support/server.ts'
+import { createBearerToken, createViewerToken, lockkeeper, MEMBERS_PATH, startServer } from '../support/server.ts'
 import type { HttpResponse } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
@@ -50,16 +45,4 @@ t.test('responds to a held join request before shutting down', async t => {
     headers: { 'retry-after': '1', 'connection': 'close' }
   })
   t.equal(await server.exited, 0)
-})
-
-t.test('exits cleanly on SIGTERM during a stalled bootstrap, and bootstraps on the next start', async t => {
-  const dataDir = await temporaryDirectory(t)
-  const hangingEtcd = join(dataDir, 'hanging-etcd')
-  const script = '#!/bin/sh\ncase "$*" in *--version*) echo "etcd Version: 3.5.16" ;; *) exec sleep 600 ;; esac\n'
-  await writeFile(hangingEtcd, script, { mode: 0o755 })
-  const args = ['serve', '--listen=127.0.0.1:0', `--data-dir=${dataDir}`]
-  const server = startCommand(t, args, { LOCKKEEPER_ETCD_BINARY: hangingEtcd })
-  await until('etcd has been spawned', () => existsSync(join(dataDir, 'member', 'etcd.pid')))
-  t.equal(await server.stop(), 0)
-  await t.resolves(startServer(t, { dataDir, flags: [`--peer-url=${await freeUrl('https')}`] }))
 })

@@ -2,9 +2,12 @@
 import { cp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { serverMemberDir } from '../../../src/member/discovery.ts'
+import { fallbackPeerPort } from '../../../src/member/urls.ts'
 import { zeroRootPage } from '../../support/bbolt.ts'
 import { startEtcdFromEnvFile } from '../../support/etcd.ts'
 import type { Teardown } from '../../support/etcd.ts'
+import { freeUrl } from '../../support/free-url.ts'
 import {
   createJoinToken, createViewerToken, lockkeeper, readFirstPeerUrl, runJoin, startJoiner, startServer, startVoter,
   temporaryDirectory, waitForHealthyVoters
@@ -142,4 +145,17 @@ t.test('the bootstrap host rejoins through a standby server after losing its dis
   t.has(await joiner.waitForEvent('voter'), { members: 3 })
   const voters = await waitForHealthyVoters(standby, await createViewerToken(standby), 3)
   t.same(voters.map(({ name }) => name).sort(), ['lockkeeper', 'm2', 'm3'])
+})
+
+t.test('a server that lost its disk refuses to bootstrap when a former peer dials its fallback port', async t => {
+  const dataDir = await temporaryDirectory(t)
+  const peerUrl = `https://127.0.0.1:${fallbackPeerPort(serverMemberDir(dataDir))}`
+  const server = await startServer(t, { dataDir, flags: [`--peer-url=${peerUrl}`] })
+  await startVoter(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', await createJoinToken(server))
+  await server.stop('SIGKILL')
+  await rm(dataDir, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
+
+  const flags = [`--data-dir=${dataDir}`, '--listen=127.0.0.1:0', `--peer-url=${await freeUrl('https')}`]
+  const result = await lockkeeper('serve', ...flags)
+  t.match(result, { code: 1, stderr: `--name lockkeeper --peer-url ${peerUrl} TOKEN` })
 })

@@ -1,11 +1,12 @@
-/** Tests `lockkeeper join` when the joiner, its etcd or the server is killed or frozen. */
+/** Tests joins and bootstraps in which the joiner, its etcd or the server is killed or frozen. */
 import { existsSync, readFileSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
+import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { freeUrl } from '../../support/free-url.ts'
 import {
-  createJoinToken, createViewerToken, lockkeeper, startJoiner, startServer, startVoter, temporaryDirectory,
-  waitForHealthyVoters
+  createJoinToken, createViewerToken, lockkeeper, startCommand, startJoiner, startServer, startVoter,
+  temporaryDirectory, waitForHealthyVoters
 } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 import { startTwoVoterCluster } from './helpers.ts'
@@ -108,4 +109,16 @@ t.test('six concurrent joiners become voters despite a server crash', async t =>
   const { joiner, dataDirFlag } = nodes[0]!
   t.equal(await joiner.stop(), 0)
   await t.resolves(startVoter(t, dataDirFlag), 'a voter restarts while the server is down')
+})
+
+t.test('serve exits cleanly on SIGTERM during a stalled bootstrap, and bootstraps on the next start', async t => {
+  const dataDir = await temporaryDirectory(t)
+  const hangingEtcd = join(dataDir, 'hanging-etcd')
+  const script = '#!/bin/sh\ncase "$*" in *--version*) echo "etcd Version: 3.5.16" ;; *) exec sleep 600 ;; esac\n'
+  await writeFile(hangingEtcd, script, { mode: 0o755 })
+  const args = ['serve', '--listen=127.0.0.1:0', `--data-dir=${dataDir}`]
+  const server = startCommand(t, args, { LOCKKEEPER_ETCD_BINARY: hangingEtcd })
+  await until('etcd has been spawned', () => existsSync(join(dataDir, 'member', 'etcd.pid')))
+  t.equal(await server.stop(), 0)
+  await t.resolves(startServer(t, { dataDir, flags: [`--peer-url=${await freeUrl('https')}`] }))
 })
