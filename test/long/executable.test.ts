@@ -13,10 +13,10 @@ const run = async (file: string, args: readonly string[], env: NodeJS.ProcessEnv
 
 t.before(buildExecutable)
 
-t.test('the executable passes the integration tests', async t => {
+t.test('the executable passes the integration and standalone tests', async t => {
   // The nested run must not inherit the variables that tap set for this file.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(_?TAP|NODE_OPTIONS)/.test(name)))
-  const args = ['tap', '--reporter=tap', 'test/integration']
+  const args = ['tap', '--reporter=tap', 'test/integration', 'test/long/standalone.test.ts']
   const output = await run('npx', args, { ...env, TEST_EXECUTABLE: EXECUTABLE })
   t.match(output, /# \{ total: (\d+), pass: \1 \}/)
 })

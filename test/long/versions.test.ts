@@ -1,4 +1,4 @@
-/** Runs the integration and fault tests against each supported etcd version. Takes about 8 minutes per version. */
+/** Runs the integration, standalone and fault tests on each supported etcd version, in about 8 minutes each. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import t from 'tap'
@@ -17,7 +17,7 @@ for (const { name, fetch } of releases) {
   t.test(name, async t => {
     const binary = await fetch()
     t.comment(binary)
-    const tests = ['test/integration/*.test.ts', 'test/long/faults.test.ts']
+    const tests = ['test/integration/*.test.ts', 'test/long/standalone.test.ts', 'test/long/faults.test.ts']
     const child = spawn('npx', ['tap', '--reporter=tap', '--timeout=3600', '--jobs=1', ...tests], {
       env: { ...childEnv, LOCKKEEPER_ETCD_BINARY: binary },
       stdio: ['ignore', 'pipe', 'inherit']
