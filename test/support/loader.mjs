@@ -17,6 +17,8 @@ const CACHE = join(ROOT, '.tap', 'compiled')
 const BUNDLED_ENTRY = /\/node_modules\/(typebox\/build(\/schema)?|@kubernetes\/client-node\/dist)\/index\.m?js$/
 
 /** @type {import('esbuild').BuildOptions} */
+const TYPESCRIPT_OPTIONS = { sourcemap: 'inline', sourcesContent: false }
+/** @type {import('esbuild').BuildOptions} */
 const BUNDLE_OPTIONS = {
   bundle: true,
   platform: 'node',
@@ -31,15 +33,15 @@ for (const file of [import.meta.filename, join(ROOT, 'package-lock.json'), join(
 }
 
 /**
- * Returns the JavaScript for a file, from the cache if possible.
- * @param {string} path
- * @param {import('esbuild').BuildOptions} options
+ * Returns the JavaScript for a TypeScript file or a bundled package, from the cache if possible.
+ * @param {string} path an absolute path
  */
-function compile (path, options) {
+export function compile (path) {
   const cached = join(CACHE, toolchain.copy().update(path).update(readFileSync(path)).digest('hex'))
   if (!existsSync(cached)) {
     /** @type {typeof import('esbuild')} */
     const esbuild = module.createRequire(import.meta.url)('esbuild')
+    const options = path.endsWith('.ts') ? TYPESCRIPT_OPTIONS : BUNDLE_OPTIONS
     const { outputFiles } = esbuild.buildSync({
       ...options, entryPoints: [path], outfile: `${path}.js`, write: false, format: 'esm', target: 'node20'
     })
@@ -64,8 +66,7 @@ export function resolve (specifier, context, nextResolve) {
 export function load (url, context, nextLoad) {
   const path = url.startsWith('file:') ? fileURLToPath(url) : ''
   if (!path.endsWith('.ts') && !BUNDLED_ENTRY.test(path)) return nextLoad(url, context)
-  const source = compile(path, path.endsWith('.ts') ? { sourcemap: 'inline', sourcesContent: false } : BUNDLE_OPTIONS)
-  return { format: 'module', source, shortCircuit: true }
+  return { format: 'module', source: compile(path), shortCircuit: true }
 }
 
 if (isMainThread) {
