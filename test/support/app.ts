@@ -18,6 +18,7 @@ import type { Teardown } from './etcd.ts'
 import { createFakeCluster } from './fake-cluster.ts'
 import type { FakeCluster } from './fake-cluster.ts'
 import { policy, voter } from './views.ts'
+import { advanceUntilSettled } from './virtual-clock.ts'
 
 export interface TestApp {
   readonly app: FastifyInstance
@@ -31,18 +32,27 @@ export interface TestApp {
 
 const tls = await createCa('test')
 
-/** Creates an app whose cluster has a single voter, m1. The app is closed when the test ends. */
+/**
+ * Creates an app whose cluster has a single voter, m1. The app is closed when the test ends.
+ *
+ * Virtual time passes only when the test advances it, or while a request waits for a token lookup, a join or a member
+ * removal. It stands still during real I/O.
+ */
 export async function createTestApp (
   t: Teardown, caFiles: Partial<CaFiles> = {}, overrides: Partial<AppDeps> = {}
 ): Promise<TestApp> {
   const cluster = createFakeCluster([voter('m1')])
   const admission = await startAdmission(cluster, policy, { id: 'r1', address: '', version: '', caFingerprint: '' })
-  const tokens = createEtcdTokenStore(cluster.store, cluster.clock, cluster.logger, tls.key)
+  const settle = async <T>(operation: Promise<T>): Promise<T> => advanceUntilSettled(cluster.clock, operation)
+  const store = createEtcdTokenStore(cluster.store, cluster.clock, cluster.logger, tls.key)
+  const tokens: TokenStore = { ...store, authenticate: async bearer => settle(store.authenticate(bearer)) }
   retireExhaustedTokens(admission.views, tokens)
   const log: string[] = []
   const metrics = createMetrics()
   const app = await buildApp({
     ...admission,
+    gatekeeper: { ...admission.gatekeeper, join: async (...args) => settle(admission.gatekeeper.join(...args)) },
+    removeMember: async (...args) => settle(admission.removeMember(...args)),
     fencing: NO_FENCING,
     tokens,
     toJoinToken: bearer => encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: tls.cert, bearer }),
@@ -63,16 +73,11 @@ export async function createTestApp (
     logger: pino({ ...LOG_OPTIONS, level: 'debug' }, { write: (line: string) => { log.push(line) } }),
     ...overrides
   })
-  // Keep advancing the virtual clock so that the timers of the token store and the admission service fire.
-  const shutdown = new AbortController()
-  const clockLoop = (async () => { while (!shutdown.signal.aborted) await cluster.clock.advance(20) })()
   t.teardown(async () => {
     await app.close()
     tokens.close()
     metrics.close()
-    await admission.close()
-    shutdown.abort()
-    await clockLoop
+    await settle(admission.close())
   })
   return {
     app,

@@ -19,6 +19,16 @@ export async function flushPromises (): Promise<void> {
   await new Promise<void>(resolve => { setImmediate(resolve) })
 }
 
+/**
+ * Advances the clock until `operation` settles, and returns its result. The operation must not wait for real I/O:
+ * minutes of virtual time would pass meanwhile, depending on the speed of the machine.
+ */
+export async function advanceUntilSettled<T> (clock: VirtualClock, operation: Promise<T>): Promise<T> {
+  const isSettled = operation.then(() => true, () => true)
+  while (!await Promise.race([isSettled, flushPromises()])) await clock.advance(20)
+  return operation
+}
+
 /** Creates a virtual clock with a fixed start time. */
 export function createVirtualClock (): VirtualClock {
   let nowMs = 1_000_000
