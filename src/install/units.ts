@@ -32,7 +32,7 @@ export const SERVICES: Readonly<Record<UnitRole, Service>> = {
   member: {
     name: 'etcd',
     template: MEMBER_UNIT,
-    commandPattern: /^(ExecStartPre=.+? join --data-dir=\S+ --token-file=\S+ --etcd-env-file=\S+)( .*|)$/m,
+    commandPattern: /^(.+? join --data-dir=\S+ --token-file=\S+ --etcd-env-file=\S+)( .*|)$/m,
     dataDir: '/var/lib/etcd'
   },
   sync: {
@@ -101,7 +101,6 @@ export function renderUnit (spec: UnitSpec): RenderedUnit {
   }
   if (etcdBinary !== undefined) {
     unit = addVariable(unit, `${ETCD_BINARY_VARIABLE}=${etcdBinary}`)
-      .replace(/^(ExecStart=\/bin\/sh .*) etcd$/m, (_, shell: string) => `${shell} ${quoteCommandLine([etcdBinary])}`)
   }
   if (etcdVersion !== undefined) unit = addVariable(unit, `${ETCD_VERSION_VARIABLE}=${etcdVersion}`)
   const checksum = createHash('sha256').update(JSON.stringify([unit, restartTriggers])).digest('hex')

@@ -10,11 +10,10 @@ import type { ServerRequest } from '../../install/server.ts'
 import type { InitRequest } from '../../install/steps/bootstrap.ts'
 import type { ServiceRole } from '../../install/units.ts'
 import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
-import { errorMessage, UsageError } from '../../lib/errors.ts'
+import { UsageError } from '../../lib/errors.ts'
 import type { BootstrapSpec } from '../../member/bootstrap.ts'
 import type { RestoreSpec } from '../../member/restore/stage.ts'
 import { setOptionIfUnset } from '../config-file.ts'
-import { CommandError } from '../errors.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { applyK0sDefaults } from '../k0s.ts'
@@ -25,8 +24,6 @@ const COMMON_HELP = 'If a step fails, the installer rolls back its changes. Reru
   'upgrade or repair the service, or with the complete set of options to reconfigure it.'
 /** The default of --listen in deploy/systemd/lockkeeper.service. */
 const SERVICE_LISTEN = ':9443'
-/** Any lower exit code from ExecCondition= makes systemd skip the service silently, without retrying. */
-const EXEC_CONDITION_FAILED = 255
 
 interface InstallFlags extends InstallerFlags {
   readonly dataDir?: string
@@ -46,7 +43,6 @@ export function installCommand (): Command {
     .summary('install a member or the join API as systemd services')
     .addCommand(installServerCommand())
     .addCommand(installMemberCommand())
-    .addCommand(checkUnitCommand(), { hidden: true })
     .addCommand(bootstrapCommand(), { hidden: true })
     .addCommand(stageRestoreCommand(), { hidden: true })
 }
@@ -215,17 +211,4 @@ async function chooseArgs (
     onEvent({ kind: 'progress', message })
   }
   return args
-}
-
-/** Creates the command that etcd.service runs before every start. */
-function checkUnitCommand (): Command {
-  return new Command('check-unit')
-    .summary('check that no drop-in can make etcd bootstrap a cluster')
-    .argument('<unit>')
-    .action(async (unit: string) => {
-      const { checkLoadedUnit } = await import('../../install/preflight/unit.ts')
-      await checkLoadedUnit(unit, process.env).catch((cause: unknown) => {
-        throw new CommandError(errorMessage(cause), EXEC_CONDITION_FAILED, { cause })
-      })
-    })
 }

@@ -1,16 +1,12 @@
 /** Detects units and drop-ins that conflict with Lockkeeper's, typically left over from an earlier etcd. */
 import { readFile } from 'node:fs/promises'
-import { ETCD_BINARY_VARIABLE } from '../../etcd/process/binary.ts'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
 import { effectiveValues, listAssignments, readDropIns, readUnitFile, splitCommandLine } from '../../lib/unit-file.ts'
 import type { UnitFile } from '../../lib/unit-file.ts'
 import { findUnsafeVariable } from '../../member/config.ts'
-import { readProperties, readServiceState, unitFilePath } from '../systemd.ts'
+import { readServiceState, unitFilePath } from '../systemd.ts'
 import { readInstalledSettings, SERVICES } from '../units.ts'
 import type { ServiceRole, UnitRole } from '../units.ts'
-
-/** Matches the ExecStart property of deploy/systemd/etcd.service. Captures the environment file and the binary. */
-const ETCD_LAUNCHER = /argv\[\]=\/bin\/sh -ac \. (\S+) && exec "\$\$0" ([^;]+) ;/
 
 /**
  * Checks that a service's name is free, or is used by Lockkeeper.
@@ -45,26 +41,6 @@ export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: strin
   if (problem === undefined) return
   throw conflict(`cannot install ${SERVICES[role].name}.service with the drop-in ${dropIn.path}: ${problem}. ` +
     'Remove that setting, or move the drop-in aside')
-}
-
-/**
- * Checks the member's unit before every start, because a drop-in can appear at any time. This uses the unit that
- * systemd has loaded: a deleted drop-in stays in effect until the next reload.
- * @param environment the environment that systemd gives to the unit's commands
- * @throws UsageError if etcd would not run with the joiner's configuration
- */
-export async function checkLoadedUnit (name: string, environment: NodeJS.ProcessEnv): Promise<void> {
-  const unit = await readProperties(name, 'ExecStart', 'ExecStartPre', 'DropInPaths', 'FragmentPath')
-  const [, envFile = '', binary = ''] = ETCD_LAUNCHER.exec(unit.ExecStart) ?? []
-  // systemd does not quote arguments. Any besides the binary could be flags, which override the joiner's settings.
-  const hasArguments = binary.includes(' ') && binary !== environment[ETCD_BINARY_VARIABLE]
-  const usesJoiner = !hasArguments && envFile === / --etcd-env-file[= ](\S+)/.exec(unit.ExecStartPre)?.[1]
-  const problem = usesJoiner
-    ? findUnsafeVariable(environment)
-    : 'ExecStart= or ExecStartPre= is overridden, so etcd could bootstrap a second cluster'
-  if (problem === undefined) return
-  throw conflict(`refusing to start ${name}: ${problem}. Find the setting in ` +
-    `${unit.DropInPaths || unit.FragmentPath} or an EnvironmentFile=, remove it, and run \`systemctl daemon-reload\``)
 }
 
 /** Returns the variables that the operator has set for a service, in drop-ins and in environment files. */
