@@ -40,11 +40,6 @@ export function compareVersions (a: EtcdVersion, b: EtcdVersion): number {
   return a.compare(b)
 }
 
-/** Reports whether one minor version, such as `3.10`, is newer than another. A missing version counts as oldest. */
-export function isNewerMinorVersion (candidate: string | undefined, baseline: string | undefined): boolean {
-  return coerce(candidate)?.compare(coerce(baseline) ?? '0.0.0') === 1
-}
-
 /** Reports whether data from one minor version, such as `3.5`, can be used by another: the same one or the next. */
 export function isUpgradeSupported (from: string, to: string): boolean {
   return to === from || coerce(from)?.inc('minor').version === coerce(to)?.version

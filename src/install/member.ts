@@ -177,7 +177,7 @@ async function planEtcdService (
   }
   return planService({
     name: SERVICE,
-    unit: renderUnit({ role: 'member', program, dataDir, args, etcdBinary: etcd.path, etcdVersion: etcd.minorVersion }),
+    unit: renderUnit({ role: 'member', program, dataDir, args, etcdBinary: etcd.path }),
     // A missing state file is recreated only when the service starts.
     forceRestart: forceRestart || etcd.needsRestart || state === undefined || pendingFlags.length > 0,
     guardStart: async (transaction, start) => guardMemberStart(dataDir, transaction, start)

@@ -1,6 +1,6 @@
 /** Renders unit files from the templates in deploy/systemd/, and parses their settings back out. */
 import { createHash } from 'node:crypto'
-import { ETCD_BINARY_VARIABLE, ETCD_VERSION_VARIABLE } from '../etcd/process/binary.ts'
+import { ETCD_BINARY_VARIABLE } from '../etcd/process/binary.ts'
 import { listAssignments, quoteCommandLine, readUnitFile, splitCommandLine } from '../lib/unit-file.ts'
 import { MEMBER_UNIT, SERVER_UNIT, SYNC_UNIT } from './assets.ts'
 import { unitFilePath } from './systemd.ts'
@@ -57,8 +57,6 @@ export interface UnitSettings {
 
 export interface UnitSpec extends UnitSettings {
   readonly role: UnitRole
-  /** The minor version of `etcdBinary`. The service refuses to run any other on existing data. */
-  readonly etcdVersion?: string | undefined
   /** The command that runs Lockkeeper. */
   readonly program: readonly string[]
   /** The data directory, with symlinks resolved. */
@@ -77,7 +75,7 @@ export interface RenderedUnit {
 
 /** Renders a service's unit file. */
 export function renderUnit (spec: UnitSpec): RenderedUnit {
-  const { role, program, args, dataDir, attachedTo, etcdBinary, etcdVersion, restartTriggers } = spec
+  const { role, program, args, dataDir, attachedTo, etcdBinary, restartTriggers } = spec
   const { template, commandPattern, dataDir: defaultDir } = SERVICES[role]
   let unit = template.slice(template.indexOf('[Unit]'))
     .replaceAll('/usr/bin/env lockkeeper', () => quoteCommandLine(program))
@@ -102,7 +100,6 @@ export function renderUnit (spec: UnitSpec): RenderedUnit {
   if (etcdBinary !== undefined) {
     unit = addVariable(unit, `${ETCD_BINARY_VARIABLE}=${etcdBinary}`)
   }
-  if (etcdVersion !== undefined) unit = addVariable(unit, `${ETCD_VERSION_VARIABLE}=${etcdVersion}`)
   const checksum = createHash('sha256').update(JSON.stringify([unit, restartTriggers])).digest('hex')
   const checksumVariable = `LOCKKEEPER_UNIT_CHECKSUM=${checksum.slice(0, 16)}`
   const command = `lockkeeper install ${role === 'sync' ? 'member' : role}`

@@ -16,7 +16,6 @@ import { parseFlags } from '../etcd/process/flags.ts'
 import { listenForFormerPeers } from '../etcd/process/former-peers.ts'
 import { stopOrphan } from '../etcd/process/spawn.ts'
 import { hasWal, moveDataAside } from '../etcd/storage/data-dir.ts'
-import { formatMinorVersion } from '../etcd/version.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import { formatUrl, isLoopback, urlHost } from '../lib/net.ts'
 import { MEMBER_PROFILE } from '../pki/certificates.ts'
@@ -135,7 +134,7 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
     const member = describeFirstMember(dataDir, identity, pki.clusterCa.cert)
     const ids = await createData(spec, identity, binary, signal)
     await writeClusterCache(dataDir, { settings, servers: [], standalone: true })
-    await writeMemberFile(dataDir, { ...member, ...ids, etcdVersion: formatMinorVersion(binary.version) })
+    await writeMemberFile(dataDir, { ...member, ...ids })
 
     await moveDataAside(join(dataDir, 'etcd')) // A failed start can leave a database without a WAL.
     await rename(join(stagingDir, 'member'), join(dataDir, 'etcd', 'member')) // This commits the bootstrap.

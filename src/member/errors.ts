@@ -44,7 +44,7 @@ export type JoinErrorCode =
   | 'Timeout' // The joiner was not admitted within --timeout.
   | 'Interrupted' // The join was aborted before it completed.
   | 'DataDirLocked' // Another joiner is using the data directory.
-  | 'EtcdNotFound' // No etcd binary is installed, or none is suitable for the existing data.
+  | 'EtcdNotFound' // No supported etcd binary is installed.
   | 'ServerUntrusted' // The server's certificate does not match the token.
   | 'ServerRedirected' // The server responded with a redirect.
   | 'ServerUnavailable' // The server could not evaluate the dry run of --check.

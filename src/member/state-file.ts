@@ -29,8 +29,6 @@ export interface MemberFile {
   /** Both IDs are hexadecimal, and are set on admission. */
   readonly memberId?: string
   readonly clusterId?: string
-  /** The etcd minor version that last ran on the data, such as `3.5`. */
-  readonly etcdVersion?: string | undefined
   /** The size of the cluster's database when this member joined. Used only to display progress. */
   readonly databaseBytes?: number | undefined
   /** True if Lockkeeper bootstrapped the cluster. */

@@ -69,7 +69,7 @@ const databaseReaders: ReadonlyArray<() => Promise<unknown>> = [
   async () => readOtherPeerUrls(etcdDir, memberId),
   async () => isMarkedRemoved(etcdDir, memberId),
   async () => readLearners(etcdDir),
-  async () => readDataVersion(etcdDir, undefined)
+  async () => readDataVersion(etcdDir)
 ]
 const readRole = async (): Promise<string> => readLastRole(etcdDir, memberId)
 

@@ -47,9 +47,7 @@ t.test('reads the identity, peers and etcd version of a joined member from its d
   t.equal(await readLocalMember(first.clientUrl), undefined, 'returns undefined if there is no data')
   const lookup = await findEtcd()
   const minorVersion = lookup.ok && formatMinorVersion(lookup.etcd.version)
-  t.equal(await readDataVersion(first.dataDir, undefined), minorVersion, 'reads the cluster version')
-  t.equal(await readDataVersion(first.dataDir, '3.4'), minorVersion, 'ignores an older recorded version')
-  t.equal(await readDataVersion(first.dataDir, '3.10'), '3.10', 'prefers a newer recorded version')
+  t.equal(await readDataVersion(first.dataDir), minorVersion, 'reads the cluster version')
 })
 
 t.test('reads learners from a running etcd, and excludes them once promoted', async t => {

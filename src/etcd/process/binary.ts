@@ -5,8 +5,7 @@ import { access, readdir, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { delimiter, join, resolve } from 'node:path'
 import {
-  compareVersions, formatMinorVersion, formatVersion, isNewerMinorVersion, MIN_ETCD_VERSION, parseVersion,
-  parseVersionOutput
+  compareVersions, formatMinorVersion, formatVersion, MIN_ETCD_VERSION, parseVersion, parseVersionOutput
 } from '../version.ts'
 import type { EtcdVersion } from '../version.ts'
 import { etcdEnvironment } from './spawn.ts'
@@ -17,12 +16,6 @@ const VERSION_TIMEOUT_MS = 5000
 /** The environment variable that selects the etcd binary. It overrides PATH and the cache. */
 export const ETCD_BINARY_VARIABLE = 'LOCKKEEPER_ETCD_BINARY'
 
-/**
- * The environment variable with the only minor version that may run on existing data. The installer sets it, so that a
- * package update cannot upgrade the data.
- */
-export const ETCD_VERSION_VARIABLE = 'LOCKKEEPER_ETCD_VERSION'
-
 export interface EtcdBinary {
   /** An absolute path. */
   readonly path: string
@@ -32,8 +25,7 @@ export interface EtcdBinary {
 
 export type FindEtcdResult =
   | { readonly ok: true, readonly etcd: EtcdBinary }
-  /** `hasOtherVersion` is set if the only problem is that no binary matches the data. */
-  | { readonly ok: false, readonly message: string, readonly hasOtherVersion?: true }
+  | { readonly ok: false, readonly message: string }
 
 type Environment = Readonly<Record<string, string | undefined>>
 
@@ -42,11 +34,8 @@ export interface FindEtcdOptions {
   readonly env?: Environment
   /** Defaults to {@link readBinaryVersion}. */
   readonly readVersion?: typeof readBinaryVersion
-  /**
-   * The minor version that last ran on the existing data, such as `3.5`. Upgrades can be irreversible, so a different
-   * minor version is used only if the operator selects its binary explicitly.
-   */
-  readonly dataVersion?: string | undefined
+  /** The minor version to prefer, such as `3.5`. Pass that of the existing data, since upgrades are hard to undo. */
+  readonly preferredVersion?: string | undefined
   /** Takes the place of LOCKKEEPER_ETCD_BINARY. */
   readonly path?: string | undefined
   /** A binary to try before those on PATH. */
@@ -55,11 +44,11 @@ export interface FindEtcdOptions {
 
 /**
  * Finds etcd 3.4 or newer. If LOCKKEEPER_ETCD_BINARY is set, only that binary is considered. Otherwise searches PATH
- * and then the cache (newest version first), skipping binaries that do not match `dataVersion`. Never rejects.
+ * and then the cache (newest version first). Never rejects.
  * @returns the binary, or an error message that lists the operator's options
  */
 export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcdResult> {
-  const { env = process.env, readVersion = readBinaryVersion, dataVersion, preferredPath } = options
+  const { env = process.env, readVersion = readBinaryVersion, preferredVersion, preferredPath } = options
 
   const override = options.path ?? env[ETCD_BINARY_VARIABLE] ?? ''
   if (override !== '') {
@@ -72,20 +61,16 @@ export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcd
       const message = `${ETCD_BINARY_VARIABLE}: ${override} is etcd ${formatVersion(version)}, but 3.4+ is required`
       return { ok: false, message }
     }
-    const etcd = { path, version, source: 'environment' } as const
-    const approved = env[ETCD_VERSION_VARIABLE] ?? formatMinorVersion(version)
-    if (dataVersion === undefined || approved === formatMinorVersion(version)) return { ok: true, etcd }
-    return { ok: false, message: formatVersionMismatch(approved, etcd), hasOtherVersion: true }
+    return { ok: true, etcd: { path, version, source: 'environment' } }
   }
 
-  let mismatched: EtcdBinary | undefined
+  let first: EtcdBinary | undefined
   for await (const etcd of findCandidates(env, preferredPath, readVersion)) {
-    if (dataVersion === undefined || dataVersion === formatMinorVersion(etcd.version)) return { ok: true, etcd }
-    mismatched ??= etcd
+    const isPreferred = preferredVersion === undefined || preferredVersion === formatMinorVersion(etcd.version)
+    if (isPreferred) return { ok: true, etcd }
+    first ??= etcd
   }
-  const cacheDir = etcdCacheDir(env)
-  if (dataVersion === undefined || mismatched === undefined) return { ok: false, message: formatNotFound(cacheDir) }
-  return { ok: false, message: formatVersionMismatch(dataVersion, mismatched), hasOtherVersion: true }
+  return first === undefined ? { ok: false, message: formatNotFound(etcdCacheDir(env)) } : { ok: true, etcd: first }
 }
 
 /** Yields the supported binaries on PATH and in the cache, in order of preference. */
@@ -130,19 +115,6 @@ function formatNotFound (cacheDir: string): string {
     '  - install etcd so that `etcd` is on PATH (Debian and Ubuntu: etcd-server; Homebrew: etcd)',
     `  - put a binary at ${join(cacheDir, '<version>', 'etcd')}`,
     '  - serve an existing cluster with --etcd-endpoints'
-  ].join('\n')
-}
-
-function formatVersionMismatch (dataVersion: string, { path, version }: EtcdBinary): string {
-  const minorVersion = formatMinorVersion(version)
-  const upgradeHint = `  - to upgrade, run \`lockkeeper install member --etcd-version ${minorVersion}\`, ` +
-    'or add that option to `lockkeeper restore`. ' +
-    `Without systemd, start once with ${ETCD_BINARY_VARIABLE}=${path}`
-  return [
-    `the data was written by etcd ${dataVersion}, but the available binary is ${formatVersion(version)} (${path}). ` +
-    'Lockkeeper does not upgrade data automatically.',
-    `  - to stay on ${dataVersion}, install that version again (https://github.com/etcd-io/etcd/releases)`,
-    isNewerMinorVersion(minorVersion, dataVersion) ? upgradeHint : `  - etcd ${minorVersion} cannot read newer data`
   ].join('\n')
 }
 

@@ -10,7 +10,6 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { BOOLEAN, jsonParser, STRING, STRINGS } from '../../lib/json.ts'
-import { isNewerMinorVersion } from '../version.ts'
 import { hasWal } from './data-dir.ts'
 import { EtcdDataError, listNewestFirst, parseFile } from './data-file.ts'
 import { readBucket } from './database.ts'
@@ -194,18 +193,12 @@ async function readItems (etcdDir: string, bucket: string): Promise<ReadonlyMap<
 }
 
 /**
- * Returns the minor version of the etcd that last ran on this data, such as `3.5`, or undefined if it is unknown.
- *
- * There are two sources, and the newer one wins. The cluster version in the database lags during a rolling upgrade. The
- * version in our state file is stale if a newer etcd has since been started outside Lockkeeper.
- * @param recordedVersion the minor version from the state file
+ * Returns the cluster version that the data records, such as `3.5`, or undefined if it has none yet. etcd raises it
+ * once all members are upgraded, and lowers it on `etcdctl downgrade enable`.
  */
-export async function readDataVersion (
-  etcdDir: string, recordedVersion: string | undefined
-): Promise<string | undefined> {
+export async function readDataVersion (etcdDir: string): Promise<string | undefined> {
   const items = await readItems(etcdDir, 'cluster')
-  const clusterVersion = /^\d+\.\d+/.exec(items.get('clusterVersion')?.toString() ?? '')?.[0]
-  return isNewerMinorVersion(recordedVersion, clusterVersion) ? recordedVersion : clusterVersion
+  return /^\d{1,2}\.\d{1,2}/.exec(items.get('clusterVersion')?.toString() ?? '')?.[0]
 }
 
 function databasePath (etcdDir: string): string {

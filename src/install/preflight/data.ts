@@ -23,7 +23,7 @@ export interface ExistingData {
   readonly moveAsideId: string
   /** The member that the service will resume or adopt. Undefined if there is no data, or it will be moved aside. */
   readonly stored: LocalMember | undefined
-  /** The minor version of etcd that last ran on the data of `stored`. */
+  /** The cluster version in the data of `stored`. */
   readonly dataVersion?: string | undefined
   /** Set if the data is in one of the {@link PACKAGE_DATA_DIRS}. */
   readonly packageDir: string | undefined
@@ -54,7 +54,7 @@ export async function inspectMemberData (dataDir: string, moveAside: string | un
       await verifyData(etcdDir)
       const isEmpty = state === undefined && !hasWal(etcdDir)
       const stored = await readLocalMember(etcdDir)
-      const dataVersion = stored && await readDataVersion(etcdDir, state?.etcdVersion)
+      const dataVersion = stored && await readDataVersion(etcdDir)
       return { state, moveAsideId, stored, dataVersion, packageDir, isEmpty }
     } catch (error) {
       if (error instanceof Error && hasErrorCode(error.cause, 'EACCES')) {

@@ -97,14 +97,14 @@ export async function openLocalData (dataDir: string, local: LocalCluster | unde
       '`systemctl restart --no-block etcd` recreates the former; copy the latter from another node or a backup',
     { code: 'DataUnidentified' })
   }
-  const { member: { node, etcdVersion }, clusterId } = local
+  const { member: { node }, clusterId } = local
   return {
     description: `the data of ${node}, a member of cluster ${clusterId}`,
     dataLoss: `Writes that the other members committed are lost if ${node} did not receive them. ` +
       'If it was down or disconnected before they failed, a recent backup may have more.',
     cluster: local,
     cas: local.cas,
-    etcdVersion: await readDataVersion(etcdDir, etcdVersion).catch(ignoreDamage) ?? etcdVersion,
+    etcdVersion: await readDataVersion(etcdDir).catch(ignoreDamage),
     databaseBytes: database.size,
     file: undefined
   }

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { ETCD_BINARY_VARIABLE, etcdCacheDir, findEtcd } from '../../etcd/process/binary.ts'
+import { ETCD_BINARY_VARIABLE, etcdCacheDir, findEtcd, readBinaryVersion } from '../../etcd/process/binary.ts'
 import type { EtcdBinary } from '../../etcd/process/binary.ts'
 import { downloadRelease, ETCD_MIRROR_VARIABLE, ETCD_TOOLS, PINNED_RELEASE } from '../../etcd/process/download.ts'
 import { findEtcdutl } from '../../etcd/process/etcdutl.ts'
@@ -20,7 +20,7 @@ import { BIN_DIR } from './program.ts'
 export interface EtcdBinaryRequest {
   /** The binary in the installed unit, if any. */
   readonly currentPath: string | undefined
-  /** The minor version that last ran on the member's data, if there is any data. */
+  /** The cluster version in the member's data, if there is any data. */
   readonly dataVersion: string | undefined
   /** The value of --etcd-version. */
   readonly requestedVersion: string | undefined
@@ -33,7 +33,6 @@ export interface EtcdBinaryPlan {
   readonly sourcePath: string
   /** Where the service finds the binary after the steps. */
   readonly path: string
-  readonly minorVersion: string
   /** Whether a running etcd must restart to use this binary. */
   readonly needsRestart: boolean
 }
@@ -58,7 +57,7 @@ export async function planEtcdBinary (request: EtcdBinaryRequest, context: Insta
 
   if (source !== 'cache' && await findAccessError(sourcePath, SERVICE_USER) === undefined) {
     const needsRestart = requestedVersion !== undefined && !await isRunningBinary(sourcePath)
-    return { steps: [], sourcePath, path: sourcePath, minorVersion, needsRestart }
+    return { steps: [], sourcePath, path: sourcePath, needsRestart }
   }
   const path = join(BIN_DIR, 'etcd')
   const steps = await ensureFile(path, await readFile(sourcePath), 0o755)
@@ -67,7 +66,7 @@ export async function planEtcdBinary (request: EtcdBinaryRequest, context: Insta
     const toolPath = join(dirname(sourcePath), tool)
     if (existsSync(toolPath)) steps.push(...await ensureFile(join(BIN_DIR, tool), await readFile(toolPath), 0o755))
   }
-  return { steps, sourcePath, path, minorVersion, needsRestart }
+  return { steps, sourcePath, path, needsRestart }
 }
 
 /**
@@ -93,26 +92,39 @@ export async function planEtcdutl (
 
 function requireSupportedUpgrade (dataVersion: string | undefined, version: string): void {
   if (dataVersion === undefined || isUpgradeSupported(dataVersion, version)) return
-  throw new UsageError(`cannot run etcd ${version} on data that was written by etcd ${dataVersion}: etcd can only be ` +
-    'upgraded, and only by one minor version at a time', { code: 'VersionMismatch' })
+  throw new UsageError(`cannot run etcd ${version} in a cluster of version ${dataVersion}. Change the version by ` +
+    'one minor version at a time. Before a downgrade, run `etcdctl downgrade enable VERSION`, and wait until ' +
+    '`etcdctl endpoint status --cluster` shows that storage version', { code: 'VersionMismatch' })
+}
+
+/** Returns the minor version to run. A member keeps its binary, which is ahead of the data in a rolling upgrade. */
+async function chooseVersion (request: EtcdBinaryRequest): Promise<string | undefined> {
+  const { currentPath, dataVersion, requestedVersion } = request
+  if (requestedVersion !== undefined || dataVersion === undefined) return requestedVersion
+  const current = currentPath === undefined ? undefined : await readBinaryVersion(currentPath)
+  const isUsable = current !== undefined && isUpgradeSupported(dataVersion, formatMinorVersion(current))
+  return isUsable ? formatMinorVersion(current) : dataVersion
 }
 
 async function obtainEtcd (request: EtcdBinaryRequest, { signal, onEvent }: InstallContext): Promise<EtcdBinary> {
-  const { currentPath, dataVersion, requestedVersion } = request
-  const wanted = requestedVersion ?? dataVersion
-  const find = async (): ReturnType<typeof findEtcd> => findEtcd({ dataVersion: wanted, preferredPath: currentPath })
+  const wanted = await chooseVersion(request)
+  const find = async (): ReturnType<typeof findEtcd> =>
+    findEtcd({ preferredVersion: wanted, preferredPath: request.currentPath })
   const found = await find()
-  if (found.ok) return found.etcd
+  const foundVersion = found.ok ? formatMinorVersion(found.etcd.version) : undefined
   const isConfigured = process.env[ETCD_BINARY_VARIABLE] !== undefined
-  // Without --etcd-version, the lookup's message explains the mismatch between the data and the installed binary.
+  if (found.ok && (isConfigured || wanted === undefined || wanted === foundVersion)) return found.etcd
+  if (!found.ok && isConfigured) throw notFound(found.message)
+
   const isPinned = wanted === undefined || PINNED_RELEASE.version.startsWith(`${wanted}.`)
-  if (isConfigured || (!isPinned && requestedVersion === undefined && found.hasOtherVersion)) {
-    throw notFound(found.message)
-  }
   const missing = `This host needs etcd ${wanted ?? '3.4 or newer'}`
   const remedy = `Install it from https://github.com/etcd-io/etcd/releases into ${BIN_DIR}, ` +
     'or from a package (Debian and Ubuntu: etcd-server and etcd-client)'
-  if (!isPinned) throw notFound(`${missing}, and Lockkeeper can download only ${PINNED_RELEASE.version}. ${remedy}`)
+  if (!isPinned) {
+    const canUpgrade = foundVersion !== undefined && isUpgradeSupported(wanted, foundVersion)
+    const upgradeHint = canUpgrade ? `. To upgrade instead, add --etcd-version ${foundVersion}` : ''
+    throw notFound(`${missing}, and Lockkeeper can download only ${PINNED_RELEASE.version}. ${remedy}${upgradeHint}`)
+  }
 
   onEvent({ kind: 'step', phase: 'preflight', message: `download etcd ${PINNED_RELEASE.version}` })
   await downloadRelease(etcdCacheDir(), signal).catch((cause: unknown) => {

@@ -4,7 +4,6 @@ import type { EtcdBinary } from '../../etcd/process/binary.ts'
 import type { MemberTls, PortTls } from '../../etcd/process/flags.ts'
 import { readLocalMember } from '../../etcd/storage/local-member.ts'
 import type { LocalMember } from '../../etcd/storage/local-member.ts'
-import { formatMinorVersion } from '../../etcd/version.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { isRunningAtOldAddress } from '../address-change.ts'
 import { readClusterCache, refreshClusterCache, selectSharedFlags } from '../cluster-cache.ts'
@@ -31,7 +30,7 @@ export async function configureMember (
   const { dataDir, runner } = context
   const { initialCluster } = membership
   if (initialCluster === undefined) await checkNotFenced(context, membership.member)
-  const state = await runner.prepareState(membership.member, binary)
+  const state = await runner.prepareState(membership.member)
   const stored = await readLocalMember(findEtcdDataDir(dataDir))
   if (stored !== undefined && isActive(state)) await refreshFromOtherMembers(dataDir, state, state.etcd, stored)
   const { settings } = await readClusterCache(dataDir)
@@ -50,8 +49,6 @@ export async function configureMember (
     ...state,
     previousPeerUrl: hasNewPeerUrl ? stored.peerUrls[0] : undefined,
     phase: state.phase === 'joined' ? 'joined' : 'started',
-    // An upgrade of existing data may fail, so the supervise phase records that version once etcd is working.
-    etcdVersion: initialCluster === undefined ? state.etcdVersion : formatMinorVersion(binary.version),
     runningFlags: completeEtcdSettings(pickEtcdSettings(Object.fromEntries(renderFlags(config)))),
     etcd: {
       endpoint: config.advertiseClientUrls[0] ?? state.clientUrl,

@@ -45,7 +45,7 @@ export async function inspectMemberDir (context: JoinContext): Promise<LocalStat
     await moveEtcdDataAside(context)
     return inspectMemberDir(context)
   }
-  const dataVersion = step.kind === 'request' ? undefined : await readDataVersion(etcdDataDir, previous?.etcdVersion)
+  const dataVersion = step.kind === 'request' ? undefined : await readDataVersion(etcdDataDir)
   return { ...step, previous, binary: await selectBinary(context.etcdBinary, dataVersion) }
 }
 
@@ -64,11 +64,11 @@ export async function inspectEmptyMemberDir ({ dataDir, etcdBinary }: JoinContex
 }
 
 /**
- * Finds an etcd binary that is suitable for data last used by the minor version `dataVersion`.
+ * Finds an etcd binary, preferably of the minor version `dataVersion`. Only etcd judges whether it fits the data.
  * @throws JoinError with the code `EtcdNotFound`
  */
 export async function selectBinary (path: string | undefined, dataVersion?: string): Promise<EtcdBinary> {
-  const result = await findEtcd({ path, dataVersion })
+  const result = await findEtcd({ path, preferredVersion: dataVersion })
   if (!result.ok) throw new JoinError('EtcdNotFound', result.message)
   return result.etcd
 }

@@ -129,8 +129,7 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
     peerUrl,
     clientUrl: await chooseClientUrl(peerUrl, previous?.clientUrl),
     secret: previous?.secret ?? generateMemberSecret(),
-    server: { urls: listServers(token), ca: token.ca },
-    etcdVersion: undefined // There is no data yet, so any etcd version may run.
+    server: { urls: listServers(token), ca: token.ca }
   }
   const tls = context.certDir === undefined ? undefined : findCertificates(context.certDir)
   const config = buildMemberConfig(context, member, tls, { initialCluster: [`${node}=${peerUrl}`] })

@@ -2,7 +2,6 @@
 import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
 import type { EtcdExit } from '../../etcd/process/spawn.ts'
 import { hasWal } from '../../etcd/storage/data-dir.ts'
-import { formatMinorVersion } from '../../etcd/version.ts'
 import type { JoinContext } from '../context.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../directory.ts'
 import { leaveCluster } from '../leave.ts'
@@ -26,7 +25,7 @@ export async function superviseEtcd (
   context: JoinContext, prepared: PreparedMember, etcd: RunningEtcd
 ): Promise<EtcdExit> {
   const { dataDir, signal } = context
-  const member: MemberFile = { ...prepared.member, etcdVersion: formatMinorVersion(prepared.binary.version) }
+  const { member } = prepared
   let isVoter = member.phase === 'joined'
   let rollback = Promise.resolve(false)
 

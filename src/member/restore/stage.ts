@@ -13,7 +13,6 @@ import { readCredentials } from '../../etcd/client/credentials.ts'
 import { createEndpoint } from '../../etcd/client/endpoint.ts'
 import { restoreSnapshot } from '../../etcd/process/etcdutl.ts'
 import { stopOrphan } from '../../etcd/process/spawn.ts'
-import { formatMinorVersion } from '../../etcd/version.ts'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { createCa, MEMBER_PROFILE } from '../../pki/certificates.ts'
@@ -27,7 +26,6 @@ import { etcdPidPath, findEtcdDataDir } from '../directory.ts'
 import { signNotice } from '../fencing/notice.ts'
 import { FENCES_PREFIX, putFenceRecord } from '../fencing/records.ts'
 import type { FenceRecord } from '../fencing/records.ts'
-import { selectBinary } from '../phases/inspect.ts'
 import { describeFirstMember, withStagingEtcd } from '../staging.ts'
 import type { MemberIdentity, StagingEtcd, StagingOptions } from '../staging.ts'
 import { writeMemberFile } from '../state-file.ts'
@@ -101,8 +99,7 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
     const cached = reset.ok ? await refreshClusterCache(stagingDir, member, etcd, CALL_OPTIONS.timeoutMs) : reset
     return cached.ok ? ok({ ids: etcd.ids, fences }) : cached
   })
-  const etcdVersion = formatMinorVersion((await selectBinary(spec.etcdBinary)).version)
-  await writeMemberFile(stagingDir, { ...member, ...ids, etcdVersion })
+  await writeMemberFile(stagingDir, { ...member, ...ids })
   await writeRestoreRecord(stagingDir, { request, clusterId: ids.clusterId, revision, fences })
 }
 

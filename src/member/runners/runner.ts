@@ -14,7 +14,7 @@ export interface Runner {
   /** Reports whether the member's existing etcd data must be moved aside instead of being reused. */
   shouldDiscardData: (member: MemberFile) => Promise<boolean>
   /** Returns the member's state with any runner-specific changes that must be persisted before etcd starts. */
-  prepareState: (member: MemberFile, binary: EtcdBinary) => Promise<MemberFile>
+  prepareState: (member: MemberFile) => Promise<MemberFile>
   /** Starts etcd, or arranges for it to be started. */
   start: (prepared: PreparedMember) => Promise<StartResult>
 }

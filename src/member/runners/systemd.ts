@@ -7,7 +7,6 @@ import { ETCD_BINARY_VARIABLE } from '../../etcd/process/binary.ts'
 import type { EtcdFlags } from '../../etcd/process/flags.ts'
 import { hasParticipated, isMarkedRemoved, readOtherPeerUrls } from '../../etcd/storage/local-member.ts'
 import { wasNeverPromoted } from '../../etcd/storage/wal.ts'
-import { formatMinorVersion } from '../../etcd/version.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { renderFlags } from '../config.ts'
 import type { MemberConfig } from '../config.ts'
@@ -36,9 +35,8 @@ export function createSystemdRunner (dataDir: string, onEvent: JoinEventListener
       return phase !== 'joined' && !await hasParticipated(findEtcdDataDir(dataDir)) && !await isListening(peerUrl)
     },
 
-    // Startup cannot be observed, so record the version now. Keep the client URL even if its port is in use, because
-    // the listener may be this member's etcd.
-    prepareState: async (member, binary) => ({ ...member, etcdVersion: formatMinorVersion(binary.version) }),
+    // Keep the client URL even if its port is in use, because the listener may be this member's etcd.
+    prepareState: async member => member,
 
     async start ({ member, config, binary }) {
       if (await wasRemoved(member, config)) {

@@ -1,14 +1,11 @@
 /** Tests restarting members and servers without quorum, at a new address or with a new etcd version. */
-import assert from 'node:assert/strict'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { findTestEtcd } from '../../support/etcd.ts'
-import type { Teardown } from '../../support/etcd.ts'
 import {
   asJoiner, createJoinToken, readStatus, startCommand, startJoiner, startServer, startVoter, temporaryDirectory
 } from '../../support/server.ts'
-import type { Command } from '../../support/server.ts'
 
 t.test('a restarted member does not report itself as a voter until the cluster has a leader', async t => {
   const server = await startServer(t)
@@ -66,39 +63,16 @@ t.test('a member restarted with a new token stores the server\'s new URL', async
   })
 })
 
-/**
- * Runs a command on existing data when the only available etcd reports a newer minor version. The command must refuse
- * that binary at first, accept it when LOCKKEEPER_ETCD_BINARY selects it, and then keep using it without the variable.
- */
-async function assertUpgradeRequiresOptIn (
-  t: Teardown, args: readonly string[], waitUntilRunning: (command: Command) => Promise<unknown>
-): Promise<void> {
-  const binDir = await temporaryDirectory(t)
-  const newerEtcd = join(binDir, 'etcd')
-  const etcd = await findTestEtcd()
-  const script = `#!/bin/sh\ncase "$*" in *--version*) echo "etcd Version: 3.99.0" ;; *) exec ${etcd} "$@" ;; esac\n`
-  await writeFile(newerEtcd, script, { mode: 0o755 })
-  const start = (binary = ''): Command =>
-    startCommand(t, args, { PATH: binDir, XDG_CACHE_HOME: binDir, LOCKKEEPER_ETCD_BINARY: binary })
-
-  const refused = start()
-  assert.notEqual(await refused.exited, 0)
-  assert.match(refused.output(), new RegExp(`etcd 3\\.\\d+.*3\\.99.*LOCKKEEPER_ETCD_BINARY=${newerEtcd}`, 's'))
-  const upgraded = start(newerEtcd)
-  await waitUntilRunning(upgraded)
-  await upgraded.stop()
-  await waitUntilRunning(start())
-}
-
-t.test('join and serve upgrade to a new minor version of etcd only if the operator selects its binary', async t => {
+t.test('a member starts with the only etcd available, even if it has another minor version', async t => {
   const server = await startServer(t)
   const dataDirFlag = `--data-dir=${await temporaryDirectory(t)}`
-  const joiner = await startVoter(t, dataDirFlag, await createJoinToken(server))
-  await joiner.stop()
-  await assertUpgradeRequiresOptIn(t, ['join', '--json', dataDirFlag],
-    async command => asJoiner(command).waitForEvent('voter', { members: 2 }))
+  await (await startVoter(t, dataDirFlag, await createJoinToken(server))).stop()
 
-  await server.stop()
-  await assertUpgradeRequiresOptIn(t, ['serve', '--listen=127.0.0.1:0', `--data-dir=${server.dataDir}`],
-    async command => command.waitForLog({ event: 'ready' }))
+  const binDir = await temporaryDirectory(t)
+  const etcd = await findTestEtcd()
+  const script = `#!/bin/sh\ncase "$*" in *--version*) echo "etcd Version: 3.99.0" ;; *) exec ${etcd} "$@" ;; esac\n`
+  await writeFile(join(binDir, 'etcd'), script, { mode: 0o755 })
+  const environment = { PATH: binDir, XDG_CACHE_HOME: binDir, LOCKKEEPER_ETCD_BINARY: '' }
+  const restarted = asJoiner(startCommand(t, ['join', '--json', dataDirFlag], environment))
+  t.has(await restarted.waitForEvent('voter'), { members: 2 })
 })

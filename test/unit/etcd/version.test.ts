@@ -1,7 +1,6 @@
 import t from 'tap'
 import {
-  compareVersions, formatVersion, isNewerMinorVersion, isUpgradeSupported,
-  parseVersion, parseVersionOutput, requiresAllVoters
+  compareVersions, formatVersion, isUpgradeSupported, parseVersion, parseVersionOutput, requiresAllVoters
 } from '../../../src/etcd/version.ts'
 import type { EtcdVersion } from '../../../src/etcd/version.ts'
 
@@ -32,14 +31,6 @@ t.test('orders versions numerically, with pre-releases before their release', as
   const sorted = [...expected].reverse().map(mustParse).sort(compareVersions)
   t.same(sorted.map(formatVersion), expected)
   t.equal(compareVersions(mustParse('3.5.16'), mustParse('3.5.16')), 0)
-})
-
-t.test('compares minor versions numerically, with a missing version as the oldest', async t => {
-  t.ok(isNewerMinorVersion('3.10', '3.9'))
-  t.ok(isNewerMinorVersion('3.5', undefined))
-  t.notOk(isNewerMinorVersion('3.5', '3.5'))
-  t.notOk(isNewerMinorVersion('3.4', '3.5'))
-  t.notOk(isNewerMinorVersion(undefined, '3.5'))
 })
 
 t.test('identifies the versions that reject new members while a voter is down', async t => {

@@ -53,7 +53,7 @@ t.test('configures etcd for the existing cluster and releases the peer port', as
   t.match(environment, 'ETCD_INITIAL_CLUSTER_STATE=existing\n')
   t.match(environment, `ETCD_INITIAL_CLUSTER=${GRANT.initialCluster.join(',')}\n`)
   t.match(environment, 'ETCD_HEARTBEAT_INTERVAL=200\n')
-  t.match(await readMemberFile(dataDir), { phase: 'started', memberId: 'ab', etcdVersion: /^3\.\d+$/ })
+  t.match(await readMemberFile(dataDir), { phase: 'started', memberId: 'ab' })
   t.equal(await isListening(peerUrl), false)
 })
 

@@ -98,29 +98,16 @@ t.test('reads cached versions from directory names without running the binaries'
   t.same(executed, [])
 })
 
-t.test('requires the minor version of existing data unless LOCKKEEPER_ETCD_BINARY overrides it', async t => {
+t.test('prefers the minor version of existing data, but never refuses another', async t => {
   const dir = t.testdir()
   const onPath = await writeFakeEtcd(join(dir, 'bin', 'etcd'), '3.6.1')
   const cached = await writeFakeEtcd(join(dir, 'lockkeeper', 'etcd', '3.5.9', 'etcd'), '3.5.9')
   const env = { PATH: join(dir, 'bin'), XDG_CACHE_HOME: dir }
   t.match(await findEtcd({ env }), { etcd: { path: onPath } })
-  t.match(await findEtcd({ env, dataVersion: '3.6' }), { etcd: { path: onPath } })
-  t.match(await findEtcd({ env, dataVersion: '3.5' }), { etcd: { path: cached } })
+  t.match(await findEtcd({ env, preferredVersion: '3.6' }), { etcd: { path: onPath } })
+  t.match(await findEtcd({ env, preferredVersion: '3.5' }), { etcd: { path: cached } })
   const override = { ...env, LOCKKEEPER_ETCD_BINARY: onPath }
-  t.match(await findEtcd({ env: override, dataVersion: '3.5' }), { etcd: { path: onPath } })
-
-  const upgradeHint = new RegExp(`etcd 3\\.4, .* 3\\.6\\.1 .*--etcd-version 3\\.6.*ETCD_BINARY=${onPath}`, 's')
-  t.match(await findEtcd({ env, dataVersion: '3.4' }), { ok: false, message: upgradeHint })
-  t.match(await findEtcd({ env, dataVersion: '3.7' }), { ok: false, message: /cannot read newer data/ })
-  const envWithoutEtcd = { PATH: '', XDG_CACHE_HOME: join(dir, 'bin') }
-  t.match(await findEtcd({ env: envWithoutEtcd, dataVersion: '3.7' }), { ok: false, message: /cannot find etcd/ })
-})
-
-t.test('a service refuses a binary that was replaced with another minor version', async t => {
-  const path = await writeFakeEtcd(join(t.testdir(), 'etcd'), '3.6.1')
-  const find = async (approved: string, dataVersion?: string) =>
-    findEtcd({ env: { LOCKKEEPER_ETCD_BINARY: path, LOCKKEEPER_ETCD_VERSION: approved }, dataVersion })
-  t.match(await find('3.5', '3.5'), { ok: false, message: /--etcd-version 3\.6.*lockkeeper restore/ })
-  t.match(await find('3.6', '3.5'), { ok: true }, 'the installer has approved the upgrade')
-  t.match(await find('3.5'), { ok: true }, 'there is no data to protect')
+  t.match(await findEtcd({ env: override, preferredVersion: '3.5' }), { etcd: { path: onPath } })
+  t.match(await findEtcd({ env, preferredVersion: '3.4' }), { etcd: { path: onPath } })
+  t.match(await findEtcd({ env, preferredVersion: '3.7' }), { etcd: { path: onPath } })
 })
