@@ -1,6 +1,6 @@
 /** The demo's etcd members, which run on loopback without TLS. */
 import { join } from 'node:path'
-import { fetchPeerMembers } from '../etcd/probe/http-client.ts'
+import { fetchUnverifiedMembers } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { buildMemberArgs } from '../etcd/process/flags.ts'
 import type { EtcdExit } from '../etcd/process/spawn.ts'
@@ -59,7 +59,7 @@ export function extractLastError ({ lastLines }: EtcdExit): string {
 export async function fetchMembership (
   client: EtcdHttpClient, { peerUrl }: DemoMember
 ): Promise<ReportedMembership | undefined> {
-  const response = await fetchPeerMembers(client, peerUrl, REQUEST_TIMEOUT_MS)
+  const response = await fetchUnverifiedMembers(client, peerUrl, REQUEST_TIMEOUT_MS)
   if (response === undefined) return undefined
   const voters = response.members.filter(({ isLearner }) => isLearner !== true)
   return {

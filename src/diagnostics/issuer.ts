@@ -78,7 +78,7 @@ function handshakeError (url: string, response: EtcdHttpResult): string | undefi
       'Use a CA from that member\'s --peer-trusted-ca-file. If the member sets --peer-cert-allowed-cn, ' +
       `allow ${MEMBER_PROFILE.commonName}. Alternatively, give joiners their own certificates with --cert-dir`
   }
-  if (response?.hasUnknownCa !== true || response.cert === undefined) return undefined
+  if (response?.isVerified !== false || !response.hasUnknownCa || response.cert === undefined) return undefined
   const issuer = formatName(new X509Certificate(response.cert).issuer)
   return `a joiner would not trust the member at ${url}, whose certificate was issued by "${issuer}". ` +
     'Append that issuer to the CA file'

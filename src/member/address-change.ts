@@ -5,7 +5,7 @@
 import { memberIdFromHex } from '../admission/rules/types.ts'
 import { readCredentials } from '../etcd/client/credentials.ts'
 import { createEndpoint } from '../etcd/client/endpoint.ts'
-import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/http-client.ts'
+import { createEtcdHttpClient, fetchUnverifiedMembers } from '../etcd/probe/http-client.ts'
 import type { PortTls } from '../etcd/process/flags.ts'
 import { readLocalMember } from '../etcd/storage/local-member.ts'
 import type { LocalMember } from '../etcd/storage/local-member.ts'
@@ -67,7 +67,7 @@ export async function isRunningAtOldAddress (stored: LocalMember, { ca, cert, ke
   try {
     const callOptions = { timeoutMs: PROBE_TIMEOUT_MS }
     const [reports, statuses] = await Promise.all([
-      Promise.all(stored.peerUrls.map(async url => fetchPeerMembers(peerClient, url, PROBE_TIMEOUT_MS))),
+      Promise.all(stored.peerUrls.map(async url => fetchUnverifiedMembers(peerClient, url, PROBE_TIMEOUT_MS))),
       Promise.all(endpoints.map(async endpoint => endpoint.unary('Maintenance.Status', {}, callOptions)))
     ])
     // The old address may now belong to a different member, but only the client port reveals the member ID. If that

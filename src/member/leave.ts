@@ -7,7 +7,7 @@ import type { MemberId, Refusal, Wait } from '../admission/rules/types.ts'
 import { startViewCache } from '../admission/view.ts'
 import { readCredentials } from '../etcd/client/credentials.ts'
 import { connectEtcd } from '../etcd/connect.ts'
-import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/http-client.ts'
+import { createEtcdHttpClient, fetchUnverifiedMembers } from '../etcd/probe/http-client.ts'
 import type { PeerCredentials } from '../etcd/probe/http-client.ts'
 import { systemClock } from '../lib/clock.ts'
 import { resolveHost } from '../lib/dns.ts'
@@ -68,7 +68,9 @@ async function isRemovalConfirmed (
 ): Promise<boolean> {
   const client = createEtcdHttpClient(credentials)
   try {
-    const reports = await Promise.all(otherUrls.map(async url => fetchPeerMembers(client, url, PROBE_TIMEOUT_MS)))
+    const reports = await Promise.all(otherUrls.map(async url => {
+      return fetchUnverifiedMembers(client, url, PROBE_TIMEOUT_MS)
+    }))
     const listedMembers = reports.flatMap(report => report?.members ?? [])
     return listedMembers.length > 0 && listedMembers.every(({ peerURLs }) => !peerURLs.includes(peerUrl))
   } finally {

@@ -1,6 +1,7 @@
 /** Observes the local etcd: its cluster, its role, and whether it has a leader. */
 import { ALARMS, memberIdFromHex } from '../admission/rules/types.ts'
 import type { Alarm } from '../admission/rules/types.ts'
+import { unverifiedPayload } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient, PeerMembers } from '../etcd/probe/http-client.ts'
 import { parseMetrics } from '../etcd/probe/metrics.ts'
 import type { Result } from '../lib/result.ts'
@@ -73,7 +74,8 @@ export async function hasLeader (client: EtcdHttpClient, config: MemberConfig): 
   const response = await client.get(localUrl, '/metrics', PROBE_TIMEOUT_MS)
   // A rejected client certificate also shows that the port is being served.
   if (response === 'unidentified') return true
-  return response !== undefined && parseMetrics(response.text).hasLeader !== false
+  const payload = unverifiedPayload(response)
+  return payload !== undefined && parseMetrics(payload.text).hasLeader !== false
 }
 
 /** Returns the cluster's active alarm, if the local etcd reports one. etcd 3.4 does not name it. Never rejects. */
@@ -81,8 +83,8 @@ export async function fetchAlarm (client: EtcdHttpClient, config: MemberConfig):
   const localUrl = findLocalHttpUrl(config)
   if (localUrl === undefined) return undefined
   // A learner rejects the default, linearizable check, and logs a warning each time.
-  const response = await client.get(localUrl, '/health?serializable=true', PROBE_TIMEOUT_MS)
-  return typeof response === 'object' ? ALARMS.find(alarm => response.text.includes(`"ALARM ${alarm}"`)) : undefined
+  const payload = unverifiedPayload(await client.get(localUrl, '/health?serializable=true', PROBE_TIMEOUT_MS))
+  return ALARMS.find(alarm => payload?.text.includes(`"ALARM ${alarm}"`))
 }
 
 function findLocalHttpUrl ({ listenClientHttpUrls }: MemberConfig): string | undefined {

@@ -2,7 +2,7 @@
 import { readFile } from 'node:fs/promises'
 import { quorum } from '../admission/rules/quorum.ts'
 import { memberIdFromHex } from '../admission/rules/types.ts'
-import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/http-client.ts'
+import { createEtcdHttpClient, fetchUnverifiedMembers } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient, PeerMembers } from '../etcd/probe/http-client.ts'
 import type { PortTls } from '../etcd/process/flags.ts'
 import { JoinError } from './errors.ts'
@@ -55,7 +55,7 @@ async function findTlsError (client: EtcdHttpClient, peerTls: PortTls, url: stri
     return new JoinError('CertificateRejected', `cannot join: ${url} rejected this member's certificate ` +
       `(${peerTls.cert ?? 'none configured'}). Use a certificate that the cluster's CA issued for this host`)
   }
-  if (response?.tlsError === undefined) return undefined
+  if (response?.isVerified !== false || response.tlsError === undefined) return undefined
   return new JoinError('PeerUntrusted', `cannot verify ${url} against ${peerTls.ca ?? 'the system CAs'}: ` +
     `its certificate ${response.tlsError}`)
 }
@@ -63,7 +63,7 @@ async function findTlsError (client: EtcdHttpClient, peerTls: PortTls, url: stri
 /** Fetches the member list from each peer, through any of its URLs. */
 export async function fetchPeerReports (client: EtcdHttpClient, peers: PeerUrlLists): Promise<PeerReports> {
   return Promise.all(peers.map(async urls => {
-    const reports = await Promise.all(urls.map(async url => fetchPeerMembers(client, url, PROBE_TIMEOUT_MS)))
+    const reports = await Promise.all(urls.map(async url => fetchUnverifiedMembers(client, url, PROBE_TIMEOUT_MS)))
     return reports.find(report => report !== undefined)
   }))
 }

@@ -1,8 +1,9 @@
 /** TLS settings for the API server, and for connections to etcd and to the API. */
+import { X509Certificate } from 'node:crypto'
 import type { Server as HttpServer } from 'node:http'
 import { isIP } from 'node:net'
 import { checkServerIdentity, createSecureContext, DEFAULT_CIPHERS, Server } from 'node:tls'
-import type { PeerCertificate, SecureContext, TlsOptions, TLSSocket } from 'node:tls'
+import type { DetailedPeerCertificate, PeerCertificate, SecureContext, TlsOptions, TLSSocket } from 'node:tls'
 import { normalizeHost } from '../lib/net.ts'
 import type { CertifiedKey } from './certificates.ts'
 
@@ -78,4 +79,15 @@ export async function isTrustedServer (socket: TLSSocket, host: string, { ca }: 
   // Loaded on demand: it is rarely needed, and the ASN.1 libraries would slow down every command's startup.
   const { verifyLikeGo } = await import('./verify.ts')
   return verifyLikeGo(raw, host, ca.toString())
+}
+
+/** Reports whether the CA signed the server's chain. This explains a failed verification, and does not replace it. */
+export async function isSignedByCa (socket: TLSSocket, { ca }: ClientCredentials): Promise<boolean> {
+  if (ca === undefined || socket.destroyed) return false
+  const chain = new Set<DetailedPeerCertificate>()
+  // The list ends with a missing issuer, or with a root that is its own issuer.
+  let link = socket.getPeerCertificate(true) as DetailedPeerCertificate | undefined
+  for (; link?.raw !== undefined && !chain.has(link); link = link.issuerCertificate) chain.add(link)
+  const { chainsTo } = await import('./authority.ts')
+  return chainsTo([...chain].map(({ raw }) => new X509Certificate(raw)).join(''), ca.toString())
 }

@@ -73,7 +73,7 @@ function mutatedJson (valid: object): fc.Arbitrary<string> {
 }
 
 function stubHttpClient (text: string): EtcdHttpClient {
-  const certificate = { cert: undefined, tlsError: undefined, hasUnknownCa: false }
+  const certificate = { isVerified: true, validity: undefined } as const
   const get = async () => ({ status: 200, text, clusterId: '1', date: '', ...certificate })
   return { get, post: get, renew: () => undefined, close: () => undefined }
 }

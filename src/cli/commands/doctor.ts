@@ -193,7 +193,9 @@ async function inspectMember (
  * ours, negative if it is behind. The header is truncated to seconds, so the true time may be up to 1 s later.
  */
 function estimateClockSkewMs (response: EtcdHttpResult, sentAtMs: number, receivedAtMs: number): number | undefined {
-  const dateMs = typeof response === 'object' ? Date.parse(response.date) : NaN
+  if (typeof response !== 'object') return undefined
+  // A wrong clock is one reason why verification fails.
+  const dateMs = Date.parse(response.isVerified ? response.date : response.unverified.date)
   if (Number.isNaN(dateMs)) return undefined
   return dateMs > receivedAtMs ? dateMs - receivedAtMs : Math.min(0, dateMs + 1_000 - sentAtMs)
 }

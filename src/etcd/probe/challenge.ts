@@ -6,6 +6,7 @@ import { createHmac, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { listenHost, urlHost } from '../../lib/net.ts'
+import { unverifiedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 
 const CHALLENGE_PATH = '/lockkeeper/joiner?nonce='
@@ -24,7 +25,9 @@ export async function verifyChallenge (
 ): Promise<boolean> {
   const nonce = randomUUID()
   const response = await httpClient.get(peerUrl.replace(/^https:/, 'http:'), CHALLENGE_PATH + nonce, timeoutMs)
-  return typeof response === 'object' && response.status === 200 && response.text === computeProof(challenge, nonce)
+  // The proof authenticates the response.
+  const payload = unverifiedPayload(response)
+  return payload?.status === 200 && payload.text === computeProof(challenge, nonce)
 }
 
 /**

@@ -15,25 +15,17 @@ export interface RunningCluster {
 
 /**
  * Queries the peer URLs, and then any others that those members list. Needs no quorum, and never rejects.
- * @param client decides which clusters count: only those whose certificates chain to its CA
+ * @param client decides which clusters count: only those that it can verify
  */
 export async function findRunningClusters (
   client: EtcdHttpClient, peerUrls: readonly string[]
 ): Promise<readonly RunningCluster[]> {
-  const sameCa: EtcdHttpClient = {
-    ...client,
-    async get (...args) {
-      const response = await client.get(...args)
-      const isTrusted = typeof response === 'object' && response.cert !== undefined && !response.hasUnknownCa
-      return isTrusted ? response : undefined
-    }
-  }
   const clusters = new Map<string, RunningCluster>()
   const queried = new Set<string>()
   async function query (url: string): Promise<void> {
     if (queried.has(url)) return
     queried.add(url)
-    const report = await fetchPeerMembers(sameCa, url, REQUEST_TIMEOUT_MS)
+    const report = await fetchPeerMembers(client, url, REQUEST_TIMEOUT_MS)
     if (report === undefined) return
     const { clusterId } = report
     const { members = [], respondingUrls = [] } = clusters.get(clusterId) ?? {}

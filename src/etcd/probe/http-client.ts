@@ -8,7 +8,7 @@ import type { Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
 import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../../lib/json.ts'
 import { urlHost } from '../../lib/net.ts'
-import { checkHostName, clientContext, expectHost, isTrustedServer } from '../../pki/tls.ts'
+import { checkHostName, clientContext, expectHost, isSignedByCa, isTrustedServer } from '../../pki/tls.ts'
 import { renewalTimeMs } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
 
@@ -21,12 +21,16 @@ export interface PeerCredentials {
 }
 
 /**
- * The outcome of a request. `unidentified` means that a server is listening, but aborted the TLS handshake because it
- * did not accept our client certificate. undefined means that there was no response.
+ * The outcome of a request. `unidentified` means that an unverified server is listening, but aborted the TLS handshake
+ * because it did not accept our client certificate. undefined means that there was no response.
  */
-export type EtcdHttpResult = EtcdHttpResponse | 'unidentified' | undefined
+export type EtcdHttpResult = VerifiedResponse | UnverifiedResponse | 'unidentified' | undefined
 
-interface EtcdHttpResponse extends ServerCertificate {
+type VerifiedResponse = VerifiedServer & Payload
+/** Any host on the network could have sent the payload. */
+type UnverifiedResponse = UnverifiedServer & { readonly unverified: Payload }
+
+export interface Payload {
   readonly status: number
   readonly text: string
   /** The hexadecimal X-Etcd-Cluster-ID header. Empty if it is missing or malformed. */
@@ -34,25 +38,40 @@ interface EtcdHttpResponse extends ServerCertificate {
   readonly date: string
 }
 
-interface ServerCertificate {
+/** A server whose certificate chains to the configured CA, is within its validity period, and names the host. */
+interface VerifiedServer {
+  readonly isVerified: true
+  readonly validity: Validity | undefined
+}
+
+interface UnverifiedServer {
+  readonly isVerified: false
   /** The DER-encoded certificate. Undefined over plain HTTP. */
   readonly cert: Buffer | undefined
   readonly validity?: Validity | undefined
-  /** Set if other members would reject the certificate. Completes the sentence "its certificate ...". */
+  /** Why verification failed. Completes the sentence "its certificate ...". Undefined over plain HTTP. */
   readonly tlsError: string | undefined
   /** Whether the cause of `tlsError` is that the certificate does not chain to the configured CA. */
   readonly hasUnknownCa: boolean
 }
 
 interface Connection {
-  readonly certificate: ServerCertificate
+  readonly server: VerifiedServer | UnverifiedServer
   /** The time of the first response, on the `performance.now()` clock. */
   readonly openedAtMs: number
 }
 
+type RequestHeaders = Readonly<Record<string, string>>
+
+interface RequestOptions {
+  readonly timeoutMs: number
+  readonly headers?: RequestHeaders
+  readonly body?: Buffer
+}
+
 export interface EtcdHttpClient {
   /** Sends a GET request for a path such as `/version`. Never rejects. */
-  get: (baseUrl: string, path: string, timeoutMs: number) => Promise<EtcdHttpResult>
+  get: (baseUrl: string, path: string, timeoutMs: number, headers?: RequestHeaders) => Promise<EtcdHttpResult>
   /** Sends a POST request. Never rejects. */
   post: (baseUrl: string, path: string, body: Buffer, timeoutMs: number) => Promise<EtcdHttpResult>
   /**
@@ -73,8 +92,8 @@ const DUE_CONNECTION_AGE_MS = 3_000
 const connections = new WeakMap<Socket, Connection>()
 
 /**
- * Creates an HTTP client with keep-alive connections. An untrusted server certificate does not fail a request, so
- * callers that need an authenticated response must check `tlsError`.
+ * Creates an HTTP client with keep-alive connections. An untrusted server certificate does not fail a request, but
+ * yields an unverified response.
  * @throws Error if the certificate or key is invalid
  */
 export function createEtcdHttpClient (initialCredentials: PeerCredentials): EtcdHttpClient {
@@ -92,17 +111,15 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
     // The context is reused, because an unstarted member is dialed several times per second.
     secureContext: clientContext(credentials)
   })
-  async function request (
-    baseUrl: string, path: string, body: Buffer | undefined, timeoutMs: number
-  ): Promise<EtcdHttpResult> {
+  async function request (baseUrl: string, path: string, options: RequestOptions): Promise<EtcdHttpResult> {
     if (!/^https?:/.test(baseUrl) || !URL.canParse(path, baseUrl)) return undefined
     // Use only the origin, because http.request throws on user info with invalid percent-encoding.
     const url = new URL(path, new URL(baseUrl).origin)
-    return send(url, url.protocol === 'https:' ? httpsAgent : httpAgent, credentials, body, timeoutMs)
+    return send(url, url.protocol === 'https:' ? httpsAgent : httpAgent, credentials, options)
   }
   return {
-    get: async (baseUrl, path, timeoutMs) => request(baseUrl, path, undefined, timeoutMs),
-    post: request,
+    get: async (baseUrl, path, timeoutMs, headers = {}) => request(baseUrl, path, { timeoutMs, headers }),
+    post: async (baseUrl, path, body, timeoutMs) => request(baseUrl, path, { timeoutMs, body }),
     renew (newCredentials) {
       httpsAgent.options.secureContext = clientContext(newCredentials)
       credentials = newCredentials
@@ -115,13 +132,13 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
 }
 
 function send (
-  url: URL, agent: http.Agent, credentials: PeerCredentials, body: Buffer | undefined, timeoutMs: number
+  url: URL, agent: http.Agent, credentials: PeerCredentials, { timeoutMs, headers, body }: RequestOptions
 ): Promise<EtcdHttpResult> {
   return new Promise(resolve => {
     const method = body === undefined ? 'GET' : 'POST'
     const request = url.protocol === 'https:'
-      ? https.request(url, { method, agent, servername: expectHost(urlHost(url)).servername })
-      : http.request(url, { method, agent })
+      ? https.request(url, { method, headers, agent, servername: expectHost(urlHost(url)).servername })
+      : http.request(url, { method, headers, agent })
     request.end(body)
     // The timeout covers the whole request, because the kernel accepts connections even if etcd hangs.
     const timer = setTimeout(() => settle(undefined), timeoutMs)
@@ -134,41 +151,60 @@ function send (
     // Probes never reject, so a response that cannot be read counts as no response.
     request.on('response', response => { readResponse(response).catch(() => settle(undefined)) })
     async function readResponse (response: http.IncomingMessage): Promise<void> {
-      const { statusCode: status = 0, headers } = response
-      const clusterId = /^[0-9a-f]{1,16}$/i.exec(String(headers['x-etcd-cluster-id']))?.[0] ?? ''
+      const { statusCode: status = 0, headers: { date = '', 'x-etcd-cluster-id': clusterIdHeader } } = response
+      const clusterId = /^[0-9a-f]{1,16}$/i.exec(String(clusterIdHeader))?.[0] ?? ''
       const { socket } = response
       const connection = connections.get(socket) ??
-        { certificate: await inspectCertificate(socket, url, credentials), openedAtMs: performance.now() }
+        { server: await inspectServer(socket, url, credentials), openedAtMs: performance.now() }
       connections.set(socket, connection)
       if (mayBeOutdated(connection)) request.shouldKeepAlive = false
-      const { certificate } = connection
+      const { server } = connection
       let text = ''
       response.setEncoding('utf8').on('data', (chunk: string) => {
         text += chunk
         if (text.length > MAX_RESPONSE_LENGTH) settle(undefined)
       })
-      response.on('end', () => settle({ status, text, clusterId, date: headers.date ?? '', ...certificate }))
+      response.on('end', () => {
+        const payload = { status, text, clusterId, date }
+        settle(server.isVerified ? { ...server, ...payload } : { ...server, unverified: payload })
+      })
     }
   })
 }
 
-async function inspectCertificate (socket: Socket, url: URL, credentials: PeerCredentials): Promise<ServerCertificate> {
-  if (!(socket instanceof TLSSocket)) return { cert: undefined, tlsError: undefined, hasUnknownCa: false }
+async function inspectServer (socket: Socket, url: URL, credentials: PeerCredentials): Promise<Connection['server']> {
+  if (!(socket instanceof TLSSocket)) {
+    return { isVerified: false, cert: undefined, tlsError: undefined, hasUnknownCa: false }
+  }
   const { raw: cert, valid_from: validFrom, valid_to: validTo } = socket.getPeerCertificate()
   const [notBeforeMs, notAfterMs] = [Date.parse(validFrom), Date.parse(validTo)]
   const validity = Number.isNaN(notBeforeMs + notAfterMs) ? undefined : { notBeforeMs, notAfterMs }
-  const isTrusted = await isTrustedServer(socket, urlHost(url), credentials)
-  if (isTrusted) return { cert, validity, tlsError: undefined, hasUnknownCa: false }
+  if (await isTrustedServer(socket, urlHost(url), credentials)) return { isVerified: true, validity }
   const defect = describeDefect(String(socket.authorizationError), url.hostname)
-  return { cert, validity, tlsError: defect ?? 'is signed by an unknown CA', hasUnknownCa: defect === undefined }
+  // OpenSSL reports only its last error, so an expired certificate may also be from an unknown CA.
+  const hasUnknownCa = defect === undefined || !await isSignedByCa(socket, credentials)
+  const tlsError = hasUnknownCa ? 'is signed by an unknown CA' : defect
+  return { isVerified: false, cert, validity, tlsError, hasUnknownCa }
 }
 
 /** Reports whether to reconnect for the next request. A renewed certificate is presented only on a new connection. */
-function mayBeOutdated ({ certificate: { validity, tlsError }, openedAtMs }: Connection): boolean {
-  if (tlsError !== undefined) return true
+function mayBeOutdated ({ server, openedAtMs }: Connection): boolean {
+  if (!server.isVerified) return server.tlsError !== undefined
+  const { validity } = server
   if (validity === undefined) return false
   const maxAgeMs = Date.now() >= renewalTimeMs(validity) ? DUE_CONNECTION_AGE_MS : MAX_CONNECTION_AGE_MS
   return performance.now() - openedAtMs >= maxAgeMs
+}
+
+/** Returns the payload of a response from a verified server. */
+export function verifiedPayload (result: EtcdHttpResult): Payload | undefined {
+  return typeof result === 'object' && result.isVerified ? result : undefined
+}
+
+/** Returns the payload of a response from any server. It is not evidence, and must not change any state. */
+export function unverifiedPayload (result: EtcdHttpResult): Payload | undefined {
+  if (typeof result !== 'object') return undefined
+  return result.isVerified ? result : result.unverified
 }
 
 export interface PeerMember {
@@ -201,17 +237,31 @@ const parseMembers = jsonParser({
   ]
 })
 
-/** Fetches a member's local view of the membership. Returns undefined if there is no valid response. Never rejects. */
+/**
+ * Fetches a member's local view of the membership. Never rejects.
+ * @returns undefined unless there is a valid response from a verified server, which rules out plain HTTP
+ */
 export async function fetchPeerMembers (
-  httpClient: EtcdHttpClient,
-  peerUrl: string,
-  timeoutMs: number
+  httpClient: EtcdHttpClient, peerUrl: string, timeoutMs: number
 ): Promise<PeerMembers | undefined> {
-  const result = await httpClient.get(peerUrl, '/members', timeoutMs)
-  if (typeof result !== 'object' || result.status !== 200 || result.clusterId === '') return undefined
+  return toPeerMembers(verifiedPayload(await httpClient.get(peerUrl, '/members', timeoutMs)))
+}
+
+/**
+ * Like {@link fetchPeerMembers}, but accepts a response from any server. Use it only to display progress, or in a
+ * cluster whose members do not authenticate each other.
+ */
+export async function fetchUnverifiedMembers (
+  httpClient: EtcdHttpClient, peerUrl: string, timeoutMs: number
+): Promise<PeerMembers | undefined> {
+  return toPeerMembers(unverifiedPayload(await httpClient.get(peerUrl, '/members', timeoutMs)))
+}
+
+function toPeerMembers (payload: Payload | undefined): PeerMembers | undefined {
+  if (payload?.status !== 200 || payload.clusterId === '') return undefined
   // Quote the 64-bit IDs, which JSON.parse would round.
-  const members = parseMembers(result.text.replace(/"id":(\d+)/g, '"id":"$1"'))
-  return members === undefined ? undefined : { clusterId: result.clusterId, members: members ?? [] }
+  const members = parseMembers(payload.text.replace(/"id":(\d+)/g, '"id":"$1"'))
+  return members === undefined ? undefined : { clusterId: payload.clusterId, members: members ?? [] }
 }
 
 /** Describes an error code from OpenSSL's verification or Node's hostname check. Undefined for chain errors. */

@@ -3,6 +3,7 @@
  * Unlike Status, this also works for k0s controllers, whose client port is reachable only from their own host.
  */
 import protobuf from 'protobufjs'
+import { unverifiedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 
 const LEASE_PATH = '/leases/internal'
@@ -23,6 +24,6 @@ export async function hasAppliedLease (
   httpClient: EtcdHttpClient, peerUrl: string, leaseId: string, timeoutMs: number
 ): Promise<boolean> {
   const body = Buffer.from(requestType.encode({ timeToLive: { id: leaseId } }).finish())
-  const response = await httpClient.post(peerUrl, LEASE_PATH, body, timeoutMs)
-  return typeof response === 'object' && (response.status === 200 || response.text.trim() === NOT_PRIMARY_ERROR)
+  const payload = unverifiedPayload(await httpClient.post(peerUrl, LEASE_PATH, body, timeoutMs))
+  return payload?.status === 200 || payload?.text.trim() === NOT_PRIMARY_ERROR
 }

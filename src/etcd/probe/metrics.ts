@@ -1,6 +1,7 @@
 /** Reads etcd's Prometheus metrics. The metrics used here are the same in etcd 3.4 to 3.7. */
 import { memberId } from '../../admission/rules/types.ts'
 import type { MemberId } from '../../admission/rules/types.ts'
+import { unverifiedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 
 /** A member's own view of its state. A field is undefined if its metric is missing or malformed. */
@@ -38,8 +39,8 @@ const SAMPLE_LINE = /^(etcd_\w+)(?:\{([^}]*)\})? (\S+)$/
 export async function fetchMetrics (
   httpClient: EtcdHttpClient, clientUrl: string, timeoutMs: number
 ): Promise<EtcdMetrics | undefined> {
-  const response = await httpClient.get(clientUrl, '/metrics', timeoutMs)
-  return typeof response === 'object' ? parseMetrics(response.text) : undefined
+  const payload = unverifiedPayload(await httpClient.get(clientUrl, '/metrics', timeoutMs))
+  return payload && parseMetrics(payload.text)
 }
 
 /** Parses the body of a `/metrics` response in linear time, skipping malformed lines. Never throws. */

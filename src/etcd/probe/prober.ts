@@ -8,7 +8,7 @@ import { refusesConnections } from './closed-port.ts'
 import { hasAppliedLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
-import { fetchPeerMembers } from './http-client.ts'
+import { fetchUnverifiedMembers, unverifiedPayload } from './http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
 import type { StatusReply } from './status.ts'
 
@@ -28,7 +28,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     // /version shows whether the member has data, and /members shows which cluster it belongs to.
     const [version, members] = await Promise.all([
       peerClient.get(url, '/version', timeoutMs),
-      fetchPeerMembers(peerClient, url, timeoutMs)
+      fetchUnverifiedMembers(peerClient, url, timeoutMs)
     ])
     // A host that was wiped and then bootstrapped a new cluster also responds, but is no longer this member.
     const isForeign = members !== undefined && BigInt(`0x${members.clusterId}`) !== BigInt(clusterId)
@@ -90,10 +90,10 @@ function parseVersionResponse (response: EtcdHttpResult): PeerProbe {
   if (response === undefined) return UNREACHABLE
   if (response === 'unidentified') return { peer: 'unidentified' }
   const readField = (field: string): string | undefined =>
-    new RegExp(`"${field}"\\s*:\\s*"([^"]*)"`).exec(response.text)?.[1]
+    new RegExp(`"${field}"\\s*:\\s*"([^"]*)"`).exec(unverifiedPayload(response)?.text ?? '')?.[1]
   const clusterVersion = readField('etcdcluster')
-  const { tlsError, hasUnknownCa, validity: certificate } = response
-  const probe = { version: readField('etcdserver'), tlsError, hasUnknownCa, certificate }
+  const { tlsError, hasUnknownCa = false } = response.isVerified ? {} : response
+  const probe = { version: readField('etcdserver'), tlsError, hasUnknownCa, certificate: response.validity }
   if (clusterVersion === undefined) return { peer: 'unidentified', ...probe }
   return { peer: clusterVersion === 'not_decided' ? 'uninitialized' : 'member', ...probe }
 }

@@ -6,6 +6,7 @@ import type { ClusterClient } from '../client/cluster-client.ts'
 import type { Endpoint } from '../client/endpoint.ts'
 import { parseMetrics } from './metrics.ts'
 import type { EtcdMetrics } from './metrics.ts'
+import { unverifiedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 
 /** The fields of etcd's StatusResponse that Lockkeeper uses. */
@@ -33,8 +34,9 @@ export async function readStatus (
     httpClient.get(endpoint.url, '/metrics', timeoutMs),
     clusterClient.unary('Maintenance.Status', {}, { ...options, timeoutMs })
   ])
-  if (typeof response !== 'object' || response.tlsError !== undefined) return reply
-  const status = clusterStatus.ok ? statusFromMetrics(parseMetrics(response.text), clusterStatus.value) : undefined
+  if (typeof response !== 'object' || (!response.isVerified && response.tlsError !== undefined)) return reply
+  const metrics = parseMetrics(unverifiedPayload(response)?.text ?? '')
+  const status = clusterStatus.ok ? statusFromMetrics(metrics, clusterStatus.value) : undefined
   return status === undefined ? reply : ok(status)
 }
 

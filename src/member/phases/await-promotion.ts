@@ -1,5 +1,5 @@
 /** The promotion phase: polls the local etcd until it is a voter in the expected cluster and has a leader. */
-import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
+import { fetchUnverifiedMembers } from '../../etcd/probe/http-client.ts'
 import type { MemberConfig } from '../config.ts'
 import type { JoinContext } from '../context.ts'
 import { JoinError } from '../errors.ts'
@@ -77,7 +77,7 @@ async function* pollLocalStatus ({ client, exited }: RunningEtcd, member: Member
   const polling = new AbortController()
   void exited.then(() => { polling.abort() })
   while (!polling.signal.aborted) {
-    const report = await fetchPeerMembers(client, member.peerUrl, PROBE_TIMEOUT_MS)
+    const report = await fetchUnverifiedMembers(client, member.peerUrl, PROBE_TIMEOUT_MS)
     if (report !== undefined) yield toLocalStatus(report, member)
     await sleepUnlessAborted(POLL_INTERVAL_MS, polling.signal)
   }

@@ -1,5 +1,5 @@
 /** The supervise phase: monitors a running etcd through promotion until it exits. */
-import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
+import { fetchUnverifiedMembers } from '../../etcd/probe/http-client.ts'
 import type { EtcdExit } from '../../etcd/process/spawn.ts'
 import { hasWal } from '../../etcd/storage/data-dir.ts'
 import type { JoinContext } from '../context.ts'
@@ -73,7 +73,7 @@ async function rollBackRunningMember (context: JoinContext, member: MemberFile):
 }
 
 async function stopEtcd ({ onEvent }: JoinContext, member: MemberFile, etcd: RunningEtcd): Promise<void> {
-  const report = await fetchPeerMembers(etcd.client, member.peerUrl, PROBE_TIMEOUT_MS)
+  const report = await fetchUnverifiedMembers(etcd.client, member.peerUrl, PROBE_TIMEOUT_MS)
   onEvent({ kind: 'stopping', voters: report?.members.filter(({ isLearner }) => isLearner !== true).length })
   etcd.terminate()
 }

@@ -29,7 +29,7 @@ async function isAccepted (options: LeafOptions, issuer = ca, trusted = issuer):
   await endpoint.unary('Maintenance.Status', {}, { timeoutMs: TIMEOUT_MS })
   const response = await httpClient.get(url, '/', TIMEOUT_MS)
   for (const resource of [endpoint, httpClient, server]) resource.close()
-  return [sawGrpc, typeof response === 'object' && response.tlsError === undefined]
+  return [sawGrpc, typeof response === 'object' && response.isVerified]
 }
 
 t.test('accepts a certificate that has the same subject as its CA', async t => {

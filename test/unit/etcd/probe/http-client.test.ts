@@ -1,8 +1,13 @@
 import { once } from 'node:events'
+import http from 'node:http'
 import https from 'node:https'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
-import { createEtcdHttpClient } from '../../../../src/etcd/probe/http-client.ts'
+import type { Test } from 'tap'
+import { findRunningClusters } from '../../../../src/etcd/probe/clusters.ts'
+import {
+  createEtcdHttpClient, fetchPeerMembers, fetchUnverifiedMembers
+} from '../../../../src/etcd/probe/http-client.ts'
 import { createCa, issueCertificate } from '../../../../src/pki/certificates.ts'
 import type { CertifiedKey } from '../../../../src/pki/certificates.ts'
 
@@ -25,7 +30,7 @@ t.test('reports each kind of invalid peer certificate, and clears the error afte
   const { port } = server.address() as AddressInfo
   const getVersion = async (): ReturnType<typeof httpClient.get> =>
     httpClient.get(`https://127.0.0.1:${port}`, '/version', 60_000)
-  t.match(await getVersion(), { tlsError: /not valid for 127\.0\.0\.1/, clusterId: '' })
+  t.match(await getVersion(), { tlsError: /not valid for 127\.0\.0\.1/, unverified: { clusterId: '' } })
   const tenYearsMs = 10 * 365 * 24 * 3_600_000
   const withoutSans = await issueCertificate(ca, { commonName: '127.0.0.1', names: [], usages: ['server'] })
   const clientOnly = await issueCertificate(ca, { commonName: 'm1', names: ['127.0.0.1'], usages: ['client'] })
@@ -37,12 +42,12 @@ t.test('reports each kind of invalid peer certificate, and clears the error afte
   ] as const
   for (const [keyPair, tlsError] of cases) {
     server.setSecureContext(keyPair)
-    t.match(await getVersion(), { tlsError, hasUnknownCa: false })
+    t.match(await getVersion(), { isVerified: false, tlsError, hasUnknownCa: false })
   }
   server.setSecureContext(await issueServerCert(otherCa, '127.0.0.1'))
   t.match(await getVersion(), { tlsError: /unknown CA/, hasUnknownCa: true })
   server.setSecureContext(await issueServerCert(ca, '127.0.0.1'))
-  t.match(await getVersion(), { tlsError: undefined, hasUnknownCa: false })
+  t.match(await getVersion(), { isVerified: true, text: '{}' })
 })
 
 t.test('reuses the connection to a trusted peer', async t => {
@@ -60,7 +65,52 @@ t.test('reuses the connection to a trusted peer', async t => {
   const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`
   for (let round = 0; round < 3; round++) {
     const responses = await Promise.all([1, 2, 3].map(async () => httpClient.get(url, '/version', 60_000)))
-    for (const response of responses) t.match(response, { status: 200, tlsError: undefined })
+    for (const response of responses) t.match(response, { status: 200, isVerified: true })
   }
   t.equal(handshakes, 2, 'one handshake for each connection in the pool')
+})
+
+/** Serves an empty member list, and echoes the request's X-Cluster header as the cluster ID. */
+async function serveMembers (t: Test, keyPair: CertifiedKey | undefined): Promise<string> {
+  const server = keyPair === undefined ? http.createServer() : https.createServer({ ...keyPair })
+  server.on('request', ({ headers }: http.IncomingMessage, response: http.ServerResponse) => {
+    response.setHeader('x-etcd-cluster-id', headers['x-cluster'] ?? 'a').end('[]')
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => { server.close().closeAllConnections() })
+  return `${keyPair === undefined ? 'http' : 'https'}://127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
+const client = createEtcdHttpClient({ ca: ca.cert })
+t.teardown(client.close)
+const longAgo = new Date(Date.now() - 10 * 365 * 24 * 3_600_000)
+
+t.test('only a verified server counts as a member or as a running cluster', async t => {
+  const report = { clusterId: 'a', members: [] }
+  const strangers = {
+    'plain HTTP': undefined,
+    'unknown CA': await issueServerCert(otherCa, '127.0.0.1'),
+    'expired': await issueServerCert(ca, '127.0.0.1', longAgo),
+    'expired, from an unknown CA': await issueServerCert(otherCa, '127.0.0.1', longAgo),
+    'another host': await issueServerCert(ca, 'm1.example')
+  }
+  for (const [name, keyPair] of Object.entries(strangers)) {
+    const url = await serveMembers(t, keyPair)
+    t.equal(await fetchPeerMembers(client, url, 60_000), undefined, name)
+    t.same(await findRunningClusters(client, [url]), [], name)
+    t.same(await fetchUnverifiedMembers(client, url, 60_000), report, name)
+  }
+  const url = await serveMembers(t, await issueServerCert(ca, '127.0.0.1'))
+  t.same(await fetchPeerMembers(client, url, 60_000), report)
+  t.same(await fetchUnverifiedMembers(client, url, 60_000), report)
+})
+
+t.test('expiry does not hide an unknown CA', async t => {
+  const url = await serveMembers(t, await issueServerCert(otherCa, '127.0.0.1', longAgo))
+  t.match(await client.get(url, '/', 60_000), { tlsError: /unknown CA/, hasUnknownCa: true })
+})
+
+t.test('sends request headers', async t => {
+  const url = await serveMembers(t, await issueServerCert(ca, '127.0.0.1'))
+  t.match(await client.get(url, '/', 60_000, { 'X-Cluster': 'b' }), { clusterId: 'b' })
 })

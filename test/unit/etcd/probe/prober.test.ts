@@ -6,15 +6,12 @@ import { memberId } from '../../../../src/admission/rules/types.ts'
 
 const status: MemberClients['status'] = async () => ({ ok: false, failure: { kind: 'never-sent', message: '' } })
 
-const get: EtcdHttpClient['get'] = async url => ({
-  status: 200,
-  text: '{"etcdcluster":"3.5.0"}',
-  clusterId: '',
-  date: '',
-  cert: undefined,
-  tlsError: url.includes('trusted') ? undefined : 'is invalid',
-  hasUnknownCa: url.includes('unknown-ca')
-})
+const payload = { status: 200, text: '{"etcdcluster":"3.5.0"}', clusterId: '', date: '' }
+const get: EtcdHttpClient['get'] = async url => {
+  if (url.includes('trusted')) return { isVerified: true, validity: undefined, ...payload }
+  const hasUnknownCa = url.includes('unknown-ca')
+  return { isVerified: false, unverified: payload, cert: undefined, tlsError: 'is invalid', hasUnknownCa }
+}
 
 async function probeTlsErrors (...names: string[]): Promise<Array<string | undefined>> {
   const members = names.map((name, index) => ({

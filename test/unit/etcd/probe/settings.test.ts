@@ -9,7 +9,7 @@ t.test('returns the last known settings if the member stops responding', async t
   let requestCount = 0
   const get = async (_url: string, path: string): Promise<unknown> => {
     if (path === '/metrics') requestCount++
-    return text === undefined ? undefined : { text }
+    return text === undefined ? undefined : { isVerified: true, text }
   }
   const readSettings = createSettingsReader({ get } as unknown as EtcdHttpClient, () => 'https://m1:2379')
   const readAfter = async (delayMs: number): Promise<unknown> => { nowMs += delayMs; return readSettings(1_000) }
@@ -23,8 +23,10 @@ t.test('returns the last known settings if the member stops responding', async t
 
 t.test('reports the flags that a member configured through the environment or YAML does not expose', async t => {
   const fetchWith = async (...cmdline: string[]): Promise<unknown> => {
-    const get = async (_url: string, path: string): Promise<unknown> =>
-      ({ text: path === '/metrics' ? 'etcd_server_quota_backend_bytes 8e+09\n' : JSON.stringify({ cmdline }) })
+    const get = async (_url: string, path: string): Promise<unknown> => ({
+      isVerified: true,
+      text: path === '/metrics' ? 'etcd_server_quota_backend_bytes 8e+09\n' : JSON.stringify({ cmdline })
+    })
     return fetchSettings({ get } as unknown as EtcdHttpClient, 'https://m1:2379', 1_000)
   }
   const quota = { 'quota-backend-bytes': '8000000000' }
