@@ -9,7 +9,6 @@ import { jsonParser, STRING } from '../lib/json.ts'
 import type { FenceNotice } from './schemas.ts'
 
 export const FENCES_PATH = '/v1beta1/fences'
-/** Every start of a member waits this long for the peers that are down. */
 const FETCH_TIMEOUT_MS = 2_000
 /** The server responds only after it has stored the notice and killed etcd. */
 const DELIVERY_TIMEOUT_MS = 5_000
@@ -27,8 +26,10 @@ const parseList = jsonParser({
 })
 
 /** Fetches the unverified notices that a server publishes. Returns an empty list on any failure. */
-export async function fetchFenceNotices (serverUrl: string): Promise<readonly FenceNotice[]> {
-  return parseList((await send(serverUrl, FENCES_PATH))?.text ?? '')?.notices ?? []
+export async function fetchFenceNotices (
+  serverUrl: string, timeoutMs = FETCH_TIMEOUT_MS
+): Promise<readonly FenceNotice[]> {
+  return parseList((await send(serverUrl, FENCES_PATH, timeoutMs))?.text ?? '')?.notices ?? []
 }
 
 /**
@@ -39,26 +40,26 @@ export async function fetchFenceNotices (serverUrl: string): Promise<readonly Fe
 export async function deliverFenceNotice (
   serverUrl: string, notice: FenceNotice
 ): Promise<'fenced' | 'declined' | 'undelivered'> {
-  const { status } = await send(serverUrl, FENCES_PATH, notice) ?? {}
+  const { status } = await send(serverUrl, FENCES_PATH, DELIVERY_TIMEOUT_MS, notice) ?? {}
   if (status === 204) return 'fenced'
   return status === 403 || status === 409 ? 'declined' : 'undelivered'
 }
 
 /** Reports whether a server claims that its etcd has quorum. Never rejects. */
 export async function isServerReady (serverUrl: string): Promise<boolean> {
-  const { status, text } = await send(serverUrl, '/readyz') ?? {}
+  const { status, text } = await send(serverUrl, '/readyz', FETCH_TIMEOUT_MS) ?? {}
   return status === 200 && text === 'ok'
 }
 
 async function send (
-  serverUrl: string, path: string, notice?: FenceNotice
+  serverUrl: string, path: string, timeoutMs: number, notice?: FenceNotice
 ): Promise<{ status: number, text: string } | undefined> {
   try {
     const request = https.request(new URL(path, serverUrl), {
       ...notice && { method: 'POST', headers: { 'content-type': 'application/json' } },
       rejectUnauthorized: false,
       agent: false,
-      signal: AbortSignal.timeout(notice === undefined ? FETCH_TIMEOUT_MS : DELIVERY_TIMEOUT_MS)
+      signal: AbortSignal.timeout(timeoutMs)
     })
     request.on('error', () => undefined).end(notice && JSON.stringify(notice))
     const [response] = await once(request, 'response') as [IncomingMessage]

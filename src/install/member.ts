@@ -226,7 +226,7 @@ async function checkHost (
     async () => {
       if (token !== undefined) await checkSameCluster(existing, token, context)
       else if (init === undefined) await requireDataOrToken(existing)
-      await checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
+      checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
       if (init === undefined) checkAdoptable(dataDir, existing, listFiles(certDir, extraFlags).length > 0)
     },
     // --rejoin has already established that the cluster does not depend on a running member.

@@ -59,7 +59,8 @@ export async function waitForService (name: string, check: Check, context: Insta
     if (status === 'restart-pending' || status === 'stopped') {
       const lines = await readJournal(invocationId)
       // The joiner recovers from some etcd exits at its next start, such as a peer that was slow to respond.
-      const isRecoverable = status === 'restart-pending' && findExitCause(lines) !== undefined
+      const isRecoverable = status === 'restart-pending' &&
+        (findExitCause(lines) !== undefined || lines.some(line => line.startsWith('retrying: ')))
       const message = `${name}.service exited: ${findFailureMessage(lines)}`
       if (isRecoverable && failedInvocations.add(invocationId).size <= MAX_RECOVERABLE_EXITS) {
         return { ok: false, message }

@@ -1,6 +1,8 @@
 /** Helpers for host names and IP addresses. IPv6 addresses are bracketed only inside URLs. */
-import { BlockList, isIP, isIPv4, isIPv6, SocketAddress } from 'node:net'
+import { once } from 'node:events'
+import { BlockList, createServer, isIP, isIPv4, isIPv6, SocketAddress } from 'node:net'
 import { networkInterfaces } from 'node:os'
+import { hasErrorCode } from './errors.ts'
 
 const LOOPBACK = new BlockList()
 LOOPBACK.addSubnet('127.0.0.0', 8, 'ipv4')
@@ -73,6 +75,14 @@ export function containsAddress (list: BlockList, host: string): boolean {
 export function isLocalAddress (host: string): boolean {
   if (isIP(host) === 0 || isLoopback(host)) return true
   return Object.values(networkInterfaces()).some(addresses => addresses?.some(({ address }) => address === host))
+}
+
+/** Reports whether the kernel refuses to bind an IP address, because this host does not have it. */
+export async function isUnassignedAddress (host: string): Promise<boolean> {
+  if (isIP(host) === 0) return false
+  const server = createServer().listen(0, host)
+  return once(server, 'listening').then(() => false, (error: unknown) => hasErrorCode(error, 'EADDRNOTAVAIL'))
+    .finally(() => server.close())
 }
 
 /** Interfaces that connect only to local containers and virtual machines. */

@@ -1,21 +1,22 @@
 /**
- * Handles a host whose IP address has changed, for example through DHCP. etcd starts at the new address, and the next
- * sync updates the member's peer URL in the cluster.
+ * A member never changes its address by itself, because an interface that is late looks like one that is gone. It moves
+ * when an operator changes `--peer-url`: etcd starts at the new URL, and the next sync publishes that to the cluster.
  */
+import { normalizePeerUrl } from '../admission/rules/peer-url.ts'
 import { memberIdFromHex } from '../admission/rules/types.ts'
 import { readCredentials } from '../etcd/client/credentials.ts'
 import { createEndpoint } from '../etcd/client/endpoint.ts'
-import { createEtcdHttpClient, fetchUnverifiedMembers } from '../etcd/probe/http-client.ts'
-import type { PortTls } from '../etcd/process/flags.ts'
-import { readLocalMember } from '../etcd/storage/local-member.ts'
+import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/http-client.ts'
+import type { EtcdFlags, PortTls } from '../etcd/process/flags.ts'
 import type { LocalMember } from '../etcd/storage/local-member.ts'
-import { formatUrl, isLocalAddress, isLoopback, urlHost } from '../lib/net.ts'
+import { formatUrl, isLocalAddress, isLoopback, isUnassignedAddress, urlHost } from '../lib/net.ts'
 import type { ExtraFlags } from './config.ts'
 import type { JoinContext } from './context.ts'
-import { findEtcdDataDir } from './directory.ts'
+import { MemberUsageError } from './errors.ts'
 import { PROBE_TIMEOUT_MS } from './peers.ts'
+import { rejoinHint } from './remediation.ts'
+import type { RejoinCommand } from './remediation.ts'
 import type { ActiveMember, MemberFile } from './state-file.ts'
-import { listCandidatePeerUrls } from './urls.ts'
 
 const UPDATE_TIMEOUT_MS = 5_000
 
@@ -24,33 +25,70 @@ export function isLocalPeerUrl (url: string, extraFlags: ExtraFlags): boolean {
   return isLocalAddress(urlHost(url)) || extraFlags.values.has('listen-peer-urls')
 }
 
-/** Returns the member with URLs that match this host's current addresses. */
-export async function reconcileAddress (context: JoinContext, member: MemberFile): Promise<MemberFile> {
-  // Prefer etcd's data to the state file, because an operator may have run `etcdctl member update`.
-  const stored = await readLocalMember(findEtcdDataDir(context.dataDir))
-  const registeredUrls = stored?.peerUrls ?? [member.peerUrl]
-  // The only member of a cluster on loopback can move to the network, because no peer depends on its address.
-  const isOnLoopback = stored?.otherPeerUrls.length === 0 && registeredUrls.every(url => isLoopback(urlHost(url)))
-  if (isOnLoopback && context.peerUrl !== undefined && !isLoopback(urlHost(context.peerUrl))) {
-    const moved = await moveToNewAddress(context, member, registeredUrls[0] ?? member.peerUrl)
-    return { ...moved, clientUrl: replaceHost(member.clientUrl, urlHost(moved.peerUrl)) }
-  }
-  const localUrls = registeredUrls.filter(url => isLocalPeerUrl(url, context.extraFlags))
-  if (localUrls.includes(member.peerUrl)) return member
-  const [peerUrl] = localUrls
-  if (peerUrl !== undefined) {
-    const isOnOldHost = urlHost(member.clientUrl) === urlHost(member.peerUrl)
-    return { ...member, peerUrl, ...isOnOldHost && { clientUrl: replaceHost(member.clientUrl, urlHost(peerUrl)) } }
-  }
-  return moveToNewAddress(context, member, registeredUrls[0] ?? member.peerUrl)
+/** Returns an address that etcd would listen on with these flags, but that this host does not have. */
+export async function findMissingAddress (flags: EtcdFlags): Promise<string | undefined> {
+  const urls = ['listen-peer-urls', 'listen-client-urls'].flatMap(name => flags.get(name)?.split(',') ?? [])
+  for (const url of urls) if (URL.canParse(url) && await isUnassignedAddress(urlHost(url))) return urlHost(url)
+  return undefined
 }
 
-async function moveToNewAddress (context: JoinContext, member: MemberFile, oldUrl: string): Promise<MemberFile> {
-  const { node, clientUrl, server } = member
-  const host = urlHost(context.peerUrl ?? (await listCandidatePeerUrls([...server?.urls ?? [], oldUrl]))[0] ?? oldUrl)
-  const peerUrl = context.peerUrl ?? replaceHost(oldUrl, host)
-  context.onEvent({ kind: 'peer-url-changed', node, from: oldUrl, to: peerUrl })
-  return { ...member, peerUrl, clientUrl: isLoopback(urlHost(clientUrl)) ? clientUrl : replaceHost(clientUrl, host) }
+/** Explains that the member is waiting for its address, and how to move it instead. */
+export function describeMissingAddress (address: string, command: RejoinCommand): string {
+  return `this host does not have the member's address ${address}. etcd starts as soon as the address is back. ` +
+    `If it has changed permanently, move the member with \`lockkeeper ${command} --peer-url URL\``
+}
+
+/** Explains why a member cannot move to a peer URL. Returns undefined if it can. */
+export function findMoveBlocker (stored: LocalMember, url: string, extraFlags: ExtraFlags): string | undefined {
+  const [current = url] = stored.peerUrls
+  if (!isLocalPeerUrl(url, extraFlags)) return `${urlHost(url)} is not an address of this host`
+  if (new URL(url).protocol !== new URL(current).protocol) return `its scheme differs from that of ${current}`
+  const changesScope = isLoopback(urlHost(url)) !== isLoopback(urlHost(current))
+  return changesScope && stored.otherPeerUrls.length > 0 ? 'the other members could not reach it' : undefined
+}
+
+/**
+ * Returns the member at the peer URL that an operator last chose, with `etcdctl member update` or `--peer-url`. A
+ * service repeats its options on every start, so only a change of `--peer-url` counts as a command.
+ * @throws MemberUsageError if the data is a copy of a member that is still running at the old URL
+ */
+export async function reconcileAddress (
+  context: JoinContext, previous: MemberFile, stored: LocalMember
+): Promise<MemberFile> {
+  const { peerUrl: option, extraFlags, runner, onEvent } = context
+  const member = followRegisteredUrl(previous, stored, extraFlags)
+  if (option === undefined || normalizePeerUrl(option) === normalizePeerUrl(member.peerUrl)) return member
+  const blocker = option === member.peerUrlOption
+    ? 'the member has been moved since that option was set'
+    : findMoveBlocker(stored, option, extraFlags)
+  if (blocker !== undefined) {
+    const message = `ignoring --peer-url: ${blocker}. This member stays at ${member.peerUrl}`
+    onEvent({ kind: 'warning', code: 'OptionIgnored', message })
+    return member
+  }
+  // Two processes must never share a member ID, as they would after a virtual machine was cloned.
+  if (await isRunningAtOldAddress(stored, member.etcd ?? {})) {
+    throw new MemberUsageError('DataCloned', `cannot move ${stored.name}: it is already running at ` +
+      `${stored.peerUrls.join(', ')}, and the data on this host is a copy. ` +
+      rejoinHint(stored.id, runner.rejoinCommand))
+  }
+  onEvent({ kind: 'peer-url-changed', node: member.node, from: member.peerUrl, to: option })
+  return { ...withPeerUrl(member, option), previousPeerUrl: stored.peerUrls[0] }
+}
+
+/** etcd's data outranks the state file, unless the cluster has yet to learn of a move. */
+function followRegisteredUrl (member: MemberFile, { peerUrls }: LocalMember, extraFlags: ExtraFlags): MemberFile {
+  if (peerUrls.includes(member.peerUrl)) return { ...member, previousPeerUrl: undefined }
+  if (member.previousPeerUrl !== undefined && peerUrls.includes(member.previousPeerUrl)) return member
+  const peerUrl = peerUrls.find(url => isLocalPeerUrl(url, extraFlags))
+  return peerUrl === undefined ? member : withPeerUrl(member, peerUrl)
+}
+
+/** The client URL moves too, if it is on the same host. */
+function withPeerUrl (member: MemberFile, peerUrl: string): MemberFile {
+  const { clientUrl } = member
+  const isOnOldHost = urlHost(clientUrl) === urlHost(member.peerUrl)
+  return { ...member, peerUrl, clientUrl: isOnOldHost ? replaceHost(clientUrl, urlHost(peerUrl)) : clientUrl }
 }
 
 function replaceHost (url: string, host: string): string {
@@ -59,7 +97,7 @@ function replaceHost (url: string, host: string): string {
 }
 
 /** Reports whether the member that owns the local data is still running at its registered address. */
-export async function isRunningAtOldAddress (stored: LocalMember, { ca, cert, key }: PortTls): Promise<boolean> {
+async function isRunningAtOldAddress (stored: LocalMember, { ca, cert, key }: PortTls): Promise<boolean> {
   const { credentials } = await readCredentials({ ca, cert, key })
   const peerClient = createEtcdHttpClient(credentials)
   const remoteClientUrls = stored.clientUrls.filter(url => !isLoopback(urlHost(url)))
@@ -67,7 +105,7 @@ export async function isRunningAtOldAddress (stored: LocalMember, { ca, cert, ke
   try {
     const callOptions = { timeoutMs: PROBE_TIMEOUT_MS }
     const [reports, statuses] = await Promise.all([
-      Promise.all(stored.peerUrls.map(async url => fetchUnverifiedMembers(peerClient, url, PROBE_TIMEOUT_MS))),
+      Promise.all(stored.peerUrls.map(async url => fetchPeerMembers(peerClient, url, PROBE_TIMEOUT_MS))),
       Promise.all(endpoints.map(async endpoint => endpoint.unary('Maintenance.Status', {}, callOptions)))
     ])
     // The old address may now belong to a different member, but only the client port reveals the member ID. If that
@@ -83,8 +121,8 @@ export async function isRunningAtOldAddress (stored: LocalMember, { ca, cert, ke
 }
 
 /**
- * Updates the member's peer URL through the local etcd, if the cluster still lists the one from before an address
- * change. Any other URL was set by an operator, and is kept. Idempotent.
+ * Updates the member's peer URL through the local etcd, if the cluster still lists the one from before a move.
+ * Any other URL was set by an operator, and is kept. Idempotent.
  * @param listedUrls the member's URLs in the member list
  * @returns false if the update is unconfirmed, for example because there is no quorum
  */

@@ -2,6 +2,7 @@
  * The joiner's decisions, as pure functions. etcd's data takes precedence over the state file, other leftover files are
  * ignored, and no decision bootstraps a cluster.
  */
+import { findFatalMessage } from '../etcd/process/spawn.ts'
 import type { ExitCause } from './events.ts'
 import type { MemberFile, MemberPhase } from './state-file.ts'
 
@@ -29,9 +30,6 @@ export function decideNextStep (hasWal: boolean, member: MemberFile | undefined)
 const EXIT_PATTERNS: ReadonlyArray<readonly [ExitCause, RegExp]> = [
   // etcd started on an empty disk with an ID that had acknowledged log entries. It now panics on every start.
   ['RaftLogLost', /tocommit\(\d+\) is out of range/],
-  ['MemberRemoved', /the member has been permanently removed from the cluster/],
-  // etcd panics if it receives a Status request while it is being removed (observed on 3.5.16).
-  ['MemberRemoved', /failed to find local ID in cluster members/],
   // A member was added or removed between the join response and etcd's start.
   ['MembershipChanged', /member count is unequal|no match found for existing member/],
   ['MembershipChanged', /unmatched member while checking PeerURLs|too many learner members in cluster/],
@@ -42,9 +40,13 @@ const EXIT_PATTERNS: ReadonlyArray<readonly [ExitCause, RegExp]> = [
   ['PortInUse', /bind: address already in use/]
 ]
 
-/** Classifies an etcd exit by the last lines of its log. Returns undefined if the cause is not recognized. */
+/**
+ * Classifies an etcd exit by its fatal message. Other log lines do not count, because they can quote a key or a TLS
+ * server name that a stranger chose. Returns undefined if the cause is not recognized.
+ */
 export function findExitCause (lastLines: readonly string[]): ExitCause | undefined {
-  return EXIT_PATTERNS.find(([, pattern]) => lastLines.some(line => pattern.test(line)))?.[0]
+  const message = findFatalMessage(lastLines) ?? ''
+  return EXIT_PATTERNS.find(([, pattern]) => pattern.test(message))?.[0]
 }
 
 export interface RecoveryPlan {
@@ -55,9 +57,7 @@ export interface RecoveryPlan {
 }
 
 /** Decides how to recover after etcd exits unexpectedly. */
-export function planRecovery (cause: ExitCause | undefined, phase: MemberPhase): RecoveryPlan {
-  // `lockkeeper leave` removed the member.
-  if (phase === 'left') return { retry: false, moveDataAside: false, phase }
+export function planRecovery (cause: ExitCause, phase: MemberPhase): RecoveryPlan {
   switch (cause) {
     case 'MemberRemoved':
       // Removing a voter is always deliberate. A pending member was evicted by the server and may rejoin.
@@ -72,8 +72,7 @@ export function planRecovery (cause: ExitCause | undefined, phase: MemberPhase):
       return { retry: phase !== 'joined', moveDataAside: false, phase }
     case 'PeerUnreachable':
     case 'PortInUse':
+    case 'SettingsFailed':
       return { retry: true, moveDataAside: false, phase }
-    case undefined:
-      return { retry: false, moveDataAside: false, phase }
   }
 }

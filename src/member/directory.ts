@@ -1,5 +1,5 @@
 /** Selects and locks the member directory, which holds the state file, the certificates and etcd's data. */
-import { existsSync } from 'node:fs'
+import { existsSync, realpathSync } from 'node:fs'
 import { mkdir, readdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
@@ -8,12 +8,16 @@ import { EtcdDataError } from '../etcd/storage/data-file.ts'
 import { readWalMetadata } from '../etcd/storage/wal.ts'
 import { tryLockDirectory } from '../lib/directory-lock.ts'
 import { ignoreNotFound, UsageError } from '../lib/errors.ts'
+import { discardLastGood } from './env-file.ts'
 import { JoinError } from './errors.ts'
 import type { JoinEventListener } from './events.ts'
 import type { MemberDirOptions } from './options.ts'
 import { UNKNOWN_MEMBER_ID } from './remediation.ts'
 import type { RejoinCommand } from './remediation.ts'
 import { readMemberFile } from './state-file.ts'
+
+/** The member directory of deploy/systemd/etcd.service. */
+const SERVICE_DIR = '/var/lib/etcd'
 
 export interface MemberDirLock {
   readonly dataDir: string
@@ -49,15 +53,17 @@ export async function readMoveAsideId (dataDir: string): Promise<string> {
   }
 }
 
-/** Returns the command with which to replace the member in a directory. Only etcd.service has an `etcd.env` there. */
+/** Returns the command with which to replace the member in a directory. */
 export function findRejoinCommand (dataDir: string): RejoinCommand {
-  return existsSync(join(dataDir, 'etcd.env')) ? 'install member' : 'join'
+  const isService = existsSync(SERVICE_DIR) && realpathSync(SERVICE_DIR) === realpathSync(dataDir)
+  return isService ? 'install member' : 'join'
 }
 
-/** Renames etcd's data, if there is any, and emits `data-moved-aside`. */
+/** Renames etcd's data, if there is any, and emits `data-moved-aside`. Also discards the data's configuration. */
 export async function moveEtcdDataAside (
   { dataDir, onEvent }: { readonly dataDir: string, readonly onEvent: JoinEventListener }
 ): Promise<void> {
+  await discardLastGood(dataDir)
   const path = await moveDataAside(findEtcdDataDir(dataDir))
   if (path !== undefined) onEvent({ kind: 'data-moved-aside', path })
 }

@@ -37,6 +37,7 @@ export type TransientCode =
   | 'PeerUnreachable' // This host cannot connect to a member.
   | 'PeerUnresolvable' // This host cannot resolve a member's host name.
   | 'InsufficientDiskSpace' // The data directory has no room for the WAL and the database.
+  | 'AddressMissing' // This host does not have the address that etcd must listen on.
 
 /** Any other failure that the joiner detects. The CLI exits with status 1. */
 export type JoinErrorCode =
@@ -57,7 +58,7 @@ export type JoinErrorCode =
   | 'CertificateRejected' // The other members reject this member's certificate.
   | 'PeerUntrusted' // The other members' certificates fail verification.
   | 'ClusterIdMismatch' // The local etcd is not in the cluster that admitted it.
-  | 'ClusterSuperseded' // A restore fenced the member, or the other voters now belong to a different cluster.
+  | 'ClusterSuperseded' // A restore fenced the member.
   | 'RestoreIncomplete' // `restore` was interrupted while it was replacing the member's files.
   | 'MemberNotFound' // `leave` or `member sync` found no member that was started from the data directory.
 
@@ -100,7 +101,8 @@ export class EtcdExitError extends LockkeeperError {
 
   constructor (exit: EtcdExit, remediation?: string) {
     super(describeExit(exit) + (remediation === undefined ? '' : `. ${remediation}`), { code: 'EtcdExited' })
-    this.exitCode = exit.code ?? 128 + (exit.signal === null ? 0 : constants.signals[exit.signal])
+    // etcd exits with 0 if it believes that it was removed.
+    this.exitCode = exit.signal === null ? Math.max(1, exit.code ?? 1) : 128 + constants.signals[exit.signal]
   }
 }
 

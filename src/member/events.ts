@@ -1,7 +1,8 @@
 /** Progress events. They are passed to `onEvent` and printed by `join --json`. All IDs are hexadecimal. */
 
 /** The causes of an etcd exit that the joiner can handle. They are also the codes of `retrying` events. */
-export type ExitCause = 'RaftLogLost' | 'MemberRemoved' | 'MembershipChanged' | 'PeerUnreachable' | 'PortInUse'
+export type ExitCause =
+  'RaftLogLost' | 'MemberRemoved' | 'MembershipChanged' | 'PeerUnreachable' | 'PortInUse' | 'SettingsFailed'
 
 export interface WaitingEvent {
   readonly kind: 'waiting'
@@ -57,7 +58,7 @@ export type JoinEvent =
   | SnapshotEvent
   /** The environment file was written, and the service manager can start etcd. */
   | { readonly kind: 'prepared', readonly node: string, readonly etcdEnvFile: string, readonly isNewMember: boolean }
-  /** This host no longer has the address of the member's registered peer URL. */
+  /** The member is moving, because an operator changed `--peer-url`. */
   | { readonly kind: 'peer-url-changed', readonly node: string, readonly from: string, readonly to: string }
   /** The client URL changed, for example because another process is using the previous port. */
   | { readonly kind: 'client-url-changed', readonly from: string, readonly to: string }

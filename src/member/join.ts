@@ -16,7 +16,7 @@ import { configureMember } from './phases/configure.ts'
 import { applyMoveAside, inspectEmptyMemberDir, inspectMemberDir } from './phases/inspect.ts'
 import type { LocalState } from './phases/inspect.ts'
 import { awaitPreflight, runPreflightOnce } from './phases/preflight.ts'
-import { recoverFromExit, recoverFromRemoval } from './phases/recover.ts'
+import { recoverFromExit } from './phases/recover.ts'
 import { requestMembership } from './phases/request-membership.ts'
 import { resumeMember } from './phases/resume.ts'
 import { superviseEtcd } from './phases/supervise.ts'
@@ -63,18 +63,10 @@ async function runPhases (context: JoinContext, budget: RetryBudget): Promise<'d
   const membership = await obtainMembership(context, local, budget.deadlineMs)
   const tls = await ensureCertificates(context, membership.member)
   const prepared = await configureMember(context, membership, tls, local.binary)
-  const result = await context.runner.start(prepared)
-  switch (result.kind) {
-    case 'running': {
-      const exit = await superviseEtcd(context, prepared, result.etcd) // Awaits promotion, then etcd's exit.
-      return context.signal.aborted ? 'done' : recoverFromExit(context, prepared, exit, budget)
-    }
-    case 'delegated':
-      return 'done'
-    case 'removed':
-      await recoverFromRemoval(context, prepared.member, result.wasVoter)
-      return 'retry'
-  }
+  const etcd = await context.runner.start(prepared)
+  if (etcd === undefined) return 'done'
+  const exit = await superviseEtcd(context, prepared, etcd) // Awaits promotion, then etcd's exit.
+  return context.signal.aborted ? 'done' : recoverFromExit(context, prepared, exit, budget)
 }
 
 async function obtainMembership (context: JoinContext, local: LocalState, deadlineMs: number): Promise<Membership> {

@@ -7,11 +7,9 @@ import type { MemberId, Refusal, Wait } from '../admission/rules/types.ts'
 import { startViewCache } from '../admission/view.ts'
 import { readCredentials } from '../etcd/client/credentials.ts'
 import { connectEtcd } from '../etcd/connect.ts'
-import { createEtcdHttpClient, fetchUnverifiedMembers } from '../etcd/probe/http-client.ts'
-import type { PeerCredentials } from '../etcd/probe/http-client.ts'
 import { systemClock } from '../lib/clock.ts'
 import { resolveHost } from '../lib/dns.ts'
-import { PROBE_TIMEOUT_MS } from './peers.ts'
+import { findRemovalEvidence } from './removal.ts'
 import { readMemberFile, writeMemberFile } from './state-file.ts'
 import type { ActiveMember, MemberFile } from './state-file.ts'
 
@@ -46,34 +44,17 @@ async function removeLocalMember (
   const deps = { ...etcd, clock: systemClock, resolveHost, logger: NOOP_LOGGER }
   const views = startViewCache(deps)
   try {
-    const members = (await views.refresh())?.members ?? []
-    const otherUrls = members.filter(({ id }) => id !== memberId).flatMap(({ peerUrls }) => peerUrls)
+    await views.refresh()
     const context = { deps, views, policy: { ...DEFAULT_POLICY, lockTtlMs: LOCK_TTL_MS }, replicaId: 'leave' }
     const failure = await removeMember(context, memberId, 'the member is leaving the cluster', timeoutMs)
     if (failure !== undefined) {
       // After removing itself, etcd may stop before it responds, or report no quorum ("server stopped" on 3.5.16).
       const isAmbiguous = failure.reason === 'EtcdUnreachable' || failure.reason === 'NoQuorum'
-      if (!isAmbiguous || !await isRemovalConfirmed(member, otherUrls, credentials.peerCredentials)) return failure
+      if (!isAmbiguous || await findRemovalEvidence(dataDir, files) === 'none') return failure
     }
     return { kind: 'left', member: await writeMemberFile(dataDir, { ...member, phase: 'left' }), alreadyLeft: false }
   } finally {
     await views.close()
     etcd.close()
-  }
-}
-
-/** Reports whether at least one peer returns a member list, and no list contains the member. */
-async function isRemovalConfirmed (
-  { peerUrl }: MemberFile, otherUrls: readonly string[], credentials: PeerCredentials
-): Promise<boolean> {
-  const client = createEtcdHttpClient(credentials)
-  try {
-    const reports = await Promise.all(otherUrls.map(async url => {
-      return fetchUnverifiedMembers(client, url, PROBE_TIMEOUT_MS)
-    }))
-    const listedMembers = reports.flatMap(report => report?.members ?? [])
-    return listedMembers.length > 0 && listedMembers.every(({ peerURLs }) => !peerURLs.includes(peerUrl))
-  } finally {
-    client.close()
   }
 }

@@ -1,22 +1,26 @@
 /** Observes the local etcd: its cluster, its role, and whether it has a leader. */
+import { join } from 'node:path'
 import { ALARMS, memberIdFromHex } from '../admission/rules/types.ts'
 import type { Alarm } from '../admission/rules/types.ts'
-import { unverifiedPayload } from '../etcd/probe/http-client.ts'
+import { fetchPeerMembers, fetchUnverifiedMembers, unverifiedPayload } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient, PeerMembers } from '../etcd/probe/http-client.ts'
 import { parseMetrics } from '../etcd/probe/metrics.ts'
+import { ignoreUnreadableData } from '../etcd/storage/data-file.ts'
+import { readWalMetadata } from '../etcd/storage/wal.ts'
 import type { Result } from '../lib/result.ts'
 import { buildMemberConfig } from './config.ts'
 import type { ExtraFlags, MemberConfig } from './config.ts'
 import { JoinError } from './errors.ts'
-import { fetchPeerReports, PROBE_TIMEOUT_MS, withPeerClient } from './peers.ts'
+import { PROBE_TIMEOUT_MS, withPeerClient } from './peers.ts'
 import type { PeerUrlLists } from './peers.ts'
+import { rejoinHint } from './remediation.ts'
+import type { RejoinCommand } from './remediation.ts'
 import { formatSnapshotProgress, readSnapshotProgress } from './snapshot-progress.ts'
 import { readMemberFile } from './state-file.ts'
 import type { MemberFile } from './state-file.ts'
 
 /** The cluster as the local etcd reports it. */
 export interface LocalStatus {
-  readonly clusterId: string
   readonly memberCount: number
   readonly isVoter: boolean
   readonly otherVoters: PeerUrlLists
@@ -32,16 +36,32 @@ export async function checkVoter (dataDir: string, extraFlags: ExtraFlags): Prom
   const config = buildMemberConfig({ dataDir, extraFlags }, member, undefined)
   return withPeerClient({ ...member.etcd, ca: config.peerTls.ca ?? member.etcd.ca }, async client => {
     // A host behind NAT may be unable to reach its own advertised URL.
-    const [report] = await fetchPeerReports(client, [[...new Set([member.peerUrl, ...config.listenPeerUrls])]])
-    if (report === undefined) return { ok: false, message: `etcd is not responding at ${member.peerUrl}` }
-    const { clusterId, isVoter, otherVoters } = toLocalStatus(report, member)
-    if (clusterId !== member.clusterId) {
-      throw new JoinError('ClusterIdMismatch', `etcd is in cluster ${clusterId}, but the member was admitted to ` +
-        `cluster ${member.clusterId ?? 'unknown'}. Stop etcd, and check its configuration and data directory`)
-    }
-    if (!isVoter) return { ok: false, message: await describeLearner(client, member, config) }
-    return await hasLeader(client, config) ? { ok: true } : { ok: false, message: describeNoLeader(otherVoters) }
+    const urls = [...new Set([member.peerUrl, ...config.listenPeerUrls])]
+    const statuses = await Promise.all(urls.map(async url => fetchLocalStatus(client, url, member, config)))
+    const status = statuses.find(candidate => candidate !== undefined)
+    if (status === undefined) return { ok: false, message: `etcd is not responding at ${member.peerUrl}` }
+    if (!status.isVoter) return { ok: false, message: await describeLearner(client, member, config) }
+    if (await hasLeader(client, config)) return { ok: true }
+    return { ok: false, message: await describeNoLeader(client, member, status, 'install member') }
   })
+}
+
+/**
+ * Fetches the local member's status from its peer port. The response is unverified, so it only indicates progress.
+ * @returns undefined if the member does not respond
+ * @throws JoinError if the member's WAL belongs to another cluster than the one that admitted it. etcd would only log
+ *   "request cluster ID mismatch", and keep serving.
+ */
+export async function fetchLocalStatus (
+  client: EtcdHttpClient, url: string, member: MemberFile, { etcdDataDir }: MemberConfig
+): Promise<LocalStatus | undefined> {
+  const report = await fetchUnverifiedMembers(client, url, PROBE_TIMEOUT_MS)
+  if (report === undefined) return undefined
+  if (report.clusterId === member.clusterId) return toLocalStatus(report, member)
+  const stored = await readWalMetadata(join(etcdDataDir, 'member', 'wal')).catch(ignoreUnreadableData)
+  if (stored === undefined || stored.clusterId === member.clusterId) return undefined
+  throw new JoinError('ClusterIdMismatch', `etcd is in cluster ${stored.clusterId}, but the member was admitted to ` +
+    `cluster ${member.clusterId ?? 'unknown'}. Check its configuration and data directory`)
 }
 
 async function describeLearner (client: EtcdHttpClient, member: MemberFile, config: MemberConfig): Promise<string> {
@@ -51,15 +71,13 @@ async function describeLearner (client: EtcdHttpClient, member: MemberFile, conf
   return alarm === undefined ? `${member.node} is a learner, and is waiting to be promoted` : describeAlarm(alarm)
 }
 
-/** Extracts the local member's status from the member list that its etcd reports. */
-export function toLocalStatus ({ clusterId, members }: PeerMembers, { memberId, peerUrl }: MemberFile): LocalStatus {
+function toLocalStatus ({ members }: PeerMembers, { memberId, peerUrl }: MemberFile): LocalStatus {
   // Match by ID if possible. While etcd replays its log, it may list a former member with the same peer URL.
   const self = members.find(({ id, peerURLs }) => {
     return memberId === undefined ? peerURLs.includes(peerUrl) : id === memberIdFromHex(memberId)
   })
   const otherVoters = members.filter(({ id, isLearner }) => id !== self?.id && isLearner !== true)
   return {
-    clusterId,
     memberCount: members.length,
     // Until etcd has applied its log, a learner is listed as a voter without client URLs (observed on 3.5.16).
     isVoter: self !== undefined && self.isLearner !== true && (self.clientURLs ?? []).length > 0,
@@ -99,7 +117,15 @@ export function describeAlarm (alarm: Alarm): string {
 }
 
 /** Explains why a voter has no leader. */
-export function describeNoLeader (otherVoters: PeerUrlLists): string {
-  return 'etcd is running but has no leader yet. If this persists, it cannot reach a quorum; ' +
-    `check the other voters: ${otherVoters.flat().join(', ')}`
+export async function describeNoLeader (
+  client: EtcdHttpClient, { memberId, clusterId }: MemberFile, { otherVoters }: LocalStatus, command: RejoinCommand
+): Promise<string> {
+  const urls = otherVoters.flat()
+  const reports = await Promise.all(urls.map(async url => fetchPeerMembers(client, url, PROBE_TIMEOUT_MS)))
+  const foreignId = reports.find(report => report !== undefined && report.clusterId !== clusterId)?.clusterId
+  const message = 'etcd is running but has no leader yet. If this persists, it cannot reach a quorum; ' +
+    `check the other voters: ${urls.join(', ')}`
+  if (foreignId === undefined) return message
+  return `${message}. At least one now belongs to cluster ${foreignId}, possibly after a restore. ` +
+    rejoinHint(memberId, command)
 }

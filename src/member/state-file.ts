@@ -8,6 +8,7 @@ import type { Settings } from '../config/settings.ts'
 import { hasErrorCode, ignoreNotFound } from '../lib/errors.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 import { formatMemberToken } from '../tokens/member-secret.ts'
+import { discardLastGood } from './env-file.ts'
 
 /**
  * A member's lifecycle phase.
@@ -22,8 +23,10 @@ export type MemberPhase = 'intended' | 'admitted' | 'started' | 'joined' | 'left
 export interface MemberFile {
   readonly node: string
   readonly peerUrl: string
-  /** Set after an address change: the URL that the cluster still listed when etcd last started. */
+  /** Set after a move: the URL that the cluster still listed when etcd last started. */
   readonly previousPeerUrl?: string | undefined
+  /** The last value of `--peer-url` that took effect. Only a different value moves the member. */
+  readonly peerUrlOption?: string | undefined
   readonly clientUrl: string
   readonly phase: MemberPhase
   /** Both IDs are hexadecimal, and are set on admission. */
@@ -37,6 +40,8 @@ export interface MemberFile {
   readonly inheritedFlags?: Settings | undefined
   /** The values with which etcd last started, for the flags that must match on all members. */
   readonly runningFlags?: Settings | undefined
+  /** The values of those flags with which etcd failed to start. Cleared when they are tried again. */
+  readonly failedFlags?: Settings | undefined
   /** Authenticates the member to the join server. See src/tokens/member-secret.ts. */
   readonly secret?: string | undefined
   /** The server URLs and the PEM CA certificate from the member's token. */
@@ -82,8 +87,9 @@ export async function readMemberFile (dataDir: string): Promise<MemberFile | und
   }
 }
 
-/** Writes the state file atomically and returns `member`. */
+/** Writes the state file atomically and returns `member`. Only an active member keeps its etcd configuration. */
 export async function writeMemberFile (dataDir: string, member: MemberFile): Promise<MemberFile> {
+  if (!isActive(member)) await discardLastGood(dataDir)
   // Skip redundant writes, so that a member can restart on a full disk.
   if (isDeepStrictEqual(await readMemberFile(dataDir), JSON.parse(JSON.stringify(member)))) return member
   await mkdir(dataDir, { recursive: true, mode: 0o700 })

@@ -78,7 +78,8 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
   const previousCertificate = await readCertificate()
   const exchanged = await tryExchange()
   const isManaged = member.etcd.cert === certFile || existsSync(certFile)
-  const renewalError = isManaged ? (await renewCertificate(dataDir, member, 'periodic'))?.message : undefined
+  const trigger = existsSync(join(dataDir, SCHEDULE_FILE)) ? 'periodic' : 'first-sync'
+  const renewalError = isManaged ? (await renewCertificate(dataDir, member, trigger))?.message : undefined
   const shouldRetry = exchanged.etcdError !== undefined && await readCertificate() !== previousCertificate
   const { etcdError, isReported = false } = shouldRetry ? await tryExchange() : exchanged
   const certificate = isManaged ? await readCertificateValidity(certFile) : undefined

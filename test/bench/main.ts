@@ -10,9 +10,12 @@ import { growth } from './growth.ts'
 import type { GrowthRow } from './growth.ts'
 import { idle } from './idle.ts'
 import { largeDatabase } from './large-database.ts'
+import { restart } from './restart.ts'
 import { waiting } from './waiting.ts'
 
-const BENCHMARKS: Record<string, Benchmark> = { growth, estimates, 'large-database': largeDatabase, waiting, idle }
+const BENCHMARKS: Record<string, Benchmark> = {
+  growth, estimates, 'large-database': largeDatabase, restart, waiting, idle
+}
 
 const command = new Command('npm run bench --')
   .description('Measures Lockkeeper against real etcd processes. Run it on an otherwise idle machine.')

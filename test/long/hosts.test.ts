@@ -152,7 +152,7 @@ t.test('a host with several addresses advertises an address that is unique to it
   t.match(message, third.address, 'suggests the unique address')
 })
 
-t.test('a member updates its peer URL after an address change, but a clone of a running member is refused', async t => {
+t.test('a member waits for its address until an operator moves it, and a clone cannot be moved', async t => {
   const { hosts, token } = await createTestbed(t, 4)
   const [first, second, third, fourth] = hosts as [Host, Host, Host, Host]
   const joiner = second.startJoiner([token])
@@ -160,7 +160,10 @@ t.test('a member updates its peer URL after an address change, but a clone of a 
   await joiner.stop()
 
   await second.changeAddress('10.98.0.42')
-  const restarted = second.startJoiner()
+  const waiting = second.startJoiner()
+  t.match(await waiting.waitForEvent('waiting'), { reason: 'AddressMissing', detail: /10\.98\.0\.12.*join --peer-url/ })
+  await waiting.stop()
+  const restarted = second.startJoiner(['--peer-url', 'https://10.98.0.42:2380'])
   await restarted.waitForEvent('voter')
   t.has(restarted.events('peer-url-changed'), [
     { node: 'host-2', from: 'https://10.98.0.12:2380', to: 'https://10.98.0.42:2380' }
@@ -168,7 +171,7 @@ t.test('a member updates its peer URL after an address change, but a clone of a 
   await waitForPeerUrl(first, 'https://10.98.0.42:2380')
 
   await cp(third.varLibDir, fourth.varLibDir, { recursive: true })
-  const clone = fourth.startJoiner(['--name', 'host-3'])
+  const clone = fourth.startJoiner(['--name', 'host-3', '--peer-url', `https://${fourth.address}:2380`])
   t.match(await clone.waitForEvent('error'), { code: 'DataCloned', message: /host-3.*https:\/\/10\.98\.0\.13:2380/ })
   t.equal(await clone.exited, 2)
   t.same(await readVoterSummary(first), { voters: 3, failureTolerance: 1 })

@@ -1,6 +1,6 @@
 /** Tests clusters over time, on systemd hosts. Requires root, systemd, iproute2 and Go. */
 import t from 'tap'
-import { buildEtcd, buildEtcdTools } from '../support/etcd-releases.ts'
+import { buildEtcdTools } from '../support/etcd-releases.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { buildExecutable } from '../support/executable.ts'
 import { bootMachines, copyBinaries, readMachineStatus } from '../support/machines.ts'
@@ -107,10 +107,10 @@ t.test('the cluster does not depend on the host that bootstrapped it', async t =
     await waitUntilHealthy(fourth)
   })
 
-  await t.test('a node that restarts at a new address moves its member and its join API', async t => {
+  await t.test('--peer-url moves a node\'s member and its join API to a new address', async t => {
     const address = '10.98.0.42'
     await third.mustRun(`ip address delete ${third.address}/24 dev eth0; ip address add ${address}/24 dev eth0`)
-    await third.mustRun('systemctl restart etcd')
+    await third.mustRun(`lockkeeper install member --yes --peer-url https://${address}:2380`)
     await waitUntilHealthy(second)
     await t.resolves(until('the join API has moved', async () => {
       return (await readMachineStatus(second)).admission.replicas.some(replica => replica.address.includes(address))
@@ -159,20 +159,6 @@ t.test('the quota of a full database can be raised without losing quorum', async
   await first.mustRun(`lockkeeper defrag && lockkeeper settings set ${quota}`)
   await Promise.all(machines.map(async machine => machine.mustRun('lockkeeper install member --defaults')))
   t.match(await first.run('lockkeeper doctor'), { code: 0 })
-})
-
-t.test('the installer protects the data from an unintended etcd upgrade', async t => {
-  const [first] = await boot(t, 1)
-  await first.copy(await buildEtcd('3.5.33'), '/usr/bin/etcd')
-  await first.mustRun('./lockkeeper install member --init')
-  await first.copy(await buildEtcd('3.6.17'), '/usr/bin/etcd.new')
-  await first.mustRun('mv /usr/bin/etcd.new /usr/bin/etcd')
-  t.match(await first.run('lockkeeper install member'), { code: 2, output: '--etcd-version 3.6' })
-  t.match(await first.run('lockkeeper install member --etcd-version 3.7'), { code: 2, output: 'one minor version' })
-  t.not((await first.run('systemctl restart etcd')).code, 0, 'the service refuses the new binary')
-  await first.mustRun('lockkeeper install member --etcd-version 3.6')
-  t.match((await readMachineStatus(first)).members, [{ version: '3.6.17' }])
-  t.match(await first.mustRun('lockkeeper install member --etcd-version 3.6'), 'Already up to date')
 })
 
 t.test('a host without etcd or internet access is told what to install', async t => {

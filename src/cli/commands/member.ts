@@ -12,6 +12,7 @@ import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
 import { CommandError, EXIT } from '../errors.ts'
 import { formatMemberTable } from './status.ts'
+import { recoverCommand } from './recover.ts'
 import { syncCommand } from './sync.ts'
 
 interface RemoveFlags extends ClusterFlags {
@@ -46,7 +47,7 @@ export function memberCommand (): Command {
     for (const option of [configOption(), ...clusterOptions()]) subcommand.addOption(option)
     command.addCommand(subcommand)
   }
-  return command.addCommand(syncCommand())
+  return command.addCommand(syncCommand()).addCommand(recoverCommand())
 }
 
 async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, timeout }: RemoveFlags): Promise<void> {

@@ -79,7 +79,7 @@ const FORMATTERS: { readonly [Kind in EventKind]: (event: Extract<JoinEvent, { k
   'receiving-snapshot': formatSnapshotProgress,
   'prepared': ({ node, etcdEnvFile, isNewMember }) => `wrote the etcd configuration for ${node} to ${etcdEnvFile}` +
     (isNewMember ? '. A new member must start within a few minutes (the server\'s --start-timeout)' : ''),
-  'peer-url-changed': ({ node, from, to }) => `this host's address changed; moving ${node} from ${from} to ${to}`,
+  'peer-url-changed': ({ node, from, to }) => `moving ${node} from ${from} to ${to}`,
   'client-url-changed': ({ from, to }) => `client URL changed from ${from} to ${to}`,
   'voter': ({ node, members, clientUrl }) =>
     `${node} is now a voter in a cluster of ${members} members, serving clients at ${clientUrl}. Press Ctrl-C to stop.`,

@@ -117,7 +117,7 @@ export function findFatalMessage (lines: readonly string[]): string | undefined 
 
 /** Recognizes Go panics, text logs (`date time C | package: message`) and JSON logs (the default since etcd 3.5). */
 function parseFatalLine (line: string): string | undefined {
-  const [, message] = /^panic: (.*)/.exec(line) ?? / C \| [\w/]+: (.*)/.exec(line) ?? []
+  const [, message] = /^panic: (.*)/.exec(line) ?? /^[\d-]+ [\d:.]+ C \| [\w/]+: (.*)/.exec(line) ?? []
   if (message !== undefined || !line.startsWith('{')) return message
   try {
     const { level, msg, error } = JSON.parse(line) as { level?: string, msg?: string, error?: string }

@@ -29,6 +29,12 @@ export class FormatError extends Error {
   override readonly name = 'FormatError'
 }
 
+/** A rejection handler for reads that are optional, such as those before a start: only etcd may reject its data. */
+export function ignoreUnreadableData (error: unknown): undefined {
+  if (error instanceof EtcdDataError) return undefined
+  throw error
+}
+
 /** Appends recovery instructions to an error that reports corrupt data. Returns any other error unchanged. */
 export function withRemediation (error: unknown, remediation: string): unknown {
   if (error instanceof EtcdDataError && error.code === 'DataCorrupt') {

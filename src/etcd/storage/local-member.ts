@@ -13,7 +13,7 @@ import { BOOLEAN, jsonParser, STRING, STRINGS } from '../../lib/json.ts'
 import { hasWal } from './data-dir.ts'
 import { EtcdDataError, listNewestFirst, parseFile } from './data-file.ts'
 import { readBucket } from './database.ts'
-import { readLastRole, readWalMetadata } from './wal.ts'
+import { readWalMetadata, wasNeverPromoted } from './wal.ts'
 
 export interface LocalMember {
   /** The member and cluster IDs are hexadecimal. */
@@ -85,8 +85,7 @@ export async function readOtherPeerUrls (
 export async function hasParticipated (etcdDir: string): Promise<boolean> {
   if ((await readMembers(etcdDir)).size > 0) return true
   const { memberId } = await readWalMetadata(join(etcdDir, 'member', 'wal'))
-  const role = await readLastRole(etcdDir, memberId)
-  return role === 'voter' || role === 'unknown'
+  return !await wasNeverPromoted(etcdDir, memberId)
 }
 
 /**

@@ -42,14 +42,15 @@ export async function readWalMetadata (
 }
 
 /**
- * Reports whether a member was only ever a learner, even if it has since been removed. The database cannot show this,
+ * Reports whether a member never learned of a promotion, even if it was later removed. The database cannot show this,
  * because it drops the records of removed members and lacks promotions in etcd 3.5.1 to 3.5.19 (etcd #19557).
  * @param memberId the member ID in hexadecimal
- * @returns false if the member became a voter, or if no role is recorded
+ * @returns false if the member became a voter, or if its role may have been compacted away
  * @throws EtcdDataError
  */
 export async function wasNeverPromoted (etcdDir: string, memberId: string): Promise<boolean> {
-  return await readLastRole(etcdDir, memberId) === 'learner'
+  const role = await readLastRole(etcdDir, memberId)
+  return role === 'learner' || role === 'none'
 }
 
 /**

@@ -3,13 +3,10 @@ import { existsSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { findEquivalentUrl } from '../../admission/address-aliases.ts'
-import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import { ApiConnectionError } from '../../api/client.ts'
-import { resolveHost } from '../../lib/dns.ts'
 import { hasErrorCode } from '../../lib/errors.ts'
 import { releasePreferredPorts } from '../../lib/free-port.ts'
-import { isLocalPeerUrl } from '../../member/address-change.ts'
+import { findMoveBlocker } from '../../member/address-change.ts'
 import { memberCaFiles } from '../../member/certificates.ts'
 import type { JoinContext } from '../../member/context.ts'
 import { JoinError, MemberUsageError } from '../../member/errors.ts'
@@ -85,21 +82,21 @@ export async function checkSameCluster (
 }
 
 /**
- * Checks that --name and --peer-url match the existing member. The service would ignore other values at first, and
- * then be unable to replace its own member after data loss.
+ * Checks that --name matches the existing member, and that --peer-url matches it too or is a URL that it can move to.
  * @throws MemberUsageError
  */
-export async function checkSameIdentity (
+export function checkSameIdentity (
   options: Pick<JoinContext, 'dataDir' | 'name' | 'peerUrl' | 'extraFlags'>, { state, stored }: ExistingData
-): Promise<void> {
+): void {
   if (stored === undefined) return
   const { peerUrl, extraFlags } = options
-  const registeredUrls = stored.peerUrls.map(normalizePeerUrl)
-  // A joined member may have moved to a new address, or may have replaced a voter under an alias of its URL.
-  const mayDiffer = state !== undefined && peerUrl !== undefined && (
-    !registeredUrls.some(url => isLocalPeerUrl(url, extraFlags)) ||
-    await findEquivalentUrl(registeredUrls, normalizePeerUrl(peerUrl), resolveHost) !== undefined)
-  checkIdentity({ ...options, peerUrl: mayDiffer ? undefined : peerUrl }, stored)
+  // A member that is being adopted cannot move at the same time.
+  checkIdentity({ ...options, peerUrl: state === undefined ? peerUrl : undefined }, stored)
+  if (state === undefined || peerUrl === undefined || peerUrl === state.peerUrl) return
+  const blocker = findMoveBlocker(stored, peerUrl, extraFlags)
+  if (blocker === undefined) return
+  throw new MemberUsageError('IdentityMismatch', `cannot move ${stored.name} from ${state.peerUrl} to ${peerUrl}: ` +
+    `${blocker}. Correct --peer-url`)
 }
 
 /**

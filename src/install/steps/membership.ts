@@ -3,14 +3,14 @@ import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import { hasWal } from '../../etcd/storage/data-dir.ts'
-import { readOtherPeerUrls } from '../../etcd/storage/local-member.ts'
 import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { BACKUP_DIR } from '../../member/backup/schedule.ts'
 import { CLUSTER_CACHE_FILE } from '../../member/cluster-cache.ts'
 import { findEtcdDataDir } from '../../member/directory.ts'
+import { LAST_GOOD_FILE } from '../../member/env-file.ts'
 import { leaveCluster } from '../../member/leave.ts'
-import { fetchPeerReports, isReportedRemoved, withPeerClient } from '../../member/peers.ts'
+import { findRemovalEvidence } from '../../member/removal.ts'
 import { requestRemoval } from '../../member/rollback.ts'
 import { memberCredentials, memberFilePath, readMemberFile } from '../../member/state-file.ts'
 import type { MemberFile } from '../../member/state-file.ts'
@@ -20,7 +20,7 @@ import type { Transaction } from '../transaction.ts'
 import { pinDirectory } from './data-dir.ts'
 
 /** The joiner's entries in the member directory, apart from etcd's data. */
-const STATE_ENTRIES = ['member.json', CLUSTER_CACHE_FILE, SCHEDULE_FILE, 'etcd.env', 'pki']
+const STATE_ENTRIES = ['member.json', CLUSTER_CACHE_FILE, SCHEDULE_FILE, LAST_GOOD_FILE, 'pki']
 /** Allows for other joiners that hold the join lock, and for etcd's five-second pause after a membership change. */
 const LEAVE_TIMEOUT_MS = 30_000
 
@@ -86,9 +86,7 @@ async function removeMembership (dataDir: string, settledIds: Set<string | undef
 
 /** Checks with the peers whether the member was removed, because the server rejects a removed member's credentials. */
 async function isRemoved (dataDir: string, member: MemberFile): Promise<boolean> {
-  const peers = await readOtherPeerUrls(findEtcdDataDir(dataDir), member.memberId ?? '')
-  const reports = await withPeerClient(member.etcd ?? {}, async client => fetchPeerReports(client, peers))
-  return isReportedRemoved(member, reports)
+  return await findRemovalEvidence(dataDir, member.etcd ?? {}) !== 'none'
 }
 
 /** Records the joiner's state files and the location of etcd's data. The data itself is not copied. */

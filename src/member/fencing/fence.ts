@@ -9,7 +9,7 @@ import writeFileAtomic from 'write-file-atomic'
 import { FENCE_NOTICE, fetchFenceNotices } from '../../api/fences.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
 import { killDataDirHolder } from '../../etcd/process/holder.ts'
-import { EtcdDataError } from '../../etcd/storage/data-file.ts'
+import { ignoreUnreadableData } from '../../etcd/storage/data-file.ts'
 import { readOtherPeerUrls } from '../../etcd/storage/local-member.ts'
 import { ignoreNotFound } from '../../lib/errors.ts'
 import { jsonParser } from '../../lib/json.ts'
@@ -18,6 +18,7 @@ import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../certificates.ts'
 import { readClusterCache } from '../cluster-cache.ts'
 import { findEtcdDataDir } from '../directory.ts'
+import { discardLastGood } from '../env-file.ts'
 import { JoinError } from '../errors.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
@@ -60,6 +61,7 @@ export async function applyNotice (dataDir: string, notice: FenceNotice): Promis
   const verdict = await verifyNotice(dataDir, member, notice)
   if (verdict !== 'valid') return verdict
   try {
+    await discardLastGood(dataDir)
     if (await readFence(dataDir, member) !== undefined) return verdict
     await writeFileAtomic(join(dataDir, FENCE_FILE), `${JSON.stringify(notice, undefined, 2)}\n`, { mode: 0o600 })
     return verdict
@@ -71,15 +73,17 @@ export async function applyNotice (dataDir: string, notice: FenceNotice): Promis
 /**
  * Looks for a notice against a member: on disk, and then at every server that it knows. Changes nothing.
  * @param extraServers more server URLs to query
+ * @param timeoutMs limits the wait for servers that do not respond
  */
 export async function findNotice (
-  dataDir: string, member: MemberFile | undefined, extraServers: readonly string[] = []
+  dataDir: string, member: MemberFile | undefined, extraServers: readonly string[] = [], timeoutMs?: number
 ): Promise<FenceNotice | undefined> {
   if (member?.standalone !== true) return undefined
   const stored = await readFence(dataDir, member)
   if (stored !== undefined) return stored
   const { peerUrls, servers } = await readKnownPeers(dataDir, member)
-  const lists = await Promise.all(listApiUrls([...servers, ...extraServers], peerUrls).map(fetchFenceNotices))
+  const urls = listApiUrls([...servers, ...extraServers], peerUrls)
+  const lists = await Promise.all(urls.map(async url => fetchFenceNotices(url, timeoutMs)))
   for (const notice of lists.flat()) if (await verifyNotice(dataDir, member, notice) === 'valid') return notice
   return undefined
 }
@@ -97,11 +101,8 @@ export async function enforceFence (dataDir: string): Promise<FenceNotice | unde
 export async function readKnownPeers (
   dataDir: string, { memberId = '', server }: MemberFile
 ): Promise<{ readonly peerUrls: readonly string[], readonly servers: readonly string[] }> {
-  const peers = await readOtherPeerUrls(findEtcdDataDir(dataDir), memberId).catch((error: unknown) => {
-    // The data is corrupt, or a running etcd changed it during the read. The server list is still useful.
-    if (error instanceof EtcdDataError) return []
-    throw error
-  })
+  // The data may be corrupt, or a running etcd may change it during the read. The server list is still useful.
+  const peers = await readOtherPeerUrls(findEtcdDataDir(dataDir), memberId).catch(ignoreUnreadableData) ?? []
   return { peerUrls: peers.flat(), servers: [...(await readClusterCache(dataDir)).servers, ...server?.urls ?? []] }
 }
 

@@ -25,7 +25,7 @@ import { rejoinHint } from '../remediation.ts'
 import type { MemberFile } from '../state-file.ts'
 import { chooseClientUrl } from '../urls.ts'
 import { ensureCertificates } from './certificates.ts'
-import { refreshFromOtherMembers } from './configure.ts'
+import { pollCluster } from './resume.ts'
 
 /**
  * Reconstructs a member's state from its etcd data.
@@ -62,7 +62,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   context.onEvent({ kind: 'adopted', node: stored.name, memberId: stored.id, peerUrl })
   const standalone = cluster.standalone ?? (await readClusterCache(dataDir)).standalone
   const tls = { ...config.peerTls, ca: config.clientTls.ca }
-  await refreshFromOtherMembers(dataDir, { ...member, standalone }, tls, stored)
+  await pollCluster(context, { ...member, standalone }, tls, stored)
   const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(config, stored)
   return inherit(context, member, { ...cluster, etcd }, standalone)
 }

@@ -1,20 +1,16 @@
 /** The promotion phase: polls the local etcd until it is a voter in the expected cluster and has a leader. */
-import { fetchUnverifiedMembers } from '../../etcd/probe/http-client.ts'
 import type { MemberConfig } from '../config.ts'
 import type { JoinContext } from '../context.ts'
-import { JoinError } from '../errors.ts'
 import type { WaitingEvent } from '../events.ts'
-import { describeAlarm, describeNoLeader, fetchAlarm, hasLeader, toLocalStatus } from '../local-status.ts'
+import { describeAlarm, describeNoLeader, fetchAlarm, fetchLocalStatus, hasLeader } from '../local-status.ts'
 import type { LocalStatus } from '../local-status.ts'
-import { checkNotSuperseded, fetchPeerReports, PROBE_TIMEOUT_MS } from '../peers.ts'
-import type { PeerUrlLists } from '../peers.ts'
 import { sleepUnlessAborted } from '../retry.ts'
-import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
+import type { PreparedMember, Runner, RunningEtcd } from '../runners/runner.ts'
 import { readSnapshotProgress } from '../snapshot-progress.ts'
 import type { MemberFile } from '../state-file.ts'
 
 const POLL_INTERVAL_MS = 100
-const PEER_CHECK_INTERVAL_MS = 1_000
+const REPORT_INTERVAL_MS = 1_000
 /** Covers an election (1 to 2 seconds) plus the time that etcd may need to publish its URLs (7 seconds). */
 const LEADER_GRACE_MS = 10_000
 
@@ -27,16 +23,17 @@ const LEADER_GRACE_MS = 10_000
  */
 export async function awaitPromotion (
   { runner, onEvent }: JoinContext,
-  { member, config }: PreparedMember,
+  prepared: PreparedMember,
   etcd: RunningEtcd,
   onPromoted: () => Promise<void>
 ): Promise<boolean> {
+  const { member, config } = prepared
   const startedAtMs = performance.now()
-  let peersCheckedAtMs = startedAtMs
+  let reportedAtMs = startedAtMs
   let reportedPromotion = false
   let reportedReason: string | undefined
-  for await (const { clusterId, memberCount, isVoter, otherVoters } of pollLocalStatus(etcd, member)) {
-    checkClusterId(member, clusterId)
+  for await (const status of pollLocalStatus(etcd, prepared)) {
+    const { memberCount, isVoter } = status
     if (isVoter && !reportedPromotion) {
       reportedPromotion = true
       await onPromoted()
@@ -47,13 +44,13 @@ export async function awaitPromotion (
       return true
     }
 
-    if (performance.now() - peersCheckedAtMs < PEER_CHECK_INTERVAL_MS) continue
-    peersCheckedAtMs = performance.now()
+    if (performance.now() - reportedAtMs < REPORT_INTERVAL_MS) continue
+    reportedAtMs = performance.now()
     const progress = isVoter ? undefined : await readSnapshotProgress(config.etcdDataDir, member.databaseBytes)
     if (progress !== undefined) onEvent(progress)
-    checkNotSuperseded({ ...member, clusterId }, await fetchPeerReports(etcd.client, otherVoters), runner.rejoinCommand)
+    if (isVoter && (performance.now() - startedAtMs < LEADER_GRACE_MS || reportedReason === 'NoLeader')) continue
     const waiting = isVoter
-      ? explainVoterWait(otherVoters, performance.now() - startedAtMs)
+      ? await explainVoterWait(etcd, member, status, runner)
       : await explainLearnerWait(etcd, config)
     if (waiting === undefined || waiting.reason === reportedReason) continue
     reportedReason = waiting.reason
@@ -62,9 +59,10 @@ export async function awaitPromotion (
   return false
 }
 
-function explainVoterWait (otherVoters: PeerUrlLists, elapsedMs: number): WaitingEvent | undefined {
-  if (elapsedMs < LEADER_GRACE_MS) return undefined
-  return { kind: 'waiting', reason: 'NoLeader', detail: describeNoLeader(otherVoters) }
+async function explainVoterWait (
+  { client }: RunningEtcd, member: MemberFile, status: LocalStatus, { rejoinCommand }: Runner
+): Promise<WaitingEvent> {
+  return { kind: 'waiting', reason: 'NoLeader', detail: await describeNoLeader(client, member, status, rejoinCommand) }
 }
 
 async function explainLearnerWait ({ client }: RunningEtcd, config: MemberConfig): Promise<WaitingEvent | undefined> {
@@ -73,19 +71,14 @@ async function explainLearnerWait ({ client }: RunningEtcd, config: MemberConfig
 }
 
 /** Yields the status after every successful poll, until etcd exits. */
-async function* pollLocalStatus ({ client, exited }: RunningEtcd, member: MemberFile): AsyncGenerator<LocalStatus> {
+async function* pollLocalStatus (
+  { client, exited }: RunningEtcd, { member, config }: PreparedMember
+): AsyncGenerator<LocalStatus> {
   const polling = new AbortController()
   void exited.then(() => { polling.abort() })
   while (!polling.signal.aborted) {
-    const report = await fetchUnverifiedMembers(client, member.peerUrl, PROBE_TIMEOUT_MS)
-    if (report !== undefined) yield toLocalStatus(report, member)
+    const status = await fetchLocalStatus(client, member.peerUrl, member, config)
+    if (status !== undefined) yield status
     await sleepUnlessAborted(POLL_INTERVAL_MS, polling.signal)
   }
-}
-
-/** In the wrong cluster, etcd only logs "request cluster ID mismatch" and keeps serving. */
-function checkClusterId ({ clusterId: expectedId }: MemberFile, actualId: string): void {
-  if (expectedId === undefined || actualId === expectedId) return
-  throw new JoinError('ClusterIdMismatch',
-    `stopped etcd: it is in cluster ${actualId}, but the member was admitted to cluster ${expectedId}`)
 }

@@ -38,10 +38,10 @@ export interface RenewalFailure {
 }
 
 /**
- * Returns the paths of the member's certificates, after issuing or renewing them if necessary. Emits a warning if
- * renewal fails while the current certificate is still valid.
+ * Returns the paths of the member's certificates, after issuing or renewing them if necessary. If that fails, a member
+ * that has run before starts with the files it has, and emits a warning. etcd picks up a later renewal.
  * @returns undefined if the peer URL is not HTTPS or the server provided no CA
- * @throws JoinError if the member has no valid certificate and cannot obtain one
+ * @throws JoinError if the member has no certificate and cannot obtain one
  */
 export async function ensureCertificates (
   context: CertificateContext, member: MemberFile
@@ -55,21 +55,24 @@ export async function ensureCertificates (
 
   const code = 'CertificateRenewalFailed'
   const failure = await renewCertificate(dataDir, member, 'startup')
-  if (failure?.isUsable === false) {
-    throw new JoinError(code, [failure.message, ...listRemedies(context, member)].join('. '))
-  }
-  if (failure !== undefined) onEvent({ kind: 'warning', code, message: failure.message })
   const leafFiles = memberLeafFiles(dataDir)
+  if (failure !== undefined) {
+    const message = failure.isUsable ? failure.message : [failure.message, ...listRemedies(context, member)].join('. ')
+    const canStart = member.phase !== 'admitted' && [caFile, leafFiles.cert, leafFiles.key].every(existsSync)
+    if (!failure.isUsable && !canStart) throw new JoinError(code, message)
+    onEvent({ kind: 'warning', code, message })
+  }
   return { ca: caFile, server: leafFiles, peer: leafFiles }
 }
 
 /**
  * Issues the member's certificate if it is missing or due for renewal. etcd picks it up at the next handshake.
- * @param trigger at startup, the member also retries failures, and requests names that a server omitted earlier
+ * @param trigger at `startup`, the member waits for a server only if it has no usable certificate. The `first-sync`
+ *   after a start also requests the names that a server omitted earlier.
  * @returns undefined if the certificate is up to date
  */
 export async function renewCertificate (
-  dataDir: string, member: MemberFile, trigger: 'startup' | 'periodic'
+  dataDir: string, member: MemberFile, trigger: 'startup' | 'first-sync' | 'periodic'
 ): Promise<RenewalFailure | undefined> {
   const [caFiles, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir)]
   const { settings, servers } = await readClusterCache(dataDir)
@@ -82,18 +85,18 @@ export async function renewCertificate (
   const expected = hasCaKey || 'cert-ttl' in settings ? request : { names: request.names }
   const renewal = await assessRenewal(leafFiles, caCert, peerHost, expected)
   if (renewal === undefined) return undefined
-  if (renewal.urgency === 'optional' && trigger === 'periodic' && !hasCaKey) return undefined
+  if (!hasCaKey && renewal.urgency !== 'required' && trigger === 'startup') return undefined
+  if (!hasCaKey && renewal.urgency === 'optional' && trigger === 'periodic') return undefined
 
   let result: Result
   try {
     const signer = hasCaKey ? await readPair(caFiles) : undefined
-    const maxAttempts = renewal.urgency === 'required' && trigger === 'startup' ? MAX_SIGN_ATTEMPTS : 1
+    const maxAttempts = member.phase === 'admitted' ? MAX_SIGN_ATTEMPTS : 1
     result = signer === undefined
       ? await renewThroughServer(dataDir, memberCredentials(member, servers), request.names, maxAttempts)
       : { ok: true, ...await ensureLeaf(leafFiles, signer, request) }
   } catch (error) {
-    // A full disk must not stop a member whose certificate is still valid.
-    if (!(error instanceof PkiError) || renewal.urgency === 'required') throw error
+    if (!(error instanceof PkiError)) throw error
     result = { ok: false, message: error.message }
   }
   if (result.ok || renewal.urgency === 'optional') return undefined

@@ -2,6 +2,7 @@
 import { findEtcd } from '../../etcd/process/binary.ts'
 import type { EtcdBinary } from '../../etcd/process/binary.ts'
 import { hasWal } from '../../etcd/storage/data-dir.ts'
+import { ignoreUnreadableData } from '../../etcd/storage/data-file.ts'
 import { readDataVersion, verifyData } from '../../etcd/storage/local-member.ts'
 import { isLocalPeerUrl } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
@@ -27,7 +28,7 @@ export type EmptyLocalState = Extract<LocalState, { kind: 'request' }>
 /**
  * Determines the next step from the member directory. Moves aside any data that the runner cannot reuse.
  * @throws MemberUsageError if the member has left its cluster
- * @throws EtcdDataError if the data is unreadable
+ * @throws EtcdDataError if data that would be adopted is unreadable
  * @throws JoinError if a restore was interrupted
  */
 export async function inspectMemberDir (context: JoinContext): Promise<LocalState> {
@@ -40,12 +41,12 @@ export async function inspectMemberDir (context: JoinContext): Promise<LocalStat
     throw new MemberUsageError('MemberRemoved', `cannot start the member in ${dataDir}: ${step.message}. ` +
       rejoinHint(await readMoveAsideId(dataDir), runner.rejoinCommand))
   }
-  await verifyData(etcdDataDir)
+  if (step.kind === 'adopt') await verifyData(etcdDataDir)
   if (step.kind === 'start' && await runner.shouldDiscardData(step.member)) {
     await moveEtcdDataAside(context)
     return inspectMemberDir(context)
   }
-  const dataVersion = step.kind === 'request' ? undefined : await readDataVersion(etcdDataDir)
+  const dataVersion = await readDataVersion(etcdDataDir).catch(ignoreUnreadableData)
   return { ...step, previous, binary: await selectBinary(context.etcdBinary, dataVersion) }
 }
 

@@ -1,30 +1,75 @@
-/** The resume phase, which replaces the preflight and request phases if the member has data and a state file. */
-import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+/**
+ * The resume phase, which replaces the preflight and request phases if the member has data and a state file. Such a
+ * member needs no permission to start: only a fence notice stops it, and everything else here is best effort.
+ */
+import type { PortTls } from '../../etcd/process/flags.ts'
+import { ignoreUnreadableData } from '../../etcd/storage/data-file.ts'
+import { readLocalMember } from '../../etcd/storage/local-member.ts'
+import type { LocalMember } from '../../etcd/storage/local-member.ts'
+import { isLoopback, urlHost } from '../../lib/net.ts'
 import { listServers } from '../../tokens/join-token.ts'
 import { reconcileAddress } from '../address-change.ts'
+import { refreshClusterCache } from '../cluster-cache.ts'
 import type { JoinContext } from '../context.ts'
+import { findEtcdDataDir } from '../directory.ts'
+import { applyNotice, fencedError, findNotice } from '../fencing/fence.ts'
 import type { MemberFile } from '../state-file.ts'
+import { withMemberEtcd } from '../sync.ts'
+
+/** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
+const POLL_TIMEOUT_MS = 600
 
 /**
- * Returns the member's state, updated with this host's current address. If a token is available, its servers and CA
- * replace the stored ones, so that an operator can point the member to servers that have moved.
+ * Returns the member's state, with the peer URL that an operator last chose. If a token is available, its servers and
+ * CA replace the stored ones, so that an operator can point the member to servers that have moved.
+ * @throws JoinError if the member is fenced
+ * @throws MemberUsageError if `--peer-url` would move a copy of a running member
  */
 export async function resumeMember (context: JoinContext, previous: MemberFile): Promise<MemberFile> {
-  const member = await reconcileAddress(context, previous)
-  warnIfIdentityIgnored(context, member)
-  // A missing or unusable token must never prevent a member from restarting.
+  const { dataDir, name, onEvent } = context
+  if (name !== undefined && name !== previous.node) {
+    const message = `ignoring --name: this member is registered as ${previous.node}. ` +
+      'To rename it, remove the member and join again'
+    onEvent({ kind: 'warning', code: 'OptionIgnored', message })
+  }
+  const stored = await readLocalMember(findEtcdDataDir(dataDir)).catch(ignoreUnreadableData)
   const token = await context.token().catch(() => undefined)
-  return token === undefined ? member : { ...member, server: { urls: listServers(token), ca: token.ca } }
+  const server = token === undefined ? previous.server : { urls: listServers(token), ca: token.ca }
+  let member: MemberFile = { ...previous, server }
+  // The data outranks the state file, for example after an operator has replaced it with `etcdutl snapshot restore`.
+  if (stored !== undefined && member.phase === 'joined') {
+    member = { ...member, memberId: stored.id, clusterId: stored.clusterId }
+  }
+  await pollCluster(context, member, member.etcd, stored)
+  return stored === undefined ? member : reconcileAddress(context, member, stored)
 }
 
-/** Only warns, because an outdated option must not prevent a member from restarting. */
-function warnIfIdentityIgnored ({ name, peerUrl, onEvent }: JoinContext, member: MemberFile): void {
-  const ignored = [
-    ...name === undefined || name === member.node ? [] : ['--name'],
-    ...peerUrl === undefined || normalizePeerUrl(peerUrl) === normalizePeerUrl(member.peerUrl) ? [] : ['--peer-url']
-  ]
-  if (ignored.length === 0) return
-  const message = `ignoring ${ignored.join(' and ')}: this member is registered as ${member.node} at ` +
-    `${member.peerUrl}. To change that, remove the member and join again`
-  onEvent({ kind: 'warning', code: 'OptionIgnored', message })
+/**
+ * Polls the other nodes once, for a fence notice and for the settings. A member that missed a quota increase while it
+ * was down would otherwise raise a NOSPACE alarm for the whole cluster.
+ * @throws JoinError if the member is fenced
+ */
+export async function pollCluster (
+  { dataDir, runner }: JoinContext, member: MemberFile, tls: PortTls | undefined, stored: LocalMember | undefined
+): Promise<void> {
+  const [notice] = await Promise.all([
+    findNotice(dataDir, member, [], POLL_TIMEOUT_MS),
+    refreshSettings(dataDir, member, tls ?? {}, stored?.otherClientUrls ?? [])
+  ])
+  if (notice === undefined) return
+  // Best effort: the member stays stopped even if its disk is full.
+  await applyNotice(dataDir, notice).catch(() => undefined)
+  throw fencedError(member, notice, runner.rejoinCommand)
+}
+
+async function refreshSettings (
+  dataDir: string, member: MemberFile, tls: PortTls, clientUrls: readonly string[]
+): Promise<void> {
+  const { protocol, hostname } = new URL(member.peerUrl)
+  const endpoints = clientUrls.filter(url => {
+    return url.startsWith(protocol) && URL.canParse(url) && (!isLoopback(urlHost(url)) || isLoopback(hostname))
+  })
+  if (endpoints.length === 0) return
+  await withMemberEtcd(tls, endpoints, async etcd => refreshClusterCache(dataDir, member, etcd, POLL_TIMEOUT_MS))
+    .catch(() => undefined)
 }

@@ -2,8 +2,10 @@
 import { fetchUnverifiedMembers } from '../../etcd/probe/http-client.ts'
 import type { EtcdExit } from '../../etcd/process/spawn.ts'
 import { hasWal } from '../../etcd/storage/data-dir.ts'
+import { renderFlags } from '../config.ts'
 import type { JoinContext } from '../context.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../directory.ts'
+import { lastGoodPath, writeEnvFile } from '../env-file.ts'
 import { leaveCluster } from '../leave.ts'
 import { PROBE_TIMEOUT_MS } from '../peers.ts'
 import { rollBackMembership } from '../rollback.ts'
@@ -44,8 +46,12 @@ export async function superviseEtcd (
   signal.addEventListener('abort', onAbort, { once: true })
   if (signal.aborted) onAbort()
   try {
-    // Only a voter can publish its flags and its peer URL. The periodic sync repeats this if it fails.
-    if (await awaitPromotion(context, prepared, etcd, onPromoted)) await syncMember(dataDir).catch(() => undefined)
+    if (await awaitPromotion(context, prepared, etcd, onPromoted)) {
+      // Both are best effort. Only a voter can publish its flags and its peer URL, and the periodic sync repeats that.
+      const { binary, config } = prepared
+      await writeEnvFile(lastGoodPath(dataDir), binary.path, renderFlags(config)).catch(() => undefined)
+      await syncMember(dataDir).catch(() => undefined)
+    }
     await etcd.exited
   } catch (error) {
     etcd.terminate()

@@ -10,6 +10,7 @@ import { asideSuffix, moveDataAside } from '../../etcd/storage/data-dir.ts'
 import { ignoreNotFound } from '../../lib/errors.ts'
 import { CLUSTER_CACHE_FILE } from '../cluster-cache.ts'
 import { findEtcdDataDir } from '../directory.ts'
+import { discardLastGood } from '../env-file.ts'
 import { JoinError } from '../errors.ts'
 import type { FenceRecord } from '../fencing/records.ts'
 
@@ -59,6 +60,7 @@ export async function commitRestore (dataDir: string): Promise<void> {
   const record = await readRestoreRecord(stagingDir)
   if (record === undefined) throw new Error(`${stagingDir} does not contain a restored member`)
   await copyState(dataDir, join(stagingDir, PREVIOUS_STATE))
+  await discardLastGood(dataDir)
   await writeRestoreRecord(dataDir, record)
 }
 

@@ -40,7 +40,7 @@ export function createChildProcessRunner (
         const args = renderArgs(config)
         const child = await spawnEtcd({ binary: binary.path, args, pidFile: etcdPidPath(dataDir), onLine })
         onEvent({ kind: 'started', pid: child.pid, dataDir })
-        return { kind: 'running', etcd: { client, exited: child.exited, terminate: () => { terminate(child) } } }
+        return { client, exited: child.exited, terminate: () => { terminate(child) } }
       } catch (error) {
         client.close()
         throw error

@@ -15,8 +15,8 @@ export interface Runner {
   shouldDiscardData: (member: MemberFile) => Promise<boolean>
   /** Returns the member's state with any runner-specific changes that must be persisted before etcd starts. */
   prepareState: (member: MemberFile) => Promise<MemberFile>
-  /** Starts etcd, or arranges for it to be started. */
-  start: (prepared: PreparedMember) => Promise<StartResult>
+  /** Starts etcd, which the caller must supervise. Returns undefined if a service manager will do both. */
+  start: (prepared: PreparedMember) => Promise<RunningEtcd | undefined>
 }
 
 /** A member that is ready to start: its certificates exist and its state file is written. */
@@ -25,14 +25,6 @@ export interface PreparedMember {
   readonly config: MemberConfig
   readonly binary: EtcdBinary
 }
-
-export type StartResult =
-  /** etcd is running, and the caller must supervise it. */
-  | { readonly kind: 'running', readonly etcd: RunningEtcd }
-  /** A service manager will start and supervise etcd. */
-  | { readonly kind: 'delegated' }
-  /** etcd was not started, because the member has been removed from the cluster. */
-  | { readonly kind: 'removed', readonly wasVoter: boolean }
 
 export interface RunningEtcd {
   /** A client for this member and its peers. The caller must close it. */

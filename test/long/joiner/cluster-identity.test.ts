@@ -56,7 +56,7 @@ t.test('--move-aside replaces the data of a different cluster, and never matches
   t.same(restarted.events('data-moved-aside'), [])
 })
 
-t.test('a member refuses to start after its peers were restored from a backup, and explains how to rejoin', async t => {
+t.test('a member whose peers were restored from a backup runs, and reports that it has no leader', async t => {
   const cluster = await startCluster(t, { size: 3 })
   const [first, second, third] = cluster.members as [TestMember, TestMember, TestMember]
   await Promise.all(cluster.members.map(async member => member.stop()))
@@ -67,23 +67,9 @@ t.test('a member refuses to start after its peers were restored from a backup, a
   await Promise.all(restored.map(async member => member.ready()))
 
   const dataDirFlag = `--data-dir=${third.dataDir}`
-  const expected = { code: 1, errorCode: 'ClusterSuperseded', stderr: /^lockkeeper: .*m3.*To join as a new member/m }
-  t.match(await runJoin(dataDirFlag), expected, 'with etcd as a child process')
-  t.match(await runJoin(dataDirFlag, `--etcd-env-file=${third.dataDir}/env`), expected, 'with --etcd-env-file')
-})
-
-t.test('a member still starts if only one of its two peers belongs to a different cluster', async t => {
-  const cluster = await startCluster(t, { size: 3 })
-  const [, second, third] = cluster.members as [TestMember, TestMember, TestMember]
-  await Promise.all(cluster.members.map(async member => member.stop()))
-  const foreignMember = await startMember(t, {
-    name: second.name,
-    peerUrl: second.peerUrl,
-    initialCluster: [second.initialClusterEntry],
-    extraArgs: ['--initial-cluster-token=foreign']
-  })
-  await foreignMember.ready()
-  t.match(await runJoin(`--data-dir=${third.dataDir}`, `--etcd-env-file=${third.dataDir}/env`), { code: 0 })
+  const joiner = startJoiner(t, dataDirFlag)
+  t.ok(await joiner.waitForEvent('waiting', { reason: 'NoLeader' }))
+  t.same(joiner.events('error'), [])
 })
 
 t.test('a fence notice stops members that run as child processes', async t => {

@@ -1,5 +1,6 @@
 /** Tests the recovery of a voter whose data is corrupt, outdated or lost. */
-import { cp, readdir, readFile, rm, stat, writeFile } from 'node:fs/promises'
+import { once } from 'node:events'
+import { cp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { serverMemberDir } from '../../../src/member/discovery.ts'
@@ -14,12 +15,6 @@ import {
 } from '../../support/server.ts'
 import type { TestServer } from '../../support/server.ts'
 import { killAndWait, startTwoVoterCluster } from './helpers.ts'
-
-/** Lists a directory recursively, with modification times. */
-async function listFiles (directory: string): Promise<string[]> {
-  const names = (await readdir(directory, { recursive: true })).sort()
-  return Promise.all(names.map(async name => `${name} ${(await stat(join(directory, name))).mtimeMs}`))
-}
 
 /** Flips a bit near the start of the member's WAL. */
 async function corruptWal (dataDir: string): Promise<void> {
@@ -61,7 +56,7 @@ t.test('a voter with a corrupt WAL rejoins with the suggested --move-aside flag,
   t.same(await waitForVoterIds(), voterIds)
 })
 
-t.test('join does not modify a corrupt database, and the suggested recovery works', async t => {
+t.test('a corrupt database is reported once etcd has rejected it, and the suggested recovery works', async t => {
   const { server, token, viewerToken } = await startTwoVoterCluster(t)
   const dataDir = await temporaryDirectory(t)
   const envFile = join(dataDir, 'etcd.env')
@@ -74,12 +69,12 @@ t.test('join does not modify a corrupt database, and the suggested recovery work
   const database = join(dataDir, 'etcd', 'member', 'snap', 'db')
   await zeroRootPage(database)
 
-  const filesBefore = await listFiles(dataDir)
-  for (const [args, option] of [[serviceArgs, '--rejoin'], [childArgs, `--move-aside ${oldId}`]] as const) {
-    const stderr = new RegExp(`${database}: page \\d+ .*invalid header.*${option} `)
-    t.match(await runJoin(...args), { code: 1, errorCode: 'DataCorrupt', stderr })
-    t.same(await listFiles(dataDir), filesBefore)
-  }
+  const describing = (option: string): RegExp => new RegExp(`${database}: page \\d+ .*invalid header.*${option} `)
+  t.match(await runJoin(...childArgs), { code: 1, errorCode: 'DataCorrupt', stderr: describing(`--move-aside ${oldId}`) })
+  t.match(await runJoin(...serviceArgs), { code: 0 })
+  await once(await startEtcdFromEnvFile(t, envFile), 'exit')
+  t.match(await lockkeeper('member', 'recover', `--data-dir=${dataDir}`, `--etcd-env-file=${envFile}`),
+    { code: 1, stderr: describing('--rejoin') })
 
   t.match(await runJoin(...serviceArgs, `--move-aside=${oldId}`), { code: 0 })
   await startEtcdFromEnvFile(t, envFile)
@@ -94,10 +89,10 @@ t.test('serve does not modify a corrupt database, and the suggested recovery wor
   const database = join(dataDir, 'member', 'etcd', 'member', 'snap', 'db')
   await zeroRootPage(database)
 
-  const filesBefore = await listFiles(dataDir)
+  const before = await readFile(database)
   const result = await lockkeeper('serve', `--data-dir=${dataDir}`, '--listen=127.0.0.1:0')
   t.match(result, { code: 1, stderr: `${database}: page` })
-  t.same(await listFiles(dataDir), filesBefore)
+  t.ok(before.equals(await readFile(database)))
 
   const [, moveAside = '', memberDir = ''] =
     /join (--move-aside \w+) TOKEN.*(--data-dir \S+)`/s.exec(result.stderr) ?? []

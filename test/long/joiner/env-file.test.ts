@@ -10,11 +10,16 @@ import { startCluster, startEtcdFromEnvFile } from '../../support/etcd.ts'
 import { freeUrl } from '../../support/free-url.ts'
 import { createRawClient } from '../../support/raw-client.ts'
 import {
-  createJoinToken, createViewerToken, runJoin, startServer, temporaryDirectory, waitForHealthyVoters
+  createJoinToken, createViewerToken, lockkeeper, runJoin, startServer, temporaryDirectory, waitForHealthyVoters
 } from '../../support/server.ts'
 import type { JoinCommandResult } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
 import { killAndWait, startTwoVoterCluster } from './helpers.ts'
+
+/** Runs the command that the service manager runs after etcd has exited by itself. */
+async function recover (dataDir: string, envFile: string): ReturnType<typeof lockkeeper> {
+  return lockkeeper('member', 'recover', `--data-dir=${dataDir}`, `--etcd-env-file=${envFile}`)
+}
 
 t.test('etcd becomes a voter on its first start and again after data loss', async t => {
   const { server, token, viewerToken } = await startTwoVoterCluster(t)
@@ -42,6 +47,8 @@ t.test('a learner rejoins after being evicted while its host was down', async t 
   await killAndWait(etcd)
   await waitForHealthyVoters(server, viewerToken, 1)
 
+  // Depending on how far etcd got, the joiner discards the data at once, or after etcd has exited.
+  await recover(dataDir, envFile)
   t.match(await runJoin(...args), { code: 0 })
   await startEtcdFromEnvFile(t, envFile)
   await waitForHealthyVoters(server, viewerToken, 2)
@@ -69,6 +76,9 @@ t.test('an evicted learner rejoins even if it had already replicated the cluster
   const restarted = await startServer(t, { flags, dataDir: server.dataDir })
   const viewerToken = await createViewerToken(restarted)
   await waitForHealthyVoters(restarted, viewerToken, 1)
+  t.match(await runJoin(...args), { code: 0 }, 'the member starts without asking whether it was removed')
+  await once(await startEtcdFromEnvFile(t, envFile), 'exit')
+  t.match(await recover(dataDir, envFile), { code: 0, stdout: 'evicted' })
   t.match(await runJoin(...args, await createJoinToken(restarted)), { code: 0 })
   await startEtcdFromEnvFile(t, envFile)
   await waitForHealthyVoters(restarted, viewerToken, 2)
@@ -96,11 +106,13 @@ t.test('a member removed while running rejoins if it was a learner, but not if i
   const learner = await startEtcdFromEnvFile(t, envFile)
   await until('the learner starts', async () => (await client.list()).some(({ name }) => name === 'm2'))
   await removeMember(learner)
+  t.match(await recover(dataDir, envFile), { code: 0, stdout: 'evicted' })
 
   const restarted = await startServer(t, { flags, dataDir: server.dataDir })
   t.match(await prepareMember(), { code: 0 })
   const voter = await startEtcdFromEnvFile(t, envFile)
   await waitForHealthyVoters(restarted, await createViewerToken(restarted), 2)
   await removeMember(voter)
-  t.match(await prepareMember(), { code: 2, errorCode: 'MemberRemoved', stderr: /m2 .*--rejoin/ })
+  t.match(await recover(dataDir, envFile), { code: 2, stderr: /m2 .*--rejoin/ })
+  t.ok(existsSync(join(dataDir, 'etcd', 'member', 'wal')), 'the data stays in place')
 })

@@ -1,11 +1,15 @@
 /** Tests restarting members and servers without quorum, at a new address or with a new etcd version. */
+import { existsSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { readMemberFile } from '../../../src/member/state-file.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import {
-  asJoiner, createJoinToken, readStatus, startCommand, startJoiner, startServer, startVoter, temporaryDirectory
+  asJoiner, createJoinToken, lockkeeper, readStatus, startCommand, startJoiner, startServer, startVoter,
+  temporaryDirectory
 } from '../../support/server.ts'
+import { until } from '../../support/until.ts'
 
 t.test('a restarted member does not report itself as a voter until the cluster has a leader', async t => {
   const server = await startServer(t)
@@ -75,4 +79,30 @@ t.test('a member starts with the only etcd available, even if it has another min
   const environment = { PATH: binDir, XDG_CACHE_HOME: binDir, LOCKKEEPER_ETCD_BINARY: '' }
   const restarted = asJoiner(startCommand(t, ['join', '--json', dataDirFlag], environment))
   t.has(await restarted.waitForEvent('voter'), { members: 2 })
+})
+
+t.test('a member falls back to the last settings that worked, and tries the new ones at its next start', async t => {
+  const server = await startServer(t)
+  const dataDir = await temporaryDirectory(t)
+  const token = await createJoinToken(server)
+  await startVoter(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', token)
+  const original = await startVoter(t, `--data-dir=${dataDir}`, '--name=m3', token)
+  await until('the configuration is saved', () => existsSync(join(dataDir, 'etcd.env')))
+  await original.stop()
+  t.match(await lockkeeper('settings', 'set', 'quota-backend-bytes=8589934592', `--data-dir=${server.dataDir}`),
+    { code: 0 })
+
+  // The limit on the address space leaves no room to map a database of that size.
+  const limited = join(await temporaryDirectory(t), 'etcd')
+  await writeFile(limited, `#!/bin/sh\nulimit -v 8000000\nexec ${await findTestEtcd()} "$@"\n`, { mode: 0o755 })
+  const joiner = asJoiner(startCommand(t, ['join', '--json', `--data-dir=${dataDir}`], {
+    LOCKKEEPER_ETCD_BINARY: limited
+  }))
+  await joiner.waitForEvent('voter')
+  t.match(joiner.events('retrying'), [{ code: 'SettingsFailed', message: 'quota-backend-bytes=8589934592' }])
+  await joiner.stop()
+
+  await startVoter(t, `--data-dir=${dataDir}`)
+  const member = await readMemberFile(dataDir)
+  t.has(member, { runningFlags: { 'quota-backend-bytes': '8589934592' }, failedFlags: undefined })
 })

@@ -33,18 +33,10 @@ t.test('decides the next step from the WAL and the recorded phase', async t => {
 const LOG_CASES: ReadonlyArray<readonly [cause: ExitCause | undefined, line: string]> = [
   ['RaftLogLost', 'panic: tocommit(8) is out of range [lastIndex(0)]. Was the raft log corrupted, truncated, or lost?'],
   [
-    'MemberRemoved',
-    '{"level":"warn","msg":"server error","error":"the member has been permanently removed from the cluster"}'
-  ],
-  [
-    'MemberRemoved',
-    '{"level":"panic","msg":"failed to find local ID in cluster members","local-member-id":"3299ff5315a4be4b"}'
-  ],
-  [
     'MembershipChanged',
     '{"level":"fatal","msg":"discovery failed","error":"error validating peerURLs {}: member count is unequal"}'
   ],
-  ['MembershipChanged', 'C | etcdmain: error validating peerURLs: unmatched member while checking PeerURLs'],
+  ['MembershipChanged', '2026-01-02 03:04:05.6 C | etcdmain: unmatched member while checking PeerURLs'],
   [
     'PeerUnreachable',
     '{"level":"fatal","error":"cannot fetch cluster info from peer urls: ' +
@@ -60,22 +52,25 @@ t.test('identifies the exit cause from etcd\'s log', async t => {
   }
 })
 
-const RECOVERY_CASES: ReadonlyArray<readonly [ExitCause | undefined, MemberPhase, RecoveryPlan]> = [
+t.test('ignores text that a stranger can put in etcd\'s log', async t => {
+  const planted = 'x C | raft: tocommit(8) is out of range'
+  t.equal(findExitCause([`{"level":"warn","msg":"rejected connection","server-name":"${planted}"}`]), undefined)
+  t.equal(findExitCause([`2026-01-02 03:04:05.6 I | embed: rejected connection (ServerName "${planted}")`]), undefined)
+})
+
+const RECOVERY_CASES: ReadonlyArray<readonly [ExitCause, MemberPhase, RecoveryPlan]> = [
   ['MemberRemoved', 'joined', { retry: false, moveDataAside: false, phase: 'left' }],
-  [undefined, 'left', { retry: false, moveDataAside: false, phase: 'left' }],
-  ['MemberRemoved', 'left', { retry: false, moveDataAside: false, phase: 'left' }],
   ['MemberRemoved', 'started', { retry: true, moveDataAside: true, phase: 'intended' }],
   ['RaftLogLost', 'started', { retry: true, moveDataAside: true, phase: 'started' }],
   ['RaftLogLost', 'joined', { retry: true, moveDataAside: true, phase: 'joined' }],
   ['MembershipChanged', 'admitted', { retry: true, moveDataAside: false, phase: 'admitted' }],
   ['MembershipChanged', 'joined', { retry: false, moveDataAside: false, phase: 'joined' }],
   ['PeerUnreachable', 'admitted', { retry: true, moveDataAside: false, phase: 'admitted' }],
-  ['PortInUse', 'joined', { retry: true, moveDataAside: false, phase: 'joined' }],
-  [undefined, 'joined', { retry: false, moveDataAside: false, phase: 'joined' }]
+  ['PortInUse', 'joined', { retry: true, moveDataAside: false, phase: 'joined' }]
 ]
 
 t.test('plans recovery from the exit cause and the phase', async t => {
   for (const [cause, phase, expected] of RECOVERY_CASES) {
-    t.same(planRecovery(cause, phase), expected, `${cause ?? 'unknown'}, ${phase}`)
+    t.same(planRecovery(cause, phase), expected, `${cause}, ${phase}`)
   }
 })

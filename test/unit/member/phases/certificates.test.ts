@@ -8,7 +8,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { storeCas } from '../../../../src/member/certificates.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
-import { ensureCertificates } from '../../../../src/member/phases/certificates.ts'
+import { ensureCertificates, renewCertificate } from '../../../../src/member/phases/certificates.ts'
 import { selectRunner } from '../../../../src/member/runners/select.ts'
 import type { MemberFile } from '../../../../src/member/state-file.ts'
 import { createCa, issueCertificate, signCertificate } from '../../../../src/pki/certificates.ts'
@@ -61,20 +61,23 @@ t.test('replaces lost certificates through the server', async t => {
   t.ok(await readPair(files))
 })
 
-t.test('warns and keeps a valid certificate if renewal fails', async t => {
-  const { server, member, events, context } = await setUp(t, 300)
-  server.close()
+t.test('leaves the renewal of a valid certificate to the sync, so that a start waits for no server', async t => {
+  const { server, files, member, events, context } = await setUp(t, 300)
+  const before = await readPair(files)
   t.ok(await ensureCertificates(context, member))
-  t.match(events, [{ kind: 'warning', code: 'CertificateRenewalFailed', message: /etcd\.crt .*expires.*ECONNREFUSED/ }])
+  t.same([await readPair(files), events], [before, []])
+  server.close()
+  t.match(await renewCertificate(context.dataDir, member, 'periodic'), { message: /etcd\.crt .*expires.*ECONNREFUSED/ })
 })
 
-t.test('explains how to replace an expired certificate without a server', async t => {
-  const { member, context } = await setUp(t, 400)
+t.test('a member starts with an expired certificate, and explains how to replace it without a server', async t => {
+  const { member, events, context } = await setUp(t, 400)
   const withoutSecret = { ...member, secret: undefined }
-  await t.rejects(ensureCertificates(context, withoutSecret),
-    { code: 'CertificateRenewalFailed', message: /--move-aside a TOKEN.*copy the etcd CA key.*pki\/ca\.key/ })
+  t.ok(await ensureCertificates(context, withoutSecret))
+  t.match(events, [{ code: 'CertificateRenewalFailed', message: /--move-aside a .*copy the etcd CA key.*pki\/ca\.key/ }])
   await storeCas(context.dataDir, { ca, clusterCa: undefined })
-  t.ok(await ensureCertificates(context, withoutSecret), 'signs locally once the CA key is copied')
+  await ensureCertificates(context, withoutSecret)
+  t.equal(events.length, 1, 'signs locally once the CA key is copied')
 })
 
 t.test('reports an unreadable key as a read error, not as missing', async t => {
@@ -82,5 +85,7 @@ t.test('reports an unreadable key as a read error, not as missing', async t => {
   // Root ignores file modes, so provoke EISDIR instead of EACCES.
   await rm(files.key)
   await mkdir(files.key)
-  await t.rejects(ensureCertificates(context, { ...member, secret: undefined }), { message: /etcd\.key.*EISDIR/ })
+  t.match(await renewCertificate(context.dataDir, { ...member, secret: undefined }, 'startup'), {
+    message: /etcd\.key.*EISDIR/
+  })
 })

@@ -1,8 +1,8 @@
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import t from 'tap'
-import { parseFlags } from '../../../../src/etcd/process/flags.ts'
-import { formatEnvFile, writeEnvFile } from '../../../../src/member/runners/systemd.ts'
+import { parseFlags } from '../../../src/etcd/process/flags.ts'
+import { formatEnvFile, readEnvFile, writeEnvFile } from '../../../src/member/env-file.ts'
 
 t.test('formats flags as ETCD_* variables with minimal quoting, and disables proxies', async t => {
   const peers = 'a=https://[::1]:2380,b=https://b:2380'
@@ -19,9 +19,17 @@ t.test('formats flags as ETCD_* variables with minimal quoting, and disables pro
 t.test('a shell that sources the file reads values literally', async t => {
   const hostileValue = '$(echo ran) `echo ran` "; echo ran; " \\" \\\\ $HOME \'#\n ~ \u00e9 \\'
   const file = join(t.testdir(), 'etcd.env')
-  await writeEnvFile(file, new Map([['name', hostileValue]]))
+  await writeEnvFile(file, 'etcd', new Map([['name', hostileValue]]))
   const { stdout } = spawnSync('sh', ['-c', '. "$0" && printf %s "$ETCD_NAME"', file], { encoding: 'utf8' })
   t.equal(stdout, hostileValue)
+})
+
+t.test('reads back the flags that it wrote', async t => {
+  const file = join(t.testdir(), 'etcd.env')
+  t.equal(await readEnvFile(file), undefined)
+  const flags = new Map([['name', 'm2'], ['peer-cert-file', '/etc/my "certs"/$a\\b']])
+  await writeEnvFile(file, '/usr/bin/etcd', flags)
+  t.same(await readEnvFile(file), flags)
 })
 
 // Inside double quotes, systemd 252 unescapes $, `, " and \. It keeps a backslash before any other character.

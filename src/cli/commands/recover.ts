@@ -1,0 +1,20 @@
+/** The `lockkeeper member recover` command. */
+import { Command } from 'commander'
+import { path } from '../../config/parse.ts'
+
+/** Creates the `recover` subcommand, which etcd.service runs after etcd has exited by itself. */
+export function recoverCommand (): Command {
+  return new Command('recover')
+    .summary('find out why etcd exited, and prepare the next start')
+    .description('For service managers that start etcd from the file that `lockkeeper join --etcd-env-file` writes. ' +
+      'Run it after etcd has exited by itself. Records a removal that a verified peer confirms, and makes the next ' +
+      'start use the last settings that worked if new ones failed.')
+    .requiredOption('--data-dir <dir>', 'directory for the member\'s data and certificates', path)
+    .requiredOption('--etcd-env-file <file>', 'the environment file that etcd was started from', path)
+    .action(async ({ dataDir, etcdEnvFile }: { readonly dataDir: string, readonly etcdEnvFile: string }) => {
+      const { recoverService } = await import('../../member/phases/recover.ts')
+      const { createProgressPrinter } = await import('../output/progress.ts')
+      const progress = createProgressPrinter(process.stdout, false)
+      await recoverService(dataDir, etcdEnvFile, progress.onEvent).finally(progress.close)
+    })
+}

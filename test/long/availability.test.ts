@@ -1,0 +1,134 @@
+/** Checks on systemd hosts that a member starts whenever plain etcd would, and never without its data. */
+import t from 'tap'
+import { buildEtcd } from '../support/etcd-releases.ts'
+import { buildExecutable } from '../support/executable.ts'
+import { readMachineStatus, waitForVoters } from '../support/machines.ts'
+import type { Machine } from '../support/machines.ts'
+import { until } from '../support/until.ts'
+import { install, writeDropIn } from './install/helpers.ts'
+import { bootCluster, ETCDCTL, readKey, rejoin } from './restore/helpers.ts'
+
+const PROGRAM = '/usr/local/bin/lockkeeper'
+const DAMAGE = {
+  truncated: `head -c 50000000 /root/lockkeeper > ${PROGRAM}`,
+  empty: `: > ${PROGRAM}`,
+  hanging: `printf '#!/bin/sh\\nexec sleep 1000\\n' > ${PROGRAM}`,
+  missing: `touch ${PROGRAM}; rm ${PROGRAM}`
+}
+
+buildExecutable()
+
+async function damageProgram (machine: Machine, command: string): Promise<void> {
+  await machine.mustRun(`rm -f ${PROGRAM}; ${command}; chmod -f 755 ${PROGRAM} || true`)
+}
+
+async function repairProgram (machine: Machine): Promise<void> {
+  await machine.mustRun(`rm -f ${PROGRAM}; cp /root/lockkeeper ${PROGRAM}`)
+}
+
+async function waitUntilServing (machine: Machine): Promise<void> {
+  await until(`${machine.name} serves`, async () => await readKey(machine) === 'saved')
+}
+
+async function waitForJournal (machine: Machine, pattern: string): Promise<void> {
+  await until(`${machine.name} logs "${pattern}"`, async () =>
+    machine.mustRun(`journalctl --unit=etcd --output=cat | grep --quiet -e '${pattern}'`))
+}
+
+/** Restarts etcd.service with an empty executable, which exits with 0, and reports whether etcd itself was run. */
+async function runsEtcdWithoutLockkeeper (machine: Machine): Promise<boolean> {
+  await damageProgram(machine, DAMAGE.empty)
+  const countStarts = async (): Promise<string> => (await machine.run('journalctl -u etcd | grep -c Running:')).output
+  await machine.mustRun('systemctl stop etcd; journalctl --sync')
+  const before = await countStarts()
+  await machine.run('systemctl start etcd; systemctl stop etcd; journalctl --sync')
+  await repairProgram(machine)
+  return await countStarts() !== before
+}
+
+t.test('a cluster of three', async t => {
+  const machines = await bootCluster(t, { etcdVersion: '3.6.17' })
+  const [first, second, third] = machines
+
+  for (const [name, command] of Object.entries(DAMAGE)) {
+    await t.test(`a member starts if the executable is ${name}`, async t => {
+      await damageProgram(third, command)
+      await third.reboot()
+      await t.resolves(waitUntilServing(third))
+      await repairProgram(third)
+    })
+  }
+
+  await t.test('members wait for an address that is late, and ignore another one', async t => {
+    await Promise.all(machines.map(async (machine, index) => machine.mustRun(`systemctl stop etcd
+      ip address flush dev eth0; ip address add 198.51.100.${index + 1}/24 dev eth0; systemctl start --no-block etcd`)))
+    for (const machine of machines) await waitForJournal(machine, `${machine.address}.*install member --peer-url`)
+    for (const machine of machines) {
+      await machine.mustRun(`ip address flush dev eth0; ip address add ${machine.address}/24 dev eth0`)
+    }
+    for (const machine of machines) await waitUntilServing(machine)
+    t.notMatch(await first.mustRun(`${ETCDCTL} member list`), '198.51.100')
+  })
+
+  await t.test('a member falls back to the last settings that worked, and reports it', async t => {
+    // The limit leaves no room to map a database of that size.
+    await writeDropIn(third, 'etcd', 'LimitAS=24G')
+    await first.mustRun('lockkeeper settings set quota-backend-bytes=34359738368')
+    await third.run('systemctl restart etcd')
+    await waitUntilServing(third)
+    t.match(await third.run('lockkeeper doctor --json'), { output: /"SettingsFailed".*quota-backend-bytes=3435/s })
+    t.match((await install(third, 'member')).last, { code: 'ServiceFailed', message: 'quota-backend-bytes=3435' })
+    await waitUntilServing(third)
+
+    await first.mustRun('lockkeeper settings unset quota-backend-bytes')
+    await third.mustRun('rm -r /etc/systemd/system/etcd.service.d/override.conf; lockkeeper install member')
+    t.notMatch(await third.run('lockkeeper doctor --json'), { output: 'SettingsFailed' })
+  })
+
+  await t.test('a member without a WAL does not start under its old identity', async t => {
+    t.equal(await runsEtcdWithoutLockkeeper(third), true, 'with a WAL')
+    await third.mustRun('rm -r /var/lib/etcd/etcd/member/wal')
+    t.equal(await runsEtcdWithoutLockkeeper(third), false)
+    await rejoin(first, [third])
+  })
+
+  await t.test('a member that was removed while it was down learns so from a peer, and stays stopped', async t => {
+    await second.mustRun('systemctl stop etcd')
+    await first.mustRun(`lockkeeper member remove --yes ${second.name}`)
+    await second.run('systemctl start etcd')
+    await waitForJournal(second, 'was removed from it.*--rejoin')
+    t.equal(await runsEtcdWithoutLockkeeper(second), false)
+    await rejoin(first, [second])
+  })
+})
+
+t.test('etcd is upgraded and downgraded by its own procedure, or with --etcd-version', async t => {
+  const machines = await bootCluster(t, { etcdVersion: '3.5.33' })
+  const [first, second, third] = machines
+  const replaceBinary = async (machine: Machine, version: string): Promise<void> => {
+    await machine.copy(await buildEtcd(version), '/usr/bin/etcd.new')
+    await machine.mustRun('mv /usr/bin/etcd.new /usr/bin/etcd')
+  }
+  const waitForStorageVersion = async (version: string): Promise<unknown> => until(`storage is ${version}`, async () => {
+    const fields = await first.mustRun(`${ETCDCTL} endpoint status --cluster --write-out=fields`)
+    return fields.split(`"StorageVersion" : "${version}`).length === machines.length + 1
+  })
+  async function changeVersion (version: string, minor: string): Promise<void> {
+    for (const machine of machines) {
+      await replaceBinary(machine, version)
+      await machine.mustRun(machine === second ? 'systemctl restart etcd' : `lockkeeper install member --etcd-version ${minor}`)
+      await waitForVoters(machine, 3)
+      t.match(await machine.mustRun('lockkeeper install member'), 'Already up to date')
+    }
+    t.same((await readMachineStatus(first)).members.map(member => member.version), [version, version, version])
+  }
+
+  t.match(await first.run('lockkeeper install member --etcd-version 3.7'), { code: 2, output: 'one minor version' })
+  await changeVersion('3.6.17', '3.6')
+  await waitForStorageVersion('3.6')
+  t.match(await third.run('lockkeeper install member --etcd-version 3.5'), { code: 2, output: 'downgrade enable' })
+  await first.mustRun(`${ETCDCTL} downgrade enable 3.5`)
+  await waitForStorageVersion('3.5')
+  await changeVersion('3.5.33', '3.5')
+  t.equal(await readKey(third), 'saved')
+})

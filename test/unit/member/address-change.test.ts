@@ -1,0 +1,64 @@
+import t from 'tap'
+import type { LocalMember } from '../../../src/etcd/storage/local-member.ts'
+import { findMissingAddress, reconcileAddress } from '../../../src/member/address-change.ts'
+import { parseExtraFlags } from '../../../src/member/config.ts'
+import type { JoinContext } from '../../../src/member/context.ts'
+import type { JoinEvent } from '../../../src/member/events.ts'
+import { selectRunner } from '../../../src/member/runners/select.ts'
+import type { MemberFile } from '../../../src/member/state-file.ts'
+
+/** A documentation address, which no host has. */
+const MISSING = 'https://203.0.113.1:2380'
+/** Nothing listens on these ports. */
+const OLD = 'https://127.0.0.1:1'
+const NEW = 'https://127.0.0.2:1'
+
+async function reconcile (registered: string, state: Partial<MemberFile>, option?: string) {
+  const events: JoinEvent[] = []
+  const onEvent = (event: JoinEvent): void => { events.push(event) }
+  const context: JoinContext = {
+    dataDir: '',
+    defaultName: 'm1',
+    peerUrl: option,
+    token: async () => Promise.reject(new Error('no token')),
+    extraFlags: parseExtraFlags([]),
+    runner: selectRunner({ onEvent }, ''),
+    signal: new AbortController().signal,
+    onEvent
+  }
+  const urls = { peerUrls: [registered], clientUrls: [], otherPeerUrls: [[MISSING]], otherClientUrls: [] }
+  const stored: LocalMember = { id: 'a', clusterId: 'c', name: 'm1', ...urls }
+  const member = { node: 'm1', phase: 'joined', peerUrl: OLD, clientUrl: 'https://127.0.0.1:2', ...state } as const
+  return { ...await reconcileAddress(context, member, stored), events }
+}
+
+t.test('a member keeps a peer URL whose address is missing', async t => {
+  t.has(await reconcile(MISSING, { peerUrl: MISSING }), { peerUrl: MISSING, previousPeerUrl: undefined })
+})
+
+t.test('a new --peer-url moves the member and its client URL', async t => {
+  t.has(await reconcile(OLD, { peerUrlOption: OLD }, NEW), {
+    peerUrl: NEW, previousPeerUrl: OLD, clientUrl: 'https://127.0.0.2:2', events: [{ kind: 'peer-url-changed' }]
+  })
+})
+
+t.test('a move survives a restart before the cluster has learned of it', async t => {
+  t.has(await reconcile(OLD, { peerUrl: NEW, previousPeerUrl: OLD }), { peerUrl: NEW, previousPeerUrl: OLD })
+})
+
+t.test('an unchanged --peer-url does not undo `etcdctl member update`', async t => {
+  t.has(await reconcile(NEW, { peerUrlOption: OLD }, OLD), { peerUrl: NEW, events: [{ code: 'OptionIgnored' }] })
+})
+
+t.test('a --peer-url that cannot work is ignored', async t => {
+  for (const option of [MISSING, 'http://127.0.0.1:1']) {
+    t.has(await reconcile(OLD, {}, option), { peerUrl: OLD, events: [{ code: 'OptionIgnored' }] }, option)
+  }
+  t.has(await reconcile(MISSING, { peerUrl: MISSING }, OLD), { peerUrl: MISSING }, 'loopback')
+})
+
+t.test('finds a listen address that this host lacks', async t => {
+  const find = async (urls: string) => findMissingAddress(new Map([['listen-client-urls', urls]]))
+  t.equal(await find(`${OLD},${MISSING}`), '203.0.113.1')
+  t.equal(await find(`${OLD},https://0.0.0.0:2379,unix://socket:0`), undefined)
+})
