@@ -48,7 +48,8 @@ async function readConfigFile (path: string): Promise<object> {
   const { parse } = await import('yaml')
   let content: unknown
   try {
-    content = parse(readFileSync(path, 'utf8'))
+    // Warnings quote an excerpt of the file, which may be part of a token.
+    content = parse(readFileSync(path, 'utf8'), { logLevel: 'error' })
   } catch (cause) {
     const [summary = ''] = errorMessage(cause).split('\n')
     throw new UsageError(`cannot load config file ${path}: ${summary}`, { cause })

@@ -4,6 +4,7 @@ import { Command, CommanderError } from 'commander'
 import { defaultDataDir } from '../config/options.ts'
 import { ERROR_PREFIX } from '../lib/errors.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
+import { redactStream } from '../lib/redact.ts'
 import { sanitizeLines } from '../lib/sanitize.ts'
 import { VERSION } from '../lib/version.ts'
 import { serverFilePath } from '../server/state-file.ts'
@@ -31,6 +32,8 @@ import { findStateFile, skipUnusedDataDir } from './node.ts'
 
 /** These commands drop privileges themselves, because they select a member directory or also write files as root. */
 const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'issue', 'backup']
+/** These commands report errors and progress on stdout. Others print data there, such as a new token. */
+const REPORTING_COMMANDS = ['join', 'install', 'uninstall', 'restore', 'doctor']
 
 async function main (): Promise<number> {
   // Treat empty variables as unset, so that `LOCKKEEPER_X: ${X:-}` works in a Compose file.
@@ -43,6 +46,9 @@ async function main (): Promise<number> {
     .description('Admits controllers to an etcd cluster one at a time.')
     .version(VERSION)
     .configureHelp({ showGlobalOptions: true })
+    .hook('preSubcommand', (_program, command) => {
+      if (REPORTING_COMMANDS.includes(command.name())) redactStream(process.stdout)
+    })
     .hook('preAction', async (_program, command) => {
       // The installer needs root throughout, and resolves the service's options itself.
       if (command.parent?.name() === 'install' || command.name() === 'restore') return
@@ -102,6 +108,7 @@ function flattenCommands (command: Command): Command[] {
 process.noDeprecation = true
 // Keep running if the reader closes the pipe, as `| head` does.
 for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined)
+redactStream(process.stderr)
 void main().then(exitCode => {
   // Without exit(), a connection to a hung etcd would keep the process alive until grpc-js times out (20 s in 1.14).
   process.stdout.write('', () => process.exit(exitCode))

@@ -48,7 +48,7 @@ export async function diagnoseSplitBrain (
     `Two clusters share this CA (split brain): this one is ${ownId}, and ${clusterId} is running at ` +
     `${respondingUrls.join(', ')}.`,
     'Decide which cluster to keep. On each host of the other one, stop etcd and join again' +
-    (cluster.node?.standalone === true ? ' with `lockkeeper install member --rejoin TOKEN`.' : '.')
+    (cluster.node?.standalone === true ? ' with `lockkeeper install member --rejoin --token-file -`.' : '.')
   ))
 }
 

@@ -6,7 +6,8 @@ import { homedir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { Option } from 'commander'
 import {
-  addressRange, anyText, duration, etcdEndpoint, hostName, listenAddress, listOf, oneOf, path, peerUrl, rejectValue
+  addressRange, anyText, duration, etcdEndpoint, hostName, listenAddress, listOf, oneOf, path, pathOrStdin, peerUrl,
+  rejectValue
 } from './parse.ts'
 import type { ListenAddress, OptionParser } from './parse.ts'
 import { fallbackValue, normalizeSetting } from './settings.ts'
@@ -202,7 +203,7 @@ export function joinOptions (): Option[] {
     ...memberOptions(),
     option('--peer-url <url>',
       'peer URL to advertise to the other members (default: this host\'s address, port 2380 if available)', peerUrl),
-    option('--token-file <file>', 'file containing the join token', path),
+    option('--token-file <file>', 'file containing the join token; - reads stdin or prompts', pathOrStdin),
     option('--timeout <duration>', 'maximum time to wait for admission', duration(1_000, 7 * 24 * HOUR_MS), '30m'),
     option('--cert-dir <dir>', 'directory containing the member\'s certificates (ca.crt, server.{crt,key}, ' +
     'peer.{crt,key}); cfssl and cert-manager layouts are also supported ' +

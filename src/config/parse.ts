@@ -25,6 +25,9 @@ export const anyText: OptionParser<string> = text => text
 /** Makes a path absolute, because the server records paths for commands that run in other working directories. */
 export const path: OptionParser<string> = text => resolve(text)
 
+/** Like {@link path}, but preserves `-`, which stands for stdin. */
+export const pathOrStdin: OptionParser<string> = text => text === '-' ? text : path(text)
+
 /** Returns a parser for a non-empty, comma-separated list. */
 export function listOf<T> (parseItem: OptionParser<T>): OptionParser<readonly T[]> {
   return text => {

@@ -1,4 +1,5 @@
 /** The scenario with Lockkeeper, which runs the same commands as an operator would. */
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { EtcdExit } from '../etcd/process/spawn.ts'
@@ -28,7 +29,8 @@ export const withLockkeeper: Scenario = {
     while (await readServerFile(dataDir) === undefined) await sleep(POLL_INTERVAL_MS, undefined, { signal })
     const tokenExit = await runLockkeeper('token', ['token', 'create', `--data-dir=${dataDir}`])
     if (tokenExit.code !== 0) throw exitError('token create', tokenExit)
-    const token = tokenExit.lastLines.join('')
+    const tokenFile = join(directory, 'token')
+    await writeFile(tokenFile, tokenExit.lastLines.join(''), { mode: 0o600 })
 
     return async ({ name, peerUrl, clientUrl }) => {
       const exit = await runLockkeeper(name, [
@@ -36,7 +38,7 @@ export const withLockkeeper: Scenario = {
         `--name=${name}`,
         `--peer-url=${peerUrl}`,
         `--data-dir=${join(directory, name)}`,
-        token,
+        `--token-file=${tokenFile}`,
         '--',
         // Avoid etcd's default client port, which may be in use on this host.
         `--listen-client-urls=${clientUrl}`,

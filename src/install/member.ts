@@ -211,7 +211,7 @@ async function summarize (dataDir: string, isNewCluster: boolean): Promise<strin
     `${node} is a voter in cluster ${clusterId}, serving clients at ${etcd?.endpoint ?? ''}.`,
     ...server?.memberDir === undefined ? [] : [`The join API is ready at ${server.url}.`],
     ...isNewCluster
-      ? ['To add nodes, run `lockkeeper token create`, then `lockkeeper install member TOKEN` on each new host.']
+      ? ['To add nodes, run `lockkeeper token create`, then `lockkeeper install member --token-file -` on each host.']
       : []
   ].join(' ')
 }

@@ -62,7 +62,7 @@ export async function planServerInstall (request: ServerRequest, context: Instal
   const { dataDir: memberDir } = SERVICES.member
   if (!isActive(await withOwnerOf(memberFilePath(memberDir), async () => readMemberFile(memberDir)))) {
     throw new UsageError('cannot install the join API: this host has no member to serve. To bootstrap a cluster, run ' +
-      '`lockkeeper install member --init`. To join one, run `lockkeeper install member TOKEN`. ' +
+      '`lockkeeper install member --init`. To join one, run `lockkeeper install member --token-file -`. ' +
       'To attach to an existing etcd, specify --k0s or --etcd-endpoints', { code: 'MemberNotFound' })
   }
   const program = await planProgram(SERVICE_USER)
@@ -252,8 +252,8 @@ async function summarize (dataDir: string, { k0s }: ServeFlags): Promise<string>
         '`lockkeeper doctor`. Create tokens as usual: `k0s token create --role controller`.'
     }
     return existsSync(caKeyFile)
-      ? `${status} To add members, run \`lockkeeper token create\` here, then \`lockkeeper install member TOKEN\` on ` +
-      'each new host.'
+      ? `${status} To add members, run \`lockkeeper token create\` here, then ` +
+      '`lockkeeper install member --token-file -` on each new host.'
       : `${status} It does not have the etcd CA key, so each joiner must provide its certificates with --cert-dir.`
   })
 }

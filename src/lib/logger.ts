@@ -2,6 +2,7 @@
 import { pino } from 'pino'
 import type { Logger as PinoLogger } from 'pino'
 import pretty from 'pino-pretty'
+import { redact } from './redact.ts'
 import { sanitize } from './sanitize.ts'
 
 /** The subset of pino's interface that code outside the HTTP layer depends on. */
@@ -10,19 +11,12 @@ export interface Logger {
   warn: (fields: Readonly<Record<string, unknown>>, message: string) => void
 }
 
-/** Matches the secret part of a token, which would otherwise leak if the token is passed where a path is expected. */
-const SECRETS = new RegExp([
-  /(?<=(?:\b|%2F)[a-z0-9]{6}(?:\.|%2E))[a-z0-9]{16}\b/, // A bearer token: <id>.<secret>
-  /(?<=(?:\b|%2F)[a-f0-9]{1,16}(?:\.|%2E))[a-z0-9]{32}\b/, // A member token: <member ID>.<secret>
-  /(?<=H4sI)[\w+/=%-]+/ // A join token: base64-encoded gzip always starts with H4sI.
-].map(({ source }) => source).join('|'), 'gi')
-
 /** Options shared by all loggers. Redaction runs on the serialized line, so that it covers every field. */
 export const LOG_OPTIONS = {
   base: null,
   hooks: {
     // The backslash is doubled because pino-pretty decodes JSON escapes and strips only some control characters.
-    streamWrite: (line: string) => `${sanitize(line.trimEnd(), '\\\\u').replace(SECRETS, '[secret]')}\n`
+    streamWrite: (line: string) => `${redact(sanitize(line.trimEnd(), '\\\\u'))}\n`
   }
 } as const
 

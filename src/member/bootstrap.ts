@@ -105,8 +105,8 @@ export async function checkCanBootstrap (
   if (formerPeers.length === 0) return
   throw new BootstrapRefusedError('ExistingCluster', 'this host has no etcd data, but an existing cluster ' +
     `(members at ${formerPeers.join(', ')}) expects it as a member. To rejoin, run \`lockkeeper token create\` on ` +
-    `another node, and then \`lockkeeper ${rejoinCommand} --name ${name} --peer-url ${formerUrl} TOKEN\` here. ` +
-    'If you no longer need that cluster, stop its members first')
+    `another node, and then \`lockkeeper ${rejoinCommand} --name ${name} --peer-url ${formerUrl} --token-file -\` ` +
+    'here. If you no longer need that cluster, stop its members first')
 }
 
 /**

@@ -21,5 +21,5 @@ export function rejoinRemediation (memberId: string, command: RejoinCommand): st
 /** `join` needs the member ID, because a service manager may repeat its options on every start. */
 function formatRejoin (memberId: string | undefined, command: RejoinCommand): string {
   const option = command === 'join' ? `--move-aside ${memberId ?? UNKNOWN_MEMBER_ID}` : '--rejoin'
-  return `\`lockkeeper ${command} ${option} TOKEN\``
+  return `\`lockkeeper ${command} ${option} --token-file -\``
 }

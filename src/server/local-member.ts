@@ -122,13 +122,14 @@ export async function checkMayBootstrap (
 ): Promise<void> {
   if (memberDir !== undefined) {
     throw new LockkeeperError(`cannot serve the member in ${memberDir}: it has not joined a cluster yet, or has left ` +
-      'it. Run `lockkeeper install member --rejoin TOKEN`, or specify --etcd-endpoints', { code: 'MemberNotFound' })
+      'it. Run `lockkeeper install member --rejoin --token-file -`, or specify --etcd-endpoints',
+    { code: 'MemberNotFound' })
   }
   for (const directory of directories) await checkHasNoMember(directory, dataDir)
   await checkNoPreviousCluster(dataDir, 'join')
   if (init === true || isLoopback(listen.host ?? '')) return
   throw new MemberUsageError('InitRequired', 'cannot serve: this host has no member. To join an existing cluster, ' +
-    'run `lockkeeper join TOKEN` first. To attach to an existing etcd, specify --etcd-endpoints. ' +
+    'run `lockkeeper join --token-file -` first. To attach to an existing etcd, specify --etcd-endpoints. ' +
     'To bootstrap a new cluster, add --init')
 }
 
@@ -139,8 +140,8 @@ async function checkHasNoMember (directory: string, serverDir: string): Promise<
   const member = await readTrustedMember(directory)
   if (member?.phase === 'left') {
     throw new BootstrapRefusedError('LocalMemberLeft', `member ${member.node} left an existing cluster. To rejoin, ` +
-      `run \`lockkeeper join --data-dir ${directory} --move-aside ${await readMoveAsideId(directory)} TOKEN\`. ` +
-      `To bootstrap a new cluster instead, move ${directory} aside`)
+      `run \`lockkeeper join --data-dir ${directory} --move-aside ${await readMoveAsideId(directory)} ` +
+      `--token-file -\`. To bootstrap a new cluster instead, move ${directory} aside`)
   }
   // A service keeps trying to join without holding the lock.
   const isService = directory === serviceMemberDir(serverDir) && isMemberDirReserved(directory)
@@ -162,7 +163,7 @@ async function checkHasNoMember (directory: string, serverDir: string): Promise<
 export async function checkNoPreviousCluster (dataDir: string, rejoinCommand: string): Promise<void> {
   const previous = await readServerFile(dataDir)
   if (previous === undefined) return
-  const rejoin = `create a token on another node and run \`lockkeeper ${rejoinCommand} TOKEN\``
+  const rejoin = `create a token on another node and run \`lockkeeper ${rejoinCommand} --token-file -\``
   const message = previous.memberDir === undefined
     ? `this host previously served an existing cluster at ${previous.etcd.endpoints.join(', ')}. ` +
     'To serve it again, specify --etcd-endpoints and the other original options'

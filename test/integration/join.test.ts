@@ -82,5 +82,5 @@ t.test('a server that lost its disk refuses to bootstrap when a former peer cont
   // A real host would reuse the standard peer port. The test's port is random, so it must be given again.
   const flags = [`--data-dir=${server.dataDir}`, '--listen=127.0.0.1:0', `--peer-url=${peerUrl}`]
   const result = await lockkeeper('serve', ...flags)
-  t.match(result, { code: 1, stderr: `--name lockkeeper --peer-url ${peerUrl} TOKEN` })
+  t.match(result, { code: 1, stderr: `--name lockkeeper --peer-url ${peerUrl} --token-file -` })
 })

@@ -57,7 +57,8 @@ async function runCodeBlocks (page: string, machines: Machines, heading?: string
     const targets = machinesByComment[comment]
     if (targets === undefined) throw new Error(`${page} has a shell block with an unknown target: "${comment}"`)
     await Promise.all(targets.map(async machine => {
-      const script = commands.replaceAll('TOKEN', token).replace(/\bNAME\b/, rest.at(-1)?.name ?? '')
+      const script = commands.replace(/^.* --token-file -$/gm, `echo ${token} | $&`)
+        .replace(/\bNAME\b/, rest.at(-1)?.name ?? '')
         .replace('lockkeeper restore', '$& --yes') // There is no terminal for the prompt.
       const output = await machine.mustRun(`set -e; ${script}`)
       if (commands.includes('token create')) token = output.trim().split('\n').at(-1) ?? ''
@@ -114,7 +115,7 @@ t.test('the recovery runbooks each end with three voters that survive a reboot',
     await runCodeBlocks('runbooks.md', machines, 'A member is permanently lost')
     await third.boot()
     await until('the host explains how to rejoin', async () =>
-      (await third.run('lockkeeper status')).output.includes('install member --rejoin TOKEN'))
+      (await third.run('lockkeeper status')).output.includes('install member --rejoin --token-file -'))
     await runCodeBlocks('runbooks.md', machines, 'A member was fenced or removed')
   })
   await checkRunbook('a backup is restored', async () => {

@@ -28,7 +28,7 @@ const PROGRAM = process.env['TEST_EXECUTABLE'] === undefined
  * Returns the command line that runs the program. tap injects its module loader into all child processes through
  * NODE_OPTIONS, which doubles their startup time and is not how users run the program.
  */
-function commandLine (args: readonly string[], nodeOptions = ''): string[] {
+export function commandLine (args: readonly string[], nodeOptions = ''): string[] {
   // For `npm run coverage`, keep tap's loader, which records the coverage. The bundle would distort the figures: its
   // branches do not line up with those in the unit tests, and code that was tree-shaken would count as covered.
   if (process.env['TEST_FROM_SOURCE'] !== undefined) {

@@ -102,7 +102,7 @@ function installMemberCommand (): Command {
       'service that runs etcd, and waits until the member is a voter. Before each start, Lockkeeper checks the ' +
       'membership and joins the cluster if necessary. In a standalone cluster, also installs the join API. ' +
       COMMON_HELP)
-    .argument('[token]', 'join token from `lockkeeper token create` (or use --token-file or LOCKKEEPER_TOKEN)')
+    .argument('[token]', 'join token; prefer --token-file or LOCKKEEPER_TOKEN, because `ps` shows arguments')
     .usage('[options] [token] [-- etcd flags]')
     .allowExcessArguments()
     .addOption(new Option('--init', 'bootstrap a new cluster, unless this host already has a member')
@@ -114,9 +114,9 @@ function installMemberCommand (): Command {
 Examples:
   lockkeeper install member --init
   lockkeeper install member --init --max-members 5 -- --quota-backend-bytes=8589934592
-  lockkeeper install member TOKEN
+  lockkeeper install member --token-file -
   lockkeeper install member --token-file token --peer-url https://10.0.0.2:2380 --data-dir /srv/etcd
-  lockkeeper install member --rejoin TOKEN
+  lockkeeper install member --rejoin --token-file -
   lockkeeper install member --etcd-version 3.6
 `)
   const getServiceArgs = addServiceOptions(command, joinOptions())
@@ -135,7 +135,7 @@ Examples:
       const { init, etcdFlags } = await parseInit(flags, operands.etcdFlags, hasToken)
       const givenArgs = getServiceArgs().filter(arg => !arg.startsWith('--token-file='))
       if (etcdFlags.length > 0) givenArgs.push('--', ...etcdFlags)
-      const token = hasToken ? await readToken(operands.tokenArgument, tokenFile) : undefined
+      const token = hasToken ? await readToken(operands.tokenArgument, tokenFile, context.signal) : undefined
       const args = await chooseArgs('member', givenArgs, flags, context)
       const service = await parseServiceOptions('member', args)
       const request = { args, flags: service.opts<JoinFlags>(), etcdFlags: service.args, dataDir, token, dryRun }

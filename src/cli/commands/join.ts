@@ -9,6 +9,7 @@ import { EtcdExitError, JoinError, joinErrorCode, JoinRefusedError, MemberUsageE
 import type { JoinEventListener } from '../../member/events.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { CommandError, EXIT } from '../errors.ts'
+import { readSecret } from '../stdin.ts'
 
 /** Creates the `join` command. */
 export function joinCommand (): Command {
@@ -17,12 +18,12 @@ export function joinCommand (): Command {
     .description('Requests a membership from the join server, waits to be admitted, and runs etcd as a member of the ' +
       'existing cluster. This command never bootstraps a cluster. ' +
       'Run it again to restart the member; a restart needs neither a token nor the server.')
-    .argument('[token]', 'join token from `lockkeeper token create` (or use --token-file or LOCKKEEPER_TOKEN)')
+    .argument('[token]', 'join token; prefer --token-file or LOCKKEEPER_TOKEN, because `ps` shows arguments')
     .usage('[options] [token] [-- etcd flags]')
     .allowExcessArguments()
     .addHelpText('after', `
 Examples:
-  lockkeeper join "$(lockkeeper token create)"
+  lockkeeper token create | lockkeeper join --token-file -
   lockkeeper join --token-file token --name m2 --peer-url https://10.0.0.2:2380
   lockkeeper join --token-file token -- --quota-backend-bytes=8589934592
 `)
@@ -54,10 +55,10 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
   const { dropPrivilegesForMember } = await import('../member-dir.ts')
   // Drop privileges last: the default directory depends on the user, and the token file may be readable only by root.
   const parentDir = membersDir(process.env)
-  const token = await createTokenProvider(flags, operands.tokenArgument, parentDir)
+  const shutdown = new AbortController()
+  const token = await createTokenProvider(flags, operands.tokenArgument, parentDir, shutdown.signal)
   dropPrivilegesForMember(flags, parentDir)
 
-  const shutdown = new AbortController()
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => { shutdown.abort() })
   try {
     await joinCluster({
@@ -85,19 +86,21 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
 
 /** Returns a function that reads the token on demand. Must be called before root privileges are dropped. */
 async function createTokenProvider (
-  { tokenFile, name, dataDir }: JoinFlags, tokenArgument: string | undefined, parentDir: string
+  { tokenFile, name, dataDir }: JoinFlags, tokenArgument: string | undefined, parentDir: string, signal: AbortSignal
 ): Promise<() => Promise<JoinToken>> {
   const { listLocalMembers } = await import('../../member/directory.ts')
   // A pipe is not preloaded, because it can be read only once.
   const shouldPreload = isRoot() && tokenFile !== undefined && isRegularFile(tokenFile)
   // A restart needs no token, so errors are deferred to the second read below.
-  const preloadedToken = shouldPreload ? await readToken(tokenArgument, tokenFile).catch(() => undefined) : undefined
+  const preloadedToken = shouldPreload
+    ? await readToken(tokenArgument, tokenFile, signal).catch(() => undefined)
+    : undefined
   return async () => {
     if (preloadedToken !== undefined && droppedUser() !== undefined) return preloadedToken
     const isMemberSelected = name !== undefined || dataDir !== undefined
     // Best effort: the names are only a hint in an error message.
     const localMembers = isMemberSelected ? [] : await listLocalMembers(parentDir).catch(() => [])
-    return readToken(tokenArgument, tokenFile, localMembers)
+    return readToken(tokenArgument, tokenFile, signal, localMembers)
   }
 }
 
@@ -125,26 +128,34 @@ export function parseOperands (command: Command): Operands {
 }
 
 /**
- * Reads the join token from the argument, the token file or LOCKKEEPER_TOKEN.
+ * Reads the join token from the argument, the token file, stdin or LOCKKEEPER_TOKEN.
  * @param localMembers the existing members to suggest restarting if there is no token
  * @throws UsageError unless exactly one source is set and holds a valid token
  */
 export async function readToken (
-  argument: string | undefined, file: string | undefined, localMembers: readonly string[] = []
+  argument: string | undefined, file: string | undefined, signal: AbortSignal, localMembers: readonly string[] = []
 ): Promise<JoinToken> {
   const [source, ...excess] = [argument, file, process.env['LOCKKEEPER_TOKEN']].filter(value => value !== undefined)
   if (excess.length > 0) {
     throw new MemberUsageError('MultipleTokens',
-      'more than one token was given. Use only one source: the argument, --token-file or LOCKKEEPER_TOKEN')
+      'more than one token was given. Use only one source: --token-file, LOCKKEEPER_TOKEN or the argument')
   }
   if (source === undefined) {
     const restartHint = `. To restart an existing member, set --name to ${localMembers.join(' or ')}`
-    throw new MemberUsageError('TokenMissing', 'a join token is required. ' +
-      `Run \`lockkeeper token create\` on a node of the cluster${localMembers.length === 0 ? '' : restartHint}`)
+    throw new MemberUsageError('TokenMissing', 'a join token is required. Run `lockkeeper token create` on a node ' +
+      `of the cluster, and pass the token with \`--token-file -\`${localMembers.length === 0 ? '' : restartHint}`)
   }
   const { decodeJoinToken } = await import('../../tokens/join-token.ts')
-  const { readOptionFile } = await import('../../etcd/client/credentials.ts')
-  const decoded = decodeJoinToken(file === undefined ? source : String(await readOptionFile('--token-file', file)))
+  const decoded = decodeJoinToken(file === undefined ? source : await readTokenFile(file, signal))
   if (!decoded.ok) throw new MemberUsageError('TokenMalformed', decoded.message)
   return decoded.token
+}
+
+/** A join may need the token several times, but stdin can be read only once. */
+let tokenFromStdin: Promise<string> | undefined
+
+async function readTokenFile (file: string, signal: AbortSignal): Promise<string> {
+  if (file === '-') return tokenFromStdin ??= readSecret('Join token (not shown): ', signal)
+  const { readOptionFile } = await import('../../etcd/client/credentials.ts')
+  return String(await readOptionFile('--token-file', file))
 }

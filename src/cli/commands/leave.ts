@@ -13,7 +13,8 @@ export function leaveCommand (): Command {
   const command = new Command('leave')
     .summary('remove this host\'s member from its cluster')
     .description('Permanently removes this host\'s member from its cluster, provided that the remaining voters keep ' +
-      'quorum. etcd then stops, and its data stays on disk. To rejoin, run `lockkeeper join --move-aside ID TOKEN`. ' +
+      'quorum. etcd then stops, and its data stays on disk. ' +
+      'To rejoin, run `lockkeeper join --move-aside ID --token-file -`. ' +
       'If the member was installed as a service, use `lockkeeper uninstall member`, which also removes the service.')
   for (const option of [configOption(), ...leaveOptions()]) command.addOption(option)
   return command.action(leave)

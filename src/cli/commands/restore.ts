@@ -27,8 +27,8 @@ export function restoreCommand (): Command {
     .summary('start a new one-member cluster from a backup or a survivor, and fence the old one')
     .description('Restores a standalone cluster on this host, which may be a former node or a new machine, and ' +
       'installs its services. The members of the old cluster are fenced: they stop permanently, and must rejoin ' +
-      'with `lockkeeper install member --rejoin TOKEN`. Prints a plan and asks first. Existing data is renamed, not ' +
-      'deleted. If the command is interrupted, run it again. On k0s, use `k0s restore` instead.')
+      'with `lockkeeper install member --rejoin --token-file -`. Prints a plan and asks first. Existing data is ' +
+      'renamed, not deleted. If the command is interrupted, run it again. On k0s, use `k0s restore` instead.')
     .argument('[file]', 'archive from `lockkeeper backup`', path)
     .option('--from-local-data', 'use the data of the member on this host, after quorum is permanently lost')
     .option('--new-ca', 'replace the CAs, which locks out all existing members and clients')

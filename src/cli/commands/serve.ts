@@ -104,16 +104,17 @@ async function buildJoinInstructions (server: RunningServer, flags: ServeFlags):
       `certificates with --cert-dir. To add a member, first create a join token:\n\n  ${tokenCommand}`
   }
   if (isLoopback(urlHost(url))) {
-    return `To add a member, run the following in another terminal:\n\n  ${lockkeeper} join $(${tokenCommand})`
+    return 'To add a member, run the following in another terminal:\n\n' +
+      `  ${tokenCommand} | ${lockkeeper} join --token-file -`
   }
   const networkHint = 'All hosts must be able to reach each other on port 2380, and this host on port ' +
     `${new URL(url).port || 443}.${formatAddressHint(flags, urlHost(url))}`
   // Print a token only to a terminal. Other users may be able to read a service's journal.
   const created = process.stdout.isTTY ? await createJoinToken() : undefined
-  const step = created?.ok === true
-    ? `run the following on each host (the token expires in one hour):\n\n  lockkeeper join ${created.token}`
-    : `create a join token, then run \`lockkeeper join TOKEN\` on each host:\n\n  ${tokenCommand}`
-  return `To add members, ${step}\n\n${networkHint}`
+  const source = created?.ok === true
+    ? `this token, which expires in one hour:\n\n  ${created.token}`
+    : `a token from:\n\n  ${tokenCommand}`
+  return `To add members, run \`lockkeeper join --token-file -\` on each host, and paste ${source}\n\n${networkHint}`
 }
 
 /**

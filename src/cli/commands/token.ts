@@ -83,8 +83,8 @@ Examples:
   # Create a single-use token for node m2
   lockkeeper token create --node m2 --uses 1
 
-  # Create a read-only token for curl -H "Authorization: Bearer …"
-  lockkeeper token create --role viewer
+  # Create a read-only token, and pass it to curl on stdin
+  echo "Authorization: Bearer $(lockkeeper token create --role viewer)" | curl --header @- …
 `)
     .action(async (flags: CreateFlags) => {
       const spec = parseCreateFlags(flags)
@@ -145,13 +145,13 @@ function formatTokenTable (tokens: readonly TokenInfo[]): string {
 }
 
 function revokeCommand (): Command {
-  return new Command('revoke').argument('<id...>', 'token IDs')
+  return new Command('revoke').argument('<id...>', 'token IDs from `lockkeeper token list`, without the secret')
     .summary('revoke tokens, and evict any unstarted members they admitted')
     .action(async (args: readonly string[], flags: ClusterFlags) => withTokens(flags, async ({ tokens, toError }) => {
       const { cancelJoins } = await import('../../admission/removal.ts')
       // Also accept a full token or the name of its Kubernetes Secret, but never echo the secret part.
       for (const id of args.map(arg => arg.replace(/^bootstrap-token-/, '').split('.')[0] ?? '')) {
-        if (!isTokenId(id)) throw new UsageError(`invalid token ID ${id}. See \`lockkeeper token list\``)
+        if (!isTokenId(id)) throw new UsageError('invalid token ID: expected 6 characters. See `lockkeeper token list`')
         const result = await tokens.revoke(id)
         if (!result.ok) throw toError(`revoke token ${id}`, result)
         process.stdout.write(`token ${id} ${result.existed ? 'revoked' : 'not found'}\n`)

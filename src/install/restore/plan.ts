@@ -208,7 +208,8 @@ function planFinish (
     })
   ]
   const nextSteps = request.fence
-    ? 'To add nodes, run `lockkeeper token create`, then `lockkeeper install member --rejoin TOKEN` on each host.'
+    ? 'To add nodes, run `lockkeeper token create`, then ' +
+    '`lockkeeper install member --rejoin --token-file -` on each host.'
     : 'To end the drill, run `lockkeeper uninstall member --force`.'
   return {
     steps,

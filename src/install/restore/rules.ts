@@ -23,7 +23,7 @@ export function findQuorumBlockers (clusters: RestoreFacts['clusters']): Restore
       return [{ code: 'QuorumUnknown', message }]
     }
     const message = `cluster ${clusterId} has quorum (running: ${running.map(({ url }) => url).join(', ')}). ` +
-      'To replace a failed member, or to add this host, run `lockkeeper install member --rejoin TOKEN`'
+      'To replace a failed member, or to add this host, run `lockkeeper install member --rejoin --token-file -`'
     return hasQuorum ? [{ code: 'ClusterHasQuorum', message }] : []
   })
 }
@@ -36,7 +36,7 @@ export function findBlockers (facts: RestoreFacts): RestoreBlocker[] {
     .find(({ supersededBy }) => clusters.every(({ clusterId }) => clusterId !== supersededBy))
   if (notice !== undefined) {
     const message = `${describeFence(notice)}. That cluster may be running, and cannot be fenced from here. ` +
-      'To join it, run `lockkeeper install member --rejoin TOKEN`'
+      'To join it, run `lockkeeper install member --rejoin --token-file -`'
     blockers.push({ code: 'AlreadyRestored', message })
   }
   if (local !== undefined && local.ca.cert !== source.cluster.ca.cert) {

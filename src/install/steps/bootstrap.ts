@@ -90,7 +90,7 @@ function warnIfIgnored (given: Settings, current: Settings, { onEvent }: Install
 }
 
 async function requireNoCluster (dataDir: string, isDirEmpty: boolean): Promise<void> {
-  const rejoin = 'To rejoin, create a token on another node and run `lockkeeper install member TOKEN`'
+  const rejoin = 'To rejoin, create a token on another node and run `lockkeeper install member --token-file -`'
   const isInstalled = await readInstalledSettings('member') !== undefined
   const { dataDir: serverDir } = SERVICES.server
   // `lockkeeper join` and `lockkeeper serve` keep their members elsewhere.

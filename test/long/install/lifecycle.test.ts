@@ -182,7 +182,7 @@ t.test('on a three-host cluster', async t => {
     const token = await createToken(first)
     const rejected = await install(third, `member --dry-run ${token}`)
     t.match(rejected, { code: 2, last: { code: 'MemberRemoved' } })
-    t.match(rejected.output, 'install member --rejoin TOKEN')
+    t.match(rejected.output, 'install member --rejoin --token-file -')
     t.match(await install(third, `member --rejoin ${token}`), { code: 0, output: /member\.aside-/ })
   })
 

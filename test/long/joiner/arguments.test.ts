@@ -72,7 +72,7 @@ t.test('invalid input fails with a specific code and a one-line error, and adds 
     },
     'empty WAL': {
       args: [`--data-dir=${corruptDir}`, token],
-      expected: { code: 1, errorCode: 'DataCorrupt', stderr: /metadata record.*--move-aside unknown TOKEN/ }
+      expected: { code: 1, errorCode: 'DataCorrupt', stderr: /metadata record.*--move-aside unknown --token-file -/ }
     },
     'unknown etcd flag': {
       args: [peerUrlFlag, token, '--', '--snapshot-cuont=5'],

@@ -24,7 +24,7 @@ t.test('adopts the data of a stopped member unless the token or name conflicts w
 
   const foreignToken = await createJoinToken(await startServer(t))
   t.match(await runJoin(dataDirFlag, foreignToken), {
-    code: 2, errorCode: 'DataForeign', stderr: /--move-aside [\da-f]+ TOKEN/
+    code: 2, errorCode: 'DataForeign', stderr: /--move-aside [\da-f]+ --token-file -/
   })
   t.match(await runJoin(dataDirFlag, '--name=m9'), { code: 2, errorCode: 'IdentityMismatch', stderr: /m3 .*http/ })
 
@@ -44,7 +44,7 @@ t.test('--move-aside replaces the data of a different cluster, and never matches
   await first.stop()
   const token = await createJoinToken(await startServer(t))
   const dataDirFlag = `--data-dir=${first.dataDir}`
-  const [, oldId = ''] = /--move-aside (\w+) TOKEN/.exec((await runJoin(dataDirFlag, token)).stderr) ?? []
+  const [, oldId = ''] = /--move-aside (\w+) --token-file -/.exec((await runJoin(dataDirFlag, token)).stderr) ?? []
   const args = [dataDirFlag, `--move-aside=${oldId}`, token]
   const joiner = startJoiner(t, '--name=m9', ...args)
   t.has(await joiner.waitForEvent('voter'), { node: 'm9', members: 2 })
@@ -87,7 +87,8 @@ t.test('a fence notice stops members that run as child processes', async t => {
   await lockkeeper('member', 'sync', `--data-dir=${join(server.dataDir, 'member')}`)
   t.equal(await deliverFenceNotice(`https://127.0.0.1:${replica.port}`, notice), 'fenced')
   t.equal(await third.exited, 1)
-  t.match(third.events('error'), [{ code: 'ClusterSuperseded', message: /m3 is fenced.*--move-aside \w+ TOKEN/ }])
+  t.match(third.events('error'),
+    [{ code: 'ClusterSuperseded', message: /m3 is fenced.*--move-aside \w+ --token-file -/ }])
   t.match(await runJoin(`--data-dir=${thirdDir}`), { code: 1, errorCode: 'ClusterSuperseded' })
   t.equal(await server.exited, 1, 'the first server fetches the notice once it misses a voter')
   t.match(server.output(), 'is fenced')

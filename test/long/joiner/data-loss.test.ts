@@ -47,7 +47,7 @@ t.test('a voter with a corrupt WAL rejoins with the suggested --move-aside flag,
 
   const { code, stderr } = await runJoin(...args)
   t.not(code, 0)
-  const [, oldId = ''] = /--move-aside (\w+) TOKEN/.exec(stderr) ?? []
+  const [, oldId = ''] = /--move-aside (\w+) --token-file -/.exec(stderr) ?? []
   const replacement = await startVoter(t, ...args, `--move-aside=${oldId}`)
   const voterIds = await waitForVoterIds()
 
@@ -95,7 +95,7 @@ t.test('serve does not modify a corrupt database, and the suggested recovery wor
   t.ok(before.equals(await readFile(database)))
 
   const [, moveAside = '', memberDir = ''] =
-    /join (--move-aside \w+) TOKEN.*(--data-dir \S+)`/s.exec(result.stderr) ?? []
+    /join (--move-aside \w+) --token-file -.*(--data-dir \S+)`/s.exec(result.stderr) ?? []
   const standby = await startServer(t, { dataDir: standbyDir })
   await startVoter(t, ...`${moveAside} ${memberDir}`.split(' '), await createJoinToken(standby, '--node=lockkeeper'))
   const restarted = await startServer(t, { dataDir })
@@ -152,5 +152,5 @@ t.test('a server that lost its disk refuses to bootstrap when a former peer dial
 
   const flags = [`--data-dir=${dataDir}`, '--listen=127.0.0.1:0', `--peer-url=${await freeUrl('https')}`]
   const result = await lockkeeper('serve', ...flags)
-  t.match(result, { code: 1, stderr: `--name lockkeeper --peer-url ${peerUrl} TOKEN` })
+  t.match(result, { code: 1, stderr: `--name lockkeeper --peer-url ${peerUrl} --token-file -` })
 })

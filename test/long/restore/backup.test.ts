@@ -50,7 +50,7 @@ t.test('a restore on a former node', async t => {
     await first.cutPower()
     await Promise.all([second.reboot(), third.reboot()])
     for (const machine of [second, third]) t.not((await machine.run('systemctl restart etcd')).code, 0)
-    t.match(await second.run('lockkeeper status'), { code: 1, output: 'install member --rejoin TOKEN' })
+    t.match(await second.run('lockkeeper status'), { code: 1, output: 'install member --rejoin --token-file -' })
     t.match(await second.run('lockkeeper restore --from-local-data --yes --json'), { output: '"AlreadyRestored"' })
     await first.boot()
     await waitForVoters(first, 1)

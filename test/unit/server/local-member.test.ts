@@ -73,7 +73,7 @@ t.test('refuses to bootstrap if a local member has left its cluster', async t =>
   await writeMemberFile(join(dataDir, 'members', 'm2'), { ...member, phase: 'left' })
   await t.rejects(check(dataDir), {
     code: 'LocalMemberLeft',
-    message: /m2 .*--data-dir \S+m2 --move-aside abc TOKEN/
+    message: /m2 .*--data-dir \S+m2 --move-aside abc --token-file -/
   })
 })
 
@@ -121,7 +121,8 @@ t.test('ignores regular files in place of member directories', async t => {
 t.test('refuses to bootstrap after losing the member directory, even with --init', async t => {
   const dataDir = await temporaryDirectory(t)
   await writeServerFile(dataDir, { ...server, memberDir: join(dataDir, 'member') })
-  await t.rejects(check(dataDir, { init: true }), { code: 'PreviousClusterFound', message: '`lockkeeper join TOKEN`' })
+  await t.rejects(check(dataDir, { init: true }),
+    { code: 'PreviousClusterFound', message: '`lockkeeper join --token-file -`' })
 })
 
 t.test('refuses to bootstrap after serving an external cluster, and lists its endpoints', async t => {

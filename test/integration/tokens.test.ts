@@ -1,0 +1,68 @@
+/** Checks how commands read a token, and that they never print one that is passed in the wrong place. */
+import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import { decodeJoinToken, encodeJoinToken } from '../../src/tokens/join-token.ts'
+import { commandLine, createJoinToken, lockkeeper, startServer, temporaryDirectory } from '../support/server.ts'
+
+const PROMPT = 'Join token'
+const server = await startServer(t)
+const token = await createJoinToken(server)
+const directory = await temporaryDirectory(t)
+const dataDirFlag = `--data-dir=${join(directory, 'member')}`
+const checkCommand = commandLine(['join', '--check', '--json', '--name=m2', dataDirFlag, '--token-file', '-'])
+
+/** Runs `join --check` on a pseudo-terminal, and types `input` at its prompt. */
+async function typeAtPrompt (input: string): Promise<{ code: unknown, output: string }> {
+  const child = spawn('script', ['-qec', checkCommand.map(arg => `'${arg}'`).join(' '), '/dev/null'])
+  let output = ''
+  child.stdout.on('data', (chunk: Buffer) => {
+    const wasPrompted = output.includes(PROMPT)
+    output += chunk.toString()
+    if (!wasPrompted && output.includes(PROMPT)) child.stdin.write(input)
+  })
+  const [code] = await once(child, 'close') as unknown[]
+  return { code, output }
+}
+
+t.test('--token-file - reads the token from a pipe', async t => {
+  const child = spawn(checkCommand[0]!, checkCommand.slice(1), { stdio: ['pipe', 'ignore', 'inherit'] })
+  child.stdin.end(`${token}\n`)
+  t.same(await once(child, 'exit'), [0, null])
+})
+
+t.test('on a terminal, --token-file - reads a token of more than 4096 bytes without echo', async t => {
+  const decoded = decodeJoinToken(token)
+  if (!decoded.ok) throw new Error(decoded.message)
+  const fallbackServers = [`https://127.0.0.1:1/${randomBytes(4_096).toString('hex')}`]
+  const longToken = encodeJoinToken({ ...decoded.token, fallbackServers })
+  const { code, output } = await typeAtPrompt(`${longToken}\r`)
+  t.equal(code, 0, output)
+  t.notMatch(output, 'H4sI')
+})
+
+t.test('Ctrl-C at the token prompt ends the command', async t => {
+  t.match(await typeAtPrompt('\x03'), { code: 1, output: '"code":"Interrupted"' })
+})
+
+t.test('a token in the wrong place is not echoed', async t => {
+  const configFile = join(directory, 'config.yaml')
+  await writeFile(configFile, `name: !${token.slice(20)} m2\n${token}: 1\n`)
+  const commands = [
+    [token],
+    ['join', `--token=${token}`],
+    ['join', '--json', dataDirFlag, '--token-file', token],
+    ['join', '--json', dataDirFlag, '--', token],
+    ['join', '--config', configFile],
+    ['token', 'revoke', `--data-dir=${server.dataDir}`, token]
+  ]
+  const fragments = token.slice(20).match(/.{16}/g)!
+  await Promise.all(commands.map(async args => {
+    const { code, stdout, stderr } = await lockkeeper(...args)
+    t.not(code, 0)
+    t.same(fragments.filter(fragment => (stdout + stderr).includes(fragment)), [], args.join(' ').slice(0, 40))
+  }))
+})
