@@ -143,6 +143,14 @@ t.test('an inaccessible WAL directory is not mistaken for missing data', async t
   t.throws(() => hasWal(etcdDir), { code: 'DataUnavailable' })
 })
 
+t.test('a link to a disk that is not mounted is not mistaken for missing data', async t => {
+  rmSync(etcdDir, { recursive: true })
+  t.equal(hasWal(etcdDir), false)
+  symlinkSync('unmounted/etcd', etcdDir)
+  t.throws(() => hasWal(etcdDir), { code: 'DataUnavailable', path: etcdDir })
+  rmSync(etcdDir)
+})
+
 t.test('an oversized WAL segment is rejected', async t => {
   truncateSync(wal.path, 2 ** 30)
   await t.rejects(readRole, /larger than/)

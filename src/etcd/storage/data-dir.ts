@@ -1,7 +1,7 @@
 /** Inspects the member data in an etcd data directory, and moves it aside. */
-import { existsSync, readdirSync } from 'node:fs'
+import { existsSync, lstatSync, readdirSync } from 'node:fs'
 import { readdir, rename, stat } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { EtcdDataError } from './data-file.ts'
 
@@ -11,16 +11,22 @@ const SNAPSHOT_IDLE_MS = 5_000
 /**
  * Reports whether a WAL exists. As in etcd, a WAL indicates an initialized member. A `snap/db` does not: etcd creates
  * it before it checks the cluster.
- * @throws EtcdDataError if the directory is inaccessible
+ * @throws EtcdDataError if the directory is inaccessible, or links to a disk that is not mounted
  */
 export function hasWal (etcdDir: string): boolean {
   const walDir = join(etcdDir, 'member', 'wal')
   try {
     return readdirSync(walDir).some(name => name.endsWith('.wal'))
   } catch (cause) {
+    const link = hasErrorCode(cause, 'ENOENT') ? [etcdDir, dirname(walDir), walDir].find(isDanglingLink) : undefined
+    if (link !== undefined) throw new EtcdDataError('DataUnavailable', link, 'its target is missing. Mount that disk')
     if (hasErrorCode(cause, 'ENOENT') || (hasErrorCode(cause, 'ENOTDIR') && !existsSync(walDir))) return false
     throw new EtcdDataError('DataUnavailable', walDir, errorMessage(cause), { cause })
   }
+}
+
+function isDanglingLink (path: string): boolean {
+  return !existsSync(path) && lstatSync(path, { throwIfNoEntry: false }) !== undefined
 }
 
 /**
