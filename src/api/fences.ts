@@ -5,7 +5,7 @@
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
-import { jsonParser, STRING } from '../lib/json.ts'
+import { HEX_ID, jsonParser, TEXT } from '../lib/json.ts'
 import type { FenceNotice } from './schemas.ts'
 
 export const FENCES_PATH = '/v1beta1/fences'
@@ -17,7 +17,7 @@ const MAX_BODY_LENGTH = 256 * 1024
 /** The JSON Schema of {@link FenceNotice}, for code that must not load the server's schemas. */
 export const FENCE_NOTICE = {
   type: 'object',
-  properties: { clusterId: STRING, supersededBy: STRING, restoredOn: STRING, restoredAt: STRING, signature: STRING },
+  properties: { clusterId: HEX_ID, supersededBy: HEX_ID, restoredOn: TEXT, restoredAt: TEXT, signature: TEXT },
   required: ['clusterId', 'supersededBy', 'restoredOn', 'restoredAt', 'signature']
 } as const
 

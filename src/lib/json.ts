@@ -10,7 +10,8 @@ import type { XSchema } from 'typebox/schema'
 export function jsonParser<const Schema extends XSchema & object> (
   schema: Schema
 ): (text: string) => Static<Schema> | undefined {
-  const validator = Compile(schema)
+  // Compiled on first use, because most commands need few of the parsers that they import.
+  let validator: ReturnType<typeof Compile<Schema>> | undefined
   return text => {
     let value: unknown
     try {
@@ -18,6 +19,7 @@ export function jsonParser<const Schema extends XSchema & object> (
     } catch {
       return undefined
     }
+    validator ??= Compile(schema)
     return validator.Check(value) ? value : undefined
   }
 }
@@ -26,6 +28,12 @@ export const STRING = { type: 'string' } as const
 export const NUMBER = { type: 'number' } as const
 export const BOOLEAN = { type: 'boolean' } as const
 export const STRINGS = { type: 'array', items: STRING } as const
+/** One line of printable text, such as a name, a path or a URL. */
+export const TEXT = { type: 'string', maxLength: 4_096, pattern: '^[^\\p{Cc}\\p{Zl}\\p{Zp}]*$' } as const
+export const TEXTS = { type: 'array', items: TEXT } as const
+export const TEXT_MAP = { type: 'object', propertyNames: TEXT, additionalProperties: TEXT } as const
+/** A member ID or a cluster ID, as etcdctl prints it. */
+export const HEX_ID = { type: 'string', pattern: '^[0-9a-f]{1,16}$' } as const
 /** An unsigned 64-bit integer in decimal, such as an etcd member ID. */
 export const UINT64 = { type: 'string', pattern: '^[0-9]{1,20}$' } as const
 

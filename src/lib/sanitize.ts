@@ -18,6 +18,11 @@ export function sanitizeLines (text: string): string {
   return text.replace(/[^\n\t]+/g, part => sanitize(part))
 }
 
+/** Quotes an argument for a POSIX shell if necessary, so that a suggested command is safe to paste. */
+export function quoteShellArg (text: string): string {
+  return /^[\w%+,./:=@-]+$/.test(text) ? text : `'${sanitize(text).replaceAll('\'', '\'\\\'\'')}'`
+}
+
 /** Renders a command's result as lossless JSON, or as text by passing a sanitized copy to `formatText`. */
 export function formatOutput<T> (result: T, isJson: boolean, formatText: (result: T) => string, indent = 2): string {
   const json = JSON.stringify(result, undefined, indent)

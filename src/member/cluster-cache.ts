@@ -2,18 +2,17 @@
  * A member's copy of the cluster settings and the server URLs, in `cluster.json`. With it, the member can start and
  * renew its certificate without quorum. It is separate from the state file because other processes update it.
  */
-import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import writeFileAtomic from 'write-file-atomic'
 import type { EtcdResult } from '../admission/ports.ts'
 import { readClusterConfig } from '../admission/state/settings.ts'
 import type { ClusterConfig } from '../admission/state/settings.ts'
 import { filterSettings, hasTimingConflict, pickEtcdSettings, resolveSettings } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
-import { ignoreNotFound } from '../lib/errors.ts'
 import { BOOLEAN, jsonParser, STRINGS } from '../lib/json.ts'
+import { sanitize } from '../lib/sanitize.ts'
+import { readStateFile, writeStateFile } from '../lib/state-file.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import { MAX_FALLBACK_SERVERS } from '../tokens/join-token.ts'
 import type { MemberFile } from './state-file.ts'
@@ -40,16 +39,20 @@ const parseCache = jsonParser({
  * @throws Error if the file exists but cannot be read
  */
 export async function readClusterCache (dataDir: string): Promise<ClusterCache> {
-  const text = await readFile(join(dataDir, CLUSTER_CACHE_FILE), 'utf8').catch(ignoreNotFound)
+  const text = await readStateFile(join(dataDir, CLUSTER_CACHE_FILE))
   const { settings = {}, servers = [], standalone } = parseCache(text ?? '') ?? {}
-  return { settings: filterSettings({ ...settings }), servers, standalone }
+  // The URLs come from etcd, where any client can write them, so an invalid one must not invalidate the settings.
+  return { settings: filterSettings({ ...settings }), servers: servers.filter(isServerUrl), standalone }
+}
+
+function isServerUrl (url: string): boolean {
+  return /^https:/i.test(url) && URL.canParse(url) && sanitize(url) === url
 }
 
 /** Writes the cache atomically, unless it is unchanged. */
 export async function writeClusterCache (dataDir: string, cache: ClusterCache): Promise<void> {
   if (isDeepStrictEqual(await readClusterCache(dataDir), cache)) return
-  const text = `${JSON.stringify(cache, undefined, 2)}\n`
-  await writeFileAtomic(join(dataDir, CLUSTER_CACHE_FILE), text, { mode: 0o600 })
+  await writeStateFile(join(dataDir, CLUSTER_CACHE_FILE), cache)
 }
 
 /**

@@ -1,11 +1,12 @@
 /** The joiner's state file, `member.json`, which is stored next to etcd's data. */
-import { constants, existsSync } from 'node:fs'
-import { mkdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import writeFileAtomic from 'write-file-atomic'
 import type { Settings } from '../config/settings.ts'
-import { hasErrorCode, ignoreNotFound } from '../lib/errors.ts'
+import { hasErrorCode, LockkeeperError } from '../lib/errors.ts'
+import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXT_MAP, TEXTS } from '../lib/json.ts'
+import { readStateFile, writeStateFile } from '../lib/state-file.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 import { formatMemberToken } from '../tokens/member-secret.ts'
 import { discardLastGood } from './env-file.ts'
@@ -55,6 +56,29 @@ export interface MemberFile {
   }
 }
 
+const parseJson = jsonParser({
+  type: 'object',
+  properties: {
+    node: TEXT,
+    peerUrl: TEXT,
+    peerUrlOption: TEXT,
+    previousPeerUrl: TEXT,
+    clientUrl: TEXT,
+    phase: { enum: ['intended', 'admitted', 'started', 'joined', 'left'] },
+    memberId: HEX_ID,
+    clusterId: HEX_ID,
+    databaseBytes: NUMBER,
+    standalone: BOOLEAN,
+    inheritedFlags: TEXT_MAP,
+    runningFlags: TEXT_MAP,
+    failedFlags: TEXT_MAP,
+    secret: TEXT,
+    server: { type: 'object', properties: { urls: TEXTS, ca: STRING }, required: ['urls', 'ca'] },
+    etcd: { type: 'object', properties: { endpoint: TEXT, ca: TEXT, cert: TEXT, key: TEXT }, required: ['endpoint'] }
+  },
+  required: ['node', 'peerUrl', 'clientUrl', 'phase']
+})
+
 /** A member that has started and has not left its cluster. */
 export type ActiveMember = MemberFile & Required<Pick<MemberFile, 'etcd'>>
 
@@ -74,26 +98,28 @@ export function memberFilePath (dataDir: string): string {
  * @throws Error if the file exists but cannot be read
  */
 export async function readMemberFile (dataDir: string): Promise<MemberFile | undefined> {
-  // Without O_NONBLOCK, the directory's owner could hang root's commands by replacing the file with a FIFO.
-  const flag = constants.O_RDONLY | constants.O_NONBLOCK
-  const text = await readFile(memberFilePath(dataDir), { encoding: 'utf8', flag }).catch(ignoreNotFound)
-  if (text === undefined) return undefined
-  try {
-    const member = JSON.parse(text) as MemberFile
-    const hasValidUrls = URL.canParse(member.peerUrl) && URL.canParse(member.clientUrl)
-    return typeof member.node === 'string' && typeof member.phase === 'string' && hasValidUrls ? member : undefined
-  } catch {
-    return undefined // Not a JSON object. The joiner can recover the member's identity from etcd's data.
-  }
+  return parseMemberFile(await readStateFile(memberFilePath(dataDir)) ?? '')
 }
 
-/** Writes the state file atomically and returns `member`. Only an active member keeps its etcd configuration. */
+/** If the file is malformed, the joiner can recover the member's identity from etcd's data. */
+function parseMemberFile (text: string): MemberFile | undefined {
+  const member = parseJson(text) as MemberFile | undefined
+  return member !== undefined && URL.canParse(member.peerUrl) && URL.canParse(member.clientUrl) ? member : undefined
+}
+
+/**
+ * Writes the state file atomically and returns `member`. Only an active member keeps its etcd configuration.
+ * @throws LockkeeperError if the file could not be read back, because the member's identity would be lost
+ */
 export async function writeMemberFile (dataDir: string, member: MemberFile): Promise<MemberFile> {
+  const path = memberFilePath(dataDir)
+  const parsed = parseMemberFile(JSON.stringify(member))
+  if (parsed === undefined) throw new LockkeeperError(`cannot write ${path}: a name, an ID, a URL or a path is invalid`)
   if (!isActive(member)) await discardLastGood(dataDir)
   // Skip redundant writes, so that a member can restart on a full disk.
-  if (isDeepStrictEqual(await readMemberFile(dataDir), JSON.parse(JSON.stringify(member)))) return member
+  if (isDeepStrictEqual(await readMemberFile(dataDir), parsed)) return member
   await mkdir(dataDir, { recursive: true, mode: 0o700 })
-  await writeFileAtomic(memberFilePath(dataDir), `${JSON.stringify(member, undefined, 2)}\n`, { mode: 0o600 })
+  await writeStateFile(path, member)
   return member
 }
 

@@ -2,6 +2,7 @@
  * Connects a server to the member on its host. If there is none, the server bootstraps one, but only on request or on
  * loopback, and only if there is no evidence of an existing cluster.
  */
+import { existsSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { isDeepStrictEqual } from 'node:util'
@@ -14,6 +15,7 @@ import { systemClock } from '../lib/clock.ts'
 import { tryLockDirectory } from '../lib/directory-lock.ts'
 import { errorMessage, LockkeeperError } from '../lib/errors.ts'
 import { isLoopback, urlHost } from '../lib/net.ts'
+import { quoteShellArg } from '../lib/sanitize.ts'
 import {
   bootstrapCluster, BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, splitSharedFlags
 } from '../member/bootstrap.ts'
@@ -32,7 +34,7 @@ import { chooseFirstPeerUrl } from '../member/urls.ts'
 import { createClusterPki } from '../pki/cluster-pki.ts'
 import { chooseAdvertiseHost } from './address.ts'
 import type { StartupContext } from './context.ts'
-import { readServerFile } from './state-file.ts'
+import { readServerFile, serverFilePath } from './state-file.ts'
 
 /** On loopback, the host name is left for the joiners, which all run on this host too. */
 const LOOPBACK_MEMBER_NAME = 'lockkeeper'
@@ -138,9 +140,10 @@ async function checkHasNoMember (directory: string, serverDir: string): Promise<
   const isLocked = await isMemberDirLocked(directory).catch(ignoreInaccessible) === true
   if (isOwn && !isLocked && canBootstrapIn(directory)) return
   const member = await readTrustedMember(directory)
+  const dataDirFlag = `--data-dir ${quoteShellArg(directory)}`
   if (member?.phase === 'left') {
     throw new BootstrapRefusedError('LocalMemberLeft', `member ${member.node} left an existing cluster. To rejoin, ` +
-      `run \`lockkeeper join --data-dir ${directory} --move-aside ${await readMoveAsideId(directory)} ` +
+      `run \`lockkeeper join ${dataDirFlag} --move-aside ${await readMoveAsideId(directory)} ` +
       `--token-file -\`. To bootstrap a new cluster instead, move ${directory} aside`)
   }
   // A service keeps trying to join without holding the lock.
@@ -152,7 +155,7 @@ async function checkHasNoMember (directory: string, serverDir: string): Promise<
   }
   if (!isOwn) return
   throw new BootstrapRefusedError('DataExists', `${directory} has no usable member.json, but is not empty. Restore ` +
-    `that file, or run \`lockkeeper join --data-dir ${directory}\` to recover it from the data`)
+    `that file, or run \`lockkeeper join ${dataDirFlag}\` to recover it from the data`)
 }
 
 /**
@@ -162,10 +165,11 @@ async function checkHasNoMember (directory: string, serverDir: string): Promise<
  */
 export async function checkNoPreviousCluster (dataDir: string, rejoinCommand: string): Promise<void> {
   const previous = await readServerFile(dataDir)
-  if (previous === undefined) return
+  if (previous === undefined && !existsSync(serverFilePath(dataDir))) return
   const rejoin = `create a token on another node and run \`lockkeeper ${rejoinCommand} --token-file -\``
-  const message = previous.memberDir === undefined
-    ? `this host previously served an existing cluster at ${previous.etcd.endpoints.join(', ')}. ` +
+  const endpoints = previous?.etcd.endpoints.join(', ') ?? 'an unknown address'
+  const message = previous?.memberDir === undefined
+    ? `this host previously served an existing cluster at ${endpoints}. ` +
     'To serve it again, specify --etcd-endpoints and the other original options'
     : `this host was a member of an existing cluster, but ${previous.memberDir} is missing. To rejoin, ${rejoin}`
   throw new BootstrapRefusedError('PreviousClusterFound', `${message}. To bootstrap a new cluster instead, move ` +

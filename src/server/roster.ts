@@ -2,13 +2,13 @@
  * Keeps a copy of the roster in `roster.json`. After a long outage, members without CA keys need new certificates
  * before the cluster can regain quorum, and etcd serves no reads at startup until then.
  */
-import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import type { JoinRecord, Member, Roster } from '../admission/rules/types.ts'
 import type { ViewCache } from '../admission/view.ts'
 import { errorMessage } from '../lib/errors.ts'
 import type { Logger } from '../lib/logger.ts'
+import { readStateFile } from '../lib/state-file.ts'
 
 interface RosterFile {
   readonly members: readonly Member[]
@@ -24,7 +24,7 @@ export async function trackRoster (
 ): Promise<() => Promise<Roster | undefined>> {
   const path = join(dataDir, 'roster.json')
   // A missing or unreadable file only means that this server cannot sign until it has seen the cluster.
-  let saved = await readFile(path, 'utf8').catch(() => '')
+  let saved = await readStateFile(path).catch(() => '') ?? ''
   function saveIfChanged (): void {
     const view = views.latest()
     if (view?.stale !== false) return

@@ -2,14 +2,15 @@
  * The server's state file, `server.json`. Local commands such as `lockkeeper token` read it to connect to etcd
  * directly, so losing every token does not lock the operator out.
  */
-import { mkdir, readFile } from 'node:fs/promises'
+import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import writeFileAtomic from 'write-file-atomic'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import type { Settings } from '../config/settings.ts'
 import type { K0sAttachment } from '../diagnostics/protection.ts'
 import { hasErrorCode, UsageError } from '../lib/errors.ts'
+import { BOOLEAN, jsonParser, NUMBER, TEXT, TEXT_MAP, TEXTS } from '../lib/json.ts'
 import { droppedUser } from '../lib/privileges.ts'
+import { readStateFile, writeStateFile } from '../lib/state-file.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 
 export interface ServerFile {
@@ -38,6 +39,29 @@ export interface ServerFile {
   readonly k0s?: K0sAttachment | undefined
 }
 
+const parseServerFile = jsonParser({
+  type: 'object',
+  properties: {
+    url: TEXT,
+    localUrl: TEXT,
+    caFile: TEXT,
+    caKeyFile: TEXT,
+    etcdCaFile: TEXT,
+    etcd: { type: 'object', properties: { endpoints: TEXTS }, additionalProperties: TEXT, required: ['endpoints'] },
+    peer: TEXT_MAP,
+    overrides: TEXT_MAP,
+    memberDir: TEXT,
+    standalone: BOOLEAN,
+    kubeconfig: TEXT,
+    k0s: {
+      type: 'object',
+      properties: { dataDir: TEXT, apiPort: NUMBER, listen: { properties: { host: TEXT, port: NUMBER } } },
+      required: ['dataDir', 'apiPort', 'listen']
+    }
+  },
+  required: ['url', 'caFile', 'etcd']
+})
+
 /** Returns the path of `server.json` in a data directory. */
 export function serverFilePath (dataDir: string): string {
   return join(dataDir, 'server.json')
@@ -46,7 +70,7 @@ export function serverFilePath (dataDir: string): string {
 /** Writes `server.json` atomically, creating the data directory if necessary. */
 export async function writeServerFile (dataDir: string, file: ServerFile): Promise<void> {
   await mkdir(dataDir, { recursive: true, mode: 0o700 })
-  await writeFileAtomic(serverFilePath(dataDir), `${JSON.stringify(file, undefined, 2)}\n`, { mode: 0o600 })
+  await writeStateFile(serverFilePath(dataDir), file)
 }
 
 /**
@@ -56,15 +80,11 @@ export async function writeServerFile (dataDir: string, file: ServerFile): Promi
  */
 export async function readServerFile (dataDir: string): Promise<ServerFile | undefined> {
   const path = serverFilePath(dataDir)
-  let text: string
   try {
-    text = await readFile(path, 'utf8')
+    return parseServerFile(await readStateFile(path) ?? '') as ServerFile | undefined
   } catch (cause) {
-    if (hasErrorCode(cause, 'ENOENT')) return undefined
     if (!hasErrorCode(cause, 'EACCES') || droppedUser() !== undefined) throw cause
     const message = `cannot read ${path}: permission denied. Run this command as root or as the server's user`
     throw new UsageError(message, { code: 'InsufficientPrivileges', cause })
   }
-  const file = JSON.parse(text) as Partial<ServerFile>
-  return file.url === undefined || file.etcd === undefined || file.caFile === undefined ? undefined : file as ServerFile
 }

@@ -8,7 +8,7 @@ import { closeSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { dirname } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { hasErrorCode } from '../../lib/errors.ts'
+import { readStateFile } from '../../lib/state-file.ts'
 import { followSpool, openSpool } from './log-spool.ts'
 
 export interface EtcdProcess {
@@ -161,7 +161,7 @@ export function etcdEnvironment (env: NodeJS.ProcessEnv = process.env): NodeJS.P
  * @throws Error if the PID file exists but cannot be read
  */
 export async function stopOrphan (pidFile: string, dataDir: string): Promise<number | undefined> {
-  const [pid = NaN, parentPid = NaN] = readPids(pidFile)
+  const [pid = NaN, parentPid = NaN] = (await readStateFile(pidFile) ?? '').trim().split(' ').map(Number)
   if (!isEtcdRunning(pid, dataDir)) return undefined
   // An orphan would have been reparented.
   if (readProcessStat(pid)?.parentPid === parentPid) return parentPid
@@ -173,15 +173,6 @@ export async function stopOrphan (pidFile: string, dataDir: string): Promise<num
     await sleep(POLL_INTERVAL_MS)
   }
   return undefined
-}
-
-function readPids (pidFile: string): number[] {
-  try {
-    return readFileSync(pidFile, 'utf8').trim().split(' ').map(Number)
-  } catch (error) {
-    if (hasErrorCode(error, 'ENOENT', 'ENOTDIR')) return []
-    throw error
-  }
 }
 
 /** Parses `pid (comm) state ppid ...` as described in proc_pid_stat(5). */

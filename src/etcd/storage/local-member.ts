@@ -53,7 +53,7 @@ export async function verifyData (etcdDir: string): Promise<void> {
 
 /**
  * Reads the identity of the member that owns a data directory.
- * @returns undefined if there is no data, or the member is not listed with a name
+ * @returns undefined if there is no data, or the member is not listed with a printable name
  */
 export async function readLocalMember (etcdDir: string): Promise<LocalMember | undefined> {
   if (!hasWal(etcdDir)) return undefined
@@ -61,6 +61,8 @@ export async function readLocalMember (etcdDir: string): Promise<LocalMember | u
   const members = await readMembersWithAttributes(etcdDir, memberId)
   const { name, peerURLs, clientURLs } = members.get(memberId) ?? {}
   if (name === undefined || peerURLs === undefined) return undefined
+  // These reach the state file, and the messages of commands that root runs.
+  if ([name, ...peerURLs, ...clientURLs ?? []].some(text => /\p{Cc}/u.test(text))) return undefined
   const otherPeerUrls = listOtherPeerUrls(members, memberId)
   const otherClientUrls = [...members].flatMap(([id, other]) => id === memberId ? [] : other.clientURLs?.[0] ?? [])
   const urls = { peerUrls: peerURLs, clientUrls: clientURLs ?? [], otherPeerUrls, otherClientUrls }

@@ -3,13 +3,14 @@
  * shared between processes.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, readFile, rm, stat, statfs, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, rm, stat, statfs, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { backupPolicy, fallbackValue, resolveSettings } from '../../config/settings.ts'
 import type { BackupStatus } from '../../diagnostics/backups.ts'
 import { readCredentials } from '../../etcd/client/credentials.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
+import { readStateFile } from '../../lib/state-file.ts'
 import { formatSize } from '../../lib/size.ts'
 import { readClusterCache } from '../cluster-cache.ts'
 import { isActive, memberFilePath, readMemberFile } from '../state-file.ts'
@@ -42,7 +43,7 @@ export async function readBackupStatus (dataDir: string): Promise<BackupStatus |
   const dueAtMs = newest === undefined
     ? (await stat(memberFilePath(dataDir))).mtimeMs + Math.min(intervalMs, FIRST_BACKUP_DELAY_MS)
     : Date.parse(newest.createdAt) + intervalMs
-  const lastError = await readFile(join(directory, ERROR_FILE), 'utf8').catch(ignoreNotFound)
+  const lastError = await readStateFile(join(directory, ERROR_FILE))
   // The file is empty if the disk was too full to write it.
   return { newest, dueAt: new Date(dueAtMs).toISOString(), lastError: lastError === '' ? undefined : lastError }
 }

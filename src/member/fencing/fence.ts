@@ -3,17 +3,15 @@
  * stays stopped even if it later reaches only other superseded members. The file applies only to the cluster that it
  * names, so a host that rejoins need not remove it.
  */
-import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import writeFileAtomic from 'write-file-atomic'
 import { FENCE_NOTICE, fetchFenceNotices } from '../../api/fences.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
 import { killDataDirHolder } from '../../etcd/process/holder.ts'
 import { ignoreUnreadableData } from '../../etcd/storage/data-file.ts'
 import { readOtherPeerUrls } from '../../etcd/storage/local-member.ts'
-import { ignoreNotFound } from '../../lib/errors.ts'
 import { jsonParser } from '../../lib/json.ts'
 import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
+import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../certificates.ts'
 import { readClusterCache } from '../cluster-cache.ts'
@@ -38,7 +36,7 @@ export type NoticeVerdict = 'valid' | 'other-cluster' | 'bad-signature'
  * @throws Error if the file exists but cannot be read
  */
 export async function readFence (dataDir: string, member: MemberFile | undefined): Promise<FenceNotice | undefined> {
-  const notice = parseNotice(await readFile(join(dataDir, FENCE_FILE), 'utf8').catch(ignoreNotFound) ?? '')
+  const notice = parseNotice(await readStateFile(join(dataDir, FENCE_FILE)) ?? '')
   return notice?.clusterId === member?.clusterId ? notice : undefined
 }
 
@@ -63,7 +61,7 @@ export async function applyNotice (dataDir: string, notice: FenceNotice): Promis
   try {
     await discardLastGood(dataDir)
     if (await readFence(dataDir, member) !== undefined) return verdict
-    await writeFileAtomic(join(dataDir, FENCE_FILE), `${JSON.stringify(notice, undefined, 2)}\n`, { mode: 0o600 })
+    await writeStateFile(join(dataDir, FENCE_FILE), notice)
     return verdict
   } finally {
     await killDataDirHolder(findEtcdDataDir(dataDir))

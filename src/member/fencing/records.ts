@@ -6,7 +6,7 @@ import { ok } from '../../admission/ports.ts'
 import type { EtcdResult, Op, Store } from '../../admission/ports.ts'
 import { FENCE_NOTICE } from '../../api/fences.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
-import { jsonParser, STRINGS } from '../../lib/json.ts'
+import { jsonParser, TEXTS } from '../../lib/json.ts'
 
 export const FENCES_PREFIX = 'fences/'
 const CALL_OPTIONS = { timeoutMs: 2_000 }
@@ -19,11 +19,14 @@ export interface FenceRecord {
   readonly servers: readonly string[]
 }
 
-const parseRecord = jsonParser({
+/** The JSON Schema of {@link FenceRecord}. */
+export const FENCE_RECORD = {
   type: 'object',
-  properties: { notice: FENCE_NOTICE, peerUrls: STRINGS, servers: STRINGS },
+  properties: { notice: FENCE_NOTICE, peerUrls: TEXTS, servers: TEXTS },
   required: ['notice', 'peerUrls', 'servers']
-})
+} as const
+
+const parseRecord = jsonParser(FENCE_RECORD)
 
 /** Returns the operation that stores a record. */
 export function putFenceRecord (record: FenceRecord): Op {

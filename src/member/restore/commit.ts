@@ -8,10 +8,13 @@ import { dirname, join, relative } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import { asideSuffix, moveDataAside } from '../../etcd/storage/data-dir.ts'
 import { ignoreNotFound } from '../../lib/errors.ts'
+import { HEX_ID, jsonParser, NUMBER, TEXT } from '../../lib/json.ts'
+import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
 import { CLUSTER_CACHE_FILE } from '../cluster-cache.ts'
 import { findEtcdDataDir } from '../directory.ts'
 import { discardLastGood } from '../env-file.ts'
 import { JoinError } from '../errors.ts'
+import { FENCE_RECORD } from '../fencing/records.ts'
 import type { FenceRecord } from '../fencing/records.ts'
 
 const RECORD_FILE = 'restore.json'
@@ -30,20 +33,32 @@ export interface RestoreRecord {
   readonly fences: readonly FenceRecord[]
 }
 
+const parseRecord = jsonParser({
+  type: 'object',
+  properties: { request: TEXT, clusterId: HEX_ID, revision: NUMBER, fences: { type: 'array', items: FENCE_RECORD } },
+  required: ['request', 'clusterId', 'revision', 'fences']
+})
+
 /** Returns the member directory in which a restore is prepared. It is inside etcd's, which may be a mount point. */
 export function stagingPath (dataDir: string): string {
   return join(dataDir, 'etcd', 'restore')
 }
 
-/** Reads the record of an unfinished restore from a member directory or a staging directory. */
+/**
+ * Reads the record of an unfinished restore from a member directory or a staging directory.
+ * @throws JoinError if it is malformed, because the files may then come from two different clusters
+ */
 export async function readRestoreRecord (directory: string): Promise<RestoreRecord | undefined> {
-  const text = await readFile(join(directory, RECORD_FILE), 'utf8').catch(ignoreNotFound)
-  return text === undefined ? undefined : JSON.parse(text) as RestoreRecord
+  const path = join(directory, RECORD_FILE)
+  const text = await readStateFile(path)
+  const record = parseRecord(text ?? '')
+  if (text === undefined || record !== undefined) return record
+  throw new JoinError('RestoreIncomplete', `cannot read ${path}: it is malformed. Delete it, and restore again`)
 }
 
 /** Writes the record atomically. In a staging directory, it marks the contents as complete. */
 export async function writeRestoreRecord (directory: string, record: RestoreRecord): Promise<void> {
-  await writeFileAtomic(join(directory, RECORD_FILE), `${JSON.stringify(record, undefined, 2)}\n`, { mode: 0o600 })
+  await writeStateFile(join(directory, RECORD_FILE), record)
 }
 
 /** Marks a restore as finished. */

@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import t from 'tap'
 import { formatMemberTable } from '../../../src/cli/commands/status.ts'
 import { sanitize, sanitizeLines, formatOutput } from '../../../src/lib/sanitize.ts'
@@ -23,4 +24,10 @@ t.test('sanitizes a hostile member name in text output, and preserves it in JSON
   const json = formatOutput(report, true, () => '')
   t.notMatch(json.replaceAll('\n', ''), NON_PRINTABLE)
   t.same(JSON.parse(json), report)
+})
+
+t.test('a shell reads a quoted argument literally', async t => {
+  for (const text of ['/var/lib/etcd', '', 'a b', '$(echo ran)', '\'; echo ran; \'']) {
+    t.equal(execFileSync('sh', ['-c', `printf %s ${quoteShellArg(text)}`], { encoding: 'utf8' }), text)
+  }
 })

@@ -1,0 +1,34 @@
+/**
+ * Reads and writes the small files in a data directory. Their owner is often not the reader, so the content is
+ * untrusted. Root must read them as that owner (see privileges.ts), so that a symlink grants no additional access.
+ */
+import { constants } from 'node:fs'
+import { open } from 'node:fs/promises'
+import writeFileAtomic from 'write-file-atomic'
+import { ignoreNotFound } from './errors.ts'
+
+const MAX_BYTES = 2 ** 20
+
+/**
+ * Reads a state file. A FIFO, a device or an implausibly large file counts as empty.
+ * @returns undefined if the file does not exist
+ * @throws Error if it exists but cannot be read
+ */
+export async function readStateFile (path: string): Promise<string | undefined> {
+  const file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOCTTY).catch(ignoreNotFound)
+  if (file === undefined) return undefined
+  try {
+    // The size of a FIFO or a device is 0.
+    const { size } = await file.stat()
+    if (size === 0 || size > MAX_BYTES) return ''
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(size), 0, size, 0)
+    return buffer.toString('utf8', 0, bytesRead)
+  } finally {
+    await file.close()
+  }
+}
+
+/** Writes a JSON state file atomically. Only its owner can read it. */
+export async function writeStateFile (path: string, value: object): Promise<void> {
+  await writeFileAtomic(path, `${JSON.stringify(value, undefined, 2)}\n`, { mode: 0o600 })
+}
