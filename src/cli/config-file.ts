@@ -1,8 +1,10 @@
-/** The --config file: a YAML mapping of option names to values. Flags and environment variables take precedence. */
-import { readFileSync } from 'node:fs'
+/** Applies the --config file. Flags and environment variables take precedence. */
 import { InvalidArgumentError } from 'commander'
 import type { Command, Option } from 'commander'
-import { errorMessage, UsageError } from '../lib/errors.ts'
+import type { Document } from 'yaml'
+import { ETCD_FLAGS_KEY, readConfigFile } from '../config/file.ts'
+import type { ConfigValues } from '../config/file.ts'
+import { UsageError } from '../lib/errors.ts'
 
 /**
  * Fills in the unset options of `command` from its --config file, if any.
@@ -10,10 +12,18 @@ import { errorMessage, UsageError } from '../lib/errors.ts'
  */
 export async function applyConfigFile (program: Command, command: Command): Promise<void> {
   const path = command.getOptionValue('config') as string | undefined
-  if (path === undefined) return
+  if (path !== undefined) applyConfig(program, command, await readConfigFile(path), path)
+}
+
+/** Like {@link applyConfigFile}, for a file that has been read. Its etcd flags become the option `etcdFlags`. */
+export function applyConfig (program: Command, command: Command, config: Document, path: string): void {
+  const { [ETCD_FLAGS_KEY]: etcdFlags, ...options } = config.toJS() as ConfigValues
+  if (etcdFlags) {
+    command.setOptionValue('etcdFlags', Object.entries(etcdFlags).map(([name, value]) => `--${name}=${value ?? ''}`))
+  }
   // All commands share one file, so it may contain options that do not apply to the current command.
   const knownNames = new Set(collectOptionNames(program))
-  for (const [name, value] of Object.entries(await readConfigFile(path))) {
+  for (const [name, value] of Object.entries(options)) {
     if (!knownNames.has(name)) throw new UsageError(`unknown option ${JSON.stringify(name)} in config file ${path}`)
     try {
       setOptionIfUnset(command, name, value, 'config')
@@ -42,23 +52,6 @@ export function setOptionIfUnset (command: Command, name: string, value: unknown
   // Parsers expect command-line syntax, in which lists are comma-separated.
   const parsed = parse === undefined ? value : parse([value].flat().join(','))
   command.setOptionValueWithSource(option.attributeName(), parsed, source)
-}
-
-async function readConfigFile (path: string): Promise<object> {
-  const { parse } = await import('yaml')
-  let content: unknown
-  try {
-    // Warnings quote an excerpt of the file, which may be part of a token.
-    content = parse(readFileSync(path, 'utf8'), { logLevel: 'error' })
-  } catch (cause) {
-    const [summary = ''] = errorMessage(cause).split('\n')
-    throw new UsageError(`cannot load config file ${path}: ${summary}`, { cause })
-  }
-  if (content === null || content === undefined) return {}
-  if (typeof content !== 'object' || Array.isArray(content)) {
-    throw new UsageError(`cannot load config file ${path}: expected a YAML mapping, such as "hold: 5s"`)
-  }
-  return content
 }
 
 function collectOptionNames (command: Command): string[] {

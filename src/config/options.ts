@@ -61,6 +61,9 @@ export interface JoinFlags {
   readonly timeout: number
   readonly certDir?: string
   readonly moveAside?: string
+  readonly etcdBinary?: string
+  /** The etcd flags from the --config file. */
+  readonly etcdFlags?: readonly string[]
   readonly etcdEnvFile?: string
   readonly check?: true
   readonly json?: true
@@ -110,7 +113,7 @@ export function serveOptions (): Option[] {
     option('--k0s [dir]', 'replace the join API of the local k0s controller, using its etcd and the certificates ' +
     'in its data directory (default: detected); see docs/k0s.md', parseK0sDir),
     option('--listen <host:port>', 'listen address of the HTTPS API; use :9443 for all interfaces', listenAddress,
-      '127.0.0.1:9443'),
+      process.env['LOCKKEEPER_DEFAULT_LISTEN'] ?? '127.0.0.1:9443'),
     ...clusterOptions().filter(option => option.name() !== externalUrl.name()),
     option('--pki-dir <dir>', 'directory containing the CA files for joiners, in k0s layout (ca.{crt,key}, ' +
     'sa.{key,pub}, etcd/ca.{crt,key}) or in cfssl or cert-manager layout ' +
@@ -208,6 +211,7 @@ export function joinOptions (): Option[] {
     option('--cert-dir <dir>', 'directory containing the member\'s certificates (ca.crt, server.{crt,key}, ' +
     'peer.{crt,key}); cfssl and cert-manager layouts are also supported ' +
     '(default: issued automatically by the server\'s CA)', path),
+    option('--etcd-binary <file>', 'etcd binary to run (default: the first suitable one on the PATH)', path),
     // This cannot be named --env-file, which Node 20 intercepts anywhere on the command line.
     option('--etcd-env-file <file>', 'write the etcd configuration to this environment file and exit, so that ' +
     'a service manager can start etcd (see deploy/systemd/)', path),

@@ -61,8 +61,7 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>>
     state: 'unprotected',
     describe: hosts => `On ${hosts}, Lockkeeper is not listening where k0s tokens point ` +
       '(spec.api.address and spec.api.k0sApiPort).',
-    remediation: `Run ${INSTALL} there. If the service keeps an outdated \`--listen\`, pass all the options that it ` +
-      'needs, or `--defaults` to discard them all.'
+    remediation: `Remove any \`listen\` option from /etc/lockkeeper/server.yaml there, and run ${INSTALL}.`
   },
   K0sStatusUnknown: {
     state: 'unverified',

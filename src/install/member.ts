@@ -5,7 +5,6 @@ import type { JoinFlags } from '../config/options.ts'
 import { hasWal } from '../etcd/storage/data-dir.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
 import type { Result } from '../lib/result.ts'
-import { readDropIns } from '../lib/unit-file.ts'
 import { findCertificates } from '../member/certificates.ts'
 import { parseExtraFlags } from '../member/config.ts'
 import type { ExtraFlags } from '../member/config.ts'
@@ -18,6 +17,7 @@ import { listPendingFlags } from '../member/sync.ts'
 import { readServerFile, serverFilePath } from '../server/state-file.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 import type { InstallContext } from './context.ts'
+import { hasFallenBack, requireNoFallback } from './fallback.ts'
 import type { Plan } from './plan.ts'
 import { mayGrantAccess, requireAccess } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
@@ -26,36 +26,37 @@ import type { ExistingData } from './preflight/data.ts'
 import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } from './preflight/join.ts'
 import { checkCanRejoin } from './preflight/rejoin.ts'
 import { requireDataNotInUse } from './preflight/running.ts'
-import { checkDropIn, requireOwnUnit } from './preflight/unit.ts'
+import { checkDropIn, readOperatorDropIns, requireOwnUnit } from './preflight/unit.ts'
 import { loadEtcdOptions } from './quorum.ts'
 import { checkMemberServer, planMemberServer } from './server.ts'
 import type { ServerRequest } from './server.ts'
+import { mergeConfig, readInstalledPath } from './service-config.ts'
+import type { ServiceConfig } from './service-config.ts'
 import { planBootstrap } from './steps/bootstrap.ts'
 import type { InitRequest } from './steps/bootstrap.ts'
 import { ensureDataDir, ensurePrivate, resolveDataDir } from './steps/data-dir.ts'
 import { planEtcdBinary } from './steps/etcd-binary.ts'
 import type { EtcdBinaryPlan } from './steps/etcd-binary.ts'
 import { entryExists } from './steps/files.ts'
-import { guardMemberStart } from './steps/membership.ts'
+import { guardMemberStart, moveAsideStep } from './steps/membership.ts'
 import { planProgram } from './steps/program.ts'
 import type { ProgramPlan } from './steps/program.ts'
 import { planService } from './steps/service.ts'
-import type { ServicePlan } from './steps/service.ts'
+import type { ServicePlan, ServiceSpec } from './steps/service.ts'
 import { ensureToken } from './steps/token.ts'
 import { ensureUser } from './steps/user.ts'
 import { applyStep, deferredStep, verifyStep } from './transaction.ts'
 import type { Step } from './transaction.ts'
 import { planServerUninstall } from './uninstall.ts'
-import { readInstalledSettings, renderUnit, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
+import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
 import { waitForService, waitUntilRunning } from './wait.ts'
 
 const { name: SERVICE } = SERVICES.member
 const DEBIAN_PURGE_SCRIPT = '/var/lib/dpkg/info/etcd-server.postrm'
 
 export interface MemberRequest {
-  /** The options for the unit file, including any etcd flags. */
-  readonly args: readonly string[]
-  /** `args`, as the service will parse them. */
+  readonly config: ServiceConfig
+  /** `config`, as the service will parse it. */
   readonly flags: JoinFlags
   readonly etcdFlags: readonly string[]
   readonly dataDir: string | undefined
@@ -65,6 +66,8 @@ export interface MemberRequest {
   readonly init: InitRequest | undefined
   /** Replaces the existing member, unless it is healthy. Requires `token`. */
   readonly rejoin: boolean
+  /** The ID of a stopped member whose data is to be moved aside. */
+  readonly moveAside?: string | undefined
   /** The minor version of etcd to install or upgrade to. */
   readonly etcdVersion: string | undefined
   /** The options of the join API beside the member. Undefined if this host has a server for another etcd. */
@@ -81,11 +84,11 @@ export async function planMemberInstall (request: MemberRequest, context: Instal
   return planSteps(request.rejoin ? await prepareRejoin(request, dataDir, context) : request, dataDir, context)
 }
 
-/** Turns --rejoin into --move-aside with the member's ID, which is safe to leave in the unit. */
+/** Turns --rejoin into --move-aside with the member's ID. */
 async function prepareRejoin (
   request: MemberRequest, dataDir: string, context: InstallContext
 ): Promise<MemberRequest> {
-  const { token, flags, args, etcdFlags } = request
+  const { token, etcdFlags } = request
   if (token === undefined) {
     throw new MemberUsageError('TokenMissing', '--rejoin requires a token. Run `lockkeeper token create` on a node')
   }
@@ -94,19 +97,17 @@ async function prepareRejoin (
   if (member === undefined && !hasData) return request
   if (member !== undefined) await checkCanRejoin(dataDir, member, parseExtraFlags(etcdFlags), token, context)
   const moveAside = await asOwner(dataDir, async () => readMoveAsideId(dataDir))
-  const otherArgs = args.filter(arg => !arg.startsWith('--move-aside='))
   // Without a state file the member's health is unknown, so it must be stopped, as for --move-aside.
-  const rejoin = member !== undefined
-  return { ...request, rejoin, flags: { ...flags, moveAside }, args: [`--move-aside=${moveAside}`, ...otherArgs] }
+  return { ...request, rejoin: member !== undefined, moveAside }
 }
 
 async function planSteps (request: MemberRequest, dataDir: string, context: InstallContext): Promise<Plan> {
-  const { flags: { name, peerUrl, moveAside }, token, init, etcdFlags, etcdVersion: requestedVersion } = request
+  const { flags: { name, peerUrl }, moveAside, token, init, etcdFlags, etcdVersion: requestedVersion } = request
   const extraFlags = parseExtraFlags(etcdFlags)
   const program = await planProgram(SERVICE_USER)
   const existing = await inspectMemberData(dataDir, moveAside)
   await checkHost({ ...request, dataDir }, existing, context)
-  const currentPath = (await readInstalledSettings('member'))?.etcdBinary
+  const currentPath = await readInstalledPath('member', 'etcd-binary')
   const { dataVersion, state } = existing
   const etcd = await planEtcdBinary({ currentPath, dataVersion, requestedVersion, etcdFlags }, context)
   await checkCluster(request, existing, etcd.sourcePath, context)
@@ -114,9 +115,15 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
   const bootstrapSteps = init === undefined ? [] : await planBootstrap({ ...init, ...host, name, peerUrl }, context)
 
   const dataSteps = [...await ensureDataDir('member', dataDir, SERVICE_USER), ...linkPackageData(dataDir, existing)]
-  const service = await planEtcdService(host, request.args, dataSteps.length > 0 || request.rejoin, context)
-  const syncUnit = renderUnit({ role: 'sync', program: program.command, dataDir, args: [] })
-  const sync = await planService({ name: SERVICES.sync.name, unit: syncUnit, forceRestart: false })
+  const { searchPath } = program
+  const shouldMoveAside = moveAside === existing.moveAsideId
+  const service = await planEtcdService(host, {
+    config: mergeConfig(request.config, { 'etcd-binary': etcd.path }),
+    searchPath,
+    forceRestart: dataSteps.length > 0,
+    forceStop: shouldMoveAside
+  }, context)
+  const sync = await planService({ role: 'sync', dataDir, searchPath, forceRestart: false })
   const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, dataDir, program)
   const local = state?.etcd
   const loadLocalEtcd: Plan['restartedMember'] = async () =>
@@ -134,9 +141,13 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
       ...bootstrapSteps,
       ...sync.configure,
       ...service.configure,
+      ...shouldMoveAside ? [moveAsideStep(dataDir, extraFlags)] : [],
       ...service.start,
       verifyStep('confirm that the member is a voter', async transaction => {
-        const check = async (): Promise<Result> => asOwner(dataDir, async () => checkVoter(dataDir, extraFlags))
+        const check = async (): Promise<Result> => {
+          await requireNoFallback()
+          return asOwner(dataDir, async () => checkVoter(dataDir, extraFlags))
+        }
         await waitForService(SERVICE, check, transaction)
       }),
       ...sync.start,
@@ -148,7 +159,7 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
         ? await planServer()
         : [deferredStep('set up the join API if this node has the CA keys', planServer)]
     ],
-    restartedMember: service.isRestart && !request.rejoin ? loadLocalEtcd : undefined,
+    restartedMember: service.isRestart ? loadLocalEtcd : undefined,
     summarize: async () => summarize(dataDir, bootstrapSteps.length > 0)
   }
 }
@@ -158,15 +169,13 @@ interface Host {
   readonly dataDir: string
   readonly extraFlags: ExtraFlags
   readonly existing: ExistingData
-  readonly program: readonly string[]
   readonly etcd: EtcdBinaryPlan
 }
 
 /** Plans etcd.service. A new Lockkeeper version needs no restart, because it runs there only while etcd starts. */
 async function planEtcdService (
-  { dataDir, extraFlags, existing: { state, stored }, program, etcd }: Host,
-  args: readonly string[],
-  forceRestart: boolean,
+  { dataDir, extraFlags, existing: { state, stored }, etcd }: Host,
+  spec: Omit<ServiceSpec, 'role' | 'dataDir'>,
   { onEvent }: InstallContext
 ): Promise<ServicePlan> {
   const pendingFlags = stored !== undefined && isActive(state)
@@ -176,10 +185,12 @@ async function planEtcdService (
     onEvent({ kind: 'progress', message: `etcd must restart to apply: ${pendingFlags.join(', ')}` })
   }
   return planService({
-    name: SERVICE,
-    unit: renderUnit({ role: 'member', program, dataDir, args, etcdBinary: etcd.path }),
+    ...spec,
+    role: 'member',
+    dataDir,
     // A missing state file is recreated only when the service starts.
-    forceRestart: forceRestart || etcd.needsRestart || state === undefined || pendingFlags.length > 0,
+    forceRestart: spec.forceRestart || etcd.needsRestart || state === undefined || pendingFlags.length > 0 ||
+      await hasFallenBack(),
     guardStart: async (transaction, start) => guardMemberStart(dataDir, transaction, start)
   })
 }
@@ -193,20 +204,21 @@ async function planServerIfWanted (
   server: ServerRequest | undefined, dataDir: string, program: ProgramPlan
 ): Promise<Step[]> {
   if (server === undefined) return []
-  const isInstalled = await readInstalledSettings('server') !== undefined
+  const hasServer = await isInstalled('server')
   const isWanted = await asOwner(dataDir, async () => {
-    if ((await readMemberFile(dataDir))?.standalone !== true) return isInstalled
+    if ((await readMemberFile(dataDir))?.standalone !== true) return hasServer
     return findMemberCas(dataDir) !== undefined || server.flags.pkiDir !== undefined
   })
   if (isWanted) return planMemberServer(server, program)
-  return isInstalled ? [...(await planServerUninstall()).steps] : []
+  return hasServer ? [...(await planServerUninstall()).steps] : []
 }
 
 async function summarize (dataDir: string, isNewCluster: boolean): Promise<string> {
   const { dataDir: serverDir } = SERVICES.server
   const { node = '', clusterId = '', etcd } = await asOwner(dataDir, async () => readMemberFile(dataDir)) ?? {}
-  const server = await readInstalledSettings('server') &&
-    await withOwnerOf(serverFilePath(serverDir), async () => readServerFile(serverDir))
+  const server = await isInstalled('server')
+    ? await withOwnerOf(serverFilePath(serverDir), async () => readServerFile(serverDir))
+    : undefined
   return [
     `${node} is a voter in cluster ${clusterId}, serving clients at ${etcd?.endpoint ?? ''}.`,
     ...server?.memberDir === undefined ? [] : [`The join API is ready at ${server.url}.`],
@@ -220,7 +232,7 @@ async function summarize (dataDir: string, isNewCluster: boolean): Promise<strin
 async function checkHost (
   request: MemberRequest & { readonly dataDir: string }, existing: ExistingData, context: InstallContext
 ): Promise<void> {
-  const { flags: { name, peerUrl, certDir, moveAside }, etcdFlags, dataDir, token, init, server, rejoin } = request
+  const { flags: { name, peerUrl, certDir }, moveAside, etcdFlags, dataDir, token, init, server, rejoin } = request
   const extraFlags = parseExtraFlags(etcdFlags)
   await runChecks([
     async () => {
@@ -243,8 +255,8 @@ async function checkHost (
 export async function listHostChecks (
   dataDir: string, { flags, etcdFlags }: MemberRequest, requireStopped = false
 ): Promise<Array<() => unknown>> {
-  const dropIns = await readDropIns(SERVICE)
-  const syncDropIns = await readDropIns(SERVICES.sync.name)
+  const dropIns = await readOperatorDropIns('member')
+  const syncDropIns = await readOperatorDropIns('sync')
   // The service will own the files in its data directory.
   const outsideFiles = listFiles(flags.certDir, parseExtraFlags(etcdFlags))
     .filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
@@ -264,7 +276,7 @@ async function checkCluster (
 ): Promise<void> {
   const { flags: { name, peerUrl, certDir }, etcdFlags, token, server, dryRun } = request
   // An installed service may be in the middle of joining, in which case it holds the peer port.
-  if (token === undefined || !isEmpty || await readInstalledSettings('member') !== undefined) return
+  if (token === undefined || !isEmpty || await isInstalled('member')) return
   const options = { token: async () => token, name, peerUrl, certDir, etcdFlags, etcdBinary }
   if (await checkCanJoin(options, !dryRun, context) && server !== undefined) await checkMemberServer(server)
 }

@@ -1,6 +1,6 @@
 /** Plans `lockkeeper install server`. */
 import { existsSync } from 'node:fs'
-import { readFile, rm } from 'node:fs/promises'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import type { ClusterView } from '../admission/rules/types.ts'
@@ -10,12 +10,12 @@ import type { ServeFlags } from '../config/options.ts'
 import type { EtcdOptions } from '../etcd/connect.ts'
 import { readK0sConfig, validateK0sListen } from '../k0s/config.ts'
 import type { K0sConfig } from '../k0s/config.ts'
-import { errorMessage, hasErrorCode, ignoreNotFound, LockkeeperError, UsageError } from '../lib/errors.ts'
+import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../lib/errors.ts'
 import { formatUrl } from '../lib/net.ts'
 import { findPathOwner } from '../lib/path-owner.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
 import type { Result } from '../lib/result.ts'
-import { readDropIns } from '../lib/unit-file.ts'
+import { readStateFile } from '../lib/state-file.ts'
 import { isActive, memberFilePath, readMemberFile } from '../member/state-file.ts'
 import { checkListenAddress } from '../server/address.ts'
 import { checkServerReady } from '../server/health.ts'
@@ -24,20 +24,20 @@ import type { InstallContext } from './context.ts'
 import type { Plan } from './plan.ts'
 import { mayGrantAccess, requireAccess } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
-import { checkDropIn, requireOwnUnit } from './preflight/unit.ts'
+import { checkDropIn, readOperatorDropIns, requireOwnUnit } from './preflight/unit.ts'
 import { loadEtcdOptions, readCluster, withEtcd } from './quorum.ts'
+import type { ServiceConfig } from './service-config.ts'
 import { ensureDataDir, ensurePrivate, listEntries, pinDirectory, resolveDataDir } from './steps/data-dir.ts'
 import { planK0sJoinApi, verifyK0sStep } from './steps/k0s.ts'
 import { planProgram } from './steps/program.ts'
 import type { ProgramPlan } from './steps/program.ts'
 import { planService } from './steps/service.ts'
-import type { ServicePlan } from './steps/service.ts'
+import type { ServicePlan, ServiceSpec } from './steps/service.ts'
 import { importLocalSettings } from './steps/settings.ts'
 import { readServiceState } from './systemd.ts'
 import { verifyStep } from './transaction.ts'
 import type { Step, Transaction } from './transaction.ts'
-import { renderUnit, SERVICE_USER, SERVICES } from './units.ts'
-import type { UnitSpec } from './units.ts'
+import { configPath, SERVICE_USER, SERVICES } from './units.ts'
 import { waitForService, waitUntil } from './wait.ts'
 
 const { name: SERVICE } = SERVICES.server
@@ -45,9 +45,8 @@ const { name: SERVICE } = SERVICES.server
 const ETCD_TIMEOUT_MS = 15_000
 
 export interface ServerRequest {
-  /** The options for the unit file. */
-  readonly args: readonly string[]
-  /** `args` and the service's environment, as the service will parse them. */
+  readonly config: ServiceConfig
+  /** `config`, as the service will parse it. */
   readonly flags: ServeFlags
   readonly dataDir: string | undefined
 }
@@ -88,15 +87,14 @@ export async function checkMemberServer ({ flags, dataDir: requestedDir }: Serve
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planMemberServer (request: ServerRequest, program: ProgramPlan): Promise<Step[]> {
-  const { args, flags } = request
   const { dataDir: memberDir } = SERVICES.member
   const dataDir = await checkMemberServer(request)
   const member = await withOwnerOf(memberFilePath(memberDir), async () => readMemberFile(memberDir))
   const dataSteps = await ensureDataDir('server', dataDir, SERVICE_USER)
   // The server reads the member's address and CAs only at startup.
-  const restartTriggers = [program.digest, flags, member?.memberId, member?.etcd]
-  const service = await planServerService({ program: program.command, args, dataDir, restartTriggers },
-    dataSteps.length > 0 || !existsSync(serverFilePath(dataDir)))
+  const restartTriggers = [member?.memberId, member?.etcd]
+  const forceRestart = dataSteps.length > 0 || !existsSync(serverFilePath(dataDir))
+  const service = await planServerService(request, program, { dataDir, restartTriggers, forceRestart })
   return [
     ...service.stop, ...dataSteps, ...await ensurePrivate(dataDir), ...service.configure, ...service.start,
     verifyServerStep(dataDir)
@@ -105,7 +103,7 @@ export async function planMemberServer (request: ServerRequest, program: Program
 
 /** Plans a server for an etcd that k0s or another tool manages. */
 async function planAttached (request: ServerRequest, access: EtcdAccess, context: InstallContext): Promise<Plan> {
-  const { args, flags } = request
+  const { flags } = request
   const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
   const dataDir = await resolveDataDir('server', request.dataDir, 'root')
   const program = await planProgram('root')
@@ -119,13 +117,11 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
   const etcd = await loadEtcdOptions(access, peer)
   const view = await requireEtcd(etcd, context)
 
-  const attachedTo = k0s === undefined ? 'etcd' : 'k0s'
   const { localUrl } = await readServerFile(dataDir) ?? {}
   const hasMoved = localUrl !== formatUrl('https', flags.listen.host ?? '127.0.0.1', flags.listen.port)
   // etcd is available, so a server that is not ready has stale state, such as credentials from before `k0s reset`.
-  const service = await planServerService({
-    program: program.command, args, dataDir, attachedTo, restartTriggers: [program.digest, flags]
-  }, hasMoved || !(await checkReady(dataDir)).ok)
+  const forceRestart = hasMoved || !(await checkReady(dataDir)).ok
+  const service = await planServerService(request, program, { dataDir, isAttached: true, forceRestart })
   return {
     steps: [
       ...service.stop,
@@ -145,12 +141,17 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
   }
 }
 
-async function planServerService (spec: Omit<UnitSpec, 'role'>, forceRestart: boolean): Promise<ServicePlan> {
+async function planServerService (
+  { config, flags }: ServerRequest, { searchPath, digest }: ProgramPlan, spec: Omit<ServiceSpec, 'role'>
+): Promise<ServicePlan> {
   const check = async (): Promise<Result> => checkReady(spec.dataDir)
   return planService({
-    name: SERVICE,
-    unit: renderUnit({ role: 'server', ...spec }),
-    forceRestart,
+    ...spec,
+    role: 'server',
+    config,
+    searchPath,
+    // `flags` includes the options that --k0s implies.
+    restartTriggers: [digest, { ...flags, dataDir: spec.dataDir }, spec.restartTriggers],
     checkRecovered: (await check()).ok ? check : undefined,
     async guardStart (transaction, start) {
       await restoreStateOnRollback(spec.dataDir, transaction)
@@ -164,7 +165,7 @@ async function restoreStateOnRollback (dataDir: string, { onRollback }: Transact
   const path = serverFilePath(dataDir)
   const requireSameDirectory = await pinDirectory(dataDir)
   const wasEmpty = (await listEntries(dataDir)).length === 0
-  const content = await asOwner(dataDir, async () => readFile(path).catch(ignoreNotFound))
+  const content = await asOwner(dataDir, async () => readStateFile(path))
   onRollback(`restore the contents of ${dataDir}`, async () => asOwner(dataDir, async () => {
     await requireSameDirectory()
     if (wasEmpty) for (const name of await listEntries(dataDir)) await rm(join(dataDir, name), { recursive: true })
@@ -176,7 +177,7 @@ async function restoreStateOnRollback (dataDir: string, { onRollback }: Transact
 async function listCommonChecks (
   flags: ServeFlags, dataDir: string, user: string, releasedPort?: number
 ): Promise<Array<() => unknown>> {
-  const dropIns = await readDropIns(SERVICE)
+  const dropIns = await readOperatorDropIns('server')
   const paths = [
     flags.pkiDir, flags.tlsCert, flags.tlsKey, flags.kubeconfig, flags.etcdCa, flags.etcdCert, flags.etcdKey,
     flags.etcdPeerCert, flags.etcdPeerKey, flags.etcdPasswordFile
@@ -209,7 +210,9 @@ function requireRootOwnedState (dataDir: string): void {
 
 function requireK0sAddress (config: K0sConfig, { listen }: ServeFlags): void {
   const message = validateK0sListen(config, listen)
-  if (message !== undefined) throw new UsageError(`cannot use this listen address: ${message}. Omit --listen`)
+  if (message === undefined) return
+  throw new UsageError(`cannot use this listen address: ${message}. Omit --listen, and remove it from ` +
+    configPath('server'))
 }
 
 async function requireEtcd (etcd: EtcdOptions, context: InstallContext): Promise<ClusterView> {

@@ -98,10 +98,10 @@ export async function readProcessInfo ({ pid }: ServiceState, file: 'cmdline' | 
 }
 
 /** Returns the last journal lines of one start of a service, including systemd's messages about it. */
-export async function readJournal (invocationId: string): Promise<string[]> {
+export async function readJournal (invocationId: string, limit: number | 'all' = 200): Promise<string[]> {
   const filter = [`_SYSTEMD_INVOCATION_ID=${invocationId}`, '+', `INVOCATION_ID=${invocationId}`]
   // Best effort: a journalctl error must not mask the service failure that is being reported.
-  const output = await runCommand('journalctl', ...filter, '--output=cat', '--quiet', '--lines=200').catch(() => '')
+  const output = await runCommand('journalctl', ...filter, '--output=cat', '--quiet', `--lines=${limit}`).catch(() => '')
   return output.split('\n').filter(line => line !== '')
 }
 

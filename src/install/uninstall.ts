@@ -1,5 +1,4 @@
 /** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
-import { isSea } from 'node:sea'
 import { hasWal } from '../etcd/storage/data-dir.ts'
 import { readK0sConfig } from '../k0s/config.ts'
 import { DISABLE_JOIN_API_FLAG } from '../k0s/unit.ts'
@@ -17,12 +16,12 @@ import type { Plan } from './plan.ts'
 import { loadServerEtcdOptions } from './server.ts'
 import { ensureAbsent } from './steps/files.ts'
 import { checkK0sUsable, planK0sJoinApi, verifyK0sStep } from './steps/k0s.ts'
-import { INSTALLED_BINARY } from './steps/program.ts'
+import { INSTALLED_PROGRAM } from './steps/program.ts'
 import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.ts'
 import { readServiceState, unitFilePath } from './systemd.ts'
 import { applyStep, RollbackHaltedError, verifyStep } from './transaction.ts'
 import type { Step } from './transaction.ts'
-import { readInstalledSettings, SERVICES, TOKEN_FILE } from './units.ts'
+import { checksumPath, configPath, dropInPath, isInstalled, SERVICES, TOKEN_FILE } from './units.ts'
 import type { ServiceRole, UnitRole } from './units.ts'
 import { waitUntil } from './wait.ts'
 
@@ -119,23 +118,26 @@ function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
 async function planRemoval (
   role: ServiceRole, dependents: readonly UnitRole[] = [], whileStopped: readonly Step[] = []
 ): Promise<Step[]> {
-  if (await readInstalledSettings(role) === undefined) {
+  if (!await isInstalled(role)) {
     throw new UsageError(`no ${role} is installed on this host`, { code: 'NotInstalled' })
   }
   const steps: Step[] = []
   for (const unitRole of [...dependents, role]) {
     const { name } = SERVICES[unitRole]
-    if (await readInstalledSettings(unitRole) === undefined) continue
+    if (!await isInstalled(unitRole)) continue
     steps.push(
       ...ensureStopped(name, await readServiceState(name)),
       ...unitRole === role ? whileStopped : [],
       ...await ensureAbsent(enablementLinkPath(name)),
-      ...await ensureAbsent(unitFilePath(name))
+      ...await ensureAbsent(checksumPath(unitRole)),
+      ...await ensureAbsent(dropInPath(unitRole)),
+      ...await ensureAbsent(unitFilePath(name)),
+      ...await ensureAbsent(configPath(unitRole))
     )
   }
   const otherRole = role === 'server' ? 'member' : 'server'
-  const isBinaryShared = !dependents.includes(otherRole) && await readInstalledSettings(otherRole) !== undefined
-  return [...steps, reloadStep(), ...isSea() && !isBinaryShared ? await ensureAbsent(INSTALLED_BINARY) : []]
+  const isBinaryShared = !dependents.includes(otherRole) && await isInstalled(otherRole)
+  return [...steps, reloadStep(), ...isBinaryShared ? [] : await ensureAbsent(INSTALLED_PROGRAM)]
 }
 
 function describeRemoval (role: ServiceRole): string {

@@ -1,8 +1,9 @@
-/** Renders unit files from the templates in deploy/systemd/, and parses their settings back out. */
-import { createHash } from 'node:crypto'
-import { ETCD_BINARY_VARIABLE } from '../etcd/process/binary.ts'
-import { listAssignments, quoteCommandLine, readUnitFile, splitCommandLine } from '../lib/unit-file.ts'
-import { MEMBER_UNIT, SERVER_UNIT, SYNC_UNIT } from './assets.ts'
+/**
+ * The files of each service. Its unit is a verbatim copy from deploy/systemd/, and its options are in a config file.
+ * A drop-in holds the few settings that only systemd can apply.
+ */
+import { quoteCommandLine, readUnitFile, UNIT_DIR } from '../lib/unit-file.ts'
+import { ATTACHED_DROP_IN, MEMBER_UNIT, SERVER_UNIT, SYNC_UNIT } from './assets.ts'
 import { unitFilePath } from './systemd.ts'
 
 export type ServiceRole = 'server' | 'member'
@@ -10,124 +11,64 @@ export type ServiceRole = 'server' | 'member'
 export type UnitRole = ServiceRole | 'sync'
 
 export const SERVICE_USER = 'lockkeeper'
-export const TOKEN_FILE = '/etc/lockkeeper/token'
+export const CONFIG_DIR = '/etc/lockkeeper'
+export const TOKEN_FILE = `${CONFIG_DIR}/token`
 
 interface Service {
   /** The unit name, without the `.service` suffix. */
   readonly name: string
-  readonly template: string
-  /** Matches the line that runs Lockkeeper. Captures the fixed part and the custom options. */
-  readonly commandPattern: RegExp
+  readonly unit: string
   /** The path at which all commands find the data. It is a symlink if the data is stored elsewhere. */
   readonly dataDir: string
 }
 
 export const SERVICES: Readonly<Record<UnitRole, Service>> = {
-  server: {
-    name: 'lockkeeper',
-    template: SERVER_UNIT,
-    commandPattern: /^(ExecStart=.+? serve)\b(.*)$/m,
-    dataDir: '/var/lib/lockkeeper'
-  },
-  member: {
-    name: 'etcd',
-    template: MEMBER_UNIT,
-    commandPattern: /^(.+? join --data-dir=\S+ --token-file=\S+ --etcd-env-file=\S+)( .*|)$/m,
-    dataDir: '/var/lib/etcd'
-  },
-  sync: {
-    name: 'lockkeeper-sync',
-    template: SYNC_UNIT,
-    commandPattern: /( member sync --quiet (?:--backup )?--data-dir=\S+)()$/m,
-    dataDir: '/var/lib/etcd'
-  }
+  server: { name: 'lockkeeper', unit: SERVER_UNIT, dataDir: '/var/lib/lockkeeper' },
+  member: { name: 'etcd', unit: MEMBER_UNIT, dataDir: '/var/lib/etcd' },
+  sync: { name: 'lockkeeper-sync', unit: SYNC_UNIT, dataDir: '/var/lib/etcd' }
 }
 
-/** An attached server runs as root, because root owns the keys of an externally managed etcd. */
-const RUN_AS_ROOT = `# The service can read all files, but can write only to its state directory.
-User=root`
-
-/** The settings that a reinstall preserves. */
-export interface UnitSettings {
-  /** The options of `serve` or `join`. */
-  readonly args: readonly string[]
-  /** The path to etcd, or undefined to search the PATH. */
-  readonly etcdBinary?: string | undefined
+/** Returns the path of the file that a service's unit passes to --config. */
+export function configPath (role: UnitRole): string {
+  return `${CONFIG_DIR}/${role}.yaml`
 }
 
-export interface UnitSpec extends UnitSettings {
+/** Returns the path of the environment file that identifies the configuration with which a service starts. */
+export function checksumPath (role: UnitRole): string {
+  return `${CONFIG_DIR}/${role}.checksum`
+}
+
+/** Returns the path of the installer's drop-in. It sorts first, so that the operator's drop-ins take precedence. */
+export function dropInPath (role: UnitRole): string {
+  return `${UNIT_DIR}/${SERVICES[role].name}.service.d/00-lockkeeper.conf`
+}
+
+/** The inputs of a drop-in. systemd acts on them as root, so none of them may come from the service user. */
+export interface DropInSpec {
   readonly role: UnitRole
-  /** The command that runs Lockkeeper. */
-  readonly program: readonly string[]
   /** The data directory, with symlinks resolved. */
   readonly dataDir: string
+  /** The PATH on which the service finds Lockkeeper, if systemd's default does not include it. */
+  readonly searchPath?: string | undefined
   /** Set for a server whose etcd is managed by k0s or by another tool. */
-  readonly attachedTo?: 'k0s' | 'etcd' | undefined
-  /** Values outside the unit whose change requires a restart. They affect only the checksum. */
-  readonly restartTriggers?: readonly unknown[]
+  readonly isAttached?: boolean
 }
 
-export interface RenderedUnit {
-  readonly text: string
-  /** A `NAME=value` entry that is in a process's environment only if it was started from this version of the unit. */
-  readonly checksumVariable: string
-}
-
-/** Renders a service's unit file. */
-export function renderUnit (spec: UnitSpec): RenderedUnit {
-  const { role, program, args, dataDir, attachedTo, etcdBinary, restartTriggers } = spec
-  const { template, commandPattern, dataDir: defaultDir } = SERVICES[role]
-  let unit = template.slice(template.indexOf('[Unit]'))
-    .replaceAll('/usr/bin/env lockkeeper', () => quoteCommandLine(program))
-    .replace(commandPattern, line => `${line} ${quoteCommandLine(args)}`.trimEnd())
-  if (attachedTo !== undefined) {
-    unit = unit
-      .replace(`User=${SERVICE_USER}`, RUN_AS_ROOT)
-      .replace(/^CapabilityBoundingSet=$/m, '$&CAP_DAC_READ_SEARCH')
-      .replace(/^#.*\nReadWritePaths=.*\n/m, '')
-  }
-  if (attachedTo === 'k0s') {
-    // The listen address comes from k0s's configuration.
-    unit = unit.replace(/^After=.*$/m, '$& k0scontroller.service').replace(/^Environment=LOCKKEEPER_LISTEN=.*\n/m, '')
-  }
-  if (dataDir !== defaultDir) {
-    // StateDirectory= fails on a symlink (status 238).
+/** Returns the text of a service's drop-in, or undefined if it needs none. */
+export function formatDropIn ({ role, dataDir, searchPath, isAttached = false }: DropInSpec): string | undefined {
+  const sections = isAttached ? [ATTACHED_DROP_IN] : []
+  if (dataDir !== SERVICES[role].dataDir) {
     const path = quoteCommandLine([dataDir])
-    unit = unit
-      .replace(/^After=.*$/m, line => `${line}\nRequiresMountsFor=${path}`)
-      .replace(/^StateDirectory=.*\nStateDirectoryMode=.*$/m, () => `ReadWritePaths=${path}`)
+    // StateDirectory= fails on a symlink (status 238).
+    sections.push(`[Unit]\nRequiresMountsFor=${path}\n[Service]\nStateDirectory=\nReadWritePaths=${path}\n`)
   }
-  if (etcdBinary !== undefined) {
-    unit = addVariable(unit, `${ETCD_BINARY_VARIABLE}=${etcdBinary}`)
-  }
-  const checksum = createHash('sha256').update(JSON.stringify([unit, restartTriggers])).digest('hex')
-  const checksumVariable = `LOCKKEEPER_UNIT_CHECKSUM=${checksum.slice(0, 16)}`
-  const command = `lockkeeper install ${role === 'sync' ? 'member' : role}`
-  const header = `# Generated by \`${command}\`. Rerun that command to change the options.\n`
-  return { text: header + addVariable(unit, checksumVariable), checksumVariable }
+  if (searchPath !== undefined) sections.push(`[Service]\nEnvironment=PATH=${searchPath}\n`)
+  return sections.length === 0 ? undefined : ['# Generated by `lockkeeper install`.\n', ...sections].join('\n')
 }
 
-function addVariable (unit: string, variable: string): string {
-  return unit.replace('[Service]\n', heading => `${heading}Environment=${quoteCommandLine([variable])}\n`)
-}
-
-/** Extracts the settings from a unit. Returns undefined if the unit does not run Lockkeeper. */
-export function parseUnitSettings (role: UnitRole, unit: string): UnitSettings | undefined {
-  const options = SERVICES[role].commandPattern.exec(unit.replaceAll('\\\n', ' '))?.[2]
-  const [etcdBinary] = listAssignments(unit, 'Environment').flatMap(splitCommandLine)
-    .flatMap(variable => /^LOCKKEEPER_ETCD_BINARY=(.+)/.exec(variable)?.[1] ?? [])
-  return options === undefined ? undefined : { args: splitCommandLine(options), etcdBinary }
-}
-
-/** Returns the custom data directory that the installed unit was rendered with, if any. */
-export async function readInstalledDataDir (role: ServiceRole): Promise<string | undefined> {
-  const { text = '' } = await readUnitFile(SERVICES[role].name) ?? {}
-  return parseUnitSettings(role, text) && listAssignments(text, 'RequiresMountsFor').flatMap(splitCommandLine)[0]
-}
-
-/** Returns the settings of the unit that Lockkeeper installed for a role, or undefined if there is none. */
-export async function readInstalledSettings (role: UnitRole): Promise<UnitSettings | undefined> {
+/** Reports whether a service's unit is in /etc and runs Lockkeeper. */
+export async function isInstalled (role: UnitRole): Promise<boolean> {
   const { name } = SERVICES[role]
   const unit = await readUnitFile(name)
-  return unit?.path === unitFilePath(name) ? parseUnitSettings(role, unit.text) : undefined
+  return unit?.path === unitFilePath(name) && unit.text.includes('/usr/bin/env lockkeeper ')
 }

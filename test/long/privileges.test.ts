@@ -141,13 +141,19 @@ t.test('on an installed cluster', async t => {
   await t.test('systemd does not read a symlinked etcd.env as root', async t => {
     // Simulate an attacker who runs as the service user and replaces the file after `join` writes it.
     await member.mustRun('mkdir /run/systemd/system/etcd.service.d; cd /run/systemd/system/etcd.service.d; ' +
-      'printf "%s\\n" [Service] "ExecStartPre=ln -sf /etc/secret /var/lib/etcd/etcd.env" ' +
+      'printf "%s\\n" [Service] "ExecStartPre=ln -sf /etc/secret /run/etcd/etcd.env" ' +
       '"ExecStartPre=cp /proc/self/environ /var/lib/etcd/stolen" > attack.conf; systemctl daemon-reload')
     await member.run('systemctl restart etcd')
     t.notMatch(await member.mustRun('cat /var/lib/etcd/stolen'), /of-root/)
-    await member.mustRun('rm -r /run/systemd/system/etcd.service.d /var/lib/etcd/etcd.env; ' +
+    await member.mustRun('rm -r /run/systemd/system/etcd.service.d; ' +
       'systemctl daemon-reload; systemctl restart etcd')
     await waitForVoters(server, 2)
+  })
+
+  await t.test('the installer does not use a config file that the service user controls', async t => {
+    await member.mustRun('chown lockkeeper /etc/lockkeeper/member.yaml')
+    t.match(await member.run('./lockkeeper install member'), { code: 2, output: /member\.yaml: another user controls/ })
+    await member.mustRun('chown root /etc/lockkeeper/member.yaml')
   })
 
   await t.test('a symlinked member.json is not followed as root', async t => {

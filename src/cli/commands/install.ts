@@ -1,15 +1,18 @@
 /** The `lockkeeper install` command. */
 import { createReadStream } from 'node:fs'
 import { Command, Option } from 'commander'
+import type { ConfigValues } from '../../config/file.ts'
 import { joinOptions, serveOptions, settingOptions, settingsFromFlags } from '../../config/options.ts'
 import type { JoinFlags, ServeFlags } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
 import { parseSettings } from '../../config/settings.ts'
+import { parseFlags } from '../../etcd/process/flags.ts'
 import type { InstallContext } from '../../install/context.ts'
+import type { MemberRequest } from '../../install/member.ts'
 import type { ServerRequest } from '../../install/server.ts'
+import type { ServiceConfig } from '../../install/service-config.ts'
 import type { InitRequest } from '../../install/steps/bootstrap.ts'
 import type { ServiceRole } from '../../install/units.ts'
-import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
 import { UsageError } from '../../lib/errors.ts'
 import type { BootstrapSpec } from '../../member/bootstrap.ts'
 import type { RestoreSpec } from '../../member/restore/stage.ts'
@@ -17,11 +20,12 @@ import { setOptionIfUnset } from '../config-file.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { applyK0sDefaults } from '../k0s.ts'
-import { addServiceOptions, hasAttachedServer, mergeArgs, parseServiceOptions } from '../service-options.ts'
+import { addServiceOptions, hasAttachedServer, parseServiceOptions } from '../service-options.ts'
 import { parseOperands, readToken } from './join.ts'
 
-const COMMON_HELP = 'If a step fails, the installer rolls back its changes. Rerun this command without options to ' +
-  'upgrade or repair the service, or with the complete set of options to reconfigure it.'
+const COMMON_HELP = 'If a step fails, the installer rolls back its changes. Rerun this command to upgrade, ' +
+  'repair or reconfigure the service. It changes only the given options. To remove one, delete it from the YAML file ' +
+  'in /etc/lockkeeper first.'
 /** The default of --listen in deploy/systemd/lockkeeper.service. */
 const SERVICE_LISTEN = ':9443'
 
@@ -30,7 +34,7 @@ interface InstallFlags extends InstallerFlags {
   readonly defaults?: true
 }
 
-interface InstallMemberFlags extends InstallFlags, Pick<JoinFlags, 'tokenFile'> {
+interface InstallMemberFlags extends InstallFlags, Pick<JoinFlags, 'tokenFile' | 'moveAside'> {
   readonly init?: true
   readonly rejoin?: true
   readonly pkiDir?: string
@@ -69,30 +73,27 @@ Examples:
   const options = serveOptions().filter(option => !['name', 'peer-url'].includes(option.name()))
   const listen = options.find(option => option.name() === 'listen')
   listen?.default(listen.defaultValue, SERVICE_LISTEN)
-  const getServiceArgs = addServiceOptions(command, options)
+  const getGivenOptions = addServiceOptions(command, options)
   return command.action(async (flags: InstallFlags) => runInstaller(flags, async context => {
     const { planServerInstall } = await import('../../install/server.ts')
-    const givenArgs = getServiceArgs()
-    const chosenArgs = await chooseArgs('server', givenArgs, flags, context)
-    const args = chosenArgs === givenArgs ? givenArgs : await dropStaleListen(chosenArgs, context)
-    return planServerInstall({ args, flags: await parseServeFlags(args), dataDir: flags.dataDir }, context)
+    const config = await chooseConfig('server', getGivenOptions(), [], flags, context)
+    return planServerInstall({ config, flags: await parseServeFlags(config), dataDir: flags.dataDir }, context)
   }))
 }
 
-async function parseServeFlags (args: readonly string[]): Promise<ServeFlags> {
-  const service = await parseServiceOptions('server', args)
+async function parseServeFlags (config: ServiceConfig): Promise<ServeFlags> {
+  const service = await parseServiceOptions('server', config)
   await applyK0sDefaults(service)
   setOptionIfUnset(service, 'listen', SERVICE_LISTEN, 'env')
   return { ...service.opts<ServeFlags>(), etcdFlags: [] }
 }
 
-/** Removes --listen from an installed service's options if k0s's tokens no longer point to that address. */
-async function dropStaleListen (args: readonly string[], { onEvent }: InstallContext): Promise<readonly string[]> {
-  const { k0s, listen } = await parseServeFlags(args)
-  const mismatch = k0s === undefined ? undefined : validateK0sListen(await readK0sConfig(k0s), listen)
-  if (mismatch === undefined) return args
-  onEvent({ kind: 'warning', code: 'ListenMismatch', message: `dropping --listen: ${mismatch}` })
-  return args.filter(arg => !arg.startsWith('--listen='))
+/** Returns a member's config, and its options as the service will parse them. */
+export async function parseMemberConfig (
+  config: ServiceConfig
+): Promise<Pick<MemberRequest, 'config' | 'flags' | 'etcdFlags'>> {
+  const flags = (await parseServiceOptions('member', config)).opts<JoinFlags>()
+  return { config, flags, etcdFlags: flags.etcdFlags ?? [] }
 }
 
 function installMemberCommand (): Command {
@@ -109,6 +110,7 @@ function installMemberCommand (): Command {
       .conflicts(['tokenFile', 'certDir', 'moveAside']))
     .addOption(new Option('--rejoin', 'replace this host\'s member unless it is a healthy voter; its data is renamed')
       .conflicts(['init', 'moveAside']))
+    .option('--move-aside <member>', 'rename the data of the stopped member with this ID, and join as a new member')
     .option('--etcd-version <minor>', 'install this minor version of etcd, such as 3.6, or upgrade to it', minorVersion)
     .addHelpText('after', `
 Examples:
@@ -119,7 +121,7 @@ Examples:
   lockkeeper install member --rejoin --token-file -
   lockkeeper install member --etcd-version 3.6
 `)
-  const getServiceArgs = addServiceOptions(command, joinOptions())
+  const getGivenOptions = addServiceOptions(command, joinOptions())
   const pkiDirOption = new Option('--pki-dir <dir>', 'directory with existing CAs to use (default: generate them)')
   for (const option of [pkiDirOption.argParser(path), ...Object.values(settingOptions())]) {
     command.addOption(option.helpGroup('Options for --init (see also `lockkeeper settings`):'))
@@ -129,23 +131,21 @@ Examples:
     process.title = 'lockkeeper install'
     await runInstaller(flags, async context => {
       const { planMemberInstall } = await import('../../install/member.ts')
-      const { tokenFile, dataDir, etcdVersion, rejoin = false, dryRun = false } = flags
+      const { tokenFile, dataDir, etcdVersion, moveAside, rejoin = false, dryRun = false } = flags
       const operands = parseOperands(command)
       const hasToken = (operands.tokenArgument ?? tokenFile ?? process.env['LOCKKEEPER_TOKEN']) !== undefined
       const { init, etcdFlags } = await parseInit(flags, operands.etcdFlags, hasToken)
-      const givenArgs = getServiceArgs().filter(arg => !arg.startsWith('--token-file='))
-      if (etcdFlags.length > 0) givenArgs.push('--', ...etcdFlags)
       const token = hasToken ? await readToken(operands.tokenArgument, tokenFile, context.signal) : undefined
-      const args = await chooseArgs('member', givenArgs, flags, context)
-      const service = await parseServiceOptions('member', args)
-      const request = { args, flags: service.opts<JoinFlags>(), etcdFlags: service.args, dataDir, token, dryRun }
+      const given = { ...getGivenOptions(), 'token-file': undefined }
+      const config = await chooseConfig('member', given, etcdFlags, flags, context)
+      const request = { ...await parseMemberConfig(config), dataDir, token, dryRun }
       const server = await readMemberServerOptions()
-      return planMemberInstall({ ...request, init, rejoin, etcdVersion, server }, context)
+      return planMemberInstall({ ...request, init, rejoin, moveAside, etcdVersion, server }, context)
     })
   })
 }
 
-/** Separates the cluster settings for --init from the etcd flags that belong in this member's unit. */
+/** Separates the cluster settings for --init from the etcd flags that belong in this member's config file. */
 async function parseInit (
   flags: InstallMemberFlags, etcdFlags: readonly string[], hasToken: boolean
 ): Promise<{ readonly init: InitRequest | undefined, readonly etcdFlags: readonly string[] }> {
@@ -165,10 +165,10 @@ async function parseInit (
 
 /** Returns the options for the join API beside the member: those of the installed one, or else the defaults. */
 export async function readMemberServerOptions (): Promise<ServerRequest | undefined> {
-  const { readInstalledSettings } = await import('../../install/units.ts')
+  const { readServiceConfig } = await import('../../install/service-config.ts')
   if (await hasAttachedServer()) return undefined
-  const { args = [] } = await readInstalledSettings('server') ?? {}
-  return { args, flags: await parseServeFlags(args), dataDir: undefined }
+  const config = await readServiceConfig('server')
+  return { config, flags: await parseServeFlags(config), dataDir: undefined }
 }
 
 /** Creates the command that `install member --init` runs as the service's user. It reads its input from stdin. */
@@ -197,18 +197,15 @@ function stageRestoreCommand (): Command {
     })
 }
 
-/** Returns the given options, or those of the installed service if none were given. */
-async function chooseArgs (
-  role: ServiceRole, given: readonly string[], { defaults }: InstallFlags, { onEvent }: InstallContext
-): Promise<readonly string[]> {
-  const { readInstalledSettings } = await import('../../install/units.ts')
-  const current = (await readInstalledSettings(role))?.args ?? []
-  const args = defaults === true ? given : mergeArgs(current, given)
-  if (current.length > 0) {
-    const message = args.join() === current.join()
-      ? `keeping the current options: ${current.join(' ')}`
-      : `changing the options from "${current.join(' ')}" to "${args.join(' ')}"`
-    onEvent({ kind: 'progress', message })
-  }
-  return args
+/** Merges the given options into those of the installed service, and reports the result. */
+async function chooseConfig (
+  role: ServiceRole, given: ConfigValues, etcdFlags: readonly string[], flags: InstallFlags, { onEvent }: InstallContext
+): Promise<ServiceConfig> {
+  const { emptyConfig, mergeConfig, readServiceConfig } = await import('../../install/service-config.ts')
+  const hasStray = etcdFlags.some((arg, index) => !arg.startsWith('-') && !/^-[^=]+$/.test(etcdFlags[index - 1] ?? ''))
+  if (hasStray) throw new UsageError('invalid etcd flags: expected --NAME=VALUE', { code: 'EtcdFlagInvalid' })
+  const current = await readServiceConfig(role)
+  const config = mergeConfig(flags.defaults === true ? emptyConfig(role) : current, given, parseFlags(etcdFlags))
+  if (JSON.stringify(current) !== '{}') onEvent({ kind: 'progress', message: `options: ${JSON.stringify(config)}` })
+  return config
 }

@@ -68,6 +68,7 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
       membersDir: parentDir,
       token,
       etcdFlags: operands.etcdFlags,
+      etcdBinary: flags.etcdBinary,
       certDir: flags.certDir,
       etcdEnvFile: flags.etcdEnvFile,
       moveAside: flags.moveAside,
@@ -114,7 +115,7 @@ interface Operands {
 }
 
 /**
- * Splits the positional arguments into the token and the etcd flags that follow `--`.
+ * Splits the positional arguments into the token and the etcd flags, which follow those from the config file.
  * @throws MemberUsageError if more than one argument precedes `--`
  */
 export function parseOperands (command: Command): Operands {
@@ -124,7 +125,7 @@ export function parseOperands (command: Command): Operands {
   if (excess.length > 0) {
     throw new MemberUsageError('MultipleTokens', 'too many arguments: expected one token. Put etcd flags after --')
   }
-  return { tokenArgument, etcdFlags }
+  return { tokenArgument, etcdFlags: [...command.opts<JoinFlags>().etcdFlags ?? [], ...etcdFlags] }
 }
 
 /**

@@ -1,16 +1,12 @@
 /** The `lockkeeper restore` command. */
 import { Command, Option } from 'commander'
 import { joinOptions } from '../../config/options.ts'
-import type { JoinFlags } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
-import { addServiceOptions, parseServiceOptions } from '../service-options.ts'
-import { readMemberServerOptions } from './install.ts'
-
-/** The restored member issues its own certificates, and has a new ID. */
-const OBSOLETE_OPTIONS = ['--cert-dir', '--move-aside']
+import { addServiceOptions } from '../service-options.ts'
+import { parseMemberConfig, readMemberServerOptions } from './install.ts'
 
 interface RestoreFlags extends InstallerFlags {
   readonly fromLocalData?: true
@@ -43,7 +39,7 @@ Examples:
   lockkeeper restore --from-local-data
   lockkeeper restore --no-fence --yes backup.tar.gz
 `)
-  const getGivenArgs = addServiceOptions(command, joinOptions().filter(({ long }) =>
+  const getGivenOptions = addServiceOptions(command, joinOptions().filter(({ long }) =>
     long === '--name' || long === '--peer-url'))
   addInstallerOptions(command, '1h', 'do not ask for confirmation')
   return command.action(async (file: string | undefined, flags: RestoreFlags) => runInstaller(flags, async context => {
@@ -54,9 +50,10 @@ Examples:
     if (server === undefined || await isK0sHost()) {
       throw (await import('../../install/restore/source.ts')).notStandalone('this host is part of')
     }
-    const args = await mergeInstalledArgs(getGivenArgs())
-    const service = await parseServiceOptions('member', args)
-    const options = { args, flags: service.opts<JoinFlags>(), etcdFlags: service.args, dataDir, etcdVersion, server }
+    const { mergeConfig, readServiceConfig } = await import('../../install/service-config.ts')
+    // The restored member issues its own certificates.
+    const config = mergeConfig(await readServiceConfig('member'), { ...getGivenOptions(), 'cert-dir': undefined })
+    const options = { ...await parseMemberConfig(config), dataDir, etcdVersion, server }
     const member = { ...options, token: undefined, init: undefined, rejoin: false, dryRun: false }
     return planRestore({ file, newCa, fence, force, member }, context)
   }))
@@ -65,13 +62,4 @@ Examples:
 async function isK0sHost (): Promise<boolean> {
   const { readK0sUnit } = await import('../../k0s/unit.ts')
   return await readK0sUnit() !== undefined
-}
-
-/** Returns the options of the installed member, if any, with the given ones taking precedence. */
-async function mergeInstalledArgs (given: readonly string[]): Promise<readonly string[]> {
-  const { readInstalledSettings } = await import('../../install/units.ts')
-  const { args = [] } = await readInstalledSettings('member') ?? {}
-  const nameOf = (arg: string): string => arg.replace(/=.*/s, '')
-  const dropped = [...OBSOLETE_OPTIONS, ...given.map(nameOf)]
-  return [...given, ...args.filter(arg => !dropped.includes(nameOf(arg)))]
 }

@@ -2,7 +2,7 @@
 import { Command } from 'commander'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
-import { hasAttachedServer, parseServiceOptions } from '../service-options.ts'
+import { hasAttachedServer, readServerFlags } from '../service-options.ts'
 
 /** Creates the `lockkeeper uninstall` command and its subcommands. */
 export function uninstallCommand (): Command {
@@ -19,10 +19,7 @@ function uninstallServerCommand (): Command {
       'also restarts k0s with its built-in join API enabled.')
     .action(async (flags: InstallerFlags) => runInstaller(flags, async () => {
       const { planK0sUninstall, planServerUninstall } = await import('../../install/uninstall.ts')
-      const { readInstalledSettings } = await import('../../install/units.ts')
-      const k0sArgs = (await readInstalledSettings('server'))?.args.filter(arg => arg.startsWith('--k0s')) ?? []
-      const isK0s = Boolean((await parseServiceOptions('server', k0sArgs)).getOptionValue('k0s'))
-      return isK0s ? planK0sUninstall() : planServerUninstall()
+      return (await readServerFlags()).k0s ? planK0sUninstall() : planServerUninstall()
     }))
 }
 
@@ -35,8 +32,8 @@ function uninstallMemberCommand (): Command {
     .option('--force', 'uninstall the service without leaving the cluster')
     .action(async (flags: InstallerFlags & { readonly force?: true }) => runInstaller(flags, async () => {
       const { planMemberUninstall } = await import('../../install/uninstall.ts')
-      const { readInstalledSettings } = await import('../../install/units.ts')
-      const withServer = await readInstalledSettings('server') !== undefined && !await hasAttachedServer()
+      const { isInstalled } = await import('../../install/units.ts')
+      const withServer = await isInstalled('server') && !await hasAttachedServer()
       return planMemberUninstall(flags.force === true, flags.timeout, withServer)
     }))
 }

@@ -6,7 +6,7 @@ import { hasErrorCode } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { MemberUsageError } from '../../member/errors.ts'
 import { readServiceState, runCommand } from '../systemd.ts'
-import { readInstalledSettings, SERVICES } from '../units.ts'
+import { isInstalled, SERVICES } from '../units.ts'
 import { PACKAGE_DATA_DIRS } from './data.ts'
 
 const { name: SERVICE } = SERVICES.member
@@ -24,7 +24,7 @@ export async function requireDataNotInUse (dataDir: string, willMoveAside: boole
       'running on that data. Stop it, and disable the service, container or static pod that starts it')
   }
   // `requireOwnUnit` reports an etcd.service that belongs to another program.
-  if (!willMoveAside || await readInstalledSettings('member') === undefined) return
+  if (!willMoveAside || !await isInstalled('member')) return
   throw new MemberUsageError('MemberRunning', 'cannot move the data aside: the member is running, and would still ' +
     'count toward its cluster\'s quorum. Run `lockkeeper uninstall member` to leave that cluster first. ' +
     `If the cluster is permanently lost, run \`systemctl stop ${SERVICE}\` instead`)

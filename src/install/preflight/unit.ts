@@ -5,8 +5,8 @@ import { effectiveValues, listAssignments, readDropIns, readUnitFile, splitComma
 import type { UnitFile } from '../../lib/unit-file.ts'
 import { findUnsafeVariable } from '../../member/config.ts'
 import { readServiceState, unitFilePath } from '../systemd.ts'
-import { readInstalledSettings, SERVICES } from '../units.ts'
-import type { ServiceRole, UnitRole } from '../units.ts'
+import { CONFIG_DIR, dropInPath, isInstalled, SERVICES } from '../units.ts'
+import type { UnitRole } from '../units.ts'
 
 /**
  * Checks that a service's name is free, or is used by Lockkeeper.
@@ -16,7 +16,7 @@ export async function requireOwnUnit (role: UnitRole): Promise<void> {
   const { name } = SERVICES[role]
   const unit = await readUnitFile(name)
   if (unit?.text === '') throw conflict(`${name}.service is masked. Run \`systemctl unmask ${name}\` first`)
-  if (await readInstalledSettings(role) !== undefined) return
+  if (await isInstalled(role)) return
   const isLocalUnit = unit?.path === unitFilePath(name)
   // Distribution packages ship a unit even if the service is never used.
   if (!isLocalUnit && (await readServiceState(name)).status === 'stopped') return
@@ -24,8 +24,13 @@ export async function requireOwnUnit (role: UnitRole): Promise<void> {
     `run \`systemctl disable --now ${name}\`${isLocalUnit ? ` and move ${unit.path} aside` : ''}`)
 }
 
+/** Returns a service's drop-ins, except for the installer's. */
+export async function readOperatorDropIns (role: UnitRole): Promise<UnitFile[]> {
+  return (await readDropIns(SERVICES[role].name)).filter(({ path }) => path !== dropInPath(role))
+}
+
 /**
- * Checks that a drop-in leaves the service's commands and user intact, and cannot make etcd bootstrap a cluster.
+ * Checks that a drop-in leaves the service's commands, options and user intact, and cannot make etcd bootstrap a cluster.
  * @throws UsageError with the name of the drop-in
  */
 export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: string): Promise<void> {
@@ -36,17 +41,15 @@ export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: strin
     ...['ExecCondition', 'ExecStartPre'].flatMap(directive => assigns(directive, value => value === '')),
     ...['User', 'Group'].flatMap(directive => assigns(directive, value => value !== user))
   ]
-  const unsafeVariable = role === 'member' ? findUnsafeVariable(await readEnvironment([dropIn])) : undefined
+  const environment = await readEnvironment([dropIn])
+  if (Object.keys(environment).some(name => name.startsWith('LOCKKEEPER_'))) {
+    overrides.push(`the options in ${CONFIG_DIR} with a LOCKKEEPER_* variable`)
+  }
+  const unsafeVariable = role === 'member' ? findUnsafeVariable(environment) : undefined
   const problem = overrides.length > 0 ? `it overrides ${overrides.join(' and ')}` : unsafeVariable
   if (problem === undefined) return
   throw conflict(`cannot install ${SERVICES[role].name}.service with the drop-in ${dropIn.path}: ${problem}. ` +
     'Remove that setting, or move the drop-in aside')
-}
-
-/** Returns the variables that the operator has set for a service, in drop-ins and in environment files. */
-export async function readServiceEnvironment (role: ServiceRole): Promise<Record<string, string>> {
-  const { name, template } = SERVICES[role]
-  return readEnvironment([{ path: '', text: template.replace(/^Environment=.*$/gm, '') }, ...await readDropIns(name)])
 }
 
 /** As in systemd, EnvironmentFile= takes precedence over Environment=. */

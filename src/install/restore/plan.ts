@@ -35,6 +35,7 @@ import type { Plan } from '../plan.ts'
 import { runChecks } from '../preflight/checks.ts'
 import { checkMemberServer } from '../server.ts'
 import type { ServerRequest } from '../server.ts'
+import { readInstalledPath } from '../service-config.ts'
 import { ensureDataDir, ensurePrivate, findExistingAncestor, resolveDataDir } from '../steps/data-dir.ts'
 import { planEtcdBinary, planEtcdutl } from '../steps/etcd-binary.ts'
 import { ensureAbsent } from '../steps/files.ts'
@@ -45,7 +46,7 @@ import { ensureUser } from '../steps/user.ts'
 import { readServiceState } from '../systemd.ts'
 import { applyStep, deferredStep, verifyStep } from '../transaction.ts'
 import type { Step } from '../transaction.ts'
-import { readInstalledSettings, SERVICE_USER, SERVICES, TOKEN_FILE } from '../units.ts'
+import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from '../units.ts'
 import { deliverFences, verifyFenced } from './fence.ts'
 import { describeRestore, findBlockers, findQuorumBlockers } from './rules.ts'
 import type { RestoreBlocker } from './rules.ts'
@@ -90,7 +91,7 @@ export async function planRestore (request: RestoreRequest, context: InstallCont
     return [cluster, await findUnfinished(dataDir, cluster)] as const
   })
   if (unfinished?.request === id) return planResume(request, dataDir, unfinished, backup?.cluster ?? local, context)
-  if (!fence && await readInstalledSettings('member') !== undefined) {
+  if (!fence && await isInstalled('member')) {
     throw new UsageError('cannot use --no-fence: this host has a member, and a drill would replace it. Use a spare ' +
       'host. If that member is from a drill, run `lockkeeper uninstall member --force`', { code: 'DataExists' })
   }
@@ -110,7 +111,7 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
   const pki = await choosePki(restore)
   const program = await planProgram(SERVICE_USER)
   const etcd = await planEtcdBinary({
-    currentPath: (await readInstalledSettings('member'))?.etcdBinary,
+    currentPath: await readInstalledPath('member', 'etcd-binary'),
     dataVersion: source.etcdVersion,
     requestedVersion: member.etcdVersion,
     etcdFlags: member.etcdFlags

@@ -19,7 +19,7 @@ import type { InstallContext } from '../context.ts'
 import type { ExistingData } from '../preflight/data.ts'
 import { applyStep } from '../transaction.ts'
 import type { Step, Transaction } from '../transaction.ts'
-import { readInstalledSettings, SERVICES, TOKEN_FILE } from '../units.ts'
+import { isInstalled, SERVICES, TOKEN_FILE } from '../units.ts'
 import { pinDirectory } from './data-dir.ts'
 import { entryExists } from './files.ts'
 import { restoreMemberDir, snapshotMemberDir } from './membership.ts'
@@ -91,18 +91,18 @@ function warnIfIgnored (given: Settings, current: Settings, { onEvent }: Install
 
 async function requireNoCluster (dataDir: string, isDirEmpty: boolean): Promise<void> {
   const rejoin = 'To rejoin, create a token on another node and run `lockkeeper install member --token-file -`'
-  const isInstalled = await readInstalledSettings('member') !== undefined
+  const hasUnit = await isInstalled('member')
   const { dataDir: serverDir } = SERVICES.server
   // `lockkeeper join` and `lockkeeper serve` keep their members elsewhere.
   const otherDirs = listMemberDirs(serverDir).filter(dir => dir !== SERVICES.member.dataDir && dir !== dataDir)
   const usedDirs = [...isDirEmpty ? [] : [dataDir], ...otherDirs.filter(dir => !canBootstrapIn(dir))]
   const evidence = [
     ...usedDirs.map(dir => `${dir} has the data or the state file of a member`),
-    isInstalled && 'etcd.service is already installed',
+    hasUnit && 'etcd.service is already installed',
     await entryExists(TOKEN_FILE) && `${TOKEN_FILE} exists`
   ].filter(text => text !== false)
   if (evidence.length > 0) {
-    const uninstall = isInstalled ? 'run `lockkeeper uninstall member --force`, ' : ''
+    const uninstall = hasUnit ? 'run `lockkeeper uninstall member --force`, ' : ''
     throw new BootstrapRefusedError('PreviousClusterFound', 'this host has joined a cluster before, or tried to ' +
       `(${evidence.join('; ')}). ${rejoin}, with --data-dir if the data was moved. ` +
       `To bootstrap a new cluster instead, ${uninstall}move those files aside and try again. ` +

@@ -10,10 +10,11 @@ import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import { isHiddenFromServices, requireAccess } from '../preflight/access.ts'
 import { findPackageMember, PACKAGE_DATA_DIRS } from '../preflight/data.ts'
+import { readInstalledPath } from '../service-config.ts'
 import { readProperties, runCommand } from '../systemd.ts'
 import { applyStep, RollbackHaltedError } from '../transaction.ts'
 import type { Step } from '../transaction.ts'
-import { readInstalledDataDir, SERVICES } from '../units.ts'
+import { SERVICES } from '../units.ts'
 import type { ServiceRole } from '../units.ts'
 import { createDirectories, createSymlink, entryExists } from './files.ts'
 import { transferOwnership } from './ownership.ts'
@@ -33,9 +34,9 @@ const STATE_FILES: Readonly<Record<ServiceRole, readonly string[]>> = {
 export async function resolveDataDir (role: ServiceRole, requested: string | undefined, user: string): Promise<string> {
   const { dataDir: defaultDir } = SERVICES[role]
   const currentDir = await resolvePath(defaultDir)
-  // If the symlink was deleted, the unit still records its target.
+  // If the symlink was deleted, the config file still records its target.
   const lostTarget = (await listEntries(currentDir)).length === 0 && currentDir === defaultDir
-    ? await readInstalledDataDir(role)
+    ? await readInstalledPath(role, 'data-dir')
     : undefined
   const requestedDir = await resolvePath(requested ?? lostTarget ?? defaultDir)
   // The installer detects a distribution package's subdirectory, and the service must own its parent.

@@ -18,7 +18,7 @@ import { ensureFile } from './files.ts'
 import { BIN_DIR } from './program.ts'
 
 export interface EtcdBinaryRequest {
-  /** The binary in the installed unit, if any. */
+  /** The binary in the installed config file, if any. */
   readonly currentPath: string | undefined
   /** The cluster version in the member's data, if there is any data. */
   readonly dataVersion: string | undefined

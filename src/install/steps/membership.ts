@@ -1,4 +1,4 @@
-/** Undoes the changes that the member's service makes when it starts: to the cluster, and to its data directory. */
+/** Replaces a member, and undoes the changes that its service makes to the cluster and to its data directory. */
 import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
@@ -7,16 +7,19 @@ import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { BACKUP_DIR } from '../../member/backup/schedule.ts'
 import { CLUSTER_CACHE_FILE } from '../../member/cluster-cache.ts'
+import type { ExtraFlags } from '../../member/config.ts'
 import { findEtcdDataDir } from '../../member/directory.ts'
-import { LAST_GOOD_FILE } from '../../member/env-file.ts'
+import { discardLastGood, LAST_GOOD_FILE } from '../../member/env-file.ts'
+import type { JoinEventListener } from '../../member/events.ts'
 import { leaveCluster } from '../../member/leave.ts'
+import { moveMemberAside } from '../../member/phases/inspect.ts'
 import { findRemovalEvidence } from '../../member/removal.ts'
 import { requestRemoval } from '../../member/rollback.ts'
 import { memberCredentials, memberFilePath, readMemberFile } from '../../member/state-file.ts'
 import type { MemberFile } from '../../member/state-file.ts'
 import { SCHEDULE_FILE } from '../../member/sync.ts'
-import { RollbackHaltedError } from '../transaction.ts'
-import type { Transaction } from '../transaction.ts'
+import { applyStep, RollbackHaltedError } from '../transaction.ts'
+import type { Step, Transaction } from '../transaction.ts'
 import { pinDirectory } from './data-dir.ts'
 
 /** The joiner's entries in the member directory, apart from etcd's data. */
@@ -31,6 +34,20 @@ export interface MemberSnapshot {
   readonly etcdDir: string
   /** Identifies etcd's `member` directory, even after the joiner has moved it aside. */
   readonly dataInode: bigint | undefined
+}
+
+/** Returns a step that renames the stopped member's data, so that its service joins as a new member. */
+export function moveAsideStep (dataDir: string, extraFlags: ExtraFlags): Step {
+  return applyStep(`move the member's data in ${dataDir} aside`, async transaction => {
+    const onEvent: JoinEventListener = event => {
+      if (event.kind === 'data-moved-aside') transaction.onEvent({ kind: 'progress', message: `kept ${event.path}` })
+    }
+    await guardMemberStart(dataDir, transaction, async () => withOwnerOf(memberFilePath(dataDir), async () => {
+      // The service must never fall back to the configuration of the old member.
+      await discardLastGood(dataDir)
+      await moveMemberAside({ dataDir, extraFlags, onEvent })
+    }))
+  })
 }
 
 /** Runs `start`, and arranges for a rollback to remove a new membership and restore the member directory. */

@@ -1,21 +1,28 @@
 /** Installs, enables and restarts a systemd service, and returns it to its previous state on rollback. */
+import { createHash } from 'node:crypto'
 import { errorMessage } from '../../lib/errors.ts'
 import { UNIT_DIR } from '../../lib/unit-file.ts'
 import type { InstallContext } from '../context.ts'
+import { formatConfig, mergeConfig } from '../service-config.ts'
+import type { ServiceConfig } from '../service-config.ts'
 import { readProcessInfo, readServiceState, systemctl, unitFilePath } from '../systemd.ts'
 import type { ServiceState } from '../systemd.ts'
 import { applyStep, RollbackHaltedError } from '../transaction.ts'
 import type { Step, Transaction } from '../transaction.ts'
-import type { RenderedUnit } from '../units.ts'
+import { checksumPath, configPath, dropInPath, formatDropIn, SERVICES } from '../units.ts'
+import type { DropInSpec } from '../units.ts'
 import { waitForService, waitUntil } from '../wait.ts'
 import type { Check } from '../wait.ts'
-import { createSymlink, ensureFile, entryExists } from './files.ts'
+import { createSymlink, ensureAbsent, ensureFile, entryExists } from './files.ts'
 
-export interface ServiceSpec {
-  readonly name: string
-  readonly unit: RenderedUnit
-  /** Restarts the service even if it is running with the current unit. */
+export interface ServiceSpec extends DropInSpec {
+  readonly config?: ServiceConfig
+  /** Other values whose change requires a restart. They affect only the checksum. */
+  readonly restartTriggers?: readonly unknown[]
+  /** Restarts the service even if it is running with the current configuration. */
   readonly forceRestart: boolean
+  /** Stops the service in {@link ServicePlan.stop}, even if it is healthy. */
+  readonly forceStop?: boolean
   /** Starts the service through `start`, and registers the rollback of whatever the service itself changes. */
   readonly guardStart?: (transaction: Transaction, start: () => Promise<void>) => Promise<void>
   /** Confirms that a service that was running has recovered after a rollback. */
@@ -31,16 +38,15 @@ export interface ServicePlan {
   readonly isRestart: boolean
 }
 
-/** Plans the steps that enable a service and run it with the given unit. */
+/** Plans the steps that enable a service and run it with the given configuration. */
 export async function planService (spec: ServiceSpec): Promise<ServicePlan> {
-  const { name, unit, forceRestart, guardStart, checkRecovered } = spec
+  const { role, forceRestart, forceStop = false, guardStart, checkRecovered } = spec
+  const { name } = SERVICES[role]
   const state = await readServiceState(name)
-  const isRunning = state.status === 'running'
-  const writeUnit = await ensureFile(unitFilePath(name), unit.text, 0o644)
-  const fileSteps = [...writeUnit, ...await ensureEnabled(name)]
-  const configure = fileSteps.length > 0 || state.needsReload ? [...fileSteps, reloadStep()] : []
-  // An earlier install may have been killed after it wrote the unit, but before the restart.
-  const isCurrent = writeUnit.length === 0 && (await readProcessInfo(state, 'environ')).includes(unit.checksumVariable)
+  const isRunning = state.status === 'running' && !forceStop
+  const { steps: configure, checksumVariable, hasDrifted } = await planFiles(spec, state.needsReload)
+  // An earlier install may have been killed after it wrote the files, but before the restart.
+  const isCurrent = !hasDrifted && (await readProcessInfo(state, 'environ')).includes(checksumVariable)
   if (isRunning && isCurrent && !forceRestart) return { stop: [], configure, start: [], isRestart: false }
 
   const start = applyStep(`${isRunning ? 'restart' : 'start'} ${name}.service`, async transaction => {
@@ -52,6 +58,30 @@ export async function planService (spec: ServiceSpec): Promise<ServicePlan> {
     await (guardStart?.(transaction, run) ?? run())
   })
   return { stop: isRunning ? [] : ensureStopped(name, state), configure, start: [start], isRestart: isRunning }
+}
+
+/** Plans a service's files. Only a process that was started from these files has `checksumVariable`. */
+async function planFiles (
+  spec: ServiceSpec, needsReload: boolean
+): Promise<{ readonly steps: readonly Step[], readonly checksumVariable: string, readonly hasDrifted: boolean }> {
+  const { role, dataDir, restartTriggers } = spec
+  const { name, unit, dataDir: defaultDir } = SERVICES[role]
+  const config = spec.config && mergeConfig(spec.config, { 'data-dir': dataDir === defaultDir ? undefined : dataDir })
+  const dropIn = formatDropIn(spec)
+  const checksum = createHash('sha256').update(JSON.stringify([unit, dropIn, config, restartTriggers])).digest('hex')
+  const checksumVariable = `LOCKKEEPER_CHECKSUM=${checksum.slice(0, 16)}`
+  const unitSteps = [
+    ...dropIn === undefined ? await ensureAbsent(dropInPath(role)) : await ensureFile(dropInPath(role), dropIn, 0o644),
+    ...await ensureFile(unitFilePath(name), unit, 0o644)
+  ]
+  const systemdSteps = [...unitSteps, ...await ensureEnabled(name)]
+  const steps = [
+    ...config === undefined ? [] : await ensureFile(configPath(role), formatConfig(config), 0o644),
+    ...systemdSteps.length > 0 || needsReload ? [...systemdSteps, reloadStep()] : [],
+    // This comes last, because systemd may restart the service at any time.
+    ...await ensureFile(checksumPath(role), `${checksumVariable}\n`, 0o644)
+  ]
+  return { steps, checksumVariable, hasDrifted: unitSteps.length > 0 }
 }
 
 /** Returns the symlink that `systemctl enable` creates. Managing it directly keeps a package's aliases intact. */

@@ -80,10 +80,19 @@ export async function selectBinary (path: string | undefined, dataVersion?: stri
  * @throws MemberUsageError if the member is still running
  */
 export async function applyMoveAside (context: JoinContext): Promise<void> {
-  const { dataDir, moveAside, extraFlags } = context
+  const { dataDir, moveAside } = context
   if (moveAside === undefined || moveAside !== await readMoveAsideId(dataDir)) return
-  const member = await readMemberFile(dataDir)
   await context.token() // If there is no token, fail before changing anything.
+  await moveMemberAside(context)
+}
+
+/**
+ * Moves a member's data aside, so that the next start joins as a new member.
+ * @throws MemberUsageError if the member is still running
+ */
+export async function moveMemberAside (context: Pick<JoinContext, 'dataDir' | 'extraFlags' | 'onEvent'>): Promise<void> {
+  const { dataDir, extraFlags } = context
+  const member = await readMemberFile(dataDir)
   const isLocal = member === undefined || isLocalPeerUrl(member.peerUrl, extraFlags)
   if (member !== undefined && isLocal && await isListening(member.peerUrl)) {
     throw new MemberUsageError('MemberRunning',

@@ -51,14 +51,16 @@ t.test('on three controllers', async t => {
   await t.test('a rerun restores a dropped flag without restarting k0s or discarding options', async t => {
     const pid = await first.mustRun(K0S_PID)
     await first.mustRun('k0s install controller --force; ./lockkeeper install server --k0s')
-    t.match(await first.mustRun('systemctl cat k0scontroller lockkeeper'), /control-api.*--hold=7s/s)
+    t.match(await first.mustRun('systemctl cat k0scontroller; cat /etc/lockkeeper/*.yaml'), /control-api.*hold: 7s/s)
     t.equal(await first.mustRun(K0S_PID), pid)
   })
 
-  await t.test('a rerun drops a --listen address that k0s no longer uses', async t => {
+  await t.test('a rerun names the file with a --listen address that k0s no longer uses', async t => {
     await second.mustRun('./lockkeeper install server --k0s --listen=:9443; mkdir -p /etc/k0s; ' +
       'echo "spec: {api: {k0sApiPort: 9444}}" > /etc/k0s/k0s.yaml; systemctl restart k0scontroller')
     await waitForK0s(second)
+    t.match(await install(second, 'server --k0s'), { code: 2, last: { message: /remove it from \S+server\.yaml/ } })
+    await second.mustRun('sed -i /^listen:/d /etc/lockkeeper/server.yaml')
     t.match(await install(second, 'server --k0s'), { code: 0, last: { message: /:9444/ } })
   })
 

@@ -1,10 +1,12 @@
 /** Tests `lockkeeper install` on hosts without Node or npm. Requires root, systemd and iproute2. */
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import t from 'tap'
-import { buildExecutable } from '../../support/executable.ts'
+import { buildExecutable, REPO_ROOT } from '../../support/executable.ts'
 import { bootMachines, copyBinaries, countVoters, readMachineStatus, waitForVoters } from '../../support/machines.ts'
 import type { Machine } from '../../support/machines.ts'
 import { until } from '../../support/until.ts'
-import { createToken, disableBackups, install, SERVICES, snapshotHost } from './helpers.ts'
+import { createToken, disableBackups, install, SERVICES, snapshotHost, writeDropIn } from './helpers.ts'
 
 const ALL_ACTIVE = 'active\nactive\nactive\n'
 const SERVER_PID = 'systemctl show --property=MainPID lockkeeper'
@@ -39,8 +41,16 @@ t.test('on a three-host cluster', async t => {
   })
   await disableBackups(first)
 
-  await t.test('no unit contains --init or a cluster setting', async t => {
+  await t.test('no unit or config file contains --init or a cluster setting', async t => {
     t.notMatch(await first.mustRun(`systemctl cat ${SERVICES}`), /--init|LOCKKEEPER_INIT|--max-members/)
+    t.notMatch(await first.mustRun('cat /etc/lockkeeper/*.yaml'), /init|max-members/)
+  })
+
+  await t.test('the units are verbatim copies, without drop-ins', async t => {
+    for (const service of SERVICES.split(' ')) {
+      const unit = await readFile(join(REPO_ROOT, 'deploy', 'systemd', `${service}.service`), 'utf8')
+      t.equal(await first.mustRun(`cat /etc/systemd/system/${service}.service*`), unit)
+    }
   })
 
   await t.test('repeating --init changes nothing', async t => {
@@ -64,7 +74,7 @@ t.test('on a three-host cluster', async t => {
       t.match(output, /:2379\b/)
     }
     t.equal(await countVoters(first), 3)
-    t.notOk((await second.mustRun('cat /etc/systemd/system/etcd.service; ps aux')).includes(token.slice(0, 30)))
+    t.notOk((await second.mustRun('cat /etc/lockkeeper/*.yaml; ps aux')).includes(token.slice(0, 30)))
   })
 
   await t.test('a member with the CA keys also runs the join API', async t => {
@@ -114,14 +124,36 @@ t.test('on a three-host cluster', async t => {
     await third.mustRun('./lockkeeper install member')
   })
 
-  await t.test('reinstalling a server preserves its options unless new ones are given', async t => {
-    t.match(await first.mustRun('./lockkeeper install server'), /--hold=1s.*up to date/s)
+  await t.test('reinstalling a server changes only the given options', async t => {
+    t.match(await first.mustRun('./lockkeeper install server'), /"hold":"1s".*up to date/s)
     t.match(await install(first, 'member'), { code: 0, last: { changed: false } })
     const etcdPid = await first.mustRun('pidof etcd')
-    await first.mustRun('./lockkeeper install server --hold=5s')
+    await first.mustRun('./lockkeeper install server --log-level=debug')
     t.equal(await first.mustRun('pidof etcd'), etcdPid, 'etcd is not restarted')
-    const commandLines = await first.mustRun('ps -C lockkeeper,MainThread -o args')
-    t.match(commandLines, /^\/usr\/local\/bin\/lockkeeper serve --hold=5s$/m)
+    t.match(await first.mustRun('cat /etc/lockkeeper/server.yaml'), /^hold: 1s\nlog-level: debug$/m)
+  })
+
+  await t.test('a rerun restarts etcd without an option that was deleted from the config file', async t => {
+    const readEnvironment = async (): Promise<string> => second.mustRun('cat /proc/$(pidof etcd)/environ')
+    await second.mustRun('./lockkeeper install member -- --snapshot-count 5000')
+    t.match(await readEnvironment(), 'ETCD_METRICS=extensive')
+    await second.mustRun('sed -i /metrics:/d /etc/lockkeeper/member.yaml; ./lockkeeper install member')
+    t.notMatch(await readEnvironment(), 'ETCD_METRICS')
+    t.match(await readEnvironment(), 'ETCD_SNAPSHOT_COUNT=5000')
+  })
+
+  await t.test('a rerun restarts an etcd that fell back to its last configuration', async t => {
+    await second.mustRun('mv /etc/lockkeeper/member.yaml .; systemctl restart etcd; mv member.yaml /etc/lockkeeper')
+    t.match(await install(second, 'member'), { code: 0, output: /restart etcd\.service/ })
+  })
+
+  await t.test('install fails with the joiner\'s error if etcd falls back to its last configuration', async t => {
+    await writeDropIn(second, 'etcd', 'InaccessiblePaths=/etc/lockkeeper/member.yaml')
+    t.match(await install(second, 'member -- --metrics=extensive'), {
+      code: 1, last: { code: 'ServiceFailed', message: /fell back.*cannot load config file/ }
+    })
+    t.notMatch(await second.mustRun('cat /etc/lockkeeper/member.yaml'), 'metrics')
+    await second.mustRun('rm -r /etc/systemd/system/etcd.service.d; ./lockkeeper install member')
   })
 
   await t.test('install rolls back options that prevent the service from starting', async t => {
@@ -143,13 +175,14 @@ t.test('on a three-host cluster', async t => {
   })
 
   await t.test('the etcd binary is recorded even if it is on the PATH, and an explicit one replaces it', async t => {
-    t.match(await second.mustRun('systemctl cat etcd'), 'LOCKKEEPER_ETCD_BINARY=/usr/bin/etcd')
+    t.match(await second.mustRun('cat /etc/lockkeeper/member.yaml'), 'etcd-binary: /usr/bin/etcd')
     const result = await install(second, 'member --dry-run', 'cp /usr/bin/etcd /opt; LOCKKEEPER_ETCD_BINARY=/opt/etcd')
     t.match(result, { last: { changed: true } })
   })
 
   await t.test('preflight rejects invalid options', async t => {
     t.match(await install(second, 'member -- --snapshot-cuont=5'), { last: { code: 'EtcdFlagInvalid' } })
+    t.match(await install(second, 'member -- metrics=basic'), { last: { code: 'EtcdFlagInvalid' } })
     t.match(await install(second, 'member --name=other'), { code: 2, last: { code: 'IdentityMismatch' } })
     t.match(await second.run('./lockkeeper install member --max-members=5'), { code: 2, output: /requires --init/ })
     t.match(await second.run('./lockkeeper install member --cert-dir=/nowhere'), { code: 2, output: /\/nowhere/ })
@@ -174,6 +207,7 @@ t.test('on a three-host cluster', async t => {
       code: 1, output: /^snap\nwal\nNo files found for etcd/
     })
     t.equal(await third.mustRun('find /etc/systemd/system -name "etcd*" -o -name "lockkeeper*"'), '')
+    t.equal(await third.mustRun('ls /etc/lockkeeper'), '')
     t.equal((await third.run(`systemctl is-active ${SERVICES}`)).output, 'inactive\ninactive\ninactive\n')
     t.equal(await countVoters(first), 2)
   })
@@ -184,6 +218,7 @@ t.test('on a three-host cluster', async t => {
     t.match(rejected, { code: 2, last: { code: 'MemberRemoved' } })
     t.match(rejected.output, 'install member --rejoin --token-file -')
     t.match(await install(third, `member --rejoin ${token}`), { code: 0, output: /member\.aside-/ })
+    t.notMatch(await third.mustRun('cat /etc/lockkeeper/member.yaml'), 'move-aside')
   })
 
   await t.test('uninstall server leaves the member running', async t => {

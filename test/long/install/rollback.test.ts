@@ -148,6 +148,14 @@ t.test('in a standalone cluster', async t => {
     await failEachStep(t, second, 'member -- --metrics=extensive', listMembers)
   })
 
+  await t.test('a rejoin is rolled back if it fails after the data was moved aside', async t => {
+    await third.mustRun('systemctl stop etcd')
+    await expectUnchanged(t, third, async () => {
+      t.match(await installWithFault(third, `member --rejoin ${token}`, 'start etcd'), { code: 1, output: /\.aside-/ })
+    })
+    await third.mustRun('systemctl start etcd')
+  })
+
   await t.test('repeated signals to the process group do not abort a rollback while etcd is stopped', async t => {
     // A terminal sends Ctrl-C and hangups to the installer's children too. This wrapper does so from each `stop`.
     await second.mustRun(`mkdir shim; cat > shim/systemctl << 'END'

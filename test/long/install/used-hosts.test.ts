@@ -38,6 +38,8 @@ t.test('in a standalone cluster', async t => {
   await t.test('preflight rejects a leftover drop-in', async t => {
     await writeDropIn(second, 'etcd', 'Environment=ETCD_CONFIG_FILE=/etc/etcd.yml')
     t.match(await install(second, `member ${token}`), { code: 2, last: { message: /override\.conf.*CONFIG_FILE/ } })
+    await writeDropIn(second, 'etcd', 'Environment=LOCKKEEPER_NAME=other')
+    t.match(await install(second, `member ${token}`), { code: 2, last: { message: /override\.conf.*LOCKKEEPER_/ } })
     await writeDropIn(second, 'etcd', 'Nice=1')
   })
 
@@ -87,12 +89,16 @@ t.test('in a standalone cluster', async t => {
     t.equal(await countVoters(third), 3)
   })
 
-  await t.test('etcd does not start with an unsafe drop-in that was added after the install', async t => {
+  await t.test('etcd ignores unsafe variables in a drop-in that was added after the install', async t => {
     await second.mustRun('echo "data-dir: /var/lib/etcd/split" > /etc/etcd.yml')
+    await writeDropIn(second, 'etcd', 'Environment=ETCD_CONFIG_FILE=/etc/etcd.yml ETCD_FORCE_NEW_CLUSTER=true')
+    await second.mustRun('systemctl restart etcd')
+    t.notMatch(await second.mustRun('cat /proc/$(pidof etcd)/environ'), /CONFIG_FILE|FORCE_NEW/)
+  })
+
+  await t.test('etcd does not start with a drop-in that overrides ExecStart=', async t => {
     await second.mustRun('echo ETCD_CONFIG_FILE=/etc/etcd.yml > /etc/etcd.env')
     for (const directives of [
-      'Environment=ETCD_CONFIG_FILE=/etc/etcd.yml',
-      'Environment=ETCD_FORCE_NEW_CLUSTER=true',
       'ExecStartPre=\nExecStart=\nExecStart=/usr/bin/etcd --config-file=/etc/etcd.yml',
       'ExecStart=\nExecStart=/bin/sh -ac \'. /var/lib/etcd/etcd.env && exec "$$0" --config-file=/etc/etcd.yml\' etcd',
       'ExecStart=\nExecStart=/bin/sh -ac \'. /etc/etcd.env && exec "$$0"\' etcd'
@@ -100,8 +106,8 @@ t.test('in a standalone cluster', async t => {
       await writeDropIn(second, 'etcd', directives)
       t.not((await second.run('systemctl restart etcd')).code, 0, directives)
     }
-    t.match(await second.mustRun('journalctl -u etcd'), /refusing to start.*override\.conf/)
-    await second.mustRun('rm -r /etc/systemd/system/etcd.service.d')
+    t.match(await second.mustRun('journalctl -u etcd'), /refusing to start.*overrides ExecStart=/)
+    await second.mustRun('rm /etc/systemd/system/etcd.service.d/override.conf')
     t.not((await second.run('systemctl restart etcd')).code, 0, 'a deleted drop-in applies until the next reload')
     t.match(await install(second, 'member'), { code: 0 })
     t.notMatch(await second.mustRun('ls /var/lib/etcd/'), 'split')
@@ -177,7 +183,7 @@ t.test('in a cluster that runs Debian\'s package', async t => {
   const ids = await listIds()
 
   await t.test('options that would detach a server from its etcd are rejected in preflight', async t => {
-    t.match(await install(first, 'server --max-members=5'), { code: 2, last: { code: 'MemberNotFound' } })
+    t.match(await install(first, 'server --defaults'), { code: 2, last: { code: 'MemberNotFound' } })
   })
 
   await t.test('unreadable keys are reported while the old service is still running', async t => {

@@ -83,6 +83,7 @@ const JOIN_CASES: Readonly<Record<string, OptionCase>> = {
   'token-file': PATH_CASE,
   'timeout': { text: '1h', value: 3_600_000, invalid: ['0', '8d'] },
   'cert-dir': PATH_CASE,
+  'etcd-binary': PATH_CASE,
   'etcd-env-file': PATH_CASE,
   'move-aside': { text: '8e9e05c52164694d', value: '8e9e05c52164694d' }
 }

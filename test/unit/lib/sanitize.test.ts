@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import t from 'tap'
 import { formatMemberTable } from '../../../src/cli/commands/status.ts'
-import { sanitize, sanitizeLines, formatOutput } from '../../../src/lib/sanitize.ts'
+import { quoteShellArg, sanitize, sanitizeLines, formatOutput } from '../../../src/lib/sanitize.ts'
 import { reportMembers } from '../../../src/diagnostics/status-report.ts'
 import { view, voter } from '../../support/views.ts'
 

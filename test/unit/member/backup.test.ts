@@ -154,8 +154,9 @@ function memberDirFiles (
   backups: readonly string[], settings = {}, standalone = true
 ): Record<string, string | Record<string, string>> {
   const urls = { peerUrl: 'https://a:2380', clientUrl: 'https://a:2379' }
+  const etcd = { endpoint: urls.clientUrl }
   return {
-    'member.json': JSON.stringify({ node: 'a', ...urls, phase: 'joined', clusterId: 'c1', standalone, etcd: {} }),
+    'member.json': JSON.stringify({ node: 'a', ...urls, phase: 'joined', clusterId: 'c1', standalone, etcd }),
     'cluster.json': JSON.stringify({ settings, servers: [] }),
     'backups': Object.fromEntries(backups.map(name => [name, '']))
   }
