@@ -101,7 +101,8 @@ export async function readProcessInfo ({ pid }: ServiceState, file: 'cmdline' | 
 export async function readJournal (invocationId: string, limit: number | 'all' = 200): Promise<string[]> {
   const filter = [`_SYSTEMD_INVOCATION_ID=${invocationId}`, '+', `INVOCATION_ID=${invocationId}`]
   // Best effort: a journalctl error must not mask the service failure that is being reported.
-  const output = await runCommand('journalctl', ...filter, '--output=cat', '--quiet', `--lines=${limit}`).catch(() => '')
+  const output = await runCommand('journalctl', ...filter, '--output=cat', '--quiet', `--lines=${limit}`)
+    .catch(() => '')
   return output.split('\n').filter(line => line !== '')
 }
 

@@ -30,7 +30,7 @@ export async function readOperatorDropIns (role: UnitRole): Promise<UnitFile[]> 
 }
 
 /**
- * Checks that a drop-in leaves the service's commands, options and user intact, and cannot make etcd bootstrap a cluster.
+ * Checks that a drop-in keeps the service's commands, options and user, and cannot make etcd bootstrap a cluster.
  * @throws UsageError with the name of the drop-in
  */
 export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: string): Promise<void> {

@@ -90,7 +90,9 @@ export async function applyMoveAside (context: JoinContext): Promise<void> {
  * Moves a member's data aside, so that the next start joins as a new member.
  * @throws MemberUsageError if the member is still running
  */
-export async function moveMemberAside (context: Pick<JoinContext, 'dataDir' | 'extraFlags' | 'onEvent'>): Promise<void> {
+export async function moveMemberAside (
+  context: Pick<JoinContext, 'dataDir' | 'extraFlags' | 'onEvent'>
+): Promise<void> {
   const { dataDir, extraFlags } = context
   const member = await readMemberFile(dataDir)
   const isLocal = member === undefined || isLocalPeerUrl(member.peerUrl, extraFlags)

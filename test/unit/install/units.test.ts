@@ -36,7 +36,8 @@ t.test('an attached server can write to its relocated data directory', async t =
 
 t.test('never makes systemd open a file in a state directory as root', async t => {
   for (const role of ROLES) {
-    const lines = SERVICES[role].unit.replaceAll('\\\n', ' ').split('\n').filter(line => /\/(var\/lib|run)\//.test(line))
+    const lines = SERVICES[role].unit.replaceAll('\\\n', ' ').split('\n')
+      .filter(line => /\/(var\/lib|run)\//.test(line))
     // A command without a prefix such as `+` runs as the service user. Only root can replace a state directory itself.
     const allowed = /^(#|Environment=|Exec(Start|Stop)(Pre|Post)?=-?\/|ReadWritePaths=-\/var\/lib\/etcd$)/
     // This command only searches the output of systemctl for the path.
