@@ -41,7 +41,7 @@ export function mergeConfig (
     if (value !== undefined) config.set(name, value)
     else if (config.has(name)) config.delete(name)
   }
-  // Deleting the last flag by hand leaves a key without a value.
+  // Removing the last flag by hand leaves a key without a value.
   if (etcdFlags.size > 0 && !config.get(ETCD_FLAGS_KEY)) config.set(ETCD_FLAGS_KEY, config.createNode({}))
   for (const [name, value] of etcdFlags) config.setIn([ETCD_FLAGS_KEY, name], value)
   return config

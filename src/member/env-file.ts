@@ -2,13 +2,14 @@
  * Reads and writes etcd's configuration as an environment file. The member directory keeps the last configuration that
  * worked in this format, so that deploy/systemd/etcd.service can start etcd without Lockkeeper.
  */
-import { readFile, rm } from 'node:fs/promises'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import { ETCD_BINARY_VARIABLE } from '../etcd/process/binary.ts'
 import { parseFlags } from '../etcd/process/flags.ts'
 import type { EtcdFlags } from '../etcd/process/flags.ts'
-import { ignoreNotFound, LockkeeperError } from '../lib/errors.ts'
+import { LockkeeperError } from '../lib/errors.ts'
+import { readStateFile } from '../lib/state-file.ts'
 
 export const LAST_GOOD_FILE = 'etcd.env'
 
@@ -33,7 +34,7 @@ export async function writeEnvFile (path: string, binary: string, flags: EtcdFla
  * @returns undefined if the file does not exist
  */
 export async function readEnvFile (path: string): Promise<EtcdFlags | undefined> {
-  const text = await readFile(path, 'utf8').catch(ignoreNotFound)
+  const text = await readStateFile(path)
   if (text === undefined) return undefined
   const variables = [...text.matchAll(/^(\w+)=(.*)$/gm)]
   return parseFlags([], new Map(variables.map(([, name = '', value = '']) => [name, unquote(value)])))
