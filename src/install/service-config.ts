@@ -49,7 +49,8 @@ export function mergeConfig (
 
 /** Returns the text of a config file, with one option per line. */
 export function formatConfig (config: ServiceConfig): string {
-  return config.toString({ collectionStyle: 'block', lineWidth: 0 })
+  // Omit an empty mapping, because an option that is appended to it would be a syntax error.
+  return config.toString({ collectionStyle: 'block', lineWidth: 0 }).replace(/^\{\}\n/m, '')
 }
 
 /** Returns a path that the installer has recorded for a service. */

@@ -36,6 +36,12 @@ t.test('a written file reads back with the same text and values', async t => {
   t.same(read.toJS(), { 'name': '007', 'etcd-flags': { a: 'true', b: 'x: #y\nz' } })
 })
 
+t.test('a file without options is stable, and an option can be appended to it', async t => {
+  const text = formatConfig(emptyConfig('server'))
+  t.equal(formatConfig(await load(t, text)), text)
+  t.same((await load(t, `${text}hold: 5s\n`)).toJS(), { hold: '5s' })
+})
+
 for (const text of ['', '# No options.\n', 'etcd-flags:\n', formatConfig(emptyConfig('member'))]) {
   t.test(`etcd flags can be added to ${JSON.stringify(text)}`, async t => {
     const config = mergeConfig(await load(t, text), {}, new Map([['metrics', 'basic']]))
