@@ -17,6 +17,9 @@ export const USAGE_OIDS = { server: asn1.id_kp_serverAuth, client: asn1.id_kp_cl
 /** Maps the OpenSSL name of each supported curve to its WebCrypto name. */
 export const CURVES: Readonly<Record<string, string>> = { prime256v1: 'P-256', secp384r1: 'P-384', secp521r1: 'P-521' }
 
+/** Go rejects shorter keys since version 1.24. */
+const MIN_RSA_BITS = 1_024
+
 /** Exceeds any real chain length. Bounds the work on hostile input and on cycles of cross-signed CAs. */
 const MAX_CHAIN_LENGTH = 10
 
@@ -95,12 +98,18 @@ export function validateCa (bundle: string, usages: readonly Usage[]): string | 
   if (!ca.ca && parseExtensions(ca).length > 0) {
     return `${name} cannot sign certificates. Use one with CA:TRUE and the key usage keyCertSign`
   }
-  const { asymmetricKeyType: keyType, asymmetricKeyDetails: { namedCurve = '' } = {} } = ca.publicKey
-  if (keyType !== 'rsa' && keyType !== 'ed25519' && !Object.hasOwn(CURVES, namedCurve)) {
-    return `${name} has an unsupported key type. Use RSA, Ed25519, or ECDSA with P-256, P-384 or P-521`
+  if (!hasSupportedKey(ca)) {
+    return `${name} has an unsupported key. Use RSA with at least ${MIN_RSA_BITS} bits, Ed25519, ` +
+      'or ECDSA with P-256, P-384 or P-521'
   }
   const missing = usages.find(usage => !allowsUsage(ca, usage))
   return missing && `${name} lacks the extended key usage ${missing}Auth. Reissue it with that usage`
+}
+
+/** Reports whether Go accepts the type and size of a certificate's key. */
+export function hasSupportedKey ({ publicKey }: X509Certificate): boolean {
+  const { asymmetricKeyType: type, asymmetricKeyDetails: { namedCurve = '', modulusLength = 0 } = {} } = publicKey
+  return type === 'rsa' ? modulusLength >= MIN_RSA_BITS : type === 'ed25519' || Object.hasOwn(CURVES, namedCurve)
 }
 
 /** Formats a certificate's subject or issuer on one line. Node reports an empty name as undefined. */
@@ -147,7 +156,8 @@ function matchSubtrees (name: string, subtrees: readonly asn1.GeneralSubtree[] =
   })
 }
 
-function parseExtensions (cert: X509Certificate): readonly asn1.Extension[] {
+/** Returns a certificate's extensions, without parsing their values. */
+export function parseExtensions (cert: X509Certificate): readonly asn1.Extension[] {
   return AsnConvert.parse(cert.raw, asn1.Certificate).tbsCertificate.extensions ?? []
 }
 

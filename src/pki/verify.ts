@@ -7,7 +7,7 @@
 import { X509Certificate } from 'node:crypto'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
-import { allowsUsage, isSignedBy, parseBundle, permittedBy, validateCa } from './authority.ts'
+import { allowsUsage, hasSupportedKey, isSignedBy, parseBundle, parseExtensions, permittedBy } from './authority.ts'
 import { subjectAltNames, isValidForHost } from './certificates.ts'
 
 /** RSA and ECDSA with SHA-256, SHA-384 or SHA-512, and Ed25519 (RFC 4055, 5758 and 8410). */
@@ -17,10 +17,14 @@ const STRONG_SIGNATURES: readonly string[] = [
   '1.3.101.112'
 ]
 const KNOWN_EXTENSIONS: readonly string[] = [
-  asn1.id_ce_basicConstraints, asn1.id_ce_keyUsage, asn1.id_ce_extKeyUsage, asn1.id_ce_subjectAltName
+  asn1.id_ce_basicConstraints, asn1.id_ce_keyUsage, asn1.id_ce_extKeyUsage, asn1.id_ce_subjectAltName,
+  asn1.id_ce_certificatePolicies
 ]
 
-/** Verifies a server's certificate from scratch. No chain is built, so the direct issuer must be in the bundle. */
+/**
+ * Verifies a server's certificate from scratch, because OpenSSL reports only one of a chain's errors. No chain is
+ * built, so the direct issuer must be in the bundle. Anything that is not checked here is rejected.
+ */
 export function verifyLikeGo (der: Buffer, host: string, bundle: string): boolean {
   try {
     const cert = new X509Certificate(der)
@@ -31,15 +35,25 @@ export function verifyLikeGo (der: Buffer, host: string, bundle: string): boolea
 }
 
 function isValidIssuer (ca: X509Certificate, cert: X509Certificate): boolean {
-  return isSignedBy(cert, ca) && ca.ca && validateCa(ca.toString(), ['server']) === undefined &&
+  return isSignedBy(cert, ca) && ca.ca && isValidLink(ca) &&
     subjectAltNames(cert.toString()).every(permittedBy(ca.toString()))
 }
 
 function isValidLeaf (cert: X509Certificate, host: string): boolean {
-  const { signatureAlgorithm, tbsCertificate: { extensions } } = AsnConvert.parse(cert.raw, asn1.Certificate)
+  const { signatureAlgorithm } = AsnConvert.parse(cert.raw, asn1.Certificate)
+  return isValidLink(cert) && isValidForHost(cert.toString(), host) &&
+    STRONG_SIGNATURES.includes(signatureAlgorithm.algorithm)
+}
+
+/** Applies the checks that Go applies to every certificate in a chain, including the trust anchor. */
+function isValidLink (cert: X509Certificate): boolean {
   return Date.parse(cert.validFrom) <= Date.now() && Date.now() <= Date.parse(cert.validTo) &&
-    isValidForHost(cert.toString(), host) &&
-    allowsUsage(cert, 'server') &&
-    STRONG_SIGNATURES.includes(signatureAlgorithm.algorithm) &&
-    extensions?.every(({ critical, extnID }) => !critical || KNOWN_EXTENSIONS.includes(extnID)) === true
+    hasSupportedKey(cert) && allowsUsage(cert, 'server') && parseExtensions(cert).every(isUnderstood)
+}
+
+function isUnderstood ({ critical, extnID, extnValue }: asn1.Extension): boolean {
+  if (extnID !== asn1.id_ce_nameConstraints) return !critical || KNOWN_EXTENSIONS.includes(extnID)
+  // `permittedBy` enforces constraints on host names and addresses only.
+  const { permittedSubtrees = [], excludedSubtrees = [] } = AsnConvert.parse(extnValue, asn1.NameConstraints)
+  return [...permittedSubtrees, ...excludedSubtrees].every(({ base }) => (base.dNSName ?? base.iPAddress) !== undefined)
 }

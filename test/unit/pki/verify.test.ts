@@ -4,10 +4,10 @@ import t from 'tap'
 import { once } from 'node:events'
 import { createSecureServer } from 'node:http2'
 import type { AddressInfo } from 'node:net'
-import { ExtendedKeyUsage, Extension } from '@peculiar/x509'
+import { ExtendedKeyUsage, ExtendedKeyUsageExtension, Extension } from '@peculiar/x509'
 import { createEndpoint } from '../../../src/etcd/client/endpoint.ts'
 import { createEtcdHttpClient } from '../../../src/etcd/probe/http-client.ts'
-import { newCa, newLeaf, permitOnly } from '../../support/pki-shapes.ts'
+import { newCa, newLeaf, permitOnly, RSA } from '../../support/pki-shapes.ts'
 import type { LeafOptions } from '../../support/pki-shapes.ts'
 
 const TIMEOUT_MS = 30_000
@@ -37,13 +37,21 @@ t.test('accepts a certificate that has the same subject as its CA', async t => {
 })
 
 t.test('rejects a certificate that has the same subject as its CA but is otherwise invalid', async t => {
+  const weakRsa = { ...RSA, modulusLength: 768 }
+  const unknownCritical = new Extension('1.2.3.4', true, Uint8Array.of(5, 0))
+  const clientsOnly = new ExtendedKeyUsageExtension([ExtendedKeyUsage.clientAuth])
   const defects: Record<string, Parameters<typeof isAccepted>> = {
     'signed by another key': [{}, await newCa('etcd'), ca],
     'for another host': [{ ip: '192.0.2.1' }],
     'expired': [{ validDays: -1 }],
     'for clients only': [{ usages: [ExtendedKeyUsage.clientAuth] }],
+    'weak key': [{ algorithm: weakRsa }],
+    'issuer has a weak key': [{}, await newCa('etcd', { algorithm: weakRsa })],
+    'issuer has an unknown critical extension': [{}, await newCa('etcd', { extensions: [unknownCritical] })],
+    'issuer is for clients only': [{}, await newCa('etcd', { extensions: [clientsOnly] })],
+    'unknown name constraint': [{}, await newCa('etcd', { extensions: [permitOnly({ registeredID: '1.2' })] })],
     'signed with SHA-1': [{ hash: 'SHA-1' }],
-    'unknown critical extension': [{ extensions: [new Extension('1.2.3.4', true, Uint8Array.of(5, 0))] }],
+    'unknown critical extension': [{ extensions: [unknownCritical] }],
     'expired issuer': [{}, await newCa('etcd', { validDays: -1 })],
     'issuer is not a CA': [{}, await newLeaf(ca)],
     'outside the name constraints': [{}, await newCa('etcd', { extensions: [permitOnly({ iPAddress: '10.0.0.0/8' })] })]
