@@ -56,18 +56,17 @@ export async function executePlan (planner: Planner, options: ExecuteOptions): P
 
 async function applyWithRestart (plan: Plan, options: ExecuteOptions): Promise<void> {
   options.onEvent({ kind: 'step', phase: 'preflight', message: 'check that the cluster can tolerate a restart' })
-  // Missing files must not prevent the restart, which may recreate them.
   const etcd = await plan.restartedMember?.().catch(() => undefined)
   if (etcd === undefined) {
     const risk = assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' })
     return applyPlan(plan, options, risk)
   }
   return withEtcd(etcd, async deps => {
-    const lock = options.dryRun ? undefined : await acquireRestartLock(deps, options)
+    const lock = options.dryRun ? {} : await acquireRestartLock(deps, options)
     try {
-      await applyPlan(plan, options, assessRestart(await readCluster(deps), !options.dryRun && lock === undefined))
+      await applyPlan(plan, options, assessRestart(await readCluster(deps), lock))
     } finally {
-      await lock?.release()
+      await lock.lease?.release()
     }
   })
 }
@@ -77,6 +76,7 @@ async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk
   const { dryRun, confirm, signal, onEvent } = options
   const changes = steps.filter(({ phase }) => phase === 'apply')
   const changed = changes.length > 0
+  if (risk?.isRefused === true && !dryRun) throw new LockkeeperError(risk.message, { code: 'RestartUnsafe' })
   if (risk !== undefined) onEvent({ kind: 'warning', code: 'QuorumAtRisk', message: risk.message })
   for (const message of preview ?? []) onEvent({ kind: 'preview', message })
   if (dryRun) {

@@ -218,7 +218,8 @@ function requireK0sAddress (config: K0sConfig, { listen }: ServeFlags): void {
 async function requireEtcd (etcd: EtcdOptions, context: InstallContext): Promise<ClusterView> {
   const deadlineMs = performance.now() + ETCD_TIMEOUT_MS
   const { view } = await waitUntil(async () => {
-    const result = await withEtcd(etcd, readCluster)
+    const read = await withEtcd(etcd, readCluster)
+    const result = read.ok && read.view.stale ? { ok: false, message: 'etcd has no quorum' } as const : read
     if (result.ok || performance.now() < deadlineMs) return result
     throw new LockkeeperError(`cannot use etcd at ${etcd.endpoints.join(', ')}: ${result.message}. Check that it ` +
       'is running, and that the endpoints and credentials are correct', { code: 'EtcdUnavailable' })

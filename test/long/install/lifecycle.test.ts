@@ -198,7 +198,9 @@ t.test('on a three-host cluster', async t => {
     await third.mustRun('rm /var/lib/etcd/member.json')
     t.match(await third.run('lockkeeper uninstall member --json'), { code: 2, output: /DataUnidentified/ })
     t.equal(await third.mustRun('systemctl is-active etcd'), 'active\n')
-    t.match(await install(third, 'member'), { code: 0 }, 'the suggested command recreates the file')
+    t.match(await install(third, 'member --yes'), { code: 1, last: { code: 'RestartUnsafe' } })
+    await third.mustRun('systemctl stop etcd')
+    t.match(await install(third, 'member'), { code: 0 }, 'the suggested commands recreate the file')
   })
 
   await t.test('uninstall member leaves the cluster, removes all services, and preserves the data', async t => {

@@ -1,5 +1,6 @@
 import t from 'tap'
-import type { ObservedMember } from '../../../src/admission/rules/types.ts'
+import type { FailureKind } from '../../../src/admission/ports.ts'
+import type { MemberId, ObservedMember } from '../../../src/admission/rules/types.ts'
 import { runChecks } from '../../../src/install/preflight/checks.ts'
 import { checkAdoptable, checkSameIdentity } from '../../../src/install/preflight/join.ts'
 import { checkDropIn } from '../../../src/install/preflight/unit.ts'
@@ -73,7 +74,40 @@ t.test('warns if a restart breaks quorum, and requires consent if waiting would 
   t.equal(assess(a, b, c, voter('d'), dead(voter('lost'))), undefined)
 })
 
-t.test('requires consent to restart a healthy voter without the restart lock', async t => {
-  const cluster = { ok: true, view: view([voter('a'), voter('b'), voter('c')]) } as const
-  t.match(assessRestart(cluster, true), { requiresConsent: true })
+const threeVoters = [voter('a'), voter('b'), voter('c')]
+const lockFailure = (kind: FailureKind) => ({ failure: { kind, message: kind } })
+const withLeader = (leader: MemberId | undefined): ObservedMember[] => threeVoters.map(member => {
+  return { ...member, status: { dbSizeBytes: 0, leader, raftIndex: 1n, raftAppliedIndex: 1n, errors: [] } }
+})
+
+t.test('refuses a restart if the other voters cannot be checked', async t => {
+  for (const lock of [{}, lockFailure('auth'), lockFailure('never-sent')]) {
+    t.match(assessRestart({ ok: false, message: 'denied' }, lock), { isRefused: true, message: /systemctl stop etcd/ })
+  }
+})
+
+t.test('refuses a restart without the lock in a cluster that may be healthy', async t => {
+  for (const members of [threeVoters, withLeader(voter('a').id), withLeader(voter('a').id).slice(0, 2)]) {
+    t.match(assessRestart({ ok: true, view: view(members) }, lockFailure('auth')), { isRefused: true })
+    t.match(assessRestart({ ok: true, view: view(members, { stale: true }) }, lockFailure('ambiguous')),
+      { isRefused: true })
+  }
+})
+
+t.test('requires only consent for a restart without the lock if etcd reports an alarm or no leader', async t => {
+  for (const broken of [view(threeVoters, { alarms: ['NOSPACE'] }), view(withLeader(undefined), { stale: true })]) {
+    const risk = assessRestart({ ok: true, view: broken }, lockFailure('no-quorum'))
+    t.same([risk?.requiresConsent, risk?.isRefused], [true, undefined])
+  }
+})
+
+t.test('refuses to break quorum after the restart of another host has left a voter down', async t => {
+  const assess = (...members: ObservedMember[]): unknown =>
+    assessRestart({ ok: true, view: view(members) }, { hasWaited: true })
+  t.match(assess(voter('a'), voter('b'), dead(voter('c'))), { isRefused: true })
+  t.equal(assess(...threeVoters, voter('d'), dead(voter('e'))), undefined)
+})
+
+t.test('restarts a learner without the lock', async t => {
+  t.equal(assessRestart({ ok: false, message: 'learner' }, lockFailure('learner-endpoint')), undefined)
 })
