@@ -107,7 +107,7 @@ function applyProbe (previous: Observation, probe: Probe, round: ProbeRound): Ob
     ...updateLiveness(previous, probe, round),
     ...updateReadiness(previous, probe, round),
     ...updatePeerContact(previous, probe, round),
-    hadData: previous.hadData || probe.status !== undefined || probe.peer === 'member',
+    hadData: previous.hadData || probe.status !== undefined || (probe.peer === 'member' && probe.isUnverified !== true),
     lastProgressMs: hasProgressed(previous, probe, round) ? round.nowMs : previous.lastProgressMs,
     probe
   }
@@ -174,6 +174,7 @@ function isAlive (probe: Probe, hadData: boolean): boolean {
  * @param arePeerPortsReachable see {@link canReachPeerPorts}. If false, a response on the client port is enough.
  */
 export function isReady (probe: Probe, arePeerPortsReachable: boolean): boolean {
+  if (probe.status === undefined && probe.isUnverified === true) return false
   return hasData(probe) && (respondsOnPeerPort(probe) || !arePeerPortsReachable)
 }
 
@@ -213,6 +214,7 @@ function toObservedMember (member: Member, observation: Observation, nowMs: numb
   return {
     id, name, peerUrls, clientUrls, isLearner, status, disconnectedPeers, peer, version, requiresAllVoters, tlsError,
     certificate,
+    isUnverified: observation.probe.isUnverified,
     normalizedPeerUrls: peerUrls.map(normalizePeerUrl),
     health: classifyHealth(member, observation.probe, alive && peerUnreachableForMs === 0),
     alive,

@@ -87,6 +87,9 @@ function checkLearnerReady (view: ClusterView, learner: ObservedMember): string 
   if (!isStarted(learner)) return learner.alive ? LOADING_MESSAGE : explainNoContact(learner)
   if (learner.ready) return undefined
   if (!learner.alive) return 'the member is not responding'
+  if (learner.isUnverified === true && learner.status === undefined) {
+    return 'the server cannot verify the member; check that each trusts the other\'s CA (--etcd-ca, --etcd-peer-cert)'
+  }
   if (learner.peerUnreachableForMs > 0) return `the peer URL ${learner.peerUrls.join(', ')} is unreachable`
   return LOADING_MESSAGE
 }

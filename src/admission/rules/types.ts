@@ -66,6 +66,8 @@ export interface Probe {
   /** Undefined if no client URL returned a Status response from this member. */
   readonly status: MemberStatus | undefined
   readonly peer: PeerPortState
+  /** Set if any host could have sent `peer`. That is enough to keep the member, but not to rely on its vote. */
+  readonly isUnverified?: boolean | undefined
   /** The peers that the member reports as disconnected, or undefined if unknown. */
   readonly disconnectedPeers?: readonly MemberId[] | undefined
   /** The member's etcd version, if known. */

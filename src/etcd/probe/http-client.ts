@@ -201,6 +201,17 @@ export function verifiedPayload (result: EtcdHttpResult): Payload | undefined {
   return typeof result === 'object' && result.isVerified ? result : undefined
 }
 
+/**
+ * Returns the payload of a response that is as authentic as the cluster allows, and may therefore change state. Without
+ * verification, that is the case only where etcd accepts any server too: at a plain HTTP URL, or on the peer ports of a
+ * cluster that uses --peer-auto-tls or a CA that we were not given.
+ * @param canVerify false only for the peer ports of a cluster in which no voter has ever been verified
+ */
+export function trustedPayload (result: EtcdHttpResult, canVerify = true): Payload | undefined {
+  const isPlainHttp = typeof result === 'object' && !result.isVerified && result.tlsError === undefined
+  return isPlainHttp || !canVerify ? unverifiedPayload(result) : verifiedPayload(result)
+}
+
 /** Returns the payload of a response from any server. It is not evidence, and must not change any state. */
 export function unverifiedPayload (result: EtcdHttpResult): Payload | undefined {
   if (typeof result !== 'object') return undefined

@@ -3,7 +3,7 @@
  * Unlike Status, this also works for k0s controllers, whose client port is reachable only from their own host.
  */
 import protobuf from 'protobufjs'
-import { unverifiedPayload } from './http-client.ts'
+import { trustedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 
 const LEASE_PATH = '/leases/internal'
@@ -19,11 +19,12 @@ const requestType = protobuf.parse(`
 /**
  * Reports whether the member at a peer URL has applied a lease grant. Returns false if it does not respond.
  * @param leaseId the lease ID in decimal
+ * @param canVerify see {@link trustedPayload}
  */
 export async function hasAppliedLease (
-  httpClient: EtcdHttpClient, peerUrl: string, leaseId: string, timeoutMs: number
+  httpClient: EtcdHttpClient, peerUrl: string, leaseId: string, timeoutMs: number, canVerify: boolean
 ): Promise<boolean> {
   const body = Buffer.from(requestType.encode({ timeToLive: { id: leaseId } }).finish())
-  const payload = unverifiedPayload(await httpClient.post(peerUrl, LEASE_PATH, body, timeoutMs))
+  const payload = trustedPayload(await httpClient.post(peerUrl, LEASE_PATH, body, timeoutMs), canVerify)
   return payload?.status === 200 || payload?.text.trim() === NOT_PRIMARY_ERROR
 }

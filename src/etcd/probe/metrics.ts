@@ -1,7 +1,7 @@
 /** Reads etcd's Prometheus metrics. The metrics used here are the same in etcd 3.4 to 3.7. */
 import { memberId } from '../../admission/rules/types.ts'
 import type { MemberId } from '../../admission/rules/types.ts'
-import { unverifiedPayload } from './http-client.ts'
+import { trustedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 
 /** A member's own view of its state. A field is undefined if its metric is missing or malformed. */
@@ -34,12 +34,12 @@ const SAMPLE_LINE = /^(etcd_\w+)(?:\{([^}]*)\})? (\S+)$/
 
 /**
  * Fetches and parses the metrics at a member's client URL. Never rejects.
- * @returns undefined if there is no HTTP response
+ * @returns undefined if there is no trusted response
  */
 export async function fetchMetrics (
   httpClient: EtcdHttpClient, clientUrl: string, timeoutMs: number
 ): Promise<EtcdMetrics | undefined> {
-  const payload = unverifiedPayload(await httpClient.get(clientUrl, '/metrics', timeoutMs))
+  const payload = trustedPayload(await httpClient.get(clientUrl, '/metrics', timeoutMs))
   return payload && parseMetrics(payload.text)
 }
 

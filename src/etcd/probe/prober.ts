@@ -8,12 +8,23 @@ import { refusesConnections } from './closed-port.ts'
 import { hasAppliedLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
-import { fetchUnverifiedMembers, unverifiedPayload } from './http-client.ts'
+import { trustedPayload, unverifiedPayload } from './http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
 import type { StatusReply } from './status.ts'
 
+/** What a member returned on its client and peer ports. */
+interface MemberResponses {
+  readonly member: Member
+  readonly status: StatusReply | undefined
+  readonly disconnectedPeers: readonly MemberId[] | undefined
+  readonly peerPorts: readonly PeerResponses[]
+}
+
+/** /version shows whether the member has data, and /members shows which cluster it belongs to. */
+type PeerResponses = readonly [version: EtcdHttpResult, members: EtcdHttpResult]
+
 /** The result of probing one peer URL. */
-type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError' | 'certificate'> & { readonly hasUnknownCa?: boolean }
+type PeerProbe = Pick<Probe, 'peer' | 'version' | 'tlsError' | 'certificate' | 'isUnverified'>
 
 const UNREACHABLE: PeerProbe = { peer: 'unreachable' }
 /** If a member's peer URLs are in different states, the state listed first wins. */
@@ -21,58 +32,34 @@ const STATE_PRECEDENCE: readonly PeerPortState[] = ['member', 'uninitialized', '
 
 /** Implements the Prober port. */
 export function createProber (clients: MemberClients, peerClient: EtcdHttpClient): Prober {
-  /** Set once a voter presents a trusted certificate, which suggests that the members verify each other. */
-  let membersVerifyTls = false
+  /** Set once a voter has been verified at its peer URL. From then on, every member must be. */
+  let canVerify = false
 
-  async function probePeerUrl (url: string, clusterId: string, timeoutMs: number): Promise<PeerProbe> {
-    // /version shows whether the member has data, and /members shows which cluster it belongs to.
-    const [version, members] = await Promise.all([
-      peerClient.get(url, '/version', timeoutMs),
-      fetchUnverifiedMembers(peerClient, url, timeoutMs)
-    ])
-    // A host that was wiped and then bootstrapped a new cluster also responds, but is no longer this member.
-    const isForeign = members !== undefined && BigInt(`0x${members.clusterId}`) !== BigInt(clusterId)
-    return { ...parseVersionResponse(version), ...isForeign ? { peer: 'foreign' } : {} }
-  }
-
-  async function probeMember (member: Member, clusterId: string, timeoutMs: number): Promise<Probe> {
+  async function queryMember (member: Member, timeoutMs: number): Promise<MemberResponses> {
     const deadlineMs = performance.now() + timeoutMs
-    const [{ reply, disconnectedPeers }, ...peerProbes] = await Promise.all([
-      clients.status(member, { timeoutMs }).then(async status => {
+    const [clientPort, ...peerPorts] = await Promise.all([
+      clients.status(member, { timeoutMs }).then(async reply => {
+        if (!reply.ok) return { status: undefined, disconnectedPeers: undefined }
         const remainingMs = Math.max(0, deadlineMs - performance.now())
-        const peers = status.ok ? await clients.disconnectedPeers(member, remainingMs) : undefined
-        return { reply: status, disconnectedPeers: peers }
+        return { status: reply.value, disconnectedPeers: await clients.disconnectedPeers(member, remainingMs) }
       }),
-      ...member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => probePeerUrl(url, clusterId, timeoutMs))
+      ...member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
+        return Promise.all([peerClient.get(url, '/version', timeoutMs), peerClient.get(url, '/members', timeoutMs)])
+      })
     ])
-    const [bestProbe = UNREACHABLE] = STATE_PRECEDENCE.flatMap(state => peerProbes.filter(({ peer }) => peer === state))
-    const { peer, tlsError, version: reportedVersion = reply.ok ? reply.value.version : '' } = bestProbe
-    const isTrusted = peer === 'member' && tlsError === undefined && member.peerUrls[0]?.startsWith('https:') === true
-    if (isTrusted && !member.isLearner) membersVerifyTls = true
-    // The reported version is untrusted and is printed to terminals.
-    const version = parseVersion(reportedVersion) === undefined ? undefined : reportedVersion
-    return {
-      status: reply.ok ? toStatus(reply.value) : undefined,
-      disconnectedPeers,
-      peer,
-      version,
-      certificate: bestProbe.certificate,
-      // An unknown CA is inconclusive, because the members may trust more CAs than this server does.
-      tlsError: bestProbe.hasUnknownCa === true ? undefined : tlsError,
-      requiresAllVoters: version !== undefined && requiresAllVoters(version)
-    }
+    canVerify ||= !member.isLearner && peerPorts.some(([version]) => typeof version === 'object' && version.isVerified)
+    return { member, ...clientPort, peerPorts }
   }
 
   return {
     async probe ({ members, clusterId }, timeoutMs) {
-      const probes = await Promise.all(members.map(async (member): Promise<[MemberId, Probe]> => {
-        return [member.id, await probeMember(member, clusterId, timeoutMs)]
-      }))
-      return new Map(probes.map(([id, probe]) => [id, membersVerifyTls ? probe : { ...probe, tlsError: undefined }]))
+      const all = await Promise.all(members.map(async member => queryMember(member, timeoutMs)))
+      return new Map(all.map(responses => [responses.member.id, toProbe(responses, clusterId, canVerify)]))
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
-      const urls = peerUrls.slice(0, MAX_URLS_PER_MEMBER)
-      const results = await Promise.all(urls.map(async url => hasAppliedLease(peerClient, url, leaseId, timeoutMs)))
+      const results = await Promise.all(peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
+        return hasAppliedLease(peerClient, url, leaseId, timeoutMs, canVerify)
+      }))
       return results.includes(true)
     },
     refusesConnections,
@@ -82,18 +69,52 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   }
 }
 
+function toProbe (
+  { status, disconnectedPeers, peerPorts }: MemberResponses, clusterId: string, canVerify: boolean
+): Probe {
+  const probes = peerPorts.map(responses => toPeerProbe(responses, clusterId, canVerify))
+  const ranked = STATE_PRECEDENCE.flatMap(state => probes.filter(({ peer }) => peer === state))
+  const best = ranked.find(({ isUnverified }) => isUnverified !== true) ?? ranked[0] ?? UNREACHABLE
+  // The reported version is printed to terminals.
+  const reportedVersion = best.version ?? status?.version ?? ''
+  const version = parseVersion(reportedVersion) === undefined ? undefined : reportedVersion
+  return {
+    ...best,
+    status: status && toStatus(status),
+    disconnectedPeers,
+    version,
+    requiresAllVoters: version !== undefined && requiresAllVoters(version)
+  }
+}
+
+function toPeerProbe ([version, members]: PeerResponses, clusterId: string, canVerify: boolean): PeerProbe {
+  // A host that was wiped and then bootstrapped a new cluster also responds, but is no longer this member.
+  const { status, clusterId: claimedId = '' } = unverifiedPayload(members) ?? {}
+  if (status !== 200 || claimedId === '' || BigInt(`0x${claimedId}`) === BigInt(clusterId)) {
+    return parseVersionResponse(version, canVerify)
+  }
+  if (trustedPayload(members, canVerify) === undefined) return UNREACHABLE
+  return { ...parseVersionResponse(version, canVerify), peer: 'foreign' }
+}
+
 /**
  * Interprets a `/version` response, such as `{"etcdserver":"3.5.16","etcdcluster":"3.5.0"}`. `etcdcluster` is
  * `not_decided` until the member has received the cluster's data.
  */
-function parseVersionResponse (response: EtcdHttpResult): PeerProbe {
+function parseVersionResponse (response: EtcdHttpResult, canVerify: boolean): PeerProbe {
   if (response === undefined) return UNREACHABLE
-  if (response === 'unidentified') return { peer: 'unidentified' }
+  if (response === 'unidentified') return { peer: 'unidentified', isUnverified: canVerify }
   const readField = (field: string): string | undefined =>
     new RegExp(`"${field}"\\s*:\\s*"([^"]*)"`).exec(unverifiedPayload(response)?.text ?? '')?.[1]
   const clusterVersion = readField('etcdcluster')
-  const { tlsError, hasUnknownCa = false } = response.isVerified ? {} : response
-  const probe = { version: readField('etcdserver'), tlsError, hasUnknownCa, certificate: response.validity }
+  const isUnverified = trustedPayload(response, canVerify) === undefined
+  const probe = {
+    isUnverified,
+    version: isUnverified ? undefined : readField('etcdserver'),
+    // An unknown CA is inconclusive, because the members may trust more CAs than this server does.
+    tlsError: isUnverified && !response.isVerified && !response.hasUnknownCa ? response.tlsError : undefined,
+    certificate: response.validity
+  }
   if (clusterVersion === undefined) return { peer: 'unidentified', ...probe }
   return { peer: clusterVersion === 'not_decided' ? 'uninitialized' : 'member', ...probe }
 }

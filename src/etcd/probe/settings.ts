@@ -4,7 +4,7 @@ import { ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
 import { jsonParser, STRINGS } from '../../lib/json.ts'
 import { parseFlags } from '../process/flags.ts'
 import { fetchMetrics } from './metrics.ts'
-import { unverifiedPayload } from './http-client.ts'
+import { trustedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 
 /** Keeps the load on etcd independent of the number of joiners. */
@@ -53,7 +53,7 @@ export async function fetchSettings (
     httpClient.get(clientUrl, '/debug/vars', timeoutMs)
   ])
   if (metrics?.quotaBytes === undefined) return undefined
-  const debugVars = parseDebugVars(unverifiedPayload(debugResponse)?.text ?? '')
+  const debugVars = parseDebugVars(trustedPayload(debugResponse)?.text ?? '')
   const commandLine = parseFlags(debugVars?.cmdline ?? [])
   // With a configuration file, etcd ignores all other flags.
   const visible = commandLine.has('config-file') ? new Map<string, string>() : commandLine

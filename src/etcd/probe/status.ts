@@ -4,9 +4,8 @@ import { ok } from '../../admission/ports.ts'
 import type { CallOptions, EtcdResult } from '../../admission/ports.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
 import type { Endpoint } from '../client/endpoint.ts'
-import { parseMetrics } from './metrics.ts'
+import { fetchMetrics } from './metrics.ts'
 import type { EtcdMetrics } from './metrics.ts'
-import { unverifiedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 
 /** The fields of etcd's StatusResponse that Lockkeeper uses. */
@@ -30,13 +29,11 @@ export async function readStatus (
   const reply = await endpoint.unary('Maintenance.Status', {}, options)
   if (reply.ok || reply.failure.kind !== 'auth') return reply
   const timeoutMs = Math.max(1, options.timeoutMs - (performance.now() - startedAtMs))
-  const [response, clusterStatus] = await Promise.all([
-    httpClient.get(endpoint.url, '/metrics', timeoutMs),
+  const [metrics, clusterStatus] = await Promise.all([
+    fetchMetrics(httpClient, endpoint.url, timeoutMs),
     clusterClient.unary('Maintenance.Status', {}, { ...options, timeoutMs })
   ])
-  if (typeof response !== 'object' || (!response.isVerified && response.tlsError !== undefined)) return reply
-  const metrics = parseMetrics(unverifiedPayload(response)?.text ?? '')
-  const status = clusterStatus.ok ? statusFromMetrics(metrics, clusterStatus.value) : undefined
+  const status = metrics && clusterStatus.ok ? statusFromMetrics(metrics, clusterStatus.value) : undefined
   return status === undefined ? reply : ok(status)
 }
 

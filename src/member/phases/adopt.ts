@@ -10,11 +10,11 @@ import type { JoinRequestBody } from '../../api/schemas.ts'
 import { filterSettings, pickEtcdSettings } from '../../config/settings.ts'
 import { fetchSettings, UNKNOWN_SETTINGS } from '../../etcd/probe/settings.ts'
 import type { EtcdBinary } from '../../etcd/process/binary.ts'
+import type { PortTls } from '../../etcd/process/flags.ts'
 import { readLocalMember } from '../../etcd/storage/local-member.ts'
 import type { LocalMember } from '../../etcd/storage/local-member.ts'
 import { readClusterCache, writeClusterCache } from '../cluster-cache.ts'
 import { buildMemberConfig } from '../config.ts'
-import type { MemberConfig } from '../config.ts'
 import type { JoinContext } from '../context.ts'
 import { findEtcdDataDir, readMoveAsideId } from '../directory.ts'
 import { MemberUsageError } from '../errors.ts'
@@ -63,7 +63,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   const standalone = cluster.standalone ?? (await readClusterCache(dataDir)).standalone
   const tls = { ...config.peerTls, ca: config.clientTls.ca }
   await pollCluster(context, { ...member, standalone }, tls, stored)
-  const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(config, stored)
+  const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(tls, stored)
   return inherit(context, member, { ...cluster, etcd }, standalone)
 }
 
@@ -81,8 +81,8 @@ async function inherit (
   return { ...member, inheritedFlags: pickEtcdSettings(etcd?.flags ?? {}) }
 }
 
-async function fetchFromOthers ({ peerTls }: MemberConfig, { otherClientUrls }: LocalMember): Promise<EtcdSettings> {
-  const results = await withPeerClient(peerTls, async client => {
+async function fetchFromOthers (tls: PortTls, { otherClientUrls }: LocalMember): Promise<EtcdSettings> {
+  const results = await withPeerClient(tls, async client => {
     return Promise.all(otherClientUrls.map(async url => fetchSettings(client, url, PROBE_TIMEOUT_MS)))
   })
   // Prefer the member that exposes the most.

@@ -103,7 +103,9 @@ async function inspect (
     const [local, linearizable] = await Promise.all([
       store.readLocal(reads, CALL_OPTIONS), store.txn({ compare: [], success: reads }, CALL_OPTIONS)
     ]).finally(close)
-    return { url, revision: local.ok ? local.value.revision : undefined, isServing: linearizable.ok }
+    // A permission error is not an outage.
+    const isServing = linearizable.ok || linearizable.failure.kind === 'auth'
+    return { url, revision: local.ok ? local.value.revision : undefined, isServing }
   }))
   // Either test alone can miss a quorum: this host may reach only one member, or the members may be in an election.
   const voters = members.filter(({ isLearner }) => isLearner !== true)

@@ -1,26 +1,47 @@
 import t from 'tap'
 import type { MemberClients } from '../../../../src/etcd/probe/member-clients.ts'
-import type { EtcdHttpClient } from '../../../../src/etcd/probe/http-client.ts'
+import type { EtcdHttpClient, EtcdHttpResult } from '../../../../src/etcd/probe/http-client.ts'
+import { fetchMetrics } from '../../../../src/etcd/probe/metrics.ts'
 import { createProber } from '../../../../src/etcd/probe/prober.ts'
+import { fetchSettings } from '../../../../src/etcd/probe/settings.ts'
+import { observe, toObservedMembers } from '../../../../src/admission/rules/observe.ts'
 import { memberId } from '../../../../src/admission/rules/types.ts'
+import type { ObservedMember } from '../../../../src/admission/rules/types.ts'
 
 const status: MemberClients['status'] = async () => ({ ok: false, failure: { kind: 'never-sent', message: '' } })
 
-const payload = { status: 200, text: '{"etcdcluster":"3.5.0"}', clusterId: '', date: '' }
-const get: EtcdHttpClient['get'] = async url => {
+/** Responds as the host name describes. */
+async function respond (url: string, path: string): Promise<EtcdHttpResult> {
+  if (url.includes('alert')) return 'unidentified'
+  const text = path === '/metrics'
+    ? 'etcd_server_quota_backend_bytes 8e+09'
+    : '{"etcdserver":"3.5.16","etcdcluster":"3.5.0"}'
+  const payload = { status: 200, text, clusterId: url.includes('foreign') ? '2' : '1', date: '' }
   if (url.includes('trusted')) return { isVerified: true, validity: undefined, ...payload }
-  const hasUnknownCa = url.includes('unknown-ca')
-  return { isVerified: false, unverified: payload, cert: undefined, tlsError: 'is invalid', hasUnknownCa }
+  const tlsError = url.startsWith('http:') ? undefined : 'is invalid'
+  return { isVerified: false, unverified: payload, cert: undefined, tlsError, hasUnknownCa: url.includes('unknown-ca') }
 }
 
-async function probeTlsErrors (...names: string[]): Promise<Array<string | undefined>> {
+const httpClient = { get: respond, post: respond } as unknown as EtcdHttpClient
+
+/** Probes a cluster whose members cannot be reached on their client ports. */
+async function probe (...names: string[]): Promise<Array<ObservedMember & { hasLease: boolean }>> {
   const members = names.map((name, index) => ({
-    id: memberId(String(index + 1)), name, peerUrls: [`https://${name}:2380`], clientUrls: [], isLearner: false
+    id: memberId(String(index + 1)),
+    name,
+    peerUrls: [`${name.includes('plain') ? 'http' : 'https'}://${name}:2380`],
+    clientUrls: [],
+    isLearner: name.includes('learner')
   }))
-  const prober = createProber({ status } as MemberClients, { get } as EtcdHttpClient)
-  const probes = await prober.probe({ members, clusterId: '1' }, 1_000)
-  return [...probes.values()].map(({ tlsError }) => tlsError)
+  const prober = createProber({ status } as MemberClients, httpClient)
+  const observations = observe(new Map(), members, await prober.probe({ members, clusterId: '1' }, 1_000), 0)
+  return Promise.all(toObservedMembers(members, observations, 0).map(async member => {
+    return { ...member, hasLease: await prober.hasLease(member, '1', 1_000) }
+  }))
 }
+
+const probeTlsErrors = async (...names: string[]): Promise<unknown> =>
+  (await probe(...names)).map(({ tlsError }) => tlsError)
 
 t.test('reports every TLS error except an unknown CA', async t => {
   t.strictSame(await probeTlsErrors('trusted', 'expired', 'unknown-ca'), [undefined, 'is invalid', undefined])
@@ -28,4 +49,32 @@ t.test('reports every TLS error except an unknown CA', async t => {
 
 t.test('reports no TLS errors until a voter presents a trusted certificate', async t => {
   t.strictSame(await probeTlsErrors('expired', 'unknown-ca'), [undefined, undefined])
+})
+
+t.test('among verified voters, an unverified member is kept but not relied on', async t => {
+  for (const name of ['unknown-ca', 'expired', 'alert']) {
+    const [stranger, voter] = await probe(name, 'trusted')
+    t.has(stranger, { alive: true, ready: false, hasLease: false, version: undefined }, name)
+    t.has(voter, { ready: true, hasLease: true, version: '3.5.16' })
+  }
+})
+
+t.test('among verified voters, only a verified member can turn out to be foreign', async t => {
+  const members = await probe('trusted', 'trusted-foreign', 'unknown-ca-foreign')
+  t.same(members.map(({ peer }) => peer), ['member', 'foreign', 'unreachable'])
+})
+
+t.test('takes responses at face value in a cluster whose voters cannot be verified', async t => {
+  for (const name of ['plain', 'unknown-ca']) {
+    const members = await probe(name, `${name}-foreign`, 'trusted-learner')
+    t.has(members, [{ ready: true, hasLease: true }, { peer: 'foreign' }])
+  }
+  t.has(await probe('alert'), [{ ready: true }])
+})
+
+t.test('ignores metrics and flags from a client port that fails verification', async t => {
+  for (const fetch of [fetchMetrics, fetchSettings]) {
+    t.equal(await fetch(httpClient, 'https://unknown-ca:2379', 1_000), undefined)
+    for (const url of ['https://trusted:2379', 'http://plain:2379']) t.ok(await fetch(httpClient, url, 1_000))
+  }
 })
