@@ -71,10 +71,11 @@ export const listenAddress: OptionParser<ListenAddress> = text => {
   return { host: isWildcard ? undefined : host, port: Number(port) }
 }
 
-/** Accepts an https URL without a username, query or fragment, and strips trailing slashes. */
+/** Accepts an https URL with a valid host and without a login, query or fragment, and strips trailing slashes. */
 export const httpsUrl: OptionParser<string> = text => {
   const url = URL.canParse(text) ? new URL(text) : undefined
-  const isValid = url?.protocol === 'https:' && url.username === '' && url.search === '' && url.hash === ''
+  const isValid = url?.protocol === 'https:' && url.href === url.origin + url.pathname &&
+    /^\S{1,255}$/.test(text) && /^([\w-]+(\.[\w-]+)*\.?|\[.*\])$/.test(url.hostname)
   if (!isValid) return rejectValue('Expected an https URL, such as https://join.example:9443.')
   return text.replace(/(?<!\/)\/+$/, '')
 }

@@ -18,22 +18,36 @@ interface Definition<T = unknown> {
 }
 
 const HOUR_MS = 3_600_000
-/** etcd refuses to start if the election timeout is longer than this, or shorter than five heartbeats. */
-const MAX_ELECTION_MS = 50_000
+/** Keeps the stored record far below the smallest max-request-bytes. */
+const MAX_VALUE_LENGTH = 1_024
+/** A shorter timeout can expire during every fsync. A longer one makes elections outlast Lockkeeper's own timeouts. */
+const [MIN_ELECTION_MS, MAX_ELECTION_MS] = [500, 10_000]
+/** etcd refuses to start if the election timeout is shorter. */
 const MIN_HEARTBEATS_PER_ELECTION = 5
+/** etcd maps the whole quota into memory at startup, and panics if it does not fit into the address space. */
+const [MIN_QUOTA_BYTES, MAX_QUOTA_BYTES] = [1_000_000, 128 * 1024 ** 3]
+/** The largest request size that etcd recommends. */
+const MAX_REQUEST_BYTES = 10 * 1024 ** 2
 /** Thirty days. A larger number without a unit was probably meant as a number of revisions. */
 const MAX_UNITLESS_RETENTION_HOURS = 720
 
 /** Parses a certificate lifetime. No certificate outlives its CA, which is valid for ten years. */
 export const certificateTtl = duration(60_000, 10 * DEFAULT_CERT_TTL_MS)
 
-const quota: OptionParser<number> = text => /^(-1|0|[1-9]\d{5,14})$/.test(text)
-  ? Number(text)
-  : rejectValue('Expected a number of bytes, such as 8589934592 for 8 GiB.')
+const quota: OptionParser<number> = text => {
+  const bytes = /^(-1|0|[1-9]\d*)$/.test(text) ? Number(text) : NaN
+  if (bytes <= 0 || (bytes >= MIN_QUOTA_BYTES && bytes <= MAX_QUOTA_BYTES)) return bytes
+  return rejectValue(`Expected a number of bytes between ${MIN_QUOTA_BYTES} and ${MAX_QUOTA_BYTES}, ` +
+    'such as 8589934592 for 8 GiB.')
+}
 
-const retention: OptionParser<string> = text => /^\d{1,15}$/.test(text) || parseDuration(text).ok
-  ? text
-  : rejectValue('Expected a duration such as 1h, a number of revisions, or 0 to disable compaction.')
+/** etcd divides by a tenth of the period, and panics if that is zero. */
+const retention: OptionParser<string> = text => {
+  if (/^(\d{1,9}|(0[smh])+)$/.test(text)) return text
+  const parsed = parseDuration(text)
+  if (parsed.ok && parsed.ms >= 1_000 && parsed.ms <= 365 * 24 * HOUR_MS) return text
+  return rejectValue('Expected a duration between 1s and 8760h, a number of revisions, or 0 to disable compaction.')
+}
 
 const peerCidr: OptionParser<readonly string[]> = text => text === 'any' ? [] : listOf(addressRange)(text)
 
@@ -54,9 +68,9 @@ const ETCD_SETTINGS = {
   'quota-backend-bytes': { parse: quota, fallback: String(2 * 1024 ** 3) },
   'auto-compaction-mode': { parse: oneOf('periodic', 'revision'), fallback: 'periodic' },
   'auto-compaction-retention': { parse: retention, fallback: '0' },
-  'heartbeat-interval': { parse: integer(1, MAX_ELECTION_MS / MIN_HEARTBEATS_PER_ELECTION), fallback: '100' },
-  'election-timeout': { parse: integer(MIN_HEARTBEATS_PER_ELECTION, MAX_ELECTION_MS), fallback: '1000' },
-  'max-request-bytes': { parse: integer(64 * 1024, 999_999_999), fallback: String(1.5 * 1024 ** 2) }
+  'heartbeat-interval': { parse: integer(10, MAX_ELECTION_MS / MIN_HEARTBEATS_PER_ELECTION), fallback: '100' },
+  'election-timeout': { parse: integer(MIN_ELECTION_MS, MAX_ELECTION_MS), fallback: '1000' },
+  'max-request-bytes': { parse: integer(64 * 1024, MAX_REQUEST_BYTES), fallback: String(1.5 * 1024 ** 2) }
 } as const satisfies Record<string, Definition>
 
 /** The settings that Lockkeeper applies without a restart. */
@@ -119,6 +133,7 @@ export function fallbackValue (name: SettingName): string | undefined {
  * @throws InvalidArgumentError
  */
 export function normalizeSetting (name: SettingName, text: string): string {
+  if (text.length > MAX_VALUE_LENGTH) rejectValue(`Expected at most ${MAX_VALUE_LENGTH} characters.`)
   const value = DEFINITIONS[name].parse(text)
   // In etcd, a quota of 0 selects the default.
   if (name === 'quota-backend-bytes' && value === 0) return ETCD_SETTINGS[name].fallback
@@ -158,8 +173,8 @@ function invalidSetting (message: string): UsageError {
 }
 
 function findTimingConflict (settings: Settings): string | undefined {
-  const [heartbeatMs, electionMs] = [readValue(settings, 'heartbeat-interval'), readValue(settings, 'election-timeout')]
-  if (electionMs >= MIN_HEARTBEATS_PER_ELECTION * heartbeatMs) return undefined
+  const { 'heartbeat-interval': heartbeatMs = '', 'election-timeout': electionMs = '' } = completeEtcdSettings(settings)
+  if (Number(electionMs) >= MIN_HEARTBEATS_PER_ELECTION * Number(heartbeatMs)) return undefined
   return `election-timeout (${electionMs}) must be at least ${MIN_HEARTBEATS_PER_ELECTION} times ` +
     `heartbeat-interval (${heartbeatMs}), or etcd will not start. Set both together`
 }
@@ -181,13 +196,18 @@ function findCompactionConflict (settings: Settings): string | undefined {
  * flags to etcd nor prevent it from starting.
  */
 export function filterSettings (values: Readonly<Record<string, unknown>>): Settings {
-  const omitted = hasTimingConflict(values) ? ['heartbeat-interval', 'election-timeout'] : []
-  return Object.fromEntries(listValidSettings(values).filter(([name]) => !omitted.includes(name)))
+  const valid = listValidSettings(values)
+  const settings = Object.fromEntries(valid)
+  const omitted = [
+    ...hasTimingConflict(settings) ? ['heartbeat-interval', 'election-timeout'] : [],
+    ...findCompactionConflict(settings) === undefined ? [] : ['auto-compaction-mode', 'auto-compaction-retention']
+  ]
+  return Object.fromEntries(valid.filter(([name]) => !omitted.includes(name)))
 }
 
 /** Reports whether etcd would reject the election timeout as too short for the heartbeat interval. */
 export function hasTimingConflict (values: Readonly<Record<string, unknown>>): boolean {
-  return findTimingConflict(Object.fromEntries(listValidSettings(values))) !== undefined
+  return findTimingConflict(pickEtcdSettings(values)) !== undefined
 }
 
 function listValidSettings (values: Readonly<Record<string, unknown>>): Array<[SettingName, string]> {
@@ -201,9 +221,15 @@ function listValidSettings (values: Readonly<Record<string, unknown>>): Array<[S
   })
 }
 
-/** Returns the settings that are etcd flags. */
+/**
+ * Returns the settings among the flags that an etcd is running with. Values that are out of bounds are kept, so that
+ * they can be compared and reported. Apply {@link filterSettings} before passing them to another etcd.
+ */
 export function pickEtcdSettings (values: Readonly<Record<string, unknown>>): Settings {
-  return filterSettings(Object.fromEntries(Object.entries(values).filter(([name]) => isEtcdSettingName(name))))
+  const flags = Object.entries(values).filter((entry): entry is [EtcdSettingName, string] => {
+    return isEtcdSettingName(entry[0]) && typeof entry[1] === 'string' && /^[\w.-]{1,32}$/.test(entry[1])
+  })
+  return Object.fromEntries([...flags, ...listValidSettings(Object.fromEntries(flags))])
 }
 
 /** Returns a value for each etcd setting, using etcd's default for those that are absent. */

@@ -42,7 +42,8 @@ export async function readClusterCache (dataDir: string): Promise<ClusterCache> 
   const text = await readStateFile(join(dataDir, CLUSTER_CACHE_FILE))
   const { settings = {}, servers = [], standalone } = parseCache(text ?? '') ?? {}
   // The URLs come from etcd, where any client can write them, so an invalid one must not invalidate the settings.
-  return { settings: filterSettings({ ...settings }), servers: servers.filter(isServerUrl), standalone }
+  const validServers = servers.filter(isServerUrl).slice(0, MAX_FALLBACK_SERVERS)
+  return { settings: filterSettings({ ...settings }), servers: validServers, standalone }
 }
 
 function isServerUrl (url: string): boolean {
@@ -87,8 +88,8 @@ export function selectSharedFlags (
   stored: Readonly<Record<string, unknown>>,
   overrides: Readonly<Record<string, unknown>> = {}
 ): Settings {
-  const shared = pickEtcdSettings({ ...inheritedFlags, ...resolveSettings(stored, standalone) })
+  const shared = filterSettings(pickEtcdSettings({ ...inheritedFlags, ...resolveSettings(stored, standalone) }))
   if (!hasTimingConflict({ ...shared, ...overrides })) return shared
   const { 'heartbeat-interval': heartbeat, 'election-timeout': election } = runningFlags ?? shared
-  return pickEtcdSettings({ ...shared, 'heartbeat-interval': heartbeat, 'election-timeout': election })
+  return filterSettings({ ...shared, 'heartbeat-interval': heartbeat, 'election-timeout': election })
 }

@@ -72,9 +72,13 @@ export const parseReplica = createParser<ReplicaInfo>({
   optional: { memberId: UINT64, protection: STRING }
 })
 
+/** Half of the smallest max-request-bytes, so that the settings can always be written back. */
+const MAX_SETTINGS_BYTES = 32 * 1024
+const parseStrings = jsonParser({ type: 'object', additionalProperties: STRING }) as Parser<StoredSettings>
+
 /** Parses the cluster settings, or a member's report of its etcd flags. */
-export const parseStoredSettings =
-  jsonParser({ type: 'object', additionalProperties: STRING }) as Parser<StoredSettings>
+export const parseStoredSettings: Parser<StoredSettings> = text =>
+  Buffer.byteLength(text) > MAX_SETTINGS_BYTES ? undefined : parseStrings(text)
 
 /** Parses a join record. */
 export const parseJoinRecord = createParser<JoinRecord>({

@@ -44,9 +44,10 @@ export async function updateSettings (
     // If an earlier write is unconfirmed, its failure tells the caller that the outcome is unknown.
     if (!read.ok) return isOutcomeUnknown(result.failure) ? result : read
     const [pair] = read.value.reads[0] ?? []
-    const current = parseStoredSettings(pair?.value ?? '') ?? {}
-    const after = update(current)
-    before ??= current
+    // A malformed record counts as empty, and is always overwritten.
+    const current = parseStoredSettings(pair?.value ?? '{}')
+    const after = update(current ?? {})
+    before ??= current ?? {}
     if (isDeepStrictEqual(after, current)) return ok({ before, after })
     const written = await store.txn({
       compare: [{ key, modRevision: pair?.modRevision ?? 0n }],

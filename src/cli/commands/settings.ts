@@ -25,12 +25,16 @@ const ATTACHED_HINT = 'This applies only to members that Lockkeeper manages, onc
   '(k0s: spec.storage.etcd.extraArgs).'
 const NO_SPACE_HINT = '. To make room, run `lockkeeper defrag`. To raise the quota of a full database, ' +
   'see "The database is full" in docs/runbooks.md'
+/** Leaves room for the known settings within the size limit of the stored record. */
+const MAX_UNKNOWN_BYTES = 8 * 1024
 
 interface SettingReport {
   readonly name: SettingName
   /** Null if the setting is absent and has no default. In an attached cluster, that includes all etcd flags. */
   readonly value: string | null
   readonly source: 'cluster' | 'default' | 'server option'
+  /** The stored value, if it is out of bounds or unsafe in this cluster. */
+  readonly ignored: string | null
   readonly drift: Drift | null
 }
 
@@ -87,7 +91,8 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
     const updated = parseSettings(update(current))
     checkChange(current, updated, view, node?.standalone === true)
     // Keep the settings that only a newer version of Lockkeeper knows.
-    return { ...Object.fromEntries(Object.entries(stored).filter(([name]) => !isKnown(name))), ...updated }
+    const unknown = Object.fromEntries(Object.entries(stored).filter(([name]) => !isKnown(name)))
+    return Buffer.byteLength(JSON.stringify(unknown)) > MAX_UNKNOWN_BYTES ? updated : { ...unknown, ...updated }
   })
   if (!result.ok) {
     const { failure } = result
@@ -134,16 +139,19 @@ async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {
   if (view.stale) throw new CommandError('cannot read the settings: etcd has no quorum')
   const { standalone = false, overrides = {} } = cluster.node ?? {}
   const effective = resolveSettings(view.settings, standalone)
+  const accepted = filterSettings(view.settings)
   const drift = await readDrift(cluster, view)
   return SETTING_NAMES.map(name => {
     // In an attached cluster, the members' own configuration provides the etcd flags.
     const fallback = standalone || !isEtcdSettingName(name) ? fallbackValue(name) : undefined
-    const source = effective[name] !== undefined && name in view.settings ? 'cluster' : 'default'
+    const isAccepted = accepted[name] !== undefined && effective[name] !== undefined
+    const source = isAccepted ? 'cluster' : 'default'
     const isOverridden = overrides[name] !== undefined && overrides[name] !== effective[name]
     return {
       name,
       value: overrides[name] ?? effective[name] ?? fallback ?? null,
       source: isOverridden ? 'server option' : source,
+      ignored: isAccepted ? null : view.settings[name] ?? null,
       drift: drift.find(({ setting }) => setting === name) ?? null
     }
   })
@@ -153,5 +161,8 @@ function formatSettings (settings: readonly SettingReport[]): string {
   const rows = settings.map(({ name, value, source, drift }) =>
     [name, value ?? '-', source, drift === null ? '' : formatDriftingMembers(drift)])
   const table = formatColumns([['SETTING', 'VALUE', 'SOURCE', 'DIFFERS ON'], ...rows])
-  return settings.some(({ drift }) => drift !== null) ? `${table}\n\n${RESTART_HINT}` : table
+  const notes = settings.flatMap(({ name, ignored }) => ignored === null
+    ? []
+    : `The stored value ${JSON.stringify(ignored)} is ignored. To clear it, run \`lockkeeper settings unset ${name}\`.`)
+  return [table, ...notes, ...settings.some(({ drift }) => drift !== null) ? [RESTART_HINT] : []].join('\n\n')
 }

@@ -19,7 +19,7 @@ import type { JoinContext } from '../context.ts'
 import { findEtcdDataDir, readMoveAsideId } from '../directory.ts'
 import { MemberUsageError } from '../errors.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../peers.ts'
-import { findInheritanceWarning } from '../preflight/compatibility.ts'
+import { explainUnsupportedFlags, findInheritanceWarning } from '../preflight/compatibility.ts'
 import { checkEtcdConfig } from '../preflight/etcd-config.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { MemberFile } from '../state-file.ts'
@@ -78,7 +78,10 @@ async function inherit (
   if (standalone) return { ...member, standalone }
   const warning = findInheritanceWarning(etcd?.unknownFlags ?? [], settings, extraFlags)
   if (warning !== undefined) onEvent(warning)
-  return { ...member, inheritedFlags: pickEtcdSettings(etcd?.flags ?? {}) }
+  const inheritedFlags = pickEtcdSettings(etcd?.flags ?? {})
+  const message = explainUnsupportedFlags(inheritedFlags, settings, extraFlags)
+  if (message !== undefined) onEvent({ kind: 'warning', code: 'SettingsUnknown', message })
+  return { ...member, inheritedFlags }
 }
 
 async function fetchFromOthers (tls: PortTls, { otherClientUrls }: LocalMember): Promise<EtcdSettings> {

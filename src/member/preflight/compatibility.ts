@@ -23,10 +23,24 @@ export function checkCompatibility (
   const { etcd = {}, standalone, settings = {} } = body
   checkClockSkew(clockOffsetMs)
   checkVersion(localVersion, etcd.versions ?? [])
-  const known = selectSharedFlags({ standalone, inheritedFlags: pickEtcdSettings(etcd.flags ?? {}) }, settings)
-  const clusterFlags = standalone === true ? completeEtcdSettings(known) : known
+  const inheritedFlags = pickEtcdSettings(etcd.flags ?? {})
+  const known = selectSharedFlags({ standalone, inheritedFlags }, settings)
+  const unsupported = standalone === true ? undefined : explainUnsupportedFlags(inheritedFlags, settings, extraFlags)
+  if (unsupported !== undefined) throw new JoinError('SettingMismatch', `cannot join: ${unsupported}`)
+  const clusterFlags = standalone === true ? completeEtcdSettings(known) : { ...inheritedFlags, ...known }
   checkQuota(extraFlags, clusterFlags)
   for (const flag of ['heartbeat-interval', 'election-timeout'] as const) checkTiming(extraFlags, clusterFlags, flag)
+}
+
+/** Returns a message with a remedy if the other members run with flags that are out of bounds, and not inherited. */
+export function explainUnsupportedFlags (
+  inheritedFlags: Settings, settings: Readonly<Record<string, unknown>>, { values }: ExtraFlags
+): string | undefined {
+  const applied = selectSharedFlags({ inheritedFlags }, settings)
+  const flags = Object.entries(inheritedFlags).filter(([name]) => !(name in applied) && !values.has(name))
+  if (flags.length === 0) return undefined
+  return 'the other members use etcd flags that are outside the range that Lockkeeper applies by itself. ' +
+    `To use them on this member too, append: -- ${flags.map(([name, value]) => `--${name}=${value}`).join(' ')}`
 }
 
 /**

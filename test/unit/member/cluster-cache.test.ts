@@ -11,3 +11,7 @@ t.test('keeps the previous timing if etcd would reject a new setting together wi
 t.test('applies a new timing that is compatible with the local flags', async t => {
   t.same(selectSharedFlags({ runningFlags }, { 'election-timeout': '2000' }, overrides), { 'election-timeout': '2000' })
 })
+
+t.test('does not apply an inherited flag that is out of bounds', async t => {
+  t.same(selectSharedFlags({ inheritedFlags: { 'quota-backend-bytes': '999999999999999' } }, {}), {})
+})

@@ -49,3 +49,10 @@ t.test('rejects clock skew that would invalidate new certificates', async t => {
   t.throws(() => check({}, { clockOffsetMs: 12 * 60_000 }), { code: 'ClockSkew', message: /12 minutes behind/ })
   t.throws(() => check({}, { clockOffsetMs: -12 * 60_000 }), { code: 'ClockSkew', message: /12 minutes ahead/ })
 })
+
+t.test('requires the operator to pass a flag of the other members that is out of bounds', async t => {
+  const etcd = { flags: { 'election-timeout': '30000' } }
+  t.throws(() => check(etcd), { code: 'SettingMismatch', message: /-- --election-timeout=30000$/ })
+  t.throws(() => check(etcd, { flags: ['--election-timeout=1000'] }), { code: 'SettingMismatch' })
+  t.doesNotThrow(() => check(etcd, { flags: ['--election-timeout=30000'] }))
+})
