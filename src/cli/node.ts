@@ -23,6 +23,8 @@ export interface LocalNode
   readonly server: ServerFile | undefined
   /** The server URLs that this host knows without etcd. */
   readonly serverUrls: readonly string[]
+  /** The URL of the local server, or else of the server through which the member joined. */
+  readonly configuredUrl: string | undefined
   /** Returns the PEM CA that verifies the servers, if known. */
   readonly readServerCa: () => Promise<string | undefined>
 }
@@ -59,7 +61,8 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
   const server = await findServer(flags)
   // The member that a former server used may have rejoined without the CA keys.
   if (server !== undefined && (server.memberDir === undefined || existsSync(server.caFile))) {
-    return { ...server, server, serverUrls: [server.url], readServerCa: async () => readFile(server.caFile, 'utf8') }
+    const readServerCa = async (): Promise<string> => readFile(server.caFile, 'utf8')
+    return { ...server, server, serverUrls: [server.url], configuredUrl: server.url, readServerCa }
   }
   const found = flags.etcdEndpoints === undefined ? await findHostMember(listCandidateDirs(flags.dataDir)) : undefined
   if (found === undefined) return undefined
@@ -75,6 +78,7 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
     standalone,
     server: undefined,
     serverUrls: [...(await readClusterCache(dataDir)).servers, ...known?.urls ?? []],
+    configuredUrl: known?.urls[0],
     readServerCa: async () => known?.ca
   }
 }

@@ -13,8 +13,8 @@ import type { EtcdConnection } from '../etcd/connect.ts'
 import { BOOLEAN, jsonParser, STRINGS } from '../lib/json.ts'
 import { sanitize } from '../lib/sanitize.ts'
 import { readStateFile, writeStateFile } from '../lib/state-file.ts'
-import { fingerprint } from '../pki/certificates.ts'
 import { MAX_FALLBACK_SERVERS } from '../tokens/join-token.ts'
+import { listRegisteredUrls } from '../tokens/servers.ts'
 import type { MemberFile } from './state-file.ts'
 
 export const CLUSTER_CACHE_FILE = 'cluster.json'
@@ -58,18 +58,18 @@ export async function writeClusterCache (dataDir: string, cache: ClusterCache): 
 
 /**
  * Updates the cache from etcd. Needs no quorum.
- * @throws Error if the file cannot be written
+ * @throws Error if the file cannot be written, or etcd's CA cannot be read
  */
 export async function refreshClusterCache (
-  dataDir: string, { server, standalone }: MemberFile, { store }: EtcdConnection, timeoutMs: number
+  dataDir: string, { server, standalone, etcd }: MemberFile, { store }: EtcdConnection, timeoutMs: number
 ): Promise<EtcdResult<ClusterConfig>> {
   const read = await readClusterConfig(store, timeoutMs)
   if (!read.ok) return read
-  const caFingerprint = server && fingerprint(server.ca)
-  const running = read.value.replicas.filter(replica => replica.caFingerprint === caFingerprint)
+  const etcdCa = etcd?.ca === undefined ? undefined : await readFile(etcd.ca, 'utf8')
+  const running = server === undefined ? [] : listRegisteredUrls(read.value.replicas, server.ca, etcdCa)
   // Keep the servers that are down, because they may be the first to return after an outage.
   const { servers: previous } = await readClusterCache(dataDir)
-  const servers = [...new Set([...running.map(({ address }) => address).sort(), ...previous])]
+  const servers = [...new Set([...running, ...previous])]
   await writeClusterCache(dataDir, {
     settings: filterSettings(read.value.settings),
     servers: servers.slice(0, MAX_FALLBACK_SERVERS),

@@ -1,8 +1,9 @@
 /** Applies changes to the cluster settings while the server is running. */
 import { isDeepStrictEqual } from 'node:util'
 import type { Policy } from '../admission/rules/policy.ts'
+import type { StoredSettings } from '../admission/rules/types.ts'
 import type { ViewCache } from '../admission/view.ts'
-import { resolveSettings, toPolicy } from '../config/settings.ts'
+import { toPolicy } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
 import type { Logger } from '../lib/logger.ts'
 
@@ -19,12 +20,13 @@ export interface LiveSettings {
  * Creates the server's settings.
  * @param cached the settings to use until etcd responds
  * @param overrides the settings that the server's options specify
+ * @param resolve returns the settings that are in effect, given the stored ones
  */
 export function createLiveSettings (
-  cached: Settings, overrides: Settings, isStandalone: boolean, logger: Logger
+  cached: Settings, overrides: Settings, resolve: (stored: StoredSettings) => Settings, logger: Logger
 ): LiveSettings {
   let stored: object = cached
-  let current = { ...resolveSettings(cached, isStandalone), ...overrides }
+  let current = { ...resolve(cached), ...overrides }
   const policy = toPolicy(current)
   return {
     current: () => current,
@@ -34,7 +36,7 @@ export function createLiveSettings (
         const view = views.latest()
         if (view?.stale !== false || isDeepStrictEqual(view.settings, stored)) return
         stored = view.settings
-        current = { ...resolveSettings(view.settings, isStandalone), ...overrides }
+        current = { ...resolve(view.settings), ...overrides }
         Object.assign(policy, toPolicy(current))
         logger.info({ event: 'settings-applied', settings: current }, 'applied the cluster settings')
       }

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
 import type { FastifyBaseLogger } from 'fastify'
 import type { Store } from '../admission/ports.ts'
-import type { ReplicaInfo } from '../admission/rules/types.ts'
+import type { ReplicaInfo, StoredSettings } from '../admission/rules/types.ts'
 import { startAdmission } from '../admission/start.ts'
 import type { AdmissionService } from '../admission/start.ts'
 import { buildApp } from '../app.ts'
@@ -13,7 +13,10 @@ import type { EtcdAccess } from '../config/etcd-access.ts'
 import { settingsFromFlags } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
 import { unavailableFinding } from '../diagnostics/findings.ts'
+import { resolveSettings } from '../config/settings.ts'
+import type { Settings } from '../config/settings.ts'
 import type { Finding } from '../diagnostics/findings.ts'
+import { readOptionFile } from '../etcd/client/credentials.ts'
 import { systemClock } from '../lib/clock.ts'
 import { resolveHost } from '../lib/dns.ts'
 import { LockkeeperError } from '../lib/errors.ts'
@@ -30,7 +33,7 @@ import type { ServerPki } from '../pki/server-pki.ts'
 import { encodeJoinToken } from '../tokens/join-token.ts'
 import { openTokenStore } from '../tokens/open.ts'
 import { retireExhaustedTokens } from '../tokens/retire.ts'
-import { listServerUrls, toJoinToken } from '../tokens/servers.ts'
+import { listServerUrls, omitUnsafeUrl, toJoinToken } from '../tokens/servers.ts'
 import type { TokenSpec, TokenStore } from '../tokens/store.ts'
 import { checkListenAddress, chooseAdvertiseHost } from './address.ts'
 import { createAdmissionLogger } from './admission-logger.ts'
@@ -117,7 +120,7 @@ async function openBackend (context: Omit<StartupContext, 'host' | 'settings'>):
   const explicitAccess = parseEtcdAccess(flags)
   if (explicitAccess !== undefined) {
     const pki = await loadServerPki(flags.dataDir, flags.pkiDir, explicitAccess.ca)
-    const settings = createLiveSettings({}, overrides, false, logger)
+    const settings = createLiveSettings({}, overrides, stored => resolveSettings(stored, false), logger)
     return { access: explicitAccess, local: undefined, isStandalone: false, pki, settings }
   }
   const local = await openLocalMember(context)
@@ -130,7 +133,10 @@ async function openBackend (context: Omit<StartupContext, 'host' | 'settings'>):
       'Use another node, or rejoin with a token that grants the keys', { code: 'CaKeysMissing' })
   }
   const pki = cas === undefined ? await loadServerPki(flags.dataDir, flags.pkiDir, files.ca) : await loadMemberPki(cas)
-  const settings = createLiveSettings((await readClusterCache(local.dataDir)).settings, overrides, isStandalone, logger)
+  const etcdCa = (await readOptionFile('--etcd-ca', files.ca))?.toString()
+  const resolve = (stored: StoredSettings): Settings =>
+    resolveSettings(omitUnsafeUrl(stored, pki.serverCa.cert, etcdCa), isStandalone)
+  const settings = createLiveSettings((await readClusterCache(local.dataDir)).settings, overrides, resolve, logger)
   return { access: { endpoints: [endpoint], ...files }, local, isStandalone, pki, settings }
 }
 

@@ -1,9 +1,12 @@
 /** Selects the servers that a join token lists. */
-import type { ReplicaInfo } from '../admission/rules/types.ts'
+import type { ReplicaInfo, StoredSettings } from '../admission/rules/types.ts'
 import { isLoopback, urlHost } from '../lib/net.ts'
-import { chainsTo, parseBundle } from '../pki/authority.ts'
+import { chainsTo, parseBundle, permittedBy } from '../pki/authority.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import type { JoinToken } from './join-token.ts'
+
+/** Keeps an etcd client from making tokens too large to decode. */
+const MAX_URL_LENGTH = 300
 
 export interface ServerSources {
   /** The URL of the load balancer, if there is one. */
@@ -21,14 +24,32 @@ export interface ServerSources {
  * Lists the servers in order of preference: the load balancer, then those that are running, then the rest. k0s uses
  * only the first.
  */
-export function listServerUrls ({ externalUrl, localUrls, ca, etcdCa = '', replicas }: ServerSources): string[] {
-  // Any member can register a server. If member certificates also verify as servers, a member could collect tokens.
-  const canTrustRegistry = !parseBundle(etcdCa).some(cert => chainsTo(cert.toString(), ca))
-  const caFingerprint = fingerprint(ca)
-  const running = replicas.filter(replica => replica.caFingerprint === caFingerprint).map(({ address }) => address)
-  const others = canTrustRegistry ? running.filter(isRemoteUrl).sort() : []
+export function listServerUrls ({ externalUrl, localUrls, ca, etcdCa, replicas }: ServerSources): string[] {
+  const running = listRegisteredUrls(replicas, ca, etcdCa)
+  const others = running.filter(isRemoteUrl)
   const urls = [externalUrl, ...localUrls.filter(url => running.includes(url)), ...others, ...localUrls]
   return [...new Set(urls.filter(url => url !== undefined))]
+}
+
+/** Returns the sorted addresses of the running servers that use this CA, or none if they cannot be trusted. */
+export function listRegisteredUrls (
+  replicas: readonly ReplicaInfo[], ca: string, etcdCa: string | undefined
+): string[] {
+  if (canMembersPassAsServers(ca, etcdCa)) return []
+  const caFingerprint = fingerprint(ca)
+  return replicas.filter(replica => replica.caFingerprint === caFingerprint).map(({ address }) => address)
+    .filter(address => address.length <= MAX_URL_LENGTH).sort()
+}
+
+/** Returns the stored settings, without an external URL that could divert tokens or that the CA cannot certify. */
+export function omitUnsafeUrl (stored: StoredSettings, ca: string, etcdCa: string | undefined): StoredSettings {
+  const { 'external-url': url = '', ...others } = stored
+  return URL.canParse(url) && !canMembersPassAsServers(ca, etcdCa) && permittedBy(ca)(urlHost(url)) ? stored : others
+}
+
+/** Any member can store a URL in etcd. If its certificate verifies as a server's, it could collect tokens there. */
+function canMembersPassAsServers (ca: string, etcdCa = ''): boolean {
+  return parseBundle(etcdCa).some(cert => chainsTo(cert.toString(), ca))
 }
 
 /** A server on loopback is of no use to a joiner that is given another server first. */

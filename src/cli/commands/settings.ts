@@ -86,10 +86,15 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
   const { deps, node } = cluster
   const { updateSettings } = await import('../../admission/state/settings.ts')
   const view = await requireView(cluster)
+  const omitUnsafe = await createUrlFilter(cluster)
   const result = await updateSettings(deps.store, stored => {
-    const current = filterSettings(stored)
+    const current = filterSettings(omitUnsafe(stored))
     const updated = parseSettings(update(current))
     checkChange(current, updated, view, node?.standalone === true)
+    if (updated['external-url'] !== omitUnsafe(updated)['external-url']) {
+      throw new UsageError('cannot set external-url: either the cluster CA does not permit that name, or it also ' +
+        'issues etcd\'s certificates, so any member could redirect tokens. Pass --external-url to each server instead')
+    }
     // Keep the settings that only a newer version of Lockkeeper knows.
     const unknown = Object.fromEntries(Object.entries(stored).filter(([name]) => !isKnown(name)))
     return Buffer.byteLength(JSON.stringify(unknown)) > MAX_UNKNOWN_BYTES ? updated : { ...unknown, ...updated }
@@ -110,6 +115,13 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
   const { syncMember } = await import('../../member/sync.ts')
   // Best effort: a cluster's only member has no peer to fetch the settings from if it restarts before its next sync.
   await syncMember(node.memberDir).catch(() => undefined)
+}
+
+/** Returns a function that drops a stored external URL if the servers ignore it. */
+async function createUrlFilter ({ node, credentials }: Cluster): Promise<(stored: StoredSettings) => StoredSettings> {
+  const { omitUnsafeUrl } = await import('../../tokens/servers.ts')
+  const ca = node?.standalone === true ? await node.readServerCa() ?? '' : ''
+  return stored => omitUnsafeUrl(stored, ca, credentials.ca?.toString())
 }
 
 function isKnown (name: string): boolean {
@@ -138,7 +150,7 @@ async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {
   const view = await requireView(cluster)
   if (view.stale) throw new CommandError('cannot read the settings: etcd has no quorum')
   const { standalone = false, overrides = {} } = cluster.node ?? {}
-  const effective = resolveSettings(view.settings, standalone)
+  const effective = resolveSettings((await createUrlFilter(cluster))(view.settings), standalone)
   const accepted = filterSettings(view.settings)
   const drift = await readDrift(cluster, view)
   return SETTING_NAMES.map(name => {

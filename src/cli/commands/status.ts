@@ -68,8 +68,10 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
 
 /** Prints a link to the status page. The token goes in the URL fragment, which browsers never send in requests. */
 async function printPageLink (flags: StatusFlags): Promise<void> {
-  await withTokens(flags, async ({ tokens, node, findServers, toError }) => {
-    const { urls: [url = ''] } = await findServers()
+  await withTokens(flags, async ({ tokens, node, toError }) => {
+    // A browser trusts public CAs too, so a URL from etcd would let any etcd client collect the token.
+    const url = flags.externalUrl ?? node?.overrides['external-url'] ?? node?.configuredUrl
+    if (url === undefined) throw new CommandError('cannot determine the server URL. Specify it with --external-url')
     const caFile = node?.server?.caFile
     const description = 'lockkeeper status --open'
     const created = await tokens.create({ role: 'viewer', ttlMs: PAGE_TOKEN_TTL_MS, description })

@@ -194,7 +194,7 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
 
 async function findServers (flags: ClusterFlags, node: LocalNode | undefined): ReturnType<TokenAccess['findServers']> {
   const { readClusterConfig } = await import('../../admission/state/settings.ts')
-  const { listServerUrls } = await import('../../tokens/servers.ts')
+  const { listServerUrls, omitUnsafeUrl } = await import('../../tokens/servers.ts')
   const ca = await node?.readServerCa()
   if (node === undefined || ca === undefined) {
     throw new CommandError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir}. ` +
@@ -206,7 +206,7 @@ async function findServers (flags: ClusterFlags, node: LocalNode | undefined): R
   }).catch(() => ({ read: undefined, etcdCa: undefined }))
   const { settings = {}, replicas = [] } = read?.ok === true ? read.value : {}
   const externalUrl = flags.externalUrl ?? node.overrides['external-url'] ??
-    resolveSettings(settings, node.standalone)['external-url']
+    resolveSettings(omitUnsafeUrl(settings, ca, etcdCa), node.standalone)['external-url']
   const urls = listServerUrls({ externalUrl, localUrls: node.serverUrls, ca, etcdCa, replicas })
   if (urls.length === 0) throw new CommandError('cannot determine the server URL: no server is running. Start one')
   return { urls, ca }
