@@ -7,18 +7,13 @@ import { isIP } from 'node:net'
 import { AsnConvert } from '@peculiar/asn1-schema'
 import * as asn1 from '@peculiar/asn1-x509'
 import { createAddressSet, containsAddress, normalizeHost } from '../lib/net.ts'
+import { hasSupportedKey, MIN_RSA_BITS } from './key-types.ts'
 import { decodePem } from './pem.ts'
 
 export type Usage = 'server' | 'client'
 
 /** Extended key usages (RFC 5280, 4.2.1.12). */
 export const USAGE_OIDS = { server: asn1.id_kp_serverAuth, client: asn1.id_kp_clientAuth } as const
-
-/** Maps the OpenSSL name of each supported curve to its WebCrypto name. */
-export const CURVES: Readonly<Record<string, string>> = { prime256v1: 'P-256', secp384r1: 'P-384', secp521r1: 'P-521' }
-
-/** Go rejects shorter keys since version 1.24. */
-const MIN_RSA_BITS = 1_024
 
 /** Exceeds any real chain length. Bounds the work on hostile input and on cycles of cross-signed CAs. */
 const MAX_CHAIN_LENGTH = 10
@@ -104,12 +99,6 @@ export function validateCa (bundle: string, usages: readonly Usage[]): string | 
   }
   const missing = usages.find(usage => !allowsUsage(ca, usage))
   return missing && `${name} lacks the extended key usage ${missing}Auth. Reissue it with that usage`
-}
-
-/** Reports whether Go accepts the type and size of a certificate's key. */
-export function hasSupportedKey ({ publicKey }: X509Certificate): boolean {
-  const { asymmetricKeyType: type, asymmetricKeyDetails: { namedCurve = '', modulusLength = 0 } = {} } = publicKey
-  return type === 'rsa' ? modulusLength >= MIN_RSA_BITS : type === 'ed25519' || Object.hasOwn(CURVES, namedCurve)
 }
 
 /** Formats a certificate's subject or issuer on one line. Node reports an empty name as undefined. */

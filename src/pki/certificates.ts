@@ -9,8 +9,9 @@ import { isIP } from 'node:net'
 import * as x509 from '@peculiar/x509'
 import { normalizeHost } from '../lib/net.ts'
 import {
-  allowsUsage, CURVES, extractIntermediates, isIssuedBy, permittedBy, subjectKeyId, USAGE_OIDS
+  allowsUsage, extractIntermediates, isIssuedBy, permittedBy, subjectKeyId, USAGE_OIDS
 } from './authority.ts'
+import { CURVES } from './key-types.ts'
 import type { Usage } from './authority.ts'
 import { CLOCK_SKEW_MS, DEFAULT_CERT_TTL_MS, readValidity, renewalTimeMs } from './validity.ts'
 

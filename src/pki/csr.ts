@@ -5,7 +5,7 @@ import { createPublicKey } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
 import { Pkcs10CertificateRequest, SubjectAlternativeNameExtension } from '@peculiar/x509'
 import type { Result } from '../lib/result.ts'
-import { CURVES } from './authority.ts'
+import { CURVES } from './key-types.ts'
 import { decodePem } from './pem.ts'
 
 /** `names` are the subject alternative names that were requested. The subject and other extensions are ignored. */

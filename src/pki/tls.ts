@@ -6,6 +6,7 @@ import { checkServerIdentity, createSecureContext, DEFAULT_CIPHERS, Server } fro
 import type { DetailedPeerCertificate, PeerCertificate, SecureContext, TlsOptions, TLSSocket } from 'node:tls'
 import { normalizeHost } from '../lib/net.ts'
 import type { CertifiedKey } from './certificates.ts'
+import { hasSupportedKey } from './key-types.ts'
 
 /** The cipher suites that k0s allows: only ones with forward secrecy and authenticated encryption. */
 const CIPHERS = [
@@ -73,7 +74,8 @@ export function expectHost (host: string): { servername: string, checkServerIden
 
 /** Reports whether an etcd server is authentic. Call it after a handshake with `rejectUnauthorized: false`. */
 export async function isTrustedServer (socket: TLSSocket, host: string, { ca }: ClientCredentials): Promise<boolean> {
-  if (socket.authorized) return true
+  // OpenSSL accepts RSA keys slightly below Go's minimum, and weak curves such as P-192.
+  if (socket.authorized) return !socket.destroyed && listPeerChain(socket).every(hasSupportedKey)
   if (ca === undefined || socket.destroyed) return false
   const { raw } = socket.getPeerCertificate()
   // Loaded on demand: it is rarely needed, and the ASN.1 libraries would slow down every command's startup.
@@ -84,10 +86,16 @@ export async function isTrustedServer (socket: TLSSocket, host: string, { ca }: 
 /** Reports whether the CA signed the server's chain. This explains a failed verification, and does not replace it. */
 export async function isSignedByCa (socket: TLSSocket, { ca }: ClientCredentials): Promise<boolean> {
   if (ca === undefined || socket.destroyed) return false
+  const chain = listPeerChain(socket).join('')
+  const { chainsTo } = await import('./authority.ts')
+  return chainsTo(chain, ca.toString())
+}
+
+/** Returns the server's certificate, followed by its issuers up to the trust anchor. */
+function listPeerChain (socket: TLSSocket): X509Certificate[] {
   const chain = new Set<DetailedPeerCertificate>()
   // The list ends with a missing issuer, or with a root that is its own issuer.
   let link = socket.getPeerCertificate(true) as DetailedPeerCertificate | undefined
   for (; link?.raw !== undefined && !chain.has(link); link = link.issuerCertificate) chain.add(link)
-  const { chainsTo } = await import('./authority.ts')
-  return chainsTo([...chain].map(({ raw }) => new X509Certificate(raw)).join(''), ca.toString())
+  return [...chain].map(({ raw }) => new X509Certificate(raw))
 }

@@ -44,7 +44,8 @@ export class EtcdChannelCredentials extends ChannelCredentials {
     await once(tlsSocket, 'secureConnect')
     if (await isTrustedServer(tlsSocket, this.#host, this.#credentials) && !tlsSocket.destroyed) return tlsSocket
     tlsSocket.destroy()
-    throw tlsSocket.errored ?? new Error(describeFailure(String(tlsSocket.authorizationError), this.#host))
+    const code = tlsSocket.authorized ? 'UNSUPPORTED_KEY' : String(tlsSocket.authorizationError)
+    throw tlsSocket.errored ?? new Error(describeFailure(code, this.#host))
   }
 }
 

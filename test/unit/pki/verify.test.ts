@@ -58,3 +58,9 @@ t.test('rejects a certificate that has the same subject as its CA but is otherwi
   }
   for (const [name, args] of Object.entries(defects)) t.same(await isAccepted(...args), [false, false], name)
 })
+
+t.test('rejects a key that OpenSSL accepts but Go does not, anywhere in the chain', async t => {
+  const algorithm = { ...RSA, modulusLength: 1_000 }
+  t.same(await isAccepted({ commonName: 'm1', algorithm }), [false, false])
+  t.same(await isAccepted({ commonName: 'm1' }, await newCa('etcd', { algorithm })), [false, false])
+})
