@@ -55,6 +55,7 @@ function isValidLink (cert: X509Certificate): boolean {
 function isUnderstood ({ critical, extnID, extnValue }: asn1.Extension): boolean {
   if (extnID !== asn1.id_ce_nameConstraints) return !critical || KNOWN_EXTENSIONS.includes(extnID)
   // `permittedBy` enforces constraints on host names and addresses only.
-  const { permittedSubtrees = [], excludedSubtrees = [] } = AsnConvert.parse(extnValue, asn1.NameConstraints)
-  return [...permittedSubtrees, ...excludedSubtrees].every(({ base }) => (base.dNSName ?? base.iPAddress) !== undefined)
+  const { permittedSubtrees, excludedSubtrees } = AsnConvert.parse(extnValue, asn1.NameConstraints)
+  return [...permittedSubtrees ?? [], ...excludedSubtrees ?? []]
+    .every(({ base }) => (base.dNSName ?? base.iPAddress) !== undefined)
 }

@@ -11,7 +11,9 @@ import type { Teardown } from './etcd.ts'
 import { temporaryDirectory } from './server.ts'
 
 const DAY_MS = 24 * 3_600_000
-export const RSA = { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256', modulusLength: 2_048, publicExponent: Uint8Array.of(1, 0, 1) }
+export const RSA = {
+  name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256', modulusLength: 2_048, publicExponent: Uint8Array.of(1, 0, 1)
+}
 const { serverAuth, clientAuth } = x509.ExtendedKeyUsage
 
 interface CertOptions {

@@ -87,14 +87,14 @@ const longAgo = new Date(Date.now() - 10 * 365 * 24 * 3_600_000)
 
 t.test('only a verified server counts as a member or as a running cluster', async t => {
   const report = { clusterId: 'a', members: [] }
-  const strangers = {
+  const servers = {
     'plain HTTP': undefined,
     'unknown CA': await issueServerCert(otherCa, '127.0.0.1'),
     'expired': await issueServerCert(ca, '127.0.0.1', longAgo),
     'expired, from an unknown CA': await issueServerCert(otherCa, '127.0.0.1', longAgo),
     'another host': await issueServerCert(ca, 'm1.example')
   }
-  for (const [name, keyPair] of Object.entries(strangers)) {
+  for (const [name, keyPair] of Object.entries(servers)) {
     const url = await serveMembers(t, keyPair)
     t.equal(await fetchPeerMembers(client, url, 60_000), undefined, name)
     t.same(await findRunningClusters(client, [url]), [], name)

@@ -53,8 +53,8 @@ t.test('reports no TLS errors until a voter presents a trusted certificate', asy
 
 t.test('among verified voters, an unverified member is kept but not relied on', async t => {
   for (const name of ['unknown-ca', 'expired', 'alert']) {
-    const [stranger, voter] = await probe(name, 'trusted')
-    t.has(stranger, { alive: true, ready: false, hasLease: false, version: undefined }, name)
+    const [unverified, voter] = await probe(name, 'trusted')
+    t.has(unverified, { alive: true, ready: false, hasLease: false, version: undefined }, name)
     t.has(voter, { ready: true, hasLease: true, version: '3.5.16' })
   }
 })
