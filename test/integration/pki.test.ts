@@ -40,7 +40,7 @@ for (const [name, shape] of Object.entries(VALID_SHAPES)) {
     const leaf = await issueCertificate(ca, { ...MEMBER_PROFILE, names })
     t.ok(isIssuedBy(leaf.cert, ca.cert), 'OpenSSL finds the issuer')
     t.equal(renewalCause(leaf, ca.cert, { names }), undefined)
-    const httpClient = createEtcdHttpClient(leaf)
+    const httpClient = createEtcdHttpClient({ ...leaf, ca: credentials.ca })
     t.teardown(httpClient.close)
     t.match(await httpClient.get(member.peerUrl, '/version', TIMEOUT_MS), { status: 200 }, 'etcd accepts the chain')
   })
