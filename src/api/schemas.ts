@@ -6,6 +6,7 @@ import { Type } from 'typebox'
 import type { Static, TArrayOptions, TSchema, TSchemaOptions } from 'typebox'
 import { REASONS } from '../admission/rules/reasons.ts'
 import type { ReasonCode } from '../admission/rules/reasons.ts'
+import { FINDING_CODES } from './finding-codes.ts'
 
 const nullable = <T extends TSchema>(schema: T) => Type.Union([schema, Type.Null()])
 /** Like Type.Optional, but the static type also accepts an explicit undefined, which JSON.stringify omits. */
@@ -285,6 +286,7 @@ export const AdmissionStatus = Type.Object({
     remediation: Text
   }, { description: 'The condition that currently blocks new joiners' })),
   findings: readonlyArray(Type.Object({
+    code: stringEnum(FINDING_CODES),
     severity: stringEnum(['error', 'warning']),
     message: Text,
     remediation: Text

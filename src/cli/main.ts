@@ -28,10 +28,10 @@ import { uninstallCommand } from './commands/uninstall.ts'
 import { applyConfigFile } from './config-file.ts'
 import { describeError, EXIT, fileErrorRemediation } from './errors.ts'
 import { applyK0sDefaults } from './k0s.ts'
-import { findStateFile, skipUnusedDataDir } from './node.ts'
+import { dropPrivilegesForNode } from './node.ts'
 
-/** These commands drop privileges themselves, because they select a member directory or also write files as root. */
-const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'issue', 'backup']
+/** These commands drop privileges themselves, because they select a member directory or first need root. */
+const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'issue', 'backup', 'doctor']
 /** These commands report errors and progress on stdout. Others print data there, such as a new token. */
 const REPORTING_COMMANDS = ['join', 'install', 'uninstall', 'restore', 'doctor']
 
@@ -62,8 +62,7 @@ async function main (): Promise<number> {
         dropPrivilegesFor(serverFilePath(dataDir))
         return
       }
-      flags.dataDir = dataDir = skipUnusedDataDir(dataDir)
-      dropPrivilegesFor(findStateFile(dataDir))
+      flags.dataDir = dataDir = dropPrivilegesForNode(dataDir)
     })
   const commands = [
     serveCommand(),

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClusterFlags } from '../config/options.ts'
 import { hasErrorCode } from '../lib/errors.ts'
-import { isRoot } from '../lib/privileges.ts'
+import { dropPrivilegesFor, isRoot } from '../lib/privileges.ts'
 import {
   findHostMember, findMemberCas, listMemberDirs, serverMemberDir, serviceMemberDir
 } from '../member/discovery.ts'
@@ -27,6 +27,13 @@ export interface LocalNode
   readonly configuredUrl: string | undefined
   /** Returns the PEM CA that verifies the servers, if known. */
   readonly readServerCa: () => Promise<string | undefined>
+}
+
+/** Switches to the user who controls the state that a command will trust, and returns the directory to use. */
+export function dropPrivilegesForNode (requestedDir: string): string {
+  const dataDir = skipUnusedDataDir(requestedDir)
+  dropPrivilegesFor(findStateFile(dataDir))
+  return dataDir
 }
 
 /** Returns the state file that a command will trust, so that it can first switch to the user who controls the file. */

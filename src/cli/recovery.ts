@@ -22,7 +22,8 @@ export async function diagnoseOutage (cluster: Cluster): Promise<Finding> {
     return unavailableFinding(describeOutage(cluster.views))
   }
   const state = notice === undefined ? 'left its cluster or was removed from it' : `is fenced: ${describeFence(notice)}`
-  return errorFinding(`${member.node} ${state}.`, `${rejoinHint(member.memberId, findRejoinCommand(dataDir))}.`)
+  return errorFinding(notice === undefined ? 'MemberRemoved' : 'MemberFenced', `${member.node} ${state}.`,
+    `${rejoinHint(member.memberId, findRejoinCommand(dataDir))}.`)
 }
 
 /**
@@ -45,6 +46,7 @@ export async function diagnoseSplitBrain (
   ].flatMap(source => source.peerUrls)
   const clusters = await findRunningClusters(peerClient, peerUrls)
   return clusters.filter(({ clusterId }) => clusterId !== ownId).map(({ clusterId, respondingUrls }) => errorFinding(
+    'SplitBrain',
     `Two clusters share this CA (split brain): this one is ${ownId}, and ${clusterId} is running at ` +
     `${respondingUrls.join(', ')}.`,
     'Decide which cluster to keep. On each host of the other one, stop etcd and join again' +

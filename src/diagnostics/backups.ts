@@ -27,10 +27,12 @@ export function diagnoseBackups (status: BackupStatus | undefined, nowMs: number
   const { dueAt, lastError } = status
   const retry = 'run `lockkeeper member sync --backup`'
   if (lastError !== undefined) {
-    return [warningFinding(`The last scheduled backup was not taken: ${lastError}.`, `To retry now, ${retry}.`)]
+    const message = `The last scheduled backup was not taken: ${lastError}.`
+    return [warningFinding('BackupFailed', message, `To retry now, ${retry}.`)]
   }
   if (nowMs - Date.parse(dueAt) <= OVERDUE_GRACE_MS) return []
   return [warningFinding(
+    'BackupOverdue',
     `The scheduled backup is overdue by ${formatAge(dueAt, nowMs)}.`,
     `Check that lockkeeper-sync.service is running. To take the backup now, or to see why it fails, ${retry}.`
   )]

@@ -50,18 +50,21 @@ export function diagnoseCluster (view: ClusterView, policy: Policy): Finding[] {
   const voterCount = voters(view).length
   if (voterCount === 1) {
     findings.push(warningFinding(
+      'SingleVoter',
       'The cluster has only one voter, so its failure tolerance is 0.',
       'Add two more members to tolerate one failure.'
     ))
   }
   if (voterCount % 2 === 0) {
     findings.push(warningFinding(
+      'EvenVoterCount',
       `The cluster has ${voterCount} voters. An even number adds no failure tolerance.`,
       'Add one more member.'
     ))
   }
   if (voterCount > MAX_RECOMMENDED_VOTERS) {
     findings.push(warningFinding(
+      'TooManyVoters',
       `Running ${voterCount} voters slows down every write.`,
       `Remove some members. etcd recommends at most ${MAX_RECOMMENDED_VOTERS}.`
     ))
@@ -71,6 +74,7 @@ export function diagnoseCluster (view: ClusterView, policy: Policy): Finding[] {
   const minorVersions = new Set(versions.map(version => version.split('.').slice(0, 2).join('.')))
   if (minorVersions.size > 1) {
     findings.push(warningFinding(
+      'MixedEtcdVersions',
       `The members run different versions of etcd: ${versions.join(', ')}.`,
       'Finish the upgrade.'
     ))
@@ -85,6 +89,7 @@ function diagnoseDuplicateNames ({ members }: ClusterView): Finding[] {
     const ids = members.filter(member => member.name === name).map(({ id }) => hexId(id))
     if (ids.length === 1) return []
     return warningFinding(
+      'DuplicateMemberName',
       `${ids.length} members are named ${name} (${ids.join(', ')}), but \`--initial-cluster\` requires unique names.`,
       'Restart all but one with a different `--name`. ' +
       'If `lockkeeper join` manages the member, run `lockkeeper leave` and rejoin under a different name.'
@@ -98,11 +103,13 @@ export function diagnoseVersion (text: string, voterCount: number): Finding[] {
   if (version === undefined) return []
   const isBefore = (other: string): boolean => compareVersions(version, parseVersion(other) ?? MIN_ETCD_VERSION) < 0
   if (compareVersions(version, MIN_ETCD_VERSION) < 0) {
-    return [errorFinding(`etcd ${text} does not support learners.`, 'Upgrade to 3.5 or later.')]
+    return [errorFinding('EtcdVersionUnsupported', `etcd ${text} does not support learners.`,
+      'Upgrade to 3.5 or later.')]
   }
   const findings = KNOWN_BUGS
     .filter(([since, fixedIn]) => !isBefore(since) && isBefore(fixedIn))
     .map(([, fixedIn, severity, symptom]): Finding => ({
+      code: 'EtcdVersionDefect',
       severity,
       message: `etcd ${text} ${symptom}.`,
       remediation: `Upgrade to ${fixedIn} or later.`
@@ -110,6 +117,7 @@ export function diagnoseVersion (text: string, voterCount: number): Finding[] {
   if (voterCount > 1 && requiresAllVoters(text)) {
     const fixedIn = isBefore('3.6.0') ? '3.5.30' : '3.6.11'
     findings.push(warningFinding(
+      'EtcdVersionDefect',
       `etcd ${text} rejects new members while any voter is down.`,
       `Upgrade to ${fixedIn} or later, which accepts new members as long as enough voters are running.`
     ))
@@ -124,6 +132,7 @@ export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
     if (hasRoleMismatch) {
       // Such a member can still be removed, but not promoted (seen on 3.5.30).
       findings.push(errorFinding(
+        'RoleMismatch',
         `${name} is listed as a voter, but is still a learner and cannot vote. ` +
         'Before etcd 3.5.31 and 3.6.12, running `etcdctl member update` on a learner causes this (etcd #21694).',
         'Run `lockkeeper member remove` with its ID, then rejoin the node.'
@@ -133,12 +142,14 @@ export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
     if (skewMs > MAX_CLOCK_SKEW_MS) {
       const direction = clockSkewMs > 0 ? 'ahead of' : 'behind'
       findings.push(errorFinding(
+        'ClockSkew',
         `The clock on ${name} is ${(skewMs / 1_000).toFixed(0)} s ${direction} this host's clock.`,
         'Synchronize both hosts with NTP. Certificate and token validity depend on the clock.'
       ))
     }
     if (quotaBytes !== undefined && dbSizeBytes >= quotaBytes * QUOTA_USAGE_THRESHOLD) {
       findings.push(errorFinding(
+        'QuotaAlmostFull',
         `The database of ${name} uses ${formatSize(dbSizeBytes)} of its quota of ${formatSize(quotaBytes)}.`,
         'Run `lockkeeper defrag`, with `--compact` to discard history, or raise etcd\'s `--quota-backend-bytes`. ' +
         'The cluster rejects writes once the quota is reached.'
@@ -160,6 +171,7 @@ export function diagnoseFlags (processLabel: string, flags: ReadonlyMap<string, 
   const findings: Finding[] = []
   if (GO_FALSE.test(flags.get('strict-reconfig-check') ?? '')) {
     findings.push(errorFinding(
+      'UnsafeEtcdFlag',
       `${processLabel} runs with --strict-reconfig-check=false, so it accepts membership changes that break quorum.`,
       'Restart it without that flag.'
     ))
@@ -167,6 +179,7 @@ export function diagnoseFlags (processLabel: string, flags: ReadonlyMap<string, 
   const maxLearners = flags.get('max-learners') ?? flags.get('experimental-max-learners') ?? 1
   if (Number(maxLearners) > 1) {
     findings.push(warningFinding(
+      'UnsafeEtcdFlag',
       `${processLabel} allows more than one learner (--max-learners).`,
       'Set the limit to 1. It is the last safeguard against concurrent joins.'
     ))
@@ -187,6 +200,7 @@ export function diagnoseDatabase (processLabel: string, learnerIds: readonly str
   // etcd 3.6 tolerates a single stale entry and repairs it at startup.
   if (promoted.length < 2) return []
   return [errorFinding(
+    'StaleLearnerRecords',
     `The database of ${processLabel} lists the voters ${promoted.map(formatMember).join(' and ')} as learners. ` +
     'That etcd would fail to start after an upgrade to 3.6.',
     'Before you upgrade to 3.6, upgrade all members to 3.5.26 or later, restart each of them once more, ' +
@@ -202,11 +216,13 @@ export function diagnoseProxy (processLabel: string, environment: ReadonlyMap<st
   if (proxy === undefined || noProxy.split(',').some(host => host.trim() === '*')) return []
   if (noProxy === '') {
     return [errorFinding(
+      'ProxyConfigured',
       `${processLabel} was started with ${proxy}, so its traffic to the other members goes through that proxy.`,
       'Restart it without that variable, or with NO_PROXY=*.'
     )]
   }
   return [warningFinding(
+    'ProxyConfigured',
     `${processLabel} was started with ${proxy}, so its traffic to members not in NO_PROXY goes through that proxy.`,
     'Restart it with NO_PROXY=*.'
   )]

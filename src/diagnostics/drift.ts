@@ -45,9 +45,10 @@ export function diagnoseDrift (drift: readonly Drift[]): Finding[] {
     const { setting, expected } = entry
     const members = formatDriftingMembers(entry)
     return expected === undefined
-      ? errorFinding(`The members run with different values of --${setting}: ${members}.`,
+      ? errorFinding('SettingDrift', `The members run with different values of --${setting}: ${members}.`,
           `Choose one with \`lockkeeper settings set ${setting}=VALUE\`. ${restart}`)
-      : errorFinding(`The cluster setting ${setting} is ${expected}, but is not in effect on ${members}.`, restart)
+      : errorFinding('SettingDrift',
+          `The cluster setting ${setting} is ${expected}, but is not in effect on ${members}.`, restart)
   })
 }
 
@@ -57,6 +58,7 @@ export function diagnoseOverrides (settings: Settings, overrides: Settings): Fin
   return Object.entries(overrides)
     .filter(([name, value]) => (clusterValues.get(name) ?? value) !== value)
     .map(([name, value]) => warningFinding(
+      'SettingOverridden',
       `This host's server runs with --${name}=${value}, but the cluster setting is ${clusterValues.get(name) ?? ''}.`,
       'Remove the option from the server, so that all servers behave alike.'
     ))

@@ -11,6 +11,7 @@ import { REASONS } from '../admission/rules/reasons.ts'
 import { hexId, isStarted } from '../admission/rules/types.ts'
 import type { Alarm, ClusterView, ObservedMember, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
+import type { FindingCode } from '../api/finding-codes.ts'
 import { formatDuration, formatExpiry } from '../lib/duration.ts'
 import { isRenewalOverdue } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
@@ -30,6 +31,7 @@ const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
 }
 
 export interface Finding {
+  readonly code: FindingCode
   readonly severity: 'error' | 'warning'
   /** A description of the problem, in complete sentences. */
   readonly message: string
@@ -38,18 +40,18 @@ export interface Finding {
 }
 
 /** Creates a finding for something that is broken or about to break. */
-export function errorFinding (message: string, remediation: string): Finding {
-  return { severity: 'error', message, remediation }
+export function errorFinding (code: FindingCode, message: string, remediation: string): Finding {
+  return { code, severity: 'error', message, remediation }
 }
 
 /** Creates a finding for a condition that is intentional or suboptimal, but is not a failure. */
-export function warningFinding (message: string, remediation: string): Finding {
-  return { severity: 'warning', message, remediation }
+export function warningFinding (code: FindingCode, message: string, remediation: string): Finding {
+  return { code, severity: 'warning', message, remediation }
 }
 
 /** Converts a failure to read the cluster state into a finding. */
 export function unavailableFinding ({ reason, detail }: Wait): Finding {
-  return errorFinding(`${detail}.`, REASONS[reason].remediation)
+  return errorFinding('EtcdUnavailable', `${detail}.`, REASONS[reason].remediation)
 }
 
 /**
@@ -60,9 +62,10 @@ export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date
   const blocker = admissionBlocker(view, policy)
   const missing = missingVoters(view)
   const findings = view.alarms.map(alarm =>
-    errorFinding(`etcd has an active ${alarm} alarm.`, ALARM_REMEDIATIONS[alarm]))
+    errorFinding('AlarmActive', `etcd has an active ${alarm} alarm.`, ALARM_REMEDIATIONS[alarm]))
   if (view.stale && missing.length === 0 && view.alarms.length === 0) {
     findings.push(errorFinding(
+      'NoQuorum',
       'etcd has no quorum, although all voters are responding.',
       'Check that the voters can reach each other.'
     ))
@@ -78,10 +81,12 @@ export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date
   )
   if (view.pause !== undefined) {
     const { user, reason } = view.pause
-    findings.push(warningFinding(`Admission is paused by ${user}: ${reason}.`, REASONS.Paused.remediation))
+    const message = `Admission is paused by ${user}: ${reason}.`
+    findings.push(warningFinding('AdmissionPaused', message, REASONS.Paused.remediation))
   }
   if (blocker?.reason === 'ClusterFull' || blocker?.reason === 'Defragmenting') {
-    findings.push(warningFinding(`Admission is blocked: ${blocker.detail}.`, REASONS[blocker.reason].remediation))
+    const message = `Admission is blocked: ${blocker.detail}.`
+    findings.push(warningFinding('AdmissionBlocked', message, REASONS[blocker.reason].remediation))
   }
   return findings
 }
@@ -93,7 +98,8 @@ export function collectFindings (view: ClusterView, policy: Policy, nowMs = Date
 export function diagnoseCertificate (label: string, validity: Validity, nowMs: number, remediation: string): Finding[] {
   if (!isRenewalOverdue(validity, nowMs)) return []
   const expiry = formatExpiry(new Date(validity.notAfterMs).toISOString(), nowMs)
-  return [errorFinding(`${label} ${validity.notAfterMs < nowMs ? 'expired' : 'expires'} on ${expiry}.`, remediation)]
+  const message = `${label} ${validity.notAfterMs < nowMs ? 'expired' : 'expires'} on ${expiry}.`
+  return [errorFinding('CertificateExpiring', message, remediation)]
 }
 
 function diagnoseMemberCertificates ({ members }: ClusterView, nowMs: number): Finding[] {
@@ -110,6 +116,7 @@ function diagnoseMissingVoter (
   const label = formatMember(voter)
   if (voter.alive && voter.peerUnreachableForMs > 0) {
     return errorFinding(
+      'PeerUrlUnreachable',
       `${label} responds to clients, but its peer URL ${voter.peerUrls.join(', ')} is unreachable.`,
       'Open that port to the other members. Until they can all reach it, etcd rejects new members.'
     )
@@ -120,18 +127,20 @@ function diagnoseMissingVoter (
   const cleanupSuffix = cleanup === undefined ? '' : ` ${formatCleanup(cleanup)}`
   if (voter.peer === 'foreign') {
     return errorFinding(
+      'ForeignMember',
       `${label} is unavailable: ${explainForeignPeer(voter)}.${cleanupSuffix}`,
       `${foreignPeerRemediation(view, voter)}. To continue without that host, run ${removeCommand}.`
     )
   }
   const message = isStarted(voter) ? `${label} is not responding.` : `${label} counts toward quorum but is not running.`
   if (view.stale) {
-    return errorFinding(message, 'Start the member; it cannot be removed without quorum. ' +
+    return errorFinding('MemberDown', message, 'Start the member; it cannot be removed without quorum. ' +
       'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md.')
   }
   const replacement = reportReplacements(view, nowMs).find(({ memberId }) => memberId === hexId(voter.id))
   if (replacement !== undefined) {
     return errorFinding(
+      'MemberDown',
       `${message} A joiner is waiting, and can replace it ${formatReplacementTime(replacement)}.`,
       replacement.verified
         ? 'No action is needed. The joiner\'s identity is verified.'
@@ -140,12 +149,12 @@ function diagnoseMissingVoter (
     )
   }
   if (cleanup?.blocker === null) {
-    return errorFinding(message + cleanupSuffix, 'If the member is permanently lost, add a replacement. To keep it, ' +
-      `start it or run \`lockkeeper pause\`. To remove it now, run ${removeCommand}.`)
+    return errorFinding('MemberDown', message + cleanupSuffix, 'If the member is permanently lost, add a ' +
+      `replacement. To keep it, start it or run \`lockkeeper pause\`. To remove it now, run ${removeCommand}.`)
   }
   const remediation = `Start the member. If it is permanently lost, run ${removeCommand} and add a replacement.`
   const impact = blocksAdmission ? ' Admission is blocked until then.' : ''
-  return errorFinding(message + cleanupSuffix, remediation + impact)
+  return errorFinding('MemberDown', message + cleanupSuffix, remediation + impact)
 }
 
 /**
@@ -160,6 +169,7 @@ function diagnosePeerConnections ({ members }: ClusterView): Finding[] {
     if (!areDisconnected(member, peer)) return []
     const peerUrls = [...member.peerUrls, ...peer.peerUrls].join(' and ')
     return errorFinding(
+      'PeersDisconnected',
       `${formatMember(member)} and ${formatMember(peer)} are running but are not connected to each other.`,
       `Allow traffic between ${peerUrls}. Until then, the cluster may not survive the loss of another member.`
     )
@@ -174,7 +184,8 @@ function diagnosePendingLearners (view: ClusterView, policy: Policy, nowMs: numb
     if (cause === undefined || !needsAttention(view, learner, nowMs)) return []
     const message = `${displayName(view, learner)} was admitted but is not a voter yet: ${cause}.`
     if (view.lock === undefined && view.replicas.length === 0) {
-      return errorFinding(message, 'No server is running to complete the join. Start one with `lockkeeper serve`.')
+      return errorFinding('LearnerStuck', message,
+        'No server is running to complete the join. Start one with `lockkeeper serve`.')
     }
     return pendingLearnerFinding(view, learner, message, policy)
   })
@@ -190,23 +201,26 @@ function pendingLearnerFinding (view: ClusterView, learner: ObservedMember, mess
   const timeoutMs = learner.peer === 'foreign' ? FOREIGN_PEER_GRACE_MS : policy.startTimeoutMs
   const impact = 'The learner blocks other joins, and will be evicted if the problem persists for ' +
     `${formatDuration(timeoutMs)}.`
+  const stuck = (remediation: string): Finding => errorFinding('LearnerStuck', message, remediation)
   // In these two cases the message already identifies what to fix.
-  if (learner.peer === 'foreign' || learner.tlsError !== undefined) return errorFinding(message, impact)
+  if (learner.peer === 'foreign' || learner.tlsError !== undefined) return stuck(impact)
   if (learner.peerUnreachableForMs > 0) {
     const fix = 'Open that port to the other members, or rejoin with the correct `--peer-url`.'
-    return errorFinding(message, `${fix} ${impact}`)
+    return stuck(`${fix} ${impact}`)
   }
-  if (hasNoContact(learner)) return errorFinding(message, `${noContactRemediation(view, learner)}. ${impact}`)
+  if (hasNoContact(learner)) return stuck(`${noContactRemediation(view, learner)}. ${impact}`)
   if (!learner.alive) {
     const fix = `Check the learner's log, and verify that the other members can reach ${learner.peerUrls.join(', ')}.`
-    return errorFinding(message, `${fix} ${impact}`)
+    return stuck(`${fix} ${impact}`)
   }
-  return warningFinding(message, 'Other joins wait until it is promoted, which takes longer with a large database.')
+  return warningFinding('LearnerSlow', message,
+    'Other joins wait until it is promoted, which takes longer with a large database.')
 }
 
 function diagnoseUnreachableJoiners (view: ClusterView): Finding[] {
   const memberNames = new Set(view.members.map(member => displayName(view, member)))
   return view.unreachable.filter(({ node }) => !memberNames.has(node)).map(({ node, peerAddress }) => warningFinding(
+    'JoinerUnreachable',
     `${node} is trying to join but cannot be reached at ${peerAddress}.`,
     REASONS.JoinerUnreachable.remediation
   ))
@@ -221,6 +235,7 @@ function diagnoseRecentEvictions (view: ClusterView, nowMs: number): Finding[] {
     const isRecent = evictedAt !== undefined && nowMs - Date.parse(evictedAt) < EVICTION_REPORT_MS
     if (!isRecent || evictingAt === undefined || dataLost === true || memberNames.has(node)) return []
     return errorFinding(
+      'JoinerEvicted',
       `${node} was admitted and then evicted: ${message ?? 'it never became a voter'}.`,
       'Fix the cause, then rejoin the node.'
     )
@@ -231,6 +246,7 @@ function diagnoseCaMismatch ({ replicas }: ClusterView): Finding[] {
   const fingerprintByAddress = new Map(replicas.map(({ address, caFingerprint }) => [address, caFingerprint]))
   if (replicas.every(({ address, caFingerprint }) => caFingerprint === fingerprintByAddress.get(address))) return []
   return [errorFinding(
+    'CaMismatch',
     'Server replicas behind the same address use different CAs, so joiners trust only some of them.',
     'Use the same `--pki-dir` contents on every replica.'
   )]

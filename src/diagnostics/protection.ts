@@ -113,10 +113,12 @@ export function diagnoseProtection (
   const liveIds = view?.stale === false ? view.members.filter(({ alive }) => alive).map(({ id }) => hexId(id)) : []
   const reportable = (protection?.controllers ?? [])
     .filter(({ id, state }) => state === 'unprotected' || liveIds.includes(id ?? ''))
-  return Object.entries(PROBLEMS).flatMap(([reason, { describe, remediation }]) => {
+  return Object.entries(PROBLEMS).flatMap(([reason, { state, describe, remediation }]) => {
     const names = reportable.filter(controller => controller.reason === reason).map(({ name }) => name).sort()
     if (names.length === 0) return []
     // NoJoinApi is an error, because the controller might serve the built-in API on an address that was not probed.
-    return (reason === 'K0sStatusUnknown' ? warningFinding : errorFinding)(describe(names.join(', ')), remediation)
+    const code = state === 'unprotected' ? 'ControllerUnprotected' : 'ControllerUnverified'
+    const createFinding = reason === 'K0sStatusUnknown' ? warningFinding : errorFinding
+    return createFinding(code, describe(names.join(', ')), remediation)
   })
 }

@@ -8,6 +8,10 @@ import { findFatalMessage } from '../etcd/process/spawn.ts'
 import { ERROR_PREFIX, errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../lib/errors.ts'
 import { listAssignments, UNIT_DIR } from '../lib/unit-file.ts'
 
+/** The IDs of the messages that systemd logs when a unit ends. See sd-messages.h. */
+const UNIT_SUCCEEDED = 'MESSAGE_ID=7ad2d189f7e94e70a38c781354912448'
+const UNIT_FAILED = 'MESSAGE_ID=d9b373ed55a64feb8242e02dbe79a49c'
+
 /**
  * - preparing: the start is queued, or the commands that precede the main process are running.
  * - starting: the main process has not reported that it is ready.
@@ -113,4 +117,23 @@ export function findFailureMessage (lines: readonly string[]): string {
   // The error may span several lines. Skip the JSON log records and systemd's messages that follow it.
   const errorLines = lines.slice(errorIndex).filter(line => !/^(\{|\S+\.service: |Failed to start )/.test(line))
   return errorLines.join('\n').slice(ERROR_PREFIX.length)
+}
+
+export interface ServiceFailure {
+  readonly message: string
+  /** The main process of a later start, or 0. */
+  readonly pid: number
+}
+
+/**
+ * Returns why a service's last completed run in this boot failed, or undefined if it did not.
+ * @throws if systemd or the journal is unavailable
+ */
+export async function readLastFailure (name: string): Promise<ServiceFailure | undefined> {
+  const filter = ['_PID=1', `UNIT=${name}.service`, UNIT_SUCCEEDED, UNIT_FAILED]
+  const entry = await runCommand('journalctl', ...filter, '--boot', '--lines=1', '--output=export', '--quiet')
+  const [invocationId] = listAssignments(entry, 'INVOCATION_ID')
+  if (invocationId === undefined || !entry.includes(UNIT_FAILED)) return undefined
+  const [lines, { pid }] = await Promise.all([readJournal(invocationId), readServiceState(name)])
+  return { message: findFatalMessage(lines) ?? findFailureMessage(lines), pid }
 }

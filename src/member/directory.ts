@@ -37,6 +37,11 @@ export function etcdPidPath (dataDir: string): string {
   return join(dataDir, 'etcd.pid')
 }
 
+/** Returns the path of the file that describes why the etcd child process failed. It exists until the next start. */
+export function etcdExitPath (dataDir: string): string {
+  return join(dataDir, 'last-exit')
+}
+
 /**
  * Returns the `--move-aside` argument that selects the member in a directory. Without a state file, the ID comes from
  * the WAL, so that an option left in a unit cannot match a later member.

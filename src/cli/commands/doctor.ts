@@ -1,5 +1,7 @@
 /** Gathers the inputs for the checks in src/diagnostics, and prints their findings. */
 import { X509Certificate } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
 import { formatMember } from '../../admission/rules/quorum.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
@@ -17,46 +19,55 @@ import { diagnoseDrift, diagnoseOverrides } from '../../diagnostics/drift.ts'
 import { inspectEtcdProcesses, trustedUids } from '../../diagnostics/etcd-processes.ts'
 import { diagnoseCertificate, errorFinding, warningFinding } from '../../diagnostics/findings.ts'
 import type { Finding } from '../../diagnostics/findings.ts'
+import { diagnoseDisk } from '../../diagnostics/host.ts'
 import { diagnoseProtection, formatProtection } from '../../diagnostics/protection.ts'
 import { listClientCertificates } from '../../etcd/client/credentials.ts'
 import { fetchMetrics } from '../../etcd/probe/metrics.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/http-client.ts'
 import { EtcdDataError } from '../../etcd/storage/data-file.ts'
+import { readFreeSpace } from '../../etcd/storage/disk.ts'
 import { readLearners } from '../../etcd/storage/local-member.ts'
+import { readLastFailure } from '../../install/systemd.ts'
 import { errorMessage } from '../../lib/errors.ts'
+import { withOwnerOf } from '../../lib/privileges.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
+import { memberFilePath } from '../../member/state-file.ts'
 import { readValidity } from '../../pki/validity.ts'
 import type { ServerFile } from '../../server/state-file.ts'
 import { probeApi } from '../api-probe.ts'
 import type { ApiProbeResult } from '../api-probe.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
-import { CommandError } from '../errors.ts'
+import { CommandError, describeError, fileErrorRemediation } from '../errors.ts'
+import { checkHost, checkReachability } from '../host.ts'
 import { readDrift } from '../member-flags.ts'
+import { dropPrivilegesForNode, findLocalNode } from '../node.ts'
 import { readProtection } from '../protection.ts'
 import { diagnoseOutage, diagnoseSplitBrain } from '../recovery.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
+const JOURNAL_TIMEOUT_MS = 5_000
 const SEVERITY_WIDTH = 'WARNING  '.length
 
 interface Report {
   readonly findings: readonly Finding[]
-  readonly protection: ProtectionStatus | undefined
+  readonly protection?: ProtectionStatus | undefined
   /** Undefined if this host takes no scheduled backups. */
-  readonly backups: BackupStatus | undefined
+  readonly backups?: BackupStatus | undefined
 }
 
 /** Creates the `lockkeeper doctor` command. */
 export function doctorCommand (): Command {
   const command = new Command('doctor')
     .summary('diagnose problems and suggest fixes')
-    .description('Checks the local server, its certificates, the etcd version and flags, and every member. ' +
+    .description('Checks this host\'s disk, address and connections, why its etcd last failed, ' +
+      'the local server, its certificates, the etcd version and flags, and every member. ' +
       'Reports members whose flags differ from the cluster settings. ' +
       'On k0s, also checks that no controller bypasses admission. Exits with status 1 if any check reports an error.')
     .option('--json', 'print output as JSON')
   for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
   return command.action(async (flags: ClusterFlags & { readonly json?: true }) => {
-    const report = await withCluster(flags, runChecks)
+    const report = await diagnose(flags)
     const errorCount = report.findings.filter(({ severity }) => severity === 'error').length
     process.stdout.write(`${formatOutput({ ok: errorCount === 0, ...report }, flags.json === true, formatReport)}\n`)
     if (errorCount > 0) throw new CommandError(`found ${errorCount} ${errorCount === 1 ? 'error' : 'errors'}`)
@@ -76,6 +87,22 @@ function formatFindings (findings: readonly Finding[]): string {
   ]).join('\n')
 }
 
+async function diagnose (requested: ClusterFlags): Promise<Report> {
+  // Only root may read the journal. Best effort: this host may have no systemd, or one that hangs.
+  const timeout = sleep(JOURNAL_TIMEOUT_MS, undefined)
+  const serviceFailure = await Promise.race([readLastFailure('etcd').catch(() => undefined), timeout])
+  const flags = { ...requested, dataDir: dropPrivilegesForNode(requested.dataDir) }
+  const memberDir = flags.etcdEndpoints === undefined ? (await findLocalNode(flags))?.memberDir : undefined
+  if (memberDir === undefined || !existsSync(memberDir)) return withCluster(flags, runChecks)
+  const report = await withCluster(flags, runChecks).catch((error: unknown): Report => {
+    const remediation = fileErrorRemediation(error, memberDir) ?? 'If a certificate is missing or corrupt, restore it'
+    const message = `Cannot check the cluster: ${describeError(error).message}.`
+    return { findings: [errorFinding('CheckIncomplete', message, `${remediation}.`)] }
+  })
+  const hostFindings = await withOwnerOf(memberFilePath(memberDir), async () => checkHost(memberDir, serviceFailure))
+  return { ...report, findings: [...hostFindings, ...report.findings] }
+}
+
 async function runChecks (cluster: Cluster): Promise<Report> {
   const { views, policy, server, credentials, peerCredentials } = cluster
   const view = await readConfirmedView(views)
@@ -89,10 +116,11 @@ async function runChecks (cluster: Cluster): Promise<Report> {
       Promise.all((view?.members ?? []).map(async member => inspectMember(member, clientHttp, peerHttp)))
     ])
     // These checks change the effective user, so they must not overlap with the file reads above.
-    const processFindings = await checkLocalProcesses(view)
+    const processFindings = await checkLocalProcesses(cluster, view)
     const drift = view === undefined || view.stale ? [] : await readDrift(cluster, view)
     const { backups, backupFindings } = await checkBackups(cluster)
     const findings = view === undefined ? [await diagnoseOutage(cluster)] : diagnoseCluster(view, policy)
+    if (view !== undefined) findings.unshift(...await checkReachability(view))
     findings.push(...await diagnoseSplitBrain(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
     // An unprotected local controller has a more specific finding.
     const isExplained = protection?.controllers[0]?.state === 'unprotected'
@@ -121,7 +149,8 @@ async function checkBackups ({ node }: Cluster): Promise<Pick<Report, 'backups'>
     return { backups, backupFindings: diagnoseBackups(backups, Date.now()) }
   } catch (error) {
     const message = `Cannot check the scheduled backups: ${errorMessage(error)}.`
-    return { backups: undefined, backupFindings: [warningFinding(message, 'Give the member\'s user access to them.')] }
+    const finding = warningFinding('CheckIncomplete', message, 'Give the member\'s user access to them.')
+    return { backups: undefined, backupFindings: [finding] }
   }
 }
 
@@ -131,7 +160,7 @@ function apiFinding ({ url, k0s }: ServerFile, cause: string): Finding {
     'check its certificate, `--external-url`, and network connectivity.'
     : 'Tokens point to this URL. Check spec.api.externalAddress and spec.api.address in the k0s configuration, ' +
       'and that every controller behind that address runs Lockkeeper.'
-  return errorFinding(`Cannot connect to the join API at ${url}: ${cause}.`, remediation)
+  return errorFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)
 }
 
 /** Checks that the server can issue certificates that the cluster accepts. */
@@ -140,7 +169,8 @@ async function checkIssuer (cluster: Cluster, view: ClusterView | undefined): Pr
   if (caFile === undefined || caKeyFile === undefined) return []
   const { createIssuerCheck } = await import('../../diagnostics/issuer.ts')
   const { PkiError, readPair } = await import('../../pki/files.ts')
-  const failure = (message: string): Finding[] => [errorFinding('Cannot issue valid certificates to joiners.', message)]
+  const failure = (message: string): Finding[] =>
+    [errorFinding('IssuerUnusable', 'Cannot issue valid certificates to joiners.', message)]
   try {
     const ca = await readPair({ cert: caFile, key: caKeyFile })
     if (ca === undefined) return failure(`Restore the missing file ${caFile}.`)
@@ -201,11 +231,14 @@ function estimateClockSkewMs (response: EtcdHttpResult, sentAtMs: number, receiv
 }
 
 /** Checks the flags and databases of the local etcd processes, which cannot be inspected over the network. */
-async function checkLocalProcesses (view: ClusterView | undefined): Promise<Finding[]> {
+async function checkLocalProcesses ({ node }: Cluster, view: ClusterView | undefined): Promise<Finding[]> {
   const findings: Finding[] = []
   const skippedPids = await inspectEtcdProcesses(await trustedUids(), async ({ pid, flags, environment, dataDir }) => {
     const label = `etcd (PID ${pid})`
     findings.push(...diagnoseProxy(label, environment), ...diagnoseFlags(label, flags))
+    // The disk of a member that Lockkeeper manages is checked even while etcd is down.
+    const space = node?.memberDir === undefined ? await readFreeSpace(dataDir).catch(() => undefined) : undefined
+    if (space !== undefined && flags.has('data-dir')) findings.push(...diagnoseDisk(label, space))
     try {
       if (view !== undefined) findings.push(...diagnoseDatabase(label, await readLearners(dataDir), view))
     } catch (error) {
@@ -214,6 +247,7 @@ async function checkLocalProcesses (view: ClusterView | undefined): Promise<Find
       const message = error.message.replaceAll(dataDir, flags.get('data-dir') ?? '.')
       // This is only a warning, because the process may belong to another cluster.
       findings.push(warningFinding(
+        'DatabaseUnreadable',
         `Cannot check the database of ${label}: ${message}.`,
         'If the process is a member of this cluster, see "A member\'s data is corrupt" in docs/runbooks.md.'
       ))
@@ -221,6 +255,7 @@ async function checkLocalProcesses (view: ClusterView | undefined): Promise<Find
   })
   if (skippedPids.length > 0) {
     findings.push(warningFinding(
+      'CheckIncomplete',
       `etcd processes owned by other users were not checked (PIDs: ${skippedPids.join(', ')}).`,
       'If any of them is a member of this cluster, run `lockkeeper doctor --etcd-endpoints …` as its owner.'
     ))

@@ -121,7 +121,8 @@ function parseFatalLine (line: string): string | undefined {
   if (message !== undefined || !line.startsWith('{')) return message
   try {
     const { level, msg, error } = JSON.parse(line) as { level?: string, msg?: string, error?: string }
-    if (level !== 'fatal' && level !== 'panic') return undefined
+    // etcd logs an invalid flag as a warning before it exits.
+    if (level !== 'fatal' && level !== 'panic' && msg !== 'failed to verify flags') return undefined
     return [msg, error].filter(part => part !== undefined).join(': ')
   } catch {
     return undefined // The line is truncated, or is not a JSON log record.

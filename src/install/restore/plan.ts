@@ -2,10 +2,11 @@
  * Plans `lockkeeper restore`: stages the new member, replaces the old one, fences the old cluster, and then installs
  * the services like `install member`. Reachable old members are therefore stopped before the new member serves.
  */
-import { rm, rmdir, statfs } from 'node:fs/promises'
+import { rm, rmdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { dirname, join } from 'node:path'
 import { listenForFormerPeers } from '../../etcd/process/former-peers.ts'
+import { readFreeSpace, WAL_RESERVE_BYTES } from '../../etcd/storage/disk.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { releasePreferredPorts } from '../../lib/free-port.ts'
 import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
@@ -53,8 +54,6 @@ import type { RestoreBlocker } from './rules.ts'
 import { openBackup, openLocalData, readLocalCluster } from './source.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 
-/** Covers the preallocated WAL segments of the staged member, and of the copy of the local data. */
-const WAL_RESERVE_BYTES = 512 * 1024 ** 2
 const RERUN_HINT = 'The data was restored, which cannot be rolled back. Run the same command again to finish'
 
 export interface RestoreRequest {
@@ -279,11 +278,11 @@ async function choosePeerUrl (oldPeerUrls: readonly string[], dataDir: string): 
 
 async function checkDiskSpace ({ dataDir, source }: Restore): Promise<void> {
   const directory = findExistingAncestor(join(dataDir, 'etcd'))
-  const { bavail, bsize } = await asOwner(dataDir, async () => statfs(directory))
+  const { freeBytes } = await asOwner(dataDir, async () => readFreeSpace(directory))
   const requiredBytes = 2 * source.databaseBytes + WAL_RESERVE_BYTES
-  if (bavail * bsize >= requiredBytes) return
+  if (freeBytes >= requiredBytes) return
   throw new JoinError('InsufficientDiskSpace', `cannot restore: this needs ${formatSize(requiredBytes)}, but ` +
-    `${directory} has only ${formatSize(bavail * bsize)} available. Free up disk space`)
+    `${directory} has only ${formatSize(freeBytes)} available. Free up disk space`)
 }
 
 function stageStep (program: readonly string[], source: RestoreSource, spec: RestoreSpec): Step {

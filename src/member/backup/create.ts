@@ -1,6 +1,6 @@
 /** Creates a verified backup of a running member. */
 import { randomBytes } from 'node:crypto'
-import { open, rename, rm, stat, statfs } from 'node:fs/promises'
+import { open, rename, rm, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { dirname } from 'node:path'
@@ -14,6 +14,7 @@ import { createEndpoint } from '../../etcd/client/endpoint.ts'
 import type { Endpoint } from '../../etcd/client/endpoint.ts'
 import { withSnapshot } from '../../etcd/client/snapshot.ts'
 import { connectEtcd } from '../../etcd/connect.ts'
+import { MIN_FREE_BYTES, readFreeSpace } from '../../etcd/storage/disk.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { openCaFiles } from '../../pki/ca-files.ts'
 import { readFileIfExists } from '../../pki/files.ts'
@@ -29,8 +30,6 @@ import type { BackupManifest } from './archive.ts'
 const CALL_TIMEOUT_MS = 5_000
 /** Flushing gigabytes at once would stall etcd's own fsync calls on the same disk, and could cause an election. */
 const FLUSH_BYTES = 8 * 1024 ** 2
-/** Room for etcd to allocate two more WAL files. */
-const MIN_FREE_BYTES = 128 * 1024 ** 2
 
 export interface BackupSource extends Credentials {
   /** Client URLs. The first one that responds is used. */
@@ -128,8 +127,8 @@ function createFlushingStream (file: FileHandle, memberDir: string | undefined):
 
 /** Fails before `file` fills the member's file system, because etcd exits if it cannot write. */
 async function protectMemberDisk (file: FileHandle, memberDir: string): Promise<void> {
-  const [target, member, { bavail, bsize }] = await Promise.all([file.stat(), stat(memberDir), statfs(memberDir)])
-  if (target.dev !== member.dev || bavail * bsize >= MIN_FREE_BYTES) return
+  const [target, member, { freeBytes }] = await Promise.all([file.stat(), stat(memberDir), readFreeSpace(memberDir)])
+  if (target.dev !== member.dev || freeBytes >= MIN_FREE_BYTES) return
   throw new LockkeeperError('the archive would fill etcd\'s disk. Free up space, or use another disk',
     { code: 'InsufficientDiskSpace' })
 }

@@ -3,11 +3,12 @@
  * shared between processes.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, rm, stat, statfs, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { backupPolicy, fallbackValue, resolveSettings } from '../../config/settings.ts'
 import type { BackupStatus } from '../../diagnostics/backups.ts'
 import { readCredentials } from '../../etcd/client/credentials.ts'
+import { readFreeSpace, WAL_RESERVE_BYTES } from '../../etcd/storage/disk.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
 import { readStateFile } from '../../lib/state-file.ts'
@@ -26,8 +27,6 @@ const FILE_NAME = /^(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\dZ)-([0-9a-f]+)\.tar\.gz$/
 const TEMP_NAME = /^\d{8}T\d{6}Z-[0-9a-f]+\.tar\.gz\.\w+\.tmp$/
 /** A new cluster has nothing to save, and a new member is busy catching up. */
 const FIRST_BACKUP_DELAY_MS = 10 * 60_000
-/** etcd keeps five WAL files of 64 MB and preallocates another. */
-const WAL_RESERVE_BYTES = 512 * 1024 ** 2
 
 /**
  * Returns the state of a member's scheduled backups, or undefined if it takes none.
@@ -130,9 +129,9 @@ async function requireSpace (directory: string, { dbSizeBytes }: SourceState, me
   const quotaBytes = Number(member.runningFlags?.['quota-backend-bytes'] ?? fallbackValue('quota-backend-bytes'))
   // The database may grow to its quota, and defragmenting it writes a second copy. The archive may not compress.
   const neededBytes = dbSizeBytes + Math.max(quotaBytes, 2 * dbSizeBytes) + WAL_RESERVE_BYTES
-  const { bavail, bsize } = await statfs(directory)
-  if (bavail * bsize >= neededBytes) return
-  throw new Error(`${directory} has ${formatSize(bavail * bsize)} free, but needs ${formatSize(neededBytes)} to ` +
+  const { freeBytes } = await readFreeSpace(directory)
+  if (freeBytes >= neededBytes) return
+  throw new Error(`${directory} has ${formatSize(freeBytes)} free, but needs ${formatSize(neededBytes)} to ` +
     'leave etcd room to grow and defragment. Free up disk space, or use `lockkeeper settings set` to lower ' +
     'backup-keep or to disable scheduled backups with backup-interval=0')
 }

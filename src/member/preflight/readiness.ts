@@ -1,10 +1,10 @@
 /** Uses a dry run to check this host's connectivity, certificates and disk space. */
-import { statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { describeResponse } from '../../api/client.ts'
 import type { ApiResponse } from '../../api/client.ts'
 import type { DryRunBody } from '../../api/decode.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
+import { MIN_FREE_BYTES, readFreeSpace } from '../../etcd/storage/disk.ts'
 import { resolveHost } from '../../lib/dns.ts'
 import { hostAddresses, urlHost } from '../../lib/net.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -13,9 +13,6 @@ import { JoinError } from '../errors.ts'
 import type { TransientCode } from '../errors.ts'
 import { checkPeerTls, withPeerClient } from '../peers.ts'
 import { REACHABILITY_TIMEOUT_MS } from './reachability.ts'
-
-/** etcd preallocates two WAL segments (wal.SegmentSizeBytes) soon after it starts, and exits if they do not fit. */
-const WAL_RESERVE_BYTES = 2 * 64 * 1024 ** 2
 
 /** A problem that an operator can fix while the joiner waits, such as a firewall rule or a DNS record. */
 export interface PreflightBlocker {
@@ -61,9 +58,8 @@ function checkCertificateAvailable ({ ca: canIssue, certificateError }: DryRunBo
 }
 
 async function findDiskBlocker (directory: string, databaseBytes: number): Promise<PreflightBlocker | undefined> {
-  const { bavail, bsize } = await statfs(directory)
-  const freeBytes = bavail * bsize
-  const requiredBytes = WAL_RESERVE_BYTES + databaseBytes
+  const { freeBytes } = await readFreeSpace(directory)
+  const requiredBytes = MIN_FREE_BYTES + databaseBytes
   if (freeBytes >= requiredBytes) return undefined
   return {
     reason: 'InsufficientDiskSpace',

@@ -1,8 +1,9 @@
 /** Runs etcd as a child process of the joiner. */
-import { spawnEtcd } from '../../etcd/process/spawn.ts'
-import type { EtcdProcess } from '../../etcd/process/spawn.ts'
+import { rm, writeFile } from 'node:fs/promises'
+import { describeExit, spawnEtcd } from '../../etcd/process/spawn.ts'
+import type { EtcdExit, EtcdProcess } from '../../etcd/process/spawn.ts'
 import { renderArgs } from '../config.ts'
-import { etcdPidPath } from '../directory.ts'
+import { etcdExitPath, etcdPidPath } from '../directory.ts'
 import type { JoinEventListener } from '../events.ts'
 import { createPeerClient } from '../peers.ts'
 import { chooseClientUrl } from '../urls.ts'
@@ -38,15 +39,24 @@ export function createChildProcessRunner (
       const client = await createPeerClient(config.peerTls)
       try {
         const args = renderArgs(config)
+        await rm(etcdExitPath(dataDir)).catch(() => undefined)
         const child = await spawnEtcd({ binary: binary.path, args, pidFile: etcdPidPath(dataDir), onLine })
         onEvent({ kind: 'started', pid: child.pid, dataDir })
-        return { client, exited: child.exited, terminate: () => { terminate(child) } }
+        const exited = child.exited.then(async exit => recordFailure(dataDir, exit))
+        return { client, exited, terminate: () => { terminate(child) } }
       } catch (error) {
         client.close()
         throw error
       }
     }
   }
+}
+
+/** Persists a failure for `lockkeeper doctor`. Best effort, because the disk may be full. */
+async function recordFailure (dataDir: string, exit: EtcdExit): Promise<EtcdExit> {
+  if (exit.code === 0 || exit.signal === 'SIGTERM') return exit
+  await writeFile(etcdExitPath(dataDir), describeExit(exit), { mode: 0o600 }).catch(() => undefined)
+  return exit
 }
 
 function terminate (child: EtcdProcess): void {

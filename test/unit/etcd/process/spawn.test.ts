@@ -67,3 +67,9 @@ t.test('the log spool skips unusable directories and leaves no file behind', asy
   t.same(readdirSync(directory), [])
   t.throws(() => openSpool([missing]), /Set TMPDIR/)
 })
+
+t.test('describes an exit due to an invalid flag, which etcd logs as a warning', async t => {
+  const line = JSON.stringify({ level: 'warn', msg: 'failed to verify flags', error: 'invalid value' })
+  t.equal(describeExit({ code: 1, signal: null, lastLines: [line] }),
+    'etcd exited (exit code 1): failed to verify flags: invalid value')
+})

@@ -1,0 +1,19 @@
+/** The disk space that etcd needs. */
+import { statfs } from 'node:fs/promises'
+
+/** etcd preallocates two WAL segments (wal.SegmentSizeBytes) soon after it starts, and exits if they do not fit. */
+export const MIN_FREE_BYTES = 2 * 64 * 1024 ** 2
+/** Covers the five WAL segments that etcd keeps, and those that it preallocates. */
+export const WAL_RESERVE_BYTES = 512 * 1024 ** 2
+
+export interface FreeSpace {
+  readonly freeBytes: number
+  /** Infinity if the file system has no fixed number of inodes, like Btrfs. */
+  readonly freeInodes: number
+}
+
+/** Returns the space that is available to unprivileged users in a directory's file system. */
+export async function readFreeSpace (directory: string): Promise<FreeSpace> {
+  const { bavail, bsize, files, ffree } = await statfs(directory)
+  return { freeBytes: bavail * bsize, freeInodes: files === 0 ? Infinity : ffree }
+}

@@ -1,0 +1,96 @@
+/** Breaks a member's host in ways that `doctor` must diagnose there. Requires root, systemd and iproute2. */
+import t from 'tap'
+import type { FindingCode } from '../../src/api/finding-codes.ts'
+import type { Finding } from '../../src/diagnostics/findings.ts'
+import { buildExecutable } from '../support/executable.ts'
+import { bootMachines, copyBinaries } from '../support/machines.ts'
+import type { Machine } from '../support/machines.ts'
+import { until } from '../support/until.ts'
+
+buildExecutable()
+
+const machines = await bootMachines(t, 4)
+const [first, second, third, spare] = machines as [Machine, Machine, Machine, Machine]
+for (const machine of machines) await copyBinaries(machine)
+await third.mustRun('mkdir /srv/etcd && mount -t tmpfs -o size=1g,nr_inodes=2000,mode=700 tmpfs /srv/etcd')
+await first.mustRun('./lockkeeper install member --init')
+const token = (await first.mustRun('lockkeeper token create')).trim()
+await second.mustRun(`echo ${token} | ./lockkeeper install member --token-file -`)
+await third.mustRun(`echo ${token} | ./lockkeeper install member --token-file - --data-dir /srv/etcd`)
+
+async function diagnose (machine: Machine): Promise<Finding[]> {
+  const { output } = await machine.run('./lockkeeper doctor --json 2> /dev/null')
+  return (JSON.parse(output) as { findings: Finding[] }).findings
+}
+
+async function waitForError (machine: Machine, code: FindingCode, pattern = /./): Promise<Finding> {
+  return until(`doctor reports ${code}`, async () => (await diagnose(machine))
+    .find(finding => finding.code === code && finding.severity === 'error' && pattern.test(finding.message)))
+}
+
+async function waitUntilHealthy (machine: Machine): Promise<void> {
+  await until('doctor finds no problem', async () => (await diagnose(machine)).length === 0)
+}
+
+t.beforeEach(async () => waitUntilHealthy(third))
+
+t.test('reports a disk without space or inodes, even while etcd is down', async t => {
+  await third.run('cat /dev/zero > /srv/etcd/filler')
+  t.match(await diagnose(third), [{ code: 'DiskSpaceLow', severity: 'error' }])
+  await third.run('systemctl stop etcd; rm /srv/etcd/filler; seq -f /srv/etcd/filler%g 2000 | xargs touch')
+  t.match(await diagnose(third), [{ code: 'InodesLow', severity: 'error' }, { code: 'EtcdUnavailable' }])
+  await third.mustRun('rm /srv/etcd/filler*; systemctl start etcd')
+})
+
+for (const [code, port] of [['InboundBlocked', 'sport'], ['OutboundBlocked', 'dport']] as const) {
+  t.test(`reports ${code} if the member has been reachable in only one direction since it started`, async t => {
+    const rule = `ipproto tcp ${port} 2380 to ${first.address} blackhole`
+    await third.mustRun(`systemctl stop etcd; ip rule add ${rule}; systemctl start etcd`)
+    t.match(await waitForError(third, code), { message: first.name })
+    await third.mustRun(`ip rule del ${rule}; systemctl restart etcd`)
+  })
+}
+
+t.test('reports a firewall that begins to drop a peer\'s connections', async t => {
+  const rule = `ipproto tcp sport 2380 to ${first.address} blackhole`
+  await third.mustRun(`ip rule add ${rule}`)
+  t.match(await waitForError(third, 'InboundBlocked'), { message: first.name })
+  await third.mustRun(`ip rule del ${rule}; systemctl restart etcd`)
+})
+
+t.test('reports a missing address, and etcd starts by itself when it returns', async t => {
+  const [, device, , cidr] = (await third.mustRun(`ip -oneline address show to ${third.address}`)).split(/\s+/)
+  await third.mustRun(`ip address del ${cidr} dev ${device}; systemctl restart --no-block etcd`)
+  t.match(await waitForError(third, 'AddressMissing'), { remediation: 'install member --peer-url' })
+  await third.mustRun(`ip address add ${cidr} dev ${device}`)
+  await waitUntilHealthy(third)
+})
+
+t.test('quotes etcd\'s fatal error, even without certificates, until etcd has run again', async t => {
+  const dropIn = '/etc/systemd/system/etcd.service.d/broken.conf'
+  await third.mustRun(`mkdir -p $(dirname ${dropIn}); printf '[Service]\\nEnvironment=ETCD_MAX_WALS=many' > ${dropIn}`)
+  await third.mustRun('systemctl daemon-reload; systemctl restart --no-block etcd')
+  await waitForError(third, 'EtcdExited', /ETCD_MAX_WALS/)
+
+  await third.mustRun('systemctl stop etcd; mv /srv/etcd/pki /srv/etcd/pki.hidden')
+  t.ok((await diagnose(third)).some(({ code }) => code === 'CheckIncomplete'))
+
+  await third.mustRun(`mv /srv/etcd/pki.hidden /srv/etcd/pki; rm ${dropIn}; systemctl daemon-reload`)
+  await third.mustRun('systemctl start etcd')
+  t.notOk((await diagnose(third)).some(({ code }) => code === 'EtcdExited'), 'not while etcd runs')
+  await third.mustRun('systemctl stop etcd')
+  t.notOk((await diagnose(third)).some(({ code }) => code === 'EtcdExited'), 'not after a clean stop')
+  await third.mustRun('systemctl start etcd')
+})
+
+t.test('reports how the etcd of `lockkeeper serve` ended, until it runs again', async t => {
+  const serve = 'systemd-run --collect --unit=serve /root/lockkeeper serve --listen=127.0.0.1:9443 --init'
+  await spare.mustRun(serve)
+  await until('the server is ready', async () => spare.mustRun('./lockkeeper health'))
+  await spare.mustRun('kill -KILL $(cut -d" " -f1 /var/lib/lockkeeper/member/etcd.pid)')
+  t.match(await waitForError(spare, 'EtcdExited'), { message: 'SIGKILL' })
+  await spare.run('systemctl stop serve')
+  await spare.mustRun(serve)
+  await until('the server is ready again', async () => spare.mustRun('./lockkeeper health'))
+  t.notOk((await diagnose(spare)).some(({ code }) => code === 'EtcdExited'))
+})
