@@ -7,7 +7,7 @@ export const FINDING_CODES = [
   'ClockSkew', 'CertificateExpiring', 'SingleVoter', 'EvenVoterCount', 'TooManyVoters', 'MixedEtcdVersions',
   'EtcdVersionUnsupported', 'EtcdVersionDefect', 'SettingDrift', 'SettingOverridden', 'AdmissionPaused',
   'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck', 'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable',
-  'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected', 'ControllerUnverified'
+  'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected', 'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

@@ -1,17 +1,21 @@
 /** Gathers the inputs for the checks in src/diagnostics/host.ts. */
-import { constants, existsSync } from 'node:fs'
-import { readFile } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
 import { isStarted } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { Finding } from '../diagnostics/findings.ts'
-import { diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseReachability } from '../diagnostics/host.ts'
+import {
+  diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseReachability
+} from '../diagnostics/host.ts'
 import { readFreeSpace } from '../etcd/storage/disk.ts'
+import { hasFallenBack } from '../install/fallback.ts'
 import type { ServiceFailure } from '../install/systemd.ts'
 import { resolveHost } from '../lib/dns.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
+import { readStateFile } from '../lib/state-file.ts'
 import { readTcpConnections } from '../lib/tcp-table.ts'
+import { describeFailedSettings } from '../member/config.ts'
 import { etcdExitPath, findRejoinCommand } from '../member/directory.ts'
-import { lastGoodPath } from '../member/env-file.ts'
+import { lastGoodPath, readEnvFile } from '../member/env-file.ts'
 import { readMemberFile } from '../member/state-file.ts'
 
 /**
@@ -23,22 +27,20 @@ export async function checkHost (memberDir: string, failure: ServiceFailure | un
   const member = await readMemberFile(memberDir)
   // In a crash loop, the process that systemd listed has usually exited by now.
   const serviceError = failure === undefined || existsSync(`/proc/${failure.pid}`) ? undefined : failure.message
-  const exitError = command === 'join' ? await readMemberText(etcdExitPath(memberDir)) : serviceError
+  const exitError = command === 'join' ? await readStateFile(etcdExitPath(memberDir)) : serviceError
   // etcd's directory may be a mount point.
   const etcdDir = existsSync(`${memberDir}/etcd`) ? `${memberDir}/etcd` : memberDir
   // With --listen-peer-urls, the peer URL may reach this host through NAT.
-  const listenUrls = /^ETCD_LISTEN_PEER_URLS=(.*)/m.exec(await readMemberText(lastGoodPath(memberDir)) ?? '')?.[1]
+  const listenUrls = (await readEnvFile(lastGoodPath(memberDir)))?.get('listen-peer-urls')
   const isBound = member !== undefined && listenUrls?.includes(member.peerUrl) !== false
-  return [
-    ...diagnoseDisk(etcdDir, await readFreeSpace(etcdDir)),
-    ...isBound ? diagnoseAddress(member.peerUrl, command) : [],
-    ...exitError === undefined ? [] : [diagnoseExit(exitError, command)]
-  ]
-}
-
-/** Best effort. Without O_NONBLOCK, a FIFO would hang the command. */
-async function readMemberText (path: string): Promise<string | undefined> {
-  return readFile(path, { encoding: 'utf8', flag: constants.O_RDONLY | constants.O_NONBLOCK }).catch(() => undefined)
+  const findings = diagnoseDisk(etcdDir, await readFreeSpace(etcdDir))
+  if (isBound) findings.push(...diagnoseAddress(member.peerUrl, command))
+  if (exitError !== undefined) findings.push(diagnoseExit(exitError, command))
+  if (member?.failedFlags !== undefined) {
+    findings.push(diagnoseFailedSettings(describeFailedSettings(member.failedFlags, member.runningFlags ?? {})))
+  }
+  if (command === 'install member' && await hasFallenBack()) findings.push(diagnoseIgnoredConfig())
+  return findings
 }
 
 /** Checks that the running member on this host, if there is one, is connected to its peers in both directions. */

@@ -66,6 +66,18 @@ export function diagnoseExit (error: string, command: MemberCommand): Finding {
   )
 }
 
+/** Reports that the member has fallen back to the last settings that worked. */
+export function diagnoseFailedSettings (description: string): Finding {
+  return errorFinding('SettingsFailed', `${description}.`,
+    'Change or unset them with `lockkeeper settings`, then restart this member. Its log has etcd\'s error.')
+}
+
+/** Reports that etcd.service started etcd without the joiner. */
+export function diagnoseIgnoredConfig (): Finding {
+  return warningFinding('ConfigIgnored', 'Lockkeeper failed when etcd last started, so etcd runs with its previous ' +
+    'configuration.', 'Find the error with `journalctl -u etcd`, fix it, and run `lockkeeper install member`.')
+}
+
 /**
  * Reports peers that are connected to the local member in only one direction.
  *

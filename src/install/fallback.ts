@@ -1,6 +1,9 @@
-/** Detects that etcd.service started etcd with the last configuration that worked, because the joiner failed. */
+/** Detects that etcd runs with the last configuration that worked, because the joiner or the new settings failed. */
 import { lstat } from 'node:fs/promises'
 import { ERROR_PREFIX, ignoreNotFound, LockkeeperError } from '../lib/errors.ts'
+import { withOwnerOf } from '../lib/privileges.ts'
+import { describeFailedSettings } from '../member/config.ts'
+import { memberFilePath, readMemberFile } from '../member/state-file.ts'
 import { findFailureMessage, readJournal, readServiceState } from './systemd.ts'
 import { SERVICES } from './units.ts'
 
@@ -14,12 +17,17 @@ export async function hasFallenBack (): Promise<boolean> {
 }
 
 /**
- * Checks that etcd was started with the options in the config file.
- * @throws LockkeeperError with the code `ServiceFailed` and the joiner's error message
+ * Checks that etcd was started with the cluster settings and the options in the config file.
+ * @throws LockkeeperError with the code `ServiceFailed` and the cause
  */
 export async function requireNoFallback (): Promise<void> {
+  const { name, dataDir } = SERVICES.member
+  const member = await withOwnerOf(memberFilePath(dataDir), async () => readMemberFile(dataDir))
+  if (member?.failedFlags !== undefined) {
+    const message = describeFailedSettings(member.failedFlags, member.runningFlags ?? {})
+    throw new LockkeeperError(`${message}. See \`journalctl -u ${name}\``, { code: 'ServiceFailed' })
+  }
   if (!await hasFallenBack()) return
-  const { name } = SERVICES.member
   const journal = await readJournal((await readServiceState(name)).invocationId, 'all')
   const lines = journal.includes(FALLBACK_MESSAGE) ? journal.slice(0, journal.indexOf(FALLBACK_MESSAGE)) : journal
   const cause = lines.some(line => line.startsWith(ERROR_PREFIX))

@@ -5,6 +5,7 @@ import type { JoinFlags } from '../config/options.ts'
 import { hasWal } from '../etcd/storage/data-dir.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
 import type { Result } from '../lib/result.ts'
+import { isLocalPeerUrl } from '../member/address-change.ts'
 import { findCertificates } from '../member/certificates.ts'
 import { parseExtraFlags } from '../member/config.ts'
 import type { ExtraFlags } from '../member/config.ts'
@@ -128,6 +129,9 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
   const local = state?.etcd
   const loadLocalEtcd: Plan['restartedMember'] = async () =>
     local && asOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
+  // No peer can connect to a member that has lost its address, so quorum does not depend on it.
+  const isRepairingAddress = state !== undefined && peerUrl !== undefined && peerUrl !== state.peerUrl &&
+    !isLocalPeerUrl(state.peerUrl, extraFlags)
   return {
     steps: [
       ...service.stop,
@@ -159,7 +163,7 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
         ? await planServer()
         : [deferredStep('set up the join API if this node has the CA keys', planServer)]
     ],
-    restartedMember: service.isRestart ? loadLocalEtcd : undefined,
+    restartedMember: service.isRestart && !isRepairingAddress ? loadLocalEtcd : undefined,
     summarize: async () => summarize(dataDir, bootstrapSteps.length > 0)
   }
 }

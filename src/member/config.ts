@@ -136,8 +136,8 @@ export function selectSettings (flags: EtcdFlags): Settings {
 /** Names the settings with which etcd failed to start. */
 export function describeFailedSettings (failed: Settings, lastGood: Settings): string {
   const changes = ETCD_SETTING_NAMES.filter(name => failed[name] !== lastGood[name])
-  return `etcd failed to start with ${changes.map(name => `${name}=${failed[name] ?? ''}`).join(', ')}, ` +
-    'so this member falls back to the last settings that worked'
+  const values = changes.map(name => `${name}=${failed[name] ?? ''}`).join(', ') || 'new settings'
+  return `etcd failed to start with ${values}, so this member falls back to the last settings that worked`
 }
 
 function buildManagedFlags (config: MemberConfig): EtcdFlags {

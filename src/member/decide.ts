@@ -42,7 +42,7 @@ const EXIT_PATTERNS: ReadonlyArray<readonly [ExitCause, RegExp]> = [
 
 /**
  * Classifies an etcd exit by its fatal message. Other log lines do not count, because they can quote a key or a TLS
- * server name that a stranger chose. Returns undefined if the cause is not recognized.
+ * server name that any client chose. Returns undefined if the cause is not recognized.
  */
 export function findExitCause (lastLines: readonly string[]): ExitCause | undefined {
   const message = findFatalMessage(lastLines) ?? ''

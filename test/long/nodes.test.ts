@@ -110,7 +110,7 @@ t.test('the cluster does not depend on the host that bootstrapped it', async t =
   await t.test('--peer-url moves a node\'s member and its join API to a new address', async t => {
     const address = '10.98.0.42'
     await third.mustRun(`ip address delete ${third.address}/24 dev eth0; ip address add ${address}/24 dev eth0`)
-    await third.mustRun(`lockkeeper install member --yes --peer-url https://${address}:2380`)
+    await third.mustRun(`lockkeeper install member --peer-url https://${address}:2380`)
     await waitUntilHealthy(second)
     await t.resolves(until('the join API has moved', async () => {
       return (await readMachineStatus(second)).admission.replicas.some(replica => replica.address.includes(address))

@@ -44,16 +44,17 @@ t.test('rejects an adoption that would fail only after the old etcd has been sto
   t.doesNotThrow(adopt([['https://b:2380']], true))
 })
 
-t.test('rejects a --name or --peer-url that the existing member would ignore', async t => {
+t.test('rejects another --name, and a --peer-url that the existing member cannot move to', async t => {
   const check = async (url: string, options: { name?: string, peerUrl?: string }): Promise<void> => {
     const stored = { ...STORED, peerUrls: [url], otherPeerUrls: [] }
     const state = { node: 'a', peerUrl: url, clientUrl: url, phase: 'joined' } as const
     const existing = { state, moveAsideId: '1', stored, packageDir: undefined, isEmpty: false }
-    return checkSameIdentity({ dataDir: '/missing', extraFlags: parseExtraFlags([]), ...options }, existing)
+    checkSameIdentity({ dataDir: '/missing', extraFlags: parseExtraFlags([]), ...options }, existing)
   }
   const localUrl = 'https://127.0.0.1:2380'
   await t.rejects(check(localUrl, { name: 'other' }), { code: 'IdentityMismatch' })
-  await t.rejects(check(localUrl, { peerUrl: 'https://127.0.0.1:2390' }), { code: 'IdentityMismatch' })
+  await t.rejects(check(localUrl, { peerUrl: 'https://198.51.100.1:2380' }), { code: 'IdentityMismatch' })
+  await t.rejects(check(localUrl, { peerUrl: 'http://127.0.0.1:2380' }), { code: 'IdentityMismatch' })
   await t.resolves(check('https://localhost:2380', { name: 'a', peerUrl: localUrl }), 'an alias')
   await t.resolves(check('https://198.51.100.1:2380', { peerUrl: localUrl }), 'a new address')
 })

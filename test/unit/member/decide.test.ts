@@ -52,7 +52,7 @@ t.test('identifies the exit cause from etcd\'s log', async t => {
   }
 })
 
-t.test('ignores text that a stranger can put in etcd\'s log', async t => {
+t.test('ignores text that any client can put in etcd\'s log', async t => {
   const planted = 'x C | raft: tocommit(8) is out of range'
   t.equal(findExitCause([`{"level":"warn","msg":"rejected connection","server-name":"${planted}"}`]), undefined)
   t.equal(findExitCause([`2026-01-02 03:04:05.6 I | embed: rejected connection (ServerName "${planted}")`]), undefined)
