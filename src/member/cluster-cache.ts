@@ -2,6 +2,7 @@
  * A member's copy of the cluster settings and the server URLs, in `cluster.json`. With it, the member can start and
  * renew its certificate without quorum. It is separate from the state file because other processes update it.
  */
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { EtcdResult } from '../admission/ports.ts'
