@@ -89,17 +89,17 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
 
   onProgress('checking that etcd starts')
   await issueCertificates(stagingDir, identity, { etcdCa: pki.etcdCa, clusterCa: pki.clusterCa })
-  const member = describeFirstMember(dataDir, identity, pki.clusterCa.cert)
+  const staged = describeFirstMember(stagingDir, identity, pki.clusterCa.cert)
   const restoredAt = new Date().toISOString()
   const { ids, fences } = await withStagingEtcd(stagingOptions(spec, stagingDir, signal), async etcd => {
     const statement = { supersededBy: etcd.ids.clusterId, restoredOn: name, restoredAt }
     const fences = spec.targets.map(({ clusterId, caKey, ...addresses }) =>
       ({ notice: signNotice({ ...statement, clusterId }, caKey), ...addresses }))
     const reset = await resetClusterState(etcd, fences, spec.isDrill)
-    const cached = reset.ok ? await refreshClusterCache(stagingDir, member, etcd, CALL_OPTIONS.timeoutMs) : reset
+    const cached = reset.ok ? await refreshClusterCache(stagingDir, staged, etcd, CALL_OPTIONS.timeoutMs) : reset
     return cached.ok ? ok({ ids: etcd.ids, fences }) : cached
   })
-  await writeMemberFile(stagingDir, { ...member, ...ids })
+  await writeMemberFile(stagingDir, { ...describeFirstMember(dataDir, identity, pki.clusterCa.cert), ...ids })
   await writeRestoreRecord(stagingDir, { request, clusterId: ids.clusterId, revision, fences })
 }
 
