@@ -9,6 +9,7 @@ const EXCLUSIONS: Readonly<Record<string, string>> = {
   'normalizeHost:': 'parses URLs, and simulated hosts have no IP addresses',
   'checkPeerUrlAllowed: mustWait': 'simulated hosts have no IP addresses, so --peer-cidr is never set',
   'validatePeerUrlForCluster: \'the members': 'no simulated cluster runs on loopback',
+  'checkLearnerReady: \'the server cannot verify': 'simulated members have no certificates',
   'findEvictionCause: \'removal': 'a default message, for a record that was edited by hand',
   'promotionBlocker: `eviction': 'appears only in messages, because the reconciler evicts such a learner first',
   'response: EtcdPermissionDenied': 'the simulated etcd has no authentication',
