@@ -33,6 +33,7 @@ t.test('README quick start: a second voter joins, restarts with the same member 
   const trace = server.logs({ peerUrl }).map(record => String(record['step'] ?? record['method'])).join(' ')
   t.match(trace, /POST.*admitted.*started.*promoted/, 'filtering the log by peer URL shows the entire join')
 
+  t.match(await lockkeeper('member', 'sync', dataDirFlag), { code: 0 }, 'the member can fetch the cluster settings')
   t.equal(await joiner.stop(), 0)
   t.has(joiner.events('stopping'), [{ voters: 2 }])
 

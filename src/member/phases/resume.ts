@@ -17,7 +17,7 @@ import type { MemberFile } from '../state-file.ts'
 import { withMemberEtcd } from '../sync.ts'
 
 /** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
-const POLL_TIMEOUT_MS = 600
+const POLL_TIMEOUT_MS = 500
 
 /**
  * Returns the member's state, with the peer URL that an operator last chose. If a token is available, its servers and
@@ -70,6 +70,8 @@ async function refreshSettings (
     return url.startsWith(protocol) && URL.canParse(url) && (!isLoopback(urlHost(url)) || isLoopback(hostname))
   })
   if (endpoints.length === 0) return
-  await withMemberEtcd(tls, endpoints, async etcd => refreshClusterCache(dataDir, member, etcd, POLL_TIMEOUT_MS))
-    .catch(() => undefined)
+  const deadlineMs = performance.now() + POLL_TIMEOUT_MS
+  await withMemberEtcd(tls, endpoints, async etcd => {
+    return refreshClusterCache(dataDir, member, etcd, Math.max(1, deadlineMs - performance.now()))
+  }).catch(() => undefined)
 }
