@@ -126,12 +126,6 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
   }, context)
   const sync = await planService({ role: 'sync', dataDir, searchPath, forceRestart: false })
   const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, dataDir, program)
-  const local = state?.etcd
-  const loadLocalEtcd: Plan['restartedMember'] = async () =>
-    local && asOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
-  // No peer can connect to a member that has lost its address, so quorum does not depend on it.
-  const isRepairingAddress = state !== undefined && peerUrl !== undefined && peerUrl !== state.peerUrl &&
-    !isLocalPeerUrl(state.peerUrl, extraFlags)
   return {
     steps: [
       ...service.stop,
@@ -163,7 +157,7 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
         ? await planServer()
         : [deferredStep('set up the join API if this node has the CA keys', planServer)]
     ],
-    restartedMember: service.isRestart && !isRepairingAddress ? loadLocalEtcd : undefined,
+    restartedMember: service.isRestart ? planLocalEtcd(host, peerUrl) : undefined,
     summarize: async () => summarize(dataDir, bootstrapSteps.length > 0)
   }
 }
@@ -174,6 +168,17 @@ interface Host {
   readonly extraFlags: ExtraFlags
   readonly existing: ExistingData
   readonly etcd: EtcdBinaryPlan
+}
+
+/** Returns the means to check quorum before the running member is restarted, or undefined if no check is needed. */
+function planLocalEtcd (
+  { dataDir, extraFlags, existing: { state } }: Host, peerUrl: string | undefined
+): Plan['restartedMember'] {
+  const isMoving = state !== undefined && peerUrl !== undefined && peerUrl !== state.peerUrl
+  // No peer can connect to a member that has lost its address, so quorum does not depend on it.
+  if (isMoving && !isLocalPeerUrl(state.peerUrl, extraFlags)) return undefined
+  const local = state?.etcd
+  return async () => local && asOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
 }
 
 /** Plans etcd.service. A new Lockkeeper version needs no restart, because it runs there only while etcd starts. */
@@ -188,13 +193,14 @@ async function planEtcdService (
   if (pendingFlags.length > 0) {
     onEvent({ kind: 'progress', message: `etcd must restart to apply: ${pendingFlags.join(', ')}` })
   }
+  const isOnFallback = state?.failedFlags !== undefined || await hasFallenBack()
   return planService({
     ...spec,
     role: 'member',
     dataDir,
     // A missing state file is recreated only when the service starts.
     forceRestart: spec.forceRestart || etcd.needsRestart || state === undefined || pendingFlags.length > 0 ||
-      await hasFallenBack(),
+      isOnFallback,
     guardStart: async (transaction, start) => guardMemberStart(dataDir, transaction, start)
   })
 }
