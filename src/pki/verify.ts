@@ -56,6 +56,6 @@ function isUnderstood ({ critical, extnID, extnValue }: asn1.Extension): boolean
   if (extnID !== asn1.id_ce_nameConstraints) return !critical || KNOWN_EXTENSIONS.includes(extnID)
   // `permittedBy` enforces constraints on host names and addresses only.
   const { permittedSubtrees, excludedSubtrees } = AsnConvert.parse(extnValue, asn1.NameConstraints)
-  return [...permittedSubtrees ?? [], ...excludedSubtrees ?? []]
+  return [permittedSubtrees, excludedSubtrees].flatMap(subtrees => Array.from(subtrees ?? new asn1.GeneralSubtrees()))
     .every(({ base }) => (base.dNSName ?? base.iPAddress) !== undefined)
 }

@@ -109,14 +109,15 @@ t.test('etcd is upgraded and downgraded by its own procedure, or with --etcd-ver
     await machine.copy(await buildEtcd(version), '/usr/bin/etcd.new')
     await machine.mustRun('mv /usr/bin/etcd.new /usr/bin/etcd')
   }
-  const waitForStorageVersion = async (version: string): Promise<unknown> => until(`storage is ${version}`, async () => {
+  const waitForStorageVersion = async (version: string): Promise<unknown> => until(`on ${version}`, async () => {
     const fields = await first.mustRun(`${ETCDCTL} endpoint status --cluster --write-out=fields`)
     return fields.split(`"StorageVersion" : "${version}`).length === machines.length + 1
   })
   async function changeVersion (version: string, minor: string): Promise<void> {
     for (const machine of machines) {
       await replaceBinary(machine, version)
-      await machine.mustRun(machine === second ? 'systemctl restart etcd' : `lockkeeper install member --etcd-version ${minor}`)
+      const isPlain = machine === second
+      await machine.mustRun(isPlain ? 'systemctl restart etcd' : `lockkeeper install member --etcd-version ${minor}`)
       await waitForVoters(machine, 3)
       t.match(await machine.mustRun('lockkeeper install member'), 'Already up to date')
     }

@@ -70,7 +70,8 @@ t.test('a corrupt database is reported once etcd has rejected it, and the sugges
   await zeroRootPage(database)
 
   const describing = (option: string): RegExp => new RegExp(`${database}: page \\d+ .*invalid header.*${option} `)
-  t.match(await runJoin(...childArgs), { code: 1, errorCode: 'DataCorrupt', stderr: describing(`--move-aside ${oldId}`) })
+  t.match(await runJoin(...childArgs),
+    { code: 1, errorCode: 'DataCorrupt', stderr: describing(`--move-aside ${oldId}`) })
   t.match(await runJoin(...serviceArgs), { code: 0 })
   await once(await startEtcdFromEnvFile(t, envFile), 'exit')
   t.match(await lockkeeper('member', 'recover', `--data-dir=${dataDir}`, `--etcd-env-file=${envFile}`),
