@@ -13,9 +13,8 @@ import { resolveHost } from '../lib/dns.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { readStateFile } from '../lib/state-file.ts'
 import { readTcpConnections } from '../lib/tcp-table.ts'
-import { describeFailedSettings } from '../member/config.ts'
 import { etcdExitPath, findRejoinCommand } from '../member/directory.ts'
-import { lastGoodPath, readEnvFile } from '../member/env-file.ts'
+import { describeFallback, lastGoodPath, readEnvFile } from '../member/env-file.ts'
 import { readMemberFile } from '../member/state-file.ts'
 
 /**
@@ -31,14 +30,12 @@ export async function checkHost (memberDir: string, failure: ServiceFailure | un
   // etcd's directory may be a mount point.
   const etcdDir = existsSync(`${memberDir}/etcd`) ? `${memberDir}/etcd` : memberDir
   // With --listen-peer-urls, the peer URL may reach this host through NAT.
-  const listenUrls = (await readEnvFile(lastGoodPath(memberDir)))?.get('listen-peer-urls')
+  const listenUrls = (await readEnvFile(lastGoodPath(memberDir)).catch(() => undefined))?.get('listen-peer-urls')
   const isBound = member !== undefined && listenUrls?.includes(member.peerUrl) !== false
   const findings = diagnoseDisk(etcdDir, await readFreeSpace(etcdDir))
   if (isBound) findings.push(...diagnoseAddress(member.peerUrl, command))
   if (exitError !== undefined) findings.push(diagnoseExit(exitError, command))
-  if (member?.failedFlags !== undefined) {
-    findings.push(diagnoseFailedSettings(describeFailedSettings(member.failedFlags, member.runningFlags ?? {})))
-  }
+  if (member?.failedFlags !== undefined) findings.push(diagnoseFailedSettings(describeFallback(member.failedFlags)))
   if (command === 'install member' && await hasFallenBack()) findings.push(diagnoseIgnoredConfig())
   return findings
 }

@@ -66,10 +66,10 @@ export function diagnoseExit (error: string, command: MemberCommand): Finding {
   )
 }
 
-/** Reports that the member has fallen back to the last settings that worked. */
+/** Reports that the member has fallen back to the last flags that worked. */
 export function diagnoseFailedSettings (description: string): Finding {
   return errorFinding('SettingsFailed', `${description}.`,
-    'Change or unset them with `lockkeeper settings`, then restart this member. Its log has etcd\'s error.')
+    'Correct them with `lockkeeper settings` or in this member\'s options, then restart it. Its log has the error.')
 }
 
 /** Reports that etcd.service started etcd without the joiner. */

@@ -2,9 +2,9 @@
 import { lstat } from 'node:fs/promises'
 import { ERROR_PREFIX, ignoreNotFound, LockkeeperError } from '../lib/errors.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
-import { describeFailedSettings } from '../member/config.ts'
+import { describeFallback } from '../member/env-file.ts'
 import { memberFilePath, readMemberFile } from '../member/state-file.ts'
-import { findFailureMessage, readJournal, readServiceState } from './systemd.ts'
+import { findFailureMessage, readJournal, readLastFailure, readServiceState } from './systemd.ts'
 import { SERVICES } from './units.ts'
 
 /** See ExecStartPre= in deploy/systemd/etcd.service. */
@@ -24,8 +24,8 @@ export async function requireNoFallback (): Promise<void> {
   const { name, dataDir } = SERVICES.member
   const member = await withOwnerOf(memberFilePath(dataDir), async () => readMemberFile(dataDir))
   if (member?.failedFlags !== undefined) {
-    const message = describeFailedSettings(member.failedFlags, member.runningFlags ?? {})
-    throw new LockkeeperError(`${message}. See \`journalctl -u ${name}\``, { code: 'ServiceFailed' })
+    const cause = (await readLastFailure(name))?.message ?? `see \`journalctl -u ${name}\``
+    throw new LockkeeperError(`${describeFallback(member.failedFlags)}: ${cause}`, { code: 'ServiceFailed' })
   }
   if (!await hasFallenBack()) return
   const journal = await readJournal((await readServiceState(name)).invocationId, 'all')

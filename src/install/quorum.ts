@@ -88,7 +88,7 @@ export async function acquireRestartLock (deps: AdmissionDeps, context: InstallC
       if (created.value !== undefined) return { ok: true, lease: created.value, hasWaited }
       hasWaited = true
       lastResponseMs = deps.clock.now()
-      return { ok: false, message: 'waiting for another host to restart its member' }
+      return { ok: false, message: `waiting for another host's restart (/lockkeeper/${RESTART_LOCK_KEY} in etcd)` }
     }
     const { failure } = created
     const isFinal = LASTING_FAILURES.includes(failure.kind) || deps.clock.now() - lastResponseMs >= MAX_OUTAGE_MS

@@ -16,6 +16,7 @@ import { sanitize } from '../lib/sanitize.ts'
 import { readStateFile, writeStateFile } from '../lib/state-file.ts'
 import { MAX_FALLBACK_SERVERS } from '../tokens/join-token.ts'
 import { listRegisteredUrls } from '../tokens/servers.ts'
+import { lastGoodPath, readEnvFile } from './env-file.ts'
 import type { MemberFile } from './state-file.ts'
 
 export const CLUSTER_CACHE_FILE = 'cluster.json'
@@ -36,15 +37,20 @@ const parseCache = jsonParser({
 })
 
 /**
- * Reads the cache. A missing or malformed file counts as empty, because the next update restores it.
+ * Reads the cache. If it is missing or malformed, returns only the etcd settings that last worked.
  * @throws Error if the file exists but cannot be read
  */
 export async function readClusterCache (dataDir: string): Promise<ClusterCache> {
   const text = await readStateFile(join(dataDir, CLUSTER_CACHE_FILE))
-  const { settings = {}, servers = [], standalone } = parseCache(text ?? '') ?? {}
+  const { settings = {}, servers = [], standalone } = parseCache(text ?? '') ?? await recoverCache(dataDir)
   // The URLs come from etcd, where any client can write them, so an invalid one must not invalidate the settings.
   const validServers = servers.filter(isServerUrl).slice(0, MAX_FALLBACK_SERVERS)
   return { settings: filterSettings({ ...settings }), servers: validServers, standalone }
+}
+
+async function recoverCache (dataDir: string): Promise<Partial<ClusterCache>> {
+  const lastGood = await readEnvFile(lastGoodPath(dataDir))
+  return { settings: pickEtcdSettings(Object.fromEntries(lastGood ?? [])) }
 }
 
 function isServerUrl (url: string): boolean {

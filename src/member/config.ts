@@ -2,7 +2,7 @@
  * The typed configuration of a member's etcd. The user's extra flags are parsed once and merged into it. Phases read
  * its fields, and it is rendered as flags only to be validated or passed to etcd.
  */
-import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../config/settings.ts'
+import { completeEtcdSettings, pickEtcdSettings } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
 import { buildMemberFlags, defaultMemberSettings, formatFlags, parseFlags } from '../etcd/process/flags.ts'
 import type { EtcdFlags, MemberSettings, MemberTls, PortTls } from '../etcd/process/flags.ts'
@@ -131,13 +131,6 @@ export function renderFlags (config: MemberConfig): EtcdFlags {
 /** Returns the values that etcd uses, given its flags, for the settings that must match on all members. */
 export function selectSettings (flags: EtcdFlags): Settings {
   return completeEtcdSettings(pickEtcdSettings(Object.fromEntries(flags)))
-}
-
-/** Names the settings with which etcd failed to start. */
-export function describeFailedSettings (failed: Settings, lastGood: Settings): string {
-  const changes = ETCD_SETTING_NAMES.filter(name => failed[name] !== lastGood[name])
-  const values = changes.map(name => `${name}=${failed[name] ?? ''}`).join(', ') || 'new settings'
-  return `etcd failed to start with ${values}, so this member falls back to the last settings that worked`
 }
 
 function buildManagedFlags (config: MemberConfig): EtcdFlags {

@@ -37,7 +37,9 @@ const EXIT_PATTERNS: ReadonlyArray<readonly [ExitCause, RegExp]> = [
   ['PeerUnreachable', /cannot fetch cluster info from peer urls/],
   ['PeerUnreachable', /could not retrieve cluster information from the given URLs/],
   // The next attempt picks a different client port. A process that holds the peer port may be about to exit.
-  ['PortInUse', /bind: address already in use/]
+  ['PortInUse', /bind: address already in use/],
+  // The address was missing when etcd started, but is back by now.
+  ['AddressMissing', /bind: cannot assign requested address/]
 ]
 
 /**
@@ -72,6 +74,7 @@ export function planRecovery (cause: ExitCause, phase: MemberPhase): RecoveryPla
       return { retry: phase !== 'joined', moveDataAside: false, phase }
     case 'PeerUnreachable':
     case 'PortInUse':
+    case 'AddressMissing':
     case 'SettingsFailed':
       return { retry: true, moveDataAside: false, phase }
   }

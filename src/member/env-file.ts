@@ -40,6 +40,20 @@ export async function readEnvFile (path: string): Promise<EtcdFlags | undefined>
   return parseFlags([], new Map(variables.map(([, name = '', value = '']) => [name, unquote(value)])))
 }
 
+/** Returns the flags that differ from the last ones that worked. A flag that is no longer set has an empty value. */
+export function diffFlags (lastGood: EtcdFlags, flags: EtcdFlags): Record<string, string> {
+  // etcd ignores the initial cluster once it has a WAL.
+  const names = [...new Set([...flags.keys(), ...lastGood.keys()])].filter(name => name !== 'initial-cluster')
+  const changed = names.filter(name => flags.get(name) !== lastGood.get(name))
+  return Object.fromEntries(changed.map(name => [name, flags.get(name) ?? '']))
+}
+
+/** Explains a fallback, given the result of {@link diffFlags}. */
+export function describeFallback (failedFlags: Readonly<Record<string, string>>): string {
+  const values = Object.entries(failedFlags).map(([name, value]) => `--${name}=${value}`)
+  return `etcd failed to start with ${values.join(' ')}, so this member falls back to the last flags that worked`
+}
+
 /**
  * Formats flags as environment variables, one per line. For example, `--name=m2` becomes `ETCD_NAME=m2`.
  * @throws LockkeeperError if a flag name is not a safe variable name

@@ -2,7 +2,8 @@
 
 /** The causes of an etcd exit that the joiner can handle. They are also the codes of `retrying` events. */
 export type ExitCause =
-  'RaftLogLost' | 'MemberRemoved' | 'MembershipChanged' | 'PeerUnreachable' | 'PortInUse' | 'SettingsFailed'
+  | 'RaftLogLost' | 'MemberRemoved' | 'MembershipChanged' | 'PeerUnreachable' | 'PortInUse' | 'AddressMissing'
+  | 'SettingsFailed'
 
 export interface WaitingEvent {
   readonly kind: 'waiting'
@@ -28,7 +29,7 @@ export interface SnapshotEvent {
 export type WarningCode =
   | 'BackupFailed' // A scheduled backup failed or was skipped. The next sync tries again.
   | 'CertificateRenewalFailed' // The member keeps using its current certificate.
-  | 'OptionIgnored' // --name or --peer-url differs from the existing member's.
+  | 'OptionIgnored' // The existing member cannot use --name, --peer-url or a setting.
   | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.
 
 export type JoinEvent =
@@ -58,7 +59,7 @@ export type JoinEvent =
   | SnapshotEvent
   /** The environment file was written, and the service manager can start etcd. */
   | { readonly kind: 'prepared', readonly node: string, readonly etcdEnvFile: string, readonly isNewMember: boolean }
-  /** The member is moving, because an operator changed `--peer-url`. */
+  /** The member is moving, because an operator set `--peer-url`. */
   | { readonly kind: 'peer-url-changed', readonly node: string, readonly from: string, readonly to: string }
   /** The client URL changed, for example because another process is using the previous port. */
   | { readonly kind: 'client-url-changed', readonly from: string, readonly to: string }

@@ -26,8 +26,6 @@ export interface MemberFile {
   readonly peerUrl: string
   /** Set after a move: the URL that the cluster still listed when etcd last started. */
   readonly previousPeerUrl?: string | undefined
-  /** The last value of `--peer-url` that took effect. Only a different value moves the member. */
-  readonly peerUrlOption?: string | undefined
   readonly clientUrl: string
   readonly phase: MemberPhase
   /** Both IDs are hexadecimal, and are set on admission. */
@@ -41,8 +39,10 @@ export interface MemberFile {
   readonly inheritedFlags?: Settings | undefined
   /** The values with which etcd last started, for the flags that must match on all members. */
   readonly runningFlags?: Settings | undefined
-  /** The values of those flags with which etcd failed to start. Cleared when they are tried again. */
-  readonly failedFlags?: Settings | undefined
+  /** Set if etcd failed to start: the flags that differed from the last ones that worked. */
+  readonly failedFlags?: Readonly<Record<string, string>> | undefined
+  /** True if etcd has since been started with the last flags that worked. */
+  readonly hasFallenBack?: boolean | undefined
   /** Authenticates the member to the join server. See src/tokens/member-secret.ts. */
   readonly secret?: string | undefined
   /** The server URLs and the PEM CA certificate from the member's token. */
@@ -61,7 +61,6 @@ const parseJson = jsonParser({
   properties: {
     node: TEXT,
     peerUrl: TEXT,
-    peerUrlOption: TEXT,
     previousPeerUrl: TEXT,
     clientUrl: TEXT,
     phase: { enum: ['intended', 'admitted', 'started', 'joined', 'left'] },
@@ -72,6 +71,7 @@ const parseJson = jsonParser({
     inheritedFlags: TEXT_MAP,
     runningFlags: TEXT_MAP,
     failedFlags: TEXT_MAP,
+    hasFallenBack: BOOLEAN,
     secret: TEXT,
     server: { type: 'object', properties: { urls: TEXTS, ca: STRING }, required: ['urls', 'ca'] },
     etcd: { type: 'object', properties: { endpoint: TEXT, ca: TEXT, cert: TEXT, key: TEXT }, required: ['endpoint'] }

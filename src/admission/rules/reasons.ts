@@ -217,7 +217,8 @@ export const REASONS = {
     title: 'etcd is unreachable',
     meaning: 'No endpoint responds, or the only endpoint is a learner or a removed member.',
     retryAfter: 5,
-    remediation: 'Check that etcd is running and that the server has the correct endpoints.'
+    remediation: 'Check that etcd is running and that the server has the correct endpoints. After a start, etcd ' +
+      'serves no clients until a majority of the voters is up, so check the other hosts too.'
   },
   EtcdPermissionDenied: {
     status: 503,

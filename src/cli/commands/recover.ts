@@ -8,7 +8,7 @@ export function recoverCommand (): Command {
     .summary('find out why etcd exited, and prepare the next start')
     .description('For service managers that start etcd from the file that `lockkeeper join --etcd-env-file` writes. ' +
       'Run it after etcd has exited by itself. Records a removal that a verified peer confirms, and makes the next ' +
-      'start use the last settings that worked if new ones failed.')
+      'start use the last flags that worked if new ones failed.')
     .requiredOption('--data-dir <dir>', 'directory for the member\'s data and certificates', path)
     .requiredOption('--etcd-env-file <file>', 'the environment file that etcd was started from', path)
     .action(async ({ dataDir, etcdEnvFile }: { readonly dataDir: string, readonly etcdEnvFile: string }) => {

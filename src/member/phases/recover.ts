@@ -1,5 +1,4 @@
 /** The recover phase: finds out why etcd exited by itself, and prepares the member directory for the next start. */
-import { isDeepStrictEqual } from 'node:util'
 import type { EtcdFlags } from '../../etcd/process/flags.ts'
 import { describeExit } from '../../etcd/process/spawn.ts'
 import type { EtcdExit } from '../../etcd/process/spawn.ts'
@@ -8,12 +7,12 @@ import { ignoreUnreadableData, withRemediation } from '../../etcd/storage/data-f
 import { verifyData } from '../../etcd/storage/local-member.ts'
 import { wasNeverPromoted } from '../../etcd/storage/wal.ts'
 import { describeMissingAddress, findMissingAddress } from '../address-change.ts'
-import { describeFailedSettings, renderFlags, selectSettings } from '../config.ts'
+import { renderFlags } from '../config.ts'
 import type { JoinContext } from '../context.ts'
 import { findExitCause, planRecovery } from '../decide.ts'
 import type { RecoveryPlan } from '../decide.ts'
 import { findEtcdDataDir, moveEtcdDataAside, readMoveAsideId } from '../directory.ts'
-import { lastGoodPath, readEnvFile } from '../env-file.ts'
+import { describeFallback, diffFlags, lastGoodPath, readEnvFile } from '../env-file.ts'
 import { EtcdExitError, JoinError, MemberUsageError } from '../errors.ts'
 import type { ExitCause, JoinEventListener } from '../events.ts'
 import { fencedError, readFence } from '../fencing/fence.ts'
@@ -111,10 +110,19 @@ async function diagnoseExit (context: RecoveryContext, member: MemberFile, flags
   const notice = await readFence(dataDir, member)
   if (notice !== undefined) throw fencedError(member, notice, rejoinCommand)
   if (member.phase === 'left') return { kind: 'left' }
+  // If the last flags that worked need a missing address too, a fallback cannot help.
+  const lastGood = await readEnvFile(lastGoodPath(dataDir)) ?? flags
   const address = await findMissingAddress(flags)
-  if (address !== undefined) return { kind: 'address-missing', message: describeMissingAddress(address, rejoinCommand) }
-  return await recordRemoval(context, member, flags) ?? await recordFailedSettings(dataDir, member, flags) ??
-    { kind: 'unknown' }
+  if (address !== undefined && await findMissingAddress(lastGood) !== undefined) {
+    return { kind: 'address-missing', message: describeMissingAddress(address, rejoinCommand) }
+  }
+  const removal = await recordRemoval(context, member, flags)
+  if (removal !== undefined) return removal
+
+  const failedFlags = diffFlags(lastGood, flags)
+  if (member.hasFallenBack === true || Object.keys(failedFlags).length === 0) return { kind: 'unknown' }
+  await writeMemberFile(dataDir, { ...member, failedFlags })
+  return { kind: 'repaired', cause: 'SettingsFailed', message: describeFallback(failedFlags) }
 }
 
 async function recordRemoval (
@@ -132,17 +140,6 @@ async function recordRemoval (
   await applyRecoveryPlan(context, member, plan)
   if (!plan.retry) return { kind: 'left' }
   return { kind: 'repaired', cause: 'MemberRemoved', message: 'the learner was evicted, and will join again' }
-}
-
-async function recordFailedSettings (
-  dataDir: string, member: MemberFile, flags: EtcdFlags
-): Promise<Diagnosis | undefined> {
-  const lastGood = await readEnvFile(lastGoodPath(dataDir))
-  const failedFlags = selectSettings(flags)
-  if (lastGood === undefined || isDeepStrictEqual(failedFlags, selectSettings(lastGood))) return undefined
-  await writeMemberFile(dataDir, { ...member, failedFlags })
-  const message = describeFailedSettings(failedFlags, selectSettings(lastGood))
-  return { kind: 'repaired', cause: 'SettingsFailed', message }
 }
 
 /** Returns the cause that etcd logged, if another attempt may succeed. Throws otherwise. */

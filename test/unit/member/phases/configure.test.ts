@@ -1,0 +1,78 @@
+import { mkdir, truncate, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import type { Test } from 'tap'
+import type { Settings } from '../../../../src/config/settings.ts'
+import { MIN_ETCD_VERSION } from '../../../../src/etcd/version.ts'
+import { CLUSTER_CACHE_FILE, writeClusterCache } from '../../../../src/member/cluster-cache.ts'
+import { parseExtraFlags, renderFlags } from '../../../../src/member/config.ts'
+import { lastGoodPath, writeEnvFile } from '../../../../src/member/env-file.ts'
+import { configureMember } from '../../../../src/member/phases/configure.ts'
+import { recoverService } from '../../../../src/member/phases/recover.ts'
+import { selectRunner } from '../../../../src/member/runners/select.ts'
+import { readMemberFile, writeMemberFile } from '../../../../src/member/state-file.ts'
+
+const QUOTA = 'quota-backend-bytes'
+const BINARY = { path: '/usr/bin/etcd', version: MIN_ETCD_VERSION, source: 'path' } as const
+const onEvent = (): void => undefined
+
+/** Sets up a service's member that has run with the given settings. */
+async function setUp (t: Test, settings: Settings) {
+  const dataDir = t.testdir()
+  const etcdEnvFile = join(dataDir, 'start.env')
+  const store = async (stored: Settings) => writeClusterCache(dataDir, { settings: stored, servers: [] })
+  async function start (...args: string[]) {
+    const context = {
+      dataDir,
+      defaultName: 'm1',
+      token: async () => Promise.reject(new Error('no token')),
+      extraFlags: parseExtraFlags(args),
+      runner: selectRunner({ etcdEnvFile, onEvent }, dataDir),
+      signal: new AbortController().signal,
+      onEvent
+    }
+    const prepared = await configureMember(context, { member: (await readMemberFile(dataDir))! }, undefined, BINARY)
+    await context.runner.start(prepared)
+    return renderFlags(prepared.config)
+  }
+  const urls = { peerUrl: 'http://127.0.0.1:1', clientUrl: 'http://127.0.0.1:2' }
+  await writeMemberFile(dataDir, { node: 'm1', ...urls, phase: 'joined' })
+  await store(settings)
+  const lastGood = await start()
+  await writeEnvFile(lastGoodPath(dataDir), BINARY.path, lastGood)
+  return { dataDir, lastGood, store, start, fail: async () => recoverService(dataDir, etcdEnvFile, onEvent) }
+}
+
+t.test('after a failure with new flags, starts once with the last ones that worked', async t => {
+  const { dataDir, lastGood, store, start, fail } = await setUp(t, { [QUOTA]: '4294967296' })
+  await store({ [QUOTA]: '8589934592' })
+  await start('--snapshot-count=10k')
+  await fail()
+  t.same(await start('--snapshot-count=10k'), lastGood)
+  t.same((await readMemberFile(dataDir))?.failedFlags, { [QUOTA]: '8589934592', 'snapshot-count': '10k' })
+  t.equal((await start('--snapshot-count=10k')).get(QUOTA), '8589934592')
+})
+
+t.test('does not fall back if the flags were corrected, or if etcd did not fail', async t => {
+  const { start, fail } = await setUp(t, {})
+  await start('--snapshot-count=10k')
+  await fail()
+  t.equal((await start('--snapshot-count=10')).get('snapshot-count'), '10')
+  t.equal((await start('--snapshot-count=10')).get('snapshot-count'), '10')
+})
+
+t.test('keeps the settings that last worked if the cache is damaged', async t => {
+  const { dataDir, lastGood, start } = await setUp(t, { [QUOTA]: '8589934592', 'election-timeout': '3000' })
+  await truncate(join(dataDir, CLUSTER_CACHE_FILE))
+  t.same(await start(), lastGood)
+})
+
+t.test('does not lower the quota below the size of the database', async t => {
+  const { dataDir, store, start } = await setUp(t, { [QUOTA]: '4294967296' })
+  await mkdir(join(dataDir, 'etcd', 'member', 'snap'), { recursive: true })
+  await writeFile(join(dataDir, 'etcd', 'member', 'snap', 'db'), Buffer.alloc(2_000_000))
+  await store({ [QUOTA]: '1000000' })
+  t.equal((await start()).get(QUOTA), '4294967296')
+  await store({ [QUOTA]: '3000000' })
+  t.equal((await start()).get(QUOTA), '3000000')
+})
