@@ -1,6 +1,7 @@
 /** Plans `lockkeeper install member`. */
 import { rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
+import { normalizePeerUrl } from '../admission/rules/peer-url.ts'
 import type { JoinFlags } from '../config/options.ts'
 import { hasWal } from '../etcd/storage/data-dir.ts'
 import { withOwnerOf } from '../lib/privileges.ts'
@@ -40,6 +41,7 @@ import { planEtcdBinary } from './steps/etcd-binary.ts'
 import type { EtcdBinaryPlan } from './steps/etcd-binary.ts'
 import { entryExists } from './steps/files.ts'
 import { guardMemberStart, moveAsideStep } from './steps/membership.ts'
+import { verifyMoveStep } from './steps/move.ts'
 import { planProgram } from './steps/program.ts'
 import type { ProgramPlan } from './steps/program.ts'
 import { planService } from './steps/service.ts'
@@ -109,7 +111,7 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
   const existing = await inspectMemberData(dataDir, moveAside)
   await checkHost({ ...request, dataDir }, existing, context)
   const currentPath = await readInstalledPath('member', 'etcd-binary')
-  const { dataVersion, state } = existing
+  const { dataVersion } = existing
   const etcd = await planEtcdBinary({ currentPath, dataVersion, requestedVersion, etcdFlags }, context)
   await checkCluster(request, existing, etcd.sourcePath, context)
   const host = { dataDir, extraFlags, existing, program: program.command, etcd }
@@ -148,6 +150,7 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
         }
         await waitForService(SERVICE, check, transaction)
       }),
+      ...peerUrl !== undefined && isMoving(existing, peerUrl) ? [verifyMoveStep(dataDir, peerUrl, extraFlags)] : [],
       ...sync.start,
       verifyStep('confirm that certificate renewal is running', async transaction => {
         await waitUntilRunning(SERVICES.sync.name, transaction)
@@ -170,13 +173,18 @@ interface Host {
   readonly etcd: EtcdBinaryPlan
 }
 
+function isMoving ({ state, stored }: ExistingData, peerUrl: string | undefined): boolean {
+  return state !== undefined && stored !== undefined && peerUrl !== undefined &&
+    normalizePeerUrl(peerUrl) !== normalizePeerUrl(state.peerUrl)
+}
+
 /** Returns the means to check quorum before the running member is restarted, or undefined if no check is needed. */
 function planLocalEtcd (
-  { dataDir, extraFlags, existing: { state } }: Host, peerUrl: string | undefined
+  { dataDir, extraFlags, existing }: Host, peerUrl: string | undefined
 ): Plan['restartedMember'] {
-  const isMoving = state !== undefined && peerUrl !== undefined && peerUrl !== state.peerUrl
+  const { state } = existing
   // No peer can connect to a member that has lost its address, so quorum does not depend on it.
-  if (isMoving && !isLocalPeerUrl(state.peerUrl, extraFlags)) return undefined
+  if (state !== undefined && isMoving(existing, peerUrl) && !isLocalPeerUrl(state.peerUrl, extraFlags)) return undefined
   const local = state?.etcd
   return async () => local && asOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
 }

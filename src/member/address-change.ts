@@ -1,6 +1,6 @@
 /**
  * A member never changes its address by itself, because an interface that is late looks like one that is gone. It moves
- * when an operator changes `--peer-url`: etcd starts at the new URL, and the next sync publishes that to the cluster.
+ * when an operator sets `--peer-url`: etcd starts at the new URL, and the next sync publishes that to the cluster.
  */
 import { normalizePeerUrl } from '../admission/rules/peer-url.ts'
 import { memberIdFromHex } from '../admission/rules/types.ts'
@@ -48,40 +48,44 @@ export function findMoveBlocker (stored: LocalMember, url: string, extraFlags: E
 }
 
 /**
- * Returns the member at the peer URL that an operator last chose, with `etcdctl member update` or `--peer-url`. A
- * service repeats its options on every start, so only a change of `--peer-url` counts as a command.
+ * Returns the member at the peer URL that the operator chose: `--peer-url`, or else the one in etcd's data.
  * @throws MemberUsageError if the data is a copy of a member that is still running at the old URL
  */
 export async function reconcileAddress (
-  context: JoinContext, previous: MemberFile, stored: LocalMember
+  context: JoinContext, member: MemberFile, stored: LocalMember
 ): Promise<MemberFile> {
-  const { peerUrl: option, extraFlags, runner, onEvent } = context
-  const member = followRegisteredUrl(previous, stored, extraFlags)
-  if (option === undefined || normalizePeerUrl(option) === normalizePeerUrl(member.peerUrl)) return member
-  const blocker = option === member.peerUrlOption
-    ? 'the member has been moved since that option was set'
-    : findMoveBlocker(stored, option, extraFlags)
-  if (blocker !== undefined) {
-    const message = `ignoring --peer-url: ${blocker}. This member stays at ${member.peerUrl}`
-    onEvent({ kind: 'warning', code: 'OptionIgnored', message })
-    return member
+  const peerUrl = choosePeerUrl(context, member, stored)
+  const [registeredUrl] = stored.peerUrls
+  if (registeredUrl === undefined || isRegistered(stored, peerUrl)) {
+    return { ...withPeerUrl(member, peerUrl), previousPeerUrl: undefined }
   }
+  // The registered address is missing, and the member keeps the URL with which it last ran.
+  if (peerUrl !== context.peerUrl) return member
   // Two processes must never share a member ID, as they would after a virtual machine was cloned.
   if (await isRunningAtOldAddress(stored, member.etcd ?? {})) {
     throw new MemberUsageError('DataCloned', `cannot move ${stored.name}: it is already running at ` +
       `${stored.peerUrls.join(', ')}, and the data on this host is a copy. ` +
-      rejoinHint(stored.id, runner.rejoinCommand))
+      rejoinHint(stored.id, context.runner.rejoinCommand))
   }
-  onEvent({ kind: 'peer-url-changed', node: member.node, from: member.peerUrl, to: option })
-  return { ...withPeerUrl(member, option), previousPeerUrl: stored.peerUrls[0] }
+  context.onEvent({ kind: 'peer-url-changed', node: member.node, from: registeredUrl, to: peerUrl })
+  return { ...withPeerUrl(member, peerUrl), previousPeerUrl: registeredUrl }
 }
 
-/** etcd's data outranks the state file, unless the cluster has yet to learn of a move. */
-function followRegisteredUrl (member: MemberFile, { peerUrls }: LocalMember, extraFlags: ExtraFlags): MemberFile {
-  if (peerUrls.includes(member.peerUrl)) return { ...member, previousPeerUrl: undefined }
-  if (member.previousPeerUrl !== undefined && peerUrls.includes(member.previousPeerUrl)) return member
-  const peerUrl = peerUrls.find(url => isLocalPeerUrl(url, extraFlags))
-  return peerUrl === undefined ? member : withPeerUrl(member, peerUrl)
+function choosePeerUrl (context: JoinContext, member: MemberFile, stored: LocalMember): string {
+  const { peerUrl: option, extraFlags, onEvent } = context
+  const localUrl = stored.peerUrls.find(url => isLocalPeerUrl(url, extraFlags))
+  // The registered URL differs from the state file after `etcdctl member update`, or after a move that failed.
+  const currentUrl = isRegistered(stored, member.peerUrl) ? member.peerUrl : localUrl ?? member.peerUrl
+  if (option === undefined || normalizePeerUrl(option) === normalizePeerUrl(currentUrl)) return currentUrl
+  const blocker = findMoveBlocker(stored, option, extraFlags)
+  if (blocker === undefined) return option
+  const message = `ignoring --peer-url: ${blocker}. This member uses ${currentUrl}`
+  onEvent({ kind: 'warning', code: 'OptionIgnored', message })
+  return currentUrl
+}
+
+function isRegistered ({ peerUrls }: LocalMember, url: string): boolean {
+  return peerUrls.map(normalizePeerUrl).includes(normalizePeerUrl(url))
 }
 
 /** The client URL moves too, if it is on the same host. */

@@ -85,6 +85,24 @@ t.test('a cluster of three', async t => {
     t.notMatch(await third.run('lockkeeper doctor --json'), { output: 'SettingsFailed' })
   })
 
+  await t.test('a member falls back after a mistake in its config file', async t => {
+    await third.mustRun('cp /etc/lockkeeper/member.yaml /root')
+    for (const line of ['etcd-flags: {snapshot-count: 10k}', `peer-url: https://${third.address}:238`, 'name: [']) {
+      await third.run(`echo '${line}' | cat member.yaml - > /etc/lockkeeper/member.yaml; systemctl restart etcd`)
+      await waitUntilServing(third)
+      t.match(await third.run('lockkeeper doctor --json'), { output: /"(SettingsFailed|ConfigIgnored)"/ }, line)
+    }
+    await third.mustRun('cat member.yaml > /etc/lockkeeper/member.yaml; lockkeeper install member')
+    t.match(await third.run('lockkeeper doctor'), { code: 0 })
+  })
+
+  await t.test('a move fails if no peer can reach the new address, and the member can move back', async t => {
+    await third.mustRun('ip address add 172.30.0.5/32 dev lo')
+    t.match((await install(third, 'member --peer-url https://172.30.0.5:2380')).last, { code: 'MoveUnverified' })
+    await third.mustRun(`lockkeeper install member --yes --peer-url https://${third.address}:2380`)
+    t.notMatch(await first.mustRun(`${ETCDCTL} member list`), '172.30.0.5')
+  })
+
   await t.test('a member without a WAL does not start under its old identity', async t => {
     t.equal(await runsEtcdWithoutLockkeeper(third), true, 'with a WAL')
     await third.mustRun('rm -r /var/lib/etcd/etcd/member/wal')

@@ -37,17 +37,22 @@ t.test('a member keeps a peer URL whose address is missing', async t => {
 })
 
 t.test('a new --peer-url moves the member and its client URL', async t => {
-  t.has(await reconcile(OLD, { peerUrlOption: OLD }, NEW), {
+  t.has(await reconcile(OLD, {}, NEW), {
     peerUrl: NEW, previousPeerUrl: OLD, clientUrl: 'https://127.0.0.2:2', events: [{ kind: 'peer-url-changed' }]
   })
 })
 
 t.test('a move survives a restart before the cluster has learned of it', async t => {
-  t.has(await reconcile(OLD, { peerUrl: NEW, previousPeerUrl: OLD }), { peerUrl: NEW, previousPeerUrl: OLD })
+  t.has(await reconcile(OLD, { peerUrl: NEW, previousPeerUrl: OLD }, NEW), { peerUrl: NEW, previousPeerUrl: OLD })
 })
 
-t.test('an unchanged --peer-url does not undo `etcdctl member update`', async t => {
-  t.has(await reconcile(NEW, { peerUrlOption: OLD }, OLD), { peerUrl: NEW, events: [{ code: 'OptionIgnored' }] })
+t.test('without --peer-url, the member uses the URL in etcd\'s data', async t => {
+  t.has(await reconcile(NEW, {}), { peerUrl: NEW, previousPeerUrl: undefined }, 'after `etcdctl member update`')
+  t.has(await reconcile(OLD, { peerUrl: NEW, previousPeerUrl: OLD }), { peerUrl: OLD }, 'after a move that failed')
+})
+
+t.test('an earlier --peer-url moves the member back', async t => {
+  t.has(await reconcile(NEW, {}, OLD), { peerUrl: OLD, previousPeerUrl: NEW })
 })
 
 t.test('a --peer-url that cannot work is ignored', async t => {
