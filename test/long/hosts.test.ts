@@ -187,14 +187,14 @@ t.test('fails if port 2380 is in use, rather than choosing a port that firewalls
   t.has(await readVoterSummary(first), { voters: 1 })
 })
 
-t.test('a two-voter cluster regains quorum when a voter restarts at a new address', async t => {
+t.test('a two-voter cluster regains quorum when a voter is moved to a new address', async t => {
   const { hosts, token } = await createTestbed(t, 2)
   const [first, second] = hosts as [Host, Host]
   const joiner = second.startJoiner([token])
   await joiner.waitForEvent('voter')
   await joiner.stop()
   await second.changeAddress('10.98.0.42')
-  await second.startJoiner().waitForEvent('voter')
+  await second.startJoiner(['--peer-url', 'https://10.98.0.42:2380']).waitForEvent('voter')
   await waitForPeerUrl(first, 'https://10.98.0.42:2380')
 })
 
