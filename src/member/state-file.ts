@@ -24,7 +24,7 @@ export type MemberPhase = 'intended' | 'admitted' | 'started' | 'joined' | 'left
 export interface MemberFile {
   readonly node: string
   readonly peerUrl: string
-  /** Set after a move: the URL that the cluster still listed when etcd last started. */
+  /** Set until a move is published: the URL that the cluster still lists. */
   readonly previousPeerUrl?: string | undefined
   readonly clientUrl: string
   readonly phase: MemberPhase

@@ -27,7 +27,7 @@ import type { JoinEventListener } from './events.ts'
 import { enforceFence, fencedError } from './fencing/fence.ts'
 import { renewCertificate } from './phases/certificates.ts'
 import { sleepUnlessAborted } from './retry.ts'
-import { isActive, readMemberFile } from './state-file.ts'
+import { isActive, readMemberFile, writeMemberFile } from './state-file.ts'
 import type { ActiveMember } from './state-file.ts'
 
 /**
@@ -103,6 +103,11 @@ async function exchange (dataDir: string, member: ActiveMember, etcd: EtcdConnec
   const self = members.find(({ id }) => hexId(id) === memberId)
   // Before etcd 3.5.31 and 3.6.12, updating a learner's peer URL corrupts its role (etcd #21694).
   if (self === undefined || self.isLearner || !await publishPeerUrl(member, self.peerUrls)) return {}
+  // Forget a published move, so that it cannot undo a later `etcdctl member update`. `leave` may have changed the file.
+  const current = await readMemberFile(dataDir)
+  if (current?.previousPeerUrl !== undefined && current.peerUrl === member.peerUrl) {
+    await writeMemberFile(dataDir, { ...current, previousPeerUrl: undefined })
+  }
   return { isReported: (await reportFlags(etcd.store, memberId, runningFlags, members.map(({ id }) => hexId(id)))).ok }
 }
 

@@ -123,6 +123,7 @@ t.test('the cluster does not depend on the host that bootstrapped it', async t =
     await second.mustRun('lockkeeper cert issue admin --out /root/etcd && . /root/etcd/etcdctl.env && ' +
       `etcdctl member update ${memberId} --peer-urls=https://${third.address}:2380`)
     await third.mustRun('lockkeeper status') // A linearizable read, after which this member has applied the update.
+    await third.mustRun('lockkeeper member sync') // This must not publish the earlier move again.
     await third.mustRun(`ip address flush dev eth0; ip address add ${third.address}/24 dev eth0`)
     await third.mustRun('systemctl restart etcd')
     await t.resolves(waitUntilHealthy(second))
