@@ -2,7 +2,6 @@
 import { once } from 'node:events'
 import { BlockList, createServer, isIP, isIPv4, isIPv6, SocketAddress } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { hasErrorCode } from './errors.ts'
 
 const LOOPBACK = new BlockList()
 LOOPBACK.addSubnet('127.0.0.0', 8, 'ipv4')
@@ -77,11 +76,10 @@ export function isLocalAddress (host: string): boolean {
   return Object.values(networkInterfaces()).some(addresses => addresses?.some(({ address }) => address === host))
 }
 
-/** Reports whether the kernel refuses to bind an IP address, because this host does not have it. */
-export async function isUnassignedAddress (host: string): Promise<boolean> {
-  if (isIP(host) === 0) return false
-  const server = createServer().listen(0, host)
-  return once(server, 'listening').then(() => false, (error: unknown) => hasErrorCode(error, 'EADDRNOTAVAIL'))
+/** Briefly listens on a TCP address, and returns the error code if that fails, such as `EADDRINUSE`. */
+export async function findBindError (host: string, port: number): Promise<string | undefined> {
+  const server = createServer().listen(port, host)
+  return once(server, 'listening').then(() => undefined, (error: unknown) => (error as NodeJS.ErrnoException).code)
     .finally(() => server.close())
 }
 

@@ -9,7 +9,7 @@ import { createEndpoint } from '../etcd/client/endpoint.ts'
 import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/http-client.ts'
 import type { EtcdFlags, PortTls } from '../etcd/process/flags.ts'
 import type { LocalMember } from '../etcd/storage/local-member.ts'
-import { formatUrl, isLocalAddress, isLoopback, isUnassignedAddress, urlHost } from '../lib/net.ts'
+import { findBindError, formatUrl, isLocalAddress, isLoopback, urlHost, urlPort } from '../lib/net.ts'
 import type { ExtraFlags } from './config.ts'
 import type { JoinContext } from './context.ts'
 import { MemberUsageError } from './errors.ts'
@@ -27,9 +27,23 @@ export function isLocalPeerUrl (url: string, extraFlags: ExtraFlags): boolean {
 
 /** Returns an address that etcd would listen on with these flags, but that this host does not have. */
 export async function findMissingAddress (flags: EtcdFlags): Promise<string | undefined> {
-  const urls = ['listen-peer-urls', 'listen-client-urls'].flatMap(name => flags.get(name)?.split(',') ?? [])
-  for (const url of urls) if (URL.canParse(url) && await isUnassignedAddress(urlHost(url))) return urlHost(url)
+  for (const url of listListenUrls(flags)) {
+    if (await findBindError(urlHost(url), 0) === 'EADDRNOTAVAIL') return urlHost(url)
+  }
   return undefined
+}
+
+/** Reports whether another process has a port that etcd would listen on with these flags. */
+export async function hasPortConflict (flags: EtcdFlags): Promise<boolean> {
+  for (const url of listListenUrls(flags)) {
+    if (await findBindError(urlHost(url), urlPort(url)) === 'EADDRINUSE') return true
+  }
+  return false
+}
+
+function listListenUrls (flags: EtcdFlags): string[] {
+  const urls = ['listen-peer-urls', 'listen-client-urls'].flatMap(name => flags.get(name)?.split(',') ?? [])
+  return urls.filter(url => url.startsWith('http') && URL.canParse(url))
 }
 
 /** Explains that the member is waiting for its address, and how to move it instead. */

@@ -21,6 +21,7 @@ const RETRY_TIMEOUT_MS = 5_000
 interface Meta {
   readonly pageSize: number
   readonly root: bigint
+  readonly pageCount: bigint
   readonly txId: bigint
 }
 
@@ -45,6 +46,15 @@ export async function readBucket (path: string, name: string): Promise<Items> {
     } while (performance.now() < deadlineMs)
     throw new EtcdDataError('DataUnavailable', path, 'file changed during every read. Retry, or stop etcd first')
   })
+}
+
+/**
+ * Returns the size in bytes that etcd compares with its quota. The file is larger, because bbolt preallocates space.
+ * @throws EtcdDataError
+ */
+export async function readDatabaseSize (path: string): Promise<number> {
+  const { pageCount, pageSize } = await withFile(path, readNewestMeta)
+  return Number(pageCount) * pageSize
 }
 
 async function readNewestMeta (file: FileHandle): Promise<Meta> {
@@ -95,7 +105,9 @@ function parseMeta (meta: Buffer): Meta | undefined {
   if (meta.length < META_BYTES || meta.readUInt32LE(0) !== META_MAGIC) return undefined
   const pageSize = meta.readUInt32LE(8)
   if (meta.readBigUInt64LE(56) !== fnv1a(meta.subarray(0, 56)) || !PAGE_SIZES.includes(pageSize)) return undefined
-  return { pageSize, root: meta.readBigUInt64LE(16), txId: meta.readBigUInt64LE(48) }
+  return {
+    pageSize, root: meta.readBigUInt64LE(16), pageCount: meta.readBigUInt64LE(40), txId: meta.readBigUInt64LE(48)
+  }
 }
 
 function fnv1a (bytes: Buffer): bigint {

@@ -1,5 +1,4 @@
 /** The configure phase: builds etcd's final configuration and records that the member is starting. */
-import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { fallbackValue } from '../../config/settings.ts'
@@ -7,6 +6,8 @@ import type { Settings } from '../../config/settings.ts'
 import type { EtcdBinary } from '../../etcd/process/binary.ts'
 import { formatFlags } from '../../etcd/process/flags.ts'
 import type { EtcdFlags, MemberTls } from '../../etcd/process/flags.ts'
+import { ignoreUnreadableData } from '../../etcd/storage/data-file.ts'
+import { readDatabaseSize } from '../../etcd/storage/database.ts'
 import { hasErrorCode } from '../../lib/errors.ts'
 import { readClusterCache, selectSharedFlags } from '../cluster-cache.ts'
 import { buildMemberConfig, renderFlags, selectSettings } from '../config.ts'
@@ -61,10 +62,11 @@ async function keepSufficientQuota (
   const name = 'quota-backend-bytes'
   const previous = runningFlags?.[name] ?? fallbackValue(name) ?? ''
   const quotaBytes = Number(flags[name] ?? fallbackValue(name))
-  const database = await stat(join(findEtcdDataDir(dataDir), 'member', 'snap', 'db')).catch(() => undefined)
+  const path = join(findEtcdDataDir(dataDir), 'member', 'snap', 'db')
+  const sizeBytes = await readDatabaseSize(path).catch(ignoreUnreadableData) ?? databaseBytes
   // A negative quota is unlimited.
   const isLower = quotaBytes > 0 && (Number(previous) < 0 || quotaBytes < Number(previous))
-  if (!isLower || quotaBytes > (database?.size ?? databaseBytes)) return flags
+  if (!isLower || quotaBytes > sizeBytes) return flags
   const message = `ignoring ${name}=${quotaBytes}, which the database exceeds. Change it with \`lockkeeper settings\``
   onEvent({ kind: 'warning', code: 'OptionIgnored', message })
   return { ...flags, [name]: previous }
@@ -75,11 +77,13 @@ async function keepSufficientQuota (
  * them again, because the failure may have had another cause.
  */
 async function findFallback (
-  dataDir: string, { failedFlags, hasFallenBack }: MemberFile, desired: MemberConfig
+  dataDir: string, { failedFlags, hasFallenBack, peerUrl, previousPeerUrl }: MemberFile, desired: MemberConfig
 ): Promise<EtcdFlags | undefined> {
   if (failedFlags === undefined || hasFallenBack === true) return undefined
   const lastGood = await readEnvFile(lastGoodPath(dataDir))
-  if (lastGood === undefined) return undefined
+  // After `etcdctl member update`, the peers no longer dial the old URL.
+  const isRegistered = lastGood?.get('initial-advertise-peer-urls') === (previousPeerUrl ?? peerUrl)
+  if (lastGood === undefined || !isRegistered) return undefined
   return isDeepStrictEqual(diffFlags(lastGood, renderFlags(desired)), failedFlags) ? lastGood : undefined
 }
 

@@ -6,7 +6,7 @@ import { hasWal } from '../../etcd/storage/data-dir.ts'
 import { ignoreUnreadableData, withRemediation } from '../../etcd/storage/data-file.ts'
 import { verifyData } from '../../etcd/storage/local-member.ts'
 import { wasNeverPromoted } from '../../etcd/storage/wal.ts'
-import { describeMissingAddress, findMissingAddress } from '../address-change.ts'
+import { describeMissingAddress, findMissingAddress, hasPortConflict } from '../address-change.ts'
 import { renderFlags } from '../config.ts'
 import type { JoinContext } from '../context.ts'
 import { findExitCause, planRecovery } from '../decide.ts'
@@ -121,6 +121,8 @@ async function diagnoseExit (context: RecoveryContext, member: MemberFile, flags
 
   const failedFlags = diffFlags(lastGood, flags)
   if (member.hasFallenBack === true || Object.keys(failedFlags).length === 0) return { kind: 'unknown' }
+  // A port conflict is not the fault of the new flags, and the old ones may be harmful by now, such as a lower quota.
+  if (await hasPortConflict(lastGood)) return { kind: 'unknown' }
   await writeMemberFile(dataDir, { ...member, failedFlags })
   return { kind: 'repaired', cause: 'SettingsFailed', message: describeFallback(failedFlags) }
 }

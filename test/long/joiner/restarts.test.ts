@@ -89,20 +89,20 @@ t.test('a member falls back to the last settings that worked, and tries the new 
   const original = await startVoter(t, `--data-dir=${dataDir}`, '--name=m3', token)
   await until('the configuration is saved', () => existsSync(join(dataDir, 'etcd.env')))
   await original.stop()
-  t.match(await lockkeeper('settings', 'set', 'quota-backend-bytes=8589934592', `--data-dir=${server.dataDir}`),
+  t.match(await lockkeeper('settings', 'set', 'quota-backend-bytes=34359738368', `--data-dir=${server.dataDir}`),
     { code: 0 })
 
   // The limit on the address space leaves no room to map a database of that size.
   const limited = join(await temporaryDirectory(t), 'etcd')
-  await writeFile(limited, `#!/bin/sh\nulimit -v 8000000\nexec ${await findTestEtcd()} "$@"\n`, { mode: 0o755 })
+  await writeFile(limited, `#!/bin/sh\nulimit -v 24000000\nexec ${await findTestEtcd()} "$@"\n`, { mode: 0o755 })
   const joiner = asJoiner(startCommand(t, ['join', '--json', `--data-dir=${dataDir}`], {
     LOCKKEEPER_ETCD_BINARY: limited
   }))
   await joiner.waitForEvent('voter')
-  t.match(joiner.events('retrying'), [{ code: 'SettingsFailed', message: 'quota-backend-bytes=8589934592' }])
+  t.match(joiner.events('retrying'), [{ code: 'SettingsFailed', message: 'quota-backend-bytes=34359738368' }])
   await joiner.stop()
 
   await startVoter(t, `--data-dir=${dataDir}`)
   const member = await readMemberFile(dataDir)
-  t.has(member, { runningFlags: { 'quota-backend-bytes': '8589934592' }, failedFlags: undefined })
+  t.has(member, { runningFlags: { 'quota-backend-bytes': '34359738368' }, failedFlags: undefined })
 })

@@ -1,4 +1,6 @@
-import { mkdir, truncate, writeFile } from 'node:fs/promises'
+import { once } from 'node:events'
+import { truncate } from 'node:fs/promises'
+import { createServer } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
@@ -11,6 +13,9 @@ import { configureMember } from '../../../../src/member/phases/configure.ts'
 import { recoverService } from '../../../../src/member/phases/recover.ts'
 import { selectRunner } from '../../../../src/member/runners/select.ts'
 import { readMemberFile, writeMemberFile } from '../../../../src/member/state-file.ts'
+import { startMember } from '../../../support/etcd.ts'
+import { freeUrl } from '../../../support/free-url.ts'
+import { createRawClient } from '../../../support/raw-client.ts'
 
 const QUOTA = 'quota-backend-bytes'
 const BINARY = { path: '/usr/bin/etcd', version: MIN_ETCD_VERSION, source: 'path' } as const
@@ -35,7 +40,7 @@ async function setUp (t: Test, settings: Settings) {
     await context.runner.start(prepared)
     return renderFlags(prepared.config)
   }
-  const urls = { peerUrl: 'http://127.0.0.1:1', clientUrl: 'http://127.0.0.1:2' }
+  const urls = { peerUrl: await freeUrl(), clientUrl: await freeUrl() }
   await writeMemberFile(dataDir, { node: 'm1', ...urls, phase: 'joined' })
   await store(settings)
   const lastGood = await start()
@@ -61,6 +66,16 @@ t.test('does not fall back if the flags were corrected, or if etcd did not fail'
   t.equal((await start('--snapshot-count=10')).get('snapshot-count'), '10')
 })
 
+t.test('does not blame new flags for a port conflict', async t => {
+  const { lastGood, store, start, fail } = await setUp(t, {})
+  await store({ [QUOTA]: '8589934592' })
+  await start()
+  const server = createServer().listen(Number(new URL(lastGood.get('listen-client-urls')!).port), '127.0.0.1')
+  await once(server, 'listening')
+  await fail().finally(() => server.close())
+  t.equal((await start()).get(QUOTA), '8589934592')
+})
+
 t.test('keeps the settings that last worked if the cache is damaged', async t => {
   const { dataDir, lastGood, start } = await setUp(t, { [QUOTA]: '8589934592', 'election-timeout': '3000' })
   await truncate(join(dataDir, CLUSTER_CACHE_FILE))
@@ -69,10 +84,12 @@ t.test('keeps the settings that last worked if the cache is damaged', async t =>
 
 t.test('does not lower the quota below the size of the database', async t => {
   const { dataDir, store, start } = await setUp(t, { [QUOTA]: '4294967296' })
-  await mkdir(join(dataDir, 'etcd', 'member', 'snap'), { recursive: true })
-  await writeFile(join(dataDir, 'etcd', 'member', 'snap', 'db'), Buffer.alloc(2_000_000))
+  const etcd = await startMember(t, { name: 'm1', dataDir: join(dataDir, 'etcd') })
+  await etcd.ready()
+  await createRawClient(t, etcd.clientUrl).client.put('key').value(Buffer.alloc(1_200_000))
+  await etcd.stop()
   await store({ [QUOTA]: '1000000' })
   t.equal((await start()).get(QUOTA), '4294967296')
-  await store({ [QUOTA]: '3000000' })
-  t.equal((await start()).get(QUOTA), '3000000')
+  await store({ [QUOTA]: '8000000' })
+  t.equal((await start()).get(QUOTA), '8000000', 'preallocated space does not count')
 })
