@@ -26,10 +26,8 @@ const parseList = jsonParser({
 })
 
 /** Fetches the unverified notices that a server publishes. Returns an empty list on any failure. */
-export async function fetchFenceNotices (
-  serverUrl: string, timeoutMs = FETCH_TIMEOUT_MS
-): Promise<readonly FenceNotice[]> {
-  return parseList((await send(serverUrl, FENCES_PATH, timeoutMs))?.text ?? '')?.notices ?? []
+export async function fetchFenceNotices (serverUrl: string): Promise<readonly FenceNotice[]> {
+  return parseList((await send(serverUrl, FENCES_PATH, FETCH_TIMEOUT_MS))?.text ?? '')?.notices ?? []
 }
 
 /**

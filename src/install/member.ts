@@ -15,7 +15,7 @@ import { findMemberCas } from '../member/discovery.ts'
 import { MemberUsageError } from '../member/errors.ts'
 import { checkVoter } from '../member/local-status.ts'
 import { isActive, memberFilePath, readMemberFile } from '../member/state-file.ts'
-import { listPendingFlags } from '../member/sync.ts'
+import { listPendingFlags, syncMember } from '../member/sync.ts'
 import { readServerFile, serverFilePath } from '../server/state-file.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 import type { InstallContext } from './context.ts'
@@ -209,7 +209,11 @@ async function planEtcdService (
     // A missing state file is recreated only when the service starts.
     forceRestart: spec.forceRestart || etcd.needsRestart || state === undefined || pendingFlags.length > 0 ||
       isOnFallback,
-    guardStart: async (transaction, start) => guardMemberStart(dataDir, transaction, start)
+    async guardStart (transaction, start) {
+      // The joiner's own poll for the settings is brief, and may miss them.
+      if (pendingFlags.length > 0) await asOwner(dataDir, async () => syncMember(dataDir))
+      await guardMemberStart(dataDir, transaction, start)
+    }
   })
 }
 

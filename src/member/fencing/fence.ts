@@ -71,19 +71,23 @@ export async function applyNotice (dataDir: string, notice: FenceNotice): Promis
 /**
  * Looks for a notice against a member: on disk, and then at every server that it knows. Changes nothing.
  * @param extraServers more server URLs to query
- * @param timeoutMs limits the wait for servers that do not respond
  */
 export async function findNotice (
-  dataDir: string, member: MemberFile | undefined, extraServers: readonly string[] = [], timeoutMs?: number
+  dataDir: string, member: MemberFile | undefined, extraServers: readonly string[] = []
 ): Promise<FenceNotice | undefined> {
   if (member?.standalone !== true) return undefined
   const stored = await readFence(dataDir, member)
   if (stored !== undefined) return stored
   const { peerUrls, servers } = await readKnownPeers(dataDir, member)
   const urls = listApiUrls([...servers, ...extraServers], peerUrls)
-  const lists = await Promise.all(urls.map(async url => fetchFenceNotices(url, timeoutMs)))
-  for (const notice of lists.flat()) if (await verifyNotice(dataDir, member, notice) === 'valid') return notice
-  return undefined
+  // A server that is down must not delay the notice from another.
+  return new Promise((resolve, reject) => {
+    Promise.all(urls.map(async url => {
+      for (const notice of await fetchFenceNotices(url)) {
+        if (await verifyNotice(dataDir, member, notice) === 'valid') resolve(notice)
+      }
+    })).then(() => { resolve(undefined) }, reject)
+  })
 }
 
 /**

@@ -2,6 +2,7 @@
  * The resume phase, which replaces the preflight and request phases if the member has data and a state file. Such a
  * member needs no permission to start: only a fence notice stops it, and everything else here is best effort.
  */
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { PortTls } from '../../etcd/process/flags.ts'
 import { ignoreUnreadableData } from '../../etcd/storage/data-file.ts'
 import { readLocalMember } from '../../etcd/storage/local-member.ts'
@@ -17,7 +18,9 @@ import type { MemberFile } from '../state-file.ts'
 import { withMemberEtcd } from '../sync.ts'
 
 /** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
-const POLL_TIMEOUT_MS = 500
+const POLL_IDLE_MS = 400
+const IDLE_CHECK_INTERVAL_MS = 20
+const SETTINGS_TIMEOUT_MS = 3_000
 
 /**
  * Returns the member's state, with the peer URL that an operator last chose. If a token is available, its servers and
@@ -52,14 +55,22 @@ export async function resumeMember (context: JoinContext, previous: MemberFile):
 export async function pollCluster (
   { dataDir, runner }: JoinContext, member: MemberFile, tls: PortTls | undefined, stored: LocalMember | undefined
 ): Promise<void> {
+  const timeout = waitUntilIdleFor(POLL_IDLE_MS)
   const [notice] = await Promise.all([
-    findNotice(dataDir, member, [], POLL_TIMEOUT_MS),
-    refreshSettings(dataDir, member, tls ?? {}, stored?.otherClientUrls ?? [])
+    Promise.race([findNotice(dataDir, member), timeout]),
+    Promise.race([refreshSettings(dataDir, member, tls ?? {}, stored?.otherClientUrls ?? []), timeout])
   ])
   if (notice === undefined) return
   // Best effort: the member stays stopped even if its disk is full.
   await applyNotice(dataDir, notice).catch(() => undefined)
   throw fencedError(member, notice, runner.rejoinCommand)
+}
+
+/** Counts only the time spent waiting. On a host that is booting, this process's own work would use up a deadline. */
+async function waitUntilIdleFor (idleMs: number): Promise<undefined> {
+  const start = performance.eventLoopUtilization()
+  while (performance.eventLoopUtilization(start).idle < idleMs) await sleep(IDLE_CHECK_INTERVAL_MS)
+  return undefined
 }
 
 async function refreshSettings (
@@ -70,8 +81,6 @@ async function refreshSettings (
     return url.startsWith(protocol) && URL.canParse(url) && (!isLoopback(urlHost(url)) || isLoopback(hostname))
   })
   if (endpoints.length === 0) return
-  const deadlineMs = performance.now() + POLL_TIMEOUT_MS
-  await withMemberEtcd(tls, endpoints, async etcd => {
-    return refreshClusterCache(dataDir, member, etcd, Math.max(1, deadlineMs - performance.now()))
-  }).catch(() => undefined)
+  await withMemberEtcd(tls, endpoints, async etcd => refreshClusterCache(dataDir, member, etcd, SETTINGS_TIMEOUT_MS))
+    .catch(() => undefined)
 }
