@@ -103,6 +103,13 @@ t.test('a cluster of three', async t => {
     t.notMatch(await first.mustRun(`${ETCDCTL} member list`), '172.30.0.5')
   })
 
+  await t.test('a fenced member does not start from its last configuration', async t => {
+    await third.mustRun('echo {} > /var/lib/etcd/fenced.json')
+    t.equal(await runsEtcdWithoutLockkeeper(third), false)
+    await third.mustRun('systemctl start etcd')
+    t.equal(await runsEtcdWithoutLockkeeper(third), true, 'once Lockkeeper has found that the file does not apply')
+  })
+
   await t.test('a member without a WAL does not start under its old identity', async t => {
     t.equal(await runsEtcdWithoutLockkeeper(third), true, 'with a WAL')
     await third.mustRun('rm -r /var/lib/etcd/etcd/member/wal')

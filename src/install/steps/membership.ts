@@ -10,6 +10,7 @@ import { CLUSTER_CACHE_FILE } from '../../member/cluster-cache.ts'
 import type { ExtraFlags } from '../../member/config.ts'
 import { findEtcdDataDir } from '../../member/directory.ts'
 import { discardLastGood, LAST_GOOD_FILE } from '../../member/env-file.ts'
+import { FENCE_FILE } from '../../member/fencing/fence.ts'
 import type { JoinEventListener } from '../../member/events.ts'
 import { leaveCluster } from '../../member/leave.ts'
 import { moveMemberAside } from '../../member/phases/inspect.ts'
@@ -23,7 +24,7 @@ import type { Step, Transaction } from '../transaction.ts'
 import { pinDirectory } from './data-dir.ts'
 
 /** The joiner's entries in the member directory, apart from etcd's data. */
-const STATE_ENTRIES = ['member.json', CLUSTER_CACHE_FILE, SCHEDULE_FILE, LAST_GOOD_FILE, 'pki']
+const STATE_ENTRIES = ['member.json', CLUSTER_CACHE_FILE, SCHEDULE_FILE, LAST_GOOD_FILE, FENCE_FILE, 'pki']
 /** Allows for other joiners that hold the join lock, and for etcd's five-second pause after a membership change. */
 const LEAVE_TIMEOUT_MS = 30_000
 

@@ -1,8 +1,9 @@
 /**
  * Stops a member whose cluster was superseded by a restore. The notice is kept in `fenced.json`, so that the member
  * stays stopped even if it later reaches only other superseded members. The file applies only to the cluster that it
- * names, so a host that rejoins need not remove it.
+ * names. deploy/systemd/etcd.service checks for it too.
  */
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { FENCE_NOTICE, fetchFenceNotices } from '../../api/fences.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
@@ -24,7 +25,7 @@ import { readMemberFile } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
 import { isSignedByCa } from './notice.ts'
 
-const FENCE_FILE = 'fenced.json'
+export const FENCE_FILE = 'fenced.json'
 const DEFAULT_API_PORT = 9443
 
 const parseNotice = jsonParser(FENCE_NOTICE)
@@ -38,6 +39,11 @@ export type NoticeVerdict = 'valid' | 'other-cluster' | 'bad-signature'
 export async function readFence (dataDir: string, member: MemberFile | undefined): Promise<FenceNotice | undefined> {
   const notice = parseNotice(await readStateFile(join(dataDir, FENCE_FILE)) ?? '')
   return notice?.clusterId === member?.clusterId ? notice : undefined
+}
+
+/** Deletes a notice against a cluster that the host is no longer in, because etcd.service cannot tell the two apart. */
+export async function discardStaleFence (dataDir: string, member: MemberFile): Promise<void> {
+  if (await readFence(dataDir, member) === undefined) await rm(join(dataDir, FENCE_FILE), { force: true })
 }
 
 /** Checks that a notice supersedes the member's cluster, and was signed by that cluster's CA. */
@@ -59,10 +65,12 @@ export async function applyNotice (dataDir: string, notice: FenceNotice): Promis
   const verdict = await verifyNotice(dataDir, member, notice)
   if (verdict !== 'valid') return verdict
   try {
-    await discardLastGood(dataDir)
-    if (await readFence(dataDir, member) !== undefined) return verdict
-    await writeStateFile(join(dataDir, FENCE_FILE), notice)
+    if (await readFence(dataDir, member) === undefined) await writeStateFile(join(dataDir, FENCE_FILE), notice)
     return verdict
+  } catch (error) {
+    // Even on a full disk, this keeps etcd.service from starting the member by itself.
+    await discardLastGood(dataDir)
+    throw error
   } finally {
     await killDataDirHolder(findEtcdDataDir(dataDir))
   }

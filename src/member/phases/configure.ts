@@ -15,6 +15,7 @@ import type { MemberConfig } from '../config.ts'
 import type { JoinContext, Membership } from '../context.ts'
 import { findEtcdDataDir } from '../directory.ts'
 import { diffFlags, lastGoodPath, readEnvFile } from '../env-file.ts'
+import { discardStaleFence } from '../fencing/fence.ts'
 import type { PreparedMember } from '../runners/runner.ts'
 import { isActive, writeMemberFile } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
@@ -48,6 +49,7 @@ export async function configureMember (
     // etcd preallocates its files, so an existing member may run on a full disk.
     if (!isActive(state) || !hasErrorCode(error, 'ENOSPC', 'EDQUOT')) throw error
   })
+  await discardStaleFence(dataDir, member)
   await requestSync(dataDir) // The certificate may have been reissued, or may be waiting for a server.
   return { member, config, binary }
 }
