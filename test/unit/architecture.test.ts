@@ -8,9 +8,11 @@ const ROOT = join(import.meta.dirname, '..', '..')
 /** A layer may import only from itself and from the layers listed before it. */
 const LAYERS = [
   'src/lib/', 'src/k0s/', 'src/pki/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/',
-  'src/diagnostics/', 'src/member/', 'src/http/', 'routes/', 'src/app.ts', 'src/server/', 'src/install/', 'src/demo/',
-  'src/cli/'
+  'src/diagnostics/', 'src/member/', 'src/http/', 'routes/', 'src/app.ts', 'src/server/', 'src/install/',
+  'src/member/restore/', 'src/demo/', 'src/cli/'
 ]
+/** A restore ends with an installation. The joiner needs only its record, to detect one that was interrupted. */
+const RESTORE_RECORD = 'src/member/restore/commit.ts'
 
 const files = ['src', 'routes']
   .flatMap(dir => readdirSync(join(ROOT, dir), { recursive: true, encoding: 'utf8' }).map(name => join(dir, name)))
@@ -22,7 +24,7 @@ const imports = files.flatMap(from => {
 })
 
 function layerIndex (file: string): number {
-  return LAYERS.findIndex(layer => file.startsWith(layer))
+  return file === RESTORE_RECORD ? LAYERS.indexOf('src/member/') : LAYERS.findLastIndex(layer => file.startsWith(layer))
 }
 
 t.test('every source file belongs to a layer', async t => {

@@ -45,10 +45,10 @@ Examples:
   return command.action(async (file: string | undefined, flags: RestoreFlags) => runInstaller(flags, async context => {
     const { fromLocalData = false, newCa = false, fence, force = false, dataDir, etcdVersion } = flags
     if ((file === undefined) !== fromLocalData) throw new UsageError('specify either a backup or --from-local-data')
-    const { planRestore } = await import('../../install/restore/plan.ts')
+    const { planRestore } = await import('../../member/restore/plan.ts')
     const server = await readMemberServerOptions()
     if (server === undefined || await isK0sHost()) {
-      throw (await import('../../install/restore/source.ts')).notStandalone('this host is part of')
+      throw (await import('../../member/restore/source.ts')).notStandalone('this host is part of')
     }
     const { mergeConfig, readServiceConfig } = await import('../../install/service-config.ts')
     // The restored member issues its own certificates.

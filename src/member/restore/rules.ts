@@ -1,6 +1,6 @@
 /** Decides whether a restore is safe, and explains its consequences. These functions perform no I/O. */
-import { describeFence } from '../../member/fencing/fence.ts'
-import type { SurveyedCluster } from '../../member/restore/survey.ts'
+import { describeFence } from '../fencing/fence.ts'
+import type { SurveyedCluster } from './survey.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 
 export interface RestoreFacts {

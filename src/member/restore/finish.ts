@@ -2,10 +2,10 @@
 import { deliverFenceNotice } from '../../api/fences.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
-import type { FenceRecord } from '../../member/fencing/records.ts'
-import { surveyClusters } from '../../member/restore/survey.ts'
-import type { KnownCluster } from '../../member/restore/survey.ts'
-import type { InstallContext } from '../context.ts'
+import type { FenceRecord } from '../fencing/records.ts'
+import { surveyClusters } from './survey.ts'
+import type { KnownCluster } from './survey.ts'
+import type { InstallContext } from '../../install/context.ts'
 
 /**
  * Sends each notice to the old members' servers once. The restored server keeps trying afterward.
