@@ -48,7 +48,7 @@ t.test('on an installed cluster', async t => {
     const etcd = { ...state.etcd, username: 'a', passwordFile: '/etc/secret' }
     await writeJson(server, SERVER_FILE, { ...state, etcd })
     for (const command of ['token create', 'status', 'doctor', 'member list', 'pause --yes', 'resume']) {
-      t.match((await server.run(`lockkeeper ${command}`)).output, /EACCES.*secret.*as user lockkeeper/, command)
+      t.match((await server.run(`lockkeeper ${command}`)).output, /EACCES.*secret.*as user lockkeeper/s, command)
     }
   })
 
