@@ -13,7 +13,7 @@ const POLL_INTERVAL_MS = 50
 
 export const withLockkeeper: Scenario = {
   timeoutMs: 60_000,
-  async startJoinApi ({ directory, signal, run, supervise }, seed) {
+  async startJoinApi ({ directory, etcdBinary, signal, run, supervise }, seed) {
     const runLockkeeper = async (processName: string, args: readonly string[]): Promise<EtcdExit> =>
       run(processName, [...SELF_COMMAND, ...args], 'SIGTERM')
 
@@ -39,6 +39,7 @@ export const withLockkeeper: Scenario = {
         `--peer-url=${peerUrl}`,
         `--data-dir=${join(directory, name)}`,
         `--token-file=${tokenFile}`,
+        `--etcd-binary=${etcdBinary}`,
         '--',
         // Avoid etcd's default client port, which may be in use on this host.
         `--listen-client-urls=${clientUrl}`,

@@ -44,7 +44,7 @@ Examples:
 }
 
 async function runDemo ({ joiners, json }: DemoFlags): Promise<void> {
-  const { ETCD_BINARY_VARIABLE, findEtcd } = await import('../../etcd/process/binary.ts')
+  const { findEtcd } = await import('../../etcd/process/binary.ts')
   const { formatVersion } = await import('../../etcd/version.ts')
   const { runScenario } = await import('../../demo/scenario.ts')
   const { withoutLockkeeper } = await import('../../demo/without-lockkeeper.ts')
@@ -52,10 +52,6 @@ async function runDemo ({ joiners, json }: DemoFlags): Promise<void> {
   const { formatComparison, formatSeconds } = await import('../../demo/report.ts')
   const lookup = await findEtcd()
   if (!lookup.ok) throw new CommandError(lookup.message)
-  // The demo spawns lockkeeper commands, which must not inherit settings meant for a real cluster.
-  for (const name of Object.keys(process.env)) {
-    if (name.startsWith('LOCKKEEPER_') && name !== ETCD_BINARY_VARIABLE) Reflect.deleteProperty(process.env, name)
-  }
 
   const interrupt = new AbortController()
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => { interrupt.abort() })
