@@ -94,7 +94,7 @@ await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
 
   await t.test('an unusable FILE is a usage error', async t => {
     await symlink('m3.tgz', join(out, 'link'))
-    for (const path of [out, '-', join(out, 'link'), join(out, 'missing', 'file')]) {
+    for (const path of [out, join(out, 'link'), join(out, 'missing', 'file')]) {
       t.match(await run('backup', path), { code: 2, stderr: `cannot back up to ${path}:` })
     }
   })
@@ -127,12 +127,14 @@ await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
   })
 
   await t.test('concurrent syncs take one backup, and prune only this cluster\'s oldest', async t => {
-    for (const name of [oldName(1, 'abc'), oldName(2)]) await writeFile(join(backupDir, name), '')
+    // The floor keeps one backup from each of four periods, although backup-keep is 2.
+    const floor = ['20191230', '20191231'].map(day => `${day}T000000Z-${clusterId}.tar.gz`)
+    for (const name of [oldName(1, 'abc'), oldName(2), ...floor]) await writeFile(join(backupDir, name), '')
     await makeDue(3)
     const results = await Promise.all([sync(), sync(), sync()])
     t.same(results.map(({ code }) => code), [0, 0, 0])
     t.equal(results.filter(({ stdout }) => stdout.includes('Saved')).length, 1)
-    t.same(readdirSync(backupDir).slice(0, -1), [oldName(1, 'abc'), oldName(3)])
+    t.same(readdirSync(backupDir).slice(0, -1), [floor[1], oldName(1, 'abc'), oldName(2), oldName(3)])
   })
 
   await t.test('without quorum, a manual backup warns and a scheduled one is skipped', async t => {
@@ -140,7 +142,7 @@ await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
     await makeDue(4)
     t.same(warningCodes(await run('backup', join(out, 'stale.tgz'), '--json')), ['NoQuorum'])
     t.match(await sync(), { code: 1, stderr: 'no quorum' })
-    t.same(readdirSync(backupDir), [oldName(1, 'abc'), oldName(3), oldName(4), 'last-error'])
+    t.same(readdirSync(backupDir).slice(1), [oldName(1, 'abc'), oldName(2), oldName(3), oldName(4), 'last-error'])
     t.match((await doctor()).warnings, [{ severity: 'warning', message: 'no quorum' }])
   })
 })

@@ -1,6 +1,7 @@
 /** The `lockkeeper backup` command. */
 import { lstat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
+import { Writable } from 'node:stream'
 import { Command } from 'commander'
 import { createLogUpdate } from 'log-update'
 import { clusterOptions, configOption } from '../../config/options.ts'
@@ -10,11 +11,12 @@ import { errorMessage, hasErrorCode, UsageError } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
-import type { BackupOptions, SourceState } from '../../member/backup/create.ts'
+import type { BackupOptions, BackupSource, SourceState } from '../../member/backup/create.ts'
 import { withClusterAccess } from '../cluster.ts'
 import { CommandError } from '../errors.ts'
 import { findLocalNode, findStateFile, skipUnusedDataDir } from '../node.ts'
 
+const STDOUT = '-'
 const TERMINAL_PROGRESS_MS = 200
 const LOG_PROGRESS_MS = 5_000
 
@@ -31,18 +33,17 @@ export function backupCommand (): Command {
     .description('Writes a snapshot of the local member, the CAs and the cluster settings to a .tar.gz file with ' +
       'mode 0600. The file appears, or is replaced, only after it has been verified. Works without quorum. ' +
       'The file grants full access to the cluster, so store it securely, on another host.')
-    .argument('<file>', 'the archive to write')
+    .argument('<file>', 'the archive to write, or - for stdout')
     .option('--json', 'print output as JSON')
-    .addHelpText('after', '\nExample:\n  lockkeeper backup /root/etcd-$(date +%F).tar.gz\n')
+    .addHelpText('after', `
+Examples:
+  lockkeeper backup /root/etcd-$(date +%F).tar.gz
+  lockkeeper backup - | age --recipients-file recipients > backup.age
+`)
   for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
   return command.action(async (file: string, flags: ClusterFlags & { readonly json?: true }) => {
-    const path = resolve(file)
-    // The rename would replace a device such as /dev/null, or a link such as /dev/stdout.
-    const existing = await lstat(path).catch(() => undefined)
-    if (file === '-' || file.endsWith('/') || existing?.isFile() === false) {
-      const kind = file.endsWith('/') || existing?.isDirectory() === true ? 'a directory' : 'not a regular file'
-      throw new UsageError(`cannot back up to ${file}: it is ${kind}. Specify a file name, such as backup.tar.gz`)
-    }
+    const path = file === STDOUT ? file : resolve(file)
+    await checkDestination(file)
     const interrupt = new AbortController()
     for (const name of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.once(name, () => interrupt.abort())
     const progress = createProgress(process.stderr)
@@ -50,22 +51,46 @@ export function backupCommand (): Command {
       .catch((error: unknown) => { throw explainFailure(error, path, interrupt.signal) })
       .finally(progress.clear)
     for (const { message } of report.warnings) process.stderr.write(`warning: ${message}\n`)
-    process.stdout.write(`${formatOutput(report, flags.json === true, formatReport)}\n`)
+    const output = file === STDOUT ? process.stderr : process.stdout
+    output.write(`${formatOutput(report, flags.json === true, formatReport)}\n`)
   })
 }
 
+async function checkDestination (file: string): Promise<void> {
+  if (file === STDOUT) {
+    if (process.stdout.isTTY) throw new UsageError('cannot back up to stdout: it is a terminal. Pipe it to a program')
+    return
+  }
+  // The rename would replace a device such as /dev/null, or a link such as /dev/stdout.
+  const existing = await lstat(file).catch(() => undefined)
+  if (!file.endsWith('/') && existing?.isFile() !== false) return
+  const kind = file.endsWith('/') || existing?.isDirectory() === true ? 'a directory' : 'not a regular file'
+  throw new UsageError(`cannot back up to ${file}: it is ${kind}. Specify a file name, or - for stdout`)
+}
+
 async function backUp (path: string, givenFlags: ClusterFlags, options: BackupOptions): Promise<BackupReport> {
-  const { withAtomicFile, writeBackup } = await import('../../member/backup/create.ts')
+  const { streamBackup, withAtomicFile, writeBackup } = await import('../../member/backup/create.ts')
   const flags = { ...givenFlags, dataDir: skipUnusedDataDir(givenFlags.dataDir) }
   // The invoking user creates and renames the file. Everything in between runs as the owner of the member's state.
-  return withAtomicFile(path, async file => withOwnerOf(findStateFile(flags.dataDir), async () => {
-    await rejectK0s(flags)
-    const state = await withClusterAccess(flags, async access =>
-      writeBackup(file, { ...access, memberDir: access.node?.memberDir }, options))
-    const { createdAt, node, clusterId, revision, etcdVersion } = state.manifest
-    const { size: sizeBytes } = await file.stat()
-    return { path, sizeBytes, createdAt, node, clusterId, revision, etcdVersion, warnings: listWarnings(state) }
-  }))
+  const withSource = async (write: (source: BackupSource) => Promise<SourceState>): Promise<SourceState> =>
+    withOwnerOf(findStateFile(flags.dataDir), async () => {
+      await rejectK0s(flags)
+      return withClusterAccess(flags, async access => write({ ...access, memberDir: access.node?.memberDir }))
+    })
+  let sizeBytes = 0
+  // Node never closes process.stdout, so a pipeline could not wait for it to finish.
+  const stdout = new Writable({
+    write (chunk: Buffer, _encoding, done) {
+      sizeBytes += chunk.length
+      process.stdout.write(chunk, done)
+    }
+  })
+  const state = path === STDOUT
+    ? await withSource(async source => streamBackup(stdout, source, options))
+    : await withAtomicFile(path, async file => withSource(async source => writeBackup(file, source, options)))
+  if (path !== STDOUT) sizeBytes = (await lstat(path)).size
+  const { createdAt, node, clusterId, revision, etcdVersion } = state.manifest
+  return { path, sizeBytes, createdAt, node, clusterId, revision, etcdVersion, warnings: listWarnings(state) }
 }
 
 async function rejectK0s (flags: ClusterFlags): Promise<void> {
@@ -90,8 +115,11 @@ function listWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm }: SourceStat
 
 /** Rewords file errors, which name the temporary file, and for which the general hints about --data-dir are wrong. */
 function explainFailure (error: unknown, path: string, signal: AbortSignal): unknown {
-  const failure = (reason: string): Error => new CommandError(`cannot back up to ${path}: ${reason}`)
+  const name = path === STDOUT ? 'stdout' : path
+  const failure = (reason: string): Error => new CommandError(`cannot back up to ${name}: ${reason}`)
   if (signal.aborted) return failure('interrupted')
+  if (hasErrorCode(error, 'EPIPE')) return failure('the reader closed the pipe')
+  if (hasErrorCode(error, 'BackupInvalid')) return failure('etcd\'s snapshot does not match its checksum. Try again')
   if (hasErrorCode(error, 'ENOSPC', 'EDQUOT')) return failure('the disk is full. Free up space, or use another disk')
   if (hasErrorCode(error, 'EtcdUnreachable', 'SnapshotFailed', 'InsufficientDiskSpace', 'VerificationFailed')) {
     return failure(errorMessage(error))
@@ -102,7 +130,8 @@ function explainFailure (error: unknown, path: string, signal: AbortSignal): unk
 }
 
 function formatReport ({ path, sizeBytes, node, revision }: BackupReport): string {
-  return `Saved and verified ${path} (${formatSize(sizeBytes)}, revision ${revision}, from ${node}).`
+  const outcome = path === STDOUT ? 'Wrote the backup to stdout' : `Saved and verified ${path}`
+  return `${outcome} (${formatSize(sizeBytes)}, revision ${revision}, from ${node}).`
 }
 
 /** Shows progress on one line of a terminal, and otherwise as an occasional new line. */

@@ -94,10 +94,11 @@ const parseFields = jsonParser({
 /**
  * Streams an archive to `destination`, and ends it. Memory use does not depend on the size of the snapshot.
  * @param snapshot must yield exactly `manifest.snapshotBytes` bytes
+ * @throws UsageError with the code `BackupInvalid` if the snapshot does not match its checksum
  * @throws the error of `snapshot` or `destination`, or an AbortError
  */
 export async function writeArchive (
-  destination: Writable, { manifest, cas: { ca, clusterCa } }: Backup, snapshot: AsyncIterable<Uint8Array>,
+  destination: Writable, { manifest, cas: { ca, clusterCa } }: Backup, snapshot: AsyncIterable<Buffer>,
   signal?: AbortSignal
 ): Promise<void> {
   const pack = tar.pack()
@@ -114,7 +115,7 @@ export async function writeArchive (
   const gzip = createGzip({ level: constants.Z_BEST_SPEED, chunkSize: ZLIB_CHUNK_BYTES })
   await Promise.all([
     pipeline(Readable.from(pack, { objectMode: false }), gzip, destination, { signal }),
-    pipeline(snapshot, entry as unknown as Writable)
+    pipeline(verifySnapshot(snapshot, manifest.snapshotBytes, {}), entry as unknown as Writable)
   ])
 }
 
@@ -185,6 +186,24 @@ async function * readEntries (source: Readable, signal: AbortSignal | undefined)
   await piped.catch(rethrow)
 }
 
+/**
+ * Reads a plain snapshot or database.
+ * @param hasChecksum false for a database, which cannot be verified
+ * @returns the hexadecimal SHA-256 digest of the whole file
+ * @throws the same errors as {@link readArchive}
+ */
+export async function readSnapshot (
+  source: Readable, size: number, hasChecksum: boolean, options: ReadOptions
+): Promise<string> {
+  const hash = createHash('sha256')
+  const chunks = hasChecksum ? verifySnapshot(source, size, options) : source
+  for await (const chunk of chunks) {
+    options.signal?.throwIfAborted()
+    hash.update(chunk as Buffer)
+  }
+  return hash.digest('hex')
+}
+
 /** Passes a snapshot through, and checks the SHA-256 digest that etcd appends to it. */
 async function * verifySnapshot (
   chunks: AsyncIterable<Buffer>, size: number, { onProgress }: ReadOptions
@@ -200,11 +219,15 @@ async function * verifySnapshot (
     yield chunk
     onProgress?.(offset, size)
   }
-  if (!hash.digest().equals(Buffer.concat(trailer))) throw invalid(`${SNAPSHOT} does not match its SHA-256 checksum`)
+  if (!hash.digest().equals(Buffer.concat(trailer))) throw invalid('the snapshot does not match its SHA-256 checksum')
 }
 
 function parseManifest (text: string | undefined): BackupManifest {
-  if (text === undefined) throw invalid(`it has no ${MANIFEST}, so it was not created by \`lockkeeper backup\``)
+  if (text === undefined) {
+    throw new UsageError(`cannot read the backup: it has no ${MANIFEST}, so \`lockkeeper backup\` did not create it. ` +
+      'If it contains an etcd snapshot, as an archive from `k0s backup` does, extract that with `tar` and restore it',
+    { code: 'BackupInvalid' })
+  }
   const version = parseVersion(text)?.formatVersion
   if (version !== undefined && version !== FORMAT_VERSION) {
     throw new UsageError(`cannot read the backup: its format version is ${version}, and this version of Lockkeeper ` +

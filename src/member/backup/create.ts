@@ -7,7 +7,8 @@ import { dirname } from 'node:path'
 import { Writable } from 'node:stream'
 import type { EtcdResult } from '../../admission/ports.ts'
 import { hexId, memberId } from '../../admission/rules/types.ts'
-import { readClusterConfig, SETTINGS_KEY } from '../../admission/state/settings.ts'
+import { parseStoredSettings } from '../../admission/state/codec.ts'
+import { SETTINGS_KEY } from '../../admission/state/settings.ts'
 import { filterSettings } from '../../config/settings.ts'
 import type { Credentials } from '../../etcd/client/credentials.ts'
 import { createEndpoint } from '../../etcd/client/endpoint.ts'
@@ -77,13 +78,13 @@ export async function withAtomicFile<T> (path: string, write: (file: FileHandle)
 }
 
 /**
- * Streams a backup to an empty file, and verifies it by reading it back. Needs no quorum.
- * @throws LockkeeperError if etcd is unavailable, the CA files are unusable, the member's disk is almost full, or the
- *   verification fails
- * @throws Error if the file cannot be written, or `signal` aborts
+ * Streams a backup to `destination`, and ends it. Needs no quorum. After a failure, the archive lacks gzip's trailer,
+ * so a restore rejects it.
+ * @throws LockkeeperError if etcd is unavailable, or the CA files are unusable
+ * @throws the error of `destination`, or an AbortError
  */
-export async function writeBackup (
-  file: FileHandle, source: BackupSource, { signal, beforeSnapshot, onProgress }: BackupOptions
+export async function streamBackup (
+  destination: Writable, source: BackupSource, { signal, beforeSnapshot, onProgress }: BackupOptions
 ): Promise<SourceState> {
   const { endpoint, state } = await selectEndpoint(source, signal)
   try {
@@ -97,11 +98,24 @@ export async function writeBackup (
         }
       }
       const backup = { manifest: { ...state.manifest, snapshotBytes: sizeBytes }, cas: state.cas }
-      await writeArchive(createFlushingStream(file, source.memberDir), backup, withProgress(), signal)
+      await writeArchive(destination, backup, withProgress(), signal)
     })
   } finally {
     endpoint.close()
   }
+  return state
+}
+
+/**
+ * Writes a backup to an empty file, and verifies it by reading it back.
+ * @throws LockkeeperError if the member's disk is almost full, or the verification fails
+ * @throws the errors of {@link streamBackup}
+ */
+export async function writeBackup (
+  file: FileHandle, source: BackupSource, options: BackupOptions
+): Promise<SourceState> {
+  const { signal, onProgress } = options
+  const state = await streamBackup(createFlushingStream(file, source.memberDir), source, options)
   const written = file.createReadStream({ start: 0, autoClose: false })
   await readArchive(written, { signal, onProgress: (...counts) => onProgress?.('verifying', ...counts) })
     .catch((cause: unknown) => {
@@ -161,10 +175,11 @@ async function readState (endpoint: Endpoint, source: BackupSource, signal: Abor
   const { header, version, dbSize, errors } = unwrap(await endpoint.unary('Maintenance.Status', {}, options))
   const etcd = connectEtcd({ ...source, endpoints: [endpoint.url] })
   try {
+    const reads = [{ op: 'get', key: SETTINGS_KEY }] as const
     // After a linearizable read, the member has applied every write that was acknowledged before the backup began.
-    const barrier = await etcd.store.txn({ compare: [], success: [{ op: 'get', key: SETTINGS_KEY }] }, options)
+    const barrier = await etcd.store.txn({ compare: [], success: reads }, options)
     const { members } = unwrap(await etcd.membership.readLocal(options))
-    const { settings } = unwrap(await readClusterConfig(etcd.store, CALL_TIMEOUT_MS))
+    const [[stored] = []] = unwrap(await etcd.store.readLocal(reads, options)).reads
     const clusterId = hexId(memberId(header.cluster_id))
     const { cas, ...local } = await readMemberDir(source.memberDir, clusterId)
     const manifest = {
@@ -174,7 +189,7 @@ async function readState (endpoint: Endpoint, source: BackupSource, signal: Abor
       revision: String(barrier.ok ? barrier.value.revision : header.revision),
       etcdVersion: version,
       members: members.map(({ name, peerUrls }) => ({ name, peerUrls })),
-      settings: filterSettings(settings),
+      settings: filterSettings(parseStoredSettings(stored?.value ?? '') ?? {}),
       ...local
     }
     const hasCorruptAlarm = errors.some(error => error.includes('CORRUPT'))

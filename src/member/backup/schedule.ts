@@ -27,6 +27,11 @@ const FILE_NAME = /^(\d{4})(\d\d)(\d\dT\d\d)(\d\d)(\d\dZ)-([0-9a-f]+)\.tar\.gz$/
 const TEMP_NAME = /^\d{8}T\d{6}Z-[0-9a-f]+\.tar\.gz\.\w+\.tmp$/
 /** A new cluster has nothing to save, and a new member is busy catching up. */
 const FIRST_BACKUP_DELAY_MS = 10 * 60_000
+/** Any etcd client can write the settings, so only this variable on the host can lower the retention floor. */
+const FLOOR_VARIABLE = 'LOCKKEEPER_MIN_BACKUPS'
+/** The floor equals the default settings: one backup from each of the last four periods that have any. */
+const DEFAULT_FLOOR = 4
+const FLOOR_PERIOD_MS = 6 * 3_600_000
 
 /**
  * Returns the state of a member's scheduled backups, or undefined if it takes none.
@@ -59,6 +64,25 @@ async function listBackups (
 }
 
 /**
+ * Selects the backups to delete: all but the newest `keep`, and the first of each of the last `floor` periods. A count
+ * alone would be no floor, because a short interval replaces any number of backups quickly.
+ * @param backups newest first
+ */
+export function selectExpired<T extends { readonly createdAt: string }> (
+  backups: readonly T[], keep: number, floor: number
+): T[] {
+  const byPeriod = new Map(backups.map(backup => [Math.floor(Date.parse(backup.createdAt) / FLOOR_PERIOD_MS), backup]))
+  const protectedBackups = [...byPeriod.values()].slice(0, floor)
+  return backups.slice(keep).filter(backup => !protectedBackups.includes(backup))
+}
+
+function readFloor (): number {
+  const text = process.env[FLOOR_VARIABLE] ?? String(DEFAULT_FLOOR)
+  if (/^\d+$/.test(text)) return Number(text)
+  throw new Error(`${FLOOR_VARIABLE} is ${JSON.stringify(text)}. Set it to a number of backups`)
+}
+
+/**
  * Takes a backup if one is due, and deletes the oldest ones. Does nothing while another process is doing so.
  * @param onStart called if a backup is due
  * @returns the path of the new backup, if there is one
@@ -67,8 +91,21 @@ async function listBackups (
 export async function backUpIfDue (
   dataDir: string, signal: AbortSignal, onStart?: () => void
 ): Promise<string | undefined> {
+  return backUpIf(dataDir, signal, onStart, async () => {
+    const status = await readBackupStatus(dataDir)
+    return status !== undefined && Date.parse(status.dueAt) <= Date.now()
+  })
+}
+
+/** Like {@link backUpIfDue}, but regardless of the schedule. */
+export async function backUpNow (dataDir: string, signal: AbortSignal): Promise<string | undefined> {
+  return backUpIf(dataDir, signal, undefined, async () => true)
+}
+
+async function backUpIf (
+  dataDir: string, signal: AbortSignal, onStart: (() => void) | undefined, isDue: () => Promise<boolean>
+): Promise<string | undefined> {
   const directory = join(dataDir, BACKUP_DIR)
-  const isDue = async (): Promise<boolean> => Date.parse((await readBackupStatus(dataDir))?.dueAt ?? '') <= Date.now()
   let release: (() => void) | undefined
   try {
     if (!existsSync(directory) && !await isDue()) return undefined
@@ -103,7 +140,8 @@ async function takeBackup (dataDir: string, member: ActiveMember, signal: AbortS
   // The count comes from etcd, because a damaged cache would fall back to the default and delete too many.
   const prune = async ({ manifest }: SourceState): Promise<void> => {
     const backups = await listBackups(directory, member.clusterId)
-    for (const backup of backups.slice(backupPolicy(manifest.settings).keep)) await rm(backup.path)
+    const { keep } = backupPolicy(manifest.settings)
+    for (const backup of selectExpired(backups, keep, readFloor())) await rm(backup.path)
   }
   const beforeSnapshot = async (state: SourceState): Promise<void> => {
     requireHealthy(state, member)
@@ -132,6 +170,6 @@ async function requireSpace (directory: string, { dbSizeBytes }: SourceState, me
   const { freeBytes } = await readFreeSpace(directory)
   if (freeBytes >= neededBytes) return
   throw new Error(`${directory} has ${formatSize(freeBytes)} free, but needs ${formatSize(neededBytes)} to ` +
-    'leave etcd room to grow and defragment. Free up disk space, or use `lockkeeper settings set` to lower ' +
-    'backup-keep or to disable scheduled backups with backup-interval=0')
+    'leave etcd room to grow and defragment. Free up disk space, or use `lockkeeper settings set` to disable ' +
+    'scheduled backups with backup-interval=0')
 }

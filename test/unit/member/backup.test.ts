@@ -4,7 +4,7 @@ import { createReadStream, readdirSync, readFileSync, utimesSync } from 'node:fs
 import { join } from 'node:path'
 import { PassThrough, Readable, Writable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
-import { gzipSync } from 'node:zlib'
+import { gunzipSync, gzipSync } from 'node:zlib'
 import t from 'tap'
 import * as tar from 'tar-stream'
 import { ok } from '../../../src/admission/ports.ts'
@@ -13,7 +13,7 @@ import type { Endpoint } from '../../../src/etcd/client/endpoint.ts'
 import { withSnapshot } from '../../../src/etcd/client/snapshot.ts'
 import { readArchive, writeArchive } from '../../../src/member/backup/archive.ts'
 import type { Backup, ReadOptions } from '../../../src/member/backup/archive.ts'
-import { backUpIfDue, readBackupStatus } from '../../../src/member/backup/schedule.ts'
+import { backUpIfDue, readBackupStatus, selectExpired } from '../../../src/member/backup/schedule.ts'
 
 const DATABASE = randomBytes(600 * 1024)
 const SNAPSHOT = Buffer.concat([DATABASE, createHash('sha256').update(DATABASE).digest()])
@@ -99,7 +99,7 @@ t.test('a truncated or corrupted archive is rejected', async t => {
 t.test('an intact .tar.gz with invalid content is rejected', async t => {
   const snapshot = ['snapshot.db', SNAPSHOT] as const
   const archives = {
-    'wrong checksum': write(BACKUP, Buffer.from(SNAPSHOT).fill(0, 0, 8)),
+    'wrong checksum': craft(manifestEntry(), ['snapshot.db', Buffer.from(SNAPSHOT).fill(0, 0, 8)]),
     'not a tar file': gzipSync(DATABASE),
     'no manifest': craft(snapshot),
     'no snapshot': craft(manifestEntry()),
@@ -127,6 +127,27 @@ t.test('I/O errors and cancellation are not reported as a damaged archive', asyn
   stalled.write(archive.subarray(0, 300_000))
   await t.rejects(readArchive(stalled, { signal: abort.signal, onProgress: () => abort.abort() }),
     { name: 'AbortError' })
+})
+
+t.test('a snapshot that does not match its checksum never yields a complete archive', async t => {
+  const chunks: Buffer[] = []
+  const output = new PassThrough().on('data', (chunk: Buffer) => chunks.push(chunk))
+  await t.rejects(writeArchive(output, BACKUP, Readable.from([Buffer.from(SNAPSHOT).fill(0, 0, 8)])), INVALID)
+  t.throws(() => gunzipSync(Buffer.concat(chunks)))
+})
+
+t.test('the settings cannot delete the backups that the defaults would keep', async t => {
+  const nowMs = Date.parse('2026-01-02T05:00:00Z')
+  const createBackups = (...ages: number[]): Array<{ createdAt: string, ageMinutes: number }> =>
+    ages.map(ageMinutes => ({ ageMinutes, createdAt: new Date(nowMs - ageMinutes * 60_000).toISOString() }))
+  const expired = (ages: number[], keep: number, floor: number): number[] =>
+    selectExpired(createBackups(...ages), keep, floor).map(({ ageMinutes }) => ageMinutes)
+  const scheduled = [60, 420, 780, 1_140, 1_500]
+  t.same(expired(scheduled, 4, 4), [1_500], 'with the default settings')
+  t.same(expired(scheduled, 1, 4), [1_500], 'a low count')
+  t.same(expired([0, 5, 10, 15, 20, ...scheduled], 1, 4), [5, 10, 15, 20, 1_500], 'a short interval')
+  t.same(expired(scheduled, 5, 4), [], 'the settings can keep more')
+  t.same(expired(scheduled, 1, 0), scheduled.slice(1), 'the host can lower the floor')
 })
 
 t.test('the writer fails if the snapshot or the destination does', async t => {
