@@ -3,32 +3,29 @@
  * The routes take no token, because the two clusters share none. Each notice is signed instead.
  */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { FENCES_PATH } from '../src/api/fences.ts'
-import { FenceNotice, FenceNoticeList } from '../src/api/schemas.ts'
+import { REASONS } from '../src/admission/rules/reasons.ts'
+import { FENCES_PATH, NOTICE_REASONS } from '../src/api/fences.ts'
+import { FenceNotice, FenceReport } from '../src/api/schemas.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { Problem } from '../src/http/problems.ts'
 import { describeRoute, ErrorResponse, NoContent } from '../src/http/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { fencing }) => {
   app.get(FENCES_PATH, {
-    schema: describeRoute('List the notices against superseded clusters', [], { 200: FenceNoticeList })
-  }, async (): Promise<FenceNoticeList> => ({ notices: await fencing.listNotices() }))
+    schema: describeRoute('List the notices against superseded clusters', [], { 200: FenceReport })
+  }, async (): Promise<FenceReport> => fencing.report())
 
   app.post(FENCES_PATH, {
     schema: {
-      ...describeRoute('Stop this server\'s member permanently, given a notice signed by its cluster\'s CA', [],
+      ...describeRoute('Stop this server\'s member, given a notice signed by its cluster\'s CA', [],
         { '204': NoContent, '4xx': ErrorResponse }),
       body: FenceNotice
     }
   }, async (request, reply) => {
-    const verdict = await fencing.applyNotice(request.body)
-    if (verdict === 'other-cluster') {
-      throw new Problem('FenceNotApplicable', 'this server has no member in the cluster that the notice supersedes')
-    }
-    if (verdict === 'bad-signature') {
-      throw new Problem('FenceSignatureInvalid', 'the notice is not signed by the etcd CA')
-    }
-    return reply.status(204).send()
+    const outcome = await fencing.receiveNotice(request.body)
+    if (outcome === 'fenced') return reply.status(204).send()
+    const reason = NOTICE_REASONS[outcome]
+    throw new Problem(reason, REASONS[reason].meaning)
   })
 }
 

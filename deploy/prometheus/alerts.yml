@@ -80,6 +80,13 @@ groups:
           summary: The certificate of member {{ $labels.member }} expires in {{ $value | humanizeDuration }}
           description: After it expires, the other members and clients reject new connections to this member. Run `lockkeeper member sync` on its host to renew the certificate or to see why renewal fails. If another tool issued it, renew it with that tool.
 
+      - alert: LockkeeperSplitBrain
+        expr: max by (job) (lockkeeper_split_brain) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: Two clusters are serving copies of the same data
+          description: A backup was restored while the original cluster was still serving, and clients can write to both. Run `lockkeeper doctor`, and then `lockkeeper fence` on the cluster that you keep.
+
       - alert: LockkeeperBackupOverdue
         expr: time() - lockkeeper_backup_due_timestamp_seconds > 1800
         for: 30m

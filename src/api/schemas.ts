@@ -168,15 +168,19 @@ export type CertificateResponse = Static<typeof CertificateResponse>
 
 export const FenceNotice = Type.Object({
   clusterId: Type.String({ pattern: HEX_ID_PATTERN, description: 'The ID of the superseded cluster, in hex' }),
-  supersededBy: Type.String({ pattern: HEX_ID_PATTERN, description: 'The ID of the restored cluster, in hex' }),
-  restoredOn: Type.String({ description: 'The name of the restored member' }),
-  restoredAt: Timestamp,
-  signature: Type.String({ description: "The base64-encoded signature by the superseded cluster's etcd CA" })
-})
+  supersededBy: Type.String({ pattern: HEX_ID_PATTERN, description: 'The ID of the cluster to keep, in hex' }),
+  peerUrl: Type.String({ description: 'The peer URL of a member of the cluster to keep' }),
+  issuedAt: Timestamp,
+  isForced: Type.Boolean({ description: 'Whether the notice also stops a cluster that is serving' }),
+  signature: Type.String({ maxLength: 4_096, description: "The base64 signature by the superseded cluster's etcd CA" })
+}, { additionalProperties: false })
 export type FenceNotice = Static<typeof FenceNotice>
 
-export const FenceNoticeList = Type.Object({ notices: readonlyArray(FenceNotice) })
-export type FenceNoticeList = Static<typeof FenceNoticeList>
+export const FenceReport = Type.Object({
+  servingClusterId: Type.Optional(Type.String({ description: "The ID of the server's cluster, if it has quorum" })),
+  notices: readonlyArray(FenceNotice)
+})
+export type FenceReport = Static<typeof FenceReport>
 
 // Members
 

@@ -13,6 +13,7 @@ import { certCommand } from './commands/cert.ts'
 import { defragCommand } from './commands/defrag.ts'
 import { demoCommand } from './commands/demo.ts'
 import { doctorCommand } from './commands/doctor.ts'
+import { fenceCommand } from './commands/fence.ts'
 import { healthCommand } from './commands/health.ts'
 import { installCommand } from './commands/install.ts'
 import { joinCommand } from './commands/join.ts'
@@ -31,7 +32,7 @@ import { applyK0sDefaults } from './k0s.ts'
 import { dropPrivilegesForNode } from './node.ts'
 
 /** These commands drop privileges themselves, because they select a member directory or first need root. */
-const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'issue', 'backup', 'doctor']
+const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'unfence', 'issue', 'backup', 'fence', 'doctor']
 /** These commands report errors and progress on stdout. Others print data there, such as a new token. */
 const REPORTING_COMMANDS = ['join', 'install', 'uninstall', 'restore', 'doctor']
 
@@ -71,6 +72,7 @@ async function main (): Promise<number> {
     installCommand(),
     uninstallCommand(),
     restoreCommand(),
+    fenceCommand(),
     statusCommand(),
     healthCommand(),
     doctorCommand(),

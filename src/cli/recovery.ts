@@ -8,8 +8,9 @@ import type { Finding } from '../diagnostics/findings.ts'
 import { findRunningClusters } from '../etcd/probe/clusters.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { findRejoinCommand } from '../member/directory.ts'
-import { describeFence, readFence, readKnownPeers } from '../member/fencing/fence.ts'
-import { readFenceRecords } from '../member/fencing/records.ts'
+import { describeFence, fenceRemediation, readFence, readKnownPeers } from '../member/fencing/fence.ts'
+import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'
+import type { ClusterAddresses, FenceState } from '../member/fencing/records.ts'
 import { rejoinHint } from '../member/remediation.ts'
 import { readMemberFile } from '../member/state-file.ts'
 import type { MemberFile } from '../member/state-file.ts'
@@ -21,14 +22,35 @@ export async function diagnoseOutage (cluster: Cluster): Promise<Finding> {
   if (dataDir === undefined || member === undefined || (notice === undefined && member.phase !== 'left')) {
     return unavailableFinding(describeOutage(cluster.views))
   }
-  const state = notice === undefined ? 'left its cluster or was removed from it' : `is fenced: ${describeFence(notice)}`
-  return errorFinding(notice === undefined ? 'MemberRemoved' : 'MemberFenced', `${member.node} ${state}.`,
-    `${rejoinHint(member.memberId, findRejoinCommand(dataDir))}.`)
+  const command = findRejoinCommand(dataDir)
+  if (notice === undefined) {
+    return errorFinding('MemberRemoved', `${member.node} left its cluster or was removed from it.`,
+      `${rejoinHint(member.memberId, command)}.`)
+  }
+  return errorFinding('MemberFenced', `${member.node} is fenced: ${describeFence(notice)}.`,
+    `${fenceRemediation(dataDir, member, command)}.`)
+}
+
+/** Another cluster with a copy of this one's data. */
+export interface Rival extends ClusterAddresses {
+  readonly clusterId: string
+}
+
+/** Reads the fencing state of the cluster, if it is standalone and the local member responds. */
+export async function readClusterFences ({ node, deps, peerCredentials }: Cluster, ownId: string): Promise<FenceState> {
+  const caCert = node?.standalone === true ? peerCredentials.ca?.toString() : undefined
+  const read = caCert === undefined ? undefined : await readFenceState(deps.store, ownId, caCert)
+  return read?.ok === true ? read.value : NO_FENCES
+}
+
+/** Reports the conflicts that the servers have recorded. Contacts no other cluster. */
+export async function diagnoseConflicts (cluster: Cluster, view: ClusterView): Promise<Finding[]> {
+  const ownId = hexId(memberId(view.clusterId))
+  return (await readClusterFences(cluster, ownId)).conflicts.map(rival => splitBrainFinding(cluster, ownId, rival))
 }
 
 /**
- * Reports other clusters that run under this cluster's CA, at the addresses of its members or of the members that it
- * superseded. Clients cannot tell such clusters apart.
+ * Reports the recorded conflicts, and any other cluster that runs under this one's CA.
  * @param peerClient must use the cluster's CA and a peer certificate
  */
 export async function diagnoseSplitBrain (
@@ -38,20 +60,35 @@ export async function diagnoseSplitBrain (
   const ownId = view === undefined ? local?.member.clusterId : hexId(memberId(view.clusterId))
   // A fenced member is not running, so it cannot be part of a split brain.
   if (ownId === undefined || local?.notice !== undefined) return []
-  const records = view && await readFenceRecords(cluster.deps.store)
-  const peerUrls = [
-    ...view?.members ?? [],
-    ...records?.ok === true ? records.value : [],
-    ...view === undefined && local !== undefined ? [await readKnownPeers(local.dataDir, local.member)] : []
-  ].flatMap(source => source.peerUrls)
-  const clusters = await findRunningClusters(peerClient, peerUrls)
-  return clusters.filter(({ clusterId }) => clusterId !== ownId).map(({ clusterId, respondingUrls }) => errorFinding(
-    'SplitBrain',
-    `Two clusters share this CA (split brain): this one is ${ownId}, and ${clusterId} is running at ` +
-    `${respondingUrls.join(', ')}.`,
-    'Decide which cluster to keep. On each host of the other one, stop etcd and join again' +
-    (cluster.node?.standalone === true ? ' with `lockkeeper install member --rejoin --token-file -`.' : '.')
-  ))
+  const state = view === undefined ? NO_FENCES : await readClusterFences(cluster, ownId)
+  const members = view?.members ?? (local === undefined ? [] : [await readKnownPeers(local.dataDir, local.member)])
+  const rivals = await findRivals(ownId, members, state, peerClient)
+  return rivals.map(rival => splitBrainFinding(cluster, ownId, rival))
+}
+
+/** Finds the other clusters at the addresses of the members and of the fencing state. Adds the recorded conflicts. */
+export async function findRivals (
+  ownId: string,
+  members: ReadonlyArray<Pick<ClusterAddresses, 'peerUrls'>>,
+  { records, conflicts }: FenceState,
+  peerClient: EtcdHttpClient
+): Promise<Rival[]> {
+  const rivals = new Map<string, Rival>(conflicts.map(conflict => [conflict.clusterId, conflict]))
+  const addresses = [...members, ...records, ...conflicts].flatMap(({ peerUrls }) => peerUrls)
+  for (const { clusterId, peerUrls } of await findRunningClusters(peerClient, addresses)) {
+    const servers = rivals.get(clusterId)?.servers ?? []
+    if (clusterId !== ownId) rivals.set(clusterId, { clusterId, peerUrls, servers })
+  }
+  return [...rivals.values()]
+}
+
+function splitBrainFinding ({ node }: Cluster, ownId: string, { clusterId, peerUrls }: Rival): Finding {
+  const remediation = node?.standalone === true
+    ? `To keep this one, run \`lockkeeper fence ${clusterId}\` here, even if the other one is gone by now. To keep ` +
+    `the other, run \`lockkeeper fence ${ownId}\` on one of its nodes.`
+    : 'Decide which cluster to keep. On each host of the other one, stop etcd and join again.'
+  return errorFinding('SplitBrain', `Clients can write to two clusters (split brain): this one is ${ownId}, and ` +
+    `${clusterId} was found at ${peerUrls.join(', ')}.`, remediation)
 }
 
 async function readLocalState (

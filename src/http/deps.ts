@@ -4,10 +4,10 @@ import type { ViewSource } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import type { ClusterView, Roster, Wait } from '../admission/rules/types.ts'
 import type { AdmissionService } from '../admission/start.ts'
-import type { FenceNotice, ProtectionStatus } from '../api/schemas.ts'
+import type { NoticeOutcome } from '../api/fences.ts'
+import type { FenceNotice, FenceReport, ProtectionStatus } from '../api/schemas.ts'
 import type { Settings } from '../config/settings.ts'
 import type { IssuerCheck } from '../diagnostics/issuer.ts'
-import type { NoticeVerdict } from '../member/fencing/fence.ts'
 import type { CaFiles } from '../pki/ca-files.ts'
 import type { CertifiedKey } from '../pki/certificates.ts'
 import type { TokenStore } from '../tokens/store.ts'
@@ -34,10 +34,10 @@ export interface StatusPage {
 }
 
 export interface Fencing {
-  /** Returns the notices against the clusters that this one superseded, and any against this one. */
-  listNotices: () => Promise<readonly FenceNotice[]>
-  /** Stops the local member permanently if the notice is valid for it. */
-  applyNotice: (notice: FenceNotice) => Promise<NoticeVerdict>
+  /** Returns the notices against the clusters that this one superseded, or else the one against this cluster. */
+  report: () => Promise<FenceReport>
+  /** Stops the local member if it must obey the notice. */
+  receiveNotice: (notice: FenceNotice) => Promise<NoticeOutcome>
 }
 
 type AdmissionOperation = 'gatekeeper' | 'resolveHost' | 'removeMember' | 'cancelJoins' | 'setPause'

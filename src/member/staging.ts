@@ -1,6 +1,6 @@
 /** Runs a one-member etcd on private loopback ports, to prepare its data before any client can see it. */
 import { fail } from '../admission/ports.ts'
-import type { EtcdResult } from '../admission/ports.ts'
+import type { EtcdResult, FailureKind } from '../admission/ports.ts'
 import { hexId, memberId } from '../admission/rules/types.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
 import { buildMemberArgs } from '../etcd/process/flags.ts'
@@ -18,6 +18,7 @@ import { withMemberEtcd } from './sync.ts'
 const STOP_TIMEOUT_MS = 10_000
 const CALL_TIMEOUT_MS = 1_000
 const POLL_INTERVAL_MS = 50
+const PERMANENT_FAILURES: readonly FailureKind[] = ['invalid', 'no-space', 'corrupt']
 
 export type MemberIdentity = Pick<MemberFile, 'node' | 'peerUrl' | 'clientUrl'>
 
@@ -45,7 +46,7 @@ export interface StagingEtcd extends EtcdConnection {
 /**
  * Starts etcd, repeats `prepare` until it succeeds, and shuts etcd down cleanly.
  * @param prepare must be idempotent
- * @throws LockkeeperError if etcd exits, or `prepare` keeps failing
+ * @throws LockkeeperError if etcd exits, or `prepare` fails permanently or for too long
  */
 export async function withStagingEtcd<T> (
   options: StagingOptions, prepare: (etcd: StagingEtcd) => Promise<EtcdResult<T>>
@@ -56,10 +57,10 @@ export async function withStagingEtcd<T> (
   const [{ cert: ca }, leaf] = [memberCaFiles(certsFrom), memberLeafFiles(certsFrom)]
   const args = [
     ...buildMemberArgs({ name, dataDir: etcdDir, peerUrl, clientUrl, tls: { ca, server: leaf, peer: leaf } }),
+    ...options.args,
     `--listen-client-urls=${endpoint}`,
     `--listen-peer-urls=${await privateUrl()}`,
-    `--initial-cluster=${name}=${peerUrl}`,
-    ...options.args
+    `--initial-cluster=${name}=${peerUrl}`
   ]
   const child = await spawnEtcd({ binary, args, pidFile, onLine: () => undefined })
   const running = new AbortController()
@@ -92,9 +93,12 @@ async function retryUntilReady<T> (
     signal.throwIfAborted()
     const result = await attempt()
     if (result.ok) return result.value
-    if (performance.now() >= deadlineMs) {
-      throw new JoinError('Timeout', `etcd did not become ready: ${result.failure.message}`)
+    const { kind, message } = result.failure
+    if (kind === 'auth') {
+      throw new LockkeeperError('the data has etcd\'s authentication enabled. Add --new-ca, which disables it')
     }
+    if (PERMANENT_FAILURES.includes(kind)) throw new LockkeeperError(`etcd rejected a request: ${message}`)
+    if (performance.now() >= deadlineMs) throw new JoinError('Timeout', `etcd did not become ready: ${message}`)
     await sleepUnlessAborted(POLL_INTERVAL_MS, signal)
   }
 }

@@ -5,8 +5,11 @@
 import { existsSync } from 'node:fs'
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Store } from '../admission/ports.ts'
 import { hexId } from '../admission/rules/types.ts'
 import { readClusterConfig, reportFlags } from '../admission/state/settings.ts'
+import type { FenceNotice } from '../api/schemas.ts'
 import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../config/settings.ts'
 import { readCredentials } from '../etcd/client/credentials.ts'
 import { connectEtcd } from '../etcd/connect.ts'
@@ -24,7 +27,10 @@ import type { ExtraFlags } from './config.ts'
 import { findRejoinCommand } from './directory.ts'
 import { JoinError } from './errors.ts'
 import type { JoinEventListener } from './events.ts'
-import { enforceFence, fencedError } from './fencing/fence.ts'
+import { fencedError, findNotice, receiveNotice } from './fencing/fence.ts'
+import { putConflict } from './fencing/records.ts'
+import { NO_HISTORY, quorumLossTimeoutMs } from './fencing/rules.ts'
+import { confirmQuorum, syncFenceState } from './fencing/state.ts'
 import { renewCertificate } from './phases/certificates.ts'
 import { sleepUnlessAborted } from './retry.ts'
 import { isActive, readMemberFile, writeMemberFile } from './state-file.ts'
@@ -42,6 +48,7 @@ const RETRY_INTERVAL_MS = 60_000
 const MIN_INTERVAL_MS = 5_000
 const SCHEDULE_POLL_MS = 10_000
 const ETCD_TIMEOUT_MS = 2_000
+const QUORUM_POLL_MS = 500
 
 export interface SyncResult {
   readonly node: string
@@ -64,10 +71,10 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
     throw new JoinError('MemberNotFound', `cannot sync: no active member found in ${dataDir}`)
   }
   // This is how a member without a server learns that it was superseded. A failure must not prevent the renewal.
-  const notice = await enforceFence(dataDir).catch(() => undefined)
+  const notice = await enforceFence(dataDir, member).catch(() => undefined)
   if (notice !== undefined) {
     await scheduleSync(dataDir, SYNC_INTERVAL_MS)
-    throw fencedError(member, notice, findRejoinCommand(dataDir))
+    throw fencedError(dataDir, member, notice, findRejoinCommand(dataDir))
   }
   // A problem with etcd or with the cache must not prevent the renewal, which may be what repairs it.
   const tryExchange = async (): Promise<Exchange> =>
@@ -88,6 +95,31 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
   return { node: member.node, etcdError, renewalError, certificate }
 }
 
+/** Polls for a fence notice, and returns it if the member obeyed. */
+async function enforceFence (dataDir: string, member: ActiveMember): Promise<FenceNotice | undefined> {
+  const notice = await findNotice(dataDir, member)
+  if (notice === undefined) return undefined
+  let outcome = await receiveNotice(dataDir, notice, NO_HISTORY)
+  if (outcome === 'undecided') {
+    outcome = await withMemberEtcd(member.etcd, [member.etcd.endpoint], async ({ store }) => {
+      const quorum = await waitForQuorum(store, quorumLossTimeoutMs(member.runningFlags))
+      const decided = await receiveNotice(dataDir, notice, { ...NO_HISTORY, quorum })
+      if (decided === 'refused') await putConflict(store, notice.supersededBy, notice)
+      return decided
+    })
+  }
+  return outcome === 'fenced' ? notice : undefined
+}
+
+async function waitForQuorum (store: Store, timeoutMs: number): Promise<'present' | 'lost'> {
+  const deadlineMs = performance.now() + timeoutMs
+  while (performance.now() < deadlineMs) {
+    if (await confirmQuorum(store)) return 'present'
+    await sleep(QUORUM_POLL_MS)
+  }
+  return 'lost'
+}
+
 interface Exchange {
   readonly etcdError?: string
   readonly isReported?: boolean
@@ -97,6 +129,7 @@ interface Exchange {
 async function exchange (dataDir: string, member: ActiveMember, etcd: EtcdConnection): Promise<Exchange> {
   const refreshed = await refreshClusterCache(dataDir, member, etcd, ETCD_TIMEOUT_MS)
   if (!refreshed.ok) return { etcdError: refreshed.failure.message }
+  await syncFenceState(dataDir, member, etcd.store)
   const { memberId = '', runningFlags = {} } = member
   const list = await etcd.membership.readLocal({ timeoutMs: ETCD_TIMEOUT_MS })
   const members = list.ok ? list.value.members : []

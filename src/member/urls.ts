@@ -8,7 +8,7 @@ import { derivePort, findFreePort, preferPort } from '../lib/free-port.ts'
 import { formatUrl, hostAddresses, isLoopback, urlHost } from '../lib/net.ts'
 import { MemberUsageError } from './errors.ts'
 
-const PEER_PORT = 2380
+export const PEER_PORT = 2380
 const CLIENT_PORT = 2379
 const LOCAL_CONNECT_TIMEOUT_MS = 1_000
 

@@ -2,99 +2,208 @@
 import type { Store } from '../admission/ports.ts'
 import type { ViewSource } from '../admission/responses.ts'
 import { missingVoters } from '../admission/rules/quorum.ts'
-import { deliverFenceNotice, fetchFenceNotices } from '../api/fences.ts'
-import type { FenceNotice } from '../api/schemas.ts'
+import { deliverFenceNotice, fetchFenceReport } from '../api/fences.ts'
+import type { NoticeOutcome } from '../api/fences.ts'
+import type { FenceNotice, FenceReport } from '../api/schemas.ts'
+import { findRunningClusters } from '../etcd/probe/clusters.ts'
 import type { Fencing } from '../http/deps.ts'
 import { systemClock } from '../lib/clock.ts'
 import { errorMessage } from '../lib/errors.ts'
-import { applyNotice, describeFence, enforceFence, readFence } from '../member/fencing/fence.ts'
-import { readFenceRecords } from '../member/fencing/records.ts'
-import type { FenceRecord } from '../member/fencing/records.ts'
+import { memberCaFiles } from '../member/certificates.ts'
+import {
+  describeFence, findNotice, isAuthentic, listApiUrls, readFence, receiveNotice
+} from '../member/fencing/fence.ts'
+import { signNotice } from '../member/fencing/notice.ts'
+import { isFenceKey, NO_FENCES, putConflict, putFenceRecord, signRecord } from '../member/fencing/records.ts'
+import type { FenceRecord, FenceState } from '../member/fencing/records.ts'
+import { NO_HISTORY, quorumLossTimeoutMs, supersedeEarlierRestore } from '../member/fencing/rules.ts'
+import type { QuorumHistory } from '../member/fencing/rules.ts'
+import { confirmQuorum, readSavedRecords, syncFenceState } from '../member/fencing/state.ts'
+import { withPeerClient } from '../member/peers.ts'
+import { isRestoreRunning } from '../member/restore/commit.ts'
 import { readMemberFile } from '../member/state-file.ts'
+import type { ActiveMember } from '../member/state-file.ts'
+import { readFileIfExists } from '../pki/files.ts'
 import type { StartupContext } from './context.ts'
 
 /** Bounds how long superseded members that return can serve clients. */
 const INTERVAL_MS = 2_000
-/** Hosts that are still down a week after a restore are probably gone, so they are contacted less often. */
-const RECENT_MS = 7 * 24 * 3_600_000
+/** Applies to hosts that have responded, and to those that are still down a week after the restore. */
 const SLOW_INTERVAL_MS = 60_000
-
-type Context = Pick<StartupContext, 'logger' | 'shutdownSignal'>
+const RECENT_MS = 7 * 24 * 3_600_000
 
 /** Applies to attached clusters, which Lockkeeper does not restore. */
-export const NO_FENCING: Fencing = { listNotices: async () => [], applyNotice: async () => 'other-cluster' }
+export const NO_FENCING: Fencing = { report: async () => ({ notices: [] }), receiveNotice: async () => 'other-cluster' }
 
-/** Starts fencing for the standalone member in `dataDir`. It runs until the server shuts down. */
-export function startFencing (context: Context, dataDir: string, store: Store, views: ViewSource): Fencing {
-  let records: readonly FenceRecord[] = []
-  void watchOwnCluster(context, dataDir, views)
-  void loadRecords(context, store).then(async loaded => {
-    records = loaded
-    await deliver(context, records)
-  })
-  return {
-    async listNotices () {
-      // A fenced server passes its notice on, because the restored cluster may not know all of the old members.
-      const own = await readFence(dataDir, await readMemberFile(dataDir))
-      return [...records.map(({ notice }) => notice), ...own === undefined ? [] : [own]]
-    },
-    applyNotice: async notice => applyNotice(dataDir, notice)
-  }
+export interface FencingOptions extends Pick<StartupContext, 'logger' | 'shutdownSignal'> {
+  /** The directory of the local standalone member. */
+  readonly dataDir: string
+  readonly member: ActiveMember
+  readonly store: Store
+  readonly views: ViewSource
+  /** Receives the number of unresolved conflicts with other clusters. */
+  readonly onConflicts: (count: number) => void
 }
 
-/** Polls for a notice while a voter is missing, which is the case if a peer has been restored or fenced. */
-async function watchOwnCluster (context: Context, dataDir: string, views: ViewSource): Promise<void> {
-  const { logger, shutdownSignal } = context
-  let lastMessage: string | undefined
-  while (!shutdownSignal.aborted) {
-    const view = views.latest()
-    if (view === undefined || views.outage() !== undefined || missingVoters(view).length > 0) {
-      const message = await enforceFence(dataDir).then(
-        notice => notice && `stopped the local member: ${describeFence(notice)}`,
-        (error: unknown) => `cannot check whether the local member is superseded: ${errorMessage(error)}`
-      )
-      if (message !== undefined && message !== lastMessage) logger.error({ event: 'member-fenced' }, message)
-      lastMessage = message
+/** Takes part in fencing from its construction until the server shuts down. */
+export class Fencer implements Fencing {
+  readonly #options: FencingOptions
+  readonly #startedAtMs = systemClock.now()
+  #state: FenceState = NO_FENCES
+  #isStateStale = true
+  /** Set while the views are unavailable although there is quorum. */
+  #isQuorumConfirmed = false
+  #failingForMs = 0
+  #lostAtMs = -Infinity
+  /** The time of the next attempt, by notice and server. */
+  readonly #deliveries = new Map<string, number>()
+
+  constructor (options: FencingOptions) {
+    this.#options = options
+    options.store.onChange(event => {
+      if (event.kind !== 'keys' || event.keys.some(isFenceKey)) this.#isStateStale = true
+    })
+    void this.#repeat('check for quorum', async () => this.#trackQuorum())
+    void this.#repeat('check whether the local member is superseded', async () => this.#pollPeers())
+    void this.#repeat('deliver the fence notices', async () => this.#deliverNotices())
+  }
+
+  async report (): Promise<FenceReport> {
+    // A fenced server passes its notice on, because the other cluster may not know all of the members. It withdraws
+    // the rest, because a cluster that has lost must not stop another.
+    const own = await this.#readOwnFence()
+    if (own !== undefined) return { notices: [own] }
+    const notices = this.#state.records.map(({ notice }) => notice)
+    const { clusterId } = this.#options.member
+    return this.#hasQuorum() && clusterId !== undefined ? { servingClusterId: clusterId, notices } : { notices }
+  }
+
+  async receiveNotice (notice: FenceNotice): Promise<NoticeOutcome> {
+    const { dataDir, logger } = this.#options
+    const wasFenced = await this.#readOwnFence() !== undefined
+    const outcome = await receiveNotice(dataDir, notice, wasFenced ? NO_HISTORY : this.#history())
+    if (outcome === 'fenced' && !wasFenced) {
+      logger.error({ event: 'member-fenced' }, `stopped the local member: ${describeFence(notice)}`)
     }
-    await systemClock.sleep(INTERVAL_MS, shutdownSignal)
+    if (outcome === 'refused') await this.#recordConflict(notice.supersededBy, notice)
+    if (outcome === 'other-cluster') await this.#fenceEarlierRestore(notice)
+    return outcome
   }
-}
 
-/** The records never change after a restore, so they are read once. */
-async function loadRecords ({ shutdownSignal }: Context, store: Store): Promise<readonly FenceRecord[]> {
-  while (!shutdownSignal.aborted) {
-    const read = await readFenceRecords(store)
-    if (read.ok) return read.value
-    await systemClock.sleep(INTERVAL_MS, shutdownSignal)
-  }
-  return []
-}
-
-/** Sends each notice to each of its servers, until that server responds. */
-async function deliver ({ logger, shutdownSignal }: Context, records: readonly FenceRecord[]): Promise<void> {
-  const pending = new Set(records.flatMap(({ notice, servers }) => servers.map(server => ({ notice, server }))))
-  while (pending.size > 0 && !shutdownSignal.aborted) {
-    await Promise.all([...pending].map(async delivery => {
-      const { notice, server } = delivery
-      const outcome = await deliverFenceNotice(server, notice)
-      if (outcome !== 'undelivered') pending.delete(delivery)
-      if (outcome === 'fenced') {
-        logger.warn({ event: 'peer-fenced', server, clusterId: notice.clusterId }, 'fenced a superseded member')
+  async #repeat (operation: string, action: () => Promise<void>): Promise<void> {
+    const { logger, shutdownSignal } = this.#options
+    let lastError: string | undefined
+    while (!shutdownSignal.aborted) {
+      const error = await action().then(() => undefined, errorMessage)
+      if (error !== undefined && error !== lastError) {
+        logger.error({ event: 'fencing-failed' }, `cannot ${operation}: ${error}`)
       }
-      const rival = outcome === 'declined' ? findRival(notice, await fetchFenceNotices(server)) : undefined
-      if (rival === undefined) return
-      logger.error({ event: 'split-brain', server, clusterId: rival.supersededBy },
-        `the same cluster was also restored on ${rival.restoredOn}. Run \`lockkeeper doctor\``)
-    }))
-    const isRecent = [...pending].some(({ notice }) => Date.now() - Date.parse(notice.restoredAt) < RECENT_MS)
-    await systemClock.sleep(isRecent ? INTERVAL_MS : SLOW_INTERVAL_MS, shutdownSignal)
+      lastError = error
+      await systemClock.sleep(INTERVAL_MS, shutdownSignal)
+    }
   }
-}
 
-/** Returns the notice of another restore of the same cluster, unless that restore has been superseded in turn. */
-export function findRival (own: FenceNotice, published: readonly FenceNotice[]): FenceNotice | undefined {
-  return published.find(({ clusterId, supersededBy }) => {
-    const isSuperseded = published.some(other => other.clusterId === supersededBy)
-    return clusterId === own.clusterId && supersededBy !== own.supersededBy && !isSuperseded
-  })
+  async #readOwnFence (): Promise<FenceNotice | undefined> {
+    const { dataDir } = this.#options
+    return readFence(dataDir, await readMemberFile(dataDir))
+  }
+
+  #hasQuorum (): boolean {
+    return this.#options.views.outage() === undefined || this.#isQuorumConfirmed
+  }
+
+  #isQuorumLost (): boolean {
+    return this.#failingForMs > quorumLossTimeoutMs(this.#options.member.runningFlags)
+  }
+
+  async #trackQuorum (): Promise<void> {
+    const { views, store } = this.#options
+    const startedAtMs = systemClock.now()
+    // A view reads many keys, so a client can make it fail in a healthy cluster.
+    this.#isQuorumConfirmed = views.outage() !== undefined && await confirmQuorum(store)
+    // The increment is bounded, so that a pause of this process is not mistaken for an outage.
+    const elapsedMs = INTERVAL_MS + Math.min(INTERVAL_MS, systemClock.now() - startedAtMs)
+    this.#failingForMs = this.#hasQuorum() ? 0 : this.#failingForMs + elapsedMs
+    if (this.#isQuorumLost()) this.#lostAtMs = systemClock.now()
+  }
+
+  #history (): QuorumHistory {
+    const nowMs = systemClock.now()
+    const times = { observedForMs: nowMs - this.#startedAtMs, sinceLostMs: nowMs - this.#lostAtMs }
+    if (this.#hasQuorum()) return { ...times, quorum: 'present' }
+    return { ...times, quorum: this.#isQuorumLost() ? 'lost' : 'unknown' }
+  }
+
+  /** Polls for a notice while a voter is missing, which is the case if a peer has been restored or fenced. */
+  async #pollPeers (): Promise<void> {
+    const { dataDir, views } = this.#options
+    const view = views.latest()
+    if (view !== undefined && views.outage() === undefined && missingVoters(view).length === 0) return
+    const notice = await findNotice(dataDir, await readMemberFile(dataDir))
+    if (notice !== undefined) await this.receiveNotice(notice)
+  }
+
+  async #refreshState (): Promise<void> {
+    if (!this.#isStateStale) return
+    const { dataDir, member, store, onConflicts } = this.#options
+    // Clear the flag first, so that a change during the read sets it again.
+    this.#isStateStale = false
+    const state = await syncFenceState(dataDir, member, store).catch(() => undefined)
+    if (state === undefined) this.#isStateStale = true
+    this.#state = state ?? { ...this.#state, records: await readSavedRecords(dataDir, member) }
+    onConflicts(this.#state.conflicts.length)
+  }
+
+  /** Delivery never ends, because an operator can undo a fence. The result would be a split brain to report. */
+  async #deliverNotices (): Promise<void> {
+    await this.#refreshState()
+    const { records } = this.#state
+    if (records.length === 0 || await this.#readOwnFence() !== undefined) return
+    const deliveries = records.flatMap(record => listApiUrls(record).map(url => ({ url, record })))
+    await Promise.all(deliveries.map(async ({ url, record }) => this.#deliver(record, url)))
+  }
+
+  async #deliver (record: FenceRecord, server: string): Promise<void> {
+    const { notice } = record
+    const key = `${notice.signature} ${server}`
+    if (systemClock.now() < (this.#deliveries.get(key) ?? 0)) return
+    const outcome = await deliverFenceNotice(server, notice)
+    const isUrgent = outcome === 'undecided' && Date.now() - Date.parse(notice.issuedAt) < RECENT_MS
+    if (!isUrgent) this.#deliveries.set(key, systemClock.now() + SLOW_INTERVAL_MS)
+    // Any host can claim a refusal. Once the notice is forced, only a verified member reopens the conflict.
+    const isConflict = outcome === 'refused' && (!notice.isForced || await this.#isRunning(record))
+    if (isConflict) await this.#recordConflict(notice.clusterId, notice)
+    if (outcome !== 'other-cluster') return
+    for (const other of (await fetchFenceReport(server)).notices) await this.#fenceEarlierRestore(other)
+  }
+
+  async #isRunning ({ notice, peerUrls }: FenceRecord): Promise<boolean> {
+    const found = await withPeerClient(this.#options.member.etcd, async client => findRunningClusters(client, peerUrls))
+    return found.some(({ clusterId }) => clusterId === notice.clusterId)
+  }
+
+  /** Best effort: the notice is delivered and refused again within a minute. */
+  async #recordConflict (rivalId: string, notice: FenceNotice): Promise<void> {
+    const { logger, store } = this.#options
+    if (this.#state.conflicts.some(({ clusterId }) => clusterId === rivalId)) return
+    logger.error({ event: 'split-brain', clusterId: rivalId },
+      `split brain: this cluster and cluster ${rivalId} are both serving. Run \`lockkeeper doctor\``)
+    await putConflict(store, rivalId, notice)
+  }
+
+  async #fenceEarlierRestore (other: FenceNotice): Promise<void> {
+    const { dataDir, member, store, logger } = this.#options
+    const issued = this.#state.records.map(({ notice }) => notice)
+    const statement = supersedeEarlierRestore(other, member.clusterId ?? '', issued)
+    if (statement === undefined || !await isAuthentic(dataDir, other)) return
+    const caKey = await readFileIfExists(memberCaFiles(dataDir).key)
+    // A running restore yields to the other one instead. See src/member/restore/finish.ts.
+    if (caKey === undefined || await isRestoreRunning(dataDir)) return
+    // The earlier restore has probably reused the hosts of the original cluster.
+    const { peerUrls = [], servers = [] } =
+      this.#state.records.find(({ notice }) => notice.clusterId === other.clusterId) ?? {}
+    const addresses = { peerUrls: [...new Set([other.peerUrl, ...peerUrls])], servers }
+    logger.warn({ event: 'earlier-restore-found', clusterId: statement.clusterId }, 'fencing an earlier restore')
+    await putFenceRecord(store, signRecord(signNotice(statement, caKey), addresses, caKey))
+  }
 }

@@ -37,6 +37,8 @@ export interface Metrics extends RouteMetrics {
   recordExternalMember: () => void
   /** Sets the gauge of k0s controllers, or omits it if their state is unknown. */
   recordProtection: (protection: ProtectionStatus | undefined) => void
+  /** Sets the number of other clusters with which this one is in a split brain. */
+  recordConflicts: (count: number) => void
   /** Sets the function that reads the state of this node's scheduled backups on each scrape. */
   setBackupSource: (read: () => Promise<BackupStatus | undefined>) => void
   close: () => void
@@ -55,6 +57,11 @@ export function createMetrics (): Metrics {
   const stopTiming = registerEtcdCallMetrics([registry])
   const recordCertificate = registerCertificateMetrics([registry])
   const setViewSource = registerClusterMetrics([registry])
+  const conflicts = new Gauge({
+    name: 'lockkeeper_split_brain',
+    help: 'Number of other clusters that were found serving a copy of this one, until `lockkeeper fence` resolves it',
+    registers: [registry]
+  })
   return {
     contentType: registry.contentType,
     render: async () => registry.metrics(),
@@ -62,6 +69,7 @@ export function createMetrics (): Metrics {
     ...registerBypassMetrics([registry]),
     recordCertificate,
     setViewSource,
+    recordConflicts: count => { conflicts.set(count) },
     setBackupSource: registerBackupMetrics([registry]),
     close () {
       stopTiming()

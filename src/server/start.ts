@@ -42,7 +42,7 @@ import type { StartupContext } from './context.ts'
 import { openEtcd } from './etcd.ts'
 import type { EtcdBackend } from './etcd.ts'
 import { watchExternalMembers } from './external-members.ts'
-import { NO_FENCING, startFencing } from './fencing.ts'
+import { Fencer, NO_FENCING } from './fencing.ts'
 import { openLocalMember } from './local-member.ts'
 import type { ServedMember } from './local-member.ts'
 import { createMetrics } from './metrics.ts'
@@ -161,7 +161,7 @@ async function startComponents (
   retireExhaustedTokens(views, tokens)
   const monitor = createProtectionMonitor(context, admission)
   const fencing = isStandalone && local
-    ? startFencing(context, local.dataDir, etcd.connection.store, views)
+    ? new Fencer({ ...context, ...local, store: etcd.connection.store, views, onConflicts: metrics.recordConflicts })
     : NO_FENCING
 
   // With port 0, the actual port is unknown until the app is listening.

@@ -47,7 +47,9 @@ async function runCodeBlocks (page: string, machines: Machines, heading?: string
     'On the host to rejoin': rest.slice(-1),
     // Requires kubeadm and a Kubernetes control plane.
     'On every new control plane node': [],
-    'In a clone': []
+    'In a clone': [],
+    // test/long/restore/sources.test.ts runs this recipe.
+    'On one or more nodes, with the public key in $AGE_RECIPIENT': []
   }
   const text = readFileSync(join(REPO_ROOT, 'docs', page), 'utf8')
   const section = heading === undefined ? text : text.split(/^## /m).find(part => part.startsWith(heading))

@@ -80,6 +80,18 @@ export const REASONS = {
     meaning: 'The server\'s member is not in the superseded cluster, for example because it has already rejoined.',
     remediation: 'No action is needed.'
   },
+  FenceRefused: {
+    status: 409,
+    title: 'The cluster is serving',
+    meaning: 'The server\'s cluster refuses the fence notice, because it is serving clients.',
+    remediation: 'Run `lockkeeper doctor`, and then `lockkeeper fence` on the cluster that you keep.'
+  },
+  FenceUndecided: {
+    status: 409,
+    title: 'The fence notice is undecided',
+    meaning: 'The server\'s member is not serving, but either ignores this notice or may only be in an election.',
+    remediation: 'No action is needed. The notice is sent again.'
+  },
   NotFound: {
     status: 404,
     title: 'Not found',

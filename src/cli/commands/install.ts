@@ -1,5 +1,6 @@
 /** The `lockkeeper install` command. */
 import { createReadStream } from 'node:fs'
+import type { ReadStream } from 'node:fs'
 import { Command, Option } from 'commander'
 import type { ConfigValues } from '../../config/file.ts'
 import { joinOptions, serveOptions, settingOptions, settingsFromFlags } from '../../config/options.ts'
@@ -187,13 +188,12 @@ function bootstrapCommand (): Command {
 function stageRestoreCommand (): Command {
   return new Command('stage-restore')
     .summary('create the restored member\'s data')
-    .option('--archive', 'read the backup from the inherited file descriptor')
-    .action(async (flags: { readonly archive?: true }) => {
+    .action(async () => {
       const { stageRestore } = await import('../../member/restore/stage.ts')
       const { INHERITED_FD, receiveInput, reportToInstaller } = await import('../../install/steps/subcommand.ts')
       const { input, signal } = await receiveInput()
-      const archive = flags.archive && createReadStream('', { fd: INHERITED_FD, start: 0 })
-      await stageRestore(input as RestoreSpec, { archive, signal, onProgress: reportToInstaller })
+      const openBackup = (): ReadStream => createReadStream('', { fd: INHERITED_FD, start: 0 })
+      await stageRestore(input as RestoreSpec, { openBackup, signal, onProgress: reportToInstaller })
     })
 }
 

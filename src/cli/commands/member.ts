@@ -11,6 +11,7 @@ import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
 import { CommandError, EXIT } from '../errors.ts'
+import { unfenceCommand } from './fence.ts'
 import { formatMemberTable } from './status.ts'
 import { recoverCommand } from './recover.ts'
 import { syncCommand } from './sync.ts'
@@ -42,12 +43,12 @@ export function memberCommand (): Command {
       await withCluster(flags, async cluster => { await confirmAndRemove(cluster, nameOrId, flags) })
     })
 
-  const command = new Command('member').summary('list, remove and sync members')
+  const command = new Command('member').summary('list, remove, sync and unfence members')
   for (const subcommand of [list, remove]) {
     for (const option of [configOption(), ...clusterOptions()]) subcommand.addOption(option)
     command.addCommand(subcommand)
   }
-  return command.addCommand(syncCommand()).addCommand(recoverCommand())
+  return command.addCommand(syncCommand()).addCommand(recoverCommand()).addCommand(unfenceCommand())
 }
 
 async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, timeout }: RemoveFlags): Promise<void> {

@@ -11,6 +11,7 @@ import { parseMemberConfig, readMemberServerOptions } from './install.ts'
 interface RestoreFlags extends InstallerFlags {
   readonly fromLocalData?: true
   readonly newCa?: true
+  readonly pkiDir?: string
   readonly fence: boolean
   readonly force?: true
   readonly dataDir?: string
@@ -22,28 +23,33 @@ export function restoreCommand (): Command {
   const command = new Command('restore')
     .summary('start a new one-member cluster from a backup or a survivor, and fence the old one')
     .description('Restores a standalone cluster on this host, which may be a former node or a new machine, and ' +
-      'installs its services. The members of the old cluster are fenced: they stop permanently, and must rejoin ' +
+      'installs its services. The members of the old cluster are fenced: they stop, and can rejoin ' +
       'with `lockkeeper install member --rejoin --token-file -`. Prints a plan and asks first. Existing data is ' +
       'renamed, not deleted. If the command is interrupted, run it again. On k0s, use `k0s restore` instead.')
-    .argument('[file]', 'archive from `lockkeeper backup`', path)
+    .argument('[file]', 'a file from `lockkeeper backup` or `etcdctl snapshot save`, a copy of etcd\'s db file, ' +
+    'or - for stdin')
     .option('--from-local-data', 'use the data of the member on this host, after quorum is permanently lost')
     .option('--new-ca', 'replace the CAs, which locks out all existing members and clients')
+    .addOption(new Option('--pki-dir <dir>', 'use the CAs in this directory, for a snapshot that includes none')
+      .argParser(path).conflicts('newCa'))
     .addOption(new Option('--no-fence', 'restore drill: leave the original cluster running, and never contact it')
       .conflicts('fromLocalData'))
-    .option('--force', 'restore even if the old cluster has quorum, or another safety check fails')
+    .option('--force', 'restore even if a safety check fails, and stop the old cluster even if it is serving')
     .option('--data-dir <dir>', 'store the data in this directory, and make /var/lib/etcd a symlink to it', path)
     .option('--etcd-version <minor>', 'run the data on this minor version of etcd, such as 3.6', minorVersion)
     .addHelpText('after', `
 Examples:
   lockkeeper restore backup.tar.gz
   lockkeeper restore --from-local-data
+  lockkeeper restore --pki-dir /etc/kubernetes/pki snapshot.db
+  age --decrypt --identity key backup.age | lockkeeper restore --yes -
   lockkeeper restore --no-fence --yes backup.tar.gz
 `)
   const getGivenOptions = addServiceOptions(command, joinOptions().filter(({ long }) =>
     long === '--name' || long === '--peer-url'))
   addInstallerOptions(command, '1h', 'do not ask for confirmation')
   return command.action(async (file: string | undefined, flags: RestoreFlags) => runInstaller(flags, async context => {
-    const { fromLocalData = false, newCa = false, fence, force = false, dataDir, etcdVersion } = flags
+    const { fromLocalData = false, newCa = false, pkiDir, fence, force = false, dataDir, etcdVersion } = flags
     if ((file === undefined) !== fromLocalData) throw new UsageError('specify either a backup or --from-local-data')
     const { planRestore } = await import('../../member/restore/plan.ts')
     const server = await readMemberServerOptions()
@@ -55,7 +61,7 @@ Examples:
     const config = mergeConfig(await readServiceConfig('member'), { ...getGivenOptions(), 'cert-dir': undefined })
     const options = { ...await parseMemberConfig(config), dataDir, etcdVersion, server }
     const member = { ...options, token: undefined, init: undefined, rejoin: false, dryRun: false }
-    return planRestore({ file, newCa, fence, force, member }, context)
+    return planRestore({ file, newCa, pkiDir, isDrill: !fence, force, member }, context)
   }))
 }
 

@@ -17,7 +17,7 @@ import type { Cluster } from '../cluster.ts'
 import { CommandError } from '../errors.ts'
 import { formatColumns } from '../output/columns.ts'
 import { readProtection } from '../protection.ts'
-import { diagnoseOutage } from '../recovery.ts'
+import { diagnoseConflicts, diagnoseOutage } from '../recovery.ts'
 import { withTokens } from './token.ts'
 
 const WATCH_INTERVAL_MS = 500
@@ -56,7 +56,8 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
       return formatOutput(await diagnoseOutage(cluster), false, formatFinding)
     }
     const admission = reportAdmission(view, policy, await readProtection(server, view))
-    const report: StatusReport = { ...reportMembers(view), admission }
+    const findings = [...await diagnoseConflicts(cluster, view), ...admission.findings]
+    const report: StatusReport = { ...reportMembers(view), admission: { ...admission, findings } }
     return formatOutput(report, isJson, formatStatus, flags.watch === true ? 0 : 2)
   }
   if (flags.watch === true) return watch(async () => render(await views.refresh()))

@@ -35,6 +35,7 @@ import { classifyGrpcError } from './errors.ts'
 
 /** The request and response type of each unary call, keyed by its service and method in etcd's rpc.proto. */
 export interface UnaryCalls {
+  'Auth.AuthDisable': [Record<string, never>, unknown]
   'KV.Compact': [ICompactionRequest, ICompactionResponse]
   'KV.Txn': [ITxnRequest, ITxnResponse]
   'Lease.LeaseGrant': [ILeaseGrantRequest, ILeaseGrantResponse]

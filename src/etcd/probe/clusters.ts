@@ -1,16 +1,20 @@
 /** Discovers which clusters are running at a set of peer URLs. */
 import { fetchPeerMembers } from './http-client.ts'
-import type { EtcdHttpClient, PeerMember } from './http-client.ts'
+import type { EtcdHttpClient, PeerMember, PeerMembers } from './http-client.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
+/** Far more than any real cluster has. A compromised member can list any number of URLs. */
+const MAX_URLS = 32
+/** Fits the longest DNS name. */
+const MAX_URL_LENGTH = 270
 
 export interface RunningCluster {
   /** In hexadecimal. */
   readonly clusterId: string
-  /** The longest member list that any of its members reported. */
-  readonly members: readonly PeerMember[]
-  /** The peer URLs at which its members responded. */
-  readonly respondingUrls: readonly string[]
+  /** The peer URLs at which its members responded, and the member list of each. One member may be lying. */
+  readonly responses: ReadonlyArray<{ readonly url: string, readonly members: readonly PeerMember[] }>
+  /** The URLs that responded, followed by the others that are listed. */
+  readonly peerUrls: readonly string[]
 }
 
 /**
@@ -20,23 +24,31 @@ export interface RunningCluster {
 export async function findRunningClusters (
   client: EtcdHttpClient, peerUrls: readonly string[]
 ): Promise<readonly RunningCluster[]> {
-  const clusters = new Map<string, RunningCluster>()
+  const reports: Array<PeerMembers & { readonly url: string }> = []
   const queried = new Set<string>()
   async function query (url: string): Promise<void> {
     if (queried.has(url)) return
     queried.add(url)
     const report = await fetchPeerMembers(client, url, REQUEST_TIMEOUT_MS)
-    if (report === undefined) return
-    const { clusterId } = report
-    const { members = [], respondingUrls = [] } = clusters.get(clusterId) ?? {}
-    clusters.set(clusterId, {
-      clusterId,
-      members: report.members.length > members.length ? report.members : members,
-      respondingUrls: [...respondingUrls, url].sort()
-    })
+    if (report !== undefined) reports.push({ ...report, url })
   }
   await Promise.all(peerUrls.map(query))
-  const listed = [...clusters.values()].flatMap(({ members }) => members)
-  await Promise.all(listed.flatMap(({ peerURLs }) => peerURLs).map(query))
-  return [...clusters.values()]
+  await Promise.all(listPeerUrls(reports).map(query))
+  return [...new Set(reports.map(({ clusterId }) => clusterId))].map(clusterId => {
+    const responses = reports.filter(report => report.clusterId === clusterId).sort((a, b) => a.url < b.url ? -1 : 1)
+    return { clusterId, responses, peerUrls: listPeerUrls(responses) }
+  })
+}
+
+/** Takes the shortest lists first, so that a padded one cannot crowd out the real members. */
+function listPeerUrls (responses: RunningCluster['responses']): string[] {
+  const lists = responses.map(({ members }) => members.flatMap(({ peerURLs }) => peerURLs))
+  return listOrigins([...responses.map(({ url }) => url), ...lists.sort((a, b) => a.length - b.length).flat()])
+}
+
+/** Returns a bounded list of the distinct URLs that consist of only an HTTP or HTTPS scheme, a host and a port. */
+export function listOrigins (urls: readonly string[]): string[] {
+  const isOrigin = (url: string): boolean =>
+    url.length <= MAX_URL_LENGTH && /^https?:\/\/[\w.:[\]-]+\/?$/.test(url) && URL.canParse(url)
+  return [...new Set(urls.filter(isOrigin))].slice(0, MAX_URLS)
 }

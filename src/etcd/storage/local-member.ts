@@ -198,8 +198,23 @@ async function readItems (etcdDir: string, bucket: string): Promise<ReadonlyMap<
  * once all members are upgraded, and lowers it on `etcdctl downgrade enable`.
  */
 export async function readDataVersion (etcdDir: string): Promise<string | undefined> {
-  const items = await readItems(etcdDir, 'cluster')
-  return /^\d{1,2}\.\d{1,2}/.exec(items.get('clusterVersion')?.toString() ?? '')?.[0]
+  return parseVersion(await readItems(etcdDir, 'cluster'))
+}
+
+/**
+ * Reads the members' peer URLs and the cluster version from a snapshot or a copied database.
+ * @throws EtcdDataError
+ */
+export async function readSnapshotCluster (
+  path: string
+): Promise<{ readonly peerUrls: readonly string[], readonly version: string | undefined }> {
+  const members = [...(await readBucket(path, 'members')).values()].map(value => parseMember(value.toString()))
+  const version = parseVersion(await readBucket(path, 'cluster'))
+  return { peerUrls: members.flatMap(member => member?.peerURLs ?? []), version }
+}
+
+function parseVersion (cluster: ReadonlyMap<string, Buffer>): string | undefined {
+  return /^\d{1,2}\.\d{1,2}/.exec(cluster.get('clusterVersion')?.toString() ?? '')?.[0]
 }
 
 function databasePath (etcdDir: string): string {

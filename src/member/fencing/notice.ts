@@ -1,30 +1,41 @@
-/** Signs and verifies fence notices: statements that a restored cluster supersedes the cluster it was restored from. */
+/** Signs and verifies fence notices, which state that one cluster supersedes another, and the records around them. */
 import { createPrivateKey, sign, verify, X509Certificate } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
 import type { FenceNotice } from '../../api/schemas.ts'
 
 export type FenceStatement = Omit<FenceNotice, 'signature'>
 
-/** Ensures that the signed bytes can never be a certificate, or any other statement by the same key. */
-const SIGNATURE_CONTEXT = 'lockkeeper fence notice v1'
-
 /**
  * Signs a statement.
  * @param caKey the PEM key of the superseded cluster's etcd CA
  */
 export function signNotice (statement: FenceStatement, caKey: string): FenceNotice {
-  const key = createPrivateKey(caKey)
-  return { ...statement, signature: sign(selectDigest(key), encode(statement), key).toString('base64') }
+  return { ...statement, signature: signFields(listFields(statement), caKey) }
 }
 
 /** Reports whether a notice was signed with the key of the PEM certificate `caCert`. */
 export function isSignedByCa (notice: FenceNotice, caCert: string): boolean {
-  const { publicKey } = new X509Certificate(caCert)
-  return verify(selectDigest(publicKey), encode(notice), publicKey, Buffer.from(notice.signature, 'base64'))
+  return verifyFields(listFields(notice), notice.signature, caCert)
 }
 
-function encode ({ clusterId, supersededBy, restoredOn, restoredAt }: FenceStatement): Buffer {
-  return Buffer.from(JSON.stringify([SIGNATURE_CONTEXT, clusterId, supersededBy, restoredOn, restoredAt]))
+function listFields ({ clusterId, supersededBy, peerUrl, issuedAt, isForced }: FenceStatement): SignedFields {
+  return ['lockkeeper fence notice v1', clusterId, supersededBy, peerUrl, issuedAt, isForced]
+}
+
+/** The context ensures that the signed bytes can never be a certificate, or another statement by the same key. */
+export type SignedFields = readonly [context: string, ...values: unknown[]]
+
+/** Returns the base64-encoded signature of the fields by a PEM key. */
+export function signFields (fields: SignedFields, caKey: string): string {
+  const key = createPrivateKey(caKey)
+  return sign(selectDigest(key), Buffer.from(JSON.stringify(fields)), key).toString('base64')
+}
+
+/** Checks a signature from {@link signFields} against a PEM certificate. */
+export function verifyFields (fields: SignedFields, signature: string, caCert: string): boolean {
+  const { publicKey } = new X509Certificate(caCert)
+  const data = Buffer.from(JSON.stringify(fields))
+  return verify(selectDigest(publicKey), data, publicKey, Buffer.from(signature, 'base64'))
 }
 
 /** Ed25519 has a built-in digest. */

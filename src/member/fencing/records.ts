@@ -1,40 +1,141 @@
 /**
- * The fences that a restored cluster publishes, stored under `fences/<superseded cluster ID>`. Only a restore writes
- * them. Because they are in etcd, every node publishes them, and later backups include them.
+ * The fencing state in etcd. Any client can write these keys, so a value counts only if the cluster's CA signed it.
+ * - `fences/<cluster ID>`: a notice that this cluster publishes, and where to deliver it. Backups include these.
+ * - `conflicts/<cluster ID>`: a notice between this cluster and that one, which either of them refused.
+ * - `dismissals/<cluster ID>/<time>`: a forced notice against this cluster that an operator has overruled.
  */
 import { ok } from '../../admission/ports.ts'
 import type { EtcdResult, Op, Store } from '../../admission/ports.ts'
 import { FENCE_NOTICE } from '../../api/fences.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
-import { jsonParser, TEXTS } from '../../lib/json.ts'
+import { HEX_ID, jsonParser, TEXT, TEXTS } from '../../lib/json.ts'
+import { isSignedByCa, signFields, verifyFields } from './notice.ts'
+import type { SignedFields } from './notice.ts'
+import type { Dismissal } from './rules.ts'
 
-export const FENCES_PREFIX = 'fences/'
+const FENCES_PREFIX = 'fences/'
+const CONFLICTS_PREFIX = 'conflicts/'
+const DISMISSALS_PREFIX = 'dismissals/'
+const DISMISSAL_CONTEXT = 'lockkeeper fence dismissal v1'
+const PREFIXES = [FENCES_PREFIX, CONFLICTS_PREFIX, DISMISSALS_PREFIX]
 const CALL_OPTIONS = { timeoutMs: 2_000 }
 
-export interface FenceRecord {
-  readonly notice: FenceNotice
-  /** The peer URLs of the superseded members. */
+/** The addresses of a cluster's nodes. */
+export interface ClusterAddresses {
   readonly peerUrls: readonly string[]
-  /** The URLs at which those members may serve the join API. */
+  /** The URLs of the join API. */
   readonly servers: readonly string[]
 }
+
+export interface FenceRecord extends ClusterAddresses {
+  readonly notice: FenceNotice
+  /** By the CA of the cluster that stores the record. After `--new-ca`, that is not the CA that signed the notice. */
+  readonly signature: string
+}
+
+/** Another cluster that was serving at the same time as this one: a split brain, until an operator resolves it. */
+export interface Conflict extends ClusterAddresses {
+  readonly clusterId: string
+  readonly notice: FenceNotice
+}
+
+export interface FenceState {
+  readonly records: readonly FenceRecord[]
+  readonly conflicts: readonly Conflict[]
+  readonly dismissals: readonly Dismissal[]
+}
+
+export const NO_FENCES: FenceState = { records: [], conflicts: [], dismissals: [] }
+
+/** The JSON Schema of {@link Dismissal}. */
+export const DISMISSAL = {
+  type: 'object',
+  properties: { clusterId: HEX_ID, supersededBy: HEX_ID, forcedAt: TEXT },
+  required: ['clusterId', 'supersededBy']
+} as const
 
 /** The JSON Schema of {@link FenceRecord}. */
 export const FENCE_RECORD = {
   type: 'object',
-  properties: { notice: FENCE_NOTICE, peerUrls: TEXTS, servers: TEXTS },
-  required: ['notice', 'peerUrls', 'servers']
+  properties: { notice: FENCE_NOTICE, peerUrls: TEXTS, servers: TEXTS, signature: TEXT },
+  required: ['notice', 'peerUrls', 'servers', 'signature']
 } as const
 
 const parseRecord = jsonParser(FENCE_RECORD)
+const parseNotice = jsonParser(FENCE_NOTICE)
+const parseDismissal = jsonParser({
+  type: 'object', properties: { dismissal: DISMISSAL, signature: TEXT }, required: ['dismissal', 'signature']
+})
 
-/** Returns the operation that stores a record. */
-export function putFenceRecord (record: FenceRecord): Op {
-  return { op: 'put', key: FENCES_PREFIX + record.notice.clusterId, value: JSON.stringify(record) }
+/** Signs a record with the PEM key of the etcd CA of the cluster that will store it. */
+export function signRecord (notice: FenceNotice, { peerUrls, servers }: ClusterAddresses, caKey: string): FenceRecord {
+  const record = { notice, peerUrls, servers }
+  return { ...record, signature: signFields(listFields(record), caKey) }
 }
 
-/** Reads the records from one member's local state, which needs no quorum. Skips malformed ones. */
-export async function readFenceRecords (store: Store): Promise<EtcdResult<readonly FenceRecord[]>> {
-  const read = await store.readLocal([{ op: 'range', prefix: FENCES_PREFIX }], CALL_OPTIONS)
-  return read.ok ? ok(read.value.reads.flat().flatMap(({ value }) => parseRecord(value) ?? [])) : read
+function listFields ({ notice, peerUrls, servers }: Omit<FenceRecord, 'signature'>): SignedFields {
+  return ['lockkeeper fence record v1', notice, peerUrls, servers]
+}
+
+/** Stores a record, and replaces any other against the same cluster. Idempotent. */
+export async function putFenceRecord (store: Store, record: FenceRecord): Promise<EtcdResult<unknown>> {
+  return write(store, { op: 'put', key: FENCES_PREFIX + record.notice.clusterId, value: JSON.stringify(record) })
+}
+
+/** Records that `notice` was refused, by this cluster or by the one with the ID `rivalId`. Idempotent. */
+export async function putConflict (store: Store, rivalId: string, notice: FenceNotice): Promise<EtcdResult<unknown>> {
+  return write(store, { op: 'put', key: CONFLICTS_PREFIX + rivalId, value: JSON.stringify(notice) })
+}
+
+/** Marks the conflict with a cluster as resolved. Idempotent. */
+export async function deleteConflict (store: Store, rivalId: string): Promise<EtcdResult<unknown>> {
+  return write(store, { op: 'delete', key: CONFLICTS_PREFIX + rivalId })
+}
+
+/** Signs and stores a dismissal, so that it also applies to members that join later. Idempotent. */
+export async function putDismissal (store: Store, dismissal: Dismissal, caKey: string): Promise<EtcdResult<unknown>> {
+  const value = JSON.stringify({ dismissal, signature: signFields([DISMISSAL_CONTEXT, dismissal], caKey) })
+  const key = `${DISMISSALS_PREFIX}${dismissal.supersededBy}/${dismissal.forcedAt ?? ''}`
+  return write(store, { op: 'put', key, value })
+}
+
+async function write (store: Store, op: Op): Promise<EtcdResult<unknown>> {
+  return store.txn({ compare: [], success: [op] }, CALL_OPTIONS)
+}
+
+/** Reports whether a key is part of the fencing state. */
+export function isFenceKey (key: string): boolean {
+  return PREFIXES.some(prefix => key.startsWith(prefix))
+}
+
+/**
+ * Reads the authentic values from one member's local state, which needs no quorum.
+ * @param caCert the PEM etcd CA of the cluster with the ID `clusterId`
+ */
+export async function readFenceState (
+  store: Store, clusterId: string, caCert: string
+): Promise<EtcdResult<FenceState>> {
+  const read = await store.readLocal(PREFIXES.map(prefix => ({ op: 'range', prefix })), CALL_OPTIONS)
+  if (!read.ok) return read
+  const [fences = [], refusals = [], overruled = []] = read.value.reads
+  // The key must match too. Otherwise a client could multiply the deliveries by copying a record.
+  const records = fences.flatMap(({ key, value }) => {
+    const record = parseRecord(value)
+    if (record === undefined || key !== FENCES_PREFIX + record.notice.clusterId) return []
+    return verifyFields(listFields(record), record.signature, caCert) ? [record] : []
+  })
+  const conflicts = refusals.flatMap(({ key, value }): Conflict[] => {
+    const [rivalId, notice] = [key.slice(CONFLICTS_PREFIX.length), parseNotice(value)]
+    if (notice?.clusterId === clusterId && notice.supersededBy === rivalId && isSignedByCa(notice, caCert)) {
+      return [{ clusterId: rivalId, notice, peerUrls: [notice.peerUrl], servers: [] }]
+    }
+    const record = records.find(record => record.notice.signature === notice?.signature)
+    return record?.notice.clusterId === rivalId ? [{ ...record, clusterId: rivalId }] : []
+  })
+  const dismissals = overruled.flatMap(({ value }) => {
+    const signed = parseDismissal(value)
+    if (signed?.dismissal.clusterId !== clusterId) return []
+    return verifyFields([DISMISSAL_CONTEXT, signed.dismissal], signed.signature, caCert) ? [signed.dismissal] : []
+  })
+  return ok({ records, conflicts, dismissals })
 }

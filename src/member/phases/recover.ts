@@ -108,7 +108,7 @@ export async function recoverService (dataDir: string, etcdEnvFile: string, onEv
 async function diagnoseExit (context: RecoveryContext, member: MemberFile, flags: EtcdFlags): Promise<Diagnosis> {
   const { dataDir, rejoinCommand } = context
   const notice = await readFence(dataDir, member)
-  if (notice !== undefined) throw fencedError(member, notice, rejoinCommand)
+  if (notice !== undefined) throw fencedError(dataDir, member, notice, rejoinCommand)
   if (member.phase === 'left') return { kind: 'left' }
   // If the last flags that worked need a missing address too, a fallback cannot help.
   const lastGood = await readEnvFile(lastGoodPath(dataDir)) ?? flags

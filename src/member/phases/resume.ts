@@ -13,7 +13,9 @@ import { reconcileAddress } from '../address-change.ts'
 import { refreshClusterCache } from '../cluster-cache.ts'
 import type { JoinContext } from '../context.ts'
 import { findEtcdDataDir } from '../directory.ts'
-import { applyNotice, fencedError, findNotice } from '../fencing/fence.ts'
+import { fencedError, findNotice, receiveNotice } from '../fencing/fence.ts'
+import { NO_HISTORY } from '../fencing/rules.ts'
+import { syncFenceState } from '../fencing/state.ts'
 import type { MemberFile } from '../state-file.ts'
 import { withMemberEtcd } from '../sync.ts'
 
@@ -48,8 +50,8 @@ export async function resumeMember (context: JoinContext, previous: MemberFile):
 }
 
 /**
- * Polls the other nodes once, for a fence notice and for the settings. A member that missed a quota increase while it
- * was down would otherwise raise a NOSPACE alarm for the whole cluster.
+ * Polls the other nodes once: for a fence notice, for their refusal of it, and for the settings. A member that missed a
+ * quota increase while it was down would otherwise raise a NOSPACE alarm for the whole cluster.
  * @throws JoinError if the member is fenced
  */
 export async function pollCluster (
@@ -61,9 +63,10 @@ export async function pollCluster (
     Promise.race([refreshSettings(dataDir, member, tls ?? {}, stored?.otherClientUrls ?? []), timeout])
   ])
   if (notice === undefined) return
-  // Best effort: the member stays stopped even if its disk is full.
-  await applyNotice(dataDir, notice).catch(() => undefined)
-  throw fencedError(member, notice, runner.rejoinCommand)
+  // The member stays stopped even if its disk is too full to store the notice.
+  const outcome = await receiveNotice(dataDir, notice, NO_HISTORY).catch(() => 'fenced')
+  // During an adoption there is no state file yet, which yields `other-cluster`. Only a dismissal permits the start.
+  if (outcome !== 'undecided') throw fencedError(dataDir, member, notice, runner.rejoinCommand)
 }
 
 /** Counts only the time spent waiting. On a host that is booting, this process's own work would use up a deadline. */
@@ -81,6 +84,7 @@ async function refreshSettings (
     return url.startsWith(protocol) && URL.canParse(url) && (!isLoopback(urlHost(url)) || isLoopback(hostname))
   })
   if (endpoints.length === 0) return
-  await withMemberEtcd(tls, endpoints, async etcd => refreshClusterCache(dataDir, member, etcd, SETTINGS_TIMEOUT_MS))
-    .catch(() => undefined)
+  await withMemberEtcd(tls, endpoints, async etcd => Promise.all([
+    refreshClusterCache(dataDir, member, etcd, SETTINGS_TIMEOUT_MS), syncFenceState(dataDir, member, etcd.store)
+  ])).catch(() => undefined)
 }

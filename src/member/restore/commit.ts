@@ -10,8 +10,9 @@ import { asideSuffix, moveDataAside } from '../../etcd/storage/data-dir.ts'
 import { ignoreNotFound } from '../../lib/errors.ts'
 import { HEX_ID, jsonParser, NUMBER, TEXT } from '../../lib/json.ts'
 import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
+import { UNIT_DIR } from '../../lib/unit-file.ts'
 import { CLUSTER_CACHE_FILE } from '../cluster-cache.ts'
-import { findEtcdDataDir } from '../directory.ts'
+import { findEtcdDataDir, isMemberDirLocked } from '../directory.ts'
 import { discardLastGood } from '../env-file.ts'
 import { JoinError } from '../errors.ts'
 import { FENCE_RECORD } from '../fencing/records.ts'
@@ -112,6 +113,11 @@ export async function checkRestoreComplete (dataDir: string): Promise<void> {
   if (!await isHalfApplied(dataDir)) return
   throw new JoinError('RestoreIncomplete', `cannot start the member in ${dataDir}: a restore was interrupted. ` +
     'Run the same `lockkeeper restore` command again')
+}
+
+/** Reports whether a restore is unfinished, and its command is still running. `executePlan` holds that lock. */
+export async function isRestoreRunning (dataDir: string): Promise<boolean> {
+  return await readRestoreRecord(dataDir) !== undefined && await isMemberDirLocked(UNIT_DIR)
 }
 
 /** Reports whether a restore was committed, but its files are not all in place. */

@@ -1,54 +1,213 @@
-/** The steps of a restore that stop the superseded clusters, and report the members that could not be reached. */
+/** The idempotent steps that follow the commit of a restore. They end with one cluster: this one, or another. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { deliverFenceNotice } from '../../api/fences.ts'
-import { LockkeeperError } from '../../lib/errors.ts'
-import { urlHost } from '../../lib/net.ts'
-import type { FenceRecord } from '../fencing/records.ts'
-import { surveyClusters } from './survey.ts'
-import type { KnownCluster } from './survey.ts'
 import type { InstallContext } from '../../install/context.ts'
+import { planMemberInstall } from '../../install/member.ts'
+import type { MemberRequest } from '../../install/member.ts'
+import type { Plan } from '../../install/plan.ts'
+import { ensureAbsent } from '../../install/steps/files.ts'
+import { applyStep, deferredStep, verifyStep } from '../../install/transaction.ts'
+import type { Step, Transaction } from '../../install/transaction.ts'
+import { TOKEN_FILE } from '../../install/units.ts'
+import { resolveHost } from '../../lib/dns.ts'
+import { errorMessage } from '../../lib/errors.ts'
+import { isLocalAddress, urlHost } from '../../lib/net.ts'
+import { withOwnerOf } from '../../lib/privileges.ts'
+import { backUpNow } from '../backup/schedule.ts'
+import { JoinError, JoinRefusedError } from '../errors.ts'
+import { describeFence, listApiUrls, receiveNotice } from '../fencing/fence.ts'
+import { signNotice } from '../fencing/notice.ts'
+import type { FenceRecord } from '../fencing/records.ts'
+import { NO_HISTORY } from '../fencing/rules.ts'
+import { memberFilePath } from '../state-file.ts'
+import { completeRestore, readRestoreRecord, removeRestoreRecord } from './commit.ts'
+import type { RestoreRecord } from './commit.ts'
+import { findRivals } from './rules.ts'
+import type { Rival, Survey } from './rules.ts'
+import { readLocalCluster } from './source.ts'
+import type { LocalCluster } from './source.ts'
+import { findUnverifiedMembers, surveyClusters } from './survey.ts'
+import type { KnownCluster } from './survey.ts'
 
-/**
- * Sends each notice to the old members' servers once. The restored server keeps trying afterward.
- * @returns the hosts that confirmed
- */
-export async function deliverFences (
-  fences: readonly FenceRecord[], { onEvent }: InstallContext
-): Promise<ReadonlySet<string>> {
+export const RERUN_HINT = 'The data was restored, which cannot be rolled back. Run the same command again to finish'
+
+/** The time for a superseded cluster to obey its notice. */
+const FENCE_TIMEOUT_MS = 10_000
+/** The time for a concurrent restore on another host to reach this check, and to yield. */
+const YIELD_TIMEOUT_MS = 60_000
+const POLL_INTERVAL_MS = 1_000
+
+export interface FinishOptions {
+  readonly dataDir: string
+  readonly member: MemberRequest
+  readonly isDrill: boolean
+  readonly isForced: boolean
+  readonly hasNewCa: boolean
+  readonly isResumed: boolean
+  /** The clusters that the restore supersedes. */
+  readonly known: readonly KnownCluster[]
+  /** The members that a plain snapshot lists. */
+  readonly snapshotPeerUrls: readonly string[]
+}
+
+/** The restored member, once its files are in place. */
+interface Restored {
+  readonly record: RestoreRecord
+  readonly local: LocalCluster
+}
+
+/** Plans the steps after the commit. Reachable old members are stopped before the new member serves. */
+export function planFinish (options: FinishOptions): Plan {
+  const { dataDir, member, isDrill } = options
+  let restored: Restored
+  let installed: Plan
+  const steps: Step[] = [applyStep('move the restored data into place', async transaction => {
+    transaction.checkpoint(RERUN_HINT)
+    restored = await asOwner(dataDir, async () => moveIntoPlace(dataDir, transaction))
+  })]
+  // The old cluster may have recovered since the interruption.
+  if (options.isResumed && !options.isForced && !isDrill) {
+    steps.push(verifyStep('check again that no other cluster has quorum', async transaction => {
+      const [rival] = findRivals(await surveyOthers(options, restored), restored.record.clusterId, false)
+      if (rival !== undefined) await yieldTo(rival, dataDir, restored, transaction)
+    }))
+  }
+  if (!isDrill) {
+    steps.push(applyStep('fence the old members', async ({ onEvent }) => {
+      for (const host of await deliverFences(restored.record.fences)) {
+        onEvent({ kind: 'progress', message: `fenced the member at ${host}` })
+      }
+    }))
+  }
+  // The token is no longer valid, and it would override the member's CA and server list.
+  steps.push(deferredStep('remove the old join token', async () => ensureAbsent(TOKEN_FILE)))
+  steps.push(deferredStep('set up the services', async context => {
+    installed = await planMemberInstall(member, context)
+    return installed.steps
+  }))
+  const lastCheck = isDrill ? 'finish the drill' : 'confirm that no other cluster has quorum'
+  steps.push(verifyStep(lastCheck, async transaction => {
+    transaction.checkpoint(RERUN_HINT)
+    if (!isDrill) await ensureSoleCluster(options, restored, transaction)
+    await asOwner(dataDir, async () => removeRestoreRecord(dataDir))
+    transaction.checkpoint('The restored cluster is running; do not repeat the restore')
+  }))
+  if (!isDrill) steps.push(applyStep('back up the restored cluster', async context => backUp(dataDir, context)))
+  const nextSteps = isDrill
+    ? 'To end the drill, run `lockkeeper uninstall member --force`.'
+    : 'To add nodes, run `lockkeeper token create`, then ' +
+      '`lockkeeper install member --rejoin --token-file -` on each host.'
+  return {
+    steps,
+    summarize: async () => `Restored revision ${restored.record.revision}. ${await installed.summarize()} ${nextSteps}`
+  }
+}
+
+async function moveIntoPlace (dataDir: string, { onEvent }: InstallContext): Promise<Restored> {
+  for (const path of await completeRestore(dataDir)) onEvent({ kind: 'progress', message: `kept ${path}` })
+  const [record, local] = [await readRestoreRecord(dataDir), await readLocalCluster(dataDir)]
+  if (record !== undefined && local !== undefined) return { record, local }
+  throw new JoinError('RestoreIncomplete', `the restored files are missing from ${dataDir}`)
+}
+
+/** Sends each notice to the old members' servers once, and returns the hosts that confirmed. */
+async function deliverFences (fences: readonly FenceRecord[]): Promise<ReadonlySet<string>> {
   const fencedHosts = new Set<string>()
-  await Promise.all(fences.flatMap(({ notice, servers }) => servers.map(async url => {
-    if (await deliverFenceNotice(url, notice) !== 'fenced') return
-    fencedHosts.add(urlHost(url))
-    onEvent({ kind: 'progress', message: `fenced the member at ${urlHost(url)}` })
+  await Promise.all(fences.flatMap(record => listApiUrls(record).map(async url => {
+    if (await deliverFenceNotice(url, record.notice) === 'fenced') fencedHosts.add(urlHost(url))
   })))
   return fencedHosts
 }
 
+async function surveyOthers ({ known, snapshotPeerUrls }: FinishOptions, { local }: Restored): Promise<Survey> {
+  // Another restore of the same data is probably on the host of an old member, and may have the same CA as this one.
+  const peerUrls = [...snapshotPeerUrls, ...known.flatMap(cluster => cluster.peerUrls)]
+  const clusters = await surveyClusters([...known, { clusterId: undefined, ca: local.ca, peerUrls, servers: [] }])
+  const unverifiedUrls = await findUnverifiedMembers(await omitOwnUrls(snapshotPeerUrls), clusters)
+  return { clusters: clusters.filter(({ clusterId }) => clusterId !== local.clusterId), unverifiedUrls }
+}
+
+async function omitOwnUrls (urls: readonly string[]): Promise<string[]> {
+  const addresses = await Promise.all(urls.map(async url => resolveHost(urlHost(url))))
+  return urls.filter((_url, index) => addresses[index]?.some(isLocalAddress) !== true)
+}
+
 /**
- * Checks that no superseded cluster has quorum, and warns about its members that have not confirmed a notice.
- * @param restored the new cluster's ID, and the peer URLs that this host has now or had before
- * @throws LockkeeperError with the code `SplitBrain`
+ * Waits for the other clusters to stop, or stops this one. Every restore is running before it gets here, so of two that
+ * can reach each other, at least one sees the other. The one with the lower peer URL waits, and the other yields.
+ * @throws JoinRefusedError if this member was stopped
  */
-export async function verifyFenced (
-  known: readonly KnownCluster[],
-  fences: readonly FenceRecord[],
-  restored: { readonly clusterId: string, readonly peerUrls: readonly string[] },
-  context: InstallContext
-): Promise<void> {
-  // Delivery is idempotent, and a host may have returned since the first attempt.
-  const fencedHosts = await deliverFences(fences, { ...context, onEvent: () => undefined })
-  const clusters = (await surveyClusters(known)).filter(({ clusterId }) => clusterId !== restored.clusterId)
-  const rival = clusters.find(({ hasQuorum }) => hasQuorum === true)
-  if (rival !== undefined) {
-    throw new LockkeeperError(`cluster ${rival.clusterId} still has quorum. Run \`systemctl disable --now etcd\` on ` +
-      rival.running.map(({ url }) => urlHost(url)).join(', '), { code: 'SplitBrain' })
+async function ensureSoleCluster (options: FinishOptions, restored: Restored, transaction: Transaction): Promise<void> {
+  const { dataDir, isForced, hasNewCa } = options
+  const { record: { clusterId, fences }, local } = restored
+  const startedAtMs = performance.now()
+  for (;;) {
+    // Delivery is idempotent, and a host may have returned since the previous attempt.
+    const fencedHosts = await deliverFences(fences)
+    const survey = await surveyOthers(options, restored)
+    const { notice } = await asOwner(dataDir, async () => readLocalCluster(dataDir)) ?? {}
+    if (notice !== undefined) throw lost(describeFence(notice), transaction)
+    // A host that is being locked out can pose as a verified rival.
+    const [rival] = isForced && hasNewCa ? [] : findRivals(survey, clusterId, isForced)
+    if (rival === undefined) return warnOfUnfenced(options, survey, fencedHosts, transaction)
+    const isSuperseded = fences.some(record => record.notice.clusterId === rival.clusterId)
+    const hasPriority = local.member.peerUrl < rival.url
+    const timeoutMs = isSuperseded ? FENCE_TIMEOUT_MS : YIELD_TIMEOUT_MS
+    const mayWait = (isSuperseded || hasPriority) && performance.now() - startedAtMs < timeoutMs
+    if (!mayWait || transaction.signal.aborted) await yieldTo(rival, dataDir, restored, transaction)
+    await sleep(POLL_INTERVAL_MS)
   }
-  const unfenced = [...new Set(clusters.flatMap(({ peerUrls }) => peerUrls))]
-    .filter(url => !restored.peerUrls.includes(url) && !fencedHosts.has(urlHost(url)))
-  if (unfenced.length === 0) return
-  const outlook = clusters.every(({ ca }) => ca.key !== undefined)
-    ? 'Each one stops as soon as it and the new cluster can reach each other. If enough of them start where they ' +
-    'cannot, they revive the old cluster. Do not run another restore on them'
-    : 'They cannot be fenced without their CA key. If enough of them start, they revive the old cluster'
-  const message = `these old members are not fenced: ${unfenced.join(', ')}. ${outlook}`
-  context.onEvent({ kind: 'warning', code: 'MembersNotFenced', message })
+}
+
+/** Fences the restored member, so that it also stays stopped after a reboot. */
+async function yieldTo (rival: Rival, dataDir: string, { local }: Restored, transaction: Transaction): Promise<never> {
+  const { clusterId, ca: { key = '' } } = local
+  const statement = { clusterId, supersededBy: rival.clusterId ?? '0', peerUrl: rival.url, isForced: true }
+  const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, key)
+  await asOwner(dataDir, async () => {
+    await receiveNotice(dataDir, notice, NO_HISTORY)
+    await removeRestoreRecord(dataDir)
+  })
+  throw lost(`${rival.clusterId === undefined ? 'another cluster' : `cluster ${rival.clusterId}`} is serving at ` +
+    rival.url, transaction)
+}
+
+function lost (reason: string, { checkpoint }: Transaction): JoinRefusedError {
+  checkpoint('The restored member was stopped, to prevent a split brain. To join the other cluster, run `lockkeeper ' +
+    'install member --rejoin --token-file -`. To replace it instead, stop its members and restore again with --force')
+  return new JoinRefusedError('ClusterHasQuorum', reason)
+}
+
+async function warnOfUnfenced (
+  { known, snapshotPeerUrls }: FinishOptions,
+  { clusters }: Survey,
+  fencedHosts: ReadonlySet<string>,
+  { onEvent }: InstallContext
+): Promise<void> {
+  const superseded = clusters.filter(({ clusterId }) => known.some(cluster => cluster.clusterId === clusterId))
+  const fenceable = superseded.flatMap(({ ca, peerUrls }) => ca.key === undefined ? [] : peerUrls)
+  const others = [...superseded.flatMap(({ peerUrls }) => peerUrls), ...snapshotPeerUrls]
+    .filter(url => !fenceable.includes(url))
+  const warn = async (peerUrls: readonly string[], outlook: string): Promise<void> => {
+    const hosts = new Set((await omitOwnUrls(peerUrls)).map(urlHost).filter(host => !fencedHosts.has(host)))
+    const message = `the old members on these hosts are not fenced: ${[...hosts].join(', ')}. ${outlook}`
+    if (hosts.size > 0) onEvent({ kind: 'warning', code: 'MembersNotFenced', message })
+  }
+  await warn(fenceable, 'Each one stops when it returns and can reach the new cluster. If a majority serves for a ' +
+  'minute before that, both clusters report a split brain. Do not run another restore on them')
+  await warn(others, 'They cannot be fenced without their cluster\'s ID and CA key. Keep them from starting')
+}
+
+/** The earlier backups name the old cluster, so restoring one of those would not reliably fence this one. */
+async function backUp (dataDir: string, { signal, onEvent }: InstallContext): Promise<void> {
+  await import('../backup/create.ts') // The service's user may not be allowed to load this module.
+  await asOwner(dataDir, async () => backUpNow(dataDir, signal)).then(
+    path => { onEvent({ kind: 'progress', message: `saved ${path ?? 'a backup'}; copy it to another host` }) },
+    (error: unknown) => { onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) }) }
+  )
+}
+
+/** Runs `work` as the owner of the member directory. */
+export async function asOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
+  return withOwnerOf(memberFilePath(dataDir), work)
 }

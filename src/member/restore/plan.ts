@@ -1,36 +1,11 @@
-/**
- * Plans `lockkeeper restore`: stages the new member, replaces the old one, fences the old cluster, and then installs
- * the services like `install member`. Reachable old members are therefore stopped before the new member serves.
- */
+/** Plans `lockkeeper restore`: checks that it is safe, stages the new member, and commits to it. See also finish.ts. */
 import { rm, rmdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { dirname, join } from 'node:path'
 import { listenForFormerPeers } from '../../etcd/process/former-peers.ts'
 import { readFreeSpace, WAL_RESERVE_BYTES } from '../../etcd/storage/disk.ts'
-import { UsageError } from '../../lib/errors.ts'
-import { releasePreferredPorts } from '../../lib/free-port.ts'
-import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
-import { withOwnerOf } from '../../lib/privileges.ts'
-import { formatSize } from '../../lib/size.ts'
-import { isLocalPeerUrl } from '../address-change.ts'
-import { buildMemberConfig, parseExtraFlags } from '../config.ts'
-import { JoinError, JoinRefusedError } from '../errors.ts'
-import { checkEtcdConfig } from '../preflight/etcd-config.ts'
-import {
-  commitRestore, completeRestore, isHalfApplied, readRestoreRecord, removeRestoreRecord, stagingPath
-} from './commit.ts'
-import type { RestoreRecord } from './commit.ts'
-import type { RestoreSpec } from './stage.ts'
-import { surveyClusters } from './survey.ts'
-import type { KnownCluster, SurveyedCluster } from './survey.ts'
-import type { MemberIdentity } from '../staging.ts'
-import { memberFilePath } from '../state-file.ts'
-import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls } from '../urls.ts'
-import { createClusterPki } from '../../pki/cluster-pki.ts'
-import type { ClusterPki } from '../../pki/cluster-pki.ts'
-import { chooseAdvertiseHost } from '../../server/address.ts'
 import type { InstallContext } from '../../install/context.ts'
-import { listHostChecks, planMemberInstall } from '../../install/member.ts'
+import { listHostChecks } from '../../install/member.ts'
 import type { MemberRequest } from '../../install/member.ts'
 import type { Plan } from '../../install/plan.ts'
 import { runChecks } from '../../install/preflight/checks.ts'
@@ -39,29 +14,46 @@ import type { ServerRequest } from '../../install/server.ts'
 import { readInstalledPath } from '../../install/service-config.ts'
 import { ensureDataDir, ensurePrivate, findExistingAncestor, resolveDataDir } from '../../install/steps/data-dir.ts'
 import { planEtcdBinary, planEtcdutl } from '../../install/steps/etcd-binary.ts'
-import { ensureAbsent } from '../../install/steps/files.ts'
 import { planProgram } from '../../install/steps/program.ts'
 import { ensureStopped } from '../../install/steps/service.ts'
 import { runAsServiceUser } from '../../install/steps/subcommand.ts'
 import { ensureUser } from '../../install/steps/user.ts'
 import { readServiceState } from '../../install/systemd.ts'
-import { applyStep, deferredStep, verifyStep } from '../../install/transaction.ts'
+import { applyStep, verifyStep } from '../../install/transaction.ts'
 import type { Step } from '../../install/transaction.ts'
-import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from '../../install/units.ts'
-import { deliverFences, verifyFenced } from './finish.ts'
-import { describeRestore, findBlockers, findQuorumBlockers } from './rules.ts'
-import type { RestoreBlocker } from './rules.ts'
-import { openBackup, openLocalData, readLocalCluster } from './source.ts'
+import { isInstalled, SERVICE_USER, SERVICES } from '../../install/units.ts'
+import { UsageError } from '../../lib/errors.ts'
+import { releasePreferredPorts } from '../../lib/free-port.ts'
+import { formatUrl, isLoopback, urlHost, urlPort } from '../../lib/net.ts'
+import { formatSize } from '../../lib/size.ts'
+import { createClusterPki } from '../../pki/cluster-pki.ts'
+import type { ClusterPki } from '../../pki/cluster-pki.ts'
+import { chooseAdvertiseHost } from '../../server/address.ts'
+import { isLocalPeerUrl } from '../address-change.ts'
+import { buildMemberConfig, parseExtraFlags } from '../config.ts'
+import { JoinError, JoinRefusedError } from '../errors.ts'
+import { listApiUrls } from '../fencing/fence.ts'
+import { checkEtcdConfig } from '../preflight/etcd-config.ts'
+import type { MemberIdentity } from '../staging.ts'
+import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls } from '../urls.ts'
+import { commitRestore, completeRestore, isHalfApplied, readRestoreRecord, stagingPath } from './commit.ts'
+import type { RestoreRecord } from './commit.ts'
+import { asOwner, planFinish, RERUN_HINT } from './finish.ts'
+import { chooseSettings, describeRestore, findBlockers, findQuorumBlockers, listTargets } from './rules.ts'
+import type { RestoreBlocker, Survey } from './rules.ts'
+import { LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster } from './source.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
-
-const RERUN_HINT = 'The data was restored, which cannot be rolled back. Run the same command again to finish'
+import type { RestoreSpec } from './stage.ts'
+import { findUnverifiedMembers, surveyClusters } from './survey.ts'
+import type { KnownCluster } from './survey.ts'
 
 export interface RestoreRequest {
-  /** The path of the backup, or undefined to restore from the local data. */
+  /** The path of the backup, `-` for stdin, or undefined to restore from the local data. */
   readonly file: string | undefined
   readonly newCa: boolean
-  /** False for a drill. */
-  readonly fence: boolean
+  /** A directory with the CAs to use. */
+  readonly pkiDir: string | undefined
+  readonly isDrill: boolean
   readonly force: boolean
   /** The services to install afterward. */
   readonly member: MemberRequest & { readonly server: ServerRequest }
@@ -80,17 +72,15 @@ interface Restore {
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planRestore (request: RestoreRequest, context: InstallContext): Promise<Plan> {
-  const { file, newCa, fence, member } = request
+  const { file, newCa, pkiDir, isDrill, force, member } = request
   const dataDir = await resolveDataDir('member', member.dataDir, SERVICE_USER)
   const backup = file === undefined ? undefined : await openBackup(file, context)
-  const id = JSON.stringify([backup?.id ?? 'local data', newCa, fence])
+  const id = JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, force])
   await runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)])
-  const [local, unfinished] = await asOwner(dataDir, async () => {
-    const cluster = await readLocalCluster(dataDir)
-    return [cluster, await findUnfinished(dataDir, cluster)] as const
-  })
-  if (unfinished?.request === id) return planResume(request, dataDir, unfinished, backup?.cluster ?? local, context)
-  if (!fence && await isInstalled('member')) {
+  const local = await asOwner(dataDir, async () => readLocalCluster(dataDir))
+  const unfinished = await asOwner(dataDir, async () => findUnfinished(dataDir, local))
+  if (unfinished?.request === id) return planResume({ request, dataDir, local }, backup, unfinished)
+  if (isDrill && await isInstalled('member')) {
     throw new UsageError('cannot use --no-fence: this host has a member, and a drill would replace it. Use a spare ' +
       'host. If that member is from a drill, run `lockkeeper uninstall member --force`', { code: 'DataExists' })
   }
@@ -101,133 +91,105 @@ export async function planRestore (request: RestoreRequest, context: InstallCont
 /** Ignores the record of an interrupted restore if the host has since rejoined, was fenced, or has gained peers. */
 async function findUnfinished (dataDir: string, local: LocalCluster | undefined): Promise<RestoreRecord | undefined> {
   const record = await readRestoreRecord(dataDir)
-  const isUnchanged = local?.clusterId === record?.clusterId && local?.peerUrls.length === 1 && !local.notice
-  return isUnchanged || await isHalfApplied(dataDir) ? record : undefined
+  if (record === undefined || await isHalfApplied(dataDir)) return record
+  const isUnchanged = local?.clusterId === record.clusterId && local.peerUrls.length === 1 && local.notice === undefined
+  return isUnchanged ? record : undefined
 }
 
 async function planNewRestore (restore: Restore, id: string, context: InstallContext): Promise<Plan> {
-  const { request: { member, newCa, fence }, dataDir, source, local } = restore
+  const { request, dataDir, source, local } = restore
+  const { member, isDrill, force: isForced } = request
+  const { etcdFlags, etcdVersion: requestedVersion } = member
   const pki = await choosePki(restore)
   const program = await planProgram(SERVICE_USER)
-  const etcd = await planEtcdBinary({
-    currentPath: await readInstalledPath('member', 'etcd-binary'),
-    dataVersion: source.etcdVersion,
-    requestedVersion: member.etcdVersion,
-    etcdFlags: member.etcdFlags
-  }, context)
+  const currentPath = await readInstalledPath('member', 'etcd-binary')
+  const dataVersion = source.etcdVersion
+  const etcd = await planEtcdBinary({ currentPath, dataVersion, requestedVersion, etcdFlags }, context)
   const etcdutl = await planEtcdutl(etcd.sourcePath, context)
-  const identity = await chooseIdentity(restore, etcd.sourcePath).finally(releasePreferredPorts)
+  const identity = await chooseIdentity(restore).finally(releasePreferredPorts)
   await checkDiskSpace(restore)
-  const facts = { source, local, clusters: fence ? await findOldClusters(restore, identity, context) : [] }
-  if (fence) refuseUnlessForced(findBlockers(facts), restore.request, context)
+  const known = isDrill ? [] : await listKnownClusters(restore, pki, identity, context)
+  const snapshotPeerUrls = isDrill ? [] : listSnapshotPeerUrls(source)
+  const facts = { source, local, ...await survey(known, snapshotPeerUrls) }
+  if (!isDrill) refuseUnlessForced(findBlockers(facts), request, context)
+  // A running member holds the ports until it is stopped.
+  const checkConfig = async (binary: string): Promise<void> => checkMemberConfig(restore, identity, binary)
+  if ((await readServiceState(SERVICES.member.name)).status === 'stopped') await checkConfig(etcd.sourcePath)
 
-  const targets = facts.clusters.flatMap(({ clusterId, ca: { key: caKey }, peerUrls, servers }) =>
-    caKey === undefined ? [] : [{ clusterId, caKey, peerUrls, servers }])
-  const binaries = { etcdBinary: etcd.path, etcdutl: etcdutl.path }
-  const stage = stageStep(program.command, source,
-    { dataDir, request: id, identity, pki, targets, isDrill: !fence, ...binaries })
-  const stop = await stopServices()
-  const finish = planFinish(restore.request, dataDir, facts.clusters, [identity.peerUrl, local?.member.peerUrl ?? ''])
-  return {
-    preview: describeRestore(facts, { ...identity, hasNewCa: newCa }),
-    steps: [
-      ...await ensureUser(SERVICE_USER),
-      ...program.steps,
-      ...etcd.steps,
-      ...etcdutl.steps,
-      ...await ensureDataDir('member', dataDir, SERVICE_USER),
-      ...await ensurePrivate(dataDir),
-      // A backup is staged while the old member still runs. Local data can be copied only once it has stopped.
-      ...source.file === undefined ? [...stop, stage] : [stage, ...stop],
-      // The prompt and the staging can take long enough for the old members to return.
-      ...restore.request.force || !fence
-        ? []
-        : [verifyStep('check again that the old cluster has no quorum', async transaction => {
-            refuseUnlessForced(findQuorumBlockers(await surveyClusters(facts.clusters)), restore.request, transaction)
-          })],
-      applyStep('commit to the restore', async ({ checkpoint }) => {
-        await asOwner(dataDir, async () => commitRestore(dataDir))
-        checkpoint(RERUN_HINT)
-      }),
-      ...finish.steps
-    ],
-    summarize: finish.summarize
-  }
-}
-
-/**
- * Plans the rest of a restore that was interrupted after its commit.
- * @param sibling supplies the CA with which the superseded clusters are queried
- */
-async function planResume (
-  request: RestoreRequest,
-  dataDir: string,
-  { clusterId, fences }: RestoreRecord,
-  sibling: KnownCluster | undefined,
-  context: InstallContext
-): Promise<Plan> {
-  const known = fences.flatMap(({ notice, peerUrls, servers }) =>
-    sibling === undefined ? [] : [{ ...sibling, clusterId: notice.clusterId, peerUrls, servers }])
-  // The old cluster may have recovered since the interruption.
-  const others = (await surveyClusters(known)).filter(cluster => cluster.clusterId !== clusterId)
-  refuseUnlessForced(findQuorumBlockers(others), request, context)
-  return {
-    preview: [`Finish the interrupted restore of cluster ${clusterId}.`],
-    ...planFinish(request, dataDir, known, [])
-  }
-}
-
-/** Plans the idempotent steps that follow the commit. */
-function planFinish (
-  request: RestoreRequest, dataDir: string, known: readonly KnownCluster[], ownPeerUrls: readonly string[]
-): Plan {
-  let record: RestoreRecord
-  let installed: Plan
-  const lastStep = request.fence ? 'confirm that the old cluster has no quorum' : 'finish the drill'
+  const hasNewCa = request.newCa || (source.cas.ca !== undefined && source.cas.ca.cert !== pki.etcdCa.cert)
+  const choices = { isDrill, isForced, hasNewCa, settings: chooseSettings(source, { hasNewCa, isDrill }) }
+  const targets = listTargets(facts, hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined)
+  const stage = stageStep(program.command, source, {
+    ...choices, dataDir, request: id, format: source.format, identity, pki, etcdFlags, targets,
+    etcdBinary: etcd.path, etcdutl: etcdutl.path
+  })
   const steps = [
-    applyStep('move the restored data into place', async ({ checkpoint, onEvent }) => asOwner(dataDir, async () => {
-      checkpoint(RERUN_HINT)
-      for (const path of await completeRestore(dataDir)) onEvent({ kind: 'progress', message: `kept ${path}` })
-      record = await readRestoreRecord(dataDir) ?? record
-    })),
-    ...request.fence
-      ? [applyStep('fence the old members', async transaction => { await deliverFences(record.fences, transaction) })]
-      : [],
-    // The token is no longer valid, and it would override the member's CA and server list.
-    deferredStep('remove the old join token', async () => ensureAbsent(TOKEN_FILE)),
-    deferredStep('set up the services', async context => {
-      installed = await planMemberInstall(request.member, context)
-      return installed.steps
-    }),
-    verifyStep(lastStep, async transaction => {
-      await asOwner(dataDir, async () => removeRestoreRecord(dataDir))
-      transaction.checkpoint('The restored cluster is running; do not repeat the restore')
-      const { peerUrls = [] } = await asOwner(dataDir, async () => readLocalCluster(dataDir)) ?? {}
-      const restored = { clusterId: record.clusterId, peerUrls: [...peerUrls, ...ownPeerUrls] }
-      await verifyFenced(known, record.fences, restored, transaction)
-    })
+    ...await ensureUser(SERVICE_USER), ...program.steps, ...etcd.steps, ...etcdutl.steps,
+    ...await ensureDataDir('member', dataDir, SERVICE_USER), ...await ensurePrivate(dataDir)
   ]
-  const nextSteps = request.fence
-    ? 'To add nodes, run `lockkeeper token create`, then ' +
-    '`lockkeeper install member --rejoin --token-file -` on each host.'
-    : 'To end the drill, run `lockkeeper uninstall member --force`.'
+  // A backup is staged while the old member still runs. Local data can be copied only once it has stopped.
+  if (source.format === 'local') steps.push(...await stopServices(), stage)
+  else steps.push(stage, ...await stopServices())
+  steps.push(verifyStep('check etcd\'s ports and files', async () => checkConfig(etcd.path)))
+  if (!isForced && !isDrill) {
+    // The prompt and the staging can take long enough for the old members to return.
+    steps.push(verifyStep('check again that no other cluster has quorum', async transaction => {
+      refuseUnlessForced(findQuorumBlockers(await survey(facts.clusters, snapshotPeerUrls)), request, transaction)
+    }))
+  }
+  steps.push(applyStep('commit to the restore', async ({ checkpoint }) => {
+    await asOwner(dataDir, async () => commitRestore(dataDir))
+    checkpoint(RERUN_HINT)
+  }))
+  const finish = planFinish({ ...choices, dataDir, member, known: facts.clusters, snapshotPeerUrls, isResumed: false })
+  const preview = describeRestore(facts, { ...identity, ...choices })
+  return { preview, steps: [...steps, ...finish.steps], summarize: finish.summarize }
+}
+
+/** Plans the rest of a restore that was interrupted after its commit. */
+function planResume (
+  { request, dataDir, local }: Omit<Restore, 'source'>, backup: RestoreSource | undefined, record: RestoreRecord
+): Plan {
+  const { member, isDrill, force: isForced, newCa: hasNewCa } = request
+  // After `--from-local-data --new-ca`, this is the new CA, and only the old servers' own reports remain.
+  const ca = backup?.cas.ca ?? local?.ca
+  const known = record.fences.flatMap(({ notice: { clusterId }, peerUrls, servers }) =>
+    ca === undefined ? [] : [{ clusterId, ca, peerUrls, servers }])
+  const snapshotPeerUrls = backup === undefined ? [] : listSnapshotPeerUrls(backup)
   return {
-    steps,
-    summarize: async () => `Restored revision ${record.revision}. ${await installed.summarize()} ${nextSteps}`
+    preview: [`Finish the interrupted restore of cluster ${record.clusterId}.`],
+    ...planFinish({ dataDir, member, isDrill, isForced, hasNewCa, known, snapshotPeerUrls, isResumed: true })
   }
 }
 
-/** Surveys the clusters that the restore would supersede. */
-async function findOldClusters (
-  { source, local }: Restore, { peerUrl }: MemberIdentity, { signal, onEvent }: InstallContext
-): Promise<readonly SurveyedCluster[]> {
+/** Lists the clusters that the restore would supersede, with every address from which they could get the notice. */
+async function listKnownClusters (
+  { source, local }: Restore, pki: ClusterPki, { peerUrl }: MemberIdentity, { signal, onEvent }: InstallContext
+): Promise<KnownCluster[]> {
   onEvent({ kind: 'step', phase: 'preflight', message: 'check whether the old cluster is running' })
-  // Do not fence a cluster that this host has left, unless that cluster is the source of the restore.
-  if (local !== undefined) return surveyClusters([source.cluster, ...local.member.phase === 'left' ? [] : [local]])
-  // Members that joined after the backup may still expect this host. They would find the notice, and stop.
-  const addresses = await listenForFormerPeers(peerUrl, signal).catch(() => []) // The port may be behind NAT.
-  const formerPeers = addresses.map(address => formatUrl('https', address, urlPort(peerUrl)))
-  return surveyClusters([{ ...source.cluster, peerUrls: [...source.cluster.peerUrls, ...formerPeers] }])
+  const { clusterId, peerUrls, servers, cas: { ca = pki.etcdCa } } = source
+  const known: KnownCluster[] = [{ clusterId, ca, peerUrls, servers }]
+  if (local === undefined) {
+    // Members that joined after the backup may still expect this host, and would poll it for a notice.
+    const addresses = await listenForFormerPeers(peerUrl, signal).catch(() => []) // The port may be behind NAT.
+    const formerPeers = addresses.map(address => formatUrl('https', address, urlPort(peerUrl)))
+    known.push({ clusterId: undefined, ca, peerUrls: formerPeers, servers: [] })
+  } else if (local.member.phase !== 'left' || local.clusterId === clusterId) {
+    known.push(local)
+  } else {
+    // A cluster that this host has left counts only if its notices show that it succeeded the source.
+    known.push({ clusterId: undefined, ca, peerUrls: [], servers: listApiUrls(local) })
+  }
+  return known
+}
+
+function listSnapshotPeerUrls ({ clusterId, peerUrls }: RestoreSource): readonly string[] {
+  return clusterId === undefined ? peerUrls : []
+}
+
+async function survey (known: readonly KnownCluster[], snapshotPeerUrls: readonly string[]): Promise<Survey> {
+  const clusters = await surveyClusters(known)
+  return { clusters, unverifiedUrls: await findUnverifiedMembers(snapshotPeerUrls, clusters) }
 }
 
 /** Reports all blockers together, because --force overrides them together. */
@@ -241,37 +203,42 @@ function refuseUnlessForced (
   for (const blocker of blockers) onEvent({ kind: 'warning', ...blocker })
 }
 
-async function choosePki ({ request, source: { cas }, local }: Restore): Promise<ClusterPki> {
-  if (request.newCa) return createClusterPki()
-  // A backup from a node without the CA keys can be restored on a node that has them.
-  const { ca, clusterCa } = cas.ca?.key === undefined && local?.ca.cert === cas.ca?.cert ? local?.cas ?? cas : cas
+async function choosePki ({ request: { newCa, pkiDir }, source, local }: Restore): Promise<ClusterPki> {
+  if (newCa || pkiDir !== undefined) return createClusterPki(pkiDir)
+  // A plain snapshot, or a backup from a node without the CA keys, can be restored on a node that has them.
+  const isPlain = source.cas.ca === undefined
+  const usesLocalKeys = source.cas.ca?.key === undefined && (isPlain || source.cas.ca.cert === local?.ca.cert)
+  const { ca, clusterCa } = usesLocalKeys && local !== undefined ? local.cas : source.cas
   if (ca?.key !== undefined && clusterCa !== undefined) return { etcdCa: { cert: ca.cert, key: ca.key }, clusterCa }
-  throw new UsageError('cannot restore: the data comes from a node without the CA keys. Restore on a node that has ' +
-    'them, or add --new-ca', { code: 'CaKeysMissing' })
+  const cause = isPlain ? 'an etcd snapshot does not include the CAs' : 'the data is from a node without the CA keys'
+  throw new UsageError(`cannot restore: ${cause}. To keep the clients' certificates, pass the CAs with --pki-dir, or ` +
+    'restore on a node that has the keys. Otherwise add --new-ca', { code: 'CaKeysMissing' })
 }
 
-/** Keeps the local member's name and URLs where possible, and checks that etcd can listen on them. */
-async function chooseIdentity (restore: Restore, etcdBinary: string): Promise<MemberIdentity> {
+/** Keeps the local member's name and URLs where possible. */
+async function chooseIdentity (restore: Restore): Promise<MemberIdentity> {
   const { request: { member: { flags, etcdFlags } }, dataDir, source, local } = restore
-  const extraFlags = parseExtraFlags(etcdFlags)
-  const previous = local !== undefined && isLocalPeerUrl(local.member.peerUrl, extraFlags) ? local.member : undefined
-  const peerUrl = flags.peerUrl ?? previous?.peerUrl ?? await choosePeerUrl(source.cluster.peerUrls, dataDir)
+  const isReusable = local !== undefined && isLocalPeerUrl(local.member.peerUrl, parseExtraFlags(etcdFlags))
+  const previous = isReusable ? local.member : undefined
+  const peerUrl = flags.peerUrl ?? previous?.peerUrl ?? await choosePeerUrl(source.peerUrls, dataDir)
   const isSameHost = previous !== undefined && urlHost(previous.peerUrl) === urlHost(peerUrl)
   const clientUrl = isSameHost ? previous.clientUrl : await chooseClientUrl(peerUrl)
-  const identity = { node: flags.name ?? previous?.node ?? hostname(), peerUrl, clientUrl }
-  // A running member holds the ports until it is stopped.
-  if (peerUrl !== previous?.peerUrl || (await readServiceState(SERVICES.member.name)).status === 'stopped') {
-    const initialCluster = [`${identity.node}=${peerUrl}`]
-    const config = buildMemberConfig({ dataDir, extraFlags }, { ...identity, phase: 'intended' }, undefined,
-      { initialCluster })
-    await checkEtcdConfig(etcdBinary, config)
-  }
-  return identity
+  return { node: flags.name ?? previous?.node ?? hostname(), peerUrl, clientUrl }
+}
+
+/** Checks what the trial start cannot: the real ports and the files that the member's own flags name. */
+async function checkMemberConfig (
+  { request, dataDir }: Restore, identity: MemberIdentity, etcdBinary: string
+): Promise<void> {
+  const extraFlags = parseExtraFlags(request.member.etcdFlags)
+  const initialCluster = [`${identity.node}=${identity.peerUrl}`]
+  const member = { ...identity, phase: 'intended' } as const
+  await checkEtcdConfig(etcdBinary, buildMemberConfig({ dataDir, extraFlags }, member, undefined, { initialCluster }))
 }
 
 /** Prefers this host's address on the old members' network, because their replacements are likely to be there too. */
 async function choosePeerUrl (oldPeerUrls: readonly string[], dataDir: string): Promise<string> {
-  const [routed] = await listCandidatePeerUrls(oldPeerUrls).catch(() => [])
+  const [routed] = await listCandidatePeerUrls(oldPeerUrls.filter(url => !isLoopback(urlHost(url)))).catch(() => [])
   const listen = { host: undefined, port: 0 }
   return chooseFirstPeerUrl(routed === undefined ? await chooseAdvertiseHost({ listen }) : urlHost(routed), dataDir)
 }
@@ -294,8 +261,7 @@ function stageStep (program: readonly string[], source: RestoreSource, spec: Res
       await rm(stagingPath(dataDir), { recursive: true, force: true })
       await rmdir(dirname(stagingPath(dataDir))).catch(() => undefined) // This succeeds only on a new host.
     }))
-    const args = ['stage-restore', ...source.file === undefined ? [] : ['--archive']]
-    await runAsServiceUser({ program, args, input: spec, file: source.file?.fd }, transaction)
+    await runAsServiceUser({ program, args: ['stage-restore'], input: spec, file: source.file?.fd }, transaction)
   })
 }
 
@@ -306,8 +272,4 @@ async function stopServices (): Promise<Step[]> {
     steps.push(...ensureStopped(name, await readServiceState(name)))
   }
   return steps
-}
-
-async function asOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
-  return withOwnerOf(memberFilePath(dataDir), work)
 }

@@ -1,35 +1,47 @@
 /** Reads what a restore starts from: the backup or the local data, and the member that it will replace. */
-import { open, stat } from 'node:fs/promises'
+import { stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { FenceNotice } from '../../api/schemas.ts'
+import type { Settings } from '../../config/settings.ts'
+import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { EtcdDataError } from '../../etcd/storage/data-file.ts'
-import { readDataVersion } from '../../etcd/storage/local-member.ts'
+import { readDatabaseSize } from '../../etcd/storage/database.ts'
+import { readDataVersion, readSnapshotCluster } from '../../etcd/storage/local-member.ts'
+import type { InstallContext } from '../../install/context.ts'
 import { formatDuration } from '../../lib/duration.ts'
-import { errorMessage, ignoreNotFound, UsageError } from '../../lib/errors.ts'
-import { readArchive } from '../backup/archive.ts'
-import { clusterPkiPath, memberCaFiles, memberLeafFiles } from '../certificates.ts'
-import type { GrantedCas } from '../certificates.ts'
-import { findEtcdDataDir } from '../directory.ts'
-import { readFence, readKnownPeers } from '../fencing/fence.ts'
-import { reportPercent } from './stage.ts'
-import type { KnownCluster } from './survey.ts'
-import { readMemberFile } from '../state-file.ts'
-import type { MemberFile } from '../state-file.ts'
+import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
+import { formatSize } from '../../lib/size.ts'
 import { openCaFiles } from '../../pki/ca-files.ts'
 import { PkiError, readFileIfExists, readPair } from '../../pki/files.ts'
 import { clusterCaFiles } from '../../pki/layout.ts'
-import type { InstallContext } from '../../install/context.ts'
+import { readArchive, readSnapshot } from '../backup/archive.ts'
+import type { ReadOptions } from '../backup/archive.ts'
+import { clusterPkiPath, memberCaFiles, memberLeafFiles } from '../certificates.ts'
+import type { GrantedCas } from '../certificates.ts'
+import { readClusterCache } from '../cluster-cache.ts'
+import { findEtcdDataDir } from '../directory.ts'
+import { readFence, readKnownPeers } from '../fencing/fence.ts'
+import type { ClusterAddresses } from '../fencing/records.ts'
+import { readMemberFile } from '../state-file.ts'
+import type { MemberFile } from '../state-file.ts'
+import { describePath, detectFormat, invalidBackup, openBackupFile } from './formats.ts'
+import type { BackupFormat } from './formats.ts'
+import { reportPercent } from './stage.ts'
+import { withRestoreUrls } from './survey.ts'
+import type { KnownCluster } from './survey.ts'
 
-export interface RestoreSource {
+export interface RestoreSource extends ClusterAddresses {
+  readonly format: BackupFormat | 'local'
   /** The same for every read of the same backup. */
-  readonly id?: string
+  readonly id: string
   /** A noun phrase for the plan. */
   readonly description: string
   /** A sentence on the data that the restored cluster will lack. */
   readonly dataLoss: string
-  readonly cluster: KnownCluster
+  /** Undefined for a plain snapshot or database, which has no CAs or settings either. */
+  readonly clusterId: string | undefined
   readonly cas: GrantedCas
+  readonly settings: Settings
   /** The minor version of etcd that wrote the data, if known. */
   readonly etcdVersion: string | undefined
   readonly databaseBytes: number
@@ -39,45 +51,80 @@ export interface RestoreSource {
 
 /** A member of a standalone cluster, whose data may be missing or corrupt. */
 export interface LocalCluster extends KnownCluster {
+  readonly clusterId: string
   readonly member: MemberFile
   readonly cas: GrantedCas
-  readonly notice: FenceNotice | undefined
 }
+
+export const LOCAL_DATA_ID = 'local data'
 
 /**
  * Verifies a whole backup.
- * @throws UsageError if it is unreadable or damaged, or is not from a standalone cluster
+ * @param path a file, or `-` for stdin
+ * @throws UsageError if it is unreadable, damaged, in an unknown format, or an archive of an attached cluster
  */
 export async function openBackup (path: string, { signal, onEvent }: InstallContext): Promise<RestoreSource> {
-  onEvent({ kind: 'step', phase: 'preflight', message: `verify ${path}` })
-  const file = await openRegularFile(path)
-  const { manifest, cas } = await readArchive(file.createReadStream({ autoClose: false, start: 0 }), {
-    signal,
-    onProgress: reportPercent('verifying', message => { onEvent({ kind: 'progress', message }) })
-  })
-  const { clusterId, node, createdAt, members, settings: { 'external-url': externalUrl } } = manifest
+  onEvent({ kind: 'step', phase: 'preflight', message: `verify ${describePath(path)}` })
+  const file = await openBackupFile(path, signal)
+  const format = await detectFormat(file)
+  const onProgress = reportPercent('verifying', message => { onEvent({ kind: 'progress', message }) })
+  const options = { signal, onProgress }
+  return format === 'archive' ? openArchive(file, options) : openSnapshot(file, format, options)
+}
+
+async function openArchive (file: FileHandle, options: ReadOptions): Promise<RestoreSource> {
+  const { manifest, cas } = await readArchive(file.createReadStream({ autoClose: false, start: 0 }), options)
+  const { clusterId, node, createdAt, members, settings } = manifest
+  if (!manifest.standalone || cas.ca === undefined) {
+    throw notStandalone('this is a backup of', '. To move the data to Lockkeeper, extract snapshot.db and restore that')
+  }
   // The load balancer may be the only address that has not changed since the backup.
-  const servers = [...manifest.servers, ...externalUrl === undefined ? [] : [externalUrl]]
-  if (!manifest.standalone || cas.ca === undefined) throw notStandalone(`${path} is a backup of`)
+  const externalUrl = settings['external-url']
   const age = formatDuration(Math.max(1, Math.round((Date.now() - Date.parse(createdAt)) / 60_000)) * 60_000)
   return {
+    format: 'archive',
     id: `${clusterId}@${createdAt}`,
     description: `the backup of cluster ${clusterId} that was taken on ${node} at ${createdAt} (${age} ago)`,
     dataLoss: `All writes after revision ${manifest.revision} are lost.`,
-    cluster: { clusterId, ca: cas.ca, peerUrls: members.flatMap(({ peerUrls }) => peerUrls), servers },
+    clusterId,
+    peerUrls: listOrigins(members.flatMap(({ peerUrls }) => peerUrls)),
+    servers: externalUrl === undefined ? manifest.servers : [externalUrl, ...manifest.servers],
     cas,
+    settings,
     etcdVersion: /^\d+\.\d+/.exec(manifest.etcdVersion)?.[0],
     databaseBytes: manifest.snapshotBytes,
     file
   }
 }
 
-async function openRegularFile (path: string): Promise<FileHandle> {
-  try {
-    if (!(await stat(path)).isFile()) throw new Error('it is not a regular file')
-    return await open(path)
-  } catch (cause) {
-    throw new UsageError(`cannot read ${path}: ${errorMessage(cause)}`, { code: 'FileUnreadable', cause })
+async function openSnapshot (file: FileHandle, format: BackupFormat, options: ReadOptions): Promise<RestoreSource> {
+  const { size } = await file.stat()
+  const stream = file.createReadStream({ autoClose: false, start: 0 })
+  const digest = await readSnapshot(stream, size, format === 'snapshot', options)
+  // The file may have no name.
+  const path = `/proc/self/fd/${file.fd}`
+  const describeDamage = (cause: unknown): never => {
+    if (!(cause instanceof EtcdDataError)) throw cause
+    throw invalidBackup('the database is damaged or truncated. Use another backup', cause)
+  }
+  const databaseBytes = await readDatabaseSize(path).catch(describeDamage)
+  if (databaseBytes > size) throw invalidBackup('the snapshot is truncated. Use another backup')
+  const { peerUrls, version } = await readSnapshotCluster(path).catch(describeDamage)
+  return {
+    format,
+    id: digest,
+    description: `an etcd ${format} of ${formatSize(databaseBytes)}`,
+    dataLoss: format === 'snapshot'
+      ? 'All writes after the snapshot are lost.'
+      : 'A copied database has no checksum, and lacks the writes that were only in the WAL.',
+    clusterId: undefined,
+    peerUrls: await withRestoreUrls(listOrigins(peerUrls)),
+    servers: [],
+    cas: { ca: undefined, clusterCa: undefined },
+    settings: {},
+    etcdVersion: version,
+    databaseBytes,
+    file
   }
 }
 
@@ -87,7 +134,8 @@ async function openRegularFile (path: string): Promise<FileHandle> {
  */
 export async function openLocalData (dataDir: string, local: LocalCluster | undefined): Promise<RestoreSource> {
   const etcdDir = findEtcdDataDir(dataDir)
-  const database = await stat(join(etcdDir, 'member', 'snap', 'db')).catch(ignoreNotFound)
+  const databasePath = join(etcdDir, 'member', 'snap', 'db')
+  const database = await stat(databasePath).catch(ignoreNotFound)
   if (database === undefined) {
     throw new UsageError(`cannot restore from local data: ${etcdDir} has no database. ` +
       'Run this command on a surviving node, or restore a backup', { code: 'MemberNotFound' })
@@ -97,15 +145,20 @@ export async function openLocalData (dataDir: string, local: LocalCluster | unde
       '`systemctl restart --no-block etcd` recreates the former; copy the latter from another node or a backup',
     { code: 'DataUnidentified' })
   }
-  const { member: { node }, clusterId } = local
+  const { member: { node }, clusterId, peerUrls, servers, cas } = local
   return {
+    format: 'local',
+    id: LOCAL_DATA_ID,
     description: `the data of ${node}, a member of cluster ${clusterId}`,
     dataLoss: `Writes that the other members committed are lost if ${node} did not receive them. ` +
       'If it was down or disconnected before they failed, a recent backup may have more.',
-    cluster: local,
-    cas: local.cas,
+    clusterId,
+    peerUrls,
+    servers,
+    cas,
+    settings: (await readClusterCache(dataDir)).settings,
     etcdVersion: await readDataVersion(etcdDir).catch(ignoreDamage),
-    databaseBytes: database.size,
+    databaseBytes: await readDatabaseSize(databasePath).catch(ignoreDamage) ?? database.size,
     file: undefined
   }
 }
@@ -131,7 +184,7 @@ export async function readLocalCluster (dataDir: string): Promise<LocalCluster |
     ca,
     cas: { ca, clusterCa },
     leaf: await readPair(memberLeafFiles(dataDir)).catch(ignoreDamage),
-    peerUrls: [member.peerUrl, ...peerUrls],
+    peerUrls: listOrigins([member.peerUrl, ...peerUrls]),
     servers,
     notice: await readFence(dataDir, member)
   }
@@ -143,7 +196,7 @@ function ignoreDamage (error: unknown): undefined {
 }
 
 /** Returns the error for a cluster that Lockkeeper did not bootstrap. `subject` ends with a preposition. */
-export function notStandalone (subject: string): UsageError {
+export function notStandalone (subject: string, hint = ''): UsageError {
   return new UsageError(`cannot restore: ${subject} a cluster that another tool manages. Restore it with that tool ` +
-    '(on k0s: `k0s restore`), or with `etcdutl snapshot restore`', { code: 'NotStandalone' })
+    `(on k0s: \`k0s restore\`), or with \`etcdutl snapshot restore\`${hint}`, { code: 'NotStandalone' })
 }

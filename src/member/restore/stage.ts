@@ -6,39 +6,45 @@ import { createWriteStream } from 'node:fs'
 import { cp, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
 import { ok } from '../../admission/ports.ts'
-import type { EtcdResult, Op, Store } from '../../admission/ports.ts'
+import type { EtcdResult } from '../../admission/ports.ts'
 import { SETTINGS_KEY, updateSettings } from '../../admission/state/settings.ts'
+import type { Settings } from '../../config/settings.ts'
 import { readCredentials } from '../../etcd/client/credentials.ts'
 import { createEndpoint } from '../../etcd/client/endpoint.ts'
+import type { Endpoint } from '../../etcd/client/endpoint.ts'
+import { KEY_PREFIX, prefixRangeEnd } from '../../etcd/client/txn-codec.ts'
 import { restoreSnapshot } from '../../etcd/process/etcdutl.ts'
+import { formatFlags, parseFlags } from '../../etcd/process/flags.ts'
 import { stopOrphan } from '../../etcd/process/spawn.ts'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
-import { createCa, MEMBER_PROFILE } from '../../pki/certificates.ts'
+import { createCa, issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
 import { ensureLeaf, localNames } from '../../pki/leaf.ts'
 import { readArchive } from '../backup/archive.ts'
 import { memberLeafFiles, storeCas } from '../certificates.ts'
-import { refreshClusterCache } from '../cluster-cache.ts'
+import { selectSharedFlags, writeClusterCache } from '../cluster-cache.ts'
 import { etcdPidPath, findEtcdDataDir } from '../directory.ts'
 import { signNotice } from '../fencing/notice.ts'
-import { FENCES_PREFIX, putFenceRecord } from '../fencing/records.ts'
-import type { FenceRecord } from '../fencing/records.ts'
+import { putFenceRecord, readFenceState, signRecord } from '../fencing/records.ts'
+import type { ClusterAddresses, FenceRecord } from '../fencing/records.ts'
 import { describeFirstMember, withStagingEtcd } from '../staging.ts'
 import type { MemberIdentity, StagingEtcd, StagingOptions } from '../staging.ts'
 import { writeMemberFile } from '../state-file.ts'
 import { stagingPath, writeRestoreRecord } from './commit.ts'
+import type { BackupFormat } from './formats.ts'
 
 /** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */
 const START_TIMEOUT_MS = 15 * 60_000
 const CALL_OPTIONS = { timeoutMs: 10_000 }
-/** etcd allows 128 operations in a transaction. */
-const MAX_TXN_OPS = 100
+/** The trial start has its own ports and certificates. Preflight checks the real ones. */
+const ADDRESS_OR_TLS_FLAG = /^listen-|-file$|-allowed-(cn|hostname)$/
 
 /** A cluster to fence, and the PEM key of its etcd CA. */
-export interface FenceTarget extends Pick<FenceRecord, 'peerUrls' | 'servers'> {
+export interface FenceTarget extends ClusterAddresses {
   readonly clusterId: string
   readonly caKey: string
 }
@@ -47,18 +53,24 @@ export interface RestoreSpec {
   readonly dataDir: string
   /** See `RestoreRecord.request`. */
   readonly request: string
+  /** `local` is the data of the member in `dataDir`, which must be stopped. */
+  readonly format: BackupFormat | 'local'
   readonly identity: MemberIdentity
   readonly pki: ClusterPki
+  readonly settings: Settings
+  /** The member's own etcd flags. */
+  readonly etcdFlags: readonly string[]
   readonly targets: readonly FenceTarget[]
-  /** Removes everything through which the restored cluster could reach the original. */
+  readonly isForced: boolean
+  readonly hasNewCa: boolean
+  /** Also removes the fences of earlier restores, through which the restored cluster could reach other hosts. */
   readonly isDrill: boolean
   readonly etcdBinary: string
   readonly etcdutl: string
 }
 
 export interface StageOptions {
-  /** The backup. If undefined, the source is the data of the member in `dataDir`, which must be stopped. */
-  readonly archive: Readable | undefined
+  readonly openBackup: () => Readable
   readonly signal: AbortSignal
   /** A message with a `code` is a warning. */
   readonly onProgress: (message: string, code?: string) => void
@@ -70,46 +82,78 @@ export interface StageOptions {
  * @throws LockkeeperError if the source is damaged, or etcd cannot start on it
  */
 export async function stageRestore (spec: RestoreSpec, options: StageOptions): Promise<void> {
-  const { dataDir, request, identity, pki } = spec
-  const { archive, signal, onProgress } = options
+  const { dataDir, request, format, identity, pki, settings } = spec
+  const { signal, onProgress } = options
   const stagingDir = stagingPath(dataDir)
   const sourceDir = join(stagingDir, 'source')
   for (const dir of [sourceDir, stagingDir]) await stopOrphan(etcdPidPath(dir), join(dir, 'etcd'))
   await rm(stagingDir, { recursive: true, force: true })
   await mkdir(sourceDir, { recursive: true, mode: 0o700 })
 
-  const snapshotFile = archive === undefined
+  const snapshotFile = format === 'local'
     ? await copyLocalData(spec, sourceDir, options)
-    : await extractSnapshot(archive, sourceDir, options)
+    : await extractSnapshot(format, sourceDir, options)
   onProgress('creating the data directory')
+  const hasChecksum = format === 'archive' || format === 'snapshot'
   const { node: name, peerUrl } = identity
-  const restore = { snapshotFile, hasChecksum: archive !== undefined, etcdDir: join(stagingDir, 'etcd'), name, peerUrl }
+  const restore = { snapshotFile, hasChecksum, etcdDir: join(stagingDir, 'etcd'), name, peerUrl }
   const { from: revision } = await restoreSnapshot(spec.etcdutl, restore, signal)
   await rm(sourceDir, { recursive: true })
 
   onProgress('checking that etcd starts')
-  await issueCertificates(stagingDir, identity, { etcdCa: pki.etcdCa, clusterCa: pki.clusterCa })
-  const staged = describeFirstMember(stagingDir, identity, pki.clusterCa.cert)
-  const restoredAt = new Date().toISOString()
-  const { ids, fences } = await withStagingEtcd(stagingOptions(spec, stagingDir, signal), async etcd => {
-    const statement = { supersededBy: etcd.ids.clusterId, restoredOn: name, restoredAt }
-    const fences = spec.targets.map(({ clusterId, caKey, ...addresses }) =>
-      ({ notice: signNotice({ ...statement, clusterId }, caKey), ...addresses }))
-    const reset = await resetClusterState(etcd, fences, spec.isDrill)
-    const cached = reset.ok ? await refreshClusterCache(stagingDir, staged, etcd, CALL_OPTIONS.timeoutMs) : reset
-    return cached.ok ? ok({ ids: etcd.ids, fences }) : cached
-  })
+  await issueCertificates(stagingDir, identity, pki)
+  const { ids, fences } = await runTrial(spec, stagingDir, signal)
+  await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
   await writeMemberFile(stagingDir, { ...describeFirstMember(dataDir, identity, pki.clusterCa.cert), ...ids })
   await writeRestoreRecord(stagingDir, { request, clusterId: ids.clusterId, revision, fences })
 }
 
-async function extractSnapshot (archive: Readable, directory: string, options: StageOptions): Promise<string> {
-  const path = join(directory, 'snapshot.db')
-  await readArchive(archive, {
-    snapshot: createWriteStream(path, { mode: 0o600 }),
-    signal: options.signal,
-    onProgress: reportPercent('extracting the snapshot', options.onProgress)
+/** Starts etcd with the flags of the real start, and replaces Lockkeeper's keys. */
+async function runTrial (
+  spec: RestoreSpec, stagingDir: string, signal: AbortSignal
+): Promise<{ readonly ids: StagingEtcd['ids'], readonly fences: readonly FenceRecord[] }> {
+  const { identity: { peerUrl }, pki: { etcdCa }, settings, targets, isForced, isDrill } = spec
+  const ownFlags = [...parseFlags(spec.etcdFlags)].filter(([name]) => !ADDRESS_OR_TLS_FLAG.test(name))
+  const sharedFlags = selectSharedFlags({ standalone: true }, settings, Object.fromEntries(ownFlags))
+  const args = formatFlags(new Map([...Object.entries(sharedFlags), ...ownFlags]))
+  const issuedAt = new Date().toISOString()
+  // A repeated attempt must not read these again, because the first one may have deleted them.
+  let inherited: readonly FenceRecord[] | undefined = isDrill ? [] : undefined
+  return withStagingEtcd(stagingOptions(spec, stagingDir, signal, args), async etcd => {
+    const { store, ids } = etcd
+    const unlocked = spec.hasNewCa ? await disableAuth(etcd, etcdCa) : ok(undefined)
+    if (!unlocked.ok) return unlocked
+    const disarmed = await withEndpoint(etcd, disarmAlarms)
+    if (!disarmed.ok) return disarmed
+    if (inherited === undefined) {
+      // A client could make this read fail by planting huge values, which must not prevent the restore.
+      const read = await readFenceState(store, ids.clusterId, etcdCa.cert)
+      inherited = read.ok ? read.value.records : []
+    }
+    const fences = targets.map(target => {
+      const statement = { clusterId: target.clusterId, supersededBy: ids.clusterId, peerUrl, issuedAt, isForced }
+      return signRecord(signNotice(statement, target.caKey), target, etcdCa.key)
+    })
+    const cleared = await withEndpoint(etcd, deleteOwnKeys)
+    if (!cleared.ok) return cleared
+    for (const record of [...inherited, ...fences]) {
+      const stored = await putFenceRecord(store, record)
+      if (!stored.ok) return stored
+    }
+    const updated = await updateSettings(store, () => settings)
+    return updated.ok ? ok({ ids, fences }) : updated
   })
+}
+
+async function extractSnapshot (format: BackupFormat, directory: string, options: StageOptions): Promise<string> {
+  const { openBackup, signal, onProgress } = options
+  const path = join(directory, 'snapshot.db')
+  const snapshot = createWriteStream(path, { mode: 0o600 })
+  if (format === 'archive') {
+    await readArchive(openBackup(), { snapshot, signal, onProgress: reportPercent('extracting', onProgress) })
+  } else {
+    await pipeline(openBackup(), snapshot, { signal })
+  }
   return path
 }
 
@@ -140,9 +184,12 @@ async function copyLocalData (spec: RestoreSpec, directory: string, options: Sta
   // The copy still lists the old members. With a throwaway CA, it cannot talk to any that are running.
   await issueCertificates(directory, spec.identity, { etcdCa: await createCa('lockkeeper-restore') })
   try {
-    const staging = stagingOptions(spec, directory, signal, '--force-new-cluster')
-    // A linearizable read completes only after etcd has applied its whole log.
-    await withStagingEtcd(staging, async ({ store }) => commit(store, [{ op: 'get', key: SETTINGS_KEY }]))
+    const staging = stagingOptions(spec, directory, signal, ['--force-new-cluster', '--quota-backend-bytes=-1'])
+    await withStagingEtcd(staging, async ({ store }) => {
+      // A linearizable read completes only after etcd has applied its whole log. So does a permission check.
+      const read = await store.txn({ compare: [], success: [{ op: 'get', key: SETTINGS_KEY }] }, CALL_OPTIONS)
+      return !read.ok && ['auth', 'corrupt'].includes(read.failure.kind) ? ok(undefined) : read
+    })
   } catch (error) {
     if (!hasErrorCode(error, 'EtcdExited')) throw error
     onProgress(`cannot replay the WAL, so the latest writes may be missing: ${errorMessage(error)}`, 'WalNotReplayed')
@@ -159,7 +206,7 @@ async function issueCertificates (
 }
 
 function stagingOptions (
-  { etcdBinary: binary, identity }: RestoreSpec, directory: string, signal: AbortSignal, ...args: string[]
+  { etcdBinary: binary, identity }: RestoreSpec, directory: string, signal: AbortSignal, args: readonly string[]
 ): StagingOptions {
   return {
     binary,
@@ -167,51 +214,38 @@ function stagingOptions (
     pidFile: etcdPidPath(directory),
     certsFrom: directory,
     identity,
-    // Without a quota, even a full database accepts the writes that the restore needs.
-    args: ['--initial-cluster-state=existing', '--quota-backend-bytes=-1', ...args],
+    args: ['--initial-cluster-state=existing', ...args],
     timeoutMs: START_TIMEOUT_MS,
     signal
   }
 }
 
-/**
- * Deletes Lockkeeper's keys except for the settings and earlier fences, and stores the new fences. It also deletes the
- * tokens: one that was revoked or spent after the backup would otherwise be valid again.
- */
-async function resetClusterState (
-  etcd: StagingEtcd, fences: readonly FenceRecord[], isDrill: boolean
+async function withEndpoint (
+  { endpoint: url, tls }: StagingEtcd, call: (endpoint: Endpoint) => Promise<EtcdResult<unknown>>
 ): Promise<EtcdResult<unknown>> {
-  const { store } = etcd
-  const disarmed = await disarmAlarms(etcd)
-  const read = disarmed.ok ? await store.readLocal([{ op: 'range', prefix: '' }], CALL_OPTIONS) : disarmed
-  if (!read.ok) return read
-  const isKept = (key: string): boolean => key === SETTINGS_KEY || (key.startsWith(FENCES_PREFIX) && !isDrill)
-  const deletes = read.value.reads.flat().flatMap(({ key }): Op[] => isKept(key) ? [] : [{ op: 'delete', key }])
-  while (deletes.length > 0) {
-    const deleted = await commit(store, deletes.splice(0, MAX_TXN_OPS))
-    if (!deleted.ok) return deleted
-  }
-  if (!isDrill) return commit(store, fences.map(putFenceRecord))
-  // Otherwise the drill's tokens would point to the original cluster.
-  return updateSettings(store, settings =>
-    Object.fromEntries(Object.entries(settings).filter(([name]) => name !== 'external-url')))
+  const endpoint = createEndpoint(url, (await readCredentials(tls)).credentials)
+  return call(endpoint).finally(() => { endpoint.close() })
+}
+
+/** The host that is being locked out may have set root's password. etcd takes the user from the common name. */
+async function disableAuth ({ endpoint: url }: StagingEtcd, ca: CertifiedKey): Promise<EtcdResult<unknown>> {
+  const { cert, key } = await issueCertificate(ca, { commonName: 'root', usages: ['client'], names: localNames([]) })
+  const endpoint = createEndpoint(url, { ca: Buffer.from(ca.cert), cert: Buffer.from(cert), key: Buffer.from(key) })
+  return endpoint.unary('Auth.AuthDisable', {}, CALL_OPTIONS).finally(() => { endpoint.close() })
+}
+
+/** This includes the tokens, because one that was revoked or spent after the backup would be valid again. */
+async function deleteOwnKeys (endpoint: Endpoint): Promise<EtcdResult<unknown>> {
+  const range = { key: Buffer.from(KEY_PREFIX), range_end: prefixRangeEnd(KEY_PREFIX) }
+  return endpoint.unary('KV.Txn', { success: [{ request_delete_range: range }] }, CALL_OPTIONS)
 }
 
 /** A snapshot includes the old members' alarms, which would block writes. etcd raises NOSPACE again if it applies. */
-async function disarmAlarms ({ endpoint: url, tls }: StagingEtcd): Promise<EtcdResult<unknown>> {
-  const endpoint = createEndpoint(url, (await readCredentials(tls)).credentials)
-  try {
-    const list = await endpoint.unary('Maintenance.Alarm', { action: 'Get' }, CALL_OPTIONS)
-    for (const alarm of list.ok ? list.value.alarms : []) {
-      const disarmed = await endpoint.unary('Maintenance.Alarm', { ...alarm, action: 'Deactivate' }, CALL_OPTIONS)
-      if (!disarmed.ok) return disarmed
-    }
-    return list
-  } finally {
-    endpoint.close()
+async function disarmAlarms (endpoint: Endpoint): Promise<EtcdResult<unknown>> {
+  const list = await endpoint.unary('Maintenance.Alarm', { action: 'Get' }, CALL_OPTIONS)
+  for (const alarm of list.ok ? list.value.alarms : []) {
+    const disarmed = await endpoint.unary('Maintenance.Alarm', { ...alarm, action: 'Deactivate' }, CALL_OPTIONS)
+    if (!disarmed.ok) return disarmed
   }
-}
-
-async function commit (store: Store, success: readonly Op[]): Promise<EtcdResult<unknown>> {
-  return store.txn({ compare: [], success }, CALL_OPTIONS)
+  return list
 }

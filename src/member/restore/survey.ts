@@ -1,105 +1,161 @@
-/** Finds the clusters that a restore would supersede, and determines whether they are still running. */
-import { quorum } from '../../admission/rules/quorum.ts'
+/**
+ * Finds the clusters that a restore would supersede, and determines whether they are still running. The survey must
+ * reach every host that a notice would. A compromised member can respond too, so its results are bounded.
+ */
+import { quorum as quorumSize } from '../../admission/rules/quorum.ts'
 import { SETTINGS_KEY } from '../../admission/state/settings.ts'
-import { fetchFenceNotices, isServerReady } from '../../api/fences.ts'
-import type { FenceNotice } from '../../api/schemas.ts'
+import { fetchFenceReport } from '../../api/fences.ts'
+import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
 import { connectEtcd } from '../../etcd/connect.ts'
-import { findRunningClusters } from '../../etcd/probe/clusters.ts'
+import { findRunningClusters, listOrigins } from '../../etcd/probe/clusters.ts'
 import type { RunningCluster } from '../../etcd/probe/clusters.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
-import { urlHost } from '../../lib/net.ts'
+import { resolveHost } from '../../lib/dns.ts'
+import { formatUrl, urlHost } from '../../lib/net.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import { localNames } from '../../pki/leaf.ts'
 import { listApiUrls } from '../fencing/fence.ts'
 import { isSignedByCa } from '../fencing/notice.ts'
+import type { ClusterAddresses } from '../fencing/records.ts'
+import { PEER_PORT } from '../urls.ts'
 
 const CALL_OPTIONS = { timeoutMs: 2_000 }
+const MAX_CLUSTERS = 8
+/** Each round follows the addresses that the previous one revealed. */
+const MAX_ROUNDS = 3
 
-/** What a backup or a member directory records about its cluster. */
-export interface KnownCluster {
-  /** In hexadecimal. */
-  readonly clusterId: string
+/** What a backup or a member directory records about a cluster. */
+export interface KnownCluster extends ClusterAddresses {
+  /** In hexadecimal. If undefined, the addresses are only places to look, and count only if a member responds. */
+  readonly clusterId: string | undefined
   /** The etcd CA, in PEM. */
   readonly ca: { readonly cert: string, readonly key: string | undefined }
   /** A member's certificate, for use if the CA key is unavailable. */
   readonly leaf?: CertifiedKey | undefined
-  readonly peerUrls: readonly string[]
-  readonly servers: readonly string[]
+  /** A notice against this cluster, which names its successor. */
+  readonly notice?: FenceNotice | undefined
 }
 
 export interface SurveyedCluster extends KnownCluster {
+  readonly clusterId: string
+  /**
+   * - present: verified members have quorum.
+   * - reported: only an unverified server says so.
+   * - unknown: there is no certificate with which to query the members.
+   */
+  readonly quorum: 'present' | 'reported' | 'lost' | 'unknown'
   /**
    * The members that responded, by peer URL or else by server URL. The revision is unknown for one that has not had
    * quorum since it started.
    */
   readonly running: ReadonlyArray<{ readonly url: string, readonly revision: bigint | undefined }>
-  /** Undefined if there is no certificate with which to query the members. */
-  readonly hasQuorum: boolean | undefined
-  /** Set if a server of this cluster reports that it has been fenced. */
-  readonly notice: FenceNotice | undefined
+}
+
+interface Responses {
+  readonly found: readonly RunningCluster[]
+  readonly reports: ReadonlyArray<FenceReport & { readonly url: string }>
 }
 
 /**
- * Queries the known clusters. The result also includes any other cluster with the same CA that now runs on their hosts,
- * such as one from an earlier restore. Changes nothing.
+ * Queries the known clusters. The result also includes any other cluster with the same CA that runs on their hosts, or
+ * that an authentic notice names as their successor. Changes nothing.
  */
 export async function surveyClusters (known: readonly KnownCluster[]): Promise<readonly SurveyedCluster[]> {
-  const caCerts = [...new Set(known.map(({ ca }) => ca.cert))]
-  const groups = caCerts.map(cert => known.filter(({ ca }) => ca.cert === cert))
-  return (await Promise.all(groups.map(surveyClustersOfCa))).flat()
+  const cas = new Map<string, KnownCluster['ca']>()
+  for (const { ca } of known) if (cas.get(ca.cert)?.key === undefined) cas.set(ca.cert, ca)
+  const groups = [...cas.values()].map(async ca => surveyCa(ca, known.filter(cluster => cluster.ca.cert === ca.cert)))
+  return (await Promise.all(groups)).flat()
 }
 
-async function surveyClustersOfCa (known: readonly KnownCluster[]): Promise<SurveyedCluster[]> {
-  const { ca } = known.find(cluster => cluster.ca.key !== undefined) ?? known[0] ?? { ca: { cert: '', key: undefined } }
+async function surveyCa (ca: KnownCluster['ca'], known: readonly KnownCluster[]): Promise<SurveyedCluster[]> {
   // A peer port checks the source address against the certificate.
   const leaf = ca.key === undefined
     ? known.find(cluster => cluster.leaf !== undefined)?.leaf
     : await issueCertificate({ cert: ca.cert, key: ca.key }, { ...MEMBER_PROFILE, names: localNames([]) })
-  const client = createEtcdHttpClient({ ca: ca.cert, ...leaf })
-  const found = await findRunningClusters(client, known.flatMap(({ peerUrls }) => peerUrls)).finally(client.close)
-  const peerHosts = new Set(found.flatMap(({ respondingUrls }) => respondingUrls.map(urlHost)))
-  const clusterIds = new Set([...known, ...found].map(({ clusterId }) => clusterId))
-  return Promise.all([...clusterIds].map(async clusterId => {
-    const records = known.filter(cluster => cluster.clusterId === clusterId)
-    const running = found.find(cluster => cluster.clusterId === clusterId)
-    const listedUrls = running?.members.flatMap(({ peerURLs }) => peerURLs) ?? []
-    const peerUrls = [...new Set([...records.flatMap(record => record.peerUrls), ...listedUrls])]
-    const servers = listApiUrls(records.flatMap(record => record.servers), peerUrls)
-    const [{ running: members = [], hasQuorum = leaf && false } = {}, reports] = await Promise.all([
-      leaf && running && inspect(running, ca.cert, leaf),
-      Promise.all(servers.map(async url => inspectServer(url, clusterId)))
-    ])
-    // A notice can reach a host whose peer port cannot be reached, so its server must be consulted too. A server that
-    // has a notice against the cluster is either fenced, or belongs to the cluster that superseded it.
-    const ready = reports.filter(({ url, isReady, notices }) =>
-      ca.key !== undefined && isReady && notices.length === 0 && !peerHosts.has(urlHost(url)))
-    return {
-      clusterId, ca, leaf, peerUrls, servers,
-      running: [...members, ...ready.map(({ url }) => ({ url, revision: undefined }))],
-      hasQuorum: ready.length > 0 || hasQuorum,
-      notice: reports.flatMap(({ notices }) => notices).find(notice => isSignedByCa(notice, ca.cert))
-    }
-  }))
+  let clusters = mergeClusters(known.map(cluster => ({ ...cluster, ca, leaf })))
+  for (let round = 1; ; round++) {
+    const queried = new Set(clusters.flatMap(listApiUrls))
+    const responses = await query(clusters, ca.cert, leaf)
+    clusters = mergeClusters([...clusters, ...listDiscovered(clusters, responses).map(more => ({ ...more, ca, leaf }))])
+    if (round < MAX_ROUNDS && clusters.flatMap(listApiUrls).some(url => !queried.has(url))) continue
+    return Promise.all(clusters.flatMap(({ clusterId, ...cluster }) =>
+      clusterId === undefined ? [] : [assess({ ...cluster, clusterId }, responses)]))
+  }
 }
 
-/** Returns a server's readiness, and its unverified notices against a cluster. */
-async function inspectServer (
-  url: string, clusterId: string
-): Promise<{ readonly url: string, readonly isReady: boolean, readonly notices: readonly FenceNotice[] }> {
-  const [isReady, notices] = await Promise.all([isServerReady(url), fetchFenceNotices(url)])
-  return { url, isReady, notices: notices.filter(notice => notice.clusterId === clusterId) }
+async function query (
+  clusters: readonly KnownCluster[], caCert: string, leaf: CertifiedKey | undefined
+): Promise<Responses> {
+  const client = createEtcdHttpClient({ ca: caCert, ...leaf })
+  const servers = [...new Set(clusters.flatMap(listApiUrls))]
+  const [found, reports] = await Promise.all([
+    findRunningClusters(client, clusters.flatMap(({ peerUrls }) => peerUrls)).finally(client.close),
+    Promise.all(servers.map(async url => ({ ...await fetchFenceReport(url), url })))
+  ])
+  return { found, reports }
+}
+
+/** Returns what verified members and authentic notices add to the clusters. An unverified response adds nothing. */
+function listDiscovered (
+  clusters: readonly KnownCluster[], { found, reports }: Responses
+): Array<Omit<KnownCluster, 'ca'>> {
+  const discovered: Array<Omit<KnownCluster, 'ca'>> =
+    found.map(({ clusterId, peerUrls }) => ({ clusterId, peerUrls, servers: [] }))
+  const published = reports.flatMap(({ notices }) => notices)
+  for (const { clusterId, ca, notice: stored } of clusters) {
+    const notices = published.filter(notice => notice.clusterId === clusterId && isSignedByCa(notice, ca.cert))
+    if (stored !== undefined) notices.push(stored)
+    for (const notice of notices) {
+      discovered.push({ clusterId, peerUrls: [], servers: [], notice })
+      discovered.push({ clusterId: notice.supersededBy, peerUrls: [notice.peerUrl], servers: [] })
+    }
+  }
+  return discovered
+}
+
+/** Combines the entries for each cluster ID. If there are too many clusters or addresses, the first ones are kept. */
+function mergeClusters (entries: readonly KnownCluster[]): KnownCluster[] {
+  const merged = new Map<string | undefined, KnownCluster>()
+  for (const entry of entries) {
+    const previous = merged.get(entry.clusterId) ?? entry
+    merged.set(entry.clusterId, {
+      ...previous,
+      notice: previous.notice ?? entry.notice,
+      peerUrls: listOrigins([...previous.peerUrls, ...entry.peerUrls]),
+      servers: listOrigins([...previous.servers, ...entry.servers])
+    })
+  }
+  return [...merged.values()].slice(0, MAX_CLUSTERS)
+}
+
+async function assess (
+  cluster: KnownCluster & { readonly clusterId: string }, { found, reports }: Responses
+): Promise<SurveyedCluster> {
+  const { clusterId, ca, leaf } = cluster
+  const responding = found.find(other => other.clusterId === clusterId)
+  const { running, hasQuorum } = leaf === undefined || responding === undefined
+    ? { running: [], hasQuorum: false }
+    : await inspect(responding, ca.cert, leaf)
+  if (hasQuorum) return { ...cluster, running, quorum: 'present' }
+  // A notice can reach a host whose peer port cannot be reached. On any other host, the member is more up to date.
+  const peerHosts = running.map(({ url }) => urlHost(url))
+  const servers = reports.filter(({ url, servingClusterId }) =>
+    servingClusterId === clusterId && !peerHosts.includes(urlHost(url)))
+  if (servers.length === 0) return { ...cluster, running, quorum: leaf === undefined ? 'unknown' : 'lost' }
+  const reported = servers.map(({ url }) => ({ url, revision: undefined }))
+  return { ...cluster, running: [...running, ...reported], quorum: 'reported' }
 }
 
 async function inspect (
-  { members, respondingUrls }: RunningCluster, caCert: string, leaf: CertifiedKey
-): Promise<Pick<SurveyedCluster, 'running' | 'hasQuorum'>> {
+  { responses }: RunningCluster, caCert: string, leaf: CertifiedKey
+): Promise<Pick<SurveyedCluster, 'running'> & { readonly hasQuorum: boolean }> {
   const credentials = { ca: Buffer.from(caCert), cert: Buffer.from(leaf.cert), key: Buffer.from(leaf.key) }
   const reads = [{ op: 'get', key: SETTINGS_KEY }] as const
-  const running = await Promise.all(respondingUrls.map(async url => {
-    const endpoints = members.find(({ peerURLs }) => peerURLs.includes(url))?.clientURLs ?? []
-    if (endpoints.length === 0) return { url, revision: undefined, isServing: false }
-    const { store, close } = connectEtcd({ endpoints, credentials, peerCredentials: credentials })
+  const running = await Promise.all(responses.map(async ({ url, members }) => {
+    const [endpoint] = listOrigins(members.find(({ peerURLs }) => peerURLs.includes(url))?.clientURLs ?? [])
+    if (endpoint?.startsWith('https:') !== true) return { url, revision: undefined, isServing: false }
+    const { store, close } = connectEtcd({ endpoints: [endpoint], credentials, peerCredentials: credentials })
     const [local, linearizable] = await Promise.all([
       store.readLocal(reads, CALL_OPTIONS), store.txn({ compare: [], success: reads }, CALL_OPTIONS)
     ]).finally(close)
@@ -108,8 +164,31 @@ async function inspect (
     return { url, revision: local.ok ? local.value.revision : undefined, isServing }
   }))
   // Either test alone can miss a quorum: this host may reach only one member, or the members may be in an election.
-  const voters = members.filter(({ isLearner }) => isLearner !== true)
-  const runningVoters = voters.filter(({ peerURLs }) => peerURLs.some(url => respondingUrls.includes(url)))
-  const hasQuorum = runningVoters.length >= quorum(voters.length) || running.some(({ isServing }) => isServing)
-  return { running, hasQuorum }
+  const hasMajority = responses.some(({ members }) => {
+    const voters = members.filter(({ isLearner }) => isLearner !== true)
+    const runningVoters = voters.filter(({ peerURLs }) => responses.some(({ url }) => peerURLs.includes(url)))
+    return runningVoters.length >= quorumSize(voters.length)
+  })
+  return { running, hasQuorum: hasMajority || running.some(({ isServing }) => isServing) }
+}
+
+/** Adds the URLs at which another restore of a plain snapshot would listen on its members' hosts. */
+export async function withRestoreUrls (peerUrls: readonly string[]): Promise<string[]> {
+  const addresses = await Promise.all(peerUrls.map(async url => resolveHost(urlHost(url))))
+  return listOrigins([...peerUrls, ...addresses.flat().map(address => formatUrl('https', address, PEER_PORT))])
+}
+
+/**
+ * Returns the peer URLs at which a server responds that is not a member of the surveyed clusters. A plain snapshot does
+ * not include its CA, so this is the only sign that its cluster is still running.
+ */
+export async function findUnverifiedMembers (
+  peerUrls: readonly string[], clusters: readonly SurveyedCluster[]
+): Promise<string[]> {
+  const verified = clusters.flatMap(({ running }) => running.map(({ url }) => url))
+  const candidates = listOrigins(peerUrls).filter(url => !verified.includes(url))
+  const client = createEtcdHttpClient({})
+  const responses = await Promise.all(candidates.map(async url => client.get(url, '/version', CALL_OPTIONS.timeoutMs)))
+    .finally(client.close)
+  return candidates.filter((_url, index) => responses[index] !== undefined)
 }

@@ -79,8 +79,9 @@ t.test('a fence notice stops members that run as child processes', async t => {
   await startVoter(t, `--data-dir=${secondDir}`, '--name=m2', token)
   const third = await startVoter(t, `--data-dir=${thirdDir}`, '--name=m3', token)
   const { clusterId = '' } = await readMemberFile(thirdDir) ?? {}
-  const statement = { clusterId, supersededBy: 'b', restoredOn: 'm9', restoredAt: new Date().toISOString() }
-  const notice = signNotice(statement, await readFile(join(thirdDir, 'pki', 'ca.key'), 'utf8'))
+  const statement = { clusterId, supersededBy: 'b', peerUrl: 'https://m9:2380', isForced: true }
+  const caKey = await readFile(join(thirdDir, 'pki', 'ca.key'), 'utf8')
+  const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, caKey)
 
   const replica = await startServer(t, { flags: [`--member-dir=${thirdDir}`] })
   // The first node must know the replica's port.

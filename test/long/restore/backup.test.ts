@@ -93,7 +93,7 @@ t.test('a restore on a new host', async t => {
     const before = await Promise.all([first, second, third].map(describeHost))
     await spare.mustRun('./lockkeeper restore --no-fence --yes backup.tgz')
     t.equal(await readKey(spare), 'saved')
-    t.equal(await spare.mustRun('curl -sk https://127.0.0.1:9443/v1beta1/fences'), '{"notices":[]}')
+    t.match(await spare.mustRun('curl -sk https://127.0.0.1:9443/v1beta1/fences'), '"notices":[]')
     t.notMatch(await spare.mustRun('lockkeeper settings show'), 'join.invalid', 'tokens do not point to the original')
     const token = await createToken(spare)
     t.match(await third.run(`lockkeeper install member --rejoin --json ${token}`), { output: '"MemberHealthy"' })

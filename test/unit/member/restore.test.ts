@@ -1,123 +1,85 @@
-/** Fencing, the commit of a staged restore, and the safety rules. test/long/restore runs them with etcd. */
-import { execFile, spawn } from 'node:child_process'
-import { generateKeyPairSync } from 'node:crypto'
+/** The formats, the commit and the safety rules of a restore. test/long/restore runs them with etcd. */
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
-import { promisify } from 'node:util'
+import { open, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { gzipSync } from 'node:zlib'
 import t from 'tap'
 import type { Test } from 'tap'
-import { deliverFenceNotice, fetchFenceNotices } from '../../../src/api/fences.ts'
+import { listOrigins } from '../../../src/etcd/probe/clusters.ts'
 import { chooseRevision } from '../../../src/etcd/process/etcdutl.ts'
-import type { Fencing } from '../../../src/http/deps.ts'
-import { describeRestore, findBlockers } from '../../../src/member/restore/rules.ts'
-import type { RestoreFacts } from '../../../src/member/restore/rules.ts'
-import { storeCas } from '../../../src/member/certificates.ts'
-import { writeClusterCache } from '../../../src/member/cluster-cache.ts'
-import { applyNotice, enforceFence, listApiUrls, readFence } from '../../../src/member/fencing/fence.ts'
-import { isSignedByCa, signNotice } from '../../../src/member/fencing/notice.ts'
+import { errorMessage } from '../../../src/lib/errors.ts'
 import {
   checkRestoreComplete, commitRestore, completeRestore, stagingPath, writeRestoreRecord
 } from '../../../src/member/restore/commit.ts'
+import { detectFormat } from '../../../src/member/restore/formats.ts'
+import {
+  chooseSettings, describeRestore, findBlockers, findRivals, listTargets
+} from '../../../src/member/restore/rules.ts'
+import type { RestoreFacts } from '../../../src/member/restore/rules.ts'
+import { surveyClusters } from '../../../src/member/restore/survey.ts'
 import type { SurveyedCluster } from '../../../src/member/restore/survey.ts'
-import { readMemberFile, writeMemberFile } from '../../../src/member/state-file.ts'
-import type { MemberFile } from '../../../src/member/state-file.ts'
-import { createCa } from '../../../src/pki/certificates.ts'
-import { findRival, NO_FENCING } from '../../../src/server/fencing.ts'
-import { createTestApp } from '../../support/app.ts'
+import { readMemberFile } from '../../../src/member/state-file.ts'
+import { issueCertificate, MEMBER_PROFILE } from '../../../src/pki/certificates.ts'
+import { localNames } from '../../../src/pki/leaf.ts'
+import { ca, createMember, notice, otherCa, writeData } from './fixtures.ts'
 
-const [ca, otherCa] = [await createCa('etcd-ca'), await createCa('etcd-ca')]
-const statement = { clusterId: 'a', supersededBy: 'b', restoredOn: 'm9', restoredAt: '2026-01-01T00:00:00.000Z' }
-const notice = signNotice(statement, ca.key)
-const member: MemberFile = {
-  node: 'm1', peerUrl: 'https://m1:2380', clientUrl: 'https://m1:2379', phase: 'joined', clusterId: 'a', standalone: true
+const peerUrls = ['https://m1:2380', 'https://m2:2380']
+const down: SurveyedCluster = { clusterId: 'a', ca, peerUrls, servers: [], running: [], quorum: 'lost' }
+const source: RestoreFacts['source'] = {
+  format: 'local', clusterId: 'a', cas: { ca, clusterCa: undefined }, description: '', dataLoss: '', settings: {}
 }
+const FACTS: RestoreFacts = { source, local: down, clusters: [down], unverifiedUrls: [] }
+const CHOICES = { node: 'm1', peerUrl: '', settings: {}, hasNewCa: false, isDrill: false, isForced: false }
 
-async function createMember (dataDir: string, fields: Partial<MemberFile> = {}, { cert, key } = ca): Promise<string> {
-  await writeMemberFile(dataDir, { ...member, ...fields })
-  await storeCas(dataDir, { ca: { cert, key }, clusterCa: undefined })
-  return dataDir
-}
-
-async function writeData (dataDir: string, content: string): Promise<string> {
-  const path = join(dataDir, 'etcd', 'member', 'snap', 'db')
-  await mkdir(dirname(path), { recursive: true })
-  await writeFile(path, content)
-  return path
-}
-
-async function startServer (t: Test, fencing: Partial<Fencing>): Promise<string> {
-  const { app } = await createTestApp(t, {}, { fencing: { ...NO_FENCING, ...fencing } })
-  return app.listen({ host: '127.0.0.1', port: 0 })
-}
-
-t.test('a signature covers every field of a notice', async t => {
-  t.ok(isSignedByCa(notice, ca.cert))
-  t.notOk(isSignedByCa(notice, otherCa.cert))
-  for (const field of Object.keys(notice)) t.notOk(isSignedByCa({ ...notice, [field]: 'c' }, ca.cert), field)
-})
-
-t.test('an RSA CA can sign a notice', async t => {
-  const key = generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey.export({ type: 'pkcs1', format: 'pem' })
-  const keyFile = join(t.testdir({ key: key.toString() }), 'key')
-  const { stdout } = await promisify(execFile)('openssl', ['req', '-x509', '-key', keyFile, '-subj', '/CN=ca'])
-  t.ok(isSignedByCa(signNotice(statement, key.toString()), stdout))
-})
-
-t.test('only a notice that its own CA signed for its own cluster fences a member', async t => {
-  const dataDir = await createMember(t.testdir())
-  const url = await startServer(t, { applyNotice: async received => applyNotice(dataDir, received) })
-  t.equal(await deliverFenceNotice(url, signNotice(statement, otherCa.key)), 'declined')
-  t.equal(await deliverFenceNotice(url, signNotice({ ...statement, clusterId: 'c' }, ca.key)), 'declined')
-  t.equal(await readFence(dataDir, member), undefined)
-  t.equal(await deliverFenceNotice(url, notice), 'fenced')
-  t.same(await readFence(dataDir, member), notice)
-  t.equal(await readFence(dataDir, { ...member, clusterId: 'b' }), undefined, 'a rejoined member is not fenced')
-})
-
-t.test('a member of an attached cluster is never fenced', async t => {
-  t.equal(await applyNotice(await createMember(t.testdir(), { standalone: false }), notice), 'other-cluster')
-})
-
-t.test('a member fetches its notice from the servers that it knows, and ignores forged ones', async t => {
-  const dataDir = await createMember(t.testdir())
-  const notices = [signNotice(statement, otherCa.key)]
-  const url = await startServer(t, { listNotices: async () => notices })
-  await writeClusterCache(dataDir, { settings: {}, servers: ['not a URL', url] })
-  t.same(await fetchFenceNotices(url), notices)
-  t.equal(await enforceFence(dataDir), undefined)
-  notices.push(notice)
-  t.same(await enforceFence(dataDir), notice)
-  notices.length = 0
-  t.same(await enforceFence(dataDir), notice, 'the fence outlasts the notice')
-})
-
-t.test('fencing kills the process that has locked the database, and no other', async t => {
-  const root = t.testdir()
-  const [dataDir, otherDir] = [join(root, 'own'), join(root, 'other')]
-  await createMember(dataDir)
-  const start = async (script: string, path: string): Promise<ReturnType<typeof spawn>> => {
-    const child = spawn('sh', ['-c', `exec 9< "$0"; ${script}; echo; exec cat`, path])
-    t.teardown(() => child.kill())
-    await once(child.stdout, 'data')
-    return child
-  }
-  const database = await writeData(dataDir, '')
-  const etcd = await start('flock 9', database)
-  const bystanders = [await start('true', database), await start('flock 9', await writeData(otherDir, ''))]
-  const exited = once(etcd, 'exit')
-  await applyNotice(dataDir, notice)
-  t.same(await exited, [null, 'SIGKILL'])
-  for (const child of bystanders) {
-    child.stdin?.end()
-    t.same(await once(child, 'exit'), [0, null])
+t.test('a file is recognized by its content', async t => {
+  const path = join(t.testdir(), 'backup')
+  const database = Buffer.alloc(8_192)
+  database.writeUInt32LE(0xed0cdaed, 16)
+  const cases: ReadonlyArray<readonly [Buffer | string, RegExp]> = [
+    [database, /^database$/],
+    [Buffer.concat([database, Buffer.alloc(32)]), /^snapshot$/],
+    [gzipSync('tar'), /^archive$/],
+    [database.subarray(0, 5_000), /truncated/],
+    [gzipSync(database), /zcat/],
+    ['PK\x03\x04', /unzip/],
+    ['age-encryption.org/v1\n', /age --decrypt/],
+    ['SQLite format 3\0', /SQLite/],
+    ['', /empty/],
+    ['text', /neither/]
+  ]
+  for (const [content, expected] of cases) {
+    await writeFile(path, content)
+    const file = await open(path)
+    t.match(await detectFormat(file).catch(errorMessage).finally(async () => file.close()), expected)
   }
 })
 
-t.test('the join API is also tried on the hosts of the peers', async t => {
-  t.same(listApiUrls(['https://m1:8443'], ['https://[fd00::2]:2380']),
-    ['https://m1:8443', 'https://[fd00::2]:9443', 'https://[fd00::2]:8443'])
+t.test('the addresses from a member are bounded', async t => {
+  const hostile = [`https://m1:2380/${'a'.repeat(100)}`, `https://${'a'.repeat(300)}`, 'unix:///x', 'https://u:p@m1']
+  t.same(listOrigins([...hostile, 'https://[fd00::1]:2380', ...peerUrls, ...peerUrls]),
+    ['https://[fd00::1]:2380', ...peerUrls])
+  t.equal(listOrigins(Array.from({ length: 1_000 }, (_, index) => `https://m${index}`)).length, 32)
+})
+
+t.test('a member that pads its member list cannot hide the quorum of the others', async t => {
+  const leaf = await issueCertificate(ca, { ...MEMBER_PROFILE, names: localNames([]) })
+  const urls: string[] = []
+  const invented = Array.from({ length: 40 }, (_, index) => `https://127.0.0.1:${index + 1}`)
+  for (const padding of [invented, [], []]) {
+    const server = createServer(leaf, (_request, response) => {
+      const members = [...padding, ...urls].map((url, id) => ({ id, peerURLs: [url] }))
+      response.setHeader('x-etcd-cluster-id', 'a').end(JSON.stringify(members))
+    }).listen(0, '127.0.0.1')
+    t.teardown(() => server.close())
+    await once(server, 'listening')
+    urls.push(`https://127.0.0.1:${(server.address() as AddressInfo).port}`)
+  }
+  const [cluster] = await surveyClusters([{ clusterId: 'a', ca, peerUrls: urls.slice(0, 2), servers: [] }])
+  t.equal(cluster?.quorum, 'present')
+  t.same(cluster?.peerUrls.slice(0, 3).sort(), urls.sort())
 })
 
 t.test('a restored revision exceeds those of an earlier restore of the same snapshot', async t => {
@@ -179,32 +141,57 @@ t.test('committing a staged restore', async t => {
 })
 
 t.test('the safety rules', async t => {
-  const peerUrls = ['https://m1:2380', 'https://m2:2380']
-  const down: SurveyedCluster = {
-    clusterId: 'a', ca, peerUrls, servers: [], running: [], hasQuorum: false, notice: undefined
-  }
-  const source = { cluster: down, description: '', dataLoss: '', file: undefined }
-  const codes = (facts: Partial<RestoreFacts>): string[] =>
-    findBlockers({ source, local: down, clusters: [down], ...facts }).map(({ code }) => code)
+  const codes = (facts: Partial<RestoreFacts>): string[] => findBlockers({ ...FACTS, ...facts }).map(({ code }) => code)
   const withRevisions = (...revisions: bigint[]): SurveyedCluster[] =>
     [{ ...down, running: revisions.map((revision, index) => ({ url: peerUrls[index]!, revision })) }]
+  const [fenced, successor] = [{ ...down, notice }, { ...down, clusterId: 'b' }]
 
   t.same(codes({}), [])
-  t.same(codes({ clusters: [{ ...down, hasQuorum: true }] }), ['ClusterHasQuorum'])
-  t.same(codes({ clusters: [{ ...down, hasQuorum: undefined }] }), ['QuorumUnknown'])
-  t.same(codes({ local: undefined, clusters: [{ ...down, notice }] }), ['AlreadyRestored'])
-  t.same(codes({ clusters: [{ ...down, notice }, { ...down, clusterId: 'b' }] }), [], 'a known successor is fenced')
+  t.same(codes({ clusters: [{ ...down, quorum: 'present' }] }), ['ClusterHasQuorum'])
+  t.same(codes({ clusters: [{ ...down, quorum: 'reported' }] }), ['ClusterHasQuorum'])
+  t.same(codes({ clusters: [{ ...down, quorum: 'unknown' }] }), ['QuorumUnknown'])
+  t.same(codes({ unverifiedUrls: peerUrls }), ['QuorumUnknown'])
+  t.same(codes({ clusters: [fenced, successor] }), ['AlreadyRestored'])
+  t.same(codes({ clusters: [fenced, { ...successor, quorum: 'present' }] }), ['ClusterHasQuorum'])
+  t.same(codes({ local: successor, clusters: [fenced, successor] }), [], 'this host is in the successor')
   t.same(codes({ local: { ...down, ca: otherCa } }), ['DataForeign'])
   t.same(codes({ clusters: withRevisions(5n, 6n) }), ['NewerMemberExists'])
   t.same(codes({ clusters: withRevisions(6n, 6n) }), [])
   const clusters = [{ ...down, running: [{ url: peerUrls[1]!, revision: 6n }] }]
-  t.match(describeRestore({ source, local: down, clusters }, { node: 'm1', peerUrl: '', hasNewCa: false }).join(),
-    'https://m2:2380 is running too', 'a survivor is named if the revisions cannot be compared')
+  t.match(describeRestore({ ...FACTS, clusters }, CHOICES).join(), 'https://m2:2380 is running too',
+    'a survivor is named if the revisions cannot be compared')
 })
 
-t.test('a second restore of the same cluster is a rival, unless it was superseded', async t => {
-  const other = { ...notice, supersededBy: 'c' }
-  t.equal(findRival(notice, [notice]), undefined)
-  t.equal(findRival(notice, [other]), other)
-  t.equal(findRival(notice, [other, { ...notice, clusterId: 'c' }]), undefined)
+t.test('a restored member yields only to a cluster of which there is evidence', async t => {
+  const running = [{ url: 'https://m2:2380', revision: undefined }]
+  const other = { ...down, clusterId: 'b', running }
+  const find = (...clusters: SurveyedCluster[]): unknown[] =>
+    findRivals({ clusters, unverifiedUrls: [] }, 'c', false).map(({ clusterId }) => clusterId)
+  t.same(find({ ...other, quorum: 'present' }), ['b'])
+  t.same(find({ ...other, quorum: 'present', clusterId: 'c' }), [], 'not to itself')
+  t.same(find(other), [], 'not to a minority')
+  t.same(find({ ...other, quorum: 'reported' }), [], 'not to the claim of an unverified server')
+  t.same(find({ ...down, notice }, { ...other, quorum: 'reported' }), ['b'], 'unless a notice names its cluster')
+  const clusters = [{ ...down, notice }, { ...other, quorum: 'reported' as const }]
+  t.same(findRivals({ clusters, unverifiedUrls: peerUrls }, 'c', true), [], 'with --force, only if verified')
+})
+
+t.test('a notice is not sent to a server URL that a client has planted', async t => {
+  const servers = ['https://planted:8443', 'https://balancer:443']
+  const clusters = [{ ...down, servers, running: [{ url: servers[1]!, revision: undefined }] }]
+  t.same(listTargets({ clusters, unverifiedUrls: [] })[0]?.servers, [servers[1], 'https://m1:8443', 'https://m1:443'])
+  t.same(listTargets(FACTS, peerUrls.slice(1))[0]?.peerUrls, peerUrls.slice(1), 'nor to one from a locked-out host')
+})
+
+t.test('the restored settings', async t => {
+  const etcdSettings = { 'quota-backend-bytes': '10000000' }
+  const settings = { ...etcdSettings, 'external-url': 'https://join', 'max-members': '1' }
+  const choose = (choices: object, databaseBytes = 1_000): unknown =>
+    chooseSettings({ settings, databaseBytes }, { hasNewCa: false, isDrill: false, ...choices })
+  t.same(choose({}), settings)
+  t.same(choose({ hasNewCa: true }), etcdSettings, 'a locked-out host may have planted the others')
+  t.same(choose({ isDrill: true }), { ...etcdSettings, 'max-members': '1' })
+  t.match(choose({}, 10_000_000), { 'quota-backend-bytes': '20000000' }, 'a full database gets room')
+  const plan = describeRestore({ ...FACTS, source: { ...source, settings } }, { ...CHOICES, settings: etcdSettings })
+  t.match(plan.join('\n'), /Use these settings: quota-backend-bytes=10000000\nDiscard.*external-url=.* max-members=1/)
 })

@@ -1,0 +1,145 @@
+/** Tests how two clusters with the same data become one again. Requires root, systemd, iproute2 and Go. */
+import t from 'tap'
+import { MIN_SERVING_MS } from '../../../src/member/fencing/rules.ts'
+import { createCa } from '../../../src/pki/certificates.ts'
+import { buildEtcdTools } from '../../support/etcd-releases.ts'
+import { buildExecutable } from '../../support/executable.ts'
+import { bootMachines, copyBinaries, waitForVoters } from '../../support/machines.ts'
+import type { Machine } from '../../support/machines.ts'
+import { until } from '../../support/until.ts'
+import {
+  bootCluster, createToken, ETCDCTL, readKey, rejoin, transfer, waitUntilFenced, writeKey
+} from './helpers.ts'
+
+buildExecutable()
+
+async function readClusterId (machine: Machine): Promise<string> {
+  return (JSON.parse(await machine.mustRun('cat /var/lib/etcd/member.json')) as { clusterId: string }).clusterId
+}
+
+async function waitUntilEstablished (machine: Machine): Promise<void> {
+  await until(`etcd on ${machine.name} has served for a minute`, async () =>
+    Number(await machine.mustRun('ps -C etcd -o etimes=')) * 1_000 > MIN_SERVING_MS)
+}
+
+async function waitForMetric (machine: Machine, value: number): Promise<void> {
+  const token = await createToken(machine, '--role viewer')
+  await until(`${machine.name} reports ${value} split brains`, async () => machine.mustRun(
+    `curl -sk -H 'Authorization: Bearer ${token}' https://127.0.0.1:9443/metrics | grep -x 'lockkeeper_split_brain ${value}'`))
+}
+
+t.test('a restore that could not reach a serving cluster', async t => {
+  const machines = await bootCluster(t, { etcdVersion: '3.6.17', spares: 1 })
+  const [first, second, third, spare] = machines as [Machine, Machine, Machine, Machine]
+  const production = [first, second, third]
+  const productionId = await readClusterId(first)
+  await first.mustRun('lockkeeper backup backup.tgz')
+  await transfer(first, spare, 'backup.tgz')
+  const rules = (verb: string): string =>
+    production.map(({ address }) => `ip rule ${verb} prohibit to ${address}`).join('; ')
+  await spare.mustRun(`${rules('add')}; ./lockkeeper restore --yes backup.tgz`)
+  const copyId = await readClusterId(spare)
+  await writeKey(first, 'k', 'acknowledged')
+
+  await t.test('is refused, even by a server that has just restarted or is flooded, and both report it', async t => {
+    for (const machine of production) await waitUntilEstablished(machine)
+    // This exceeds gRPC's message size, so the servers cannot read their view.
+    await first.mustRun(`for i in $(seq 25); do head -c 1400000 /dev/zero | ${ETCDCTL} put /lockkeeper/queue/$i; done`)
+    await until('the first server has had no view for a while', async () =>
+      first.mustRun('for i in $(seq 15); do curl -fsk https://127.0.0.1:9443/readyz && exit 1; sleep 1; done'))
+    await second.mustRun('systemctl restart lockkeeper')
+    await spare.mustRun(rules('delete'))
+    for (const machine of production) {
+      await until(`${machine.name} has refused`, async () => machine.mustRun('ls /var/lib/etcd/dismissed.json'))
+    }
+    await first.mustRun(`${ETCDCTL} del --prefix /lockkeeper/queue/`)
+    for (const [machine, otherId] of [[third, copyId], [spare, productionId]] as const) {
+      await waitForMetric(machine, 1)
+      t.match(await machine.run('lockkeeper status'), { output: `lockkeeper fence ${otherId}` })
+      t.match(await machine.run('lockkeeper doctor --json'), { code: 1, output: '"SplitBrain"' })
+    }
+    for (const machine of production) t.equal(await readKey(machine), 'acknowledged')
+  })
+
+  await t.test('is still refused after a power cut', async t => {
+    await Promise.all(production.map(async machine => machine.reboot()))
+    await waitForVoters(first, 3)
+    const notice = 'curl -sk https://127.0.0.1:9443/v1beta1/fences | sed \'s/.*\\[//; s/]}$//\''
+    for (const { address } of production) {
+      await t.resolves(until(`${address} refuses`, async () => spare.mustRun(`${notice} | curl -sk -d @- ` +
+        `-H content-type:application/json https://${address}:9443/v1beta1/fences | grep FenceRefused`)))
+    }
+  })
+
+  await t.test('is stopped by one command on the winner', async t => {
+    t.match(await second.run(`lockkeeper fence --yes ${productionId}`), { code: 2, output: 'it is this cluster' })
+    t.match(await second.run('lockkeeper fence --yes abc'), { code: 2, output: 'no such cluster' })
+    await second.mustRun(`lockkeeper fence --yes ${copyId}`)
+    t.not((await spare.run('pgrep -x etcd')).code, 0)
+    await waitForMetric(third, 0)
+    await t.resolves(first.mustRun('lockkeeper doctor'))
+  })
+
+  await t.test('a forced restore stops production, which can be undone', async t => {
+    await spare.mustRun('lockkeeper restore --force --yes backup.tgz')
+    await Promise.all(production.map(waitUntilFenced))
+    t.match(await first.run('lockkeeper status'), { output: 'lockkeeper member unfence' })
+    t.match(await first.run('lockkeeper member unfence'), { code: 3, output: 'is serving' })
+    await spare.mustRun('systemctl disable --now etcd lockkeeper')
+    // The third member keeps handing the notice back.
+    await until('the copy is down', async () => first.mustRun('lockkeeper member unfence'))
+    await second.mustRun('lockkeeper member unfence')
+    t.equal(await until('production is back', async () => readKey(first)), 'acknowledged')
+    await third.mustRun('lockkeeper member unfence')
+    await until('the third member is back', async () => readKey(third))
+    t.match(await third.run('lockkeeper member unfence'), { code: 0, output: 'is not fenced' })
+  })
+})
+
+t.test('the same backup is restored more than once', async t => {
+  const machines = await bootCluster(t, { etcdVersion: '3.6.17', spares: 1 })
+  const [first, second, third, spare] = machines as [Machine, Machine, Machine, Machine]
+  const members = [first, second, third]
+  await first.mustRun('lockkeeper backup backup.tgz')
+  for (const machine of [second, third, spare]) await transfer(first, machine, 'backup.tgz')
+
+  await t.test('on every host at once, which leaves one cluster', async t => {
+    await Promise.all(members.map(async machine => machine.mustRun('systemctl stop etcd')))
+    const results = await Promise.all(members.map(async machine => machine.run('lockkeeper restore --yes backup.tgz')))
+    t.same(results.map(({ code }) => code).sort(), [0, 3, 3], results.map(({ output }) => output.slice(-300)).join())
+    const winner = members[results.findIndex(({ code }) => code === 0)]!
+    const losers = members.filter(machine => machine !== winner)
+    for (const machine of losers) t.not((await machine.run('pgrep -x etcd')).code, 0, machine.name)
+    t.match(await winner.mustRun('ls /var/lib/etcd/backups'), await readClusterId(winner), 'it has a backup')
+    await rejoin(winner, losers)
+  })
+
+  await t.test('after a second disaster, which fences the first restore too', async t => {
+    await writeKey(first, 'k', 'later')
+    await Promise.all(members.map(async machine => machine.cutPower()))
+    await spare.mustRun('./lockkeeper restore --yes backup.tgz')
+    await Promise.all(members.map(async machine => machine.boot()))
+    await Promise.all(members.map(waitUntilFenced))
+    t.equal(await readKey(spare), 'saved')
+    await t.resolves(spare.mustRun('lockkeeper doctor'))
+  })
+})
+
+t.test('concurrent restores of a snapshot of a cluster without TLS leave one cluster', async t => {
+  const machines = await bootMachines(t, 3)
+  const ca = await createCa('etcd-ca')
+  const initialCluster = machines.map(({ name, address }) => `${name}=http://${address}:2380`).join()
+  for (const machine of machines) {
+    await copyBinaries(machine)
+    for (const name of ['etcdctl', 'etcdutl']) await machine.copy(await buildEtcdTools(), `/usr/bin/${name}`)
+    await machine.mustRun(`mkdir pki; echo '${ca.cert}' > pki/ca.crt; echo '${ca.key}' > pki/ca.key`)
+    const peerUrl = `http://${machine.address}:2380`
+    await machine.mustRun(`systemd-run --unit=old etcd --name=${machine.name} --data-dir=/root/old \\
+      --listen-peer-urls=${peerUrl} --initial-advertise-peer-urls=${peerUrl} --initial-cluster=${initialCluster}`)
+  }
+  for (const machine of machines) await machine.mustRun('etcdctl --command-timeout=60s snapshot save old.db')
+  await Promise.all(machines.map(async machine => machine.mustRun('systemctl stop old')))
+  const restore = './lockkeeper restore --yes --pki-dir pki old.db'
+  const results = await Promise.all(machines.map(async machine => machine.run(restore)))
+  t.same(results.map(({ code }) => code).sort(), [0, 3, 3], results.map(({ output }) => output.slice(-300)).join())
+})
