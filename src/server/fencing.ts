@@ -170,9 +170,7 @@ export class Fencer implements Fencing {
     const outcome = await deliverFenceNotice(server, notice)
     const isUrgent = outcome === 'undecided' && Date.now() - Date.parse(notice.issuedAt) < RECENT_MS
     if (!isUrgent) this.#deliveries.set(key, systemClock.now() + SLOW_INTERVAL_MS)
-    // Any host can claim a refusal. Once the notice is forced, only a verified member reopens the conflict.
-    const isConflict = outcome === 'refused' && (!notice.isForced || await this.#isRunning(record))
-    if (isConflict) await this.#recordConflict(notice.clusterId, notice)
+    if (outcome === 'refused') await this.#recordConflict(notice.clusterId, notice)
     if (outcome !== 'other-cluster') return
     for (const other of (await fetchFenceReport(server)).notices) await this.#fenceEarlierRestore(other)
   }
@@ -186,6 +184,9 @@ export class Fencer implements Fencing {
   async #recordConflict (rivalId: string, notice: FenceNotice): Promise<void> {
     const { logger, store } = this.#options
     if (this.#state.conflicts.some(({ clusterId }) => clusterId === rivalId)) return
+    // Any host can claim a refusal or replay a notice. After an operator's choice, only a verified member counts.
+    const record = this.#state.records.find(other => other.notice.clusterId === rivalId)
+    if (record?.notice.isForced === true && !await this.#isRunning(record)) return
     logger.error({ event: 'split-brain', clusterId: rivalId },
       `split brain: this cluster and cluster ${rivalId} are both serving. Run \`lockkeeper doctor\``)
     await putConflict(store, rivalId, notice)

@@ -122,6 +122,8 @@ export async function readFenceState (
   const records = fences.flatMap(({ key, value }) => {
     const record = parseRecord(value)
     if (record === undefined || key !== FENCES_PREFIX + record.notice.clusterId) return []
+    // A cluster that this one defeated may have signed a record against it with the same CA.
+    if (record.notice.clusterId === clusterId) return []
     return verifyFields(listFields(record), record.signature, caCert) ? [record] : []
   })
   const conflicts = refusals.flatMap(({ key, value }): Conflict[] => {

@@ -6,6 +6,7 @@ import { HEX_ID, jsonParser } from '../../lib/json.ts'
 import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../certificates.ts'
+import { readMemberFile } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
 import { addDismissals, readDismissed } from './fence.ts'
 import { FENCE_RECORD, putDismissal, putFenceRecord, readFenceState } from './records.ts'
@@ -38,7 +39,9 @@ export async function syncFenceState (
   const caCert = await readFileIfExists(memberCaFiles(dataDir).cert)
   if (standalone !== true || clusterId === undefined || caCert === undefined) return undefined
   const read = await readFenceState(store, clusterId, caCert)
-  if (!read.ok) return undefined
+  // A server briefly outlives a rejoin, and its store then reaches the new cluster, which may have the same CA.
+  const current = await readMemberFile(dataDir)
+  if (!read.ok || (current !== undefined && current.clusterId !== clusterId)) return undefined
   await syncDismissals(dataDir, clusterId, read.value, store).catch(() => undefined)
 
   const saved = await readSavedRecords(dataDir, member)

@@ -193,8 +193,8 @@ async function warnOfUnfenced (
     const message = `the old members on these hosts are not fenced: ${[...hosts].join(', ')}. ${outlook}`
     if (hosts.size > 0) onEvent({ kind: 'warning', code: 'MembersNotFenced', message })
   }
-  await warn(fenceable, 'Each one stops when it returns and can reach the new cluster. If a majority serves for a ' +
-  'minute before that, both clusters report a split brain. Do not run another restore on them')
+  await warn(fenceable, 'Those that run a server stop when they return and can reach the new cluster. If a ' +
+  'majority serves for a minute first, both clusters report a split brain. Keep the others off until they rejoin')
   await warn(others, 'They cannot be fenced without their cluster\'s ID and CA key. Keep them from starting')
 }
 

@@ -164,7 +164,19 @@ t.test('a record that a client has deleted or replaced with an older one is rest
     await syncFenceState(dataDir, restored, store)
     t.match(await readFenceState(store, 'b', ca.cert), { value: { records: [record] } })
   }
-  t.same(await syncFenceState(dataDir, { ...member, clusterId: 'c' }, createStore({})), NO_FENCES, 'after a rejoin')
+})
+
+t.test('a rejoin does not carry the records of the loser into the winner', async t => {
+  const loser = { ...member, clusterId: 'b' }
+  const dataDir = await createMember(t.testdir(), loser)
+  const values = { 'fences/a': signRecord(forced, { peerUrls: [], servers: [] }, ca.key) }
+  await syncFenceState(dataDir, loser, createStore(values))
+  await createMember(dataDir)
+  const winner = createStore({})
+  await syncFenceState(dataDir, loser, winner) // The old server is still running.
+  t.same(await winner.readLocal([{ op: 'range', prefix: '' }], { timeoutMs: 0 }),
+    ok({ revision: 1n, succeeded: true, reads: [[]] }))
+  t.same(await syncFenceState(dataDir, member, createStore(values)), NO_FENCES, 'nor would it publish one')
 })
 
 t.test('a fence that was undone cannot be replayed against a member that joins later', async t => {
