@@ -85,7 +85,7 @@ async function callUnary<C extends keyof UnaryCalls> (
     const settle = (result: EtcdResult<unknown>): void => {
       cancelTimeout()
       signal?.removeEventListener('abort', onAbort)
-      resolve(result as EtcdResult<UnaryCalls[C][1]>)
+      resolve(result)
     }
     const onAbort = (): void => { settle(fail('ambiguous', 'canceled while waiting for the response')) }
     let wasSent = true
