@@ -127,7 +127,8 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
     forceStop: shouldMoveAside
   }, context)
   const sync = await planService({ role: 'sync', dataDir, searchPath, forceRestart: false })
-  const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, dataDir, program)
+  const isMove = isMoving(existing, peerUrl)
+  const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, dataDir, program, isMove)
   return {
     steps: [
       ...service.stop,
@@ -150,7 +151,7 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
         }
         await waitForService(SERVICE, check, transaction)
       }),
-      ...peerUrl !== undefined && isMoving(existing, peerUrl) ? [verifyMoveStep(dataDir, peerUrl, extraFlags)] : [],
+      ...peerUrl !== undefined && isMove ? [verifyMoveStep(dataDir, peerUrl, extraFlags)] : [],
       ...sync.start,
       verifyStep('confirm that certificate renewal is running', async transaction => {
         await waitUntilRunning(SERVICES.sync.name, transaction)
@@ -223,7 +224,7 @@ async function asOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> 
 
 /** Plans the join API. A standalone node runs it only if it has the CA keys; any other keeps it if it is installed. */
 async function planServerIfWanted (
-  server: ServerRequest | undefined, dataDir: string, program: ProgramPlan
+  server: ServerRequest | undefined, dataDir: string, program: ProgramPlan, hasMoved: boolean
 ): Promise<Step[]> {
   if (server === undefined) return []
   const hasServer = await isInstalled('server')
@@ -231,7 +232,7 @@ async function planServerIfWanted (
     if ((await readMemberFile(dataDir))?.standalone !== true) return hasServer
     return findMemberCas(dataDir) !== undefined || server.flags.pkiDir !== undefined
   })
-  if (isWanted) return planMemberServer(server, program)
+  if (isWanted) return planMemberServer(server, program, hasMoved)
   return hasServer ? [...(await planServerUninstall()).steps] : []
 }
 

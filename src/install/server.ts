@@ -84,16 +84,19 @@ export async function checkMemberServer ({ flags, dataDir: requestedDir }: Serve
 
 /**
  * Plans the service that serves the local member's cluster. The caller installs the program and the user.
+ * @param hasMoved whether the member has just changed its address. A move back to the installed one changes no file.
  * @throws LockkeeperError if a preflight check fails
  */
-export async function planMemberServer (request: ServerRequest, program: ProgramPlan): Promise<Step[]> {
+export async function planMemberServer (
+  request: ServerRequest, program: ProgramPlan, hasMoved = false
+): Promise<Step[]> {
   const { dataDir: memberDir } = SERVICES.member
   const dataDir = await checkMemberServer(request)
   const member = await withOwnerOf(memberFilePath(memberDir), async () => readMemberFile(memberDir))
   const dataSteps = await ensureDataDir('server', dataDir, SERVICE_USER)
   // The server reads the member's address and CAs only at startup.
   const restartTriggers = [member?.memberId, member?.etcd]
-  const forceRestart = dataSteps.length > 0 || !existsSync(serverFilePath(dataDir))
+  const forceRestart = hasMoved || dataSteps.length > 0 || !existsSync(serverFilePath(dataDir))
   const service = await planServerService(request, program, { dataDir, restartTriggers, forceRestart })
   return [
     ...service.stop, ...dataSteps, ...await ensurePrivate(dataDir), ...service.configure, ...service.start,
