@@ -5,7 +5,7 @@ import { missingVoters } from '../admission/rules/quorum.ts'
 import { deliverFenceNotice, fetchFenceReport } from '../api/fences.ts'
 import type { NoticeOutcome } from '../api/fences.ts'
 import type { FenceNotice, FenceReport } from '../api/schemas.ts'
-import { findRunningClusters } from '../etcd/probe/clusters.ts'
+import { findRunningClusters, hasMajority } from '../etcd/probe/clusters.ts'
 import type { Fencing } from '../http/deps.ts'
 import { systemClock } from '../lib/clock.ts'
 import { errorMessage } from '../lib/errors.ts'
@@ -16,7 +16,7 @@ import {
 import { signNotice } from '../member/fencing/notice.ts'
 import { isFenceKey, NO_FENCES, putConflict, putFenceRecord, signRecord } from '../member/fencing/records.ts'
 import type { FenceRecord, FenceState } from '../member/fencing/records.ts'
-import { NO_HISTORY, quorumLossTimeoutMs, supersedeEarlierRestore } from '../member/fencing/rules.ts'
+import { MIN_SERVING_MS, NO_HISTORY, quorumLossTimeoutMs, supersedeEarlierRestore } from '../member/fencing/rules.ts'
 import type { QuorumHistory } from '../member/fencing/rules.ts'
 import { confirmQuorum, readSavedRecords, syncFenceState } from '../member/fencing/state.ts'
 import { withPeerClient } from '../member/peers.ts'
@@ -57,6 +57,8 @@ export class Fencer implements Fencing {
   #lostAtMs = -Infinity
   /** The time of the next attempt, by notice and server. */
   readonly #deliveries = new Map<string, number>()
+  /** The superseded clusters that were serving at the previous check. */
+  #servingIds: readonly string[] = []
 
   constructor (options: FencingOptions) {
     this.#options = options
@@ -66,13 +68,13 @@ export class Fencer implements Fencing {
     void this.#repeat('check for quorum', async () => this.#trackQuorum())
     void this.#repeat('check whether the local member is superseded', async () => this.#pollPeers())
     void this.#repeat('deliver the fence notices', async () => this.#deliverNotices())
+    void this.#repeat('check the superseded clusters', async () => this.#checkSuperseded(), MIN_SERVING_MS)
   }
 
   async report (): Promise<FenceReport> {
-    // A fenced server passes its notice on, because the other cluster may not know all of the members. It withdraws
-    // the rest, because a cluster that has lost must not stop another.
+    // A fenced server passes its notice on, because the other cluster may not know all of the members.
     const own = await this.#readOwnFence()
-    if (own !== undefined) return { notices: [own] }
+    if (await this.#hasLost()) return { notices: own === undefined ? [] : [own] }
     const notices = this.#state.records.map(({ notice }) => notice)
     const { clusterId } = this.#options.member
     return this.#hasQuorum() && clusterId !== undefined ? { servingClusterId: clusterId, notices } : { notices }
@@ -85,12 +87,13 @@ export class Fencer implements Fencing {
     if (outcome === 'fenced' && !wasFenced) {
       logger.error({ event: 'member-fenced' }, `stopped the local member: ${describeFence(notice)}`)
     }
+    if (await this.#hasLost()) return outcome
     if (outcome === 'refused') await this.#recordConflict(notice.supersededBy, notice)
     if (outcome === 'other-cluster') await this.#fenceEarlierRestore(notice)
     return outcome
   }
 
-  async #repeat (operation: string, action: () => Promise<void>): Promise<void> {
+  async #repeat (operation: string, action: () => Promise<void>, intervalMs = INTERVAL_MS): Promise<void> {
     const { logger, shutdownSignal } = this.#options
     let lastError: string | undefined
     while (!shutdownSignal.aborted) {
@@ -99,13 +102,20 @@ export class Fencer implements Fencing {
         logger.error({ event: 'fencing-failed' }, `cannot ${operation}: ${error}`)
       }
       lastError = error
-      await systemClock.sleep(INTERVAL_MS, shutdownSignal)
+      await systemClock.sleep(intervalMs, shutdownSignal)
     }
   }
 
   async #readOwnFence (): Promise<FenceNotice | undefined> {
     const { dataDir } = this.#options
     return readFence(dataDir, await readMemberFile(dataDir))
+  }
+
+  /** A cluster that has lost must not stop another. The server briefly outlives the rejoin of its member. */
+  async #hasLost (): Promise<boolean> {
+    const { dataDir, member } = this.#options
+    const current = await readMemberFile(dataDir)
+    return current?.clusterId !== member.clusterId || await readFence(dataDir, current) !== undefined
   }
 
   #hasQuorum (): boolean {
@@ -158,7 +168,7 @@ export class Fencer implements Fencing {
   async #deliverNotices (): Promise<void> {
     await this.#refreshState()
     const { records } = this.#state
-    if (records.length === 0 || await this.#readOwnFence() !== undefined) return
+    if (records.length === 0 || await this.#hasLost()) return
     const deliveries = records.flatMap(record => listApiUrls(record).map(url => ({ url, record })))
     await Promise.all(deliveries.map(async ({ url, record }) => this.#deliver(record, url)))
   }
@@ -175,21 +185,34 @@ export class Fencer implements Fencing {
     for (const other of (await fetchFenceReport(server)).notices) await this.#fenceEarlierRestore(other)
   }
 
-  async #isRunning ({ notice, peerUrls }: FenceRecord): Promise<boolean> {
-    const found = await withPeerClient(this.#options.member.etcd, async client => findRunningClusters(client, peerUrls))
-    return found.some(({ clusterId }) => clusterId === notice.clusterId)
+  /** Members without a server cannot refuse a notice. A single check could catch members that are about to obey. */
+  async #checkSuperseded (): Promise<void> {
+    const previousIds = this.#servingIds
+    this.#servingIds = []
+    for (const record of this.#state.records) {
+      const { clusterId } = record.notice
+      if (!await this.#isServing(record) || await this.#hasLost()) continue
+      this.#servingIds = [...this.#servingIds, clusterId]
+      if (previousIds.includes(clusterId)) await this.#recordConflict(clusterId, record.notice)
+    }
   }
 
-  /** Best effort: the notice is delivered and refused again within a minute. */
+  async #isServing ({ notice, peerUrls }: FenceRecord): Promise<boolean> {
+    const found = await withPeerClient(this.#options.member.etcd, async client => findRunningClusters(client, peerUrls))
+    return found.some(cluster => cluster.clusterId === notice.clusterId && hasMajority(cluster))
+  }
+
+  /** Best effort: the conflict is detected again within a minute. */
   async #recordConflict (rivalId: string, notice: FenceNotice): Promise<void> {
     const { logger, store } = this.#options
     if (this.#state.conflicts.some(({ clusterId }) => clusterId === rivalId)) return
-    // Any host can claim a refusal or replay a notice. After an operator's choice, only a verified member counts.
+    // Any host can claim a refusal or replay a notice. After an operator's choice, only verified members count.
     const record = this.#state.records.find(other => other.notice.clusterId === rivalId)
-    if (record?.notice.isForced === true && !await this.#isRunning(record)) return
+    if (record?.notice.isForced === true && !await this.#isServing(record)) return
     logger.error({ event: 'split-brain', clusterId: rivalId },
       `split brain: this cluster and cluster ${rivalId} are both serving. Run \`lockkeeper doctor\``)
-    await putConflict(store, rivalId, notice)
+    const stored = await putConflict(store, rivalId, notice)
+    if (!stored.ok) logger.error({ event: 'fencing-failed' }, `cannot record a split brain: ${stored.failure.message}`)
   }
 
   async #fenceEarlierRestore (other: FenceNotice): Promise<void> {

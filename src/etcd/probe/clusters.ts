@@ -1,4 +1,5 @@
 /** Discovers which clusters are running at a set of peer URLs. */
+import { quorum } from '../../admission/rules/quorum.ts'
 import { fetchPeerMembers } from './http-client.ts'
 import type { EtcdHttpClient, PeerMember, PeerMembers } from './http-client.ts'
 
@@ -37,6 +38,15 @@ export async function findRunningClusters (
   return [...new Set(reports.map(({ clusterId }) => clusterId))].map(clusterId => {
     const responses = reports.filter(report => report.clusterId === clusterId).sort((a, b) => a.url < b.url ? -1 : 1)
     return { clusterId, responses, peerUrls: listPeerUrls(responses) }
+  })
+}
+
+/** Reports whether a majority of the voters responded, according to the member list of any one of them. */
+export function hasMajority ({ responses }: RunningCluster): boolean {
+  return responses.some(({ members }) => {
+    const voters = members.filter(({ isLearner }) => isLearner !== true)
+    const running = voters.filter(({ peerURLs }) => responses.some(({ url }) => peerURLs.includes(url)))
+    return running.length >= quorum(voters.length)
   })
 }
 

@@ -2,12 +2,11 @@
  * Finds the clusters that a restore would supersede, and determines whether they are still running. The survey must
  * reach every host that a notice would. A compromised member can respond too, so its results are bounded.
  */
-import { quorum as quorumSize } from '../../admission/rules/quorum.ts'
 import { SETTINGS_KEY } from '../../admission/state/settings.ts'
 import { fetchFenceReport } from '../../api/fences.ts'
 import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
 import { connectEtcd } from '../../etcd/connect.ts'
-import { findRunningClusters, listOrigins } from '../../etcd/probe/clusters.ts'
+import { findRunningClusters, hasMajority, listOrigins } from '../../etcd/probe/clusters.ts'
 import type { RunningCluster } from '../../etcd/probe/clusters.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { resolveHost } from '../../lib/dns.ts'
@@ -148,11 +147,11 @@ async function assess (
 }
 
 async function inspect (
-  { responses }: RunningCluster, caCert: string, leaf: CertifiedKey
+  cluster: RunningCluster, caCert: string, leaf: CertifiedKey
 ): Promise<Pick<SurveyedCluster, 'running'> & { readonly hasQuorum: boolean }> {
   const credentials = { ca: Buffer.from(caCert), cert: Buffer.from(leaf.cert), key: Buffer.from(leaf.key) }
   const reads = [{ op: 'get', key: SETTINGS_KEY }] as const
-  const running = await Promise.all(responses.map(async ({ url, members }) => {
+  const running = await Promise.all(cluster.responses.map(async ({ url, members }) => {
     const [endpoint] = listOrigins(members.find(({ peerURLs }) => peerURLs.includes(url))?.clientURLs ?? [])
     if (endpoint?.startsWith('https:') !== true) return { url, revision: undefined, isServing: false }
     const { store, close } = connectEtcd({ endpoints: [endpoint], credentials, peerCredentials: credentials })
@@ -164,12 +163,7 @@ async function inspect (
     return { url, revision: local.ok ? local.value.revision : undefined, isServing }
   }))
   // Either test alone can miss a quorum: this host may reach only one member, or the members may be in an election.
-  const hasMajority = responses.some(({ members }) => {
-    const voters = members.filter(({ isLearner }) => isLearner !== true)
-    const runningVoters = voters.filter(({ peerURLs }) => responses.some(({ url }) => peerURLs.includes(url)))
-    return runningVoters.length >= quorumSize(voters.length)
-  })
-  return { running, hasQuorum: hasMajority || running.some(({ isServing }) => isServing) }
+  return { running, hasQuorum: hasMajority(cluster) || running.some(({ isServing }) => isServing) }
 }
 
 /** Adds the URLs at which another restore of a plain snapshot would listen on its members' hosts. */

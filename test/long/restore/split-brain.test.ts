@@ -25,7 +25,8 @@ async function waitUntilEstablished (machine: Machine): Promise<void> {
 async function waitForMetric (machine: Machine, value: number): Promise<void> {
   const token = await createToken(machine, '--role viewer')
   await until(`${machine.name} reports ${value} split brains`, async () => machine.mustRun(
-    `curl -sk -H 'Authorization: Bearer ${token}' https://127.0.0.1:9443/metrics | grep -x 'lockkeeper_split_brain ${value}'`))
+    `curl -sk -H 'Authorization: Bearer ${token}' https://127.0.0.1:9443/metrics | grep -x 'lockkeeper_split_brain ${value}'`),
+  3 * MIN_SERVING_MS)
 }
 
 t.test('a restore that could not reach a serving cluster', async t => {
@@ -40,6 +41,8 @@ t.test('a restore that could not reach a serving cluster', async t => {
   await spare.mustRun(`${rules('add')}; ./lockkeeper restore --yes backup.tgz`)
   const copyId = await readClusterId(spare)
   await writeKey(first, 'k', 'acknowledged')
+  const deliver = ({ address }: Machine): string =>
+    `curl -sk -d @notice.json -H content-type:application/json https://${address}:9443/v1beta1/fences`
 
   await t.test('is refused, even by a server that has just restarted or is flooded, and both report it', async t => {
     for (const machine of production) await waitUntilEstablished(machine)
@@ -64,10 +67,10 @@ t.test('a restore that could not reach a serving cluster', async t => {
   await t.test('is still refused after a power cut', async t => {
     await Promise.all(production.map(async machine => machine.reboot()))
     await waitForVoters(first, 3)
-    const notice = 'curl -sk https://127.0.0.1:9443/v1beta1/fences | sed \'s/.*\\[//; s/]}$//\''
-    for (const { address } of production) {
-      await t.resolves(until(`${address} refuses`, async () => spare.mustRun(`${notice} | curl -sk -d @- ` +
-        `-H content-type:application/json https://${address}:9443/v1beta1/fences | grep FenceRefused`)))
+    await spare.mustRun('curl -sk https://127.0.0.1:9443/v1beta1/fences | sed \'s/.*\\[//; s/]}$//\' > notice.json')
+    for (const machine of production) {
+      const refuses = async (): Promise<string> => spare.mustRun(`${deliver(machine)} | grep FenceRefused`)
+      await t.resolves(until(`${machine.name} refuses`, refuses))
     }
   })
 
@@ -77,7 +80,8 @@ t.test('a restore that could not reach a serving cluster', async t => {
     await second.mustRun(`lockkeeper fence --yes ${copyId}`)
     t.not((await spare.run('pgrep -x etcd')).code, 0)
     await waitForMetric(third, 0)
-    await t.resolves(first.mustRun('lockkeeper doctor'))
+    t.match(await spare.mustRun(deliver(first)), 'FenceRefused')
+    await t.resolves(first.mustRun('lockkeeper doctor'), 'a replay of the loser\'s notice reopens nothing')
   })
 
   await t.test('a forced restore stops production, which can be undone', async t => {
@@ -94,6 +98,22 @@ t.test('a restore that could not reach a serving cluster', async t => {
     await until('the third member is back', async () => readKey(third))
     t.match(await third.run('lockkeeper member unfence'), { code: 0, output: 'is not fenced' })
   })
+})
+
+t.test('old members without a server that revive their cluster are reported', async t => {
+  const machines = await bootCluster(t, { etcdVersion: '3.6.17', spares: 1, tokenOptions: '--no-ca-keys' })
+  const [first, second, third, spare] = machines as [Machine, Machine, Machine, Machine]
+  const oldId = await readClusterId(first)
+  await first.mustRun('lockkeeper backup backup.tgz')
+  await transfer(first, spare, 'backup.tgz')
+  await Promise.all([first, second, third].map(async machine => machine.cutPower()))
+  await spare.mustRun('./lockkeeper restore --yes backup.tgz')
+  await Promise.all([second, third].map(async machine => machine.boot()))
+  await waitForMetric(spare, 1)
+  t.match(await spare.run(`lockkeeper fence --yes ${oldId}`), { code: 1, output: 'systemctl disable --now etcd' })
+  for (const machine of [second, third]) await machine.mustRun('systemctl disable --now etcd')
+  await spare.mustRun(`lockkeeper fence --yes ${oldId}`)
+  await waitForMetric(spare, 0)
 })
 
 t.test('the same backup is restored more than once', async t => {
