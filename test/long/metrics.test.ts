@@ -57,6 +57,8 @@ const cases: readonly AlertCase[] = [
   ['LockkeeperBackupOverdue', 'firing', 65, { lockkeeper_backup_due_timestamp_seconds: '60x70' }],
   ['LockkeeperBackupOverdue', 'inactive', 65, { lockkeeper_backup_due_timestamp_seconds: '1800x70' }],
   ['LockkeeperPaused', 'firing', 250, { lockkeeper_paused: '1x300' }],
+  ['LockkeeperSplitBrain', 'firing', 1, { lockkeeper_split_brain: '1x10' }],
+  ['LockkeeperSplitBrain', 'inactive', 1, { lockkeeper_split_brain: '0x10' }],
   ['LockkeeperMemberCertificateExpiringSoon', 'firing', 3, {
     'lockkeeper_member_certificate_expiry_timestamp_seconds{member="m2"}': '2000000x10',
     'lockkeeper_member_certificate_lifetime_seconds{member="m2"}': '31536000x10'
