@@ -26,7 +26,7 @@ export async function checkHost (memberDir: string, failure: ServiceFailure | un
   const member = await readMemberFile(memberDir)
   // In a crash loop, the process that systemd listed has usually exited by now.
   const serviceError = failure === undefined || existsSync(`/proc/${failure.pid}`) ? undefined : failure.message
-  const exitError = command === 'join' ? await readStateFile(etcdExitPath(memberDir)) : serviceError
+  const exitError = command === 'install member' ? serviceError : await readStateFile(etcdExitPath(memberDir))
   // etcd's directory may be a mount point.
   const etcdDir = existsSync(`${memberDir}/etcd`) ? `${memberDir}/etcd` : memberDir
   // With --listen-peer-urls, the peer URL may reach this host through NAT.

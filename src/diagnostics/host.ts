@@ -15,7 +15,7 @@ const LOW_FREE_INODES = 1_000
 const MAX_EXIT_MESSAGE_LENGTH = 600
 
 /** The subcommand that manages the local member. */
-type MemberCommand = 'join' | 'install member'
+type MemberCommand = `join --data-dir ${string}` | 'install member'
 
 /** A member with the resolved host and the port of its peer URL. */
 export interface PeerEndpoint {
@@ -60,9 +60,9 @@ export function diagnoseExit (error: string, command: MemberCommand): Finding {
   return errorFinding(
     'EtcdExited',
     `etcd is not running on this host. Last error: ${error.replace(/\s+/g, ' ').slice(0, MAX_EXIT_MESSAGE_LENGTH)}`,
-    command === 'join'
-      ? 'Fix the cause, then run `lockkeeper join` or `lockkeeper serve` again.'
-      : 'Fix the cause, then run `systemctl restart etcd`. For the full log, run `journalctl -u etcd`.'
+    command === 'install member'
+      ? 'Fix the cause, then run `systemctl restart etcd`. For the full log, run `journalctl -u etcd`.'
+      : 'Fix the cause, then run `lockkeeper join` or `lockkeeper serve` again, with the same options.'
   )
 }
 

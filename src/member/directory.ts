@@ -12,7 +12,7 @@ import { discardLastGood } from './env-file.ts'
 import { JoinError } from './errors.ts'
 import type { JoinEventListener } from './events.ts'
 import type { MemberDirOptions } from './options.ts'
-import { UNKNOWN_MEMBER_ID } from './remediation.ts'
+import { joinCommandFor, UNKNOWN_MEMBER_ID } from './remediation.ts'
 import type { RejoinCommand } from './remediation.ts'
 import { readMemberFile } from './state-file.ts'
 
@@ -58,10 +58,11 @@ export async function readMoveAsideId (dataDir: string): Promise<string> {
   }
 }
 
-/** Returns the command with which to replace the member in a directory. */
+/** Returns the command with which to replace the member in a directory. The installer requires systemd. */
 export function findRejoinCommand (dataDir: string): RejoinCommand {
-  const isService = existsSync(SERVICE_DIR) && realpathSync(SERVICE_DIR) === realpathSync(dataDir)
-  return isService ? 'install member' : 'join'
+  const isService = ['/run/systemd/system', SERVICE_DIR, dataDir].every(path => existsSync(path)) &&
+    realpathSync(SERVICE_DIR) === realpathSync(dataDir)
+  return isService ? 'install member' : joinCommandFor(dataDir)
 }
 
 /** Renames etcd's data, if there is any, and emits `data-moved-aside`. Also discards the data's configuration. */

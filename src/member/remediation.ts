@@ -1,10 +1,16 @@
 /** Instructions for replacing a member whose data can no longer be used. */
+import { quoteShellArg } from '../lib/sanitize.ts'
 
 /** The `--move-aside` argument for data that does not identify its member. */
 export const UNKNOWN_MEMBER_ID = 'unknown'
 
 /** The `lockkeeper` subcommand with which an operator rejoins this host. */
-export type RejoinCommand = 'join' | 'install member'
+export type RejoinCommand = `join --data-dir ${string}` | 'install member'
+
+/** Returns the `join` command for the member in a directory. Without --data-dir, it might create another member. */
+export function joinCommandFor (dataDir: string): RejoinCommand {
+  return `join --data-dir ${quoteShellArg(dataDir)}`
+}
 
 /** Returns a sentence that explains how to rejoin as a new member. */
 export function rejoinHint (memberId: string | undefined, command: RejoinCommand): string {
@@ -20,6 +26,6 @@ export function rejoinRemediation (memberId: string, command: RejoinCommand): st
 
 /** `join` needs the member ID, because a service manager may repeat its options on every start. */
 function formatRejoin (memberId: string | undefined, command: RejoinCommand): string {
-  const option = command === 'join' ? `--move-aside ${memberId ?? UNKNOWN_MEMBER_ID}` : '--rejoin'
+  const option = command === 'install member' ? '--rejoin' : `--move-aside ${memberId ?? UNKNOWN_MEMBER_ID}`
   return `\`lockkeeper ${command} ${option} --token-file -\``
 }

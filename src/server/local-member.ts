@@ -15,12 +15,11 @@ import { systemClock } from '../lib/clock.ts'
 import { tryLockDirectory } from '../lib/directory-lock.ts'
 import { errorMessage, LockkeeperError } from '../lib/errors.ts'
 import { isLoopback, urlHost } from '../lib/net.ts'
-import { quoteShellArg } from '../lib/sanitize.ts'
 import {
   bootstrapCluster, BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, splitSharedFlags
 } from '../member/bootstrap.ts'
 import { parseExtraFlags } from '../member/config.ts'
-import { findEtcdDataDir, isMemberDirLocked, readMoveAsideId } from '../member/directory.ts'
+import { findEtcdDataDir, findRejoinCommand, isMemberDirLocked, readMoveAsideId } from '../member/directory.ts'
 import {
   findHostMember, ignoreInaccessible, listMemberDirs, readTrustedMember, serverMemberDir, serviceMemberDir
 } from '../member/discovery.ts'
@@ -28,6 +27,7 @@ import type { HostMember } from '../member/discovery.ts'
 import { joinErrorCode, MemberUsageError } from '../member/errors.ts'
 import type { JoinEvent } from '../member/events.ts'
 import { joinCluster } from '../member/join.ts'
+import { joinCommandFor, rejoinHint } from '../member/remediation.ts'
 import { isActive, isMemberDirReserved } from '../member/state-file.ts'
 import type { ActiveMember } from '../member/state-file.ts'
 import { chooseFirstPeerUrl } from '../member/urls.ts'
@@ -107,7 +107,7 @@ async function bootstrap ({ flags, logger, startupSignal }: Context, directories
   const settings = parseSettings({ ...splitSharedFlags(flags.etcdFlags).shared, ...settingsFromFlags(flags) })
   const spec = { dataDir, name, peerUrl, settings, pki: await createClusterPki(flags.pkiDir) }
   logger.info({ event: 'bootstrapping', node: name, peerUrl }, 'preparing to bootstrap a cluster')
-  await checkCanBootstrap(spec, parseExtraFlags(flags.etcdFlags), 'join', startupSignal)
+  await checkCanBootstrap(spec, parseExtraFlags(flags.etcdFlags), joinCommandFor(dataDir), startupSignal)
   // Check again, because a local joiner may have started in the meantime.
   await checkMayBootstrap(flags, listMemberDirs(flags.dataDir))
   await bootstrapCluster(spec, startupSignal)
@@ -123,15 +123,16 @@ export async function checkMayBootstrap (
   directories: readonly string[]
 ): Promise<void> {
   if (memberDir !== undefined) {
+    const hint = rejoinHint(await readMoveAsideId(memberDir).catch(ignoreInaccessible), findRejoinCommand(memberDir))
     throw new LockkeeperError(`cannot serve the member in ${memberDir}: it has not joined a cluster yet, or has left ` +
-      'it. Run `lockkeeper install member --rejoin --token-file -`, or specify --etcd-endpoints',
-    { code: 'MemberNotFound' })
+      `it. ${hint}. To attach to an existing etcd, specify --etcd-endpoints`, { code: 'MemberNotFound' })
   }
   for (const directory of directories) await checkHasNoMember(directory, dataDir)
-  await checkNoPreviousCluster(dataDir, 'join')
+  const join = joinCommandFor(serverMemberDir(dataDir))
+  await checkNoPreviousCluster(dataDir, join)
   if (init === true || isLoopback(listen.host ?? '')) return
   throw new MemberUsageError('InitRequired', 'cannot serve: this host has no member. To join an existing cluster, ' +
-    'run `lockkeeper join --token-file -` first. To attach to an existing etcd, specify --etcd-endpoints. ' +
+    `run \`lockkeeper ${join} --token-file -\` first. To attach to an existing etcd, specify --etcd-endpoints. ` +
     'To bootstrap a new cluster, add --init')
 }
 
@@ -140,11 +141,10 @@ async function checkHasNoMember (directory: string, serverDir: string): Promise<
   const isLocked = await isMemberDirLocked(directory).catch(ignoreInaccessible) === true
   if (isOwn && !isLocked && canBootstrapIn(directory)) return
   const member = await readTrustedMember(directory)
-  const dataDirFlag = `--data-dir ${quoteShellArg(directory)}`
   if (member?.phase === 'left') {
-    throw new BootstrapRefusedError('LocalMemberLeft', `member ${member.node} left an existing cluster. To rejoin, ` +
-      `run \`lockkeeper join ${dataDirFlag} --move-aside ${await readMoveAsideId(directory)} ` +
-      `--token-file -\`. To bootstrap a new cluster instead, move ${directory} aside`)
+    throw new BootstrapRefusedError('LocalMemberLeft', `member ${member.node} left an existing cluster. ` +
+      `${rejoinHint(await readMoveAsideId(directory), findRejoinCommand(directory))}. ` +
+      `To bootstrap a new cluster instead, move ${directory} aside`)
   }
   // A service keeps trying to join without holding the lock.
   const isService = directory === serviceMemberDir(serverDir) && isMemberDirReserved(directory)
@@ -155,7 +155,7 @@ async function checkHasNoMember (directory: string, serverDir: string): Promise<
   }
   if (!isOwn) return
   throw new BootstrapRefusedError('DataExists', `${directory} has no usable member.json, but is not empty. Restore ` +
-    `that file, or run \`lockkeeper join ${dataDirFlag}\` to recover it from the data`)
+    `that file, or run \`lockkeeper ${joinCommandFor(directory)}\` to recover it from the data`)
 }
 
 /**
@@ -199,8 +199,7 @@ async function runMember ({ flags, logger, startupSignal, onClose }: Context, da
     },
     onEtcdLine: line => { etcdLogger.debug(line) }
   }).catch((cause: unknown) => {
-    const message = `cannot run the local member: ${errorMessage(cause)}\n` +
-      `To select this member in \`lockkeeper join\`, pass \`--data-dir ${dataDir}\``
+    const message = `cannot run the local member: ${errorMessage(cause)}`
     throw new LockkeeperError(message, { code: joinErrorCode(cause), cause })
   })
   onClose(async () => {

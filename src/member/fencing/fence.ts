@@ -15,6 +15,7 @@ import { ignoreUnreadableData } from '../../etcd/storage/data-file.ts'
 import { readOtherPeerUrls } from '../../etcd/storage/local-member.ts'
 import { jsonParser } from '../../lib/json.ts'
 import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
+import { quoteShellArg } from '../../lib/sanitize.ts'
 import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../certificates.ts'
@@ -169,7 +170,7 @@ export function describeFence ({ clusterId, supersededBy, peerUrl, issuedAt }: F
 
 /** Returns the two remedies for a fenced member. */
 export function fenceRemediation (dataDir: string, { memberId }: MemberFile, command: RejoinCommand): string {
-  const option = command === 'join' ? ` --data-dir ${dataDir}` : ''
+  const option = command === 'install member' ? '' : ` --data-dir ${quoteShellArg(dataDir)}`
   return `If that was a mistake, run \`lockkeeper member unfence${option}\`; the data is intact. ` +
     rejoinHint(memberId, command)
 }

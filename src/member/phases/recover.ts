@@ -11,7 +11,7 @@ import { renderFlags } from '../config.ts'
 import type { JoinContext } from '../context.ts'
 import { findExitCause, planRecovery } from '../decide.ts'
 import type { RecoveryPlan } from '../decide.ts'
-import { findEtcdDataDir, moveEtcdDataAside, readMoveAsideId } from '../directory.ts'
+import { findEtcdDataDir, findRejoinCommand, moveEtcdDataAside, readMoveAsideId } from '../directory.ts'
 import { describeFallback, diffFlags, lastGoodPath, readEnvFile } from '../env-file.ts'
 import { EtcdExitError, JoinError, MemberUsageError } from '../errors.ts'
 import type { ExitCause, JoinEventListener } from '../events.ts'
@@ -84,7 +84,7 @@ export async function recoverFromExit (
  * @throws LockkeeperError that explains the exit, if the next start is going to fail too
  */
 export async function recoverService (dataDir: string, etcdEnvFile: string, onEvent: JoinEventListener): Promise<void> {
-  const rejoinCommand = 'install member'
+  const rejoinCommand = findRejoinCommand(dataDir)
   const [member, flags] = await Promise.all([readMemberFile(dataDir), readEnvFile(etcdEnvFile)])
   if (member === undefined || flags === undefined) return
   const diagnosis = await diagnoseExit({ dataDir, rejoinCommand, onEvent }, member, flags)

@@ -6,6 +6,7 @@ import { renderArgs } from '../config.ts'
 import { etcdExitPath, etcdPidPath } from '../directory.ts'
 import type { JoinEventListener } from '../events.ts'
 import { createPeerClient } from '../peers.ts'
+import { joinCommandFor } from '../remediation.ts'
 import { chooseClientUrl } from '../urls.ts'
 import type { Runner } from './runner.ts'
 
@@ -17,7 +18,7 @@ export function createChildProcessRunner (
   dataDir: string, onEvent: JoinEventListener, onLine: (line: string) => void = () => undefined
 ): Runner {
   return {
-    rejoinCommand: 'join',
+    rejoinCommand: joinCommandFor(dataDir),
 
     // The directory lock is sufficient, because the joiner holds it for as long as etcd runs.
     reserveDirectory: async () => undefined,

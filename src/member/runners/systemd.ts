@@ -5,7 +5,7 @@
 import { ignoreUnreadableData } from '../../etcd/storage/data-file.ts'
 import { hasParticipated } from '../../etcd/storage/local-member.ts'
 import { renderFlags } from '../config.ts'
-import { findEtcdDataDir } from '../directory.ts'
+import { findEtcdDataDir, findRejoinCommand } from '../directory.ts'
 import { writeEnvFile } from '../env-file.ts'
 import type { JoinEventListener } from '../events.ts'
 import { reserveMemberDir } from '../state-file.ts'
@@ -15,8 +15,7 @@ import type { Runner } from './runner.ts'
 /** Creates a runner that writes `etcdEnvFile` instead of starting etcd. */
 export function createSystemdRunner (dataDir: string, onEvent: JoinEventListener, etcdEnvFile: string): Runner {
   return {
-    // The installer supplies the service's data directory, whereas a plain `join` would use the default one.
-    rejoinCommand: 'install member',
+    rejoinCommand: findRejoinCommand(dataDir),
 
     reserveDirectory: async () => reserveMemberDir(dataDir),
 

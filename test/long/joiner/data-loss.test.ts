@@ -75,7 +75,7 @@ t.test('a corrupt database is reported once etcd has rejected it, and the sugges
   t.match(await runJoin(...serviceArgs), { code: 0 })
   await once(await startEtcdFromEnvFile(t, envFile), 'exit')
   t.match(await lockkeeper('member', 'recover', `--data-dir=${dataDir}`, `--etcd-env-file=${envFile}`),
-    { code: 1, stderr: describing('--rejoin') })
+    { code: 1, stderr: describing(`--move-aside ${oldId}`) })
 
   t.match(await runJoin(...serviceArgs, `--move-aside=${oldId}`), { code: 0 })
   await startEtcdFromEnvFile(t, envFile)
@@ -95,10 +95,9 @@ t.test('serve does not modify a corrupt database, and the suggested recovery wor
   t.match(result, { code: 1, stderr: `${database}: page` })
   t.ok(before.equals(await readFile(database)))
 
-  const [, moveAside = '', memberDir = ''] =
-    /join (--move-aside \w+) --token-file -.*(--data-dir \S+)`/s.exec(result.stderr) ?? []
+  const [, options = ''] = /join (--data-dir \S+ --move-aside \w+) --token-file -`/.exec(result.stderr) ?? []
   const standby = await startServer(t, { dataDir: standbyDir })
-  await startVoter(t, ...`${moveAside} ${memberDir}`.split(' '), await createJoinToken(standby, '--node=lockkeeper'))
+  await startVoter(t, ...options.split(' '), await createJoinToken(standby, '--node=lockkeeper'))
   const restarted = await startServer(t, { dataDir })
   await waitForHealthyVoters(restarted, await createViewerToken(restarted), 3)
 })

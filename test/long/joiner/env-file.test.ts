@@ -113,6 +113,6 @@ t.test('a member removed while running rejoins if it was a learner, but not if i
   const voter = await startEtcdFromEnvFile(t, envFile)
   await waitForHealthyVoters(restarted, await createViewerToken(restarted), 2)
   await removeMember(voter)
-  t.match(await recover(dataDir, envFile), { code: 2, stderr: /m2 .*--rejoin/ })
+  t.match(await recover(dataDir, envFile), { code: 2, stderr: /m2 .*--move-aside/ })
   t.ok(existsSync(join(dataDir, 'etcd', 'member', 'wal')), 'the data stays in place')
 })

@@ -27,13 +27,13 @@ t.test('low disk space is a warning, and an error once etcd cannot create its ne
 })
 
 t.test('a missing address names the command that moves the member', async t => {
-  t.same(diagnoseAddress('https://127.0.0.1:2380', 'join'), [])
+  t.same(diagnoseAddress('https://127.0.0.1:2380', 'install member'), [])
   t.match(diagnoseAddress('https://203.0.113.77:2380', 'install member'),
     [{ code: 'AddressMissing', remediation: '`lockkeeper install member --peer-url URL`' }])
 })
 
 t.test('etcd\'s last error is reported on one line of bounded length', async t => {
-  const { message } = diagnoseExit(`first\nsecond ${'x'.repeat(10_000)}`, 'join')
+  const { message } = diagnoseExit(`first\nsecond ${'x'.repeat(10_000)}`, 'install member')
   t.match(message, 'first second')
   t.ok(message.length < 1_000)
 })

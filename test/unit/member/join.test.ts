@@ -101,11 +101,12 @@ t.test('refuses to write the environment file if the service\'s environment woul
   await t.rejects(joinCluster(options), { code: 'EtcdFlagForbidden' })
 })
 
-t.test('recommends the rejoin command that matches the runner', async t => {
+t.test('recommends rejoining in the same directory, which the installer does not manage', async t => {
   const { options, dataDir } = await setUp(t, [])
   await writeMemberFile(dataDir, { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'left', memberId: 'ab' })
-  await t.rejects(joinCluster(options), { code: 'MemberRemoved', message: /lockkeeper install member --rejoin/ })
-  await t.rejects(joinCluster({ ...options, etcdEnvFile: undefined }), { message: /lockkeeper join --move-aside ab/ })
+  const expected = { code: 'MemberRemoved', message: `lockkeeper join --data-dir ${dataDir} --move-aside ab ` }
+  await t.rejects(joinCluster(options), expected)
+  await t.rejects(joinCluster({ ...options, etcdEnvFile: undefined }), expected)
 })
 
 t.test('--check sends one dry run and writes no state', async t => {

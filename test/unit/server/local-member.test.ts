@@ -122,7 +122,7 @@ t.test('refuses to bootstrap after losing the member directory, even with --init
   const dataDir = await temporaryDirectory(t)
   await writeServerFile(dataDir, { ...server, memberDir: join(dataDir, 'member') })
   await t.rejects(check(dataDir, { init: true }),
-    { code: 'PreviousClusterFound', message: '`lockkeeper join --token-file -`' })
+    { code: 'PreviousClusterFound', message: /`lockkeeper join --data-dir \S+\/member --token-file -`/ })
 })
 
 t.test('refuses to bootstrap after serving an external cluster, and lists its endpoints', async t => {
