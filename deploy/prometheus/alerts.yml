@@ -24,7 +24,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: etcd will lose quorum if one more voter fails
-          description: Start the missing voters. If a voter is permanently lost, run `lockkeeper member remove ID` and join a replacement.
+          description: Start the missing voters. If a voter is permanently lost and the cluster still has quorum, run `lockkeeper member remove ID` and join a replacement.
 
       - alert: LockkeeperMemberDown
         expr: max by (job) (lockkeeper_members{role="voter", health="unreachable"}) > 0

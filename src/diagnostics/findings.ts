@@ -125,17 +125,17 @@ function diagnoseMissingVoter (
   const removeCommand = `\`lockkeeper member remove ${hexId(voter.id)}\``
   const cleanup = reportCleanups(view, policy, nowMs).find(({ memberId }) => memberId === hexId(voter.id))
   const cleanupSuffix = cleanup === undefined ? '' : ` ${formatCleanup(cleanup)}`
+  const noQuorumHint = 'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md.'
   if (voter.peer === 'foreign') {
-    return errorFinding(
-      'ForeignMember',
-      `${label} is unavailable: ${explainForeignPeer(voter)}.${cleanupSuffix}`,
-      `${foreignPeerRemediation(view, voter)}. To continue without that host, run ${removeCommand}.`
-    )
+    const remediation = view.stale
+      ? `Start the missing voters with their original data; none can rejoin without quorum. ${noQuorumHint}`
+      : `${foreignPeerRemediation(view, voter)}. To continue without that host, run ${removeCommand}.`
+    const message = `${label} is unavailable: ${explainForeignPeer(voter)}.${cleanupSuffix}`
+    return errorFinding('ForeignMember', message, remediation)
   }
   const message = isStarted(voter) ? `${label} is not responding.` : `${label} counts toward quorum but is not running.`
   if (view.stale) {
-    return errorFinding('MemberDown', message, 'Start the member; it cannot be removed without quorum. ' +
-      'If a majority of voters is permanently lost, see "Quorum is lost" in docs/runbooks.md.')
+    return errorFinding('MemberDown', message, `Start the member; it cannot be removed without quorum. ${noQuorumHint}`)
   }
   const replacement = reportReplacements(view, nowMs).find(({ memberId }) => memberId === hexId(voter.id))
   if (replacement !== undefined) {

@@ -113,3 +113,12 @@ t.test('reports each problem with the expected severity', async t => {
     if (pattern !== undefined) t.match(text, pattern, name)
   }
 })
+
+t.test('suggests removing a voter only if the cluster has quorum', async t => {
+  for (const missing of [dead(m3), { ...dead(m3), peer: 'foreign' } as const]) {
+    t.match(collectFindings(view([m1, m2, missing]), policy), [{ remediation: 'lockkeeper member remove' }])
+    const [finding] = collectFindings(view([m1, missing], { stale: true }), policy)
+    t.match(finding?.remediation, 'Quorum is lost')
+    t.notMatch(finding?.remediation, /member remove|erase/)
+  }
+})
