@@ -4,6 +4,7 @@ import { userInfo } from 'node:os'
 import { hasErrorCode, LockkeeperError, UsageError } from '../lib/errors.ts'
 import type { LockkeeperErrorOptions } from '../lib/errors.ts'
 import { droppedUser, isRoot } from '../lib/privileges.ts'
+import { quoteShellArg } from '../lib/sanitize.ts'
 
 export const EXIT = { success: 0, failed: 1, usage: 2, refused: 3 } as const
 
@@ -50,8 +51,8 @@ export function fileErrorRemediation (error: unknown, dataDir: string, asRoot = 
   // Never advise root to take over a directory: root would then trust whatever the previous owner left there.
   if (asRoot || !affectsDirectory(findByCode('EACCES'), dataDir)) return undefined
   // Typically, root created the directory in a manual run before the service was set up.
-  if (existsSync(dataDir)) return `To fix the ownership, run \`chown -R ${userInfo().uid} ${dataDir}\` as root`
-  return 'Run this command as root, or use a different --data-dir'
+  if (!existsSync(dataDir)) return 'Run this command as root, or use a different --data-dir'
+  return `To fix the ownership, run \`chown -R ${userInfo().uid} ${quoteShellArg(dataDir)}\` as root`
 }
 
 /** Reports whether a system call failed within `directory`, or while creating one of its missing parents. */

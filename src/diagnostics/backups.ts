@@ -1,5 +1,6 @@
 /** Reports on the scheduled local backups that src/member/backup/schedule.ts takes. */
 import { formatDuration } from '../lib/duration.ts'
+import { quoteShellArg } from '../lib/sanitize.ts'
 import { warningFinding } from './findings.ts'
 import type { Finding } from './findings.ts'
 
@@ -22,10 +23,10 @@ export function formatBackupStatus ({ newest }: BackupStatus, nowMs: number): st
 }
 
 /** Reports a scheduled backup that failed, was skipped or is overdue. */
-export function diagnoseBackups (status: BackupStatus | undefined, nowMs: number): Finding[] {
+export function diagnoseBackups (status: BackupStatus | undefined, memberDir: string, nowMs: number): Finding[] {
   if (status === undefined) return []
   const { dueAt, lastError } = status
-  const retry = 'run `lockkeeper member sync --backup`'
+  const retry = `run \`lockkeeper member sync --backup --data-dir ${quoteShellArg(memberDir)}\``
   if (lastError !== undefined) {
     const message = `The last scheduled backup was not taken: ${lastError}.`
     return [warningFinding('BackupFailed', message, `To retry now, ${retry}.`)]
@@ -34,7 +35,7 @@ export function diagnoseBackups (status: BackupStatus | undefined, nowMs: number
   return [warningFinding(
     'BackupOverdue',
     `The scheduled backup is overdue by ${formatAge(dueAt, nowMs)}.`,
-    `Check that lockkeeper-sync.service is running. To take the backup now, or to see why it fails, ${retry}.`
+    `To take it now, or to see why it fails, ${retry}. Under systemd, check that lockkeeper-sync.service is running.`
   )]
 }
 

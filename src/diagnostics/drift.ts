@@ -39,7 +39,7 @@ export function formatDriftingMembers ({ members }: Drift): string {
 
 /** Converts drift into findings. */
 export function diagnoseDrift (drift: readonly Drift[]): Finding[] {
-  const restart = 'To restart these members safely, run `lockkeeper install member` on their hosts. ' +
+  const restart = 'Restart these members one at a time. If `lockkeeper install member` installed them, rerun it. ' +
     'If the difference remains, or another tool runs the member, correct the flag in its configuration.'
   return drift.map(entry => {
     const { setting, expected } = entry

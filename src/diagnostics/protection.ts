@@ -55,7 +55,7 @@ const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>>
   ServerDown: {
     state: 'unprotected',
     describe: hosts => `Lockkeeper is not responding on ${hosts}, so joiners cannot use that controller.`,
-    remediation: `Check \`journalctl -u lockkeeper\` for the cause, then run ${INSTALL}.`
+    remediation: `Fix the error in its log, and start it. Under systemd: \`journalctl -u lockkeeper\`, then ${INSTALL}.`
   },
   ListenMismatch: {
     state: 'unprotected',

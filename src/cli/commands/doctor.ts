@@ -17,7 +17,7 @@ import {
 import type { MemberFacts } from '../../diagnostics/doctor.ts'
 import { diagnoseDrift, diagnoseOverrides } from '../../diagnostics/drift.ts'
 import { inspectEtcdProcesses, trustedUids } from '../../diagnostics/etcd-processes.ts'
-import { diagnoseCertificate, errorFinding, warningFinding } from '../../diagnostics/findings.ts'
+import { diagnoseCertificate, errorFinding, START_SERVER, warningFinding } from '../../diagnostics/findings.ts'
 import type { Finding } from '../../diagnostics/findings.ts'
 import { diagnoseDisk } from '../../diagnostics/host.ts'
 import { diagnoseProtection, formatProtection } from '../../diagnostics/protection.ts'
@@ -145,8 +145,9 @@ async function runChecks (cluster: Cluster): Promise<Report> {
 async function checkBackups ({ node }: Cluster): Promise<Pick<Report, 'backups'> & { backupFindings: Finding[] }> {
   const { readBackupStatus } = await import('../../member/backup/schedule.ts')
   try {
-    const backups = node?.memberDir === undefined ? undefined : await readBackupStatus(node.memberDir)
-    return { backups, backupFindings: diagnoseBackups(backups, Date.now()) }
+    if (node?.memberDir === undefined) return { backups: undefined, backupFindings: [] }
+    const backups = await readBackupStatus(node.memberDir)
+    return { backups, backupFindings: diagnoseBackups(backups, node.memberDir, Date.now()) }
   } catch (error) {
     const message = `Cannot check the scheduled backups: ${errorMessage(error)}.`
     const finding = warningFinding('CheckIncomplete', message, 'Give the member\'s user access to them.')
@@ -156,8 +157,7 @@ async function checkBackups ({ node }: Cluster): Promise<Pick<Report, 'backups'>
 
 function apiFinding ({ url, k0s }: ServerFile, cause: string): Finding {
   const remediation = k0s === undefined
-    ? 'Start the server (`systemctl start lockkeeper`, or `lockkeeper serve`). If it is already running, ' +
-    'check its certificate, `--external-url`, and network connectivity.'
+    ? `${START_SERVER}. If the server is already running, check its certificate, \`--external-url\`, and the network.`
     : 'Tokens point to this URL. Check spec.api.externalAddress and spec.api.address in the k0s configuration, ' +
       'and that every controller behind that address runs Lockkeeper.'
   return errorFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)

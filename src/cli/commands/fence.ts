@@ -90,7 +90,7 @@ async function fence (cluster: Cluster, peerClient: EtcdHttpClient, request: Fen
     ? `Fenced cluster ${clusterId}.`
     : `No member of cluster ${clusterId} responded. Each one stops when this cluster can reach it.`
   process.stdout.write(`${outcome} To add its hosts to this cluster, run \`lockkeeper token create\`, then ` +
-    '`lockkeeper install member --rejoin --token-file -` on each.\n')
+    '`lockkeeper install member --rejoin --token-file -` on each. Without systemd, use `join --move-aside`.\n')
 }
 
 /** Returns a forced notice against a cluster that this one knows of, and its addresses. */
@@ -138,8 +138,8 @@ async function waitUntilStopped ({ notice, peerUrls }: FenceRecord, peerClient: 
     if (running === undefined) return
     if (performance.now() >= deadlineMs) {
       const hosts = running.responses.map(({ url }) => urlHost(url)).join(', ')
-      throw new CommandError(`members of cluster ${notice.clusterId} are still running. Run \`systemctl disable ` +
-        `--now etcd\` on ${hosts}, and then this command again`, EXIT.failed, { code: 'SplitBrain' })
+      throw new CommandError(`members of cluster ${notice.clusterId} are still running. Stop and disable them on ` +
+        `${hosts} (systemd: \`systemctl disable --now etcd\`), and run this again`, EXIT.failed, { code: 'SplitBrain' })
     }
     await sleep(POLL_INTERVAL_MS)
   }
@@ -171,8 +171,8 @@ async function unfence (dataDir: string, force: boolean): Promise<void> {
     const reports = await Promise.all(listApiUrls({ peerUrls: [peerUrl], servers }).map(fetchFenceReport))
     if (!force && reports.some(({ servingClusterId }) => servingClusterId === supersededBy)) {
       throw new CommandError(`refusing to unfence: cluster ${supersededBy} is serving, so this would cause a split ` +
-        `brain. First run \`systemctl disable --now etcd lockkeeper\` on its hosts, such as ` +
-        `${urlHost(peerUrl)}, or use --force`, EXIT.refused, { code: 'ClusterHasQuorum' })
+        `brain. First stop and disable its members and servers, such as those on ${urlHost(peerUrl)} (systemd: ` +
+        '`systemctl disable --now etcd lockkeeper`), or use --force', EXIT.refused, { code: 'ClusterHasQuorum' })
     }
     await dismissNotice(dataDir, notice)
     wasFenced = true

@@ -43,7 +43,7 @@ async function leave (flags: LeaveFlags): Promise<void> {
       throw new CommandError(result.detail, EXIT.refused, { code: result.reason })
     case 'wait': {
       const hint = result.reason === 'EtcdUnreachable'
-        ? '. Only a running voter can leave. Start the member with `lockkeeper join` and wait until it is a voter'
+        ? '. Only a running voter can leave. Start the member as usual, and wait until it is a voter'
         : ''
       throw new CommandError(result.detail + hint, EXIT.failed, { code: result.reason })
     }

@@ -6,6 +6,7 @@ import type { ServeFlags } from '../../config/options.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { hostAddresses, isLoopback, urlHost } from '../../lib/net.ts'
 import { commandName } from '../../lib/program.ts'
+import { quoteShellArg } from '../../lib/sanitize.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { VERSION } from '../../lib/version.ts'
 import type { RunningServer } from '../../server/start.ts'
@@ -98,7 +99,7 @@ async function buildJoinInstructions (server: RunningServer, flags: ServeFlags):
   if (k0s !== undefined) return 'To add a controller, create a token as usual:\n\n  k0s token create --role controller'
   const isDefaultDir = dataDir === (process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
   const lockkeeper = commandName()
-  const tokenCommand = `${lockkeeper} token create${isDefaultDir ? '' : ` --data-dir ${dataDir}`}`
+  const tokenCommand = `${lockkeeper} token create${isDefaultDir ? '' : ` --data-dir ${quoteShellArg(dataDir)}`}`
   if (!hasEtcdCaKey) {
     return 'This server does not have the etcd CA key (see --pki-dir), so each joiner must provide its ' +
       `certificates with --cert-dir. To add a member, first create a join token:\n\n  ${tokenCommand}`

@@ -18,11 +18,10 @@ import type { Cluster } from '../cluster.ts'
 import { CommandError } from '../errors.ts'
 import { formatColumns } from '../output/columns.ts'
 
-const RESTART_HINT = 'etcd flags take effect when a member restarts. To restart the members safely, run ' +
-  '`lockkeeper install member` on each host.'
-const ATTACHED_HINT = 'This applies only to members that Lockkeeper manages, once you rerun ' +
-  '`lockkeeper install member` on their hosts. Configure the others in the tool that runs them ' +
-  '(k0s: spec.storage.etcd.extraArgs).'
+const RESTART_HINT = 'etcd flags take effect when a member restarts. Restart the members one at a time. ' +
+  'If `lockkeeper install member` installed them, rerun it on each host.'
+const ATTACHED_HINT = 'This applies only to members that Lockkeeper manages, once you restart them, one at a time. ' +
+  'Configure the others in the tool that runs them (k0s: spec.storage.etcd.extraArgs).'
 const NO_SPACE_HINT = '. To make room, run `lockkeeper defrag`. To raise the quota of a full database, ' +
   'see "The database is full" in docs/runbooks.md'
 /** Leaves room for the known settings within the size limit of the stored record. */

@@ -191,9 +191,10 @@ t.test('the next backup is due an interval after this cluster\'s newest, ignorin
 
 t.test('a member without backups is overdue only once it is no longer new', async t => {
   const dataDir = t.testdir(memberDirFiles([]))
-  t.same(diagnoseBackups(await readBackupStatus(dataDir), Date.now()), [])
+  t.same(diagnoseBackups(await readBackupStatus(dataDir), dataDir, Date.now()), [])
   utimesSync(join(dataDir, 'member.json'), 0, Date.now() / 1_000 - 3_600)
-  t.match(diagnoseBackups(await readBackupStatus(dataDir), Date.now()), [{ severity: 'warning' }])
+  t.match(diagnoseBackups(await readBackupStatus(dataDir), dataDir, Date.now()),
+    [{ severity: 'warning', remediation: `--backup --data-dir ${dataDir}\`` }])
 })
 
 t.test('an attached member takes no backups', async t => {
