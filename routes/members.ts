@@ -42,7 +42,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, removeMe
     const member = requireMember(view, request.params.id)
     if (token.role !== 'admin' && !isPending(member)) {
       throw new Problem('WrongRole', `member ${request.params.id} is a voter. Use an admin token to remove it, ` +
-        'or run `lockkeeper leave` on its host')
+        `or run \`lockkeeper member remove ${hexId(member.id)}\` on a server`)
     }
     if (token.role !== 'admin' && !ownsMember(token, view, member)) {
       throw new Problem('WrongRole', `token ${token.id} can remove only its own member. Use an admin token`)

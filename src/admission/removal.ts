@@ -87,8 +87,8 @@ export async function removeMember (
 function explainLockFailure (member: ObservedMember, failure: EtcdFailure): Wait {
   if (failure.kind !== 'no-space' || member.alive) return failureToWait(failure)
   return mustWait('Alarm', 'etcd cannot store the join lock during a NOSPACE alarm. If the member is permanently ' +
-    `lost, run \`etcdctl member remove ${hexId(member.id)}\`, then \`lockkeeper defrag\`. ` +
-    'See "The database is full" in docs/runbooks.md')
+    `lost, run \`etcdctl member remove ${hexId(member.id)}\` (k0s: \`k0s etcd leave --peer-address HOST\`), ` +
+    'then `lockkeeper defrag`. See "The database is full" in docs/runbooks.md')
 }
 
 /** Dequeues the joiners that use a revoked token, and marks the token's unstarted members for eviction. Best effort. */

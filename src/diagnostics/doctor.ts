@@ -92,7 +92,7 @@ function diagnoseDuplicateNames ({ members }: ClusterView): Finding[] {
       'DuplicateMemberName',
       `${ids.length} members are named ${name} (${ids.join(', ')}), but \`--initial-cluster\` requires unique names.`,
       'Restart all but one with a different `--name`. ' +
-      'If `lockkeeper join` manages the member, run `lockkeeper leave` and rejoin under a different name.'
+      'If Lockkeeper or k0s runs the member, run `lockkeeper member remove ID` and rejoin under a different name.'
     )
   })
 }

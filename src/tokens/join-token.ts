@@ -65,7 +65,7 @@ export function encodeJoinToken (token: JoinToken): string {
  */
 export function decodeJoinToken (text: string): DecodedJoinToken {
   const base64 = text.replace(/[\s"']/g, '')
-  if (base64 === '') return invalid('the join token is empty. Run `lockkeeper token create` on any node')
+  if (base64 === '') return invalid('the join token is empty. Run `lockkeeper token create` on a server')
   if (parseToken(base64) !== undefined) {
     return invalid('this is a bearer token (id.secret), not a join token, so it lacks the server URL and CA. ' +
       'Create a join token with `lockkeeper token create --format join`')

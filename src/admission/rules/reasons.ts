@@ -127,7 +127,8 @@ export const REASONS = {
     status: 409,
     title: 'The cluster is full',
     meaning: 'The cluster has reached the `--max-members` limit.',
-    remediation: 'Remove a member, or raise `--max-members` (etcd recommends at most 7).'
+    remediation: 'Remove a member, or run `lockkeeper settings set max-members=N` (etcd recommends at most 7). ' +
+      'A server\'s own `--max-members` overrides that setting.'
   },
   LastVoter: {
     status: 409,

@@ -37,8 +37,9 @@ async function leave (flags: LeaveFlags): Promise<void> {
       return
     }
     case 'not-found':
-      throw new CommandError(`cannot leave: no member was started from ${dataDir}. ` +
-        'Select a member with --name or --data-dir', EXIT.failed, { code: 'MemberNotFound' satisfies JoinErrorCode })
+      throw new CommandError(`cannot leave: no member was started from ${dataDir}. Select a member with --name or ` +
+        '--data-dir. If another tool runs it, use `lockkeeper member remove`',
+      EXIT.failed, { code: 'MemberNotFound' satisfies JoinErrorCode })
     case 'refuse':
       throw new CommandError(result.detail, EXIT.refused, { code: result.reason })
     case 'wait': {

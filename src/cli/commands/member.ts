@@ -35,7 +35,7 @@ export function memberCommand (): Command {
   const remove = new Command('remove').summary('safely remove a member from the cluster')
     .description('Removes a member from the cluster, provided that quorum is preserved. Waits for any join in ' +
       'progress, and transfers leadership if necessary. The member\'s data is not deleted. ' +
-      'On the member\'s host, use `lockkeeper leave` instead.')
+      'A member that Lockkeeper manages can also remove itself with `lockkeeper leave`.')
     .argument('<member>', 'member name or ID')
     .option('-y, --yes', 'skip the confirmation prompt')
     .addOption(removalTimeoutOption())
