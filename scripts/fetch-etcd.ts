@@ -15,6 +15,7 @@ import { join } from 'node:path'
 import { etcdCacheDir, readBinaryVersion } from '../src/etcd/process/binary.ts'
 import { downloadRelease } from '../src/etcd/process/download.ts'
 import { formatVersion } from '../src/etcd/version.ts'
+import { hasErrorCode } from '../src/lib/errors.ts'
 
 /** Long enough to download the package index of a suite (about 10 MB) from any usable mirror. */
 const APT_TIMEOUT_MS = 120_000
@@ -75,7 +76,10 @@ export async function addToCache (cache: string, binary: string): Promise<string
   return path
 }
 
-/** Tries each download source in turn, printing progress. Returns false if all of them fail. */
+/**
+ * Tries each download source in turn, printing progress. Returns false if all of them fail, or as soon as a checksum
+ * does not match: that may be tampering, which a fallback would hide.
+ */
 export async function fetchEtcd (): Promise<boolean> {
   const cache = etcdCacheDir()
   // Debian sid has the most recent etcd, but may require newer libraries than this host has.
@@ -92,6 +96,7 @@ export async function fetchEtcd (): Promise<boolean> {
     } catch (error) {
       if (!(error instanceof Error)) throw error
       console.error(`setup: Download failed: ${error.message}`)
+      if (hasErrorCode(error, 'ChecksumMismatch')) return false
     }
   }
   return false

@@ -30,7 +30,7 @@ export const PINNED_RELEASE: Release = {
 /**
  * Downloads a release, verifies its checksum, and unpacks etcd and its tools into `<cacheDir>/<version>/`.
  * @returns the path of etcd
- * @throws LockkeeperError with the code `DownloadFailed`
+ * @throws LockkeeperError with the code `ChecksumMismatch`, or `DownloadFailed` for any other failure
  */
 export async function downloadRelease (
   cacheDir: string, signal?: AbortSignal, release = PINNED_RELEASE
@@ -46,13 +46,16 @@ export async function downloadRelease (
     if (!response.ok) throw new Error(`status ${response.status}`)
     const archive = Buffer.from(await response.arrayBuffer())
     const actual = createHash('sha256').update(archive).digest('hex')
-    if (actual !== expected) throw new Error(`checksum mismatch: expected ${expected}, got ${actual}`)
+    if (actual !== expected) {
+      throw new LockkeeperError(`checksum mismatch: expected ${expected}, got ${actual}`, { code: 'ChecksumMismatch' })
+    }
     await unpack(archive, name, join(cacheDir, release.version))
     return join(cacheDir, release.version, 'etcd')
   } catch (cause) {
     // fetch reports every network error as "fetch failed", with the details in its cause.
     const detail = cause instanceof TypeError && cause.cause !== undefined ? cause.cause : cause
-    throw new LockkeeperError(`cannot download ${url}: ${errorMessage(detail)}`, { code: 'DownloadFailed', cause })
+    const code = cause instanceof LockkeeperError ? cause.code : 'DownloadFailed'
+    throw new LockkeeperError(`cannot download ${url}: ${errorMessage(detail)}`, { code, cause })
   }
 }
 

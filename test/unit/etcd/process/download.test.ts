@@ -28,7 +28,7 @@ t.test('caches etcd and its tools only if the checksum matches', async t => {
     sha256: { [`${process.platform}-${process.arch}`]: checksum }
   })
 
-  await t.rejects(downloadRelease(cache, undefined, release('0'.repeat(64))), /checksum mismatch/)
+  await t.rejects(downloadRelease(cache, undefined, release('0'.repeat(64))), { code: 'ChecksumMismatch' })
   t.same(readdirSync(cache), [])
   const checksum = createHash('sha256').update(archive).digest('hex')
   t.equal(await downloadRelease(cache, undefined, release(checksum)), join(cache, '9.9.9', 'etcd'))
