@@ -3,6 +3,7 @@ import type { AdmissionContext, RequestContext } from './context.ts'
 import { failureToWait } from './failures.ts'
 import { runChallenge } from './reachability.ts'
 import { findPendingOwner } from './rules/ownership.ts'
+import { probeTtlMs } from './rules/timing.ts'
 import type { ClusterView, JoinRecord, MemberId, Refusal, Wait } from './rules/types.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
@@ -22,7 +23,7 @@ export async function recordClaim (
 
   const tokenBlocker = await redeemToken?.(/* isDryRun */ false)
   if (tokenBlocker !== undefined) return tokenBlocker
-  const verifiedAddresses = await runChallenge(deps, request)
+  const verifiedAddresses = await runChallenge(deps, request, probeTtlMs(view.probeTimeoutMs))
   const wasAddedByServer = view.members.some(member => member.id === id && findPendingOwner(view, member) !== undefined)
   const written = await updateRecord(deps, id, (record): JoinRecord => ({
     ...record ?? createAdoptedRecord({ id, name: node, peerUrls: [peerAddress] }, deps.clock.date()),

@@ -14,6 +14,7 @@ import {
 import type { Countdowns } from './rules/cleanup.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { deadVoters } from './rules/quorum.ts'
+import { probeTtlMs } from './rules/timing.ts'
 import { hexId } from './rules/types.ts'
 import type { ClusterView, JoinRecord, LeaderTraffic, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
 import { createCleanupPublisher, recordSuccessor } from './state/cleanup.ts'
@@ -23,9 +24,8 @@ import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
 /** Limits the requests for the leader's metrics, because the view is refreshed many times per second during a join. */
 const MIN_STEP_INTERVAL_MS = 500
-const SAMPLE_TIMEOUT_MS = 1_000
-/** Allows for the sample and two refreshes that each wait for the dead voter's probe to time out. */
-const MAX_EVIDENCE_AGE_MS = 3_000
+/** In probe lifetimes: one for the sample, and two for refreshes that wait for the dead voter's probe to time out. */
+const MAX_EVIDENCE_AGE = 3
 
 interface CleanupState extends AdmissionContext {
   readonly publish: CleanupPublisher
@@ -98,7 +98,7 @@ function logBlockers ({ deps, policy, warnings }: CleanupState, view: ClusterVie
 
 async function sampleLeader ({ deps }: AdmissionContext, view: ClusterView): Promise<LeaderTraffic | undefined> {
   const leader = view.members.find(({ id }) => id === view.leader)
-  return leader === undefined ? undefined : deps.prober.readLeaderTraffic(leader, SAMPLE_TIMEOUT_MS)
+  return leader && deps.prober.readLeaderTraffic(leader, probeTtlMs(view.probeTimeoutMs))
 }
 
 /** Makes one attempt to remove a voter. The next step repeats it if necessary. */
@@ -130,7 +130,8 @@ async function removeLocked (
   const sampledAtMs = clock.now()
   const traffic = await sampleLeader(state, cached)
   const view = await views.refresh()
-  if (view === undefined || clock.now() - sampledAtMs > MAX_EVIDENCE_AGE_MS || !lock.isHeld()) return
+  const isExpired = clock.now() - sampledAtMs > MAX_EVIDENCE_AGE * probeTtlMs(cached.probeTimeoutMs)
+  if (view === undefined || isExpired || !lock.isHeld()) return
   state.countdowns = advanceCountdowns(state.countdowns, view, traffic, sampledAtMs)
   if (selectDeadVoter(view, state.countdowns, sampledAtMs, policy, lock.revision)?.id !== voter.id) return
 

@@ -2,7 +2,6 @@
  * The entry point for join requests. A request that cannot be served yet is held, as in long polling, and reevaluated
  * after every refresh of the shared view.
  */
-import { LockkeeperError } from '../lib/errors.ts'
 import { admit } from './admit.ts'
 import { recordClaim } from './claim.ts'
 import { offerSuccessor } from './cleanup.ts'
@@ -29,8 +28,6 @@ import type { ReplacementReporter } from './state/replacements.ts'
  * after 10 s, and the default hold is 8 s.
  */
 const RESPONSE_GRACE_MS = 1_000
-/** `prepare` reads a few small files, which normally takes milliseconds. */
-const PREPARE_TIMEOUT_MS = 5_000
 /**
  * How long to back off after a failed admission, so that held requests do not overload etcd. Backoffs for transient
  * failures must be shorter than the queue's head start. Otherwise another server replica would admit a later joiner
@@ -210,7 +207,7 @@ async function tryAdmit (
   state.isAdmitting = true
   try {
     // Prepare before acquiring the lock, so that a hung file system cannot block joins on other replicas.
-    await prepareWithTimeout(state, joiner)
+    await joiner.prepare?.()
     if (joiner.signal.aborted) return REQUEST_CANCELED
     const result = await admit(state, joiner)
     if ('lock' in result) {
@@ -231,20 +228,6 @@ function startBackoff (state: GatekeeperState, wait: Wait): void {
   state.backoff = { untilMs: clock.now() + backoffMs, wait }
   // The next refresh may be seconds away, so schedule the retry explicitly.
   clock.after(backoffMs + 1, state.notifier.notifyAll)
-}
-
-async function prepareWithTimeout ({ deps: { clock } }: AdmissionContext, { prepare }: HeldRequest): Promise<void> {
-  if (prepare === undefined) return
-  const done = new AbortController()
-  const timeout = clock.sleep(PREPARE_TIMEOUT_MS, done.signal).then(() => {
-    if (done.signal.aborted) return
-    throw new LockkeeperError('cannot read the CA files for the joiner: timed out', { code: 'PrepareTimeout' })
-  })
-  try {
-    await Promise.race([prepare(), timeout])
-  } finally {
-    done.abort()
-  }
 }
 
 /**

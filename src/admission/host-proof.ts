@@ -9,9 +9,6 @@ import { runChallenge, toIpUrl } from './reachability.ts'
 import { selectHostProof } from './rules/ownership.ts'
 import type { ClusterView, HostProof, JoinRequest } from './rules/types.ts'
 
-/** A request that is not held needs a response within a second, so the probe must leave time to evaluate it. */
-const PROBE_TIMEOUT_MS = 700
-
 /** Returns the request with its peer URL resolved (see `resolvePeerUrl`), and with its host proof if it has one. */
 export async function identifyJoiner (
   deps: AdmissionDeps, unresolved: JoinRequest, view: ClusterView | undefined
@@ -20,16 +17,16 @@ export async function identifyJoiner (
   const hostProof = view && selectHostProof(view, request)
   if (view === undefined || hostProof === undefined) return request
   const isVerified = hostProof.kind === 'challenge'
-    ? await answersAtPeerUrl(deps, request)
+    ? await answersAtPeerUrl(deps, request, view)
     : await isFromStoppedMemberHost(deps, request, view, hostProof)
   return isVerified ? { ...request, hostProof } : request
 }
 
-async function answersAtPeerUrl (deps: AdmissionDeps, request: JoinRequest): Promise<boolean> {
+async function answersAtPeerUrl (deps: AdmissionDeps, request: JoinRequest, view: ClusterView): Promise<boolean> {
   // Resolve the member's own URL. `request.addresses` comes from a name that the joiner chose, which could resolve to
   // both the member's host and the joiner's.
   const addresses = await deps.resolveHost(urlHost(request.peerUrl))
-  return (await runChallenge(deps, { ...request, addresses }, PROBE_TIMEOUT_MS)).length > 0
+  return (await runChallenge(deps, { ...request, addresses }, view.probeTimeoutMs)).length > 0
 }
 
 async function isFromStoppedMemberHost (
@@ -43,5 +40,5 @@ async function isFromStoppedMemberHost (
   // An address that several members share, as behind NAT, identifies none of them.
   if (!isMemberAddress || isSharedWith.includes(true)) return false
   // A timeout is not enough, because the member could be running behind a partition.
-  return prober.refusesConnections(toIpUrl(peerUrl, sourceAddress), PROBE_TIMEOUT_MS)
+  return prober.refusesConnections(toIpUrl(peerUrl, sourceAddress), view.probeTimeoutMs)
 }

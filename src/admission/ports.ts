@@ -140,9 +140,15 @@ export interface EtcdSettings {
   readonly unknownFlags: readonly string[]
 }
 
-/** Probes members and joiners directly. Every method resolves within `timeoutMs` and never rejects. */
+/** A `strict` probe ends at its timeout, and so cannot open a connection to a distant member. */
+export type ProbeMode = 'wait-for-connections' | 'strict'
+
+/**
+ * Probes members and joiners directly. No method rejects. `timeoutMs` bounds one round trip, so a call that has to open
+ * a connection to a distant host can take up to four times as long.
+ */
 export interface Prober {
-  probe: (list: MemberList, timeoutMs: number) => Promise<ReadonlyMap<MemberId, Probe>>
+  probe: (list: MemberList, timeoutMs: number, mode?: ProbeMode) => Promise<ReadonlyMap<MemberId, Probe>>
   /** Reports whether the member has applied the grant of a lease. Returns false if the member does not respond. */
   hasLease: (member: Member, leaseId: string, timeoutMs: number) => Promise<boolean>
   /** Reports whether the process listening at `peerUrl` proves knowledge of `challenge`. */

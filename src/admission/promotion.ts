@@ -10,12 +10,12 @@
  */
 import type { AdmissionContext } from './context.ts'
 import type { EtcdFailure } from './ports.ts'
-import { canReachPeerPorts, isReady, PROBE_TTL_MS } from './rules/observe.ts'
+import { canReachPeerPorts, isReady } from './rules/observe.ts'
 import { promotionBlocker, voters } from './rules/quorum.ts'
+import { probeTtlMs } from './rules/timing.ts'
 import type { ClusterView, MemberId, ObservedMember, Probe } from './rules/types.ts'
 import type { JoinLock } from './state/join-lock.ts'
 
-const PROBE_TIMEOUT_MS = 500
 /** Attempts within this window share one marker, which gives the learner time to apply it and limits writes to etcd. */
 const MARKER_TTL_MS = 2_000
 
@@ -61,9 +61,11 @@ export async function tryPromote (
   }
 
   const probedAtMs = clock.now()
+  // A voter that is down counts against the promotion either way, so do not wait for it.
+  const members = view.members.filter(({ alive }) => alive)
   const [probes, hasLease] = await Promise.all([
-    prober.probe(view, PROBE_TIMEOUT_MS),
-    leaseId !== undefined && prober.hasLease(learner, leaseId, PROBE_TIMEOUT_MS)
+    prober.probe({ ...view, members }, view.probeTimeoutMs),
+    leaseId !== undefined && prober.hasLease(learner, leaseId, view.probeTimeoutMs)
   ])
   state.marker = reusedMarker ?? { createdAtMs: probedAtMs, index: highestAppliedIndex(view, probes), leaseId }
   const probedView = applyProbes(view, probes)
@@ -80,8 +82,8 @@ export async function tryPromote (
   }
 
   // If this process was suspended after sending the probes, the learner may have died in the meantime.
-  const probeValidForMs = probedAtMs + PROBE_TTL_MS - clock.now()
-  if (probeValidForMs <= 0) return 'the health check expired before promotion; check the load on the server\'s host'
+  const probeValidForMs = probedAtMs + probeTtlMs(view.probeTimeoutMs) - clock.now()
+  if (probeValidForMs <= 0) return 'the health check expired before promotion; check the server\'s load and latency'
   if (!lock.isHeld()) return undefined
   const leader = view.members.find(({ id }) => id === view.leader)
   // The timeout stops the client from sending the call late, after it reconnects or fails over to another endpoint.

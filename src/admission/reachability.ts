@@ -4,11 +4,11 @@
  */
 import { formatUrl, urlHost, urlPort } from '../lib/net.ts'
 import type { AdmissionDeps } from './ports.ts'
+import { probeTtlMs } from './rules/timing.ts'
 import { memberId, mustWait, refuse } from './rules/types.ts'
 import type { ClusterView, JoinRequest, Member, Refusal, Wait } from './rules/types.ts'
 import { recordUnreachable } from './state/unreachable.ts'
 
-const PROBE_TIMEOUT_MS = 1_000
 /** Used to probe a joiner as if it were a member. etcd never assigns this ID. */
 export const PLACEHOLDER_ID = memberId('0')
 
@@ -26,9 +26,10 @@ export async function checkJoinerAddress (
   deps: AdmissionDeps, request: JoinRequest, view: ClusterView
 ): Promise<Wait | Refusal | Passed> {
   const target: Member = { id: PLACEHOLDER_ID, name: '', peerUrls: toIpUrls(request), clientUrls: [], isLearner: true }
+  const timeoutMs = probeTtlMs(view.probeTimeoutMs)
   const [probes, verifiedAddresses] = await Promise.all([
-    deps.prober.probe({ clusterId: view.clusterId, members: [target] }, PROBE_TIMEOUT_MS),
-    runChallenge(deps, request)
+    deps.prober.probe({ clusterId: view.clusterId, members: [target] }, timeoutMs),
+    runChallenge(deps, request, timeoutMs)
   ])
   const passed: Passed = { kind: 'passed', verifiedAddresses }
   if (verifiedAddresses.length > 0) return passed
@@ -47,7 +48,7 @@ export async function checkJoinerAddress (
 
 /** Runs the reachability challenge and returns the IP addresses at which the joiner passed it. */
 export async function runChallenge (
-  { prober }: AdmissionDeps, request: JoinRequest, timeoutMs = PROBE_TIMEOUT_MS
+  { prober }: AdmissionDeps, request: JoinRequest, timeoutMs: number
 ): Promise<string[]> {
   const { addresses = [], challenge } = request
   if (challenge === undefined) return []

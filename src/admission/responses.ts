@@ -37,7 +37,7 @@ export interface HoldOptions {
   readonly holdMs: number
   /** Aborts when the client disconnects. */
   readonly signal: AbortSignal
-  /** Work that may fail, such as reading CA files. It runs before MemberAdd, so a failure leaves no member behind. */
+  /** Bounded work that may fail, such as reading CA files. It precedes MemberAdd, so a failure leaves no member. */
   readonly prepare?: (() => Promise<void>) | undefined
   /** Consumes one use of the token, or in a dry run checks that one is available. Returns undefined on success. */
   readonly redeemToken?: ((isDryRun: boolean) => Promise<Wait | Refusal | undefined>) | undefined

@@ -3,13 +3,14 @@
  * loop performs all refreshes, so the read load on etcd does not depend on the number of waiting joiners.
  */
 import { failureToWait } from './failures.ts'
+import { createMemberObserver } from './observer.ts'
+import type { MemberObserver } from './observer.ts'
 import type { AdmissionDeps, MemberList } from './ports.ts'
 import type { ViewSource } from './responses.ts'
-import { observe, toObservedMembers } from './rules/observe.ts'
-import type { Observations } from './rules/observe.ts'
 import { missingVoters } from './rules/quorum.ts'
+import { MIN_PROBE_TIMEOUT_MS } from './rules/timing.ts'
 import { ALARMS, isPending, mustWait } from './rules/types.ts'
-import type { Alarm, ClusterView, Member, MemberId, ObservedMember, Wait } from './rules/types.ts'
+import type { Alarm, ClusterView, MemberId, ObservedMember, Wait } from './rules/types.ts'
 import { createDecoder } from './state/codec.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
 import { buildStateReads, decodeState, EMPTY_STATE } from './state/read.ts'
@@ -33,10 +34,6 @@ const READ_TIMEOUT_MS = 2_000
 const LOCAL_READ_TIMEOUT_MS = 1_000
 /** The idle poll interval plus the slowest refresh. An older view is reported as an outage. */
 const MAX_VIEW_AGE_MS = 9_000
-/** Must be less than `PROBE_TTL_MS`, or waiting for one dead member would let the other members' probes expire. */
-const PROBE_TIMEOUT_MS = 700
-/** The minimum time between background probes of a voter. Pending members are probed on every refresh. */
-const VOTER_PROBE_INTERVAL_MS = 300
 
 const STOPPED_RESPONDING = mustWait('EtcdUnreachable', 'etcd stopped responding')
 
@@ -96,7 +93,8 @@ export function startViewCache (deps: AdmissionDeps): ViewCache {
       for (const listener of listeners) listener()
       const delayMs = nextPollDelayMs(result, unreadChange)
       isIdle = delayMs === IDLE_POLL_MS
-      if (waiters.length === 0) await clock.sleep(delayMs, sleepAbort.signal)
+      // On a slow link, the refresh itself would take the connections past their idle timeout.
+      if (waiters.length === 0) await clock.sleep(isIdle ? Math.max(0, delayMs - ageMs()) : delayMs, sleepAbort.signal)
       isIdle = false
     }
     for (const resolve of waiters) resolve(undefined)
@@ -148,22 +146,30 @@ type ViewReader = (options: { probeAll: boolean, signal: AbortSignal }) => Promi
 function createViewReader (deps: AdmissionDeps): ViewReader {
   const { clock, logger, membership } = deps
   const decode = createDecoder(logger)
-  const observeMembers = createMemberObserver(deps)
+  const observer = createMemberObserver(deps)
   let state = EMPTY_STATE
   let lastRevision = 0n
+  let readTimeoutMs = READ_TIMEOUT_MS
+
+  async function observeMembers (list: MemberList, probeAll: boolean): ReturnType<MemberObserver> {
+    const observed = await observer(list, state.settings, probeAll)
+    // A read takes two round trips to the leader.
+    readTimeoutMs = READ_TIMEOUT_MS + 2 * (observed.probeTimeoutMs - MIN_PROBE_TIMEOUT_MS)
+    return observed
+  }
 
   return async ({ probeAll, signal }) => {
     const readAtMs = clock.now()
     const txn = { compare: [], success: buildStateReads(lastRevision) }
-    const read = await membership.read(txn, { timeoutMs: READ_TIMEOUT_MS, signal })
+    const read = await membership.read(txn, { timeoutMs: readTimeoutMs, signal })
     if (read.ok) {
       const { list, reply } = read.value
       // A lower revision means that etcd was restored from a backup. Drop the cached records and reload them next time.
       const isRestored = reply.revision < lastRevision
       lastRevision = isRestored ? 0n : reply.revision
       state = decodeState(reply, list.members, isRestored ? new Map() : state.records, decode)
-      const members = await observeMembers(list, probeAll)
-      const view = buildView({ readAtMs, stale: false, clusterId: list.clusterId, members, ...state })
+      const observed = await observeMembers(list, probeAll)
+      const view = buildView({ readAtMs, stale: false, clusterId: list.clusterId, ...observed, ...state })
       return { view, outage: undefined }
     }
 
@@ -173,36 +179,13 @@ function createViewReader (deps: AdmissionDeps): ViewReader {
     if (failure.kind === 'auth') return { view: undefined, outage }
     const local = await membership.readLocal({ timeoutMs: LOCAL_READ_TIMEOUT_MS, signal })
     if (!local.ok) return { view: undefined, outage }
-    const members = await observeMembers(local.value, probeAll)
+    const observed = await observeMembers(local.value, probeAll)
     const knownAlarm = failure.kind === 'corrupt' ? 'CORRUPT' : undefined
     return {
-      view: buildView({ readAtMs, stale: true, clusterId: local.value.clusterId, members, ...state }, knownAlarm),
+      view: buildView({ readAtMs, stale: true, clusterId: local.value.clusterId, ...observed, ...state }, knownAlarm),
       // The local read proves that etcd is reachable, so attribute the failure to a loss of quorum.
       outage: outage.reason === 'EtcdUnreachable' ? failureToWait({ ...failure, kind: 'no-quorum' }) : outage
     }
-  }
-}
-
-/** Creates a function that probes members and accumulates their health history across calls. */
-function createMemberObserver (
-  { clock, prober }: AdmissionDeps
-): (list: MemberList, probeAll: boolean) => Promise<readonly ObservedMember[]> {
-  let observations: Observations = new Map()
-  // The last probe of a new voter may predate its start. Reusing that probe would report the voter as down.
-  let previouslyPending: ReadonlySet<MemberId> = new Set()
-
-  return async (list, probeAll) => {
-    // Timestamp probes when they are sent. If the process is suspended before it handles the responses, the time of
-    // receipt would make a member that has since died appear alive.
-    const sentAtMs = clock.now()
-    const isDue = (member: Member): boolean => {
-      if (probeAll || isPending(member) || previouslyPending.has(member.id)) return true
-      return sentAtMs - (observations.get(member.id)?.lastProbeMs ?? -Infinity) >= VOTER_PROBE_INTERVAL_MS
-    }
-    const probes = await prober.probe({ ...list, members: list.members.filter(isDue) }, PROBE_TIMEOUT_MS)
-    previouslyPending = new Set(list.members.filter(isPending).map(({ id }) => id))
-    observations = observe(observations, list.members, probes, sentAtMs)
-    return toObservedMembers(list.members, observations, clock.now())
   }
 }
 

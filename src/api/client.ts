@@ -25,7 +25,7 @@ const FAILOVER_CONNECT_TIMEOUT_MS = 2_500
 /** TCP keep-alive detects a server whose host dies during a long poll. */
 const KEEPALIVE_DELAY_MS = 2_000
 /** These reasons may apply to one server only, for example because its member is down or partitioned. */
-const SERVER_SPECIFIC_REASONS = ['EtcdUnreachable', 'NoQuorum', 'TokenStoreUnavailable']
+const SERVER_SPECIFIC_REASONS = ['EtcdUnreachable', 'NoQuorum', 'TokenStoreUnavailable', 'CaFilesUnavailable']
 /** A typical response, with a member list and two CAs, is a few thousand characters long. */
 const MAX_BODY_LENGTH = 1024 * 1024
 const MAX_DETAIL_LENGTH = 500

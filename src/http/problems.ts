@@ -54,6 +54,7 @@ const CLIENT_ERRORS: ReadonlyMap<number, ReasonCode> = new Map([
 
 function toProblem (error: FastifyError | Problem): Problem {
   if (error instanceof Problem) return error
+  if (error.code === 'CaFilesUnavailable') return new Problem(error.code, error.message)
   const reason = CLIENT_ERRORS.get(error.statusCode ?? 500)
   if (reason !== undefined) return new Problem(reason, error.message)
   return new Problem('InternalError', 'internal error. Search the server log for this request ID')

@@ -35,6 +35,7 @@ export type TransientCode =
   | 'UnexpectedResponse' // The response, such as a proxy's error page, is unusable and has no reason code.
   | 'JoinerUnreachable' // The server cannot reach this host at its peer URL.
   | 'PeerUnreachable' // This host cannot connect to a member.
+  | 'LatencyTooHigh' // A member is too far away for the cluster's election timeout.
   | 'PeerUnresolvable' // This host cannot resolve a member's host name.
   | 'InsufficientDiskSpace' // The data directory has no room for the WAL and the database.
   | 'AddressMissing' // This host does not have the address that etcd must listen on.

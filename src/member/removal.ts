@@ -39,7 +39,7 @@ export async function findRemovalEvidence (
   const path = `/raft/stream/message/${ids.memberId}`
   const headers = { 'x-etcd-cluster-id': ids.clusterId, 'x-server-version': formatVersion(MIN_ETCD_VERSION) }
   const responses = await withPeerClient(peerTls, async client => {
-    return Promise.all(urls.map(async url => client.get(url, path, PROBE_TIMEOUT_MS, headers)))
+    return Promise.all(urls.map(async url => client.get(url, path, PROBE_TIMEOUT_MS, { headers })))
   })
   const confirmations = responses.filter(response => {
     const payload = unverifiedPayload(response)

@@ -1,8 +1,9 @@
 /** Chooses a member's default URLs, either on a dedicated host or on the server's host (`npm start`). */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { connect, isIPv6 } from 'node:net'
+import { isIPv6 } from 'node:net'
 import { resolve } from 'node:path'
+import { dial } from '../lib/dial.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { derivePort, findFreePort, preferPort } from '../lib/free-port.ts'
 import { formatUrl, hostAddresses, isLoopback, urlHost } from '../lib/net.ts'
@@ -14,14 +15,7 @@ const LOCAL_CONNECT_TIMEOUT_MS = 1_000
 
 /** Reports whether any process accepts TCP connections at a local URL. */
 export async function isListening (url: string): Promise<boolean> {
-  const socket = connect({ host: urlHost(url), port: Number(new URL(url).port), timeout: LOCAL_CONNECT_TIMEOUT_MS })
-  try {
-    return await Promise.race([once(socket, 'connect').then(() => true), once(socket, 'timeout').then(() => false)])
-  } catch {
-    return false // Any connection error means that no listener is reachable.
-  } finally {
-    socket.destroy()
-  }
+  return (await dial(url, LOCAL_CONNECT_TIMEOUT_MS)).port === 'open'
 }
 
 /**

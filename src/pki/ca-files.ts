@@ -1,8 +1,12 @@
 /** The CA files that are sent to joiners. They are reread for each request, since they may be rotated at any time. */
+import { LockkeeperError } from '../lib/errors.ts'
 import type { CertifiedKey } from './certificates.ts'
 import { clusterCaFiles, serviceAccountFiles } from './layout.ts'
 import type { CaLocations } from './layout.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from './files.ts'
+
+/** The files are small, so only a stalled file system takes this long. Meanwhile, this server admits nobody. */
+const READ_TIMEOUT_MS = 3_000
 
 /** The cluster CA and the service account key pair, PEM-encoded. */
 export interface ClusterCa extends CertifiedKey {
@@ -23,24 +27,34 @@ export const NO_CA_FILES: CaFiles = { readEtcdCa: async () => undefined, readClu
 
 /**
  * Returns readers for the CAs that were found at startup. They reject with a PkiError if the files are unusable, or if
- * the etcd CA has disappeared, because joiners cannot start without it.
+ * the etcd CA has disappeared, because joiners cannot start without it. A stalled read rejects with the code
+ * `CaFilesUnavailable`.
  */
 export function openCaFiles (pkiDir: string, { cluster, etcd }: CaLocations): CaFiles {
   return {
-    async readEtcdCa () {
+    readEtcdCa: withTimeout(async () => {
       if (etcd === undefined) return undefined
       const ca = await readPair(etcd)
       if (ca === undefined) throw new PkiError(`${etcd.cert} is missing. Restore it from a backup`)
       return ca
-    },
-    async readClusterCa () {
+    }),
+    readClusterCa: withTimeout(async () => {
       const ca = cluster && await readPair(cluster)
       if (ca === undefined) return undefined
       const files = serviceAccountFiles(pkiDir)
       const [saKey, saPub] = await Promise.all([readFileIfExists(files.key), readFileIfExists(files.pub)])
       return saKey === undefined || saPub === undefined ? undefined : { ...ca, saKey, saPub }
-    }
+    })
   }
+}
+
+function withTimeout<T> (read: () => Promise<T>): () => Promise<T> {
+  return async () => new Promise((resolve, reject) => {
+    const timer = setTimeout(() => {
+      reject(new LockkeeperError('cannot read the CA files: timed out', { code: 'CaFilesUnavailable' }))
+    }, READ_TIMEOUT_MS)
+    read().then(resolve, reject).finally(() => { clearTimeout(timer) })
+  })
 }
 
 /** Writes the cluster CA and the service account key pair to `pkiDir`. */

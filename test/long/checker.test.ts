@@ -44,12 +44,17 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
   'the promotion of a partitioned learner': [SKIP_REPLICATION_CHECK],
   'a promotion based on a stale probe': [{
     file: 'src/admission/promotion.ts',
-    from: 'const probeValidForMs = probedAtMs + PROBE_TTL_MS - clock.now()',
+    from: 'const probeValidForMs = probedAtMs + probeTtlMs(view.probeTimeoutMs) - clock.now()',
     to: 'const probeValidForMs = 60_000'
+  }],
+  'a probe that gives up before it has connected to a distant member': [{
+    file: 'src/admission/observer.ts',
+    from: '\'wait-for-connections\'',
+    to: '\'strict\''
   }],
   'a host proof that ignores a failed challenge': [{
     file: 'src/admission/host-proof.ts',
-    from: 'await answersAtPeerUrl(deps, request)',
+    from: 'await answersAtPeerUrl(deps, request, view)',
     to: 'true'
   }, {
     // The reachability check before admission would also stop the impostor.
@@ -74,7 +79,7 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
   }],
   'a host proof that rejects a correct answer to the challenge': [{
     file: 'src/admission/host-proof.ts',
-    from: 'await answersAtPeerUrl(deps, request)',
+    from: 'await answersAtPeerUrl(deps, request, view)',
     to: 'false'
   }],
   'a pending member that is not adopted after its server dies': [{

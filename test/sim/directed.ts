@@ -206,5 +206,11 @@ export const DIRECTED_SCENARIOS: Readonly<Record<string, (random: Random) => Par
       { kind: 'report-data-loss', host: 'j1', server: 's2', atMs: 5_000, durationMs: 2_000 }
     ]
   }),
-  'a learner that stalls on k0s': () => ({ ...faultyLearner({ partitionMs: 33_000 }), hasDistinctClientUrls: false })
+  'a learner that stalls on k0s': () => ({ ...faultyLearner({ partitionMs: 33_000 }), hasDistinctClientUrls: false }),
+  // A new connection takes three round trips, which is longer than a probe may take.
+  'a distant joiner': random => ({
+    joiners: [joiner('j1'), joiner('j2', { bootAtMs: 1_000 })],
+    distancesMs: { j1: random.between(250, 550) },
+    hasDistinctClientUrls: random.chance(0.5)
+  })
 }

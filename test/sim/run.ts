@@ -77,6 +77,7 @@ function createTestbed (scenario: Scenario, onTrace: ((line: string) => void) | 
     endpoints: scenario.usesSingleEndpoint ? [voterHosts[index % voterHosts.length]!] : voterHosts,
     policy,
     hasDistinctClientUrls: scenario.hasDistinctClientUrls,
+    distancesMs: scenario.distancesMs ?? {},
     failpoints: scenario.failpoints,
     networkFaultRate: scenario.networkFaultRate,
     isHealed,

@@ -30,6 +30,8 @@ export interface Scenario extends EtcdModelConfig, Pick<Policy, 'startTimeoutMs'
   /** If false, simulates k0s, where all members advertise the same client URL. */
   readonly hasDistinctClientUrls: boolean
   readonly latencyMs: readonly [number, number]
+  /** The additional round-trip time of probes, by host. */
+  readonly distancesMs?: Readonly<Record<string, number>>
   /** The probability that an RPC or probe is lost or delayed. */
   readonly networkFaultRate: number
   /** The time at which fault injection stops. */

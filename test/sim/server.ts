@@ -20,6 +20,8 @@ export interface SimulatedServerOptions {
   readonly policy: Policy
   /** If false, simulates k0s, where all members advertise the same client URL, so their Status is unavailable. */
   readonly hasDistinctClientUrls: boolean
+  /** The additional round-trip time of probes, by host. */
+  readonly distancesMs: Readonly<Record<string, number>>
   readonly failpoints: readonly Failpoint[]
   /** The probability that an RPC or probe is lost or delayed. */
   readonly networkFaultRate: number
@@ -42,6 +44,8 @@ interface ProbeRecord {
 }
 
 const SHUTDOWN_TIMEOUT_MS = 2_000
+/** etcd closes a peer connection that is idle for this long. */
+const IDLE_TIMEOUT_MS = 5_000
 const UNREACHABLE: Probe = { status: undefined, peer: 'unreachable' }
 
 /** A Lockkeeper server replica that can be crashed, stopped, frozen and restarted. */
@@ -230,17 +234,31 @@ export class SimulatedServer {
         })
       })
     }
+    const lastUsedMs = new Map<string, number>()
+    /** Returns the delay that a member's distance adds to a probe, or undefined if that exceeds `limitMs`. */
+    const crossLink = ({ peerUrls }: Member, limitMs: number): number | undefined => {
+      const { host = '' } = etcd.findNodeByPeerUrl(peerUrls[0]) ?? {}
+      const isConnected = simulation.nowMs - (lastUsedMs.get(host) ?? -Infinity) < IDLE_TIMEOUT_MS
+      // TCP and TLS each take a round trip, and a timeout destroys the connection.
+      const delayMs = (isConnected ? 1 : 3) * (this.options.distancesMs[host] ?? 0)
+      lastUsedMs.set(host, delayMs > limitMs ? -Infinity : simulation.nowMs)
+      return delayMs > limitMs ? undefined : delayMs
+    }
     return {
-      probe: async ({ members }, timeoutMs) => {
+      probe: async ({ members }, timeoutMs, mode) => {
         const atMs = simulation.nowMs
         if (members.length === 0) return new Map()
         const probes = new Map<MemberId, Probe>()
+        const delaysMs = members.map(member => crossLink(member, mode === 'strict' ? timeoutMs : Infinity))
         await roundTrip(timeoutMs, () => {
-          const results = members.map(member => [member.id, this.#probeMember(member)] as const)
+          const results = members.map((member, index) =>
+            [member.id, delaysMs[index] === undefined ? undefined : this.#probeMember(member)] as const)
           for (const [id, probe] of results) probes.set(id, probe ?? UNREACHABLE)
           // One dropped probe delays the whole round until the timeout.
           return results.some(([, probe]) => probe === undefined) ? undefined : true
         }, true)
+        const remainingMs = atMs + Math.max(...delaysMs.map(delayMs => delayMs ?? 0)) - simulation.nowMs
+        if (remainingMs > 0) await process.clock.sleep(remainingMs)
         for (const [id, { status, peer }] of probes) {
           const hasData = status !== undefined || peer === 'member'
           const lastHadDataMs = hasData ? atMs : this.lastProbes.get(id)?.lastHadDataMs ?? atMs

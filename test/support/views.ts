@@ -78,6 +78,7 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     stale: false,
     clusterId: '1',
     members,
+    probeTimeoutMs: 700,
     leader: members.find(member => !member.isLearner)?.id,
     alarms: [],
     lock: undefined,

@@ -3,11 +3,12 @@
  * replica's monotonic clock, so timeouts start over when another replica takes over a join.
  */
 import { normalizePeerUrl } from './peer-url.ts'
+import { MIN_PROBE_TIMEOUT_MS, probeTtlMs } from './timing.ts'
 import { isStarted } from './types.ts'
 import type { Health, Member, MemberId, ObservedMember, Probe } from './types.ts'
 
-/** How long a successful probe stays valid. Long enough that one lost probe does not mark a member as dead. */
-export const PROBE_TTL_MS = 1_000
+/** How long a successful probe stays valid at etcd's default election timeout: one second. */
+export const PROBE_TTL_MS = probeTtlMs(MIN_PROBE_TIMEOUT_MS)
 /** How long a response from a voter's peer port counts as evidence that this replica can reach peer ports. */
 const PEER_CONTACT_TTL_MS = 10_000
 /** Unreachable members are probed more often than this, so a longer gap means that this process was suspended. */
@@ -196,16 +197,18 @@ function hasData ({ status, peer }: Probe): boolean {
   return status !== undefined || peer === 'member' || peer === 'unidentified'
 }
 
-/** Combines the member list with each member's observed health as of `nowMs`. */
+/** Combines the member list with each member's observed health as of `nowMs`. Probes expire after `ttlMs`. */
 export function toObservedMembers (
-  members: readonly Member[], observations: Observations, nowMs: number
+  members: readonly Member[], observations: Observations, nowMs: number, ttlMs = PROBE_TTL_MS
 ): ObservedMember[] {
-  return members.map(member => toObservedMember(member, observations.get(member.id) ?? createObservation(nowMs), nowMs))
+  return members.map(member => {
+    return toObservedMember(member, observations.get(member.id) ?? createObservation(nowMs), nowMs, ttlMs)
+  })
 }
 
-function toObservedMember (member: Member, observation: Observation, nowMs: number): ObservedMember {
-  const alive = isRecent(observation.lastContactMs, nowMs)
-  const ready = isRecent(observation.lastReadyMs, nowMs)
+function toObservedMember (member: Member, observation: Observation, nowMs: number, ttlMs: number): ObservedMember {
+  const alive = isRecent(observation.lastContactMs, nowMs, ttlMs)
+  const ready = isRecent(observation.lastReadyMs, nowMs, ttlMs)
   // Failures are timed only up to the last probe, because this process may have been suspended since then.
   const failureDurationMs = (sinceMs = Infinity): number => Math.max(0, observation.lastProbeMs - sinceMs)
   const peerUnreachableForMs = ready ? 0 : failureDurationMs(observation.peerUnreachableSinceMs)
@@ -233,6 +236,6 @@ function classifyHealth (member: Member, { status }: Probe, isReachable: boolean
   return status?.leader === undefined ? 'reachable' : 'healthy'
 }
 
-function isRecent (timestampMs: number | undefined, nowMs: number, windowMs = PROBE_TTL_MS): boolean {
+function isRecent (timestampMs: number | undefined, nowMs: number, windowMs: number): boolean {
   return timestampMs !== undefined && nowMs - timestampMs <= windowMs
 }

@@ -84,14 +84,20 @@ export function promotionBlocker (view: ClusterView, learner: ObservedMember): s
 function checkLearnerReady (view: ClusterView, learner: ObservedMember): string | undefined {
   if (learner.peer === 'foreign') return explainForeignLearner(view, learner)
   if (learner.tlsError !== undefined) return `peers reject the member because its certificate ${learner.tlsError}`
-  if (!isStarted(learner)) return learner.alive ? LOADING_MESSAGE : explainNoContact(learner)
+  if (learner.alive && (!isStarted(learner) || learner.peer === 'uninitialized')) return LOADING_MESSAGE
+  if (!isStarted(learner)) return explainNoContact(learner)
   if (learner.ready) return undefined
-  if (!learner.alive) return 'the member is not responding'
+  if (!learner.alive) return explainSilence(view)
   if (learner.isUnverified === true && learner.status === undefined) {
     return 'the server cannot verify the member; check that each trusts the other\'s CA (--etcd-ca, --etcd-peer-cert)'
   }
   if (learner.peerUnreachableForMs > 0) return `the peer URL ${learner.peerUrls.join(', ')} is unreachable`
-  return LOADING_MESSAGE
+  return explainSilence(view)
+}
+
+function explainSilence ({ probeTimeoutMs }: ClusterView): string {
+  return `the member is not responding within ${probeTimeoutMs} ms: it is down, or its latency is too high for ` +
+    'etcd\'s election-timeout'
 }
 
 function checkClusterReady (view: ClusterView): string | undefined {

@@ -261,6 +261,13 @@ export const REASONS = {
     retryAfter: 60,
     remediation: RETRIED_AUTOMATICALLY
   },
+  CaFilesUnavailable: {
+    status: 503,
+    title: 'The CA files cannot be read',
+    meaning: 'The server\'s file system did not respond in time.',
+    retryAfter: 5,
+    remediation: 'If this persists, check the disk or network mount that holds the server\'s CA files.'
+  },
   TokenStoreUnavailable: {
     status: 503,
     title: 'The token cannot be verified',

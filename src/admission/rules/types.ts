@@ -93,9 +93,9 @@ export type Health = 'healthy' | 'reachable' | 'unreachable' | 'unstarted'
 export interface ObservedMember extends Member, Probe {
   readonly normalizedPeerUrls: readonly string[]
   readonly health: Health
-  /** Whether the member responded within the last second. A live member is never replaced. */
+  /** Whether the member responded to a probe that is still valid. A live member is never replaced. */
   readonly alive: boolean
-  /** Whether the member can vote: within the last second it had the cluster's data and responded at its peer URL. */
+  /** Whether the member can vote: in such a probe, it had the cluster's data and responded at its peer URL. */
   readonly ready: boolean
   /** How long the member has been continuously ready; 0 if it was not ready at the last probe. */
   readonly readyForMs: number
@@ -257,6 +257,8 @@ export interface ClusterView {
   /** The etcd cluster ID in decimal. */
   readonly clusterId: string
   readonly members: readonly ObservedMember[]
+  /** How long the members had to respond. See `chooseProbeTimeoutMs`. */
+  readonly probeTimeoutMs: number
   readonly leader: MemberId | undefined
   readonly alarms: readonly Alarm[]
   readonly lock: LockState | undefined

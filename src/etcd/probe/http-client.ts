@@ -61,17 +61,21 @@ interface Connection {
   readonly openedAtMs: number
 }
 
-type RequestHeaders = Readonly<Record<string, string>>
+interface GetOptions {
+  readonly headers?: Readonly<Record<string, string>>
+  /** Makes the timeout include the time to connect. */
+  readonly isStrict?: boolean
+}
 
-interface RequestOptions {
+interface RequestOptions extends GetOptions {
   readonly timeoutMs: number
-  readonly headers?: RequestHeaders
   readonly body?: Buffer
 }
 
+/** `timeoutMs` bounds the TCP handshake, and then the response. The TLS handshake in between is allowed for. */
 export interface EtcdHttpClient {
   /** Sends a GET request for a path such as `/version`. Never rejects. */
-  get: (baseUrl: string, path: string, timeoutMs: number, headers?: RequestHeaders) => Promise<EtcdHttpResult>
+  get: (baseUrl: string, path: string, timeoutMs: number, options?: GetOptions) => Promise<EtcdHttpResult>
   /** Sends a POST request. Never rejects. */
   post: (baseUrl: string, path: string, body: Buffer, timeoutMs: number) => Promise<EtcdHttpResult>
   /**
@@ -84,6 +88,10 @@ export interface EtcdHttpClient {
 
 /** The largest expected response is `/metrics`, at about 100 kB. A server that sends far more is not etcd. */
 const MAX_RESPONSE_LENGTH = 1024 * 1024
+/** Per host. Requests that overlap must not queue, because that would multiply the round trip to a distant member. */
+const MAX_SOCKETS = 8
+/** TLS 1.3 needs only one. */
+const HANDSHAKE_ROUND_TRIPS = 2
 const MAX_CONNECTION_AGE_MS = 5 * 60_000
 /** Replaces {@link MAX_CONNECTION_AGE_MS} while the server's certificate is due for renewal. */
 const DUE_CONNECTION_AGE_MS = 3_000
@@ -98,10 +106,10 @@ const connections = new WeakMap<Socket, Connection>()
  */
 export function createEtcdHttpClient (initialCredentials: PeerCredentials): EtcdHttpClient {
   let credentials = initialCredentials
-  const httpAgent = new http.Agent({ keepAlive: true, maxSockets: 2 })
+  const httpAgent = new http.Agent({ keepAlive: true, maxSockets: MAX_SOCKETS })
   const httpsAgent = new https.Agent({
     keepAlive: true,
-    maxSockets: 2,
+    maxSockets: MAX_SOCKETS,
     // A member with an invalid certificate is still alive. The problem is reported in `tlsError`.
     rejectUnauthorized: false,
     // The server does not present its certificate in a resumed TLS session.
@@ -118,7 +126,7 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
     return send(url, url.protocol === 'https:' ? httpsAgent : httpAgent, credentials, options)
   }
   return {
-    get: async (baseUrl, path, timeoutMs, headers = {}) => request(baseUrl, path, { timeoutMs, headers }),
+    get: async (baseUrl, path, timeoutMs, options) => request(baseUrl, path, { ...options, timeoutMs }),
     post: async (baseUrl, path, body, timeoutMs) => request(baseUrl, path, { timeoutMs, body }),
     renew (newCredentials) {
       httpsAgent.options.secureContext = clientContext(newCredentials)
@@ -132,7 +140,7 @@ export function createEtcdHttpClient (initialCredentials: PeerCredentials): Etcd
 }
 
 function send (
-  url: URL, agent: http.Agent, credentials: PeerCredentials, { timeoutMs, headers, body }: RequestOptions
+  url: URL, agent: http.Agent, credentials: PeerCredentials, { timeoutMs, headers, body, isStrict }: RequestOptions
 ): Promise<EtcdHttpResult> {
   return new Promise(resolve => {
     const method = body === undefined ? 'GET' : 'POST'
@@ -141,7 +149,14 @@ function send (
       : http.request(url, { method, headers, agent })
     request.end(body)
     // The timeout covers the whole request, because the kernel accepts connections even if etcd hangs.
-    const timer = setTimeout(() => settle(undefined), timeoutMs)
+    let timer = setTimeout(() => settle(undefined), timeoutMs)
+    const startedAtMs = performance.now()
+    function onConnect (): void {
+      const roundTripMs = performance.now() - startedAtMs
+      clearTimeout(timer)
+      timer = setTimeout(() => settle(undefined), HANDSHAKE_ROUND_TRIPS * roundTripMs + timeoutMs)
+    }
+    if (isStrict !== true) request.on('socket', socket => { if (socket.connecting) socket.once('connect', onConnect) })
     function settle (result: EtcdHttpResult): void {
       clearTimeout(timer)
       resolve(result)

@@ -1,10 +1,10 @@
 /** Probes members at both their client URLs and their peer URLs, since either can be reachable without the other. */
-import type { Prober } from '../../admission/ports.ts'
+import type { ProbeMode, Prober } from '../../admission/ports.ts'
 import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberId, MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
+import { dial } from '../../lib/dial.ts'
 import { parseVersion, requiresAllVoters } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
-import { refusesConnections } from './closed-port.ts'
 import { hasAppliedLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
@@ -35,7 +35,8 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   /** Set once a voter has been verified at its peer URL. From then on, every member must be. */
   let canVerify = false
 
-  async function queryMember (member: Member, timeoutMs: number): Promise<MemberResponses> {
+  async function queryMember (member: Member, timeoutMs: number, mode: ProbeMode): Promise<MemberResponses> {
+    const options = { isStrict: mode === 'strict' }
     const deadlineMs = performance.now() + timeoutMs
     const [clientPort, ...peerPorts] = await Promise.all([
       clients.status(member, { timeoutMs }).then(async reply => {
@@ -44,7 +45,8 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
         return { status: reply.value, disconnectedPeers: await clients.disconnectedPeers(member, remainingMs) }
       }),
       ...member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
-        return Promise.all([peerClient.get(url, '/version', timeoutMs), peerClient.get(url, '/members', timeoutMs)])
+        const get = async (path: string): Promise<EtcdHttpResult> => peerClient.get(url, path, timeoutMs, options)
+        return Promise.all([get('/version'), get('/members')])
       })
     ])
     canVerify ||= !member.isLearner && peerPorts.some(([version]) => typeof version === 'object' && version.isVerified)
@@ -52,8 +54,8 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   }
 
   return {
-    async probe ({ members, clusterId }, timeoutMs) {
-      const all = await Promise.all(members.map(async member => queryMember(member, timeoutMs)))
+    async probe ({ members, clusterId }, timeoutMs, mode = 'wait-for-connections') {
+      const all = await Promise.all(members.map(async member => queryMember(member, timeoutMs, mode)))
       return new Map(all.map(responses => [responses.member.id, toProbe(responses, clusterId, canVerify)]))
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
@@ -62,7 +64,7 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
       }))
       return results.includes(true)
     },
-    refusesConnections,
+    refusesConnections: async (peerUrl, timeoutMs) => (await dial(peerUrl, timeoutMs)).port === 'closed',
     readLeaderTraffic: clients.leaderTraffic,
     readSettings: clients.settings,
     verifyJoiner: async (peerUrl, challenge, timeoutMs) => verifyChallenge(peerClient, peerUrl, challenge, timeoutMs)

@@ -23,7 +23,7 @@ import type { ExistingData } from './data.ts'
 /** Conditions that the service waits out. Hosts that are provisioned in parallel may start before their server. */
 const TRANSIENT_CODES: readonly JoinErrorCode[] = [
   'ServerUnreachable', 'ServerUnavailable', 'UnexpectedResponse', 'JoinerUnreachable', 'PeerUnreachable',
-  'PeerUnresolvable'
+  'PeerUnresolvable', 'LatencyTooHigh'
 ]
 
 /**

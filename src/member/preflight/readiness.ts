@@ -1,10 +1,12 @@
 /** Uses a dry run to check this host's connectivity, certificates and disk space. */
 import { dirname } from 'node:path'
+import { chooseProbeTimeoutMs, MAX_PROBE_TIMEOUT_MS } from '../../admission/rules/timing.ts'
 import { describeResponse } from '../../api/client.ts'
 import type { ApiResponse } from '../../api/client.ts'
 import type { DryRunBody } from '../../api/decode.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { MIN_FREE_BYTES, readFreeSpace } from '../../etcd/storage/disk.ts'
+import { dial } from '../../lib/dial.ts'
 import { resolveHost } from '../../lib/dns.ts'
 import { hostAddresses, urlHost } from '../../lib/net.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -27,6 +29,9 @@ export interface PreflightBlocker {
 export async function findPreflightBlocker (
   dryRun: ApiResponse<DryRunBody>, config: MemberConfig
 ): Promise<PreflightBlocker | undefined> {
+  // This comes first, because a host that is too far away also looks unreachable.
+  const latencyBlocker = await findLatencyBlocker(dryRun.body)
+  if (latencyBlocker !== undefined) return latencyBlocker
   if (dryRun.problem.reason === 'JoinerUnreachable') {
     return { reason: 'JoinerUnreachable', detail: `${describeResponse(dryRun)}. ${unreachableHint(config.peerUrl)}` }
   }
@@ -40,6 +45,33 @@ export async function findPreflightBlocker (
     return Promise.all(peerUrls.map(async urls => findPeerBlocker(client, urls)))
   })
   return peerBlockers.find(blocker => blocker !== undefined)
+}
+
+async function findLatencyBlocker (
+  { peerUrls = [], settings, etcd }: DryRunBody
+): Promise<PreflightBlocker | undefined> {
+  const limitMs = chooseProbeTimeoutMs(settings?.['election-timeout'] ?? etcd?.flags?.['election-timeout'])
+  const roundTripsMs = await Promise.all(peerUrls.map(async ([url = '']) => measureRoundTripMs(url, limitMs)))
+  const slowestMs = Math.max(0, ...roundTripsMs)
+  if (slowestMs <= limitMs) return undefined
+  // etcd recommends an election timeout of ten round trips, and a heartbeat interval of one.
+  const remediation = slowestMs > MAX_PROBE_TIMEOUT_MS
+    ? 'Join from a closer host'
+    : `Restart the members one at a time with election-timeout=${Math.min(10_000, 10 * slowestMs)} and ` +
+      `heartbeat-interval=${slowestMs}. In a standalone cluster, use \`lockkeeper settings set\``
+  const detail = `the latency to ${peerUrls[roundTripsMs.indexOf(slowestMs)]?.[0] ?? ''} is too high: a round trip ` +
+    `takes ${slowestMs} ms, and the cluster's election-timeout allows ${limitMs} ms. ${remediation}`
+  return { reason: 'LatencyTooHigh', detail }
+}
+
+/** Returns 0 if the port is not open. A slow result is confirmed, because one lost packet adds a second. */
+async function measureRoundTripMs (url: string, limitMs: number): Promise<number> {
+  const measure = async (): Promise<number> => {
+    const { port, elapsedMs } = await dial(url, REACHABILITY_TIMEOUT_MS)
+    return port === 'open' ? Math.round(elapsedMs) : 0
+  }
+  const firstMs = URL.canParse(url) ? await measure() : 0
+  return firstMs <= limitMs ? firstMs : Math.min(firstMs, await measure())
 }
 
 function unreachableHint (peerUrl: string): string {

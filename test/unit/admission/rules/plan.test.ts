@@ -29,7 +29,7 @@ const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expe
   'does not promote a learner that responds but has not started':
     [view([...voters, unstarted('n', { alive: true, ready: true })]), 1_000, { kind: 'wait', message: /data$/ }],
   'suggests no remedy for a started learner that is down':
-    [view([...voters, dead(learner('n'), 10)]), 1_000, { message: /not responding$/ }],
+    [view([...voters, dead(learner('n'), 10)]), 1_000, { message: /not responding within 700 ms.*latency/ }],
   'evicts with the recorded cause': [
     view([...voters, learner('n')], { records: records({ n: { evictingAt: 'now', message: 'revoked' } }) }),
     0,
@@ -72,7 +72,7 @@ const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expe
   'evicts a started learner that has been down for --start-timeout':
     [view([...voters, dead(learner('n'), startTimeoutMs)]), startTimeoutMs, { kind: 'evict' }],
   'waits for a learner that is loading data': [
-    view([...voters, learner('n', { ready: false })]),
+    view([...voters, learner('n', { ready: false, peer: 'uninitialized' })]),
     catchUpTimeoutMs - 1,
     { kind: 'wait', message: /still loading/ }
   ],

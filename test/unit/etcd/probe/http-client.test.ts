@@ -67,7 +67,7 @@ t.test('reuses the connection to a trusted peer', async t => {
     const responses = await Promise.all([1, 2, 3].map(async () => httpClient.get(url, '/version', 60_000)))
     for (const response of responses) t.match(response, { status: 200, isVerified: true })
   }
-  t.equal(handshakes, 2, 'one handshake for each connection in the pool')
+  t.equal(handshakes, 3, 'one handshake for each concurrent request')
 })
 
 /** Serves an empty member list, and echoes the request's X-Cluster header as the cluster ID. */
@@ -112,5 +112,5 @@ t.test('expiry does not hide an unknown CA', async t => {
 
 t.test('sends request headers', async t => {
   const url = await serveMembers(t, await issueServerCert(ca, '127.0.0.1'))
-  t.match(await client.get(url, '/', 60_000, { 'X-Cluster': 'b' }), { clusterId: 'b' })
+  t.match(await client.get(url, '/', 60_000, { headers: { 'X-Cluster': 'b' } }), { clusterId: 'b' })
 })

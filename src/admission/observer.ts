@@ -1,0 +1,68 @@
+/** Probes the members for the view, and accumulates their health history. */
+import type { AdmissionDeps, MemberList, Prober } from './ports.ts'
+import { observe, toObservedMembers } from './rules/observe.ts'
+import type { Observations } from './rules/observe.ts'
+import { chooseProbeTimeoutMs, probeTtlMs } from './rules/timing.ts'
+import { isPending } from './rules/types.ts'
+import type { ClusterView, Member, MemberId, StoredSettings } from './rules/types.ts'
+
+/** The minimum time between background probes of a voter. Pending members are probed on every refresh. */
+const VOTER_PROBE_INTERVAL_MS = 300
+/** A round that exceeds its timeout by more than this has waited for a connection, or this process was suspended. */
+const ROUND_GRACE_MS = 200
+/** The election timeout changes only when etcd restarts, and reading it is expensive. */
+const FLAGS_TTL_MS = 60_000
+const FLAGS_TIMEOUT_MS = 1_000
+
+/** `probeAll` disables the reuse of recent probes. */
+export type MemberObserver = (
+  list: MemberList, settings: StoredSettings, probeAll: boolean
+) => Promise<Pick<ClusterView, 'members' | 'probeTimeoutMs'>>
+
+/** Creates a function that probes members and accumulates their health history across calls. */
+export function createMemberObserver (deps: AdmissionDeps): MemberObserver {
+  const { clock, prober } = deps
+  const readElectionTimeout = createElectionTimeoutReader(deps)
+  let observations: Observations = new Map()
+  // The last probe of a new voter may predate its start. Reusing that probe would report the voter as down.
+  let previouslyPending: ReadonlySet<MemberId> = new Set()
+
+  return async (list, settings, probeAll) => {
+    const probeTimeoutMs = chooseProbeTimeoutMs(settings['election-timeout'] ?? await readElectionTimeout())
+    // Timestamp probes when they are sent. If the process is suspended before it handles the responses, the time of
+    // receipt would make a member that has since died appear alive.
+    let sentAtMs = clock.now()
+    const isDue = (member: Member): boolean => {
+      if (probeAll || isPending(member) || previouslyPending.has(member.id)) return true
+      return sentAtMs - (observations.get(member.id)?.lastProbeMs ?? -Infinity) >= VOTER_PROBE_INTERVAL_MS
+    }
+    const due = { ...list, members: list.members.filter(isDue) }
+    let probes = await prober.probe(due, probeTimeoutMs, 'wait-for-connections')
+    const hasOverrun = clock.now() - sentAtMs > probeTimeoutMs + ROUND_GRACE_MS
+    if (hasOverrun || (observations.size === 0 && mayBeConnecting(probes))) {
+      sentAtMs = clock.now()
+      probes = await prober.probe(list, probeTimeoutMs, 'strict')
+    }
+    previouslyPending = new Set(list.members.filter(isPending).map(({ id }) => id))
+    observations = observe(observations, list.members, probes, sentAtMs)
+    const members = toObservedMembers(list.members, observations, clock.now(), probeTtlMs(probeTimeoutMs))
+    return { members, probeTimeoutMs }
+  }
+}
+
+/** A gRPC connection takes one round trip longer to open, which matters to a command that reads only one view. */
+function mayBeConnecting (probes: Awaited<ReturnType<Prober['probe']>>): boolean {
+  return [...probes.values()].some(({ peer, status }) => peer === 'member' && status === undefined)
+}
+
+/** Reads the flag from etcd's command line, for clusters whose settings do not include it. */
+function createElectionTimeoutReader ({ clock, prober }: AdmissionDeps): () => Promise<string | undefined> {
+  let value: string | undefined
+  let readAtMs = -Infinity
+  return async () => {
+    if (clock.now() - readAtMs < FLAGS_TTL_MS) return value
+    readAtMs = clock.now()
+    value = (await prober.readSettings(FLAGS_TIMEOUT_MS)).flags['election-timeout']
+    return value
+  }
+}

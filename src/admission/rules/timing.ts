@@ -1,0 +1,23 @@
+/** Relates the deadlines of probes to etcd's election timeout, which states how much latency a cluster expects. */
+
+/** Leaves a busy member on a fast network time to respond. */
+export const MIN_PROBE_TIMEOUT_MS = 700
+/** Covers a geostationary satellite link. Every refresh of the view waits this long for a member that is down. */
+export const MAX_PROBE_TIMEOUT_MS = 1_500
+/** A probe outlives its round by this much, so that waiting for one dead member does not expire the other probes. */
+const PROBE_MARGIN_MS = 300
+
+/**
+ * Returns the longest round trip to a member that counts as a response. An election takes two round trips, so etcd
+ * itself tolerates no more than half of its election timeout.
+ * @param electionTimeout the value of etcd's flag, in milliseconds. Untrusted.
+ */
+export function chooseProbeTimeoutMs (electionTimeout: unknown): number {
+  const electionMs = typeof electionTimeout === 'string' ? Number(electionTimeout) || 0 : 0
+  return Math.min(MAX_PROBE_TIMEOUT_MS, Math.max(MIN_PROBE_TIMEOUT_MS, Math.round(electionMs / 2)))
+}
+
+/** Returns how long a successful probe stays valid, counted from when it was sent. */
+export function probeTtlMs (probeTimeoutMs: number): number {
+  return probeTimeoutMs + PROBE_MARGIN_MS
+}
