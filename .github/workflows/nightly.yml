@@ -27,6 +27,9 @@ jobs:
       - name: Install age and rclone
         if: matrix.suite == 'restore'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends age rclone
+      - name: Install nftables
+        if: matrix.suite == 'hosts'
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables
       # scripts/fetch-etcd.ts looks for a mirror in apt's sources. As a comment, the entry does not affect Ubuntu's apt.
       - name: Provide a Debian mirror for etcd 3.4
         if: matrix.suite == 'versions'

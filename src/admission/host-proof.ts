@@ -2,10 +2,10 @@
  * Verifies that a joiner runs on the host of the member that it wants to replace. A reinstalled host has lost its
  * member secret, so its address is the only evidence left. See "Replacing a voter" in docs/security.md.
  */
-import { isLoopback, urlHost } from '../lib/net.ts'
+import { isLoopback, replaceHost, urlHost } from '../lib/net.ts'
 import { resolvePeerUrl, resolvesToAddress } from './address-aliases.ts'
 import type { AdmissionDeps } from './ports.ts'
-import { runChallenge, toIpUrl } from './reachability.ts'
+import { runChallenge } from './reachability.ts'
 import { selectHostProof } from './rules/ownership.ts'
 import type { ClusterView, HostProof, JoinRequest } from './rules/types.ts'
 
@@ -40,5 +40,5 @@ async function isFromStoppedMemberHost (
   // An address that several members share, as behind NAT, identifies none of them.
   if (!isMemberAddress || isSharedWith.includes(true)) return false
   // A timeout is not enough, because the member could be running behind a partition.
-  return prober.refusesConnections(toIpUrl(peerUrl, sourceAddress), view.probeTimeoutMs)
+  return prober.refusesConnections(replaceHost(peerUrl, sourceAddress), view.probeTimeoutMs)
 }

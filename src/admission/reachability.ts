@@ -2,7 +2,7 @@
  * Verifies a joiner's peer URL before admission. A learner with the wrong peer URL never starts, and blocks all other
  * joins until it is evicted.
  */
-import { formatUrl, urlHost, urlPort } from '../lib/net.ts'
+import { replaceHost, urlHost } from '../lib/net.ts'
 import type { AdmissionDeps } from './ports.ts'
 import { probeTtlMs } from './rules/timing.ts'
 import { memberId, mustWait, refuse } from './rules/types.ts'
@@ -59,12 +59,7 @@ export async function runChallenge (
 
 /** Returns one peer URL per resolved address. Dialing by name would let one slow DNS lookup delay other joiners. */
 function toIpUrls ({ peerUrl, addresses = [] }: JoinRequest): string[] {
-  return addresses.map(address => toIpUrl(peerUrl, address))
-}
-
-/** Replaces the host of a peer URL with an IP address. */
-export function toIpUrl (peerUrl: string, address: string): string {
-  return formatUrl(peerUrl.startsWith('https:') ? 'https' : 'http', address, urlPort(peerUrl))
+  return addresses.map(address => replaceHost(peerUrl, address))
 }
 
 function explainUnreachable ({ peerUrl, addresses = [] }: JoinRequest): string {

@@ -2,7 +2,9 @@
 import { readFile } from 'node:fs/promises'
 import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
 import { errorMessage } from '../lib/errors.ts'
+import { urlHost } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
+import { readMemberFile } from '../member/state-file.ts'
 import type { ServerFile } from '../server/state-file.ts'
 
 export type ApiProbeResult = Result<{
@@ -12,15 +14,19 @@ export type ApiProbeResult = Result<{
   ca: Buffer
 }>
 
-/** Checks that Lockkeeper responds, using the same URL and CA as a joiner. */
-export async function probeApi ({ url, caFile }: Pick<ServerFile, 'url' | 'caFile'>): Promise<ApiProbeResult> {
+/** Checks that Lockkeeper responds, using the same URL and CA as a joiner. A host behind NAT uses loopback. */
+export async function probeApi (
+  { url, localUrl, caFile, memberDir }: Pick<ServerFile, 'url' | 'localUrl' | 'caFile' | 'memberDir'>
+): Promise<ApiProbeResult> {
   let ca: Buffer
   try {
     ca = await readFile(caFile)
   } catch (error) {
     return { ok: false, message: `cannot read the CA certificate: ${errorMessage(error)}` }
   }
-  const api = await identifyApi(url, ca)
+  const member = memberDir === undefined ? undefined : await readMemberFile(memberDir).catch(() => undefined)
+  const isOwnPublicUrl = member?.isBehindNat === true && urlHost(url) === urlHost(member.peerUrl)
+  const api = await identifyApi(isOwnPublicUrl ? localUrl : url, ca)
   if (!api.ok) return api
   if (api.responder !== 'lockkeeper') return { ok: false, message: FOREIGN_RESPONDER_MESSAGES[api.responder] }
   return { ok: true, cert: api.cert, ca }

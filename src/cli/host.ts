@@ -29,9 +29,9 @@ export async function checkHost (memberDir: string, failure: ServiceFailure | un
   const exitError = command === 'install member' ? serviceError : await readStateFile(etcdExitPath(memberDir))
   // etcd's directory may be a mount point.
   const etcdDir = existsSync(`${memberDir}/etcd`) ? `${memberDir}/etcd` : memberDir
-  // With --listen-peer-urls, the peer URL may reach this host through NAT.
+  // Behind NAT, etcd does not listen at the peer URL.
   const listenUrls = (await readEnvFile(lastGoodPath(memberDir)).catch(() => undefined))?.get('listen-peer-urls')
-  const isBound = member !== undefined && listenUrls?.includes(member.peerUrl) !== false
+  const isBound = member !== undefined && member.isBehindNat !== true && listenUrls?.includes(member.peerUrl) !== false
   const findings = diagnoseDisk(etcdDir, await readFreeSpace(etcdDir))
   if (isBound) findings.push(...diagnoseAddress(member.peerUrl, command))
   if (exitError !== undefined) findings.push(diagnoseExit(exitError, command))
@@ -46,7 +46,9 @@ export async function checkReachability ({ members }: ClusterView): Promise<Find
     const urls = member.peerUrls.filter(url => URL.canParse(url)).slice(0, 1)
     return urls.map(async url => ({ member, addresses: await resolveHost(urlHost(url)), port: urlPort(url) }))
   }))
-  const peers = endpoints.filter(({ addresses }) => !addresses.some(isLocalAddress))
+  const peers = endpoints.filter(({ member, addresses }) => {
+    return member.localUrl === undefined && !addresses.some(isLocalAddress)
+  })
   const local = endpoints.find(endpoint => !peers.includes(endpoint) && endpoint.member.peer === 'member')
   return local === undefined ? [] : diagnoseReachability(local, peers, await readTcpConnections())
 }

@@ -185,7 +185,7 @@ function planLocalEtcd (
 ): Plan['restartedMember'] {
   const { state } = existing
   // No peer can connect to a member that has lost its address, so quorum does not depend on it.
-  if (state !== undefined && isMoving(existing, peerUrl) && !isLocalPeerUrl(state.peerUrl, extraFlags)) return undefined
+  if (state !== undefined && isMoving(existing, peerUrl) && !isLocalPeerUrl(state, extraFlags)) return undefined
   const local = state?.etcd
   return async () => local && asOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
 }
@@ -238,12 +238,13 @@ async function planServerIfWanted (
 
 async function summarize (dataDir: string, isNewCluster: boolean): Promise<string> {
   const { dataDir: serverDir } = SERVICES.server
-  const { node = '', clusterId = '', etcd } = await asOwner(dataDir, async () => readMemberFile(dataDir)) ?? {}
+  const member = await asOwner(dataDir, async () => readMemberFile(dataDir))
+  const { node = '', clusterId = '', clientUrl = '' } = member ?? {}
   const server = await isInstalled('server')
     ? await withOwnerOf(serverFilePath(serverDir), async () => readServerFile(serverDir))
     : undefined
   return [
-    `${node} is a voter in cluster ${clusterId}, serving clients at ${etcd?.endpoint ?? ''}.`,
+    `${node} is a voter in cluster ${clusterId}, serving clients at ${clientUrl}.`,
     ...server?.memberDir === undefined ? [] : [`The join API is ready at ${server.url}.`],
     ...isNewCluster
       ? ['To add nodes, run `lockkeeper token create`, then `lockkeeper install member --token-file -` on each host.']

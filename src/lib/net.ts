@@ -1,5 +1,6 @@
 /** Helpers for host names and IP addresses. IPv6 addresses are bracketed only inside URLs. */
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { BlockList, createServer, isIP, isIPv4, isIPv6, SocketAddress } from 'node:net'
 import { networkInterfaces } from 'node:os'
 
@@ -39,6 +40,11 @@ export function normalizeHost (host: string): string {
 /** Builds a URL, adding brackets around an IPv6 address. */
 export function formatUrl (scheme: 'http' | 'https', host: string, port: number): string {
   return `${scheme}://${isIPv6(host) ? `[${host}]` : host}:${port}`
+}
+
+/** Returns an HTTP or HTTPS URL with the same scheme and port on another host. */
+export function replaceHost (url: string, host: string): string {
+  return formatUrl(url.startsWith('https:') ? 'https' : 'http', host, urlPort(url))
 }
 
 /** Reports whether a host, with or without brackets, is `localhost` or a loopback address. */
@@ -89,16 +95,36 @@ const VIRTUAL_INTERFACE = /^(docker|podman|br-[0-9a-f]{12}|veth|virbr|vnet|cni|f
 /**
  * Returns the addresses at which other hosts can probably reach this host, IPv4 first.
  *
- * A /32 or /128 address may be a virtual IP that keepalived later moves to another host. Such addresses are returned
- * only if there are no others, which is the case on some clouds.
+ * Addresses that may not last are returned only if there are no others, which is the case on some clouds. A /32 or /128
+ * address may be a virtual IP that keepalived later moves to another host.
+ * @param ipv6Table the content of /proc/net/if_inet6
  */
-export function hostAddresses (interfaces = networkInterfaces()): string[] {
+export function hostAddresses (interfaces = networkInterfaces(), ipv6Table = readIpv6Table()): string[] {
   const external = Object.entries(interfaces).flatMap(([name, list = []]) => VIRTUAL_INTERFACE.test(name) ? [] : list)
-    .filter(({ internal, address }) => !internal && !address.startsWith('fe80:'))
-  const stable = external.filter(({ cidr }) => !/\/(32|128)$/.test(cidr ?? ''))
+    .filter(({ internal, address }) => !internal && !/^(fe80:|169\.254\.)/.test(address))
+  const expiring = listExpiringAddresses(ipv6Table)
+  const stable = external.filter(({ address, cidr }) => !/\/(32|128)$/.test(cidr ?? '') && !expiring.includes(address))
   const usable = stable.length > 0 ? stable : external
   return [...usable.filter(({ family }) => family === 'IPv4'), ...usable.filter(({ family }) => family === 'IPv6')]
     .map(({ address }) => address)
+}
+
+function readIpv6Table (): string {
+  try {
+    return readFileSync('/proc/net/if_inet6', 'utf8')
+  } catch {
+    return '' // IPv6 is disabled, or this is not Linux.
+  }
+}
+
+/** IFA_F_TEMPORARY and IFA_F_DEPRECATED. The kernel replaces a temporary address (RFC 8981) about once a day. */
+const EXPIRING_FLAGS = 0x01 | 0x20
+
+function listExpiringAddresses (ipv6Table: string): string[] {
+  return [...ipv6Table.matchAll(/^([0-9a-f]{32}) \S+ \S+ \S+ (\S+)/gm)].flatMap(([, digits = '', flags = '']) => {
+    const address = normalizeHost(digits.replace(/.{4}(?=.)/g, '$&:'))
+    return (Number.parseInt(flags, 16) & EXPIRING_FLAGS) === 0 ? [] : [address]
+  })
 }
 
 function stripBrackets (host: string): string {

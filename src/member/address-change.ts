@@ -9,7 +9,7 @@ import { createEndpoint } from '../etcd/client/endpoint.ts'
 import { createEtcdHttpClient, fetchPeerMembers } from '../etcd/probe/http-client.ts'
 import type { EtcdFlags, PortTls } from '../etcd/process/flags.ts'
 import type { LocalMember } from '../etcd/storage/local-member.ts'
-import { findBindError, formatUrl, isLocalAddress, isLoopback, urlHost, urlPort } from '../lib/net.ts'
+import { findBindError, isLocalAddress, isLoopback, replaceHost, urlHost, urlPort } from '../lib/net.ts'
 import type { ExtraFlags } from './config.ts'
 import type { JoinContext } from './context.ts'
 import { MemberUsageError } from './errors.ts'
@@ -17,12 +17,14 @@ import { PROBE_TIMEOUT_MS } from './peers.ts'
 import { rejoinHint } from './remediation.ts'
 import type { RejoinCommand } from './remediation.ts'
 import type { ActiveMember, MemberFile } from './state-file.ts'
+import { toPeerAddress } from './urls.ts'
+import type { PeerAddress } from './urls.ts'
 
 const UPDATE_TIMEOUT_MS = 5_000
 
-/** Reports whether a peer URL belongs to this host. With `--listen-peer-urls`, any URL may reach it through NAT. */
-export function isLocalPeerUrl (url: string, extraFlags: ExtraFlags): boolean {
-  return isLocalAddress(urlHost(url)) || extraFlags.values.has('listen-peer-urls')
+/** Reports whether a peer URL may lead to this host. Behind NAT, or with `--listen-peer-urls`, any URL may. */
+export function isLocalPeerUrl ({ peerUrl, isBehindNat }: PeerAddress, extraFlags: ExtraFlags): boolean {
+  return isLocalAddress(urlHost(peerUrl)) || isBehindNat === true || extraFlags.values.has('listen-peer-urls')
 }
 
 /** Returns an address that etcd would listen on with these flags, but that this host does not have. */
@@ -53,9 +55,15 @@ export function describeMissingAddress (address: string, command: RejoinCommand)
 }
 
 /** Explains why a member cannot move to a peer URL. Returns undefined if it can. */
-export function findMoveBlocker (stored: LocalMember, url: string, extraFlags: ExtraFlags): string | undefined {
+export function findMoveBlocker (
+  { isBehindNat }: MemberFile, stored: LocalMember, url: string, extraFlags: ExtraFlags
+): string | undefined {
   const [current = url] = stored.peerUrls
-  if (!isLocalPeerUrl(url, extraFlags)) return `${urlHost(url)} is not an address of this host`
+  // Unlike a join, a move is published before anything has shown that the new URL works.
+  if (!isLocalPeerUrl({ peerUrl: url, isBehindNat }, extraFlags)) {
+    return `${urlHost(url)} is not an address of this host (to move behind NAT, append ` +
+      `-- --listen-peer-urls=${replaceHost(url, '0.0.0.0')})`
+  }
   if (new URL(url).protocol !== new URL(current).protocol) return `its scheme differs from that of ${current}`
   const changesScope = isLoopback(urlHost(url)) !== isLoopback(urlHost(current))
   return changesScope && stored.otherPeerUrls.length > 0 ? 'the other members could not reach it' : undefined
@@ -87,11 +95,11 @@ export async function reconcileAddress (
 
 function choosePeerUrl (context: JoinContext, member: MemberFile, stored: LocalMember): string {
   const { peerUrl: option, extraFlags, onEvent } = context
-  const localUrl = stored.peerUrls.find(url => isLocalPeerUrl(url, extraFlags))
+  const localUrl = stored.peerUrls.find(peerUrl => isLocalPeerUrl({ ...member, peerUrl }, extraFlags))
   // The registered URL differs from the state file after `etcdctl member update`, or after a move that failed.
   const currentUrl = isRegistered(stored, member.peerUrl) ? member.peerUrl : localUrl ?? member.peerUrl
   if (option === undefined || normalizePeerUrl(option) === normalizePeerUrl(currentUrl)) return currentUrl
-  const blocker = findMoveBlocker(stored, option, extraFlags)
+  const blocker = findMoveBlocker(member, stored, option, extraFlags)
   if (blocker === undefined) return option
   const message = `ignoring --peer-url: ${blocker}. This member uses ${currentUrl}`
   onEvent({ kind: 'warning', code: 'OptionIgnored', message })
@@ -104,14 +112,10 @@ function isRegistered ({ peerUrls }: LocalMember, url: string): boolean {
 
 /** The client URL moves too, if it is on the same host. */
 function withPeerUrl (member: MemberFile, peerUrl: string): MemberFile {
-  const { clientUrl } = member
-  const isOnOldHost = urlHost(clientUrl) === urlHost(member.peerUrl)
-  return { ...member, peerUrl, clientUrl: isOnOldHost ? replaceHost(clientUrl, urlHost(peerUrl)) : clientUrl }
-}
-
-function replaceHost (url: string, host: string): string {
-  const { protocol, port } = new URL(url)
-  return formatUrl(protocol === 'https:' ? 'https' : 'http', host, Number(port))
+  if (peerUrl === member.peerUrl) return member
+  const isOnOldHost = urlHost(member.clientUrl) === urlHost(member.peerUrl)
+  const clientUrl = isOnOldHost ? replaceHost(member.clientUrl, urlHost(peerUrl)) : member.clientUrl
+  return { ...member, ...toPeerAddress(peerUrl), clientUrl }
 }
 
 /** Reports whether the member that owns the local data is still running at its registered address. */

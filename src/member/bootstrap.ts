@@ -33,7 +33,7 @@ import { describeFirstMember, withStagingEtcd } from './staging.ts'
 import type { MemberIdentity, StagingEtcd } from './staging.ts'
 import { isMemberDirReserved, removeMemberFile, writeMemberFile } from './state-file.ts'
 import type { MemberFile } from './state-file.ts'
-import { chooseClientUrl, fallbackPeerPort } from './urls.ts'
+import { chooseClientUrl, fallbackPeerPort, toPeerAddress } from './urls.ts'
 
 /** A new member usually starts in under a second, but can take much longer on a slow disk or a busy machine. */
 const START_TIMEOUT_MS = 60_000
@@ -70,6 +70,10 @@ export function canBootstrapIn (dataDir: string): boolean {
   return !hasWal(findEtcdDataDir(dataDir)) && (!isMemberDirReserved(dataDir) || hasWal(stagingPath(dataDir)))
 }
 
+async function createIdentity (node: string, peerUrl: string): Promise<MemberIdentity> {
+  return { node, ...toPeerAddress(peerUrl), clientUrl: await chooseClientUrl(peerUrl) }
+}
+
 /** Within etcd's data directory, because that may be a mount point. */
 function stagingPath (dataDir: string): string {
   return join(dataDir, 'etcd', 'bootstrap')
@@ -86,12 +90,12 @@ export async function checkCanBootstrap (
   rejoinCommand: RejoinCommand,
   signal: AbortSignal
 ): Promise<void> {
-  const member: MemberFile = { node: name, peerUrl, clientUrl: await chooseClientUrl(peerUrl), phase: 'intended' }
+  const member: MemberFile = { ...await createIdentity(name, peerUrl), phase: 'intended' }
   const sharedFlags = selectSharedFlags({ standalone: true }, settings)
   const initialCluster = [`${name}=${peerUrl}`]
   const config = buildMemberConfig({ dataDir, extraFlags }, member, undefined, { sharedFlags, initialCluster })
   await checkEtcdConfig((await selectBinary(etcdBinary)).path, config)
-  const [listenUrl = peerUrl] = extraFlags.values.has('listen-peer-urls') ? config.listenPeerUrls : []
+  const [listenUrl = peerUrl] = config.listenPeerUrls
   const fallbackUrl = formatUrl('https', urlHost(peerUrl), fallbackPeerPort(dataDir))
   const [peersAtFallback, peers] = await Promise.all([
     // A lost member may have used the fallback port even if the standard port is available now.
@@ -130,7 +134,7 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
     const profile = { ...MEMBER_PROFILE, names: localNames([urlHost(peerUrl)]), ttlMs: certTtlMs(settings) }
     await ensureLeaf(memberLeafFiles(dataDir), pki.etcdCa, profile)
     const binary = await selectBinary(spec.etcdBinary)
-    const identity = { node: spec.name, peerUrl, clientUrl: await chooseClientUrl(peerUrl) }
+    const identity = await createIdentity(spec.name, peerUrl)
     const member = describeFirstMember(dataDir, identity, pki.clusterCa.cert)
     const ids = await createData(spec, identity, binary, signal)
     await writeClusterCache(dataDir, { settings, servers: [], standalone: true })

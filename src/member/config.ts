@@ -6,6 +6,7 @@ import { completeEtcdSettings, pickEtcdSettings } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
 import { buildMemberFlags, defaultMemberSettings, formatFlags, parseFlags } from '../etcd/process/flags.ts'
 import type { EtcdFlags, MemberSettings, MemberTls, PortTls } from '../etcd/process/flags.ts'
+import { isLoopback, urlHost } from '../lib/net.ts'
 import { findEtcdDataDir } from './directory.ts'
 import { MemberUsageError } from './errors.ts'
 import type { MemberFile } from './state-file.ts'
@@ -79,11 +80,11 @@ export function findUnsafeVariable (environment: Readonly<Record<string, string 
 /** Builds a member's configuration from its state, its certificates and the user's extra flags. */
 export function buildMemberConfig (
   { dataDir, extraFlags }: { readonly dataDir: string, readonly extraFlags: ExtraFlags },
-  { node, peerUrl, clientUrl }: MemberFile,
+  member: MemberFile,
   tls: MemberTls | undefined,
   { sharedFlags = {}, initialCluster }: Partial<Pick<MemberConfig, 'sharedFlags' | 'initialCluster'>> = {}
 ): MemberConfig {
-  const defaults = defaultMemberSettings({ name: node, dataDir: findEtcdDataDir(dataDir), peerUrl, clientUrl, tls })
+  const defaults = defaultMemberSettings({ ...member, name: member.node, dataDir: findEtcdDataDir(dataDir), tls })
   const overrides = extraFlags.values
   const getUrls = (flag: string): string[] | undefined => overrides.get(flag)?.split(',')
   const customListenUrls = getUrls('listen-client-urls')
@@ -94,7 +95,7 @@ export function buildMemberConfig (
     listenClientUrls,
     listenClientHttpUrls: getUrls('listen-client-http-urls') ?? listenClientUrls,
     advertiseClientUrls: getUrls('advertise-client-urls') ??
-      customListenUrls?.map(url => replaceWildcardHost(url, new URL(peerUrl).hostname)) ??
+      customListenUrls?.map(url => replaceWildcardHost(url, new URL(member.peerUrl).hostname)) ??
       defaults.advertiseClientUrls,
     clientTls: overrideTlsFiles(defaults.clientTls, overrides, ''),
     peerTls: overrideTlsFiles(defaults.peerTls, overrides, 'peer-'),
@@ -107,6 +108,13 @@ export function buildMemberConfig (
 
 function replaceWildcardHost (url: string, host: string): string {
   return url.replace(/\/\/(0\.0\.0\.0|\[::\]):/, `//${host}:`)
+}
+
+/** Converts listen URLs to those at which this host can reach them, loopback first. Omits Unix sockets. */
+export function toLocalUrls (listenUrls: readonly string[]): string[] {
+  const urls = listenUrls.filter(url => /^https?:/.test(url) && URL.canParse(url))
+    .map(url => replaceWildcardHost(url, '127.0.0.1'))
+  return [...urls.filter(url => isLoopback(urlHost(url))), ...urls.filter(url => !isLoopback(urlHost(url)))]
 }
 
 function overrideTlsFiles (defaults: PortTls, overrides: EtcdFlags, prefix: '' | 'peer-'): PortTls {

@@ -27,6 +27,7 @@ export interface SnapshotEvent {
 }
 
 export type WarningCode =
+  | 'AddressNotLocal' // The peer URL works only behind NAT.
   | 'BackupFailed' // A scheduled backup failed or was skipped. The next sync tries again.
   | 'CertificateRenewalFailed' // The member keeps using its current certificate.
   | 'OptionIgnored' // The existing member cannot use --name, --peer-url or a setting.

@@ -8,7 +8,7 @@ import { parseMetrics } from '../etcd/probe/metrics.ts'
 import { ignoreUnreadableData } from '../etcd/storage/data-file.ts'
 import { readWalMetadata } from '../etcd/storage/wal.ts'
 import type { Result } from '../lib/result.ts'
-import { buildMemberConfig } from './config.ts'
+import { buildMemberConfig, toLocalUrls } from './config.ts'
 import type { ExtraFlags, MemberConfig } from './config.ts'
 import { JoinError } from './errors.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from './peers.ts'
@@ -35,10 +35,7 @@ export async function checkVoter (dataDir: string, extraFlags: ExtraFlags): Prom
   if (member?.etcd === undefined) return { ok: false, message: `no member has started from ${dataDir}` }
   const config = buildMemberConfig({ dataDir, extraFlags }, member, undefined)
   return withPeerClient({ ...member.etcd, ca: config.peerTls.ca ?? member.etcd.ca }, async client => {
-    // A host behind NAT may be unable to reach its own advertised URL.
-    const urls = [...new Set([member.peerUrl, ...config.listenPeerUrls])]
-    const statuses = await Promise.all(urls.map(async url => fetchLocalStatus(client, url, member, config)))
-    const status = statuses.find(candidate => candidate !== undefined)
+    const status = await fetchLocalStatus(client, member, config)
     if (status === undefined) return { ok: false, message: `etcd is not responding at ${member.peerUrl}` }
     if (!status.isVoter) return { ok: false, message: await describeLearner(client, member, config) }
     if (await hasLeader(client, config)) return { ok: true }
@@ -53,9 +50,14 @@ export async function checkVoter (dataDir: string, extraFlags: ExtraFlags): Prom
  *   "request cluster ID mismatch", and keep serving.
  */
 export async function fetchLocalStatus (
-  client: EtcdHttpClient, url: string, member: MemberFile, { etcdDataDir }: MemberConfig
+  client: EtcdHttpClient, member: MemberFile, { etcdDataDir, listenPeerUrls }: MemberConfig
 ): Promise<LocalStatus | undefined> {
-  const report = await fetchUnverifiedMembers(client, url, PROBE_TIMEOUT_MS)
+  const query = async (url: string): Promise<PeerMembers | undefined> =>
+    fetchUnverifiedMembers(client, url, PROBE_TIMEOUT_MS)
+  const [localUrl = member.peerUrl] = toLocalUrls(listenPeerUrls)
+  // etcd rejects a connection from loopback if the member's certificate does not include that address.
+  const mayUsePeerUrl = localUrl !== member.peerUrl && member.isBehindNat !== true
+  const report = await query(localUrl) ?? (mayUsePeerUrl ? await query(member.peerUrl) : undefined)
   if (report === undefined) return undefined
   if (report.clusterId === member.clusterId) return toLocalStatus(report, member)
   const stored = await readWalMetadata(join(etcdDataDir, 'member', 'wal')).catch(ignoreUnreadableData)
@@ -87,7 +89,7 @@ function toLocalStatus ({ members }: PeerMembers, { memberId, peerUrl }: MemberF
 
 /** Checks etcd's metrics for a leader. At startup, the client port does not respond at all until there is one. */
 export async function hasLeader (client: EtcdHttpClient, config: MemberConfig): Promise<boolean> {
-  const localUrl = findLocalHttpUrl(config)
+  const [localUrl] = toLocalUrls(config.listenClientHttpUrls)
   if (localUrl === undefined) return true
   const response = await client.get(localUrl, '/metrics', PROBE_TIMEOUT_MS)
   // A rejected client certificate also shows that the port is being served.
@@ -98,16 +100,11 @@ export async function hasLeader (client: EtcdHttpClient, config: MemberConfig): 
 
 /** Returns the cluster's active alarm, if the local etcd reports one. etcd 3.4 does not name it. Never rejects. */
 export async function fetchAlarm (client: EtcdHttpClient, config: MemberConfig): Promise<Alarm | undefined> {
-  const localUrl = findLocalHttpUrl(config)
+  const [localUrl] = toLocalUrls(config.listenClientHttpUrls)
   if (localUrl === undefined) return undefined
   // A learner rejects the default, linearizable check, and logs a warning each time.
   const payload = unverifiedPayload(await client.get(localUrl, '/health?serializable=true', PROBE_TIMEOUT_MS))
   return ALARMS.find(alarm => payload?.text.includes(`"ALARM ${alarm}"`))
-}
-
-function findLocalHttpUrl ({ listenClientHttpUrls }: MemberConfig): string | undefined {
-  return listenClientHttpUrls.find(url => /^https?:/.test(url))
-    ?.replace('//0.0.0.0:', '//127.0.0.1:').replace('//[::]:', '//[::1]:')
 }
 
 /** Explains why a learner is not being promoted. */

@@ -20,7 +20,7 @@ const CALL_TIMEOUT_MS = 1_000
 const POLL_INTERVAL_MS = 50
 const PERMANENT_FAILURES: readonly FailureKind[] = ['invalid', 'no-space', 'corrupt']
 
-export type MemberIdentity = Pick<MemberFile, 'node' | 'peerUrl' | 'clientUrl'>
+export type MemberIdentity = Pick<MemberFile, 'node' | 'peerUrl' | 'isBehindNat' | 'clientUrl'>
 
 export interface StagingOptions {
   readonly binary: string

@@ -24,6 +24,11 @@ export type MemberPhase = 'intended' | 'admitted' | 'started' | 'joined' | 'left
 export interface MemberFile {
   readonly node: string
   readonly peerUrl: string
+  /**
+   * Set if the operator chose a peer URL whose address this host did not have. This is decided only once, because an
+   * address that is missing at a later start may just be late.
+   */
+  readonly isBehindNat?: boolean | undefined
   /** Set until a move is published: the URL that the cluster still lists. */
   readonly previousPeerUrl?: string | undefined
   readonly clientUrl: string
@@ -47,7 +52,7 @@ export interface MemberFile {
   readonly secret?: string | undefined
   /** The server URLs and the PEM CA certificate from the member's token. */
   readonly server?: { readonly urls: readonly string[], readonly ca: string } | undefined
-  /** The endpoint and PEM file paths for local etcd clients. Set just before etcd first starts. */
+  /** The endpoint, on loopback if possible, and PEM file paths for local clients. Set before etcd first starts. */
   readonly etcd?: {
     readonly endpoint: string
     readonly ca: string | undefined
@@ -61,6 +66,7 @@ const parseJson = jsonParser({
   properties: {
     node: TEXT,
     peerUrl: TEXT,
+    isBehindNat: BOOLEAN,
     previousPeerUrl: TEXT,
     clientUrl: TEXT,
     phase: { enum: ['intended', 'admitted', 'started', 'joined', 'left'] },
@@ -141,8 +147,8 @@ export function isMemberDirReserved (dataDir: string): boolean {
 }
 
 /** Returns the state of the same node before admission, keeping its name, URLs and secret. */
-export function withoutMembership ({ node, peerUrl, clientUrl, secret }: MemberFile): MemberFile {
-  return { node, peerUrl, clientUrl, secret, phase: 'intended' }
+export function withoutMembership ({ node, peerUrl, isBehindNat, clientUrl, secret }: MemberFile): MemberFile {
+  return { node, peerUrl, isBehindNat, clientUrl, secret, phase: 'intended' }
 }
 
 /**

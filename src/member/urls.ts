@@ -6,12 +6,25 @@ import { resolve } from 'node:path'
 import { dial } from '../lib/dial.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { derivePort, findFreePort, preferPort } from '../lib/free-port.ts'
-import { formatUrl, hostAddresses, isLoopback, urlHost } from '../lib/net.ts'
+import { formatUrl, hostAddresses, isLocalAddress, isLoopback, replaceHost, urlHost } from '../lib/net.ts'
 import { MemberUsageError } from './errors.ts'
+import type { MemberFile } from './state-file.ts'
 
 export const PEER_PORT = 2380
 const CLIENT_PORT = 2379
 const LOCAL_CONNECT_TIMEOUT_MS = 1_000
+
+export type PeerAddress = Pick<MemberFile, 'peerUrl' | 'isBehindNat'>
+
+/** Determines how this host relates to a peer URL that has just been chosen for it. */
+export function toPeerAddress (peerUrl: string): PeerAddress {
+  return isLocalAddress(urlHost(peerUrl)) ? { peerUrl, isBehindNat: undefined } : { peerUrl, isBehindNat: true }
+}
+
+/** Returns the URL at which this host reaches its own member's peer port. Few routers reflect a public address. */
+export function toLocalPeerUrl ({ peerUrl, isBehindNat }: PeerAddress): string {
+  return isBehindNat === true ? replaceHost(peerUrl, '127.0.0.1') : peerUrl
+}
 
 /** Reports whether any process accepts TCP connections at a local URL. */
 export async function isListening (url: string): Promise<boolean> {
@@ -64,7 +77,9 @@ export async function listCandidatePeerUrls (
   }
   // Firewall rules expect the standard port. Another port is acceptable only in a test setup on the server's host.
   const port = sourceAddress === urlHost(serverUrl) ? await preferPort(PEER_PORT) : PEER_PORT
-  const addresses = hostAddresses()
+  // The source address itself may not last, as is the case for a temporary IPv6 address.
+  const isSameFamily = (address: string): boolean => isIPv6(address) === isIPv6(sourceAddress)
+  const addresses = hostAddresses().sort((a, b) => Number(isSameFamily(b)) - Number(isSameFamily(a)))
   const hosts = addresses.includes(sourceAddress) ? [sourceAddress, ...addresses] : [...addresses, sourceAddress]
   const urls = hosts.map(host => formatUrl('https', host, port))
   return [...new Set(previousUrl === undefined ? urls : [previousUrl, ...urls])]

@@ -198,7 +198,7 @@ async function startComponents (
       return created.ok ? { ok: true, token: encodeToken(created.token) } : created
     },
     hasEtcdCaKey: pki.etcdCa !== undefined,
-    etcdEndpoints: access.endpoints,
+    etcdEndpoints: local === undefined ? access.endpoints : [local.member.clientUrl],
     etcdFinding: outage && unavailableFinding(outage),
     memberStopped: local?.stopped
   }

@@ -1,4 +1,7 @@
-/** Tests joins between hosts with separate hostnames, addresses and firewalls. Requires root and iproute2. */
+/**
+ * Tests joins between hosts with separate hostnames, addresses and firewalls.
+ * Requires root, iproute2, nftables and Python.
+ */
 import { cp } from 'node:fs/promises'
 import t from 'tap'
 import type { Teardown } from '../support/etcd.ts'
@@ -161,7 +164,7 @@ t.test('a member waits for its address until an operator moves it, and a clone c
 
   await second.changeAddress('10.98.0.42')
   const waiting = second.startJoiner()
-  t.match(await waiting.waitForEvent('waiting'), { reason: 'AddressMissing', detail: /10\.98\.0\.12.*join --peer-url/ })
+  t.match(await waiting.waitForEvent('waiting'), { reason: 'AddressMissing', detail: /10\.98\.0\.12.*--peer-url/ })
   await waiting.stop()
   const restarted = second.startJoiner(['--peer-url', 'https://10.98.0.42:2380'])
   await restarted.waitForEvent('voter')
@@ -211,6 +214,64 @@ t.test('IPv6 hosts join by address and by hostname', async t => {
   t.has(joiner.events('requesting'), [{ peerUrl: 'https://[fd98::12]:2380' }])
   await third.startJoiner(['--peer-url', 'https://host-3.:2380', token]).waitForEvent('voter')
   t.same(await readVoterSummary(first), { voters: 3, failureTolerance: 1 })
+})
+
+t.test('an IPv6 host advertises its stable address, although it connects from a temporary one', async t => {
+  const [first, second] = await createHosts(t, 2) as [Host, Host]
+  await first.addAddress('fd98::11/64')
+  await second.exec(['sh', '-c', 'cd /proc/sys/net/ipv6/conf/eth0; echo 2 > use_tempaddr; echo 0 > accept_dad'])
+  await second.addAddress('fd98::12/64', 'mngtmpaddr')
+  await until('the temporary address is preferred', async () =>
+    !(await second.exec(['ip', 'route', 'get', 'fd98::11'])).includes('src fd98::12 '))
+  await serve(first, '[fd98::11]:9443')
+  const joiner = second.startJoiner([await first.mustRun('token', 'create')])
+  await joiner.waitForEvent('voter')
+  t.has(joiner.events('requesting'), [{ peerUrl: 'https://[fd98::12]:2380' }])
+})
+
+t.test('hosts behind 1:1 NAT need only --peer-url, and their local commands work', async t => {
+  const hosts = await createHosts(t, 3)
+  const [first, second, third] = hosts as [Host, Host, Host]
+  for (const host of hosts) await host.moveBehindNat()
+  const peerUrlOf = ({ address }: Host): string => `--peer-url=https://${address}:2380`
+  await first.start(['serve', '--init', '--listen=:9443', peerUrlOf(first)]).waitForLog({ event: 'ready' })
+  const token = await first.mustRun('token', 'create')
+
+  const withoutUrl = second.startJoiner([token])
+  t.match(await withoutUrl.waitForEvent('waiting'), { reason: 'JoinerUnreachable', detail: /NAT.*public address/ })
+  await withoutUrl.stop('SIGINT')
+  const joiners = [second, third].map(host => host.startJoiner([peerUrlOf(host), token]))
+  await Promise.all(joiners.map(async joiner => joiner.waitForEvent('voter')))
+  for (const host of hosts) {
+    const { members } = await readHostStatus(host)
+    t.same(members.map(({ health }) => health), ['healthy', 'healthy', 'healthy'], host.name)
+    await t.resolves(host.mustRun('doctor'))
+    await t.resolves(host.mustRun('backup', '/var/lib/backup.tgz'))
+  }
+
+  await joiners[1]?.stop()
+  await t.resolves(third.startJoiner().waitForEvent('voter'), 'a restart needs no options')
+  await third.mustRun('leave')
+  t.has(await readVoterSummary(first), { voters: 2 })
+})
+
+t.test('a distant host joins if the election timeout allows it, and otherwise reports its latency', async t => {
+  const hosts = await createHosts(t, 4)
+  const [first, second, third, fourth] = hosts as [Host, Host, Host, Host]
+  const server = await serve(first)
+  const token = await first.mustRun('token', 'create')
+  await Promise.all([third.addLatency(400), fourth.addLatency(900)])
+  const members = [second, third].map(host => host.startJoiner([token]))
+  await Promise.all(members.map(async joiner => joiner.waitForEvent('voter')))
+  for (const host of [first, third]) {
+    t.same((await readHostStatus(host)).members.map(({ health }) => health), ['healthy', 'healthy', 'healthy'])
+  }
+
+  const tooFar = fourth.startJoiner([token])
+  t.match(await tooFar.waitForEvent('waiting'), { reason: 'LatencyTooHigh', detail: /700 ms.*election-timeout=/ })
+  t.equal(server.logs({ step: 'admitted' }).length, 2, 'it does not block the queue')
+  await first.mustRun('settings', 'set', 'election-timeout=9000', 'heartbeat-interval=900')
+  await t.resolves(tooFar.waitForEvent('voter'))
 })
 
 t.test('preflight', async t => {

@@ -5,6 +5,7 @@
 import { execFile } from 'node:child_process'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { findTestEtcd } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
@@ -31,10 +32,14 @@ export interface Host {
   blockPort: (peer: Pick<Host, 'address'>, port: number) => Promise<void>
   /** Removes all rules added by {@link blockPort}. */
   unblockAll: () => Promise<void>
-  /** Adds an address such as `10.98.0.100/32`. Several hosts may have the same address. */
-  addAddress: (cidr: string) => Promise<void>
+  /** Adds an address such as `10.98.0.100/32`, with flags for `ip`. Several hosts may have the same address. */
+  addAddress: (cidr: string, ...flags: readonly string[]) => Promise<void>
   /** Replaces the initial address, as a new DHCP lease would. */
   changeAddress: (newAddress: string) => Promise<void>
+  /** Gives the initial address to a router with 1:1 NAT, which does not reflect it back. Requires nftables. */
+  moveBehindNat: () => Promise<void>
+  /** Delays all of this host's traffic. Requires Python. */
+  addLatency: (roundTripMs: number) => Promise<void>
   /** Rewrites /etc/hosts with localhost, the host's own name and the given entries. */
   setHostsEntries: (addressByName: Readonly<Record<string, string>>) => Promise<void>
 }
@@ -116,12 +121,51 @@ async function createHost (t: Teardown, bridge: string, id: number): Promise<Hos
       for (; ruleCount > 0; ruleCount--) await ip('-n', namespace, 'rule', 'delete', 'pref', '10')
     },
     // Without `nodad`, an IPv6 address is unusable until duplicate address detection completes.
-    addAddress: async cidr => ip('-n', namespace, 'address', 'add', cidr, 'dev', 'eth0', 'nodad'),
+    addAddress: async (cidr, ...flags) => ip('-n', namespace, 'address', 'add', cidr, 'dev', 'eth0', 'nodad', ...flags),
     async changeAddress (newAddress) {
       await ip('-n', namespace, 'address', 'delete', `${address}/24`, 'dev', 'eth0')
       await ip('-n', namespace, 'address', 'add', `${newAddress}/24`, 'dev', 'eth0')
       await setHostsEntries({ [name]: newAddress })
     },
+    moveBehindNat: async () => insertRouter(t, namespace, address, id),
+    addLatency: async roundTripMs => insertSlowLink(t, bridge, id, roundTripMs),
     setHostsEntries
   }
+}
+
+async function insertRouter (t: Teardown, host: string, publicAddress: string, id: number): Promise<void> {
+  const router = `${host}-nat`
+  const [gateway, privateAddress] = [`192.168.${id}.1`, `192.168.${id}.2`]
+  await ip('netns', 'add', router)
+  t.teardown(() => ip('netns', 'delete', router))
+  await ip('-n', host, 'link', 'set', 'eth0', 'netns', router)
+  await ip('-n', router, 'link', 'add', 'lan', 'type', 'veth', 'peer', 'name', 'eth0', 'netns', host)
+  const links = [[router, 'eth0', publicAddress], [router, 'lan', gateway], [host, 'eth0', privateAddress]] as const
+  for (const [namespace, device, address] of links) {
+    await ip('-n', namespace, 'address', 'add', `${address}/24`, 'dev', device)
+    await ip('-n', namespace, 'link', 'set', device, 'up')
+  }
+  await ip('-n', host, 'route', 'add', 'default', 'via', gateway)
+  await execInNamespace(router, ['sh', '-c', 'echo 1 > /proc/sys/net/ipv4/ip_forward'])
+  await execInNamespace(router, ['nft', `table ip router {
+    chain in { type nat hook prerouting priority dstnat; iifname eth0 dnat to ${privateAddress}; }
+    chain out { type nat hook postrouting priority srcnat; oifname eth0 snat to ${publicAddress}; }
+    chain local { type filter hook input priority filter; policy drop; }
+  }`])
+}
+
+async function insertSlowLink (t: Teardown, bridge: string, id: number, roundTripMs: number): Promise<void> {
+  const [cable, near, far] = [`v${id}`, `near${id}`, `far${id}`]
+  await ip('-n', bridge, 'link', 'set', cable, 'nomaster')
+  await ip('-n', bridge, 'link', 'add', near, 'type', 'veth', 'peer', 'name', far)
+  await ip('-n', bridge, 'link', 'set', near, 'master', 'br0', 'up')
+  await ip('-n', bridge, 'link', 'set', far, 'up')
+  const stop = new AbortController()
+  const script = fileURLToPath(new URL('slow-link.py', import.meta.url))
+  const relay = execInNamespace(bridge, ['python3', script, cable, far, String(roundTripMs)], stop.signal)
+    .catch((error: unknown) => { if (!stop.signal.aborted) throw error })
+  t.teardown(async () => {
+    stop.abort()
+    await relay
+  })
 }

@@ -212,13 +212,12 @@ function toObservedMember (member: Member, observation: Observation, nowMs: numb
   // Failures are timed only up to the last probe, because this process may have been suspended since then.
   const failureDurationMs = (sinceMs = Infinity): number => Math.max(0, observation.lastProbeMs - sinceMs)
   const peerUnreachableForMs = ready ? 0 : failureDurationMs(observation.peerUnreachableSinceMs)
-  const { id, name, peerUrls, clientUrls, isLearner } = member
   const { status, disconnectedPeers, peer, version, requiresAllVoters, tlsError, certificate } = observation.probe
   return {
-    id, name, peerUrls, clientUrls, isLearner, status, disconnectedPeers, peer, version, requiresAllVoters, tlsError,
-    certificate,
+    ...member,
+    status, disconnectedPeers, peer, version, requiresAllVoters, tlsError, certificate,
     isUnverified: observation.probe.isUnverified,
-    normalizedPeerUrls: peerUrls.map(normalizePeerUrl),
+    normalizedPeerUrls: member.peerUrls.map(normalizePeerUrl),
     health: classifyHealth(member, observation.probe, alive && peerUnreachableForMs === 0),
     alive,
     ready,

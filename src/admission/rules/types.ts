@@ -28,6 +28,8 @@ export interface Member {
   readonly peerUrls: readonly string[]
   readonly clientUrls: readonly string[]
   readonly isLearner: boolean
+  /** Set for the member that served the list, if it did so on loopback: that client URL. */
+  readonly localUrl?: string | undefined
 }
 
 /** Reports whether a member has published its attributes. As in etcd, a dead member still counts as started. */

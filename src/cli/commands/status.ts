@@ -78,7 +78,7 @@ async function printPageLink (flags: StatusFlags): Promise<void> {
     const created = await tokens.create({ role: 'viewer', ttlMs: PAGE_TOKEN_TTL_MS, description })
     if (!created.ok) throw toError('create a token for the status page', created)
     process.stdout.write(`${sanitize(url)}/#${created.token}\n`)
-    const probe = caFile === undefined ? undefined : await probeApi({ url, caFile })
+    const probe = node?.server && await probeApi({ ...node.server, url })
     if (probe?.ok === false) {
       process.stderr.write(`warning: cannot reach the server from this host: ${sanitize(probe.message)}\n`)
     }

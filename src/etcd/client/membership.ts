@@ -5,6 +5,7 @@ import type { CallOptions, EtcdResult, MemberList, MembershipApi } from '../../a
 import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberId } from '../../admission/rules/types.ts'
 import type { Clock } from '../../lib/clock.ts'
+import { isLoopback, urlHost } from '../../lib/net.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { Endpoint } from './endpoint.ts'
 import { decodeTxn, encodeTxn } from './txn-codec.ts'
@@ -33,7 +34,12 @@ async function listMembers (
 ): Promise<EtcdResult<MemberList>> {
   const result = await endpoint.unary('Cluster.MemberList', { linearizable }, options)
   if (!result.ok) return result
-  return ok({ clusterId: result.value.header.cluster_id, members: result.value.members.map(toMember) })
+  const { header, members } = result.value
+  const localId = isLoopback(urlHost(endpoint.url)) ? header.member_id : undefined
+  return ok({
+    clusterId: header.cluster_id,
+    members: members.map(toMember).map(member => member.id === localId ? { ...member, localUrl: endpoint.url } : member)
+  })
 }
 
 /**

@@ -53,7 +53,7 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
   const readDisconnectedPeers = createDisconnectedPeersReader(httpClient)
 
   function verifiedEndpoint (member: Member): Endpoint | undefined {
-    const url = member.clientUrls.find(candidate => memberIdByUrl.get(candidate) === member.id)
+    const url = listClientUrls(member).find(candidate => memberIdByUrl.get(candidate) === member.id)
     return url === undefined ? undefined : pool.get(url)
   }
 
@@ -61,7 +61,7 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
     async status (member, options) {
       const startedAtMs = performance.now()
       let result: EtcdResult<StatusReply> = fail('never-sent', 'the member advertises no client URL')
-      for (const url of member.clientUrls.slice(0, MAX_URLS_PER_MEMBER)) {
+      for (const url of listClientUrls(member)) {
         const endpoint = pool.get(url)
         const remainingMs = options.timeoutMs - (performance.now() - startedAtMs)
         if (endpoint === undefined || remainingMs <= 0) continue
@@ -87,7 +87,7 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
     },
     settings: createSettingsReader(httpClient, () => clusterClient.preferred().url),
     retainOnly (members) {
-      const advertisedUrls = new Set(members.flatMap(member => member.clientUrls))
+      const advertisedUrls = new Set(members.flatMap(listClientUrls))
       pool.retainOnly(advertisedUrls)
       for (const url of memberIdByUrl.keys()) if (!advertisedUrls.has(url)) memberIdByUrl.delete(url)
     },
@@ -100,6 +100,11 @@ export function createMemberClients (clusterClient: ClusterClient, initialCreden
       pool.retainOnly(new Set())
     }
   }
+}
+
+/** Loopback comes first, because a host behind NAT may be unable to reach its own advertised URL. */
+function listClientUrls ({ localUrl, clientUrls }: Member): string[] {
+  return [...new Set(localUrl === undefined ? clientUrls : [localUrl, ...clientUrls])].slice(0, MAX_URLS_PER_MEMBER)
 }
 
 async function readLeaderTraffic (

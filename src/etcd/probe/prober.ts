@@ -3,6 +3,8 @@ import type { ProbeMode, Prober } from '../../admission/ports.ts'
 import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberId, MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
 import { dial } from '../../lib/dial.ts'
+import { resolveHost } from '../../lib/dns.ts'
+import { isLocalAddress, replaceHost, urlHost } from '../../lib/net.ts'
 import { parseVersion, requiresAllVoters } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
 import { hasAppliedLease } from './lease.ts'
@@ -36,7 +38,11 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
   let canVerify = false
 
   async function queryMember (member: Member, timeoutMs: number, mode: ProbeMode): Promise<MemberResponses> {
-    const options = { isStrict: mode === 'strict' }
+    async function queryPeerPort (url: string): Promise<PeerResponses> {
+      const get = async (path: string): Promise<EtcdHttpResult> =>
+        peerClient.get(url, path, timeoutMs, { isStrict: mode === 'strict' })
+      return Promise.all([get('/version'), get('/members')])
+    }
     const deadlineMs = performance.now() + timeoutMs
     const [clientPort, ...peerPorts] = await Promise.all([
       clients.status(member, { timeoutMs }).then(async reply => {
@@ -45,8 +51,9 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
         return { status: reply.value, disconnectedPeers: await clients.disconnectedPeers(member, remainingMs) }
       }),
       ...member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
-        const get = async (path: string): Promise<EtcdHttpResult> => peerClient.get(url, path, timeoutMs, options)
-        return Promise.all([get('/version'), get('/members')])
+        const local = await isBehindNat(member, url) ? await queryPeerPort(replaceHost(url, '127.0.0.1')) : undefined
+        // The endpoint on loopback may also be a tunnel to another host.
+        return local !== undefined && trustedPayload(local[0]) !== undefined ? local : queryPeerPort(url)
       })
     ])
     canVerify ||= !member.isLearner && peerPorts.some(([version]) => typeof version === 'object' && version.isVerified)
@@ -69,6 +76,12 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     readSettings: clients.settings,
     verifyJoiner: async (peerUrl, challenge, timeoutMs) => verifyChallenge(peerClient, peerUrl, challenge, timeoutMs)
   }
+}
+
+/** Reports whether the member on this host advertises an address that the host lacks, and may be unable to reach. */
+async function isBehindNat ({ localUrl }: Member, peerUrl: string): Promise<boolean> {
+  const addresses = localUrl !== undefined && URL.canParse(peerUrl) ? await resolveHost(urlHost(peerUrl)) : []
+  return addresses.length > 0 && !addresses.some(isLocalAddress)
 }
 
 function toProbe (

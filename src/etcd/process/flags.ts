@@ -18,6 +18,8 @@ export interface MemberSpec {
   readonly dataDir: string
   readonly peerUrl: string
   readonly clientUrl: string
+  /** If set, this host does not have the advertised addresses. */
+  readonly isBehindNat?: boolean | undefined
   readonly tls: MemberTls | undefined
 }
 
@@ -42,23 +44,25 @@ export interface MemberSettings {
 }
 
 /** Derives a member's listen URLs and per-port TLS settings. */
-export function defaultMemberSettings ({ name, dataDir, peerUrl, clientUrl, tls }: MemberSpec): MemberSettings {
+export function defaultMemberSettings (spec: MemberSpec): MemberSettings {
+  const { name, dataDir, peerUrl, clientUrl, isBehindNat = false, tls } = spec
   return {
     name,
     etcdDataDir: dataDir,
     peerUrl,
-    listenPeerUrls: [toListenUrl(peerUrl)],
-    listenClientUrls: withLoopback(toListenUrl(clientUrl)),
+    listenPeerUrls: [toListenUrl(peerUrl, isBehindNat)],
+    listenClientUrls: withLoopback(toListenUrl(clientUrl, isBehindNat)),
     advertiseClientUrls: [clientUrl],
     clientTls: tls === undefined ? {} : { ...tls.server, ca: tls.ca, clientCertAuth: true },
     peerTls: tls === undefined ? {} : { ...tls.peer, ca: tls.ca, clientCertAuth: true }
   }
 }
 
-/** etcd can bind only to IP addresses, so a host name becomes the wildcard address. */
-function toListenUrl (url: string): string {
+/** etcd can bind only to this host's IP addresses, so anything else becomes the wildcard address. */
+function toListenUrl (url: string, isBehindNat: boolean): string {
   const { protocol, hostname, port } = new URL(url)
-  return /^[\d.]+$|^\[/.test(hostname) ? url : `${protocol}//0.0.0.0:${port}`
+  const canBind = /^[\d.]+$|^\[/.test(hostname) && (!isBehindNat || isLoopback(hostname))
+  return canBind ? url : `${protocol}//0.0.0.0:${port}`
 }
 
 /** Local clients, such as kubeadm's kube-apiserver, expect etcd on loopback. */

@@ -93,7 +93,7 @@ export function checkSameIdentity (
   // A member that is being adopted cannot move at the same time.
   checkIdentity({ ...options, peerUrl: state === undefined ? peerUrl : undefined }, stored)
   if (state === undefined || peerUrl === undefined || peerUrl === state.peerUrl) return
-  const blocker = findMoveBlocker(stored, peerUrl, extraFlags)
+  const blocker = findMoveBlocker(state, stored, peerUrl, extraFlags)
   if (blocker === undefined) return
   throw new MemberUsageError('IdentityMismatch', `cannot move ${stored.name} from ${state.peerUrl} to ${peerUrl}: ` +
     `${blocker}. Correct --peer-url`)

@@ -23,7 +23,7 @@ import { explainUnsupportedFlags, findInheritanceWarning } from '../preflight/co
 import { checkEtcdConfig } from '../preflight/etcd-config.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { MemberFile } from '../state-file.ts'
-import { chooseClientUrl } from '../urls.ts'
+import { chooseClientUrl, toPeerAddress } from '../urls.ts'
 import { ensureCertificates } from './certificates.ts'
 import { pollCluster } from './resume.ts'
 
@@ -45,7 +45,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
 
   const member: MemberFile = {
     node: stored.name,
-    peerUrl,
+    ...context.peerUrl === undefined ? { peerUrl } : toPeerAddress(peerUrl),
     clientUrl: stored.clientUrls[0] ?? await chooseClientUrl(peerUrl),
     // Even a learner is recorded as joined. The joiner did not create this membership and must never roll it back.
     phase: 'joined',

@@ -77,7 +77,7 @@ async function* pollLocalStatus (
   const polling = new AbortController()
   void exited.then(() => { polling.abort() })
   while (!polling.signal.aborted) {
-    const status = await fetchLocalStatus(client, member.peerUrl, member, config)
+    const status = await fetchLocalStatus(client, member, config)
     if (status !== undefined) yield status
     await sleepUnlessAborted(POLL_INTERVAL_MS, polling.signal)
   }

@@ -1,4 +1,6 @@
 /** The configure phase: builds etcd's final configuration and records that the member is starting. */
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { fallbackValue } from '../../config/settings.ts'
@@ -9,8 +11,10 @@ import type { EtcdFlags, MemberTls } from '../../etcd/process/flags.ts'
 import { ignoreUnreadableData } from '../../etcd/storage/data-file.ts'
 import { readDatabaseSize } from '../../etcd/storage/database.ts'
 import { hasErrorCode } from '../../lib/errors.ts'
+import { isLoopback, urlHost } from '../../lib/net.ts'
+import { isValidForHost } from '../../pki/certificates.ts'
 import { readClusterCache, selectSharedFlags } from '../cluster-cache.ts'
-import { buildMemberConfig, renderFlags, selectSettings } from '../config.ts'
+import { buildMemberConfig, renderFlags, selectSettings, toLocalUrls } from '../config.ts'
 import type { MemberConfig } from '../config.ts'
 import type { JoinContext, Membership } from '../context.ts'
 import { findEtcdDataDir } from '../directory.ts'
@@ -20,6 +24,7 @@ import type { PreparedMember } from '../runners/runner.ts'
 import { isActive, writeMemberFile } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
 import { requestSync } from '../sync.ts'
+import { toPeerAddress } from '../urls.ts'
 
 /** Builds the member's configuration and writes its state file. From then on, missing etcd data counts as data loss. */
 export async function configureMember (
@@ -34,11 +39,16 @@ export async function configureMember (
   const lastGood = await findFallback(dataDir, state, desired)
   const config = lastGood === undefined ? desired : buildFallbackConfig(dataDir, state, lastGood)
 
-  const endpoint = config.advertiseClientUrls[0] ?? state.clientUrl
+  const advertisedUrl = config.advertiseClientUrls[0] ?? state.clientUrl
+  const endpoint = await findLoopbackEndpoint(config) ?? advertisedUrl
+  if (state.isBehindNat === true && !existsSync(lastGoodPath(dataDir))) {
+    const message = `this host does not have the address in ${state.peerUrl}, so etcd listens on all interfaces. ` +
+      'Unless NAT forwards that address to this host, correct --peer-url'
+    context.onEvent({ kind: 'warning', code: 'AddressNotLocal', message })
+  }
   const member: MemberFile = {
     ...state,
-    peerUrl: config.peerUrl,
-    clientUrl: config.peerUrl === state.peerUrl ? state.clientUrl : endpoint,
+    ...config.peerUrl === state.peerUrl ? {} : { ...toPeerAddress(config.peerUrl), clientUrl: advertisedUrl },
     phase: state.phase === 'joined' ? 'joined' : 'started',
     runningFlags: selectSettings(renderFlags(config)),
     failedFlags: lastGood === undefined ? undefined : state.failedFlags,
@@ -52,6 +62,18 @@ export async function configureMember (
   await discardStaleFence(dataDir, member)
   await requestSync(dataDir) // The certificate may have been reissued, or may be waiting for a server.
   return { member, config, binary }
+}
+
+/** Returns etcd's client URL on loopback, if it has one and its certificate is valid there. */
+async function findLoopbackEndpoint ({ listenClientUrls, clientTls }: MemberConfig): Promise<string | undefined> {
+  const [url] = toLocalUrls(listenClientUrls)
+  if (url === undefined || !isLoopback(urlHost(url))) return undefined
+  if (url.startsWith('http:')) return url
+  try {
+    return isValidForHost(await readFile(clientTls.cert ?? '', 'utf8'), urlHost(url)) ? url : undefined
+  } catch {
+    return undefined // etcd reports an unusable certificate.
+  }
 }
 
 /**

@@ -14,7 +14,7 @@ import { rejoinHint } from '../remediation.ts'
 import { checkRestoreComplete } from '../restore/commit.ts'
 import { readMemberFile, removeMemberFile, withoutMembership, writeMemberFile } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
-import { isListening } from '../urls.ts'
+import { isListening, toLocalPeerUrl } from '../urls.ts'
 
 export type LocalState = Exclude<NextStep, { kind: 'refuse' }> & {
   /** The state file of the previous run or attempt. */
@@ -95,8 +95,8 @@ export async function moveMemberAside (
 ): Promise<void> {
   const { dataDir, extraFlags } = context
   const member = await readMemberFile(dataDir)
-  const isLocal = member === undefined || isLocalPeerUrl(member.peerUrl, extraFlags)
-  if (member !== undefined && isLocal && await isListening(member.peerUrl)) {
+  const isLocal = member === undefined || isLocalPeerUrl(member, extraFlags)
+  if (member !== undefined && isLocal && await isListening(toLocalPeerUrl(member))) {
     throw new MemberUsageError('MemberRunning',
       `cannot apply --move-aside: a process is listening at ${member.peerUrl}. Stop etcd first`)
   }

@@ -24,7 +24,7 @@ import type { ChallengeListener } from '../preflight/reachability.ts'
 import { findPreflightBlocker } from '../preflight/readiness.ts'
 import { writeMemberFile } from '../state-file.ts'
 import type { MemberFile } from '../state-file.ts'
-import { chooseClientUrl } from '../urls.ts'
+import { chooseClientUrl, toPeerAddress } from '../urls.ts'
 import type { EmptyLocalState } from './inspect.ts'
 
 /** A prospective member that has passed the local checks. */
@@ -121,13 +121,13 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
       `${context.dataDir}, and rejoining requires a token: ${errorMessage(cause)}. Restore the data, or create a ` +
       `token on another node and run \`lockkeeper ${context.runner.rejoinCommand} --token-file -\``, { cause })
   })
-  const { node, peerUrl } = await chooseIdentity(context, previous, token)
+  const identity = await chooseIdentity(context, previous, token)
+  const { node, peerUrl } = identity
   const member: MemberFile = {
     phase: 'intended',
     ...previous,
-    node,
-    peerUrl,
-    clientUrl: await chooseClientUrl(peerUrl, previous?.clientUrl),
+    ...identity,
+    clientUrl: await chooseClientUrl(peerUrl, previous?.peerUrl === peerUrl ? previous.clientUrl : undefined),
     secret: previous?.secret ?? generateMemberSecret(),
     server: { urls: listServers(token), ca: token.ca }
   }
@@ -140,10 +140,12 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
 /** Chooses the name and peer URL. Neither may change after admission, because together they identify the member. */
 async function chooseIdentity (
   context: JoinContext, previous: MemberFile | undefined, token: JoinToken
-): Promise<Pick<MemberFile, 'node' | 'peerUrl'>> {
+): Promise<Pick<MemberFile, 'node' | 'peerUrl' | 'isBehindNat'>> {
   const node = context.name ?? previous?.node ?? context.defaultName
   if (previous === undefined || previous.phase === 'intended') {
-    return { node, peerUrl: context.peerUrl ?? await choosePeerUrl(token, node, previous?.peerUrl) }
+    // This host cannot find an address behind NAT by itself.
+    if (context.peerUrl === undefined && previous?.isBehindNat === true) return { node, peerUrl: previous.peerUrl }
+    return { node, ...toPeerAddress(context.peerUrl ?? await choosePeerUrl(token, node, previous?.peerUrl)) }
   }
   const peerUrl = context.peerUrl ?? previous.peerUrl
   if (node === previous.node && peerUrl === previous.peerUrl) return { node, peerUrl }

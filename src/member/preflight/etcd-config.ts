@@ -72,7 +72,7 @@ function toListenError (cause: unknown, url: string, flag: ListenFlag): MemberUs
       `Stop the process that is using it, or choose another port with ${option}`, { cause })
   }
   const detail = hasErrorCode(cause, 'EADDRNOTAVAIL')
-    ? `${urlHost(url)} is not a local address. If this host is behind NAT or a proxy, also pass ${flag} after --`
+    ? `${urlHost(url)} is not an address of this host. Restore that address, or correct ${flag} after --`
     : errorMessage(cause)
   return new MemberUsageError('ListenFailed', `cannot listen on ${url}: ${detail}`, { cause })
 }

@@ -8,7 +8,7 @@ import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { MIN_FREE_BYTES, readFreeSpace } from '../../etcd/storage/disk.ts'
 import { dial } from '../../lib/dial.ts'
 import { resolveHost } from '../../lib/dns.ts'
-import { hostAddresses, urlHost } from '../../lib/net.ts'
+import { hostAddresses, isLocalAddress, urlHost } from '../../lib/net.ts'
 import { formatSize } from '../../lib/size.ts'
 import type { MemberConfig } from '../config.ts'
 import { JoinError } from '../errors.ts'
@@ -77,7 +77,10 @@ async function measureRoundTripMs (url: string, limitMs: number): Promise<number
 function unreachableHint (peerUrl: string): string {
   const otherAddresses = hostAddresses().filter(address => !peerUrl.includes(address))
   const alternatives = otherAddresses.length === 0 ? '' : ` (this host also has ${otherAddresses.join(', ')})`
-  return `Open the peer port in the firewall, or set --peer-url to a different address${alternatives}`
+  const fix = isLocalAddress(urlHost(peerUrl))
+    ? 'Open the peer port in the firewall'
+    : 'This host does not have that address, so NAT must forward the peer port to it. Check that'
+  return `${fix}, or set --peer-url to a different address${alternatives}. Behind NAT, use the public address`
 }
 
 function checkCertificateAvailable ({ ca: canIssue, certificateError }: DryRunBody, config: MemberConfig): void {

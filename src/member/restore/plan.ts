@@ -35,7 +35,7 @@ import { JoinError, JoinRefusedError } from '../errors.ts'
 import { listApiUrls } from '../fencing/fence.ts'
 import { checkEtcdConfig } from '../preflight/etcd-config.ts'
 import type { MemberIdentity } from '../staging.ts'
-import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls } from '../urls.ts'
+import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../urls.ts'
 import { commitRestore, completeRestore, isHalfApplied, readRestoreRecord, stagingPath } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
 import { asOwner, planFinish, RERUN_HINT } from './finish.ts'
@@ -218,12 +218,12 @@ async function choosePki ({ request: { newCa, pkiDir }, source, local }: Restore
 /** Keeps the local member's name and URLs where possible. */
 async function chooseIdentity (restore: Restore): Promise<MemberIdentity> {
   const { request: { member: { flags, etcdFlags } }, dataDir, source, local } = restore
-  const isReusable = local !== undefined && isLocalPeerUrl(local.member.peerUrl, parseExtraFlags(etcdFlags))
+  const isReusable = local !== undefined && isLocalPeerUrl(local.member, parseExtraFlags(etcdFlags))
   const previous = isReusable ? local.member : undefined
   const peerUrl = flags.peerUrl ?? previous?.peerUrl ?? await choosePeerUrl(source.peerUrls, dataDir)
   const isSameHost = previous !== undefined && urlHost(previous.peerUrl) === urlHost(peerUrl)
   const clientUrl = isSameHost ? previous.clientUrl : await chooseClientUrl(peerUrl)
-  return { node: flags.name ?? previous?.node ?? hostname(), peerUrl, clientUrl }
+  return { node: flags.name ?? previous?.node ?? hostname(), ...toPeerAddress(peerUrl), clientUrl }
 }
 
 /** Checks what the trial start cannot: the real ports and the files that the member's own flags name. */

@@ -9,7 +9,7 @@ import { findEtcdDataDir, findRejoinCommand } from '../directory.ts'
 import { writeEnvFile } from '../env-file.ts'
 import type { JoinEventListener } from '../events.ts'
 import { reserveMemberDir } from '../state-file.ts'
-import { isListening } from '../urls.ts'
+import { isListening, toLocalPeerUrl } from '../urls.ts'
 import type { Runner } from './runner.ts'
 
 /** Creates a runner that writes `etcdEnvFile` instead of starting etcd. */
@@ -21,10 +21,10 @@ export function createSystemdRunner (dataDir: string, onEvent: JoinEventListener
 
     // A member that created a WAL but never participated may have been evicted since, and its etcd would then hang
     // without an error. A running etcd is left alone, because it may be about to participate.
-    async shouldDiscardData ({ phase, peerUrl }) {
-      if (phase === 'joined') return false
+    async shouldDiscardData (member) {
+      if (member.phase === 'joined') return false
       const isUnused = await hasParticipated(findEtcdDataDir(dataDir)).catch(ignoreUnreadableData) === false
-      return isUnused && !await isListening(peerUrl)
+      return isUnused && !await isListening(toLocalPeerUrl(member))
     },
 
     // Keep the client URL even if its port is in use, because the listener may be this member's etcd.

@@ -17,3 +17,10 @@ t.test('lists stable addresses, skipping virtual IPs and container bridges', asy
   }), ['10.0.0.5', '2001:db8::5'])
   t.same(hostAddresses({ ens4: [address('10.128.0.2/32')], docker0: [address('172.17.0.1/16')] }), ['10.128.0.2'])
 })
+
+t.test('skips temporary, deprecated and link-local addresses', async t => {
+  const eth0 = ['169.254.20.10/16', '2001:db8::a/64', '2001:db8::b/64', '2001:db8::c/64'].map(address)
+  const table = [['a', '01'], ['b', '20'], ['c', '80']]
+    .map(([id = '', flags = '']) => `20010db8${id.padStart(24, '0')} 02 40 00 ${flags}     eth0\n`).join('')
+  t.same(hostAddresses({ eth0 }, table), ['2001:db8::c'])
+})

@@ -36,6 +36,16 @@ t.test('a member keeps a peer URL whose address is missing', async t => {
   t.has(await reconcile(MISSING, { peerUrl: MISSING }), { peerUrl: MISSING, previousPeerUrl: undefined })
 })
 
+t.test('a missing address is not mistaken for NAT', async t => {
+  t.equal((await reconcile(MISSING, { peerUrl: MISSING }, MISSING)).isBehindNat, undefined)
+})
+
+t.test('a member behind NAT can move to another public address, or to one of its own', async t => {
+  const [state, other] = [{ peerUrl: MISSING, isBehindNat: true }, 'https://203.0.113.2:2380']
+  t.has(await reconcile(MISSING, state, other), { peerUrl: other, isBehindNat: true })
+  t.has(await reconcile(MISSING, state, 'https://m1:2380'), { peerUrl: 'https://m1:2380', isBehindNat: undefined })
+})
+
 t.test('a new --peer-url moves the member and its client URL', async t => {
   t.has(await reconcile(OLD, {}, NEW), {
     peerUrl: NEW, previousPeerUrl: OLD, clientUrl: 'https://127.0.0.2:2', events: [{ kind: 'peer-url-changed' }]

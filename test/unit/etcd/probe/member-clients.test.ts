@@ -89,9 +89,11 @@ t.test('never sends the password to an advertised URL that is not a configured e
   t.teardown(close)
   const list = await membership.readLocal(CALL_OPTIONS)
   if (!list.ok) { t.fail(list.failure.message); return }
-  const [leader] = list.value.members as [Member]
-  t.same(leader.clientUrls, [advertiseClientUrl])
-  const status = (await prober.probe(list.value, CALL_OPTIONS.timeoutMs)).get(leader.id)?.status
+  const [{ localUrl, ...leader }] = list.value.members as [Member]
+  t.same([localUrl, leader.clientUrls], [clientUrl, [advertiseClientUrl]])
+  // Without its local URL, the leader is treated like a member on another host.
+  const probes = await prober.probe({ ...list.value, members: [leader] }, CALL_OPTIONS.timeoutMs)
+  const status = probes.get(leader.id)?.status
   t.equal(status?.leader, leader.id, 'Status is read without a login')
   t.ok((status?.raftAppliedIndex ?? 0n) > 0n)
   const promotion = await membership.promote(memberId('1'), leader, CALL_OPTIONS)
