@@ -3,13 +3,13 @@ import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { approveNames } from '../src/admission/certificate-names.ts'
 import { hexId } from '../src/admission/rules/types.ts'
 import { CertificateRequestBody, CertificateResponse } from '../src/api/schemas.ts'
-import { certTtlMs } from '../src/config/settings.ts'
+import { certTtlMs, listEtcdSans } from '../src/config/settings.ts'
 import { requireRole, requireToken } from '../src/http/auth.ts'
 import type { AppDeps } from '../src/http/deps.ts'
 import { Problem } from '../src/http/problems.ts'
 import { describeRoute } from '../src/http/route-schema.ts'
-import { validateCa, validateNameConstraints } from '../src/pki/authority.ts'
-import { MEMBER_PROFILE, signCertificate, subjectAltNames } from '../src/pki/certificates.ts'
+import { chainsTo, extractIntermediates, validateCa, validateNameConstraints } from '../src/pki/authority.ts'
+import { MEMBER_PROFILE, PROFILES, signCertificate, subjectAltNames } from '../src/pki/certificates.ts'
 import { parseCsr } from '../src/pki/csr.ts'
 import { localNames } from '../src/pki/leaf.ts'
 
@@ -33,15 +33,24 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
     const { id } = requireToken(request)
     const member = roster.members.find(candidate => hexId(candidate.id) === id)
     if (member === undefined) throw certificateDenied('the member has been removed. Join again')
+    const { port = 'peer' } = request.body
+    // Any etcd client can write the setting, so it applies only if nothing but etcd's clients trusts the CA.
+    const isDedicatedCa = extractIntermediates(ca.cert) === '' && !chainsTo(tls.cert, ca.cert)
+    const sharedNames = port === 'client' && isDedicatedCa ? listEtcdSans(settings()) : []
     const decision = await approveNames(member, csr.names, {
-      roster, peerCidr: policy.peerCidr, localNames: localNames([]), apiNames: subjectAltNames(tls.cert), resolveHost
+      roster,
+      peerCidr: policy.peerCidr,
+      localNames: localNames([]),
+      apiNames: subjectAltNames(tls.cert),
+      sharedNames,
+      resolveHost
     })
     if (decision.kind === 'denied') throw certificateDenied(decision.message)
     const caError = validateCa(ca.cert, MEMBER_PROFILE.usages) ??
       validateNameConstraints(ca.cert, decision.host, '--peer-url')
     if (caError !== undefined) throw certificateDenied(caError)
 
-    const profile = { ...MEMBER_PROFILE, names: decision.names, ttlMs: certTtlMs(settings()) }
+    const profile = { ...PROFILES[port], names: decision.names, ttlMs: certTtlMs(settings()) }
     const certificate = await signCertificate(ca, csr.publicKey, profile)
     request.log.info({ member: id, names: subjectAltNames(certificate) }, 'issued a member certificate')
     return { certificate, ca: ca.cert }

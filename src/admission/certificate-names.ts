@@ -14,6 +14,8 @@ export interface NamingContext {
   readonly localNames: readonly string[]
   /** The names in this server's API certificate, which may include a load balancer's. */
   readonly apiNames: readonly string[]
+  /** The names under which clients may reach any member, such as a load balancer's. */
+  readonly sharedNames: readonly string[]
   readonly resolveHost: HostResolver
 }
 
@@ -25,14 +27,14 @@ export type NameDecision =
  * Approves the host of the member's peer URL, loopback, and each requested IP address that is within `--peer-cidr` and
  * belongs to no other host. Secondary addresses are needed because etcd matches a peer's source address against its
  * certificate. The member's host name is approved if it is the member's name or resolves to an approved address. Other
- * requested names are dropped.
+ * requested names are dropped. The shared names are added, unless one identifies another member or a server.
  *
  * A member may share a host with another member or a server if it passed the reachability challenge on that host.
  */
 export async function approveNames (
   member: Member, requested: readonly string[], context: NamingContext
 ): Promise<NameDecision> {
-  const { roster, peerCidr, resolveHost } = context
+  const { roster, peerCidr, localNames, apiNames, sharedNames, resolveHost } = context
   const record = roster.records.get(member.id)
   const [host] = extractHosts(member.peerUrls)
   if (host === undefined) return deny('the member has no valid peer URL. Correct it with `etcdctl member update`')
@@ -47,8 +49,10 @@ export async function approveNames (
 
   // A voter's host also counts as verified, because a learner is promoted only if it responds at its peer URL.
   const verified = [...record?.verifiedAddresses ?? [], ...isPending(member) ? [] : [host]].map(normalizeHost)
-  const otherHosts = await listOtherHosts(member, context)
-  const reserved = new Set(otherHosts.filter(names => !names.some(name => verified.includes(name))).flat())
+  const otherHosts = (await listOtherHosts(member, context))
+    .filter(names => !names.some(name => verified.includes(name)))
+  const aliases = apiNames.filter(name => !localNames.includes(name) && !verified.includes(name)).map(normalizeHost)
+  const reserved = new Set([...otherHosts.flat(), ...aliases.filter(name => !isLoopback(name))])
   const memberNames = [host, ...addresses]
   if (!memberNames.some(name => verified.includes(name)) && memberNames.some(name => reserved.has(name))) {
     return deny(`${host} belongs to another member or server, and this member has not proven that it runs there. ` +
@@ -62,7 +66,9 @@ export async function approveNames (
   const approved = [...memberNames, ...secondary]
   const isOwnName = hostName !== undefined && !reserved.has(hostName) &&
     await isOwnHostName(hostName, member, approved, context)
-  return { kind: 'approved', host, names: [host, ...secondary, ...isOwnName ? [hostName] : []] }
+  // One load balancer may serve both the join API and etcd.
+  const shared = sharedNames.map(normalizeHost).filter(name => !otherHosts.flat().includes(name))
+  return { kind: 'approved', host, names: [host, ...secondary, ...isOwnName ? [hostName] : [], ...shared] }
 }
 
 /** A name that does not resolve on this server is accepted only as the member's own name, without a domain. */
@@ -80,7 +86,7 @@ async function isOwnHostName (
  * because they do not identify a host.
  */
 async function listOtherHosts (member: Member, context: NamingContext): Promise<string[][]> {
-  const { roster, localNames, apiNames, resolveHost } = context
+  const { roster, localNames, resolveHost } = context
   const urlsByHost = [
     ...roster.members.filter(({ id }) => id !== member.id).map(other => [...other.peerUrls, ...other.clientUrls]),
     ...roster.replicas.map(({ address }) => [address])
@@ -88,8 +94,7 @@ async function listOtherHosts (member: Member, context: NamingContext): Promise<
   const resolved = await Promise.all(urlsByHost.map(extractHosts).map(async names => {
     return [...names, ...(await Promise.all(names.map(resolveHost))).flat()]
   }))
-  const aliases = apiNames.filter(name => !localNames.includes(name)).map(name => [name])
-  return [localNames, ...aliases, ...resolved].map(names => names.map(normalizeHost).filter(name => !isLoopback(name)))
+  return [localNames, ...resolved].map(names => names.map(normalizeHost).filter(name => !isLoopback(name)))
 }
 
 function extractHosts (urls: readonly string[]): string[] {

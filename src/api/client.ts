@@ -90,8 +90,10 @@ export async function deleteMember (token: JoinToken, memberId: string, options:
  * Submits a PEM certificate signing request, authenticated with the member's credentials.
  * @throws ApiConnectionError
  */
-export async function postCsr (credentials: JoinToken, csr: string): Promise<ApiResponse<CertificateBody>> {
-  const request = { method: 'POST', path: '/certificates', payload: { request: csr } } as const
+export async function postCsr (
+  credentials: JoinToken, payload: CertificateRequestBody
+): Promise<ApiResponse<CertificateBody>> {
+  const request = { method: 'POST', path: '/certificates', payload } as const
   return send(credentials, { ...request, attemptTimeoutMs: SIGN_TIMEOUT_MS }, decodeCertificate)
 }
 

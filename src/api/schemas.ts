@@ -154,7 +154,8 @@ export type ProblemDetails = Static<typeof ProblemDetails>
 // Certificates
 
 export const CertificateRequestBody = Type.Object({
-  request: Type.String({ description: 'A PEM-encoded certificate signing request (PKCS #10)' })
+  request: Type.String({ description: 'A PEM-encoded certificate signing request (PKCS #10)' }),
+  port: Type.Optional(Type.Enum(['peer', 'client'], { description: 'The etcd port to serve. Defaults to `peer`' }))
 })
 export type CertificateRequestBody = Static<typeof CertificateRequestBody>
 

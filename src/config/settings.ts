@@ -8,7 +8,7 @@ import type { Policy } from '../admission/rules/policy.ts'
 import { formatDuration, parseDuration } from '../lib/duration.ts'
 import { UsageError } from '../lib/errors.ts'
 import { DEFAULT_CERT_TTL_MS } from '../pki/validity.ts'
-import { addressRange, duration, httpsUrl, integer, listOf, oneOf, rejectValue } from './parse.ts'
+import { addressRange, duration, hostName, httpsUrl, integer, listOf, oneOf, rejectValue } from './parse.ts'
 import type { OptionParser } from './parse.ts'
 
 interface Definition<T = unknown> {
@@ -51,6 +51,10 @@ const retention: OptionParser<string> = text => {
 
 const peerCidr: OptionParser<readonly string[]> = text => text === 'any' ? [] : listOf(addressRange)(text)
 
+/** A wildcard could match the name of a member. */
+const serverName: OptionParser<string> = text =>
+  text.startsWith('*') ? rejectValue('Wildcards are not allowed. List each name.') : hostName(text)
+
 /** Members check for a due backup when they sync, which is every five minutes. */
 const backupInterval: OptionParser<number> = text => /^0[smh]?$/.test(text)
   ? 0
@@ -89,16 +93,17 @@ const LOCKKEEPER_SETTINGS = {
 } as const satisfies Record<string, Definition>
 
 /** The settings that each member's sync applies. They are not options of `serve`, which could not override them. */
-const BACKUP_SETTINGS = {
+const MEMBER_SETTINGS = {
+  'etcd-san': { parse: listOf(serverName), fallback: undefined },
   'backup-interval': { parse: backupInterval, fallback: '0' },
   'backup-keep': { parse: integer(1, 1_000), fallback: '4' }
 } as const satisfies Record<string, Definition>
 
-const DEFINITIONS = { ...ETCD_SETTINGS, ...LOCKKEEPER_SETTINGS, ...BACKUP_SETTINGS }
+const DEFINITIONS = { ...ETCD_SETTINGS, ...LOCKKEEPER_SETTINGS, ...MEMBER_SETTINGS }
 
 export type EtcdSettingName = keyof typeof ETCD_SETTINGS
 export type LockkeeperSettingName = keyof typeof LOCKKEEPER_SETTINGS
-export type SettingName = EtcdSettingName | LockkeeperSettingName | keyof typeof BACKUP_SETTINGS
+export type SettingName = EtcdSettingName | LockkeeperSettingName | keyof typeof MEMBER_SETTINGS
 
 /** Validated values by setting name, in command-line syntax. */
 export type Settings = Readonly<Partial<Record<SettingName, string>>>
@@ -251,6 +256,11 @@ export function resolveSettings (stored: Readonly<Record<string, unknown>>, isSt
 /** Returns the lifetime of member and API certificates, in milliseconds. */
 export function certTtlMs (settings: Settings): number {
   return readValue(settings, 'cert-ttl')
+}
+
+/** Returns the extra names and addresses for the certificates of the members' client ports. */
+export function listEtcdSans (settings: Settings): readonly string[] {
+  return settings['etcd-san'] === undefined ? [] : readValue(settings, 'etcd-san')
 }
 
 /** Returns the time between scheduled backups, which is 0 if they are disabled, and the number to keep. */

@@ -21,6 +21,7 @@ import { formatUrl, isLoopback, urlHost } from '../lib/net.ts'
 import { MEMBER_PROFILE } from '../pki/certificates.ts'
 import type { ClusterPki } from '../pki/cluster-pki.ts'
 import { ensureLeaf, localNames } from '../pki/leaf.ts'
+import { provisionMemberUser } from './auth.ts'
 import { memberLeafFiles, storeCas } from './certificates.ts'
 import { selectSharedFlags, writeClusterCache } from './cluster-cache.ts'
 import { buildMemberConfig } from './config.ts'
@@ -148,15 +149,17 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
   }
 }
 
-/** Runs etcd in the staging directory until it has stored the settings. Returns the hexadecimal IDs. */
+/** Runs etcd in the staging directory until it has its user and settings. Returns the hexadecimal IDs. */
 async function createData (
-  { dataDir, settings }: BootstrapSpec, identity: MemberIdentity, binary: EtcdBinary, signal: AbortSignal
+  { dataDir, settings, pki }: BootstrapSpec, identity: MemberIdentity, binary: EtcdBinary, signal: AbortSignal
 ): Promise<StagingEtcd['ids']> {
   // etcd derives the cluster ID from this token and the peer URL. Successive clusters must not share an ID.
   const args = ['--initial-cluster-state=new', `--initial-cluster-token=lockkeeper-${randomUUID()}`]
   const paths = { etcdDir: stagingPath(dataDir), pidFile: etcdPidPath(dataDir), certsFrom: dataDir }
   const options = { ...paths, binary: binary.path, identity, args, timeoutMs: START_TIMEOUT_MS, signal }
-  return withStagingEtcd(options, async ({ store, ids }) => {
+  return withStagingEtcd(options, async ({ endpoint, store, ids }) => {
+    const provisioned = await provisionMemberUser(endpoint, pki.etcdCa)
+    if (!provisioned.ok) return provisioned
     const stored = await updateSettings(store, () => settings)
     return stored.ok ? ok(ids) : stored
   })

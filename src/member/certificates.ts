@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import type { MemberTls } from '../etcd/process/flags.ts'
 import { writeClusterCa } from '../pki/ca-files.ts'
 import type { ClusterCa } from '../pki/ca-files.ts'
+import type { EtcdPort } from '../pki/certificates.ts'
 import { findCaBundle, findPair, pairPaths } from '../pki/discovery.ts'
 import { readFileIfExists, writePublic, writeSecret } from '../pki/files.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
@@ -25,9 +26,9 @@ export function findCertificates (certDir: string): MemberTls {
   }
 }
 
-/** Returns the paths of the certificate and key that the joiner manages for both of etcd's ports. */
-export function memberLeafFiles (dataDir: string): KeyPairPaths {
-  return pairPaths(join(dataDir, 'pki'), 'etcd')
+/** Returns the paths of the certificate and key that the joiner manages for etcd's peer port, or its client port. */
+export function memberLeafFiles (dataDir: string, port: EtcdPort = 'peer'): KeyPairPaths {
+  return pairPaths(join(dataDir, 'pki'), port === 'peer' ? 'etcd' : 'server')
 }
 
 /** Returns the paths of the member's copy of the etcd CA. The key exists only if the token granted CA keys. */

@@ -18,7 +18,7 @@ import { withMemberEtcd } from './sync.ts'
 const STOP_TIMEOUT_MS = 10_000
 const CALL_TIMEOUT_MS = 1_000
 const POLL_INTERVAL_MS = 50
-const PERMANENT_FAILURES: readonly FailureKind[] = ['invalid', 'no-space', 'corrupt']
+const PERMANENT_FAILURES: readonly FailureKind[] = ['invalid', 'no-space', 'corrupt', 'auth']
 
 export type MemberIdentity = Pick<MemberFile, 'node' | 'peerUrl' | 'isBehindNat' | 'clientUrl'>
 
@@ -94,9 +94,6 @@ async function retryUntilReady<T> (
     const result = await attempt()
     if (result.ok) return result.value
     const { kind, message } = result.failure
-    if (kind === 'auth') {
-      throw new LockkeeperError('the data has etcd\'s authentication enabled. Add --new-ca, which disables it')
-    }
     if (PERMANENT_FAILURES.includes(kind)) throw new LockkeeperError(`etcd rejected a request: ${message}`)
     if (performance.now() >= deadlineMs) throw new JoinError('Timeout', `etcd did not become ready: ${message}`)
     await sleepUnlessAborted(POLL_INTERVAL_MS, signal)

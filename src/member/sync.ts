@@ -16,7 +16,6 @@ import { connectEtcd } from '../etcd/connect.ts'
 import type { EtcdConnection } from '../etcd/connect.ts'
 import type { PortTls } from '../etcd/process/flags.ts'
 import { errorMessage } from '../lib/errors.ts'
-import { readFileIfExists } from '../pki/files.ts'
 import { readValidity, renewalTimeMs } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 import { publishPeerUrl } from './address-change.ts'
@@ -89,7 +88,7 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
   const renewalError = isManaged ? (await renewCertificate(dataDir, member, trigger))?.message : undefined
   const shouldRetry = exchanged.etcdError !== undefined && await readCertificate() !== previousCertificate
   const { etcdError, isReported = false } = shouldRetry ? await tryExchange() : exchanged
-  const certificate = isManaged ? await readCertificateValidity(certFile) : undefined
+  const certificate = isManaged ? await readEarliestValidity(dataDir) : undefined
   const intervalMs = isReported && renewalError === undefined ? SYNC_INTERVAL_MS : RETRY_INTERVAL_MS
   await scheduleSync(dataDir, Math.min(intervalMs, certificate === undefined ? Infinity : renewalDelayMs(certificate)))
   return { node: member.node, etcdError, renewalError, certificate }
@@ -144,9 +143,12 @@ async function exchange (dataDir: string, member: ActiveMember, etcd: EtcdConnec
   return { isReported: (await reportFlags(etcd.store, memberId, runningFlags, members.map(({ id }) => hexId(id)))).ok }
 }
 
-async function readCertificateValidity (path: string): Promise<Validity | undefined> {
+/** Returns the validity of the member's certificate that expires first. */
+async function readEarliestValidity (dataDir: string): Promise<Validity | undefined> {
   try {
-    return readValidity(await readFileIfExists(path) ?? '')
+    const files = [memberLeafFiles(dataDir), memberLeafFiles(dataDir, 'client')]
+    const validities = await Promise.all(files.map(async ({ cert }) => readValidity(await readFile(cert, 'utf8'))))
+    return validities.sort((a, b) => a.notAfterMs - b.notAfterMs)[0]
   } catch {
     return undefined // The renewal has already reported the missing or unreadable file.
   }

@@ -28,7 +28,10 @@ export interface CertifiedKey {
 }
 
 export interface LeafRequest {
-  readonly commonName: string
+  /** etcd uses it as the user name. */
+  readonly commonName?: string | undefined
+  /** Identifies the holder of a certificate that has no common name. */
+  readonly organization?: string | undefined
   /** DNS names and IP addresses. */
   readonly names: readonly string[]
   /** etcd's server certificate needs both usages, because the gRPC gateway connects to etcd as a client. */
@@ -38,10 +41,21 @@ export interface LeafRequest {
 }
 
 /**
- * The fixed part of a member's certificate, which serves both of etcd's ports. etcd uses the common name as the user
- * name, so a joiner must have no influence on it.
+ * The fixed part of a member's peer certificate, with which Lockkeeper also connects to etcd. The common name is a user
+ * with the root role, so a joiner must have no influence on it.
  */
 export const MEMBER_PROFILE = { commonName: 'lockkeeper-member', usages: ['server', 'client'] } as const
+
+/**
+ * The fixed part of the certificate for a member's client port. It must not name a user: etcd's JSON gateway presents
+ * it, and a request without an Accept header then runs as that user (seen on etcd 3.5.30 and 3.6.17).
+ */
+const CLIENT_PORT_PROFILE = { organization: 'lockkeeper-member', usages: MEMBER_PROFILE.usages } as const
+
+export type EtcdPort = 'peer' | 'client'
+
+/** The fixed parts of a member's certificates, by the port that they serve. */
+export const PROFILES = { peer: MEMBER_PROFILE, client: CLIENT_PORT_PROFILE } as const
 
 /** Creates a self-signed CA that is valid for ten years. */
 export async function createCa (commonName: string, now: Date = new Date()): Promise<CertifiedKey> {
@@ -103,7 +117,7 @@ export async function signCertificate (
   const spki = new Uint8Array(publicKey.export({ type: 'spki', format: 'der' }))
   const signer = await importSigningKey(ca.key)
   const cert = await x509.X509CertificateGenerator.create({
-    subject: [{ CN: [request.commonName] }],
+    subject: [request.commonName === undefined ? { O: [request.organization ?? ''] } : { CN: [request.commonName] }],
     issuer: subjectName,
     publicKey: spki,
     signingKey: signer,

@@ -8,9 +8,17 @@ import type { CertifiedKey } from './certificates.ts'
 import { readFileIfExists, writePair, writePublic } from './files.ts'
 import { readValidity } from './validity.ts'
 
+/**
+ * etcd's peer port has no users, and accepts Raft messages from any certificate of the CA. It rejects a certificate
+ * only if that lists addresses and the connection comes from none of them. The client port has no such check.
+ */
+const NO_ADDRESS = '0.0.0.0'
+
 export interface ClientBundleSpec {
   /** The common name, which etcd uses as the user name if authentication is enabled. */
   readonly name: string
+  /** False for a client that logs in through etcd's JSON gateway, which rejects certificates with a common name. */
+  readonly hasCommonName: boolean
   readonly ttlMs: number
   readonly ca: CertifiedKey
   /** The PEM CA bundle that verifies etcd. */
@@ -35,7 +43,7 @@ export interface ClientBundle {
  * @throws PkiError if a file cannot be read or written
  */
 export async function writeClientBundle (directory: string, spec: ClientBundleSpec): Promise<ClientBundle> {
-  const { name, ttlMs, ca, trustBundle, endpoints } = spec
+  const { name, hasCommonName, ttlMs, ca, trustBundle, endpoints } = spec
   const [caFile, env] = [join(directory, 'ca.crt'), join(directory, 'etcdctl.env')]
   const [cert, key] = [join(directory, 'client.crt'), join(directory, 'client.key')]
   const [oldCa = trustBundle, oldCert, oldKey] = await Promise.all([caFile, cert, key].map(readFileIfExists))
@@ -43,7 +51,8 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   if (conflict !== undefined) {
     throw new UsageError(`cannot write to ${directory}: it contains a ${conflict}. Choose another directory`)
   }
-  const issued = await issueCertificate(ca, { commonName: name, names: [], usages: ['client'], ttlMs })
+  const subject = hasCommonName ? { commonName: name } : { organization: name }
+  const issued = await issueCertificate(ca, { ...subject, names: [NO_ADDRESS], usages: ['client'], ttlMs })
   await writePublic(caFile, trustBundle)
   await writePair({ cert, key }, issued)
   const variables = { ENDPOINTS: endpoints.join(','), CACERT: caFile, CERT: cert, KEY: key }
@@ -59,6 +68,6 @@ function findConflict (
 ): string | undefined {
   if (cert === undefined) return key === undefined ? undefined : 'client.key without a certificate'
   const isSameClient = parseBundle(cert).length > 0 && isIssuedBy(cert, ca.cert) &&
-    new X509Certificate(cert).toLegacyObject().subject.CN === name
+    [`CN=${name}`, `O=${name}`].includes(new X509Certificate(cert).subject)
   return isSameClient ? undefined : 'client.crt that was issued to a different client'
 }

@@ -14,6 +14,7 @@ export interface LiveSettings {
   readonly policy: Policy
   /** Applies the settings of every new view, before any request can act on that view. */
   readonly follow: (views: Pick<ViewCache, 'latest' | 'onRefresh'>) => void
+  readonly onChange: (listener: () => void) => void
 }
 
 /**
@@ -28,9 +29,11 @@ export function createLiveSettings (
   let stored: object = cached
   let current = { ...resolve(cached), ...overrides }
   const policy = toPolicy(current)
+  const listeners: Array<() => void> = []
   return {
     current: () => current,
     policy,
+    onChange: listener => { listeners.push(listener) },
     follow (views) {
       function apply (): void {
         const view = views.latest()
@@ -39,6 +42,7 @@ export function createLiveSettings (
         current = { ...resolve(view.settings), ...overrides }
         Object.assign(policy, toPolicy(current))
         logger.info({ event: 'settings-applied', settings: current }, 'applied the cluster settings')
+        for (const listener of listeners) listener()
       }
       apply()
       views.onRefresh(apply)

@@ -26,6 +26,7 @@ import { VERSION } from '../lib/version.ts'
 import { readBackupStatus } from '../member/backup/schedule.ts'
 import { readClusterCache } from '../member/cluster-cache.ts'
 import { findMemberCas } from '../member/discovery.ts'
+import { requestSync } from '../member/sync.ts'
 import { fingerprint } from '../pki/certificates.ts'
 import { readFileIfExists } from '../pki/files.ts'
 import { loadMemberPki, loadServerPki } from '../pki/server-pki.ts'
@@ -160,6 +161,7 @@ async function startComponents (
   const { views } = admission
   retireExhaustedTokens(views, tokens)
   const monitor = createProtectionMonitor(context, admission)
+  if (local !== undefined) settings.onChange(() => { void requestSync(local.dataDir) })
   const fencing = isStandalone && local
     ? new Fencer({ ...context, ...local, store: etcd.connection.store, views, onConflicts: metrics.recordConflicts })
     : NO_FENCING

@@ -61,6 +61,7 @@ async function runCodeBlocks (page: string, machines: Machines, heading?: string
     await Promise.all(targets.map(async machine => {
       const script = commands.replace(/^.* --token-file -$/gm, `echo ${token} | $&`)
         .replace(/\bNAME\b/, rest.at(-1)?.name ?? '')
+        .replace('$PASSWORD', 'secret')
         .replace('lockkeeper restore', '$& --yes') // There is no terminal for the prompt.
       const output = await machine.mustRun(`set -e; ${script}`)
       if (commands.includes('token create')) token = output.trim().split('\n').at(-1) ?? ''
@@ -78,6 +79,8 @@ t.test('cluster.md: bootstraps, connects a client, changes settings, upgrades an
   // The remaining commands must not depend on the host that bootstrapped the cluster.
   const reversed: Machines = [third, second, first]
   await runCodeBlocks('cluster.md', reversed, 'Connect a client')
+  // The sections after this one then run with etcd's authentication enabled.
+  await runCodeBlocks('cluster.md', reversed, 'Confine a client')
   await runCodeBlocks('cluster.md', reversed, 'Change settings')
   await t.resolves(second.mustRun('lockkeeper doctor'), 'the changed setting is in effect on all members')
 

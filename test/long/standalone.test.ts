@@ -1,8 +1,14 @@
 /** Tests a standalone cluster of three members, of which m3 has no CA keys and no server. */
+import { once } from 'node:events'
 import { readFile, rm } from 'node:fs/promises'
+import type { IncomingMessage } from 'node:http'
+import https from 'node:https'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { connect } from 'node:tls'
 import t from 'tap'
 import { findFreePort } from '../../src/lib/free-port.ts'
+import { urlPort } from '../../src/lib/net.ts'
 import { readMemberFile } from '../../src/member/state-file.ts'
 import type { ClientBundle } from '../../src/pki/client-bundle.ts'
 import { lifetimeMs, readValidity } from '../../src/pki/validity.ts'
@@ -27,6 +33,11 @@ const second = await startServer(t, { dataDir: secondDir, port: await findFreePo
 const onSecond = async (...args: string[]): Promise<CommandResult> => lockkeeper(...args, `--data-dir=${secondDir}`)
 const onThird = async (...args: string[]): Promise<CommandResult> => lockkeeper(...args, `--data-dir=${thirdDir}`)
 
+async function issueCertificate (...args: string[]): Promise<ClientBundle> {
+  const { stdout } = await onSecond('cert', 'issue', ...args, `--out=${await temporaryDirectory(suite)}`, '--json')
+  return JSON.parse(stdout) as ClientBundle
+}
+
 async function findDriftingMembers (setting: string): Promise<string[]> {
   const settings = JSON.parse((await onSecond('settings', 'show', '--json')).stdout) as
     Array<{ name: string, drift: { members: Array<{ name: string }> } | null }>
@@ -49,6 +60,59 @@ t.test('a client can connect with an issued certificate, which requires a node w
   const bundle = JSON.parse((await onSecond('cert', 'issue', 'app', out, '--json')).stdout) as ClientBundle
   t.equal(bundle.endpoints.length, 3)
   t.equal((await createRawClient(t, bundle.endpoints[0] ?? '', bundle).list(true)).length, 3)
+})
+
+t.test('a name in etcd-san reaches every member without a restart', async t => {
+  const { ca, cert, key, endpoints } = await issueCertificate('app')
+  t.equal((await onThird('settings', 'set', 'etcd-san=*.example.com')).code, 2)
+  t.equal((await onThird('settings', 'set', 'etcd-san=etcd.example.com,192.0.2.1')).code, 0)
+  const tls = { ca: await readFile(ca), cert: await readFile(cert), key: await readFile(key) }
+  for (const endpoint of endpoints) {
+    const options = { ...tls, host: '127.0.0.1', port: urlPort(endpoint), servername: 'etcd.example.com' }
+    await t.resolves(until(`${endpoint} has the name`, async () => {
+      const socket = connect(options)
+      await once(socket, 'secureConnect').finally(() => socket.destroy())
+      return true
+    }))
+  }
+})
+
+t.test('with authentication enabled, Lockkeeper keeps working and a client stays confined', async t => {
+  const [root, app] = [await issueCertificate('root'), await issueCertificate('app', '--no-common-name')]
+  const { client } = createRawClient(t, root.endpoints[0] ?? '', root)
+  await client.auth.userAdd({ name: 'root', password: 'secret' })
+  await client.auth.userGrantRole({ user: 'root', role: 'root' })
+  await (await client.role('app').create()).grant({ permission: 'Readwrite', range: client.range({ prefix: '/app/' }) })
+  await (await client.user('app').create('password')).addRole('app')
+  await client.auth.authEnable()
+  t.teardown(async () => client.auth.authDisable())
+
+  for (const run of [onSecond, onThird]) {
+    for (const args of [['status'], ['doctor'], ['backup', join(await temporaryDirectory(t), 'backup.tgz')]]) {
+      t.has(await run(...args), { code: 0 }, args.join(' '))
+    }
+  }
+  const joinerDir = `--data-dir=${await temporaryDirectory(t)}`
+  await startVoter(t, joinerDir, '--name=m4', await createJoinToken(second))
+  t.has(await lockkeeper('leave', joinerDir), { code: 0 })
+
+  // These requests have no Accept header, so etcd would fall back to the identity of its gateway.
+  const tls = { ca: await readFile(app.ca), cert: await readFile(app.cert), key: await readFile(app.key) }
+  for (const endpoint of app.endpoints) {
+    const post = async (path: string, body: object, authorization?: string): Promise<string> => {
+      const request = https.request(`${endpoint}/v3/${path}`, { ...tls, method: 'POST', agent: false })
+      if (authorization !== undefined) request.setHeader('authorization', authorization)
+      const [response] = await once(request.end(JSON.stringify(body)), 'response') as [IncomingMessage]
+      return text(response)
+    }
+    const login = await post('auth/authenticate', { name: 'app', password: 'password' })
+    const { token } = JSON.parse(login) as { token: string }
+    t.match(await post('kv/put', { key: btoa('/app/k') }, token), '"revision"')
+    t.match(await post('kv/put', { key: btoa('/lockkeeper/settings') }, token), 'permission denied')
+    t.match(await post('kv/put', { key: btoa('/lockkeeper/settings') }), /permission denied|user name is empty/)
+  }
+  const { peerUrl = '' } = await readMemberFile(thirdDir) ?? {}
+  await t.rejects(once(https.get(`${peerUrl}/members`, tls), 'response'), 'the peer port rejects a client')
 })
 
 t.test('a changed etcd flag is reported as drift until each member has restarted', async t => {

@@ -238,7 +238,9 @@ export const REASONS = {
     title: 'etcd denied access to the server',
     meaning: 'etcd has authentication enabled, and the server lacks credentials with sufficient permissions.',
     retryAfter: 30,
-    remediation: 'Set `--etcd-username` and `--etcd-password-file` on the server to a user with the `root` role.'
+    remediation: 'As etcd\'s root user, run `etcdctl user add --no-password lockkeeper-member` and ' +
+      '`etcdctl user grant-role lockkeeper-member root`. With `--etcd-endpoints`, set `--etcd-username` and ' +
+      '`--etcd-password-file` to a user with the `root` role instead.'
   },
   EtcdBusy: {
     status: 503,

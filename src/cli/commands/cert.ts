@@ -25,6 +25,7 @@ interface IssueFlags extends ClusterFlags {
   readonly out: string
   /** In milliseconds. */
   readonly ttl: number
+  readonly commonName: boolean
   readonly json?: true
 }
 
@@ -38,11 +39,13 @@ export function certCommand (): Command {
     .requiredOption('--out <dir>', 'directory to write the files to', path)
     .addOption(new Option('--ttl <duration>', 'lifetime of the certificate')
       .argParser(certificateTtl).default(DEFAULT_CERT_TTL_MS, formatDuration(DEFAULT_CERT_TTL_MS)))
+    .option('--no-common-name', 'for a client that sends a password through etcd\'s JSON gateway, as Patroni does')
     .option('--json', 'print output as JSON')
     .addHelpText('after', `
 Examples:
   lockkeeper cert issue admin --out /root/etcd && . /root/etcd/etcdctl.env && etcdctl member list
   lockkeeper cert issue kube-apiserver --out /etc/kubernetes/etcd-client
+  lockkeeper cert issue patroni --no-common-name --out /etc/patroni/etcd
 `)
     .action(async (name: string, flags: IssueFlags) => {
       if (!CLIENT_NAME.test(name)) throw new UsageError('invalid name: use 1 to 64 letters, digits or any of _.:@-')
@@ -52,14 +55,14 @@ Examples:
         withClusterAccess({ ...flags, dataDir }, readIssuer))
       // A user who controls the output directory could plant links in it, and redirect root's writes to any file.
       const bundle = await withOwnerOf(join(flags.out, '.probe'), async () =>
-        writeClientBundle(flags.out, { ...issuer, name, ttlMs: flags.ttl }))
+        writeClientBundle(flags.out, { ...issuer, name, hasCommonName: flags.commonName, ttlMs: flags.ttl }))
       process.stdout.write(`${formatOutput(bundle, flags.json === true, formatBundle)}\n`)
     })
   for (const option of [configOption(), ...clusterOptions()]) issue.addOption(option)
   return new Command('cert').summary('issue client certificates').addCommand(issue)
 }
 
-async function readIssuer (access: ClusterAccess): Promise<Omit<ClientBundleSpec, 'name' | 'ttlMs'>> {
+async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec, 'ca' | 'trustBundle' | 'endpoints'>> {
   const { validateCa } = await import('../../pki/authority.ts')
   const { readPair } = await import('../../pki/files.ts')
   const { certificatesOnly } = await import('../../pki/pem.ts')

@@ -22,6 +22,8 @@ const RESTART_HINT = 'etcd flags take effect when a member restarts. Restart the
   'If `lockkeeper install member` installed them, rerun it on each host.'
 const ATTACHED_HINT = 'This applies only to members that Lockkeeper manages, once you restart them, one at a time. ' +
   'Configure the others in the tool that runs them (k0s: spec.storage.etcd.extraArgs).'
+const SAN_HINT = 'Each member that Lockkeeper manages adds new names to its certificate within five minutes, ' +
+  'without a restart.'
 const NO_SPACE_HINT = '. To make room, run `lockkeeper defrag`. To raise the quota of a full database, ' +
   'see "The database is full" in docs/runbooks.md'
 /** Leaves room for the known settings within the size limit of the stored record. */
@@ -52,6 +54,7 @@ export function settingsCommand (): Command {
 Examples:
   lockkeeper settings set quota-backend-bytes=8589934592
   lockkeeper settings set heartbeat-interval=250 election-timeout=2500
+  lockkeeper settings set etcd-san=etcd.example.com,10.0.0.100
 `)
     .action(async (assignments: readonly string[], flags: ClusterFlags) => {
       const values = Object.fromEntries(assignments.map(parseAssignment))
@@ -108,6 +111,7 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
   const changed = SETTING_NAMES.filter(name => before[name] !== after[name])
   const lines = changed.map(name => `${name}: ${before[name] ?? 'default'} -> ${after[name] ?? 'default'}`)
   if (changed.some(isEtcdSettingName)) lines.push(node?.standalone === true ? RESTART_HINT : ATTACHED_HINT)
+  if (changed.includes('etcd-san')) lines.push(SAN_HINT)
   process.stdout.write(`${formatOutput(lines, false, text => text.join('\n') || 'No changes are needed.')}\n`)
 
   if (node?.memberDir === undefined) return

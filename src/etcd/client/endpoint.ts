@@ -12,6 +12,7 @@ import type { ClientOptions, ClientReadableStream } from '@grpc/grpc-js'
 import { Etcd3 } from 'etcd3'
 import type {
   IAlarmRequest, IAlarmResponse,
+  IAuthUserGrantRoleRequest,
   ICompactionRequest, ICompactionResponse,
   IDefragmentResponse,
   ILeaseGrantRequest, ILeaseGrantResponse,
@@ -36,6 +37,8 @@ import { classifyGrpcError } from './errors.ts'
 /** The request and response type of each unary call, keyed by its service and method in etcd's rpc.proto. */
 export interface UnaryCalls {
   'Auth.AuthDisable': [Record<string, never>, unknown]
+  'Auth.UserAdd': [{ name: string, options: { no_password: boolean } }, unknown]
+  'Auth.UserGrantRole': [IAuthUserGrantRoleRequest, unknown]
   'KV.Compact': [ICompactionRequest, ICompactionResponse]
   'KV.Txn': [ITxnRequest, ITxnResponse]
   'Lease.LeaseGrant': [ILeaseGrantRequest, ILeaseGrantResponse]

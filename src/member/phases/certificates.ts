@@ -5,14 +5,15 @@
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describeResponse, postCsr } from '../../api/client.ts'
-import { certTtlMs } from '../../config/settings.ts'
+import type { CertificateRequestBody } from '../../api/schemas.ts'
+import { certTtlMs, listEtcdSans } from '../../config/settings.ts'
 import type { MemberTls } from '../../etcd/process/flags.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
 import { chainsTo } from '../../pki/authority.ts'
-import { createCsr, MEMBER_PROFILE, renewalCause, validatePeerCertificate } from '../../pki/certificates.ts'
-import type { LeafRequest } from '../../pki/certificates.ts'
+import { createCsr, isValidForHost, PROFILES, renewalCause, validatePeerCertificate } from '../../pki/certificates.ts'
+import type { EtcdPort, LeafRequest } from '../../pki/certificates.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic } from '../../pki/files.ts'
 import type { KeyPairPaths } from '../../pki/files.ts'
 import { ensureLeaf, findReusableKey, localNames } from '../../pki/leaf.ts'
@@ -30,6 +31,8 @@ const MAX_SIGN_ATTEMPTS = 5
 const SIGN_RETRY_DELAY_MS = 1_000
 
 type CertificateContext = Pick<JoinContext, 'dataDir' | 'certDir' | 'runner' | 'onEvent'>
+
+type Trigger = 'startup' | 'first-sync' | 'periodic'
 
 export interface RenewalFailure {
   readonly message: string
@@ -55,35 +58,44 @@ export async function ensureCertificates (
 
   const code = 'CertificateRenewalFailed'
   const failure = await renewCertificate(dataDir, member, 'startup')
-  const leafFiles = memberLeafFiles(dataDir)
+  const [peer, server] = [memberLeafFiles(dataDir), memberLeafFiles(dataDir, 'client')]
   if (failure !== undefined) {
     const message = failure.isUsable ? failure.message : [failure.message, ...listRemedies(context, member)].join('. ')
-    const canStart = member.phase !== 'admitted' && [caFile, leafFiles.cert, leafFiles.key].every(existsSync)
+    const files = [caFile, peer.cert, peer.key, server.cert, server.key]
+    const canStart = member.phase !== 'admitted' && files.every(existsSync)
     if (!failure.isUsable && !canStart) throw new JoinError(code, message)
     onEvent({ kind: 'warning', code, message })
   }
-  return { ca: caFile, server: leafFiles, peer: leafFiles }
+  return { ca: caFile, server, peer }
 }
 
 /**
- * Issues the member's certificate if it is missing or due for renewal. etcd picks it up at the next handshake.
+ * Issues the member's certificates if they are missing or due for renewal. etcd picks them up at the next handshake.
  * @param trigger at `startup`, the member waits for a server only if it has no usable certificate. The `first-sync`
  *   after a start also requests the names that a server omitted earlier.
- * @returns undefined if the certificate is up to date
+ * @returns undefined if the certificates are up to date
  */
 export async function renewCertificate (
-  dataDir: string, member: MemberFile, trigger: 'startup' | 'first-sync' | 'periodic'
+  dataDir: string, member: MemberFile, trigger: Trigger
 ): Promise<RenewalFailure | undefined> {
-  const [caFiles, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir)]
+  // If the peer certificate cannot be renewed, a second attempt would only wait for the same server.
+  return await renewLeaf(dataDir, member, trigger, 'peer') ?? renewLeaf(dataDir, member, trigger, 'client')
+}
+
+async function renewLeaf (
+  dataDir: string, member: MemberFile, trigger: Trigger, port: EtcdPort
+): Promise<RenewalFailure | undefined> {
+  const [caFiles, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir, port)]
   const { settings, servers } = await readClusterCache(dataDir)
   const peerHost = urlHost(member.peerUrl)
+  const primaryNames = [peerHost, ...port === 'client' ? listEtcdSans(settings) : []]
   // Include every local address, because peers check a connection's source address against the certificate.
-  const request = { ...MEMBER_PROFILE, names: localNames([peerHost]), ttlMs: certTtlMs(settings) }
+  const request = { ...PROFILES[port], names: localNames(primaryNames), ttlMs: certTtlMs(settings) }
   const caCert = await readFileIfExists(caFiles.cert)
   // A server may override the lifetime, so only an explicit cluster setting shortens a certificate that it signed.
   const hasCaKey = caCert !== undefined && existsSync(caFiles.key)
   const expected = hasCaKey || 'cert-ttl' in settings ? request : { names: request.names }
-  const renewal = await assessRenewal(leafFiles, caCert, peerHost, expected)
+  const renewal = await assessRenewal(leafFiles, caCert, primaryNames, expected)
   if (renewal === undefined) return undefined
   if (!hasCaKey && renewal.urgency !== 'required' && trigger === 'startup') return undefined
   if (!hasCaKey && renewal.urgency === 'optional' && trigger === 'periodic') return undefined
@@ -93,26 +105,39 @@ export async function renewCertificate (
     const signer = hasCaKey ? await readPair(caFiles) : undefined
     const maxAttempts = member.phase === 'admitted' ? MAX_SIGN_ATTEMPTS : 1
     result = signer === undefined
-      ? await renewThroughServer(dataDir, memberCredentials(member, servers), request.names, maxAttempts)
+      ? await renewThroughServer(dataDir, memberCredentials(member, servers), { ...request, port }, maxAttempts)
       : { ok: true, ...await ensureLeaf(leafFiles, signer, request) }
   } catch (error) {
     if (!(error instanceof PkiError)) throw error
     result = { ok: false, message: error.message }
   }
-  if (result.ok || renewal.urgency === 'optional') return undefined
+  if (renewal.urgency === 'optional') return undefined
+  if (result.ok) return findOmittedNames(leafFiles.cert, primaryNames.slice(1))
   const message = `cannot renew ${leafFiles.cert} (${renewal.cause}): ${result.message}`
   return { message, isUsable: renewal.urgency !== 'required' }
 }
 
+async function findOmittedNames (certFile: string, names: readonly string[]): Promise<RenewalFailure | undefined> {
+  const cert = await readFileIfExists(certFile) ?? ''
+  const omitted = names.filter(name => !isValidForHost(cert, name))
+  if (omitted.length === 0) return undefined
+  const message = `the issuer refused to add ${omitted.join(', ')} to ${certFile}. Correct the setting etcd-san, ` +
+    'or rejoin with a token that grants the CA keys'
+  return { message, isUsable: true }
+}
+
 async function renewThroughServer (
-  dataDir: string, credentials: JoinToken | undefined, names: readonly string[], maxAttempts: number
+  dataDir: string,
+  credentials: JoinToken | undefined,
+  { names, port }: { readonly names: readonly string[], readonly port: EtcdPort },
+  maxAttempts: number
 ): Promise<Result> {
-  const [{ cert: caFile }, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir)]
+  const [{ cert: caFile }, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir, port)]
   const caCert = await readFileIfExists(caFile)
   // `assessRenewal` has already reported an unusable key pair.
   const existingKey = caCert && findReusableKey(await readPair(leafFiles).catch(() => undefined), caCert)
   const { request, key } = await createCsr(names, existingKey)
-  const result = await requestCertificate(credentials, request, caCert, maxAttempts)
+  const result = await requestCertificate(credentials, { request, port }, caCert, maxAttempts)
   if (!result.ok) return result
   const { cert } = result
   if (caCert === undefined) await writePublic(caFile, result.ca)
@@ -132,8 +157,12 @@ interface Renewal {
 
 /** Returns undefined if the current certificate does not need renewal. */
 async function assessRenewal (
-  files: KeyPairPaths, caCert: string | undefined, peerHost: string, expected: Pick<LeafRequest, 'names' | 'ttlMs'>
+  files: KeyPairPaths,
+  caCert: string | undefined,
+  primaryNames: readonly string[],
+  expected: Pick<LeafRequest, 'names' | 'ttlMs'>
 ): Promise<Renewal | undefined> {
+  const [peerHost = ''] = primaryNames
   if (caCert === undefined) return { urgency: 'required', cause: 'the CA certificate is missing' }
   try {
     const current = await readPair(files)
@@ -142,7 +171,7 @@ async function assessRenewal (
     if (cause === undefined) return undefined
     const isUsable = validatePeerCertificate(current.cert, peerHost) === undefined && chainsTo(current.cert, caCert)
     if (!isUsable) return { urgency: 'required', cause }
-    const primaryCause = renewalCause(current, caCert, { ...expected, names: [peerHost] })
+    const primaryCause = renewalCause(current, caCert, { ...expected, names: primaryNames })
     return { urgency: primaryCause === undefined ? 'optional' : 'due', cause: primaryCause ?? cause }
   } catch (error) {
     // An unreadable or mismatched key pair is replaced.
@@ -155,7 +184,7 @@ type SignResult = Result<{ cert: string, ca: string }>
 
 /** Obtains a certificate from the server. It must chain to `caCert`, or to the server's CA if `caCert` is undefined. */
 async function requestCertificate (
-  credentials: JoinToken | undefined, csr: string, caCert: string | undefined, maxAttempts: number
+  credentials: JoinToken | undefined, csr: CertificateRequestBody, caCert: string | undefined, maxAttempts: number
 ): Promise<SignResult> {
   if (credentials === undefined) return { ok: false, message: 'member.json has no credentials for a join server' }
   let result = await submitCsr(credentials, csr)
@@ -170,7 +199,7 @@ async function requestCertificate (
   return result
 }
 
-async function submitCsr (credentials: JoinToken, csr: string): Promise<SignResult> {
+async function submitCsr (credentials: JoinToken, csr: CertificateRequestBody): Promise<SignResult> {
   try {
     const response = await postCsr(credentials, csr)
     const { certificate, ca } = response.body

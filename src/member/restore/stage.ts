@@ -20,10 +20,11 @@ import { formatFlags, parseFlags } from '../../etcd/process/flags.ts'
 import { stopOrphan } from '../../etcd/process/spawn.ts'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
-import { createCa, issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
+import { createCa, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
 import { ensureLeaf, localNames } from '../../pki/leaf.ts'
+import { disableAuth, provisionMemberUser } from '../auth.ts'
 import { readArchive } from '../backup/archive.ts'
 import { memberLeafFiles, storeCas } from '../certificates.ts'
 import { selectSharedFlags, writeClusterCache } from '../cluster-cache.ts'
@@ -121,8 +122,11 @@ async function runTrial (
   let inherited: readonly FenceRecord[] | undefined = isDrill ? [] : undefined
   return withStagingEtcd(stagingOptions(spec, stagingDir, signal, args), async etcd => {
     const { store, ids } = etcd
-    const unlocked = spec.hasNewCa ? await disableAuth(etcd, etcdCa) : ok(undefined)
+    // The host that is being locked out may have set root's password.
+    const unlocked = spec.hasNewCa ? await disableAuth(etcd.endpoint, etcdCa) : ok(undefined)
     if (!unlocked.ok) return unlocked
+    const provisioned = await provisionMemberUser(etcd.endpoint, etcdCa)
+    if (!provisioned.ok) return provisioned
     const disarmed = await withEndpoint(etcd, disarmAlarms)
     if (!disarmed.ok) return disarmed
     if (inherited === undefined) {
@@ -225,13 +229,6 @@ async function withEndpoint (
 ): Promise<EtcdResult<unknown>> {
   const endpoint = createEndpoint(url, (await readCredentials(tls)).credentials)
   return call(endpoint).finally(() => { endpoint.close() })
-}
-
-/** The host that is being locked out may have set root's password. etcd takes the user from the common name. */
-async function disableAuth ({ endpoint: url }: StagingEtcd, ca: CertifiedKey): Promise<EtcdResult<unknown>> {
-  const { cert, key } = await issueCertificate(ca, { commonName: 'root', usages: ['client'], names: localNames([]) })
-  const endpoint = createEndpoint(url, { ca: Buffer.from(ca.cert), cert: Buffer.from(cert), key: Buffer.from(key) })
-  return endpoint.unary('Auth.AuthDisable', {}, CALL_OPTIONS).finally(() => { endpoint.close() })
 }
 
 /** This includes the tokens, because one that was revoked or spent after the backup would be valid again. */

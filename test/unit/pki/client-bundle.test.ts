@@ -8,7 +8,8 @@ import { createCa } from '../../../src/pki/certificates.ts'
 import { writeClientBundle } from '../../../src/pki/client-bundle.ts'
 
 const ca = await createCa('etcd-ca')
-const spec = { name: 'app', ttlMs: 3_600_000, ca, trustBundle: ca.cert, endpoints: ['https://a:2379', 'https://b:2379'] }
+const endpoints = ['https://a:2379', 'https://b:2379']
+const spec = { name: 'app', hasCommonName: true, ttlMs: 3_600_000, ca, trustBundle: ca.cert, endpoints }
 
 t.test('writes a client-only certificate and an environment file that a shell can source', async t => {
   const bundle = await writeClientBundle(join(t.testdir(), 'it\'s $HOME'), spec)

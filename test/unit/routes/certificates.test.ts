@@ -27,13 +27,17 @@ interface Scenario {
   readonly isPreAdded?: boolean
   /** Applies to signing only, as if it were set after the join. */
   readonly peerCidr?: readonly string[]
+  /** The value of the setting `etcd-san`. */
+  readonly san?: string
+  readonly issuer?: typeof ca
+  readonly port?: 'client'
 }
 
 /** Admits a joiner to a cluster whose voter is m1.example. */
 async function admit (t: Teardown, peerAddress: string, scenario: Scenario = {}) {
-  const { isListening = false, isPreAdded = false, peerCidr = [] } = scenario
-  const overrides = { tls, policy: { ...policy, peerCidr } }
-  const { app, cluster, authorize } = await createTestApp(t, { readEtcdCa: async () => ca }, overrides)
+  const { isListening = false, isPreAdded = false, peerCidr = [], san = 'unused', issuer = ca, port } = scenario
+  const overrides = { tls, policy: { ...policy, peerCidr }, settings: () => ({ 'etcd-san': san }) }
+  const { app, cluster, authorize } = await createTestApp(t, { readEtcdCa: async () => issuer }, overrides)
   cluster.hosts.set('m1.example', VOTER_IP).set('alias.example', VOTER_IP).set('a.example', '198.51.100.2')
   if (isListening) cluster.challenges.set(peerAddress, 'challenge')
   if (isPreAdded) insertLearner(cluster, peerAddress)
@@ -46,7 +50,8 @@ async function admit (t: Teardown, peerAddress: string, scenario: Scenario = {})
   })
   const { memberId } = joined.json<{ memberId: string }>()
   async function post (request: string, headers = { authorization: `Bearer ${formatMemberToken(memberId, SECRET)}` }) {
-    const response = await app.inject({ method: 'POST', url: '/v1beta1/certificates', headers, payload: { request } })
+    const payload = { request, port }
+    const response = await app.inject({ method: 'POST', url: '/v1beta1/certificates', headers, payload })
     return { ...response.json<{ certificate: string, ca: string, reason?: string }>(), status: response.statusCode }
   }
   const sign = async (...names: string[]) => post((await createCsr(names)).request)
@@ -78,6 +83,19 @@ t.test('signs the member\'s names and drops names that belong to other hosts', a
 t.test('uses a fixed common name, since etcd treats it as the user name', async t => {
   const { sign } = await admit(t, 'https://root:2380')
   t.equal(new X509Certificate((await sign('root')).certificate).subject, 'CN=lockkeeper-member')
+})
+
+t.test('the certificate for the client port names no user, and has the shared names of no other host', async t => {
+  const san = `lb.example,api.example,m1.example,${VOTER_IP}`
+  const { sign } = await admit(t, 'https://a.example:2380', { san, port: 'client', issuer: await createCa('dedicated') })
+  const { certificate } = await sign('localhost')
+  t.equal(new X509Certificate(certificate).subject, 'O=lockkeeper-member')
+  t.same(subjectAltNames(certificate), ['a.example', 'localhost', 'lb.example', 'api.example'])
+})
+
+t.test('ignores the shared names if the etcd CA also issues the API certificate', async t => {
+  const { sign } = await admit(t, 'https://a.example:2380', { san: 'api.example', port: 'client' })
+  t.same(subjectAltNames((await sign('localhost')).certificate), ['a.example', 'localhost'])
 })
 
 t.test('denies a certificate if the peer URL points at another member\'s host or the server\'s', async t => {

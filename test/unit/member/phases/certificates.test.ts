@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import t from 'tap'
 import type { Test } from 'tap'
-import { storeCas } from '../../../../src/member/certificates.ts'
+import { memberLeafFiles, storeCas } from '../../../../src/member/certificates.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
 import { ensureCertificates, renewCertificate } from '../../../../src/member/phases/certificates.ts'
 import { selectRunner } from '../../../../src/member/runners/select.ts'
@@ -37,7 +37,8 @@ async function setUp (t: Test, ageDays: number) {
   const pkiDir = join(dataDir, 'pki')
   const files = { cert: join(pkiDir, 'etcd.crt'), key: join(pkiDir, 'etcd.key') }
   await storeCas(dataDir, { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined })
-  await writePair(files, await issueCertificate(ca, profile, new Date(Date.now() - ageDays * DAY_MS)))
+  const issued = await issueCertificate(ca, profile, new Date(Date.now() - ageDays * DAY_MS))
+  for (const pair of [files, memberLeafFiles(dataDir, 'client')]) await writePair(pair, issued)
   const member: MemberFile = {
     node: 'a',
     peerUrl: `https://${HOST}:2380`,
