@@ -50,14 +50,14 @@ export async function tryPromote (
   let leaseId = reusedMarker?.leaseId
   if (reusedMarker === undefined) {
     const markerOp = lock.progressOp(learner.id, state.blocker)
-    const written = await store.txn({ compare: [lock.guard], success: [markerOp] }, lock.callOptions())
+    const [written, granted] = await Promise.all([
+      store.txn({ compare: [lock.guard], success: [markerOp] }, lock.callOptions()),
+      learner.status === undefined ? store.leaseGrant(MARKER_TTL_MS, lock.callOptions()) : undefined
+    ])
     if (!written.ok) return `cannot write to etcd: ${written.failure.message}`
     if (!written.value.succeeded) return 'the server lost the join lock'
-    if (learner.status === undefined) {
-      const granted = await store.leaseGrant(MARKER_TTL_MS, lock.callOptions())
-      if (!granted.ok) return `cannot create an etcd lease: ${granted.failure.message}`
-      leaseId = granted.value
-    }
+    if (granted?.ok === false) return `cannot create an etcd lease: ${granted.failure.message}`
+    leaseId = granted?.value
   }
 
   const probedAtMs = clock.now()

@@ -159,14 +159,16 @@ async function applyNextStep (context: AdmissionContext, join: TrackedJoin, view
   if (!view.stale) join.reconciledForMs += Math.min(nowMs - join.lastStepMs, MAX_STEP_INTERVAL_MS)
   join.lastStepMs = nowMs
   const step = planNextStep(view, join.memberId, join.reconciledForMs, context.policy)
-  // Record the start first, because this same step may promote the member.
-  await recordStart(context, join, view)
+  // The history must be in order, but writing it need not delay a promotion.
+  const recorded = recordStart(context, join, view)
+  if (step.kind !== 'promote') await recorded
   switch (step.kind) {
     case 'wait':
       logBlocker(context, join, step.message)
       return 'wait'
     case 'promote':
       join.blocker = await tryPromote(context, join, view, step.member)
+      await recorded
       if (join.blocker === undefined) return 'refresh'
       logBlocker(context, join, join.blocker)
       return 'wait'

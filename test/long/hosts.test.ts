@@ -251,7 +251,7 @@ t.test('hosts behind 1:1 NAT need only --peer-url, and their local commands work
 
   await joiners[1]?.stop()
   await t.resolves(third.startJoiner().waitForEvent('voter'), 'a restart needs no options')
-  await third.mustRun('leave', '--yes')
+  await third.mustRun('leave')
   t.has(await readVoterSummary(first), { voters: 2 })
 })
 

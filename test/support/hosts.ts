@@ -140,8 +140,8 @@ async function insertRouter (t: Teardown, host: string, publicAddress: string, i
   t.teardown(() => ip('netns', 'delete', router))
   await ip('-n', host, 'link', 'set', 'eth0', 'netns', router)
   await ip('-n', router, 'link', 'add', 'lan', 'type', 'veth', 'peer', 'name', 'eth0', 'netns', host)
-  const interfaces = [[router, 'eth0', publicAddress], [router, 'lan', gateway], [host, 'eth0', privateAddress]] as const
-  for (const [namespace, device, address] of interfaces) {
+  const links = [[router, 'eth0', publicAddress], [router, 'lan', gateway], [host, 'eth0', privateAddress]] as const
+  for (const [namespace, device, address] of links) {
     await ip('-n', namespace, 'address', 'add', `${address}/24`, 'dev', device)
     await ip('-n', namespace, 'link', 'set', device, 'up')
   }

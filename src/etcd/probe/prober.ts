@@ -1,12 +1,14 @@
 /** Probes members at both their client URLs and their peer URLs, since either can be reachable without the other. */
 import type { ProbeMode, Prober } from '../../admission/ports.ts'
 import { memberId } from '../../admission/rules/types.ts'
-import type { Member, MemberId, MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
+import type { Member, MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
 import { dial } from '../../lib/dial.ts'
 import { resolveHost } from '../../lib/dns.ts'
 import { isLocalAddress, replaceHost, urlHost } from '../../lib/net.ts'
 import { parseVersion, requiresAllVoters } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
+import { createClientPortQuery } from './client-port.ts'
+import type { ClientPortResponse } from './client-port.ts'
 import { hasAppliedLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
@@ -15,10 +17,8 @@ import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
 import type { StatusReply } from './status.ts'
 
 /** What a member returned on its client and peer ports. */
-interface MemberResponses {
+interface MemberResponses extends ClientPortResponse {
   readonly member: Member
-  readonly status: StatusReply | undefined
-  readonly disconnectedPeers: readonly MemberId[] | undefined
   readonly peerPorts: readonly PeerResponses[]
 }
 
@@ -36,33 +36,25 @@ const STATE_PRECEDENCE: readonly PeerPortState[] = ['member', 'uninitialized', '
 export function createProber (clients: MemberClients, peerClient: EtcdHttpClient): Prober {
   /** Set once a voter has been verified at its peer URL. From then on, every member must be. */
   let canVerify = false
+  const queryClientPort = createClientPortQuery(clients)
+  let isFirstRound = true
 
   async function queryMember (member: Member, timeoutMs: number, mode: ProbeMode): Promise<MemberResponses> {
-    async function queryPeerPort (url: string): Promise<PeerResponses> {
-      const get = async (path: string): Promise<EtcdHttpResult> =>
-        peerClient.get(url, path, timeoutMs, { isStrict: mode === 'strict' })
-      return Promise.all([get('/version'), get('/members')])
-    }
-    const deadlineMs = performance.now() + timeoutMs
-    const [clientPort, ...peerPorts] = await Promise.all([
-      clients.status(member, { timeoutMs }).then(async reply => {
-        if (!reply.ok) return { status: undefined, disconnectedPeers: undefined }
-        const remainingMs = Math.max(0, deadlineMs - performance.now())
-        return { status: reply.value, disconnectedPeers: await clients.disconnectedPeers(member, remainingMs) }
-      }),
-      ...member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
-        const local = await isBehindNat(member, url) ? await queryPeerPort(replaceHost(url, '127.0.0.1')) : undefined
-        // The endpoint on loopback may also be a tunnel to another host.
-        return local !== undefined && trustedPayload(local[0]) !== undefined ? local : queryPeerPort(url)
-      })
-    ])
+    // A command reads only one view, so it must wait for everything.
+    const mustWait = isFirstRound || mode === 'strict'
+    const clientPort = queryClientPort(member, timeoutMs)
+    const peerPorts = await Promise.all(member.peerUrls.slice(0, MAX_URLS_PER_MEMBER).map(async url => {
+      return queryPeerPort(peerClient, member, url, timeoutMs, mode)
+    }))
     canVerify ||= !member.isLearner && peerPorts.some(([version]) => typeof version === 'object' && version.isVerified)
-    return { member, ...clientPort, peerPorts }
+    const hasPeerEvidence = peerPorts.some(([version]) => trustedPayload(version, canVerify) !== undefined)
+    return { member, peerPorts, ...await (hasPeerEvidence && !mustWait ? clientPort.prompt() : clientPort.response) }
   }
 
   return {
     async probe ({ members, clusterId }, timeoutMs, mode = 'wait-for-connections') {
       const all = await Promise.all(members.map(async member => queryMember(member, timeoutMs, mode)))
+      isFirstRound = false
       return new Map(all.map(responses => [responses.member.id, toProbe(responses, clusterId, canVerify)]))
     },
     async hasLease ({ peerUrls }, leaseId, timeoutMs) {
@@ -76,6 +68,17 @@ export function createProber (clients: MemberClients, peerClient: EtcdHttpClient
     readSettings: clients.settings,
     verifyJoiner: async (peerUrl, challenge, timeoutMs) => verifyChallenge(peerClient, peerUrl, challenge, timeoutMs)
   }
+}
+
+async function queryPeerPort (
+  client: EtcdHttpClient, member: Member, peerUrl: string, timeoutMs: number, mode: ProbeMode
+): Promise<PeerResponses> {
+  const options = { isStrict: mode === 'strict' }
+  const query = async (url: string): Promise<PeerResponses> =>
+    Promise.all([client.get(url, '/version', timeoutMs, options), client.get(url, '/members', timeoutMs, options)])
+  const local = await isBehindNat(member, peerUrl) ? await query(replaceHost(peerUrl, '127.0.0.1')) : undefined
+  // The endpoint on loopback may also be a tunnel to another host.
+  return local !== undefined && trustedPayload(local[0]) !== undefined ? local : query(peerUrl)
 }
 
 /** Reports whether the member on this host advertises an address that the host lacks, and may be unable to reach. */

@@ -1,0 +1,59 @@
+/**
+ * Queries members' client ports, without letting a silent one delay every probe. A firewall may drop the traffic, and a
+ * new member that starts from a snapshot takes part in Raft for up to 7 s before it serves clients. etcd 3.6 sends a
+ * snapshot to almost every new member.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Member, MemberId } from '../../admission/rules/types.ts'
+import type { MemberClients } from './member-clients.ts'
+import type { StatusReply } from './status.ts'
+
+/** Lets a port that works connect and respond. */
+const GRACE_MS = 30
+
+export interface ClientPortResponse {
+  readonly status: StatusReply | undefined
+  readonly disconnectedPeers: readonly MemberId[] | undefined
+}
+
+export interface ClientPortQuery {
+  /** Resolves within the timeout. */
+  readonly response: Promise<ClientPortResponse>
+  /** Waits for `response` only if the port responded to its previous query. */
+  readonly prompt: () => Promise<ClientPortResponse>
+}
+
+const NO_RESPONSE: ClientPortResponse = { status: undefined, disconnectedPeers: undefined }
+
+/** Creates a function that starts a query. */
+export function createClientPortQuery (clients: MemberClients): (member: Member, timeoutMs: number) => ClientPortQuery {
+  const responsive = new Set<MemberId>()
+  /** The members that are not responsive, and have a query in flight. */
+  const awaited = new Set<MemberId>()
+
+  async function query (member: Member, timeoutMs: number): Promise<ClientPortResponse> {
+    const deadlineMs = performance.now() + timeoutMs
+    if (!responsive.has(member.id)) awaited.add(member.id)
+    const reply = await clients.status(member, { timeoutMs })
+    awaited.delete(member.id)
+    if (!reply.ok) {
+      responsive.delete(member.id)
+      return NO_RESPONSE
+    }
+    responsive.add(member.id)
+    // The metrics are large, and a learner's connections do not affect quorum.
+    if (member.isLearner) return { ...NO_RESPONSE, status: reply.value }
+    const remainingMs = Math.max(0, deadlineMs - performance.now())
+    return { status: reply.value, disconnectedPeers: await clients.disconnectedPeers(member, remainingMs) }
+  }
+
+  return (member, timeoutMs) => {
+    const isStalled = awaited.has(member.id)
+    const response = query(member, timeoutMs)
+    async function prompt (): Promise<ClientPortResponse> {
+      if (!responsive.has(member.id) && !isStalled) await Promise.race([response, sleep(GRACE_MS)])
+      return responsive.has(member.id) ? response : NO_RESPONSE
+    }
+    return { response, prompt }
+  }
+}
