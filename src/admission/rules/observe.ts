@@ -212,12 +212,14 @@ function toObservedMember (member: Member, observation: Observation, nowMs: numb
   // Failures are timed only up to the last probe, because this process may have been suspended since then.
   const failureDurationMs = (sinceMs = Infinity): number => Math.max(0, observation.lastProbeMs - sinceMs)
   const peerUnreachableForMs = ready ? 0 : failureDurationMs(observation.peerUnreachableSinceMs)
+  // Spreading these objects instead makes the simulation half again as slow.
+  const { id, name, peerUrls, clientUrls, isLearner, localUrl } = member
   const { status, disconnectedPeers, peer, version, requiresAllVoters, tlsError, certificate } = observation.probe
   return {
-    ...member,
-    status, disconnectedPeers, peer, version, requiresAllVoters, tlsError, certificate,
+    id, name, peerUrls, clientUrls, isLearner, localUrl, status, disconnectedPeers, peer, version, requiresAllVoters,
+    tlsError, certificate,
     isUnverified: observation.probe.isUnverified,
-    normalizedPeerUrls: member.peerUrls.map(normalizePeerUrl),
+    normalizedPeerUrls: peerUrls.map(normalizePeerUrl),
     health: classifyHealth(member, observation.probe, alive && peerUnreachableForMs === 0),
     alive,
     ready,
