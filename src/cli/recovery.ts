@@ -84,8 +84,8 @@ export async function findRivals (
 
 function splitBrainFinding ({ node }: Cluster, ownId: string, { clusterId, peerUrls }: Rival): Finding {
   const remediation = node?.standalone === true
-    ? `To keep this one, run \`lockkeeper fence ${clusterId}\` on a node with the CA keys, even if the other one is ` +
-    `gone by now. To keep the other, run \`lockkeeper fence ${ownId}\` there.`
+    ? `To keep this one, run \`lockkeeper fence ${clusterId}\` on a node with quorum and the CA keys, even if the ` +
+    `other one is gone by now. To keep the other, run \`lockkeeper fence ${ownId}\` there.`
     : 'Decide which cluster to keep. On each host of the other one, stop etcd and join again.'
   return errorFinding('SplitBrain', `Clients can write to two clusters (split brain): this one is ${ownId}, and ` +
     `${clusterId} was found at ${peerUrls.join(', ')}.`, remediation)
