@@ -3,6 +3,7 @@ import { lookup } from 'node:dns/promises'
 import { isIP } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { hasErrorCode } from './errors.ts'
+import { isLocalAddress } from './net.ts'
 
 /** Bounds how long an unresponsive name server can delay a request. */
 const TIMEOUT_MS = 1_000
@@ -38,6 +39,12 @@ export async function resolveHost (host: string): Promise<readonly string[]> {
   // A lookup that outlasts the timeout still fills the cache for the next caller.
   if (entry.staleAtMs === Infinity) await Promise.race([entry.lookup, sleep(TIMEOUT_MS, undefined, { ref: false })])
   return entry.addresses
+}
+
+/** Reports whether a host resolves, but to no address of this machine. Waits like {@link resolveHost}. */
+export async function resolvesElsewhere (host: string): Promise<boolean> {
+  const addresses = await resolveHost(host)
+  return addresses.length > 0 && !addresses.some(isLocalAddress)
 }
 
 /**

@@ -3,8 +3,8 @@ import type { ProbeMode, Prober } from '../../admission/ports.ts'
 import { memberId } from '../../admission/rules/types.ts'
 import type { Member, MemberStatus, PeerPortState, Probe } from '../../admission/rules/types.ts'
 import { dial } from '../../lib/dial.ts'
-import { resolveHost } from '../../lib/dns.ts'
-import { isLocalAddress, replaceHost, urlHost } from '../../lib/net.ts'
+import { resolvesElsewhere } from '../../lib/dns.ts'
+import { replaceHost, urlHost } from '../../lib/net.ts'
 import { parseVersion, requiresAllVoters } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
 import { createClientPortQuery } from './client-port.ts'
@@ -81,10 +81,18 @@ async function queryPeerPort (
   return local !== undefined && trustedPayload(local[0]) !== undefined ? local : query(peerUrl)
 }
 
-/** Reports whether the member on this host advertises an address that the host lacks, and may be unable to reach. */
+/** The latest result of {@link isBehindNat}, by peer URL. */
+const natByUrl = new Map<string, boolean>()
+
+/**
+ * Reports whether the member on this host advertises an address that the host lacks, and may be unable to reach. Only
+ * the first call waits for DNS, because a slow name server must not delay the probes.
+ */
 async function isBehindNat ({ localUrl }: Member, peerUrl: string): Promise<boolean> {
-  const addresses = localUrl !== undefined && URL.canParse(peerUrl) ? await resolveHost(urlHost(peerUrl)) : []
-  return addresses.length > 0 && !addresses.some(isLocalAddress)
+  if (localUrl === undefined || !URL.canParse(peerUrl)) return false
+  const updated = resolvesElsewhere(urlHost(peerUrl)).then(result => natByUrl.set(peerUrl, result))
+  if (!natByUrl.has(peerUrl)) await updated
+  return natByUrl.get(peerUrl) === true
 }
 
 function toProbe (
