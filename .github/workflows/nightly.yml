@@ -28,7 +28,7 @@ jobs:
         if: matrix.suite == 'restore'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends age rclone
       - name: Install nftables
-        if: matrix.suite == 'hosts'
+        if: matrix.suite == 'hosts' || matrix.suite == 'restore'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables
       # scripts/fetch-etcd.ts looks for a mirror in apt's sources. As a comment, the entry does not affect Ubuntu's apt.
       - name: Provide a Debian mirror for etcd 3.4

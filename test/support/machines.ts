@@ -13,7 +13,7 @@ import type { Host } from './hosts.ts'
 import type { StatusOutput } from './server.ts'
 import { until } from './until.ts'
 
-export interface Machine extends Pick<Host, 'name' | 'address' | 'namespace'> {
+export interface Machine extends Pick<Host, 'name' | 'address' | 'namespace' | 'moveBehindNat'> {
   /** The overlay directory with all files that the machine has written. Readable even while the machine is off. */
   readonly diskDir: string
   /** Runs a shell command as root. `output` combines stdout and stderr. */
@@ -48,7 +48,8 @@ export async function bootMachines (t: Teardown, count: number, diskSize?: strin
   }))
 }
 
-async function bootMachine (t: Teardown, { name, address, varLibDir, namespace }: Host): Promise<Machine> {
+async function bootMachine (t: Teardown, host: Host): Promise<Machine> {
+  const { name, address, varLibDir, namespace, moveBehindNat } = host
   const netFlag = `--net=/run/netns/${namespace}`
   let launcher: ChildProcess
   let systemdPid = ''
@@ -106,6 +107,7 @@ async function bootMachine (t: Teardown, { name, address, varLibDir, namespace }
     cutPower,
     boot: async () => boot(),
     namespace,
+    moveBehindNat,
     diskDir: join(varLibDir, 'changes')
   }
 }

@@ -123,13 +123,14 @@ async function surveyOthers ({ known, snapshotPeerUrls }: FinishOptions, { local
   // Another restore of the same data is probably on the host of an old member, and may have the same CA as this one.
   const peerUrls = [...snapshotPeerUrls, ...known.flatMap(cluster => cluster.peerUrls)]
   const clusters = await surveyClusters([...known, { clusterId: undefined, ca: local.ca, peerUrls, servers: [] }])
-  const unverifiedUrls = await findUnverifiedMembers(await omitOwnUrls(snapshotPeerUrls), clusters)
+  const unverifiedUrls = await findUnverifiedMembers(await omitOwnUrls(snapshotPeerUrls, local), clusters)
   return { clusters: clusters.filter(({ clusterId }) => clusterId !== local.clusterId), unverifiedUrls }
 }
 
-async function omitOwnUrls (urls: readonly string[]): Promise<string[]> {
+async function omitOwnUrls (urls: readonly string[], { member }: LocalCluster): Promise<string[]> {
   const addresses = await Promise.all(urls.map(async url => resolveHost(urlHost(url))))
-  return urls.filter((_url, index) => addresses[index]?.some(isLocalAddress) !== true)
+  const ownHost = urlHost(member.peerUrl)
+  return urls.filter((url, index) => urlHost(url) !== ownHost && addresses[index]?.some(isLocalAddress) !== true)
 }
 
 /**
@@ -149,7 +150,7 @@ async function ensureSoleCluster (options: FinishOptions, restored: Restored, tr
     if (notice !== undefined) throw lost(describeFence(notice), transaction)
     // A host that is being locked out can pose as a verified rival.
     const [rival] = isForced && hasNewCa ? [] : findRivals(survey, clusterId, isForced)
-    if (rival === undefined) return warnOfUnfenced(options, survey, fencedHosts, transaction)
+    if (rival === undefined) return warnOfUnfenced(options, survey, local, fencedHosts, transaction)
     const isSuperseded = fences.some(record => record.notice.clusterId === rival.clusterId)
     const hasPriority = local.member.peerUrl < rival.url
     const timeoutMs = isSuperseded ? FENCE_TIMEOUT_MS : YIELD_TIMEOUT_MS
@@ -181,6 +182,7 @@ function lost (reason: string, { checkpoint }: Transaction): JoinRefusedError {
 async function warnOfUnfenced (
   { known, snapshotPeerUrls }: FinishOptions,
   { clusters }: Survey,
+  local: LocalCluster,
   fencedHosts: ReadonlySet<string>,
   { onEvent }: InstallContext
 ): Promise<void> {
@@ -189,7 +191,7 @@ async function warnOfUnfenced (
   const others = [...superseded.flatMap(({ peerUrls }) => peerUrls), ...snapshotPeerUrls]
     .filter(url => !fenceable.includes(url))
   const warn = async (peerUrls: readonly string[], outlook: string): Promise<void> => {
-    const hosts = new Set((await omitOwnUrls(peerUrls)).map(urlHost).filter(host => !fencedHosts.has(host)))
+    const hosts = new Set((await omitOwnUrls(peerUrls, local)).map(urlHost).filter(host => !fencedHosts.has(host)))
     const message = `the old members on these hosts are not fenced: ${[...hosts].join(', ')}. ${outlook}`
     if (hosts.size > 0) onEvent({ kind: 'warning', code: 'MembersNotFenced', message })
   }

@@ -110,7 +110,7 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
   await checkDiskSpace(restore)
   const known = isDrill ? [] : await listKnownClusters(restore, pki, identity, context)
   const snapshotPeerUrls = isDrill ? [] : listSnapshotPeerUrls(source)
-  const facts = { source, local, ...await survey(known, snapshotPeerUrls) }
+  const facts = { source, local, ...await survey(known, snapshotPeerUrls, local?.member.peerUrl) }
   if (!isDrill) refuseUnlessForced(findBlockers(facts), request, context)
   // A running member holds the ports until it is stopped.
   const checkConfig = async (binary: string): Promise<void> => checkMemberConfig(restore, identity, binary)
@@ -134,7 +134,8 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
   if (!isForced && !isDrill) {
     // The prompt and the staging can take long enough for the old members to return.
     steps.push(verifyStep('check again that no other cluster has quorum', async transaction => {
-      refuseUnlessForced(findQuorumBlockers(await survey(facts.clusters, snapshotPeerUrls)), request, transaction)
+      const latest = await survey(facts.clusters, snapshotPeerUrls, local?.member.peerUrl)
+      refuseUnlessForced(findQuorumBlockers(latest), request, transaction)
     }))
   }
   steps.push(applyStep('commit to the restore', async ({ checkpoint }) => {
@@ -187,8 +188,10 @@ function listSnapshotPeerUrls ({ clusterId, peerUrls }: RestoreSource): readonly
   return clusterId === undefined ? peerUrls : []
 }
 
-async function survey (known: readonly KnownCluster[], snapshotPeerUrls: readonly string[]): Promise<Survey> {
-  const clusters = await surveyClusters(known)
+async function survey (
+  known: readonly KnownCluster[], snapshotPeerUrls: readonly string[], localPeerUrl: string | undefined
+): Promise<Survey> {
+  const clusters = await surveyClusters(known, localPeerUrl && urlHost(localPeerUrl))
   return { clusters, unverifiedUrls: await findUnverifiedMembers(snapshotPeerUrls, clusters) }
 }
 

@@ -8,12 +8,12 @@ import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
 import { connectEtcd } from '../../etcd/connect.ts'
 import { findRunningClusters, hasMajority, listOrigins } from '../../etcd/probe/clusters.ts'
 import type { RunningCluster } from '../../etcd/probe/clusters.ts'
-import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
+import { createEtcdHttpClient, verifiedPayload } from '../../etcd/probe/http-client.ts'
+import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { resolveHost } from '../../lib/dns.ts'
-import { formatUrl, urlHost } from '../../lib/net.ts'
+import { formatUrl, replaceHost, urlHost } from '../../lib/net.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
-import { localNames } from '../../pki/leaf.ts'
 import { listApiUrls } from '../fencing/fence.ts'
 import { isSignedByCa } from '../fencing/notice.ts'
 import type { ClusterAddresses } from '../fencing/records.ts'
@@ -51,6 +51,9 @@ export interface SurveyedCluster extends KnownCluster {
   readonly running: ReadonlyArray<{ readonly url: string, readonly revision: bigint | undefined }>
 }
 
+/** Returns the URLs to dial for an advertised URL, in order of preference. */
+type ListAliases = (url: string) => readonly string[]
+
 interface Responses {
   readonly found: readonly RunningCluster[]
   readonly reports: ReadonlyArray<FenceReport & { readonly url: string }>
@@ -59,37 +62,52 @@ interface Responses {
 /**
  * Queries the known clusters. The result also includes any other cluster with the same CA that runs on their hosts, or
  * that an authentic notice names as their successor. Changes nothing.
+ * @param localHost the host that this machine's member advertises. Behind NAT, that member responds only on loopback.
  */
-export async function surveyClusters (known: readonly KnownCluster[]): Promise<readonly SurveyedCluster[]> {
+export async function surveyClusters (
+  known: readonly KnownCluster[], localHost?: string
+): Promise<readonly SurveyedCluster[]> {
+  const listAliases: ListAliases = url => urlHost(url) === localHost ? [replaceHost(url, '127.0.0.1'), url] : [url]
   const cas = new Map<string, KnownCluster['ca']>()
   for (const { ca } of known) if (cas.get(ca.cert)?.key === undefined) cas.set(ca.cert, ca)
-  const groups = [...cas.values()].map(async ca => surveyCa(ca, known.filter(cluster => cluster.ca.cert === ca.cert)))
+  const groups = [...cas.values()].map(async ca => {
+    return surveyCa(ca, known.filter(cluster => cluster.ca.cert === ca.cert), listAliases)
+  })
   return (await Promise.all(groups)).flat()
 }
 
-async function surveyCa (ca: KnownCluster['ca'], known: readonly KnownCluster[]): Promise<SurveyedCluster[]> {
-  // A peer port checks the source address against the certificate.
+async function surveyCa (
+  ca: KnownCluster['ca'], known: readonly KnownCluster[], listAliases: ListAliases
+): Promise<SurveyedCluster[]> {
+  // If a certificate has names, a peer port checks the source address against them. NAT may change that address.
   const leaf = ca.key === undefined
     ? known.find(cluster => cluster.leaf !== undefined)?.leaf
-    : await issueCertificate({ cert: ca.cert, key: ca.key }, { ...MEMBER_PROFILE, names: localNames([]) })
+    : await issueCertificate({ cert: ca.cert, key: ca.key }, { ...MEMBER_PROFILE, names: [] })
   let clusters = mergeClusters(known.map(cluster => ({ ...cluster, ca, leaf })))
   for (let round = 1; ; round++) {
     const queried = new Set(clusters.flatMap(listApiUrls))
-    const responses = await query(clusters, ca.cert, leaf)
+    const responses = await query(clusters, ca.cert, leaf, listAliases)
     clusters = mergeClusters([...clusters, ...listDiscovered(clusters, responses).map(more => ({ ...more, ca, leaf }))])
     if (round < MAX_ROUNDS && clusters.flatMap(listApiUrls).some(url => !queried.has(url))) continue
     return Promise.all(clusters.flatMap(({ clusterId, ...cluster }) =>
-      clusterId === undefined ? [] : [assess({ ...cluster, clusterId }, responses)]))
+      clusterId === undefined ? [] : [assess({ ...cluster, clusterId }, responses, listAliases)]))
   }
 }
 
 async function query (
-  clusters: readonly KnownCluster[], caCert: string, leaf: CertifiedKey | undefined
+  clusters: readonly KnownCluster[], caCert: string, leaf: CertifiedKey | undefined, listAliases: ListAliases
 ): Promise<Responses> {
   const client = createEtcdHttpClient({ ca: caCert, ...leaf })
+  const get: EtcdHttpClient['get'] = async (url, ...request) => {
+    for (const alias of URL.canParse(url) ? listAliases(url) : []) {
+      const response = await client.get(alias, ...request)
+      if (verifiedPayload(response) !== undefined) return response
+    }
+    return undefined
+  }
   const servers = [...new Set(clusters.flatMap(listApiUrls))]
   const [found, reports] = await Promise.all([
-    findRunningClusters(client, clusters.flatMap(({ peerUrls }) => peerUrls)).finally(client.close),
+    findRunningClusters({ ...client, get }, clusters.flatMap(({ peerUrls }) => peerUrls)).finally(client.close),
     Promise.all(servers.map(async url => ({ ...await fetchFenceReport(url), url })))
   ])
   return { found, reports }
@@ -129,13 +147,13 @@ function mergeClusters (entries: readonly KnownCluster[]): KnownCluster[] {
 }
 
 async function assess (
-  cluster: KnownCluster & { readonly clusterId: string }, { found, reports }: Responses
+  cluster: KnownCluster & { readonly clusterId: string }, { found, reports }: Responses, listAliases: ListAliases
 ): Promise<SurveyedCluster> {
   const { clusterId, ca, leaf } = cluster
   const responding = found.find(other => other.clusterId === clusterId)
   const { running, hasQuorum } = leaf === undefined || responding === undefined
     ? { running: [], hasQuorum: false }
-    : await inspect(responding, ca.cert, leaf)
+    : await inspect(responding, ca.cert, leaf, listAliases)
   if (hasQuorum) return { ...cluster, running, quorum: 'present' }
   // A notice can reach a host whose peer port cannot be reached. On any other host, the member is more up to date.
   const peerHosts = running.map(({ url }) => urlHost(url))
@@ -147,14 +165,15 @@ async function assess (
 }
 
 async function inspect (
-  cluster: RunningCluster, caCert: string, leaf: CertifiedKey
+  cluster: RunningCluster, caCert: string, leaf: CertifiedKey, listAliases: ListAliases
 ): Promise<Pick<SurveyedCluster, 'running'> & { readonly hasQuorum: boolean }> {
   const credentials = { ca: Buffer.from(caCert), cert: Buffer.from(leaf.cert), key: Buffer.from(leaf.key) }
   const reads = [{ op: 'get', key: SETTINGS_KEY }] as const
   const running = await Promise.all(cluster.responses.map(async ({ url, members }) => {
     const [endpoint] = listOrigins(members.find(({ peerURLs }) => peerURLs.includes(url))?.clientURLs ?? [])
     if (endpoint?.startsWith('https:') !== true) return { url, revision: undefined, isServing: false }
-    const { store, close } = connectEtcd({ endpoints: [endpoint], credentials, peerCredentials: credentials })
+    const endpoints = listAliases(endpoint)
+    const { store, close } = connectEtcd({ endpoints, credentials, peerCredentials: credentials })
     const [local, linearizable] = await Promise.all([
       store.readLocal(reads, CALL_OPTIONS), store.txn({ compare: [], success: reads }, CALL_OPTIONS)
     ]).finally(close)
