@@ -161,7 +161,7 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
         ? await planServer()
         : [deferredStep('set up the join API if this node has the CA keys', planServer)]
     ],
-    restartedMember: service.isRestart ? planLocalEtcd(host, peerUrl) : undefined,
+    restartedMember: service.isRestart ? await planLocalEtcd(host, peerUrl) : undefined,
     summarize: async () => summarize(dataDir, bootstrapSteps.length > 0)
   }
 }
@@ -180,12 +180,18 @@ function isMoving ({ state, stored }: ExistingData, peerUrl: string | undefined)
 }
 
 /** Returns the means to check quorum before the running member is restarted, or undefined if no check is needed. */
-function planLocalEtcd (
+async function planLocalEtcd (
   { dataDir, extraFlags, existing }: Host, peerUrl: string | undefined
-): Plan['restartedMember'] {
+): Promise<Plan['restartedMember']> {
   const { state } = existing
   // No peer can connect to a member that has lost its address, so quorum does not depend on it.
-  if (state !== undefined && isMoving(existing, peerUrl) && !isLocalPeerUrl(state, extraFlags)) return undefined
+  if (state !== undefined && isMoving(existing, peerUrl)) {
+    // Behind NAT, the only sign of that loss is that the member has no leader.
+    const hasLostAddress = state.isBehindNat === true
+      ? !(await asOwner(dataDir, async () => checkVoter(dataDir, extraFlags))).ok
+      : !isLocalPeerUrl(state, extraFlags)
+    if (hasLostAddress) return undefined
+  }
   const local = state?.etcd
   return async () => local && asOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
 }
