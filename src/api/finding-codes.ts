@@ -7,7 +7,8 @@ export const FINDING_CODES = [
   'ClockSkew', 'CertificateExpiring', 'SingleVoter', 'EvenVoterCount', 'TooManyVoters', 'MixedEtcdVersions',
   'EtcdVersionUnsupported', 'EtcdVersionDefect', 'SettingDrift', 'SettingOverridden', 'AdmissionPaused',
   'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck', 'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable',
-  'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected', 'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored'
+  'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected', 'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored',
+  'AddressUnconfirmed'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

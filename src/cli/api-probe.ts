@@ -1,6 +1,7 @@
 /** Checks that joiners can connect to a server's API. */
 import { readFile } from 'node:fs/promises'
 import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
+import { resolvesElsewhere } from '../lib/dns.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { urlHost } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
@@ -25,7 +26,8 @@ export async function probeApi (
     return { ok: false, message: `cannot read the CA certificate: ${errorMessage(error)}` }
   }
   const member = memberDir === undefined ? undefined : await readMemberFile(memberDir).catch(() => undefined)
-  const isOwnPublicUrl = member?.isBehindNat === true && urlHost(url) === urlHost(member.peerUrl)
+  const isOwnPublicUrl = member !== undefined && urlHost(url) === urlHost(member.peerUrl) &&
+    await resolvesElsewhere(urlHost(url))
   const api = await identifyApi(isOwnPublicUrl ? localUrl : url, ca)
   if (!api.ok) return api
   if (api.responder !== 'lockkeeper') return { ok: false, message: FOREIGN_RESPONDER_MESSAGES[api.responder] }

@@ -4,7 +4,8 @@ import { isStarted } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { Finding } from '../diagnostics/findings.ts'
 import {
-  diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseReachability
+  diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseNat,
+  diagnoseReachability
 } from '../diagnostics/host.ts'
 import { readFreeSpace } from '../etcd/storage/disk.ts'
 import { hasFallenBack } from '../install/fallback.ts'
@@ -34,6 +35,9 @@ export async function checkHost (memberDir: string, failure: ServiceFailure | un
   const isBound = member !== undefined && member.isBehindNat !== true && listenUrls?.includes(member.peerUrl) !== false
   const findings = diagnoseDisk(etcdDir, await readFreeSpace(etcdDir))
   if (isBound) findings.push(...diagnoseAddress(member.peerUrl, command))
+  if (member?.isBehindNat === true && exitError === undefined) {
+    findings.push(...diagnoseNat(member.peerUrl, await readTcpConnections(), command))
+  }
   if (exitError !== undefined) findings.push(diagnoseExit(exitError, command))
   if (member?.failedFlags !== undefined) findings.push(diagnoseFailedSettings(describeFallback(member.failedFlags)))
   if (command === 'install member' && await hasFallenBack()) findings.push(diagnoseIgnoredConfig())

@@ -3,7 +3,7 @@ import { formatMember } from '../admission/rules/quorum.ts'
 import type { ObservedMember } from '../admission/rules/types.ts'
 import { MIN_FREE_BYTES, WAL_RESERVE_BYTES } from '../etcd/storage/disk.ts'
 import type { FreeSpace } from '../etcd/storage/disk.ts'
-import { isLocalAddress, urlHost } from '../lib/net.ts'
+import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { formatSize } from '../lib/size.ts'
 import type { TcpConnection } from '../lib/tcp-table.ts'
 import { errorFinding, warningFinding } from './findings.ts'
@@ -52,6 +52,19 @@ export function diagnoseAddress (peerUrl: string, command: MemberCommand): Findi
     `The member's peer URL is ${peerUrl}, but no active interface of this host has that address.`,
     'Restore the address; etcd then starts by itself. ' +
     `To move the member to another address, run \`lockkeeper ${command} --peer-url URL\`.`
+  )]
+}
+
+/** Reports a peer URL behind NAT at which no other host is connected, because only that shows that it works. */
+export function diagnoseNat (
+  peerUrl: string, connections: readonly TcpConnection[], command: MemberCommand
+): Finding[] {
+  const inbound = connections.filter(({ localPort }) => localPort === urlPort(peerUrl))
+  if (inbound.some(({ remoteAddress }) => !isLocalAddress(remoteAddress))) return []
+  return [warningFinding(
+    'AddressUnconfirmed',
+    `This host does not have the address in its peer URL ${peerUrl}, and no other member is connected to it.`,
+    `Unless NAT forwards that address here, move the member with \`lockkeeper ${command} --peer-url URL\`.`
   )]
 }
 

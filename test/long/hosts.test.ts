@@ -236,6 +236,7 @@ t.test('hosts behind 1:1 NAT need only --peer-url, and their local commands work
   const peerUrlOf = ({ address }: Host): string => `--peer-url=https://${address}:2380`
   await first.start(['serve', '--init', '--listen=:9443', peerUrlOf(first)]).waitForLog({ event: 'ready' })
   const token = await first.mustRun('token', 'create')
+  t.match(await first.mustRun('doctor', '--json'), 'AddressUnconfirmed', 'nothing has shown that the address works')
 
   const withoutUrl = second.startJoiner([token])
   t.match(await withoutUrl.waitForEvent('waiting'), { reason: 'JoinerUnreachable', detail: /NAT.*public address/ })
@@ -245,7 +246,7 @@ t.test('hosts behind 1:1 NAT need only --peer-url, and their local commands work
   for (const host of hosts) {
     const { members } = await readHostStatus(host)
     t.same(members.map(({ health }) => health), ['healthy', 'healthy', 'healthy'], host.name)
-    await t.resolves(host.mustRun('doctor'))
+    t.notMatch(await host.mustRun('doctor', '--json'), 'AddressUnconfirmed')
     await t.resolves(host.mustRun('backup', '/var/lib/backup.tgz'))
   }
 
