@@ -2,12 +2,12 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { Pause } from '../src/admission/rules/types.ts'
 import { AdmissionStatus, JoinHistory, PauseRequestBody, PauseStatus } from '../src/api/schemas.ts'
-import { reportAdmission, reportJoins, reportMembers } from '../src/diagnostics/status-report.ts'
-import { requireRole, requireToken } from '../src/http/auth.ts'
-import type { AppDeps } from '../src/http/deps.ts'
-import { createEventStreamHandler } from '../src/http/event-stream.ts'
-import { Problem, requireView } from '../src/http/problems.ts'
-import { describeRoute, EventStream, NoContent } from '../src/http/route-schema.ts'
+import { reportAdmission, reportJoins, reportMembers } from '../src/status/report.ts'
+import { requireRole, requireToken } from '../src/plugins/auth.ts'
+import type { AppDeps } from '../src/plugins/deps.ts'
+import { createEventStreamHandler } from '../src/plugins/event-stream.ts'
+import { Problem, requireView } from '../src/plugins/problems.ts'
+import { describeRoute, EventStream, NoContent } from '../src/plugins/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, protection, setPause, tokens }) => {
   const readRoles = ['viewer', 'admin'] as const

@@ -2,12 +2,12 @@
 import type { FastifyPluginAsync } from 'fastify'
 import { isTokenExhausted } from '../src/admission/rules/ownership.ts'
 import { EncodedClusterCa } from '../src/api/schemas.ts'
-import { requireRole, requireToken } from '../src/http/auth.ts'
-import type { AppDeps } from '../src/http/deps.ts'
-import { encodeClusterCa } from '../src/http/encoded-ca.ts'
-import { Problem } from '../src/http/problems.ts'
-import { describeRoute } from '../src/http/route-schema.ts'
-import { getDirectSourceAddress } from '../src/http/source-address.ts'
+import { requireRole, requireToken } from '../src/plugins/auth.ts'
+import type { AppDeps } from '../src/plugins/deps.ts'
+import { encodeClusterCa } from '../src/plugins/encoded-ca.ts'
+import { Problem } from '../src/plugins/problems.ts'
+import { describeRoute } from '../src/plugins/route-schema.ts'
+import { getDirectSourceAddress } from '../src/plugins/source-address.ts'
 
 /** Kept short because k0s retries for only ten seconds, and then reports a timeout instead of the reason. */
 const RETRY_AFTER_SECONDS = 2

@@ -4,11 +4,11 @@
  */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { REASONS } from '../src/admission/rules/reasons.ts'
-import { FENCES_PATH, NOTICE_REASONS } from '../src/api/fences.ts'
+import { FENCES_PATH, NOTICE_REASONS } from '../src/member/fencing/client.ts'
 import { FenceNotice, FenceReport } from '../src/api/schemas.ts'
-import type { AppDeps } from '../src/http/deps.ts'
-import { Problem } from '../src/http/problems.ts'
-import { describeRoute, ErrorResponse, NoContent } from '../src/http/route-schema.ts'
+import type { AppDeps } from '../src/plugins/deps.ts'
+import { Problem } from '../src/plugins/problems.ts'
+import { describeRoute, ErrorResponse, NoContent } from '../src/plugins/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { fencing }) => {
   app.get(FENCES_PATH, {

@@ -2,8 +2,8 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { SERVER_NAME } from '../src/api/identify.ts'
 import { HealthQuery } from '../src/api/schemas.ts'
-import type { AppDeps } from '../src/http/deps.ts'
-import { describeRoute, PlainText } from '../src/http/route-schema.ts'
+import type { AppDeps } from '../src/plugins/deps.ts'
+import { describeRoute, PlainText } from '../src/plugins/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views }) => {
   for (const [url, checksEtcd] of [['/livez', false], ['/readyz', true], ['/healthz', true]] as const) {

@@ -1,8 +1,8 @@
 /** GET /metrics: the Prometheus scrape endpoint. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { requireRole } from '../src/http/auth.ts'
-import type { AppDeps } from '../src/http/deps.ts'
-import { describeRoute, PlainText } from '../src/http/route-schema.ts'
+import { requireRole } from '../src/plugins/auth.ts'
+import type { AppDeps } from '../src/plugins/deps.ts'
+import { describeRoute, PlainText } from '../src/plugins/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { metrics, views }) => {
   metrics.setViewSource(views)

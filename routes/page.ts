@@ -1,9 +1,9 @@
 /** GET / serves the static status page. GET /page streams its content as HTML fragments, and requires a token. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { describeOutage } from '../src/admission/responses.ts'
-import { requireRole } from '../src/http/auth.ts'
-import type { AppDeps } from '../src/http/deps.ts'
-import { createEventStreamHandler } from '../src/http/event-stream.ts'
+import { requireRole } from '../src/plugins/auth.ts'
+import type { AppDeps } from '../src/plugins/deps.ts'
+import { createEventStreamHandler } from '../src/plugins/event-stream.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { page, policy, protection, tokens, views }) => {
   app.get('/', { schema: { hide: true } }, async (_request, reply) => reply

@@ -1,10 +1,10 @@
 /** /v1beta1/tokens: remote token management for administrators. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { CreateTokenRequestBody, CreateTokenResponse, TokenList, TokenParams } from '../src/api/schemas.ts'
-import { isEntitledToCaKeys, requireRole, requireToken } from '../src/http/auth.ts'
-import type { AppDeps } from '../src/http/deps.ts'
-import { Problem } from '../src/http/problems.ts'
-import { describeRoute, NoContent } from '../src/http/route-schema.ts'
+import { isEntitledToCaKeys, requireRole, requireToken } from '../src/plugins/auth.ts'
+import type { AppDeps } from '../src/plugins/deps.ts'
+import { Problem } from '../src/plugins/problems.ts'
+import { describeRoute, NoContent } from '../src/plugins/route-schema.ts'
 import { parseTokenRequest } from '../src/tokens/spec.ts'
 import { isTokenId } from '../src/tokens/token.ts'
 

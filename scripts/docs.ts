@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { Option } from 'commander'
 import { joinOptions, serveOptions } from '../src/config/options.ts'
 import { REASONS } from '../src/admission/rules/reasons.ts'
-import { createMetrics } from '../src/server/metrics.ts'
+import { createMetrics } from '../src/status/metrics.ts'
 
 export const PAGES = ['docs/reference.md', 'docs/metrics.md'].map(name => join(import.meta.dirname, '..', name))
 

@@ -12,8 +12,8 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { etcdCacheDir, readBinaryVersion } from '../src/etcd/process/binary.ts'
-import { downloadRelease } from '../src/etcd/process/download.ts'
+import { etcdCacheDir, readBinaryVersion } from '../src/member/etcd/binary.ts'
+import { downloadRelease } from '../src/member/etcd/download.ts'
 import { formatVersion } from '../src/etcd/version.ts'
 import { hasErrorCode } from '../src/lib/errors.ts'
 

@@ -2,8 +2,8 @@
 import { Option } from 'commander'
 import type { Command } from 'commander'
 import { duration } from '../config/parse.ts'
-import type { InstallEvent } from '../install/context.ts'
-import type { Planner } from '../install/plan.ts'
+import type { InstallEvent } from '../member/install/context.ts'
+import type { Planner } from '../member/install/plan.ts'
 import { formatDuration } from '../lib/duration.ts'
 import { errorMessage, LockkeeperError } from '../lib/errors.ts'
 import { formatOutput } from '../lib/sanitize.ts'
@@ -37,7 +37,7 @@ export function addInstallerOptions (
 /** Plans and applies changes to this host, and prints the progress. A signal or the timeout causes a rollback. */
 export async function runInstaller (flags: InstallerFlags, planner: Planner): Promise<void> {
   const { dryRun = false, json = false, yes = false, timeout } = flags
-  const { executePlan } = await import('../install/plan.ts')
+  const { executePlan } = await import('../member/install/plan.ts')
   const { printErrorEvent } = await import('./output/progress.ts')
   const controller = new AbortController()
   const abort = (code: string, message: string): void => { controller.abort(new LockkeeperError(message, { code })) }

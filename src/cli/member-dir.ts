@@ -5,10 +5,10 @@ import { dirname, join } from 'node:path'
 import { membersDir } from '../config/options.ts'
 import { hasErrorCode } from '../lib/errors.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
-import { listLocalMembers } from '../member/directory.ts'
-import { serverMemberDir, serviceMemberDir } from '../member/discovery.ts'
+import { listLocalMembers } from '../member/state/directory.ts'
+import { serverMemberDir, serviceMemberDir } from '../member/state/discovery.ts'
 import { MemberUsageError } from '../member/errors.ts'
-import { isMemberDirReserved, memberFilePath, readMemberFile } from '../member/state-file.ts'
+import { isMemberDirReserved, memberFilePath, readMemberFile } from '../member/state/member-file.ts'
 
 interface MemberSelector {
   readonly name?: string | undefined

@@ -8,10 +8,10 @@ import { hasErrorCode } from '../lib/errors.ts'
 import { dropPrivilegesFor, isRoot } from '../lib/privileges.ts'
 import {
   findHostMember, findMemberCas, listMemberDirs, serverMemberDir, serviceMemberDir
-} from '../member/discovery.ts'
-import { isMemberDirReserved, memberFilePath } from '../member/state-file.ts'
-import { readServerFile, serverFilePath } from '../server/state-file.ts'
-import type { ServerFile } from '../server/state-file.ts'
+} from '../member/state/discovery.ts'
+import { isMemberDirReserved, memberFilePath } from '../member/state/member-file.ts'
+import { readServerFile, serverFilePath } from '../server/server-file.ts'
+import type { ServerFile } from '../server/server-file.ts'
 
 /** A server's first start normally takes a few seconds. */
 const FIRST_START_TIMEOUT_MS = 15_000
@@ -74,7 +74,7 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
   const found = flags.etcdEndpoints === undefined ? await findHostMember(listCandidateDirs(flags.dataDir)) : undefined
   if (found === undefined) return undefined
   const { dataDir, member: { etcd: { endpoint, ...files }, standalone = false, server: known } } = found
-  const { readClusterCache } = await import('../member/cluster-cache.ts')
+  const { readClusterCache } = await import('../member/state/cluster-cache.ts')
   const ca = findMemberCas(dataDir)?.etcdCa
   return {
     etcd: { endpoints: [endpoint], ...files },

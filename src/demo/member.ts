@@ -2,8 +2,8 @@
 import { join } from 'node:path'
 import { fetchUnverifiedMembers } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
-import { buildMemberArgs } from '../etcd/process/flags.ts'
-import type { EtcdExit } from '../etcd/process/spawn.ts'
+import { buildMemberArgs } from '../etcd/flags.ts'
+import type { EtcdExit } from '../member/etcd/spawn.ts'
 import { findFreePort } from '../lib/free-port.ts'
 import type { Sandbox } from './sandbox.ts'
 

@@ -2,11 +2,11 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { EtcdExit } from '../etcd/process/spawn.ts'
+import type { EtcdExit } from '../member/etcd/spawn.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import { findFreePort } from '../lib/free-port.ts'
 import { SELF_COMMAND } from '../lib/program.ts'
-import { readServerFile } from '../server/state-file.ts'
+import { readServerFile } from '../server/server-file.ts'
 import type { Scenario } from './scenario.ts'
 
 const POLL_INTERVAL_MS = 50

@@ -1,10 +1,10 @@
 /** Implements the admission core's etcd interfaces (src/admission/ports.ts) for a real cluster. */
-import type { Defragmenter } from '../admission/defrag/ports.ts'
+import type { Defragmenter } from '../defrag/ports.ts'
 import type { MembershipApi, Prober, Store } from '../admission/ports.ts'
 import { systemClock } from '../lib/clock.ts'
 import { createClusterClient } from './client/cluster-client.ts'
 import type { Credentials } from './client/credentials.ts'
-import { createDefragmenter } from './client/defragmenter.ts'
+import { createDefragmenter } from '../defrag/defragmenter.ts'
 import { createEndpoint } from './client/endpoint.ts'
 import type { EtcdCredentials } from './client/endpoint.ts'
 import { createMembershipApi } from './client/membership.ts'

@@ -1,7 +1,7 @@
 /** The errors of `join` and `leave`. Codes are stable and appear in `join --json`; messages may change. */
 import { constants } from 'node:os'
-import { describeExit } from '../etcd/process/spawn.ts'
-import type { EtcdExit } from '../etcd/process/spawn.ts'
+import { describeExit } from './etcd/spawn.ts'
+import type { EtcdExit } from './etcd/spawn.ts'
 import { LockkeeperError, UsageError } from '../lib/errors.ts'
 
 /** The options are invalid, or conflict with the state of this host. The CLI exits with status 2. */

@@ -1,7 +1,7 @@
 import type { FastifyBaseLogger } from 'fastify'
 import type { ServeFlags } from '../config/options.ts'
 import type { Settings } from '../config/settings.ts'
-import type { Metrics } from './metrics.ts'
+import type { Metrics } from '../status/metrics.ts'
 
 /** The configuration and lifecycle hooks that each server component receives at startup. */
 export interface StartupContext {

@@ -1,8 +1,8 @@
 /** The server's connection to etcd. */
 import { requireBothOrNeither } from '../config/etcd-access.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
-import { createIssuerCheck } from '../diagnostics/issuer.ts'
-import type { IssuerCheck } from '../diagnostics/issuer.ts'
+import { createIssuerCheck } from '../status/issuer.ts'
+import type { IssuerCheck } from '../status/issuer.ts'
 import { listClientCertificates, readCredentials } from '../etcd/client/credentials.ts'
 import type { Credentials } from '../etcd/client/credentials.ts'
 import { connectEtcd } from '../etcd/connect.ts'

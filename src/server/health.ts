@@ -2,7 +2,7 @@ import https from 'node:https'
 import { text } from 'node:stream/consumers'
 import { FOREIGN_RESPONDER_MESSAGES, identifyResponder } from '../api/identify.ts'
 import type { Result } from '../lib/result.ts'
-import { readServerFile } from './state-file.ts'
+import { readServerFile } from './server-file.ts'
 
 const TIMEOUT_MS = 3_000
 /** Verbose /readyz output marks failed checks with `[-]`, as in Kubernetes. */

@@ -2,7 +2,7 @@
 import { writeFile } from 'node:fs/promises'
 import { availableParallelism, cpus } from 'node:os'
 import { Argument, Command, InvalidArgumentError } from 'commander'
-import { findEtcd } from '../../src/etcd/process/binary.ts'
+import { findEtcd } from '../../src/member/etcd/binary.ts'
 import type { Benchmark, Row } from './benchmark.ts'
 import { drawGrowthChart } from './chart.ts'
 import { estimates } from './estimates.ts'

@@ -1,10 +1,10 @@
 import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { findEtcd } from '../../src/etcd/process/binary.ts'
+import { findEtcd } from '../../src/member/etcd/binary.ts'
 import {
   readDataVersion, readLearners, readLocalMember, readOtherPeerUrls
-} from '../../src/etcd/storage/local-member.ts'
+} from '../../src/member/etcd/local-member.ts'
 import { formatMinorVersion } from '../../src/etcd/version.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'

@@ -1,6 +1,6 @@
 /** Tests TLS handshakes with a real etcd, using third-party PKIs. test/long/pki.test.ts covers complete joins. */
 import t from 'tap'
-import { createIssuerCheck } from '../../src/diagnostics/issuer.ts'
+import { createIssuerCheck } from '../../src/status/issuer.ts'
 import { listClientCertificates, readCredentials } from '../../src/etcd/client/credentials.ts'
 import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
 import { createEtcdHttpClient } from '../../src/etcd/probe/http-client.ts'

@@ -2,7 +2,7 @@
 import t from 'tap'
 import type { Test } from 'tap'
 import type { ProtectionReason, ProtectionStatus } from '../../src/api/schemas.ts'
-import type { Finding } from '../../src/diagnostics/findings.ts'
+import type { Finding } from '../../src/status/findings.ts'
 import { decodeJoinToken, listServers } from '../../src/tokens/join-token.ts'
 import { buildExecutable, EXECUTABLE } from '../support/executable.ts'
 import { bootMachines, readMachineStatus, startFakeK0s, waitForK0s } from '../support/machines.ts'

@@ -22,7 +22,7 @@
  */
 import t from 'tap'
 import type { Member } from '../../src/admission/rules/types.ts'
-import { findEtcd } from '../../src/etcd/process/binary.ts'
+import { findEtcd } from '../../src/member/etcd/binary.ts'
 import { formatVersion, requiresAllVoters } from '../../src/etcd/version.ts'
 import { errorMessage } from '../../src/lib/errors.ts'
 import { Random } from '../sim/engine.ts'

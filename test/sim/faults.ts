@@ -1,7 +1,7 @@
 /** Injects process, host and network faults into a run. Faults in individual RPCs are in endpoint.ts. */
-import { awaitHealthyCluster, DefragError } from '../../src/admission/defrag/guard.ts'
-import type { Run } from '../../src/admission/defrag/guard.ts'
-import type { Defragmenter } from '../../src/admission/defrag/ports.ts'
+import { awaitHealthyCluster, DefragError } from '../../src/defrag/guard.ts'
+import type { Run } from '../../src/defrag/guard.ts'
+import type { Defragmenter } from '../../src/defrag/ports.ts'
 import { ok } from '../../src/admission/ports.ts'
 import { isStarted } from '../../src/admission/rules/types.ts'
 import type { Alarm, JoinRequest, MemberId, Pause } from '../../src/admission/rules/types.ts'

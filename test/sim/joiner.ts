@@ -1,14 +1,14 @@
 /**
- * A simulated `lockkeeper join`. It uses the production decision logic (src/member/decide.ts), which depends only on
+ * A simulated `lockkeeper join`. It uses the production decision logic (src/member/join/decide.ts), which depends only on
  * the state on disk, so the host can crash at any point.
  */
 import type { JoinResult } from '../../src/admission/responses.ts'
 import { hexId, memberIdFromHex } from '../../src/admission/rules/types.ts'
 import type { JoinRequest, MemberId } from '../../src/admission/rules/types.ts'
 import { urlHost } from '../../src/lib/net.ts'
-import { decideNextStep, planRecovery } from '../../src/member/decide.ts'
-import { withoutMembership } from '../../src/member/state-file.ts'
-import type { MemberFile } from '../../src/member/state-file.ts'
+import { decideNextStep, planRecovery } from '../../src/member/join/decide.ts'
+import { withoutMembership } from '../../src/member/state/member-file.ts'
+import type { MemberFile } from '../../src/member/state/member-file.ts'
 import type { Environment } from './endpoint.ts'
 import { SimulatedProcess } from './engine.ts'
 import type { EtcdNode, NodeExitCause } from './etcd.ts'

@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { etcdEnvironment } from '../../src/etcd/process/spawn.ts'
+import { etcdEnvironment } from '../../src/member/etcd/spawn.ts'
 
 export interface ExitStatus {
   readonly code: number | null

@@ -4,7 +4,7 @@ import { hash } from 'node:crypto'
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { addToCache, withTempDir } from '../../scripts/fetch-etcd.ts'
-import { cacheRoot } from '../../src/etcd/process/binary.ts'
+import { cacheRoot } from '../../src/member/etcd/binary.ts'
 
 export const VERSIONS_DIR = join(cacheRoot(), 'versions')
 const TOOLS_VERSION = '3.6.17'

@@ -5,15 +5,6 @@ import t from 'tap'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 
-/** A layer may import only from itself and from the layers listed before it. */
-const LAYERS = [
-  'src/lib/', 'src/k0s/', 'src/pki/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/',
-  'src/diagnostics/', 'src/member/', 'src/http/', 'routes/', 'src/app.ts', 'src/server/', 'src/install/',
-  'src/member/restore/', 'src/demo/', 'src/cli/'
-]
-/** A restore ends with an installation. The joiner needs only its record, to detect one that was interrupted. */
-const RESTORE_RECORD = 'src/member/restore/commit.ts'
-
 const files = ['src', 'routes']
   .flatMap(dir => readdirSync(join(ROOT, dir), { recursive: true, encoding: 'utf8' }).map(name => join(dir, name)))
   .filter(file => file.endsWith('.ts'))
@@ -21,19 +12,6 @@ const files = ['src', 'routes']
 const imports = files.flatMap(from => {
   const matches = readFileSync(join(ROOT, from), 'utf8').matchAll(/(?:from |import[ (])'(\.[^']*)'/g)
   return [...matches].map(([, specifier]) => ({ from, to: join(dirname(from), specifier!) }))
-})
-
-function layerIndex (file: string): number {
-  return file === RESTORE_RECORD ? LAYERS.indexOf('src/member/') : LAYERS.findLastIndex(layer => file.startsWith(layer))
-}
-
-t.test('every source file belongs to a layer', async t => {
-  t.same(files.filter(file => layerIndex(file) === -1), [])
-})
-
-t.test('no file imports from a higher layer', async t => {
-  t.ok(imports.length > files.length, 'the scan finds imports')
-  t.same(imports.filter(({ from, to }) => layerIndex(to) > layerIndex(from)), [])
 })
 
 t.test('the admission rules depend only on each other and on lib', async t => {

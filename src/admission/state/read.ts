@@ -13,7 +13,7 @@ import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
 import { decodeRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
 import { REPLACEMENTS_PREFIX } from './replacements.ts'
 import { REPLICAS_PREFIX } from './replicas.ts'
-import { SETTINGS_KEY } from './settings.ts'
+import { SETTINGS_KEY } from './stored-settings.ts'
 import { decodeUnreachable, UNREACHABLE_PREFIX } from './unreachable.ts'
 
 /** The part of the view that is stored under Lockkeeper's prefix. */

@@ -44,7 +44,7 @@ Examples:
 }
 
 async function runDemo ({ joiners, json }: DemoFlags): Promise<void> {
-  const { findEtcd } = await import('../../etcd/process/binary.ts')
+  const { findEtcd } = await import('../../member/etcd/binary.ts')
   const { formatVersion } = await import('../../etcd/version.ts')
   const { runScenario } = await import('../../demo/scenario.ts')
   const { withoutLockkeeper } = await import('../../demo/without-lockkeeper.ts')

@@ -1,4 +1,4 @@
-/** Gathers the inputs for the checks in src/diagnostics, and prints their findings. */
+/** Gathers the inputs for the checks in src/doctor, and prints their findings. */
 import { X509Certificate } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -9,40 +9,40 @@ import type { ProtectionStatus } from '../../api/schemas.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { filterSettings } from '../../config/settings.ts'
-import { diagnoseBackups, formatBackupStatus } from '../../diagnostics/backups.ts'
-import type { BackupStatus } from '../../diagnostics/backups.ts'
+import { diagnoseBackups, formatBackupStatus } from '../../member/backup/status.ts'
+import type { BackupStatus } from '../../member/backup/status.ts'
 import {
   diagnoseCluster, diagnoseDatabase, diagnoseFlags, diagnoseMembers, diagnoseProxy
-} from '../../diagnostics/doctor.ts'
-import type { MemberFacts } from '../../diagnostics/doctor.ts'
-import { diagnoseDrift, diagnoseOverrides } from '../../diagnostics/drift.ts'
-import { inspectEtcdProcesses, trustedUids } from '../../diagnostics/etcd-processes.ts'
-import { diagnoseCertificate, errorFinding, START_SERVER, warningFinding } from '../../diagnostics/findings.ts'
-import type { Finding } from '../../diagnostics/findings.ts'
-import { diagnoseDisk } from '../../diagnostics/host.ts'
-import { diagnoseProtection, formatProtection } from '../../diagnostics/protection.ts'
+} from '../../doctor/cluster.ts'
+import type { MemberFacts } from '../../doctor/cluster.ts'
+import { diagnoseDrift, diagnoseOverrides } from '../../doctor/drift.ts'
+import { inspectEtcdProcesses, trustedUids } from '../../doctor/etcd-processes.ts'
+import { diagnoseCertificate, errorFinding, START_SERVER, warningFinding } from '../../status/findings.ts'
+import type { Finding } from '../../status/findings.ts'
+import { diagnoseDisk } from '../../doctor/host.ts'
+import { diagnoseProtection, formatProtection } from '../../k0s/protection.ts'
 import { listClientCertificates } from '../../etcd/client/credentials.ts'
 import { fetchMetrics } from '../../etcd/probe/metrics.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/http-client.ts'
-import { EtcdDataError } from '../../etcd/storage/data-file.ts'
-import { readFreeSpace } from '../../etcd/storage/disk.ts'
-import { readLearners } from '../../etcd/storage/local-member.ts'
-import { readLastFailure } from '../../install/systemd.ts'
+import { EtcdDataError } from '../../member/etcd/data-file.ts'
+import { readFreeSpace } from '../../member/etcd/disk.ts'
+import { readLearners } from '../../member/etcd/local-member.ts'
+import { readLastFailure } from '../../member/install/systemd.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
-import { memberFilePath } from '../../member/state-file.ts'
+import { memberFilePath } from '../../member/state/member-file.ts'
 import { readValidity } from '../../pki/validity.ts'
-import type { ServerFile } from '../../server/state-file.ts'
-import { probeApi } from '../api-probe.ts'
-import type { ApiProbeResult } from '../api-probe.ts'
+import type { ServerFile } from '../../server/server-file.ts'
+import { probeApi } from '../../doctor/api-probe.ts'
+import type { ApiProbeResult } from '../../doctor/api-probe.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { CommandError, describeError, fileErrorRemediation } from '../errors.ts'
-import { checkHost, checkReachability } from '../host.ts'
+import { checkHost, checkReachability } from '../../doctor/host-survey.ts'
 import { readDrift } from '../member-flags.ts'
 import { dropPrivilegesForNode, findLocalNode } from '../node.ts'
-import { readProtection } from '../protection.ts'
+import { readProtection } from '../../k0s/local-survey.ts'
 import { diagnoseOutage, diagnoseSplitBrain } from '../recovery.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
@@ -167,7 +167,7 @@ function apiFinding ({ url, k0s }: ServerFile, cause: string): Finding {
 async function checkIssuer (cluster: Cluster, view: ClusterView | undefined): Promise<Finding[]> {
   const { etcdCaFile: caFile, caKeyFile } = cluster.node ?? {}
   if (caFile === undefined || caKeyFile === undefined) return []
-  const { createIssuerCheck } = await import('../../diagnostics/issuer.ts')
+  const { createIssuerCheck } = await import('../../status/issuer.ts')
   const { PkiError, readPair } = await import('../../pki/files.ts')
   const failure = (message: string): Finding[] =>
     [errorFinding('IssuerUnusable', 'Cannot issue valid certificates to joiners.', message)]

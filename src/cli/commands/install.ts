@@ -7,15 +7,15 @@ import { joinOptions, serveOptions, settingOptions, settingsFromFlags } from '..
 import type { JoinFlags, ServeFlags } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
 import { parseSettings } from '../../config/settings.ts'
-import { parseFlags } from '../../etcd/process/flags.ts'
-import type { InstallContext } from '../../install/context.ts'
-import type { MemberRequest } from '../../install/member.ts'
-import type { ServerRequest } from '../../install/server.ts'
-import type { ServiceConfig } from '../../install/service-config.ts'
-import type { InitRequest } from '../../install/steps/bootstrap.ts'
-import type { ServiceRole } from '../../install/units.ts'
+import { parseFlags } from '../../etcd/flags.ts'
+import type { InstallContext } from '../../member/install/context.ts'
+import type { MemberRequest } from '../../member/install/member.ts'
+import type { ServerRequest } from '../../member/install/server.ts'
+import type { ServiceConfig } from '../../member/install/service-config.ts'
+import type { InitRequest } from '../../member/install/steps/bootstrap.ts'
+import type { ServiceRole } from '../../member/install/units.ts'
 import { UsageError } from '../../lib/errors.ts'
-import type { BootstrapSpec } from '../../member/bootstrap.ts'
+import type { BootstrapSpec } from '../../member/bootstrap/bootstrap.ts'
 import type { RestoreSpec } from '../../member/restore/stage.ts'
 import { setOptionIfUnset } from '../config-file.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
@@ -76,7 +76,7 @@ Examples:
   listen?.default(listen.defaultValue, SERVICE_LISTEN)
   const getGivenOptions = addServiceOptions(command, options)
   return command.action(async (flags: InstallFlags) => runInstaller(flags, async context => {
-    const { planServerInstall } = await import('../../install/server.ts')
+    const { planServerInstall } = await import('../../member/install/server.ts')
     const config = await chooseConfig('server', getGivenOptions(), [], flags, context)
     return planServerInstall({ config, flags: await parseServeFlags(config), dataDir: flags.dataDir }, context)
   }))
@@ -131,7 +131,7 @@ Examples:
     // Hide the token from `ps`.
     process.title = 'lockkeeper install'
     await runInstaller(flags, async context => {
-      const { planMemberInstall } = await import('../../install/member.ts')
+      const { planMemberInstall } = await import('../../member/install/member.ts')
       const { tokenFile, dataDir, etcdVersion, moveAside, rejoin = false, dryRun = false } = flags
       const operands = parseOperands(command)
       const hasToken = (operands.tokenArgument ?? tokenFile ?? process.env['LOCKKEEPER_TOKEN']) !== undefined
@@ -159,14 +159,14 @@ async function parseInit (
     throw new UsageError(`--${name} requires --init. In an existing cluster, use \`lockkeeper settings set\``)
   }
   if (hasToken) throw new UsageError('cannot use --init with a token: --init creates a cluster, and a token joins one')
-  const { splitSharedFlags } = await import('../../member/bootstrap.ts')
+  const { splitSharedFlags } = await import('../../member/bootstrap/bootstrap.ts')
   const { shared, local } = splitSharedFlags(etcdFlags)
   return { init: { settings: parseSettings({ ...shared, ...settings }), pkiDir }, etcdFlags: local }
 }
 
 /** Returns the options for the join API beside the member: those of the installed one, or else the defaults. */
 export async function readMemberServerOptions (): Promise<ServerRequest | undefined> {
-  const { readServiceConfig } = await import('../../install/service-config.ts')
+  const { readServiceConfig } = await import('../../member/install/service-config.ts')
   if (await hasAttachedServer()) return undefined
   const config = await readServiceConfig('server')
   return { config, flags: await parseServeFlags(config), dataDir: undefined }
@@ -177,8 +177,8 @@ function bootstrapCommand (): Command {
   return new Command('bootstrap')
     .summary('create the first member\'s data')
     .action(async () => {
-      const { bootstrapCluster } = await import('../../member/bootstrap.ts')
-      const { receiveInput } = await import('../../install/steps/subcommand.ts')
+      const { bootstrapCluster } = await import('../../member/bootstrap/bootstrap.ts')
+      const { receiveInput } = await import('../../member/install/steps/subcommand.ts')
       const { input, signal } = await receiveInput()
       await bootstrapCluster(input as BootstrapSpec, signal)
     })
@@ -190,7 +190,7 @@ function stageRestoreCommand (): Command {
     .summary('create the restored member\'s data')
     .action(async () => {
       const { stageRestore } = await import('../../member/restore/stage.ts')
-      const { INHERITED_FD, receiveInput, reportToInstaller } = await import('../../install/steps/subcommand.ts')
+      const { INHERITED_FD, receiveInput, reportToInstaller } = await import('../../member/install/steps/subcommand.ts')
       const { input, signal } = await receiveInput()
       const openBackup = (): ReadStream => createReadStream('', { fd: INHERITED_FD, start: 0 })
       await stageRestore(input as RestoreSpec, { openBackup, signal, onProgress: reportToInstaller })
@@ -201,7 +201,7 @@ function stageRestoreCommand (): Command {
 async function chooseConfig (
   role: ServiceRole, given: ConfigValues, etcdFlags: readonly string[], flags: InstallFlags, { onEvent }: InstallContext
 ): Promise<ServiceConfig> {
-  const { emptyConfig, mergeConfig, readServiceConfig } = await import('../../install/service-config.ts')
+  const { emptyConfig, mergeConfig, readServiceConfig } = await import('../../member/install/service-config.ts')
   const hasStray = etcdFlags.some((arg, index) => !arg.startsWith('-') && !/^-[^=]+$/.test(etcdFlags[index - 1] ?? ''))
   if (hasStray) throw new UsageError('invalid etcd flags: expected --NAME=VALUE', { code: 'EtcdFlagInvalid' })
   const current = await readServiceConfig(role)

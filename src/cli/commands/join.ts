@@ -6,7 +6,7 @@ import type { JoinFlags } from '../../config/options.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { droppedUser, isRoot } from '../../lib/privileges.ts'
 import { EtcdExitError, JoinError, joinErrorCode, JoinRefusedError, MemberUsageError } from '../../member/errors.ts'
-import type { JoinEventListener } from '../../member/events.ts'
+import type { JoinEventListener } from '../../member/join/events.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { CommandError, EXIT } from '../errors.ts'
 import { readSecret } from '../stdin.ts'
@@ -51,7 +51,7 @@ async function run (flags: JoinFlags, command: Command): Promise<void> {
 }
 
 async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEventListener): Promise<void> {
-  const { joinCluster } = await import('../../member/join.ts')
+  const { joinCluster } = await import('../../member/join/join.ts')
   const { dropPrivilegesForMember } = await import('../member-dir.ts')
   // Drop privileges last: the default directory depends on the user, and the token file may be readable only by root.
   const parentDir = membersDir(process.env)
@@ -89,7 +89,7 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
 async function createTokenProvider (
   { tokenFile, name, dataDir }: JoinFlags, tokenArgument: string | undefined, parentDir: string, signal: AbortSignal
 ): Promise<() => Promise<JoinToken>> {
-  const { listLocalMembers } = await import('../../member/directory.ts')
+  const { listLocalMembers } = await import('../../member/state/directory.ts')
   // A pipe is not preloaded, because it can be read only once.
   const shouldPreload = isRoot() && tokenFile !== undefined && isRegularFile(tokenFile)
   // A restart needs no token, so errors are deferred to the second read below.

@@ -26,7 +26,7 @@ export function leaveCommand (): Command {
  * @throws MemberUsageError if this host has several members and none is selected
  */
 async function leave (flags: LeaveFlags): Promise<void> {
-  const { leaveCluster } = await import('../../member/leave.ts')
+  const { leaveCluster } = await import('../../member/join/leave.ts')
   const { selectMemberDir } = await import('../member-dir.ts')
   const dataDir = await selectMemberDir(flags)
   const result = await leaveCluster(dataDir, flags.timeout)

@@ -12,7 +12,7 @@ export function recoverCommand (): Command {
     .requiredOption('--data-dir <dir>', 'directory for the member\'s data and certificates', path)
     .requiredOption('--etcd-env-file <file>', 'the environment file that etcd was started from', path)
     .action(async ({ dataDir, etcdEnvFile }: { readonly dataDir: string, readonly etcdEnvFile: string }) => {
-      const { recoverService } = await import('../../member/phases/recover.ts')
+      const { recoverService } = await import('../../member/join/phases/recover.ts')
       const { createProgressPrinter } = await import('../output/progress.ts')
       const progress = createProgressPrinter(process.stdout, false)
       await recoverService(dataDir, etcdEnvFile, progress.onEvent).finally(progress.close)

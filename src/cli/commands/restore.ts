@@ -56,7 +56,7 @@ Examples:
     if (server === undefined || await isK0sHost()) {
       throw (await import('../../member/restore/source.ts')).notStandalone('this host is part of')
     }
-    const { mergeConfig, readServiceConfig } = await import('../../install/service-config.ts')
+    const { mergeConfig, readServiceConfig } = await import('../../member/install/service-config.ts')
     // The restored member issues its own certificates.
     const config = mergeConfig(await readServiceConfig('member'), { ...getGivenOptions(), 'cert-dir': undefined })
     const options = { ...await parseMemberConfig(config), dataDir, etcdVersion, server }

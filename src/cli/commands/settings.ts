@@ -8,8 +8,8 @@ import {
   fallbackValue, filterSettings, isEtcdSettingName, parseSettings, requireSettingName, resolveSettings, SETTING_NAMES
 } from '../../config/settings.ts'
 import type { SettingName, Settings } from '../../config/settings.ts'
-import { formatDriftingMembers } from '../../diagnostics/drift.ts'
-import type { Drift } from '../../diagnostics/drift.ts'
+import { formatDriftingMembers } from '../../doctor/drift.ts'
+import type { Drift } from '../../doctor/drift.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -86,7 +86,7 @@ function parseAssignment (text: string): [SettingName, string] {
 
 async function change (cluster: Cluster, update: (current: Settings) => StoredSettings): Promise<void> {
   const { deps, node } = cluster
-  const { updateSettings } = await import('../../admission/state/settings.ts')
+  const { updateSettings } = await import('../../admission/state/stored-settings.ts')
   const view = await requireView(cluster)
   const omitUnsafe = await createUrlFilter(cluster)
   const result = await updateSettings(deps.store, stored => {
@@ -115,7 +115,7 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
   process.stdout.write(`${formatOutput(lines, false, text => text.join('\n') || 'No changes are needed.')}\n`)
 
   if (node?.memberDir === undefined) return
-  const { syncMember } = await import('../../member/sync.ts')
+  const { syncMember } = await import('../../member/sync/sync.ts')
   // Best effort: a cluster's only member has no peer to fetch the settings from if it restarts before its next sync.
   await syncMember(node.memberDir).catch(() => undefined)
 }

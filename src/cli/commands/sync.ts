@@ -22,7 +22,7 @@ export function syncCommand (): Command {
     .option('-q, --quiet', 'report only a failed renewal or backup')
   for (const option of [configOption(), ...memberOptions()]) command.addOption(option)
   return command.action(async (flags: SyncFlags) => {
-    const { syncMember } = await import('../../member/sync.ts')
+    const { syncMember } = await import('../../member/sync/sync.ts')
     const { selectMemberDir } = await import('../member-dir.ts')
     const dataDir = await selectMemberDir(flags)
     const { node, etcdError, renewalError, certificate } = await syncMember(dataDir)
@@ -41,7 +41,7 @@ export function syncCommand (): Command {
 
 async function backUp (dataDir: string, { quiet }: SyncFlags): Promise<void> {
   const { backUpIfDue } = await import('../../member/backup/schedule.ts')
-  const { syncPeriodically } = await import('../../member/sync.ts')
+  const { syncPeriodically } = await import('../../member/sync/sync.ts')
   const done = new AbortController()
   for (const name of ['SIGINT', 'SIGTERM']) process.once(name, () => done.abort())
   let syncing: Promise<void> | undefined

@@ -193,7 +193,7 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
 }
 
 async function findServers (flags: ClusterFlags, node: LocalNode | undefined): ReturnType<TokenAccess['findServers']> {
-  const { readClusterConfig } = await import('../../admission/state/settings.ts')
+  const { readClusterConfig } = await import('../../admission/state/stored-settings.ts')
   const { listServerUrls, omitUnsafeUrl } = await import('../../tokens/servers.ts')
   const ca = await node?.readServerCa()
   if (node === undefined || ca === undefined) {

@@ -18,7 +18,7 @@ function uninstallServerCommand (): Command {
     .description('Stops the server and removes its service. Data is not deleted. On a k0s controller, ' +
       'also restarts k0s with its built-in join API enabled.')
     .action(async (flags: InstallerFlags) => runInstaller(flags, async () => {
-      const { planK0sUninstall, planServerUninstall } = await import('../../install/uninstall.ts')
+      const { planK0sUninstall, planServerUninstall } = await import('../../member/install/uninstall.ts')
       return (await readServerFlags()).k0s ? planK0sUninstall() : planServerUninstall()
     }))
 }
@@ -31,8 +31,8 @@ function uninstallMemberCommand (): Command {
       'To stop the member temporarily, use `systemctl stop etcd` instead.')
     .option('--force', 'uninstall the service without leaving the cluster')
     .action(async (flags: InstallerFlags & { readonly force?: true }) => runInstaller(flags, async () => {
-      const { planMemberUninstall } = await import('../../install/uninstall.ts')
-      const { isInstalled } = await import('../../install/units.ts')
+      const { planMemberUninstall } = await import('../../member/install/uninstall.ts')
+      const { isInstalled } = await import('../../member/install/units.ts')
       const withServer = await isInstalled('server') && !await hasAttachedServer()
       return planMemberUninstall(flags.force === true, flags.timeout, withServer)
     }))

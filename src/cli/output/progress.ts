@@ -1,8 +1,8 @@
 /** Prints join events, one per line, as text or JSON. On a terminal, the current step also shows its elapsed time. */
 import { createLogUpdate } from 'log-update'
 import { formatOutput, sanitizeLines } from '../../lib/sanitize.ts'
-import type { JoinErrorEvent, JoinEvent, JoinEventListener, WaitingEvent } from '../../member/events.ts'
-import { formatSnapshotProgress } from '../../member/snapshot-progress.ts'
+import type { JoinErrorEvent, JoinEvent, JoinEventListener, WaitingEvent } from '../../member/join/events.ts'
+import { formatSnapshotProgress } from '../../member/join/snapshot-progress.ts'
 
 type EventKind = JoinEvent['kind']
 

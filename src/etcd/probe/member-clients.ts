@@ -19,7 +19,7 @@ import { createDisconnectedPeersReader } from './disconnected-peers.ts'
 import { createEtcdHttpClient } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
 import { fetchMetrics } from './metrics.ts'
-import { createSettingsReader } from './settings.ts'
+import { createSettingsReader } from './member-settings.ts'
 import { readStatus } from './status.ts'
 import type { StatusReply } from './status.ts'
 

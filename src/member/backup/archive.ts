@@ -14,7 +14,7 @@ import { filterSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { errorMessage, UsageError } from '../../lib/errors.ts'
 import { BOOLEAN, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
-import type { GrantedCas } from '../certificates.ts'
+import type { GrantedCas } from '../state/certificates.ts'
 
 export interface BackupManifest {
   /** RFC 3339. */

@@ -6,7 +6,7 @@
  */
 import { ok } from '../../admission/ports.ts'
 import type { EtcdResult, Op, Store } from '../../admission/ports.ts'
-import { FENCE_NOTICE } from '../../api/fences.ts'
+import { FENCE_NOTICE } from './client.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
 import { HEX_ID, jsonParser, TEXT, TEXTS } from '../../lib/json.ts'
 import { isSignedByCa, signFields, verifyFields } from './notice.ts'

@@ -2,8 +2,8 @@
  * Finds the clusters that a restore would supersede, and determines whether they are still running. The survey must
  * reach every host that a notice would. A compromised member can respond too, so its results are bounded.
  */
-import { SETTINGS_KEY } from '../../admission/state/settings.ts'
-import { fetchFenceReport } from '../../api/fences.ts'
+import { SETTINGS_KEY } from '../../admission/state/stored-settings.ts'
+import { fetchFenceReport } from '../fencing/client.ts'
 import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
 import { connectEtcd } from '../../etcd/connect.ts'
 import { findRunningClusters, hasMajority, listOrigins } from '../../etcd/probe/clusters.ts'
@@ -17,7 +17,7 @@ import type { CertifiedKey } from '../../pki/certificates.ts'
 import { listApiUrls } from '../fencing/fence.ts'
 import { isSignedByCa } from '../fencing/notice.ts'
 import type { ClusterAddresses } from '../fencing/records.ts'
-import { PEER_PORT } from '../urls.ts'
+import { PEER_PORT } from '../join/urls.ts'
 
 const CALL_OPTIONS = { timeoutMs: 2_000 }
 const MAX_CLUSTERS = 8

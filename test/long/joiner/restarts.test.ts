@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { readMemberFile } from '../../../src/member/state-file.ts'
+import { readMemberFile } from '../../../src/member/state/member-file.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import {
   asJoiner, createJoinToken, lockkeeper, readStatus, startCommand, startJoiner, startServer, startVoter,

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import t from 'tap'
 import { formatMemberTable } from '../../../src/cli/commands/status.ts'
 import { quoteShellArg, sanitize, sanitizeLines, formatOutput } from '../../../src/lib/sanitize.ts'
-import { reportMembers } from '../../../src/diagnostics/status-report.ts'
+import { reportMembers } from '../../../src/status/report.ts'
 import { view, voter } from '../../support/views.ts'
 
 /** Two clear-screen sequences, a bidi override, three line breaks, invisible characters and an unpaired surrogate. */

@@ -1,10 +1,10 @@
 /** Member directories for the fencing and restore tests. */
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { storeCas } from '../../../src/member/certificates.ts'
+import { storeCas } from '../../../src/member/state/certificates.ts'
 import { signNotice } from '../../../src/member/fencing/notice.ts'
-import { writeMemberFile } from '../../../src/member/state-file.ts'
-import type { MemberFile } from '../../../src/member/state-file.ts'
+import { writeMemberFile } from '../../../src/member/state/member-file.ts'
+import type { MemberFile } from '../../../src/member/state/member-file.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 
 export const [ca, otherCa] = [await createCa('etcd-ca'), await createCa('etcd-ca')]

@@ -16,7 +16,7 @@ const ALLOWED_CALLERS: Record<string, readonly string[]> = {
   'GET /livez': ALL_CALLERS,
   'GET /readyz': ALL_CALLERS,
   'GET /healthz': ALL_CALLERS,
-  // Notices are authenticated by their signature. test/unit/member/restore.test.ts covers that.
+  // Notices are authenticated by their signature. test/unit/member/restore/restore.test.ts covers that.
   'GET /v1beta1/fences': ALL_CALLERS,
   'POST /v1beta1/fences': ALL_CALLERS,
   'GET /v1beta1/ca': ['k0s'],

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { hexId } from '../../../../src/admission/rules/types.ts'
 import { findMember } from '../../../../src/cli/commands/member.ts'
-import { reportMembers } from '../../../../src/diagnostics/status-report.ts'
+import { reportMembers } from '../../../../src/status/report.ts'
 import { records, unstarted, view, voter } from '../../../support/views.ts'
 
 t.test('finds started and unstarted members by the name or ID that `member list` shows', async t => {

@@ -1,0 +1,51 @@
+/** The etcd calls behind `lockkeeper defrag`. Except for alarms, they act only on the member that receives them. */
+import type { Defragmenter } from './ports.ts'
+import { fail, ok } from '../admission/ports.ts'
+import { memberId } from '../admission/rules/types.ts'
+import { LOCK_KEY } from '../admission/state/join-lock.ts'
+import type { MemberClients } from '../etcd/probe/member-clients.ts'
+import type { ClusterClient } from '../etcd/client/cluster-client.ts'
+import { decodeTxn, encodeTxn } from '../etcd/client/txn-codec.ts'
+
+const UNVERIFIED = fail('never-sent', 'none of the member\'s client URLs is known to reach it')
+
+/** Implements the Defragmenter port. */
+export function createDefragmenter (client: ClusterClient, members: MemberClients): Defragmenter {
+  return {
+    async inspect (member, options) {
+      const status = await members.status(member, options)
+      if (!status.ok) return status
+      // Status alone is not enough: etcd 3.4 and 3.5 serve it during a defragmentation.
+      const request = encodeTxn({ compare: [], success: [{ op: 'get', key: LOCK_KEY }] })
+      const read = await members.verifiedEndpoint(member)?.unary('KV.Txn', request, options) ?? UNVERIFIED
+      if (!read.ok) return read
+      const { dbSize, dbSizeInUse = dbSize } = status.value
+      return ok({
+        revision: decodeTxn(read.value).revision,
+        sizeBytes: Number(dbSize),
+        inUseBytes: Number(dbSizeInUse),
+        quotaBytes: await members.quotaBytes(member, options.timeoutMs)
+      })
+    },
+    async compact (member, revision, options) {
+      // Even if the revision is already compacted, etcd responds only when this member has finished removing the
+      // history (`compactBarrier`, etcd 3.4 to 3.6).
+      const request = { revision: String(revision), physical: true }
+      const result = await members.verifiedEndpoint(member)?.unary('KV.Compact', request, options) ?? UNVERIFIED
+      return result.ok || result.failure.kind === 'compacted' ? ok(undefined) : result
+    },
+    async defragment (member, options) {
+      const result = await members.verifiedEndpoint(member)?.unary('Maintenance.Defragment', {}, options) ?? UNVERIFIED
+      return result.ok ? ok(undefined) : result
+    },
+    async listNoSpaceAlarms (options) {
+      const result = await client.unary('Maintenance.Alarm', { action: 'Get', alarm: 'Nospace' }, options)
+      return result.ok ? ok(result.value.alarms.map(({ memberID }) => memberId(memberID))) : result
+    },
+    async clearNoSpaceAlarm (id, options) {
+      const result = await client.unary('Maintenance.Alarm', { action: 'Deactivate', alarm: 'Nospace', memberID: id },
+        options)
+      return result.ok ? ok(undefined) : result
+    }
+  }
+}

@@ -1,0 +1,35 @@
+/** Checks that joiners can connect to a server's API. */
+import { readFile } from 'node:fs/promises'
+import { FOREIGN_RESPONDER_MESSAGES, identifyApi } from '../api/identify.ts'
+import { resolvesElsewhere } from '../lib/dns.ts'
+import { errorMessage } from '../lib/errors.ts'
+import { urlHost } from '../lib/net.ts'
+import type { Result } from '../lib/result.ts'
+import { readMemberFile } from '../member/state/member-file.ts'
+import type { ServerFile } from '../server/server-file.ts'
+
+export type ApiProbeResult = Result<{
+  /** The certificate that the API presented, in DER format. */
+  cert: Buffer
+  /** The CA that the certificate was verified against, in PEM format. */
+  ca: Buffer
+}>
+
+/** Checks that Lockkeeper responds, using the same URL and CA as a joiner. A host behind NAT uses loopback. */
+export async function probeApi (
+  { url, localUrl, caFile, memberDir }: Pick<ServerFile, 'url' | 'localUrl' | 'caFile' | 'memberDir'>
+): Promise<ApiProbeResult> {
+  let ca: Buffer
+  try {
+    ca = await readFile(caFile)
+  } catch (error) {
+    return { ok: false, message: `cannot read the CA certificate: ${errorMessage(error)}` }
+  }
+  const member = memberDir === undefined ? undefined : await readMemberFile(memberDir).catch(() => undefined)
+  const isOwnPublicUrl = member !== undefined && urlHost(url) === urlHost(member.peerUrl) &&
+    await resolvesElsewhere(urlHost(url))
+  const api = await identifyApi(isOwnPublicUrl ? localUrl : url, ca)
+  if (!api.ok) return api
+  if (api.responder !== 'lockkeeper') return { ok: false, message: FOREIGN_RESPONDER_MESSAGES[api.responder] }
+  return { ok: true, cert: api.cert, ca }
+}

@@ -1,0 +1,229 @@
+/** The checks behind `lockkeeper doctor`. They perform no I/O; the command collects their inputs. */
+import type { Policy } from '../admission/rules/policy.ts'
+import { formatMember, voters } from '../admission/rules/quorum.ts'
+import { hexId } from '../admission/rules/types.ts'
+import type { ClusterView } from '../admission/rules/types.ts'
+import { compareVersions, MIN_ETCD_VERSION, parseVersion, requiresAllVoters } from '../etcd/version.ts'
+import { formatSize } from '../lib/size.ts'
+import { collectFindings, errorFinding, warningFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
+
+/** Data collected from one member. A field is absent if it could not be read. */
+export interface MemberFacts {
+  readonly name: string
+  /** The member's clock minus this host's clock. */
+  readonly clockSkewMs?: number | undefined
+  readonly dbSizeBytes?: number | undefined
+  /** `--quota-backend-bytes` */
+  readonly quotaBytes?: number | undefined
+  /**
+   * True if the member is listed as a voter, but `etcd_server_is_learner` shows that Raft treats it as a learner.
+   * Undetectable after a snapshot, when that metric is always 0 (etcd 3.4.23, 3.5.16).
+   */
+  readonly hasRoleMismatch?: boolean
+}
+
+/** Known etcd bugs that affect membership changes. */
+const KNOWN_BUGS: ReadonlyArray<readonly [since: string, fixedIn: string, Finding['severity'], symptom: string]> = [
+  ['3.4.0', '3.4.4', 'error', 'never allows the second member of a cluster to vote (etcd #11633)'],
+  ['3.4.0', '3.4.24', 'warning', 'promotes a learner that has not caught up'],
+  ['3.5.0', '3.5.7', 'warning', 'promotes a learner that has not caught up'],
+  [
+    '3.5.1', '3.5.26', 'warning',
+    'may fail to persist promotions and removals (etcd #19557, #20793, #20995), ' +
+    'which causes problems after an upgrade to 3.6'
+  ],
+  [
+    '3.6.0', '3.6.4', 'error',
+    'may refuse to start with "too many learner members" after an upgrade from 3.5 (etcd #20387)'
+  ]
+]
+/** Clock skew affects certificate and token validity. It does not affect etcd heartbeats. */
+const MAX_CLOCK_SKEW_MS = 2_000
+/** The fraction of the quota at which a database is reported as almost full. */
+const QUOTA_USAGE_THRESHOLD = 0.8
+const MAX_RECOMMENDED_VOTERS = 7
+
+/** Returns the findings from {@link collectFindings}, plus those on cluster size, member names and etcd versions. */
+export function diagnoseCluster (view: ClusterView, policy: Policy): Finding[] {
+  const findings = collectFindings(view, policy)
+  const voterCount = voters(view).length
+  if (voterCount === 1) {
+    findings.push(warningFinding(
+      'SingleVoter',
+      'The cluster has only one voter, so its failure tolerance is 0.',
+      'Add two more members to tolerate one failure.'
+    ))
+  }
+  if (voterCount % 2 === 0) {
+    findings.push(warningFinding(
+      'EvenVoterCount',
+      `The cluster has ${voterCount} voters. An even number adds no failure tolerance.`,
+      'Add one more member.'
+    ))
+  }
+  if (voterCount > MAX_RECOMMENDED_VOTERS) {
+    findings.push(warningFinding(
+      'TooManyVoters',
+      `Running ${voterCount} voters slows down every write.`,
+      `Remove some members. etcd recommends at most ${MAX_RECOMMENDED_VOTERS}.`
+    ))
+  }
+  findings.push(...diagnoseDuplicateNames(view))
+  const versions = [...new Set(view.members.flatMap(({ version }) => version ?? []))]
+  const minorVersions = new Set(versions.map(version => version.split('.').slice(0, 2).join('.')))
+  if (minorVersions.size > 1) {
+    findings.push(warningFinding(
+      'MixedEtcdVersions',
+      `The members run different versions of etcd: ${versions.join(', ')}.`,
+      'Finish the upgrade.'
+    ))
+  }
+  return [...findings, ...versions.flatMap(version => diagnoseVersion(version, voterCount))]
+}
+
+function diagnoseDuplicateNames ({ members }: ClusterView): Finding[] {
+  // A member has no name until it starts.
+  const names = new Set(members.map(({ name }) => name).filter(name => name !== ''))
+  return [...names].flatMap(name => {
+    const ids = members.filter(member => member.name === name).map(({ id }) => hexId(id))
+    if (ids.length === 1) return []
+    return warningFinding(
+      'DuplicateMemberName',
+      `${ids.length} members are named ${name} (${ids.join(', ')}), but \`--initial-cluster\` requires unique names.`,
+      'Restart all but one with a different `--name`. ' +
+      'If Lockkeeper or k0s runs the member, run `lockkeeper member remove ID` and rejoin under a different name.'
+    )
+  })
+}
+
+/** Reports the known bugs and limitations of an etcd version. An unparsable version yields no findings. */
+export function diagnoseVersion (text: string, voterCount: number): Finding[] {
+  const version = parseVersion(text)
+  if (version === undefined) return []
+  const isBefore = (other: string): boolean => compareVersions(version, parseVersion(other) ?? MIN_ETCD_VERSION) < 0
+  if (compareVersions(version, MIN_ETCD_VERSION) < 0) {
+    return [errorFinding('EtcdVersionUnsupported', `etcd ${text} does not support learners.`,
+      'Upgrade to 3.5 or later.')]
+  }
+  const findings = KNOWN_BUGS
+    .filter(([since, fixedIn]) => !isBefore(since) && isBefore(fixedIn))
+    .map(([, fixedIn, severity, symptom]): Finding => ({
+      code: 'EtcdVersionDefect',
+      severity,
+      message: `etcd ${text} ${symptom}.`,
+      remediation: `Upgrade to ${fixedIn} or later.`
+    }))
+  if (voterCount > 1 && requiresAllVoters(text)) {
+    const fixedIn = isBefore('3.6.0') ? '3.5.30' : '3.6.11'
+    findings.push(warningFinding(
+      'EtcdVersionDefect',
+      `etcd ${text} rejects new members while any voter is down.`,
+      `Upgrade to ${fixedIn} or later, which accepts new members as long as enough voters are running.`
+    ))
+  }
+  return findings
+}
+
+/** Reports role mismatches, clock skew and databases that are close to their quota. */
+export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
+  return members.flatMap(({ name, clockSkewMs = 0, dbSizeBytes = 0, quotaBytes, hasRoleMismatch = false }) => {
+    const findings: Finding[] = []
+    if (hasRoleMismatch) {
+      // Such a member can still be removed, but not promoted (seen on 3.5.30).
+      findings.push(errorFinding(
+        'RoleMismatch',
+        `${name} is listed as a voter, but is still a learner and cannot vote. ` +
+        'Before etcd 3.5.31 and 3.6.12, running `etcdctl member update` on a learner causes this (etcd #21694).',
+        'Run `lockkeeper member remove` with its ID, then rejoin the node.'
+      ))
+    }
+    const skewMs = Math.abs(clockSkewMs)
+    if (skewMs > MAX_CLOCK_SKEW_MS) {
+      const direction = clockSkewMs > 0 ? 'ahead of' : 'behind'
+      findings.push(errorFinding(
+        'ClockSkew',
+        `The clock on ${name} is ${(skewMs / 1_000).toFixed(0)} s ${direction} this host's clock.`,
+        'Synchronize both hosts with NTP. Certificate and token validity depend on the clock.'
+      ))
+    }
+    if (quotaBytes !== undefined && dbSizeBytes >= quotaBytes * QUOTA_USAGE_THRESHOLD) {
+      findings.push(errorFinding(
+        'QuotaAlmostFull',
+        `The database of ${name} uses ${formatSize(dbSizeBytes)} of its quota of ${formatSize(quotaBytes)}.`,
+        'Run `lockkeeper defrag`, with `--compact` to discard history, or raise etcd\'s `--quota-backend-bytes`. ' +
+        'The cluster rejects writes once the quota is reached.'
+      ))
+    }
+    return findings
+  })
+}
+
+/** The values that Go's flag package parses as false. */
+const GO_FALSE = /^(0|f|F|false|FALSE|False)$/
+
+/**
+ * Reports flags of a local etcd process that disable membership safety checks.
+ * @param processLabel identifies the process in messages
+ * @param flags the effective flags, from the command line and the environment
+ */
+export function diagnoseFlags (processLabel: string, flags: ReadonlyMap<string, string>): Finding[] {
+  const findings: Finding[] = []
+  if (GO_FALSE.test(flags.get('strict-reconfig-check') ?? '')) {
+    findings.push(errorFinding(
+      'UnsafeEtcdFlag',
+      `${processLabel} runs with --strict-reconfig-check=false, so it accepts membership changes that break quorum.`,
+      'Restart it without that flag.'
+    ))
+  }
+  const maxLearners = flags.get('max-learners') ?? flags.get('experimental-max-learners') ?? 1
+  if (Number(maxLearners) > 1) {
+    findings.push(warningFinding(
+      'UnsafeEtcdFlag',
+      `${processLabel} allows more than one learner (--max-learners).`,
+      'Set the limit to 1. It is the last safeguard against concurrent joins.'
+    ))
+  }
+  return findings
+}
+
+/**
+ * Reports voters that a local etcd database still lists as learners.
+ *
+ * etcd 3.5.1 to 3.5.19 does not persist promotions to the database, from which 3.6 loads the membership (#19557). Later
+ * versions repair a member's entry when that member starts, so the last member to be upgraded misses the repairs for
+ * the members upgraded before it.
+ * @param learnerIds the hexadecimal IDs of the learners in the database
+ */
+export function diagnoseDatabase (processLabel: string, learnerIds: readonly string[], view: ClusterView): Finding[] {
+  const promoted = voters(view).filter(({ id }) => learnerIds.includes(hexId(id)))
+  // etcd 3.6 tolerates a single stale entry and repairs it at startup.
+  if (promoted.length < 2) return []
+  return [errorFinding(
+    'StaleLearnerRecords',
+    `The database of ${processLabel} lists the voters ${promoted.map(formatMember).join(' and ')} as learners. ` +
+    'That etcd would fail to start after an upgrade to 3.6.',
+    'Before you upgrade to 3.6, upgrade all members to 3.5.26 or later, restart each of them once more, ' +
+    'and run this command again on every host.'
+  )]
+}
+
+/** Reports proxy variables in a local etcd process. Go uses the proxy for every host not listed in NO_PROXY. */
+export function diagnoseProxy (processLabel: string, environment: ReadonlyMap<string, string>): Finding[] {
+  const names = ['HTTPS_PROXY', 'https_proxy', 'HTTP_PROXY', 'http_proxy']
+  const proxy = names.find(name => (environment.get(name) ?? '') !== '')
+  const noProxy = environment.get('NO_PROXY') ?? environment.get('no_proxy') ?? ''
+  if (proxy === undefined || noProxy.split(',').some(host => host.trim() === '*')) return []
+  if (noProxy === '') {
+    return [errorFinding(
+      'ProxyConfigured',
+      `${processLabel} was started with ${proxy}, so its traffic to the other members goes through that proxy.`,
+      'Restart it without that variable, or with NO_PROXY=*.'
+    )]
+  }
+  return [warningFinding(
+    'ProxyConfigured',
+    `${processLabel} was started with ${proxy}, so its traffic to members not in NO_PROXY goes through that proxy.`,
+    'Restart it with NO_PROXY=*.'
+  )]
+}

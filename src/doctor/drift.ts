@@ -1,0 +1,65 @@
+/** Detects members whose etcd flags differ from the cluster settings, or from each other. */
+import { ETCD_SETTING_NAMES, fallbackValue } from '../config/settings.ts'
+import type { EtcdSettingName, Settings } from '../config/settings.ts'
+import { errorFinding, warningFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
+
+export interface MemberFlags {
+  readonly name: string
+  /** The flags that the member's etcd is known to be running with. */
+  readonly flags: Settings
+}
+
+export interface Drift {
+  readonly setting: EtcdSettingName
+  /** Undefined if the cluster has no such setting, in which case the members differ from each other. */
+  readonly expected: string | undefined
+  /** The members that deviate from `expected`, or all members with a known value if nothing is expected. */
+  readonly members: ReadonlyArray<{ readonly name: string, readonly value: string }>
+}
+
+/**
+ * Compares the members' flags with the cluster settings.
+ * @param isStandalone if set, an absent setting means that etcd's default is expected
+ */
+export function findDrift (settings: Settings, isStandalone: boolean, members: readonly MemberFlags[]): Drift[] {
+  return ETCD_SETTING_NAMES.flatMap(setting => {
+    const expected = settings[setting] ?? (isStandalone ? fallbackValue(setting) : undefined)
+    const known = members.flatMap(({ name, flags: { [setting]: value } }) => value === undefined ? [] : { name, value })
+    const deviating = known.filter(({ value }) => value !== expected)
+    const hasDrift = expected === undefined ? new Set(known.map(({ value }) => value)).size > 1 : deviating.length > 0
+    return hasDrift ? { setting, expected, members: deviating } : []
+  })
+}
+
+/** Formats the members of a drift, such as "m1 (100), m2 (250)". */
+export function formatDriftingMembers ({ members }: Drift): string {
+  return members.map(({ name, value }) => `${name} (${value})`).join(', ')
+}
+
+/** Converts drift into findings. */
+export function diagnoseDrift (drift: readonly Drift[]): Finding[] {
+  const restart = 'Restart these members one at a time. If `lockkeeper install member` installed them, rerun it. ' +
+    'If the difference remains, or another tool runs the member, correct the flag in its configuration.'
+  return drift.map(entry => {
+    const { setting, expected } = entry
+    const members = formatDriftingMembers(entry)
+    return expected === undefined
+      ? errorFinding('SettingDrift', `The members run with different values of --${setting}: ${members}.`,
+          `Choose one with \`lockkeeper settings set ${setting}=VALUE\`. ${restart}`)
+      : errorFinding('SettingDrift',
+          `The cluster setting ${setting} is ${expected}, but is not in effect on ${members}.`, restart)
+  })
+}
+
+/** Reports options of the local server that hide a cluster setting. */
+export function diagnoseOverrides (settings: Settings, overrides: Settings): Finding[] {
+  const clusterValues = new Map(Object.entries(settings))
+  return Object.entries(overrides)
+    .filter(([name, value]) => (clusterValues.get(name) ?? value) !== value)
+    .map(([name, value]) => warningFinding(
+      'SettingOverridden',
+      `This host's server runs with --${name}=${value}, but the cluster setting is ${clusterValues.get(name) ?? ''}.`,
+      'Remove the option from the server, so that all servers behave alike.'
+    ))
+}

@@ -1,0 +1,128 @@
+/** Finds the etcd processes that `doctor` can trust. Any user can start a process named `etcd`, with any flags. */
+import { constants } from 'node:fs'
+import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
+import { basename, join, resolve } from 'node:path'
+import { normalizePeerUrl } from '../admission/rules/peer-url.ts'
+import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
+import { parseFlags } from '../etcd/flags.ts'
+import { hasErrorCode } from '../lib/errors.ts'
+import { withIdentity } from '../lib/privileges.ts'
+import type { UserIdentity } from '../lib/privileges.ts'
+
+/** The service accounts that run etcd in Lockkeeper's systemd units, k0s and distribution packages. */
+const ETCD_ACCOUNTS = ['lockkeeper', 'etcd']
+const SETUID = 0o4000
+
+export interface LocalEtcd {
+  readonly pid: string
+  readonly flags: ReadonlyMap<string, string>
+  readonly environment: ReadonlyMap<string, string>
+  /** A path into the process's own file system, which may be a container's. Valid only until `inspect` returns. */
+  readonly dataDir: string
+  /** The YAML configuration, if any, as a path of the same kind. */
+  readonly configFile: string | undefined
+  /** Whether any flags come from the environment or the YAML configuration. */
+  readonly hasHiddenFlags: boolean
+}
+
+/** Returns the users whose etcd processes are trusted: root, the current user and the etcd service accounts. */
+export async function trustedUids (): Promise<number[]> {
+  const passwd = await readFile('/etc/passwd', 'utf8').catch(ignoreInaccessible) ?? ''
+  const accounts = passwd.split('\n').map(line => line.split(':')).filter(([name = '']) => ETCD_ACCOUNTS.includes(name))
+  return [0, process.geteuid?.() ?? 0, ...accounts.map(([, , uid]) => Number(uid))]
+}
+
+/**
+ * Calls `inspect` sequentially for each etcd process owned by one of `uids`, with that user's file permissions.
+ * @returns the PIDs of the processes named etcd that were skipped as untrusted or inaccessible
+ */
+export async function inspectEtcdProcesses (
+  uids: readonly number[], inspect: (etcd: LocalEtcd) => Promise<void>, procDir = '/proc'
+): Promise<string[]> {
+  const skipped: string[] = []
+  const entries = await readdir(procDir).catch(ignoreInaccessible) ?? []
+  for (const pid of entries.filter(name => /^\d+$/.test(name))) {
+    // The descriptor pins the process, in case another user's process reuses the PID after the check.
+    const handle = await open(join(procDir, pid)).catch(ignoreInaccessible)
+    if (handle === undefined) continue
+    try {
+      const directory = `/proc/self/fd/${handle.fd}`
+      // Read `status` first: `cmdline` accesses the process's memory, so a hostile process can make that read hang.
+      const status = await readFile(join(directory, 'status'), 'utf8')
+      if (!/^Name:\tetcd$/m.test(status)) continue
+      const identity = parseIdentity(status)
+      // A setuid program runs as root with the name and arguments that its caller chose.
+      if (!uids.includes(identity.uid) || ((await stat(join(directory, 'exe'))).mode & SETUID) !== 0) {
+        skipped.push(pid)
+        continue
+      }
+      const etcd = await readProcess(pid, directory)
+      if (etcd !== undefined) await withIdentity(identity, async () => inspect(etcd))
+    } catch (error) {
+      const { path = '' } = error as NodeJS.ErrnoException
+      // The process has exited, or `hidepid` hides even its name.
+      if (hasErrorCode(error, 'ENOENT', 'ESRCH') || basename(path) === 'status') continue
+      if (!hasErrorCode(error, 'EACCES', 'EPERM')) throw error
+      skipped.push(pid)
+    } finally {
+      await handle.close()
+    }
+  }
+  return skipped
+}
+
+/** A rejection handler for paths that may be missing or hidden, such as /proc entries of exited processes. */
+function ignoreInaccessible (error: unknown): undefined {
+  if (hasErrorCode(error, 'ENOENT', 'ESRCH', 'EACCES', 'EPERM')) return undefined
+  throw error
+}
+
+/** Parses the real user and group IDs from proc_pid_status(5). */
+function parseIdentity (status: string): UserIdentity {
+  const parseNumbers = (field: string): number[] =>
+    status.split('\n').find(line => line.startsWith(`${field}:`))?.match(/\d+/g)?.map(Number) ?? []
+  return { uid: parseNumbers('Uid')[0] ?? NaN, gid: parseNumbers('Gid')[0] ?? NaN, groups: parseNumbers('Groups') }
+}
+
+async function readProcess (pid: string, directory: string): Promise<LocalEtcd | undefined> {
+  const readStrings = async (file: string): Promise<string[]> =>
+    (await readFile(join(directory, file), 'utf8')).split('\0')
+  const [program = '', ...args] = await readStrings('cmdline')
+  if (basename(program) !== 'etcd') return undefined
+  const environment = new Map((await readStrings('environ')).filter(line => line.includes('=')).map(line => {
+    const nameEnd = line.indexOf('=')
+    return [line.slice(0, nameEnd), line.slice(nameEnd + 1)]
+  }))
+  const flags = parseFlags(args, environment)
+  const cwd = await readlink(join(directory, 'cwd'))
+  const locate = (path = ''): string => join(directory, 'root', resolve(cwd, path))
+  const configFile = flags.has('config-file') ? locate(flags.get('config-file')) : undefined
+  const hasHiddenFlags = configFile !== undefined || flags.size > parseFlags(args).size
+  return { pid, flags, environment, dataDir: locate(flags.get('data-dir')), configFile, hasHiddenFlags }
+}
+
+/**
+ * Returns the flags that are in effect for a process. With a YAML configuration, etcd ignores all other sources.
+ * @returns undefined if the configuration cannot be read
+ */
+export async function readEffectiveFlags ({ flags, configFile }: LocalEtcd): Promise<LocalEtcd['flags'] | undefined> {
+  if (configFile === undefined) return flags
+  const { parse } = await import('yaml')
+  try {
+    const text = await readFile(configFile, { encoding: 'utf8', flag: constants.O_RDONLY | constants.O_NONBLOCK })
+    // The failsafe schema keeps every scalar as text.
+    const config = parse(text, { schema: 'failsafe', logLevel: 'error' }) as Record<string, unknown>
+    return new Map(Object.entries(config).flatMap(([name, value]) => typeof value === 'string' ? [[name, value]] : []))
+  } catch {
+    return undefined // The file has been moved or edited since etcd started.
+  }
+}
+
+/** Returns the member that a process with these flags runs, or undefined if the process is not in this cluster. */
+export function findMemberOf (flags: LocalEtcd['flags'], { members }: ClusterView): ObservedMember | undefined {
+  const peerUrls = flags.get('initial-advertise-peer-urls')?.split(',').map(normalizePeerUrl) ?? []
+  const clientUrls = flags.get('advertise-client-urls')?.split(',') ?? []
+  return members.find(member => member.name === (flags.get('name') ?? 'default') && (peerUrls.length > 0
+    ? peerUrls.some(url => member.normalizedPeerUrls.includes(url))
+    : clientUrls.some(url => member.clientUrls.includes(url))))
+}

@@ -1,0 +1,122 @@
+/** Findings about this host that need neither etcd nor certificates. src/doctor/host-survey.ts collects their inputs. */
+import { formatMember } from '../admission/rules/quorum.ts'
+import type { ObservedMember } from '../admission/rules/types.ts'
+import { MIN_FREE_BYTES, WAL_RESERVE_BYTES } from '../member/etcd/disk.ts'
+import type { FreeSpace } from '../member/etcd/disk.ts'
+import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
+import { formatSize } from '../lib/size.ts'
+import type { TcpConnection } from '../lib/tcp-table.ts'
+import { errorFinding, warningFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
+
+/** etcd creates a few files for each WAL segment and snapshot before it deletes the old ones. */
+const MIN_FREE_INODES = 16
+const LOW_FREE_INODES = 1_000
+const MAX_EXIT_MESSAGE_LENGTH = 600
+
+/** The subcommand that manages the local member. */
+type MemberCommand = `join --data-dir ${string}` | 'install member'
+
+/** A member with the resolved host and the port of its peer URL. */
+export interface PeerEndpoint {
+  readonly member: ObservedMember
+  readonly addresses: readonly string[]
+  readonly port: number
+}
+
+/** Reports low disk space in etcd's data directory. It is an error if etcd cannot create its next files. */
+export function diagnoseDisk (directory: string, { freeBytes, freeInodes }: FreeSpace): Finding[] {
+  const findings: Finding[] = []
+  if (freeBytes < WAL_RESERVE_BYTES) {
+    findings.push((freeBytes < MIN_FREE_BYTES ? errorFinding : warningFinding)(
+      'DiskSpaceLow',
+      `The disk of ${directory} has only ${formatSize(freeBytes)} available. etcd exits if it cannot write.`,
+      `Free up at least ${formatSize(WAL_RESERVE_BYTES)}, or enlarge the disk. Do not delete etcd's own files.`
+    ))
+  }
+  if (freeInodes < LOW_FREE_INODES) {
+    findings.push((freeInodes < MIN_FREE_INODES ? errorFinding : warningFinding)(
+      'InodesLow',
+      `The disk of ${directory} has only ${freeInodes} free inodes. etcd exits if it cannot create a file.`,
+      'Delete unneeded files on that disk, but not etcd\'s own.'
+    ))
+  }
+  return findings
+}
+
+/** Reports a peer URL whose IP address this host does not have. */
+export function diagnoseAddress (peerUrl: string, command: MemberCommand): Finding[] {
+  if (isLocalAddress(urlHost(peerUrl))) return []
+  return [errorFinding(
+    'AddressMissing',
+    `The member's peer URL is ${peerUrl}, but no active interface of this host has that address.`,
+    'Restore the address; etcd then starts by itself. ' +
+    `To move the member to another address, run \`lockkeeper ${command} --peer-url URL\`.`
+  )]
+}
+
+/** Reports a peer URL behind NAT at which no other host is connected, because only that shows that it works. */
+export function diagnoseNat (
+  peerUrl: string, connections: readonly TcpConnection[], command: MemberCommand
+): Finding[] {
+  const inbound = connections.filter(({ localPort }) => localPort === urlPort(peerUrl))
+  if (inbound.some(({ remoteAddress }) => !isLocalAddress(remoteAddress))) return []
+  return [warningFinding(
+    'AddressUnconfirmed',
+    `This host does not have the address in its peer URL ${peerUrl}, and no other member is connected to it.`,
+    `Unless NAT forwards that address here, move the member with \`lockkeeper ${command} --peer-url URL\`.`
+  )]
+}
+
+/** Reports the error with which the local etcd last exited, which may span several lines. */
+export function diagnoseExit (error: string, command: MemberCommand): Finding {
+  return errorFinding(
+    'EtcdExited',
+    `etcd is not running on this host. Last error: ${error.replace(/\s+/g, ' ').slice(0, MAX_EXIT_MESSAGE_LENGTH)}`,
+    command === 'install member'
+      ? 'Fix the cause, then run `systemctl restart etcd`. For the full log, run `journalctl -u etcd`.'
+      : 'Fix the cause, then run `lockkeeper join` or `lockkeeper serve` again, with the same options.'
+  )
+}
+
+/** Reports that the member has fallen back to the last flags that worked. */
+export function diagnoseFailedSettings (description: string): Finding {
+  return errorFinding('SettingsFailed', `${description}.`,
+    'Correct them with `lockkeeper settings` or in this member\'s options, then restart it. Its log has the error.')
+}
+
+/** Reports that etcd.service started etcd without the joiner. */
+export function diagnoseIgnoredConfig (): Finding {
+  return warningFinding('ConfigIgnored', 'Lockkeeper failed when etcd last started, so etcd runs with its previous ' +
+    'configuration.', 'Find the error with `journalctl -u etcd`, fix it, and run `lockkeeper install member`.')
+}
+
+/**
+ * Reports peers that are connected to the local member in only one direction.
+ *
+ * Every member keeps connections open to every other. Raft can work with one direction, but it then fails on the next
+ * partition, and etcd's metrics keep listing a peer as active for minutes after a firewall drops its packets (3.6.17).
+ * @param peers the members on other hosts
+ */
+export function diagnoseReachability (
+  local: PeerEndpoint, peers: readonly PeerEndpoint[], connections: readonly TcpConnection[]
+): Finding[] {
+  const sources = connections.filter(({ localPort }) => localPort === local.port).map(entry => entry.remoteAddress)
+  // Behind NAT, or with several interfaces, a peer connects from another address than that of its peer URL.
+  const hasUnknownSource = sources.some(source => ![local, ...peers].some(peer => peer.addresses.includes(source)))
+  return peers.flatMap(({ member, addresses, port }) => {
+    const name = formatMember(member)
+    const hasInbound = sources.some(source => addresses.includes(source))
+    const hasOutbound = connections.some(entry => entry.remotePort === port && addresses.includes(entry.remoteAddress))
+    const mayUseOtherAddress = hasUnknownSource && member.disconnectedPeers?.includes(local.member.id) !== true
+    if (hasOutbound && !hasInbound && !mayUseOtherAddress && member.peer === 'member') {
+      return errorFinding('InboundBlocked', `${name} cannot connect to this member, although this member reaches it.`,
+        `Allow traffic from that host to ${local.member.peerUrls.join(', ')}.`)
+    }
+    if (hasInbound && !hasOutbound && member.peer === 'unreachable') {
+      return errorFinding('OutboundBlocked', `This member cannot connect to ${name}, although that member reaches it.`,
+        `Allow traffic from this host to ${member.peerUrls.join(', ')}.`)
+    }
+    return []
+  })
+}

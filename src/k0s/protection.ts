@@ -1,0 +1,124 @@
+/** Decides whether joiners can bypass admission through a k0s controller. k0s-survey.ts collects the inputs. */
+import type { ClusterView } from '../admission/rules/types.ts'
+import { hexId } from '../admission/rules/types.ts'
+import type { ProtectionReason, ProtectionState, ProtectionStatus } from '../api/schemas.ts'
+import { validateK0sListen } from './config.ts'
+import type { K0sConfig, K0sListenAddress } from './config.ts'
+import { DISABLE_JOIN_API_FLAG, isJoinApiEnabled } from './unit.ts'
+import { errorFinding, warningFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
+
+/** The settings that a server with --k0s started with. */
+export interface K0sAttachment extends Pick<K0sConfig, 'dataDir' | 'apiPort'> {
+  readonly listen: K0sListenAddress
+}
+
+/** What can be observed on a controller's own host. */
+export interface LocalFacts {
+  readonly config: K0sConfig
+  /** Undefined if k0s did not respond on its status socket. */
+  readonly runningCommand: readonly string[] | undefined
+  /** Undefined if k0s has no systemd unit. */
+  readonly unitCommand: readonly string[] | undefined
+  readonly isBuiltInApiServing: boolean
+  readonly isServerRunning: boolean
+}
+
+interface Problem {
+  readonly state: Exclude<ProtectionState, 'protected'>
+  readonly describe: (hosts: string) => string
+  readonly remediation: string
+}
+
+const INSTALL = '`lockkeeper install server --k0s`'
+const RESTORE_FLAG = `Run ${INSTALL} there, one controller at a time. ` +
+  `If k0sctl manages k0s, also add \`${DISABLE_JOIN_API_FLAG}\` to its installFlags.`
+
+const PROBLEMS: Readonly<Record<Exclude<ProtectionReason, 'Verified'>, Problem>> = {
+  BuiltInApiServing: {
+    state: 'unprotected',
+    describe: hosts => `The built-in k0s join API is serving on ${hosts}. Joiners that use it bypass admission.`,
+    remediation: RESTORE_FLAG
+  },
+  BuiltInApiEnabled: {
+    state: 'unprotected',
+    describe: hosts => `k0s is running with its built-in join API enabled on ${hosts}, ` +
+      'and will take over the join API port when Lockkeeper restarts.',
+    remediation: RESTORE_FLAG
+  },
+  UnitFlagMissing: {
+    state: 'unprotected',
+    describe: hosts => `The k0s unit on ${hosts} lacks ${DISABLE_JOIN_API_FLAG}, ` +
+      'so the built-in join API will start when k0s restarts.',
+    remediation: RESTORE_FLAG
+  },
+  ServerDown: {
+    state: 'unprotected',
+    describe: hosts => `Lockkeeper is not responding on ${hosts}, so joiners cannot use that controller.`,
+    remediation: `Fix the error in its log, and start it. Under systemd: \`journalctl -u lockkeeper\`, then ${INSTALL}.`
+  },
+  ListenMismatch: {
+    state: 'unprotected',
+    describe: hosts => `On ${hosts}, Lockkeeper is not listening where k0s tokens point ` +
+      '(spec.api.address and spec.api.k0sApiPort).',
+    remediation: `Remove any \`listen\` option from /etc/lockkeeper/server.yaml there, and run ${INSTALL}.`
+  },
+  K0sStatusUnknown: {
+    state: 'unverified',
+    describe: hosts => `Lockkeeper is running on ${hosts}, but has not confirmed that the built-in k0s join API is ` +
+      'disabled.',
+    remediation: 'This is expected while k0s starts. If it persists, check `k0s status` there, ' +
+      'and that the server runs with `--k0s`.'
+  },
+  NoJoinApi: {
+    state: 'unverified',
+    describe: hosts => `No join API responded on ${hosts}. Either none is running, or this host cannot reach it.`,
+    remediation: `Run ${INSTALL} there, so that its tokens work and its protection can be verified.`
+  }
+}
+
+/** Returns the most urgent problem of the local controller, or `Verified` if it has none. */
+export function assessLocalController ({ listen, apiPort }: K0sAttachment, facts: LocalFacts): ProtectionReason {
+  const { config, runningCommand, unitCommand = [] } = facts
+  if (facts.isBuiltInApiServing) return 'BuiltInApiServing'
+  if (runningCommand !== undefined && isJoinApiEnabled(runningCommand)) return 'BuiltInApiEnabled'
+  // A wrapper script or a variable may supply the flag. In that case, only the running command is conclusive.
+  const isLiteral = unitCommand.includes('controller') && !unitCommand.some(arg => arg.includes('$'))
+  if (isLiteral && isJoinApiEnabled(unitCommand)) return 'UnitFlagMissing'
+  if (!facts.isServerRunning) return 'ServerDown'
+  // Unlike `validateK0sListen`, this also applies behind a load balancer.
+  const isOnFormerPort = listen.port === apiPort && config.apiPort !== apiPort
+  if (isOnFormerPort || validateK0sListen(config, listen) !== undefined) return 'ListenMismatch'
+  return runningCommand === undefined ? 'K0sStatusUnknown' : 'Verified'
+}
+
+/** Returns the state that a reason implies. */
+export function toProtectionState (reason: ProtectionReason): ProtectionState {
+  return reason === 'Verified' ? 'protected' : PROBLEMS[reason].state
+}
+
+/** Formats a summary such as "Protected: 1 of 3 controllers". */
+export function formatProtection ({ controllers }: ProtectionStatus): string {
+  const count = (wanted: ProtectionState): number => controllers.filter(({ state }) => state === wanted).length
+  const total = `${controllers.length} controller${controllers.length === 1 ? '' : 's'}`
+  const suffix = count('unverified') === 0 ? '' : ` (${count('unverified')} unverified)`
+  return `Protected: ${count('protected')} of ${total}${suffix}`
+}
+
+/** Returns one finding per problem, naming the affected controllers. */
+export function diagnoseProtection (
+  protection: ProtectionStatus | undefined, view: ClusterView | undefined
+): Finding[] {
+  // An outage already has a finding, and explains why a controller cannot be verified.
+  const liveIds = view?.stale === false ? view.members.filter(({ alive }) => alive).map(({ id }) => hexId(id)) : []
+  const reportable = (protection?.controllers ?? [])
+    .filter(({ id, state }) => state === 'unprotected' || liveIds.includes(id ?? ''))
+  return Object.entries(PROBLEMS).flatMap(([reason, { state, describe, remediation }]) => {
+    const names = reportable.filter(controller => controller.reason === reason).map(({ name }) => name).sort()
+    if (names.length === 0) return []
+    // NoJoinApi is an error, because the controller might serve the built-in API on an address that was not probed.
+    const code = state === 'unprotected' ? 'ControllerUnprotected' : 'ControllerUnverified'
+    const createFinding = reason === 'K0sStatusUnknown' ? warningFinding : errorFinding
+    return createFinding(code, describe(names.join(', ')), remediation)
+  })
+}

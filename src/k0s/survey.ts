@@ -1,0 +1,92 @@
+/**
+ * Determines the protection of every k0s controller. Only a controller's own host can see k0s's flags, so each server
+ * publishes its result in its replica registration. Controllers without a registration are probed over the network.
+ */
+import { isIP } from 'node:net'
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import { hexId, isPending } from '../admission/rules/types.ts'
+import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
+import { identifyApi } from '../api/identify.ts'
+import type { Responder } from '../api/identify.ts'
+import { PROTECTION_REASONS } from '../api/schemas.ts'
+import type { ControllerProtection, ProtectionReason, ProtectionStatus } from '../api/schemas.ts'
+import { DEFAULT_API_PORT, readK0sConfig } from './config.ts'
+import type { K0sConfig } from './config.ts'
+import { readRunningCommand } from './status.ts'
+import { isJoinApiEnabled, readK0sUnit } from './unit.ts'
+import { UsageError } from '../lib/errors.ts'
+import { formatUrl, isLocalAddress, isLoopback, urlHost } from '../lib/net.ts'
+import { readFileIfExists } from '../pki/files.ts'
+import { assessLocalController, toProtectionState } from './protection.ts'
+import type { K0sAttachment, LocalFacts } from './protection.ts'
+
+/** Identifies the servers on a host's join API ports. */
+type HostProbe = (host: string) => Promise<Responder[]>
+
+/** Inspects the local controller and, if there is a view, the other controllers. */
+export async function surveyControllers (
+  attachment: K0sAttachment, view: ClusterView | undefined, { isServerRunning }: Pick<LocalFacts, 'isServerRunning'>
+): Promise<ProtectionStatus> {
+  const config = await readK0sConfig().catch((error: unknown) => {
+    // A broken configuration must not hide the state of the other controllers.
+    if (error instanceof UsageError) return undefined
+    throw error
+  })
+  const probe = createHostProbe(attachment, config ?? attachment)
+  if (config === undefined) return surveyMembers(view, isServerRunning ? 'K0sStatusUnknown' : 'ServerDown', probe)
+  const [runningCommand, unit] = await Promise.all([readRunningCommand(config), readK0sUnit()])
+  const mayBeServing = runningCommand === undefined || isJoinApiEnabled(runningCommand)
+  const isBuiltInApiServing = mayBeServing && (await probe(config.bindAddress ?? '127.0.0.1')).includes('k0s')
+  const facts = { config, runningCommand, unitCommand: unit?.command, isBuiltInApiServing, isServerRunning }
+  return surveyMembers(view, assessLocalController(attachment, facts), probe)
+}
+
+/** Combines the result for the local controller with the other servers' registrations, and probes the remainder. */
+export async function surveyMembers (
+  view: ClusterView | undefined, localReason: ProtectionReason, probe: HostProbe
+): Promise<ProtectionStatus> {
+  // Without quorum, registrations are neither updated nor expired.
+  const replicas = view?.stale === false ? view.replicas : []
+  async function assess (member: ObservedMember): Promise<ProtectionReason> {
+    // A crashed server stays registered until its lease expires, so a member can have several registrations.
+    const reports = replicas.filter(({ memberId }) => memberId === member.id).map(({ protection }) => protection)
+    const reported = PROTECTION_REASONS.find(reason => reports.includes(reason))
+    if (reported !== undefined && member.alive) return reported
+    const [host] = listHosts(member.peerUrls)
+    const responders = host === undefined ? [] : await probe(host)
+    if (responders.includes('k0s')) return 'BuiltInApiServing'
+    return responders.includes('lockkeeper') ? 'K0sStatusUnknown' : 'NoJoinApi'
+  }
+  const local = view && findLocalMember(view)
+  // k0s starts its join API only after its member has become a voter.
+  const others = (view?.members ?? []).filter(member => member !== local && !isPending(member))
+  const assessed = await Promise.all(others.map(async member => toController(member, await assess(member))))
+  return { controllers: [toController(local, localReason), ...assessed] }
+}
+
+/** Returns this host's member. All k0s members advertise a loopback client URL, where only the local one responds. */
+export function findLocalMember ({ members }: ClusterView): ObservedMember | undefined {
+  return members.find(({ status, clientUrls }) => status !== undefined && listHosts(clientUrls).every(isLoopback)) ??
+    members.find(({ peerUrls }) => listHosts(peerUrls).some(host => isIP(host) !== 0 && isLocalAddress(host)))
+}
+
+function toController (member: ObservedMember | undefined, reason: ProtectionReason): ControllerProtection {
+  const id = member === undefined ? null : hexId(member.id)
+  return { id, name: member?.name ?? hostname(), state: toProtectionState(reason), reason }
+}
+
+function createHostProbe (attachment: K0sAttachment, config: Pick<K0sConfig, 'apiPort'>): HostProbe {
+  // The port is a per-controller setting, so it differs between controllers while a change is rolled out.
+  const ports = [...new Set([config.apiPort, attachment.apiPort, DEFAULT_API_PORT])]
+  return async host => {
+    const ca = await readFileIfExists(join(attachment.dataDir, 'pki', 'ca.crt'))
+    if (ca === undefined) return []
+    const results = await Promise.all(ports.map(async port => identifyApi(formatUrl('https', host, port), ca)))
+    return results.flatMap(result => result.ok ? result.responder : [])
+  }
+}
+
+function listHosts (urls: readonly string[]): string[] {
+  return urls.filter(url => URL.canParse(url)).map(urlHost)
+}

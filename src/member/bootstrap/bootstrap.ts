@@ -1,0 +1,166 @@
+/**
+ * Bootstraps a standalone cluster by creating the member directory of its first member.
+ *
+ * This is the only code that runs etcd with `--initial-cluster-state=new`. That etcd listens on private loopback ports
+ * and is stopped again before the directory is committed. The joiner then starts the member like any other.
+ */
+import { randomUUID } from 'node:crypto'
+import { mkdir, rename, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { ok } from '../../admission/ports.ts'
+import { updateSettings } from '../../admission/state/stored-settings.ts'
+import { certTtlMs, isEtcdSettingName } from '../../config/settings.ts'
+import type { Settings } from '../../config/settings.ts'
+import type { EtcdBinary } from '../etcd/binary.ts'
+import { parseFlags } from '../../etcd/flags.ts'
+import { listenForFormerPeers } from '../etcd/former-peers.ts'
+import { stopOrphan } from '../etcd/spawn.ts'
+import { hasWal, moveDataAside } from '../etcd/data-dir.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
+import { formatUrl, isLoopback, urlHost } from '../../lib/net.ts'
+import { MEMBER_PROFILE } from '../../pki/certificates.ts'
+import type { ClusterPki } from '../../pki/cluster-pki.ts'
+import { ensureLeaf, localNames } from '../../pki/leaf.ts'
+import { provisionMemberUser } from './auth.ts'
+import { memberLeafFiles, storeCas } from '../state/certificates.ts'
+import { selectSharedFlags, writeClusterCache } from '../state/cluster-cache.ts'
+import { buildMemberConfig } from '../etcd/config.ts'
+import type { ExtraFlags } from '../etcd/config.ts'
+import { etcdPidPath, findEtcdDataDir, lockMemberDir } from '../state/directory.ts'
+import { selectBinary } from '../join/phases/inspect.ts'
+import { checkEtcdConfig } from '../join/preflight/etcd-config.ts'
+import type { RejoinCommand } from '../remediation.ts'
+import { describeFirstMember, withStagingEtcd } from './staging.ts'
+import type { MemberIdentity, StagingEtcd } from './staging.ts'
+import { isMemberDirReserved, removeMemberFile, writeMemberFile } from '../state/member-file.ts'
+import type { MemberFile } from '../state/member-file.ts'
+import { chooseClientUrl, fallbackPeerPort, toPeerAddress } from '../join/urls.ts'
+
+/** A new member usually starts in under a second, but can take much longer on a slow disk or a busy machine. */
+const START_TIMEOUT_MS = 60_000
+
+export interface BootstrapSpec {
+  readonly dataDir: string
+  readonly name: string
+  readonly peerUrl: string
+  readonly settings: Settings
+  readonly pki: ClusterPki
+  readonly etcdBinary?: string | undefined
+}
+
+/** Bootstrapping could create a second cluster. */
+export class BootstrapRefusedError extends LockkeeperError {
+  override readonly name = 'BootstrapRefusedError'
+
+  constructor (code: string, message: string) {
+    super(`refusing to bootstrap: ${message}`, { code })
+  }
+}
+
+/** Separates the etcd flags that become cluster settings from those that apply to the first member only. */
+export function splitSharedFlags (args: readonly string[]): { shared: Record<string, string>, local: string[] } {
+  const shared = Object.fromEntries([...parseFlags(args)].filter(([name]) => isEtcdSettingName(name)))
+  // All shared flags take a value, either after `=` or as the next argument.
+  const isShared = (arg: string): boolean => isEtcdSettingName(/^--?([^=]+)/.exec(arg)?.[1] ?? '')
+  const isValueOf = (previous = ''): boolean => isShared(previous) && !previous.includes('=')
+  return { shared, local: args.filter((arg, index) => !isShared(arg) && !isValueOf(args[index - 1])) }
+}
+
+/** Reports whether a directory is free of members. The leftovers of an interrupted bootstrap do not count. */
+export function canBootstrapIn (dataDir: string): boolean {
+  return !hasWal(findEtcdDataDir(dataDir)) && (!isMemberDirReserved(dataDir) || hasWal(stagingPath(dataDir)))
+}
+
+async function createIdentity (node: string, peerUrl: string): Promise<MemberIdentity> {
+  return { node, ...toPeerAddress(peerUrl), clientUrl: await chooseClientUrl(peerUrl) }
+}
+
+/** Within etcd's data directory, because that may be a mount point. */
+function stagingPath (dataDir: string): string {
+  return join(dataDir, 'etcd', 'bootstrap')
+}
+
+/**
+ * Checks that the first member can start, and that no existing cluster expects this host. Changes nothing.
+ * @throws MemberUsageError if etcd could not start
+ * @throws BootstrapRefusedError if members of an existing cluster connect to the peer port
+ */
+export async function checkCanBootstrap (
+  { dataDir, name, peerUrl, settings, etcdBinary }: Omit<BootstrapSpec, 'pki'>,
+  extraFlags: ExtraFlags,
+  rejoinCommand: RejoinCommand,
+  signal: AbortSignal
+): Promise<void> {
+  const member: MemberFile = { ...await createIdentity(name, peerUrl), phase: 'intended' }
+  const sharedFlags = selectSharedFlags({ standalone: true }, settings)
+  const initialCluster = [`${name}=${peerUrl}`]
+  const config = buildMemberConfig({ dataDir, extraFlags }, member, undefined, { sharedFlags, initialCluster })
+  await checkEtcdConfig((await selectBinary(etcdBinary)).path, config)
+  const [listenUrl = peerUrl] = config.listenPeerUrls
+  const fallbackUrl = formatUrl('https', urlHost(peerUrl), fallbackPeerPort(dataDir))
+  const [peersAtFallback, peers] = await Promise.all([
+    // A lost member may have used the fallback port even if the standard port is available now.
+    isLoopback(urlHost(peerUrl)) && new URL(listenUrl).port !== new URL(fallbackUrl).port
+      ? listenForFormerPeers(fallbackUrl, signal).catch(() => []) // Another program may be using the port.
+      : [],
+    listenForFormerPeers(listenUrl, signal)
+  ])
+  signal.throwIfAborted()
+  const [formerUrl, formerPeers] = peersAtFallback.length > 0 ? [fallbackUrl, peersAtFallback] : [peerUrl, peers]
+  if (formerPeers.length === 0) return
+  throw new BootstrapRefusedError('ExistingCluster', 'this host has no etcd data, but an existing cluster ' +
+    `(members at ${formerPeers.join(', ')}) expects it as a member. To rejoin, run \`lockkeeper token create\` on ` +
+    `another node, and then \`lockkeeper ${rejoinCommand} --name ${name} --peer-url ${formerUrl} --token-file -\` ` +
+    'here. If you no longer need that cluster, stop its members first')
+}
+
+/**
+ * Creates a new cluster whose only member is stopped. Call {@link checkCanBootstrap} first. If this function fails or
+ * is killed, it can be run again: no client has seen the cluster, so the next attempt starts over.
+ * @throws BootstrapRefusedError if the directory already has a member
+ * @throws LockkeeperError if etcd fails to start
+ */
+export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal): Promise<void> {
+  const { dataDir, peerUrl, settings, pki } = spec
+  const { release } = await lockMemberDir({ dataDir })
+  try {
+    if (!canBootstrapIn(dataDir)) throw new BootstrapRefusedError('DataExists', `${dataDir} already contains a member`)
+    const stagingDir = stagingPath(dataDir)
+    await stopOrphan(etcdPidPath(dataDir), stagingDir)
+    await removeMemberFile(dataDir)
+    await rm(stagingDir, { recursive: true, force: true })
+    await mkdir(stagingDir, { recursive: true, mode: 0o700 })
+
+    await storeCas(dataDir, { ca: pki.etcdCa, clusterCa: pki.clusterCa })
+    const profile = { ...MEMBER_PROFILE, names: localNames([urlHost(peerUrl)]), ttlMs: certTtlMs(settings) }
+    await ensureLeaf(memberLeafFiles(dataDir), pki.etcdCa, profile)
+    const binary = await selectBinary(spec.etcdBinary)
+    const identity = await createIdentity(spec.name, peerUrl)
+    const member = describeFirstMember(dataDir, identity, pki.clusterCa.cert)
+    const ids = await createData(spec, identity, binary, signal)
+    await writeClusterCache(dataDir, { settings, servers: [], standalone: true })
+    await writeMemberFile(dataDir, { ...member, ...ids })
+
+    await moveDataAside(join(dataDir, 'etcd')) // A failed start can leave a database without a WAL.
+    await rename(join(stagingDir, 'member'), join(dataDir, 'etcd', 'member')) // This commits the bootstrap.
+    await rm(stagingDir, { recursive: true })
+  } finally {
+    release()
+  }
+}
+
+/** Runs etcd in the staging directory until it has its user and settings. Returns the hexadecimal IDs. */
+async function createData (
+  { dataDir, settings, pki }: BootstrapSpec, identity: MemberIdentity, binary: EtcdBinary, signal: AbortSignal
+): Promise<StagingEtcd['ids']> {
+  // etcd derives the cluster ID from this token and the peer URL. Successive clusters must not share an ID.
+  const args = ['--initial-cluster-state=new', `--initial-cluster-token=lockkeeper-${randomUUID()}`]
+  const paths = { etcdDir: stagingPath(dataDir), pidFile: etcdPidPath(dataDir), certsFrom: dataDir }
+  const options = { ...paths, binary: binary.path, identity, args, timeoutMs: START_TIMEOUT_MS, signal }
+  return withStagingEtcd(options, async ({ endpoint, store, ids }) => {
+    const provisioned = await provisionMemberUser(endpoint, pki.etcdCa)
+    if (!provisioned.ok) return provisioned
+    const stored = await updateSettings(store, () => settings)
+    return stored.ok ? ok(ids) : stored
+  })
+}

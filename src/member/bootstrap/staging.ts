@@ -1,0 +1,115 @@
+/** Runs a one-member etcd on private loopback ports, to prepare its data before any client can see it. */
+import { fail } from '../../admission/ports.ts'
+import type { EtcdResult, FailureKind } from '../../admission/ports.ts'
+import { hexId, memberId } from '../../admission/rules/types.ts'
+import type { EtcdConnection } from '../../etcd/connect.ts'
+import { buildMemberArgs } from '../../etcd/flags.ts'
+import type { PortTls } from '../../etcd/flags.ts'
+import { describeExit, spawnEtcd } from '../etcd/spawn.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
+import { findFreePort } from '../../lib/free-port.ts'
+import { formatUrl } from '../../lib/net.ts'
+import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
+import { JoinError } from '../errors.ts'
+import { sleepUnlessAborted } from '../join/retry.ts'
+import type { ActiveMember, MemberFile } from '../state/member-file.ts'
+import { withMemberEtcd } from '../sync/sync.ts'
+
+const STOP_TIMEOUT_MS = 10_000
+const CALL_TIMEOUT_MS = 1_000
+const POLL_INTERVAL_MS = 50
+const PERMANENT_FAILURES: readonly FailureKind[] = ['invalid', 'no-space', 'corrupt', 'auth']
+
+export type MemberIdentity = Pick<MemberFile, 'node' | 'peerUrl' | 'isBehindNat' | 'clientUrl'>
+
+export interface StagingOptions {
+  readonly binary: string
+  readonly etcdDir: string
+  readonly pidFile: string
+  /** The member directory whose certificates etcd uses. */
+  readonly certsFrom: string
+  /** The name and the URLs that etcd advertises. */
+  readonly identity: MemberIdentity
+  readonly args: readonly string[]
+  /** Limits the time until `prepare` succeeds. */
+  readonly timeoutMs: number
+  readonly signal: AbortSignal
+}
+
+export interface StagingEtcd extends EtcdConnection {
+  readonly endpoint: string
+  readonly tls: PortTls
+  /** Both IDs are hexadecimal. */
+  readonly ids: { readonly memberId: string, readonly clusterId: string }
+}
+
+/**
+ * Starts etcd, repeats `prepare` until it succeeds, and shuts etcd down cleanly.
+ * @param prepare must be idempotent
+ * @throws LockkeeperError if etcd exits, or `prepare` fails permanently or for too long
+ */
+export async function withStagingEtcd<T> (
+  options: StagingOptions, prepare: (etcd: StagingEtcd) => Promise<EtcdResult<T>>
+): Promise<T> {
+  const { binary, etcdDir, pidFile, certsFrom, identity: { node: name, peerUrl, clientUrl }, timeoutMs } = options
+  const privateUrl = async (): Promise<string> => formatUrl('https', '127.0.0.1', await findFreePort())
+  const endpoint = await privateUrl()
+  const [{ cert: ca }, leaf] = [memberCaFiles(certsFrom), memberLeafFiles(certsFrom)]
+  const args = [
+    ...buildMemberArgs({ name, dataDir: etcdDir, peerUrl, clientUrl, tls: { ca, server: leaf, peer: leaf } }),
+    ...options.args,
+    `--listen-client-urls=${endpoint}`,
+    `--listen-peer-urls=${await privateUrl()}`,
+    `--initial-cluster=${name}=${peerUrl}`
+  ]
+  const child = await spawnEtcd({ binary, args, pidFile, onLine: () => undefined })
+  const running = new AbortController()
+  void child.exited.then(exit => { running.abort(new LockkeeperError(describeExit(exit), { code: 'EtcdExited' })) })
+  const signal = AbortSignal.any([options.signal, running.signal])
+  const tls = { ca, ...leaf }
+  try {
+    return await withMemberEtcd(tls, [endpoint], async etcd => retryUntilReady(timeoutMs, signal, async () => {
+      const list = await etcd.membership.readLocal({ timeoutMs: CALL_TIMEOUT_MS, signal })
+      if (!list.ok) return list
+      const { clusterId, members: [self] } = list.value
+      if (self === undefined) return fail('no-quorum', 'the member list is empty')
+      const ids = { memberId: hexId(self.id), clusterId: hexId(memberId(clusterId)) }
+      return prepare({ ...etcd, endpoint, tls, ids })
+    }))
+  } finally {
+    // A clean shutdown flushes the database, from which the joiner reads the member's identity.
+    child.signal('SIGTERM')
+    const killTimer = setTimeout(() => { child.signal('SIGKILL') }, STOP_TIMEOUT_MS)
+    await child.exited
+    clearTimeout(killTimer)
+  }
+}
+
+async function retryUntilReady<T> (
+  timeoutMs: number, signal: AbortSignal, attempt: () => Promise<EtcdResult<T>>
+): Promise<T> {
+  const deadlineMs = performance.now() + timeoutMs
+  for (;;) {
+    signal.throwIfAborted()
+    const result = await attempt()
+    if (result.ok) return result.value
+    const { kind, message } = result.failure
+    if (PERMANENT_FAILURES.includes(kind)) throw new LockkeeperError(`etcd rejected a request: ${message}`)
+    if (performance.now() >= deadlineMs) throw new JoinError('Timeout', `etcd did not become ready: ${message}`)
+    await sleepUnlessAborted(POLL_INTERVAL_MS, signal)
+  }
+}
+
+/**
+ * Returns the state of a standalone cluster's first member, without its IDs.
+ * @param serverCa the PEM certificate of the cluster CA
+ */
+export function describeFirstMember (dataDir: string, identity: MemberIdentity, serverCa: string): ActiveMember {
+  return {
+    ...identity,
+    phase: 'joined',
+    standalone: true,
+    server: { urls: [], ca: serverCa },
+    etcd: { endpoint: identity.clientUrl, ca: memberCaFiles(dataDir).cert, ...memberLeafFiles(dataDir) }
+  }
+}

@@ -1,0 +1,161 @@
+/** Locates the etcd binary. */
+import { execFile } from 'node:child_process'
+import { constants } from 'node:fs'
+import { access, readdir, stat } from 'node:fs/promises'
+import { homedir } from 'node:os'
+import { delimiter, join, resolve } from 'node:path'
+import {
+  compareVersions, formatMinorVersion, formatVersion, MIN_ETCD_VERSION, parseVersion, parseVersionOutput
+} from '../../etcd/version.ts'
+import type { EtcdVersion } from '../../etcd/version.ts'
+import { etcdEnvironment } from './spawn.ts'
+
+/** `etcd --version` normally returns within milliseconds. A timeout indicates the wrong binary or a hung disk. */
+const VERSION_TIMEOUT_MS = 5000
+
+/** The environment variable that selects the etcd binary. It overrides PATH and the cache. */
+export const ETCD_BINARY_VARIABLE = 'LOCKKEEPER_ETCD_BINARY'
+
+export interface EtcdBinary {
+  /** An absolute path. */
+  readonly path: string
+  readonly version: EtcdVersion
+  readonly source: 'environment' | 'path' | 'cache'
+}
+
+export type FindEtcdResult =
+  | { readonly ok: true, readonly etcd: EtcdBinary }
+  | { readonly ok: false, readonly message: string }
+
+type Environment = Readonly<Record<string, string | undefined>>
+
+export interface FindEtcdOptions {
+  /** Defaults to `process.env`. */
+  readonly env?: Environment
+  /** Defaults to {@link readBinaryVersion}. */
+  readonly readVersion?: typeof readBinaryVersion
+  /** The minor version to prefer, such as `3.5`. Pass that of the existing data, since upgrades are hard to undo. */
+  readonly preferredVersion?: string | undefined
+  /** Takes the place of LOCKKEEPER_ETCD_BINARY. */
+  readonly path?: string | undefined
+  /** A binary to try before those on PATH. */
+  readonly preferredPath?: string | undefined
+}
+
+/**
+ * Finds etcd 3.4 or newer. If LOCKKEEPER_ETCD_BINARY is set, only that binary is considered. Otherwise searches PATH
+ * and then the cache (newest version first). Never rejects.
+ * @returns the binary, or an error message that lists the operator's options
+ */
+export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcdResult> {
+  const { env = process.env, readVersion = readBinaryVersion, preferredVersion, preferredPath } = options
+
+  const override = options.path ?? env[ETCD_BINARY_VARIABLE] ?? ''
+  if (override !== '') {
+    const path = resolve(override)
+    const version = await isExecutable(path) ? await readVersion(path) : undefined
+    if (version === undefined) {
+      return { ok: false, message: `${ETCD_BINARY_VARIABLE}: ${override} is not a working etcd binary` }
+    }
+    if (isTooOld(version)) {
+      const message = `${ETCD_BINARY_VARIABLE}: ${override} is etcd ${formatVersion(version)}, but 3.4+ is required`
+      return { ok: false, message }
+    }
+    return { ok: true, etcd: { path, version, source: 'environment' } }
+  }
+
+  let first: EtcdBinary | undefined
+  for await (const etcd of findCandidates(env, preferredPath, readVersion)) {
+    const isPreferred = preferredVersion === undefined || preferredVersion === formatMinorVersion(etcd.version)
+    if (isPreferred) return { ok: true, etcd }
+    first ??= etcd
+  }
+  return first === undefined ? { ok: false, message: formatNotFound(etcdCacheDir(env)) } : { ok: true, etcd: first }
+}
+
+/** Yields the supported binaries on PATH and in the cache, in order of preference. */
+async function * findCandidates (
+  env: Environment, preferredPath: string | undefined, readVersion: typeof readBinaryVersion
+): AsyncGenerator<EtcdBinary> {
+  const paths = listPathCandidates(env['PATH'] ?? '')
+  for (const path of preferredPath === undefined ? paths : [preferredPath, ...paths]) {
+    if (!await isExecutable(path)) continue
+    const version = await readVersion(path)
+    if (version !== undefined && !isTooOld(version)) yield { path, version, source: 'path' }
+  }
+  const cacheDir = etcdCacheDir(env)
+  for (const version of await listCachedVersions(cacheDir)) {
+    const path = join(cacheDir, formatVersion(version), 'etcd')
+    if (await isExecutable(path)) yield { path, version, source: 'cache' }
+  }
+}
+
+/**
+ * Returns the per-user directory that holds downloaded binaries as `<version>/etcd`.
+ *
+ * Only the setup script's default version belongs here. The test matrix uses `../versions`, so that running it does not
+ * change which etcd `serve` starts.
+ */
+export function etcdCacheDir (env: Environment = process.env): string {
+  return join(cacheRoot(env), 'etcd')
+}
+
+/** Returns Lockkeeper's cache directory. A relative XDG_CACHE_HOME is ignored, as the XDG specification requires. */
+export function cacheRoot (env: Environment = process.env): string {
+  const xdg = env['XDG_CACHE_HOME'] ?? ''
+  const home = env['HOME'] ?? ''
+  const base = xdg.startsWith('/') ? xdg : join(home === '' ? homedir() : home, '.cache')
+  return join(base, 'lockkeeper')
+}
+
+function formatNotFound (cacheDir: string): string {
+  return [
+    'cannot find etcd 3.4 or newer. Do one of the following:',
+    `  - set ${ETCD_BINARY_VARIABLE} to the path of an etcd binary`,
+    '  - install etcd so that `etcd` is on PATH (Debian and Ubuntu: etcd-server; Homebrew: etcd)',
+    `  - put a binary at ${join(cacheDir, '<version>', 'etcd')}`,
+    '  - serve an existing cluster with --etcd-endpoints'
+  ].join('\n')
+}
+
+function isTooOld (version: EtcdVersion): boolean {
+  return compareVersions(version, MIN_ETCD_VERSION) < 0
+}
+
+/** Skips empty PATH entries, which would run a binary from the current directory. */
+function listPathCandidates (path: string): string[] {
+  return path.split(delimiter).filter(directory => directory !== '').map(directory => resolve(directory, 'etcd'))
+}
+
+/** Lists the supported versions in the cache, newest first. Skips other entries, such as unfinished downloads. */
+async function listCachedVersions (cacheDir: string): Promise<EtcdVersion[]> {
+  let names: string[]
+  try {
+    names = await readdir(cacheDir)
+  } catch {
+    return [] // The cache is optional, so a missing or unreadable one counts as empty.
+  }
+  return names
+    .map(name => parseVersion(name))
+    .filter(version => version !== undefined)
+    .filter(version => !isTooOld(version))
+    .sort((a, b) => compareVersions(b, a))
+}
+
+async function isExecutable (path: string): Promise<boolean> {
+  try {
+    await access(path, constants.X_OK)
+    return (await stat(path)).isFile()
+  } catch {
+    return false // Like a shell, skip candidates that are missing or inaccessible.
+  }
+}
+
+/** Runs a binary with `--version`. Returns undefined if it is not etcd or cannot run on this machine. */
+export function readBinaryVersion (path: string): Promise<EtcdVersion | undefined> {
+  return new Promise(resolve => {
+    execFile(path, ['--version'], { timeout: VERSION_TIMEOUT_MS, env: etcdEnvironment() }, (error, stdout) => {
+      resolve(error === null ? parseVersionOutput(stdout) : undefined)
+    })
+  })
+}

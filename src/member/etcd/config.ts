@@ -1,0 +1,151 @@
+/**
+ * The typed configuration of a member's etcd. The user's extra flags are parsed once and merged into it. Phases read
+ * its fields, and it is rendered as flags only to be validated or passed to etcd.
+ */
+import { completeEtcdSettings, pickEtcdSettings } from '../../config/settings.ts'
+import type { Settings } from '../../config/settings.ts'
+import { buildMemberFlags, defaultMemberSettings, formatFlags, parseFlags } from '../../etcd/flags.ts'
+import type { EtcdFlags, MemberSettings, MemberTls, PortTls } from '../../etcd/flags.ts'
+import { isLoopback, urlHost } from '../../lib/net.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
+import { MemberUsageError } from '../errors.ts'
+import type { MemberFile } from '../state/member-file.ts'
+
+/** The etcd flags that the user passed after `--`. They take precedence over the joiner's settings. */
+export interface ExtraFlags {
+  /** The original arguments. They reach etcd verbatim, because only etcd knows which of its flags take a value. */
+  readonly args: readonly string[]
+  readonly values: EtcdFlags
+}
+
+/** A member's configuration. The URLs and TLS file paths include any overrides from `extraFlags`. */
+export interface MemberConfig extends MemberSettings {
+  /** The client URLs that serve HTTP, including /metrics. */
+  readonly listenClientHttpUrls: readonly string[]
+  readonly peerAutoTls: boolean
+  /** One `name=peerUrl` entry per member. Undefined if a WAL exists, since etcd then ignores the flag. */
+  readonly initialCluster: readonly string[] | undefined
+  /** The flags that come from the cluster settings or were inherited from another member. */
+  readonly sharedFlags: Settings
+  readonly extraFlags: ExtraFlags
+}
+
+type FlagRule = readonly [name: RegExp, explanation: string]
+
+/** Settings that defeat the joiner's configuration, even if they come from the environment. */
+const UNSAFE_FLAGS: readonly FlagRule[] = [
+  [/^(force-new-cluster|discovery.*)$/, 'it would bootstrap a second cluster'],
+  [/^config-file$/, 'etcd would ignore all other flags, and could bootstrap a second cluster'],
+  [/^wal-dir$/, 'the joiner requires the WAL to be in the data directory']
+]
+const FORBIDDEN_FLAGS: readonly FlagRule[] = [
+  ...UNSAFE_FLAGS,
+  [/^(name|data-dir)$/, 'it is a lockkeeper option. Put it before the --'],
+  [/^initial-/, 'the joiner sets it from the server\'s response'],
+  [/^log-outputs?$/, 'the joiner reads etcd\'s log and forwards it to stderr']
+]
+/** These levels suppress the warning "the member has been permanently removed". */
+const FORBIDDEN_LOG_LEVELS = ['error', 'dpanic', 'panic', 'fatal']
+
+/**
+ * Parses the user's extra etcd flags. Unknown flags are left for etcd to validate.
+ * @throws MemberUsageError if a flag is unsafe or is managed by the joiner
+ */
+export function parseExtraFlags (args: readonly string[]): ExtraFlags {
+  const values = parseFlags(args)
+  for (const [name, value] of values) {
+    if (name === 'log-level' && FORBIDDEN_LOG_LEVELS.includes(value)) {
+      throw new MemberUsageError('EtcdFlagForbidden',
+        `cannot pass --log-level=${value} to etcd: the joiner relies on the warnings in etcd's log`)
+    }
+    const [, explanation] = FORBIDDEN_FLAGS.find(([pattern]) => pattern.test(name)) ?? []
+    if (explanation !== undefined) {
+      throw new MemberUsageError('EtcdFlagForbidden', `cannot pass --${name} to etcd: ${explanation}`)
+    }
+  }
+  return { args, values }
+}
+
+/** Describes an ETCD_* variable that would defeat the joiner's configuration. Returns undefined if there is none. */
+export function findUnsafeVariable (environment: Readonly<Record<string, string | undefined>>): string | undefined {
+  for (const [variable, value = ''] of Object.entries(environment)) {
+    if (value === '' || (variable === 'ETCD_FORCE_NEW_CLUSTER' && /^(0|f|false)$/i.test(value))) continue
+    const [name = ''] = parseFlags([], new Map([[variable, value]])).keys()
+    const [, explanation] = UNSAFE_FLAGS.find(([pattern]) => pattern.test(name)) ?? []
+    if (explanation !== undefined) return `${variable} is set (${explanation})`
+  }
+  return undefined
+}
+
+/** Builds a member's configuration from its state, its certificates and the user's extra flags. */
+export function buildMemberConfig (
+  { dataDir, extraFlags }: { readonly dataDir: string, readonly extraFlags: ExtraFlags },
+  member: MemberFile,
+  tls: MemberTls | undefined,
+  { sharedFlags = {}, initialCluster }: Partial<Pick<MemberConfig, 'sharedFlags' | 'initialCluster'>> = {}
+): MemberConfig {
+  const defaults = defaultMemberSettings({ ...member, name: member.node, dataDir: findEtcdDataDir(dataDir), tls })
+  const overrides = extraFlags.values
+  const getUrls = (flag: string): string[] | undefined => overrides.get(flag)?.split(',')
+  const customListenUrls = getUrls('listen-client-urls')
+  const listenClientUrls = customListenUrls ?? defaults.listenClientUrls
+  return {
+    ...defaults,
+    listenPeerUrls: getUrls('listen-peer-urls') ?? defaults.listenPeerUrls,
+    listenClientUrls,
+    listenClientHttpUrls: getUrls('listen-client-http-urls') ?? listenClientUrls,
+    advertiseClientUrls: getUrls('advertise-client-urls') ??
+      customListenUrls?.map(url => replaceWildcardHost(url, new URL(member.peerUrl).hostname)) ??
+      defaults.advertiseClientUrls,
+    clientTls: overrideTlsFiles(defaults.clientTls, overrides, ''),
+    peerTls: overrideTlsFiles(defaults.peerTls, overrides, 'peer-'),
+    peerAutoTls: overrides.get('peer-auto-tls') === 'true',
+    initialCluster,
+    sharedFlags,
+    extraFlags
+  }
+}
+
+function replaceWildcardHost (url: string, host: string): string {
+  return url.replace(/\/\/(0\.0\.0\.0|\[::\]):/, `//${host}:`)
+}
+
+/** Converts listen URLs to those at which this host can reach them, loopback first. Omits Unix sockets. */
+export function toLocalUrls (listenUrls: readonly string[]): string[] {
+  const urls = listenUrls.filter(url => /^https?:/.test(url) && URL.canParse(url))
+    .map(url => replaceWildcardHost(url, '127.0.0.1'))
+  return [...urls.filter(url => isLoopback(urlHost(url))), ...urls.filter(url => !isLoopback(urlHost(url)))]
+}
+
+function overrideTlsFiles (defaults: PortTls, overrides: EtcdFlags, prefix: '' | 'peer-'): PortTls {
+  return {
+    clientCertAuth: defaults.clientCertAuth,
+    ca: overrides.get(`${prefix}trusted-ca-file`) ?? defaults.ca,
+    cert: overrides.get(`${prefix}cert-file`) ?? defaults.cert,
+    key: overrides.get(`${prefix}key-file`) ?? defaults.key
+  }
+}
+
+/** Renders etcd's command line. The extra flags come last, because etcd uses the last occurrence of a flag. */
+export function renderArgs (config: MemberConfig): string[] {
+  return [...formatFlags(buildManagedFlags(config)), ...config.extraFlags.args]
+}
+
+/** Returns the effective value of every flag that {@link renderArgs} sets. */
+export function renderFlags (config: MemberConfig): EtcdFlags {
+  return new Map([...buildManagedFlags(config), ...config.extraFlags.values])
+}
+
+/** Returns the values that etcd uses, given its flags, for the settings that must match on all members. */
+export function selectSettings (flags: EtcdFlags): Settings {
+  return completeEtcdSettings(pickEtcdSettings(Object.fromEntries(flags)))
+}
+
+function buildManagedFlags (config: MemberConfig): EtcdFlags {
+  return buildMemberFlags(config, {
+    // Set even if a WAL exists. Otherwise etcd would bootstrap a second cluster if it found its data directory empty.
+    'initial-cluster-state': 'existing',
+    'initial-cluster': config.initialCluster?.join(','),
+    ...config.sharedFlags
+  })
+}

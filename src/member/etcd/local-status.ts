@@ -1,0 +1,128 @@
+/** Observes the local etcd: its cluster, its role, and whether it has a leader. */
+import { join } from 'node:path'
+import { ALARMS, memberIdFromHex } from '../../admission/rules/types.ts'
+import type { Alarm } from '../../admission/rules/types.ts'
+import { fetchPeerMembers, fetchUnverifiedMembers, unverifiedPayload } from '../../etcd/probe/http-client.ts'
+import type { EtcdHttpClient, PeerMembers } from '../../etcd/probe/http-client.ts'
+import { parseMetrics } from '../../etcd/probe/metrics.ts'
+import { ignoreUnreadableData } from './data-file.ts'
+import { readWalMetadata } from './wal.ts'
+import type { Result } from '../../lib/result.ts'
+import { buildMemberConfig, toLocalUrls } from './config.ts'
+import type { ExtraFlags, MemberConfig } from './config.ts'
+import { JoinError } from '../errors.ts'
+import { PROBE_TIMEOUT_MS, withPeerClient } from './peers.ts'
+import type { PeerUrlLists } from './peers.ts'
+import { rejoinHint } from '../remediation.ts'
+import type { RejoinCommand } from '../remediation.ts'
+import { formatSnapshotProgress, readSnapshotProgress } from '../join/snapshot-progress.ts'
+import { readMemberFile } from '../state/member-file.ts'
+import type { MemberFile } from '../state/member-file.ts'
+
+/** The cluster as the local etcd reports it. */
+export interface LocalStatus {
+  readonly memberCount: number
+  readonly isVoter: boolean
+  readonly otherVoters: PeerUrlLists
+}
+
+/**
+ * Checks once that the member in `dataDir` is running as a voter and has a leader.
+ * @throws JoinError if etcd is not in the cluster that admitted the member
+ */
+export async function checkVoter (dataDir: string, extraFlags: ExtraFlags): Promise<Result> {
+  const member = await readMemberFile(dataDir)
+  if (member?.etcd === undefined) return { ok: false, message: `no member has started from ${dataDir}` }
+  const config = buildMemberConfig({ dataDir, extraFlags }, member, undefined)
+  return withPeerClient({ ...member.etcd, ca: config.peerTls.ca ?? member.etcd.ca }, async client => {
+    const status = await fetchLocalStatus(client, member, config)
+    if (status === undefined) return { ok: false, message: `etcd is not responding at ${member.peerUrl}` }
+    if (!status.isVoter) return { ok: false, message: await describeLearner(client, member, config) }
+    if (await hasLeader(client, config)) return { ok: true }
+    return { ok: false, message: await describeNoLeader(client, member, status, 'install member') }
+  })
+}
+
+/**
+ * Fetches the local member's status from its peer port. The response is unverified, so it only indicates progress.
+ * @returns undefined if the member does not respond
+ * @throws JoinError if the member's WAL belongs to another cluster than the one that admitted it. etcd would only log
+ *   "request cluster ID mismatch", and keep serving.
+ */
+export async function fetchLocalStatus (
+  client: EtcdHttpClient, member: MemberFile, { etcdDataDir, listenPeerUrls }: MemberConfig
+): Promise<LocalStatus | undefined> {
+  const query = async (url: string): Promise<PeerMembers | undefined> =>
+    fetchUnverifiedMembers(client, url, PROBE_TIMEOUT_MS)
+  const [localUrl = member.peerUrl] = toLocalUrls(listenPeerUrls)
+  // etcd rejects a connection from loopback if the member's certificate does not include that address.
+  const mayUsePeerUrl = localUrl !== member.peerUrl && member.isBehindNat !== true
+  const report = await query(localUrl) ?? (mayUsePeerUrl ? await query(member.peerUrl) : undefined)
+  if (report === undefined) return undefined
+  if (report.clusterId === member.clusterId) return toLocalStatus(report, member)
+  const stored = await readWalMetadata(join(etcdDataDir, 'member', 'wal')).catch(ignoreUnreadableData)
+  if (stored === undefined || stored.clusterId === member.clusterId) return undefined
+  throw new JoinError('ClusterIdMismatch', `etcd is in cluster ${stored.clusterId}, but the member was admitted to ` +
+    `cluster ${member.clusterId ?? 'unknown'}. Check its configuration and data directory`)
+}
+
+async function describeLearner (client: EtcdHttpClient, member: MemberFile, config: MemberConfig): Promise<string> {
+  const progress = await readSnapshotProgress(config.etcdDataDir, member.databaseBytes)
+  if (progress !== undefined) return `${member.node} is a learner, and is ${formatSnapshotProgress(progress)}`
+  const alarm = await fetchAlarm(client, config)
+  return alarm === undefined ? `${member.node} is a learner, and is waiting to be promoted` : describeAlarm(alarm)
+}
+
+function toLocalStatus ({ members }: PeerMembers, { memberId, peerUrl }: MemberFile): LocalStatus {
+  // Match by ID if possible. While etcd replays its log, it may list a former member with the same peer URL.
+  const self = members.find(({ id, peerURLs }) => {
+    return memberId === undefined ? peerURLs.includes(peerUrl) : id === memberIdFromHex(memberId)
+  })
+  const otherVoters = members.filter(({ id, isLearner }) => id !== self?.id && isLearner !== true)
+  return {
+    memberCount: members.length,
+    // Until etcd has applied its log, a learner is listed as a voter without client URLs (observed on 3.5.16).
+    isVoter: self !== undefined && self.isLearner !== true && (self.clientURLs ?? []).length > 0,
+    otherVoters: otherVoters.map(({ peerURLs }) => peerURLs)
+  }
+}
+
+/** Checks etcd's metrics for a leader. At startup, the client port does not respond at all until there is one. */
+export async function hasLeader (client: EtcdHttpClient, config: MemberConfig): Promise<boolean> {
+  const [localUrl] = toLocalUrls(config.listenClientHttpUrls)
+  if (localUrl === undefined) return true
+  const response = await client.get(localUrl, '/metrics', PROBE_TIMEOUT_MS)
+  // A rejected client certificate also shows that the port is being served.
+  if (response === 'unidentified') return true
+  const payload = unverifiedPayload(response)
+  return payload !== undefined && parseMetrics(payload.text).hasLeader !== false
+}
+
+/** Returns the cluster's active alarm, if the local etcd reports one. etcd 3.4 does not name it. Never rejects. */
+export async function fetchAlarm (client: EtcdHttpClient, config: MemberConfig): Promise<Alarm | undefined> {
+  const [localUrl] = toLocalUrls(config.listenClientHttpUrls)
+  if (localUrl === undefined) return undefined
+  // A learner rejects the default, linearizable check, and logs a warning each time.
+  const payload = unverifiedPayload(await client.get(localUrl, '/health?serializable=true', PROBE_TIMEOUT_MS))
+  return ALARMS.find(alarm => payload?.text.includes(`"ALARM ${alarm}"`))
+}
+
+/** Explains why a learner is not being promoted. */
+export function describeAlarm (alarm: Alarm): string {
+  const remediation = alarm === 'NOSPACE' ? 'lockkeeper defrag' : 'lockkeeper doctor'
+  return `this learner cannot be promoted during etcd's ${alarm} alarm. Run \`${remediation}\` on a voter`
+}
+
+/** Explains why a voter has no leader. */
+export async function describeNoLeader (
+  client: EtcdHttpClient, { memberId, clusterId }: MemberFile, { otherVoters }: LocalStatus, command: RejoinCommand
+): Promise<string> {
+  const urls = otherVoters.flat()
+  const reports = await Promise.all(urls.map(async url => fetchPeerMembers(client, url, PROBE_TIMEOUT_MS)))
+  const foreignId = reports.find(report => report !== undefined && report.clusterId !== clusterId)?.clusterId
+  const message = 'etcd is running but has no leader yet. If this persists, it cannot reach a quorum; ' +
+    `check the other voters: ${urls.join(', ')}`
+  if (foreignId === undefined) return message
+  return `${message}. At least one now belongs to cluster ${foreignId}, possibly after a restore. ` +
+    rejoinHint(memberId, command)
+}

@@ -1,0 +1,53 @@
+/** Queries other members at their peer ports, which respond even without quorum. */
+import { readFile } from 'node:fs/promises'
+import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
+import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
+import type { PortTls } from '../../etcd/flags.ts'
+import { JoinError } from '../errors.ts'
+
+export const PROBE_TIMEOUT_MS = 1_000
+
+/** One list of peer URLs per member. */
+export type PeerUrlLists = ReadonlyArray<readonly string[]>
+
+/** Creates an HTTP client that authenticates with the member's peer certificate. The caller must close it. */
+export async function createPeerClient (peerTls: PortTls): Promise<EtcdHttpClient> {
+  const [ca, cert, key] = await Promise.all([peerTls.ca, peerTls.cert, peerTls.key].map(async path => {
+    return path === undefined ? undefined : readFile(path, 'utf8')
+  }))
+  return createEtcdHttpClient({ ca, cert, key })
+}
+
+/** Runs `operation` with a peer client, and closes the client afterward. */
+export async function withPeerClient<T> (
+  peerTls: PortTls, operation: (client: EtcdHttpClient) => Promise<T>
+): Promise<T> {
+  const client = await createPeerClient(peerTls)
+  try {
+    return await operation(client)
+  } finally {
+    client.close()
+  }
+}
+
+/**
+ * Checks for certificate problems, which etcd reports only as "cannot fetch cluster info".
+ * @throws JoinError if TLS fails at every URL. etcd needs a response from only one peer.
+ */
+export async function checkPeerTls (peerTls: PortTls, peerUrls: readonly string[]): Promise<void> {
+  const errors = await withPeerClient(peerTls, async client => {
+    return Promise.all(peerUrls.map(async url => findTlsError(client, peerTls, url)))
+  })
+  if (errors[0] !== undefined && !errors.includes(undefined)) throw errors[0]
+}
+
+async function findTlsError (client: EtcdHttpClient, peerTls: PortTls, url: string): Promise<JoinError | undefined> {
+  const response = await client.get(url, '/version', PROBE_TIMEOUT_MS)
+  if (response === 'unidentified') {
+    return new JoinError('CertificateRejected', `cannot join: ${url} rejected this member's certificate ` +
+      `(${peerTls.cert ?? 'none configured'}). Use a certificate that the cluster's CA issued for this host`)
+  }
+  if (response?.isVerified !== false || response.tlsError === undefined) return undefined
+  return new JoinError('PeerUntrusted', `cannot verify ${url} against ${peerTls.ca ?? 'the system CAs'}: ` +
+    `its certificate ${response.tlsError}`)
+}

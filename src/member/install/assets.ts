@@ -1,0 +1,9 @@
+/** The systemd units. scripts/bundle.ts evaluates this module at build time to embed them in the bundle. */
+import { readFileSync } from 'node:fs'
+
+const read = (name: string): string => readFileSync(new URL(`../../../deploy/systemd/${name}`, import.meta.url), 'utf8')
+
+export const SERVER_UNIT = read('lockkeeper.service')
+export const MEMBER_UNIT = read('etcd.service')
+export const SYNC_UNIT = read('lockkeeper-sync.service')
+export const ATTACHED_DROP_IN = read('attached.conf')

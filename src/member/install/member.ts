@@ -1,0 +1,342 @@
+/** Plans `lockkeeper install member`. */
+import { rm, symlink } from 'node:fs/promises'
+import { join } from 'node:path'
+import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import type { JoinFlags } from '../../config/options.ts'
+import { hasWal } from '../etcd/data-dir.ts'
+import { withOwnerOf } from '../../lib/privileges.ts'
+import type { Result } from '../../lib/result.ts'
+import { isLocalPeerUrl } from '../join/address-change.ts'
+import { findCertificates } from '../state/certificates.ts'
+import { parseExtraFlags } from '../etcd/config.ts'
+import type { ExtraFlags } from '../etcd/config.ts'
+import { findEtcdDataDir, readMoveAsideId } from '../state/directory.ts'
+import { findMemberCas } from '../state/discovery.ts'
+import { MemberUsageError } from '../errors.ts'
+import { checkVoter } from '../etcd/local-status.ts'
+import { isActive, memberFilePath, readMemberFile } from '../state/member-file.ts'
+import { listPendingFlags, syncMember } from '../sync/sync.ts'
+import { readServerFile, serverFilePath } from '../../server/server-file.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
+import type { InstallContext } from './context.ts'
+import { hasFallenBack, requireNoFallback } from './fallback.ts'
+import type { Plan } from './plan.ts'
+import { mayGrantAccess, requireAccess } from './preflight/access.ts'
+import { runChecks } from './preflight/checks.ts'
+import { inspectMemberData } from './preflight/data.ts'
+import type { ExistingData } from './preflight/data.ts'
+import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } from './preflight/join.ts'
+import { checkCanRejoin } from './preflight/rejoin.ts'
+import { requireDataNotInUse } from './preflight/running.ts'
+import { checkDropIn, readOperatorDropIns, requireOwnUnit } from './preflight/unit.ts'
+import { loadEtcdOptions } from './quorum.ts'
+import { checkMemberServer, planMemberServer } from './server.ts'
+import type { ServerRequest } from './server.ts'
+import { mergeConfig, readInstalledPath } from './service-config.ts'
+import type { ServiceConfig } from './service-config.ts'
+import { planBootstrap } from './steps/bootstrap.ts'
+import type { InitRequest } from './steps/bootstrap.ts'
+import { ensureDataDir, ensurePrivate, resolveDataDir } from './steps/data-dir.ts'
+import { planEtcdBinary } from './steps/etcd-binary.ts'
+import type { EtcdBinaryPlan } from './steps/etcd-binary.ts'
+import { entryExists } from './steps/files.ts'
+import { guardMemberStart, moveAsideStep } from './steps/membership.ts'
+import { verifyMoveStep } from './steps/move.ts'
+import { planProgram } from './steps/program.ts'
+import type { ProgramPlan } from './steps/program.ts'
+import { planService } from './steps/service.ts'
+import type { ServicePlan, ServiceSpec } from './steps/service.ts'
+import { ensureToken } from './steps/token.ts'
+import { ensureUser } from './steps/user.ts'
+import { applyStep, deferredStep, verifyStep } from './transaction.ts'
+import type { Step } from './transaction.ts'
+import { planServerUninstall } from './uninstall.ts'
+import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
+import { waitForService, waitUntilRunning } from './wait.ts'
+
+const { name: SERVICE } = SERVICES.member
+const DEBIAN_PURGE_SCRIPT = '/var/lib/dpkg/info/etcd-server.postrm'
+
+export interface MemberRequest {
+  readonly config: ServiceConfig
+  /** `config`, as the service will parse it. */
+  readonly flags: JoinFlags
+  readonly etcdFlags: readonly string[]
+  readonly dataDir: string | undefined
+  /** Replaces the installed token. */
+  readonly token: JoinToken | undefined
+  /** Set with --init. */
+  readonly init: InitRequest | undefined
+  /** Replaces the existing member, unless it is healthy. Requires `token`. */
+  readonly rejoin: boolean
+  /** The ID of a stopped member whose data is to be moved aside. */
+  readonly moveAside?: string | undefined
+  /** The minor version of etcd to install or upgrade to. */
+  readonly etcdVersion: string | undefined
+  /** The options of the join API beside the member. Undefined if this host has a server for another etcd. */
+  readonly server: ServerRequest | undefined
+  readonly dryRun: boolean
+}
+
+/**
+ * Plans the steps that make this host a voter: in a new cluster, the token's cluster, or that of its existing data.
+ * @throws LockkeeperError if a preflight check fails
+ */
+export async function planMemberInstall (request: MemberRequest, context: InstallContext): Promise<Plan> {
+  const dataDir = await resolveDataDir('member', request.dataDir, SERVICE_USER)
+  return planSteps(request.rejoin ? await prepareRejoin(request, dataDir, context) : request, dataDir, context)
+}
+
+/** Turns --rejoin into --move-aside with the member's ID. */
+async function prepareRejoin (
+  request: MemberRequest, dataDir: string, context: InstallContext
+): Promise<MemberRequest> {
+  const { token, etcdFlags } = request
+  if (token === undefined) {
+    throw new MemberUsageError('TokenMissing', '--rejoin requires a token. Run `lockkeeper token create` on a node')
+  }
+  const [member, hasData] = await asOwner(dataDir, async () =>
+    [await readMemberFile(dataDir), hasWal(findEtcdDataDir(dataDir))] as const)
+  if (member === undefined && !hasData) return request
+  if (member !== undefined) await checkCanRejoin(dataDir, member, parseExtraFlags(etcdFlags), token, context)
+  const moveAside = await asOwner(dataDir, async () => readMoveAsideId(dataDir))
+  // Without a state file the member's health is unknown, so it must be stopped, as for --move-aside.
+  return { ...request, rejoin: member !== undefined, moveAside }
+}
+
+async function planSteps (request: MemberRequest, dataDir: string, context: InstallContext): Promise<Plan> {
+  const { flags: { name, peerUrl }, moveAside, token, init, etcdFlags, etcdVersion: requestedVersion } = request
+  const extraFlags = parseExtraFlags(etcdFlags)
+  const program = await planProgram(SERVICE_USER)
+  const existing = await inspectMemberData(dataDir, moveAside)
+  await checkHost({ ...request, dataDir }, existing, context)
+  const currentPath = await readInstalledPath('member', 'etcd-binary')
+  const { dataVersion } = existing
+  const etcd = await planEtcdBinary({ currentPath, dataVersion, requestedVersion, etcdFlags }, context)
+  await checkCluster(request, existing, etcd.sourcePath, context)
+  const host = { dataDir, extraFlags, existing, program: program.command, etcd }
+  const bootstrapSteps = init === undefined ? [] : await planBootstrap({ ...init, ...host, name, peerUrl }, context)
+
+  const dataSteps = [...await ensureDataDir('member', dataDir, SERVICE_USER), ...linkPackageData(dataDir, existing)]
+  const { searchPath } = program
+  const shouldMoveAside = moveAside === existing.moveAsideId
+  const service = await planEtcdService(host, {
+    config: mergeConfig(request.config, { 'etcd-binary': etcd.path }),
+    searchPath,
+    forceRestart: dataSteps.length > 0,
+    forceStop: shouldMoveAside
+  }, context)
+  const sync = await planService({ role: 'sync', dataDir, searchPath, forceRestart: false })
+  const isMove = isMoving(existing, peerUrl)
+  const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, dataDir, program, isMove)
+  return {
+    steps: [
+      ...service.stop,
+      ...sync.stop,
+      ...await ensureUser(SERVICE_USER),
+      ...program.steps,
+      ...etcd.steps,
+      ...dataSteps,
+      ...await ensurePrivate(dataDir),
+      ...await ensureToken(token),
+      ...bootstrapSteps,
+      ...sync.configure,
+      ...service.configure,
+      ...shouldMoveAside ? [moveAsideStep(dataDir, extraFlags)] : [],
+      ...service.start,
+      verifyStep('confirm that the member is a voter', async transaction => {
+        const check = async (): Promise<Result> => {
+          await requireNoFallback()
+          return asOwner(dataDir, async () => checkVoter(dataDir, extraFlags))
+        }
+        await waitForService(SERVICE, check, transaction)
+      }),
+      ...peerUrl !== undefined && isMove ? [verifyMoveStep(dataDir, peerUrl, extraFlags)] : [],
+      ...sync.start,
+      verifyStep('confirm that certificate renewal is running', async transaction => {
+        await waitUntilRunning(SERVICES.sync.name, transaction)
+      }),
+      // Starting the service may change the member's identity and its CAs.
+      ...service.start.length === 0
+        ? await planServer()
+        : [deferredStep('set up the join API if this node has the CA keys', planServer)]
+    ],
+    restartedMember: service.isRestart ? await planLocalEtcd(host, peerUrl) : undefined,
+    summarize: async () => summarize(dataDir, bootstrapSteps.length > 0)
+  }
+}
+
+/** What preflight has learned about this host. */
+interface Host {
+  readonly dataDir: string
+  readonly extraFlags: ExtraFlags
+  readonly existing: ExistingData
+  readonly etcd: EtcdBinaryPlan
+}
+
+function isMoving ({ state, stored }: ExistingData, peerUrl: string | undefined): boolean {
+  return state !== undefined && stored !== undefined && peerUrl !== undefined &&
+    normalizePeerUrl(peerUrl) !== normalizePeerUrl(state.peerUrl)
+}
+
+/** Returns the means to check quorum before the running member is restarted, or undefined if no check is needed. */
+async function planLocalEtcd (
+  { dataDir, extraFlags, existing }: Host, peerUrl: string | undefined
+): Promise<Plan['restartedMember']> {
+  const { state } = existing
+  // No peer can connect to a member that has lost its address, so quorum does not depend on it.
+  if (state !== undefined && isMoving(existing, peerUrl)) {
+    // Behind NAT, the only sign of that loss is that the member has no leader.
+    const hasLostAddress = state.isBehindNat === true
+      ? !(await asOwner(dataDir, async () => checkVoter(dataDir, extraFlags))).ok
+      : !isLocalPeerUrl(state, extraFlags)
+    if (hasLostAddress) return undefined
+  }
+  const local = state?.etcd
+  return async () => local && asOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
+}
+
+/** Plans etcd.service. A new Lockkeeper version needs no restart, because it runs there only while etcd starts. */
+async function planEtcdService (
+  { dataDir, extraFlags, existing: { state, stored }, etcd }: Host,
+  spec: Omit<ServiceSpec, 'role' | 'dataDir'>,
+  { onEvent }: InstallContext
+): Promise<ServicePlan> {
+  const pendingFlags = stored !== undefined && isActive(state)
+    ? await asOwner(dataDir, async () => listPendingFlags(state, extraFlags))
+    : []
+  if (pendingFlags.length > 0) {
+    onEvent({ kind: 'progress', message: `etcd must restart to apply: ${pendingFlags.join(', ')}` })
+  }
+  const isOnFallback = state?.failedFlags !== undefined || await hasFallenBack()
+  return planService({
+    ...spec,
+    role: 'member',
+    dataDir,
+    // A missing state file is recreated only when the service starts.
+    forceRestart: spec.forceRestart || etcd.needsRestart || state === undefined || pendingFlags.length > 0 ||
+      isOnFallback,
+    async guardStart (transaction, start) {
+      // The joiner's own poll for the settings is brief, and may miss them.
+      if (pendingFlags.length > 0) await asOwner(dataDir, async () => syncMember(dataDir))
+      await guardMemberStart(dataDir, transaction, start)
+    }
+  })
+}
+
+async function asOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
+  return withOwnerOf(memberFilePath(dataDir), work)
+}
+
+/** Plans the join API. A standalone node runs it only if it has the CA keys; any other keeps it if it is installed. */
+async function planServerIfWanted (
+  server: ServerRequest | undefined, dataDir: string, program: ProgramPlan, hasMoved: boolean
+): Promise<Step[]> {
+  if (server === undefined) return []
+  const hasServer = await isInstalled('server')
+  const isWanted = await asOwner(dataDir, async () => {
+    if ((await readMemberFile(dataDir))?.standalone !== true) return hasServer
+    return findMemberCas(dataDir) !== undefined || server.flags.pkiDir !== undefined
+  })
+  if (isWanted) return planMemberServer(server, program, hasMoved)
+  return hasServer ? [...(await planServerUninstall()).steps] : []
+}
+
+async function summarize (dataDir: string, isNewCluster: boolean): Promise<string> {
+  const { dataDir: serverDir } = SERVICES.server
+  const member = await asOwner(dataDir, async () => readMemberFile(dataDir))
+  const { node = '', clusterId = '', clientUrl = '' } = member ?? {}
+  const server = await isInstalled('server')
+    ? await withOwnerOf(serverFilePath(serverDir), async () => readServerFile(serverDir))
+    : undefined
+  return [
+    `${node} is a voter in cluster ${clusterId}, serving clients at ${clientUrl}.`,
+    ...server?.memberDir === undefined ? [] : [`The join API is ready at ${server.url}.`],
+    ...isNewCluster
+      ? ['To add nodes, run `lockkeeper token create`, then `lockkeeper install member --token-file -` on each host.']
+      : []
+  ].join(' ')
+}
+
+/** Runs the checks that need no etcd binary, so that they fail before one is downloaded. */
+async function checkHost (
+  request: MemberRequest & { readonly dataDir: string }, existing: ExistingData, context: InstallContext
+): Promise<void> {
+  const { flags: { name, peerUrl, certDir }, moveAside, etcdFlags, dataDir, token, init, server, rejoin } = request
+  const extraFlags = parseExtraFlags(etcdFlags)
+  await runChecks([
+    async () => {
+      if (token !== undefined) await checkSameCluster(existing, token, context)
+      else if (init === undefined) await requireDataOrToken(existing)
+      checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
+      if (init === undefined) checkAdoptable(dataDir, existing, listFiles(certDir, extraFlags).length > 0)
+    },
+    // --rejoin has already established that the cluster does not depend on a running member.
+    ...await listHostChecks(dataDir, request, moveAside === existing.moveAsideId && !rejoin),
+    ...init === undefined || server === undefined ? [] : [async () => checkMemberServer(server)]
+  ])
+  if (existing.state === undefined && await entryExists(DEBIAN_PURGE_SCRIPT)) {
+    const message = `do not purge the etcd-server package: that stops etcd and deletes ${SERVICES.member.dataDir}`
+    context.onEvent({ kind: 'warning', code: 'PackageOwnsDataDir', message })
+  }
+}
+
+/** Returns the checks that the member's services can be installed and started, regardless of their data. */
+export async function listHostChecks (
+  dataDir: string, { flags, etcdFlags }: MemberRequest, requireStopped = false
+): Promise<Array<() => unknown>> {
+  const dropIns = await readOperatorDropIns('member')
+  const syncDropIns = await readOperatorDropIns('sync')
+  // The service will own the files in its data directory.
+  const outsideFiles = listFiles(flags.certDir, parseExtraFlags(etcdFlags))
+    .filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
+  return [
+    ...mayGrantAccess(dropIns) ? [] : outsideFiles.map(path => async () => requireAccess(path, SERVICE_USER)),
+    ...dropIns.map(dropIn => async () => checkDropIn('member', dropIn, SERVICE_USER)),
+    ...syncDropIns.map(dropIn => async () => checkDropIn('sync', dropIn, SERVICE_USER)),
+    async () => requireOwnUnit('member'),
+    async () => requireOwnUnit('sync'),
+    async () => requireDataNotInUse(dataDir, requireStopped)
+  ]
+}
+
+/** Checks that a new member can join the token's cluster, and then run the join API if it will have to. */
+async function checkCluster (
+  request: MemberRequest, { isEmpty }: ExistingData, etcdBinary: string, context: InstallContext
+): Promise<void> {
+  const { flags: { name, peerUrl, certDir }, etcdFlags, token, server, dryRun } = request
+  // An installed service may be in the middle of joining, in which case it holds the peer port.
+  if (token === undefined || !isEmpty || await isInstalled('member')) return
+  const options = { token: async () => token, name, peerUrl, certDir, etcdFlags, etcdBinary }
+  if (await checkCanJoin(options, !dryRun, context) && server !== undefined) await checkMemberServer(server)
+}
+
+async function requireDataOrToken ({ stored }: ExistingData): Promise<void> {
+  if (stored !== undefined || await entryExists(TOKEN_FILE)) return
+  throw new MemberUsageError('TokenMissing', 'a join token is required. Run `lockkeeper token create` on a node of ' +
+    'the cluster. To bootstrap a new cluster instead, use --init')
+}
+
+/** Lists the certificates and keys that the options refer to. */
+function listFiles (certDir: string | undefined, { values }: ExtraFlags): string[] {
+  const tls = certDir === undefined ? undefined : findCertificates(certDir)
+  const flags = new Map(Object.entries({
+    'trusted-ca-file': tls?.ca,
+    'cert-file': tls?.server.cert,
+    'key-file': tls?.server.key,
+    'peer-cert-file': tls?.peer.cert,
+    'peer-key-file': tls?.peer.key,
+    ...Object.fromEntries(values)
+  }))
+  return [...new Set([...flags].flatMap(([flag, path = '']) => flag.endsWith('-file') && path !== '' ? [path] : []))]
+}
+
+/** Links a package's data instead of moving it: the package's etcd would bootstrap a cluster in an empty directory. */
+function linkPackageData (dataDir: string, { packageDir }: ExistingData): Step[] {
+  if (packageDir === undefined) return []
+  const path = join(dataDir, 'etcd')
+  return [applyStep(`adopt the member in ${join(dataDir, packageDir)}`, async ({ onRollback }) => {
+    await symlink(packageDir, path)
+    onRollback(`remove ${path}`, async () => rm(path, { force: true }))
+  })]
+}

@@ -1,0 +1,91 @@
+/** The flow shared by `install`, `uninstall` and `restore`: preflight, confirm, apply, verify, or roll back. */
+import type { EtcdOptions } from '../../etcd/connect.ts'
+import { tryLockDirectory } from '../../lib/directory-lock.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
+import { UNIT_DIR } from '../../lib/unit-file.ts'
+import type { InstallContext } from './context.ts'
+import { acquireRestartLock, assessRestart, readCluster, withEtcd } from './quorum.ts'
+import type { QuorumRisk } from './quorum.ts'
+import { requireSystemd } from './systemd.ts'
+import { runTransaction } from './transaction.ts'
+import type { Step } from './transaction.ts'
+
+export interface Plan {
+  /** Sentences that describe an irreversible outcome. If set, the operator must confirm them. */
+  readonly preview?: readonly string[]
+  /** The changes that the host still needs, and the checks of their outcome. */
+  readonly steps: readonly Step[]
+  /** Set if the steps restart the local etcd member. Loads the options for connecting to that member. */
+  readonly restartedMember?: (() => Promise<EtcdOptions | undefined>) | undefined
+  /** Describes the outcome, after all steps have succeeded. */
+  readonly summarize: () => Promise<string>
+}
+
+/** Runs the preflight checks and compares the host with the desired state, without changing anything. */
+export type Planner = (context: InstallContext) => Promise<Plan>
+
+export interface ExecuteOptions extends InstallContext {
+  readonly dryRun: boolean
+  /** Rejects unless the operator accepts the risk. */
+  readonly confirm: (risk: Pick<QuorumRisk, 'requiresConsent'>) => Promise<void>
+}
+
+/**
+ * Creates a plan and applies it. Resolves only once the outcome has been observed.
+ * @throws LockkeeperError if a preflight check fails, or after a rollback (see {@link runTransaction})
+ */
+export async function executePlan (planner: Planner, options: ExecuteOptions): Promise<void> {
+  requireSystemd()
+  const unlock = await tryLockDirectory(UNIT_DIR)
+  if (unlock === undefined) {
+    throw new LockkeeperError('another install, uninstall or restore is running on this host. Wait for it to finish', {
+      code: 'InstallInProgress'
+    })
+  }
+  // Steps choose their file modes, which a strict umask must not narrow: the service user has to read those files.
+  const umask = process.umask(0o022)
+  try {
+    options.onEvent({ kind: 'step', phase: 'preflight', message: 'check this host' })
+    const plan = await planner(options)
+    await (plan.restartedMember === undefined ? applyPlan(plan, options) : applyWithRestart(plan, options))
+  } finally {
+    process.umask(umask)
+    unlock()
+  }
+}
+
+async function applyWithRestart (plan: Plan, options: ExecuteOptions): Promise<void> {
+  options.onEvent({ kind: 'step', phase: 'preflight', message: 'check that the cluster can tolerate a restart' })
+  const etcd = await plan.restartedMember?.().catch(() => undefined)
+  if (etcd === undefined) {
+    const risk = assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' })
+    return applyPlan(plan, options, risk)
+  }
+  return withEtcd(etcd, async deps => {
+    const lock = options.dryRun ? {} : await acquireRestartLock(deps, options)
+    try {
+      await applyPlan(plan, options, assessRestart(await readCluster(deps), lock))
+    } finally {
+      await lock.lease?.release()
+    }
+  })
+}
+
+async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk): Promise<void> {
+  const { preview, steps, summarize } = plan
+  const { dryRun, confirm, signal, onEvent } = options
+  const changes = steps.filter(({ phase }) => phase === 'apply')
+  const changed = changes.length > 0
+  if (risk?.isRefused === true && !dryRun) throw new LockkeeperError(risk.message, { code: 'RestartUnsafe' })
+  if (risk !== undefined) onEvent({ kind: 'warning', code: 'QuorumAtRisk', message: risk.message })
+  for (const message of preview ?? []) onEvent({ kind: 'preview', message })
+  if (dryRun) {
+    for (const { description } of changes) onEvent({ kind: 'planned', message: description })
+    onEvent({ kind: 'done', changed, message: changed ? 'Dry run: no changes were made.' : 'No changes are needed.' })
+    return
+  }
+  if (preview !== undefined) await confirm({ requiresConsent: true })
+  else if (risk !== undefined) await confirm(risk)
+  await runTransaction(steps, { signal, onEvent })
+  onEvent({ kind: 'done', changed, message: `${changed ? '' : 'Already up to date. '}${await summarize()}` })
+}

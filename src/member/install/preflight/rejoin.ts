@@ -1,0 +1,47 @@
+/** The checks of `install member --rejoin`, which replaces this host's member with a new one. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { describeResponse, postDryRun } from '../../../api/client.ts'
+import { withOwnerOf } from '../../../lib/privileges.ts'
+import type { ExtraFlags } from '../../etcd/config.ts'
+import { JoinError, MemberUsageError } from '../../errors.ts'
+import { findNotice } from '../../fencing/fence.ts'
+import { checkVoter } from '../../etcd/local-status.ts'
+import { throwIfRefused } from '../../join/poll.ts'
+import { memberFilePath } from '../../state/member-file.ts'
+import type { MemberFile } from '../../state/member-file.ts'
+import { listServers } from '../../../tokens/join-token.ts'
+import type { JoinToken } from '../../../tokens/join-token.ts'
+import type { InstallContext } from '../context.ts'
+import { findDirInUse } from './running.ts'
+
+/** One probe can time out on a busy host, or fall into an election. */
+const HEALTH_CHECK_ATTEMPTS = 3
+const HEALTH_CHECK_INTERVAL_MS = 1_000
+
+/**
+ * Checks that the token's cluster can admit a replacement, and that the local member is of no use to its own cluster.
+ * @throws MemberUsageError with the code `MemberHealthy`
+ * @throws LockkeeperError if the token is refused, or its cluster is unavailable
+ */
+export async function checkCanRejoin (
+  dataDir: string, member: MemberFile, extraFlags: ExtraFlags, token: JoinToken, { signal }: InstallContext
+): Promise<void> {
+  // Without quorum there is no cluster to rejoin, and this member's data may be needed to restore one.
+  const { node, peerUrl: peerAddress, memberId: dataLost, secret: memberSecret, clusterId = 'unknown' } = member
+  const dryRun = await postDryRun(token, { node, peerAddress, dataLost, memberSecret }, signal)
+  if (dryRun.status === 401) throwIfRefused(dryRun)
+  if (dryRun.status >= 500) {
+    throw new JoinError('ServerUnavailable', `cannot rejoin: ${describeResponse(dryRun)}. ` +
+      'If the cluster has lost quorum, see docs/runbooks.md')
+  }
+  const asOwner = async <T> (work: () => Promise<T>): Promise<T> => withOwnerOf(memberFilePath(dataDir), work)
+  // A superseded member looks healthy for as long as no notice has reached it.
+  if (await asOwner(async () => findNotice(dataDir, member, listServers(token))) !== undefined) return
+  for (let attempt = 0; attempt < HEALTH_CHECK_ATTEMPTS && await findDirInUse(dataDir) !== undefined; attempt++) {
+    if ((await asOwner(async () => checkVoter(dataDir, extraFlags))).ok) {
+      throw new MemberUsageError('MemberHealthy', `refusing to rejoin: ${node} is a healthy voter in cluster ` +
+        `${clusterId}. To replace it anyway, run \`lockkeeper uninstall member\` first`)
+    }
+    await sleep(HEALTH_CHECK_INTERVAL_MS)
+  }
+}

@@ -1,0 +1,149 @@
+/** Selects, downloads and installs the etcd binary for the member's service. */
+import { existsSync } from 'node:fs'
+import { readFile, stat } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { ETCD_BINARY_VARIABLE, etcdCacheDir, findEtcd, readBinaryVersion } from '../../etcd/binary.ts'
+import type { EtcdBinary } from '../../etcd/binary.ts'
+import { downloadRelease, ETCD_MIRROR_VARIABLE, ETCD_TOOLS, PINNED_RELEASE } from '../../etcd/download.ts'
+import { findEtcdutl } from '../../etcd/etcdutl.ts'
+import { validateEtcdArgs } from '../../etcd/spawn.ts'
+import { formatMinorVersion, formatVersion, isUpgradeSupported } from '../../../etcd/version.ts'
+import { errorMessage, ignoreNotFound, UsageError } from '../../../lib/errors.ts'
+import type { InstallContext } from '../context.ts'
+import { findAccessError } from '../preflight/access.ts'
+import { readServiceState } from '../systemd.ts'
+import type { Step } from '../transaction.ts'
+import { SERVICE_USER, SERVICES } from '../units.ts'
+import { ensureFile } from './files.ts'
+import { BIN_DIR } from './program.ts'
+
+export interface EtcdBinaryRequest {
+  /** The binary in the installed config file, if any. */
+  readonly currentPath: string | undefined
+  /** The cluster version in the member's data, if there is any data. */
+  readonly dataVersion: string | undefined
+  /** The value of --etcd-version. */
+  readonly requestedVersion: string | undefined
+  readonly etcdFlags: readonly string[]
+}
+
+export interface EtcdBinaryPlan {
+  readonly steps: readonly Step[]
+  /** Where the binary is now, for preflight checks. */
+  readonly sourcePath: string
+  /** Where the service finds the binary after the steps. */
+  readonly path: string
+  /** Whether a running etcd must restart to use this binary. */
+  readonly needsRestart: boolean
+}
+
+/**
+ * Finds or downloads a suitable etcd, and plans to copy it to /usr/local/bin if the service cannot access it.
+ * @throws UsageError if there is no such binary, it cannot use the data, or it rejects `etcdFlags`
+ */
+export async function planEtcdBinary (request: EtcdBinaryRequest, context: InstallContext): Promise<EtcdBinaryPlan> {
+  const { dataVersion, requestedVersion, etcdFlags } = request
+  if (requestedVersion !== undefined) requireSupportedUpgrade(dataVersion, requestedVersion)
+  const { path: sourcePath, version, source } = await obtainEtcd(request, context)
+  const minorVersion = formatMinorVersion(version)
+  if (minorVersion !== (requestedVersion ?? minorVersion)) {
+    throw new UsageError(`cannot use --etcd-version ${requestedVersion ?? ''}: ${ETCD_BINARY_VARIABLE} selects ` +
+      `etcd ${formatVersion(version)}. Omit the option, or unset the variable`)
+  }
+  requireSupportedUpgrade(dataVersion, minorVersion)
+  // The service passes flags as variables, and etcd only warns about those that it does not know.
+  const flagError = etcdFlags.length === 0 ? undefined : validateEtcdArgs(sourcePath, etcdFlags)
+  if (flagError !== undefined) throw new UsageError(`invalid etcd flags: ${flagError}`, { code: 'EtcdFlagInvalid' })
+
+  if (source !== 'cache' && await findAccessError(sourcePath, SERVICE_USER) === undefined) {
+    const needsRestart = requestedVersion !== undefined && !await isRunningBinary(sourcePath)
+    return { steps: [], sourcePath, path: sourcePath, needsRestart }
+  }
+  const path = join(BIN_DIR, 'etcd')
+  const steps = await ensureFile(path, await readFile(sourcePath), 0o755)
+  const needsRestart = steps.length > 0
+  for (const tool of source === 'cache' ? ETCD_TOOLS : []) {
+    const toolPath = join(dirname(sourcePath), tool)
+    if (existsSync(toolPath)) steps.push(...await ensureFile(join(BIN_DIR, tool), await readFile(toolPath), 0o755))
+  }
+  return { steps, sourcePath, path, needsRestart }
+}
+
+/**
+ * Finds or downloads an etcdutl that can restore snapshots, and plans to copy it if the service cannot access it.
+ * @throws UsageError if there is none, and the download fails
+ */
+export async function planEtcdutl (
+  etcdPath: string, { signal, onEvent }: InstallContext
+): Promise<Pick<EtcdBinaryPlan, 'steps' | 'path'>> {
+  let sourcePath = await findEtcdutl(etcdPath)
+  if (sourcePath === undefined) {
+    onEvent({ kind: 'step', phase: 'preflight', message: `download etcdutl ${PINNED_RELEASE.version}` })
+    sourcePath = join(dirname(await downloadRelease(etcdCacheDir(), signal).catch((cause: unknown) => {
+      signal.throwIfAborted()
+      throw notFound(`${errorMessage(cause)}. A restore needs etcdutl 3.5.10 or newer. Install it from ` +
+        `https://github.com/etcd-io/etcd/releases into ${BIN_DIR}, or set ${ETCD_MIRROR_VARIABLE}`)
+    })), 'etcdutl')
+  }
+  if (await findAccessError(sourcePath, SERVICE_USER) === undefined) return { steps: [], path: sourcePath }
+  const path = join(BIN_DIR, 'etcdutl')
+  return { steps: await ensureFile(path, await readFile(sourcePath), 0o755), path }
+}
+
+function requireSupportedUpgrade (dataVersion: string | undefined, version: string): void {
+  if (dataVersion === undefined || isUpgradeSupported(dataVersion, version)) return
+  throw new UsageError(`cannot run etcd ${version} in a cluster of version ${dataVersion}. Change the version by ` +
+    'one minor version at a time. Before a downgrade, run `etcdctl downgrade enable VERSION`, and wait until ' +
+    '`etcdctl endpoint status --cluster` shows that storage version', { code: 'VersionMismatch' })
+}
+
+/** Returns the minor version to run. A member keeps its binary, which is ahead of the data in a rolling upgrade. */
+async function chooseVersion (request: EtcdBinaryRequest): Promise<string | undefined> {
+  const { currentPath, dataVersion, requestedVersion } = request
+  if (requestedVersion !== undefined || dataVersion === undefined) return requestedVersion
+  const current = currentPath === undefined ? undefined : await readBinaryVersion(currentPath)
+  const isUsable = current !== undefined && isUpgradeSupported(dataVersion, formatMinorVersion(current))
+  return isUsable ? formatMinorVersion(current) : dataVersion
+}
+
+async function obtainEtcd (request: EtcdBinaryRequest, { signal, onEvent }: InstallContext): Promise<EtcdBinary> {
+  const wanted = await chooseVersion(request)
+  const find = async (): ReturnType<typeof findEtcd> =>
+    findEtcd({ preferredVersion: wanted, preferredPath: request.currentPath })
+  const found = await find()
+  const foundVersion = found.ok ? formatMinorVersion(found.etcd.version) : undefined
+  const isConfigured = process.env[ETCD_BINARY_VARIABLE] !== undefined
+  if (found.ok && (isConfigured || wanted === undefined || wanted === foundVersion)) return found.etcd
+  if (!found.ok && isConfigured) throw notFound(found.message)
+
+  const isPinned = wanted === undefined || PINNED_RELEASE.version.startsWith(`${wanted}.`)
+  const missing = `This host needs etcd ${wanted ?? '3.4 or newer'}`
+  const remedy = `Install it from https://github.com/etcd-io/etcd/releases into ${BIN_DIR}, ` +
+    'or from a package (Debian and Ubuntu: etcd-server and etcd-client)'
+  if (!isPinned) {
+    const canUpgrade = foundVersion !== undefined && isUpgradeSupported(wanted, foundVersion)
+    const upgradeHint = canUpgrade ? `. To upgrade instead, add --etcd-version ${foundVersion}` : ''
+    throw notFound(`${missing}, and Lockkeeper can download only ${PINNED_RELEASE.version}. ${remedy}${upgradeHint}`)
+  }
+
+  onEvent({ kind: 'step', phase: 'preflight', message: `download etcd ${PINNED_RELEASE.version}` })
+  await downloadRelease(etcdCacheDir(), signal).catch((cause: unknown) => {
+    signal.throwIfAborted()
+    throw notFound(`${errorMessage(cause)}. ${missing}. ${remedy}. ` +
+      `To download from a mirror instead, set ${ETCD_MIRROR_VARIABLE}`)
+  })
+  const downloaded = await find()
+  if (!downloaded.ok) throw notFound(downloaded.message)
+  return downloaded.etcd
+}
+
+function notFound (message: string): UsageError {
+  return new UsageError(message, { code: 'EtcdNotFound' })
+}
+
+/** Reports whether the member's service is executing this file, rather than a file that it has replaced. */
+async function isRunningBinary (path: string): Promise<boolean> {
+  const { pid } = await readServiceState(SERVICES.member.name)
+  const [running, installed] = await Promise.all([stat(`/proc/${pid}/exe`).catch(ignoreNotFound), stat(path)])
+  return running?.ino === installed.ino
+}

@@ -1,0 +1,40 @@
+/** Copies the etcd flags that joiners cannot read over the network into the cluster settings. */
+import type { ClusterView } from '../../../admission/rules/types.ts'
+import { updateSettings } from '../../../admission/state/stored-settings.ts'
+import { completeEtcdSettings, pickEtcdSettings } from '../../../config/settings.ts'
+import {
+  findMemberOf, inspectEtcdProcesses, readEffectiveFlags, trustedUids
+} from '../../../doctor/etcd-processes.ts'
+import type { EtcdOptions } from '../../../etcd/connect.ts'
+import { LockkeeperError } from '../../../lib/errors.ts'
+import { withEtcd } from '../quorum.ts'
+import { applyStep } from '../transaction.ts'
+import type { Step } from '../transaction.ts'
+
+/**
+ * Plans to store the flags of a local member that is configured through the environment or a YAML file. Existing
+ * settings are kept. The quota is left out, because etcd exposes it as a metric.
+ */
+export async function importLocalSettings (view: ClusterView, etcd: EtcdOptions): Promise<Step[]> {
+  let imported: Record<string, string> = {}
+  await inspectEtcdProcesses(await trustedUids(), async process => {
+    const flags = await readEffectiveFlags(process)
+    if (flags === undefined || !process.hasHiddenFlags || findMemberOf(flags, view) === undefined) return
+    imported = Object.fromEntries(Object.entries(completeEtcdSettings(pickEtcdSettings(Object.fromEntries(flags))))
+      .filter(([name]) => name !== 'quota-backend-bytes' && !(name in view.settings)))
+  })
+  const assignments = Object.entries(imported).map(([name, value]) => `${name}=${value}`)
+  if (assignments.length === 0) return []
+
+  const update = async (change: Parameters<typeof updateSettings>[1]): Promise<void> => {
+    const result = await withEtcd(etcd, async ({ store }) => updateSettings(store, change))
+    if (!result.ok) throw new LockkeeperError(result.failure.message, { code: 'EtcdUnavailable' })
+  }
+  const description = `store the local member's flags as cluster settings (${assignments.join(', ')})`
+  return [applyStep(description, async transaction => {
+    transaction.onRollback('remove those cluster settings', async () => update(current => {
+      return Object.fromEntries(Object.entries(current).filter(([name, value]) => imported[name] !== value))
+    }))
+    await update(current => ({ ...imported, ...current }))
+  })]
+}

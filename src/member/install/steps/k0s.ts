@@ -1,0 +1,80 @@
+/** Disables or restores k0s's built-in join API, which listens on the same port as Lockkeeper. */
+import { stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { NOOP_LOGGER } from '../../../admission/ports.ts'
+import type { K0sConfig } from '../../../k0s/config.ts'
+import { readRunningCommand } from '../../../k0s/status.ts'
+import { DISABLE_JOIN_API_FLAG, isJoinApiEnabled, K0S_SERVICE, readK0sUnit, setJoinApiEnabled } from '../../../k0s/unit.ts'
+import { systemClock } from '../../../lib/clock.ts'
+import { UsageError } from '../../../lib/errors.ts'
+import type { Result } from '../../../lib/result.ts'
+import { openTokenStore } from '../../../tokens/open.ts'
+import { readProcessInfo, readServiceState } from '../systemd.ts'
+import { applyStep, verifyStep } from '../transaction.ts'
+import type { Step } from '../transaction.ts'
+import { waitForService, waitUntil } from '../wait.ts'
+import { ensureFile } from './files.ts'
+import { reloadStep, restartAfterRollback, restartService } from './service.ts'
+
+export interface K0sPlan {
+  readonly steps: readonly Step[]
+  /** Whether the steps restart a running controller. */
+  readonly isRestart: boolean
+}
+
+/**
+ * Plans to enable or disable the built-in join API, both in k0s's unit and in the running process. Plans nothing if
+ * k0s is not a systemd service.
+ * @throws UsageError if the operator must edit the unit manually
+ */
+export async function planK0sJoinApi (config: K0sConfig, enabled: boolean): Promise<K0sPlan> {
+  const unit = await readK0sUnit()
+  if (unit === undefined) return { steps: [], isRestart: false }
+  const { file } = unit
+  const state = await readServiceState(K0S_SERVICE)
+  const text = setJoinApiEnabled(file, enabled)
+  const runningCommand = await readRunningCommand(config) ?? await readProcessInfo(state, 'cmdline')
+  const isRestart = state.status === 'running' && isJoinApiEnabled(runningCommand) !== enabled
+  // A wrapper script may set the flag, and a package upgrade would overwrite a unit outside /etc.
+  const isEditable = text === file.text || (text !== undefined && file.path.startsWith('/etc/'))
+  if (!isEditable && isRestart) {
+    const edit = enabled ? `Remove ${DISABLE_JOIN_API_FLAG} from` : `Add ${DISABLE_JOIN_API_FLAG} to`
+    throw new UsageError(`cannot edit ExecStart= in ${file.path} automatically. ${edit} the arguments of ` +
+      '`k0s controller`, restart k0s, and try again', { code: 'K0sUnitUnsupported' })
+  }
+
+  // The unit may contain secrets in its environment, so keep its mode.
+  const steps = isEditable && text !== file.text
+    ? await ensureFile(file.path, text, (await stat(file.path)).mode & 0o777)
+    : []
+  if (steps.length > 0 || state.needsReload) steps.push(reloadStep())
+  if (isRestart) {
+    const description = `restart k0s with its built-in join API ${enabled ? 'enabled' : 'disabled'}`
+    steps.push(applyStep(description, async transaction => {
+      restartAfterRollback(K0S_SERVICE, state, transaction, async () => checkK0sUsable(config))
+      await restartService(K0S_SERVICE, transaction)
+    }))
+  }
+  return { steps, isRestart }
+}
+
+/** Returns a step that waits until `k0s token create` would work. */
+export function verifyK0sStep (config: K0sConfig, { isRestart }: K0sPlan): Step {
+  const check = async (): Promise<Result> => checkK0sUsable(config)
+  return verifyStep('confirm that k0s is ready', async transaction => {
+    await (isRestart ? waitForService(K0S_SERVICE, check, transaction) : waitUntil(check, transaction))
+  })
+}
+
+/** Checks the two things that `k0s token create` needs: k0s's status socket, and the Secrets in Kubernetes. */
+export async function checkK0sUsable ({ statusSocket, dataDir }: K0sConfig): Promise<Result> {
+  if (statusSocket !== undefined && await readRunningCommand({ statusSocket }) === undefined) {
+    return { ok: false, message: `k0s is not responding at ${statusSocket}` }
+  }
+  const tokens = openTokenStore({ kubeconfig: join(dataDir, 'pki', 'admin.conf') }, systemClock, NOOP_LOGGER)
+  try {
+    return await tokens.list()
+  } finally {
+    tokens.close()
+  }
+}

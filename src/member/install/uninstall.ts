@@ -1,0 +1,145 @@
+/** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
+import { hasWal } from '../etcd/data-dir.ts'
+import { readK0sConfig } from '../../k0s/config.ts'
+import { DISABLE_JOIN_API_FLAG } from '../../k0s/unit.ts'
+import { LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { formatUrl } from '../../lib/net.ts'
+import { withOwnerOf } from '../../lib/privileges.ts'
+import { decideNextStep } from '../join/decide.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
+import { JoinRefusedError } from '../errors.ts'
+import { readFence } from '../fencing/fence.ts'
+import { leaveCluster } from '../join/leave.ts'
+import { isMemberDirReserved, memberFilePath, readMemberFile } from '../state/member-file.ts'
+import { isListening } from '../join/urls.ts'
+import type { Plan } from './plan.ts'
+import { loadServerEtcdOptions } from './server.ts'
+import { ensureAbsent } from './steps/files.ts'
+import { checkK0sUsable, planK0sJoinApi, verifyK0sStep } from './steps/k0s.ts'
+import { INSTALLED_PROGRAM } from './steps/program.ts'
+import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.ts'
+import { readServiceState, unitFilePath } from './systemd.ts'
+import { applyStep, RollbackHaltedError, verifyStep } from './transaction.ts'
+import type { Step } from './transaction.ts'
+import { checksumPath, configPath, dropInPath, isInstalled, SERVICES, TOKEN_FILE } from './units.ts'
+import type { ServiceRole, UnitRole } from './units.ts'
+import { waitUntil } from './wait.ts'
+
+/** Matches the default of `lockkeeper leave --timeout`. */
+const LEAVE_TIMEOUT_MS = 60_000
+const FORCE_HINT = 'To uninstall anyway, use --force. The member then counts toward quorum until you run ' +
+  '`lockkeeper member remove`'
+
+/**
+ * Plans to remove a server that does not replace k0s's join API.
+ * @throws UsageError if no server is installed
+ */
+export async function planServerUninstall (): Promise<Plan> {
+  return { steps: await planRemoval('server'), summarize: async () => describeRemoval('server') }
+}
+
+/**
+ * Plans to remove the server from a k0s controller, and to enable k0s's join API regardless of what disabled it.
+ * @throws UsageError if no server is installed, or the k0s unit cannot be edited
+ */
+export async function planK0sUninstall (): Promise<Plan> {
+  const { dataDir } = SERVICES.server
+  const config = await readK0sConfig()
+  const k0s = await planK0sJoinApi(config, true)
+  const url = formatUrl('https', config.bindAddress ?? '127.0.0.1', config.apiPort)
+  const verifyApi = verifyStep('confirm that the built-in join API is listening', async transaction => {
+    const message = `nothing is listening at ${url}`
+    await waitUntil(async () => await isListening(url) ? { ok: true } : { ok: false, message }, transaction)
+  })
+  // A controller that is already broken must not prevent uninstalling.
+  const canVerify = k0s.isRestart && (await checkK0sUsable(config)).ok
+  const verifySteps = canVerify ? [verifyK0sStep(config, k0s), verifyApi] : []
+  return {
+    steps: await planRemoval('server', [], [...k0s.steps, ...verifySteps]),
+    restartedMember: k0s.isRestart ? async () => loadServerEtcdOptions(dataDir) : undefined,
+    summarize: async () => `${describeRemoval('server')} If k0sctl or another tool starts k0s, remove ` +
+      `${DISABLE_JOIN_API_FLAG} from its configuration too, or this controller will be left without a join API.`
+  }
+}
+
+/**
+ * Plans to remove the member from its cluster, and then to remove its services.
+ * @param force skips leaving the cluster
+ * @param timeoutMs limits the wait for the cluster to allow the removal
+ * @param withServer also removes the join API, because it serves this member
+ * @throws UsageError if no member is installed, or its state file is missing
+ */
+export async function planMemberUninstall (force: boolean, timeoutMs: number, withServer: boolean): Promise<Plan> {
+  const { dataDir } = SERVICES.member
+  const dependents: UnitRole[] = withServer ? ['server', 'sync'] : ['sync']
+  const removal = await planRemoval('member', dependents, await ensureAbsent(TOKEN_FILE))
+  const node = force ? undefined : await withOwnerOf(memberFilePath(dataDir), async () => findNodeToRemove(dataDir))
+  const outcome = node === undefined ? '' : `${node} left the cluster. `
+  const serverOutcome = withServer ? ' The join API was removed too.' : ''
+  return {
+    steps: node === undefined ? removal : [leaveStep(node, dataDir, Math.min(timeoutMs, LEAVE_TIMEOUT_MS)), ...removal],
+    summarize: async () => outcome + describeRemoval('member') + serverOutcome
+  }
+}
+
+/** Returns the name of the local member, or undefined if it has never started, has already left or is fenced. */
+async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
+  const member = await readMemberFile(dataDir)
+  // The service creates the file when it first starts, so a missing file does not prove that it never joined.
+  if (!isMemberDirReserved(dataDir) || decideNextStep(hasWal(findEtcdDataDir(dataDir)), member).kind === 'adopt') {
+    throw new UsageError(`cannot leave the cluster: ${memberFilePath(dataDir)} is missing or incomplete. Run ` +
+      `\`lockkeeper install member\` to repair it, with --data-dir if the data was moved. ${FORCE_HINT}`,
+    { code: 'DataUnidentified' })
+  }
+  if (await readFence(dataDir, member) !== undefined) return undefined
+  return member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
+}
+
+function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
+  return applyStep(`remove ${node} from the cluster`, async ({ onRollback }) => {
+    const result = await withOwnerOf(memberFilePath(dataDir), async () => leaveCluster(dataDir, timeoutMs))
+    if (result.kind === 'refuse' || result.kind === 'wait') {
+      const startHint = result.reason === 'EtcdUnreachable' ? 'If the member is stopped, start it first. ' : ''
+      const message = `${result.detail}. ${startHint}${FORCE_HINT}`
+      throw result.kind === 'refuse'
+        ? new JoinRefusedError(result.reason, message)
+        : new LockkeeperError(message, { code: result.reason })
+    }
+    onRollback(`restore the membership of ${node}`, async () => {
+      throw new RollbackHaltedError('leaving a cluster is permanent. Rerun this command to finish uninstalling')
+    })
+  })
+}
+
+/**
+ * @param dependents services that are removed first, if they are installed
+ * @param whileStopped steps that run before the unit is removed, so that an interrupted uninstall can be rerun
+ */
+async function planRemoval (
+  role: ServiceRole, dependents: readonly UnitRole[] = [], whileStopped: readonly Step[] = []
+): Promise<Step[]> {
+  if (!await isInstalled(role)) {
+    throw new UsageError(`no ${role} is installed on this host`, { code: 'NotInstalled' })
+  }
+  const steps: Step[] = []
+  for (const unitRole of [...dependents, role]) {
+    const { name } = SERVICES[unitRole]
+    if (!await isInstalled(unitRole)) continue
+    steps.push(
+      ...ensureStopped(name, await readServiceState(name)),
+      ...unitRole === role ? whileStopped : [],
+      ...await ensureAbsent(enablementLinkPath(name)),
+      ...await ensureAbsent(checksumPath(unitRole)),
+      ...await ensureAbsent(dropInPath(unitRole)),
+      ...await ensureAbsent(unitFilePath(name)),
+      ...await ensureAbsent(configPath(unitRole))
+    )
+  }
+  const otherRole = role === 'server' ? 'member' : 'server'
+  const isBinaryShared = !dependents.includes(otherRole) && await isInstalled(otherRole)
+  return [...steps, reloadStep(), ...isBinaryShared ? [] : await ensureAbsent(INSTALLED_PROGRAM)]
+}
+
+function describeRemoval (role: ServiceRole): string {
+  return `Removed ${SERVICES[role].name}.service. Its data remains in ${SERVICES[role].dataDir}.`
+}

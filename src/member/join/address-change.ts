@@ -1,0 +1,162 @@
+/**
+ * A member never changes its address by itself, because an interface that is late looks like one that is gone. It moves
+ * when an operator sets `--peer-url`: etcd starts at the new URL, and the next sync publishes that to the cluster.
+ */
+import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import { memberIdFromHex } from '../../admission/rules/types.ts'
+import { readCredentials } from '../../etcd/client/credentials.ts'
+import { createEndpoint } from '../../etcd/client/endpoint.ts'
+import { createEtcdHttpClient, fetchPeerMembers } from '../../etcd/probe/http-client.ts'
+import type { EtcdFlags, PortTls } from '../../etcd/flags.ts'
+import type { LocalMember } from '../etcd/local-member.ts'
+import { findBindError, isLocalAddress, isLoopback, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
+import type { ExtraFlags } from '../etcd/config.ts'
+import type { JoinContext } from './context.ts'
+import { MemberUsageError } from '../errors.ts'
+import { PROBE_TIMEOUT_MS } from '../etcd/peers.ts'
+import { rejoinHint } from '../remediation.ts'
+import type { RejoinCommand } from '../remediation.ts'
+import type { ActiveMember, MemberFile } from '../state/member-file.ts'
+import { toPeerAddress } from './urls.ts'
+import type { PeerAddress } from './urls.ts'
+
+const UPDATE_TIMEOUT_MS = 5_000
+
+/** Reports whether a peer URL may lead to this host. Behind NAT, or with `--listen-peer-urls`, any URL may. */
+export function isLocalPeerUrl ({ peerUrl, isBehindNat }: PeerAddress, extraFlags: ExtraFlags): boolean {
+  return isLocalAddress(urlHost(peerUrl)) || isBehindNat === true || extraFlags.values.has('listen-peer-urls')
+}
+
+/** Returns an address that etcd would listen on with these flags, but that this host does not have. */
+export async function findMissingAddress (flags: EtcdFlags): Promise<string | undefined> {
+  for (const url of listListenUrls(flags)) {
+    if (await findBindError(urlHost(url), 0) === 'EADDRNOTAVAIL') return urlHost(url)
+  }
+  return undefined
+}
+
+/** Reports whether another process has a port that etcd would listen on with these flags. */
+export async function hasPortConflict (flags: EtcdFlags): Promise<boolean> {
+  for (const url of listListenUrls(flags)) {
+    if (await findBindError(urlHost(url), urlPort(url)) === 'EADDRINUSE') return true
+  }
+  return false
+}
+
+function listListenUrls (flags: EtcdFlags): string[] {
+  const urls = ['listen-peer-urls', 'listen-client-urls'].flatMap(name => flags.get(name)?.split(',') ?? [])
+  return urls.filter(url => url.startsWith('http') && URL.canParse(url))
+}
+
+/** Explains that the member is waiting for its address, and how to move it instead. */
+export function describeMissingAddress (address: string, command: RejoinCommand): string {
+  return `this host does not have the member's address ${address}. etcd starts as soon as the address is back. ` +
+    `If it has changed permanently, move the member with \`lockkeeper ${command} --peer-url URL\``
+}
+
+/** Explains why a member cannot move to a peer URL. Returns undefined if it can. */
+export function findMoveBlocker (
+  { isBehindNat }: MemberFile, stored: LocalMember, url: string, extraFlags: ExtraFlags
+): string | undefined {
+  const [current = url] = stored.peerUrls
+  // Unlike a join, a move is published before anything has shown that the new URL works.
+  if (!isLocalPeerUrl({ peerUrl: url, isBehindNat }, extraFlags)) {
+    return `${urlHost(url)} is not an address of this host (to move behind NAT, append ` +
+      `-- --listen-peer-urls=${replaceHost(url, '0.0.0.0')})`
+  }
+  if (new URL(url).protocol !== new URL(current).protocol) return `its scheme differs from that of ${current}`
+  const changesScope = isLoopback(urlHost(url)) !== isLoopback(urlHost(current))
+  return changesScope && stored.otherPeerUrls.length > 0 ? 'the other members could not reach it' : undefined
+}
+
+/**
+ * Returns the member at the peer URL that the operator chose: `--peer-url`, or else the one in etcd's data.
+ * @throws MemberUsageError if the data is a copy of a member that is still running at the old URL
+ */
+export async function reconcileAddress (
+  context: JoinContext, member: MemberFile, stored: LocalMember
+): Promise<MemberFile> {
+  const peerUrl = choosePeerUrl(context, member, stored)
+  const [registeredUrl] = stored.peerUrls
+  if (registeredUrl === undefined || isRegistered(stored, peerUrl)) {
+    return { ...withPeerUrl(member, peerUrl), previousPeerUrl: undefined }
+  }
+  // The registered address is missing, and the member keeps the URL with which it last ran.
+  if (peerUrl !== context.peerUrl) return member
+  // Two processes must never share a member ID, as they would after a virtual machine was cloned.
+  if (await isRunningAtOldAddress(stored, member.etcd ?? {})) {
+    throw new MemberUsageError('DataCloned', `cannot move ${stored.name}: it is already running at ` +
+      `${stored.peerUrls.join(', ')}, and the data on this host is a copy. ` +
+      rejoinHint(stored.id, context.runner.rejoinCommand))
+  }
+  context.onEvent({ kind: 'peer-url-changed', node: member.node, from: registeredUrl, to: peerUrl })
+  return { ...withPeerUrl(member, peerUrl), previousPeerUrl: registeredUrl }
+}
+
+function choosePeerUrl (context: JoinContext, member: MemberFile, stored: LocalMember): string {
+  const { peerUrl: option, extraFlags, onEvent } = context
+  const localUrl = stored.peerUrls.find(peerUrl => isLocalPeerUrl({ ...member, peerUrl }, extraFlags))
+  // The registered URL differs from the state file after `etcdctl member update`, or after a move that failed.
+  const currentUrl = isRegistered(stored, member.peerUrl) ? member.peerUrl : localUrl ?? member.peerUrl
+  if (option === undefined || normalizePeerUrl(option) === normalizePeerUrl(currentUrl)) return currentUrl
+  const blocker = findMoveBlocker(member, stored, option, extraFlags)
+  if (blocker === undefined) return option
+  const message = `ignoring --peer-url: ${blocker}. This member uses ${currentUrl}`
+  onEvent({ kind: 'warning', code: 'OptionIgnored', message })
+  return currentUrl
+}
+
+function isRegistered ({ peerUrls }: LocalMember, url: string): boolean {
+  return peerUrls.map(normalizePeerUrl).includes(normalizePeerUrl(url))
+}
+
+/** The client URL moves too, if it is on the same host. */
+function withPeerUrl (member: MemberFile, peerUrl: string): MemberFile {
+  if (peerUrl === member.peerUrl) return member
+  const isOnOldHost = urlHost(member.clientUrl) === urlHost(member.peerUrl)
+  const clientUrl = isOnOldHost ? replaceHost(member.clientUrl, urlHost(peerUrl)) : member.clientUrl
+  return { ...member, ...toPeerAddress(peerUrl), clientUrl }
+}
+
+/** Reports whether the member that owns the local data is still running at its registered address. */
+async function isRunningAtOldAddress (stored: LocalMember, { ca, cert, key }: PortTls): Promise<boolean> {
+  const { credentials } = await readCredentials({ ca, cert, key })
+  const peerClient = createEtcdHttpClient(credentials)
+  const remoteClientUrls = stored.clientUrls.filter(url => !isLoopback(urlHost(url)))
+  const endpoints = remoteClientUrls.map(url => createEndpoint(url, credentials))
+  try {
+    const callOptions = { timeoutMs: PROBE_TIMEOUT_MS }
+    const [reports, statuses] = await Promise.all([
+      Promise.all(stored.peerUrls.map(async url => fetchPeerMembers(peerClient, url, PROBE_TIMEOUT_MS))),
+      Promise.all(endpoints.map(async endpoint => endpoint.unary('Maintenance.Status', {}, callOptions)))
+    ])
+    // The old address may now belong to a different member, but only the client port reveals the member ID. If that
+    // port does not respond, assume that any member of the same cluster at the address is the original.
+    const memberIds = statuses.flatMap(status => status.ok ? [status.value.header.member_id] : [])
+    return memberIds.length > 0
+      ? memberIds.includes(memberIdFromHex(stored.id) ?? '')
+      : reports.some(report => report?.clusterId === stored.clusterId)
+  } finally {
+    peerClient.close()
+    for (const endpoint of endpoints) endpoint.close()
+  }
+}
+
+/**
+ * Updates the member's peer URL through the local etcd, if the cluster still lists the one from before a move.
+ * Any other URL was set by an operator, and is kept. Idempotent.
+ * @param listedUrls the member's URLs in the member list
+ * @returns false if the update is unconfirmed, for example because there is no quorum
+ */
+export async function publishPeerUrl (member: ActiveMember, listedUrls: readonly string[]): Promise<boolean> {
+  const { peerUrl, previousPeerUrl, memberId = '', etcd: { endpoint: url, ...files } } = member
+  const id = memberIdFromHex(memberId)
+  if (id === undefined || previousPeerUrl === undefined || !listedUrls.includes(previousPeerUrl)) return true
+  const endpoint = createEndpoint(url, (await readCredentials(files)).credentials)
+  try {
+    const request = { ID: id, peerURLs: [peerUrl] }
+    return (await endpoint.unary('Cluster.MemberUpdate', request, { timeoutMs: UPDATE_TIMEOUT_MS })).ok
+  } finally {
+    endpoint.close()
+  }
+}

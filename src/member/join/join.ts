@@ -1,0 +1,112 @@
+/**
+ * Joins this host to an existing etcd cluster and runs its member. The joiner cannot bootstrap a cluster, because etcd
+ * always starts with `--initial-cluster-state=existing`.
+ */
+import { rmdir } from 'node:fs/promises'
+import { stopOrphan } from '../etcd/spawn.ts'
+import { EtcdDataError, withRemediation } from '../etcd/data-file.ts'
+import { findUnsafeVariable, parseExtraFlags } from '../etcd/config.ts'
+import type { JoinContext, Membership } from './context.ts'
+import { etcdPidPath, findEtcdDataDir, lockMemberDir, moveEtcdDataAside, readMoveAsideId } from '../state/directory.ts'
+import { JoinRefusedError, MemberUsageError } from '../errors.ts'
+import type { JoinOptions } from './options.ts'
+import { adoptMember } from './phases/adopt.ts'
+import { ensureCertificates } from './phases/certificates.ts'
+import { configureMember } from './phases/configure.ts'
+import { applyMoveAside, inspectEmptyMemberDir, inspectMemberDir } from './phases/inspect.ts'
+import type { LocalState } from './phases/inspect.ts'
+import { awaitPreflight, runPreflightOnce } from './phases/preflight.ts'
+import { recoverFromExit } from './phases/recover.ts'
+import { requestMembership } from './phases/request-membership.ts'
+import { resumeMember } from './phases/resume.ts'
+import { superviseEtcd } from './phases/supervise.ts'
+import { rejoinRemediation } from '../remediation.ts'
+import { RetryBudget } from './retry.ts'
+import { rollBackIfNeverStarted } from './rollback.ts'
+import { selectRunner } from './runners/select.ts'
+import { readMemberFile, removeMemberFile } from '../state/member-file.ts'
+
+const DEFAULT_TIMEOUT_MS = 30 * 60_000
+
+/**
+ * Joins the cluster, or restarts the existing member. Resolves when etcd exits because `signal` was aborted or the
+ * member left the cluster. If a service manager runs etcd, resolves as soon as the environment file is written.
+ * @throws LockkeeperError with one of the codes in errors.ts
+ */
+export async function joinCluster (options: JoinOptions): Promise<void> {
+  const { etcdFlags = [], checkOnly = false, timeoutMs = DEFAULT_TIMEOUT_MS } = options
+  const extraFlags = parseExtraFlags(etcdFlags)
+  if (options.etcdEnvFile !== undefined) checkServiceEnvironment()
+  const { dataDir, node, release } = await lockMemberDir(options)
+  const runner = selectRunner(options, dataDir)
+  const context: JoinContext = { ...options, dataDir, defaultName: node, extraFlags, runner }
+  try {
+    if (checkOnly) await runPreflightOnce(context, await inspectEmptyMemberDir(context))
+    else await runMember(context, timeoutMs)
+  } finally {
+    release()
+    // Best effort: rmdir succeeds only if the join left the directory empty.
+    await rmdir(dataDir).catch(() => undefined)
+  }
+}
+
+/** Rejects unsafe ETCD_* variables. Under a service manager, etcd inherits them and the joiner cannot unset them. */
+function checkServiceEnvironment (): void {
+  const problem = findUnsafeVariable(process.env)
+  if (problem === undefined) return
+  throw new MemberUsageError('EtcdFlagForbidden', `refusing to configure etcd: ${problem}. Unset the variable`)
+}
+
+/** Runs one attempt. Every attempt starts from the state on disk, so a retry behaves like a restart after a crash. */
+async function runPhases (context: JoinContext, budget: RetryBudget): Promise<'done' | 'retry'> {
+  const local = await inspectMemberDir(context)
+  const membership = await obtainMembership(context, local, budget.deadlineMs)
+  const tls = await ensureCertificates(context, membership.member)
+  const prepared = await configureMember(context, membership, tls, local.binary)
+  const etcd = await context.runner.start(prepared)
+  if (etcd === undefined) return 'done'
+  const exit = await superviseEtcd(context, prepared, etcd) // Awaits promotion, then etcd's exit.
+  return context.signal.aborted ? 'done' : recoverFromExit(context, prepared, exit, budget)
+}
+
+async function obtainMembership (context: JoinContext, local: LocalState, deadlineMs: number): Promise<Membership> {
+  switch (local.kind) {
+    case 'request': {
+      await moveEtcdDataAside(context) // A failed start can leave a database without a WAL.
+      const preflight = await awaitPreflight(context, local, deadlineMs)
+      return requestMembership(context, preflight, deadlineMs)
+    }
+    case 'start':
+      return { member: await resumeMember(context, local.member) }
+    case 'adopt':
+      return { member: await adoptMember(context, local.binary) }
+  }
+}
+
+/** Repeats the phases until no retry is needed, and cleans up after an incomplete join. */
+async function runMember (context: JoinContext, timeoutMs: number): Promise<void> {
+  const { dataDir, runner } = context
+  try {
+    await runner.reserveDirectory()
+    await stopOrphan(etcdPidPath(dataDir), findEtcdDataDir(dataDir))
+    await applyMoveAside(context)
+    const budget = new RetryBudget(timeoutMs)
+    while (await runPhases(context, budget) === 'retry') continue
+  } catch (error) {
+    if (error instanceof EtcdDataError) {
+      throw withRemediation(error, rejoinRemediation(await readMoveAsideId(dataDir), runner.rejoinCommand))
+    }
+    if (error instanceof JoinRefusedError) await discardIntent(dataDir)
+    // Removing the state file also removes the reservation. A failure to restore it must not mask the original error.
+    await runner.reserveDirectory().catch(() => undefined)
+    throw error
+  } finally {
+    // A failure here must not mask the original error. The next run recovers from an outdated state file.
+    await rollBackIfNeverStarted(context).catch(() => undefined)
+  }
+}
+
+/** Removes the state file of a joiner that was never admitted. */
+async function discardIntent (dataDir: string): Promise<void> {
+  if ((await readMemberFile(dataDir))?.phase === 'intended') await removeMemberFile(dataDir)
+}

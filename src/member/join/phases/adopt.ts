@@ -1,0 +1,139 @@
+/**
+ * The adopt phase, which replaces the preflight and request phases if etcd data exists without a recorded membership.
+ * Either another tool ran the member, or the state file was lost.
+ */
+import type { EtcdSettings } from '../../../admission/ports.ts'
+import { parsePeerUrl } from '../../../admission/rules/peer-url.ts'
+import { postDryRun } from '../../../api/client.ts'
+import type { DryRunBody } from '../../../api/decode.ts'
+import type { JoinRequestBody } from '../../../api/schemas.ts'
+import { filterSettings, pickEtcdSettings } from '../../../config/settings.ts'
+import { fetchSettings, UNKNOWN_SETTINGS } from '../../../etcd/probe/member-settings.ts'
+import type { EtcdBinary } from '../../etcd/binary.ts'
+import type { PortTls } from '../../../etcd/flags.ts'
+import { readLocalMember } from '../../etcd/local-member.ts'
+import type { LocalMember } from '../../etcd/local-member.ts'
+import { readClusterCache, writeClusterCache } from '../../state/cluster-cache.ts'
+import { buildMemberConfig } from '../../etcd/config.ts'
+import type { JoinContext } from '../context.ts'
+import { findEtcdDataDir, readMoveAsideId } from '../../state/directory.ts'
+import { MemberUsageError } from '../../errors.ts'
+import { PROBE_TIMEOUT_MS, withPeerClient } from '../../etcd/peers.ts'
+import { explainUnsupportedFlags, findInheritanceWarning } from '../preflight/compatibility.ts'
+import { checkEtcdConfig } from '../preflight/etcd-config.ts'
+import { rejoinHint } from '../../remediation.ts'
+import type { MemberFile } from '../../state/member-file.ts'
+import { chooseClientUrl, toPeerAddress } from '../urls.ts'
+import { ensureCertificates } from './certificates.ts'
+import { pollCluster } from './resume.ts'
+
+/**
+ * Reconstructs a member's state from its etcd data.
+ * @throws MemberUsageError if the data does not identify its member, or cannot be used safely
+ */
+export async function adoptMember (context: JoinContext, binary: EtcdBinary): Promise<MemberFile> {
+  const { dataDir, runner } = context
+  const stored = await readLocalMember(findEtcdDataDir(dataDir))
+  const peerUrl = stored?.peerUrls[0]
+  if (stored === undefined || peerUrl === undefined) {
+    throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${dataDir}: it does not identify ` +
+      `its member. ${rejoinHint(await readMoveAsideId(dataDir), runner.rejoinCommand)}`)
+  }
+  checkIdentity(context, stored)
+  const cluster = await describeCluster(context, { node: stored.name, peerAddress: peerUrl })
+  checkCluster(context, stored, cluster.clusterId)
+
+  const member: MemberFile = {
+    node: stored.name,
+    ...context.peerUrl === undefined ? { peerUrl } : toPeerAddress(peerUrl),
+    clientUrl: stored.clientUrls[0] ?? await chooseClientUrl(peerUrl),
+    // Even a learner is recorded as joined. The joiner did not create this membership and must never roll it back.
+    phase: 'joined',
+    memberId: stored.id,
+    clusterId: stored.clusterId
+  }
+  const config = buildMemberConfig(context, member, await ensureCertificates(context, member))
+  if (peerUrl.startsWith('https:') && config.peerTls.cert === undefined) {
+    throw new MemberUsageError('CertificateRequired', `cannot adopt ${stored.name}: it uses peer TLS. ` +
+      'Set --cert-dir to the directory with its certificates, such as /etc/kubernetes/pki/etcd')
+  }
+  // The port check also fails if the member's previous etcd process is still running.
+  await checkEtcdConfig(binary.path, config)
+  context.onEvent({ kind: 'adopted', node: stored.name, memberId: stored.id, peerUrl })
+  const standalone = cluster.standalone ?? (await readClusterCache(dataDir)).standalone
+  const tls = { ...config.peerTls, ca: config.clientTls.ca }
+  await pollCluster(context, { ...member, standalone }, tls, stored)
+  const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(tls, stored)
+  return inherit(context, member, { ...cluster, etcd }, standalone)
+}
+
+/** Takes the shared flags from the cluster, because the configuration with which the member last ran is unknown. */
+async function inherit (
+  { dataDir, extraFlags, onEvent }: JoinContext, member: MemberFile, cluster: DryRunBody, standalone = false
+): Promise<MemberFile> {
+  const { etcd } = cluster
+  const cache = await readClusterCache(dataDir)
+  const settings = cluster.settings === undefined ? cache.settings : filterSettings(cluster.settings)
+  await writeClusterCache(dataDir, { ...cache, settings })
+  if (standalone) return { ...member, standalone }
+  const warning = findInheritanceWarning(etcd?.unknownFlags ?? [], settings, extraFlags)
+  if (warning !== undefined) onEvent(warning)
+  const inheritedFlags = pickEtcdSettings(etcd?.flags ?? {})
+  const message = explainUnsupportedFlags(inheritedFlags, settings, extraFlags)
+  if (message !== undefined) onEvent({ kind: 'warning', code: 'SettingsUnknown', message })
+  return { ...member, inheritedFlags }
+}
+
+async function fetchFromOthers (tls: PortTls, { otherClientUrls }: LocalMember): Promise<EtcdSettings> {
+  const results = await withPeerClient(tls, async client => {
+    return Promise.all(otherClientUrls.map(async url => fetchSettings(client, url, PROBE_TIMEOUT_MS)))
+  })
+  // Prefer the member that exposes the most.
+  const responses = results.filter(result => result !== undefined)
+  return responses.sort((a, b) => a.unknownFlags.length - b.unknownFlags.length)[0] ?? UNKNOWN_SETTINGS
+}
+
+/**
+ * Checks that --name and --peer-url, if given, match the existing data.
+ * @throws MemberUsageError with the code `IdentityMismatch`
+ */
+export function checkIdentity (
+  { dataDir, name, peerUrl }: Pick<JoinContext, 'dataDir' | 'name' | 'peerUrl'>, stored: LocalMember
+): void {
+  const nameMatches = name === undefined || name === stored.name
+  const urlMatches = peerUrl === undefined || stored.peerUrls.some(url => isSamePeerUrl(url, peerUrl))
+  if (nameMatches && urlMatches) return
+  throw new MemberUsageError('IdentityMismatch', `cannot use the etcd data in ${dataDir}: ` +
+    `it belongs to ${stored.name} at ${stored.peerUrls.join(', ')}. ` +
+    'Omit --name and --peer-url to run that member, or use a different --data-dir')
+}
+
+function checkCluster ({ dataDir, runner }: JoinContext, stored: LocalMember, expectedId: string | undefined): void {
+  const hint = rejoinHint(stored.id, runner.rejoinCommand)
+  if (expectedId !== undefined && expectedId !== stored.clusterId) {
+    throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${dataDir}: ${stored.name} belongs to ` +
+      `cluster ${stored.clusterId}, but the token is for cluster ${expectedId}. ${hint}`)
+  }
+  // A single member has quorum on its own, so starting it could cause a split brain (k0s #5149).
+  if (expectedId === undefined && stored.otherPeerUrls.length === 0) {
+    throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt the etcd data in ${dataDir}: it belongs to a ` +
+      'single-member cluster, and no server confirmed that this is the cluster to join. ' +
+      `Provide a token and make sure that its server is reachable. ${hint}`)
+  }
+}
+
+/** Returns what the token's server reports about its cluster. The result is empty if there is no token or response. */
+export async function describeCluster (
+  { token, signal }: Pick<JoinContext, 'token' | 'signal'>, params: JoinRequestBody
+): Promise<DryRunBody> {
+  try {
+    return (await postDryRun(await token(), params, signal)).body
+  } catch {
+    return {} // Adoption needs neither a token nor a server, except in the case that `checkCluster` rejects.
+  }
+}
+
+function isSamePeerUrl (a: string, b: string): boolean {
+  const [parsedA, parsedB] = [parsePeerUrl(a), parsePeerUrl(b)]
+  return parsedA.ok && parsedB.ok && parsedA.url === parsedB.url
+}

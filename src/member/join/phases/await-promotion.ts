@@ -1,0 +1,84 @@
+/** The promotion phase: polls the local etcd until it is a voter in the expected cluster and has a leader. */
+import type { MemberConfig } from '../../etcd/config.ts'
+import type { JoinContext } from '../context.ts'
+import type { WaitingEvent } from '../events.ts'
+import { describeAlarm, describeNoLeader, fetchAlarm, fetchLocalStatus, hasLeader } from '../../etcd/local-status.ts'
+import type { LocalStatus } from '../../etcd/local-status.ts'
+import { sleepUnlessAborted } from '../retry.ts'
+import type { PreparedMember, Runner, RunningEtcd } from '../runners/runner.ts'
+import { readSnapshotProgress } from '../snapshot-progress.ts'
+import type { MemberFile } from '../../state/member-file.ts'
+
+const POLL_INTERVAL_MS = 100
+const REPORT_INTERVAL_MS = 1_000
+/** Covers an election (1 to 2 seconds) plus the time that etcd may need to publish its URLs (7 seconds). */
+const LEADER_GRACE_MS = 10_000
+
+/**
+ * Waits until the member is a voter with a leader, then emits `voter`. Reports an incoming snapshot every second,
+ * and an alarm or a missing leader once.
+ * @param onPromoted called once, as soon as the member is a voter, even if it has no leader
+ * @returns false if etcd exited first
+ * @throws JoinError if etcd is in the wrong cluster. The caller must then stop it.
+ */
+export async function awaitPromotion (
+  { runner, onEvent }: JoinContext,
+  prepared: PreparedMember,
+  etcd: RunningEtcd,
+  onPromoted: () => Promise<void>
+): Promise<boolean> {
+  const { member, config } = prepared
+  const startedAtMs = performance.now()
+  let reportedAtMs = startedAtMs
+  let reportedPromotion = false
+  let reportedReason: string | undefined
+  for await (const status of pollLocalStatus(etcd, prepared)) {
+    const { memberCount, isVoter } = status
+    if (isVoter && !reportedPromotion) {
+      reportedPromotion = true
+      await onPromoted()
+    }
+    if (isVoter && await hasLeader(etcd.client, config)) {
+      const clientUrl = config.advertiseClientUrls.join(',')
+      onEvent({ kind: 'voter', node: member.node, clusterId: member.clusterId, members: memberCount, clientUrl })
+      return true
+    }
+
+    if (performance.now() - reportedAtMs < REPORT_INTERVAL_MS) continue
+    reportedAtMs = performance.now()
+    const progress = isVoter ? undefined : await readSnapshotProgress(config.etcdDataDir, member.databaseBytes)
+    if (progress !== undefined) onEvent(progress)
+    if (isVoter && (performance.now() - startedAtMs < LEADER_GRACE_MS || reportedReason === 'NoLeader')) continue
+    const waiting = isVoter
+      ? await explainVoterWait(etcd, member, status, runner)
+      : await explainLearnerWait(etcd, config)
+    if (waiting === undefined || waiting.reason === reportedReason) continue
+    reportedReason = waiting.reason
+    onEvent(waiting)
+  }
+  return false
+}
+
+async function explainVoterWait (
+  { client }: RunningEtcd, member: MemberFile, status: LocalStatus, { rejoinCommand }: Runner
+): Promise<WaitingEvent> {
+  return { kind: 'waiting', reason: 'NoLeader', detail: await describeNoLeader(client, member, status, rejoinCommand) }
+}
+
+async function explainLearnerWait ({ client }: RunningEtcd, config: MemberConfig): Promise<WaitingEvent | undefined> {
+  const alarm = await fetchAlarm(client, config)
+  return alarm === undefined ? undefined : { kind: 'waiting', reason: 'Alarm', detail: describeAlarm(alarm) }
+}
+
+/** Yields the status after every successful poll, until etcd exits. */
+async function* pollLocalStatus (
+  { client, exited }: RunningEtcd, { member, config }: PreparedMember
+): AsyncGenerator<LocalStatus> {
+  const polling = new AbortController()
+  void exited.then(() => { polling.abort() })
+  while (!polling.signal.aborted) {
+    const status = await fetchLocalStatus(client, member, config)
+    if (status !== undefined) yield status
+    await sleepUnlessAborted(POLL_INTERVAL_MS, polling.signal)
+  }
+}

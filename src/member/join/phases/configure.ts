@@ -1,0 +1,118 @@
+/** The configure phase: builds etcd's final configuration and records that the member is starting. */
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import { fallbackValue } from '../../../config/settings.ts'
+import type { Settings } from '../../../config/settings.ts'
+import type { EtcdBinary } from '../../etcd/binary.ts'
+import { formatFlags } from '../../../etcd/flags.ts'
+import type { EtcdFlags, MemberTls } from '../../../etcd/flags.ts'
+import { ignoreUnreadableData } from '../../etcd/data-file.ts'
+import { readDatabaseSize } from '../../etcd/database.ts'
+import { hasErrorCode } from '../../../lib/errors.ts'
+import { isLoopback, urlHost } from '../../../lib/net.ts'
+import { isValidForHost } from '../../../pki/certificates.ts'
+import { readClusterCache, selectSharedFlags } from '../../state/cluster-cache.ts'
+import { buildMemberConfig, renderFlags, selectSettings, toLocalUrls } from '../../etcd/config.ts'
+import type { MemberConfig } from '../../etcd/config.ts'
+import type { JoinContext, Membership } from '../context.ts'
+import { findEtcdDataDir } from '../../state/directory.ts'
+import { diffFlags, lastGoodPath, readEnvFile } from '../../state/env-file.ts'
+import { discardStaleFence } from '../../fencing/fence.ts'
+import type { PreparedMember } from '../runners/runner.ts'
+import { isActive, writeMemberFile } from '../../state/member-file.ts'
+import type { MemberFile } from '../../state/member-file.ts'
+import { requestSync } from '../../sync/sync.ts'
+import { toPeerAddress } from '../urls.ts'
+
+/** Builds the member's configuration and writes its state file. From then on, missing etcd data counts as data loss. */
+export async function configureMember (
+  context: JoinContext, membership: Membership, tls: MemberTls | undefined, binary: EtcdBinary
+): Promise<PreparedMember> {
+  const { dataDir, extraFlags, runner } = context
+  const state = await runner.prepareState(membership.member)
+  const { settings } = await readClusterCache(dataDir)
+  const requested = selectSharedFlags(state, settings, Object.fromEntries(extraFlags.values))
+  const sharedFlags = await keepSufficientQuota(context, state, requested)
+  const desired = buildMemberConfig(context, state, tls, { sharedFlags, initialCluster: membership.initialCluster })
+  const lastGood = await findFallback(dataDir, state, desired)
+  const config = lastGood === undefined ? desired : buildFallbackConfig(dataDir, state, lastGood)
+
+  const advertisedUrl = config.advertiseClientUrls[0] ?? state.clientUrl
+  const endpoint = await findLoopbackEndpoint(config) ?? advertisedUrl
+  if (state.isBehindNat === true && !existsSync(lastGoodPath(dataDir))) {
+    const message = `this host does not have the address in ${state.peerUrl}, so etcd listens on all interfaces. ` +
+      'Unless NAT forwards that address to this host, correct --peer-url'
+    context.onEvent({ kind: 'warning', code: 'AddressNotLocal', message })
+  }
+  const member: MemberFile = {
+    ...state,
+    ...config.peerUrl === state.peerUrl ? {} : { ...toPeerAddress(config.peerUrl), clientUrl: advertisedUrl },
+    phase: state.phase === 'joined' ? 'joined' : 'started',
+    runningFlags: selectSettings(renderFlags(config)),
+    failedFlags: lastGood === undefined ? undefined : state.failedFlags,
+    hasFallenBack: lastGood === undefined ? undefined : true,
+    etcd: { endpoint, ca: config.clientTls.ca, cert: config.peerTls.cert, key: config.peerTls.key }
+  }
+  await writeMemberFile(dataDir, member).catch((error: unknown) => {
+    // etcd preallocates its files, so an existing member may run on a full disk.
+    if (!isActive(state) || !hasErrorCode(error, 'ENOSPC', 'EDQUOT')) throw error
+  })
+  await discardStaleFence(dataDir, member)
+  await requestSync(dataDir) // The certificate may have been reissued, or may be waiting for a server.
+  return { member, config, binary }
+}
+
+/** Returns etcd's client URL on loopback, if it has one and its certificate is valid there. */
+async function findLoopbackEndpoint ({ listenClientUrls, clientTls }: MemberConfig): Promise<string | undefined> {
+  const [url] = toLocalUrls(listenClientUrls)
+  if (url === undefined || !isLoopback(urlHost(url))) return undefined
+  if (url.startsWith('http:')) return url
+  try {
+    return isValidForHost(await readFile(clientTls.cert ?? '', 'utf8'), urlHost(url)) ? url : undefined
+  } catch {
+    return undefined // etcd reports an unusable certificate.
+  }
+}
+
+/**
+ * Keeps the previous quota if a lower one is too small for the database. The resulting NOSPACE alarm would block all
+ * writes in the cluster, including the one that corrects the setting.
+ */
+async function keepSufficientQuota (
+  { dataDir, onEvent }: JoinContext, { runningFlags, databaseBytes = 0 }: MemberFile, flags: Settings
+): Promise<Settings> {
+  const name = 'quota-backend-bytes'
+  const previous = runningFlags?.[name] ?? fallbackValue(name) ?? ''
+  const quotaBytes = Number(flags[name] ?? fallbackValue(name))
+  const path = join(findEtcdDataDir(dataDir), 'member', 'snap', 'db')
+  const sizeBytes = await readDatabaseSize(path).catch(ignoreUnreadableData) ?? databaseBytes
+  // A negative quota is unlimited.
+  const isLower = quotaBytes > 0 && (Number(previous) < 0 || quotaBytes < Number(previous))
+  if (!isLower || quotaBytes > sizeBytes) return flags
+  const message = `ignoring ${name}=${quotaBytes}, which the database exceeds. Change it with \`lockkeeper settings\``
+  onEvent({ kind: 'warning', code: 'OptionIgnored', message })
+  return { ...flags, [name]: previous }
+}
+
+/**
+ * Returns the last flags that worked, if the previous start failed with the desired ones. The start after that tries
+ * them again, because the failure may have had another cause.
+ */
+async function findFallback (
+  dataDir: string, { failedFlags, hasFallenBack, peerUrl, previousPeerUrl }: MemberFile, desired: MemberConfig
+): Promise<EtcdFlags | undefined> {
+  if (failedFlags === undefined || hasFallenBack === true) return undefined
+  const lastGood = await readEnvFile(lastGoodPath(dataDir))
+  // After `etcdctl member update`, the peers no longer dial the old URL.
+  const isRegistered = lastGood?.get('initial-advertise-peer-urls') === (previousPeerUrl ?? peerUrl)
+  if (lastGood === undefined || !isRegistered) return undefined
+  return isDeepStrictEqual(diffFlags(lastGood, renderFlags(desired)), failedFlags) ? lastGood : undefined
+}
+
+function buildFallbackConfig (dataDir: string, member: MemberFile, lastGood: EtcdFlags): MemberConfig {
+  const peerUrl = lastGood.get('initial-advertise-peer-urls') ?? member.peerUrl
+  const extraFlags = { args: formatFlags(lastGood), values: lastGood }
+  return buildMemberConfig({ dataDir, extraFlags }, { ...member, peerUrl }, undefined)
+}

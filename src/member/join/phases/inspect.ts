@@ -1,0 +1,107 @@
+/** The inspect phase: reads the member directory, decides how to proceed, and selects an etcd binary. */
+import { findEtcd } from '../../etcd/binary.ts'
+import type { EtcdBinary } from '../../etcd/binary.ts'
+import { hasWal } from '../../etcd/data-dir.ts'
+import { ignoreUnreadableData } from '../../etcd/data-file.ts'
+import { readDataVersion, verifyData } from '../../etcd/local-member.ts'
+import { isLocalPeerUrl } from '../address-change.ts'
+import type { JoinContext } from '../context.ts'
+import { decideNextStep } from '../decide.ts'
+import type { NextStep } from '../decide.ts'
+import { findEtcdDataDir, moveEtcdDataAside, readMoveAsideId } from '../../state/directory.ts'
+import { JoinError, MemberUsageError } from '../../errors.ts'
+import { rejoinHint } from '../../remediation.ts'
+import { checkRestoreComplete } from '../../restore/commit.ts'
+import { readMemberFile, removeMemberFile, withoutMembership, writeMemberFile } from '../../state/member-file.ts'
+import type { MemberFile } from '../../state/member-file.ts'
+import { isListening, toLocalPeerUrl } from '../urls.ts'
+
+export type LocalState = Exclude<NextStep, { kind: 'refuse' }> & {
+  /** The state file of the previous run or attempt. */
+  readonly previous: MemberFile | undefined
+  readonly binary: EtcdBinary
+}
+
+/** The state of a directory without etcd data. */
+export type EmptyLocalState = Extract<LocalState, { kind: 'request' }>
+
+/**
+ * Determines the next step from the member directory. Moves aside any data that the runner cannot reuse.
+ * @throws MemberUsageError if the member has left its cluster
+ * @throws EtcdDataError if data that would be adopted is unreadable
+ * @throws JoinError if a restore was interrupted
+ */
+export async function inspectMemberDir (context: JoinContext): Promise<LocalState> {
+  const { dataDir, runner } = context
+  await checkRestoreComplete(dataDir)
+  const previous = await readMemberFile(dataDir)
+  const etcdDataDir = findEtcdDataDir(dataDir)
+  const step = decideNextStep(hasWal(etcdDataDir), previous)
+  if (step.kind === 'refuse') {
+    throw new MemberUsageError('MemberRemoved', `cannot start the member in ${dataDir}: ${step.message}. ` +
+      rejoinHint(await readMoveAsideId(dataDir), runner.rejoinCommand))
+  }
+  if (step.kind === 'adopt') await verifyData(etcdDataDir)
+  if (step.kind === 'start' && await runner.shouldDiscardData(step.member)) {
+    await moveEtcdDataAside(context)
+    return inspectMemberDir(context)
+  }
+  const dataVersion = await readDataVersion(etcdDataDir).catch(ignoreUnreadableData)
+  return { ...step, previous, binary: await selectBinary(context.etcdBinary, dataVersion) }
+}
+
+/**
+ * Reads the member directory for `--check`, without modifying it.
+ * @throws MemberUsageError if the directory already holds a member
+ */
+export async function inspectEmptyMemberDir ({ dataDir, etcdBinary }: JoinContext): Promise<EmptyLocalState> {
+  const previous = await readMemberFile(dataDir)
+  const step = decideNextStep(hasWal(findEtcdDataDir(dataDir)), previous)
+  if (step.kind !== 'request') {
+    throw new MemberUsageError('DataExists', `cannot run --check: ${dataDir} already contains a member. ` +
+      'To check a new member, use a different --name or --data-dir')
+  }
+  return { ...step, previous, binary: await selectBinary(etcdBinary) }
+}
+
+/**
+ * Finds an etcd binary, preferably of the minor version `dataVersion`. Only etcd judges whether it fits the data.
+ * @throws JoinError with the code `EtcdNotFound`
+ */
+export async function selectBinary (path: string | undefined, dataVersion?: string): Promise<EtcdBinary> {
+  const result = await findEtcd({ path, preferredVersion: dataVersion })
+  if (!result.ok) throw new JoinError('EtcdNotFound', result.message)
+  return result.etcd
+}
+
+/**
+ * Moves the existing member's data aside if `--move-aside` names that member. A service can safely pass the option on
+ * every start, because the replacement member has a different ID.
+ * @throws MemberUsageError if the member is still running
+ */
+export async function applyMoveAside (context: JoinContext): Promise<void> {
+  const { dataDir, moveAside } = context
+  if (moveAside === undefined || moveAside !== await readMoveAsideId(dataDir)) return
+  await context.token() // If there is no token, fail before changing anything.
+  await moveMemberAside(context)
+}
+
+/**
+ * Moves a member's data aside, so that the next start joins as a new member.
+ * @throws MemberUsageError if the member is still running
+ */
+export async function moveMemberAside (
+  context: Pick<JoinContext, 'dataDir' | 'extraFlags' | 'onEvent'>
+): Promise<void> {
+  const { dataDir, extraFlags } = context
+  const member = await readMemberFile(dataDir)
+  const isLocal = member === undefined || isLocalPeerUrl(member, extraFlags)
+  if (member !== undefined && isLocal && await isListening(toLocalPeerUrl(member))) {
+    throw new MemberUsageError('MemberRunning',
+      `cannot apply --move-aside: a process is listening at ${member.peerUrl}. Stop etcd first`)
+  }
+  await moveEtcdDataAside(context)
+  // The directory may be a copy from another host. Forget its identity so that the original is not reported as lost.
+  if (!isLocal) await removeMemberFile(dataDir)
+  if (member?.phase === 'left') await writeMemberFile(dataDir, withoutMembership(member))
+}

@@ -1,0 +1,176 @@
+/** The recover phase: finds out why etcd exited by itself, and prepares the member directory for the next start. */
+import type { EtcdFlags } from '../../../etcd/flags.ts'
+import { describeExit } from '../../etcd/spawn.ts'
+import type { EtcdExit } from '../../etcd/spawn.ts'
+import { hasWal } from '../../etcd/data-dir.ts'
+import { ignoreUnreadableData, withRemediation } from '../../etcd/data-file.ts'
+import { verifyData } from '../../etcd/local-member.ts'
+import { wasNeverPromoted } from '../../etcd/wal.ts'
+import { describeMissingAddress, findMissingAddress, hasPortConflict } from '../address-change.ts'
+import { renderFlags } from '../../etcd/config.ts'
+import type { JoinContext } from '../context.ts'
+import { findExitCause, planRecovery } from '../decide.ts'
+import type { RecoveryPlan } from '../decide.ts'
+import { findEtcdDataDir, findRejoinCommand, moveEtcdDataAside, readMoveAsideId } from '../../state/directory.ts'
+import { describeFallback, diffFlags, lastGoodPath, readEnvFile } from '../../state/env-file.ts'
+import { EtcdExitError, JoinError, MemberUsageError } from '../../errors.ts'
+import type { ExitCause, JoinEventListener } from '../events.ts'
+import { fencedError, readFence } from '../../fencing/fence.ts'
+import { checkPeerTls } from '../../etcd/peers.ts'
+import { rejoinHint, rejoinRemediation } from '../../remediation.ts'
+import type { RejoinCommand } from '../../remediation.ts'
+import { findRemovalEvidence } from '../removal.ts'
+import { sleepUnlessAborted } from '../retry.ts'
+import type { RetryBudget } from '../retry.ts'
+import type { PreparedMember } from '../runners/runner.ts'
+import { readMemberFile, withoutMembership, writeMemberFile } from '../../state/member-file.ts'
+import type { MemberFile } from '../../state/member-file.ts'
+
+const ADDRESS_POLL_INTERVAL_MS = 500
+
+interface RecoveryContext {
+  readonly dataDir: string
+  readonly rejoinCommand: RejoinCommand
+  readonly onEvent: JoinEventListener
+}
+
+/** The reason for an exit, as far as it can be established without etcd's log. */
+type Diagnosis =
+  | { readonly kind: 'left' }
+  | { readonly kind: 'address-missing', readonly message: string }
+  /** The member directory was changed so that the next start can succeed. */
+  | { readonly kind: 'repaired', readonly cause: ExitCause, readonly message: string }
+  | { readonly kind: 'unknown' }
+
+/**
+ * Handles an unexpected exit of the child process, and waits if another attempt may succeed.
+ * @returns `done` if the member left the cluster, or the join was aborted during the wait
+ * @throws EtcdExitError if the cause is not recoverable or the deadline has passed
+ * @throws EtcdDataError if the data is corrupt
+ * @throws JoinError if a certificate prevented etcd from reaching its peers, or the member was fenced
+ */
+export async function recoverFromExit (
+  context: JoinContext, prepared: PreparedMember, exit: EtcdExit, budget: RetryBudget
+): Promise<'done' | 'retry'> {
+  const { dataDir, signal, onEvent, runner: { rejoinCommand } } = context
+  // A promotion or `lockkeeper leave` may have changed the phase while etcd was running.
+  const member = await readMemberFile(dataDir) ?? prepared.member
+  const flags = renderFlags(prepared.config)
+  const diagnosis = await diagnoseExit({ dataDir, rejoinCommand, onEvent }, member, flags)
+  if (diagnosis.kind === 'left') {
+    onEvent({ kind: 'left', node: member.node })
+    return 'done'
+  }
+  if (diagnosis.kind === 'address-missing') {
+    onEvent({ kind: 'waiting', reason: 'AddressMissing', detail: diagnosis.message })
+    while (!signal.aborted && await findMissingAddress(flags) !== undefined) {
+      await sleepUnlessAborted(ADDRESS_POLL_INTERVAL_MS, signal)
+    }
+    return signal.aborted ? 'done' : 'retry'
+  }
+
+  const code = diagnosis.kind === 'repaired' ? diagnosis.cause : await recoverFromLog(context, member, prepared, exit)
+  if (member.phase === 'joined') budget.reset()
+  if (budget.isExpired) throw new EtcdExitError(exit)
+  const remedy = diagnosis.kind === 'repaired' ? `\n${diagnosis.message}` : ''
+  onEvent({ kind: 'retrying', code, message: describeExit(exit) + remedy })
+  await budget.backOff(signal)
+  return signal.aborted ? 'done' : 'retry'
+}
+
+/**
+ * Handles the exit of an etcd that a service manager runs. Call this only if etcd exited by itself.
+ * @param etcdEnvFile the file that etcd was started from
+ * @throws LockkeeperError that explains the exit, if the next start is going to fail too
+ */
+export async function recoverService (dataDir: string, etcdEnvFile: string, onEvent: JoinEventListener): Promise<void> {
+  const rejoinCommand = findRejoinCommand(dataDir)
+  const [member, flags] = await Promise.all([readMemberFile(dataDir), readEnvFile(etcdEnvFile)])
+  if (member === undefined || flags === undefined) return
+  const diagnosis = await diagnoseExit({ dataDir, rejoinCommand, onEvent }, member, flags)
+  switch (diagnosis.kind) {
+    case 'left':
+      throw new MemberUsageError('MemberRemoved',
+        `${member.node} left its cluster or was removed from it. ${rejoinHint(member.memberId, rejoinCommand)}`)
+    case 'address-missing':
+      throw new JoinError('AddressMissing', diagnosis.message)
+    case 'repaired':
+      onEvent({ kind: 'retrying', code: diagnosis.cause, message: diagnosis.message })
+      return
+    case 'unknown':
+      await verifyData(findEtcdDataDir(dataDir)).catch(async (error: unknown) => {
+        throw withRemediation(error, rejoinRemediation(await readMoveAsideId(dataDir), rejoinCommand))
+      })
+  }
+}
+
+/** @param flags the flags that etcd ran with */
+async function diagnoseExit (context: RecoveryContext, member: MemberFile, flags: EtcdFlags): Promise<Diagnosis> {
+  const { dataDir, rejoinCommand } = context
+  const notice = await readFence(dataDir, member)
+  if (notice !== undefined) throw fencedError(dataDir, member, notice, rejoinCommand)
+  if (member.phase === 'left') return { kind: 'left' }
+  // If the last flags that worked need a missing address too, a fallback cannot help.
+  const lastGood = await readEnvFile(lastGoodPath(dataDir)) ?? flags
+  const address = await findMissingAddress(flags)
+  if (address !== undefined && await findMissingAddress(lastGood) !== undefined) {
+    return { kind: 'address-missing', message: describeMissingAddress(address, rejoinCommand) }
+  }
+  const removal = await recordRemoval(context, member, flags)
+  if (removal !== undefined) return removal
+
+  const failedFlags = diffFlags(lastGood, flags)
+  if (member.hasFallenBack === true || Object.keys(failedFlags).length === 0) return { kind: 'unknown' }
+  // A port conflict is not the fault of the new flags, and the old ones may be harmful by now, such as a lower quota.
+  if (await hasPortConflict(lastGood)) return { kind: 'unknown' }
+  await writeMemberFile(dataDir, { ...member, failedFlags })
+  return { kind: 'repaired', cause: 'SettingsFailed', message: describeFallback(failedFlags) }
+}
+
+async function recordRemoval (
+  context: RecoveryContext, member: MemberFile, flags: EtcdFlags
+): Promise<Diagnosis | undefined> {
+  const { dataDir } = context
+  const [ca, cert, key] = ['trusted-ca-file', 'cert-file', 'key-file'].map(name => flags.get(`peer-${name}`))
+  const evidence = await findRemovalEvidence(dataDir, { ca, cert, key }, listInitialPeerUrls(flags))
+  if (evidence === 'none') return undefined
+  const wasLearner = member.phase !== 'joined' &&
+    await wasNeverPromoted(findEtcdDataDir(dataDir), member.memberId ?? '').catch(ignoreUnreadableData) === true
+  // Without authentication, the report may be forged. Like plain etcd, a voter then tries again when it is restarted.
+  if (!wasLearner && evidence === 'unauthenticated') return { kind: 'left' }
+  const plan = planRecovery('MemberRemoved', wasLearner ? 'started' : 'joined')
+  await applyRecoveryPlan(context, member, plan)
+  if (!plan.retry) return { kind: 'left' }
+  return { kind: 'repaired', cause: 'MemberRemoved', message: 'the learner was evicted, and will join again' }
+}
+
+/** Returns the cause that etcd logged, if another attempt may succeed. Throws otherwise. */
+async function recoverFromLog (
+  context: JoinContext, member: MemberFile, { config }: PreparedMember, exit: EtcdExit
+): Promise<ExitCause> {
+  const cause = findExitCause(exit.lastLines)
+  if (cause === undefined) {
+    await verifyData(config.etcdDataDir)
+    const hint = 'If this happens on every start, the data may be corrupt, or the member may have been removed. ' +
+      rejoinHint(member.memberId, context.runner.rejoinCommand)
+    throw new EtcdExitError(exit, hasWal(config.etcdDataDir) ? hint : undefined)
+  }
+  const plan = planRecovery(cause, member.phase)
+  await applyRecoveryPlan(context, member, plan)
+  if (!plan.retry) throw new EtcdExitError(exit)
+  if (cause === 'PeerUnreachable') await checkPeerTls(config.peerTls, listInitialPeerUrls(renderFlags(config)))
+  return cause
+}
+
+async function applyRecoveryPlan (
+  context: Omit<RecoveryContext, 'rejoinCommand'>, member: MemberFile, { moveDataAside, phase }: RecoveryPlan
+): Promise<void> {
+  // Move the data first. Otherwise a crash in between would leave data that the next run tries to adopt.
+  if (moveDataAside) await moveEtcdDataAside(context)
+  await writeMemberFile(context.dataDir, phase === 'intended' ? withoutMembership(member) : { ...member, phase })
+}
+
+function listInitialPeerUrls (flags: EtcdFlags): string[] {
+  const urls = flags.get('initial-cluster')?.split(',').map(entry => entry.slice(entry.indexOf('=') + 1)) ?? []
+  return urls.filter(url => url !== flags.get('initial-advertise-peer-urls'))
+}

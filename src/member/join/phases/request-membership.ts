@@ -1,0 +1,98 @@
+/** The request phase: waits until the server admits the joiner, and persists the membership. */
+import { memberIdFromHex } from '../../../admission/rules/types.ts'
+import { postJoin } from '../../../api/client.ts'
+import type { JoinBody } from '../../../api/decode.ts'
+import type { JoinRequestBody } from '../../../api/schemas.ts'
+import type { JoinToken } from '../../../tokens/join-token.ts'
+import { storeCas } from '../../state/certificates.ts'
+import type { GrantedCas } from '../../state/certificates.ts'
+import { writeClusterCache } from '../../state/cluster-cache.ts'
+import type { JoinContext, Membership } from '../context.ts'
+import { pollServer } from '../poll.ts'
+import type { PollOptions } from '../poll.ts'
+import { rollBackAbortedRequest, rollBackMembership } from '../rollback.ts'
+import { writeMemberFile } from '../../state/member-file.ts'
+import type { MemberFile } from '../../state/member-file.ts'
+import type { PreflightResult } from './preflight.ts'
+
+/** A validated join response. The IDs are hexadecimal. */
+export interface MembershipGrant extends GrantedCas {
+  readonly memberId: string
+  readonly clusterId: string
+  /** One `name=peerUrl` entry per member. */
+  readonly initialCluster: readonly string[]
+}
+
+/**
+ * Obtains a membership and stores it along with the CAs. Rolls the membership back if the request is aborted or the
+ * result cannot be stored. Always closes the challenge listener.
+ * @param deadlineMs the deadline on the `performance.now()` clock
+ * @throws JoinRefusedError or JoinError if the joiner is not admitted
+ */
+export async function requestMembership (
+  context: JoinContext, preflight: PreflightResult, deadlineMs: number
+): Promise<Membership> {
+  const { dataDir, signal, onEvent } = context
+  const { token, params, listener, cache } = preflight
+  const grant = await awaitGrant(token, { ...params, challenge: listener.challenge }, { deadlineMs, signal, onEvent })
+    .finally(listener.close)
+    .catch(async (error: unknown) => {
+      if (signal.aborted) await rollBackAbortedRequest(context, token, preflight.member, params)
+      throw error
+    })
+  const { memberId, clusterId, initialCluster } = grant
+  const member: MemberFile = { ...preflight.member, phase: 'admitted', memberId, clusterId }
+  try {
+    await writeMemberFile(dataDir, member)
+    onEvent({ kind: 'admitted', memberId })
+    await storeCas(dataDir, grant, { isRecovery: params.dataLost !== undefined })
+    await writeClusterCache(dataDir, cache)
+    return { member, initialCluster }
+  } catch (error) {
+    await rollBackMembership(context, member)
+    throw error
+  }
+}
+
+/**
+ * Repeats a join request until the server returns a valid grant.
+ * @throws JoinRefusedError or JoinError in the same cases as {@link pollServer}
+ */
+export async function awaitGrant (
+  token: JoinToken, params: JoinRequestBody, options: PollOptions
+): Promise<MembershipGrant> {
+  return pollServer<JoinBody, MembershipGrant>({
+    isLongPoll: true,
+    send: async waitSeconds => postJoin(token, { ...params, waiting: true }, { waitSeconds, signal: options.signal }),
+    async evaluate ({ status, body }) {
+      const grant = status === 200 ? parseGrant(body, params) : undefined
+      return grant === undefined ? { done: false } : { done: true, value: grant }
+    }
+  }, options)
+}
+
+/** Returns undefined if the body is not a grant for this joiner, for example a proxy's maintenance page. */
+function parseGrant (body: JoinBody, { node, peerAddress }: JoinRequestBody): MembershipGrant | undefined {
+  const { memberId, clusterId, initialCluster = [] } = body
+  if (!isHexId(memberId) || !isHexId(clusterId) || !initialCluster.includes(`${node}=${peerAddress}`)) return undefined
+  return { memberId, clusterId, initialCluster, ca: parseEtcdCa(body.ca), clusterCa: parseClusterCa(body.clusterCa) }
+}
+
+/** IDs are validated because they later appear in paths and in suggested shell commands. */
+function isHexId (value: string | undefined): value is string {
+  return value !== undefined && memberIdFromHex(value) !== undefined
+}
+
+function parseEtcdCa ({ cert, key }: JoinBody['ca'] = {}): GrantedCas['ca'] {
+  if (cert === undefined) return undefined
+  return { cert: fromBase64(cert), key: key === undefined ? undefined : fromBase64(key) }
+}
+
+function parseClusterCa ({ cert, key, saKey, saPub }: JoinBody['clusterCa'] = {}): GrantedCas['clusterCa'] {
+  if (cert === undefined || key === undefined || saKey === undefined || saPub === undefined) return undefined
+  return { cert: fromBase64(cert), key: fromBase64(key), saKey: fromBase64(saKey), saPub: fromBase64(saPub) }
+}
+
+function fromBase64 (text: string): string {
+  return Buffer.from(text, 'base64').toString()
+}

@@ -1,0 +1,90 @@
+/**
+ * The resume phase, which replaces the preflight and request phases if the member has data and a state file. Such a
+ * member needs no permission to start: only a fence notice stops it, and everything else here is best effort.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { PortTls } from '../../../etcd/flags.ts'
+import { ignoreUnreadableData } from '../../etcd/data-file.ts'
+import { readLocalMember } from '../../etcd/local-member.ts'
+import type { LocalMember } from '../../etcd/local-member.ts'
+import { isLoopback, urlHost } from '../../../lib/net.ts'
+import { listServers } from '../../../tokens/join-token.ts'
+import { reconcileAddress } from '../address-change.ts'
+import { refreshClusterCache } from '../../state/cluster-cache.ts'
+import type { JoinContext } from '../context.ts'
+import { findEtcdDataDir } from '../../state/directory.ts'
+import { fencedError, findNotice, receiveNotice } from '../../fencing/fence.ts'
+import { NO_HISTORY } from '../../fencing/rules.ts'
+import { syncFenceState } from '../../fencing/state.ts'
+import type { MemberFile } from '../../state/member-file.ts'
+import { withMemberEtcd } from '../../sync/sync.ts'
+
+/** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
+const POLL_IDLE_MS = 400
+const IDLE_CHECK_INTERVAL_MS = 20
+const SETTINGS_TIMEOUT_MS = 3_000
+
+/**
+ * Returns the member's state, with the peer URL that an operator last chose. If a token is available, its servers and
+ * CA replace the stored ones, so that an operator can point the member to servers that have moved.
+ * @throws JoinError if the member is fenced
+ * @throws MemberUsageError if `--peer-url` would move a copy of a running member
+ */
+export async function resumeMember (context: JoinContext, previous: MemberFile): Promise<MemberFile> {
+  const { dataDir, name, onEvent } = context
+  if (name !== undefined && name !== previous.node) {
+    const message = `ignoring --name: this member is registered as ${previous.node}. ` +
+      'To rename it, remove the member and join again'
+    onEvent({ kind: 'warning', code: 'OptionIgnored', message })
+  }
+  const stored = await readLocalMember(findEtcdDataDir(dataDir)).catch(ignoreUnreadableData)
+  const token = await context.token().catch(() => undefined)
+  const server = token === undefined ? previous.server : { urls: listServers(token), ca: token.ca }
+  let member: MemberFile = { ...previous, server }
+  // The data outranks the state file, for example after an operator has replaced it with `etcdutl snapshot restore`.
+  if (stored !== undefined && member.phase === 'joined') {
+    member = { ...member, memberId: stored.id, clusterId: stored.clusterId }
+  }
+  await pollCluster(context, member, member.etcd, stored)
+  return stored === undefined ? member : reconcileAddress(context, member, stored)
+}
+
+/**
+ * Polls the other nodes once: for a fence notice, for their refusal of it, and for the settings. A member that missed a
+ * quota increase while it was down would otherwise raise a NOSPACE alarm for the whole cluster.
+ * @throws JoinError if the member is fenced
+ */
+export async function pollCluster (
+  { dataDir, runner }: JoinContext, member: MemberFile, tls: PortTls | undefined, stored: LocalMember | undefined
+): Promise<void> {
+  const timeout = waitUntilIdleFor(POLL_IDLE_MS)
+  const [notice] = await Promise.all([
+    Promise.race([findNotice(dataDir, member), timeout]),
+    Promise.race([refreshSettings(dataDir, member, tls ?? {}, stored?.otherClientUrls ?? []), timeout])
+  ])
+  if (notice === undefined) return
+  // The member stays stopped even if its disk is too full to store the notice.
+  const outcome = await receiveNotice(dataDir, notice, NO_HISTORY).catch(() => 'fenced')
+  // During an adoption there is no state file yet, which yields `other-cluster`. Only a dismissal permits the start.
+  if (outcome !== 'undecided') throw fencedError(dataDir, member, notice, runner.rejoinCommand)
+}
+
+/** Counts only the time spent waiting. On a host that is booting, this process's own work would use up a deadline. */
+async function waitUntilIdleFor (idleMs: number): Promise<undefined> {
+  const start = performance.eventLoopUtilization()
+  while (performance.eventLoopUtilization(start).idle < idleMs) await sleep(IDLE_CHECK_INTERVAL_MS)
+  return undefined
+}
+
+async function refreshSettings (
+  dataDir: string, member: MemberFile, tls: PortTls, clientUrls: readonly string[]
+): Promise<void> {
+  const { protocol, hostname } = new URL(member.peerUrl)
+  const endpoints = clientUrls.filter(url => {
+    return url.startsWith(protocol) && URL.canParse(url) && (!isLoopback(urlHost(url)) || isLoopback(hostname))
+  })
+  if (endpoints.length === 0) return
+  await withMemberEtcd(tls, endpoints, async etcd => Promise.all([
+    refreshClusterCache(dataDir, member, etcd, SETTINGS_TIMEOUT_MS), syncFenceState(dataDir, member, etcd.store)
+  ])).catch(() => undefined)
+}

@@ -1,0 +1,96 @@
+/** The supervise phase: monitors a running etcd through promotion until it exits. */
+import { fetchUnverifiedMembers } from '../../../etcd/probe/http-client.ts'
+import type { EtcdExit } from '../../etcd/spawn.ts'
+import { hasWal } from '../../etcd/data-dir.ts'
+import { renderFlags } from '../../etcd/config.ts'
+import type { JoinContext } from '../context.ts'
+import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
+import { lastGoodPath, writeEnvFile } from '../../state/env-file.ts'
+import { leaveCluster } from '../leave.ts'
+import { PROBE_TIMEOUT_MS } from '../../etcd/peers.ts'
+import { rollBackMembership } from '../rollback.ts'
+import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
+import { withoutMembership, writeMemberFile } from '../../state/member-file.ts'
+import type { MemberFile } from '../../state/member-file.ts'
+import { syncMember, syncPeriodically } from '../../sync/sync.ts'
+import { awaitPromotion } from './await-promotion.ts'
+
+/** Must exceed the 5 seconds after a membership change during which etcd rejects removals. */
+const LEAVE_TIMEOUT_MS = 8_000
+
+/**
+ * Awaits the member's promotion and then etcd's exit, syncing the member in the meantime. If the join is aborted,
+ * stops etcd, after first rolling back a member that has not been promoted.
+ * @throws JoinError if etcd was stopped because it is in the wrong cluster
+ */
+export async function superviseEtcd (
+  context: JoinContext, prepared: PreparedMember, etcd: RunningEtcd
+): Promise<EtcdExit> {
+  const { dataDir, signal } = context
+  const { member } = prepared
+  let isVoter = member.phase === 'joined'
+  let rollback = Promise.resolve(false)
+
+  const onPromoted = async (): Promise<void> => {
+    isVoter = true
+    // Best effort: a full disk must not stop a voter. The phase only affects how a later removal is interpreted.
+    await writeMemberFile(dataDir, { ...member, phase: 'joined' }).catch(() => undefined)
+  }
+  const onAbort = (): void => {
+    if (!isVoter && member.memberId !== undefined) rollback = rollBackRunningMember(context, member)
+    void rollback.then(async () => stopEtcd(context, member, etcd))
+  }
+
+  const exited = new AbortController()
+  void syncPeriodically(dataDir, context.onEvent, exited.signal)
+  signal.addEventListener('abort', onAbort, { once: true })
+  if (signal.aborted) onAbort()
+  try {
+    if (await awaitPromotion(context, prepared, etcd, onPromoted)) {
+      // Both are best effort. Only a voter can publish its flags and its peer URL, and the periodic sync repeats that.
+      const { binary, config } = prepared
+      await writeEnvFile(lastGoodPath(dataDir), binary.path, renderFlags(config)).catch(() => undefined)
+      await syncMember(dataDir).catch(() => undefined)
+    }
+    await etcd.exited
+  } catch (error) {
+    etcd.terminate()
+    await etcd.exited
+    throw error
+  } finally {
+    signal.removeEventListener('abort', onAbort)
+    exited.abort()
+    etcd.client.close()
+  }
+  await recordExit(context, member, await rollback)
+  return etcd.exited
+}
+
+/**
+ * Rolls back a member that was last seen as a learner. If it has just been promoted, the server refuses the rollback,
+ * and stopping etcd could break quorum. In that case the member leaves the cluster through its local etcd.
+ */
+async function rollBackRunningMember (context: JoinContext, member: MemberFile): Promise<boolean> {
+  return rollBackMembership(context, member, async () => {
+    // An error must not prevent shutdown. It is reported as `rollback-failed`.
+    const result = await leaveCluster(context.dataDir, LEAVE_TIMEOUT_MS).catch(() => undefined)
+    return result?.kind === 'left'
+  })
+}
+
+async function stopEtcd ({ onEvent }: JoinContext, member: MemberFile, etcd: RunningEtcd): Promise<void> {
+  const report = await fetchUnverifiedMembers(etcd.client, member.peerUrl, PROBE_TIMEOUT_MS)
+  onEvent({ kind: 'stopping', voters: report?.members.filter(({ isLearner }) => isLearner !== true).length })
+  etcd.terminate()
+}
+
+async function recordExit (context: JoinContext, member: MemberFile, wasRolledBack: boolean): Promise<void> {
+  const { dataDir } = context
+  if (wasRolledBack) {
+    await moveEtcdDataAside(context)
+    await writeMemberFile(dataDir, withoutMembership(member))
+  } else if (member.phase === 'started' && !hasWal(findEtcdDataDir(dataDir))) {
+    // Without a WAL, etcd cannot have participated in Raft, so the membership is still unused.
+    await writeMemberFile(dataDir, { ...member, phase: 'admitted' })
+  }
+}

@@ -1,0 +1,99 @@
+/** Checks that this host's clock, etcd version and etcd settings are compatible with the cluster. */
+import type { ApiResponse } from '../../../api/client.ts'
+import type { DryRunBody } from '../../../api/decode.ts'
+import { completeEtcdSettings, fallbackValue, pickEtcdSettings } from '../../../config/settings.ts'
+import type { EtcdSettingName, Settings } from '../../../config/settings.ts'
+import { compareVersions, formatMinorVersion, formatVersion, parseVersion } from '../../../etcd/version.ts'
+import type { EtcdVersion } from '../../../etcd/version.ts'
+import { CLOCK_SKEW_MS } from '../../../pki/validity.ts'
+import { selectSharedFlags } from '../../state/cluster-cache.ts'
+import type { ExtraFlags } from '../../etcd/config.ts'
+import { JoinError } from '../../errors.ts'
+import type { JoinEvent } from '../events.ts'
+
+const DEFAULT_QUOTA_BYTES = Number(fallbackValue('quota-backend-bytes'))
+
+/**
+ * Compares this host with the cluster that a dry run describes.
+ * @throws JoinError if a difference would harm this member or the cluster
+ */
+export function checkCompatibility (
+  { body, clockOffsetMs }: ApiResponse<DryRunBody>, localVersion: EtcdVersion, extraFlags: ExtraFlags
+): void {
+  const { etcd = {}, standalone, settings = {} } = body
+  checkClockSkew(clockOffsetMs)
+  checkVersion(localVersion, etcd.versions ?? [])
+  const inheritedFlags = pickEtcdSettings(etcd.flags ?? {})
+  const known = selectSharedFlags({ standalone, inheritedFlags }, settings)
+  const unsupported = standalone === true ? undefined : explainUnsupportedFlags(inheritedFlags, settings, extraFlags)
+  if (unsupported !== undefined) throw new JoinError('SettingMismatch', `cannot join: ${unsupported}`)
+  const clusterFlags = standalone === true ? completeEtcdSettings(known) : { ...inheritedFlags, ...known }
+  checkQuota(extraFlags, clusterFlags)
+  for (const flag of ['heartbeat-interval', 'election-timeout'] as const) checkTiming(extraFlags, clusterFlags, flag)
+}
+
+/** Returns a message with a remedy if the other members run with flags that are out of bounds, and not inherited. */
+export function explainUnsupportedFlags (
+  inheritedFlags: Settings, settings: Readonly<Record<string, unknown>>, { values }: ExtraFlags
+): string | undefined {
+  const applied = selectSharedFlags({ inheritedFlags }, settings)
+  const flags = Object.entries(inheritedFlags).filter(([name]) => !(name in applied) && !values.has(name))
+  if (flags.length === 0) return undefined
+  return 'the other members use etcd flags that are outside the range that Lockkeeper applies by itself. ' +
+    `To use them on this member too, append: -- ${flags.map(([name, value]) => `--${name}=${value}`).join(' ')}`
+}
+
+/**
+ * Returns a warning about the flags that a member of an attached cluster cannot inherit, if there are any.
+ * @param unknownFlags the flags that the other members do not expose
+ * @param settings the cluster settings, which make up for them
+ */
+export function findInheritanceWarning (
+  unknownFlags: readonly string[], settings: object, { values }: ExtraFlags
+): JoinEvent | undefined {
+  const missing = unknownFlags.filter(name => !(name in settings) && !values.has(name))
+  if (missing.length === 0) return undefined
+  return {
+    kind: 'warning',
+    code: 'SettingsUnknown',
+    message: 'cannot read these etcd flags from the other members, so this member uses etcd\'s defaults: ' +
+      `${missing.join(', ')}. If the other members set any of them, ` +
+      'run `lockkeeper settings set NAME=VALUE` and restart this member'
+  }
+}
+
+/** With too much skew, the host whose clock is behind would reject new certificates as not yet valid. */
+function checkClockSkew (offsetMs: number): void {
+  if (Math.abs(offsetMs) <= CLOCK_SKEW_MS) return
+  const skew = `${Math.round(Math.abs(offsetMs) / 60_000)} minutes ${offsetMs > 0 ? 'behind' : 'ahead of'}`
+  throw new JoinError('ClockSkew', `cannot join: this host's clock is ${skew} the server's. ` +
+    'Synchronize both clocks, for example with `timedatectl set-ntp true`')
+}
+
+/** etcd can join only a cluster that runs the same or the previous minor version. */
+function checkVersion (local: EtcdVersion, memberVersions: readonly string[]): void {
+  const [oldest] = memberVersions.flatMap(text => parseVersion(text) ?? []).sort(compareVersions)
+  if (oldest === undefined) return
+  const minorsAhead = local.major === oldest.major ? local.minor - oldest.minor : Infinity
+  if (minorsAhead === 0 || minorsAhead === 1) return
+  throw new JoinError('VersionMismatch',
+    `etcd ${formatVersion(local)} cannot join a cluster that runs etcd ${formatVersion(oldest)}. ` +
+    `Install etcd ${formatMinorVersion(oldest)} and set LOCKKEEPER_ETCD_BINARY to its path`)
+}
+
+function checkQuota ({ values }: ExtraFlags, { 'quota-backend-bytes': clusterBytes }: Settings): void {
+  const override = values.get('quota-backend-bytes')
+  if (override === undefined || clusterBytes === undefined) return
+  // In etcd, 0 selects the default quota and a negative value disables the quota.
+  const localBytes = Number(override) || DEFAULT_QUOTA_BYTES
+  if (localBytes < 0 || localBytes >= Number(clusterBytes)) return
+  throw new JoinError('SettingMismatch', `cannot use --quota-backend-bytes=${override}: the other members use ` +
+    `${clusterBytes}, and the whole cluster rejects writes once any member exceeds its quota. Omit the flag`)
+}
+
+function checkTiming ({ values }: ExtraFlags, cluster: Settings, flag: EtcdSettingName): void {
+  const [override, clusterMs] = [values.get(flag), cluster[flag]]
+  if (override === undefined || clusterMs === undefined || Number(override) === Number(clusterMs)) return
+  throw new JoinError('SettingMismatch', `cannot use --${flag}=${override}: the other members use ${clusterMs}, ` +
+    'so members would disagree on whether the leader is alive. Omit the flag')
+}

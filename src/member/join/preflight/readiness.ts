@@ -1,0 +1,121 @@
+/** Uses a dry run to check this host's connectivity, certificates and disk space. */
+import { dirname } from 'node:path'
+import { chooseProbeTimeoutMs, MAX_PROBE_TIMEOUT_MS } from '../../../admission/rules/timing.ts'
+import { describeResponse } from '../../../api/client.ts'
+import type { ApiResponse } from '../../../api/client.ts'
+import type { DryRunBody } from '../../../api/decode.ts'
+import type { EtcdHttpClient } from '../../../etcd/probe/http-client.ts'
+import { MIN_FREE_BYTES, readFreeSpace } from '../../etcd/disk.ts'
+import { dial } from '../../../lib/dial.ts'
+import { resolveHost } from '../../../lib/dns.ts'
+import { hostAddresses, isLocalAddress, urlHost } from '../../../lib/net.ts'
+import { formatSize } from '../../../lib/size.ts'
+import type { MemberConfig } from '../../etcd/config.ts'
+import { JoinError } from '../../errors.ts'
+import type { TransientCode } from '../../errors.ts'
+import { checkPeerTls, withPeerClient } from '../../etcd/peers.ts'
+import { REACHABILITY_TIMEOUT_MS } from './reachability.ts'
+
+/** A problem that an operator can fix while the joiner waits, such as a firewall rule or a DNS record. */
+export interface PreflightBlocker {
+  readonly reason: TransientCode
+  readonly detail: string
+}
+
+/**
+ * Returns the first transient problem that prevents this host from joining, or undefined if it is ready.
+ * @throws JoinError for certificate problems, which waiting does not resolve
+ */
+export async function findPreflightBlocker (
+  dryRun: ApiResponse<DryRunBody>, config: MemberConfig
+): Promise<PreflightBlocker | undefined> {
+  // This comes first, because a host that is too far away also looks unreachable.
+  const latencyBlocker = await findLatencyBlocker(dryRun.body)
+  if (latencyBlocker !== undefined) return latencyBlocker
+  if (dryRun.problem.reason === 'JoinerUnreachable') {
+    return { reason: 'JoinerUnreachable', detail: `${describeResponse(dryRun)}. ${unreachableHint(config.peerUrl)}` }
+  }
+  checkCertificateAvailable(dryRun.body, config)
+  const { peerUrls = [], etcd } = dryRun.body
+  const diskBlocker = await findDiskBlocker(dirname(config.etcdDataDir), etcd?.databaseBytes ?? 0)
+  if (diskBlocker !== undefined) return diskBlocker
+  if (config.peerTls.cert !== undefined) await checkPeerTls(config.peerTls, peerUrls.flat())
+  // Every peer must be reachable. A voter that can reach only the leader breaks quorum when that leader fails.
+  const peerBlockers = await withPeerClient(config.peerTls, async client => {
+    return Promise.all(peerUrls.map(async urls => findPeerBlocker(client, urls)))
+  })
+  return peerBlockers.find(blocker => blocker !== undefined)
+}
+
+async function findLatencyBlocker (
+  { peerUrls = [], settings, etcd }: DryRunBody
+): Promise<PreflightBlocker | undefined> {
+  const limitMs = chooseProbeTimeoutMs(settings?.['election-timeout'] ?? etcd?.flags?.['election-timeout'])
+  const roundTripsMs = await Promise.all(peerUrls.map(async ([url = '']) => measureRoundTripMs(url, limitMs)))
+  const slowestMs = Math.max(0, ...roundTripsMs)
+  if (slowestMs <= limitMs) return undefined
+  // etcd recommends an election timeout of ten round trips, and a heartbeat interval of one.
+  const remediation = slowestMs > MAX_PROBE_TIMEOUT_MS
+    ? 'Join from a closer host'
+    : `Restart the members one at a time with election-timeout=${Math.min(10_000, 10 * slowestMs)} and ` +
+      `heartbeat-interval=${slowestMs}. In a standalone cluster, use \`lockkeeper settings set\``
+  const detail = `the latency to ${peerUrls[roundTripsMs.indexOf(slowestMs)]?.[0] ?? ''} is too high: a round trip ` +
+    `takes ${slowestMs} ms, and the cluster's election-timeout allows ${limitMs} ms. ${remediation}`
+  return { reason: 'LatencyTooHigh', detail }
+}
+
+/** Returns 0 if the port is not open. A slow result is confirmed, because one lost packet adds a second. */
+async function measureRoundTripMs (url: string, limitMs: number): Promise<number> {
+  const measure = async (): Promise<number> => {
+    const { port, elapsedMs } = await dial(url, REACHABILITY_TIMEOUT_MS)
+    return port === 'open' ? Math.round(elapsedMs) : 0
+  }
+  const firstMs = URL.canParse(url) ? await measure() : 0
+  return firstMs <= limitMs ? firstMs : Math.min(firstMs, await measure())
+}
+
+function unreachableHint (peerUrl: string): string {
+  const otherAddresses = hostAddresses().filter(address => !peerUrl.includes(address))
+  const alternatives = otherAddresses.length === 0 ? '' : ` (this host also has ${otherAddresses.join(', ')})`
+  const fix = isLocalAddress(urlHost(peerUrl))
+    ? 'Open the peer port in the firewall'
+    : 'This host does not have that address, so NAT must forward the peer port to it. Check that'
+  return `${fix}, or set --peer-url to a different address${alternatives}. Behind NAT, use the public address`
+}
+
+function checkCertificateAvailable ({ ca: canIssue, certificateError }: DryRunBody, config: MemberConfig): void {
+  if (!config.peerUrl.startsWith('https:') || config.peerTls.cert !== undefined || config.peerAutoTls) return
+  if (canIssue === false) {
+    throw new JoinError('CaKeyUnavailable', 'cannot obtain a certificate: the server does not have the etcd CA key. ' +
+      'Join through a server that has it (see docs/security.md), or provide certificates with --cert-dir')
+  }
+  if (certificateError !== undefined) throw new JoinError('CaUnusable', certificateError)
+}
+
+async function findDiskBlocker (directory: string, databaseBytes: number): Promise<PreflightBlocker | undefined> {
+  const { freeBytes } = await readFreeSpace(directory)
+  const requiredBytes = MIN_FREE_BYTES + databaseBytes
+  if (freeBytes >= requiredBytes) return undefined
+  return {
+    reason: 'InsufficientDiskSpace',
+    detail: `etcd needs ${formatSize(requiredBytes)} to start, but ${directory} has only ${formatSize(freeBytes)} ` +
+      'available. Free up disk space, or use a different --data-dir'
+  }
+}
+
+/** Probes one member, which must respond on at least one of its peer URLs. */
+async function findPeerBlocker (
+  client: EtcdHttpClient, urls: readonly string[]
+): Promise<PreflightBlocker | undefined> {
+  const responses = await Promise.all(urls.map(async url => client.get(url, '/version', REACHABILITY_TIMEOUT_MS)))
+  if (responses.some(response => response !== undefined)) return undefined
+  const hosts = urls.map(urlHost)
+  const addresses = await Promise.all(hosts.map(resolveHost))
+  if (addresses.flat().length === 0) {
+    const detail = `cannot resolve the member host name ${hosts.join(' or ')}. Add it to DNS or /etc/hosts`
+    return { reason: 'PeerUnresolvable', detail }
+  }
+  const detail = `cannot reach the member at ${urls.join(' or ')} from this host, although the server can. ` +
+    'Open the peer port in the firewall'
+  return { reason: 'PeerUnreachable', detail }
+}

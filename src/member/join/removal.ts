@@ -1,0 +1,51 @@
+/** Determines whether the local member was removed from its cluster. */
+import { join } from 'node:path'
+import { unverifiedPayload, verifiedPayload } from '../../etcd/probe/http-client.ts'
+import type { PortTls } from '../../etcd/flags.ts'
+import { hasWal } from '../etcd/data-dir.ts'
+import { ignoreUnreadableData } from '../etcd/data-file.ts'
+import { isMarkedRemoved, readOtherPeerUrls } from '../etcd/local-member.ts'
+import { readWalMetadata } from '../etcd/wal.ts'
+import { formatVersion, MIN_ETCD_VERSION } from '../../etcd/version.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
+import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
+
+/**
+ * - verified: the member's own database records the removal, or a verified peer confirms it.
+ * - unauthenticated: a peer reports it, in a cluster whose members do not authenticate each other.
+ * - none: the member is still in the cluster, or there is no way to tell.
+ */
+export type RemovalEvidence = 'verified' | 'unauthenticated' | 'none'
+
+/**
+ * Looks for evidence that the member that owns a directory's data was removed. Changes nothing.
+ *
+ * A member list that omits the member proves nothing, because the peer may be replaying its log. This sends the request
+ * that opens a Raft stream instead. A peer responds with 410 Gone only if it has applied the removal, which is
+ * permanent. Otherwise it rejects the request for lack of a recipient (rafthttp's `streamHandler`, etcd 3.4 to 3.7).
+ * @param extraPeerUrls peers to query besides those in the data, which has none until the member has replicated the log
+ */
+export async function findRemovalEvidence (
+  dataDir: string, peerTls: PortTls, extraPeerUrls: readonly string[] = []
+): Promise<RemovalEvidence> {
+  const etcdDir = findEtcdDataDir(dataDir)
+  if (!hasWal(etcdDir)) return 'none'
+  const ids = await readWalMetadata(join(etcdDir, 'member', 'wal')).catch(ignoreUnreadableData)
+  if (ids === undefined) return 'none'
+  if (await isMarkedRemoved(etcdDir, ids.memberId).catch(ignoreUnreadableData) === true) return 'verified'
+
+  const peers = await readOtherPeerUrls(etcdDir, ids.memberId).catch(ignoreUnreadableData) ?? []
+  const urls = [...new Set([...peers.flat(), ...extraPeerUrls])]
+  const path = `/raft/stream/message/${ids.memberId}`
+  const headers = { 'x-etcd-cluster-id': ids.clusterId, 'x-server-version': formatVersion(MIN_ETCD_VERSION) }
+  const responses = await withPeerClient(peerTls, async client => {
+    return Promise.all(urls.map(async url => client.get(url, path, PROBE_TIMEOUT_MS, { headers })))
+  })
+  const confirmations = responses.filter(response => {
+    const payload = unverifiedPayload(response)
+    return payload?.status === 410 && payload.clusterId === ids.clusterId
+  })
+  if (confirmations.some(response => verifiedPayload(response) !== undefined)) return 'verified'
+  const authenticatesPeers = peerTls.cert !== undefined && urls.some(url => url.startsWith('https:'))
+  return confirmations.length > 0 && !authenticatesPeers ? 'unauthenticated' : 'none'
+}

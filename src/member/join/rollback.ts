@@ -1,0 +1,65 @@
+/**
+ * Rolls back incomplete joins. A pending member that is not running blocks all other joiners until the server evicts
+ * it, which takes minutes. Rollback requests are best effort, because eviction remains as the fallback.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { deleteMember, postDryRun, postJoin } from '../../api/client.ts'
+import type { JoinRequestBody } from '../../api/schemas.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
+import type { JoinContext } from './context.ts'
+import { memberCredentials, readMemberFile, withoutMembership, writeMemberFile } from '../state/member-file.ts'
+import type { MemberFile } from '../state/member-file.ts'
+
+const ROLLBACK_TIMEOUT_MS = 4_000
+const REMOVAL_WAIT_SECONDS = 2
+/** Usually enough for the server to finish a MemberAdd that was in flight when the joiner disconnected. */
+const MEMBER_ADD_GRACE_MS = 500
+
+/**
+ * Removes a member through the join server, and emits `rolled-back` or `rollback-failed`.
+ * @param fallback tried if the server does not remove the member, for example because it is already a voter
+ * @returns true if the member is no longer in the cluster
+ */
+export async function rollBackMembership (
+  { onEvent }: JoinContext, member: MemberFile, fallback?: () => Promise<boolean>
+): Promise<boolean> {
+  const { memberId = '' } = member
+  const isRemoved = await requestRemoval(memberCredentials(member), memberId) || await fallback?.() === true
+  onEvent({ kind: isRemoved ? 'rolled-back' : 'rollback-failed', memberId })
+  return isRemoved
+}
+
+/** Asks the join server to remove a pending member. Returns true if the member is no longer in the cluster. */
+export async function requestRemoval (credentials: JoinToken | undefined, memberId: string): Promise<boolean> {
+  if (credentials === undefined) return false
+  const options = { waitSeconds: REMOVAL_WAIT_SECONDS, signal: AbortSignal.timeout(ROLLBACK_TIMEOUT_MS) }
+  const response = await bestEffort(deleteMember(credentials, memberId, options))
+  return response?.status === 204 || response?.status === 404
+}
+
+/** Rolls back the membership in the state file if its etcd never started. */
+export async function rollBackIfNeverStarted (context: JoinContext): Promise<void> {
+  const member = await readMemberFile(context.dataDir)
+  if (member?.phase !== 'admitted' || member.memberId === undefined) return
+  if (await rollBackMembership(context, member)) await writeMemberFile(context.dataDir, withoutMembership(member))
+}
+
+/** Rolls back the membership that an aborted join request may have created. */
+export async function rollBackAbortedRequest (
+  context: JoinContext, token: JoinToken, member: MemberFile, params: JoinRequestBody
+): Promise<void> {
+  const signal = AbortSignal.timeout(ROLLBACK_TIMEOUT_MS)
+  await sleep(MEMBER_ADD_GRACE_MS)
+  // Repeating the request returns the member ID, but would add the member if it did not exist yet, so check with a dry
+  // run first.
+  const dryRun = await bestEffort(postDryRun(token, params, signal))
+  if (dryRun?.body.verdict !== 'resume') return
+  const response = await bestEffort(postJoin(token, params, { waitSeconds: 1, signal }))
+  const memberId = response?.status === 200 ? response.body.memberId : undefined
+  if (memberId !== undefined) await rollBackMembership(context, { ...member, memberId })
+}
+
+/** A failed rollback request must neither prevent shutdown nor mask the error that caused the rollback. */
+async function bestEffort<T> (request: Promise<T>): Promise<T | undefined> {
+  return request.catch(() => undefined)
+}

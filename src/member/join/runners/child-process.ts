@@ -1,0 +1,66 @@
+/** Runs etcd as a child process of the joiner. */
+import { rm, writeFile } from 'node:fs/promises'
+import { describeExit, spawnEtcd } from '../../etcd/spawn.ts'
+import type { EtcdExit, EtcdProcess } from '../../etcd/spawn.ts'
+import { renderArgs } from '../../etcd/config.ts'
+import { etcdExitPath, etcdPidPath } from '../../state/directory.ts'
+import type { JoinEventListener } from '../events.ts'
+import { createPeerClient } from '../../etcd/peers.ts'
+import { joinCommandFor } from '../../remediation.ts'
+import { chooseClientUrl } from '../urls.ts'
+import type { Runner } from './runner.ts'
+
+/** On SIGTERM etcd transfers leadership, which can take as long as its request timeout (7 seconds). */
+const SHUTDOWN_TIMEOUT_MS = 10_000
+
+/** Creates a runner that spawns etcd and passes each line of its log to `onLine`. */
+export function createChildProcessRunner (
+  dataDir: string, onEvent: JoinEventListener, onLine: (line: string) => void = () => undefined
+): Runner {
+  return {
+    rejoinCommand: joinCommandFor(dataDir),
+
+    // The directory lock is sufficient, because the joiner holds it for as long as etcd runs.
+    reserveDirectory: async () => undefined,
+
+    // The joiner detects unusable data from etcd's log when etcd exits.
+    shouldDiscardData: async () => false,
+
+    // Another process may have bound the client port since the last run.
+    async prepareState (member) {
+      const clientUrl = await chooseClientUrl(member.peerUrl, member.clientUrl)
+      if (member.etcd !== undefined && clientUrl !== member.clientUrl) {
+        onEvent({ kind: 'client-url-changed', from: member.clientUrl, to: clientUrl })
+      }
+      return { ...member, clientUrl }
+    },
+
+    async start ({ config, binary }) {
+      // Create the client first, so that an unreadable certificate cannot leave etcd running unsupervised.
+      const client = await createPeerClient(config.peerTls)
+      try {
+        const args = renderArgs(config)
+        await rm(etcdExitPath(dataDir)).catch(() => undefined)
+        const child = await spawnEtcd({ binary: binary.path, args, pidFile: etcdPidPath(dataDir), onLine })
+        onEvent({ kind: 'started', pid: child.pid, dataDir })
+        const exited = child.exited.then(async exit => recordFailure(dataDir, exit))
+        return { client, exited, terminate: () => { terminate(child) } }
+      } catch (error) {
+        client.close()
+        throw error
+      }
+    }
+  }
+}
+
+/** Persists a failure for `lockkeeper doctor`. Best effort, because the disk may be full. */
+async function recordFailure (dataDir: string, exit: EtcdExit): Promise<EtcdExit> {
+  if (exit.code === 0 || exit.signal === 'SIGTERM') return exit
+  await writeFile(etcdExitPath(dataDir), describeExit(exit), { mode: 0o600 }).catch(() => undefined)
+  return exit
+}
+
+function terminate (child: EtcdProcess): void {
+  child.signal('SIGTERM')
+  setTimeout(() => { child.signal('SIGKILL') }, SHUTDOWN_TIMEOUT_MS).unref()
+}

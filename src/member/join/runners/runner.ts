@@ -1,0 +1,35 @@
+/** The interface that hides whether etcd runs as a child process or under a service manager. */
+import type { EtcdHttpClient } from '../../../etcd/probe/http-client.ts'
+import type { EtcdBinary } from '../../etcd/binary.ts'
+import type { EtcdExit } from '../../etcd/spawn.ts'
+import type { MemberConfig } from '../../etcd/config.ts'
+import type { RejoinCommand } from '../../remediation.ts'
+import type { MemberFile } from '../../state/member-file.ts'
+
+export interface Runner {
+  /** The command that error messages recommend for rejoining. */
+  readonly rejoinCommand: RejoinCommand
+  /** Ensures that a server on this host does not bootstrap a cluster while the member is joining. Idempotent. */
+  reserveDirectory: () => Promise<void>
+  /** Reports whether the member's existing etcd data must be moved aside instead of being reused. */
+  shouldDiscardData: (member: MemberFile) => Promise<boolean>
+  /** Returns the member's state with any runner-specific changes that must be persisted before etcd starts. */
+  prepareState: (member: MemberFile) => Promise<MemberFile>
+  /** Starts etcd, which the caller must supervise. Returns undefined if a service manager will do both. */
+  start: (prepared: PreparedMember) => Promise<RunningEtcd | undefined>
+}
+
+/** A member that is ready to start: its certificates exist and its state file is written. */
+export interface PreparedMember {
+  readonly member: MemberFile
+  readonly config: MemberConfig
+  readonly binary: EtcdBinary
+}
+
+export interface RunningEtcd {
+  /** A client for this member and its peers. The caller must close it. */
+  readonly client: EtcdHttpClient
+  readonly exited: Promise<EtcdExit>
+  /** Starts a graceful shutdown, and kills etcd if that takes too long. */
+  terminate: () => void
+}

@@ -1,0 +1,39 @@
+/**
+ * Writes etcd's configuration to an environment file for systemd or another service manager. The joiner exits before
+ * etcd starts. If etcd exits by itself, the service manager runs `lockkeeper member recover`.
+ */
+import { ignoreUnreadableData } from '../../etcd/data-file.ts'
+import { hasParticipated } from '../../etcd/local-member.ts'
+import { renderFlags } from '../../etcd/config.ts'
+import { findEtcdDataDir, findRejoinCommand } from '../../state/directory.ts'
+import { writeEnvFile } from '../../state/env-file.ts'
+import type { JoinEventListener } from '../events.ts'
+import { reserveMemberDir } from '../../state/member-file.ts'
+import { isListening, toLocalPeerUrl } from '../urls.ts'
+import type { Runner } from './runner.ts'
+
+/** Creates a runner that writes `etcdEnvFile` instead of starting etcd. */
+export function createSystemdRunner (dataDir: string, onEvent: JoinEventListener, etcdEnvFile: string): Runner {
+  return {
+    rejoinCommand: findRejoinCommand(dataDir),
+
+    reserveDirectory: async () => reserveMemberDir(dataDir),
+
+    // A member that created a WAL but never participated may have been evicted since, and its etcd would then hang
+    // without an error. A running etcd is left alone, because it may be about to participate.
+    async shouldDiscardData (member) {
+      if (member.phase === 'joined') return false
+      const isUnused = await hasParticipated(findEtcdDataDir(dataDir)).catch(ignoreUnreadableData) === false
+      return isUnused && !await isListening(toLocalPeerUrl(member))
+    },
+
+    // Keep the client URL even if its port is in use, because the listener may be this member's etcd.
+    prepareState: async member => member,
+
+    async start ({ member, config, binary }) {
+      await writeEnvFile(etcdEnvFile, binary.path, renderFlags(config))
+      onEvent({ kind: 'prepared', node: member.node, etcdEnvFile, isNewMember: config.initialCluster !== undefined })
+      return undefined
+    }
+  }
+}

@@ -1,0 +1,114 @@
+/** Chooses a member's default URLs, either on a dedicated host or on the server's host (`npm start`). */
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { isIPv6 } from 'node:net'
+import { resolve } from 'node:path'
+import { dial } from '../../lib/dial.ts'
+import { errorMessage } from '../../lib/errors.ts'
+import { derivePort, findFreePort, preferPort } from '../../lib/free-port.ts'
+import { formatUrl, hostAddresses, isLocalAddress, isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
+import { MemberUsageError } from '../errors.ts'
+import type { MemberFile } from '../state/member-file.ts'
+
+export const PEER_PORT = 2380
+const CLIENT_PORT = 2379
+const LOCAL_CONNECT_TIMEOUT_MS = 1_000
+
+export type PeerAddress = Pick<MemberFile, 'peerUrl' | 'isBehindNat'>
+
+/** Determines how this host relates to a peer URL that has just been chosen for it. */
+export function toPeerAddress (peerUrl: string): PeerAddress {
+  return isLocalAddress(urlHost(peerUrl)) ? { peerUrl, isBehindNat: undefined } : { peerUrl, isBehindNat: true }
+}
+
+/** Returns the URL at which this host reaches its own member's peer port. Few routers reflect a public address. */
+export function toLocalPeerUrl ({ peerUrl, isBehindNat }: PeerAddress): string {
+  return isBehindNat === true ? replaceHost(peerUrl, '127.0.0.1') : peerUrl
+}
+
+/** Reports whether any process accepts TCP connections at a local URL. */
+export async function isListening (url: string): Promise<boolean> {
+  return (await dial(url, LOCAL_CONNECT_TIMEOUT_MS)).port === 'open'
+}
+
+/**
+ * Chooses a client URL on the host of the peer URL, so that remote clients can connect. A previous non-loopback URL is
+ * always kept, because other hosts may depend on it.
+ * @param allowsPlainRemote without TLS, etcd serves clients only on loopback unless this is set
+ */
+export async function chooseClientUrl (
+  peerUrl: string, previousUrl?: string, allowsPlainRemote = false
+): Promise<string> {
+  if (previousUrl !== undefined && !isLoopback(urlHost(previousUrl))) return previousUrl
+  const host = urlHost(peerUrl)
+  const port = await preferPort(previousUrl === undefined ? CLIENT_PORT : Number(new URL(previousUrl).port))
+  const scheme = peerUrl.startsWith('http:') ? 'http' : 'https'
+  const isRemote = !isLoopback(host) && (scheme === 'https' || allowsPlainRemote)
+  return formatUrl(scheme, isRemote ? host : '127.0.0.1', port)
+}
+
+/** Returns the default peer URL of a cluster's first member. On loopback, the port need not be the standard one. */
+export async function chooseFirstPeerUrl (host: string, dataDir: string): Promise<string> {
+  return formatUrl('https', host, isLoopback(host) ? await preferPort(PEER_PORT, fallbackPeerPort(dataDir)) : PEER_PORT)
+}
+
+/**
+ * Returns the peer port of a first member on loopback if the standard port is in use. It depends only on the path of
+ * the member directory, so a member that has lost that directory still knows which port its former peers dial.
+ */
+export function fallbackPeerPort (dataDir: string): number {
+  return derivePort(resolve(dataDir))
+}
+
+/**
+ * Lists the possible peer URLs of this host, best candidate first.
+ * @param serverUrls the join servers' URLs. The route to a server is assumed to reach the other members too.
+ * @param previousUrl the URL from an earlier attempt, preferred in case that attempt succeeded but its response was
+ *   lost
+ * @throws MemberUsageError if there is no route to any server
+ */
+export async function listCandidatePeerUrls (
+  serverUrls: readonly string[], previousUrl?: string
+): Promise<readonly string[]> {
+  const { serverUrl, sourceAddress } = await findRoute(serverUrls)
+  if (isLoopback(sourceAddress)) {
+    if (previousUrl !== undefined && isLoopback(urlHost(previousUrl))) return [previousUrl]
+    return [formatUrl('https', sourceAddress, await findFreePort())]
+  }
+  // Firewall rules expect the standard port. Another port is acceptable only in a test setup on the server's host.
+  const port = sourceAddress === urlHost(serverUrl) ? await preferPort(PEER_PORT) : PEER_PORT
+  // The source address itself may not last, as is the case for a temporary IPv6 address.
+  const isSameFamily = (address: string): boolean => isIPv6(address) === isIPv6(sourceAddress)
+  const addresses = hostAddresses().sort((a, b) => Number(isSameFamily(b)) - Number(isSameFamily(a)))
+  const hosts = addresses.includes(sourceAddress) ? [sourceAddress, ...addresses] : [...addresses, sourceAddress]
+  const urls = hosts.map(host => formatUrl('https', host, port))
+  return [...new Set(previousUrl === undefined ? urls : [previousUrl, ...urls])]
+}
+
+/** Returns the first server to which there is a route. The name of a server that is gone may no longer resolve. */
+async function findRoute (
+  [serverUrl = '', ...rest]: readonly string[]
+): Promise<{ readonly serverUrl: string, readonly sourceAddress: string }> {
+  try {
+    return { serverUrl, sourceAddress: await findSourceAddress(serverUrl) }
+  } catch (error) {
+    if (rest.length === 0) throw error
+    return findRoute(rest)
+  }
+}
+
+/** Returns the local address of the route to a URL. Connecting a UDP socket selects a route without sending packets. */
+async function findSourceAddress (url: string): Promise<string> {
+  const host = urlHost(url)
+  const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
+  try {
+    socket.connect(Number(new URL(url).port || 443), host)
+    await once(socket, 'connect')
+    return socket.address().address
+  } catch (cause) {
+    throw new MemberUsageError('PeerURLRequired', `cannot find a local address with a route to ${host}: ` +
+      `${errorMessage(cause)}. Set --peer-url, for example https://10.0.0.2:2380`, { cause })
+  } finally {
+    socket.close()
+  }
+}

@@ -1,0 +1,60 @@
+/** The layout of a member's certificate and CA files. */
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { MemberTls } from '../../etcd/flags.ts'
+import { writeClusterCa } from '../../pki/ca-files.ts'
+import type { ClusterCa } from '../../pki/ca-files.ts'
+import type { EtcdPort } from '../../pki/certificates.ts'
+import { findCaBundle, findPair, pairPaths } from '../../pki/discovery.ts'
+import { readFileIfExists, writePublic, writeSecret } from '../../pki/files.ts'
+import type { KeyPairPaths } from '../../pki/files.ts'
+
+/** The PEM CAs from a join response. Private keys are included only if the token grants them. */
+export interface GrantedCas {
+  /** The etcd CA. Undefined if the server has none. */
+  readonly ca: { readonly cert: string, readonly key: string | undefined } | undefined
+  /** The CA that signs the join servers' certificates. Undefined unless the token grants CA keys. */
+  readonly clusterCa: ClusterCa | undefined
+}
+
+/** Locates a member's certificates in `--cert-dir`. If there is only one key pair, both ports use it. */
+export function findCertificates (certDir: string): MemberTls {
+  return {
+    ca: findCaBundle(certDir),
+    server: findPair(certDir, 'server', 'peer') ?? pairPaths(certDir, 'server'),
+    peer: findPair(certDir, 'peer', 'server') ?? pairPaths(certDir, 'peer')
+  }
+}
+
+/** Returns the paths of the certificate and key that the joiner manages for etcd's peer port, or its client port. */
+export function memberLeafFiles (dataDir: string, port: EtcdPort = 'peer'): KeyPairPaths {
+  return pairPaths(join(dataDir, 'pki'), port === 'peer' ? 'etcd' : 'server')
+}
+
+/** Returns the paths of the member's copy of the etcd CA. The key exists only if the token granted CA keys. */
+export function memberCaFiles (dataDir: string): KeyPairPaths {
+  return pairPaths(join(dataDir, 'pki'), 'ca')
+}
+
+/** Returns the cluster CA directory for a server replica on this host. It exists only if the token granted CA keys. */
+export function clusterPkiPath (dataDir: string): string {
+  return join(dataDir, 'pki', 'cluster')
+}
+
+/**
+ * Stores the CAs from a join response, replacing those of an earlier membership.
+ * @param isRecovery true if the member is rejoining after data loss. An exhausted token grants no CA keys, so the
+ * member keeps its existing keys unless the CA has changed.
+ */
+export async function storeCas (
+  dataDir: string, { ca, clusterCa }: GrantedCas, { isRecovery = false } = {}
+): Promise<void> {
+  if (ca === undefined) return
+  const files = memberCaFiles(dataDir)
+  if (isRecovery && ca.key === undefined && await readFileIfExists(files.cert) === ca.cert) return
+  const clusterPkiDir = clusterPkiPath(dataDir)
+  await rm(clusterPkiDir, { recursive: true, force: true })
+  await (ca.key === undefined ? rm(files.key, { force: true }) : writeSecret(files.key, ca.key))
+  await writePublic(files.cert, ca.cert)
+  if (clusterCa !== undefined) await writeClusterCa(clusterPkiDir, clusterCa)
+}

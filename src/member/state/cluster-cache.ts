@@ -1,0 +1,102 @@
+/**
+ * A member's copy of the cluster settings and the server URLs, in `cluster.json`. With it, the member can start and
+ * renew its certificate without quorum. It is separate from the state file because other processes update it.
+ */
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import type { EtcdResult } from '../../admission/ports.ts'
+import { readClusterConfig } from '../../admission/state/stored-settings.ts'
+import type { ClusterConfig } from '../../admission/state/stored-settings.ts'
+import { filterSettings, hasTimingConflict, pickEtcdSettings, resolveSettings } from '../../config/settings.ts'
+import type { Settings } from '../../config/settings.ts'
+import type { EtcdConnection } from '../../etcd/connect.ts'
+import { BOOLEAN, jsonParser, STRINGS } from '../../lib/json.ts'
+import { sanitize } from '../../lib/sanitize.ts'
+import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
+import { MAX_FALLBACK_SERVERS } from '../../tokens/join-token.ts'
+import { listRegisteredUrls } from '../../tokens/servers.ts'
+import { lastGoodPath, readEnvFile } from './env-file.ts'
+import type { MemberFile } from './member-file.ts'
+
+export const CLUSTER_CACHE_FILE = 'cluster.json'
+
+export interface ClusterCache {
+  /** The settings as stored in etcd, without defaults. */
+  readonly settings: Settings
+  /** The servers that were running at the last update, followed by those that were known before. */
+  readonly servers: readonly string[]
+  /** A copy of the state file's field, for use if that file is lost. */
+  readonly standalone?: boolean | undefined
+}
+
+const parseCache = jsonParser({
+  type: 'object',
+  properties: { settings: { type: 'object' }, servers: STRINGS, standalone: BOOLEAN },
+  required: ['settings', 'servers']
+})
+
+/**
+ * Reads the cache. If it is missing or malformed, returns only the etcd settings that last worked.
+ * @throws Error if the file exists but cannot be read
+ */
+export async function readClusterCache (dataDir: string): Promise<ClusterCache> {
+  const text = await readStateFile(join(dataDir, CLUSTER_CACHE_FILE))
+  const { settings = {}, servers = [], standalone } = parseCache(text ?? '') ?? await recoverCache(dataDir)
+  // The URLs come from etcd, where any client can write them, so an invalid one must not invalidate the settings.
+  const validServers = servers.filter(isServerUrl).slice(0, MAX_FALLBACK_SERVERS)
+  return { settings: filterSettings({ ...settings }), servers: validServers, standalone }
+}
+
+async function recoverCache (dataDir: string): Promise<Partial<ClusterCache>> {
+  const lastGood = await readEnvFile(lastGoodPath(dataDir))
+  return { settings: pickEtcdSettings(Object.fromEntries(lastGood ?? [])) }
+}
+
+function isServerUrl (url: string): boolean {
+  return /^https:/i.test(url) && URL.canParse(url) && sanitize(url) === url
+}
+
+/** Writes the cache atomically, unless it is unchanged. */
+export async function writeClusterCache (dataDir: string, cache: ClusterCache): Promise<void> {
+  if (isDeepStrictEqual(await readClusterCache(dataDir), cache)) return
+  await writeStateFile(join(dataDir, CLUSTER_CACHE_FILE), cache)
+}
+
+/**
+ * Updates the cache from etcd. Needs no quorum.
+ * @throws Error if the file cannot be written, or etcd's CA cannot be read
+ */
+export async function refreshClusterCache (
+  dataDir: string, { server, standalone, etcd }: MemberFile, { store }: EtcdConnection, timeoutMs: number
+): Promise<EtcdResult<ClusterConfig>> {
+  const read = await readClusterConfig(store, timeoutMs)
+  if (!read.ok) return read
+  const etcdCa = etcd?.ca === undefined ? undefined : await readFile(etcd.ca, 'utf8')
+  const running = server === undefined ? [] : listRegisteredUrls(read.value.replicas, server.ca, etcdCa)
+  // Keep the servers that are down, because they may be the first to return after an outage.
+  const { servers: previous } = await readClusterCache(dataDir)
+  const servers = [...new Set([...running, ...previous])]
+  await writeClusterCache(dataDir, {
+    settings: filterSettings(read.value.settings),
+    servers: servers.slice(0, MAX_FALLBACK_SERVERS),
+    standalone
+  })
+  return read
+}
+
+/**
+ * Returns the etcd flags that a member takes from its cluster. Cluster settings override inherited flags.
+ * @param overrides the member's own etcd flags. If etcd would reject them in combination with the cluster's timing
+ *   settings, the member keeps the timing with which it last started, and `doctor` reports the drift.
+ */
+export function selectSharedFlags (
+  { standalone = false, inheritedFlags, runningFlags }: Partial<MemberFile>,
+  stored: Readonly<Record<string, unknown>>,
+  overrides: Readonly<Record<string, unknown>> = {}
+): Settings {
+  const shared = filterSettings(pickEtcdSettings({ ...inheritedFlags, ...resolveSettings(stored, standalone) }))
+  if (!hasTimingConflict({ ...shared, ...overrides })) return shared
+  const { 'heartbeat-interval': heartbeat, 'election-timeout': election } = runningFlags ?? shared
+  return filterSettings({ ...shared, 'heartbeat-interval': heartbeat, 'election-timeout': election })
+}

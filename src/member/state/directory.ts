@@ -1,0 +1,116 @@
+/** Selects and locks the member directory, which holds the state file, the certificates and etcd's data. */
+import { existsSync, realpathSync } from 'node:fs'
+import { mkdir, readdir } from 'node:fs/promises'
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import { hasWal, moveDataAside } from '../etcd/data-dir.ts'
+import { EtcdDataError } from '../etcd/data-file.ts'
+import { readWalMetadata } from '../etcd/wal.ts'
+import { tryLockDirectory } from '../../lib/directory-lock.ts'
+import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
+import { discardLastGood } from './env-file.ts'
+import { JoinError } from '../errors.ts'
+import type { JoinEventListener } from '../join/events.ts'
+import type { MemberDirOptions } from '../join/options.ts'
+import { joinCommandFor, UNKNOWN_MEMBER_ID } from '../remediation.ts'
+import type { RejoinCommand } from '../remediation.ts'
+import { readMemberFile } from './member-file.ts'
+
+/** The member directory of deploy/systemd/etcd.service. */
+const SERVICE_DIR = '/var/lib/etcd'
+
+export interface MemberDirLock {
+  readonly dataDir: string
+  /** The requested or generated member name. */
+  readonly node: string
+  readonly release: () => void
+}
+
+/** Returns etcd's data directory: `<dataDir>/etcd`, or `dataDir` itself if another tool ran etcd directly in it. */
+export function findEtcdDataDir (dataDir: string): string {
+  const subdirectory = join(dataDir, 'etcd')
+  return !hasWal(subdirectory) && hasWal(dataDir) ? dataDir : subdirectory
+}
+
+/** Returns the path of the etcd child process's PID file. */
+export function etcdPidPath (dataDir: string): string {
+  return join(dataDir, 'etcd.pid')
+}
+
+/** Returns the path of the file that describes why the etcd child process failed. It exists until the next start. */
+export function etcdExitPath (dataDir: string): string {
+  return join(dataDir, 'last-exit')
+}
+
+/**
+ * Returns the `--move-aside` argument that selects the member in a directory. Without a state file, the ID comes from
+ * the WAL, so that an option left in a unit cannot match a later member.
+ */
+export async function readMoveAsideId (dataDir: string): Promise<string> {
+  const memberId = (await readMemberFile(dataDir))?.memberId
+  if (memberId !== undefined) return memberId
+  try {
+    const etcdDir = findEtcdDataDir(dataDir)
+    return hasWal(etcdDir) ? (await readWalMetadata(join(etcdDir, 'member', 'wal'))).memberId : UNKNOWN_MEMBER_ID
+  } catch (error) {
+    if (error instanceof EtcdDataError) return UNKNOWN_MEMBER_ID
+    throw error
+  }
+}
+
+/** Returns the command with which to replace the member in a directory. The installer requires systemd. */
+export function findRejoinCommand (dataDir: string): RejoinCommand {
+  const isService = ['/run/systemd/system', SERVICE_DIR, dataDir].every(path => existsSync(path)) &&
+    realpathSync(SERVICE_DIR) === realpathSync(dataDir)
+  return isService ? 'install member' : joinCommandFor(dataDir)
+}
+
+/** Renames etcd's data, if there is any, and emits `data-moved-aside`. Also discards the data's configuration. */
+export async function moveEtcdDataAside (
+  { dataDir, onEvent }: { readonly dataDir: string, readonly onEvent: JoinEventListener }
+): Promise<void> {
+  await discardLastGood(dataDir)
+  const path = await moveDataAside(findEtcdDataDir(dataDir))
+  if (path !== undefined) onEvent({ kind: 'data-moved-aside', path })
+}
+
+/**
+ * Creates and locks a member directory. If neither `name` nor `dataDir` is set, uses the first unlocked directory among
+ * `<hostname>`, `<hostname>-2`, `<hostname>-3` and so on.
+ * @throws JoinError if another joiner has locked the requested directory
+ */
+export async function lockMemberDir ({ name, dataDir, membersDir }: MemberDirOptions): Promise<MemberDirLock> {
+  const parent = dataDir ?? membersDir
+  if (parent === undefined) throw new UsageError('dataDir or membersDir is required')
+  for (let suffix = 1; ; suffix++) {
+    const node = (name ?? hostname()) + (suffix === 1 ? '' : `-${suffix}`)
+    const directory = dataDir ?? join(parent, node)
+    await mkdir(directory, { recursive: true, mode: 0o700 })
+    const release = await tryLockDirectory(directory)
+    if (release !== undefined) return { dataDir: directory, node, release }
+    if (name !== undefined || dataDir !== undefined) {
+      throw new JoinError('DataDirLocked',
+        `cannot lock ${directory}: another joiner is using it. Stop that joiner, or change --name or --data-dir`)
+    }
+  }
+}
+
+/** Reports whether a running joiner has locked a directory. */
+export async function isMemberDirLocked (directory: string): Promise<boolean> {
+  const release = await tryLockDirectory(directory)
+  release?.()
+  return release === undefined
+}
+
+/**
+ * Lists the names of the members in `membersDir` that have not left their cluster.
+ * @throws Error if the directory or a state file exists but cannot be read
+ */
+export async function listLocalMembers (membersDir: string): Promise<string[]> {
+  const entries = await readdir(membersDir, { withFileTypes: true }).catch(ignoreNotFound) ?? []
+  const names = await Promise.all(entries.filter(entry => !entry.isFile()).map(async ({ name }) => {
+    const member = await readMemberFile(join(membersDir, name))
+    return member === undefined || member.phase === 'left' ? [] : [name]
+  }))
+  return names.flat()
+}

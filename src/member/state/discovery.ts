@@ -1,0 +1,79 @@
+/** Finds the member on this host, for the server and for commands that are not given a member directory. */
+import { existsSync, readdirSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { hasWal } from '../etcd/data-dir.ts'
+import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
+import { findPathOwner } from '../../lib/path-owner.ts'
+import { isRoot } from '../../lib/privileges.ts'
+import type { MemberCas } from '../../pki/server-pki.ts'
+import { clusterPkiPath, memberCaFiles } from './certificates.ts'
+import { findEtcdDataDir } from './directory.ts'
+import { isActive, isMemberDirReserved, memberFilePath, readMemberFile } from './member-file.ts'
+import type { ActiveMember, MemberFile } from './member-file.ts'
+
+export interface HostMember {
+  readonly dataDir: string
+  readonly member: ActiveMember
+}
+
+/** Returns the directory of the member that `lockkeeper serve` bootstraps and runs. */
+export function serverMemberDir (serverDir: string): string {
+  return join(serverDir, 'member')
+}
+
+/** Returns the directory that the units in deploy/systemd use: /var/lib/etcd, next to /var/lib/lockkeeper. */
+export function serviceMemberDir (serverDir: string): string {
+  return join(dirname(serverDir), 'etcd')
+}
+
+/**
+ * Lists the directories in which this host may have a member, in order of preference. They need not exist.
+ * @param serverDir the server's data directory
+ * @throws Error if the directory for joiners is unreadable, because it may hide a member
+ */
+export function listMemberDirs (serverDir: string): string[] {
+  const membersDir = join(serverDir, 'members')
+  const names = existsSync(membersDir) ? readdirSync(membersDir) : []
+  return [serverMemberDir(serverDir), ...names.map(name => join(membersDir, name)), serviceMemberDir(serverDir)]
+}
+
+/**
+ * Returns the first active member in the given directories. Members that still have their data take precedence.
+ * @throws LockkeeperError in the same case as {@link readTrustedMember}
+ */
+export async function findHostMember (directories: readonly string[]): Promise<HostMember | undefined> {
+  let withoutData: HostMember | undefined
+  for (const dataDir of directories) {
+    const member = await readTrustedMember(dataDir)
+    if (!isActive(member)) continue
+    if (hasWal(findEtcdDataDir(dataDir))) return { dataDir, member }
+    withoutData ??= { dataDir, member }
+  }
+  return withoutData
+}
+
+/**
+ * Reads a member's state file, if there is one.
+ * @throws LockkeeperError if root would have to trust another user's file. Skipping the member instead could
+ *   bootstrap a second cluster.
+ */
+export async function readTrustedMember (directory: string): Promise<MemberFile | undefined> {
+  if (!isMemberDirReserved(directory)) return undefined
+  if (isRoot() && findPathOwner(memberFilePath(directory)).kind !== 'root') {
+    throw new LockkeeperError(`cannot use the member in ${directory} as root: another user controls its files. ` +
+      'Run this command as that user, or specify --etcd-endpoints')
+  }
+  return await readMemberFile(directory).catch(ignoreInaccessible)
+}
+
+/** A rejection handler for candidate member directories, which may not exist or may belong to another program. */
+export function ignoreInaccessible (error: unknown): undefined {
+  if (hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'EACCES')) return undefined
+  throw error
+}
+
+/** Returns the paths of a member's CAs, or undefined if it does not have their keys. */
+export function findMemberCas (dataDir: string): MemberCas | undefined {
+  const etcdCa = memberCaFiles(dataDir)
+  return existsSync(etcdCa.key) ? { etcdCa, clusterPkiDir: clusterPkiPath(dataDir) } : undefined
+}

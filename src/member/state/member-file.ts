@@ -1,0 +1,164 @@
+/** The joiner's state file, `member.json`, which is stored next to etcd's data. */
+import { existsSync } from 'node:fs'
+import { mkdir, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import type { Settings } from '../../config/settings.ts'
+import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
+import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXT_MAP, TEXTS } from '../../lib/json.ts'
+import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
+import { formatMemberToken } from '../../tokens/member-secret.ts'
+import { discardLastGood } from './env-file.ts'
+
+/**
+ * A member's lifecycle phase.
+ * - intended: a membership is being requested, or is about to be.
+ * - admitted: the server added the member, but etcd has not started.
+ * - started: etcd may have participated in Raft, so from this phase on, missing data means data loss.
+ * - joined: the member became a voter.
+ * - left: the member was deliberately removed from the cluster.
+ */
+export type MemberPhase = 'intended' | 'admitted' | 'started' | 'joined' | 'left'
+
+export interface MemberFile {
+  readonly node: string
+  readonly peerUrl: string
+  /**
+   * Set if the operator chose a peer URL whose address this host did not have. This is decided only once, because an
+   * address that is missing at a later start may just be late.
+   */
+  readonly isBehindNat?: boolean | undefined
+  /** Set until a move is published: the URL that the cluster still lists. */
+  readonly previousPeerUrl?: string | undefined
+  readonly clientUrl: string
+  readonly phase: MemberPhase
+  /** Both IDs are hexadecimal, and are set on admission. */
+  readonly memberId?: string
+  readonly clusterId?: string
+  /** The size of the cluster's database when this member joined. Used only to display progress. */
+  readonly databaseBytes?: number | undefined
+  /** True if Lockkeeper bootstrapped the cluster. */
+  readonly standalone?: boolean | undefined
+  /** In an attached cluster, the etcd flags that were read from another member when this one joined. */
+  readonly inheritedFlags?: Settings | undefined
+  /** The values with which etcd last started, for the flags that must match on all members. */
+  readonly runningFlags?: Settings | undefined
+  /** Set if etcd failed to start: the flags that differed from the last ones that worked. */
+  readonly failedFlags?: Readonly<Record<string, string>> | undefined
+  /** True if etcd has since been started with the last flags that worked. */
+  readonly hasFallenBack?: boolean | undefined
+  /** Authenticates the member to the join server. See src/tokens/member-secret.ts. */
+  readonly secret?: string | undefined
+  /** The server URLs and the PEM CA certificate from the member's token. */
+  readonly server?: { readonly urls: readonly string[], readonly ca: string } | undefined
+  /** The endpoint, on loopback if possible, and PEM file paths for local clients. Set before etcd first starts. */
+  readonly etcd?: {
+    readonly endpoint: string
+    readonly ca: string | undefined
+    readonly cert: string | undefined
+    readonly key: string | undefined
+  }
+}
+
+const parseJson = jsonParser({
+  type: 'object',
+  properties: {
+    node: TEXT,
+    peerUrl: TEXT,
+    isBehindNat: BOOLEAN,
+    previousPeerUrl: TEXT,
+    clientUrl: TEXT,
+    phase: { enum: ['intended', 'admitted', 'started', 'joined', 'left'] },
+    memberId: HEX_ID,
+    clusterId: HEX_ID,
+    databaseBytes: NUMBER,
+    standalone: BOOLEAN,
+    inheritedFlags: TEXT_MAP,
+    runningFlags: TEXT_MAP,
+    failedFlags: TEXT_MAP,
+    hasFallenBack: BOOLEAN,
+    secret: TEXT,
+    server: { type: 'object', properties: { urls: TEXTS, ca: STRING }, required: ['urls', 'ca'] },
+    etcd: { type: 'object', properties: { endpoint: TEXT, ca: TEXT, cert: TEXT, key: TEXT }, required: ['endpoint'] }
+  },
+  required: ['node', 'peerUrl', 'clientUrl', 'phase']
+})
+
+/** A member that has started and has not left its cluster. */
+export type ActiveMember = MemberFile & Required<Pick<MemberFile, 'etcd'>>
+
+/** Reports whether a member is active. Under systemd, no joiner records the promotion, so `started` counts too. */
+export function isActive (member: MemberFile | undefined): member is ActiveMember {
+  return member?.etcd !== undefined && (member.phase === 'started' || member.phase === 'joined')
+}
+
+/** Returns the path of the state file in a member directory. */
+export function memberFilePath (dataDir: string): string {
+  return join(dataDir, 'member.json')
+}
+
+/**
+ * Reads the state file.
+ * @returns undefined if the file is missing, is malformed, or is only a reservation
+ * @throws Error if the file exists but cannot be read
+ */
+export async function readMemberFile (dataDir: string): Promise<MemberFile | undefined> {
+  return parseMemberFile(await readStateFile(memberFilePath(dataDir)) ?? '')
+}
+
+/** If the file is malformed, the joiner can recover the member's identity from etcd's data. */
+function parseMemberFile (text: string): MemberFile | undefined {
+  const member = parseJson(text) as MemberFile | undefined
+  return member !== undefined && URL.canParse(member.peerUrl) && URL.canParse(member.clientUrl) ? member : undefined
+}
+
+/**
+ * Writes the state file atomically and returns `member`. Only an active member keeps its etcd configuration.
+ * @throws LockkeeperError if the file could not be read back, because the member's identity would be lost
+ */
+export async function writeMemberFile (dataDir: string, member: MemberFile): Promise<MemberFile> {
+  const path = memberFilePath(dataDir)
+  const parsed = parseMemberFile(JSON.stringify(member))
+  if (parsed === undefined) throw new LockkeeperError(`cannot write ${path}: a name, an ID, a URL or a path is invalid`)
+  if (!isActive(member)) await discardLastGood(dataDir)
+  // Skip redundant writes, so that a member can restart on a full disk.
+  if (isDeepStrictEqual(await readMemberFile(dataDir), parsed)) return member
+  await mkdir(dataDir, { recursive: true, mode: 0o700 })
+  await writeStateFile(path, member)
+  return member
+}
+
+/** Removes the state file if it exists. */
+export async function removeMemberFile (dataDir: string): Promise<void> {
+  await rm(memberFilePath(dataDir), { force: true })
+}
+
+/** Creates a placeholder state file if there is none, so that a server on this host does not bootstrap a cluster. */
+export async function reserveMemberDir (dataDir: string): Promise<void> {
+  await writeFile(memberFilePath(dataDir), '{}\n', { flag: 'wx', mode: 0o600 }).catch((error: unknown) => {
+    if (!hasErrorCode(error, 'EEXIST')) throw error
+  })
+}
+
+/** Reports whether a directory has a state file or a placeholder. */
+export function isMemberDirReserved (dataDir: string): boolean {
+  return existsSync(memberFilePath(dataDir))
+}
+
+/** Returns the state of the same node before admission, keeping its name, URLs and secret. */
+export function withoutMembership ({ node, peerUrl, isBehindNat, clientUrl, secret }: MemberFile): MemberFile {
+  return { node, peerUrl, isBehindNat, clientUrl, secret, phase: 'intended' }
+}
+
+/**
+ * Returns the member's credentials for the join API, or undefined if it was adopted or is not yet admitted.
+ * @param knownServers server URLs that are more recent than those from the token
+ */
+export function memberCredentials (
+  { server, secret, memberId }: MemberFile, knownServers: readonly string[] = []
+): JoinToken | undefined {
+  const [url, ...fallbackServers] = [...knownServers, ...server?.urls ?? []]
+  if (url === undefined || server === undefined || secret === undefined || memberId === undefined) return undefined
+  return { server: url, fallbackServers, ca: server.ca, bearer: formatMemberToken(memberId, secret) }
+}

@@ -1,0 +1,229 @@
+/**
+ * The periodic upkeep of a member: caches the cluster settings and the server list, renews the certificate, and
+ * publishes the member's etcd flags and any new address. None of this restarts etcd.
+ */
+import { existsSync } from 'node:fs'
+import { readFile, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Store } from '../../admission/ports.ts'
+import { hexId } from '../../admission/rules/types.ts'
+import { readClusterConfig, reportFlags } from '../../admission/state/stored-settings.ts'
+import type { FenceNotice } from '../../api/schemas.ts'
+import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
+import { readCredentials } from '../../etcd/client/credentials.ts'
+import { connectEtcd } from '../../etcd/connect.ts'
+import type { EtcdConnection } from '../../etcd/connect.ts'
+import type { PortTls } from '../../etcd/flags.ts'
+import { errorMessage } from '../../lib/errors.ts'
+import { readValidity, renewalTimeMs } from '../../pki/validity.ts'
+import type { Validity } from '../../pki/validity.ts'
+import { publishPeerUrl } from '../join/address-change.ts'
+import { backUpIfDue } from '../backup/schedule.ts'
+import { memberLeafFiles } from '../state/certificates.ts'
+import { refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
+import type { ExtraFlags } from '../etcd/config.ts'
+import { findRejoinCommand } from '../state/directory.ts'
+import { JoinError } from '../errors.ts'
+import type { JoinEventListener } from '../join/events.ts'
+import { fencedError, findNotice, receiveNotice } from '../fencing/fence.ts'
+import { putConflict } from '../fencing/records.ts'
+import { NO_HISTORY, quorumLossTimeoutMs } from '../fencing/rules.ts'
+import { confirmQuorum, syncFenceState } from '../fencing/state.ts'
+import { renewCertificate } from '../join/phases/certificates.ts'
+import { sleepUnlessAborted } from '../join/retry.ts'
+import { isActive, readMemberFile, writeMemberFile } from '../state/member-file.ts'
+import type { ActiveMember } from '../state/member-file.ts'
+
+/**
+ * Holds the time of the next sync, in seconds since the epoch. Any process may renew the certificate, so the schedule
+ * must be shared. deploy/systemd/lockkeeper-sync.service reads this file too.
+ */
+export const SCHEDULE_FILE = 'next-sync'
+
+const SYNC_INTERVAL_MS = 5 * 60_000
+/** Applies after any failure. */
+const RETRY_INTERVAL_MS = 60_000
+const MIN_INTERVAL_MS = 5_000
+const SCHEDULE_POLL_MS = 10_000
+const ETCD_TIMEOUT_MS = 2_000
+const QUORUM_POLL_MS = 500
+
+export interface SyncResult {
+  readonly node: string
+  /** Set if the cache could not be updated from the local etcd. */
+  readonly etcdError: string | undefined
+  /** Set if the certificate is due for renewal but could not be renewed. */
+  readonly renewalError: string | undefined
+  /** Undefined if the member's certificate is not managed by Lockkeeper. */
+  readonly certificate: Validity | undefined
+}
+
+/**
+ * Syncs a member once, and schedules the next sync. Safe to run concurrently with the joiner and with other syncs.
+ * @throws JoinError if the directory has no member, or its member has left the cluster or is fenced
+ */
+export async function syncMember (dataDir: string): Promise<SyncResult> {
+  const member = await readMemberFile(dataDir)
+  if (!isActive(member)) {
+    await scheduleSync(dataDir, SYNC_INTERVAL_MS)
+    throw new JoinError('MemberNotFound', `cannot sync: no active member found in ${dataDir}`)
+  }
+  // This is how a member without a server learns that it was superseded. A failure must not prevent the renewal.
+  const notice = await enforceFence(dataDir, member).catch(() => undefined)
+  if (notice !== undefined) {
+    await scheduleSync(dataDir, SYNC_INTERVAL_MS)
+    throw fencedError(dataDir, member, notice, findRejoinCommand(dataDir))
+  }
+  // A problem with etcd or with the cache must not prevent the renewal, which may be what repairs it.
+  const tryExchange = async (): Promise<Exchange> =>
+    withMemberEtcd(member.etcd, [member.etcd.endpoint], async etcd => exchange(dataDir, member, etcd))
+      .catch((error: unknown): Exchange => ({ etcdError: errorMessage(error) }))
+  const { cert: certFile } = memberLeafFiles(dataDir)
+  const readCertificate = async (): Promise<string> => readFile(certFile, 'utf8').catch(() => '')
+  const previousCertificate = await readCertificate()
+  const exchanged = await tryExchange()
+  const isManaged = member.etcd.cert === certFile || existsSync(certFile)
+  const trigger = existsSync(join(dataDir, SCHEDULE_FILE)) ? 'periodic' : 'first-sync'
+  const renewalError = isManaged ? (await renewCertificate(dataDir, member, trigger))?.message : undefined
+  const shouldRetry = exchanged.etcdError !== undefined && await readCertificate() !== previousCertificate
+  const { etcdError, isReported = false } = shouldRetry ? await tryExchange() : exchanged
+  const certificate = isManaged ? await readEarliestValidity(dataDir) : undefined
+  const intervalMs = isReported && renewalError === undefined ? SYNC_INTERVAL_MS : RETRY_INTERVAL_MS
+  await scheduleSync(dataDir, Math.min(intervalMs, certificate === undefined ? Infinity : renewalDelayMs(certificate)))
+  return { node: member.node, etcdError, renewalError, certificate }
+}
+
+/** Polls for a fence notice, and returns it if the member obeyed. */
+async function enforceFence (dataDir: string, member: ActiveMember): Promise<FenceNotice | undefined> {
+  const notice = await findNotice(dataDir, member)
+  if (notice === undefined) return undefined
+  let outcome = await receiveNotice(dataDir, notice, NO_HISTORY)
+  if (outcome === 'undecided') {
+    outcome = await withMemberEtcd(member.etcd, [member.etcd.endpoint], async ({ store }) => {
+      const quorum = await waitForQuorum(store, quorumLossTimeoutMs(member.runningFlags))
+      const decided = await receiveNotice(dataDir, notice, { ...NO_HISTORY, quorum })
+      if (decided === 'refused') await putConflict(store, notice.supersededBy, notice)
+      return decided
+    })
+  }
+  return outcome === 'fenced' ? notice : undefined
+}
+
+async function waitForQuorum (store: Store, timeoutMs: number): Promise<'present' | 'lost'> {
+  const deadlineMs = performance.now() + timeoutMs
+  while (performance.now() < deadlineMs) {
+    if (await confirmQuorum(store)) return 'present'
+    await sleep(QUORUM_POLL_MS)
+  }
+  return 'lost'
+}
+
+interface Exchange {
+  readonly etcdError?: string
+  readonly isReported?: boolean
+}
+
+/** Updates the cache, and then publishes the member's state, which requires it to be a voter with quorum. */
+async function exchange (dataDir: string, member: ActiveMember, etcd: EtcdConnection): Promise<Exchange> {
+  const refreshed = await refreshClusterCache(dataDir, member, etcd, ETCD_TIMEOUT_MS)
+  if (!refreshed.ok) return { etcdError: refreshed.failure.message }
+  await syncFenceState(dataDir, member, etcd.store)
+  const { memberId = '', runningFlags = {} } = member
+  const list = await etcd.membership.readLocal({ timeoutMs: ETCD_TIMEOUT_MS })
+  const members = list.ok ? list.value.members : []
+  const self = members.find(({ id }) => hexId(id) === memberId)
+  // Before etcd 3.5.31 and 3.6.12, updating a learner's peer URL corrupts its role (etcd #21694).
+  if (self === undefined || self.isLearner || !await publishPeerUrl(member, self.peerUrls)) return {}
+  // Forget a published move, so that it cannot undo a later `etcdctl member update`. `leave` may have changed the file.
+  const current = await readMemberFile(dataDir)
+  if (current?.previousPeerUrl !== undefined && current.peerUrl === member.peerUrl) {
+    await writeMemberFile(dataDir, { ...current, previousPeerUrl: undefined })
+  }
+  return { isReported: (await reportFlags(etcd.store, memberId, runningFlags, members.map(({ id }) => hexId(id)))).ok }
+}
+
+/** Returns the validity of the member's certificate that expires first. */
+async function readEarliestValidity (dataDir: string): Promise<Validity | undefined> {
+  try {
+    const files = [memberLeafFiles(dataDir), memberLeafFiles(dataDir, 'client')]
+    const validities = await Promise.all(files.map(async ({ cert }) => readValidity(await readFile(cert, 'utf8'))))
+    return validities.sort((a, b) => a.notAfterMs - b.notAfterMs)[0]
+  } catch {
+    return undefined // The renewal has already reported the missing or unreadable file.
+  }
+}
+
+/** Returns the time until the certificate is due. After that, allows for several attempts before it expires. */
+function renewalDelayMs (validity: Validity): number {
+  const untilDueMs = renewalTimeMs(validity) - Date.now()
+  return untilDueMs > 0 ? untilDueMs : Math.abs(validity.notAfterMs - Date.now()) / 4
+}
+
+async function scheduleSync (dataDir: string, delayMs: number): Promise<void> {
+  // Best effort: without the file, the next sync runs early.
+  await writeFile(join(dataDir, SCHEDULE_FILE), `${Math.ceil((Date.now() + delayMs) / 1_000)}\n`, { mode: 0o600 })
+    .catch(() => undefined)
+}
+
+/** Makes the next sync due immediately. */
+export async function requestSync (dataDir: string): Promise<void> {
+  // Best effort: a read-only disk must not stop a member.
+  await rm(join(dataDir, SCHEDULE_FILE)).catch(() => undefined)
+}
+
+/**
+ * Syncs a member now and then on schedule, and takes its scheduled backups, until `signal` aborts. Reports failed
+ * renewals and backups as warnings.
+ */
+export async function syncPeriodically (
+  dataDir: string, onEvent: JoinEventListener, signal: AbortSignal
+): Promise<void> {
+  const isStopped = (): boolean => signal.aborted
+  while (!isStopped()) {
+    const message = await syncMember(dataDir).then(({ renewalError }) => renewalError, errorMessage)
+    if (isStopped()) return
+    if (message !== undefined) onEvent({ kind: 'warning', code: 'CertificateRenewalFailed', message })
+    // Not awaited, because a large backup must not delay the next renewal.
+    backUpIfDue(dataDir, signal).catch((error: unknown) => {
+      if (!isStopped()) onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) })
+    })
+    for (let delayMs = MIN_INTERVAL_MS; delayMs > 0 && !isStopped(); delayMs = await readDelayMs(dataDir)) {
+      await sleepUnlessAborted(Math.min(delayMs, SCHEDULE_POLL_MS), signal)
+    }
+  }
+}
+
+async function readDelayMs (dataDir: string): Promise<number> {
+  const text = await readFile(join(dataDir, SCHEDULE_FILE), 'utf8').catch(() => '0')
+  const delayMs = Number(text) * 1_000 - Date.now()
+  // The schedule is rounded up to a second. Any longer delay means that the clock was set back.
+  return delayMs <= SYNC_INTERVAL_MS + 1_000 ? delayMs : 0
+}
+
+/** Lists the etcd flags that would change if the member restarted now. Empty if the local etcd does not respond. */
+export async function listPendingFlags (member: ActiveMember, { values }: ExtraFlags): Promise<string[]> {
+  const { runningFlags, etcd: { endpoint, ...tls } } = member
+  const read = await withMemberEtcd(tls, [endpoint], async ({ store }) => readClusterConfig(store, ETCD_TIMEOUT_MS))
+    .catch(() => undefined) // The certificate is unreadable. A restart reissues it and fetches the settings.
+  if (read?.ok !== true || runningFlags === undefined) return []
+  const overrides = Object.fromEntries(values)
+  const flags = { ...selectSharedFlags(member, read.value.settings, overrides), ...overrides }
+  const desired = completeEtcdSettings(pickEtcdSettings(flags))
+  return ETCD_SETTING_NAMES.filter(name => desired[name] !== runningFlags[name])
+}
+
+/**
+ * Connects to etcd with a member's certificate, runs `action`, and closes the connection.
+ * @throws UsageError if the certificate cannot be read
+ */
+export async function withMemberEtcd<T> (
+  { ca, cert, key }: PortTls, endpoints: readonly string[], action: (etcd: EtcdConnection) => Promise<T>
+): Promise<T> {
+  const etcd = connectEtcd({ endpoints, ...await readCredentials({ ca, cert, key }) })
+  try {
+    return await action(etcd)
+  } finally {
+    etcd.close()
+  }
+}

@@ -1,0 +1,274 @@
+/** Prometheus metrics. docs/metrics.md is generated from their names and help strings. */
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from 'prom-client'
+import { JOIN_STEPS } from '../admission/ports.ts'
+import type { JoinStep } from '../admission/ports.ts'
+import type { ViewSource } from '../admission/responses.ts'
+import { listWaiting } from '../admission/rules/queue-order.ts'
+import { displayName } from '../admission/rules/quorum.ts'
+import { ALARMS } from '../admission/rules/types.ts'
+import type { ClusterView } from '../admission/rules/types.ts'
+import { PROTECTION_STATES } from '../api/schemas.ts'
+import type { ProtectionStatus } from '../api/schemas.ts'
+import type { BackupStatus } from '../member/backup/status.ts'
+import { reportMembers } from './report.ts'
+import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
+import type { EtcdCall } from '../etcd/client/endpoint.ts'
+import type { RouteMetrics } from '../plugins/deps.ts'
+import { lifetimeMs, readValidity } from '../pki/validity.ts'
+import type { Validity } from '../pki/validity.ts'
+
+/** Covers the maximum hold time of a request. */
+const REQUEST_BUCKETS_SECONDS = [0.01, 0.05, 0.25, 1, 2.5, 5, 8, 10, 30, 60]
+/** Covers databases of up to several gigabytes. */
+const JOIN_BUCKETS_SECONDS = [1, 2.5, 5, 7.5, 10, 20, 30, 60, 120, 300, 900, 3_600]
+/** Covers the longest deadline of an etcd call. */
+const ETCD_CALL_BUCKETS_SECONDS = [0.001, 0.005, 0.02, 0.1, 0.5, 2, 7]
+
+const ROLES = ['voter', 'learner'] as const
+const HEALTH_STATES = ['healthy', 'reachable', 'unreachable', 'unstarted'] as const
+
+export interface Metrics extends RouteMetrics {
+  /** Counts a step of a join that this server handles. `durationMs` is the total duration of a completed join. */
+  recordJoinStep: (step: JoinStep, durationMs?: number) => void
+  /** Records the validity period of a certificate in use. */
+  recordCertificate: (name: string, pem: string | Buffer | undefined) => void
+  /** Counts a member that was added without admission. */
+  recordExternalMember: () => void
+  /** Sets the gauge of k0s controllers, or omits it if their state is unknown. */
+  recordProtection: (protection: ProtectionStatus | undefined) => void
+  /** Sets the number of other clusters with which this one is in a split brain. */
+  recordConflicts: (count: number) => void
+  /** Sets the function that reads the state of this node's scheduled backups on each scrape. */
+  setBackupSource: (read: () => Promise<BackupStatus | undefined>) => void
+  close: () => void
+}
+
+/** Creates a registry with the Node.js, join, etcd, certificate and cluster metrics. */
+export function createMetrics (): Metrics {
+  const registry = new Registry()
+  // Event loop statistics need a timer that wakes the process 100 times per second. Slow the timer down and drop the
+  // statistics, since the lag measured at scrape time is sufficient.
+  collectDefaultMetrics({ register: registry, eventLoopMonitoringPrecision: 60_000 })
+  for (const statistic of ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99']) {
+    registry.removeSingleMetric(`nodejs_eventloop_lag_${statistic}_seconds`)
+  }
+  const joinMetrics = registerJoinMetrics([registry])
+  const stopTiming = registerEtcdCallMetrics([registry])
+  const recordCertificate = registerCertificateMetrics([registry])
+  const setViewSource = registerClusterMetrics([registry])
+  const conflicts = new Gauge({
+    name: 'lockkeeper_split_brain',
+    help: 'Number of other clusters that were found serving a copy of this one, until `lockkeeper fence` resolves it',
+    registers: [registry]
+  })
+  return {
+    contentType: registry.contentType,
+    render: async () => registry.metrics(),
+    ...joinMetrics,
+    ...registerBypassMetrics([registry]),
+    recordCertificate,
+    setViewSource,
+    recordConflicts: count => { conflicts.set(count) },
+    setBackupSource: registerBackupMetrics([registry]),
+    close () {
+      stopTiming()
+      registry.clear()
+    }
+  }
+}
+
+function registerJoinMetrics (registers: Registry[]): Pick<Metrics, 'recordJoinRequest' | 'recordJoinStep'> {
+  const requests = new Histogram({
+    name: 'lockkeeper_join_request_duration_seconds',
+    help: 'Duration of join requests, by outcome (`admitted`, `disconnected` or a reason code)',
+    labelNames: ['outcome'],
+    buckets: REQUEST_BUCKETS_SECONDS,
+    registers
+  })
+  const steps = new Counter({
+    name: 'lockkeeper_join_steps_total',
+    help: `Number of join steps handled by this server: ${Object.keys(JOIN_STEPS).join(', ')}`,
+    labelNames: ['step'],
+    registers
+  })
+  for (const step of Object.keys(JOIN_STEPS)) steps.inc({ step }, 0)
+  const joinDuration = new Histogram({
+    name: 'lockkeeper_join_duration_seconds',
+    help: 'Time from a successful join request to promotion',
+    buckets: JOIN_BUCKETS_SECONDS,
+    registers
+  })
+  return {
+    recordJoinRequest: (outcome, durationMs) => { requests.observe({ outcome }, durationMs / 1_000) },
+    recordJoinStep (step, durationMs) {
+      steps.inc({ step })
+      if (durationMs !== undefined) joinDuration.observe(durationMs / 1_000)
+    }
+  }
+}
+
+function registerBypassMetrics (registers: Registry[]): Pick<Metrics, 'recordExternalMember' | 'recordProtection'> {
+  const controllers = new Gauge({
+    name: 'lockkeeper_k0s_controllers',
+    help: `Number of k0s controllers, by state: ${PROTECTION_STATES.join(', ')}`,
+    labelNames: ['state'],
+    registers
+  })
+  const externalMembers = new Counter({
+    name: 'lockkeeper_members_added_externally_total',
+    help: 'Number of members added without admission; every server counts each one, so aggregate with `max`',
+    registers
+  })
+  return {
+    recordExternalMember: () => { externalMembers.inc() },
+    recordProtection (protection) {
+      controllers.reset()
+      if (protection === undefined) return
+      for (const state of PROTECTION_STATES) controllers.set({ state }, 0)
+      for (const { state } of protection.controllers) controllers.inc({ state })
+    }
+  }
+}
+
+/** Starts timing etcd calls, and returns a function that stops the timing. */
+function registerEtcdCallMetrics (registers: Registry[]): () => void {
+  const calls = new Histogram({
+    name: 'lockkeeper_etcd_call_duration_seconds',
+    help: 'Duration of calls to etcd, by method and outcome (`ok`, or the kind of failure)',
+    labelNames: ['method', 'outcome'],
+    buckets: ETCD_CALL_BUCKETS_SECONDS,
+    registers
+  })
+  const onCall = (message: unknown): void => {
+    const { method, outcome, durationMs } = message as EtcdCall
+    calls.observe({ method, outcome }, durationMs / 1_000)
+  }
+  subscribe(ETCD_CALL_CHANNEL, onCall)
+  return () => { unsubscribe(ETCD_CALL_CHANNEL, onCall) }
+}
+
+function registerCertificateMetrics (registers: Registry[]): Metrics['recordCertificate'] {
+  const expiry = new Gauge({
+    name: 'lockkeeper_certificate_expiry_timestamp_seconds',
+    help: 'Expiry time of each certificate that this server uses',
+    labelNames: ['certificate'],
+    registers
+  })
+  const lifetime = new Gauge({
+    name: 'lockkeeper_certificate_lifetime_seconds',
+    help: 'Total lifetime of each certificate that this server uses',
+    labelNames: ['certificate'],
+    registers
+  })
+  return (certificate, pem) => {
+    if (pem === undefined) return
+    const validity = readValidity(pem)
+    expiry.set({ certificate }, validity.notAfterMs / 1_000)
+    lifetime.set({ certificate }, lifetimeMs(validity) / 1_000)
+  }
+}
+
+function registerBackupMetrics (registers: Registry[]): Metrics['setBackupSource'] {
+  let readStatus: (() => Promise<BackupStatus | undefined>) | undefined
+  const gauge = (name: string, help: string, readTime: (status: BackupStatus) => string | undefined): void => {
+    new Gauge({
+      name,
+      help,
+      registers,
+      async collect () {
+        // An unreadable directory must not fail the scrape. It counts as overdue, so that the alert fires.
+        const status = await readStatus?.().catch(() => null)
+        if (status === undefined) this.remove()
+        else this.set(Date.parse((status && readTime(status)) ?? '') / 1_000 || 0)
+      }
+    })
+  }
+  gauge('lockkeeper_backup_last_success_timestamp_seconds',
+    'Time of the newest scheduled backup on this node, or 0 if there is none; absent if they are disabled',
+    ({ newest }) => newest?.createdAt)
+  gauge('lockkeeper_backup_due_timestamp_seconds',
+    'Time at which the next scheduled backup on this node is due; absent if they are disabled', ({ dueAt }) => dueAt)
+  return read => { readStatus = read }
+}
+
+function registerMemberCertificateMetrics (registers: Registry[], getView: () => ClusterView | undefined): void {
+  const gauge = (name: string, help: string, readMs: (validity: Validity) => number): void => {
+    new Gauge({
+      name,
+      help,
+      labelNames: ['member'],
+      registers,
+      collect () {
+        this.reset()
+        const view = getView()
+        if (view === undefined) return
+        for (const member of view.members) {
+          if (member.certificate === undefined) continue
+          this.set({ member: displayName(view, member) }, readMs(member.certificate) / 1_000)
+        }
+      }
+    })
+  }
+  gauge('lockkeeper_member_certificate_expiry_timestamp_seconds',
+    'Expiry time of the peer certificate of each reachable member', ({ notAfterMs }) => notAfterMs)
+  gauge('lockkeeper_member_certificate_lifetime_seconds',
+    'Total lifetime of the peer certificate of each reachable member', lifetimeMs)
+}
+
+/** Registers gauges that read the latest view on each scrape. Without a view, their values are omitted. */
+function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'] {
+  let views: ViewSource | undefined
+  new Gauge({
+    name: 'lockkeeper_ready',
+    help: '1 if etcd is reachable from this server and has quorum, otherwise 0',
+    registers,
+    collect () { this.set(views !== undefined && views.outage() === undefined ? 1 : 0) }
+  })
+  const gauge = (name: string, help: string, read: (view: ClusterView) => number): void => {
+    new Gauge({
+      name,
+      help,
+      registers,
+      collect () {
+        const view = views?.latest()
+        if (view === undefined) this.remove()
+        else this.set(read(view))
+      }
+    })
+  }
+  gauge('lockkeeper_failure_tolerance',
+    'Number of voters that can fail without loss of quorum; negative if quorum is lost',
+    view => reportMembers(view).failureTolerance)
+  gauge('lockkeeper_queue_length', 'Number of waiting joiners', view => listWaiting(view, view.queue).length)
+  gauge('lockkeeper_join_lock_acquired_timestamp_seconds', 'Time the join lock was acquired, or 0 if it is free',
+    ({ lock }) => lock === undefined ? 0 : Date.parse(lock.value.since) / 1_000 || 0)
+  gauge('lockkeeper_paused', '1 if admission is paused, otherwise 0', ({ pause }) => pause === undefined ? 0 : 1)
+  new Gauge({
+    name: 'lockkeeper_members',
+    help: 'Number of members, by role and health',
+    labelNames: ['role', 'health'],
+    registers,
+    collect () {
+      this.reset()
+      const view = views?.latest()
+      if (view === undefined) return
+      for (const role of ROLES) for (const health of HEALTH_STATES) this.set({ role, health }, 0)
+      for (const { role, health } of reportMembers(view).members) this.inc({ role, health })
+    }
+  })
+  new Gauge({
+    name: 'lockkeeper_etcd_alarm',
+    help: '1 if the etcd alarm is active, otherwise 0',
+    labelNames: ['alarm'],
+    registers,
+    collect () {
+      this.reset()
+      const view = views?.latest()
+      if (view === undefined) return
+      for (const alarm of ALARMS) this.set({ alarm }, view.alarms.includes(alarm) ? 1 : 0)
+    }
+  })
+  registerMemberCertificateMetrics(registers, () => views?.latest())
+  return source => { views = source }
+}

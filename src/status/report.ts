@@ -1,0 +1,135 @@
+/** Converts a cluster view into the status reports shared by the API, the CLI and the status page. */
+import {
+  estimateWaitSeconds, medianPhasesMs, remainingStabilizationMs, retryAfterSeconds
+} from '../admission/rules/estimate.ts'
+import type { Policy } from '../admission/rules/policy.ts'
+import { listWaiting } from '../admission/rules/queue-order.ts'
+import {
+  displayName, explainPending, findMembershipLock, LOADING_MESSAGE, pendingMembers, quorum, readyVoters, voters
+} from '../admission/rules/quorum.ts'
+import { REASONS } from '../admission/rules/reasons.ts'
+import { hexId, isStarted } from '../admission/rules/types.ts'
+import type { ClusterView, LockValue, MemberId, ObservedMember } from '../admission/rules/types.ts'
+import { admissionBlocker } from '../admission/rules/verdict.ts'
+import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, ProtectionStatus } from '../api/schemas.ts'
+import { formatSize } from '../lib/size.ts'
+import { reportCleanups } from './cleanup.ts'
+import { collectFindings } from './findings.ts'
+import { diagnoseProtection } from '../k0s/protection.ts'
+import { reportReplacements } from './replacements.ts'
+
+/** Returns a member's identity, role and health. */
+export function reportMember (view: ClusterView, member: ObservedMember): MemberSummary {
+  const leader = view.members.find(({ id }) => id === view.leader)?.status
+  const { status, certificate } = member
+  return {
+    id: hexId(member.id),
+    name: displayName(view, member),
+    peerURLs: member.peerUrls,
+    clientURLs: member.clientUrls,
+    role: member.isLearner ? 'learner' : 'voter',
+    started: isStarted(member),
+    health: member.health,
+    leader: member.id === view.leader,
+    version: member.version ?? null,
+    dbSize: status?.dbSizeBytes ?? null,
+    raftLag: status === undefined || leader === undefined
+      ? null
+      : Math.max(0, Number(leader.raftIndex - status.raftAppliedIndex)),
+    certificateExpiresAt: certificate === undefined ? null : new Date(certificate.notAfterMs).toISOString()
+  }
+}
+
+/** Returns all members, along with the quorum size and failure tolerance. */
+export function reportMembers (view: ClusterView): MembershipStatus {
+  const quorumSize = quorum(voters(view).length)
+  return {
+    members: view.members.map(member => reportMember(view, member)),
+    quorum: quorumSize,
+    failureTolerance: readyVoters(view).length - quorumSize,
+    stale: view.stale
+  }
+}
+
+/** Formats a one-line summary of the cluster, such as "3 voters, failure tolerance: 1". */
+export function formatFailureTolerance (status: MembershipStatus): string {
+  const count = status.members.filter(({ role }) => role === 'voter').length
+  const voterCount = `${count} voter${count === 1 ? '' : 's'}`
+  if (status.stale) return `No quorum: ${status.quorum} of ${voterCount} required, etcd cannot accept writes`
+  if (status.failureTolerance < 0) return `${voterCount}, too few reachable from this host (quorum: ${status.quorum})`
+  return `${voterCount}, failure tolerance: ${status.failureTolerance}`
+}
+
+/** Returns the join in progress, the queue, and any condition that blocks new joiners. */
+export function reportAdmission (view: ClusterView, policy: Policy, protection?: ProtectionStatus): AdmissionStatus {
+  const lock = findMembershipLock(view)
+  const blocker = admissionBlocker(view, policy)
+  const queue = listWaiting(view, view.queue)
+  const nowMs = Date.now()
+  const { start, catchUp } = medianPhasesMs(view)
+  const stabilizationMs = remainingStabilizationMs(view, nowMs)
+  return {
+    lock: lock === undefined ? null : {
+      node: lock.node,
+      peerAddress: lock.peerAddress,
+      replica: lock.replica,
+      since: lock.since,
+      memberId: lock.memberId === undefined ? null : hexId(lock.memberId),
+      message: explainJoin(view, lock, stabilizationMs) ?? null
+    },
+    queue: queue.map(({ node, peerAddress, replica, since }, position) => ({
+      position,
+      node,
+      peerAddress,
+      replica,
+      since,
+      estimatedWaitSeconds: estimateWaitSeconds(view, policy, position, nowMs) ?? null
+    })),
+    replacements: reportReplacements(view),
+    cleanups: reportCleanups(view, policy),
+    pause: view.pause ?? null,
+    blocker: blocker === undefined ? null : {
+      reason: blocker.reason,
+      detail: blocker.detail,
+      remediation: REASONS[blocker.reason].remediation
+    },
+    findings: [...collectFindings(view, policy), ...diagnoseProtection(protection, view)],
+    protection,
+    policy,
+    estimate: {
+      medianJoinSeconds: (start + catchUp) / 1_000,
+      stabilizationSeconds: stabilizationMs / 1_000,
+      retryAfter: retryAfterSeconds(blocker?.kind === 'wait' ? blocker.reason : 'Queued', view, queue.length, nowMs)
+    },
+    replicas: view.replicas.map(({ id, address, version, caFingerprint }) => ({ id, address, version, caFingerprint })),
+    stale: view.stale
+  }
+}
+
+/** Explains what the join in progress is waiting for, if that is known. */
+function explainJoin (view: ClusterView, { memberId }: LockValue, stabilizationMs: number): string | undefined {
+  const pending = pendingMembers(view).find(({ id }) => memberId === undefined || id === memberId)
+  if (pending !== undefined) {
+    const message = explainPending(view, pending)
+    // Only the joiner's host can see how much of a snapshot has arrived, so the server reports just the total.
+    const totalBytes = view.members.find(({ id }) => id === view.leader)?.status?.dbSizeBytes
+    if (message !== LOADING_MESSAGE || totalBytes === undefined) return message
+    return `${message} (about ${formatSize(totalBytes)})`
+  }
+  const isStabilizing = memberId === undefined && stabilizationMs > 0
+  return isStabilizing ? 'etcd accepts a new member once its voters have been connected for 5 s' : undefined
+}
+
+/** Returns the join records, newest first, without their secret hashes. */
+export function reportJoins (view: ClusterView): JoinHistory {
+  const isMember = (id: MemberId): boolean => view.members.some(member => member.id === id)
+  return {
+    joins: [...view.records.values()].reverse().map(({ memberId, replaces, ...record }) => ({
+      memberId: hexId(memberId),
+      ...replaces === undefined ? {} : { replaces: hexId(replaces) },
+      ...record,
+      ...record.removedAt !== undefined && isMember(memberId) ? { removedAt: undefined, message: undefined } : {},
+      secretHash: undefined
+    }))
+  }
+}

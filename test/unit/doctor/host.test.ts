@@ -1,0 +1,62 @@
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import type { ObservedMember } from '../../../src/admission/rules/types.ts'
+import { FINDING_CODES } from '../../../src/api/finding-codes.ts'
+import { diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseReachability } from '../../../src/doctor/host.ts'
+import type { TcpConnection } from '../../../src/lib/tcp-table.ts'
+import { REPO_ROOT } from '../../support/executable.ts'
+import { voter } from '../../support/views.ts'
+
+const MIB = 1024 ** 2
+const local = { member: voter('m1'), addresses: ['192.0.2.1'], port: 2380 }
+const inbound = { localPort: 2380, remoteAddress: '192.0.2.2', remotePort: 40_000 }
+const outbound = { localPort: 40_000, remoteAddress: '192.0.2.2', remotePort: 2380 }
+
+function reachability (connections: readonly TcpConnection[], overrides: Partial<ObservedMember> = {}): string[] {
+  const peer = { member: voter('m2', overrides), addresses: ['192.0.2.2'], port: 2380 }
+  return diagnoseReachability(local, [peer], connections).map(({ code }) => code)
+}
+
+t.test('low disk space is a warning, and an error once etcd cannot create its next files', async t => {
+  const check = (freeBytes: number, freeInodes: number): string[] =>
+    diagnoseDisk('/data', { freeBytes, freeInodes }).map(({ code, severity }) => `${code} ${severity}`)
+  t.same(check(512 * MIB, Infinity), [])
+  t.same(check(511 * MIB, 999), ['DiskSpaceLow warning', 'InodesLow warning'])
+  t.same(check(127 * MIB, 15), ['DiskSpaceLow error', 'InodesLow error'])
+})
+
+t.test('a missing address names the command that moves the member', async t => {
+  t.same(diagnoseAddress('https://127.0.0.1:2380', 'install member'), [])
+  t.match(diagnoseAddress('https://203.0.113.77:2380', 'install member'),
+    [{ code: 'AddressMissing', remediation: '`lockkeeper install member --peer-url URL`' }])
+})
+
+t.test('etcd\'s last error is reported on one line of bounded length', async t => {
+  const { message } = diagnoseExit(`first\nsecond ${'x'.repeat(10_000)}`, 'install member')
+  t.match(message, 'first second')
+  t.ok(message.length < 1_000)
+})
+
+t.test('a peer that is connected in only one direction is reported', async t => {
+  t.same(reachability([inbound, outbound]), [])
+  t.same(reachability([outbound]), ['InboundBlocked'])
+  t.same(reachability([inbound], { peer: 'unreachable' }), ['OutboundBlocked'])
+})
+
+t.test('a peer that is down or frozen is not reported as one-way', async t => {
+  for (const connections of [[], [outbound], [inbound, outbound]]) {
+    t.same(reachability(connections, { peer: 'unreachable' }), [])
+  }
+})
+
+t.test('a peer that may connect through NAT is reported only if it confirms the problem', async t => {
+  const connections = [outbound, { ...inbound, remoteAddress: '198.51.100.1' }]
+  t.same(reachability(connections), [])
+  t.same(reachability(connections, { disconnectedPeers: [local.member.id] }), ['InboundBlocked'])
+})
+
+t.test('the reference lists exactly the codes of all findings', async t => {
+  const [, section = ''] = readFileSync(join(REPO_ROOT, 'docs/reference.md'), 'utf8').split('\n## Findings\n')
+  t.same(section.match(/(?<=`)[A-Z]\w+(?=`)/g)?.sort(), [...FINDING_CODES].sort())
+})

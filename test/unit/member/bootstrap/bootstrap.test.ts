@@ -1,0 +1,40 @@
+import { mkdir, readdir, rename } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import { readLocalMember } from '../../../../src/member/etcd/local-member.ts'
+import { bootstrapCluster, canBootstrapIn, splitSharedFlags } from '../../../../src/member/bootstrap/bootstrap.ts'
+import { readMemberFile } from '../../../../src/member/state/member-file.ts'
+import { createClusterPki } from '../../../../src/pki/cluster-pki.ts'
+import { findTestEtcd } from '../../../support/etcd.ts'
+import { temporaryDirectory } from '../../../support/server.ts'
+
+const { signal } = new AbortController()
+
+t.test('separates cluster settings from the flags of the first member', async t => {
+  const args = ['--quota-backend-bytes', '4000000', '--log-level', 'debug', '-election-timeout=2000', '--enable-pprof']
+  t.same(splitSharedFlags(args), {
+    shared: { 'quota-backend-bytes': '4000000', 'election-timeout': '2000' },
+    local: ['--log-level', 'debug', '--enable-pprof']
+  })
+})
+
+t.test('bootstraps once, and starts over only if it was interrupted before the commit', async t => {
+  const dataDir = await temporaryDirectory(t)
+  const etcdDir = join(dataDir, 'etcd')
+  // The peer URL is not a local address: the temporary etcd must listen only on loopback.
+  const identity = { name: 'm1', peerUrl: 'https://192.0.2.1:2380' }
+  const spec = { ...identity, dataDir, settings: {}, pki: await createClusterPki(), etcdBinary: await findTestEtcd() }
+  await bootstrapCluster(spec, signal)
+  const first = await readMemberFile(dataDir)
+  t.match(await readLocalMember(etcdDir), { id: first?.memberId, clusterId: first?.clusterId, name: 'm1' })
+  t.same(await readdir(etcdDir), ['member'])
+  await t.rejects(bootstrapCluster(spec, signal), { code: 'DataExists' })
+
+  await rename(join(etcdDir, 'member'), join(dataDir, 'lost'))
+  t.notOk(canBootstrapIn(dataDir), 'missing data is not an invitation to bootstrap')
+
+  await mkdir(join(etcdDir, 'bootstrap'))
+  await rename(join(dataDir, 'lost'), join(etcdDir, 'bootstrap', 'member'))
+  await bootstrapCluster(spec, signal)
+  t.not((await readMemberFile(dataDir))?.clusterId, first?.clusterId)
+})

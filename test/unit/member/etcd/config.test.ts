@@ -1,0 +1,67 @@
+import t from 'tap'
+import { parseFlags } from '../../../../src/etcd/flags.ts'
+import { buildMemberConfig, parseExtraFlags, renderArgs, renderFlags } from '../../../../src/member/etcd/config.ts'
+import type { MemberConfig } from '../../../../src/member/etcd/config.ts'
+import type { MemberFile } from '../../../../src/member/state/member-file.ts'
+
+const dataDir = t.testdir()
+const MEMBER: MemberFile = {
+  node: 'm2',
+  peerUrl: 'https://10.0.0.2:2380',
+  clientUrl: 'https://10.0.0.2:2379',
+  phase: 'joined'
+}
+const TLS = { ca: 'ca.crt', server: { cert: 's.crt', key: 's.key' }, peer: { cert: 'p.crt', key: 'p.key' } }
+
+function configure (...args: string[]): MemberConfig {
+  const sharedFlags = { 'quota-backend-bytes': '100' }
+  return buildMemberConfig({ dataDir, extraFlags: parseExtraFlags(args) }, MEMBER, TLS, { sharedFlags })
+}
+
+t.test('renders --initial-cluster-state=existing even without an initial cluster', async t => {
+  t.strictSame(renderArgs(configure()), [
+    '--name=m2',
+    `--data-dir=${dataDir}/etcd`,
+    '--listen-peer-urls=https://10.0.0.2:2380',
+    '--initial-advertise-peer-urls=https://10.0.0.2:2380',
+    '--listen-client-urls=https://10.0.0.2:2379,https://127.0.0.1:2379',
+    '--advertise-client-urls=https://10.0.0.2:2379',
+    '--client-cert-auth=true',
+    '--trusted-ca-file=ca.crt',
+    '--cert-file=s.crt',
+    '--key-file=s.key',
+    '--peer-client-cert-auth=true',
+    '--peer-trusted-ca-file=ca.crt',
+    '--peer-cert-file=p.crt',
+    '--peer-key-file=p.key',
+    '--initial-cluster-state=existing',
+    '--quota-backend-bytes=100'
+  ])
+})
+
+t.test('rejects flags that are unsafe or managed by the joiner', async t => {
+  for (const flag of [
+    '--initial-cluster-state=new', '-force-new-cluster', '--discovery-srv=a', '--config-file=a', '--name=a',
+    '--data-dir=a', '--wal-dir=a', '--log-outputs=a', '--log-level=error'
+  ]) t.throws(() => parseExtraFlags([flag]), { code: 'EtcdFlagForbidden' }, flag)
+})
+
+t.test('passes extra arguments to etcd last and verbatim', async t => {
+  const args = ['-unknown', 'value', '--quota-backend-bytes', '-1']
+  t.strictSame(renderArgs(configure(...args)).slice(-args.length), args)
+})
+
+t.test('extra flags override defaults and cluster settings for both runners', async t => {
+  const config = configure('--peer-cert-file', 'custom.crt', '--quota-backend-bytes=200', '--client-cert-auth=false')
+  t.match(config.peerTls, { cert: 'custom.crt', key: 'p.key' })
+  const flags = renderFlags(config)
+  t.equal(flags.get('quota-backend-bytes'), '200')
+  t.equal(flags.get('client-cert-auth'), 'false')
+  t.strictSame(parseFlags(renderArgs(config)), flags)
+})
+
+t.test('advertises custom client listen URLs unless --advertise-client-urls is set', async t => {
+  const listenFlag = '--listen-client-urls=https://0.0.0.0:1,https://[::]:2'
+  t.strictSame(configure(listenFlag).advertiseClientUrls, ['https://10.0.0.2:1', 'https://10.0.0.2:2'])
+  t.strictSame(configure(listenFlag, '--advertise-client-urls=https://a:3').advertiseClientUrls, ['https://a:3'])
+})

@@ -1,0 +1,75 @@
+import { spawnSync } from 'node:child_process'
+import { EventEmitter, once } from 'node:events'
+import { closeSync, existsSync, fstatSync, readdirSync, writeSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { followSpool, openSpool } from '../../../../src/member/etcd/log-spool.ts'
+import { describeExit, etcdEnvironment, spawnEtcd } from '../../../../src/member/etcd/spawn.ts'
+import { temporaryDirectory } from '../../../support/server.ts'
+import { until } from '../../../support/until.ts'
+
+t.test('strips secrets, ETCD_* flags and proxy settings from the environment', async t => {
+  const allowed = { PATH: '/usr/bin', HOME: '/root', GOMAXPROCS: '2', ETCD_UNSUPPORTED_ARCH: 'arm' }
+  t.same(etcdEnvironment({
+    ...allowed,
+    LOCKKEEPER_TOKEN: 'secret',
+    ETCDCTL_PASSWORD: 'secret',
+    ETCD_FORCE_NEW_CLUSTER: 'true',
+    HTTPS_PROXY: 'http://proxy:3128'
+  }), allowed)
+})
+
+t.test('describes an exit with the fatal message, and adds a hint for known errors', async t => {
+  const describeFatalError = (error: string): string => {
+    const lastLine = JSON.stringify({ level: 'fatal', msg: 'discovery failed', error })
+    return describeExit({ code: 1, signal: null, lastLines: [lastLine] })
+  }
+  const diskFull = describeFatalError('no space left on device')
+  t.equal(diskFull, 'etcd exited (exit code 1): discovery failed: no space left on device')
+  const tooManyLearners = describeFatalError('membership: too many learner members in cluster')
+  t.match(tooManyLearners, /^etcd exited .*in cluster\. After an upgrade.*--max-learners=9/)
+})
+
+t.test('a child keeps logging while its parent is frozen, and every line is forwarded afterwards', async t => {
+  const directory = await temporaryDirectory(t)
+  const marker = join(directory, 'done')
+  const lines: string[] = []
+  const child = await spawnEtcd({
+    binary: 'sh',
+    args: ['-c', 'seq -f %0100g 20000; printf "panic: disk full" >&2; touch "$0"; exit 2', marker],
+    pidFile: join(directory, 'pid'),
+    onLine: line => { lines.push(line) }
+  })
+  // Blocks the event loop until the child has written far more than a pipe holds.
+  spawnSync('sh', ['-c', 'until [ -e "$0" ]; do sleep 0.02; done', marker], { timeout: 30_000 })
+  t.ok(existsSync(marker))
+  t.equal(describeExit(await child.exited), 'etcd exited (exit code 2): disk full')
+  t.equal(lines.filter((line, index) => Number(line) === index + 1).length, 20_000)
+})
+
+t.test('the log spool truncates forwarded output and continues reading', async t => {
+  const fd = openSpool([await temporaryDirectory(t)])
+  const child = new EventEmitter()
+  const lengths: number[] = []
+  const drained = followSpool(fd, once(child, 'exit'), line => { lengths.push(line.length) })
+  writeSync(fd, 'x'.repeat(2 ** 21))
+  await until('the spool is truncated', () => fstatSync(fd).size === 0)
+  writeSync(fd, 'last\n')
+  child.emit('exit')
+  await drained
+  t.same(lengths, [2 ** 20, 2 ** 20, 4])
+})
+
+t.test('the log spool skips unusable directories and leaves no file behind', async t => {
+  const directory = await temporaryDirectory(t)
+  const missing = join(directory, 'missing')
+  closeSync(openSpool([missing, directory]))
+  t.same(readdirSync(directory), [])
+  t.throws(() => openSpool([missing]), /Set TMPDIR/)
+})
+
+t.test('describes an exit due to an invalid flag, which etcd logs as a warning', async t => {
+  const line = JSON.stringify({ level: 'warn', msg: 'failed to verify flags', error: 'invalid value' })
+  t.equal(describeExit({ code: 1, signal: null, lastLines: [line] }),
+    'etcd exited (exit code 1): failed to verify flags: invalid value')
+})

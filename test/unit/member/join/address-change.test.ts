@@ -1,0 +1,79 @@
+import t from 'tap'
+import type { LocalMember } from '../../../../src/member/etcd/local-member.ts'
+import { findMissingAddress, reconcileAddress } from '../../../../src/member/join/address-change.ts'
+import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
+import type { JoinContext } from '../../../../src/member/join/context.ts'
+import type { JoinEvent } from '../../../../src/member/join/events.ts'
+import { selectRunner } from '../../../../src/member/join/runners/select.ts'
+import type { MemberFile } from '../../../../src/member/state/member-file.ts'
+
+/** A documentation address, which no host has. */
+const MISSING = 'https://203.0.113.1:2380'
+/** Nothing listens on these ports. */
+const OLD = 'https://127.0.0.1:1'
+const NEW = 'https://127.0.0.2:1'
+
+async function reconcile (registered: string, state: Partial<MemberFile>, option?: string) {
+  const events: JoinEvent[] = []
+  const onEvent = (event: JoinEvent): void => { events.push(event) }
+  const context: JoinContext = {
+    dataDir: '',
+    defaultName: 'm1',
+    peerUrl: option,
+    token: async () => Promise.reject(new Error('no token')),
+    extraFlags: parseExtraFlags([]),
+    runner: selectRunner({ onEvent }, ''),
+    signal: new AbortController().signal,
+    onEvent
+  }
+  const urls = { peerUrls: [registered], clientUrls: [], otherPeerUrls: [[MISSING]], otherClientUrls: [] }
+  const stored: LocalMember = { id: 'a', clusterId: 'c', name: 'm1', ...urls }
+  const member = { node: 'm1', phase: 'joined', peerUrl: OLD, clientUrl: 'https://127.0.0.1:2', ...state } as const
+  return { ...await reconcileAddress(context, member, stored), events }
+}
+
+t.test('a member keeps a peer URL whose address is missing', async t => {
+  t.has(await reconcile(MISSING, { peerUrl: MISSING }), { peerUrl: MISSING, previousPeerUrl: undefined })
+})
+
+t.test('a missing address is not mistaken for NAT', async t => {
+  t.equal((await reconcile(MISSING, { peerUrl: MISSING }, MISSING)).isBehindNat, undefined)
+})
+
+t.test('a member behind NAT can move to another public address, or to one of its own', async t => {
+  const [state, other] = [{ peerUrl: MISSING, isBehindNat: true }, 'https://203.0.113.2:2380']
+  t.has(await reconcile(MISSING, state, other), { peerUrl: other, isBehindNat: true })
+  t.has(await reconcile(MISSING, state, 'https://m1:2380'), { peerUrl: 'https://m1:2380', isBehindNat: undefined })
+})
+
+t.test('a new --peer-url moves the member and its client URL', async t => {
+  t.has(await reconcile(OLD, {}, NEW), {
+    peerUrl: NEW, previousPeerUrl: OLD, clientUrl: 'https://127.0.0.2:2', events: [{ kind: 'peer-url-changed' }]
+  })
+})
+
+t.test('a move survives a restart before the cluster has learned of it', async t => {
+  t.has(await reconcile(OLD, { peerUrl: NEW, previousPeerUrl: OLD }, NEW), { peerUrl: NEW, previousPeerUrl: OLD })
+})
+
+t.test('without --peer-url, the member uses the URL in etcd\'s data', async t => {
+  t.has(await reconcile(NEW, {}), { peerUrl: NEW, previousPeerUrl: undefined }, 'after `etcdctl member update`')
+  t.has(await reconcile(OLD, { peerUrl: NEW, previousPeerUrl: OLD }), { peerUrl: OLD }, 'after a move that failed')
+})
+
+t.test('an earlier --peer-url moves the member back', async t => {
+  t.has(await reconcile(NEW, {}, OLD), { peerUrl: OLD, previousPeerUrl: NEW })
+})
+
+t.test('a --peer-url that cannot work is ignored', async t => {
+  for (const option of [MISSING, 'http://127.0.0.1:1']) {
+    t.has(await reconcile(OLD, {}, option), { peerUrl: OLD, events: [{ code: 'OptionIgnored' }] }, option)
+  }
+  t.has(await reconcile(MISSING, { peerUrl: MISSING }, OLD), { peerUrl: MISSING }, 'loopback')
+})
+
+t.test('finds a listen address that this host lacks', async t => {
+  const find = async (urls: string) => findMissingAddress(new Map([['listen-client-urls', urls]]))
+  t.equal(await find(`${OLD},${MISSING}`), '203.0.113.1')
+  t.equal(await find(`${OLD},https://0.0.0.0:2379,unix://socket:0`), undefined)
+})

@@ -1,0 +1,118 @@
+/** Runs the join phases against a stub server. These tests never start an etcd member. */
+import { existsSync } from 'node:fs'
+import { readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import type { Test } from 'tap'
+import { findFreePort } from '../../../../src/lib/free-port.ts'
+import type { JoinEvent } from '../../../../src/member/join/events.ts'
+import { joinCluster } from '../../../../src/member/join/join.ts'
+import type { JoinOptions } from '../../../../src/member/join/options.ts'
+import { isMemberDirReserved, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
+import { isListening } from '../../../../src/member/join/urls.ts'
+import { startStubServer } from '../../../support/joiner.ts'
+import type { StubResponse } from '../../../support/joiner.ts'
+
+const peerUrl = `http://127.0.0.1:${await findFreePort()}`
+const GRANT = { memberId: 'ab', clusterId: 'cd', initialCluster: ['m1=http://m1:2380', `m2=${peerUrl}`] }
+const ADMIT: StubResponse = [200, { verdict: 'admit', etcd: { flags: { 'heartbeat-interval': '200' } } }]
+
+/** Sets up a joiner with the systemd runner. In `responses`, `abort` interrupts the joiner during that request. */
+async function setUp (t: Test, responses: ReadonlyArray<StubResponse | 'abort'>) {
+  const controller = new AbortController()
+  const abort = (): void => { controller.abort() }
+  const { token, requests } = await startStubServer(t, responses.map(entry => entry === 'abort' ? abort : entry))
+  const dataDir = t.testdir()
+  const etcdEnvFile = join(dataDir, 'etcd.env')
+  const events: JoinEvent[] = []
+  const options: JoinOptions = {
+    name: 'm2',
+    peerUrl,
+    dataDir,
+    etcdEnvFile,
+    token: async () => token,
+    signal: controller.signal,
+    onEvent: event => { events.push(event) }
+  }
+  return { options, dataDir, etcdEnvFile, requests, events }
+}
+
+t.test('requests a membership only after preflight passes', async t => {
+  const unreachable: StubResponse = [200, { verdict: 'wait', reason: 'JoinerUnreachable' }, { 'retry-after': '0' }]
+  const { options, requests, events } = await setUp(t, [unreachable, ADMIT, [200, GRANT]])
+  await joinCluster(options)
+  t.same(requests, ['dry-run', 'dry-run', 'join'])
+  t.same(events.map(({ kind }) => kind), ['requesting', 'waiting', 'admitted', 'prepared'])
+  t.match(events[1], { reason: 'JoinerUnreachable', detail: '--peer-url' })
+})
+
+t.test('configures etcd for the existing cluster and releases the peer port', async t => {
+  const { options, dataDir, etcdEnvFile } = await setUp(t, [ADMIT, [200, GRANT]])
+  await joinCluster(options)
+  const environment = await readFile(etcdEnvFile, 'utf8')
+  t.match(environment, 'ETCD_INITIAL_CLUSTER_STATE=existing\n')
+  t.match(environment, `ETCD_INITIAL_CLUSTER=${GRANT.initialCluster.join(',')}\n`)
+  t.match(environment, 'ETCD_HEARTBEAT_INTERVAL=200\n')
+  t.match(await readMemberFile(dataDir), { phase: 'started', memberId: 'ab' })
+  t.equal(await isListening(peerUrl), false)
+})
+
+t.test('keeps the directory reserved after a refusal', async t => {
+  const { options, dataDir } = await setUp(t, [[409, { reason: 'NameInUse' }]])
+  await t.rejects(joinCluster(options), { code: 'NameInUse' })
+  t.equal(await readMemberFile(dataDir), undefined)
+  t.equal(isMemberDirReserved(dataDir), true)
+})
+
+t.test('sends no further requests after an abort during preflight', async t => {
+  const { options, requests } = await setUp(t, ['abort'])
+  await t.rejects(joinCluster(options), { code: 'Interrupted' })
+  t.same(requests, ['dry-run'])
+})
+
+t.test('rolls back a member that an aborted request added', async t => {
+  const resume: StubResponse = [200, { verdict: 'resume' }]
+  const { options, requests, events } = await setUp(t, [ADMIT, 'abort', resume, [200, GRANT], [204, '']])
+  await t.rejects(joinCluster(options), { code: 'Interrupted' })
+  t.same(requests, ['dry-run', 'join', 'dry-run', 'join', 'delete'])
+  t.same(events.at(-1), { kind: 'rolled-back', memberId: 'ab' })
+})
+
+t.test('does not repeat an aborted request that added no member', async t => {
+  const { options, requests } = await setUp(t, [ADMIT, 'abort', ADMIT])
+  await t.rejects(joinCluster(options), { code: 'Interrupted' })
+  t.same(requests, ['dry-run', 'join', 'dry-run'])
+})
+
+t.test('rolls back the membership if the CA cannot be stored', async t => {
+  const grant = { ...GRANT, ca: { cert: btoa('certificate') } }
+  const { options, dataDir, etcdEnvFile, events } = await setUp(t, [ADMIT, [200, grant], [204, ''], [404, '']])
+  await writeFile(join(dataDir, 'pki'), 'not a directory')
+  await t.rejects(joinCluster(options), { message: /\/pki\// })
+  t.same(events.at(-1), { kind: 'rolled-back', memberId: 'ab' })
+  t.match(await readMemberFile(dataDir), { phase: 'intended' })
+  t.equal(existsSync(etcdEnvFile), false)
+})
+
+t.test('refuses to write the environment file if the service\'s environment would override it', async t => {
+  const { options } = await setUp(t, [])
+  process.env['ETCD_CONFIG_FILE'] = '/etc/etcd.yml'
+  t.teardown(() => { delete process.env['ETCD_CONFIG_FILE'] })
+  await t.rejects(joinCluster(options), { code: 'EtcdFlagForbidden' })
+})
+
+t.test('recommends rejoining in the same directory, which the installer does not manage', async t => {
+  const { options, dataDir } = await setUp(t, [])
+  await writeMemberFile(dataDir, { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'left', memberId: 'ab' })
+  const expected = { code: 'MemberRemoved', message: `lockkeeper join --data-dir ${dataDir} --move-aside ab ` }
+  await t.rejects(joinCluster(options), expected)
+  await t.rejects(joinCluster({ ...options, etcdEnvFile: undefined }), expected)
+})
+
+t.test('--check sends one dry run and writes no state', async t => {
+  const { options, dataDir, requests, events } = await setUp(t, [ADMIT])
+  await joinCluster({ ...options, checkOnly: true })
+  t.same(requests, ['dry-run'])
+  t.match(events, [{ kind: 'preflight-passed', node: 'm2', peerUrl }])
+  t.equal(isMemberDirReserved(dataDir), false)
+})

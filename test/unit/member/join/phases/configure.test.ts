@@ -1,0 +1,95 @@
+import { once } from 'node:events'
+import { truncate } from 'node:fs/promises'
+import { createServer } from 'node:net'
+import { join } from 'node:path'
+import t from 'tap'
+import type { Test } from 'tap'
+import type { Settings } from '../../../../../src/config/settings.ts'
+import { MIN_ETCD_VERSION } from '../../../../../src/etcd/version.ts'
+import { CLUSTER_CACHE_FILE, writeClusterCache } from '../../../../../src/member/state/cluster-cache.ts'
+import { parseExtraFlags, renderFlags } from '../../../../../src/member/etcd/config.ts'
+import { lastGoodPath, writeEnvFile } from '../../../../../src/member/state/env-file.ts'
+import { configureMember } from '../../../../../src/member/join/phases/configure.ts'
+import { recoverService } from '../../../../../src/member/join/phases/recover.ts'
+import { selectRunner } from '../../../../../src/member/join/runners/select.ts'
+import { readMemberFile, writeMemberFile } from '../../../../../src/member/state/member-file.ts'
+import { startMember } from '../../../../support/etcd.ts'
+import { freeUrl } from '../../../../support/free-url.ts'
+import { createRawClient } from '../../../../support/raw-client.ts'
+
+const QUOTA = 'quota-backend-bytes'
+const BINARY = { path: '/usr/bin/etcd', version: MIN_ETCD_VERSION, source: 'path' } as const
+const onEvent = (): void => undefined
+
+/** Sets up a service's member that has run with the given settings. */
+async function setUp (t: Test, settings: Settings) {
+  const dataDir = t.testdir()
+  const etcdEnvFile = join(dataDir, 'start.env')
+  const store = async (stored: Settings) => writeClusterCache(dataDir, { settings: stored, servers: [] })
+  async function start (...args: string[]) {
+    const context = {
+      dataDir,
+      defaultName: 'm1',
+      token: async () => Promise.reject(new Error('no token')),
+      extraFlags: parseExtraFlags(args),
+      runner: selectRunner({ etcdEnvFile, onEvent }, dataDir),
+      signal: new AbortController().signal,
+      onEvent
+    }
+    const prepared = await configureMember(context, { member: (await readMemberFile(dataDir))! }, undefined, BINARY)
+    await context.runner.start(prepared)
+    return renderFlags(prepared.config)
+  }
+  const urls = { peerUrl: await freeUrl(), clientUrl: await freeUrl() }
+  await writeMemberFile(dataDir, { node: 'm1', ...urls, phase: 'joined' })
+  await store(settings)
+  const lastGood = await start()
+  await writeEnvFile(lastGoodPath(dataDir), BINARY.path, lastGood)
+  return { dataDir, lastGood, store, start, fail: async () => recoverService(dataDir, etcdEnvFile, onEvent) }
+}
+
+t.test('after a failure with new flags, starts once with the last ones that worked', async t => {
+  const { dataDir, lastGood, store, start, fail } = await setUp(t, { [QUOTA]: '4294967296' })
+  await store({ [QUOTA]: '8589934592' })
+  await start('--snapshot-count=10k')
+  await fail()
+  t.same(await start('--snapshot-count=10k'), lastGood)
+  t.same((await readMemberFile(dataDir))?.failedFlags, { [QUOTA]: '8589934592', 'snapshot-count': '10k' })
+  t.equal((await start('--snapshot-count=10k')).get(QUOTA), '8589934592')
+})
+
+t.test('does not fall back if the flags were corrected, or if etcd did not fail', async t => {
+  const { start, fail } = await setUp(t, {})
+  await start('--snapshot-count=10k')
+  await fail()
+  t.equal((await start('--snapshot-count=10')).get('snapshot-count'), '10')
+  t.equal((await start('--snapshot-count=10')).get('snapshot-count'), '10')
+})
+
+t.test('does not blame new flags for a port conflict', async t => {
+  const { lastGood, store, start, fail } = await setUp(t, {})
+  await store({ [QUOTA]: '8589934592' })
+  await start()
+  const server = createServer().listen(Number(new URL(lastGood.get('listen-client-urls')!).port), '127.0.0.1')
+  await once(server, 'listening')
+  await fail().finally(() => server.close())
+  t.equal((await start()).get(QUOTA), '8589934592')
+})
+
+t.test('keeps the settings that last worked if the cache is damaged', async t => {
+  const { dataDir, lastGood, start } = await setUp(t, { [QUOTA]: '8589934592', 'election-timeout': '3000' })
+  await truncate(join(dataDir, CLUSTER_CACHE_FILE))
+  t.same(await start(), lastGood)
+})
+
+t.test('does not lower the quota below the size of the database', async t => {
+  const { dataDir, store, start } = await setUp(t, { [QUOTA]: '4294967296' })
+  const etcd = await startMember(t, { name: 'm1', dataDir: join(dataDir, 'etcd') })
+  await etcd.ready()
+  await createRawClient(t, etcd.clientUrl).client.put('key').value(Buffer.alloc(1_200_000))
+  await etcd.stop()
+  await store({ [QUOTA]: '1000000' })
+  t.equal((await start()).get(QUOTA), '4294967296')
+  await store({ [QUOTA]: '8000000' })
+  t.equal((await start()).get(QUOTA), '8000000', 'preallocated space does not count')
+})

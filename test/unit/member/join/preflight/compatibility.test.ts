@@ -1,0 +1,58 @@
+import t from 'tap'
+import { parseVersion } from '../../../../../src/etcd/version.ts'
+import { parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
+import { checkCompatibility, findInheritanceWarning } from '../../../../../src/member/join/preflight/compatibility.ts'
+import { dryRunResponse } from '../../../../support/joiner.ts'
+
+const GIB = 1024 ** 3
+
+function check (
+  etcd: object, { flags = [] as string[], clockOffsetMs = 0, version = '3.6.17', cluster = {} } = {}
+): void {
+  const dryRun = dryRunResponse({ etcd, ...cluster }, clockOffsetMs)
+  checkCompatibility(dryRun, parseVersion(version)!, parseExtraFlags(flags))
+}
+
+t.test('accepts a custom quota unless it is smaller than the cluster\'s', async t => {
+  const etcd = { flags: { 'quota-backend-bytes': String(4 * GIB) } }
+  const checkQuota = (bytes: number) => () => check(etcd, { flags: [`--quota-backend-bytes=${bytes}`] })
+  for (const bytes of [4 * GIB, 8 * GIB, -1]) t.doesNotThrow(checkQuota(bytes))
+  for (const bytes of [3 * GIB, 0]) t.throws(checkQuota(bytes), { code: 'SettingMismatch', message: /--quota/ })
+})
+
+t.test('rejects a heartbeat interval that differs from the cluster\'s, if that is known', async t => {
+  const flags = ['--heartbeat-interval', '150']
+  const mismatch = { code: 'SettingMismatch', message: /--heartbeat-interval=150/ }
+  t.throws(() => check({ flags: { 'heartbeat-interval': '100' } }, { flags }), mismatch)
+  t.throws(() => check({}, { flags, cluster: { standalone: true } }), mismatch, 'a standalone cluster uses the default')
+  t.doesNotThrow(() => check({}, { flags, cluster: { standalone: true, settings: { 'heartbeat-interval': '150' } } }))
+  t.doesNotThrow(() => check({}, { flags }))
+})
+
+t.test('warns about the flags that neither the cluster settings nor the operator provide', async t => {
+  const unknown = ['heartbeat-interval', 'election-timeout', 'max-request-bytes']
+  const extraFlags = parseExtraFlags(['--election-timeout=5000'])
+  t.match(findInheritanceWarning(unknown, { 'heartbeat-interval': '500' }, extraFlags),
+    { code: 'SettingsUnknown', message: /defaults: max-request-bytes\./ })
+  t.equal(findInheritanceWarning(unknown.slice(0, 2), { 'heartbeat-interval': '500' }, extraFlags), undefined)
+})
+
+t.test('accepts only the cluster\'s minor version or the next one', async t => {
+  const code = 'VersionMismatch'
+  t.doesNotThrow(() => check({ versions: ['3.6.17', '3.5.30'] }), 'during a rolling upgrade')
+  t.throws(() => check({ versions: ['3.7.0'] }), { code, message: /3\.6\.17 .* 3\.7\.0/ })
+  t.throws(() => check({ versions: ['3.5.30'] }, { version: '3.7.4' }), { code, message: /Install etcd 3\.5 / })
+})
+
+t.test('rejects clock skew that would invalidate new certificates', async t => {
+  t.doesNotThrow(() => check({}, { clockOffsetMs: 60_000 }))
+  t.throws(() => check({}, { clockOffsetMs: 12 * 60_000 }), { code: 'ClockSkew', message: /12 minutes behind/ })
+  t.throws(() => check({}, { clockOffsetMs: -12 * 60_000 }), { code: 'ClockSkew', message: /12 minutes ahead/ })
+})
+
+t.test('requires the operator to pass a flag of the other members that is out of bounds', async t => {
+  const etcd = { flags: { 'election-timeout': '30000' } }
+  t.throws(() => check(etcd), { code: 'SettingMismatch', message: /-- --election-timeout=30000$/ })
+  t.throws(() => check(etcd, { flags: ['--election-timeout=1000'] }), { code: 'SettingMismatch' })
+  t.doesNotThrow(() => check(etcd, { flags: ['--election-timeout=30000'] }))
+})

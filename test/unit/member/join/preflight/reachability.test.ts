@@ -1,0 +1,44 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import t from 'tap'
+import { verifyChallenge } from '../../../../../src/etcd/probe/challenge.ts'
+import { createEtcdHttpClient } from '../../../../../src/etcd/probe/http-client.ts'
+import { findFreePort } from '../../../../../src/lib/free-port.ts'
+import { choosePeerUrl, startChallengeListener } from '../../../../../src/member/join/preflight/reachability.ts'
+import { startStubServer } from '../../../../support/joiner.ts'
+
+const client = createEtcdHttpClient({})
+t.teardown(() => { client.close() })
+
+t.test('the listener passes the challenge until it is closed', async t => {
+  const url = `https://127.0.0.1:${await findFreePort()}`
+  const { challenge, close } = await startChallengeListener([url])
+  t.ok(await verifyChallenge(client, url, challenge, 1_000))
+  t.notOk(await verifyChallenge(client, url, 'wrong challenge', 1_000))
+  await close()
+  t.notOk(await verifyChallenge(client, url, challenge, 1_000))
+})
+
+t.test('the listener does not respond to etcd probes', async t => {
+  const address = `127.0.0.1:${await findFreePort()}`
+  t.teardown((await startChallengeListener([`https://${address}`])).close)
+  for (const scheme of ['http', 'https']) {
+    t.equal(await client.get(`${scheme}://${address}`, '/version', 1_000), undefined, scheme)
+  }
+})
+
+t.test('a web server with a predictable response does not pass the challenge', async t => {
+  const body = '404 page not found\n'
+  for (const status of [404, 200]) {
+    const server = createServer((_request, response) => { response.writeHead(status).end(body) }).listen(0, '127.0.0.1')
+    await once(server, 'listening')
+    t.teardown(() => { server.close().closeAllConnections() })
+    t.notOk(await verifyChallenge(client, `https://127.0.0.1:${(server.address() as AddressInfo).port}`, body, 5_000))
+  }
+})
+
+t.test('keeps the scheme that the cluster uses when the join is blocked for another reason', async t => {
+  const { token } = await startStubServer(t, [[400, { reason: 'BadPeerAddress' }], [409, { reason: 'ClusterFull' }]])
+  t.match(await choosePeerUrl(token, 'm2', undefined), /^http:/)
+})

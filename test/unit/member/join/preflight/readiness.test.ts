@@ -1,0 +1,57 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import t from 'tap'
+import { findFreePort } from '../../../../../src/lib/free-port.ts'
+import { buildMemberConfig, parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
+import { findPreflightBlocker } from '../../../../../src/member/join/preflight/readiness.ts'
+import type { PreflightBlocker } from '../../../../../src/member/join/preflight/readiness.ts'
+import type { MemberFile } from '../../../../../src/member/state/member-file.ts'
+import { dryRunResponse } from '../../../../support/joiner.ts'
+
+const dataDir = t.testdir()
+const MEMBER: MemberFile = { node: 'a', peerUrl: 'https://a:2380', clientUrl: 'https://a:2379', phase: 'intended' }
+
+async function findBlocker (dryRunFields: object, flags: string[] = []): Promise<PreflightBlocker | undefined> {
+  const config = buildMemberConfig({ dataDir, extraFlags: parseExtraFlags(flags) }, MEMBER, undefined)
+  return findPreflightBlocker(dryRunResponse(dryRunFields), config)
+}
+
+t.test('fails on the server\'s certificate error, unless the joiner needs no certificate', async t => {
+  const fields = { ca: true, certificateError: 'the CA has expired' }
+  await t.rejects(findBlocker(fields), { code: 'CaUnusable', message: 'the CA has expired' })
+  t.equal(await findBlocker(fields, ['--peer-auto-tls']), undefined)
+})
+
+t.test('fails if the server cannot issue certificates', async t => {
+  await t.rejects(findBlocker({ ca: false }), { code: 'CaKeyUnavailable', message: /--cert-dir/ })
+})
+
+t.test('blocks until every member is reachable on at least one URL', async t => {
+  const peer = createServer((_request, response) => { response.end('{}') }).listen(0, '127.0.0.1')
+  await once(peer, 'listening')
+  t.teardown(() => { peer.close() })
+  const openUrl = `http://127.0.0.1:${(peer.address() as AddressInfo).port}`
+  const closedUrl = `https://127.0.0.1:${await findFreePort()}`
+  t.equal(await findBlocker({ peerUrls: [[closedUrl, openUrl]] }), undefined)
+  t.equal(await findBlocker({}), undefined, 'the server lists no members')
+  t.match(await findBlocker({ peerUrls: [[openUrl], [closedUrl]] }),
+    { reason: 'PeerUnreachable', detail: new RegExp(`${closedUrl}.*firewall`) })
+})
+
+t.test('blocks if a member\'s host name does not resolve', async t => {
+  const blocker = await findBlocker({ peerUrls: [['https://m9.invalid:2380']] })
+  t.match(blocker, { reason: 'PeerUnresolvable', detail: 'm9.invalid' })
+})
+
+t.test('blocks if the server cannot reach the joiner', async t => {
+  const blocker = await findBlocker({ reason: 'JoinerUnreachable', detail: 'timed out' })
+  t.match(blocker, { reason: 'JoinerUnreachable', detail: /^JoinerUnreachable: timed out.*--peer-url/ })
+})
+
+t.test('blocks if the database does not fit on the disk', async t => {
+  const blocker = await findBlocker({ etcd: { databaseBytes: 1e15 } })
+  t.match(blocker, { reason: 'InsufficientDiskSpace', detail: /1 PB .* [\d.]+ .B / })
+  t.match(blocker?.detail, dataDir)
+  t.equal(await findBlocker({ etcd: {} }), undefined)
+})

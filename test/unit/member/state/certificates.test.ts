@@ -1,0 +1,40 @@
+import { existsSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { memberCaFiles, storeCas } from '../../../../src/member/state/certificates.ts'
+import { findMemberCas } from '../../../../src/member/state/discovery.ts'
+import { createCa } from '../../../../src/pki/certificates.ts'
+import { createClusterPki } from '../../../../src/pki/cluster-pki.ts'
+import { readPair } from '../../../../src/pki/files.ts'
+import { loadMemberPki } from '../../../../src/pki/server-pki.ts'
+
+t.test('a server loads the cluster\'s CAs from a member that received the CA keys', async t => {
+  const memberDir = t.testdir()
+  const { etcdCa, clusterCa } = await createClusterPki()
+  t.equal(findMemberCas(memberDir), undefined)
+
+  await storeCas(memberDir, { ca: etcdCa, clusterCa })
+  for (const key of ['ca.key', 'cluster/ca.key', 'cluster/sa.key']) {
+    t.equal(statSync(join(memberDir, 'pki', key)).mode & 0o777, 0o600, key)
+  }
+  const pki = await loadMemberPki(findMemberCas(memberDir)!)
+  t.same(pki.serverCa, clusterCa, 'one token works with all servers')
+  t.same(await pki.caFiles.readClusterCa(), clusterCa)
+  t.same(await pki.caFiles.readEtcdCa(), etcdCa)
+
+  await storeCas(memberDir, { ca: etcdCa, clusterCa: undefined })
+  t.same((await loadMemberPki(findMemberCas(memberDir)!)).serverCa, etcdCa, 'falls back to the etcd CA')
+})
+
+t.test('keeps the CA key during recovery from data loss, but not on a new join', async t => {
+  const dataDir = t.testdir()
+  const files = memberCaFiles(dataDir)
+  const ca = await createCa('etcd-ca')
+  const withoutKey = { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined }
+  await storeCas(dataDir, { ca, clusterCa: undefined })
+  await storeCas(dataDir, withoutKey, { isRecovery: true })
+  t.same(await readPair(files), ca)
+  await storeCas(dataDir, withoutKey)
+  t.equal(existsSync(files.cert), true)
+  t.equal(existsSync(files.key), false)
+})

@@ -1,0 +1,66 @@
+import { execFileSync } from 'node:child_process'
+import { rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import t from 'tap'
+import { readClusterCache } from '../../../../src/member/state/cluster-cache.ts'
+import { readFence } from '../../../../src/member/fencing/fence.ts'
+import { readRestoreRecord } from '../../../../src/member/restore/commit.ts'
+import { memberFilePath, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
+import type { MemberFile } from '../../../../src/member/state/member-file.ts'
+
+const MEMBER: MemberFile = {
+  node: 'm1', peerUrl: 'https://10.0.0.1:2380', clientUrl: 'https://10.0.0.1:2379', phase: 'joined', memberId: 'a1'
+}
+
+t.test('reads back the names and URLs that adopted members have', async t => {
+  const dir = t.testdir()
+  for (const fields of [
+    { node: 'ip-10-0-0-1.eu-west-1.compute.internal' }, { node: 'Infra_0 (zürich)' },
+    { peerUrl: 'http://[fd00::1]:2380', clientUrl: 'unixs://localhost:2379' }, { memberId: 'ffffffffffffffff' },
+    { server: { urls: ['https://lb.example/join'], ca: 'PEM\nPEM\n' }, runningFlags: { 'election-timeout': '1000' } }
+  ]) {
+    await writeMemberFile(dir, { ...MEMBER, ...fields })
+    t.same(await readMemberFile(dir), { ...MEMBER, ...fields })
+  }
+})
+
+t.test('ignores a state file with an invalid field', async t => {
+  const dir = t.testdir()
+  for (const fields of [
+    { memberId: 'a1\0ExecCondition=+/x' }, { memberId: 'a1\n' }, { clusterId: '$(id)' }, { node: 'm1\nRun this' },
+    { node: 'x'.repeat(5_000) }, { phase: 'other' }, { peerUrl: 'https://10.0.0.1\n:2380' }, { clientUrl: 'none' },
+    { etcd: { endpoint: MEMBER.clientUrl, key: 0 } }, { server: { urls: ['\u001b[2J'], ca: '' } },
+    { runningFlags: { '\r': '1' } }, { inheritedFlags: { a: {} } }, { padding: 'x'.repeat(2 ** 20) }
+  ]) {
+    writeFileSync(memberFilePath(dir), JSON.stringify({ ...MEMBER, ...fields }))
+    t.equal(await readMemberFile(dir), undefined, JSON.stringify(fields).slice(0, 60))
+  }
+})
+
+t.test('keeps the previous state rather than write a file that it would ignore', async t => {
+  const dir = t.testdir()
+  await writeMemberFile(dir, MEMBER)
+  await t.rejects(writeMemberFile(dir, { ...MEMBER, node: 'm\n1' }), { message: /cannot write/ })
+  t.same(await readMemberFile(dir), MEMBER)
+})
+
+t.test('does not block on a FIFO or a device', async t => {
+  const dir = t.testdir()
+  execFileSync('mkfifo', ['member.json', 'cluster.json', 'fenced.json'], { cwd: dir })
+  t.equal(await readMemberFile(dir), undefined)
+  t.same((await readClusterCache(dir)).servers, [])
+  t.equal(await readFence(dir, MEMBER), undefined)
+  rmSync(memberFilePath(dir))
+  symlinkSync('/dev/zero', memberFilePath(dir))
+  t.equal(await readMemberFile(dir), undefined)
+})
+
+t.test('skips the invalid URLs in the cached server list', async t => {
+  const servers = ['https://a:9443', 'https://b\n:9443', 'file:///etc/shadow', '']
+  const dir = t.testdir({ 'cluster.json': JSON.stringify({ settings: {}, servers }) })
+  t.same((await readClusterCache(dir)).servers, ['https://a:9443'])
+})
+
+t.test('does not mistake a malformed restore record for a missing one', async t => {
+  const dir = t.testdir({ 'restore.json': JSON.stringify({ request: '', clusterId: '\0', revision: 1, fences: [] }) })
+  await t.rejects(readRestoreRecord(dir), { code: 'RestoreIncomplete' })
+})
