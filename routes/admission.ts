@@ -16,7 +16,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, 
   app.get('/v1beta1/admission', {
     onRequest,
     schema: describeRoute('Get the admission status', readRoles, { 200: AdmissionStatus })
-  }, async () => reportAdmission(await requireView(views), policy, protection()))
+  }, async () => reportAdmission(await requireView(views), policy(), protection()))
 
   app.get('/v1beta1/admission/history', {
     onRequest,
@@ -30,7 +30,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, policy, 
     return {
       unavailable,
       members: reportMembers(view),
-      admission: reportAdmission(view, policy, protection()),
+      admission: reportAdmission(view, policy(), protection()),
       history: reportJoins(view)
     }
   })

@@ -39,7 +39,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
     const sharedNames = port === 'client' && isDedicatedCa ? listEtcdSans(settings()) : []
     const decision = await approveNames(member, csr.names, {
       roster,
-      peerCidr: policy.peerCidr,
+      peerCidr: policy().peerCidr,
       localNames: localNames([]),
       apiNames: subjectAltNames(tls.cert),
       sharedNames,

@@ -14,7 +14,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { page, policy, p
   const streamSections = createEventStreamHandler(app, tokens, async () => {
     const view = await views.recent()
     if (view === undefined) return page.renderUnavailable(describeOutage(views))
-    return page.renderSections(view, policy, protection())
+    return page.renderSections(view, policy(), protection())
   })
   app.get('/page', {
     onRequest: requireRole('viewer', 'admin'),

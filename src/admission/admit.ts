@@ -53,7 +53,7 @@ export async function admit (context: AdmissionContext, joiner: RequestContext):
   const admittedAtMs = deps.clock.now()
   const identity = toIdentity(joiner.request)
   const lockValue = { ...identity, replica: replicaId, since: deps.clock.date() }
-  const acquired = await tryAcquireLock(deps, lockValue, policy.lockTtlMs, identity)
+  const acquired = await tryAcquireLock(deps, lockValue, policy().lockTtlMs, identity)
   if (!acquired.ok) return failureToWait(acquired.failure)
   const lock = acquired.value
   if (lock === undefined) return mustWait('JoinInProgress', 'another controller acquired the join lock first')

@@ -63,29 +63,29 @@ async function step (state: CleanupState): Promise<void> {
   const view = views.latest()
   if (view === undefined) return state.publish([])
   await settleRemovals(state, view)
-  if (policy.deadMemberTimeoutMs === 0 || deadVoters(view).length === 0) {
+  if (policy().deadMemberTimeoutMs === 0 || deadVoters(view).length === 0) {
     state.countdowns = new Map()
     state.warnings.clear()
     return state.publish([])
   }
   const sampledAtMs = clock.now()
   state.countdowns = advanceCountdowns(state.countdowns, view, await sampleLeader(state, view), sampledAtMs)
-  const voter = selectDeadVoter(view, state.countdowns, sampledAtMs, policy)
+  const voter = selectDeadVoter(view, state.countdowns, sampledAtMs, policy())
   if (voter !== undefined) return tryRemove(state, view, voter)
   logBlockers(state, view)
   // A countdown that is still at zero may belong to a voter that the leader can reach.
   const running = [...state.countdowns].filter(([, { deadForMs }]) => deadForMs > 0)
   await state.publish(running.map(([memberId, { deadForMs }]) => ({
     memberId,
-    remainingMs: Math.max(0, Math.ceil(policy.deadMemberTimeoutMs - deadForMs)),
-    needsSuccessor: needsSuccessor(view, policy)
+    remainingMs: Math.max(0, Math.ceil(policy().deadMemberTimeoutMs - deadForMs)),
+    needsSuccessor: needsSuccessor(view, policy())
   })))
 }
 
 function logBlockers ({ deps, policy, warnings }: CleanupState, view: ClusterView): void {
   // The lock holder may be removing the voter.
   if (view.lock !== undefined) return
-  for (const voter of deadVoters(view).filter(member => member.unreachableForMs >= policy.deadMemberTimeoutMs)) {
+  for (const voter of deadVoters(view).filter(member => member.unreachableForMs >= policy().deadMemberTimeoutMs)) {
     const isVacancy = findVacancies(view).includes(voter.id)
     const detail = explainCleanup(view, voter) ??
       (isVacancy ? 'the removal would go below --min-voters, and no joiner is waiting' : undefined)
@@ -120,7 +120,7 @@ async function removeLocked (
   const { clock, logger, membership } = deps
   // Write the history first, so that it survives a crash after MemberRemove.
   const now = clock.date()
-  const message = `unreachable from the server and the leader for ${formatDuration(policy.deadMemberTimeoutMs)}`
+  const message = `unreachable from the server and the leader for ${formatDuration(policy().deadMemberTimeoutMs)}`
   const recorded = await updateRecord(deps, voter.id, (record): JoinRecord => {
     return { promotedAt: now, ...record ?? createAdoptedRecord(voter, now), removedAt: now, message }
   }, lock.guard)
@@ -133,7 +133,7 @@ async function removeLocked (
   const isExpired = clock.now() - sampledAtMs > MAX_EVIDENCE_AGE * probeTtlMs(cached.probeTimeoutMs)
   if (view === undefined || isExpired || !lock.isHeld()) return
   state.countdowns = advanceCountdowns(state.countdowns, view, traffic, sampledAtMs)
-  if (selectDeadVoter(view, state.countdowns, sampledAtMs, policy, lock.revision)?.id !== voter.id) return
+  if (selectDeadVoter(view, state.countdowns, sampledAtMs, policy(), lock.revision)?.id !== voter.id) return
 
   const result = await membership.remove(voter.id, lock.callOptions(PROBE_TTL_MS))
   lock.hasUnconfirmedChange = !result.ok && isOutcomeUnknown(result.failure)

@@ -9,7 +9,8 @@ import type { ViewCache } from './view.ts'
 export interface AdmissionContext {
   readonly deps: AdmissionDeps
   readonly views: ViewCache
-  readonly policy: Policy
+  /** Returns the current policy, which follows the cluster settings. */
+  readonly policy: () => Policy
   /** Identifies this server replica in the join lock and in queue entries. */
   readonly replicaId: string
 }

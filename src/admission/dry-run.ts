@@ -19,7 +19,9 @@ const SETTINGS_TIMEOUT_MS = 1_000
 export async function dryRun (context: AdmissionContext, unresolved: JoinRequest): Promise<DryRunResult> {
   const { deps, views, policy } = context
   const request = await identifyJoiner(deps, unresolved, await views.recent())
-  const evaluation = await evaluateLatest(views, view => decideJoin(view, request, { policy, mustYield: false }))
+  const evaluation = await evaluateLatest(views, view => {
+    return decideJoin(view, request, { policy: policy(), mustYield: false })
+  })
   const { view, verdict: ruleVerdict } = evaluation ?? { view: undefined, verdict: describeOutage(views) }
   const mayAddMember = view !== undefined && ruleVerdict.kind !== 'refuse' && ruleVerdict.kind !== 'resume'
   const [reachability, settings] = await Promise.all([
@@ -58,7 +60,7 @@ export async function findPersistentBlocker (
 ): Promise<Wait | Refusal | undefined> {
   const view = await views.recent()
   if (view === undefined) return describeOutage(views)
-  const blocker = persistentBlocker(view, policy)
+  const blocker = persistentBlocker(view, policy())
   // Even if new nodes can join, a reinstalled voter may have to wait for --replace-after.
   const candidates = blocker === undefined ? voters(view) : view.members
   let ownBlocker: Wait | Refusal | undefined
@@ -66,7 +68,7 @@ export async function findPersistentBlocker (
     const [peerUrl = ''] = member.normalizedPeerUrls
     if (!await resolvesToAddress(peerUrl, address, deps.resolveHost)) continue
     const request = { ...evidence, node: displayName(view, member), peerUrl, peerAddress: peerUrl }
-    const verdict = decideJoin(view, await identifyJoiner(deps, request, view), { policy, mustYield: false })
+    const verdict = decideJoin(view, await identifyJoiner(deps, request, view), { policy: policy(), mustYield: false })
     if (!isPersistentBlocker(verdict)) return undefined
     ownBlocker = verdict
   }

@@ -120,7 +120,7 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Hold
     async identify (view) { joiner.request = await identifyJoiner(state.deps, request, view) },
     evaluate: (view, heldLockRevision) => {
       const mustYield = waiter.mustYield(view, heldLockRevision)
-      return decideJoin(view, joiner.request, { policy, mustYield, heldLockRevision })
+      return decideJoin(view, joiner.request, { policy: policy(), mustYield, heldLockRevision })
     }
   }
 
@@ -142,7 +142,7 @@ async function join (state: GatekeeperState, request: JoinRequest, options: Hold
   const view = omitReleasedLock(views.latest(), request, outcome)
   const position = view === undefined ? undefined : waiter.position(view)
   const nowMs = Date.parse(clock.date())
-  return buildJoinResult(outcome, request, { view, position, isDraining: state.isDraining, policy, nowMs })
+  return buildJoinResult(outcome, request, { view, position, isDraining: state.isDraining, policy: policy(), nowMs })
 }
 
 /** Processes the request repeatedly until its outcome is final or its hold expires. */
@@ -270,7 +270,8 @@ async function markDataLost ({ deps }: AdmissionContext, id: MemberId, request: 
 function explainTimeout ({ policy, views }: AdmissionContext, request: JoinRequest, view?: ClusterView): Wait {
   const isOwnAdmission = view?.stale === false && view.lock?.value.node === request.node
   if (isOwnAdmission) return mustWait('JoinInProgress', `the server is still admitting ${request.node}`)
-  const verdict = view === undefined ? describeOutage(views) : decideJoin(view, request, { policy, mustYield: false })
+  if (view === undefined) return describeOutage(views)
+  const verdict = decideJoin(view, request, { policy: policy(), mustYield: false })
   if (verdict.kind === 'wait') return verdict
   return mustWait('JoinInProgress', 'the request timed out before admission completed. Retry to continue')
 }

@@ -136,7 +136,7 @@ async function adoptOrphan (context: AdmissionContext, view: ClusterView): Promi
   const owner = findPendingOwner(view, orphan)
   const node = owner?.node ?? displayName(view, orphan)
   const lockValue: LockValue = { node, peerAddress: peerUrl, memberId, replica: replicaId, since }
-  const acquired = await tryAcquireLock(deps, lockValue, policy.lockTtlMs)
+  const acquired = await tryAcquireLock(deps, lockValue, policy().lockTtlMs)
   if (!acquired.ok || acquired.value === undefined) return undefined
   const lock = acquired.value
   if (owner !== undefined) {
@@ -158,7 +158,7 @@ async function applyNextStep (context: AdmissionContext, join: TrackedJoin, view
   const nowMs = context.deps.clock.now()
   if (!view.stale) join.reconciledForMs += Math.min(nowMs - join.lastStepMs, MAX_STEP_INTERVAL_MS)
   join.lastStepMs = nowMs
-  const step = planNextStep(view, join.memberId, join.reconciledForMs, context.policy)
+  const step = planNextStep(view, join.memberId, join.reconciledForMs, context.policy())
   // The history must be in order, but writing it need not delay a promotion.
   const recorded = recordStart(context, join, view)
   if (step.kind !== 'promote') await recorded

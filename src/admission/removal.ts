@@ -120,7 +120,7 @@ export async function tryLockForRemoval (
   { deps, policy, replicaId }: AdmissionContext, { id, name, peerUrls: [peerAddress = ''] }: ObservedMember
 ): Promise<EtcdResult<JoinLock | undefined>> {
   const since = deps.clock.date()
-  return tryAcquireLock(deps, { node: name, peerAddress, memberId: id, replica: replicaId, since }, policy.lockTtlMs)
+  return tryAcquireLock(deps, { node: name, peerAddress, memberId: id, replica: replicaId, since }, policy().lockTtlMs)
 }
 
 /**

@@ -38,7 +38,7 @@ export interface AdmissionService {
  * @param replica identifies this server to the other replicas. Its ID must be different on every start.
  */
 export async function startAdmission (
-  deps: AdmissionDeps, policy: Policy, replica: ReplicaInfo
+  deps: AdmissionDeps, policy: () => Policy, replica: ReplicaInfo
 ): Promise<AdmissionService> {
   const views = startViewCache(deps)
   const context: AdmissionContext = { deps, views, policy, replicaId: replica.id }

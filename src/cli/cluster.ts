@@ -34,8 +34,8 @@ export interface ClusterAccess {
 
 export interface Cluster extends ClusterAccess {
   readonly views: ViewCache
-  /** The admission policy according to the latest view. */
-  readonly policy: Policy
+  /** Returns the admission policy according to the latest view. */
+  readonly policy: () => Policy
 }
 
 /**
@@ -80,10 +80,8 @@ export async function withCluster<T> (flags: ClusterFlags, action: (cluster: Clu
   return await withClusterAccess(flags, async access => {
     const views = startViewCache(access.deps)
     const { standalone = false, overrides } = access.node ?? {}
-    const readPolicy = (): Policy =>
+    const policy = (): Policy =>
       toPolicy({ ...resolveSettings(views.latest()?.settings ?? {}, standalone), ...overrides })
-    const policy = readPolicy()
-    views.onRefresh(() => { Object.assign(policy, readPolicy()) })
     try {
       return await action({ ...access, views, policy })
     } finally {

@@ -60,7 +60,7 @@ export interface AppDeps extends Pick<AdmissionService, AdmissionOperation> {
   readonly toJoinToken: (bearer: string) => string
   readonly caFiles: CaFiles
   readonly checkIssuer: IssuerCheck
-  readonly policy: Policy
+  readonly policy: () => Policy
   /** The server's key and certificate chain, PEM-encoded. */
   readonly tls: CertifiedKey
   /** The time to hold a request that has no `Prefer: wait` header (`--hold`). */

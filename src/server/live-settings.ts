@@ -10,8 +10,8 @@ import type { Logger } from '../lib/logger.ts'
 export interface LiveSettings {
   /** Returns the cluster settings, overridden by this server's options. */
   readonly current: () => Settings
-  /** The admission policy. It is updated in place. */
-  readonly policy: Policy
+  /** Returns the admission policy that the current settings describe. */
+  readonly policy: () => Policy
   /** Applies the settings of every new view, before any request can act on that view. */
   readonly follow: (views: Pick<ViewCache, 'latest' | 'onRefresh'>) => void
   readonly onChange: (listener: () => void) => void
@@ -28,11 +28,11 @@ export function createLiveSettings (
 ): LiveSettings {
   let stored: object = cached
   let current = { ...resolve(cached), ...overrides }
-  const policy = toPolicy(current)
+  let policy = toPolicy(current)
   const listeners: Array<() => void> = []
   return {
     current: () => current,
-    policy,
+    policy: () => policy,
     onChange: listener => { listeners.push(listener) },
     follow (views) {
       function apply (): void {
@@ -40,7 +40,7 @@ export function createLiveSettings (
         if (view?.stale !== false || isDeepStrictEqual(view.settings, stored)) return
         stored = view.settings
         current = { ...resolve(view.settings), ...overrides }
-        Object.assign(policy, toPolicy(current))
+        policy = toPolicy(current)
         logger.info({ event: 'settings-applied', settings: current }, 'applied the cluster settings')
         for (const listener of listeners) listener()
       }

@@ -104,7 +104,7 @@ const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
   }],
   'a cleanup that is not rechecked under the join lock': [{
     file: 'src/admission/cleanup.ts',
-    from: 'selectDeadVoter(view, state.countdowns, sampledAtMs, policy, lock.revision)?.id !== voter.id',
+    from: 'selectDeadVoter(view, state.countdowns, sampledAtMs, policy(), lock.revision)?.id !== voter.id',
     to: 'false'
   }],
   'a queue entry that is not deleted after admission': [{

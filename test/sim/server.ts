@@ -87,7 +87,7 @@ export class SimulatedServer {
     this.admission = undefined
     const replica = { id: `${this.name}.${++this.#startCount}`, address: '', version: '', caFingerprint: '' }
     this.deps = this.#createDeps()
-    void startAdmission(this.deps, this.options.policy, replica).then(admission => {
+    void startAdmission(this.deps, () => this.options.policy, replica).then(admission => {
       if (process.isAlive) this.admission = admission
     })
   }

@@ -34,7 +34,7 @@ interface FixtureOptions {
 export async function setUp (t: Teardown, options: FixtureOptions = {}): Promise<AdmissionFixture> {
   const { cluster = createFakeCluster([voter('m1')]), replicaId = 'r1' } = options
   const replica = { id: replicaId, address: '', version: '', caFingerprint: '' }
-  const admission = await startAdmission(cluster, { ...policy, ...options.policy }, replica)
+  const admission = await startAdmission(cluster, () => ({ ...policy, ...options.policy }), replica)
   t.teardown(async () => {
     admission.gatekeeper.drain()
     const closing = admission.close()

@@ -42,7 +42,8 @@ export async function createTestApp (
   t: Teardown, caFiles: Partial<CaFiles> = {}, overrides: Partial<AppDeps> = {}
 ): Promise<TestApp> {
   const cluster = createFakeCluster([voter('m1')])
-  const admission = await startAdmission(cluster, policy, { id: 'r1', address: '', version: '', caFingerprint: '' })
+  const replica = { id: 'r1', address: '', version: '', caFingerprint: '' }
+  const admission = await startAdmission(cluster, () => policy, replica)
   const settle = async <T>(operation: Promise<T>): Promise<T> => advanceUntilSettled(cluster.clock, operation)
   const store = createEtcdTokenStore(cluster.store, cluster.clock, cluster.logger, tls.key)
   const tokens: TokenStore = { ...store, authenticate: async bearer => settle(store.authenticate(bearer)) }
@@ -64,7 +65,7 @@ export async function createTestApp (
     settings: () => ({}),
     serverUrls: () => ['https://127.0.0.1:9443'],
     checkIssuer: async () => undefined,
-    policy,
+    policy: () => policy,
     tls,
     holdMs: 0,
     trustProxy: [],

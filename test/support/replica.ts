@@ -56,7 +56,7 @@ export async function startReplica (
     logger: NOOP_LOGGER
   })
   const replica = { id: randomUUID(), address: 'test', version: '0', caFingerprint: '' }
-  const admission = await startAdmission(deps, { ...DEFAULT_POLICY, ...policy }, replica)
+  const admission = await startAdmission(deps, () => ({ ...DEFAULT_POLICY, ...policy }), replica)
   t.teardown(async () => {
     admission.gatekeeper.drain()
     await admission.close()

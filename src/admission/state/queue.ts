@@ -68,7 +68,7 @@ interface CachedEntry extends QueuedJoiner {
 /** This replica's copy of the queue. All maps are indexed by etcd key. */
 interface QueueState {
   readonly deps: AdmissionDeps
-  readonly policy: Policy
+  readonly policy: () => Policy
   readonly replicaId: string
   /** The entries in the last view, plus those that this replica has created since. */
   readonly entries: Map<string, CachedEntry>
@@ -90,7 +90,7 @@ export function decodeQueueEntry ({ key, value, createRevision, leaseId }: KeyVa
 }
 
 /** Creates a server replica's client for the shared queue. */
-export function createQueue (deps: AdmissionDeps, policy: Policy, replicaId: string): JoinQueue {
+export function createQueue (deps: AdmissionDeps, policy: () => Policy, replicaId: string): JoinQueue {
   const state: QueueState = {
     deps,
     policy,
@@ -179,7 +179,7 @@ function enqueue (state: QueueState, key: string, request: JoinRequest, view: Cl
   syncWithView(state, view)
   const entry = entries.get(key)
   if (entry !== undefined) {
-    const isRenewalDue = clock.now() - entry.renewedAtMs >= policy.queueTtlMs / MAX_RENEWALS_PER_TTL
+    const isRenewalDue = clock.now() - entry.renewedAtMs >= policy().queueTtlMs / MAX_RENEWALS_PER_TTL
     if (isRenewalDue) void renewEntry(state, key, entry)
     return true
   }
@@ -200,8 +200,8 @@ function dequeue (state: QueueState, key: string, view: ClusterView): void {
 /** Reports whether the queue is full for a token. One token may occupy at most half of the queue. */
 function isFull ({ policy, entries, pendingWrites }: QueueState, tokenId: string | undefined): boolean {
   const tokenIds = [...entries.values(), ...pendingWrites.values()].map(entry => entry.tokenId)
-  if (tokenIds.length >= policy.maxQueueLength) return true
-  return tokenId !== undefined && tokenIds.filter(id => id === tokenId).length >= policy.maxQueueLength / 2
+  if (tokenIds.length >= policy().maxQueueLength) return true
+  return tokenId !== undefined && tokenIds.filter(id => id === tokenId).length >= policy().maxQueueLength / 2
 }
 
 async function renewEntry ({ deps, entries }: QueueState, key: string, entry: CachedEntry): Promise<void> {
@@ -216,7 +216,7 @@ async function createEntry (state: QueueState, key: string, request: JoinRequest
   const joiner = { node: request.node, peerAddress: request.peerAddress, tokenId: request.token?.id }
   pendingWrites.set(key, joiner)
   const renewedAtMs = clock.now()
-  const granted = await store.leaseGrant(policy.queueTtlMs, { timeoutMs: CALL_TIMEOUT_MS })
+  const granted = await store.leaseGrant(policy().queueTtlMs, { timeoutMs: CALL_TIMEOUT_MS })
   const written = granted.ok ? await putIfAbsent(state, key, request, granted.value) : granted
   // The joiner may have been admitted or refused while the write was in flight.
   const wasDequeued = !pendingWrites.has(key)

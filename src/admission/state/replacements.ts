@@ -17,7 +17,7 @@ const CALL_OPTIONS = { timeoutMs: 2_000 }
 export type ReplacementReporter = (wait: Wait) => Promise<void>
 
 /** Creates a server replica's reporter. As in the queue, an entry expires once its joiner stops retrying. */
-export function createReplacementReporter (deps: AdmissionDeps, policy: Policy): ReplacementReporter {
+export function createReplacementReporter (deps: AdmissionDeps, policy: () => Policy): ReplacementReporter {
   const { clock, logger, store } = deps
   const writtenAtMs = new Map<string, number>()
   return async ({ replacement, detail }) => {
@@ -28,12 +28,12 @@ export function createReplacementReporter (deps: AdmissionDeps, policy: Policy):
     const ageMs = clock.now() - (writtenAtMs.get(key) ?? -Infinity)
     if (ageMs < WRITE_INTERVAL_MS) return
     writtenAtMs.set(key, clock.now())
-    if (ageMs > policy.queueTtlMs) {
+    if (ageMs > policy().queueTtlMs) {
       const fields = { event: 'replacement-delayed', member: hexId(memberId), detail }
       logger.warn(fields, 'joiner is waiting to replace a voter')
     }
     const value = JSON.stringify({ ...replacement, recordedAt: clock.date() } satisfies WaitingReplacement)
-    const granted = await store.leaseGrant(policy.queueTtlMs, CALL_OPTIONS)
+    const granted = await store.leaseGrant(policy().queueTtlMs, CALL_OPTIONS)
     if (!granted.ok) return
     await store.txn({ compare: [], success: [{ op: 'put', key, value, leaseId: granted.value }] }, CALL_OPTIONS)
   }

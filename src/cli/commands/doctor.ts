@@ -119,7 +119,7 @@ async function runChecks (cluster: Cluster): Promise<Report> {
     const processFindings = await checkLocalProcesses(cluster, view)
     const drift = view === undefined || view.stale ? [] : await readDrift(cluster, view)
     const { backups, backupFindings } = await checkBackups(cluster)
-    const findings = view === undefined ? [await diagnoseOutage(cluster)] : diagnoseCluster(view, policy)
+    const findings = view === undefined ? [await diagnoseOutage(cluster)] : diagnoseCluster(view, policy())
     if (view !== undefined) findings.unshift(...await checkReachability(view))
     findings.push(...await diagnoseSplitBrain(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
     // An unprotected local controller has a more specific finding.

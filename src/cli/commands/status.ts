@@ -55,7 +55,7 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
       if (isJson) return JSON.stringify({ members: [], stale: true })
       return formatOutput(await diagnoseOutage(cluster), false, formatFinding)
     }
-    const admission = reportAdmission(view, policy, await readProtection(server, view))
+    const admission = reportAdmission(view, policy(), await readProtection(server, view))
     const findings = [...await diagnoseConflicts(cluster, view), ...admission.findings]
     const report: StatusReport = { ...reportMembers(view), admission: { ...admission, findings } }
     return formatOutput(report, isJson, formatStatus, flags.watch === true ? 0 : 2)

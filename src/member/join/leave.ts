@@ -45,7 +45,8 @@ async function removeLocalMember (
   const views = startViewCache(deps)
   try {
     await views.refresh()
-    const context = { deps, views, policy: { ...DEFAULT_POLICY, lockTtlMs: LOCK_TTL_MS }, replicaId: 'leave' }
+    const policy = { ...DEFAULT_POLICY, lockTtlMs: LOCK_TTL_MS }
+    const context = { deps, views, policy: () => policy, replicaId: 'leave' }
     const failure = await removeMember(context, memberId, 'the member is leaving the cluster', timeoutMs)
     if (failure !== undefined) {
       // After removing itself, etcd may stop before it responds, or report no quorum ("server stopped" on 3.5.16).

@@ -63,7 +63,8 @@ for (const [title, [cluster, expected]] of Object.entries(cases)) {
 }
 
 async function startService (t: Test, cluster: FakeCluster): Promise<AdmissionService> {
-  const admission = await startAdmission(cluster, policy, { id: 'r1', address: '', version: '', caFingerprint: '' })
+  const replica = { id: 'r1', address: '', version: '', caFingerprint: '' }
+  const admission = await startAdmission(cluster, () => policy, replica)
   t.teardown(async () => {
     const closing = admission.close()
     await cluster.clock.advance(60_000)
