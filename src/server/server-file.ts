@@ -9,7 +9,7 @@ import type { Settings } from '../config/settings.ts'
 import type { K0sAttachment } from '../k0s/protection.ts'
 import { hasErrorCode, UsageError } from '../lib/errors.ts'
 import { BOOLEAN, jsonParser, NUMBER, TEXT, TEXT_MAP, TEXTS } from '../lib/json.ts'
-import { droppedUser } from '../lib/privileges.ts'
+import { droppedUser, withOwnerOf } from '../lib/privileges.ts'
 import { readStateFile, writeStateFile } from '../lib/state-file.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 
@@ -65,6 +65,11 @@ const parseServerFile = jsonParser({
 /** Returns the path of `server.json` in a data directory. */
 export function serverFilePath (dataDir: string): string {
   return join(dataDir, 'server.json')
+}
+
+/** Runs `work` as the user who controls a server's data directory; see {@link withOwnerOf}. */
+export async function asServerOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
+  return withOwnerOf(serverFilePath(dataDir), work)
 }
 
 /** Writes `server.json` atomically, creating the data directory if necessary. */

@@ -29,9 +29,8 @@ import { readFreeSpace } from '../../member/etcd/disk.ts'
 import { readLearners } from '../../member/etcd/local-member.ts'
 import { readLastFailure } from '../../member/install/systemd.ts'
 import { errorMessage } from '../../lib/errors.ts'
-import { withOwnerOf } from '../../lib/privileges.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
-import { memberFilePath } from '../../member/state/member-file.ts'
+import { asMemberOwner } from '../../member/state/member-file.ts'
 import { readValidity } from '../../pki/validity.ts'
 import type { ServerFile } from '../../server/server-file.ts'
 import { probeApi } from '../../doctor/api-probe.ts'
@@ -99,7 +98,7 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
     const message = `Cannot check the cluster: ${describeError(error).message}.`
     return { findings: [errorFinding('CheckIncomplete', message, `${remediation}.`)] }
   })
-  const hostFindings = await withOwnerOf(memberFilePath(memberDir), async () => checkHost(memberDir, serviceFailure))
+  const hostFindings = await asMemberOwner(memberDir, async () => checkHost(memberDir, serviceFailure))
   return { ...report, findings: [...hostFindings, ...report.findings] }
 }
 

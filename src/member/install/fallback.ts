@@ -1,9 +1,8 @@
 /** Detects that etcd runs with the last configuration that worked, because the joiner or the new settings failed. */
 import { lstat } from 'node:fs/promises'
 import { ERROR_PREFIX, ignoreNotFound, LockkeeperError } from '../../lib/errors.ts'
-import { withOwnerOf } from '../../lib/privileges.ts'
 import { describeFallback } from '../state/env-file.ts'
-import { memberFilePath, readMemberFile } from '../state/member-file.ts'
+import { asMemberOwner, readMemberFile } from '../state/member-file.ts'
 import { findFailureMessage, readJournal, readLastFailure, readServiceState } from './systemd.ts'
 import { SERVICES } from './units.ts'
 
@@ -22,7 +21,7 @@ export async function hasFallenBack (): Promise<boolean> {
  */
 export async function requireNoFallback (): Promise<void> {
   const { name, dataDir } = SERVICES.member
-  const member = await withOwnerOf(memberFilePath(dataDir), async () => readMemberFile(dataDir))
+  const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
   if (member?.failedFlags !== undefined) {
     const cause = (await readLastFailure(name))?.message ?? `see \`journalctl -u ${name}\``
     throw new LockkeeperError(`${describeFallback(member.failedFlags)}: ${cause}`, { code: 'ServiceFailed' })

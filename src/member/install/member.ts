@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { hasWal } from '../etcd/data-dir.ts'
-import { withOwnerOf } from '../../lib/privileges.ts'
 import type { Result } from '../../lib/result.ts'
 import { isLocalPeerUrl } from '../join/address-change.ts'
 import { findCertificates } from '../state/certificates.ts'
@@ -14,9 +13,9 @@ import { findEtcdDataDir, readMoveAsideId } from '../state/directory.ts'
 import { findMemberCas } from '../state/discovery.ts'
 import { MemberUsageError } from '../errors.ts'
 import { checkVoter } from '../etcd/local-status.ts'
-import { isActive, memberFilePath, readMemberFile } from '../state/member-file.ts'
+import { asMemberOwner, isActive, readMemberFile } from '../state/member-file.ts'
 import { listPendingFlags, syncMember } from '../sync/sync.ts'
-import { readServerFile, serverFilePath } from '../../server/server-file.ts'
+import { asServerOwner, readServerFile } from '../../server/server-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import type { InstallContext } from './context.ts'
 import { hasFallenBack, requireNoFallback } from './fallback.ts'
@@ -95,11 +94,11 @@ async function prepareRejoin (
   if (token === undefined) {
     throw new MemberUsageError('TokenMissing', '--rejoin requires a token. Run `lockkeeper token create` on a node')
   }
-  const [member, hasData] = await asOwner(dataDir, async () =>
+  const [member, hasData] = await asMemberOwner(dataDir, async () =>
     [await readMemberFile(dataDir), hasWal(findEtcdDataDir(dataDir))] as const)
   if (member === undefined && !hasData) return request
   if (member !== undefined) await checkCanRejoin(dataDir, member, parseExtraFlags(etcdFlags), token, context)
-  const moveAside = await asOwner(dataDir, async () => readMoveAsideId(dataDir))
+  const moveAside = await asMemberOwner(dataDir, async () => readMoveAsideId(dataDir))
   // Without a state file the member's health is unknown, so it must be stopped, as for --move-aside.
   return { ...request, rejoin: member !== undefined, moveAside }
 }
@@ -147,7 +146,7 @@ async function planSteps (request: MemberRequest, dataDir: string, context: Inst
       verifyStep('confirm that the member is a voter', async transaction => {
         const check = async (): Promise<Result> => {
           await requireNoFallback()
-          return asOwner(dataDir, async () => checkVoter(dataDir, extraFlags))
+          return asMemberOwner(dataDir, async () => checkVoter(dataDir, extraFlags))
         }
         await waitForService(SERVICE, check, transaction)
       }),
@@ -188,12 +187,13 @@ async function planLocalEtcd (
   if (state !== undefined && isMoving(existing, peerUrl)) {
     // Behind NAT, the only sign of that loss is that the member has no leader.
     const hasLostAddress = state.isBehindNat === true
-      ? !(await asOwner(dataDir, async () => checkVoter(dataDir, extraFlags))).ok
+      ? !(await asMemberOwner(dataDir, async () => checkVoter(dataDir, extraFlags))).ok
       : !isLocalPeerUrl(state, extraFlags)
     if (hasLostAddress) return undefined
   }
   const local = state?.etcd
-  return async () => local && asOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
+  if (local === undefined) return async () => undefined
+  return async () => asMemberOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
 }
 
 /** Plans etcd.service. A new Lockkeeper version needs no restart, because it runs there only while etcd starts. */
@@ -203,7 +203,7 @@ async function planEtcdService (
   { onEvent }: InstallContext
 ): Promise<ServicePlan> {
   const pendingFlags = stored !== undefined && isActive(state)
-    ? await asOwner(dataDir, async () => listPendingFlags(state, extraFlags))
+    ? await asMemberOwner(dataDir, async () => listPendingFlags(state, extraFlags))
     : []
   if (pendingFlags.length > 0) {
     onEvent({ kind: 'progress', message: `etcd must restart to apply: ${pendingFlags.join(', ')}` })
@@ -218,14 +218,10 @@ async function planEtcdService (
       isOnFallback,
     async guardStart (transaction, start) {
       // The joiner's own poll for the settings is brief, and may miss them.
-      if (pendingFlags.length > 0) await asOwner(dataDir, async () => syncMember(dataDir))
+      if (pendingFlags.length > 0) await asMemberOwner(dataDir, async () => syncMember(dataDir))
       await guardMemberStart(dataDir, transaction, start)
     }
   })
-}
-
-async function asOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
-  return withOwnerOf(memberFilePath(dataDir), work)
 }
 
 /** Plans the join API. A standalone node runs it only if it has the CA keys; any other keeps it if it is installed. */
@@ -234,7 +230,7 @@ async function planServerIfWanted (
 ): Promise<Step[]> {
   if (server === undefined) return []
   const hasServer = await isInstalled('server')
-  const isWanted = await asOwner(dataDir, async () => {
+  const isWanted = await asMemberOwner(dataDir, async () => {
     if ((await readMemberFile(dataDir))?.standalone !== true) return hasServer
     return findMemberCas(dataDir) !== undefined || server.flags.pkiDir !== undefined
   })
@@ -244,10 +240,10 @@ async function planServerIfWanted (
 
 async function summarize (dataDir: string, isNewCluster: boolean): Promise<string> {
   const { dataDir: serverDir } = SERVICES.server
-  const member = await asOwner(dataDir, async () => readMemberFile(dataDir))
+  const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
   const { node = '', clusterId = '', clientUrl = '' } = member ?? {}
   const server = await isInstalled('server')
-    ? await withOwnerOf(serverFilePath(serverDir), async () => readServerFile(serverDir))
+    ? await asServerOwner(serverDir, async () => readServerFile(serverDir))
     : undefined
   return [
     `${node} is a voter in cluster ${clusterId}, serving clients at ${clientUrl}.`,

@@ -13,13 +13,12 @@ import type { K0sConfig } from '../../k0s/config.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { formatUrl } from '../../lib/net.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
-import { withOwnerOf } from '../../lib/privileges.ts'
 import type { Result } from '../../lib/result.ts'
 import { readStateFile } from '../../lib/state-file.ts'
-import { isActive, memberFilePath, readMemberFile } from '../state/member-file.ts'
+import { asMemberOwner, isActive, readMemberFile } from '../state/member-file.ts'
 import { checkListenAddress } from '../../server/address.ts'
 import { checkServerReady } from '../../server/health.ts'
-import { readServerFile, serverFilePath } from '../../server/server-file.ts'
+import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import type { InstallContext } from './context.ts'
 import type { Plan } from './plan.ts'
 import { mayGrantAccess, requireAccess } from './preflight/access.ts'
@@ -59,7 +58,7 @@ export async function planServerInstall (request: ServerRequest, context: Instal
   const access = parseEtcdAccess(request.flags)
   if (access !== undefined) return planAttached(request, access, context)
   const { dataDir: memberDir } = SERVICES.member
-  if (!isActive(await withOwnerOf(memberFilePath(memberDir), async () => readMemberFile(memberDir)))) {
+  if (!isActive(await asMemberOwner(memberDir, async () => readMemberFile(memberDir)))) {
     throw new UsageError('cannot install the join API: this host has no member to serve. To bootstrap a cluster, run ' +
       '`lockkeeper install member --init`. To join one, run `lockkeeper install member --token-file -`. ' +
       'To attach to an existing etcd, specify --k0s or --etcd-endpoints', { code: 'MemberNotFound' })
@@ -92,7 +91,7 @@ export async function planMemberServer (
 ): Promise<Step[]> {
   const { dataDir: memberDir } = SERVICES.member
   const dataDir = await checkMemberServer(request)
-  const member = await withOwnerOf(memberFilePath(memberDir), async () => readMemberFile(memberDir))
+  const member = await asMemberOwner(memberDir, async () => readMemberFile(memberDir))
   const dataSteps = await ensureDataDir('server', dataDir, SERVICE_USER)
   // The server reads the member's address and CAs only at startup.
   const restartTriggers = [member?.memberId, member?.etcd]
@@ -168,8 +167,8 @@ async function restoreStateOnRollback (dataDir: string, { onRollback }: Transact
   const path = serverFilePath(dataDir)
   const requireSameDirectory = await pinDirectory(dataDir)
   const wasEmpty = (await listEntries(dataDir)).length === 0
-  const content = await asOwner(dataDir, async () => readStateFile(path))
-  onRollback(`restore the contents of ${dataDir}`, async () => asOwner(dataDir, async () => {
+  const content = await asServerOwner(dataDir, async () => readStateFile(path))
+  onRollback(`restore the contents of ${dataDir}`, async () => asServerOwner(dataDir, async () => {
     await requireSameDirectory()
     if (wasEmpty) for (const name of await listEntries(dataDir)) await rm(join(dataDir, name), { recursive: true })
     if (content !== undefined) await writeFileAtomic(path, content)
@@ -200,7 +199,7 @@ async function listCommonChecks (
 /** Returns the port of the running service, if any. Without a state file, assumes the default port. */
 async function readCurrentPort (dataDir: string): Promise<number | undefined> {
   if ((await readServiceState(SERVICE)).status !== 'running') return undefined
-  const server = await asOwner(dataDir, async () => readServerFile(dataDir))
+  const server = await asServerOwner(dataDir, async () => readServerFile(dataDir))
   return server === undefined ? 9443 : Number(new URL(server.localUrl).port || 443)
 }
 
@@ -232,7 +231,7 @@ async function requireEtcd (etcd: EtcdOptions, context: InstallContext): Promise
 
 /** Returns the installed server's etcd connection options, or undefined if it has no state file. */
 export async function loadServerEtcdOptions (dataDir: string): Promise<EtcdOptions | undefined> {
-  return asOwner(dataDir, async () => {
+  return asServerOwner(dataDir, async () => {
     const server = await readServerFile(dataDir)
     return server && loadEtcdOptions(server.etcd, server.peer)
   })
@@ -246,12 +245,12 @@ function verifyServerStep (dataDir: string): Step {
 
 async function checkReady (dataDir: string): Promise<Result> {
   if (!existsSync(serverFilePath(dataDir))) return { ok: false, message: `${SERVICE}.service is starting` }
-  return asOwner(dataDir, async () => checkServerReady(dataDir))
+  return asServerOwner(dataDir, async () => checkServerReady(dataDir))
     .catch((error: unknown) => ({ ok: false, message: errorMessage(error) }))
 }
 
 async function summarize (dataDir: string, { k0s }: ServeFlags): Promise<string> {
-  return asOwner(dataDir, async () => {
+  return asServerOwner(dataDir, async () => {
     const { url = '', caKeyFile = '' } = await readServerFile(dataDir) ?? {}
     const status = `The join API is ready at ${url}.`
     if (k0s !== undefined) {
@@ -263,8 +262,4 @@ async function summarize (dataDir: string, { k0s }: ServeFlags): Promise<string>
       '`lockkeeper install member --token-file -` on each new host.'
       : `${status} It does not have the etcd CA key, so each joiner must provide its certificates with --cert-dir.`
   })
-}
-
-async function asOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
-  return withOwnerOf(serverFilePath(dataDir), work)
 }

@@ -4,13 +4,12 @@ import { readK0sConfig } from '../../k0s/config.ts'
 import { DISABLE_JOIN_API_FLAG } from '../../k0s/unit.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { formatUrl } from '../../lib/net.ts'
-import { withOwnerOf } from '../../lib/privileges.ts'
 import { decideNextStep } from '../join/decide.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { JoinRefusedError } from '../errors.ts'
 import { readFence } from '../fencing/fence.ts'
 import { leaveCluster } from '../join/leave.ts'
-import { isMemberDirReserved, memberFilePath, readMemberFile } from '../state/member-file.ts'
+import { asMemberOwner, isMemberDirReserved, memberFilePath, readMemberFile } from '../state/member-file.ts'
 import { isListening } from '../join/urls.ts'
 import type { Plan } from './plan.ts'
 import { loadServerEtcdOptions } from './server.ts'
@@ -73,7 +72,7 @@ export async function planMemberUninstall (force: boolean, timeoutMs: number, wi
   const { dataDir } = SERVICES.member
   const dependents: UnitRole[] = withServer ? ['server', 'sync'] : ['sync']
   const removal = await planRemoval('member', dependents, await ensureAbsent(TOKEN_FILE))
-  const node = force ? undefined : await withOwnerOf(memberFilePath(dataDir), async () => findNodeToRemove(dataDir))
+  const node = force ? undefined : await asMemberOwner(dataDir, async () => findNodeToRemove(dataDir))
   const outcome = node === undefined ? '' : `${node} left the cluster. `
   const serverOutcome = withServer ? ' The join API was removed too.' : ''
   return {
@@ -97,7 +96,7 @@ async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
 
 function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
   return applyStep(`remove ${node} from the cluster`, async ({ onRollback }) => {
-    const result = await withOwnerOf(memberFilePath(dataDir), async () => leaveCluster(dataDir, timeoutMs))
+    const result = await asMemberOwner(dataDir, async () => leaveCluster(dataDir, timeoutMs))
     if (result.kind === 'refuse' || result.kind === 'wait') {
       const startHint = result.reason === 'EtcdUnreachable' ? 'If the member is stopped, start it first. ' : ''
       const message = `${result.detail}. ${startHint}${FORCE_HINT}`

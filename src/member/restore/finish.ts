@@ -12,14 +12,13 @@ import { TOKEN_FILE } from '../install/units.ts'
 import { resolveHost } from '../../lib/dns.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { isLocalAddress, urlHost } from '../../lib/net.ts'
-import { withOwnerOf } from '../../lib/privileges.ts'
 import { backUpNow } from '../backup/schedule.ts'
 import { JoinError, JoinRefusedError } from '../errors.ts'
 import { describeFence, listApiUrls, receiveNotice } from '../fencing/fence.ts'
 import { signNotice } from '../fencing/notice.ts'
 import type { FenceRecord } from '../fencing/records.ts'
 import { NO_HISTORY } from '../fencing/rules.ts'
-import { memberFilePath } from '../state/member-file.ts'
+import { asMemberOwner } from '../state/member-file.ts'
 import { completeRestore, readRestoreRecord, removeRestoreRecord } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
 import { findRivals } from './rules.ts'
@@ -63,7 +62,7 @@ export function planFinish (options: FinishOptions): Plan {
   let installed: Plan
   const steps: Step[] = [applyStep('move the restored data into place', async transaction => {
     transaction.checkpoint(RERUN_HINT)
-    restored = await asOwner(dataDir, async () => moveIntoPlace(dataDir, transaction))
+    restored = await asMemberOwner(dataDir, async () => moveIntoPlace(dataDir, transaction))
   })]
   // The old cluster may have recovered since the interruption.
   if (options.isResumed && !options.isForced && !isDrill) {
@@ -89,7 +88,7 @@ export function planFinish (options: FinishOptions): Plan {
   steps.push(verifyStep(lastCheck, async transaction => {
     transaction.checkpoint(RERUN_HINT)
     if (!isDrill) await ensureSoleCluster(options, restored, transaction)
-    await asOwner(dataDir, async () => removeRestoreRecord(dataDir))
+    await asMemberOwner(dataDir, async () => removeRestoreRecord(dataDir))
     transaction.checkpoint('The restored cluster is running; do not repeat the restore')
   }))
   if (!isDrill) steps.push(applyStep('back up the restored cluster', async context => backUp(dataDir, context)))
@@ -146,7 +145,7 @@ async function ensureSoleCluster (options: FinishOptions, restored: Restored, tr
     // Delivery is idempotent, and a host may have returned since the previous attempt.
     const fencedHosts = await deliverFences(fences)
     const survey = await surveyOthers(options, restored)
-    const { notice } = await asOwner(dataDir, async () => readLocalCluster(dataDir)) ?? {}
+    const { notice } = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir)) ?? {}
     if (notice !== undefined) throw lost(describeFence(notice), transaction)
     // A host that is being locked out can pose as a verified rival.
     const [rival] = isForced && hasNewCa ? [] : findRivals(survey, clusterId, isForced)
@@ -165,7 +164,7 @@ async function yieldTo (rival: Rival, dataDir: string, { local }: Restored, tran
   const { clusterId, ca: { key = '' } } = local
   const statement = { clusterId, supersededBy: rival.clusterId ?? '0', peerUrl: rival.url, isForced: true }
   const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, key)
-  await asOwner(dataDir, async () => {
+  await asMemberOwner(dataDir, async () => {
     await receiveNotice(dataDir, notice, NO_HISTORY)
     await removeRestoreRecord(dataDir)
   })
@@ -203,13 +202,8 @@ async function warnOfUnfenced (
 /** The earlier backups name the old cluster, so restoring one of those would not reliably fence this one. */
 async function backUp (dataDir: string, { signal, onEvent }: InstallContext): Promise<void> {
   await import('../backup/create.ts') // The service's user may not be allowed to load this module.
-  await asOwner(dataDir, async () => backUpNow(dataDir, signal)).then(
+  await asMemberOwner(dataDir, async () => backUpNow(dataDir, signal)).then(
     path => { onEvent({ kind: 'progress', message: `saved ${path ?? 'a backup'}; copy it to another host` }) },
     (error: unknown) => { onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) }) }
   )
-}
-
-/** Runs `work` as the owner of the member directory. */
-export async function asOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
-  return withOwnerOf(memberFilePath(dataDir), work)
 }

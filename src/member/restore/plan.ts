@@ -38,7 +38,7 @@ import type { MemberIdentity } from '../bootstrap/staging.ts'
 import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../join/urls.ts'
 import { commitRestore, completeRestore, isHalfApplied, readRestoreRecord, stagingPath } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
-import { asOwner, planFinish, RERUN_HINT } from './finish.ts'
+import { planFinish, RERUN_HINT } from './finish.ts'
 import { chooseSettings, describeRestore, findBlockers, findQuorumBlockers, listTargets } from './rules.ts'
 import type { RestoreBlocker, Survey } from './rules.ts'
 import { LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster } from './source.ts'
@@ -46,6 +46,7 @@ import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
 import { findUnverifiedMembers, surveyClusters } from './survey.ts'
 import type { KnownCluster } from './survey.ts'
+import { asMemberOwner } from '../state/member-file.ts'
 
 export interface RestoreRequest {
   /** The path of the backup, `-` for stdin, or undefined to restore from the local data. */
@@ -77,14 +78,14 @@ export async function planRestore (request: RestoreRequest, context: InstallCont
   const backup = file === undefined ? undefined : await openBackup(file, context)
   const id = JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, force])
   await runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)])
-  const local = await asOwner(dataDir, async () => readLocalCluster(dataDir))
-  const unfinished = await asOwner(dataDir, async () => findUnfinished(dataDir, local))
+  const local = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir))
+  const unfinished = await asMemberOwner(dataDir, async () => findUnfinished(dataDir, local))
   if (unfinished?.request === id) return planResume({ request, dataDir, local }, backup, unfinished)
   if (isDrill && await isInstalled('member')) {
     throw new UsageError('cannot use --no-fence: this host has a member, and a drill would replace it. Use a spare ' +
       'host. If that member is from a drill, run `lockkeeper uninstall member --force`', { code: 'DataExists' })
   }
-  const source = backup ?? await asOwner(dataDir, async () => openLocalData(dataDir, local))
+  const source = backup ?? await asMemberOwner(dataDir, async () => openLocalData(dataDir, local))
   return planNewRestore({ request, dataDir, source, local }, id, context)
 }
 
@@ -139,7 +140,7 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
     }))
   }
   steps.push(applyStep('commit to the restore', async ({ checkpoint }) => {
-    await asOwner(dataDir, async () => commitRestore(dataDir))
+    await asMemberOwner(dataDir, async () => commitRestore(dataDir))
     checkpoint(RERUN_HINT)
   }))
   const finish = planFinish({ ...choices, dataDir, member, known: facts.clusters, snapshotPeerUrls, isResumed: false })
@@ -248,7 +249,7 @@ async function choosePeerUrl (oldPeerUrls: readonly string[], dataDir: string): 
 
 async function checkDiskSpace ({ dataDir, source }: Restore): Promise<void> {
   const directory = findExistingAncestor(join(dataDir, 'etcd'))
-  const { freeBytes } = await asOwner(dataDir, async () => readFreeSpace(directory))
+  const { freeBytes } = await asMemberOwner(dataDir, async () => readFreeSpace(directory))
   const requiredBytes = 2 * source.databaseBytes + WAL_RESERVE_BYTES
   if (freeBytes >= requiredBytes) return
   throw new JoinError('InsufficientDiskSpace', `cannot restore: this needs ${formatSize(requiredBytes)}, but ` +
@@ -259,8 +260,8 @@ function stageStep (program: readonly string[], source: RestoreSource, spec: Res
   const { dataDir } = spec
   return applyStep('prepare the restored member', async transaction => {
     // An interrupted restore from another source leaves a member that cannot start, and that staging would corrupt.
-    await asOwner(dataDir, async () => completeRestore(dataDir))
-    transaction.onRollback('discard the restored member', async () => asOwner(dataDir, async () => {
+    await asMemberOwner(dataDir, async () => completeRestore(dataDir))
+    transaction.onRollback('discard the restored member', async () => asMemberOwner(dataDir, async () => {
       await rm(stagingPath(dataDir), { recursive: true, force: true })
       await rmdir(dirname(stagingPath(dataDir))).catch(() => undefined) // This succeeds only on a new host.
     }))

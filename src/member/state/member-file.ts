@@ -6,6 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Settings } from '../../config/settings.ts'
 import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXT_MAP, TEXTS } from '../../lib/json.ts'
+import { withOwnerOf } from '../../lib/privileges.ts'
 import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { formatMemberToken } from '../../tokens/member-secret.ts'
@@ -96,6 +97,11 @@ export function isActive (member: MemberFile | undefined): member is ActiveMembe
 /** Returns the path of the state file in a member directory. */
 export function memberFilePath (dataDir: string): string {
   return join(dataDir, 'member.json')
+}
+
+/** Runs `work` as the user who controls a member directory; see {@link withOwnerOf}. */
+export async function asMemberOwner<T> (dataDir: string, work: () => Promise<T>): Promise<T> {
+  return withOwnerOf(memberFilePath(dataDir), work)
 }
 
 /**

@@ -10,7 +10,7 @@ import { withOwnerOf } from '../../../lib/privileges.ts'
 import { findEtcdDataDir, readMoveAsideId } from '../../state/directory.ts'
 import { MemberUsageError } from '../../errors.ts'
 import { rejoinHint, rejoinRemediation } from '../../remediation.ts'
-import { memberFilePath, readMemberFile } from '../../state/member-file.ts'
+import { asMemberOwner, readMemberFile } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import { entryExists } from '../steps/files.ts'
 
@@ -37,7 +37,7 @@ export interface ExistingData {
  * @throws EtcdDataError with recovery instructions
  */
 export async function inspectMemberData (dataDir: string, moveAside: string | undefined): Promise<ExistingData> {
-  return withOwnerOf(memberFilePath(dataDir), async () => {
+  return asMemberOwner(dataDir, async () => {
     const state = await readMemberFile(dataDir)
     const moveAsideId = await readMoveAsideId(dataDir)
     if (moveAside === moveAsideId) {

@@ -1,13 +1,12 @@
 /** The checks of `install member --rejoin`, which replaces this host's member with a new one. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describeResponse, postDryRun } from '../../../api/client.ts'
-import { withOwnerOf } from '../../../lib/privileges.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
 import { findNotice } from '../../fencing/fence.ts'
 import { checkVoter } from '../../etcd/local-status.ts'
 import { throwIfRefused } from '../../join/poll.ts'
-import { memberFilePath } from '../../state/member-file.ts'
+import { asMemberOwner } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
@@ -34,11 +33,10 @@ export async function checkCanRejoin (
     throw new JoinError('ServerUnavailable', `cannot rejoin: ${describeResponse(dryRun)}. ` +
       'If the cluster has lost quorum, see docs/runbooks.md')
   }
-  const asOwner = async <T> (work: () => Promise<T>): Promise<T> => withOwnerOf(memberFilePath(dataDir), work)
   // A superseded member looks healthy for as long as no notice has reached it.
-  if (await asOwner(async () => findNotice(dataDir, member, listServers(token))) !== undefined) return
+  if (await asMemberOwner(dataDir, async () => findNotice(dataDir, member, listServers(token))) !== undefined) return
   for (let attempt = 0; attempt < HEALTH_CHECK_ATTEMPTS && await findDirInUse(dataDir) !== undefined; attempt++) {
-    if ((await asOwner(async () => checkVoter(dataDir, extraFlags))).ok) {
+    if ((await asMemberOwner(dataDir, async () => checkVoter(dataDir, extraFlags))).ok) {
       throw new MemberUsageError('MemberHealthy', `refusing to rejoin: ${node} is a healthy voter in cluster ` +
         `${clusterId}. To replace it anyway, run \`lockkeeper uninstall member\` first`)
     }

@@ -3,18 +3,17 @@ import { hostname } from 'node:os'
 import type { Settings } from '../../../config/settings.ts'
 import { UsageError } from '../../../lib/errors.ts'
 import { releasePreferredPorts } from '../../../lib/free-port.ts'
-import { withOwnerOf } from '../../../lib/privileges.ts'
 import { BootstrapRefusedError, canBootstrapIn, checkCanBootstrap } from '../../bootstrap/bootstrap.ts'
 import type { BootstrapSpec } from '../../bootstrap/bootstrap.ts'
 import { readClusterCache } from '../../state/cluster-cache.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import { listMemberDirs } from '../../state/discovery.ts'
-import { memberFilePath } from '../../state/member-file.ts'
+import { asMemberOwner } from '../../state/member-file.ts'
 import { chooseFirstPeerUrl } from '../../join/urls.ts'
 import { createClusterPki } from '../../../pki/cluster-pki.ts'
 import { chooseAdvertiseHost } from '../../../server/address.ts'
 import { checkNoPreviousCluster } from '../../backend.ts'
-import { serverFilePath } from '../../../server/server-file.ts'
+import { asServerOwner } from '../../../server/server-file.ts'
 import type { InstallContext } from '../context.ts'
 import type { ExistingData } from '../preflight/data.ts'
 import { applyStep } from '../transaction.ts'
@@ -54,12 +53,11 @@ export async function planBootstrap (options: BootstrapOptions, context: Install
 
 async function planSteps (options: BootstrapOptions, context: InstallContext): Promise<Step[]> {
   const { dataDir, settings, existing: { state, stored, packageDir }, etcd } = options
-  const asOwner = async <T> (work: () => Promise<T>): Promise<T> => withOwnerOf(memberFilePath(dataDir), work)
   if (state !== undefined && stored !== undefined) {
-    warnIfIgnored(settings, (await asOwner(async () => readClusterCache(dataDir))).settings, context)
+    warnIfIgnored(settings, (await asMemberOwner(dataDir, async () => readClusterCache(dataDir))).settings, context)
     return []
   }
-  const isEmpty = packageDir === undefined && await asOwner(async () => canBootstrapIn(dataDir))
+  const isEmpty = packageDir === undefined && await asMemberOwner(dataDir, async () => canBootstrapIn(dataDir))
   await requireNoCluster(dataDir, isEmpty)
 
   const listen = { host: undefined, port: 0 }
@@ -108,15 +106,14 @@ async function requireNoCluster (dataDir: string, isDirEmpty: boolean): Promise<
       `To bootstrap a new cluster instead, ${uninstall}move those files aside and try again. ` +
       'Do this only if the old cluster is permanently gone')
   }
-  await withOwnerOf(serverFilePath(serverDir), async () => checkNoPreviousCluster(serverDir, 'install member'))
+  await asServerOwner(serverDir, async () => checkNoPreviousCluster(serverDir, 'install member'))
 }
 
 async function restoreOnRollback (dataDir: string, { onRollback }: Transaction): Promise<void> {
-  const asOwner = async <T> (work: () => Promise<T>): Promise<T> => withOwnerOf(memberFilePath(dataDir), work)
-  const snapshot = await asOwner(async () => snapshotMemberDir(dataDir))
+  const snapshot = await asMemberOwner(dataDir, async () => snapshotMemberDir(dataDir))
   const requireSameDirectory = await pinDirectory(dataDir)
   onRollback('discard the new cluster', async () => {
     await requireSameDirectory()
-    await asOwner(async () => restoreMemberDir(dataDir, snapshot))
+    await asMemberOwner(dataDir, async () => restoreMemberDir(dataDir, snapshot))
   })
 }

@@ -4,7 +4,6 @@ import { dirname, join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import { hasWal } from '../../etcd/data-dir.ts'
 import { errorMessage, ignoreNotFound } from '../../../lib/errors.ts'
-import { withOwnerOf } from '../../../lib/privileges.ts'
 import { BACKUP_DIR } from '../../backup/schedule.ts'
 import { CLUSTER_CACHE_FILE } from '../../state/cluster-cache.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
@@ -16,7 +15,7 @@ import { leaveCluster } from '../../join/leave.ts'
 import { moveMemberAside } from '../../join/phases/inspect.ts'
 import { findRemovalEvidence } from '../../join/removal.ts'
 import { requestRemoval } from '../../join/rollback.ts'
-import { memberCredentials, memberFilePath, readMemberFile } from '../../state/member-file.ts'
+import { asMemberOwner, memberCredentials, readMemberFile } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import { SCHEDULE_FILE } from '../../sync/sync.ts'
 import { applyStep, RollbackHaltedError } from '../transaction.ts'
@@ -43,7 +42,7 @@ export function moveAsideStep (dataDir: string, extraFlags: ExtraFlags): Step {
     const onEvent: JoinEventListener = event => {
       if (event.kind === 'data-moved-aside') transaction.onEvent({ kind: 'progress', message: `kept ${event.path}` })
     }
-    await guardMemberStart(dataDir, transaction, async () => withOwnerOf(memberFilePath(dataDir), async () => {
+    await guardMemberStart(dataDir, transaction, async () => asMemberOwner(dataDir, async () => {
       // The service must never fall back to the configuration of the old member.
       await discardLastGood(dataDir)
       await moveMemberAside({ dataDir, extraFlags, onEvent })
@@ -55,13 +54,12 @@ export function moveAsideStep (dataDir: string, extraFlags: ExtraFlags): Step {
 export async function guardMemberStart (
   dataDir: string, transaction: Transaction, start: () => Promise<void>
 ): Promise<void> {
-  const asOwner = async <T> (work: () => Promise<T>): Promise<T> => withOwnerOf(memberFilePath(dataDir), work)
-  const snapshot = await asOwner(async () => snapshotMemberDir(dataDir))
+  const snapshot = await asMemberOwner(dataDir, async () => snapshotMemberDir(dataDir))
   const requireSameDirectory = await pinDirectory(dataDir)
   const settledIds = new Set([snapshot.memberId])
   const removeNewMember = async (): Promise<boolean> => {
     await requireSameDirectory()
-    return asOwner(async () => removeMembership(dataDir, settledIds)).catch((cause: unknown) => {
+    return asMemberOwner(dataDir, async () => removeMembership(dataDir, settledIds)).catch((cause: unknown) => {
       throw new RollbackHaltedError(`${errorMessage(cause)}. etcd.service was left installed, because quorum may ` +
         'depend on this member. Rerun this command to finish, or run `lockkeeper uninstall member`', { cause })
     })
@@ -73,7 +71,7 @@ export async function guardMemberStart (
         'does not count toward quorum. If it is still listed, the server evicts it after --start-timeout'
       onEvent({ kind: 'warning', code: 'RemovalUnconfirmed', message })
     }
-    await asOwner(async () => restoreMemberDir(dataDir, snapshot))
+    await asMemberOwner(dataDir, async () => restoreMemberDir(dataDir, snapshot))
   })
   try {
     await start()

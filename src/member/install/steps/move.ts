@@ -2,11 +2,10 @@
 import { readLocalMember } from '../../etcd/local-member.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { isLocalAddress, urlPort } from '../../../lib/net.ts'
-import { withOwnerOf } from '../../../lib/privileges.ts'
 import { readTcpConnections } from '../../../lib/tcp-table.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
-import { memberFilePath } from '../../state/member-file.ts'
+import { asMemberOwner } from '../../state/member-file.ts'
 import { verifyStep } from '../transaction.ts'
 import type { Step } from '../transaction.ts'
 import { waitUntil } from '../wait.ts'
@@ -19,7 +18,7 @@ export function verifyMoveStep (dataDir: string, peerUrl: string, { values }: Ex
   const ports = (values.get('listen-peer-urls')?.split(',') ?? [peerUrl]).filter(url => URL.canParse(url)).map(urlPort)
   return verifyStep(`confirm that the other members can reach ${peerUrl}`, async transaction => {
     transaction.checkpoint(`The member has moved to ${peerUrl}. To move it again, rerun with another --peer-url`)
-    const stored = await withOwnerOf(memberFilePath(dataDir), async () => readLocalMember(findEtcdDataDir(dataDir)))
+    const stored = await asMemberOwner(dataDir, async () => readLocalMember(findEtcdDataDir(dataDir)))
     if (stored?.otherPeerUrls.length === 0) return
     const deadlineMs = performance.now() + CONNECT_TIMEOUT_MS
     await waitUntil(async () => {
