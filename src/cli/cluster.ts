@@ -14,8 +14,8 @@ import { resolveSettings, toPolicy } from '../config/settings.ts'
 import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
 import type { PeerCredentials } from '../etcd/probe/http-client.ts'
 import { readK0sUnit } from '../k0s/unit.ts'
+import { LockkeeperError } from '../lib/errors.ts'
 import type { ServerFile } from '../server/server-file.ts'
-import { CommandError } from './errors.ts'
 import { findLocalNode } from './node.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
@@ -40,7 +40,7 @@ export interface Cluster extends ClusterAccess {
 
 /**
  * Connects to etcd, runs `action`, and closes the connection.
- * @throws CommandError if neither the flags nor this host's state specify etcd endpoints
+ * @throws LockkeeperError if neither the flags nor this host's state specify etcd endpoints
  */
 export async function withClusterAccess<T> (
   flags: ClusterFlags, action: (access: ClusterAccess) => Promise<T>
@@ -53,10 +53,10 @@ export async function withClusterAccess<T> (
     const remediation = await readK0sUnit() === undefined
       ? 'Run this command on a node of the cluster, or specify its --data-dir or the cluster\'s --etcd-endpoints'
       : 'To protect this k0s controller, run `lockkeeper install server --k0s` as root'
-    throw new CommandError(`cannot locate etcd: no server or member found in ${flags.dataDir}. ${remediation}`)
+    throw new LockkeeperError(`cannot locate etcd: no server or member found in ${flags.dataDir}. ${remediation}`)
   }
   if (explicitAccess === undefined && server?.k0s !== undefined && !existsSync(join(server.k0s.dataDir, 'pki'))) {
-    throw new CommandError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates. ` +
+    throw new LockkeeperError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates. ` +
       'If you ran `k0s reset`, join this controller again, then run `lockkeeper install server --k0s`')
   }
   const { connectEtcd } = await import('../etcd/connect.ts')
@@ -102,10 +102,10 @@ export async function readConfirmedView (views: ViewCache): Promise<ClusterView 
 
 /**
  * Returns a view like {@link readConfirmedView}.
- * @throws CommandError if etcd is unavailable
+ * @throws LockkeeperError if etcd is unavailable
  */
 export async function requireView ({ views }: Cluster): Promise<ClusterView> {
   const view = await readConfirmedView(views)
-  if (view === undefined) throw new CommandError(describeOutage(views).detail)
+  if (view === undefined) throw new LockkeeperError(describeOutage(views).detail)
   return view
 }

@@ -1,12 +1,11 @@
 import { EOL } from 'node:os'
 import { createInterface } from 'node:readline'
-import { UsageError } from '../lib/errors.ts'
-import { CommandError } from './errors.ts'
+import { LockkeeperError, UsageError } from '../lib/errors.ts'
 
 /**
  * Prompts the operator to confirm a disruptive change.
  * @param assumeYes skips the prompt (`--yes`)
- * @throws CommandError if the operator declines, presses Ctrl-C or Ctrl-D, or `signal` aborts
+ * @throws LockkeeperError if the operator declines, presses Ctrl-C or Ctrl-D, or `signal` aborts
  * @throws UsageError if stdin is not a terminal
  */
 export async function confirm (question: string, assumeYes: boolean, signal?: AbortSignal): Promise<void> {
@@ -22,5 +21,5 @@ export async function confirm (question: string, assumeYes: boolean, signal?: Ab
   })
   terminal.close()
   if (answer === undefined) process.stderr.write(EOL)
-  if (!/^y(es)?$/i.test(answer?.trim() ?? '')) throw new CommandError('aborted; no changes were made')
+  if (!/^y(es)?$/i.test(answer?.trim() ?? '')) throw new LockkeeperError('aborted; no changes were made')
 }

@@ -1,28 +1,13 @@
-/** Exit codes and error reporting for all commands. */
+/** Error reporting for all commands. */
 import { existsSync } from 'node:fs'
 import { userInfo } from 'node:os'
-import { hasErrorCode, LockkeeperError, UsageError } from '../lib/errors.ts'
-import type { LockkeeperErrorOptions } from '../lib/errors.ts'
+import { EXIT, hasErrorCode, LockkeeperError } from '../lib/errors.ts'
 import { droppedUser, isRoot } from '../lib/privileges.ts'
 import { quoteShellArg } from '../lib/sanitize.ts'
 
-export const EXIT = { success: 0, failed: 1, usage: 2, refused: 3 } as const
-
-/** A failure that terminates the command with a specific exit code. */
-export class CommandError extends LockkeeperError {
-  override readonly name = 'CommandError'
-  readonly exitCode: number
-
-  constructor (message: string, exitCode: number = EXIT.failed, options: LockkeeperErrorOptions = {}) {
-    super(message, options)
-    this.exitCode = exitCode
-  }
-}
-
 /** Returns the message and exit code for an error. Only programming errors include a stack trace. */
 export function describeError (error: unknown): { readonly message: string, readonly exitCode: number } {
-  if (error instanceof UsageError) return { message: error.message, exitCode: EXIT.usage }
-  if (error instanceof CommandError) return { message: error.message, exitCode: error.exitCode }
+  if (error instanceof LockkeeperError) return { message: error.message, exitCode: error.exitCode }
   const isBug = error instanceof TypeError || error instanceof ReferenceError || error instanceof RangeError
   if (error instanceof Error && !isBug) return { message: error.message, exitCode: EXIT.failed }
   const trace = error instanceof Error ? error.stack ?? error.message : String(error)

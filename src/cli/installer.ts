@@ -5,11 +5,9 @@ import { duration } from '../config/parse.ts'
 import type { InstallEvent } from '../member/install/context.ts'
 import type { Planner } from '../member/install/plan.ts'
 import { formatDuration } from '../lib/duration.ts'
-import { errorMessage, LockkeeperError } from '../lib/errors.ts'
+import { LockkeeperError } from '../lib/errors.ts'
 import { formatOutput } from '../lib/sanitize.ts'
-import { joinErrorCode, JoinRefusedError } from '../member/errors.ts'
 import { confirm } from './confirm.ts'
-import { CommandError, EXIT } from './errors.ts'
 
 export interface InstallerFlags {
   readonly dryRun?: true
@@ -56,10 +54,8 @@ export async function runInstaller (flags: InstallerFlags, planner: Planner): Pr
       }
     })
   } catch (error) {
-    const [code, message] = [joinErrorCode(error), errorMessage(error)]
-    if (json) printErrorEvent(process.stdout, { kind: 'error', code, message })
-    const isRefusal = error instanceof Error && [error, error.cause].some(cause => cause instanceof JoinRefusedError)
-    throw isRefusal ? new CommandError(message, EXIT.refused, { code, cause: error }) : error
+    if (json) printErrorEvent(process.stdout, error)
+    throw error
   } finally {
     clearTimeout(timer)
   }

@@ -2,7 +2,7 @@
 /** The entry point of the `lockkeeper` command. */
 import { Command, CommanderError } from 'commander'
 import { defaultDataDir } from '../config/options.ts'
-import { ERROR_PREFIX } from '../lib/errors.ts'
+import { ERROR_PREFIX, EXIT } from '../lib/errors.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { redactStream } from '../lib/redact.ts'
 import { sanitizeLines } from '../lib/sanitize.ts'
@@ -27,7 +27,7 @@ import { statusCommand } from './commands/status.ts'
 import { tokenCommand } from './commands/token.ts'
 import { uninstallCommand } from './commands/uninstall.ts'
 import { applyConfigFile } from './config-file.ts'
-import { describeError, EXIT, fileErrorRemediation } from './errors.ts'
+import { describeError, fileErrorRemediation } from './errors.ts'
 import { applyK0sDefaults } from './k0s.ts'
 import { dropPrivilegesForNode } from './node.ts'
 

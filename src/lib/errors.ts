@@ -3,6 +3,9 @@
 /** Precedes a command's fatal error on stderr. The installer relies on it to find that error in a service's journal. */
 export const ERROR_PREFIX = 'lockkeeper: '
 
+/** The exit codes of all commands. */
+export const EXIT = { success: 0, failed: 1, usage: 2, refused: 3 } as const
+
 export interface LockkeeperErrorOptions extends ErrorOptions {
   /** A stable PascalCase identifier, such as `ClusterIdMismatch`. */
   readonly code?: string
@@ -11,6 +14,8 @@ export interface LockkeeperErrorOptions extends ErrorOptions {
 /** An expected failure that the operator can resolve. Branch on `code`; the message may change between releases. */
 export class LockkeeperError extends Error {
   override readonly name: string = 'LockkeeperError'
+  /** The exit code of a command that fails with this error. */
+  readonly exitCode: number = EXIT.failed
   readonly code: string
 
   constructor (message: string, { code = 'Failed', ...options }: LockkeeperErrorOptions = {}) {
@@ -19,13 +24,25 @@ export class LockkeeperError extends Error {
   }
 }
 
-/** An invalid option, or an unusable file that an option refers to. Commands exit with status 2. */
+/** An invalid option, or an unusable file that an option refers to. */
 export class UsageError extends LockkeeperError {
   override readonly name = 'UsageError'
+  override readonly exitCode = EXIT.usage
 
   constructor (message: string, options: LockkeeperErrorOptions = {}) {
     super(message, { code: 'InvalidUsage', ...options })
   }
+}
+
+/** The server or a safety check refused the operation, and retrying will not help. */
+export class RefusedError extends LockkeeperError {
+  override readonly name = 'RefusedError'
+  override readonly exitCode = EXIT.refused
+}
+
+/** Returns the stable code of a caught value, or `Failed` if it has none. */
+export function errorCode (error: unknown): string {
+  return error instanceof LockkeeperError ? error.code : 'Failed'
 }
 
 /** Returns the message of a caught value, which need not be an Error. */

@@ -13,7 +13,7 @@ import { parseSettings } from '../config/settings.ts'
 import { readOtherPeerUrls } from './etcd/local-member.ts'
 import { systemClock } from '../lib/clock.ts'
 import { tryLockDirectory } from '../lib/directory-lock.ts'
-import { errorMessage, LockkeeperError } from '../lib/errors.ts'
+import { errorCode, errorMessage, LockkeeperError } from '../lib/errors.ts'
 import { isLoopback, urlHost } from '../lib/net.ts'
 import {
   bootstrapCluster, BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, splitSharedFlags
@@ -24,7 +24,7 @@ import {
   findHostMember, ignoreInaccessible, listMemberDirs, readTrustedMember, serverMemberDir, serviceMemberDir
 } from './state/discovery.ts'
 import type { HostMember } from './state/discovery.ts'
-import { joinErrorCode, MemberUsageError } from './errors.ts'
+import { MemberUsageError } from './errors.ts'
 import type { JoinEvent } from './join/events.ts'
 import { joinCluster } from './join/join.ts'
 import { joinCommandFor, rejoinHint } from './remediation.ts'
@@ -200,7 +200,7 @@ async function runMember ({ flags, logger, startupSignal, onClose }: Context, da
     onEtcdLine: line => { etcdLogger.debug(line) }
   }).catch((cause: unknown) => {
     const message = `cannot run the local member: ${errorMessage(cause)}`
-    throw new LockkeeperError(message, { code: joinErrorCode(cause), cause })
+    throw new LockkeeperError(message, { code: errorCode(cause), cause })
   })
   onClose(async () => {
     stop.abort()

@@ -1,4 +1,10 @@
-/** The errors of `join` and `leave`. Codes are stable and appear in `join --json`; messages may change. */
+/**
+ * The errors of `join` and `leave`. Codes are stable and appear in `join --json`; messages may change.
+ *
+ * In addition to the codes below, a RefusedError has the server's reason, or `Refused` if the response has none.
+ * Unreadable etcd data yields `DataCorrupt` or `DataUnavailable`, other usage errors yield `InvalidUsage`, and
+ * unclassified errors yield `Failed`.
+ */
 import { constants } from 'node:os'
 import { describeExit } from './etcd/spawn.ts'
 import type { EtcdExit } from './etcd/spawn.ts'
@@ -82,35 +88,15 @@ export class JoinError extends LockkeeperError {
   }
 }
 
-/**
- * The server refused the request, and retrying will not help. The code is the server's reason, or `Refused` if the
- * response has none. The CLI exits with status 3.
- */
-export class JoinRefusedError extends LockkeeperError {
-  override readonly name = 'JoinRefusedError'
-
-  constructor (reason: string | undefined, message: string) {
-    super(message, { code: reason ?? 'Refused' })
-  }
-}
-
 /** etcd exited unexpectedly. The code is `EtcdExited`, and the CLI exits with `exitCode`. */
 export class EtcdExitError extends LockkeeperError {
   override readonly name = 'EtcdExitError'
   /** etcd's exit code, or 128 plus the signal number, as in a shell. */
-  readonly exitCode: number
+  override readonly exitCode: number
 
   constructor (exit: EtcdExit, remediation?: string) {
     super(describeExit(exit) + (remediation === undefined ? '' : `. ${remediation}`), { code: 'EtcdExited' })
     // etcd exits with 0 if it believes that it was removed.
     this.exitCode = exit.signal === null ? Math.max(1, exit.code ?? 1) : 128 + constants.signals[exit.signal]
   }
-}
-
-/**
- * Returns the stable code of any error that `join` throws. In addition to the codes above, unreadable etcd data yields
- * `DataCorrupt` or `DataUnavailable`, other usage errors yield `InvalidUsage`, and unclassified errors yield `Failed`.
- */
-export function joinErrorCode (error: unknown): string {
-  return error instanceof LockkeeperError ? error.code : 'Failed'
 }

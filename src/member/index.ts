@@ -18,10 +18,10 @@
  * `joinCluster` resolves when etcd exits because `signal` was aborted or the member left the cluster.
  */
 export { EtcdDataError } from './etcd/data-file.ts'
-export { LockkeeperError, UsageError } from '../lib/errors.ts'
+export { LockkeeperError, RefusedError, UsageError } from '../lib/errors.ts'
 export { decodeJoinToken } from '../tokens/join-token.ts'
 export type { JoinToken } from '../tokens/join-token.ts'
-export { EtcdExitError, JoinError, JoinRefusedError } from './errors.ts'
+export { EtcdExitError, JoinError } from './errors.ts'
 export type { JoinErrorCode, MemberUsageCode } from './errors.ts'
 export type { JoinEvent } from './join/events.ts'
 export { joinCluster } from './join/join.ts'

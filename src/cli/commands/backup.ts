@@ -7,13 +7,12 @@ import { createLogUpdate } from 'log-update'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { readK0sUnit } from '../../k0s/unit.ts'
-import { errorMessage, hasErrorCode, UsageError } from '../../lib/errors.ts'
+import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import type { BackupOptions, BackupSource, SourceState } from '../../member/backup/create.ts'
 import { withClusterAccess } from '../cluster.ts'
-import { CommandError } from '../errors.ts'
 import { findLocalNode, findStateFile, skipUnusedDataDir } from '../node.ts'
 
 const STDOUT = '-'
@@ -116,7 +115,7 @@ function listWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm }: SourceStat
 /** Rewords file errors, which name the temporary file, and for which the general hints about --data-dir are wrong. */
 function explainFailure (error: unknown, path: string, signal: AbortSignal): unknown {
   const name = path === STDOUT ? 'stdout' : path
-  const failure = (reason: string): Error => new CommandError(`cannot back up to ${name}: ${reason}`)
+  const failure = (reason: string): Error => new LockkeeperError(`cannot back up to ${name}: ${reason}`)
   if (signal.aborted) return failure('interrupted')
   if (hasErrorCode(error, 'EPIPE')) return failure('the reader closed the pipe')
   if (hasErrorCode(error, 'BackupInvalid')) return failure('etcd\'s snapshot does not match its checksum. Try again')

@@ -6,7 +6,7 @@ import type { ClusterFlags } from '../../config/options.ts'
 import { path } from '../../config/parse.ts'
 import { certificateTtl } from '../../config/settings.ts'
 import { formatDuration, formatExpiry } from '../../lib/duration.ts'
-import { UsageError } from '../../lib/errors.ts'
+import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
@@ -14,7 +14,6 @@ import type { ClientBundle, ClientBundleSpec } from '../../pki/client-bundle.ts'
 import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
 import { withClusterAccess } from '../cluster.ts'
 import type { ClusterAccess } from '../cluster.ts'
-import { CommandError } from '../errors.ts'
 import { findStateFile, skipUnusedDataDir } from '../node.ts'
 
 const LIST_TIMEOUT_MS = 3_000
@@ -68,15 +67,15 @@ async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec
   const { certificatesOnly } = await import('../../pki/pem.ts')
   const { etcdCaFile: cert, caKeyFile: key } = access.node ?? {}
   if (access.credentials.ca === undefined) {
-    throw new CommandError('cannot issue a certificate: this cluster serves clients without TLS')
+    throw new LockkeeperError('cannot issue a certificate: this cluster serves clients without TLS')
   }
   const ca = cert === undefined || key === undefined ? undefined : await readPair({ cert, key })
   if (ca === undefined) {
-    throw new CommandError('cannot issue a certificate: this host does not have the etcd CA key. ' +
+    throw new LockkeeperError('cannot issue a certificate: this host does not have the etcd CA key. ' +
       'Run this command on a node that has it')
   }
   const error = validateCa(ca.cert, ['client'])
-  if (error !== undefined) throw new CommandError(`cannot issue a certificate: ${error}`)
+  if (error !== undefined) throw new LockkeeperError(`cannot issue a certificate: ${error}`)
   return { ca, trustBundle: certificatesOnly(access.credentials.ca.toString()), endpoints: await listEndpoints(access) }
 }
 

@@ -5,10 +5,10 @@ import type { DefragReport } from '../../defrag/run.ts'
 import { clusterOptions, configOption, defragTimeoutOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { formatDuration } from '../../lib/duration.ts'
+import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import { withCluster } from '../cluster.ts'
-import { CommandError, EXIT } from '../errors.ts'
 import { formatColumns } from '../output/columns.ts'
 
 const RUNBOOK = 'See "The database is full" in docs/runbooks.md'
@@ -63,9 +63,10 @@ async function defrag (flags: DefragFlags): Promise<void> {
   if (report.error === undefined) return
   const { code, message } = report.error
   const hasStarted = report.members.length > 0
-  throw new CommandError(
-    `defragmentation ${hasStarted ? 'is incomplete' : 'did not start'}: ${message}. ${suggestFix(report, flags)}`,
-    hasStarted || code === 'Interrupted' ? EXIT.failed : EXIT.refused, { code })
+  const outcome = hasStarted ? 'is incomplete' : 'did not start'
+  const text = `defragmentation ${outcome}: ${message}. ${suggestFix(report, flags)}`
+  if (hasStarted || code === 'Interrupted') throw new LockkeeperError(text, { code })
+  throw new RefusedError(text, { code })
 }
 
 function suggestFix ({ error, alarm }: DefragReport, flags: DefragFlags): string {

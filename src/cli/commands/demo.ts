@@ -1,6 +1,6 @@
 import { Command, Option } from 'commander'
 import type { ScenarioOptions } from '../../demo/scenario.ts'
-import { CommandError } from '../errors.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
 
 interface DemoFlags {
   readonly joiners: string
@@ -51,7 +51,7 @@ async function runDemo ({ joiners, json }: DemoFlags): Promise<void> {
   const { withLockkeeper } = await import('../../demo/with-lockkeeper.ts')
   const { formatComparison, formatSeconds } = await import('../../demo/report.ts')
   const lookup = await findEtcd()
-  if (!lookup.ok) throw new CommandError(lookup.message)
+  if (!lookup.ok) throw new LockkeeperError(lookup.message)
 
   const interrupt = new AbortController()
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => { interrupt.abort() })
@@ -77,7 +77,7 @@ All are real etcd ${version} processes on this host. This takes less than a minu
       : `\n${formatComparison(naiveResult, lockkeeperResult)}`
     process.stdout.write(`${output}\n`)
   } catch (error) {
-    if (interrupt.signal.aborted) throw new CommandError('demo interrupted; all processes and files were cleaned up')
+    if (interrupt.signal.aborted) throw new LockkeeperError('demo interrupted; all processes and files were cleaned up')
     throw error
   }
 }

@@ -28,7 +28,7 @@ import { EtcdDataError } from '../../member/etcd/data-file.ts'
 import { readFreeSpace } from '../../member/etcd/disk.ts'
 import { readLearners } from '../../member/etcd/local-member.ts'
 import { readLastFailure } from '../../member/install/systemd.ts'
-import { errorMessage } from '../../lib/errors.ts'
+import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { asMemberOwner } from '../../member/state/member-file.ts'
 import { readValidity } from '../../pki/validity.ts'
@@ -37,7 +37,7 @@ import { probeApi } from '../../doctor/api-probe.ts'
 import type { ApiProbeResult } from '../../doctor/api-probe.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
-import { CommandError, describeError, fileErrorRemediation } from '../errors.ts'
+import { describeError, fileErrorRemediation } from '../errors.ts'
 import { checkHost, checkReachability } from '../../doctor/host-survey.ts'
 import { readDrift } from '../member-flags.ts'
 import { dropPrivilegesForNode, findLocalNode } from '../node.ts'
@@ -69,7 +69,7 @@ export function doctorCommand (): Command {
     const report = await diagnose(flags)
     const errorCount = report.findings.filter(({ severity }) => severity === 'error').length
     process.stdout.write(`${formatOutput({ ok: errorCount === 0, ...report }, flags.json === true, formatReport)}\n`)
-    if (errorCount > 0) throw new CommandError(`found ${errorCount} ${errorCount === 1 ? 'error' : 'errors'}`)
+    if (errorCount > 0) throw new LockkeeperError(`found ${errorCount} ${errorCount === 1 ? 'error' : 'errors'}`)
   })
 }
 

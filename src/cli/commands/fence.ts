@@ -10,7 +10,7 @@ import { path } from '../../config/parse.ts'
 import { findRunningClusters } from '../../etcd/probe/clusters.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
-import { UsageError } from '../../lib/errors.ts'
+import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { memberCaFiles } from '../../member/state/certificates.ts'
@@ -26,7 +26,6 @@ import { readFileIfExists } from '../../pki/files.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
-import { CommandError, EXIT } from '../errors.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { dropPrivilegesForNode } from '../node.ts'
 import { findRivals, readClusterFences } from '../recovery.ts'
@@ -82,10 +81,12 @@ async function fence (cluster: Cluster, peerClient: EtcdHttpClient, request: Fen
   const outcomes = await deliver(record)
   if (outcomes.has('bad-signature') && !outcomes.has('fenced')) throw otherCaError(clusterId)
   const stored = await putFenceRecord(store, record)
-  if (!stored.ok) throw new CommandError(`cannot store the fence: ${stored.failure.message}. Run this command again`)
+  if (!stored.ok) throw new LockkeeperError(`cannot store the fence: ${stored.failure.message}. Run this command again`)
   await waitUntilStopped(record, peerClient)
   const cleared = await deleteConflict(store, clusterId)
-  if (!cleared.ok) throw new CommandError(`cannot clear the alert: ${cleared.failure.message}. Run this command again`)
+  if (!cleared.ok) {
+    throw new LockkeeperError(`cannot clear the alert: ${cleared.failure.message}. Run this command again`)
+  }
   const outcome = outcomes.has('fenced')
     ? `Fenced cluster ${clusterId}.`
     : `No member of cluster ${clusterId} responded. Each one stops when this cluster can reach it.`
@@ -104,7 +105,7 @@ async function signFence (
   }
   const ownKey = await readCaKey(memberCaFiles(dataDir).key)
   const view = await requireView(cluster)
-  if (view.stale) throw new CommandError('refusing to fence: this cluster has no quorum', EXIT.refused)
+  if (view.stale) throw new RefusedError('refusing to fence: this cluster has no quorum')
   const ownId = hexId(memberId(view.clusterId))
   if (clusterId === ownId) throw new UsageError(`cannot fence ${ownId}: it is this cluster. Run this on the other one`)
   const state = await readClusterFences(cluster, ownId)
@@ -138,8 +139,8 @@ async function waitUntilStopped ({ notice, peerUrls }: FenceRecord, peerClient: 
     if (running === undefined) return
     if (performance.now() >= deadlineMs) {
       const hosts = running.responses.map(({ url }) => urlHost(url)).join(', ')
-      throw new CommandError(`members of cluster ${notice.clusterId} are still running. Stop and disable them on ` +
-        `${hosts} (systemd: \`systemctl disable --now etcd\`), and run this again`, EXIT.failed, { code: 'SplitBrain' })
+      throw new LockkeeperError(`members of cluster ${notice.clusterId} are still running. Stop and disable them on ` +
+        `${hosts} (systemd: \`systemctl disable --now etcd\`), and run this again`, { code: 'SplitBrain' })
     }
     await sleep(POLL_INTERVAL_MS)
   }
@@ -160,7 +161,7 @@ export function unfenceCommand (): Command {
 
 async function unfence (dataDir: string, force: boolean): Promise<void> {
   const member = await readMemberFile(dataDir)
-  if (member === undefined) throw new CommandError(`cannot unfence: no member found in ${dataDir}`)
+  if (member === undefined) throw new LockkeeperError(`cannot unfence: no member found in ${dataDir}`)
   const { servers } = await readKnownPeers(dataDir, member)
   let wasFenced = false
   // The peers may hold other notices than this member, if several restores have superseded their cluster.
@@ -170,9 +171,9 @@ async function unfence (dataDir: string, force: boolean): Promise<void> {
     const { supersededBy, peerUrl } = notice
     const reports = await Promise.all(listApiUrls({ peerUrls: [peerUrl], servers }).map(fetchFenceReport))
     if (!force && reports.some(({ servingClusterId }) => servingClusterId === supersededBy)) {
-      throw new CommandError(`refusing to unfence: cluster ${supersededBy} is serving, so this would cause a split ` +
+      throw new RefusedError(`refusing to unfence: cluster ${supersededBy} is serving, so this would cause a split ` +
         `brain. First stop and disable its members and servers, such as those on ${urlHost(peerUrl)} (systemd: ` +
-        '`systemctl disable --now etcd lockkeeper`), or use --force', EXIT.refused, { code: 'ClusterHasQuorum' })
+        '`systemctl disable --now etcd lockkeeper`), or use --force', { code: 'ClusterHasQuorum' })
     }
     await dismissNotice(dataDir, notice)
     wasFenced = true

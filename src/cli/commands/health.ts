@@ -1,7 +1,7 @@
 import { Command } from 'commander'
 import { configOption, dataDirOption } from '../../config/options.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
 import { checkServerReady } from '../../server/health.ts'
-import { CommandError } from '../errors.ts'
 
 /** Creates the `lockkeeper health` command. */
 export function healthCommand (): Command {
@@ -14,7 +14,7 @@ export function healthCommand (): Command {
     .addOption(dataDirOption())
     .action(async ({ dataDir }: { readonly dataDir: string }) => {
       const readiness = await checkServerReady(dataDir)
-      if (!readiness.ok) throw new CommandError(readiness.message)
+      if (!readiness.ok) throw new LockkeeperError(readiness.message)
       process.stdout.write('ok\n')
     })
 }

@@ -3,12 +3,10 @@ import { statSync } from 'node:fs'
 import { Command } from 'commander'
 import { configOption, joinOptions, membersDir } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
-import { errorMessage } from '../../lib/errors.ts'
 import { droppedUser, isRoot } from '../../lib/privileges.ts'
-import { EtcdExitError, JoinError, joinErrorCode, JoinRefusedError, MemberUsageError } from '../../member/errors.ts'
+import { JoinError, MemberUsageError } from '../../member/errors.ts'
 import type { JoinEventListener } from '../../member/join/events.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
-import { CommandError, EXIT } from '../errors.ts'
 import { readSecret } from '../stdin.ts'
 
 /** Creates the `join` command. */
@@ -39,11 +37,7 @@ async function run (flags: JoinFlags, command: Command): Promise<void> {
   try {
     await runJoiner(flags, parseOperands(command), progress.onEvent)
   } catch (error) {
-    const code = joinErrorCode(error)
-    const message = errorMessage(error)
-    if (flags.json === true) printErrorEvent(process.stdout, { kind: 'error', code, message })
-    if (error instanceof JoinRefusedError) throw new CommandError(message, EXIT.refused, { code, cause: error })
-    if (error instanceof EtcdExitError) throw new CommandError(message, error.exitCode, { code, cause: error })
+    if (flags.json === true) printErrorEvent(process.stdout, error)
     throw error
   } finally {
     progress.close()

@@ -2,9 +2,9 @@
 import { Command } from 'commander'
 import { configOption, leaveOptions } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
+import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import type { JoinErrorCode } from '../../member/errors.ts'
-import { CommandError, EXIT } from '../errors.ts'
 
 type LeaveFlags = Pick<JoinFlags, 'name' | 'dataDir' | 'timeout'>
 
@@ -22,7 +22,7 @@ export function leaveCommand (): Command {
 
 /**
  * Removes this host's member from its cluster.
- * @throws CommandError if the member cannot be found or removed
+ * @throws LockkeeperError if the member cannot be found or removed
  * @throws MemberUsageError if this host has several members and none is selected
  */
 async function leave (flags: LeaveFlags): Promise<void> {
@@ -37,16 +37,16 @@ async function leave (flags: LeaveFlags): Promise<void> {
       return
     }
     case 'not-found':
-      throw new CommandError(`cannot leave: no member was started from ${dataDir}. Select a member with --name or ` +
+      throw new LockkeeperError(`cannot leave: no member was started from ${dataDir}. Select a member with --name or ` +
         '--data-dir. If another tool runs it, use `lockkeeper member remove`',
-      EXIT.failed, { code: 'MemberNotFound' satisfies JoinErrorCode })
+      { code: 'MemberNotFound' satisfies JoinErrorCode })
     case 'refuse':
-      throw new CommandError(result.detail, EXIT.refused, { code: result.reason })
+      throw new RefusedError(result.detail, { code: result.reason })
     case 'wait': {
       const hint = result.reason === 'EtcdUnreachable'
         ? '. Only a running voter can leave. Start the member as usual, and wait until it is a voter'
         : ''
-      throw new CommandError(result.detail + hint, EXIT.failed, { code: result.reason })
+      throw new LockkeeperError(result.detail + hint, { code: result.reason })
     }
   }
 }

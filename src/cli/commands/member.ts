@@ -5,12 +5,11 @@ import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts
 import { clusterOptions, configOption, removalTimeoutOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { formatFailureTolerance, reportMembers } from '../../status/report.ts'
-import { UsageError } from '../../lib/errors.ts'
+import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
-import { CommandError, EXIT } from '../errors.ts'
 import { unfenceCommand } from './fence.ts'
 import { formatMemberTable } from './status.ts'
 import { recoverCommand } from './recover.ts'
@@ -59,9 +58,9 @@ async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, time
   await confirm(`Remove ${label}${member.alive ? ', which is still running' : ''}?`, yes === true)
   const context = { ...cluster, replicaId: 'command line' }
   const blocker = await removeMember(context, member.id, 'requested by an operator', timeout)
-  if (blocker?.kind === 'refuse') throw new CommandError(blocker.detail, EXIT.refused, { code: blocker.reason })
+  if (blocker?.kind === 'refuse') throw new RefusedError(blocker.detail, { code: blocker.reason })
   if (blocker !== undefined) {
-    throw new CommandError(`member not removed: ${blocker.detail}`, EXIT.failed, { code: blocker.reason })
+    throw new LockkeeperError(`member not removed: ${blocker.detail}`, { code: blocker.reason })
   }
   process.stdout.write(`removed ${label}\n${formatFailureTolerance(reportMembers(await requireView(cluster)))}\n`)
 }

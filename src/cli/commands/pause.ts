@@ -4,10 +4,10 @@ import type { Pause } from '../../admission/rules/types.ts'
 import { setPause } from '../../admission/state/pause.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
 import { droppedUser } from '../../lib/privileges.ts'
 import { withClusterAccess } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
-import { CommandError } from '../errors.ts'
 
 /** Creates the `lockkeeper pause` and `lockkeeper resume` commands. */
 export function pauseCommands (): Command[] {
@@ -37,5 +37,5 @@ export function pauseCommands (): Command[] {
 
 async function savePause (flags: ClusterFlags, pause: Pause | undefined): Promise<void> {
   const result = await withClusterAccess(flags, async ({ deps: { store } }) => setPause(store, pause))
-  if (!result.ok) throw new CommandError(`cannot update the pause state in etcd: ${result.failure.message}`)
+  if (!result.ok) throw new LockkeeperError(`cannot update the pause state in etcd: ${result.failure.message}`)
 }

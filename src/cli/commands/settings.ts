@@ -10,12 +10,11 @@ import {
 import type { SettingName, Settings } from '../../config/settings.ts'
 import { formatDriftingMembers } from '../../doctor/drift.ts'
 import type { Drift } from '../../doctor/drift.ts'
-import { UsageError } from '../../lib/errors.ts'
+import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
-import { CommandError } from '../errors.ts'
 import { formatColumns } from '../output/columns.ts'
 
 const RESTART_HINT = 'etcd flags take effect when a member restarts. Restart the members one at a time. ' +
@@ -105,7 +104,7 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
     const { failure } = result
     const hint = isOutcomeUnknown(failure) ? '. Check `lockkeeper settings show`, or repeat this command' : ''
     const remedy = failure.kind === 'no-space' ? NO_SPACE_HINT : hint
-    throw new CommandError(`cannot update the settings: ${failure.message}${remedy}`)
+    throw new LockkeeperError(`cannot update the settings: ${failure.message}${remedy}`)
   }
   const { before, after } = result.value
   const changed = SETTING_NAMES.filter(name => before[name] !== after[name])
@@ -151,7 +150,7 @@ function checkChange (current: Settings, updated: Settings, view: ClusterView, i
 async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {
   const { readDrift } = await import('../member-flags.ts')
   const view = await requireView(cluster)
-  if (view.stale) throw new CommandError('cannot read the settings: etcd has no quorum')
+  if (view.stale) throw new LockkeeperError('cannot read the settings: etcd has no quorum')
   const { standalone = false, overrides = {} } = cluster.node ?? {}
   const effective = resolveSettings((await createUrlFilter(cluster))(view.settings), standalone)
   const accepted = filterSettings(view.settings)

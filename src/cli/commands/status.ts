@@ -4,6 +4,7 @@ import type { ClusterView } from '../../admission/rules/types.ts'
 import type { AdmissionStatus, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
 import type { Finding } from '../../status/findings.ts'
 import { formatProtection } from '../../k0s/protection.ts'
 import { formatReplacementTime } from '../../status/replacements.ts'
@@ -14,7 +15,6 @@ import { formatSize } from '../../lib/size.ts'
 import { probeApi } from '../../doctor/api-probe.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
-import { CommandError } from '../errors.ts'
 import { formatColumns } from '../output/columns.ts'
 import { readProtection } from '../../k0s/local-survey.ts'
 import { diagnoseConflicts, diagnoseOutage } from '../recovery.ts'
@@ -63,8 +63,8 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
   if (flags.watch === true) return watch(async () => render(await views.refresh()))
   const view = await readConfirmedView(views)
   process.stdout.write(`${await render(view)}\n`)
-  if (view === undefined) throw new CommandError('cannot determine the cluster status')
-  if (view.stale) throw new CommandError('etcd has no quorum')
+  if (view === undefined) throw new LockkeeperError('cannot determine the cluster status')
+  if (view.stale) throw new LockkeeperError('etcd has no quorum')
 }
 
 /** Prints a link to the status page. The token goes in the URL fragment, which browsers never send in requests. */
@@ -72,7 +72,7 @@ async function printPageLink (flags: StatusFlags): Promise<void> {
   await withTokens(flags, async ({ tokens, node, toError }) => {
     // A browser trusts public CAs too, so a URL from etcd would let any etcd client collect the token.
     const url = flags.externalUrl ?? node?.overrides['external-url'] ?? node?.configuredUrl
-    if (url === undefined) throw new CommandError('cannot determine the server URL. Specify it with --external-url')
+    if (url === undefined) throw new LockkeeperError('cannot determine the server URL. Specify it with --external-url')
     const caFile = node?.server?.caFile
     const description = 'lockkeeper status --open'
     const created = await tokens.create({ role: 'viewer', ttlMs: PAGE_TOKEN_TTL_MS, description })

@@ -3,9 +3,8 @@ import { Command } from 'commander'
 import { configOption, memberOptions } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { formatExpiry } from '../../lib/duration.ts'
-import { errorMessage } from '../../lib/errors.ts'
+import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
-import { CommandError } from '../errors.ts'
 
 interface SyncFlags extends Pick<JoinFlags, 'name' | 'dataDir'> {
   readonly backup?: true
@@ -29,13 +28,13 @@ export function syncCommand (): Command {
     // A failed renewal does not prevent the backup, and a failed backup does not hide a failed renewal.
     const backupError = flags.backup && await backUp(dataDir, flags).then(() => undefined, errorMessage)
     const errors = [renewalError, backupError].filter(error => error !== undefined)
-    if (errors.length > 0) throw new CommandError(errors.join('\n'))
+    if (errors.length > 0) throw new LockkeeperError(errors.join('\n'))
     if (flags.quiet === true) return
     const status = certificate === undefined
       ? 'is not managed by Lockkeeper'
       : `is valid until ${formatExpiry(new Date(certificate.notAfterMs).toISOString())}`
     process.stdout.write(`The certificate of ${sanitize(node)} ${status}.\n`)
-    if (etcdError !== undefined) throw new CommandError(`cannot fetch the cluster settings: ${etcdError}`)
+    if (etcdError !== undefined) throw new LockkeeperError(`cannot fetch the cluster settings: ${etcdError}`)
   })
 }
 

@@ -3,7 +3,7 @@ import { Command, Option } from 'commander'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { resolveSettings } from '../../config/settings.ts'
-import { hasErrorCode, UsageError } from '../../lib/errors.ts'
+import { hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import type { TokenLocation } from '../../tokens/open.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
@@ -11,7 +11,6 @@ import type { Role, TokenInfo, TokenSpec, TokenStore } from '../../tokens/store.
 import { isTokenId } from '../../tokens/token.ts'
 import { withCluster, withClusterAccess } from '../cluster.ts'
 import type { ClusterAccess } from '../cluster.ts'
-import { CommandError, EXIT } from '../errors.ts'
 import { findLocalNode } from '../node.ts'
 import type { LocalNode } from '../node.ts'
 import { formatColumns } from '../output/columns.ts'
@@ -39,11 +38,11 @@ interface TokenAccess {
   readonly node: LocalNode | undefined
   /**
    * Returns the server URLs in order of preference, and the PEM CA that verifies them.
-   * @throws CommandError if this host does not know them
+   * @throws LockkeeperError if this host does not know them
    */
   readonly findServers: () => Promise<{ readonly urls: readonly string[], readonly ca: string }>
   /** Converts a failed store operation to an error, with a hint that suits the store's backend. */
-  readonly toError: (operation: string, failure: { readonly message: string, readonly cause?: unknown }) => CommandError
+  readonly toError: (operation: string, failure: { readonly message: string, readonly cause?: unknown }) => Error
 }
 
 /** Creates the `lockkeeper token` command and its subcommands. */
@@ -169,8 +168,8 @@ function revokeCommand (): Command {
 export async function withTokens (flags: ClusterFlags, action: (access: TokenAccess) => Promise<void>): Promise<void> {
   const node = await findLocalNode(flags)
   if (node !== undefined && node.server === undefined && !node.standalone && flags.kubeconfig === undefined) {
-    throw new CommandError('cannot manage tokens on this host: in an attached cluster, only the servers know where ' +
-      'tokens are stored. Run this command on a host that runs a server')
+    throw new LockkeeperError('cannot manage tokens on this host: in an attached cluster, only the servers know ' +
+      'where tokens are stored. Run this command on a host that runs a server')
   }
   const [{ openTokenStore }, { systemClock }] =
     await Promise.all([import('../../tokens/open.ts'), import('../../lib/clock.ts')])
@@ -179,7 +178,7 @@ export async function withTokens (flags: ClusterFlags, action: (access: TokenAcc
     const tokens = openTokenStore(location, systemClock, WARNINGS_ONLY)
     const hint = cluster === undefined ? '' : '. Run `lockkeeper doctor` to diagnose etcd'
     const toError: TokenAccess['toError'] = (operation, { message, cause }) =>
-      new CommandError(`cannot ${operation}: ${message}${hint}`, EXIT.failed, { cause })
+      new LockkeeperError(`cannot ${operation}: ${message}${hint}`, { cause })
     try {
       await action({ tokens, node, findServers: async () => findServers(flags, node), toError })
     } finally {
@@ -197,7 +196,7 @@ async function findServers (flags: ClusterFlags, node: LocalNode | undefined): R
   const { listServerUrls, omitUnsafeUrl } = await import('../../tokens/servers.ts')
   const ca = await node?.readServerCa()
   if (node === undefined || ca === undefined) {
-    throw new CommandError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir}. ` +
+    throw new LockkeeperError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir}. ` +
       'Start a server, or specify its --data-dir')
   }
   // Best effort: tokens stored in Kubernetes can be created without access to etcd, and then list only this server.
@@ -208,7 +207,7 @@ async function findServers (flags: ClusterFlags, node: LocalNode | undefined): R
   const externalUrl = flags.externalUrl ?? node.overrides['external-url'] ??
     resolveSettings(omitUnsafeUrl(settings, ca, etcdCa), node.standalone)['external-url']
   const urls = listServerUrls({ externalUrl, localUrls: node.serverUrls, ca, etcdCa, replicas })
-  if (urls.length === 0) throw new CommandError('cannot determine the server URL: no server is running. Start one')
+  if (urls.length === 0) throw new LockkeeperError('cannot determine the server URL: no server is running. Start one')
   return { urls, ca }
 }
 

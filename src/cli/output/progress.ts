@@ -1,5 +1,6 @@
 /** Prints join events, one per line, as text or JSON. On a terminal, the current step also shows its elapsed time. */
 import { createLogUpdate } from 'log-update'
+import { errorCode, errorMessage } from '../../lib/errors.ts'
 import { formatOutput, sanitizeLines } from '../../lib/sanitize.ts'
 import type { JoinErrorEvent, JoinEvent, JoinEventListener, WaitingEvent } from '../../member/join/events.ts'
 import { formatSnapshotProgress } from '../../member/join/snapshot-progress.ts'
@@ -32,8 +33,9 @@ export function createProgressPrinter (stream: NodeJS.WriteStream, isJson: boole
   }
 }
 
-/** Prints the final line of a failed `join --json`. */
-export function printErrorEvent (stream: NodeJS.WriteStream, event: JoinErrorEvent): void {
+/** Prints the final line of a command that fails with --json. */
+export function printErrorEvent (stream: NodeJS.WriteStream, error: unknown): void {
+  const event: JoinErrorEvent = { kind: 'error', code: errorCode(error), message: errorMessage(error) }
   stream.write(`${sanitizeLines(JSON.stringify(event))}\n`)
 }
 

@@ -1,5 +1,5 @@
 /** Applies a list of steps to the host, and undoes them in reverse order if one fails. */
-import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
+import { errorCode, errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import type { InstallContext } from './context.ts'
 
 /** Limits each rollback action, independently of --timeout. A k0s restart can take two minutes. */
@@ -84,13 +84,14 @@ export async function runTransaction (steps: readonly Step[], context: InstallCo
       const message = `cannot ${step.description}: ${errorMessage(cause)}`
       const failures = await rollBack(rollbackActions, context)
       await cleanUp(cleanups.slice(0, kept?.cleanupCount ?? 0))
+      // A refusal keeps its exit code.
+      const Failure = cause instanceof RefusedError ? RefusedError : LockkeeperError
       if (failures.length > 0) {
         const lines = [message, 'The rollback is incomplete:', ...failures.map(failure => `  - ${failure}`)]
-        throw new LockkeeperError(lines.join('\n'), { code: 'RollbackIncomplete', cause })
+        throw new Failure(lines.join('\n'), { code: 'RollbackIncomplete', cause })
       }
       const outcome = rollbackActions.length === 0 ? 'No changes were made' : 'All changes were rolled back'
-      const code = cause instanceof LockkeeperError ? cause.code : 'Failed'
-      throw new LockkeeperError(`${message}\n${kept?.outcome ?? outcome}`, { code, cause })
+      throw new Failure(`${message}\n${kept?.outcome ?? outcome}`, { code: errorCode(cause), cause })
     }
   }
   await cleanUp(cleanups)

@@ -2,11 +2,10 @@
 import { hasWal } from '../etcd/data-dir.ts'
 import { readK0sConfig } from '../../k0s/config.ts'
 import { DISABLE_JOIN_API_FLAG } from '../../k0s/unit.ts'
-import { LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { formatUrl } from '../../lib/net.ts'
 import { decideNextStep } from '../join/decide.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
-import { JoinRefusedError } from '../errors.ts'
 import { readFence } from '../fencing/fence.ts'
 import { leaveCluster } from '../join/leave.ts'
 import { asMemberOwner, isMemberDirReserved, memberFilePath, readMemberFile } from '../state/member-file.ts'
@@ -101,7 +100,7 @@ function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
       const startHint = result.reason === 'EtcdUnreachable' ? 'If the member is stopped, start it first. ' : ''
       const message = `${result.detail}. ${startHint}${FORCE_HINT}`
       throw result.kind === 'refuse'
-        ? new JoinRefusedError(result.reason, message)
+        ? new RefusedError(message, { code: result.reason })
         : new LockkeeperError(message, { code: result.reason })
     }
     onRollback(`restore the membership of ${node}`, async () => {

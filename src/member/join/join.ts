@@ -3,12 +3,13 @@
  * always starts with `--initial-cluster-state=existing`.
  */
 import { rmdir } from 'node:fs/promises'
+import { RefusedError } from '../../lib/errors.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
 import { EtcdDataError, withRemediation } from '../etcd/data-file.ts'
 import { findUnsafeVariable, parseExtraFlags } from '../etcd/config.ts'
 import type { JoinContext, Membership } from './context.ts'
 import { etcdPidPath, findEtcdDataDir, lockMemberDir, moveEtcdDataAside, readMoveAsideId } from '../state/directory.ts'
-import { JoinRefusedError, MemberUsageError } from '../errors.ts'
+import { MemberUsageError } from '../errors.ts'
 import type { JoinOptions } from './options.ts'
 import { adoptMember } from './phases/adopt.ts'
 import { ensureCertificates } from './phases/certificates.ts'
@@ -96,7 +97,7 @@ async function runMember (context: JoinContext, timeoutMs: number): Promise<void
     if (error instanceof EtcdDataError) {
       throw withRemediation(error, rejoinRemediation(await readMoveAsideId(dataDir), runner.rejoinCommand))
     }
-    if (error instanceof JoinRefusedError) await discardIntent(dataDir)
+    if (error instanceof RefusedError) await discardIntent(dataDir)
     // Removing the state file also removes the reservation. A failure to restore it must not mask the original error.
     await runner.reserveDirectory().catch(() => undefined)
     throw error

@@ -2,8 +2,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ApiConnectionError, describeResponse } from '../../api/client.ts'
 import type { ApiResponse } from '../../api/client.ts'
-import { errorMessage } from '../../lib/errors.ts'
-import { JoinError, JoinRefusedError } from '../errors.ts'
+import { errorMessage, RefusedError } from '../../lib/errors.ts'
+import { JoinError } from '../errors.ts'
 import type { JoinEventListener, WaitingEvent } from './events.ts'
 
 /** Load balancers close idle connections after 30 to 60 seconds by default. */
@@ -35,7 +35,7 @@ export interface PollRequest<Body, Value> {
 
 /**
  * Sends a request until `evaluate` accepts the response. Emits a `waiting` event before each retry.
- * @throws JoinRefusedError if the server refuses the request
+ * @throws RefusedError if the server refuses the request
  * @throws JoinError if the deadline passes, or the server is untrusted or redirects
  */
 export async function pollServer<Body, Value> (
@@ -62,7 +62,7 @@ export async function pollServer<Body, Value> (
 
 /**
  * Throws if a response shows that retrying will not help.
- * @throws JoinRefusedError for a permanent 4xx status
+ * @throws RefusedError for a permanent 4xx status
  * @throws JoinError for a redirect
  */
 export function throwIfRefused (response: ApiResponse): void {
@@ -72,7 +72,7 @@ export function throwIfRefused (response: ApiResponse): void {
       'sent to another URL. Create a token with the correct --external-url')
   }
   if (status >= 400 && status < 500 && !RETRYABLE_CLIENT_ERRORS.includes(status)) {
-    throw new JoinRefusedError(response.problem.reason, describeResponse(response))
+    throw new RefusedError(describeResponse(response), { code: response.problem.reason ?? 'Refused' })
   }
 }
 

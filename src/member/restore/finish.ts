@@ -10,10 +10,10 @@ import { applyStep, deferredStep, verifyStep } from '../install/transaction.ts'
 import type { Step, Transaction } from '../install/transaction.ts'
 import { TOKEN_FILE } from '../install/units.ts'
 import { resolveHost } from '../../lib/dns.ts'
-import { errorMessage } from '../../lib/errors.ts'
+import { errorMessage, RefusedError } from '../../lib/errors.ts'
 import { isLocalAddress, urlHost } from '../../lib/net.ts'
 import { backUpNow } from '../backup/schedule.ts'
-import { JoinError, JoinRefusedError } from '../errors.ts'
+import { JoinError } from '../errors.ts'
 import { describeFence, listApiUrls, receiveNotice } from '../fencing/fence.ts'
 import { signNotice } from '../fencing/notice.ts'
 import type { FenceRecord } from '../fencing/records.ts'
@@ -135,7 +135,7 @@ async function omitOwnUrls (urls: readonly string[], { member }: LocalCluster): 
 /**
  * Waits for the other clusters to stop, or stops this one. Every restore is running before it gets here, so of two that
  * can reach each other, at least one sees the other. The one with the lower peer URL waits, and the other yields.
- * @throws JoinRefusedError if this member was stopped
+ * @throws RefusedError if this member was stopped
  */
 async function ensureSoleCluster (options: FinishOptions, restored: Restored, transaction: Transaction): Promise<void> {
   const { dataDir, isForced, hasNewCa } = options
@@ -172,10 +172,10 @@ async function yieldTo (rival: Rival, dataDir: string, { local }: Restored, tran
     rival.url, transaction)
 }
 
-function lost (reason: string, { checkpoint }: Transaction): JoinRefusedError {
+function lost (reason: string, { checkpoint }: Transaction): RefusedError {
   checkpoint('The restored member was stopped, to prevent a split brain. To join the other cluster, run `lockkeeper ' +
     'install member --rejoin --token-file -`. To replace it instead, stop its members and restore again with --force')
-  return new JoinRefusedError('ClusterHasQuorum', reason)
+  return new RefusedError(reason, { code: 'ClusterHasQuorum' })
 }
 
 async function warnOfUnfenced (

@@ -22,7 +22,7 @@ import { readServiceState } from '../install/systemd.ts'
 import { applyStep, verifyStep } from '../install/transaction.ts'
 import type { Step } from '../install/transaction.ts'
 import { isInstalled, SERVICE_USER, SERVICES } from '../install/units.ts'
-import { UsageError } from '../../lib/errors.ts'
+import { RefusedError, UsageError } from '../../lib/errors.ts'
 import { releasePreferredPorts } from '../../lib/free-port.ts'
 import { formatUrl, isLoopback, urlHost, urlPort } from '../../lib/net.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -31,7 +31,7 @@ import type { ClusterPki } from '../../pki/cluster-pki.ts'
 import { chooseAdvertiseHost } from '../../server/address.ts'
 import { isLocalPeerUrl } from '../join/address-change.ts'
 import { buildMemberConfig, parseExtraFlags } from '../etcd/config.ts'
-import { JoinError, JoinRefusedError } from '../errors.ts'
+import { JoinError } from '../errors.ts'
 import { listApiUrls } from '../fencing/fence.ts'
 import { checkEtcdConfig } from '../join/preflight/etcd-config.ts'
 import type { MemberIdentity } from '../bootstrap/staging.ts'
@@ -202,7 +202,8 @@ function refuseUnlessForced (
 ): void {
   if (blockers[0] !== undefined && !force) {
     const reasons = blockers.map(({ message }) => message).join('.\nAlso, ')
-    throw new JoinRefusedError(blockers[0].code, `refusing to restore: ${reasons}. To restore anyway, use --force`)
+    const message = `refusing to restore: ${reasons}. To restore anyway, use --force`
+    throw new RefusedError(message, { code: blockers[0].code })
   }
   for (const blocker of blockers) onEvent({ kind: 'warning', ...blocker })
 }

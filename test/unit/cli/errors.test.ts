@@ -1,6 +1,6 @@
 import t from 'tap'
-import { CommandError, describeError, EXIT, fileErrorRemediation } from '../../../src/cli/errors.ts'
-import { LockkeeperError, UsageError } from '../../../src/lib/errors.ts'
+import { describeError, fileErrorRemediation } from '../../../src/cli/errors.ts'
+import { LockkeeperError, RefusedError, UsageError } from '../../../src/lib/errors.ts'
 
 function systemError (code: string, syscall: string, path?: string): Error {
   return Object.assign(new Error('system call failed'), { code, syscall, path })
@@ -19,7 +19,7 @@ t.test('suggests a fix for a full disk, a read-only disk and an inaccessible dat
   ] as const
   for (const [error, directory, expected] of cases) {
     t.match(fileErrorRemediation(error, directory, false), expected)
-    const wrapped = new CommandError('outer', EXIT.failed, { cause: new LockkeeperError('inner', { cause: error }) })
+    const wrapped = new LockkeeperError('outer', { cause: new LockkeeperError('inner', { cause: error }) })
     t.match(fileErrorRemediation(wrapped, directory, false), expected, 'follows the cause chain')
   }
 })
@@ -49,6 +49,6 @@ t.test('does not suggest chown if the error already advises running as another u
 t.test('maps errors to exit codes, and includes a stack trace only for programming errors', async t => {
   t.same(describeError(new LockkeeperError('failed')), { message: 'failed', exitCode: 1 })
   t.same(describeError(new UsageError('bad flag')), { message: 'bad flag', exitCode: 2 })
-  t.same(describeError(new CommandError('refused', EXIT.refused)), { message: 'refused', exitCode: 3 })
+  t.same(describeError(new RefusedError('refused')), { message: 'refused', exitCode: 3 })
   t.match(describeError(new TypeError('bug')), { message: /errors\.test\.ts/, exitCode: 1 })
 })

@@ -45,7 +45,7 @@ export interface PreflightResult extends Candidate {
 /**
  * Records the intent to join, then repeats a dry run until all checks pass.
  * @param deadlineMs the deadline on the `performance.now()` clock
- * @throws MemberUsageError, JoinRefusedError or JoinError if a check fails permanently or the deadline passes
+ * @throws MemberUsageError, RefusedError or JoinError if a check fails permanently or the deadline passes
  */
 export async function awaitPreflight (
   context: JoinContext, local: EmptyLocalState, deadlineMs: number

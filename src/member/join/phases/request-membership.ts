@@ -27,7 +27,7 @@ export interface MembershipGrant extends GrantedCas {
  * Obtains a membership and stores it along with the CAs. Rolls the membership back if the request is aborted or the
  * result cannot be stored. Always closes the challenge listener.
  * @param deadlineMs the deadline on the `performance.now()` clock
- * @throws JoinRefusedError or JoinError if the joiner is not admitted
+ * @throws RefusedError or JoinError if the joiner is not admitted
  */
 export async function requestMembership (
   context: JoinContext, preflight: PreflightResult, deadlineMs: number
@@ -56,7 +56,7 @@ export async function requestMembership (
 
 /**
  * Repeats a join request until the server returns a valid grant.
- * @throws JoinRefusedError or JoinError in the same cases as {@link pollServer}
+ * @throws RefusedError or JoinError in the same cases as {@link pollServer}
  */
 export async function awaitGrant (
   token: JoinToken, params: JoinRequestBody, options: PollOptions

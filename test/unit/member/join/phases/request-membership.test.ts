@@ -1,5 +1,6 @@
 import t from 'tap'
-import { JoinError, JoinRefusedError } from '../../../../../src/member/errors.ts'
+import { RefusedError } from '../../../../../src/lib/errors.ts'
+import { JoinError } from '../../../../../src/member/errors.ts'
 import type { JoinEvent } from '../../../../../src/member/join/events.ts'
 import { awaitGrant } from '../../../../../src/member/join/phases/request-membership.ts'
 import type { MembershipGrant } from '../../../../../src/member/join/phases/request-membership.ts'
@@ -61,7 +62,7 @@ t.test('fails immediately on a refusal, with the server\'s reason and a one-line
   ]
   for (const [response, code, message] of cases) {
     const { token, requests } = await startStubServer(t, [response])
-    await t.rejects(requestGrant(token), { name: JoinRefusedError.name, code, message }, code)
+    await t.rejects(requestGrant(token), { name: RefusedError.name, code, message }, code)
     t.equal(requests.length, 1, code)
   }
 })
