@@ -2,6 +2,7 @@
 import { Option } from 'commander'
 import type { Command } from 'commander'
 import { duration } from '../config/parse.ts'
+import { onInterrupt } from '../lib/signals.ts'
 import type { InstallEvent } from '../member/install/context.ts'
 import type { Planner } from '../member/install/plan.ts'
 import { formatDuration } from '../lib/duration.ts'
@@ -39,9 +40,7 @@ export async function runInstaller (flags: InstallerFlags, planner: Planner): Pr
   const { printErrorEvent } = await import('./output/progress.ts')
   const controller = new AbortController()
   const abort = (code: string, message: string): void => { controller.abort(new LockkeeperError(message, { code })) }
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
-    process.on(signal, () => { abort('Interrupted', `interrupted by ${signal}`) })
-  }
+  onInterrupt(signal => { abort('Interrupted', `interrupted by ${signal}`) })
   const timer = setTimeout(() => { abort('Timeout', `timed out after ${formatDuration(timeout)}`) }, timeout)
   try {
     await executePlan(planner, {

@@ -10,6 +10,7 @@ import { readK0sUnit } from '../../k0s/unit.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
+import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
 import type { BackupOptions, BackupSource, SourceState } from '../../member/backup/create.ts'
 import { withClusterAccess } from '../cluster.ts'
@@ -44,7 +45,7 @@ Examples:
     const path = file === STDOUT ? file : resolve(file)
     await checkDestination(file)
     const interrupt = new AbortController()
-    for (const name of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.once(name, () => interrupt.abort())
+    onInterrupt(() => { interrupt.abort() }, { once: true })
     const progress = createProgress(process.stderr)
     const report = await backUp(path, flags, { signal: interrupt.signal, onProgress: progress.update })
       .catch((error: unknown) => { throw explainFailure(error, path, interrupt.signal) })

@@ -7,6 +7,7 @@ import type { ClusterFlags } from '../../config/options.ts'
 import { formatDuration } from '../../lib/duration.ts'
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
+import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
 import { withCluster } from '../cluster.ts'
 import { formatColumns } from '../output/columns.ts'
@@ -43,12 +44,10 @@ async function defrag (flags: DefragFlags): Promise<void> {
   const onProgress = (message: string): void => { process.stderr.write(`${sanitize(message)}\n`) }
   const report = await withCluster(flags, async cluster => {
     const interrupt = new AbortController()
-    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
-      process.once(signal, () => {
-        onProgress('stopping after the current step. Interrupt again to exit now and leave the join lock to expire')
-        interrupt.abort()
-      })
-    }
+    onInterrupt(() => {
+      onProgress('stopping after the current step. Interrupt again to exit now and leave the join lock to expire')
+      interrupt.abort()
+    }, { once: true })
     return defragmentCluster(cluster, {
       host: hostname(),
       compact: flags.compact === true,

@@ -1,6 +1,7 @@
 import { Command, Option } from 'commander'
 import type { ScenarioOptions } from '../../demo/scenario.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
+import { onInterrupt } from '../../lib/signals.ts'
 
 interface DemoFlags {
   readonly joiners: string
@@ -54,7 +55,7 @@ async function runDemo ({ joiners, json }: DemoFlags): Promise<void> {
   if (!lookup.ok) throw new LockkeeperError(lookup.message)
 
   const interrupt = new AbortController()
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => { interrupt.abort() })
+  onInterrupt(() => { interrupt.abort() })
   const version = formatVersion(lookup.etcd.version)
   const progress = json === true ? process.stderr : process.stdout
   const options: ScenarioOptions = {

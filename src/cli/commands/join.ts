@@ -4,6 +4,7 @@ import { Command } from 'commander'
 import { configOption, joinOptions, membersDir } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { droppedUser, isRoot } from '../../lib/privileges.ts'
+import { onInterrupt } from '../../lib/signals.ts'
 import { JoinError, MemberUsageError } from '../../member/errors.ts'
 import type { JoinEventListener } from '../../member/join/events.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
@@ -53,7 +54,7 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
   const token = await createTokenProvider(flags, operands.tokenArgument, parentDir, shutdown.signal)
   dropPrivilegesForMember(flags, parentDir)
 
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => { shutdown.abort() })
+  onInterrupt(() => { shutdown.abort() })
   try {
     await joinCluster({
       name: flags.name,

@@ -8,6 +8,7 @@ import { hostAddresses, isLoopback, urlHost } from '../../lib/net.ts'
 import { commandName } from '../../lib/program.ts'
 import { quoteShellArg } from '../../lib/sanitize.ts'
 import { sanitize } from '../../lib/sanitize.ts'
+import { onInterrupt } from '../../lib/signals.ts'
 import { VERSION } from '../../lib/version.ts'
 import type { RunningServer } from '../../server/start.ts'
 import { parseOperands } from './join.ts'
@@ -51,12 +52,10 @@ async function serve (flags: ServeFlags): Promise<void> {
   const logger = createLogger(flags.logLevel, flags.logFormat)
   const shutdown = new AbortController()
   const mayRunEtcd = flags.etcdEndpoints === undefined && flags.memberDir === undefined
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
-    process.on(signal, () => {
-      setTimeout(() => process.exit(EXIT.failed), mayRunEtcd ? MEMBER_SHUTDOWN_TIMEOUT_MS : SHUTDOWN_TIMEOUT_MS).unref()
-      shutdown.abort(signal)
-    })
-  }
+  onInterrupt(signal => {
+    setTimeout(() => process.exit(EXIT.failed), mayRunEtcd ? MEMBER_SHUTDOWN_TIMEOUT_MS : SHUTDOWN_TIMEOUT_MS).unref()
+    shutdown.abort(signal)
+  })
   const signalReceived = once(shutdown.signal, 'abort').then(() => String(shutdown.signal.reason))
 
   const server = await startServer(flags, logger, shutdown.signal).catch((error: unknown) => {

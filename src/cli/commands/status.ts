@@ -5,6 +5,7 @@ import type { AdmissionStatus, MembershipStatus, MemberSummary } from '../../api
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
+import { onInterrupt } from '../../lib/signals.ts'
 import type { Finding } from '../../status/findings.ts'
 import { formatProtection } from '../../k0s/protection.ts'
 import { formatReplacementTime } from '../../status/replacements.ts'
@@ -90,7 +91,7 @@ async function printPageLink (flags: StatusFlags): Promise<void> {
 /** Prints the output of `render` whenever it changes, until interrupted. Redraws in place on a terminal. */
 async function watch (render: () => Promise<string>): Promise<void> {
   const interrupted = new Promise<true>(resolve => {
-    for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => { resolve(true) })
+    onInterrupt(() => { resolve(true) }, { once: true })
   })
   const { createLogUpdate } = await import('log-update')
   const redraw = process.stdout.isTTY ? createLogUpdate(process.stdout) : undefined

@@ -5,6 +5,7 @@ import type { JoinFlags } from '../../config/options.ts'
 import { formatExpiry } from '../../lib/duration.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
+import { onInterrupt } from '../../lib/signals.ts'
 
 interface SyncFlags extends Pick<JoinFlags, 'name' | 'dataDir'> {
   readonly backup?: true
@@ -42,7 +43,7 @@ async function backUp (dataDir: string, { quiet }: SyncFlags): Promise<void> {
   const { backUpIfDue } = await import('../../member/backup/schedule.ts')
   const { syncPeriodically } = await import('../../member/sync/sync.ts')
   const done = new AbortController()
-  for (const name of ['SIGINT', 'SIGTERM']) process.once(name, () => done.abort())
+  onInterrupt(() => { done.abort() }, { once: true })
   let syncing: Promise<void> | undefined
   try {
     // lockkeeper-sync.service waits for this command, so the command must keep renewing during a long backup.
