@@ -12,8 +12,8 @@ import { describeFence, fenceRemediation, readFence, readKnownPeers } from '../m
 import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'
 import type { ClusterAddresses, FenceState } from '../member/fencing/records.ts'
 import { rejoinHint } from '../member/remediation.ts'
-import { readMemberFile } from '../member/state/member-file.ts'
-import type { MemberFile } from '../member/state/member-file.ts'
+import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
+import type { AdmittedMember } from '../member/state/member-file.ts'
 import type { Cluster } from './cluster.ts'
 
 /** Explains why etcd is unavailable. A member that was fenced or removed is down on purpose. */
@@ -93,9 +93,9 @@ function splitBrainFinding ({ node }: Cluster, ownId: string, { clusterId, peerU
 
 async function readLocalState (
   { node }: Cluster
-): Promise<{ dataDir: string, member: MemberFile, notice: FenceNotice | undefined } | undefined> {
+): Promise<{ dataDir: string, member: AdmittedMember, notice: FenceNotice | undefined } | undefined> {
   const dataDir = node?.memberDir
   if (dataDir === undefined) return undefined
   const member = await readMemberFile(dataDir)
-  return member && { dataDir, member, notice: await readFence(dataDir, member) }
+  return isAdmitted(member) ? { dataDir, member, notice: await readFence(dataDir, member) } : undefined
 }

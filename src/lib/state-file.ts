@@ -28,6 +28,23 @@ export async function readStateFile (path: string): Promise<string | undefined> 
   }
 }
 
+/**
+ * Reads and validates a JSON state file.
+ * @param parse from `jsonParser` in json.ts
+ * @param onMalformed may throw, if a malformed file must not be mistaken for a missing one
+ * @returns undefined if the file is missing or malformed
+ * @throws Error if it exists but cannot be read
+ */
+export async function readJsonFile<T> (
+  path: string, parse: (text: string) => T | undefined, onMalformed?: () => void
+): Promise<T | undefined> {
+  const text = await readStateFile(path)
+  if (text === undefined) return undefined
+  const value = parse(text)
+  if (value === undefined) onMalformed?.()
+  return value
+}
+
 /** Writes a JSON state file atomically. Only its owner can read it. */
 export async function writeStateFile (path: string, value: object): Promise<void> {
   await writeFileAtomic(path, `${JSON.stringify(value, undefined, 2)}\n`, { mode: 0o600 })

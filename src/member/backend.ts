@@ -19,7 +19,7 @@ import {
   bootstrapCluster, BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, splitSharedFlags
 } from './bootstrap/bootstrap.ts'
 import { parseExtraFlags } from './etcd/config.ts'
-import { findEtcdDataDir, findRejoinCommand, isMemberDirLocked, readMoveAsideId } from './state/directory.ts'
+import { findEtcdDataDir, findRejoinCommand, isMemberDirLocked } from './state/directory.ts'
 import {
   findHostMember, ignoreInaccessible, listMemberDirs, readTrustedMember, serverMemberDir, serviceMemberDir
 } from './state/discovery.ts'
@@ -28,7 +28,7 @@ import { MemberUsageError } from './errors.ts'
 import type { JoinEvent } from './join/events.ts'
 import { joinCluster } from './join/join.ts'
 import { joinCommandFor, rejoinHint } from './remediation.ts'
-import { isActive, isMemberDirReserved } from './state/member-file.ts'
+import { isActive, isAdmitted, isMemberDirReserved, readMoveAsideId } from './state/member-file.ts'
 import type { ActiveMember } from './state/member-file.ts'
 import { chooseFirstPeerUrl } from './join/urls.ts'
 import { createClusterPki } from '../pki/cluster-pki.ts'
@@ -148,7 +148,7 @@ async function checkHasNoMember (directory: string, serverDir: string): Promise<
   }
   // A service keeps trying to join without holding the lock.
   const isService = directory === serviceMemberDir(serverDir) && isMemberDirReserved(directory)
-  if (isLocked || isService || (member !== undefined && member.phase !== 'intended')) {
+  if (isLocked || isService || isAdmitted(member)) {
     throw new BootstrapRefusedError('LocalMemberJoining', `the member in ${directory} is still joining an existing ` +
       'cluster. To serve that cluster, restart this server after the join completes. ' +
       `To bootstrap a new cluster instead, stop the joiner and move ${directory} aside`)

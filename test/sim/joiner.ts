@@ -7,12 +7,13 @@ import { hexId, memberIdFromHex } from '../../src/admission/rules/types.ts'
 import type { JoinRequest, MemberId } from '../../src/admission/rules/types.ts'
 import { urlHost } from '../../src/lib/net.ts'
 import { decideNextStep, planRecovery } from '../../src/member/join/decide.ts'
-import { withoutMembership } from '../../src/member/state/member-file.ts'
-import type { MemberFile } from '../../src/member/state/member-file.ts'
+import { isAdmitted, withoutMembership } from '../../src/member/state/member-file.ts'
+import type { AdmittedMember, MemberFile } from '../../src/member/state/member-file.ts'
 import type { Environment } from './endpoint.ts'
 import { SimulatedProcess } from './engine.ts'
 import type { EtcdNode, NodeExitCause } from './etcd.ts'
 import type { SimulatedServer } from './server.ts'
+import type { MemberIds } from '../../src/member/etcd/wal.ts'
 
 /**
  * How a joiner sends its requests.
@@ -108,7 +109,7 @@ export class SimulatedJoiner {
     this.peerUrl = etcd.ensureNode(spec.advertisedHost).peerUrl
     this.#process = new SimulatedProcess(simulation, random)
     if (this.node.id !== undefined) {
-      this.#stateFile = { ...this.#createStateFile(), phase: 'joined', memberId: hexId(this.node.id) }
+      this.#stateFile = { ...this.#createStateFile(), phase: 'joined', ...toIds(this.node.id) }
       this.node.onExit = cause => { this.#process.deliver(() => { void this.#supervise(cause) }) }
     } else simulation.after(spec.bootAtMs, () => { this.#boot() })
   }
@@ -169,11 +170,16 @@ export class SimulatedJoiner {
     return { node: name, peerUrl, clientUrl: '', phase: 'intended', secret }
   }
 
+  #admittedState (): AdmittedMember {
+    if (!isAdmitted(this.#stateFile)) throw new Error(`${this.spec.host} runs etcd without a membership`)
+    return this.#stateFile
+  }
+
   /** Updates the disk after etcd exits, as `lockkeeper join` does. */
   #recoverFromExit (cause: NodeExitCause): void {
     this.#observer.trace(`${this.spec.host}: etcd exited (${cause})`)
     if (cause === 'Killed') return
-    const state = this.#stateFile ?? this.#createStateFile()
+    const state = this.#admittedState()
     const neverWroteData = state.phase === 'started' && !this.node.hasData && cause !== 'RaftLogLost'
     const { moveDataAside, phase } = planRecovery(cause, neverWroteData ? 'admitted' : state.phase)
     if (moveDataAside) this.node.hasData = false
@@ -185,7 +191,7 @@ export class SimulatedJoiner {
     const { clock } = this.#process
     const { spec } = this
     const { random, simulation } = this.#environment
-    this.#stateFile = { ...this.#createStateFile(), ...this.#stateFile }
+    this.#stateFile ??= this.#createStateFile()
     this.challenge = spec.client === 'k0s' ? undefined : `${spec.host} at ${simulation.nowMs}`
     const result = await this.#requestWithRetry(dataLost === undefined ? undefined : memberIdFromHex(dataLost))
     this.challenge = undefined
@@ -196,7 +202,7 @@ export class SimulatedJoiner {
       else this.hasGivenUp = true
       return
     }
-    this.#stateFile = { ...this.#stateFile, phase: 'admitted', memberId: hexId(result.memberId) }
+    this.#stateFile = { ...this.#stateFile, phase: 'admitted', ...toIds(result.memberId) }
     this.#initialCluster = result.initialCluster.map(entry => entry.slice(entry.indexOf('=') + 1))
     switch (spec.startup) {
       case 'never': this.hasGivenUp = true; return
@@ -231,7 +237,7 @@ export class SimulatedJoiner {
     if (this.hasGivenUp || (!node.hasData && this.#stateFile?.phase !== 'admitted')) return undefined
     if (!node.hasData && spec.startup !== 'normal') return undefined
     const process = this.#process
-    const state = this.#stateFile ?? this.#createStateFile()
+    const state = this.#admittedState()
     this.#stateFile = { ...state, phase: state.phase === 'joined' ? 'joined' : 'started' }
     void this.#awaitPromotion(process)
     return new Promise(resolve => {
@@ -249,7 +255,7 @@ export class SimulatedJoiner {
       await clock.sleep(250)
       if (!node.isUp || node.incarnation !== incarnation || this.#stateFile === undefined) return
     } while (!node.hasData || !etcd.localMembers(node).some(({ id, isLearner }) => id === node.id && !isLearner))
-    this.#stateFile = { ...this.#stateFile, phase: 'joined' }
+    this.#stateFile = { ...this.#admittedState(), phase: 'joined' }
   }
 
   /** Repeats the join request until the joiner is admitted or refused. */
@@ -341,4 +347,8 @@ export class SimulatedJoiner {
     if (client === 'k0s') return request
     return { ...request, dataLost, secretHash: this.#stateFile?.secret, challenge, isWaiting: true }
   }
+}
+
+function toIds (id: MemberId): MemberIds {
+  return { memberId: hexId(id), clusterId: '1' }
 }

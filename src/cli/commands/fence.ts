@@ -14,10 +14,9 @@ import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { memberCaFiles } from '../../member/state/certificates.ts'
+import { readKnownServers } from '../../member/state/cluster-cache.ts'
 import { findRejoinCommand } from '../../member/state/directory.ts'
-import {
-  discardStaleFence, dismissNotice, findNotice, isAuthentic, listApiUrls, readKnownPeers
-} from '../../member/fencing/fence.ts'
+import { discardStaleFence, dismissNotice, findNotice, isAuthentic, listApiUrls } from '../../member/fencing/fence.ts'
 import { signNotice } from '../../member/fencing/notice.ts'
 import { deleteConflict, putFenceRecord, signRecord } from '../../member/fencing/records.ts'
 import type { FenceRecord } from '../../member/fencing/records.ts'
@@ -162,7 +161,7 @@ export function unfenceCommand (): Command {
 async function unfence (dataDir: string, force: boolean): Promise<void> {
   const member = await readMemberFile(dataDir)
   if (member === undefined) throw new LockkeeperError(`cannot unfence: no member found in ${dataDir}`)
-  const { servers } = await readKnownPeers(dataDir, member)
+  const servers = await readKnownServers(dataDir, member)
   let wasFenced = false
   // The peers may hold other notices than this member, if several restores have superseded their cluster.
   for (;;) {

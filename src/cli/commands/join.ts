@@ -84,7 +84,7 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
 async function createTokenProvider (
   { tokenFile, name, dataDir }: JoinFlags, tokenArgument: string | undefined, parentDir: string, signal: AbortSignal
 ): Promise<() => Promise<JoinToken>> {
-  const { listLocalMembers } = await import('../../member/state/directory.ts')
+  const { listLocalMembers } = await import('../../member/state/discovery.ts')
   // A pipe is not preloaded, because it can be read only once.
   const shouldPreload = isRoot() && tokenFile !== undefined && isRegularFile(tokenFile)
   // A restart needs no token, so errors are deferred to the second read below.

@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { backupPolicy, fallbackValue, resolveSettings } from '../../config/settings.ts'
-import type { BackupStatus } from './status.ts'
+import type { BackupStatus, LocalBackup } from './status.ts'
 import { readCredentials } from '../../etcd/client/credentials.ts'
 import { readFreeSpace, WAL_RESERVE_BYTES } from '../etcd/disk.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
@@ -53,11 +53,9 @@ export async function readBackupStatus (dataDir: string): Promise<BackupStatus |
 }
 
 /** Lists the backups of one cluster, newest first. */
-async function listBackups (
-  directory: string, clusterId: string | undefined
-): Promise<Array<NonNullable<BackupStatus['newest']>>> {
+async function listBackups (directory: string, clusterId: string): Promise<LocalBackup[]> {
   const names = await readdir(directory).catch(ignoreNotFound) ?? []
-  return names.filter(name => clusterId !== undefined && FILE_NAME.exec(name)?.[6] === clusterId).sort().reverse()
+  return names.filter(name => FILE_NAME.exec(name)?.[6] === clusterId).sort().reverse()
     .map(name => ({ path: join(directory, name), createdAt: name.replace(FILE_NAME, '$1-$2-$3:$4:$5') }))
     // After the clock was set back, a backup from the future would postpone the next one, and then displace it.
     .filter(({ createdAt }) => Date.parse(createdAt) <= Date.now())
@@ -136,7 +134,7 @@ async function takeBackup (dataDir: string, member: ActiveMember, signal: AbortS
   const { withAtomicFile, writeBackup } = await import('./create.ts')
   const directory = join(dataDir, BACKUP_DIR)
   const time = new Date().toISOString().replace(/[-:]|\.\d+/g, '')
-  const path = join(directory, `${time}-${member.clusterId ?? ''}.tar.gz`)
+  const path = join(directory, `${time}-${member.clusterId}.tar.gz`)
   // The count comes from etcd, because a damaged cache would fall back to the default and delete too many.
   const prune = async ({ manifest }: SourceState): Promise<void> => {
     const backups = await listBackups(directory, member.clusterId)

@@ -7,10 +7,16 @@ import type { Finding } from '../../status/findings.ts'
 /** Allows for the wait until the next sync, and for the backup itself. */
 const OVERDUE_GRACE_MS = 30 * 60_000
 
+export interface LocalBackup {
+  readonly path: string
+  /** RFC 3339. */
+  readonly createdAt: string
+}
+
 /** Times are in RFC 3339. */
 export interface BackupStatus {
   /** The newest backup of the current cluster on this node. */
-  readonly newest: { readonly path: string, readonly createdAt: string } | undefined
+  readonly newest: LocalBackup | undefined
   readonly dueAt: string
   /** Why the last attempt failed or was skipped, followed by the fix. */
   readonly lastError: string | undefined

@@ -26,12 +26,13 @@ import { memberLeafFiles, storeCas } from '../state/certificates.ts'
 import { selectSharedFlags, writeClusterCache } from '../state/cluster-cache.ts'
 import { buildMemberConfig } from '../etcd/config.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
+import type { MemberIds } from '../etcd/wal.ts'
 import { etcdPidPath, findEtcdDataDir, lockMemberDir } from '../state/directory.ts'
 import { selectBinary } from '../join/phases/inspect.ts'
 import { checkEtcdConfig } from '../join/preflight/etcd-config.ts'
 import type { RejoinCommand } from '../remediation.ts'
 import { describeFirstMember, withStagingEtcd } from './staging.ts'
-import type { MemberIdentity, StagingEtcd } from './staging.ts'
+import type { MemberIdentity } from './staging.ts'
 import { isMemberDirReserved, removeMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { MemberFile } from '../state/member-file.ts'
 import { chooseClientUrl, fallbackPeerPort, toPeerAddress } from '../join/urls.ts'
@@ -136,10 +137,9 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
     await ensureLeaf(memberLeafFiles(dataDir), pki.etcdCa, profile)
     const binary = await selectBinary(spec.etcdBinary)
     const identity = await createIdentity(spec.name, peerUrl)
-    const member = describeFirstMember(dataDir, identity, pki.clusterCa.cert)
     const ids = await createData(spec, identity, binary, signal)
     await writeClusterCache(dataDir, { settings, servers: [], standalone: true })
-    await writeMemberFile(dataDir, { ...member, ...ids })
+    await writeMemberFile(dataDir, describeFirstMember(dataDir, identity, ids, pki.clusterCa.cert))
 
     await moveDataAside(join(dataDir, 'etcd')) // A failed start can leave a database without a WAL.
     await rename(join(stagingDir, 'member'), join(dataDir, 'etcd', 'member')) // This commits the bootstrap.
@@ -149,10 +149,10 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
   }
 }
 
-/** Runs etcd in the staging directory until it has its user and settings. Returns the hexadecimal IDs. */
+/** Runs etcd in the staging directory until it has its user and settings. */
 async function createData (
   { dataDir, settings, pki }: BootstrapSpec, identity: MemberIdentity, binary: EtcdBinary, signal: AbortSignal
-): Promise<StagingEtcd['ids']> {
+): Promise<MemberIds> {
   // etcd derives the cluster ID from this token and the peer URL. Successive clusters must not share an ID.
   const args = ['--initial-cluster-state=new', `--initial-cluster-token=lockkeeper-${randomUUID()}`]
   const paths = { etcdDir: stagingPath(dataDir), pidFile: etcdPidPath(dataDir), certsFrom: dataDir }

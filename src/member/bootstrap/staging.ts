@@ -6,6 +6,7 @@ import type { EtcdConnection } from '../../etcd/connect.ts'
 import { buildMemberArgs } from '../../etcd/flags.ts'
 import type { PortTls } from '../../etcd/flags.ts'
 import { describeExit, spawnEtcd } from '../etcd/spawn.ts'
+import type { MemberIds } from '../etcd/wal.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { findFreePort } from '../../lib/free-port.ts'
 import { formatUrl } from '../../lib/net.ts'
@@ -39,8 +40,7 @@ export interface StagingOptions {
 export interface StagingEtcd extends EtcdConnection {
   readonly endpoint: string
   readonly tls: PortTls
-  /** Both IDs are hexadecimal. */
-  readonly ids: { readonly memberId: string, readonly clusterId: string }
+  readonly ids: MemberIds
 }
 
 /**
@@ -101,12 +101,15 @@ async function retryUntilReady<T> (
 }
 
 /**
- * Returns the state of a standalone cluster's first member, without its IDs.
+ * Returns the state of a standalone cluster's first member.
  * @param serverCa the PEM certificate of the cluster CA
  */
-export function describeFirstMember (dataDir: string, identity: MemberIdentity, serverCa: string): ActiveMember {
+export function describeFirstMember (
+  dataDir: string, identity: MemberIdentity, ids: MemberIds, serverCa: string
+): ActiveMember {
   return {
     ...identity,
+    ...ids,
     phase: 'joined',
     standalone: true,
     server: { urls: [], ca: serverCa },

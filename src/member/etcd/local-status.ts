@@ -16,8 +16,8 @@ import type { PeerUrlLists } from './peers.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
 import { formatSnapshotProgress, readSnapshotProgress } from '../join/snapshot-progress.ts'
-import { readMemberFile } from '../state/member-file.ts'
-import type { MemberFile } from '../state/member-file.ts'
+import { isAdmitted, readMemberFile } from '../state/member-file.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
 
 /** The cluster as the local etcd reports it. */
 export interface LocalStatus {
@@ -32,7 +32,9 @@ export interface LocalStatus {
  */
 export async function checkVoter (dataDir: string, extraFlags: ExtraFlags): Promise<Result> {
   const member = await readMemberFile(dataDir)
-  if (member?.etcd === undefined) return { ok: false, message: `no member has started from ${dataDir}` }
+  if (!isAdmitted(member) || member.etcd === undefined) {
+    return { ok: false, message: `no member has started from ${dataDir}` }
+  }
   const config = buildMemberConfig({ dataDir, extraFlags }, member, undefined)
   return withPeerClient({ ...member.etcd, ca: config.peerTls.ca ?? member.etcd.ca }, async client => {
     const status = await fetchLocalStatus(client, member, config)
@@ -50,7 +52,7 @@ export async function checkVoter (dataDir: string, extraFlags: ExtraFlags): Prom
  *   "request cluster ID mismatch", and keep serving.
  */
 export async function fetchLocalStatus (
-  client: EtcdHttpClient, member: MemberFile, { etcdDataDir, listenPeerUrls }: MemberConfig
+  client: EtcdHttpClient, member: AdmittedMember, { etcdDataDir, listenPeerUrls }: MemberConfig
 ): Promise<LocalStatus | undefined> {
   const query = async (url: string): Promise<PeerMembers | undefined> =>
     fetchUnverifiedMembers(client, url, PROBE_TIMEOUT_MS)
@@ -63,21 +65,19 @@ export async function fetchLocalStatus (
   const stored = await readWalMetadata(join(etcdDataDir, 'member', 'wal')).catch(ignoreUnreadableData)
   if (stored === undefined || stored.clusterId === member.clusterId) return undefined
   throw new JoinError('ClusterIdMismatch', `etcd is in cluster ${stored.clusterId}, but the member was admitted to ` +
-    `cluster ${member.clusterId ?? 'unknown'}. Check its configuration and data directory`)
+    `cluster ${member.clusterId}. Check its configuration and data directory`)
 }
 
-async function describeLearner (client: EtcdHttpClient, member: MemberFile, config: MemberConfig): Promise<string> {
+async function describeLearner (client: EtcdHttpClient, member: AdmittedMember, config: MemberConfig): Promise<string> {
   const progress = await readSnapshotProgress(config.etcdDataDir, member.databaseBytes)
   if (progress !== undefined) return `${member.node} is a learner, and is ${formatSnapshotProgress(progress)}`
   const alarm = await fetchAlarm(client, config)
   return alarm === undefined ? `${member.node} is a learner, and is waiting to be promoted` : describeAlarm(alarm)
 }
 
-function toLocalStatus ({ members }: PeerMembers, { memberId, peerUrl }: MemberFile): LocalStatus {
-  // Match by ID if possible. While etcd replays its log, it may list a former member with the same peer URL.
-  const self = members.find(({ id, peerURLs }) => {
-    return memberId === undefined ? peerURLs.includes(peerUrl) : id === memberIdFromHex(memberId)
-  })
+function toLocalStatus ({ members }: PeerMembers, { memberId }: AdmittedMember): LocalStatus {
+  // Match by ID. While etcd replays its log, it may list a former member with the same peer URL.
+  const self = members.find(({ id }) => id === memberIdFromHex(memberId))
   const otherVoters = members.filter(({ id, isLearner }) => id !== self?.id && isLearner !== true)
   return {
     memberCount: members.length,
@@ -115,8 +115,9 @@ export function describeAlarm (alarm: Alarm): string {
 
 /** Explains why a voter has no leader. */
 export async function describeNoLeader (
-  client: EtcdHttpClient, { memberId, clusterId }: MemberFile, { otherVoters }: LocalStatus, command: RejoinCommand
+  client: EtcdHttpClient, member: AdmittedMember, { otherVoters }: LocalStatus, command: RejoinCommand
 ): Promise<string> {
+  const { memberId, clusterId } = member
   const urls = otherVoters.flat()
   const reports = await Promise.all(urls.map(async url => fetchPeerMembers(client, url, PROBE_TIMEOUT_MS)))
   const foreignId = reports.find(report => report !== undefined && report.clusterId !== clusterId)?.clusterId

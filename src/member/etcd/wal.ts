@@ -21,13 +21,17 @@ const CONF_CHANGE_ENTRY = 1
 const ADD_NODE = 0
 const ADD_LEARNER_NODE = 3
 
+/** Both IDs are hexadecimal. */
+export interface MemberIds {
+  readonly memberId: string
+  readonly clusterId: string
+}
+
 /**
- * Reads the hexadecimal member and cluster IDs from the newest WAL segment.
+ * Reads the member and cluster IDs from the newest WAL segment.
  * @throws EtcdDataError
  */
-export async function readWalMetadata (
-  walDir: string
-): Promise<{ readonly memberId: string, readonly clusterId: string }> {
+export async function readWalMetadata (walDir: string): Promise<MemberIds> {
   const [newestSegment] = await listNewestFirst(walDir, '.wal')
   if (newestSegment === undefined) throw new EtcdDataError('DataCorrupt', walDir, 'no WAL segment')
   return withFile(newestSegment, async (file, size) => {

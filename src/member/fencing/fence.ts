@@ -19,14 +19,14 @@ import { quoteShellArg } from '../../lib/sanitize.ts'
 import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../state/certificates.ts'
-import { readClusterCache } from '../state/cluster-cache.ts'
+import { readClusterCache, readKnownServers } from '../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { discardLastGood } from '../state/env-file.ts'
 import { JoinError } from '../errors.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
-import { readMemberFile } from '../state/member-file.ts'
-import type { MemberFile } from '../state/member-file.ts'
+import { isAdmitted, readMemberFile } from '../state/member-file.ts'
+import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import { isSignedByCa } from './notice.ts'
 import { DISMISSAL } from './records.ts'
 import type { ClusterAddresses } from './records.ts'
@@ -123,7 +123,7 @@ async function fenceMember (dataDir: string, member: MemberFile, notice: FenceNo
 export async function findNotice (
   dataDir: string, member: MemberFile | undefined, extraServers: readonly string[] = []
 ): Promise<FenceNotice | undefined> {
-  if (member?.standalone !== true) return undefined
+  if (!isAdmitted(member) || member.standalone !== true) return undefined
   const stored = await readFence(dataDir, member)
   if (stored !== undefined) return stored
   const { peerUrls, servers } = await readKnownPeers(dataDir, member)
@@ -143,12 +143,10 @@ export async function findNotice (
 }
 
 /** Returns the peer URLs of the other members and the server URLs, as far as a member's files record them. */
-export async function readKnownPeers (
-  dataDir: string, { memberId = '', server }: MemberFile
-): Promise<ClusterAddresses> {
+export async function readKnownPeers (dataDir: string, member: AdmittedMember): Promise<ClusterAddresses> {
   // The data may be corrupt, or a running etcd may change it during the read.
-  const peers = await readOtherPeerUrls(findEtcdDataDir(dataDir), memberId).catch(ignoreUnreadableData) ?? []
-  return { peerUrls: peers.flat(), servers: [...(await readClusterCache(dataDir)).servers, ...server?.urls ?? []] }
+  const peers = await readOtherPeerUrls(findEtcdDataDir(dataDir), member.memberId).catch(ignoreUnreadableData) ?? []
+  return { peerUrls: peers.flat(), servers: await readKnownServers(dataDir, member) }
 }
 
 /** Lists the URLs at which a cluster may serve the join API. The known servers can be minutes out of date. */

@@ -77,7 +77,7 @@ export class Fencer implements Fencing {
     if (await this.#hasLost()) return { notices: own === undefined ? [] : [own] }
     const notices = this.#state.records.map(({ notice }) => notice)
     const { clusterId } = this.#options.member
-    return this.#hasQuorum() && clusterId !== undefined ? { servingClusterId: clusterId, notices } : { notices }
+    return this.#hasQuorum() ? { servingClusterId: clusterId, notices } : { notices }
   }
 
   async receiveNotice (notice: FenceNotice): Promise<NoticeOutcome> {
@@ -218,7 +218,7 @@ export class Fencer implements Fencing {
   async #fenceEarlierRestore (other: FenceNotice): Promise<void> {
     const { dataDir, member, store, logger } = this.#options
     const issued = this.#state.records.map(({ notice }) => notice)
-    const statement = supersedeEarlierRestore(other, member.clusterId ?? '', issued)
+    const statement = supersedeEarlierRestore(other, member.clusterId, issued)
     if (statement === undefined || !await isAuthentic(dataDir, other)) return
     const caKey = await readFileIfExists(memberCaFiles(dataDir).key)
     // A running restore yields to the other one instead. See src/member/restore/finish.ts.

@@ -7,10 +7,11 @@ import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../state/certificates.ts'
 import { readMemberFile } from '../state/member-file.ts'
-import type { MemberFile } from '../state/member-file.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
 import { addDismissals, readDismissed } from './fence.ts'
 import { FENCE_RECORD, putDismissal, putFenceRecord, readFenceState } from './records.ts'
 import type { FenceRecord, FenceState } from './records.ts'
+import type { MemberIds } from '../etcd/wal.ts'
 
 const RECORDS_FILE = 'fence-records.json'
 const QUORUM_CHECK_TIMEOUT_MS = 2_000
@@ -22,9 +23,9 @@ const parseRecords = jsonParser({
 })
 
 /** Returns this host's copy of the records that its cluster publishes. */
-export async function readSavedRecords (dataDir: string, { clusterId }: MemberFile): Promise<readonly FenceRecord[]> {
+export async function readSavedRecords (dataDir: string, { clusterId }: MemberIds): Promise<readonly FenceRecord[]> {
   const saved = parseRecords(await readStateFile(join(dataDir, RECORDS_FILE)) ?? '')
-  return saved !== undefined && saved.clusterId === clusterId ? saved.records : []
+  return saved?.clusterId === clusterId ? saved.records : []
 }
 
 /**
@@ -33,11 +34,11 @@ export async function readSavedRecords (dataDir: string, { clusterId }: MemberFi
  * @returns undefined if etcd's state is unavailable
  */
 export async function syncFenceState (
-  dataDir: string, member: MemberFile, store: Store
+  dataDir: string, member: AdmittedMember, store: Store
 ): Promise<FenceState | undefined> {
   const { standalone, clusterId } = member
   const caCert = await readFileIfExists(memberCaFiles(dataDir).cert)
-  if (standalone !== true || clusterId === undefined || caCert === undefined) return undefined
+  if (standalone !== true || caCert === undefined) return undefined
   const read = await readFenceState(store, clusterId, caCert)
   // A server briefly outlives a rejoin, and its store then reaches the new cluster, which may have the same CA.
   const current = await readMemberFile(dataDir)

@@ -16,7 +16,7 @@ import { MemberUsageError } from '../errors.ts'
 import { PROBE_TIMEOUT_MS } from '../etcd/peers.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
-import type { ActiveMember, MemberFile } from '../state/member-file.ts'
+import type { ActiveMember, AdmittedMember } from '../state/member-file.ts'
 import { toPeerAddress } from './urls.ts'
 import type { PeerAddress } from './urls.ts'
 
@@ -56,7 +56,7 @@ export function describeMissingAddress (address: string, command: RejoinCommand)
 
 /** Explains why a member cannot move to a peer URL. Returns undefined if it can. */
 export function findMoveBlocker (
-  { isBehindNat }: MemberFile, stored: LocalMember, url: string, extraFlags: ExtraFlags
+  { isBehindNat }: PeerAddress, stored: LocalMember, url: string, extraFlags: ExtraFlags
 ): string | undefined {
   const [current = url] = stored.peerUrls
   // Unlike a join, a move is published before anything has shown that the new URL works.
@@ -74,8 +74,8 @@ export function findMoveBlocker (
  * @throws MemberUsageError if the data is a copy of a member that is still running at the old URL
  */
 export async function reconcileAddress (
-  context: JoinContext, member: MemberFile, stored: LocalMember
-): Promise<MemberFile> {
+  context: JoinContext, member: AdmittedMember, stored: LocalMember
+): Promise<AdmittedMember> {
   const peerUrl = choosePeerUrl(context, member, stored)
   const [registeredUrl] = stored.peerUrls
   if (registeredUrl === undefined || isRegistered(stored, peerUrl)) {
@@ -93,7 +93,7 @@ export async function reconcileAddress (
   return { ...withPeerUrl(member, peerUrl), previousPeerUrl: registeredUrl }
 }
 
-function choosePeerUrl (context: JoinContext, member: MemberFile, stored: LocalMember): string {
+function choosePeerUrl (context: JoinContext, member: AdmittedMember, stored: LocalMember): string {
   const { peerUrl: option, extraFlags, onEvent } = context
   const localUrl = stored.peerUrls.find(peerUrl => isLocalPeerUrl({ ...member, peerUrl }, extraFlags))
   // The registered URL differs from the state file after `etcdctl member update`, or after a move that failed.
@@ -111,7 +111,7 @@ function isRegistered ({ peerUrls }: LocalMember, url: string): boolean {
 }
 
 /** The client URL moves too, if it is on the same host. */
-function withPeerUrl (member: MemberFile, peerUrl: string): MemberFile {
+function withPeerUrl (member: AdmittedMember, peerUrl: string): AdmittedMember {
   if (peerUrl === member.peerUrl) return member
   const isOnOldHost = urlHost(member.clientUrl) === urlHost(member.peerUrl)
   const clientUrl = isOnOldHost ? replaceHost(member.clientUrl, urlHost(peerUrl)) : member.clientUrl
@@ -149,7 +149,7 @@ async function isRunningAtOldAddress (stored: LocalMember, { ca, cert, key }: Po
  * @returns false if the update is unconfirmed, for example because there is no quorum
  */
 export async function publishPeerUrl (member: ActiveMember, listedUrls: readonly string[]): Promise<boolean> {
-  const { peerUrl, previousPeerUrl, memberId = '', etcd: { endpoint: url, ...files } } = member
+  const { peerUrl, previousPeerUrl, memberId, etcd: { endpoint: url, ...files } } = member
   const id = memberIdFromHex(memberId)
   if (id === undefined || previousPeerUrl === undefined || !listedUrls.includes(previousPeerUrl)) return true
   const endpoint = createEndpoint(url, (await readCredentials(files)).credentials)

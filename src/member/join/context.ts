@@ -2,7 +2,7 @@
 import type { ExtraFlags } from '../etcd/config.ts'
 import type { JoinOptions } from './options.ts'
 import type { Runner } from './runners/runner.ts'
-import type { MemberFile } from '../state/member-file.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
 
 export interface JoinContext extends Pick<
   JoinOptions, 'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'moveAside' | 'signal' | 'onEvent'
@@ -17,7 +17,7 @@ export interface JoinContext extends Pick<
 
 /** This host's membership in a cluster. */
 export interface Membership {
-  readonly member: MemberFile
+  readonly member: AdmittedMember
   /** Set only if the membership was just granted, in which case etcd starts without data. */
   readonly initialCluster?: readonly string[]
 }

@@ -4,10 +4,11 @@
  */
 import { findFatalMessage } from '../etcd/spawn.ts'
 import type { ExitCause } from './events.ts'
-import type { MemberFile, MemberPhase } from '../state/member-file.ts'
+import { isAdmitted } from '../state/member-file.ts'
+import type { AdmittedMember, MemberFile, MemberPhase } from '../state/member-file.ts'
 
 export type NextStep =
-  | { readonly kind: 'start', readonly member: MemberFile }
+  | { readonly kind: 'start', readonly member: AdmittedMember }
   /** etcd data exists without a recorded membership: another tool ran the member, or the state file was lost. */
   | { readonly kind: 'adopt' }
   /** Request a membership. `dataLost` is the hexadecimal ID of the former member whose data was lost. */
@@ -19,10 +20,10 @@ export type NextStep =
  * @param hasWal only a WAL proves that a member was initialized: etcd creates `snap/db` before it contacts the cluster
  */
 export function decideNextStep (hasWal: boolean, member: MemberFile | undefined): NextStep {
-  if (member === undefined) return hasWal ? { kind: 'adopt' } : { kind: 'request', dataLost: undefined }
+  if (!isAdmitted(member)) return hasWal ? { kind: 'adopt' } : { kind: 'request', dataLost: undefined }
   const { node, phase, memberId } = member
   if (phase === 'left') return { kind: 'refuse', message: `${node} left its cluster or was removed from it` }
-  if (hasWal) return phase === 'intended' ? { kind: 'adopt' } : { kind: 'start', member }
+  if (hasWal) return { kind: 'start', member }
   const hadData = phase === 'started' || phase === 'joined'
   return { kind: 'request', dataLost: hadData ? memberId : undefined }
 }

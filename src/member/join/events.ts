@@ -68,7 +68,7 @@ export type JoinEvent =
   | {
     readonly kind: 'voter'
     readonly node: string
-    readonly clusterId: string | undefined
+    readonly clusterId: string
     readonly members: number
     readonly clientUrl: string
   }

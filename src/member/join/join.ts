@@ -8,7 +8,7 @@ import { stopOrphan } from '../etcd/spawn.ts'
 import { EtcdDataError, withRemediation } from '../etcd/data-file.ts'
 import { findUnsafeVariable, parseExtraFlags } from '../etcd/config.ts'
 import type { JoinContext, Membership } from './context.ts'
-import { etcdPidPath, findEtcdDataDir, lockMemberDir, moveEtcdDataAside, readMoveAsideId } from '../state/directory.ts'
+import { etcdPidPath, findEtcdDataDir, lockMemberDir, moveEtcdDataAside } from '../state/directory.ts'
 import { MemberUsageError } from '../errors.ts'
 import type { JoinOptions } from './options.ts'
 import { adoptMember } from './phases/adopt.ts'
@@ -25,7 +25,7 @@ import { rejoinRemediation } from '../remediation.ts'
 import { RetryBudget } from './retry.ts'
 import { rollBackIfNeverStarted } from './rollback.ts'
 import { selectRunner } from './runners/select.ts'
-import { readMemberFile, removeMemberFile } from '../state/member-file.ts'
+import { readMemberFile, readMoveAsideId, removeMemberFile } from '../state/member-file.ts'
 
 const DEFAULT_TIMEOUT_MS = 30 * 60_000
 

@@ -10,7 +10,7 @@ import { connectEtcd } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { resolveHost } from '../../lib/dns.ts'
 import { findRemovalEvidence } from './removal.ts'
-import { readMemberFile, writeMemberFile } from '../state/member-file.ts'
+import { isAdmitted, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { ActiveMember, MemberFile } from '../state/member-file.ts'
 
 /** Kept short because a removed member cannot release the join lock, so joiners must wait for the lease to expire. */
@@ -30,8 +30,9 @@ export type LeaveResult =
 export async function leaveCluster (dataDir: string, timeoutMs: number): Promise<LeaveResult> {
   const member = await readMemberFile(dataDir)
   if (member?.phase === 'left') return { kind: 'left', member, alreadyLeft: true }
-  const memberId = memberIdFromHex(member?.memberId ?? '')
-  if (member?.etcd === undefined || memberId === undefined) return { kind: 'not-found' }
+  if (!isAdmitted(member) || member.etcd === undefined) return { kind: 'not-found' }
+  const memberId = memberIdFromHex(member.memberId)
+  if (memberId === undefined) return { kind: 'not-found' }
   return removeLocalMember(dataDir, { ...member, etcd: member.etcd }, memberId, timeoutMs)
 }
 
@@ -53,7 +54,8 @@ async function removeLocalMember (
       const isAmbiguous = failure.reason === 'EtcdUnreachable' || failure.reason === 'NoQuorum'
       if (!isAmbiguous || await findRemovalEvidence(dataDir, files) === 'none') return failure
     }
-    return { kind: 'left', member: await writeMemberFile(dataDir, { ...member, phase: 'left' }), alreadyLeft: false }
+    await writeMemberFile(dataDir, { ...member, phase: 'left' })
+    return { kind: 'left', member, alreadyLeft: false }
   } finally {
     await views.close()
     etcd.close()

@@ -1,13 +1,10 @@
 /** Determines whether the local member was removed from its cluster. */
-import { join } from 'node:path'
 import { unverifiedPayload, verifiedPayload } from '../../etcd/probe/http-client.ts'
 import type { PortTls } from '../../etcd/flags.ts'
-import { hasWal } from '../etcd/data-dir.ts'
 import { ignoreUnreadableData } from '../etcd/data-file.ts'
 import { isMarkedRemoved, readOtherPeerUrls } from '../etcd/local-member.ts'
-import { readWalMetadata } from '../etcd/wal.ts'
 import { formatVersion, MIN_ETCD_VERSION } from '../../etcd/version.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
+import { findEtcdDataDir, readDataIds } from '../state/directory.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
 
 /**
@@ -29,8 +26,7 @@ export async function findRemovalEvidence (
   dataDir: string, peerTls: PortTls, extraPeerUrls: readonly string[] = []
 ): Promise<RemovalEvidence> {
   const etcdDir = findEtcdDataDir(dataDir)
-  if (!hasWal(etcdDir)) return 'none'
-  const ids = await readWalMetadata(join(etcdDir, 'member', 'wal')).catch(ignoreUnreadableData)
+  const ids = await readDataIds(dataDir)
   if (ids === undefined) return 'none'
   if (await isMarkedRemoved(etcdDir, ids.memberId).catch(ignoreUnreadableData) === true) return 'verified'
 

@@ -8,7 +8,7 @@ import type { JoinRequestBody } from '../../api/schemas.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import type { JoinContext } from './context.ts'
 import { memberCredentials, readMemberFile, withoutMembership, writeMemberFile } from '../state/member-file.ts'
-import type { MemberFile } from '../state/member-file.ts'
+import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 
 const ROLLBACK_TIMEOUT_MS = 4_000
 const REMOVAL_WAIT_SECONDS = 2
@@ -21,9 +21,9 @@ const MEMBER_ADD_GRACE_MS = 500
  * @returns true if the member is no longer in the cluster
  */
 export async function rollBackMembership (
-  { onEvent }: JoinContext, member: MemberFile, fallback?: () => Promise<boolean>
+  { onEvent }: JoinContext, member: AdmittedMember, fallback?: () => Promise<boolean>
 ): Promise<boolean> {
-  const { memberId = '' } = member
+  const { memberId } = member
   const isRemoved = await requestRemoval(memberCredentials(member), memberId) || await fallback?.() === true
   onEvent({ kind: isRemoved ? 'rolled-back' : 'rollback-failed', memberId })
   return isRemoved
@@ -40,7 +40,7 @@ export async function requestRemoval (credentials: JoinToken | undefined, member
 /** Rolls back the membership in the state file if its etcd never started. */
 export async function rollBackIfNeverStarted (context: JoinContext): Promise<void> {
   const member = await readMemberFile(context.dataDir)
-  if (member?.phase !== 'admitted' || member.memberId === undefined) return
+  if (member?.phase !== 'admitted') return
   if (await rollBackMembership(context, member)) await writeMemberFile(context.dataDir, withoutMembership(member))
 }
 
@@ -55,8 +55,10 @@ export async function rollBackAbortedRequest (
   const dryRun = await bestEffort(postDryRun(token, params, signal))
   if (dryRun?.body.verdict !== 'resume') return
   const response = await bestEffort(postJoin(token, params, { waitSeconds: 1, signal }))
-  const memberId = response?.status === 200 ? response.body.memberId : undefined
-  if (memberId !== undefined) await rollBackMembership(context, { ...member, memberId })
+  if (response?.status !== 200) return
+  const { memberId, clusterId } = response.body
+  if (memberId === undefined || clusterId === undefined) return
+  await rollBackMembership(context, { ...member, phase: 'admitted', memberId, clusterId })
 }
 
 /** A failed rollback request must neither prevent shutdown nor mask the error that caused the rollback. */

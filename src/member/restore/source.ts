@@ -22,7 +22,7 @@ import { readClusterCache } from '../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { readFence, readKnownPeers } from '../fencing/fence.ts'
 import type { ClusterAddresses } from '../fencing/records.ts'
-import { readMemberFile } from '../state/member-file.ts'
+import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { MemberFile } from '../state/member-file.ts'
 import { describePath, detectFormat, invalidBackup, openBackupFile } from './formats.ts'
 import type { BackupFormat } from './formats.ts'
@@ -169,7 +169,7 @@ export async function openLocalData (dataDir: string, local: LocalCluster | unde
  */
 export async function readLocalCluster (dataDir: string): Promise<LocalCluster | undefined> {
   const member = await readMemberFile(dataDir)
-  if (member?.clusterId === undefined) return undefined
+  if (!isAdmitted(member)) return undefined
   if (member.standalone !== true) throw notStandalone(`the member in ${dataDir} belongs to`)
   const [caFiles, pkiDir] = [memberCaFiles(dataDir), clusterPkiPath(dataDir)]
   const cert = await readFileIfExists(caFiles.cert)

@@ -105,7 +105,7 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   await issueCertificates(stagingDir, identity, pki)
   const { ids, fences } = await runTrial(spec, stagingDir, signal)
   await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
-  await writeMemberFile(stagingDir, { ...describeFirstMember(dataDir, identity, pki.clusterCa.cert), ...ids })
+  await writeMemberFile(stagingDir, describeFirstMember(dataDir, identity, ids, pki.clusterCa.cert))
   await writeRestoreRecord(stagingDir, { request, clusterId: ids.clusterId, revision, fences })
 }
 

@@ -57,6 +57,11 @@ function isServerUrl (url: string): boolean {
   return /^https:/i.test(url) && URL.canParse(url) && sanitize(url) === url
 }
 
+/** Returns the server URLs that a member knows without etcd: those in the cache, then those from its token. */
+export async function readKnownServers (dataDir: string, { server }: MemberFile): Promise<string[]> {
+  return [...(await readClusterCache(dataDir)).servers, ...server?.urls ?? []]
+}
+
 /** Writes the cache atomically, unless it is unchanged. */
 export async function writeClusterCache (dataDir: string, cache: ClusterCache): Promise<void> {
   if (isDeepStrictEqual(await readClusterCache(dataDir), cache)) return

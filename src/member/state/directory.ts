@@ -1,20 +1,20 @@
 /** Selects and locks the member directory, which holds the state file, the certificates and etcd's data. */
 import { existsSync, realpathSync } from 'node:fs'
-import { mkdir, readdir } from 'node:fs/promises'
+import { mkdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { hasWal, moveDataAside } from '../etcd/data-dir.ts'
-import { EtcdDataError } from '../etcd/data-file.ts'
+import { ignoreUnreadableData } from '../etcd/data-file.ts'
 import { readWalMetadata } from '../etcd/wal.ts'
+import type { MemberIds } from '../etcd/wal.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
-import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
+import { UsageError } from '../../lib/errors.ts'
 import { discardLastGood } from './env-file.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener } from '../join/events.ts'
 import type { MemberDirOptions } from '../join/options.ts'
-import { joinCommandFor, UNKNOWN_MEMBER_ID } from '../remediation.ts'
+import { joinCommandFor } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
-import { readMemberFile } from './member-file.ts'
 
 /** The member directory of deploy/systemd/etcd.service. */
 const SERVICE_DIR = '/var/lib/etcd'
@@ -42,19 +42,12 @@ export function etcdExitPath (dataDir: string): string {
   return join(dataDir, 'last-exit')
 }
 
-/**
- * Returns the `--move-aside` argument that selects the member in a directory. Without a state file, the ID comes from
- * the WAL, so that an option left in a unit cannot match a later member.
- */
-export async function readMoveAsideId (dataDir: string): Promise<string> {
-  const memberId = (await readMemberFile(dataDir))?.memberId
-  if (memberId !== undefined) return memberId
+/** Reads the IDs of the member that owns a directory's etcd data. Returns undefined if it is missing or unreadable. */
+export async function readDataIds (dataDir: string): Promise<MemberIds | undefined> {
   try {
-    const etcdDir = findEtcdDataDir(dataDir)
-    return hasWal(etcdDir) ? (await readWalMetadata(join(etcdDir, 'member', 'wal'))).memberId : UNKNOWN_MEMBER_ID
+    return await readWalMetadata(join(findEtcdDataDir(dataDir), 'member', 'wal'))
   } catch (error) {
-    if (error instanceof EtcdDataError) return UNKNOWN_MEMBER_ID
-    throw error
+    return ignoreUnreadableData(error)
   }
 }
 
@@ -100,17 +93,4 @@ export async function isMemberDirLocked (directory: string): Promise<boolean> {
   const release = await tryLockDirectory(directory)
   release?.()
   return release === undefined
-}
-
-/**
- * Lists the names of the members in `membersDir` that have not left their cluster.
- * @throws Error if the directory or a state file exists but cannot be read
- */
-export async function listLocalMembers (membersDir: string): Promise<string[]> {
-  const entries = await readdir(membersDir, { withFileTypes: true }).catch(ignoreNotFound) ?? []
-  const names = await Promise.all(entries.filter(entry => !entry.isFile()).map(async ({ name }) => {
-    const member = await readMemberFile(join(membersDir, name))
-    return member === undefined || member.phase === 'left' ? [] : [name]
-  }))
-  return names.flat()
 }

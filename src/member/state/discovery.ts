@@ -1,8 +1,9 @@
 /** Finds the member on this host, for the server and for commands that are not given a member directory. */
 import { existsSync, readdirSync } from 'node:fs'
+import { readdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { hasWal } from '../etcd/data-dir.ts'
-import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
+import { hasErrorCode, ignoreNotFound, LockkeeperError } from '../../lib/errors.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import { isRoot } from '../../lib/privileges.ts'
 import type { MemberCas } from '../../pki/server-pki.ts'
@@ -35,6 +36,20 @@ export function listMemberDirs (serverDir: string): string[] {
   const membersDir = join(serverDir, 'members')
   const names = existsSync(membersDir) ? readdirSync(membersDir) : []
   return [serverMemberDir(serverDir), ...names.map(name => join(membersDir, name)), serviceMemberDir(serverDir)]
+}
+
+/**
+ * Lists the names of the members in `membersDir` that have not left their cluster.
+ * @throws Error if the directory or a state file exists but cannot be read
+ */
+export async function listLocalMembers (membersDir: string): Promise<string[]> {
+  const entries = await readdir(membersDir, { withFileTypes: true }).catch(ignoreNotFound) ?? []
+  const names: string[] = []
+  for (const { name } of entries.filter(entry => !entry.isFile())) {
+    const member = await readMemberFile(join(membersDir, name))
+    if (member !== undefined && member.phase !== 'left') names.push(name)
+  }
+  return names
 }
 
 /**

@@ -7,10 +7,13 @@ import type { Settings } from '../../config/settings.ts'
 import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXT_MAP, TEXTS } from '../../lib/json.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
-import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
+import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { formatMemberToken } from '../../tokens/member-secret.ts'
+import { readDataIds } from './directory.ts'
 import { discardLastGood } from './env-file.ts'
+import type { MemberIds } from '../etcd/wal.ts'
+import { UNKNOWN_MEMBER_ID } from '../remediation.ts'
 
 /**
  * A member's lifecycle phase.
@@ -20,9 +23,25 @@ import { discardLastGood } from './env-file.ts'
  * - joined: the member became a voter.
  * - left: the member was deliberately removed from the cluster.
  */
-export type MemberPhase = 'intended' | 'admitted' | 'started' | 'joined' | 'left'
+export type MemberPhase = MemberFile['phase']
 
-export interface MemberFile {
+export type MemberFile = IntendedMember | AdmittedMember
+
+interface IntendedMember extends MemberFields {
+  readonly phase: 'intended'
+  readonly memberId?: never
+  readonly clusterId?: never
+}
+
+/** A member in any phase from its admission on. */
+export interface AdmittedMember extends MemberFields, MemberIds {
+  readonly phase: 'admitted' | 'started' | 'joined' | 'left'
+}
+
+/** A member that has started and has not left its cluster. */
+export type ActiveMember = AdmittedMember & Required<Pick<MemberFields, 'etcd'>>
+
+interface MemberFields {
   readonly node: string
   readonly peerUrl: string
   /**
@@ -33,10 +52,6 @@ export interface MemberFile {
   /** Set until a move is published: the URL that the cluster still lists. */
   readonly previousPeerUrl?: string | undefined
   readonly clientUrl: string
-  readonly phase: MemberPhase
-  /** Both IDs are hexadecimal, and are set on admission. */
-  readonly memberId?: string
-  readonly clusterId?: string
   /** The size of the cluster's database when this member joined. Used only to display progress. */
   readonly databaseBytes?: number | undefined
   /** True if Lockkeeper bootstrapped the cluster. */
@@ -86,8 +101,10 @@ const parseJson = jsonParser({
   required: ['node', 'peerUrl', 'clientUrl', 'phase']
 })
 
-/** A member that has started and has not left its cluster. */
-export type ActiveMember = MemberFile & Required<Pick<MemberFile, 'etcd'>>
+/** Reports whether a member has been admitted, even if it has left since. */
+export function isAdmitted (member: MemberFile | undefined): member is AdmittedMember {
+  return member !== undefined && member.phase !== 'intended'
+}
 
 /** Reports whether a member is active. Under systemd, no joiner records the promotion, so `started` counts too. */
 export function isActive (member: MemberFile | undefined): member is ActiveMember {
@@ -105,34 +122,52 @@ export async function asMemberOwner<T> (dataDir: string, work: () => Promise<T>)
 }
 
 /**
- * Reads the state file.
- * @returns undefined if the file is missing, is malformed, or is only a reservation
+ * Reads the state file. If an admitted member's file lacks an ID, it is taken from etcd's data.
+ * @returns undefined if the file is missing, is only a reservation, or is malformed. The joiner can then recover the
+ *   member's identity from etcd's data.
  * @throws Error if the file exists but cannot be read
  */
 export async function readMemberFile (dataDir: string): Promise<MemberFile | undefined> {
-  return parseMemberFile(await readStateFile(memberFilePath(dataDir)) ?? '')
+  const stored = await readJsonFile(memberFilePath(dataDir), parseMemberFile)
+  if (stored === undefined || isComplete(stored)) return stored
+  const repaired = { ...await readDataIds(dataDir), ...stored }
+  return isComplete(repaired) ? repaired : undefined
 }
 
-/** If the file is malformed, the joiner can recover the member's identity from etcd's data. */
-function parseMemberFile (text: string): MemberFile | undefined {
-  const member = parseJson(text) as MemberFile | undefined
+type StoredMember = MemberFields & Partial<MemberIds> & { readonly phase: MemberPhase }
+
+function parseMemberFile (text: string): StoredMember | undefined {
+  const member = parseJson(text) as StoredMember | undefined
   return member !== undefined && URL.canParse(member.peerUrl) && URL.canParse(member.clientUrl) ? member : undefined
 }
 
+function isComplete (member: StoredMember): member is MemberFile {
+  return member.phase === 'intended' || (member.memberId !== undefined && member.clusterId !== undefined)
+}
+
 /**
- * Writes the state file atomically and returns `member`. Only an active member keeps its etcd configuration.
+ * Returns the `--move-aside` argument that selects the member in a directory. Without a state file, the ID comes from
+ * the WAL, so that an option left in a unit cannot match a later member.
+ */
+export async function readMoveAsideId (dataDir: string): Promise<string> {
+  const member = await readMemberFile(dataDir)
+  if (isAdmitted(member)) return member.memberId
+  return (await readDataIds(dataDir))?.memberId ?? UNKNOWN_MEMBER_ID
+}
+
+/**
+ * Writes the state file atomically. Only an active member keeps its etcd configuration.
  * @throws LockkeeperError if the file could not be read back, because the member's identity would be lost
  */
-export async function writeMemberFile (dataDir: string, member: MemberFile): Promise<MemberFile> {
+export async function writeMemberFile (dataDir: string, member: MemberFile): Promise<void> {
   const path = memberFilePath(dataDir)
   const parsed = parseMemberFile(JSON.stringify(member))
   if (parsed === undefined) throw new LockkeeperError(`cannot write ${path}: a name, an ID, a URL or a path is invalid`)
   if (!isActive(member)) await discardLastGood(dataDir)
   // Skip redundant writes, so that a member can restart on a full disk.
-  if (isDeepStrictEqual(await readMemberFile(dataDir), parsed)) return member
+  if (isDeepStrictEqual(await readJsonFile(path, parseMemberFile), parsed)) return
   await mkdir(dataDir, { recursive: true, mode: 0o700 })
   await writeStateFile(path, member)
-  return member
 }
 
 /** Removes the state file if it exists. */

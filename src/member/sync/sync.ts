@@ -129,7 +129,7 @@ async function exchange (dataDir: string, member: ActiveMember, etcd: EtcdConnec
   const refreshed = await refreshClusterCache(dataDir, member, etcd, ETCD_TIMEOUT_MS)
   if (!refreshed.ok) return { etcdError: refreshed.failure.message }
   await syncFenceState(dataDir, member, etcd.store)
-  const { memberId = '', runningFlags = {} } = member
+  const { memberId, runningFlags = {} } = member
   const list = await etcd.membership.readLocal({ timeoutMs: ETCD_TIMEOUT_MS })
   const members = list.ok ? list.value.members : []
   const self = members.find(({ id }) => hexId(id) === memberId)

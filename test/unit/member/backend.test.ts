@@ -3,18 +3,21 @@ import { join } from 'node:path'
 import t from 'tap'
 import { lockMemberDir } from '../../../src/member/state/directory.ts'
 import { findHostMember, listMemberDirs } from '../../../src/member/state/discovery.ts'
-import { memberFilePath, reserveMemberDir, writeMemberFile } from '../../../src/member/state/member-file.ts'
-import type { MemberFile } from '../../../src/member/state/member-file.ts'
+import {
+  memberFilePath, reserveMemberDir, withoutMembership, writeMemberFile
+} from '../../../src/member/state/member-file.ts'
+import type { AdmittedMember } from '../../../src/member/state/member-file.ts'
 import { checkMayBootstrap } from '../../../src/member/backend.ts'
 import { writeServerFile } from '../../../src/server/server-file.ts'
 import { temporaryDirectory } from '../../support/server.ts'
 
-const member: MemberFile = {
+const member: AdmittedMember = {
   node: 'm2',
   peerUrl: 'https://10.0.0.2:2380',
   clientUrl: 'https://127.0.0.1:2379',
   phase: 'joined',
   memberId: 'abc',
+  clusterId: 'c',
   etcd: { endpoint: 'https://127.0.0.1:2379', ca: undefined, cert: undefined, key: undefined }
 }
 
@@ -82,7 +85,7 @@ t.test('refuses to bootstrap while a local member is joining', async t => {
   const memberDir = join(dataDir, 'members', 'm2')
   await writeMemberFile(memberDir, { ...member, phase: 'admitted' })
   await t.rejects(check(dataDir), { code: 'LocalMemberJoining' }, 'the member was admitted')
-  await writeMemberFile(memberDir, { ...member, phase: 'intended' })
+  await writeMemberFile(memberDir, withoutMembership(member))
   await t.resolves(check(dataDir), 'an abandoned join attempt is ignored')
   const { release } = await lockMemberDir({ dataDir: memberDir })
   await t.rejects(check(dataDir), { code: 'LocalMemberJoining' }, 'a joiner is running')

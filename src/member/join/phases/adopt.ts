@@ -16,13 +16,14 @@ import type { LocalMember } from '../../etcd/local-member.ts'
 import { readClusterCache, writeClusterCache } from '../../state/cluster-cache.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'
 import type { JoinContext } from '../context.ts'
-import { findEtcdDataDir, readMoveAsideId } from '../../state/directory.ts'
+import { findEtcdDataDir } from '../../state/directory.ts'
 import { MemberUsageError } from '../../errors.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../../etcd/peers.ts'
 import { explainUnsupportedFlags, findInheritanceWarning } from '../preflight/compatibility.ts'
 import { checkEtcdConfig } from '../preflight/etcd-config.ts'
 import { rejoinHint } from '../../remediation.ts'
-import type { MemberFile } from '../../state/member-file.ts'
+import { readMoveAsideId } from '../../state/member-file.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
 import { chooseClientUrl, toPeerAddress } from '../urls.ts'
 import { ensureCertificates } from './certificates.ts'
 import { pollCluster } from './resume.ts'
@@ -31,7 +32,7 @@ import { pollCluster } from './resume.ts'
  * Reconstructs a member's state from its etcd data.
  * @throws MemberUsageError if the data does not identify its member, or cannot be used safely
  */
-export async function adoptMember (context: JoinContext, binary: EtcdBinary): Promise<MemberFile> {
+export async function adoptMember (context: JoinContext, binary: EtcdBinary): Promise<AdmittedMember> {
   const { dataDir, runner } = context
   const stored = await readLocalMember(findEtcdDataDir(dataDir))
   const peerUrl = stored?.peerUrls[0]
@@ -43,7 +44,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   const cluster = await describeCluster(context, { node: stored.name, peerAddress: peerUrl })
   checkCluster(context, stored, cluster.clusterId)
 
-  const member: MemberFile = {
+  const member: AdmittedMember = {
     node: stored.name,
     ...context.peerUrl === undefined ? { peerUrl } : toPeerAddress(peerUrl),
     clientUrl: stored.clientUrls[0] ?? await chooseClientUrl(peerUrl),
@@ -69,8 +70,8 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
 
 /** Takes the shared flags from the cluster, because the configuration with which the member last ran is unknown. */
 async function inherit (
-  { dataDir, extraFlags, onEvent }: JoinContext, member: MemberFile, cluster: DryRunBody, standalone = false
-): Promise<MemberFile> {
+  { dataDir, extraFlags, onEvent }: JoinContext, member: AdmittedMember, cluster: DryRunBody, standalone = false
+): Promise<AdmittedMember> {
   const { etcd } = cluster
   const cache = await readClusterCache(dataDir)
   const settings = cluster.settings === undefined ? cache.settings : filterSettings(cluster.settings)

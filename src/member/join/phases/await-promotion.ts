@@ -7,7 +7,7 @@ import type { LocalStatus } from '../../etcd/local-status.ts'
 import { sleepUnlessAborted } from '../retry.ts'
 import type { PreparedMember, Runner, RunningEtcd } from '../runners/runner.ts'
 import { readSnapshotProgress } from '../snapshot-progress.ts'
-import type { MemberFile } from '../../state/member-file.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
 
 const POLL_INTERVAL_MS = 100
 const REPORT_INTERVAL_MS = 1_000
@@ -60,7 +60,7 @@ export async function awaitPromotion (
 }
 
 async function explainVoterWait (
-  { client }: RunningEtcd, member: MemberFile, status: LocalStatus, { rejoinCommand }: Runner
+  { client }: RunningEtcd, member: AdmittedMember, status: LocalStatus, { rejoinCommand }: Runner
 ): Promise<WaitingEvent> {
   return { kind: 'waiting', reason: 'NoLeader', detail: await describeNoLeader(client, member, status, rejoinCommand) }
 }

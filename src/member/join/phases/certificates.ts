@@ -24,7 +24,7 @@ import type { JoinContext } from '../context.ts'
 import { JoinError } from '../../errors.ts'
 import { rejoinHint } from '../../remediation.ts'
 import { memberCredentials } from '../../state/member-file.ts'
-import type { MemberFile } from '../../state/member-file.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
 
 /** Signing is retried because a server replica may not yet have seen a member that another replica just admitted. */
 const MAX_SIGN_ATTEMPTS = 5
@@ -47,7 +47,7 @@ export interface RenewalFailure {
  * @throws JoinError if the member has no certificate and cannot obtain one
  */
 export async function ensureCertificates (
-  context: CertificateContext, member: MemberFile
+  context: CertificateContext, member: AdmittedMember
 ): Promise<MemberTls | undefined> {
   const { dataDir, certDir, onEvent } = context
   if (certDir !== undefined) return findCertificates(certDir)
@@ -76,14 +76,14 @@ export async function ensureCertificates (
  * @returns undefined if the certificates are up to date
  */
 export async function renewCertificate (
-  dataDir: string, member: MemberFile, trigger: Trigger
+  dataDir: string, member: AdmittedMember, trigger: Trigger
 ): Promise<RenewalFailure | undefined> {
   // If the peer certificate cannot be renewed, a second attempt would only wait for the same server.
   return await renewLeaf(dataDir, member, trigger, 'peer') ?? renewLeaf(dataDir, member, trigger, 'client')
 }
 
 async function renewLeaf (
-  dataDir: string, member: MemberFile, trigger: Trigger, port: EtcdPort
+  dataDir: string, member: AdmittedMember, trigger: Trigger, port: EtcdPort
 ): Promise<RenewalFailure | undefined> {
   const [caFiles, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir, port)]
   const { settings, servers } = await readClusterCache(dataDir)
@@ -210,7 +210,7 @@ async function submitCsr (credentials: JoinToken, csr: CertificateRequestBody): 
   }
 }
 
-function listRemedies ({ dataDir, runner }: CertificateContext, member: MemberFile): string[] {
+function listRemedies ({ dataDir, runner }: CertificateContext, member: AdmittedMember): string[] {
   // A newly admitted member needs no remedy: its membership is rolled back, and the next run requests a new one.
   if (member.phase === 'admitted') return []
   return [

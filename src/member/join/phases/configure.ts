@@ -22,7 +22,7 @@ import { diffFlags, lastGoodPath, readEnvFile } from '../../state/env-file.ts'
 import { discardStaleFence } from '../../fencing/fence.ts'
 import type { PreparedMember } from '../runners/runner.ts'
 import { isActive, writeMemberFile } from '../../state/member-file.ts'
-import type { MemberFile } from '../../state/member-file.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
 import { requestSync } from '../../sync/sync.ts'
 import { toPeerAddress } from '../urls.ts'
 
@@ -46,7 +46,7 @@ export async function configureMember (
       'Unless NAT forwards that address to this host, correct --peer-url'
     context.onEvent({ kind: 'warning', code: 'AddressNotLocal', message })
   }
-  const member: MemberFile = {
+  const member: AdmittedMember = {
     ...state,
     ...config.peerUrl === state.peerUrl ? {} : { ...toPeerAddress(config.peerUrl), clientUrl: advertisedUrl },
     phase: state.phase === 'joined' ? 'joined' : 'started',
@@ -81,7 +81,7 @@ async function findLoopbackEndpoint ({ listenClientUrls, clientTls }: MemberConf
  * writes in the cluster, including the one that corrects the setting.
  */
 async function keepSufficientQuota (
-  { dataDir, onEvent }: JoinContext, { runningFlags, databaseBytes = 0 }: MemberFile, flags: Settings
+  { dataDir, onEvent }: JoinContext, { runningFlags, databaseBytes = 0 }: AdmittedMember, flags: Settings
 ): Promise<Settings> {
   const name = 'quota-backend-bytes'
   const previous = runningFlags?.[name] ?? fallbackValue(name) ?? ''
@@ -101,7 +101,7 @@ async function keepSufficientQuota (
  * them again, because the failure may have had another cause.
  */
 async function findFallback (
-  dataDir: string, { failedFlags, hasFallenBack, peerUrl, previousPeerUrl }: MemberFile, desired: MemberConfig
+  dataDir: string, { failedFlags, hasFallenBack, peerUrl, previousPeerUrl }: AdmittedMember, desired: MemberConfig
 ): Promise<EtcdFlags | undefined> {
   if (failedFlags === undefined || hasFallenBack === true) return undefined
   const lastGood = await readEnvFile(lastGoodPath(dataDir))
@@ -111,7 +111,7 @@ async function findFallback (
   return isDeepStrictEqual(diffFlags(lastGood, renderFlags(desired)), failedFlags) ? lastGood : undefined
 }
 
-function buildFallbackConfig (dataDir: string, member: MemberFile, lastGood: EtcdFlags): MemberConfig {
+function buildFallbackConfig (dataDir: string, member: AdmittedMember, lastGood: EtcdFlags): MemberConfig {
   const peerUrl = lastGood.get('initial-advertise-peer-urls') ?? member.peerUrl
   const extraFlags = { args: formatFlags(lastGood), values: lastGood }
   return buildMemberConfig({ dataDir, extraFlags }, { ...member, peerUrl }, undefined)

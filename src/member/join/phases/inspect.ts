@@ -8,11 +8,13 @@ import { isLocalPeerUrl } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 import { decideNextStep } from '../decide.ts'
 import type { NextStep } from '../decide.ts'
-import { findEtcdDataDir, moveEtcdDataAside, readMoveAsideId } from '../../state/directory.ts'
+import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
 import { rejoinHint } from '../../remediation.ts'
 import { checkRestoreComplete } from '../../restore/commit.ts'
-import { readMemberFile, removeMemberFile, withoutMembership, writeMemberFile } from '../../state/member-file.ts'
+import {
+  readMemberFile, readMoveAsideId, removeMemberFile, withoutMembership, writeMemberFile
+} from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import { isListening, toLocalPeerUrl } from '../urls.ts'
 

@@ -22,7 +22,7 @@ import { checkEtcdConfig } from '../preflight/etcd-config.ts'
 import { choosePeerUrl, startChallengeListener } from '../preflight/reachability.ts'
 import type { ChallengeListener } from '../preflight/reachability.ts'
 import { findPreflightBlocker } from '../preflight/readiness.ts'
-import { writeMemberFile } from '../../state/member-file.ts'
+import { isAdmitted, writeMemberFile } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import { chooseClientUrl, toPeerAddress } from '../urls.ts'
 import type { EmptyLocalState } from './inspect.ts'
@@ -124,8 +124,7 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
   const identity = await chooseIdentity(context, previous, token)
   const { node, peerUrl } = identity
   const member: MemberFile = {
-    phase: 'intended',
-    ...previous,
+    ...previous ?? { phase: 'intended' },
     ...identity,
     clientUrl: await chooseClientUrl(peerUrl, previous?.peerUrl === peerUrl ? previous.clientUrl : undefined),
     secret: previous?.secret ?? generateMemberSecret(),
@@ -142,7 +141,7 @@ async function chooseIdentity (
   context: JoinContext, previous: MemberFile | undefined, token: JoinToken
 ): Promise<Pick<MemberFile, 'node' | 'peerUrl' | 'isBehindNat'>> {
   const node = context.name ?? previous?.node ?? context.defaultName
-  if (previous === undefined || previous.phase === 'intended') {
+  if (!isAdmitted(previous)) {
     // This host cannot find an address behind NAT by itself.
     if (context.peerUrl === undefined && previous?.isBehindNat === true) return { node, peerUrl: previous.peerUrl }
     return { node, ...toPeerAddress(context.peerUrl ?? await choosePeerUrl(token, node, previous?.peerUrl)) }

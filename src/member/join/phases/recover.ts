@@ -11,7 +11,7 @@ import { renderFlags } from '../../etcd/config.ts'
 import type { JoinContext } from '../context.ts'
 import { findExitCause, planRecovery } from '../decide.ts'
 import type { RecoveryPlan } from '../decide.ts'
-import { findEtcdDataDir, findRejoinCommand, moveEtcdDataAside, readMoveAsideId } from '../../state/directory.ts'
+import { findEtcdDataDir, findRejoinCommand, moveEtcdDataAside } from '../../state/directory.ts'
 import { describeFallback, diffFlags, lastGoodPath, readEnvFile } from '../../state/env-file.ts'
 import { EtcdExitError, JoinError, MemberUsageError } from '../../errors.ts'
 import type { ExitCause, JoinEventListener } from '../events.ts'
@@ -23,8 +23,10 @@ import { findRemovalEvidence } from '../removal.ts'
 import { sleepUnlessAborted } from '../retry.ts'
 import type { RetryBudget } from '../retry.ts'
 import type { PreparedMember } from '../runners/runner.ts'
-import { readMemberFile, withoutMembership, writeMemberFile } from '../../state/member-file.ts'
-import type { MemberFile } from '../../state/member-file.ts'
+import {
+  isAdmitted, readMemberFile, readMoveAsideId, withoutMembership, writeMemberFile
+} from '../../state/member-file.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
 
 const ADDRESS_POLL_INTERVAL_MS = 500
 
@@ -54,7 +56,8 @@ export async function recoverFromExit (
 ): Promise<'done' | 'retry'> {
   const { dataDir, signal, onEvent, runner: { rejoinCommand } } = context
   // A promotion or `lockkeeper leave` may have changed the phase while etcd was running.
-  const member = await readMemberFile(dataDir) ?? prepared.member
+  const current = await readMemberFile(dataDir)
+  const member = isAdmitted(current) ? current : prepared.member
   const flags = renderFlags(prepared.config)
   const diagnosis = await diagnoseExit({ dataDir, rejoinCommand, onEvent }, member, flags)
   if (diagnosis.kind === 'left') {
@@ -86,7 +89,7 @@ export async function recoverFromExit (
 export async function recoverService (dataDir: string, etcdEnvFile: string, onEvent: JoinEventListener): Promise<void> {
   const rejoinCommand = findRejoinCommand(dataDir)
   const [member, flags] = await Promise.all([readMemberFile(dataDir), readEnvFile(etcdEnvFile)])
-  if (member === undefined || flags === undefined) return
+  if (!isAdmitted(member) || flags === undefined) return
   const diagnosis = await diagnoseExit({ dataDir, rejoinCommand, onEvent }, member, flags)
   switch (diagnosis.kind) {
     case 'left':
@@ -105,7 +108,7 @@ export async function recoverService (dataDir: string, etcdEnvFile: string, onEv
 }
 
 /** @param flags the flags that etcd ran with */
-async function diagnoseExit (context: RecoveryContext, member: MemberFile, flags: EtcdFlags): Promise<Diagnosis> {
+async function diagnoseExit (context: RecoveryContext, member: AdmittedMember, flags: EtcdFlags): Promise<Diagnosis> {
   const { dataDir, rejoinCommand } = context
   const notice = await readFence(dataDir, member)
   if (notice !== undefined) throw fencedError(dataDir, member, notice, rejoinCommand)
@@ -128,14 +131,14 @@ async function diagnoseExit (context: RecoveryContext, member: MemberFile, flags
 }
 
 async function recordRemoval (
-  context: RecoveryContext, member: MemberFile, flags: EtcdFlags
+  context: RecoveryContext, member: AdmittedMember, flags: EtcdFlags
 ): Promise<Diagnosis | undefined> {
   const { dataDir } = context
   const [ca, cert, key] = ['trusted-ca-file', 'cert-file', 'key-file'].map(name => flags.get(`peer-${name}`))
   const evidence = await findRemovalEvidence(dataDir, { ca, cert, key }, listInitialPeerUrls(flags))
   if (evidence === 'none') return undefined
   const wasLearner = member.phase !== 'joined' &&
-    await wasNeverPromoted(findEtcdDataDir(dataDir), member.memberId ?? '').catch(ignoreUnreadableData) === true
+    await wasNeverPromoted(findEtcdDataDir(dataDir), member.memberId).catch(ignoreUnreadableData) === true
   // Without authentication, the report may be forged. Like plain etcd, a voter then tries again when it is restarted.
   if (!wasLearner && evidence === 'unauthenticated') return { kind: 'left' }
   const plan = planRecovery('MemberRemoved', wasLearner ? 'started' : 'joined')
@@ -146,7 +149,7 @@ async function recordRemoval (
 
 /** Returns the cause that etcd logged, if another attempt may succeed. Throws otherwise. */
 async function recoverFromLog (
-  context: JoinContext, member: MemberFile, { config }: PreparedMember, exit: EtcdExit
+  context: JoinContext, member: AdmittedMember, { config }: PreparedMember, exit: EtcdExit
 ): Promise<ExitCause> {
   const cause = findExitCause(exit.lastLines)
   if (cause === undefined) {
@@ -163,7 +166,7 @@ async function recoverFromLog (
 }
 
 async function applyRecoveryPlan (
-  context: Omit<RecoveryContext, 'rejoinCommand'>, member: MemberFile, { moveDataAside, phase }: RecoveryPlan
+  context: Omit<RecoveryContext, 'rejoinCommand'>, member: AdmittedMember, { moveDataAside, phase }: RecoveryPlan
 ): Promise<void> {
   // Move the data first. Otherwise a crash in between would leave data that the next run tries to adopt.
   if (moveDataAside) await moveEtcdDataAside(context)

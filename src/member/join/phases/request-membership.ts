@@ -12,13 +12,12 @@ import { pollServer } from '../poll.ts'
 import type { PollOptions } from '../poll.ts'
 import { rollBackAbortedRequest, rollBackMembership } from '../rollback.ts'
 import { writeMemberFile } from '../../state/member-file.ts'
-import type { MemberFile } from '../../state/member-file.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
 import type { PreflightResult } from './preflight.ts'
+import type { MemberIds } from '../../etcd/wal.ts'
 
-/** A validated join response. The IDs are hexadecimal. */
-export interface MembershipGrant extends GrantedCas {
-  readonly memberId: string
-  readonly clusterId: string
+/** A validated join response. */
+export interface MembershipGrant extends GrantedCas, MemberIds {
   /** One `name=peerUrl` entry per member. */
   readonly initialCluster: readonly string[]
 }
@@ -41,7 +40,7 @@ export async function requestMembership (
       throw error
     })
   const { memberId, clusterId, initialCluster } = grant
-  const member: MemberFile = { ...preflight.member, phase: 'admitted', memberId, clusterId }
+  const member: AdmittedMember = { ...preflight.member, phase: 'admitted', memberId, clusterId }
   try {
     await writeMemberFile(dataDir, member)
     onEvent({ kind: 'admitted', memberId })

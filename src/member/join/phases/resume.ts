@@ -16,7 +16,7 @@ import { findEtcdDataDir } from '../../state/directory.ts'
 import { fencedError, findNotice, receiveNotice } from '../../fencing/fence.ts'
 import { NO_HISTORY } from '../../fencing/rules.ts'
 import { syncFenceState } from '../../fencing/state.ts'
-import type { MemberFile } from '../../state/member-file.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
 import { withMemberEtcd } from '../../sync/sync.ts'
 
 /** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
@@ -30,7 +30,7 @@ const SETTINGS_TIMEOUT_MS = 3_000
  * @throws JoinError if the member is fenced
  * @throws MemberUsageError if `--peer-url` would move a copy of a running member
  */
-export async function resumeMember (context: JoinContext, previous: MemberFile): Promise<MemberFile> {
+export async function resumeMember (context: JoinContext, previous: AdmittedMember): Promise<AdmittedMember> {
   const { dataDir, name, onEvent } = context
   if (name !== undefined && name !== previous.node) {
     const message = `ignoring --name: this member is registered as ${previous.node}. ` +
@@ -40,7 +40,7 @@ export async function resumeMember (context: JoinContext, previous: MemberFile):
   const stored = await readLocalMember(findEtcdDataDir(dataDir)).catch(ignoreUnreadableData)
   const token = await context.token().catch(() => undefined)
   const server = token === undefined ? previous.server : { urls: listServers(token), ca: token.ca }
-  let member: MemberFile = { ...previous, server }
+  let member: AdmittedMember = { ...previous, server }
   // The data outranks the state file, for example after an operator has replaced it with `etcdutl snapshot restore`.
   if (stored !== undefined && member.phase === 'joined') {
     member = { ...member, memberId: stored.id, clusterId: stored.clusterId }
@@ -55,7 +55,7 @@ export async function resumeMember (context: JoinContext, previous: MemberFile):
  * @throws JoinError if the member is fenced
  */
 export async function pollCluster (
-  { dataDir, runner }: JoinContext, member: MemberFile, tls: PortTls | undefined, stored: LocalMember | undefined
+  { dataDir, runner }: JoinContext, member: AdmittedMember, tls: PortTls | undefined, stored: LocalMember | undefined
 ): Promise<void> {
   const timeout = waitUntilIdleFor(POLL_IDLE_MS)
   const [notice] = await Promise.all([
@@ -77,7 +77,7 @@ async function waitUntilIdleFor (idleMs: number): Promise<undefined> {
 }
 
 async function refreshSettings (
-  dataDir: string, member: MemberFile, tls: PortTls, clientUrls: readonly string[]
+  dataDir: string, member: AdmittedMember, tls: PortTls, clientUrls: readonly string[]
 ): Promise<void> {
   const { protocol, hostname } = new URL(member.peerUrl)
   const endpoints = clientUrls.filter(url => {

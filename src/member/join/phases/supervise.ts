@@ -11,7 +11,7 @@ import { PROBE_TIMEOUT_MS } from '../../etcd/peers.ts'
 import { rollBackMembership } from '../rollback.ts'
 import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
 import { withoutMembership, writeMemberFile } from '../../state/member-file.ts'
-import type { MemberFile } from '../../state/member-file.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
 import { syncMember, syncPeriodically } from '../../sync/sync.ts'
 import { awaitPromotion } from './await-promotion.ts'
 
@@ -37,7 +37,7 @@ export async function superviseEtcd (
     await writeMemberFile(dataDir, { ...member, phase: 'joined' }).catch(() => undefined)
   }
   const onAbort = (): void => {
-    if (!isVoter && member.memberId !== undefined) rollback = rollBackRunningMember(context, member)
+    if (!isVoter) rollback = rollBackRunningMember(context, member)
     void rollback.then(async () => stopEtcd(context, member, etcd))
   }
 
@@ -70,7 +70,7 @@ export async function superviseEtcd (
  * Rolls back a member that was last seen as a learner. If it has just been promoted, the server refuses the rollback,
  * and stopping etcd could break quorum. In that case the member leaves the cluster through its local etcd.
  */
-async function rollBackRunningMember (context: JoinContext, member: MemberFile): Promise<boolean> {
+async function rollBackRunningMember (context: JoinContext, member: AdmittedMember): Promise<boolean> {
   return rollBackMembership(context, member, async () => {
     // An error must not prevent shutdown. It is reported as `rollback-failed`.
     const result = await leaveCluster(context.dataDir, LEAVE_TIMEOUT_MS).catch(() => undefined)
@@ -78,13 +78,13 @@ async function rollBackRunningMember (context: JoinContext, member: MemberFile):
   })
 }
 
-async function stopEtcd ({ onEvent }: JoinContext, member: MemberFile, etcd: RunningEtcd): Promise<void> {
+async function stopEtcd ({ onEvent }: JoinContext, member: AdmittedMember, etcd: RunningEtcd): Promise<void> {
   const report = await fetchUnverifiedMembers(etcd.client, member.peerUrl, PROBE_TIMEOUT_MS)
   onEvent({ kind: 'stopping', voters: report?.members.filter(({ isLearner }) => isLearner !== true).length })
   etcd.terminate()
 }
 
-async function recordExit (context: JoinContext, member: MemberFile, wasRolledBack: boolean): Promise<void> {
+async function recordExit (context: JoinContext, member: AdmittedMember, wasRolledBack: boolean): Promise<void> {
   const { dataDir } = context
   if (wasRolledBack) {
     await moveEtcdDataAside(context)

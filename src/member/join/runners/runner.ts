@@ -4,7 +4,7 @@ import type { EtcdBinary } from '../../etcd/binary.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import type { RejoinCommand } from '../../remediation.ts'
-import type { MemberFile } from '../../state/member-file.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
 
 export interface Runner {
   /** The command that error messages recommend for rejoining. */
@@ -12,16 +12,16 @@ export interface Runner {
   /** Ensures that a server on this host does not bootstrap a cluster while the member is joining. Idempotent. */
   reserveDirectory: () => Promise<void>
   /** Reports whether the member's existing etcd data must be moved aside instead of being reused. */
-  shouldDiscardData: (member: MemberFile) => Promise<boolean>
+  shouldDiscardData: (member: AdmittedMember) => Promise<boolean>
   /** Returns the member's state with any runner-specific changes that must be persisted before etcd starts. */
-  prepareState: (member: MemberFile) => Promise<MemberFile>
+  prepareState: (member: AdmittedMember) => Promise<AdmittedMember>
   /** Starts etcd, which the caller must supervise. Returns undefined if a service manager will do both. */
   start: (prepared: PreparedMember) => Promise<RunningEtcd | undefined>
 }
 
 /** A member that is ready to start: its certificates exist and its state file is written. */
 export interface PreparedMember {
-  readonly member: MemberFile
+  readonly member: AdmittedMember
   readonly config: MemberConfig
   readonly binary: EtcdBinary
 }

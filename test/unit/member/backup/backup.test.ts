@@ -177,7 +177,9 @@ function memberDirFiles (
   const urls = { peerUrl: 'https://a:2380', clientUrl: 'https://a:2379' }
   const etcd = { endpoint: urls.clientUrl }
   return {
-    'member.json': JSON.stringify({ node: 'a', ...urls, phase: 'joined', clusterId: 'c1', standalone, etcd }),
+    'member.json': JSON.stringify({
+      node: 'a', ...urls, phase: 'joined', memberId: 'a', clusterId: 'c1', standalone, etcd
+    }),
     'cluster.json': JSON.stringify({ settings, servers: [] }),
     'backups': Object.fromEntries(backups.map(name => [name, '']))
   }

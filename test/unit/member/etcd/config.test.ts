@@ -9,7 +9,7 @@ const MEMBER: MemberFile = {
   node: 'm2',
   peerUrl: 'https://10.0.0.2:2380',
   clientUrl: 'https://10.0.0.2:2379',
-  phase: 'joined'
+  phase: 'intended'
 }
 const TLS = { ca: 'ca.crt', server: { cert: 's.crt', key: 's.key' }, peer: { cert: 'p.crt', key: 'p.key' } }
 

@@ -7,7 +7,8 @@ import { restoreMemberDir, snapshotMemberDir } from '../../../../src/member/inst
 type Files = Record<string, string>
 
 function memberFiles (memberId: string): Files {
-  const state = { node: 'a', peerUrl: 'https://a:2380', clientUrl: 'https://a:2379', phase: 'started', memberId }
+  const urls = { peerUrl: 'https://a:2380', clientUrl: 'https://a:2379' }
+  const state = { node: 'a', ...urls, phase: 'started', memberId, clusterId: 'c' }
   return { 'member.json': JSON.stringify(state), 'pki/ca.crt': memberId, [`pki/${memberId}.key`]: '' }
 }
 

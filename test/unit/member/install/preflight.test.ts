@@ -47,7 +47,7 @@ t.test('rejects an adoption that would fail only after the old etcd has been sto
 t.test('rejects another --name, and a --peer-url that the existing member cannot move to', async t => {
   const check = async (url: string, options: { name?: string, peerUrl?: string }): Promise<void> => {
     const stored = { ...STORED, peerUrls: [url], otherPeerUrls: [] }
-    const state = { node: 'a', peerUrl: url, clientUrl: url, phase: 'joined' } as const
+    const state = { node: 'a', peerUrl: url, clientUrl: url, phase: 'joined', memberId: '1', clusterId: 'c' } as const
     const existing = { state, moveAsideId: '1', stored, packageDir: undefined, isEmpty: false }
     checkSameIdentity({ dataDir: '/missing', extraFlags: parseExtraFlags([]), ...options }, existing)
   }

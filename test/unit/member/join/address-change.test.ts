@@ -5,7 +5,7 @@ import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import type { JoinContext } from '../../../../src/member/join/context.ts'
 import type { JoinEvent } from '../../../../src/member/join/events.ts'
 import { selectRunner } from '../../../../src/member/join/runners/select.ts'
-import type { MemberFile } from '../../../../src/member/state/member-file.ts'
+import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 
 /** A documentation address, which no host has. */
 const MISSING = 'https://203.0.113.1:2380'
@@ -13,7 +13,7 @@ const MISSING = 'https://203.0.113.1:2380'
 const OLD = 'https://127.0.0.1:1'
 const NEW = 'https://127.0.0.2:1'
 
-async function reconcile (registered: string, state: Partial<MemberFile>, option?: string) {
+async function reconcile (registered: string, state: Partial<AdmittedMember>, option?: string) {
   const events: JoinEvent[] = []
   const onEvent = (event: JoinEvent): void => { events.push(event) }
   const context: JoinContext = {
@@ -28,7 +28,9 @@ async function reconcile (registered: string, state: Partial<MemberFile>, option
   }
   const urls = { peerUrls: [registered], clientUrls: [], otherPeerUrls: [[MISSING]], otherClientUrls: [] }
   const stored: LocalMember = { id: 'a', clusterId: 'c', name: 'm1', ...urls }
-  const member = { node: 'm1', phase: 'joined', peerUrl: OLD, clientUrl: 'https://127.0.0.1:2', ...state } as const
+  const member: AdmittedMember = {
+    node: 'm1', phase: 'joined', memberId: 'a', clusterId: 'c', peerUrl: OLD, clientUrl: 'https://127.0.0.1:2', ...state
+  }
   return { ...await reconcileAddress(context, member, stored), events }
 }
 

@@ -2,9 +2,13 @@ import t from 'tap'
 import { decideNextStep, findExitCause, planRecovery } from '../../../../src/member/join/decide.ts'
 import type { NextStep, RecoveryPlan } from '../../../../src/member/join/decide.ts'
 import type { ExitCause } from '../../../../src/member/join/events.ts'
-import type { MemberPhase } from '../../../../src/member/state/member-file.ts'
+import type { MemberFile, MemberPhase } from '../../../../src/member/state/member-file.ts'
 
-const MEMBER = { node: 'm2', peerUrl: 'https://m2:2380', clientUrl: 'https://127.0.0.1:2379', memberId: 'ab' }
+const MEMBER = { node: 'm2', peerUrl: 'https://m2:2380', clientUrl: 'https://127.0.0.1:2379' }
+
+function inPhase (phase: MemberPhase): MemberFile {
+  return phase === 'intended' ? { ...MEMBER, phase } : { ...MEMBER, phase, memberId: 'ab', clusterId: 'c' }
+}
 
 type StepCase = readonly [name: string, hasWal: boolean, phase: MemberPhase | undefined, expected: Partial<NextStep>]
 
@@ -25,7 +29,7 @@ const STEP_CASES: readonly StepCase[] = [
 
 t.test('decides the next step from the WAL and the recorded phase', async t => {
   for (const [name, hasWal, phase, expected] of STEP_CASES) {
-    t.match(decideNextStep(hasWal, phase && { ...MEMBER, phase }), expected, name)
+    t.match(decideNextStep(hasWal, phase && inPhase(phase)), expected, name)
   }
 })
 

@@ -103,7 +103,8 @@ t.test('refuses to write the environment file if the service\'s environment woul
 
 t.test('recommends rejoining in the same directory, which the installer does not manage', async t => {
   const { options, dataDir } = await setUp(t, [])
-  await writeMemberFile(dataDir, { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'left', memberId: 'ab' })
+  const ids = { memberId: 'ab', clusterId: 'c' }
+  await writeMemberFile(dataDir, { node: 'm2', peerUrl, clientUrl: peerUrl, phase: 'left', ...ids })
   const expected = { code: 'MemberRemoved', message: `lockkeeper join --data-dir ${dataDir} --move-aside ab ` }
   await t.rejects(joinCluster(options), expected)
   await t.rejects(joinCluster({ ...options, etcdEnvFile: undefined }), expected)

@@ -2,8 +2,9 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
-import { findRejoinCommand, listLocalMembers, lockMemberDir } from '../../../../src/member/state/directory.ts'
+import { findRejoinCommand, lockMemberDir } from '../../../../src/member/state/directory.ts'
 import type { MemberDirLock } from '../../../../src/member/state/directory.ts'
+import { listLocalMembers } from '../../../../src/member/state/discovery.ts'
 import type { MemberDirOptions } from '../../../../src/member/join/options.ts'
 import { writeMemberFile } from '../../../../src/member/state/member-file.ts'
 
@@ -31,7 +32,7 @@ t.test('rejects a directory that another joiner has locked', async t => {
 
 t.test('lists only members that have a state file and have not left', async t => {
   const membersDir = t.testdir({ emptyDirectory: {}, file: '' })
-  const member = { node: 'm', peerUrl: 'https://m:2380', clientUrl: 'https://127.0.0.1:2379' }
+  const member = { node: 'm', peerUrl: 'https://m:2380', clientUrl: 'https://m:2379', memberId: 'a', clusterId: 'c' }
   await writeMemberFile(join(membersDir, 'a'), { ...member, phase: 'joined' })
   await writeMemberFile(join(membersDir, 'b'), { ...member, phase: 'left' })
   t.same(await listLocalMembers(membersDir), ['a'])

@@ -1,15 +1,17 @@
 import { execFileSync } from 'node:child_process'
 import { rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import t from 'tap'
 import { readClusterCache } from '../../../../src/member/state/cluster-cache.ts'
 import { readFence } from '../../../../src/member/fencing/fence.ts'
 import { readRestoreRecord } from '../../../../src/member/restore/commit.ts'
 import { memberFilePath, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
-import type { MemberFile } from '../../../../src/member/state/member-file.ts'
+import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
+import { startMember } from '../../../support/etcd.ts'
+import { readWalMetadata } from '../../../../src/member/etcd/wal.ts'
 
-const MEMBER: MemberFile = {
-  node: 'm1', peerUrl: 'https://10.0.0.1:2380', clientUrl: 'https://10.0.0.1:2379', phase: 'joined', memberId: 'a1'
-}
+const URLS = { peerUrl: 'https://10.0.0.1:2380', clientUrl: 'https://10.0.0.1:2379' }
+const MEMBER: AdmittedMember = { node: 'm1', ...URLS, phase: 'joined', memberId: 'a1', clusterId: 'c1' }
 
 t.test('reads back the names and URLs that adopted members have', async t => {
   const dir = t.testdir()
@@ -34,6 +36,15 @@ t.test('ignores a state file with an invalid field', async t => {
     writeFileSync(memberFilePath(dir), JSON.stringify({ ...MEMBER, ...fields }))
     t.equal(await readMemberFile(dir), undefined, JSON.stringify(fields).slice(0, 60))
   }
+})
+
+t.test('takes the IDs that a state file lacks from etcd\'s data', async t => {
+  const dir = t.testdir({ 'member.json': JSON.stringify({ node: 'm1', ...URLS, phase: 'joined' }) })
+  t.equal(await readMemberFile(dir), undefined, 'without data')
+  const etcd = await startMember(t, { name: 'm1', dataDir: join(dir, 'etcd') })
+  await etcd.ready()
+  await etcd.stop()
+  t.same(await readMemberFile(dir), { ...MEMBER, ...await readWalMetadata(join(dir, 'etcd', 'member', 'wal')) })
 })
 
 t.test('keeps the previous state rather than write a file that it would ignore', async t => {

@@ -10,7 +10,7 @@ import { memberLeafFiles, storeCas } from '../../../../../src/member/state/certi
 import type { JoinEvent } from '../../../../../src/member/join/events.ts'
 import { ensureCertificates, renewCertificate } from '../../../../../src/member/join/phases/certificates.ts'
 import { selectRunner } from '../../../../../src/member/join/runners/select.ts'
-import type { MemberFile } from '../../../../../src/member/state/member-file.ts'
+import type { AdmittedMember } from '../../../../../src/member/state/member-file.ts'
 import { createCa, issueCertificate, signCertificate } from '../../../../../src/pki/certificates.ts'
 import { parseCsr } from '../../../../../src/pki/csr.ts'
 import { readPair, writePair } from '../../../../../src/pki/files.ts'
@@ -39,12 +39,13 @@ async function setUp (t: Test, ageDays: number) {
   await storeCas(dataDir, { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined })
   const issued = await issueCertificate(ca, profile, new Date(Date.now() - ageDays * DAY_MS))
   for (const pair of [files, memberLeafFiles(dataDir, 'client')]) await writePair(pair, issued)
-  const member: MemberFile = {
+  const member: AdmittedMember = {
     node: 'a',
     peerUrl: `https://${HOST}:2380`,
     clientUrl: `https://${HOST}:2379`,
     phase: 'joined',
     memberId: 'a',
+    clusterId: 'c',
     secret: 'secret',
     server: { urls: [`https://${HOST}:${(server.address() as AddressInfo).port}`], ca: ca.cert },
     etcd: { endpoint: '', ca: join(pkiDir, 'ca.crt'), ...files }

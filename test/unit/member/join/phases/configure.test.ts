@@ -13,6 +13,7 @@ import { configureMember } from '../../../../../src/member/join/phases/configure
 import { recoverService } from '../../../../../src/member/join/phases/recover.ts'
 import { selectRunner } from '../../../../../src/member/join/runners/select.ts'
 import { readMemberFile, writeMemberFile } from '../../../../../src/member/state/member-file.ts'
+import type { AdmittedMember } from '../../../../../src/member/state/member-file.ts'
 import { startMember } from '../../../../support/etcd.ts'
 import { freeUrl } from '../../../../support/free-url.ts'
 import { createRawClient } from '../../../../support/raw-client.ts'
@@ -36,12 +37,13 @@ async function setUp (t: Test, settings: Settings) {
       signal: new AbortController().signal,
       onEvent
     }
-    const prepared = await configureMember(context, { member: (await readMemberFile(dataDir))! }, undefined, BINARY)
+    const member = await readMemberFile(dataDir) as AdmittedMember
+    const prepared = await configureMember(context, { member }, undefined, BINARY)
     await context.runner.start(prepared)
     return renderFlags(prepared.config)
   }
   const urls = { peerUrl: await freeUrl(), clientUrl: await freeUrl() }
-  await writeMemberFile(dataDir, { node: 'm1', ...urls, phase: 'joined' })
+  await writeMemberFile(dataDir, { node: 'm1', ...urls, phase: 'joined', memberId: 'a', clusterId: 'c' })
   await store(settings)
   const lastGood = await start()
   await writeEnvFile(lastGoodPath(dataDir), BINARY.path, lastGood)
