@@ -3,17 +3,36 @@
  * before the cluster can regain quorum, and etcd serves no reads at startup until then.
  */
 import { join } from 'node:path'
-import writeFileAtomic from 'write-file-atomic'
+import { isDeepStrictEqual } from 'node:util'
+import { memberId } from '../admission/rules/types.ts'
 import type { JoinRecord, Member, Roster } from '../admission/rules/types.ts'
 import type { ViewCache } from '../admission/view.ts'
 import { errorMessage } from '../lib/errors.ts'
+import { BOOLEAN, FLAT_OBJECT, jsonParser, STRING, STRINGS, UINT64 } from '../lib/json.ts'
 import type { Logger } from '../lib/logger.ts'
-import { readStateFile } from '../lib/state-file.ts'
+import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
+import { parseJoinRecord } from '../admission/state/codec.ts'
 
 interface RosterFile {
   readonly members: readonly Member[]
   readonly records: readonly JoinRecord[]
 }
+
+const parseRosterFile = jsonParser({
+  type: 'object',
+  properties: {
+    members: {
+      type: 'array',
+      items: {
+        type: 'object',
+        properties: { id: UINT64, name: STRING, peerUrls: STRINGS, clientUrls: STRINGS, isLearner: BOOLEAN },
+        required: ['id', 'name', 'peerUrls', 'clientUrls', 'isLearner']
+      }
+    },
+    records: { type: 'array', items: FLAT_OBJECT }
+  },
+  required: ['members', 'records']
+})
 
 /**
  * Saves the roster whenever it changes.
@@ -24,18 +43,18 @@ export async function trackRoster (
 ): Promise<() => Promise<Roster | undefined>> {
   const path = join(dataDir, 'roster.json')
   // A missing or unreadable file only means that this server cannot sign until it has seen the cluster.
-  let saved = await readStateFile(path).catch(() => '') ?? ''
+  let saved = await readRosterFile(path).catch(() => undefined)
   function saveIfChanged (): void {
     const view = views.latest()
     if (view?.stale !== false) return
-    const text = JSON.stringify({
+    const current: RosterFile = {
       members: view.members.map(({ id, name, peerUrls, clientUrls, isLearner }) =>
         ({ id, name, peerUrls, clientUrls, isLearner })),
       records: view.members.flatMap(({ id }) => view.records.get(id) ?? [])
-    } satisfies RosterFile)
-    if (text === saved) return
-    saved = text
-    writeFileAtomic(path, text, { mode: 0o600 }).catch((error: unknown) => {
+    }
+    if (isDeepStrictEqual(current, saved)) return
+    saved = current
+    writeStateFile(path, current).catch((error: unknown) => {
       logger.warn({ event: 'roster-not-saved', detail: errorMessage(error) }, `cannot write ${path}`)
     })
   }
@@ -43,15 +62,18 @@ export async function trackRoster (
   views.onRefresh(saveIfChanged)
   return async () => {
     const view = await views.recent()
-    return view?.stale === false ? view : parseRoster(saved)
+    if (view?.stale === false) return view
+    if (saved === undefined) return undefined
+    const records = new Map(saved.records.map(record => [record.memberId, record]))
+    return { members: saved.members, records, replicas: [] }
   }
 }
 
-function parseRoster (text: string): Roster | undefined {
-  try {
-    const { members, records } = JSON.parse(text) as RosterFile
-    return { members, records: new Map(records.map(record => [record.memberId, record])), replicas: [] }
-  } catch {
-    return undefined // The file is missing or corrupt.
+async function readRosterFile (path: string): Promise<RosterFile | undefined> {
+  const file = await readJsonFile(path, parseRosterFile)
+  if (file === undefined) return undefined
+  return {
+    members: file.members.map(member => ({ ...member, id: memberId(member.id) })),
+    records: file.records.flatMap(record => parseJoinRecord(JSON.stringify(record)) ?? [])
   }
 }

@@ -10,7 +10,7 @@ import type { K0sAttachment } from '../k0s/protection.ts'
 import { hasErrorCode, UsageError } from '../lib/errors.ts'
 import { BOOLEAN, jsonParser, NUMBER, TEXT, TEXT_MAP, TEXTS } from '../lib/json.ts'
 import { droppedUser, withOwnerOf } from '../lib/privileges.ts'
-import { readStateFile, writeStateFile } from '../lib/state-file.ts'
+import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 
 export interface ServerFile {
@@ -86,7 +86,7 @@ export async function writeServerFile (dataDir: string, file: ServerFile): Promi
 export async function readServerFile (dataDir: string): Promise<ServerFile | undefined> {
   const path = serverFilePath(dataDir)
   try {
-    return parseServerFile(await readStateFile(path) ?? '') as ServerFile | undefined
+    return await readJsonFile(path, parseServerFile) as ServerFile | undefined
   } catch (cause) {
     if (!hasErrorCode(cause, 'EACCES') || droppedUser() !== undefined) throw cause
     const message = `cannot read ${path}: permission denied. Run this command as root or as the server's user`

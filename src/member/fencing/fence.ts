@@ -16,7 +16,7 @@ import { readOtherPeerUrls } from '../etcd/local-member.ts'
 import { jsonParser } from '../../lib/json.ts'
 import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
 import { quoteShellArg } from '../../lib/sanitize.ts'
-import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
+import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../state/certificates.ts'
 import { readClusterCache, readKnownServers } from '../state/cluster-cache.ts'
@@ -45,7 +45,7 @@ const parseDismissals = jsonParser({ type: 'array', items: DISMISSAL })
  * @throws Error if a file exists but cannot be read
  */
 export async function readFence (dataDir: string, member: MemberFile | undefined): Promise<FenceNotice | undefined> {
-  const notice = parseNotice(await readStateFile(join(dataDir, FENCE_FILE)) ?? '')
+  const notice = await readJsonFile(join(dataDir, FENCE_FILE), parseNotice)
   if (notice === undefined || notice.clusterId !== member?.clusterId) return undefined
   return isDismissed(notice, await readDismissed(dataDir)) ? undefined : notice
 }
@@ -57,7 +57,7 @@ export async function discardStaleFence (dataDir: string, member: MemberFile): P
 
 /** Returns the dismissals on this host. */
 export async function readDismissed (dataDir: string): Promise<readonly Dismissal[]> {
-  return parseDismissals(await readStateFile(join(dataDir, DISMISSED_FILE)) ?? '') ?? []
+  return await readJsonFile(join(dataDir, DISMISSED_FILE), parseDismissals) ?? []
 }
 
 /** Makes a member ignore a notice from now on, which lifts its fence if it obeyed that notice. Idempotent. */

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { Store } from '../../admission/ports.ts'
 import { HEX_ID, jsonParser } from '../../lib/json.ts'
-import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
+import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { memberCaFiles } from '../state/certificates.ts'
 import { readMemberFile } from '../state/member-file.ts'
@@ -24,7 +24,7 @@ const parseRecords = jsonParser({
 
 /** Returns this host's copy of the records that its cluster publishes. */
 export async function readSavedRecords (dataDir: string, { clusterId }: MemberIds): Promise<readonly FenceRecord[]> {
-  const saved = parseRecords(await readStateFile(join(dataDir, RECORDS_FILE)) ?? '')
+  const saved = await readJsonFile(join(dataDir, RECORDS_FILE), parseRecords)
   return saved?.clusterId === clusterId ? saved.records : []
 }
 

@@ -9,7 +9,7 @@ import writeFileAtomic from 'write-file-atomic'
 import { asideSuffix, moveDataAside } from '../etcd/data-dir.ts'
 import { ignoreNotFound } from '../../lib/errors.ts'
 import { HEX_ID, jsonParser, NUMBER, TEXT } from '../../lib/json.ts'
-import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
+import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { UNIT_DIR } from '../../lib/unit-file.ts'
 import { CLUSTER_CACHE_FILE } from '../state/cluster-cache.ts'
 import { findEtcdDataDir, isMemberDirLocked } from '../state/directory.ts'
@@ -51,10 +51,9 @@ export function stagingPath (dataDir: string): string {
  */
 export async function readRestoreRecord (directory: string): Promise<RestoreRecord | undefined> {
   const path = join(directory, RECORD_FILE)
-  const text = await readStateFile(path)
-  const record = parseRecord(text ?? '')
-  if (text === undefined || record !== undefined) return record
-  throw new JoinError('RestoreIncomplete', `cannot read ${path}: it is malformed. Delete it, and restore again`)
+  return readJsonFile(path, parseRecord, () => {
+    throw new JoinError('RestoreIncomplete', `cannot read ${path}: it is malformed. Delete it, and restore again`)
+  })
 }
 
 /** Writes the record atomically. In a staging directory, it marks the contents as complete. */

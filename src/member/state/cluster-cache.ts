@@ -13,7 +13,7 @@ import type { Settings } from '../../config/settings.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { BOOLEAN, jsonParser, STRINGS } from '../../lib/json.ts'
 import { sanitize } from '../../lib/sanitize.ts'
-import { readStateFile, writeStateFile } from '../../lib/state-file.ts'
+import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { MAX_FALLBACK_SERVERS } from '../../tokens/join-token.ts'
 import { listRegisteredUrls } from '../../tokens/servers.ts'
 import { lastGoodPath, readEnvFile } from './env-file.ts'
@@ -41,16 +41,16 @@ const parseCache = jsonParser({
  * @throws Error if the file exists but cannot be read
  */
 export async function readClusterCache (dataDir: string): Promise<ClusterCache> {
-  const text = await readStateFile(join(dataDir, CLUSTER_CACHE_FILE))
-  const { settings = {}, servers = [], standalone } = parseCache(text ?? '') ?? await recoverCache(dataDir)
+  const cache = await readJsonFile(join(dataDir, CLUSTER_CACHE_FILE), parseCache)
+  const { settings, servers, standalone } = cache ?? await recoverCache(dataDir)
   // The URLs come from etcd, where any client can write them, so an invalid one must not invalidate the settings.
   const validServers = servers.filter(isServerUrl).slice(0, MAX_FALLBACK_SERVERS)
   return { settings: filterSettings({ ...settings }), servers: validServers, standalone }
 }
 
-async function recoverCache (dataDir: string): Promise<Partial<ClusterCache>> {
+async function recoverCache (dataDir: string): Promise<ClusterCache> {
   const lastGood = await readEnvFile(lastGoodPath(dataDir))
-  return { settings: pickEtcdSettings(Object.fromEntries(lastGood ?? [])) }
+  return { settings: pickEtcdSettings(Object.fromEntries(lastGood ?? [])), servers: [] }
 }
 
 function isServerUrl (url: string): boolean {

@@ -1,0 +1,21 @@
+import { join } from 'node:path'
+import t from 'tap'
+import { jsonParser, NUMBER } from '../../../src/lib/json.ts'
+import { readJsonFile } from '../../../src/lib/state-file.ts'
+
+const parse = jsonParser({ type: 'object', properties: { count: NUMBER }, required: ['count'] })
+
+t.test('returns only a document that matches the schema', async t => {
+  const dir = t.testdir({ valid: '{"count":1}', mistyped: '{"count":"1"}', truncated: '{"cou' })
+  t.same(await readJsonFile(join(dir, 'valid'), parse), { count: 1 })
+  for (const name of ['mistyped', 'truncated', 'missing']) {
+    t.equal(await readJsonFile(join(dir, name), parse), undefined, name)
+  }
+})
+
+t.test('can distinguish a malformed file from a missing one', async t => {
+  const dir = t.testdir({ empty: '' })
+  const reject = (): never => { throw new Error('malformed') }
+  await t.rejects(readJsonFile(join(dir, 'empty'), parse, reject), { message: 'malformed' })
+  t.equal(await readJsonFile(join(dir, 'missing'), parse, reject), undefined)
+})
