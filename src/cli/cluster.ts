@@ -1,7 +1,6 @@
 /** Direct etcd access for operator commands, which need neither a token nor a running server. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Defragmenter } from '../defrag/ports.ts'
 import type { AdmissionDeps } from '../admission/ports.ts'
 import { describeOutage } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
@@ -19,10 +18,11 @@ import type { ServerFile } from '../server/server-file.ts'
 import { findLocalNode } from './node.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
+import type { EtcdConnection } from '../etcd/connect.ts'
 
 export interface ClusterAccess {
   readonly deps: AdmissionDeps
-  readonly defragmenter: Defragmenter
+  readonly connection: EtcdConnection
   readonly endpoints: readonly string[]
   /** Undefined if this host has no state, and the cluster was specified with --etcd-endpoints. */
   readonly node: LocalNode | undefined
@@ -59,19 +59,11 @@ export async function withClusterAccess<T> (
     throw new LockkeeperError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates. ` +
       'If you ran `k0s reset`, join this controller again, then run `lockkeeper install server --k0s`')
   }
-  const { connectEtcd } = await import('../etcd/connect.ts')
-  const { readCredentials } = await import('../etcd/client/credentials.ts')
-  const { systemClock } = await import('../lib/clock.ts')
-  const { resolveHost } = await import('../lib/dns.ts')
-  const credentials = await readCredentials(access, explicitAccess === undefined ? server?.peer : undefined)
-  const etcd = connectEtcd({ endpoints: access.endpoints, ...credentials })
-  try {
-    const deps = { ...etcd, clock: systemClock, resolveHost, logger: WARNINGS_ONLY }
-    const { defragmenter } = etcd
-    return await action({ deps, defragmenter, endpoints: access.endpoints, node, server, ...credentials })
-  } finally {
-    etcd.close()
-  }
+  const { loadEtcdOptions, toAdmissionDeps, withEtcd } = await import('../etcd/connect.ts')
+  const options = await loadEtcdOptions(access, explicitAccess === undefined ? server?.peer : undefined)
+  return withEtcd(options, async connection => {
+    return action({ ...options, connection, deps: toAdmissionDeps(connection, WARNINGS_ONLY), node, server })
+  })
 }
 
 /** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */

@@ -3,14 +3,13 @@ import type { Defragmenter } from './ports.ts'
 import { fail, ok } from '../admission/ports.ts'
 import { memberId } from '../admission/rules/types.ts'
 import { LOCK_KEY } from '../admission/state/join-lock.ts'
-import type { MemberClients } from '../etcd/probe/member-clients.ts'
-import type { ClusterClient } from '../etcd/client/cluster-client.ts'
 import { decodeTxn, encodeTxn } from '../etcd/client/txn-codec.ts'
+import type { EtcdConnection } from '../etcd/connect.ts'
 
 const UNVERIFIED = fail('never-sent', 'none of the member\'s client URLs is known to reach it')
 
 /** Implements the Defragmenter port. */
-export function createDefragmenter (client: ClusterClient, members: MemberClients): Defragmenter {
+export function createDefragmenter ({ client, memberClients: members }: EtcdConnection): Defragmenter {
   return {
     async inspect (member, options) {
       const status = await members.status(member, options)

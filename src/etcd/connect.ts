@@ -1,15 +1,20 @@
 /** Implements the admission core's etcd interfaces (src/admission/ports.ts) for a real cluster. */
-import type { Defragmenter } from '../defrag/ports.ts'
-import type { MembershipApi, Prober, Store } from '../admission/ports.ts'
+import { NOOP_LOGGER } from '../admission/ports.ts'
+import type { AdmissionDeps, MembershipApi, Prober, Store } from '../admission/ports.ts'
+import type { EtcdAccess } from '../config/etcd-access.ts'
 import { systemClock } from '../lib/clock.ts'
+import { resolveHost } from '../lib/dns.ts'
+import type { KeyPairPaths } from '../pki/files.ts'
 import { createClusterClient } from './client/cluster-client.ts'
+import type { ClusterClient } from './client/cluster-client.ts'
+import { readCredentials } from './client/credentials.ts'
 import type { Credentials } from './client/credentials.ts'
-import { createDefragmenter } from '../defrag/defragmenter.ts'
 import { createEndpoint } from './client/endpoint.ts'
 import type { EtcdCredentials } from './client/endpoint.ts'
 import { createMembershipApi } from './client/membership.ts'
 import { createStore } from './client/store.ts'
 import { createMemberClients } from './probe/member-clients.ts'
+import type { MemberClients } from './probe/member-clients.ts'
 import { createEtcdHttpClient } from './probe/http-client.ts'
 import type { PeerCredentials } from './probe/http-client.ts'
 import { createProber } from './probe/prober.ts'
@@ -23,7 +28,9 @@ export interface EtcdConnection {
   readonly store: Store
   readonly membership: MembershipApi
   readonly prober: Prober
-  readonly defragmenter: Defragmenter
+  /** For the calls that the interfaces above do not cover. */
+  readonly client: ClusterClient
+  readonly memberClients: MemberClients
   /**
    * Switches to renewed credentials.
    * @throws Error if a certificate or key is invalid
@@ -31,6 +38,33 @@ export interface EtcdConnection {
   renew: (credentials: EtcdCredentials, peerCredentials: PeerCredentials) => void
   /** Closes all watches and connections. Revoke leases before calling this. */
   close: () => void
+}
+
+/**
+ * Reads the credentials for a connection to etcd.
+ * @param peer the key pair for peer ports; defaults to the client key pair
+ * @throws UsageError if a file is unreadable
+ */
+export async function loadEtcdOptions (access: EtcdAccess, peer?: KeyPairPaths): Promise<EtcdOptions> {
+  return { endpoints: access.endpoints, ...await readCredentials(access, peer) }
+}
+
+/**
+ * Connects to etcd, runs `action`, and closes the connection.
+ * @throws Error if a certificate or key is invalid
+ */
+export async function withEtcd<T> (options: EtcdOptions, action: (etcd: EtcdConnection) => Promise<T>): Promise<T> {
+  const etcd = connectEtcd(options)
+  try {
+    return await action(etcd)
+  } finally {
+    etcd.close()
+  }
+}
+
+/** Returns the dependencies with which a command runs the admission core on a connection. */
+export function toAdmissionDeps ({ store, membership, prober }: EtcdConnection, logger = NOOP_LOGGER): AdmissionDeps {
+  return { store, membership, prober, clock: systemClock, resolveHost, logger }
 }
 
 /**
@@ -46,7 +80,8 @@ export function connectEtcd ({ endpoints, credentials, peerCredentials }: EtcdOp
     store,
     membership: createMembershipApi(client, memberClients, systemClock),
     prober: createProber(memberClients, peerClient),
-    defragmenter: createDefragmenter(client, memberClients),
+    client,
+    memberClients,
     renew (newCredentials, newPeerCredentials) {
       peerClient.renew(newPeerCredentials)
       memberClients.renew(newCredentials)

@@ -2,6 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import t from 'tap'
+import { createDefragmenter } from '../../src/defrag/defragmenter.ts'
 import type { Defragmenter } from '../../src/defrag/ports.ts'
 import { defragmentCluster } from '../../src/defrag/run.ts'
 import type { DefragReport } from '../../src/defrag/run.ts'
@@ -68,10 +69,11 @@ async function defragWith (
   const deps = { ...etcd, clock: systemClock, resolveHost, logger: NOOP_LOGGER }
   const views = startViewCache(deps)
   t.teardown(async () => { await views.close().then(etcd.close) })
+  const real = createDefragmenter(etcd)
   const defragmenter: Defragmenter = {
-    ...etcd.defragmenter,
+    ...real,
     defragment: async (member, options) =>
-      intercept(member.name, async () => etcd.defragmenter.defragment(member, options))
+      intercept(member.name, async () => real.defragment(member, options))
   }
   const { signal } = new AbortController()
   return defragmentCluster({ deps, views, defragmenter },

@@ -1,6 +1,7 @@
 /** The `lockkeeper defrag` command. */
 import { hostname } from 'node:os'
 import { Command } from 'commander'
+import { createDefragmenter } from '../../defrag/defragmenter.ts'
 import type { DefragReport } from '../../defrag/run.ts'
 import { clusterOptions, configOption, defragTimeoutOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
@@ -48,7 +49,7 @@ async function defrag (flags: DefragFlags): Promise<void> {
       onProgress('stopping after the current step. Interrupt again to exit now and leave the join lock to expire')
       interrupt.abort()
     }, { once: true })
-    return defragmentCluster(cluster, {
+    return defragmentCluster({ ...cluster, defragmenter: createDefragmenter(cluster.connection) }, {
       host: hostname(),
       compact: flags.compact === true,
       dryRun: flags.dryRun === true,

@@ -10,11 +10,10 @@ import { hexId, memberId } from '../../admission/rules/types.ts'
 import { parseStoredSettings } from '../../admission/state/codec.ts'
 import { SETTINGS_KEY } from '../../admission/state/stored-settings.ts'
 import { filterSettings } from '../../config/settings.ts'
-import type { Credentials } from '../../etcd/client/credentials.ts'
-import { createEndpoint } from '../../etcd/client/endpoint.ts'
 import type { Endpoint } from '../../etcd/client/endpoint.ts'
 import { withSnapshot } from '../../etcd/client/snapshot.ts'
-import { connectEtcd } from '../../etcd/connect.ts'
+import { withEtcd } from '../../etcd/connect.ts'
+import type { EtcdConnection, EtcdOptions } from '../../etcd/connect.ts'
 import { MIN_FREE_BYTES, readFreeSpace } from '../etcd/disk.ts'
 import { errorMessage, hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { openCaFiles } from '../../pki/ca-files.ts'
@@ -32,9 +31,8 @@ const CALL_TIMEOUT_MS = 5_000
 /** Flushing gigabytes at once would stall etcd's own fsync calls on the same disk, and could cause an election. */
 const FLUSH_BYTES = 8 * 1024 ** 2
 
-export interface BackupSource extends Credentials {
-  /** Client URLs. The first one that responds is used. */
-  readonly endpoints: readonly string[]
+/** The first endpoint that responds is used. */
+export interface BackupSource extends EtcdOptions {
   /** Provides the CAs and the server list, if its member belongs to the same cluster as the endpoint. */
   readonly memberDir: string | undefined
 }
@@ -84,26 +82,41 @@ export async function withAtomicFile<T> (path: string, write: (file: FileHandle)
  * @throws the error of `destination`, or an AbortError
  */
 export async function streamBackup (
-  destination: Writable, source: BackupSource, { signal, beforeSnapshot, onProgress }: BackupOptions
+  destination: Writable, source: BackupSource, options: BackupOptions
 ): Promise<SourceState> {
-  const { endpoint, state } = await selectEndpoint(source, signal)
-  try {
-    await beforeSnapshot?.(state)
-    await withSnapshot(endpoint, signal, async ({ sizeBytes, chunks }) => {
-      async function * withProgress (): AsyncGenerator<Buffer> {
-        let bytes = 0
-        for await (const chunk of chunks) {
-          onProgress?.('saving', bytes += chunk.length, sizeBytes)
-          yield chunk
-        }
-      }
-      const backup = { manifest: { ...state.manifest, snapshotBytes: sizeBytes }, cas: state.cas }
-      await writeArchive(destination, backup, withProgress(), signal)
-    })
-  } finally {
-    endpoint.close()
+  const errors: string[] = []
+  for (const url of source.endpoints) {
+    try {
+      return await withEtcd({ ...source, endpoints: [url] }, async etcd => {
+        const state = await readState(etcd, source.memberDir, options.signal)
+        await options.beforeSnapshot?.(state)
+        await streamArchive(destination, etcd.client.preferred(), state, options)
+        return state
+      })
+    } catch (error) {
+      // Only `readState` fails with this code, so nothing has been written.
+      if (!hasErrorCode(error, 'EtcdUnreachable')) throw error
+      errors.push(errorMessage(error))
+    }
   }
-  return state
+  throw new LockkeeperError(`${errors.join('; ')}. Start etcd, or use another node`, { code: 'EtcdUnreachable' })
+}
+
+async function streamArchive (
+  destination: Writable, endpoint: Endpoint, { manifest, cas }: SourceState, { signal, onProgress }: BackupOptions
+): Promise<void> {
+  await withSnapshot(endpoint, signal, async ({ sizeBytes, chunks }) => {
+    async function * withProgress (): AsyncGenerator<Buffer> {
+      let bytes = 0
+      for await (const chunk of chunks) {
+        bytes += chunk.length
+        onProgress?.('saving', bytes, sizeBytes)
+        yield chunk
+      }
+    }
+    const backup = { manifest: { ...manifest, snapshotBytes: sizeBytes }, cas }
+    await writeArchive(destination, backup, withProgress(), signal)
+  })
 }
 
 /**
@@ -147,25 +160,10 @@ async function protectMemberDisk (file: FileHandle, memberDir: string): Promise<
     { code: 'InsufficientDiskSpace' })
 }
 
-/** Returns the first endpoint that responds, which the caller must close. */
-async function selectEndpoint (
-  source: BackupSource, signal: AbortSignal
-): Promise<{ readonly endpoint: Endpoint, readonly state: SourceState }> {
-  const errors: string[] = []
-  for (const url of source.endpoints) {
-    const endpoint = createEndpoint(url, source.credentials)
-    try {
-      return { endpoint, state: await readState(endpoint, source, signal) }
-    } catch (error) {
-      endpoint.close()
-      if (!hasErrorCode(error, 'EtcdUnreachable')) throw error
-      errors.push(errorMessage(error))
-    }
-  }
-  throw new LockkeeperError(`${errors.join('; ')}. Start etcd, or use another node`, { code: 'EtcdUnreachable' })
-}
-
-async function readState (endpoint: Endpoint, source: BackupSource, signal: AbortSignal): Promise<SourceState> {
+async function readState (
+  etcd: EtcdConnection, memberDir: string | undefined, signal: AbortSignal
+): Promise<SourceState> {
+  const endpoint = etcd.client.preferred()
   const options = { timeoutMs: CALL_TIMEOUT_MS, signal }
   const unwrap = <T> (result: EtcdResult<T>): T => {
     if (result.ok) return result.value
@@ -173,30 +171,25 @@ async function readState (endpoint: Endpoint, source: BackupSource, signal: Abor
     throw new LockkeeperError(message, { code: 'EtcdUnreachable' })
   }
   const { header, version, dbSize, errors } = unwrap(await endpoint.unary('Maintenance.Status', {}, options))
-  const etcd = connectEtcd({ ...source, endpoints: [endpoint.url] })
-  try {
-    const reads = [{ op: 'get', key: SETTINGS_KEY }] as const
-    // After a linearizable read, the member has applied every write that was acknowledged before the backup began.
-    const barrier = await etcd.store.txn({ compare: [], success: reads }, options)
-    const { members } = unwrap(await etcd.membership.readLocal(options))
-    const [[stored] = []] = unwrap(await etcd.store.readLocal(reads, options)).reads
-    const clusterId = hexId(memberId(header.cluster_id))
-    const { cas, ...local } = await readMemberDir(source.memberDir, clusterId)
-    const manifest = {
-      createdAt: new Date().toISOString(),
-      node: members.find(({ id }) => id === header.member_id)?.name ?? hostname(),
-      clusterId,
-      revision: String(barrier.ok ? barrier.value.revision : header.revision),
-      etcdVersion: version,
-      members: members.map(({ name, peerUrls }) => ({ name, peerUrls })),
-      settings: filterSettings(parseStoredSettings(stored?.value ?? '') ?? {}),
-      ...local
-    }
-    const hasCorruptAlarm = errors.some(error => error.includes('CORRUPT'))
-    return { manifest, cas, dbSizeBytes: Number(dbSize), hasQuorum: barrier.ok, hasCorruptAlarm }
-  } finally {
-    etcd.close()
+  const reads = [{ op: 'get', key: SETTINGS_KEY }] as const
+  // After a linearizable read, the member has applied every write that was acknowledged before the backup began.
+  const barrier = await etcd.store.txn({ compare: [], success: reads }, options)
+  const { members } = unwrap(await etcd.membership.readLocal(options))
+  const [[stored] = []] = unwrap(await etcd.store.readLocal(reads, options)).reads
+  const clusterId = hexId(memberId(header.cluster_id))
+  const { cas, ...local } = await readMemberDir(memberDir, clusterId)
+  const manifest = {
+    createdAt: new Date().toISOString(),
+    node: members.find(({ id }) => id === header.member_id)?.name ?? hostname(),
+    clusterId,
+    revision: String(barrier.ok ? barrier.value.revision : header.revision),
+    etcdVersion: version,
+    members: members.map(({ name, peerUrls }) => ({ name, peerUrls })),
+    settings: filterSettings(parseStoredSettings(stored?.value ?? '') ?? {}),
+    ...local
   }
+  const hasCorruptAlarm = errors.some(error => error.includes('CORRUPT'))
+  return { manifest, cas, dbSizeBytes: Number(dbSize), hasQuorum: barrier.ok, hasCorruptAlarm }
 }
 
 async function readMemberDir (

@@ -7,7 +7,7 @@ import { mkdir, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { backupPolicy, fallbackValue, resolveSettings } from '../../config/settings.ts'
 import type { BackupStatus, LocalBackup } from './status.ts'
-import { readCredentials } from '../../etcd/client/credentials.ts'
+import { loadMemberOptions } from '../etcd/access.ts'
 import { readFreeSpace, WAL_RESERVE_BYTES } from '../etcd/disk.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { errorMessage, ignoreNotFound } from '../../lib/errors.ts'
@@ -146,7 +146,7 @@ async function takeBackup (dataDir: string, member: ActiveMember, signal: AbortS
     await prune(state) // Lowering backup-keep must free up space even if this backup is skipped.
     await requireSpace(directory, state, member)
   }
-  const source = { ...await readCredentials(member.etcd), endpoints: [member.etcd.endpoint], memberDir: dataDir }
+  const source = { ...await loadMemberOptions(member.etcd), memberDir: dataDir }
   await prune(await withAtomicFile(path, async file => writeBackup(file, source, { signal, beforeSnapshot })))
   return path
 }

@@ -3,10 +3,11 @@
  * so Lockkeeper keeps working if the name in the members' peer certificates has the root role.
  */
 import type { EtcdResult } from '../../admission/ports.ts'
-import { createEndpoint } from '../../etcd/client/endpoint.ts'
-import type { Endpoint } from '../../etcd/client/endpoint.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
+import { withEtcd } from '../../etcd/connect.ts'
+import type { EtcdConnection } from '../../etcd/connect.ts'
+import { toEtcdOptions } from '../etcd/access.ts'
 
 const CALL_OPTIONS = { timeoutMs: 10_000 }
 const USER_EXISTS_ERROR = 'etcdserver: user name already exists'
@@ -18,21 +19,20 @@ const USER_EXISTS_ERROR = 'etcdserver: user name already exists'
  */
 export async function provisionMemberUser (url: string, ca: CertifiedKey): Promise<EtcdResult<unknown>> {
   const { commonName: user } = MEMBER_PROFILE
-  return asRoot(url, ca, async endpoint => {
-    const added = await endpoint.unary('Auth.UserAdd', { name: user, options: { no_password: true } }, CALL_OPTIONS)
+  return asRoot(url, ca, async ({ client }) => {
+    const added = await client.unary('Auth.UserAdd', { name: user, options: { no_password: true } }, CALL_OPTIONS)
     if (!added.ok && added.failure.message !== USER_EXISTS_ERROR) return added
-    return endpoint.unary('Auth.UserGrantRole', { user, role: 'root' }, CALL_OPTIONS)
+    return client.unary('Auth.UserGrantRole', { user, role: 'root' }, CALL_OPTIONS)
   })
 }
 
 /** Disables authentication, without root's password. Idempotent. */
 export async function disableAuth (url: string, ca: CertifiedKey): Promise<EtcdResult<unknown>> {
-  return asRoot(url, ca, async endpoint => endpoint.unary('Auth.AuthDisable', {}, CALL_OPTIONS))
+  return asRoot(url, ca, async ({ client }) => client.unary('Auth.AuthDisable', {}, CALL_OPTIONS))
 }
 
 /** The root user exists whenever authentication is enabled. */
-async function asRoot<T> (url: string, ca: CertifiedKey, action: (endpoint: Endpoint) => Promise<T>): Promise<T> {
-  const { cert, key } = await issueCertificate(ca, { commonName: 'root', usages: ['client'], names: [] })
-  const endpoint = createEndpoint(url, { ca: Buffer.from(ca.cert), cert: Buffer.from(cert), key: Buffer.from(key) })
-  return action(endpoint).finally(() => { endpoint.close() })
+async function asRoot<T> (url: string, ca: CertifiedKey, action: (etcd: EtcdConnection) => Promise<T>): Promise<T> {
+  const root = await issueCertificate(ca, { commonName: 'root', usages: ['client'], names: [] })
+  return withEtcd(toEtcdOptions([url], ca.cert, root), action)
 }

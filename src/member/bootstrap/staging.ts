@@ -2,9 +2,10 @@
 import { fail } from '../../admission/ports.ts'
 import type { EtcdResult, FailureKind } from '../../admission/ports.ts'
 import { hexId, memberId } from '../../admission/rules/types.ts'
+import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { buildMemberArgs } from '../../etcd/flags.ts'
-import type { PortTls } from '../../etcd/flags.ts'
+import { loadMemberOptions } from '../etcd/access.ts'
 import { describeExit, spawnEtcd } from '../etcd/spawn.ts'
 import type { MemberIds } from '../etcd/wal.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
@@ -14,7 +15,6 @@ import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import { JoinError } from '../errors.ts'
 import { sleepUnlessAborted } from '../join/retry.ts'
 import type { ActiveMember, MemberFile } from '../state/member-file.ts'
-import { withMemberEtcd } from '../sync/sync.ts'
 
 const STOP_TIMEOUT_MS = 10_000
 const CALL_TIMEOUT_MS = 1_000
@@ -39,7 +39,6 @@ export interface StagingOptions {
 
 export interface StagingEtcd extends EtcdConnection {
   readonly endpoint: string
-  readonly tls: PortTls
   readonly ids: MemberIds
 }
 
@@ -66,15 +65,15 @@ export async function withStagingEtcd<T> (
   const running = new AbortController()
   void child.exited.then(exit => { running.abort(new LockkeeperError(describeExit(exit), { code: 'EtcdExited' })) })
   const signal = AbortSignal.any([options.signal, running.signal])
-  const tls = { ca, ...leaf }
   try {
-    return await withMemberEtcd(tls, [endpoint], async etcd => retryUntilReady(timeoutMs, signal, async () => {
+    const etcdOptions = await loadMemberOptions({ endpoint, ca, ...leaf })
+    return await withEtcd(etcdOptions, async etcd => retryUntilReady(timeoutMs, signal, async () => {
       const list = await etcd.membership.readLocal({ timeoutMs: CALL_TIMEOUT_MS, signal })
       if (!list.ok) return list
       const { clusterId, members: [self] } = list.value
       if (self === undefined) return fail('no-quorum', 'the member list is empty')
       const ids = { memberId: hexId(self.id), clusterId: hexId(memberId(clusterId)) }
-      return prepare({ ...etcd, endpoint, tls, ids })
+      return prepare({ ...etcd, endpoint, ids })
     }))
   } finally {
     // A clean shutdown flushes the database, from which the joiner reads the member's identity.

@@ -28,7 +28,6 @@ import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } fro
 import { checkCanRejoin } from './preflight/rejoin.ts'
 import { requireDataNotInUse } from './preflight/running.ts'
 import { checkDropIn, readOperatorDropIns, requireOwnUnit } from './preflight/unit.ts'
-import { loadEtcdOptions } from './quorum.ts'
 import { checkMemberServer, planMemberServer } from './server.ts'
 import type { ServerRequest } from './server.ts'
 import { mergeConfig, readInstalledPath } from './service-config.ts'
@@ -52,6 +51,7 @@ import type { Step } from './transaction.ts'
 import { planServerUninstall } from './uninstall.ts'
 import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
 import { waitForService, waitUntilRunning } from './wait.ts'
+import { loadEtcdOptions } from '../../etcd/connect.ts'
 
 const { name: SERVICE } = SERVICES.member
 const DEBIAN_PURGE_SCRIPT = '/var/lib/dpkg/info/etcd-server.postrm'

@@ -1,10 +1,11 @@
 /** The flow shared by `install`, `uninstall` and `restore`: preflight, confirm, apply, verify, or roll back. */
+import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { UNIT_DIR } from '../../lib/unit-file.ts'
 import type { InstallContext } from './context.ts'
-import { acquireRestartLock, assessRestart, readCluster, withEtcd } from './quorum.ts'
+import { acquireRestartLock, assessRestart, readCluster } from './quorum.ts'
 import type { QuorumRisk } from './quorum.ts'
 import { requireSystemd } from './systemd.ts'
 import { runTransaction } from './transaction.ts'
@@ -61,7 +62,8 @@ async function applyWithRestart (plan: Plan, options: ExecuteOptions): Promise<v
     const risk = assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' })
     return applyPlan(plan, options, risk)
   }
-  return withEtcd(etcd, async deps => {
+  return withEtcd(etcd, async connection => {
+    const deps = toAdmissionDeps(connection)
     const lock = options.dryRun ? {} : await acquireRestartLock(deps, options)
     try {
       await applyPlan(plan, options, assessRestart(await readCluster(deps), lock))

@@ -1,6 +1,5 @@
 /** Protects quorum while the installer restarts the local etcd member. */
 import { hostname } from 'node:os'
-import { NOOP_LOGGER } from '../../admission/ports.ts'
 import type { AdmissionDeps, EtcdFailure, FailureKind } from '../../admission/ports.ts'
 import { describeOutage } from '../../admission/responses.ts'
 import { formatMember, missingVoters, quorum, readyVoters, voters } from '../../admission/rules/quorum.ts'
@@ -8,15 +7,8 @@ import type { ClusterView } from '../../admission/rules/types.ts'
 import { createLeasedKey } from '../../admission/state/lease.ts'
 import type { HeldLease } from '../../admission/state/lease.ts'
 import { startViewCache } from '../../admission/view.ts'
-import type { EtcdAccess } from '../../config/etcd-access.ts'
-import { readCredentials } from '../../etcd/client/credentials.ts'
-import { connectEtcd } from '../../etcd/connect.ts'
-import type { EtcdOptions } from '../../etcd/connect.ts'
-import { systemClock } from '../../lib/clock.ts'
-import { resolveHost } from '../../lib/dns.ts'
 import { hostAddresses } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
-import type { KeyPairPaths } from '../../pki/files.ts'
 import type { InstallContext } from './context.ts'
 import { waitUntil } from './wait.ts'
 
@@ -43,24 +35,6 @@ interface RestartLock {
   readonly failure?: EtcdFailure
   /** Whether another host held the lock in the meantime. */
   readonly hasWaited?: boolean
-}
-
-/**
- * Reads the credentials for a connection to etcd.
- * @throws UsageError if a file is unreadable
- */
-export async function loadEtcdOptions (access: EtcdAccess, peer?: KeyPairPaths): Promise<EtcdOptions> {
-  return { endpoints: access.endpoints, ...await readCredentials(access, peer) }
-}
-
-/** Connects to etcd, runs `action`, and closes the connection. */
-export async function withEtcd<T> (options: EtcdOptions, action: (deps: AdmissionDeps) => Promise<T>): Promise<T> {
-  const etcd = connectEtcd(options)
-  try {
-    return await action({ ...etcd, clock: systemClock, resolveHost, logger: NOOP_LOGGER })
-  } finally {
-    etcd.close()
-  }
 }
 
 /** Returns a view of the cluster, which is stale without quorum. Fails if etcd is unreachable or denies access. */

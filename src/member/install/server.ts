@@ -7,6 +7,7 @@ import type { ClusterView } from '../../admission/rules/types.ts'
 import { parseEtcdAccess, requireBothOrNeither } from '../../config/etcd-access.ts'
 import type { EtcdAccess } from '../../config/etcd-access.ts'
 import type { ServeFlags } from '../../config/options.ts'
+import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
 import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
 import type { K0sConfig } from '../../k0s/config.ts'
@@ -24,7 +25,7 @@ import type { Plan } from './plan.ts'
 import { mayGrantAccess, requireAccess } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
 import { checkDropIn, readOperatorDropIns, requireOwnUnit } from './preflight/unit.ts'
-import { loadEtcdOptions, readCluster, withEtcd } from './quorum.ts'
+import { readCluster } from './quorum.ts'
 import type { ServiceConfig } from './service-config.ts'
 import { ensureDataDir, ensurePrivate, listEntries, pinDirectory, resolveDataDir } from './steps/data-dir.ts'
 import { planK0sJoinApi, verifyK0sStep } from './steps/k0s.ts'
@@ -220,7 +221,7 @@ function requireK0sAddress (config: K0sConfig, { listen }: ServeFlags): void {
 async function requireEtcd (etcd: EtcdOptions, context: InstallContext): Promise<ClusterView> {
   const deadlineMs = performance.now() + ETCD_TIMEOUT_MS
   const { view } = await waitUntil(async () => {
-    const read = await withEtcd(etcd, readCluster)
+    const read = await withEtcd(etcd, async connection => readCluster(toAdmissionDeps(connection)))
     const result = read.ok && read.view.stale ? { ok: false, message: 'etcd has no quorum' } as const : read
     if (result.ok || performance.now() < deadlineMs) return result
     throw new LockkeeperError(`cannot use etcd at ${etcd.endpoints.join(', ')}: ${result.message}. Check that it ` +

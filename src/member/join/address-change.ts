@@ -3,24 +3,21 @@
  * when an operator sets `--peer-url`: etcd starts at the new URL, and the next sync publishes that to the cluster.
  */
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
-import { memberIdFromHex } from '../../admission/rules/types.ts'
-import { readCredentials } from '../../etcd/client/credentials.ts'
-import { createEndpoint } from '../../etcd/client/endpoint.ts'
-import { createEtcdHttpClient, fetchPeerMembers } from '../../etcd/probe/http-client.ts'
+import { hexId, memberId } from '../../admission/rules/types.ts'
+import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
+import { loadEtcdOptions, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdFlags, PortTls } from '../../etcd/flags.ts'
 import type { LocalMember } from '../etcd/local-member.ts'
 import { findBindError, isLocalAddress, isLoopback, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import type { JoinContext } from './context.ts'
 import { MemberUsageError } from '../errors.ts'
-import { PROBE_TIMEOUT_MS } from '../etcd/peers.ts'
+import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
-import type { ActiveMember, AdmittedMember } from '../state/member-file.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
 import { toPeerAddress } from './urls.ts'
 import type { PeerAddress } from './urls.ts'
-
-const UPDATE_TIMEOUT_MS = 5_000
 
 /** Reports whether a peer URL may lead to this host. Behind NAT, or with `--listen-peer-urls`, any URL may. */
 export function isLocalPeerUrl ({ peerUrl, isBehindNat }: PeerAddress, extraFlags: ExtraFlags): boolean {
@@ -119,44 +116,25 @@ function withPeerUrl (member: AdmittedMember, peerUrl: string): AdmittedMember {
 }
 
 /** Reports whether the member that owns the local data is still running at its registered address. */
-async function isRunningAtOldAddress (stored: LocalMember, { ca, cert, key }: PortTls): Promise<boolean> {
-  const { credentials } = await readCredentials({ ca, cert, key })
-  const peerClient = createEtcdHttpClient(credentials)
-  const remoteClientUrls = stored.clientUrls.filter(url => !isLoopback(urlHost(url)))
-  const endpoints = remoteClientUrls.map(url => createEndpoint(url, credentials))
-  try {
-    const callOptions = { timeoutMs: PROBE_TIMEOUT_MS }
-    const [reports, statuses] = await Promise.all([
-      Promise.all(stored.peerUrls.map(async url => fetchPeerMembers(peerClient, url, PROBE_TIMEOUT_MS))),
-      Promise.all(endpoints.map(async endpoint => endpoint.unary('Maintenance.Status', {}, callOptions)))
-    ])
-    // The old address may now belong to a different member, but only the client port reveals the member ID. If that
-    // port does not respond, assume that any member of the same cluster at the address is the original.
-    const memberIds = statuses.flatMap(status => status.ok ? [status.value.header.member_id] : [])
-    return memberIds.length > 0
-      ? memberIds.includes(memberIdFromHex(stored.id) ?? '')
-      : reports.some(report => report?.clusterId === stored.clusterId)
-  } finally {
-    peerClient.close()
-    for (const endpoint of endpoints) endpoint.close()
-  }
+async function isRunningAtOldAddress (stored: LocalMember, tls: PortTls): Promise<boolean> {
+  const [memberIds, reports] = await Promise.all([
+    fetchMemberIds(stored.clientUrls.filter(url => !isLoopback(urlHost(url))), tls),
+    withPeerClient(tls, async client => {
+      return Promise.all(stored.peerUrls.map(async url => fetchPeerMembers(client, url, PROBE_TIMEOUT_MS)))
+    })
+  ])
+  // The old address may now belong to a different member, but only the client port reveals the member ID.
+  if (memberIds.length > 0) return memberIds.includes(stored.id)
+  // If that port does not respond, assume that any member of the same cluster at the address is the original.
+  return reports.some(report => report?.clusterId === stored.clusterId)
 }
 
-/**
- * Updates the member's peer URL through the local etcd, if the cluster still lists the one from before a move.
- * Any other URL was set by an operator, and is kept. Idempotent.
- * @param listedUrls the member's URLs in the member list
- * @returns false if the update is unconfirmed, for example because there is no quorum
- */
-export async function publishPeerUrl (member: ActiveMember, listedUrls: readonly string[]): Promise<boolean> {
-  const { peerUrl, previousPeerUrl, memberId, etcd: { endpoint: url, ...files } } = member
-  const id = memberIdFromHex(memberId)
-  if (id === undefined || previousPeerUrl === undefined || !listedUrls.includes(previousPeerUrl)) return true
-  const endpoint = createEndpoint(url, (await readCredentials(files)).credentials)
-  try {
-    const request = { ID: id, peerURLs: [peerUrl] }
-    return (await endpoint.unary('Cluster.MemberUpdate', request, { timeoutMs: UPDATE_TIMEOUT_MS })).ok
-  } finally {
-    endpoint.close()
-  }
+/** Returns the hexadecimal IDs of the members that respond at the given client URLs. */
+async function fetchMemberIds (endpoints: readonly string[], { ca, cert, key }: PortTls): Promise<string[]> {
+  if (endpoints.length === 0) return []
+  const options = { timeoutMs: PROBE_TIMEOUT_MS }
+  const statuses = await withEtcd(await loadEtcdOptions({ endpoints, ca, cert, key }), async ({ client }) => {
+    return Promise.all(client.endpoints.map(async endpoint => endpoint.unary('Maintenance.Status', {}, options)))
+  })
+  return statuses.filter(status => status.ok).map(({ value }) => hexId(memberId(value.header.member_id)))
 }

@@ -1,17 +1,14 @@
 /** Removes this host's member from its cluster. */
-import { NOOP_LOGGER } from '../../admission/ports.ts'
 import { removeMember } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
 import { memberIdFromHex } from '../../admission/rules/types.ts'
-import type { MemberId, Refusal, Wait } from '../../admission/rules/types.ts'
+import type { Refusal, Wait } from '../../admission/rules/types.ts'
 import { startViewCache } from '../../admission/view.ts'
-import { readCredentials } from '../../etcd/client/credentials.ts'
-import { connectEtcd } from '../../etcd/connect.ts'
-import { systemClock } from '../../lib/clock.ts'
-import { resolveHost } from '../../lib/dns.ts'
+import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import { findRemovalEvidence } from './removal.ts'
 import { isAdmitted, readMemberFile, writeMemberFile } from '../state/member-file.ts'
-import type { ActiveMember, MemberFile } from '../state/member-file.ts'
+import type { MemberFile } from '../state/member-file.ts'
+import { loadMemberOptions } from '../etcd/access.ts'
 
 /** Kept short because a removed member cannot release the join lock, so joiners must wait for the lease to expire. */
 const LOCK_TTL_MS = 3_000
@@ -33,31 +30,24 @@ export async function leaveCluster (dataDir: string, timeoutMs: number): Promise
   if (!isAdmitted(member) || member.etcd === undefined) return { kind: 'not-found' }
   const memberId = memberIdFromHex(member.memberId)
   if (memberId === undefined) return { kind: 'not-found' }
-  return removeLocalMember(dataDir, { ...member, etcd: member.etcd }, memberId, timeoutMs)
-}
-
-async function removeLocalMember (
-  dataDir: string, member: ActiveMember, memberId: MemberId, timeoutMs: number
-): Promise<LeaveResult> {
-  const { endpoint, ...files } = member.etcd
-  const credentials = await readCredentials(files)
-  const etcd = connectEtcd({ endpoints: [endpoint], ...credentials })
-  const deps = { ...etcd, clock: systemClock, resolveHost, logger: NOOP_LOGGER }
-  const views = startViewCache(deps)
-  try {
-    await views.refresh()
-    const policy = { ...DEFAULT_POLICY, lockTtlMs: LOCK_TTL_MS }
-    const context = { deps, views, policy: () => policy, replicaId: 'leave' }
-    const failure = await removeMember(context, memberId, 'the member is leaving the cluster', timeoutMs)
-    if (failure !== undefined) {
-      // After removing itself, etcd may stop before it responds, or report no quorum ("server stopped" on 3.5.16).
-      const isAmbiguous = failure.reason === 'EtcdUnreachable' || failure.reason === 'NoQuorum'
-      if (!isAmbiguous || await findRemovalEvidence(dataDir, files) === 'none') return failure
+  const tls = member.etcd
+  return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
+    const deps = toAdmissionDeps(etcd)
+    const views = startViewCache(deps)
+    try {
+      await views.refresh()
+      const policy = { ...DEFAULT_POLICY, lockTtlMs: LOCK_TTL_MS }
+      const context = { deps, views, policy: () => policy, replicaId: 'leave' }
+      const failure = await removeMember(context, memberId, 'the member is leaving the cluster', timeoutMs)
+      if (failure !== undefined) {
+        // After removing itself, etcd may stop before it responds, or report no quorum ("server stopped" on 3.5.16).
+        const isAmbiguous = failure.reason === 'EtcdUnreachable' || failure.reason === 'NoQuorum'
+        if (!isAmbiguous || await findRemovalEvidence(dataDir, tls) === 'none') return failure
+      }
+      await writeMemberFile(dataDir, { ...member, phase: 'left' })
+      return { kind: 'left', member, alreadyLeft: false }
+    } finally {
+      await views.close()
     }
-    await writeMemberFile(dataDir, { ...member, phase: 'left' })
-    return { kind: 'left', member, alreadyLeft: false }
-  } finally {
-    await views.close()
-    etcd.close()
-  }
+  })
 }

@@ -11,9 +11,7 @@ import { ok } from '../../admission/ports.ts'
 import type { EtcdResult } from '../../admission/ports.ts'
 import { SETTINGS_KEY, updateSettings } from '../../admission/state/stored-settings.ts'
 import type { Settings } from '../../config/settings.ts'
-import { readCredentials } from '../../etcd/client/credentials.ts'
-import { createEndpoint } from '../../etcd/client/endpoint.ts'
-import type { Endpoint } from '../../etcd/client/endpoint.ts'
+import type { ClusterClient } from '../../etcd/client/cluster-client.ts'
 import { KEY_PREFIX, prefixRangeEnd } from '../../etcd/client/txn-codec.ts'
 import { restoreSnapshot } from '../etcd/etcdutl.ts'
 import { formatFlags, parseFlags } from '../../etcd/flags.ts'
@@ -127,7 +125,7 @@ async function runTrial (
     if (!unlocked.ok) return unlocked
     const provisioned = await provisionMemberUser(etcd.endpoint, etcdCa)
     if (!provisioned.ok) return provisioned
-    const disarmed = await withEndpoint(etcd, disarmAlarms)
+    const disarmed = await disarmAlarms(etcd.client)
     if (!disarmed.ok) return disarmed
     if (inherited === undefined) {
       // A client could make this read fail by planting huge values, which must not prevent the restore.
@@ -138,7 +136,7 @@ async function runTrial (
       const statement = { clusterId: target.clusterId, supersededBy: ids.clusterId, peerUrl, issuedAt, isForced }
       return signRecord(signNotice(statement, target.caKey), target, etcdCa.key)
     })
-    const cleared = await withEndpoint(etcd, deleteOwnKeys)
+    const cleared = await deleteOwnKeys(etcd.client)
     if (!cleared.ok) return cleared
     for (const record of [...inherited, ...fences]) {
       const stored = await putFenceRecord(store, record)
@@ -224,24 +222,17 @@ function stagingOptions (
   }
 }
 
-async function withEndpoint (
-  { endpoint: url, tls }: StagingEtcd, call: (endpoint: Endpoint) => Promise<EtcdResult<unknown>>
-): Promise<EtcdResult<unknown>> {
-  const endpoint = createEndpoint(url, (await readCredentials(tls)).credentials)
-  return call(endpoint).finally(() => { endpoint.close() })
-}
-
 /** This includes the tokens, because one that was revoked or spent after the backup would be valid again. */
-async function deleteOwnKeys (endpoint: Endpoint): Promise<EtcdResult<unknown>> {
+async function deleteOwnKeys (client: ClusterClient): Promise<EtcdResult<unknown>> {
   const range = { key: Buffer.from(KEY_PREFIX), range_end: prefixRangeEnd(KEY_PREFIX) }
-  return endpoint.unary('KV.Txn', { success: [{ request_delete_range: range }] }, CALL_OPTIONS)
+  return client.unary('KV.Txn', { success: [{ request_delete_range: range }] }, CALL_OPTIONS)
 }
 
 /** A snapshot includes the old members' alarms, which would block writes. etcd raises NOSPACE again if it applies. */
-async function disarmAlarms (endpoint: Endpoint): Promise<EtcdResult<unknown>> {
-  const list = await endpoint.unary('Maintenance.Alarm', { action: 'Get' }, CALL_OPTIONS)
+async function disarmAlarms (client: ClusterClient): Promise<EtcdResult<unknown>> {
+  const list = await client.unary('Maintenance.Alarm', { action: 'Get' }, CALL_OPTIONS)
   for (const alarm of list.ok ? list.value.alarms : []) {
-    const disarmed = await endpoint.unary('Maintenance.Alarm', { ...alarm, action: 'Deactivate' }, CALL_OPTIONS)
+    const disarmed = await client.unary('Maintenance.Alarm', { ...alarm, action: 'Deactivate' }, CALL_OPTIONS)
     if (!disarmed.ok) return disarmed
   }
   return list

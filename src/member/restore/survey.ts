@@ -5,7 +5,7 @@
 import { SETTINGS_KEY } from '../../admission/state/stored-settings.ts'
 import { fetchFenceReport } from '../fencing/client.ts'
 import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
-import { connectEtcd } from '../../etcd/connect.ts'
+import { withEtcd } from '../../etcd/connect.ts'
 import { findRunningClusters, hasMajority, listOrigins } from '../../etcd/probe/clusters.ts'
 import type { RunningCluster } from '../../etcd/probe/clusters.ts'
 import { createEtcdHttpClient, verifiedPayload } from '../../etcd/probe/http-client.ts'
@@ -18,6 +18,7 @@ import { listApiUrls } from '../fencing/fence.ts'
 import { isSignedByCa } from '../fencing/notice.ts'
 import type { ClusterAddresses } from '../fencing/records.ts'
 import { PEER_PORT } from '../join/urls.ts'
+import { toEtcdOptions } from '../etcd/access.ts'
 
 const CALL_OPTIONS = { timeoutMs: 2_000 }
 const MAX_CLUSTERS = 8
@@ -167,16 +168,14 @@ async function assess (
 async function inspect (
   cluster: RunningCluster, caCert: string, leaf: CertifiedKey, listAliases: ListAliases
 ): Promise<Pick<SurveyedCluster, 'running'> & { readonly hasQuorum: boolean }> {
-  const credentials = { ca: Buffer.from(caCert), cert: Buffer.from(leaf.cert), key: Buffer.from(leaf.key) }
   const reads = [{ op: 'get', key: SETTINGS_KEY }] as const
   const running = await Promise.all(cluster.responses.map(async ({ url, members }) => {
     const [endpoint] = listOrigins(members.find(({ peerURLs }) => peerURLs.includes(url))?.clientURLs ?? [])
     if (endpoint?.startsWith('https:') !== true) return { url, revision: undefined, isServing: false }
-    const endpoints = listAliases(endpoint)
-    const { store, close } = connectEtcd({ endpoints, credentials, peerCredentials: credentials })
-    const [local, linearizable] = await Promise.all([
+    const options = toEtcdOptions(listAliases(endpoint), caCert, leaf)
+    const [local, linearizable] = await withEtcd(options, async ({ store }) => Promise.all([
       store.readLocal(reads, CALL_OPTIONS), store.txn({ compare: [], success: reads }, CALL_OPTIONS)
-    ]).finally(close)
+    ]))
     // A permission error is not an outage.
     const isServing = linearizable.ok || linearizable.failure.kind === 'auth'
     return { url, revision: local.ok ? local.value.revision : undefined, isServing }

@@ -11,17 +11,15 @@ import { hexId } from '../../admission/rules/types.ts'
 import { readClusterConfig, reportFlags } from '../../admission/state/stored-settings.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
 import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
-import { readCredentials } from '../../etcd/client/credentials.ts'
-import { connectEtcd } from '../../etcd/connect.ts'
+import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
-import type { PortTls } from '../../etcd/flags.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { readValidity, renewalTimeMs } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
-import { publishPeerUrl } from '../join/address-change.ts'
 import { backUpIfDue } from '../backup/schedule.ts'
 import { memberLeafFiles } from '../state/certificates.ts'
 import { refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
+import { loadMemberOptions } from '../etcd/access.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import { findRejoinCommand } from '../state/directory.ts'
 import { JoinError } from '../errors.ts'
@@ -47,6 +45,7 @@ const RETRY_INTERVAL_MS = 60_000
 const MIN_INTERVAL_MS = 5_000
 const SCHEDULE_POLL_MS = 10_000
 const ETCD_TIMEOUT_MS = 2_000
+const UPDATE_TIMEOUT_MS = 5_000
 const QUORUM_POLL_MS = 500
 
 export interface SyncResult {
@@ -75,19 +74,15 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
     await scheduleSync(dataDir, SYNC_INTERVAL_MS)
     throw fencedError(dataDir, member, notice, findRejoinCommand(dataDir))
   }
-  // A problem with etcd or with the cache must not prevent the renewal, which may be what repairs it.
-  const tryExchange = async (): Promise<Exchange> =>
-    withMemberEtcd(member.etcd, [member.etcd.endpoint], async etcd => exchange(dataDir, member, etcd))
-      .catch((error: unknown): Exchange => ({ etcdError: errorMessage(error) }))
   const { cert: certFile } = memberLeafFiles(dataDir)
   const readCertificate = async (): Promise<string> => readFile(certFile, 'utf8').catch(() => '')
   const previousCertificate = await readCertificate()
-  const exchanged = await tryExchange()
+  const exchanged = await tryExchange(dataDir, member)
   const isManaged = member.etcd.cert === certFile || existsSync(certFile)
   const trigger = existsSync(join(dataDir, SCHEDULE_FILE)) ? 'periodic' : 'first-sync'
   const renewalError = isManaged ? (await renewCertificate(dataDir, member, trigger))?.message : undefined
   const shouldRetry = exchanged.etcdError !== undefined && await readCertificate() !== previousCertificate
-  const { etcdError, isReported = false } = shouldRetry ? await tryExchange() : exchanged
+  const { etcdError, isReported = false } = shouldRetry ? await tryExchange(dataDir, member) : exchanged
   const certificate = isManaged ? await readEarliestValidity(dataDir) : undefined
   const intervalMs = isReported && renewalError === undefined ? SYNC_INTERVAL_MS : RETRY_INTERVAL_MS
   await scheduleSync(dataDir, Math.min(intervalMs, certificate === undefined ? Infinity : renewalDelayMs(certificate)))
@@ -100,7 +95,7 @@ async function enforceFence (dataDir: string, member: ActiveMember): Promise<Fen
   if (notice === undefined) return undefined
   let outcome = await receiveNotice(dataDir, notice, NO_HISTORY)
   if (outcome === 'undecided') {
-    outcome = await withMemberEtcd(member.etcd, [member.etcd.endpoint], async ({ store }) => {
+    outcome = await withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => {
       const quorum = await waitForQuorum(store, quorumLossTimeoutMs(member.runningFlags))
       const decided = await receiveNotice(dataDir, notice, { ...NO_HISTORY, quorum })
       if (decided === 'refused') await putConflict(store, notice.supersededBy, notice)
@@ -124,20 +119,35 @@ interface Exchange {
   readonly isReported?: boolean
 }
 
+/** A problem with etcd or with the cache must not prevent the renewal, which may be what repairs it. */
+async function tryExchange (dataDir: string, member: ActiveMember): Promise<Exchange> {
+  try {
+    return await withEtcd(await loadMemberOptions(member.etcd), async etcd => exchange(dataDir, member, etcd))
+  } catch (error) {
+    return { etcdError: errorMessage(error) }
+  }
+}
+
 /** Updates the cache, and then publishes the member's state, which requires it to be a voter with quorum. */
 async function exchange (dataDir: string, member: ActiveMember, etcd: EtcdConnection): Promise<Exchange> {
   const refreshed = await refreshClusterCache(dataDir, member, etcd, ETCD_TIMEOUT_MS)
   if (!refreshed.ok) return { etcdError: refreshed.failure.message }
   await syncFenceState(dataDir, member, etcd.store)
-  const { memberId, runningFlags = {} } = member
+  const { memberId, peerUrl, previousPeerUrl, runningFlags = {} } = member
   const list = await etcd.membership.readLocal({ timeoutMs: ETCD_TIMEOUT_MS })
   const members = list.ok ? list.value.members : []
   const self = members.find(({ id }) => hexId(id) === memberId)
   // Before etcd 3.5.31 and 3.6.12, updating a learner's peer URL corrupts its role (etcd #21694).
-  if (self === undefined || self.isLearner || !await publishPeerUrl(member, self.peerUrls)) return {}
+  if (self === undefined || self.isLearner) return {}
+  // Only the URL from before a move is replaced. Any other was set by an operator.
+  if (previousPeerUrl !== undefined && self.peerUrls.includes(previousPeerUrl)) {
+    const request = { ID: self.id, peerURLs: [peerUrl] }
+    const updated = await etcd.client.unary('Cluster.MemberUpdate', request, { timeoutMs: UPDATE_TIMEOUT_MS })
+    if (!updated.ok) return {}
+  }
   // Forget a published move, so that it cannot undo a later `etcdctl member update`. `leave` may have changed the file.
   const current = await readMemberFile(dataDir)
-  if (current?.previousPeerUrl !== undefined && current.peerUrl === member.peerUrl) {
+  if (current?.previousPeerUrl !== undefined && current.peerUrl === peerUrl) {
     await writeMemberFile(dataDir, { ...current, previousPeerUrl: undefined })
   }
   return { isReported: (await reportFlags(etcd.store, memberId, runningFlags, members.map(({ id }) => hexId(id)))).ok }
@@ -203,27 +213,13 @@ async function readDelayMs (dataDir: string): Promise<number> {
 
 /** Lists the etcd flags that would change if the member restarted now. Empty if the local etcd does not respond. */
 export async function listPendingFlags (member: ActiveMember, { values }: ExtraFlags): Promise<string[]> {
-  const { runningFlags, etcd: { endpoint, ...tls } } = member
-  const read = await withMemberEtcd(tls, [endpoint], async ({ store }) => readClusterConfig(store, ETCD_TIMEOUT_MS))
+  const { runningFlags } = member
+  const read = await loadMemberOptions(member.etcd)
+    .then(async options => withEtcd(options, async ({ store }) => readClusterConfig(store, ETCD_TIMEOUT_MS)))
     .catch(() => undefined) // The certificate is unreadable. A restart reissues it and fetches the settings.
   if (read?.ok !== true || runningFlags === undefined) return []
   const overrides = Object.fromEntries(values)
   const flags = { ...selectSharedFlags(member, read.value.settings, overrides), ...overrides }
   const desired = completeEtcdSettings(pickEtcdSettings(flags))
   return ETCD_SETTING_NAMES.filter(name => desired[name] !== runningFlags[name])
-}
-
-/**
- * Connects to etcd with a member's certificate, runs `action`, and closes the connection.
- * @throws UsageError if the certificate cannot be read
- */
-export async function withMemberEtcd<T> (
-  { ca, cert, key }: PortTls, endpoints: readonly string[], action: (etcd: EtcdConnection) => Promise<T>
-): Promise<T> {
-  const etcd = connectEtcd({ endpoints, ...await readCredentials({ ca, cert, key }) })
-  try {
-    return await action(etcd)
-  } finally {
-    etcd.close()
-  }
 }

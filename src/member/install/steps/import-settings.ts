@@ -5,9 +5,9 @@ import { completeEtcdSettings, pickEtcdSettings } from '../../../config/settings
 import {
   findMemberOf, inspectEtcdProcesses, readEffectiveFlags, trustedUids
 } from '../../../doctor/etcd-processes.ts'
+import { withEtcd } from '../../../etcd/connect.ts'
 import type { EtcdOptions } from '../../../etcd/connect.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
-import { withEtcd } from '../quorum.ts'
 import { applyStep } from '../transaction.ts'
 import type { Step } from '../transaction.ts'
 

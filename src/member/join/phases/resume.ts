@@ -3,6 +3,7 @@
  * member needs no permission to start: only a fence notice stops it, and everything else here is best effort.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { loadEtcdOptions, withEtcd } from '../../../etcd/connect.ts'
 import type { PortTls } from '../../../etcd/flags.ts'
 import { ignoreUnreadableData } from '../../etcd/data-file.ts'
 import { readLocalMember } from '../../etcd/local-member.ts'
@@ -17,7 +18,6 @@ import { fencedError, findNotice, receiveNotice } from '../../fencing/fence.ts'
 import { NO_HISTORY } from '../../fencing/rules.ts'
 import { syncFenceState } from '../../fencing/state.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
-import { withMemberEtcd } from '../../sync/sync.ts'
 
 /** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
 const POLL_IDLE_MS = 400
@@ -58,10 +58,9 @@ export async function pollCluster (
   { dataDir, runner }: JoinContext, member: AdmittedMember, tls: PortTls | undefined, stored: LocalMember | undefined
 ): Promise<void> {
   const timeout = waitUntilIdleFor(POLL_IDLE_MS)
-  const [notice] = await Promise.all([
-    Promise.race([findNotice(dataDir, member), timeout]),
-    Promise.race([refreshSettings(dataDir, member, tls ?? {}, stored?.otherClientUrls ?? []), timeout])
-  ])
+  const refreshed = refreshSettings(dataDir, member, tls ?? {}, stored?.otherClientUrls ?? []).catch(() => undefined)
+  const notice = await Promise.race([findNotice(dataDir, member), timeout])
+  await Promise.race([refreshed, timeout])
   if (notice === undefined) return
   // The member stays stopped even if its disk is too full to store the notice.
   const outcome = await receiveNotice(dataDir, notice, NO_HISTORY).catch(() => 'fenced')
@@ -77,14 +76,14 @@ async function waitUntilIdleFor (idleMs: number): Promise<undefined> {
 }
 
 async function refreshSettings (
-  dataDir: string, member: AdmittedMember, tls: PortTls, clientUrls: readonly string[]
+  dataDir: string, member: AdmittedMember, { ca, cert, key }: PortTls, clientUrls: readonly string[]
 ): Promise<void> {
   const { protocol, hostname } = new URL(member.peerUrl)
   const endpoints = clientUrls.filter(url => {
     return url.startsWith(protocol) && URL.canParse(url) && (!isLoopback(urlHost(url)) || isLoopback(hostname))
   })
   if (endpoints.length === 0) return
-  await withMemberEtcd(tls, endpoints, async etcd => Promise.all([
+  await withEtcd(await loadEtcdOptions({ endpoints, ca, cert, key }), async etcd => Promise.all([
     refreshClusterCache(dataDir, member, etcd, SETTINGS_TIMEOUT_MS), syncFenceState(dataDir, member, etcd.store)
-  ])).catch(() => undefined)
+  ]))
 }

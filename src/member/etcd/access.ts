@@ -1,0 +1,19 @@
+/** The options with which a member's processes connect to etcd's client port. */
+import { loadEtcdOptions } from '../../etcd/connect.ts'
+import type { EtcdOptions } from '../../etcd/connect.ts'
+import type { CertifiedKey } from '../../pki/certificates.ts'
+import type { ActiveMember } from '../state/member-file.ts'
+
+/**
+ * Returns the options for a member's own etcd. Other fields in the state file, such as a password file, are ignored.
+ * @throws UsageError if the member's certificate cannot be read
+ */
+export async function loadMemberOptions ({ endpoint, ca, cert, key }: ActiveMember['etcd']): Promise<EtcdOptions> {
+  return loadEtcdOptions({ endpoints: [endpoint], ca, cert, key })
+}
+
+/** Returns the options for a PEM CA and a client certificate that exist only in memory. */
+export function toEtcdOptions (endpoints: readonly string[], caCert: string, { cert, key }: CertifiedKey): EtcdOptions {
+  const credentials = { ca: Buffer.from(caCert), cert: Buffer.from(cert), key: Buffer.from(key) }
+  return { endpoints, credentials, peerCredentials: credentials }
+}
