@@ -2,7 +2,7 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { SERVER_NAME } from '../src/api/identify.ts'
 import { HealthQuery } from '../src/api/schemas.ts'
-import type { AppDeps } from '../src/plugins/deps.ts'
+import type { AppDeps } from '../src/plugins/services.ts'
 import { describeRoute, PlainText } from '../src/plugins/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views }) => {

@@ -1,7 +1,7 @@
 /** GET /metrics: the Prometheus scrape endpoint. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { requireRole } from '../src/plugins/auth.ts'
-import type { AppDeps } from '../src/plugins/deps.ts'
+import type { AppDeps } from '../src/plugins/services.ts'
 import { describeRoute, PlainText } from '../src/plugins/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { metrics, views }) => {

@@ -2,7 +2,7 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { describeOutage } from '../src/admission/responses.ts'
 import { requireRole } from '../src/plugins/auth.ts'
-import type { AppDeps } from '../src/plugins/deps.ts'
+import type { AppDeps } from '../src/plugins/services.ts'
 import { createEventStreamHandler } from '../src/plugins/event-stream.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { page, policy, protection, tokens, views }) => {

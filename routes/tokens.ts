@@ -2,7 +2,7 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { CreateTokenRequestBody, CreateTokenResponse, TokenList, TokenParams } from '../src/api/schemas.ts'
 import { isEntitledToCaKeys, requireRole, requireToken } from '../src/plugins/auth.ts'
-import type { AppDeps } from '../src/plugins/deps.ts'
+import type { AppDeps } from '../src/plugins/services.ts'
 import { Problem } from '../src/plugins/problems.ts'
 import { describeRoute, NoContent } from '../src/plugins/route-schema.ts'
 import { parseTokenRequest } from '../src/tokens/spec.ts'

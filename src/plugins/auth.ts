@@ -3,7 +3,7 @@ import type { FastifyInstance, FastifyRequest, onRequestAsyncHookHandler } from 
 import { isTokenExhausted } from '../admission/rules/ownership.ts'
 import { authenticateMember } from '../tokens/member-secret.ts'
 import type { Authentication, TokenInfo } from '../tokens/store.ts'
-import type { AppDeps } from './deps.ts'
+import type { AppDeps } from './services.ts'
 import { Problem, requireView } from './problems.ts'
 
 /** As in k0s, the prefix is case-sensitive and has exactly one space. */

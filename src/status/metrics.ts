@@ -14,7 +14,7 @@ import type { BackupStatus } from '../member/backup/status.ts'
 import { reportMembers } from './report.ts'
 import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
 import type { EtcdCall } from '../etcd/client/endpoint.ts'
-import type { RouteMetrics } from '../plugins/deps.ts'
+import type { RouteMetrics } from '../plugins/services.ts'
 import { lifetimeMs, readValidity } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 

@@ -1,4 +1,4 @@
-import type { StatusPage } from '../../plugins/deps.ts'
+import type { StatusPage } from '../../plugins/services.ts'
 import { renderSections, renderUnavailable } from './sections.ts'
 import { PAGE_CSP, PAGE_HTML } from './shell.ts'
 

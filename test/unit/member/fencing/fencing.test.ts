@@ -12,7 +12,7 @@ import type { Store } from '../../../../src/admission/ports.ts'
 import { deliverFenceNotice } from '../../../../src/member/fencing/client.ts'
 import type { FenceNotice } from '../../../../src/api/schemas.ts'
 import { readHolderUptimeMs } from '../../../../src/member/etcd/holder.ts'
-import type { Fencing } from '../../../../src/plugins/deps.ts'
+import type { Fencing } from '../../../../src/plugins/services.ts'
 import { writeClusterCache } from '../../../../src/member/state/cluster-cache.ts'
 import {
   discardStaleFence, dismissNotice, findNotice, listApiUrls, readFence, receiveNotice

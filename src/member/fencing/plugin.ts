@@ -3,12 +3,12 @@
  * The routes take no token, because the two clusters share none. Each notice is signed instead.
  */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { REASONS } from '../src/admission/rules/reasons.ts'
-import { FENCES_PATH, NOTICE_REASONS } from '../src/member/fencing/client.ts'
-import { FenceNotice, FenceReport } from '../src/api/schemas.ts'
-import type { AppDeps } from '../src/plugins/deps.ts'
-import { Problem } from '../src/plugins/problems.ts'
-import { describeRoute, ErrorResponse, NoContent } from '../src/plugins/route-schema.ts'
+import { REASONS } from '../../admission/rules/reasons.ts'
+import { FENCES_PATH, NOTICE_REASONS } from './client.ts'
+import { FenceNotice, FenceReport } from '../../api/schemas.ts'
+import type { AppDeps } from '../../plugins/services.ts'
+import { Problem } from '../../plugins/problems.ts'
+import { describeRoute, ErrorResponse, NoContent } from '../../plugins/route-schema.ts'
 
 const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { fencing }) => {
   app.get(FENCES_PATH, {

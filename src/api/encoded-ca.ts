@@ -1,5 +1,5 @@
 /** The wire encoding of CA files. */
-import type { EncodedClusterCa } from '../api/schemas.ts'
+import type { EncodedClusterCa } from './schemas.ts'
 import type { ClusterCa } from '../pki/ca-files.ts'
 
 /** Encodes a PEM file as padded standard base64, which is how Go marshals a []byte to JSON. */
