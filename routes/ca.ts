@@ -1,21 +1,20 @@
 /** GET /v1beta1/ca: serves the cluster CA and service account keys to k0s controllers. */
-import type { FastifyPluginAsync } from 'fastify'
+import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { isTokenExhausted } from '../src/admission/rules/ownership.ts'
 import { EncodedClusterCa } from '../src/api/schemas.ts'
-import { requireRole, requireToken } from '../src/plugins/auth.ts'
-import type { AppDeps } from '../src/plugins/services.ts'
+import { requireToken } from '../src/plugins/auth.ts'
 import { encodeClusterCa } from '../src/api/encoded-ca.ts'
 import { Problem } from '../src/plugins/problems.ts'
-import { describeRoute } from '../src/plugins/route-schema.ts'
-import { getDirectSourceAddress } from '../src/plugins/source-address.ts'
 
 /** Kept short because k0s retries for only ten seconds, and then reports a timeout instead of the reason. */
 const RETRY_AFTER_SECONDS = 2
 
-const routes: FastifyPluginAsync<AppDeps> = async (app, { caFiles, gatekeeper, trustProxy, views }) => {
+const routes: FastifyPluginAsyncTypebox = async app => {
+  const { gatekeeper, views } = app.admission
+
   app.get('/v1beta1/ca', {
-    onRequest: requireRole('controller'),
-    schema: describeRoute('Get the cluster CA and service account keys', ['controller'], { 200: EncodedClusterCa })
+    config: { roles: ['controller'] },
+    schema: { summary: 'Get the cluster CA and service account keys', response: { 200: EncodedClusterCa } }
   }, async (request): Promise<EncodedClusterCa> => {
     const token = requireToken(request)
     const view = await views.recent()
@@ -28,13 +27,13 @@ const routes: FastifyPluginAsync<AppDeps> = async (app, { caFiles, gatekeeper, t
     }
     // k0s up to 1.28, 1.29.12, 1.30.8 and 1.31.4 treats these files as proof that it has joined. If its join then
     // fails, it bootstraps a second cluster on its next start. Withhold the files while a join cannot succeed.
-    const sourceAddress = getDirectSourceAddress(request, trustProxy)
+    const sourceAddress = request.directAddress()
     const blocker = await gatekeeper.findPersistentBlocker({ address: request.ip, sourceAddress, token })
     if (blocker !== undefined) {
       const { kind, reason, detail } = blocker
       throw new Problem(reason, detail, kind === 'wait' ? { retryAfterSeconds: RETRY_AFTER_SECONDS } : {})
     }
-    const ca = await caFiles.readClusterCa()
+    const ca = await app.pki.readClusterCa()
     if (ca === undefined) {
       throw new Problem('NotFound', 'this server has no cluster CA. ' +
         'Start it with a --pki-dir that contains ca.crt, ca.key, sa.key and sa.pub')

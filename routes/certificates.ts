@@ -4,25 +4,26 @@ import { approveNames } from '../src/admission/certificate-names.ts'
 import { hexId } from '../src/admission/rules/types.ts'
 import { CertificateRequestBody, CertificateResponse } from '../src/api/schemas.ts'
 import { certTtlMs, listEtcdSans } from '../src/config/settings.ts'
-import { requireRole, requireToken } from '../src/plugins/auth.ts'
-import type { AppDeps } from '../src/plugins/services.ts'
+import { requireToken } from '../src/plugins/auth.ts'
 import { Problem } from '../src/plugins/problems.ts'
-import { describeRoute } from '../src/plugins/route-schema.ts'
 import { chainsTo, extractIntermediates, validateCa, validateNameConstraints } from '../src/pki/authority.ts'
 import { MEMBER_PROFILE, PROFILES, signCertificate, subjectAltNames } from '../src/pki/certificates.ts'
 import { parseCsr } from '../src/pki/csr.ts'
 import { localNames } from '../src/pki/leaf.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
-  const { resolveHost, caFiles, policy, settings, tls, readRoster } = deps
+const routes: FastifyPluginAsyncTypebox = async app => {
+  const { policy, settings, readRoster } = app.cluster
+  const { readEtcdCa, tls } = app.pki
+
   app.post('/v1beta1/certificates', {
-    onRequest: requireRole('member'),
+    config: { roles: ['member'] },
     schema: {
-      ...describeRoute('Issue a member certificate', ['member'], { 200: CertificateResponse }),
-      body: CertificateRequestBody
+      summary: 'Issue a member certificate',
+      body: CertificateRequestBody,
+      response: { 200: CertificateResponse }
     }
   }, async (request): Promise<CertificateResponse> => {
-    const ca = await caFiles.readEtcdCa()
+    const ca = await readEtcdCa()
     if (ca === undefined) throw new Problem('NotFound', 'this server does not have the etcd CA key')
     const csr = await parseCsr(request.body.request)
     if (!csr.ok) throw new Problem('BadRequest', `invalid certificate request: ${csr.message}`)
@@ -43,7 +44,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
       localNames: localNames([]),
       apiNames: subjectAltNames(tls.cert),
       sharedNames,
-      resolveHost
+      resolveHost: app.admission.resolveHost
     })
     if (decision.kind === 'denied') throw certificateDenied(decision.message)
     const caError = validateCa(ca.cert, MEMBER_PROFILE.usages) ??

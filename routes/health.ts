@@ -1,17 +1,15 @@
 /** GET /livez, /readyz and /healthz: health checks for load balancers. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { SERVER_NAME } from '../src/api/identify.ts'
-import { HealthQuery } from '../src/api/schemas.ts'
-import type { AppDeps } from '../src/plugins/services.ts'
-import { describeRoute, PlainText } from '../src/plugins/route-schema.ts'
+import { HealthQuery, PlainText } from '../src/api/schemas.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views }) => {
+const routes: FastifyPluginAsyncTypebox = async app => {
   for (const [url, checksEtcd] of [['/livez', false], ['/readyz', true], ['/healthz', true]] as const) {
     const summary = checksEtcd ? 'Check that etcd is reachable and has quorum' : 'Check that the process is running'
-    const schema = { ...describeRoute(summary, [], { 200: PlainText, 503: PlainText }), querystring: HealthQuery }
+    const schema = { summary, querystring: HealthQuery, response: { 200: PlainText, 503: PlainText } }
     // A full queue, a pause or an alarm does not affect readiness: joiners must reach the server to get the reason.
-    app.get(url, { schema }, async (request, reply) => {
-      const etcdError = checksEtcd ? views.outage()?.detail : undefined
+    app.get(url, { config: { roles: 'public', isPolled: true }, schema }, async (request, reply) => {
+      const etcdError = checksEtcd ? app.admission.views.outage()?.detail : undefined
       void reply.status(etcdError === undefined ? 200 : 503).type('text/plain').header('server', SERVER_NAME)
       if (etcdError === undefined && request.query.verbose === undefined) return 'ok'
       const lines = ['[+]process ok']

@@ -1,71 +1,60 @@
 /** POST /v1beta1/etcd/members: the join endpoint. Implements the k0s wire contract, plus optional extensions. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import type { FastifyReply } from 'fastify'
+import type { FastifyInstance, FastifyReply } from 'fastify'
 import { Type } from 'typebox'
 import { parsePeerUrl, validateNodeName } from '../src/admission/rules/peer-url.ts'
 import { hexId, memberId, memberIdFromHex, mustWait, refuse } from '../src/admission/rules/types.ts'
 import type { JoinRequest } from '../src/admission/rules/types.ts'
 import { DryRunResponse, JoinQuery, JoinRequestBody, JoinResponse } from '../src/api/schemas.ts'
 import { filterSettings } from '../src/config/settings.ts'
-import { isEntitledToCaKeys, requireRole, requireToken } from '../src/plugins/auth.ts'
-import type { AppDeps } from '../src/plugins/services.ts'
-import { createDisconnectSignal } from '../src/plugins/disconnect.ts'
+import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
 import { encodeBase64, encodeClusterCa } from '../src/api/encoded-ca.ts'
-import { parsePreferWait } from '../src/plugins/hold.ts'
+import { createDisconnectSignal } from '../src/plugins/hold.ts'
 import { encodeJoinStatus, Problem } from '../src/plugins/problems.ts'
-import { describeRoute } from '../src/plugins/route-schema.ts'
-import { getDirectSourceAddress } from '../src/plugins/source-address.ts'
 import { urlHost } from '../src/lib/net.ts'
 import type { CaFiles } from '../src/pki/ca-files.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 import { hashSecret } from '../src/tokens/token.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
+const routes: FastifyPluginAsyncTypebox = async app => {
   // k0s sends no Content-Type, and the k0s API decodes the body as JSON regardless of that header.
   app.removeAllContentTypeParsers()
   app.addContentTypeParser('*', { parseAs: 'string' }, app.getDefaultJsonParser('error', 'error'))
 
   app.post('/v1beta1/etcd/members', {
+    config: { roles: ['controller'] },
     schema: {
-      ...describeRoute('Join the cluster', ['controller'], { 200: Type.Union([JoinResponse, DryRunResponse]) }),
+      summary: 'Join the cluster',
       body: JoinRequestBody,
-      querystring: JoinQuery
+      querystring: JoinQuery,
+      response: { 200: Type.Union([JoinResponse, DryRunResponse]) }
     },
-    onRequest: [
-      requireRole('controller'),
-      // Fastify rejects a malformed Content-Type before it selects a parser.
-      async request => { request.raw.headers['content-type'] = 'application/json' }
-    ],
+    // Fastify rejects a malformed Content-Type before it selects a parser.
+    onRequest: async request => { request.raw.headers['content-type'] = 'application/json' },
     onResponse: async (request, reply) => {
       if (isDryRunRequest(request)) return
-      deps.metrics.recordJoinRequest(request.problem?.reason ?? 'admitted', reply.elapsedTime)
+      app.metrics.recordJoinRequest(request.problem?.reason ?? 'admitted', reply.elapsedTime)
     }
   }, async (request, reply) => {
     const token = requireToken(request)
-    const sourceAddress = getDirectSourceAddress(request, deps.trustProxy)
-    const joiner = { ...parseJoinRequest(request.body, token), sourceAddress }
+    const joiner = { ...parseJoinRequest(request.body, token), sourceAddress: request.directAddress() }
     // The admission log uses the same two fields, so a join can be traced from request to promotion.
     request.log = request.log.child({ node: joiner.node, peerUrl: joiner.peerUrl })
-    return isDryRunRequest(request) ? handleDryRun(joiner, token, deps) : handleJoin(joiner, deps, reply)
+    return isDryRunRequest(request) ? handleDryRun(joiner, token, app) : handleJoin(joiner, token, reply)
   })
 }
 
 async function handleJoin (
-  joiner: JoinRequest, deps: AppDeps, reply: FastifyReply
+  joiner: JoinRequest, token: TokenInfo, reply: FastifyReply
 ): Promise<JoinResponse | FastifyReply> {
-  const { gatekeeper, tokens, caFiles, holdMs, metrics } = deps
-  const { request } = reply
-  const token = requireToken(request)
-  const waitSeconds = parsePreferWait(request.headers['prefer'])
-  if (waitSeconds !== undefined) void reply.header('preference-applied', `wait=${waitSeconds}`)
+  const { request, server: { admission, tokens, pki, metrics } } = reply
   let caMaterial: CaMaterial | undefined
-  const result = await gatekeeper.join(joiner, {
-    // A k0s client times out after ten seconds in total, including the time spent on authentication.
-    holdMs: waitSeconds === undefined ? Math.max(0, holdMs - reply.elapsedTime) : waitSeconds * 1_000,
+  const result = await admission.gatekeeper.join(joiner, {
+    holdMs: reply.negotiateHoldMs(),
     signal: createDisconnectSignal(reply),
     async prepare () {
       // Read the files before adding the member. k0s reads them afterward, and orphans the member if the read fails.
-      caMaterial = await readCaMaterial(joiner, token, caFiles)
+      caMaterial = await readCaMaterial(joiner, token, pki)
     },
     async redeemToken (isDryRun) {
       const redemption = await tokens.redeem(token.id, joiner, isDryRun)
@@ -88,9 +77,9 @@ async function handleJoin (
         joinStatus: result.joinStatus
       })
     case 'member':
-      caMaterial ??= await readCaMaterial(joiner, token, caFiles)
+      caMaterial ??= await readCaMaterial(joiner, token, pki)
       return {
-        ...await isEntitledToCaKeys(request, deps) ? caMaterial : { ca: { ...caMaterial.ca, key: null } },
+        ...await isEntitledToCaKeys(request) ? caMaterial : { ca: { ...caMaterial.ca, key: null } },
         initialCluster: result.initialCluster,
         memberId: hexId(result.memberId),
         clusterId: hexId(memberId(result.clusterId)),
@@ -114,13 +103,13 @@ async function readCaMaterial (
       saKey: null,
       saPub: null
     },
-    ...clusterCa === undefined ? {} : { clusterCa: encodeClusterCa(clusterCa) }
+    clusterCa: clusterCa && encodeClusterCa(clusterCa)
   }
 }
 
 /** Returns the verdict and the data for the preflight checks, without adding a member. */
-async function handleDryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDeps): Promise<DryRunResponse> {
-  const { gatekeeper, caFiles, checkIssuer, views, isStandalone, serverUrls } = deps
+async function handleDryRun (joiner: JoinRequest, token: TokenInfo, app: FastifyInstance): Promise<DryRunResponse> {
+  const { admission: { gatekeeper, views }, cluster, pki } = app
   const { verdict, isAuthoritative, retryAfterSeconds, joinStatus, peerUrls, etcd } = await gatekeeper.dryRun(joiner)
   if (verdict.kind === 'refuse') throw new Problem(verdict.reason, verdict.detail, { joinStatus })
   // Without quorum the cluster's settings are unknown, and the joiner's compatibility checks would pass vacuously.
@@ -129,19 +118,19 @@ async function handleDryRun (joiner: JoinRequest, token: TokenInfo, deps: AppDep
   }
   // A joiner either presents its member secret to have a certificate signed, or signs one with the CA key.
   const canObtainCertificate = joiner.secretHash !== undefined || token.caKeys
-  const ca = canObtainCertificate ? await caFiles.readEtcdCa() : undefined
+  const ca = canObtainCertificate ? await pki.readEtcdCa() : undefined
   return {
     verdict: verdict.kind,
     ...verdict.kind === 'wait' && { reason: verdict.reason, detail: verdict.detail, retryAfter: retryAfterSeconds },
     ...encodeJoinStatus(joinStatus),
     peerUrls,
     etcd,
-    standalone: isStandalone,
+    standalone: cluster.isStandalone,
     settings: filterSettings(views.latest()?.settings ?? {}),
-    servers: serverUrls(),
+    servers: cluster.serverUrls(),
     caKeys: token.caKeys,
     ca: ca !== undefined,
-    certificateError: ca && await checkIssuer(ca, views.latest(), urlHost(joiner.peerAddress))
+    certificateError: ca && await pki.checkIssuer(ca, views.latest(), urlHost(joiner.peerAddress))
   }
 }
 

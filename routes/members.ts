@@ -3,38 +3,34 @@ import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import { retryAfterSeconds } from '../src/admission/rules/estimate.ts'
 import { hexId, isPending, memberIdFromHex } from '../src/admission/rules/types.ts'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
-import { MemberParams, MembershipStatus, MemberSummary } from '../src/api/schemas.ts'
+import { MemberParams, MemberSummary, MembershipStatus, NoContent } from '../src/api/schemas.ts'
 import { reportMember, reportMembers } from '../src/status/report.ts'
-import { requireRole, requireToken } from '../src/plugins/auth.ts'
-import type { AppDeps } from '../src/plugins/services.ts'
-import { parsePreferWait } from '../src/plugins/hold.ts'
+import { requireToken } from '../src/plugins/auth.ts'
 import { Problem, requireView } from '../src/plugins/problems.ts'
-import { describeRoute, NoContent } from '../src/plugins/route-schema.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, removeMember, holdMs }) => {
-  const readRoles = ['viewer', 'admin'] as const
-  const onRequest = requireRole(...readRoles)
+const routes: FastifyPluginAsyncTypebox = async app => {
+  const { views, removeMember } = app.admission
 
   app.get('/v1beta1/etcd/members', {
-    onRequest,
-    schema: describeRoute('List members and their health', readRoles, { 200: MembershipStatus })
+    config: { roles: ['viewer', 'admin'] },
+    schema: { summary: 'List members and their health', response: { 200: MembershipStatus } }
   }, async () => reportMembers(await requireView(views)))
 
   app.get('/v1beta1/etcd/members/:id', {
-    onRequest,
-    schema: { ...describeRoute('Get a member', readRoles, { 200: MemberSummary }), params: MemberParams }
+    config: { roles: ['viewer', 'admin'] },
+    schema: { summary: 'Get a member', params: MemberParams, response: { 200: MemberSummary } }
   }, async ({ params }) => {
     const view = await requireView(views)
     return reportMember(view, requireMember(view, params.id))
   })
 
-  const removeRoles = ['admin', 'member', 'controller'] as const
   app.delete('/v1beta1/etcd/members/:id', {
-    onRequest: requireRole(...removeRoles),
+    config: { roles: ['admin', 'member', 'controller'] },
     schema: {
-      ...describeRoute('Remove a member, provided that quorum is preserved', removeRoles, { 204: NoContent }),
-      params: MemberParams
+      summary: 'Remove a member, provided that quorum is preserved',
+      params: MemberParams,
+      response: { 204: NoContent }
     }
   }, async (request, reply) => {
     const token = requireToken(request)
@@ -47,10 +43,7 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { views, removeMe
     if (token.role !== 'admin' && !ownsMember(token, view, member)) {
       throw new Problem('WrongRole', `token ${token.id} can remove only its own member. Use an admin token`)
     }
-    const waitSeconds = parsePreferWait(request.headers['prefer'])
-    if (waitSeconds !== undefined) void reply.header('preference-applied', `wait=${waitSeconds}`)
-    const timeoutMs = waitSeconds === undefined ? holdMs : waitSeconds * 1_000
-    const blocker = await removeMember(member.id, `requested with token ${token.id}`, timeoutMs)
+    const blocker = await removeMember(member.id, `requested with token ${token.id}`, reply.negotiateHoldMs())
     if (blocker?.kind === 'refuse') throw new Problem(blocker.reason, blocker.detail)
     if (blocker?.kind === 'wait') {
       const delaySeconds = retryAfterSeconds(blocker.reason, views.latest(), 0, Date.now())

@@ -1,16 +1,16 @@
 /** GET /metrics: the Prometheus scrape endpoint. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { requireRole } from '../src/plugins/auth.ts'
-import type { AppDeps } from '../src/plugins/services.ts'
-import { describeRoute, PlainText } from '../src/plugins/route-schema.ts'
+import { PlainText } from '../src/api/schemas.ts'
+import { registerClusterMetrics } from '../src/status/metrics.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { metrics, views }) => {
-  metrics.setViewSource(views)
-  const readRoles = ['viewer', 'admin'] as const
+const routes: FastifyPluginAsyncTypebox = async app => {
+  const { registry } = app.metrics
+  registerClusterMetrics(registry, app.admission.views)
+
   app.get('/metrics', {
-    onRequest: requireRole(...readRoles),
-    schema: describeRoute('Get Prometheus metrics', readRoles, { 200: PlainText })
-  }, async (_request, reply) => reply.type(metrics.contentType).send(await metrics.render()))
+    config: { roles: ['viewer', 'admin'] },
+    schema: { summary: 'Get Prometheus metrics', response: { 200: PlainText } }
+  }, async (_request, reply) => reply.type(registry.contentType).send(await registry.metrics()))
 }
 
 export default routes

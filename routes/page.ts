@@ -1,25 +1,24 @@
 /** GET / serves the static status page. GET /page streams its content as HTML fragments, and requires a token. */
-import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
+import type { FastifyPluginAsync } from 'fastify'
 import { describeOutage } from '../src/admission/responses.ts'
-import { requireRole } from '../src/plugins/auth.ts'
-import type { AppDeps } from '../src/plugins/services.ts'
 import { createEventStreamHandler } from '../src/plugins/event-stream.ts'
+import { renderSections, renderUnavailable } from '../src/status/page/sections.ts'
+import { PAGE_CSP, PAGE_HTML } from '../src/status/page/shell.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, { page, policy, protection, tokens, views }) => {
-  app.get('/', { schema: { hide: true } }, async (_request, reply) => reply
-    .header('content-security-policy', page.contentSecurityPolicy)
+const routes: FastifyPluginAsync = async app => {
+  const { views } = app.admission
+
+  app.get('/', { config: { roles: 'public' }, schema: { hide: true } }, async (_request, reply) => reply
+    .header('content-security-policy', PAGE_CSP)
     .type('text/html; charset=utf-8')
-    .send(page.html))
+    .send(PAGE_HTML))
 
-  const streamSections = createEventStreamHandler(app, tokens, async () => {
+  const streamSections = createEventStreamHandler(app, async () => {
     const view = await views.recent()
-    if (view === undefined) return page.renderUnavailable(describeOutage(views))
-    return page.renderSections(view, policy(), protection())
+    if (view === undefined) return renderUnavailable(describeOutage(views))
+    return renderSections(view, app.cluster.policy(), app.reportProtection?.(view))
   })
-  app.get('/page', {
-    onRequest: requireRole('viewer', 'admin'),
-    schema: { hide: true }
-  }, async (request, reply) => streamSections(request, reply))
+  app.get('/page', { config: { roles: ['viewer', 'admin'] }, schema: { hide: true } }, streamSections)
 }
 
 export default routes

@@ -1,29 +1,23 @@
 /** /v1beta1/tokens: remote token management for administrators. */
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
-import { CreateTokenRequestBody, CreateTokenResponse, TokenList, TokenParams } from '../src/api/schemas.ts'
-import { isEntitledToCaKeys, requireRole, requireToken } from '../src/plugins/auth.ts'
-import type { AppDeps } from '../src/plugins/services.ts'
+import { CreateTokenRequestBody, CreateTokenResponse, NoContent, TokenList, TokenParams } from '../src/api/schemas.ts'
+import { isEntitledToCaKeys, requireToken } from '../src/plugins/auth.ts'
 import { Problem } from '../src/plugins/problems.ts'
-import { describeRoute, NoContent } from '../src/plugins/route-schema.ts'
 import { parseTokenRequest } from '../src/tokens/spec.ts'
 import { isTokenId } from '../src/tokens/token.ts'
 
-const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
-  const { tokens, isStandalone, toJoinToken, cancelJoins } = deps
-  const onRequest = requireRole('admin')
+const routes: FastifyPluginAsyncTypebox = async app => {
+  const { tokens, cluster: { isStandalone, toJoinToken } } = app
 
   app.post('/v1beta1/tokens', {
-    onRequest,
-    schema: {
-      ...describeRoute('Create a token', ['admin'], { 201: CreateTokenResponse }),
-      body: CreateTokenRequestBody
-    }
+    config: { roles: ['admin'] },
+    schema: { summary: 'Create a token', body: CreateTokenRequestBody, response: { 201: CreateTokenResponse } }
   }, async (request, reply) => {
     const spec = parseTokenRequest(request.body)
     if ('field' in spec) throw new Problem('BadRequest', `${spec.field}: ${spec.message}`)
     const { id } = requireToken(request)
     const wantsCaKeys = spec.caKeys ?? (isStandalone && spec.role === 'controller')
-    const caKeys = wantsCaKeys && await isEntitledToCaKeys(request, deps)
+    const caKeys = wantsCaKeys && await isEntitledToCaKeys(request)
     if (spec.caKeys === true && !caKeys) {
       throw new Problem('NoCaKeys', `token ${id} does not grant access to the CA keys. ` +
         'Use a token created with `lockkeeper token create --role admin --with-ca-keys`')
@@ -33,13 +27,13 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
     return reply.status(201).send({
       ...created.info,
       token: created.token,
-      ...spec.role === 'controller' ? { joinToken: toJoinToken(created.token) } : {}
+      joinToken: spec.role === 'controller' ? toJoinToken(created.token) : undefined
     } satisfies CreateTokenResponse)
   })
 
   app.get('/v1beta1/tokens', {
-    onRequest,
-    schema: describeRoute('List tokens, without their secrets', ['admin'], { 200: TokenList })
+    config: { roles: ['admin'] },
+    schema: { summary: 'List tokens, without their secrets', response: { 200: TokenList } }
   }, async (): Promise<TokenList> => {
     const listed = await tokens.list()
     if (!listed.ok) throw storeUnavailable(listed.message)
@@ -47,17 +41,18 @@ const routes: FastifyPluginAsyncTypebox<AppDeps> = async (app, deps) => {
   })
 
   app.delete('/v1beta1/tokens/:id', {
-    onRequest,
+    config: { roles: ['admin'] },
     schema: {
-      ...describeRoute('Revoke a token and evict its unstarted members', ['admin'], { 204: NoContent }),
-      params: TokenParams
+      summary: 'Revoke a token and evict its unstarted members',
+      params: TokenParams,
+      response: { 204: NoContent }
     }
   }, async ({ params: { id } }, reply) => {
     const revoked = isTokenId(id) ? await tokens.revoke(id) : { ok: true as const, existed: false }
     if (!revoked.ok) throw storeUnavailable(revoked.message)
     // Do not echo the ID: the caller may have sent a full token, including the secret.
     if (!revoked.existed) throw new Problem('NotFound', 'token not found')
-    await cancelJoins(id)
+    await app.admission.cancelJoins(id)
     return reply.status(204).send()
   })
 }

@@ -4,13 +4,20 @@ import { join } from 'node:path'
 import type { Option } from 'commander'
 import { joinOptions, serveOptions } from '../src/config/options.ts'
 import { REASONS } from '../src/admission/rules/reasons.ts'
-import { createMetrics } from '../src/status/metrics.ts'
+import { registerProtectionMetric } from '../src/k0s/monitor.ts'
+import { registerBackupMetrics } from '../src/member/backup/metrics.ts'
+import { registerSplitBrainMetric } from '../src/member/fencing/plugin.ts'
+import { createMetrics, registerClusterMetrics } from '../src/status/metrics.ts'
 
 export const PAGES = ['docs/reference.md', 'docs/metrics.md'].map(name => join(import.meta.dirname, '..', name))
 
 const metrics = createMetrics()
+registerClusterMetrics(metrics.registry, { latest: () => undefined, outage: () => undefined })
+registerSplitBrainMetric(metrics.registry)
+registerBackupMetrics(metrics.registry, async () => undefined)
+registerProtectionMetric(metrics.registry, () => undefined)
 /** Name, type and help text of each Lockkeeper metric. */
-const metricRows = [...(await metrics.render()).matchAll(/^# HELP (lockkeeper_\S+) (.*)\n# TYPE \S+ (\S+)/gm)]
+const metricRows = [...(await metrics.registry.metrics()).matchAll(/^# HELP (lockkeeper_\S+) (.*)\n# TYPE \S+ (\S+)/gm)]
   .map(([, name, help, type]) => [`\`${name}\``, String(type), String(help)])
 metrics.close()
 

@@ -1,30 +1,32 @@
 /** Assembles the HTTP API from its plugins and routes. */
-import accepts from '@fastify/accepts'
 import fastify, { LogController } from 'fastify'
-import type { FastifyInstance } from 'fastify'
+import type { FastifyBaseLogger, FastifyInstance, FastifyPluginAsync } from 'fastify'
 import admissionRoutes from '../routes/admission.ts'
 import caRoutes from '../routes/ca.ts'
 import certificateRoutes from '../routes/certificates.ts'
-import fenceRoutes from './member/fencing/plugin.ts'
 import healthRoutes from '../routes/health.ts'
 import joinRoutes from '../routes/join.ts'
 import memberRoutes from '../routes/members.ts'
 import metricsRoutes from '../routes/metrics.ts'
 import pageRoutes from '../routes/page.ts'
 import tokenRoutes from '../routes/tokens.ts'
-import { registerAuthentication } from './plugins/auth.ts'
-import { handleClientError } from './plugins/client-error.ts'
-import { limitConnections } from './plugins/connections.ts'
-import type { AppDeps } from './plugins/services.ts'
-import { drainOnClose } from './plugins/draining.ts'
-import { trackAllowedMethods } from './plugins/methods.ts'
-import { registerOpenApi } from './plugins/openapi.ts'
-import { rejectPipelining } from './plugins/pipelining.ts'
-import { registerErrorHandlers, sendBadUrl } from './plugins/problems.ts'
-import { limitAuthFailures } from './plugins/rate-limit.ts'
-import { generateRequestId, logRequests } from './plugins/request-log.ts'
-import { registerSecurityHeaders } from './plugins/security-headers.ts'
 import { serverTlsOptions } from './pki/tls.ts'
+import auth from './plugins/auth.ts'
+import { handleClientError } from './plugins/client-error.ts'
+import draining from './plugins/draining.ts'
+import hold from './plugins/hold.ts'
+import type { HoldOptions } from './plugins/hold.ts'
+import methods from './plugins/methods.ts'
+import openapi from './plugins/openapi.ts'
+import problems, { sendBadUrl } from './plugins/problems.ts'
+import rateLimit from './plugins/rate-limit.ts'
+import requestLog, { generateRequestId } from './plugins/request-log.ts'
+import roles from './plugins/roles.ts'
+import securityHeaders from './plugins/security-headers.ts'
+import servicesPlugin from './plugins/services.ts'
+import type { Services } from './plugins/services.ts'
+import sourceAddress from './plugins/source-address.ts'
+import type { SourceAddressOptions } from './plugins/source-address.ts'
 
 /** Prevents a slow client from holding a socket indefinitely. */
 const REQUEST_TIMEOUT_MS = 15_000
@@ -36,19 +38,33 @@ const KEEP_ALIVE_TIMEOUT_MS = 75_000
 const PLUGIN_TIMEOUT_MS = 120_000
 const BODY_LIMIT_BYTES = 16 * 1024
 
+/** Hooks run in this order. */
+const HOOKS = [draining, requestLog, securityHeaders, problems, auth, rateLimit, methods, roles]
+const ROUTES = [
+  joinRoutes, memberRoutes, caRoutes, certificateRoutes, admissionRoutes, healthRoutes, metricsRoutes, pageRoutes,
+  tokenRoutes
+]
+
+export interface AppOptions extends HoldOptions, SourceAddressOptions {
+  readonly logger: FastifyBaseLogger
+  /** The backend's plugins, which are registered last. */
+  readonly plugins: readonly FastifyPluginAsync[]
+}
+
 /** Builds the Fastify app. The caller is responsible for listening, signal handling and closing. */
-export async function buildApp (deps: AppDeps): Promise<FastifyInstance> {
+export async function buildApp (services: Services, options: AppOptions): Promise<FastifyInstance> {
+  const { logger, holdMs, trustProxy, plugins } = options
   const app = fastify({
     https: {
-      ...serverTlsOptions(deps.tls),
+      ...serverTlsOptions(services.pki.tls),
       headersTimeout: HEADERS_TIMEOUT_MS,
       connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS
     },
-    loggerInstance: deps.logger,
+    loggerInstance: logger,
     logController: new LogController({ disableRequestLogging: true }),
     genReqId: generateRequestId,
     requestIdHeader: false,
-    trustProxy: deps.trustProxy.length === 0 ? false : [...deps.trustProxy],
+    trustProxy: trustProxy.length === 0 ? false : [...trustProxy],
     bodyLimit: BODY_LIMIT_BYTES,
     pluginTimeout: PLUGIN_TIMEOUT_MS,
     requestTimeout: REQUEST_TIMEOUT_MS,
@@ -60,26 +76,11 @@ export async function buildApp (deps: AppDeps): Promise<FastifyInstance> {
     clientErrorHandler: handleClientError,
     frameworkErrors: (error, request, reply) => { sendBadUrl(request, reply, error.message) }
   })
-  rejectPipelining(app.server)
-  await app.register(accepts)
-  drainOnClose(app, deps.gatekeeper, limitConnections(app.server))
-  logRequests(app)
-  registerSecurityHeaders(app)
-  registerErrorHandlers(app)
-  registerAuthentication(app, deps)
-  await limitAuthFailures(app)
-  await registerOpenApi(app)
-  const rejectOtherMethods = trackAllowedMethods(app)
-  await app.register(joinRoutes, deps)
-  await app.register(memberRoutes, deps)
-  await app.register(caRoutes, deps)
-  await app.register(certificateRoutes, deps)
-  await app.register(admissionRoutes, deps)
-  await app.register(fenceRoutes, deps)
-  await app.register(healthRoutes, deps)
-  await app.register(metricsRoutes, deps)
-  await app.register(pageRoutes, deps)
-  await app.register(tokenRoutes, deps)
-  rejectOtherMethods()
+  await app.register(servicesPlugin, services)
+  for (const plugin of HOOKS) await app.register(plugin)
+  await app.register(hold, { holdMs })
+  await app.register(sourceAddress, { trustProxy })
+  await app.register(openapi)
+  for (const plugin of [...ROUTES, ...plugins]) await app.register(plugin)
   return app
 }

@@ -1,6 +1,6 @@
 /**
- * The wire format of the HTTP API. These schemas validate requests, generate the OpenAPI document, and provide the
- * types that the routes and the client share.
+ * The wire format of the HTTP API. These schemas validate requests, filter responses, generate the OpenAPI document,
+ * and provide the types that the routes and the client share.
  */
 import { Type } from 'typebox'
 import type { Static, TArrayOptions, TSchema, TSchemaOptions } from 'typebox'
@@ -8,7 +8,9 @@ import { REASONS } from '../admission/rules/reasons.ts'
 import type { ReasonCode } from '../admission/rules/reasons.ts'
 import { FINDING_CODES } from './finding-codes.ts'
 
-const nullable = <T extends TSchema>(schema: T) => Type.Union([schema, Type.Null()])
+/** Unlike a union, a list of types does not make Fastify validate the value in order to serialize it. */
+const nullable = <T extends TSchema & { type: string }>(schema: T) =>
+  Type.Unsafe<Static<T> | null>({ ...schema, type: [schema.type, 'null'] })
 /** Like Type.Optional, but the static type also accepts an explicit undefined, which JSON.stringify omits. */
 const optional = <T extends TSchema>(schema: T) => Type.Optional(Type.Unsafe<Static<T> | undefined>(schema))
 const readonlyArray = <T extends TSchema>(items: T, options: TArrayOptions = {}) =>
@@ -29,6 +31,9 @@ const Reason = stringEnum(Object.keys(REASONS) as ReasonCode[])
 const TextByName = (description: string) =>
   Type.Unsafe<Readonly<Record<string, string>>>(Type.Object({}, { additionalProperties: Text, description }))
 const Stale = Type.Boolean({ description: 'True if etcd has no quorum, so the data comes from a single member' })
+
+export const NoContent = { description: 'Success', type: 'null' }
+export const PlainText = { description: 'Plain text', content: { 'text/plain': { schema: Text } } }
 
 // Joining
 
@@ -150,6 +155,11 @@ export const ProblemDetails = Type.Object({
   queue: optional(QueuePosition)
 }, { description: 'An error response (RFC 9457)' })
 export type ProblemDetails = Static<typeof ProblemDetails>
+
+export const ErrorResponse = {
+  description: 'The request was refused, or must be retried later',
+  content: { 'application/problem+json': { schema: ProblemDetails } }
+}
 
 // Certificates
 
@@ -337,7 +347,7 @@ export const JoinHistoryEntry = Type.Object({
   removedAt: optional(Type.String({ description: 'When dead-member cleanup removed the voter, in RFC 3339 format' })),
   dataLost: optional(Type.Boolean()),
   message: optional(Text),
-  durationMs: optional(Unsigned)
+  durationMs: optional(Type.Number())
 })
 export type JoinHistoryEntry = Static<typeof JoinHistoryEntry>
 

@@ -1,74 +1,89 @@
 /** Monitors the k0s controllers for the status page, the metrics, the log and the other server replicas. */
+import type { FastifyPluginAsync } from 'fastify'
+import fp from 'fastify-plugin'
+import { Gauge } from 'prom-client'
+import type { Registry } from 'prom-client'
 import type { ClusterView } from '../admission/rules/types.ts'
-import type { AdmissionService } from '../admission/start.ts'
+import { PROTECTION_STATES } from '../api/schemas.ts'
 import type { ProtectionStatus } from '../api/schemas.ts'
 import type { ServeFlags } from '../config/options.ts'
-import { findLocalMember, surveyControllers } from './survey.ts'
-import { diagnoseProtection, formatProtection } from './protection.ts'
-import type { K0sAttachment } from './protection.ts'
-import { readK0sConfig } from './config.ts'
 import { errorMessage } from '../lib/errors.ts'
 import type { Logger } from '../lib/logger.ts'
-import type { StartupContext } from '../server/context.ts'
+import type { Backend } from '../server/backend.ts'
+import type { K0sAttachment } from '../server/server-file.ts'
+import { readK0sConfig } from './config.ts'
+import { diagnoseProtection, formatProtection, reportProtection } from './protection.ts'
+import { findLocalMember, surveyControllers } from './survey.ts'
 
 /** A survey parses YAML and may open TLS connections, which is a large share of an idle server's work. */
 const SURVEY_INTERVAL_MS = 30_000
 /** Applies while the local controller has a problem, so that the other controllers learn of its repair sooner. */
 const RECHECK_INTERVAL_MS = 10_000
 
-export interface ProtectionMonitor {
-  /** Surveys the controllers periodically and after membership changes, until the admission service closes. */
-  start: (attachment: K0sAttachment) => void
-  /** Returns the result of the last survey, if it succeeded. */
-  latest: () => ProtectionStatus | undefined
-}
-
-/** Returns the server's startup settings, which surveys check against k0s's configuration. Undefined without --k0s. */
-export async function readAttachment ({ k0s, listen }: ServeFlags, port: number): Promise<K0sAttachment | undefined> {
-  if (k0s === undefined) return undefined
+/** Extends the backend of a server with --k0s. */
+export async function attachToK0s (
+  backend: Backend, k0s: NonNullable<ServeFlags['k0s']>, listen: ServeFlags['listen']
+): Promise<Backend> {
   const { dataDir, apiPort } = await readK0sConfig(k0s)
-  return { dataDir, apiPort, listen: { host: listen.host, port } }
+  const attachment = { dataDir, apiPort, listen }
+  return { ...backend, k0s: attachment, plugins: [...backend.plugins, createMonitor(attachment)] }
 }
 
-/** Creates a monitor. Start it once the server is listening. */
-export function createProtectionMonitor (
-  { logger, metrics }: StartupContext, admission: AdmissionService
-): ProtectionMonitor {
-  const { views } = admission
-  const logChange = createChangeLogger(logger)
-  let latest: ProtectionStatus | undefined
-  let isSurveying = false
-  let dueAtMs = 0
-  let lastInputs = ''
+/** Returns a plugin that surveys the controllers periodically and after membership changes. */
+function createMonitor (attachment: K0sAttachment): FastifyPluginAsync {
+  return fp(async app => {
+    const { views, publishReport } = app.admission
+    const logChange = createChangeLogger(app.log)
+    /** The result of the last survey, if it succeeded. */
+    let latest: ProtectionStatus | undefined
+    let isSurveying = false
+    let dueAtMs = 0
+    let lastInputs = ''
 
-  async function surveyIfDue (attachment: K0sAttachment): Promise<void> {
-    const view = views.latest()
-    const inputs = JSON.stringify([view?.members.map(({ id, isLearner }) => [id, isLearner]), view?.replicas])
-    if (isSurveying || (inputs === lastInputs && performance.now() < dueAtMs)) return
-    isSurveying = true
-    lastInputs = inputs
-    try {
-      latest = await surveyControllers(attachment, view, { isServerRunning: true })
-      logChange(latest, view)
-    } catch (error) {
-      latest = undefined
-      logger.warn({ event: 'protection-unknown', detail: errorMessage(error) }, 'cannot check the k0s controllers')
+    async function surveyIfDue (): Promise<void> {
+      const view = views.latest()
+      const inputs = JSON.stringify([view?.members.map(({ id, isLearner }) => [id, isLearner]), view?.replicas])
+      if (isSurveying || (inputs === lastInputs && performance.now() < dueAtMs)) return
+      isSurveying = true
+      lastInputs = inputs
+      try {
+        latest = await surveyControllers(attachment, view, { isServerRunning: true })
+        logChange(latest, view)
+      } catch (error) {
+        latest = undefined
+        app.log.warn({ event: 'protection-unknown', detail: errorMessage(error) }, 'cannot check the k0s controllers')
+      }
+      const protection = latest?.controllers[0]?.reason
+      dueAtMs = performance.now() + (protection === 'Verified' ? SURVEY_INTERVAL_MS : RECHECK_INTERVAL_MS)
+      const memberId = view && findLocalMember(view)?.id
+      await publishReport({ memberId, protection })
+      isSurveying = false
     }
-    metrics.recordProtection(latest)
-    const protection = latest?.controllers[0]?.reason
-    dueAtMs = performance.now() + (protection === 'Verified' ? SURVEY_INTERVAL_MS : RECHECK_INTERVAL_MS)
-    const memberId = view && findLocalMember(view)?.id
-    await admission.publishReport({ memberId, protection })
-    isSurveying = false
-  }
 
-  return {
-    start (attachment) {
-      views.onRefresh(() => { void surveyIfDue(attachment) })
-      void surveyIfDue(attachment)
-    },
-    latest: () => latest
-  }
+    app.decorate('reportProtection', (view: ClusterView) => latest && reportProtection(latest, view))
+    registerProtectionMetric(app.metrics.registry, () => latest)
+    app.addHook('onListen', async () => {
+      views.onRefresh(() => { void surveyIfDue() })
+      void surveyIfDue()
+    })
+  }, { name: 'k0s-monitor' })
+}
+
+/** Registers the gauge of k0s controllers, which is omitted while their state is unknown. */
+export function registerProtectionMetric (registry: Registry, getStatus: () => ProtectionStatus | undefined): void {
+  new Gauge({
+    name: 'lockkeeper_k0s_controllers',
+    help: `Number of k0s controllers, by state: ${PROTECTION_STATES.join(', ')}`,
+    labelNames: ['state'],
+    registers: [registry],
+    collect () {
+      this.reset()
+      const status = getStatus()
+      if (status === undefined) return
+      for (const state of PROTECTION_STATES) this.set({ state }, 0)
+      for (const { state } of status.controllers) this.inc({ state })
+    }
+  })
 }
 
 function createChangeLogger (logger: Logger): (protection: ProtectionStatus, view: ClusterView | undefined) => void {

@@ -1,17 +1,14 @@
-/** Decides whether joiners can bypass admission through a k0s controller. k0s-survey.ts collects the inputs. */
+/** Decides whether joiners can bypass admission through a k0s controller. survey.ts collects the inputs. */
 import type { ClusterView } from '../admission/rules/types.ts'
 import { hexId } from '../admission/rules/types.ts'
 import type { ProtectionReason, ProtectionState, ProtectionStatus } from '../api/schemas.ts'
 import { validateK0sListen } from './config.ts'
-import type { K0sConfig, K0sListenAddress } from './config.ts'
+import type { K0sConfig } from './config.ts'
 import { DISABLE_JOIN_API_FLAG, isJoinApiEnabled } from './unit.ts'
+import type { K0sAttachment } from '../server/server-file.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
-
-/** The settings that a server with --k0s started with. */
-export interface K0sAttachment extends Pick<K0sConfig, 'dataDir' | 'apiPort'> {
-  readonly listen: K0sListenAddress
-}
+import type { ProtectionReport } from '../status/report.ts'
 
 /** What can be observed on a controller's own host. */
 export interface LocalFacts {
@@ -95,6 +92,11 @@ export function assessLocalController ({ listen, apiPort }: K0sAttachment, facts
 /** Returns the state that a reason implies. */
 export function toProtectionState (reason: ProtectionReason): ProtectionState {
   return reason === 'Verified' ? 'protected' : PROBLEMS[reason].state
+}
+
+/** Returns what the status report and the status page show of a survey. */
+export function reportProtection (status: ProtectionStatus, view: ClusterView): ProtectionReport {
+  return { status, summary: formatProtection(status), findings: diagnoseProtection(status, view) }
 }
 
 /** Formats a summary such as "Protected: 1 of 3 controllers". */

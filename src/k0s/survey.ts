@@ -19,7 +19,8 @@ import { UsageError } from '../lib/errors.ts'
 import { formatUrl, isLocalAddress, isLoopback, urlHost } from '../lib/net.ts'
 import { readFileIfExists } from '../pki/files.ts'
 import { assessLocalController, toProtectionState } from './protection.ts'
-import type { K0sAttachment, LocalFacts } from './protection.ts'
+import type { LocalFacts } from './protection.ts'
+import type { K0sAttachment } from '../server/server-file.ts'
 
 /** Identifies the servers on a host's join API ports. */
 type HostProbe = (host: string) => Promise<Responder[]>

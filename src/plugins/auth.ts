@@ -1,9 +1,9 @@
-/** Authentication and authorization. A global hook authenticates each request, and each route checks the role. */
-import type { FastifyInstance, FastifyRequest, onRequestAsyncHookHandler } from 'fastify'
+/** Authenticates every request. Rejecting a request is left to the rate limit and to the role check. */
+import type { FastifyRequest } from 'fastify'
+import fp from 'fastify-plugin'
 import { isTokenExhausted } from '../admission/rules/ownership.ts'
 import { authenticateMember } from '../tokens/member-secret.ts'
 import type { Authentication, TokenInfo } from '../tokens/store.ts'
-import type { AppDeps } from './services.ts'
 import { Problem, requireView } from './problems.ts'
 
 /** As in k0s, the prefix is case-sensitive and has exactly one space. */
@@ -16,46 +16,35 @@ declare module 'fastify' {
   }
 }
 
-/** Sets `request.caller` on every request. Rejecting a request is left to {@link requireRole}. */
-export function registerAuthentication (
-  app: FastifyInstance, { tokens, readRoster }: Pick<AppDeps, 'tokens' | 'readRoster'>
-): void {
+export default fp(async app => {
   app.decorateRequest('caller')
   app.addHook('onRequest', async request => {
     const bearer = getBearerToken(request)
     if (bearer === undefined) return
-    request.caller = await authenticateMember(bearer, readRoster) ?? await tokens.authenticate(bearer)
+    request.caller = await authenticateMember(bearer, app.cluster.readRoster) ?? await app.tokens.authenticate(bearer)
   })
-}
+}, { name: 'auth', dependencies: ['services'] })
 
 /** Returns the bearer token from the Authorization header, if there is one. */
 export function getBearerToken ({ headers: { authorization } }: FastifyRequest): string | undefined {
   return authorization?.startsWith(BEARER_PREFIX) === true ? authorization.slice(BEARER_PREFIX.length) : undefined
 }
 
-/** Returns an onRequest hook that rejects requests unless their token has one of the given roles. */
-export function requireRole (...roles: ReadonlyArray<TokenInfo['role']>): onRequestAsyncHookHandler {
-  return async ({ caller }) => {
-    if (caller === undefined) {
+/**
+ * Returns the request's token.
+ * @throws Problem (401) if it is missing or invalid, or (503) if the token store is unavailable
+ */
+export function requireToken ({ caller }: FastifyRequest): TokenInfo {
+  switch (caller?.kind) {
+    case undefined:
       throw new Problem('Unauthorized', 'missing bearer token. Send the header `Authorization: Bearer <id>.<secret>`')
-    }
-    if (caller.kind === 'unavailable') {
+    case 'unavailable':
       throw new Problem('TokenStoreUnavailable', `cannot verify the token: ${caller.message}`)
-    }
-    if (caller.kind === 'unknown') {
+    case 'unknown':
       throw new Problem('Unauthorized', 'the token is invalid, expired or revoked')
-    }
-    const { id, role } = caller.token
-    if (!roles.includes(role)) {
-      throw new Problem('WrongRole', `token ${id} has the role ${role}, but this route requires ${roles.join(' or ')}`)
-    }
+    case 'known':
+      return caller.token
   }
-}
-
-/** Returns the token of a request that has passed {@link requireRole}. */
-export function requireToken (request: FastifyRequest): TokenInfo {
-  if (request.caller?.kind !== 'known') throw new Problem('Unauthorized', 'a valid token is required')
-  return request.caller.token
 }
 
 /**
@@ -63,9 +52,8 @@ export function requireToken (request: FastifyRequest): TokenInfo {
  * may have been revoked during the request, and an exhausted token is still accepted when its member rejoins.
  * @throws Problem (503) if the token store or etcd is unavailable
  */
-export async function isEntitledToCaKeys (
-  request: FastifyRequest, { tokens, views }: Pick<AppDeps, 'tokens' | 'views'>
-): Promise<boolean> {
+export async function isEntitledToCaKeys (request: FastifyRequest): Promise<boolean> {
+  const { tokens, admission: { views } } = request.server
   if (!requireToken(request).caKeys) return false
   const caller = await tokens.authenticate(getBearerToken(request) ?? '')
   if (caller.kind === 'unavailable') throw new Problem('TokenStoreUnavailable', caller.message)

@@ -1,27 +1,29 @@
-import type { FastifyInstance } from 'fastify'
-import type { Gatekeeper } from '../admission/responses.ts'
-import type { Connections } from './connections.ts'
+import fp from 'fastify-plugin'
+import { limitConnections } from './connections.ts'
+import { rejectPipelining } from './pipelining.ts'
 
 /** The time allowed for flushing responses. The process must exit within two seconds. */
 const GRACE_MS = 500
 
 /**
- * Bounds the duration of `app.close()`. On shutdown, held requests are completed, responses carry `Connection: close`,
- * and connections that outlast a short grace period are destroyed.
+ * Limits the server's connections, and bounds the duration of `app.close()`. On shutdown, held requests are completed,
+ * responses carry `Connection: close`, and connections that outlast a short grace period are destroyed.
  *
  * Otherwise `close()` would wait for connections that become idle later (Fastify 5.12 closes idle connections only
  * once), and for connections that never sent a request or finished the TLS handshake (Node 20 does not consider them
  * idle).
  */
-export function drainOnClose (app: FastifyInstance, gatekeeper: Gatekeeper, connections: Connections): void {
+export default fp(async app => {
+  rejectPipelining(app.server)
+  const connections = limitConnections(app.server)
   let isClosing = false
   app.addHook('preClose', async () => {
     isClosing = true
-    gatekeeper.drain()
+    app.admission.gatekeeper.drain()
     const graceTimer = setTimeout(connections.destroyAll, GRACE_MS)
     app.server.once('close', () => clearTimeout(graceTimer))
   })
   app.addHook('onSend', async (_request, reply) => {
     if (isClosing) void reply.header('connection', 'close')
   })
-}
+}, { name: 'draining', dependencies: ['services'] })

@@ -3,7 +3,6 @@ import { setMaxListeners } from 'node:events'
 import { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
-import type { TokenStore } from '../tokens/store.ts'
 import { getBearerToken, requireToken } from './auth.ts'
 import { Problem } from './problems.ts'
 
@@ -12,7 +11,7 @@ const POLL_INTERVAL_MS = 500
 const KEEP_ALIVE_MS = 10_000
 /** Bounds how long a stream stays open after its token is revoked. */
 const TOKEN_CHECK_INTERVAL_MS = 5_000
-/** Per token and route. High enough for a team to share one link to the status page. */
+/** Per token. High enough for a team to share one link to the status page. */
 const MAX_STREAMS = 100
 const RETRY_AFTER_SECONDS = 10
 
@@ -24,9 +23,7 @@ type SnapshotReader = () => Promise<Readonly<Record<string, unknown>>>
  * stream ends when the server closes or the token becomes invalid.
  */
 export function createEventStreamHandler (
-  app: FastifyInstance,
-  tokens: TokenStore,
-  readSnapshot: SnapshotReader
+  app: FastifyInstance, readSnapshot: SnapshotReader
 ): (request: FastifyRequest, reply: FastifyReply) => FastifyReply {
   const closing = new AbortController()
   setMaxListeners(0, closing.signal) // Every open stream adds a listener.
@@ -42,7 +39,7 @@ export function createEventStreamHandler (
     while (!closing.signal.aborted) {
       if (performance.now() - checkedAtMs >= TOKEN_CHECK_INTERVAL_MS) {
         checkedAtMs = performance.now()
-        if ((await tokens.authenticate(bearer)).kind === 'unknown') return
+        if ((await app.tokens.authenticate(bearer)).kind === 'unknown') return
       }
       let chunk = ''
       for (const [event, data] of await readCached()) {

@@ -1,6 +1,30 @@
-/** The `wait` preference of the Prefer header (RFC 7240). */
+/** Held requests: how long a client will wait for its response, and whether it still does. */
+import type { FastifyReply } from 'fastify'
+import fp from 'fastify-plugin'
 
 const MAX_WAIT_SECONDS = 60
+
+declare module 'fastify' {
+  interface FastifyReply {
+    /** Returns for how long the request may be held, in milliseconds, and confirms a `Prefer: wait` header. */
+    negotiateHoldMs: () => number
+  }
+}
+
+export interface HoldOptions {
+  /** The time to hold a request that has no `Prefer: wait` header (`--hold`). */
+  readonly holdMs: number
+}
+
+export default fp<HoldOptions>(async (app, { holdMs }) => {
+  app.decorateReply('negotiateHoldMs', function () {
+    const waitSeconds = parsePreferWait(this.request.headers['prefer'])
+    // A k0s client times out after ten seconds in total, including the time spent on authentication.
+    if (waitSeconds === undefined) return Math.max(0, holdMs - this.elapsedTime)
+    void this.header('preference-applied', `wait=${waitSeconds}`)
+    return waitSeconds * 1_000
+  })
+}, { name: 'hold' })
 
 /** Returns the requested wait in whole seconds, capped at 60, or undefined if the header has no valid `wait`. */
 export function parsePreferWait (header: string | readonly string[] | undefined): number | undefined {
@@ -12,4 +36,19 @@ export function parsePreferWait (header: string | readonly string[] | undefined)
     if (match !== null) return Math.min(MAX_WAIT_SECONDS, Number(match[1]))
   }
   return undefined
+}
+
+/**
+ * Returns a signal that aborts if the client disconnects before the response is complete.
+ *
+ * Fastify's onRequestAbort and `request.signal` cannot detect this, because the request stream closes as soon as the
+ * body has been read (Fastify 5.12). A response that closes before `end()` is a reliable indicator: it covers a
+ * destroyed socket, a FIN and an RST.
+ */
+export function createDisconnectSignal (reply: FastifyReply): AbortSignal {
+  const controller = new AbortController()
+  const { raw } = reply
+  if (raw.destroyed) controller.abort()
+  else raw.once('close', () => { if (!raw.writableEnded) controller.abort() })
+  return controller.signal
 }

@@ -1,6 +1,8 @@
 /** The OpenAPI document, generated from the route schemas, and Swagger UI. */
 import swagger from '@fastify/swagger'
-import type { FastifyInstance } from 'fastify'
+import type { FastifySchema, RouteOptions } from 'fastify'
+import fp from 'fastify-plugin'
+import { ErrorResponse } from '../api/schemas.ts'
 import { VERSION } from '../lib/version.ts'
 
 /** Allows only the Swagger UI assets and its "Try it out" requests to this server. */
@@ -37,11 +39,22 @@ const DOCS_FILES = [
   ['/docs/start.js', 'text/javascript', () => DOCS_INIT_SCRIPT]
 ] as const
 
-/** Serves /openapi.json and /docs. Only routes registered after this call are documented. */
-export async function registerOpenApi (app: FastifyInstance): Promise<void> {
-  // Bypass Fastify's schema-based serializer, which silently drops fields that a response schema omits.
-  app.setSerializerCompiler(() => data => JSON.stringify(data))
+/** Adds a route's roles to its documentation, with the errors that a route with roles can return. */
+function describeRoles (schema: FastifySchema, { config }: RouteOptions): FastifySchema {
+  const roles = config?.roles
+  if (roles === undefined || roles === 'public') return schema
+  return {
+    ...schema,
+    description: `Requires a token with the role ${roles.join(' or ')}.`,
+    security: [{ token: [] }],
+    response: { ...schema.response as object, '4xx': ErrorResponse, '5xx': ErrorResponse }
+  }
+}
+
+/** Serves /openapi.json and /docs. Only routes registered after this plugin are documented. */
+export default fp(async app => {
   await app.register(swagger, {
+    transform: ({ schema, url, route }) => ({ schema: describeRoles(schema, route), url }),
     openapi: {
       openapi: '3.1.0',
       info: {
@@ -60,11 +73,12 @@ export async function registerOpenApi (app: FastifyInstance): Promise<void> {
       }
     }
   })
-  app.get('/openapi.json', { schema: { hide: true } }, async () => app.swagger())
+  const options = { config: { roles: 'public' }, schema: { hide: true } } as const
+  app.get('/openapi.json', options, async () => app.swagger())
   for (const [path, type, readContent] of DOCS_FILES) {
-    app.get(path, { schema: { hide: true } }, async (_request, reply) => reply
+    app.get(path, options, async (_request, reply) => reply
       .header('content-security-policy', DOCS_CSP)
       .type(`${type}; charset=utf-8`)
       .send(await readContent()))
   }
-}
+}, { name: 'openapi' })

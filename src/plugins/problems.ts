@@ -2,7 +2,9 @@
  * Error responses: RFC 9457 problem+json, or one line of text for clients whose Accept header excludes it. k0s clients
  * send exactly `Accept: application/json`, and display an error body only if it is text/plain.
  */
-import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import accepts from '@fastify/accepts'
+import type { FastifyError, FastifyReply, FastifyRequest } from 'fastify'
+import fp from 'fastify-plugin'
 import { describeOutage } from '../admission/responses.ts'
 import type { JoinStatus, ViewSource } from '../admission/responses.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
@@ -111,7 +113,8 @@ export function sendBadUrl (request: FastifyRequest, { raw }: FastifyReply, mess
 }
 
 /** Converts thrown errors and requests for unknown routes into error responses. */
-export function registerErrorHandlers (app: FastifyInstance): void {
+export default fp(async app => {
+  await app.register(accepts)
   app.decorateRequest('problem')
   app.setErrorHandler((error: FastifyError | Problem, request, reply) => {
     const problem = toProblem(error)
@@ -122,7 +125,7 @@ export function registerErrorHandlers (app: FastifyInstance): void {
     const path = request.url.split('?')[0] ?? ''
     return sendProblem(request, reply, new Problem('NotFound', `no route for ${request.method} ${path}`))
   })
-}
+}, { name: 'problems' })
 
 /**
  * Returns a recent view of the cluster.

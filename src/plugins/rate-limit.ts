@@ -1,5 +1,9 @@
+/**
+ * Rate-limits requests with invalid tokens by client address. Valid tokens from the same address are unaffected, and
+ * probes without a token still get a 401.
+ */
 import fastifyRateLimit from '@fastify/rate-limit'
-import type { FastifyInstance } from 'fastify'
+import fp from 'fastify-plugin'
 import { Problem } from './problems.ts'
 
 /**
@@ -11,11 +15,7 @@ const WINDOW_MS = 60_000
 const MAX_TRACKED_ADDRESSES = 10_000
 const NO_HEADERS = { 'x-ratelimit-limit': false, 'x-ratelimit-remaining': false, 'x-ratelimit-reset': false }
 
-/**
- * Rate-limits requests with invalid tokens by client address. Valid tokens from the same address are unaffected, and
- * probes without a token still get a 401.
- */
-export async function limitAuthFailures (app: FastifyInstance): Promise<void> {
+export default fp(async app => {
   await app.register(fastifyRateLimit, {
     global: false,
     max: MAX_FAILURES_PER_WINDOW,
@@ -33,4 +33,4 @@ export async function limitAuthFailures (app: FastifyInstance): Promise<void> {
   })
   // The plugin's per-route hooks run after the role check, so they would miss rejected requests and unknown routes.
   app.addHook('onRequest', app.rateLimit())
-}
+}, { name: 'rate-limit', dependencies: ['auth'] })

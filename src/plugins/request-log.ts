@@ -1,13 +1,19 @@
 /** Request IDs and the access log. */
 import { randomUUID } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
-import type { FastifyInstance } from 'fastify'
+import fp from 'fastify-plugin'
 
 export const REQUEST_ID_HEADER = 'x-request-id'
 
 /** Accepts UUIDs and trace IDs, but no characters that could forge a log line. */
 const SAFE_REQUEST_ID = /^[A-Za-z0-9._-]{1,128}$/
-const POLLED_ROUTE = /^\/(livez|readyz|healthz|v1beta1\/fences)$/
+
+declare module 'fastify' {
+  interface FastifyContextConfig {
+    /** Set if load balancers or other servers poll the route. Its requests are then logged at the debug level. */
+    readonly isPolled?: boolean
+  }
+}
 
 /** Returns the client's request ID if it is safe to log, or a new UUID otherwise. */
 export function generateRequestId (request: Pick<IncomingMessage, 'headers'>): string {
@@ -16,11 +22,10 @@ export function generateRequestId (request: Pick<IncomingMessage, 'headers'>): s
 }
 
 /** Logs one record per response. The query, headers and body are omitted because they may contain secrets. */
-export function logRequests (app: FastifyInstance): void {
+export default fp(async app => {
   app.addHook('onRequest', async (request, reply) => { void reply.header(REQUEST_ID_HEADER, request.id) })
   app.addHook('onResponse', async (request, reply) => {
-    const isProbe = request.method !== 'POST' && POLLED_ROUTE.test(request.routeOptions.url ?? '')
-    request.log[isProbe ? 'debug' : 'info']({
+    request.log[request.routeOptions.config.isPolled === true ? 'debug' : 'info']({
       method: request.method,
       path: request.url.split('?')[0],
       status: reply.statusCode,
@@ -30,4 +35,4 @@ export function logRequests (app: FastifyInstance): void {
       ...request.problem === undefined ? {} : { reason: request.problem.reason, detail: request.problem.message }
     }, 'request completed')
   })
-}
+}, { name: 'request-log' })

@@ -1,4 +1,5 @@
-import type { FastifyInstance } from 'fastify'
+/** Sets the security headers on every response. Routes can override them. */
+import fp from 'fastify-plugin'
 
 /** Strict defaults: API responses may contain keys or tokens, and are never meant to be rendered as a page. */
 export const SECURITY_HEADERS = {
@@ -8,7 +9,6 @@ export const SECURITY_HEADERS = {
   'x-content-type-options': 'nosniff'
 } as const
 
-/** Sets the security headers on every response. Routes can override them. */
-export function registerSecurityHeaders (app: FastifyInstance): void {
+export default fp(async app => {
   app.addHook('onRequest', async (_request, reply) => { void reply.headers(SECURITY_HEADERS) })
-}
+}, { name: 'security-headers' })

@@ -13,7 +13,7 @@ import { watchRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
 import type { StartupContext } from './context.ts'
 
-export interface EtcdBackend {
+export interface ServerEtcd {
   readonly connection: EtcdConnection
   /** The key pair for peer ports, if it differs from the key pair for client ports. */
   readonly peer: KeyPairPaths | undefined
@@ -26,7 +26,7 @@ export interface EtcdBackend {
  * Connects to etcd, and reloads the client credentials whenever they change.
  * @throws UsageError if the credentials cannot be read
  */
-export async function openEtcd (context: StartupContext, access: EtcdAccess, pki: ServerPki): Promise<EtcdBackend> {
+export async function openEtcd (context: StartupContext, access: EtcdAccess, pki: ServerPki): Promise<ServerEtcd> {
   const { flags, metrics, logger, shutdownSignal, onClose } = context
   const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
   const loadCredentials = async (): Promise<Credentials> => readCredentials(access, peer)

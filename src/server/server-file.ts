@@ -6,12 +6,18 @@ import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import type { Settings } from '../config/settings.ts'
-import type { K0sAttachment } from '../k0s/protection.ts'
 import { hasErrorCode, UsageError } from '../lib/errors.ts'
 import { BOOLEAN, jsonParser, NUMBER, TEXT, TEXT_MAP, TEXTS } from '../lib/json.ts'
 import { droppedUser, withOwnerOf } from '../lib/privileges.ts'
 import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
+
+/** The settings that a server with --k0s started with, which surveys compare with k0s's current configuration. */
+export interface K0sAttachment {
+  readonly dataDir: string
+  readonly apiPort: number
+  readonly listen: { readonly host?: string | undefined, readonly port: number }
+}
 
 export interface ServerFile {
   /** The URL advertised to joiners. */

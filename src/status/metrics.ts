@@ -8,13 +8,9 @@ import { listWaiting } from '../admission/rules/queue-order.ts'
 import { displayName } from '../admission/rules/quorum.ts'
 import { ALARMS } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
-import { PROTECTION_STATES } from '../api/schemas.ts'
-import type { ProtectionStatus } from '../api/schemas.ts'
-import type { BackupStatus } from '../member/backup/status.ts'
 import { reportMembers } from './report.ts'
 import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
 import type { EtcdCall } from '../etcd/client/endpoint.ts'
-import type { RouteMetrics } from '../plugins/services.ts'
 import { lifetimeMs, readValidity } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
 
@@ -28,23 +24,21 @@ const ETCD_CALL_BUCKETS_SECONDS = [0.001, 0.005, 0.02, 0.1, 0.5, 2, 7]
 const ROLES = ['voter', 'learner'] as const
 const HEALTH_STATES = ['healthy', 'reachable', 'unreachable', 'unstarted'] as const
 
-export interface Metrics extends RouteMetrics {
+export interface Metrics {
+  /** Plugins register their own metrics here. */
+  readonly registry: Registry
+  /** Records a finished join request. `outcome` is `admitted`, `disconnected` or a reason code. */
+  recordJoinRequest: (outcome: string, durationMs: number) => void
   /** Counts a step of a join that this server handles. `durationMs` is the total duration of a completed join. */
   recordJoinStep: (step: JoinStep, durationMs?: number) => void
   /** Records the validity period of a certificate in use. */
   recordCertificate: (name: string, pem: string | Buffer | undefined) => void
   /** Counts a member that was added without admission. */
   recordExternalMember: () => void
-  /** Sets the gauge of k0s controllers, or omits it if their state is unknown. */
-  recordProtection: (protection: ProtectionStatus | undefined) => void
-  /** Sets the number of other clusters with which this one is in a split brain. */
-  recordConflicts: (count: number) => void
-  /** Sets the function that reads the state of this node's scheduled backups on each scrape. */
-  setBackupSource: (read: () => Promise<BackupStatus | undefined>) => void
   close: () => void
 }
 
-/** Creates a registry with the Node.js, join, etcd, certificate and cluster metrics. */
+/** Creates a registry with the Node.js, join, etcd and certificate metrics. */
 export function createMetrics (): Metrics {
   const registry = new Registry()
   // Event loop statistics need a timer that wakes the process 100 times per second. Slow the timer down and drop the
@@ -53,24 +47,13 @@ export function createMetrics (): Metrics {
   for (const statistic of ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99']) {
     registry.removeSingleMetric(`nodejs_eventloop_lag_${statistic}_seconds`)
   }
-  const joinMetrics = registerJoinMetrics([registry])
-  const stopTiming = registerEtcdCallMetrics([registry])
-  const recordCertificate = registerCertificateMetrics([registry])
-  const setViewSource = registerClusterMetrics([registry])
-  const conflicts = new Gauge({
-    name: 'lockkeeper_split_brain',
-    help: 'Number of other clusters that were found serving a copy of this one, until `lockkeeper fence` resolves it',
-    registers: [registry]
-  })
+  const registers = [registry]
+  const stopTiming = registerEtcdCallMetrics(registers)
   return {
-    contentType: registry.contentType,
-    render: async () => registry.metrics(),
-    ...joinMetrics,
-    ...registerBypassMetrics([registry]),
-    recordCertificate,
-    setViewSource,
-    recordConflicts: count => { conflicts.set(count) },
-    setBackupSource: registerBackupMetrics([registry]),
+    registry,
+    ...registerJoinMetrics(registers),
+    recordExternalMember: registerExternalMemberMetric(registers),
+    recordCertificate: registerCertificateMetrics(registers),
     close () {
       stopTiming()
       registry.clear()
@@ -108,27 +91,13 @@ function registerJoinMetrics (registers: Registry[]): Pick<Metrics, 'recordJoinR
   }
 }
 
-function registerBypassMetrics (registers: Registry[]): Pick<Metrics, 'recordExternalMember' | 'recordProtection'> {
-  const controllers = new Gauge({
-    name: 'lockkeeper_k0s_controllers',
-    help: `Number of k0s controllers, by state: ${PROTECTION_STATES.join(', ')}`,
-    labelNames: ['state'],
-    registers
-  })
+function registerExternalMemberMetric (registers: Registry[]): Metrics['recordExternalMember'] {
   const externalMembers = new Counter({
     name: 'lockkeeper_members_added_externally_total',
     help: 'Number of members added without admission; every server counts each one, so aggregate with `max`',
     registers
   })
-  return {
-    recordExternalMember: () => { externalMembers.inc() },
-    recordProtection (protection) {
-      controllers.reset()
-      if (protection === undefined) return
-      for (const state of PROTECTION_STATES) controllers.set({ state }, 0)
-      for (const { state } of protection.controllers) controllers.inc({ state })
-    }
-  }
+  return () => { externalMembers.inc() }
 }
 
 /** Starts timing etcd calls, and returns a function that stops the timing. */
@@ -169,29 +138,6 @@ function registerCertificateMetrics (registers: Registry[]): Metrics['recordCert
   }
 }
 
-function registerBackupMetrics (registers: Registry[]): Metrics['setBackupSource'] {
-  let readStatus: (() => Promise<BackupStatus | undefined>) | undefined
-  const gauge = (name: string, help: string, readTime: (status: BackupStatus) => string | undefined): void => {
-    new Gauge({
-      name,
-      help,
-      registers,
-      async collect () {
-        // An unreadable directory must not fail the scrape. It counts as overdue, so that the alert fires.
-        const status = await readStatus?.().catch(() => null)
-        if (status === undefined) this.remove()
-        else this.set(Date.parse((status && readTime(status)) ?? '') / 1_000 || 0)
-      }
-    })
-  }
-  gauge('lockkeeper_backup_last_success_timestamp_seconds',
-    'Time of the newest scheduled backup on this node, or 0 if there is none; absent if they are disabled',
-    ({ newest }) => newest?.createdAt)
-  gauge('lockkeeper_backup_due_timestamp_seconds',
-    'Time at which the next scheduled backup on this node is due; absent if they are disabled', ({ dueAt }) => dueAt)
-  return read => { readStatus = read }
-}
-
 function registerMemberCertificateMetrics (registers: Registry[], getView: () => ClusterView | undefined): void {
   const gauge = (name: string, help: string, readMs: (validity: Validity) => number): void => {
     new Gauge({
@@ -217,13 +163,13 @@ function registerMemberCertificateMetrics (registers: Registry[], getView: () =>
 }
 
 /** Registers gauges that read the latest view on each scrape. Without a view, their values are omitted. */
-function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'] {
-  let views: ViewSource | undefined
+export function registerClusterMetrics (registry: Registry, views: Pick<ViewSource, 'latest' | 'outage'>): void {
+  const registers = [registry]
   new Gauge({
     name: 'lockkeeper_ready',
     help: '1 if etcd is reachable from this server and has quorum, otherwise 0',
     registers,
-    collect () { this.set(views !== undefined && views.outage() === undefined ? 1 : 0) }
+    collect () { this.set(views.outage() === undefined ? 1 : 0) }
   })
   const gauge = (name: string, help: string, read: (view: ClusterView) => number): void => {
     new Gauge({
@@ -231,7 +177,7 @@ function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'
       help,
       registers,
       collect () {
-        const view = views?.latest()
+        const view = views.latest()
         if (view === undefined) this.remove()
         else this.set(read(view))
       }
@@ -242,7 +188,7 @@ function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'
     view => reportMembers(view).failureTolerance)
   gauge('lockkeeper_queue_length', 'Number of waiting joiners', view => listWaiting(view, view.queue).length)
   gauge('lockkeeper_join_lock_acquired_timestamp_seconds', 'Time the join lock was acquired, or 0 if it is free',
-    ({ lock }) => lock === undefined ? 0 : Date.parse(lock.value.since) / 1_000 || 0)
+    ({ lock }) => toUnixSeconds(lock?.value.since))
   gauge('lockkeeper_paused', '1 if admission is paused, otherwise 0', ({ pause }) => pause === undefined ? 0 : 1)
   new Gauge({
     name: 'lockkeeper_members',
@@ -251,7 +197,7 @@ function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'
     registers,
     collect () {
       this.reset()
-      const view = views?.latest()
+      const view = views.latest()
       if (view === undefined) return
       for (const role of ROLES) for (const health of HEALTH_STATES) this.set({ role, health }, 0)
       for (const { role, health } of reportMembers(view).members) this.inc({ role, health })
@@ -264,11 +210,16 @@ function registerClusterMetrics (registers: Registry[]): Metrics['setViewSource'
     registers,
     collect () {
       this.reset()
-      const view = views?.latest()
+      const view = views.latest()
       if (view === undefined) return
       for (const alarm of ALARMS) this.set({ alarm }, view.alarms.includes(alarm) ? 1 : 0)
     }
   })
-  registerMemberCertificateMetrics(registers, () => views?.latest())
-  return source => { views = source }
+  registerMemberCertificateMetrics(registers, views.latest)
+}
+
+/** Converts an RFC 3339 timestamp to the value of a gauge, which is 0 if the timestamp is missing or malformed. */
+export function toUnixSeconds (timestamp: string | undefined): number {
+  const timeMs = timestamp === undefined ? 0 : Date.parse(timestamp)
+  return Number.isNaN(timeMs) ? 0 : timeMs / 1_000
 }

@@ -15,8 +15,16 @@ import type { AdmissionStatus, JoinHistory, MembershipStatus, MemberSummary, Pro
 import { formatSize } from '../lib/size.ts'
 import { reportCleanups } from './cleanup.ts'
 import { collectFindings } from './findings.ts'
-import { diagnoseProtection } from '../k0s/protection.ts'
+import type { Finding } from './findings.ts'
 import { reportReplacements } from './replacements.ts'
+
+/** Whether joiners can bypass admission through another join API. */
+export interface ProtectionReport {
+  readonly status: ProtectionStatus
+  /** One line, such as "Protected: 1 of 3 controllers". */
+  readonly summary: string
+  readonly findings: readonly Finding[]
+}
 
 /** Returns a member's identity, role and health. */
 export function reportMember (view: ClusterView, member: ObservedMember): MemberSummary {
@@ -61,7 +69,7 @@ export function formatFailureTolerance (status: MembershipStatus): string {
 }
 
 /** Returns the join in progress, the queue, and any condition that blocks new joiners. */
-export function reportAdmission (view: ClusterView, policy: Policy, protection?: ProtectionStatus): AdmissionStatus {
+export function reportAdmission (view: ClusterView, policy: Policy, protection?: ProtectionReport): AdmissionStatus {
   const lock = findMembershipLock(view)
   const blocker = admissionBlocker(view, policy)
   const queue = listWaiting(view, view.queue)
@@ -93,8 +101,8 @@ export function reportAdmission (view: ClusterView, policy: Policy, protection?:
       detail: blocker.detail,
       remediation: REASONS[blocker.reason].remediation
     },
-    findings: [...collectFindings(view, policy), ...diagnoseProtection(protection, view)],
-    protection,
+    findings: [...collectFindings(view, policy), ...protection?.findings ?? []],
+    protection: protection?.status,
     policy,
     estimate: {
       medianJoinSeconds: (start + catchUp) / 1_000,

@@ -3,13 +3,12 @@ import type { FastifyInstance } from 'fastify'
 import { pino } from 'pino'
 import { startAdmission } from '../../src/admission/start.ts'
 import { buildApp } from '../../src/app.ts'
-import type { AppDeps } from '../../src/plugins/services.ts'
+import type { AppOptions } from '../../src/app.ts'
+import type { ClusterService, PkiService } from '../../src/plugins/services.ts'
 import { LOG_OPTIONS } from '../../src/lib/logger.ts'
 import type { CaFiles } from '../../src/pki/ca-files.ts'
 import { createCa } from '../../src/pki/certificates.ts'
-import { NO_FENCING } from '../../src/member/fencing/fencer.ts'
 import { createMetrics } from '../../src/status/metrics.ts'
-import { statusPage } from '../../src/status/page/index.ts'
 import { createEtcdTokenStore } from '../../src/tokens/etcd-store.ts'
 import { encodeJoinToken } from '../../src/tokens/join-token.ts'
 import { retireExhaustedTokens } from '../../src/tokens/retire.ts'
@@ -30,6 +29,8 @@ export interface TestApp {
   readonly log: readonly string[]
 }
 
+type Overrides = Partial<AppOptions> & { readonly cluster?: Partial<ClusterService>, readonly tls?: PkiService['tls'] }
+
 const tls = await createCa('test')
 
 /**
@@ -39,7 +40,7 @@ const tls = await createCa('test')
  * removal. It stands still during real I/O.
  */
 export async function createTestApp (
-  t: Teardown, caFiles: Partial<CaFiles> = {}, overrides: Partial<AppDeps> = {}
+  t: Teardown, caFiles: Partial<CaFiles> = {}, overrides: Overrides = {}
 ): Promise<TestApp> {
   const cluster = createFakeCluster([voter('m1')])
   const replica = { id: 'r1', address: '', version: '', caFingerprint: '' }
@@ -51,26 +52,35 @@ export async function createTestApp (
   const log: string[] = []
   const metrics = createMetrics()
   const app = await buildApp({
-    ...admission,
-    gatekeeper: { ...admission.gatekeeper, join: async (...args) => settle(admission.gatekeeper.join(...args)) },
-    removeMember: async (...args) => settle(admission.removeMember(...args)),
-    fencing: NO_FENCING,
+    admission: {
+      ...admission,
+      gatekeeper: { ...admission.gatekeeper, join: async (...args) => settle(admission.gatekeeper.join(...args)) },
+      removeMember: async (...args) => settle(admission.removeMember(...args)),
+      resolveHost: async host => cluster.resolveHost(host)
+    },
+    cluster: {
+      isStandalone: false,
+      store: cluster.store,
+      settings: () => ({}),
+      policy: () => policy,
+      readRoster: admission.views.recent,
+      serverUrls: () => ['https://127.0.0.1:9443'],
+      toJoinToken: bearer => encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: tls.cert, bearer }),
+      ...overrides.cluster
+    },
+    pki: {
+      tls: overrides.tls ?? tls,
+      checkIssuer: async () => undefined,
+      readEtcdCa: async () => tls,
+      readClusterCa: async () => undefined,
+      ...caFiles
+    },
     tokens,
-    toJoinToken: bearer => encodeJoinToken({ server: 'https://127.0.0.1:9443', ca: tls.cert, bearer }),
-    caFiles: { readEtcdCa: async () => tls, readClusterCa: async () => undefined, ...caFiles },
-    resolveHost: async host => cluster.resolveHost(host),
-    protection: () => undefined,
-    readRoster: admission.views.recent,
-    isStandalone: false,
-    settings: () => ({}),
-    serverUrls: () => ['https://127.0.0.1:9443'],
-    checkIssuer: async () => undefined,
-    policy: () => policy,
-    tls,
+    metrics
+  }, {
     holdMs: 0,
     trustProxy: [],
-    metrics,
-    page: statusPage,
+    plugins: [],
     logger: pino({ ...LOG_OPTIONS, level: 'debug' }, { write: (line: string) => { log.push(line) } }),
     ...overrides
   })

@@ -5,6 +5,14 @@ import t from 'tap'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 
+/** The server's layers. Each may import only from itself and from those before it. */
+const SERVER_LAYERS = [
+  'src/lib/', 'src/pki/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/', 'src/status/',
+  'src/plugins/', 'routes/', 'src/app.ts', 'src/server/'
+]
+/** These come last, so the server can be read without them. */
+const LAYERS = [...SERVER_LAYERS, 'src/k0s/', 'src/member/', 'src/defrag/', 'src/doctor/', 'src/cli/']
+
 const files = ['src', 'routes']
   .flatMap(dir => readdirSync(join(ROOT, dir), { recursive: true, encoding: 'utf8' }).map(name => join(dir, name)))
   .filter(file => file.endsWith('.ts'))
@@ -12,6 +20,19 @@ const files = ['src', 'routes']
 const imports = files.flatMap(from => {
   const matches = readFileSync(join(ROOT, from), 'utf8').matchAll(/(?:from |import[ (])'(\.[^']*)'/g)
   return [...matches].map(([, specifier]) => ({ from, to: join(dirname(from), specifier!) }))
+})
+
+function layerIndex (file: string): number {
+  return LAYERS.findIndex(layer => file.startsWith(layer))
+}
+
+t.test('every source file belongs to a layer', async t => {
+  t.same(files.filter(file => layerIndex(file) === -1), [])
+})
+
+t.test('no file imports from a higher layer', async t => {
+  t.ok(imports.length > files.length, 'the scan finds imports')
+  t.same(imports.filter(({ from, to }) => layerIndex(to) > layerIndex(from)), [])
 })
 
 t.test('the admission rules depend only on each other and on lib', async t => {

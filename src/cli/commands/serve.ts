@@ -49,6 +49,7 @@ async function serve (flags: ServeFlags): Promise<void> {
   // Import lazily, so that usage errors are reported without first loading Fastify and the etcd client.
   const { createLogger } = await import('../../lib/logger.ts')
   const { startServer } = await import('../../server/start.ts')
+  const { openBackend } = await import('../backend.ts')
   const logger = createLogger(flags.logLevel, flags.logFormat)
   const shutdown = new AbortController()
   const mayRunEtcd = flags.etcdEndpoints === undefined && flags.memberDir === undefined
@@ -58,7 +59,8 @@ async function serve (flags: ServeFlags): Promise<void> {
   })
   const signalReceived = once(shutdown.signal, 'abort').then(() => String(shutdown.signal.reason))
 
-  const server = await startServer(flags, logger, shutdown.signal).catch((error: unknown) => {
+  const options = { flags, logger, openBackend, startupSignal: shutdown.signal }
+  const server = await startServer(options).catch((error: unknown) => {
     if (!shutdown.signal.aborted) throw error
     return undefined
   })

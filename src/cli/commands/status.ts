@@ -7,7 +7,7 @@ import type { ClusterFlags } from '../../config/options.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import type { Finding } from '../../status/findings.ts'
-import { formatProtection } from '../../k0s/protection.ts'
+import { formatProtection, reportProtection } from '../../k0s/protection.ts'
 import { formatReplacementTime } from '../../status/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportMembers } from '../../status/report.ts'
 import { formatExpiry } from '../../lib/duration.ts'
@@ -56,7 +56,8 @@ async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void>
       if (isJson) return JSON.stringify({ members: [], stale: true })
       return formatOutput(await diagnoseOutage(cluster), false, formatFinding)
     }
-    const admission = reportAdmission(view, policy(), await readProtection(server, view))
+    const protection = await readProtection(server, view)
+    const admission = reportAdmission(view, policy(), protection && reportProtection(protection, view))
     const findings = [...await diagnoseConflicts(cluster, view), ...admission.findings]
     const report: StatusReport = { ...reportMembers(view), admission: { ...admission, findings } }
     return formatOutput(report, isJson, formatStatus, flags.watch === true ? 0 : 2)

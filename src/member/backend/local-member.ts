@@ -33,7 +33,8 @@ import type { ActiveMember } from '../state/member-file.ts'
 import { chooseFirstPeerUrl } from '../join/urls.ts'
 import { createClusterPki } from '../../pki/cluster-pki.ts'
 import { chooseAdvertiseHost } from '../../server/address.ts'
-import type { StartupContext } from '../../server/context.ts'
+import type { BackendMember } from '../../server/backend.ts'
+import type { Lifecycle } from '../../server/context.ts'
 import { readServerFile, serverFilePath } from '../../server/server-file.ts'
 
 /** On loopback, the host name is left for the joiners, which all run on this host too. */
@@ -42,21 +43,13 @@ const LOOPBACK_MEMBER_NAME = 'lockkeeper'
 const RESTART_TIMEOUT_MS = 10_000
 const CHANGE_POLL_INTERVAL_MS = 5_000
 
-export interface ServedMember extends HostMember {
-  /**
-   * Settles when the server must stop. If this process runs the member, resolves once it has left the cluster, and
-   * rejects if it fails. Otherwise rejects if the member has changed in a way that requires the server to restart.
-   */
-  readonly stopped: Promise<void>
-}
-
-type Context = Omit<StartupContext, 'host' | 'settings'>
+type ServedMember = HostMember & Pick<BackendMember, 'stopped'>
 
 /**
  * Returns the member to serve. Starts it first if it is in the server's own directory and is not running.
  * @throws BootstrapRefusedError if there is no member, and bootstrapping could create a second cluster
  */
-export async function openLocalMember (context: Context): Promise<ServedMember> {
+export async function openLocalMember (context: Lifecycle): Promise<ServedMember> {
   const { dataDir, memberDir } = context.flags
   const listDirectories = (): string[] => memberDir === undefined ? listMemberDirs(dataDir) : [memberDir]
   // Reject another user's member first. Commands run as that user, and fail if root has created the server's directory.
@@ -89,7 +82,7 @@ async function watchForChange ({ dataDir, member }: HostMember, signal: AbortSig
   }
 }
 
-async function lockServerDir ({ flags: { dataDir }, onClose }: Context): Promise<void> {
+async function lockServerDir ({ flags: { dataDir }, onClose }: Lifecycle): Promise<void> {
   await mkdir(dataDir, { recursive: true, mode: 0o700 })
   const release = await tryLockDirectory(dataDir)
   if (release === undefined) {
@@ -99,7 +92,7 @@ async function lockServerDir ({ flags: { dataDir }, onClose }: Context): Promise
   onClose(release)
 }
 
-async function bootstrap ({ flags, logger, startupSignal }: Context, directories: readonly string[]): Promise<void> {
+async function bootstrap ({ flags, logger, startupSignal }: Lifecycle, directories: readonly string[]): Promise<void> {
   await checkMayBootstrap(flags, directories)
   const dataDir = serverMemberDir(flags.dataDir)
   const peerUrl = flags.peerUrl ?? await chooseFirstPeerUrl(await chooseAdvertiseHost(flags), dataDir)
@@ -177,7 +170,7 @@ export async function checkNoPreviousCluster (dataDir: string, rejoinCommand: st
 }
 
 /** Runs the joiner on the server's own member directory, and waits briefly for etcd to have a leader. */
-async function runMember ({ flags, logger, startupSignal, onClose }: Context, dataDir: string): Promise<ServedMember> {
+async function runMember ({ flags, logger, startupSignal, onClose }: Lifecycle, dataDir: string): Promise<ServedMember> {
   const stop = new AbortController()
   const peerUrl = flags.peerUrl ?? await findPublicPeerUrl(flags, dataDir, logger)
   const etcdLogger = logger.child({ from: 'etcd' })

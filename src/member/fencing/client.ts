@@ -53,6 +53,8 @@ export async function deliverFenceNotice (serverUrl: string, notice: FenceNotice
   if (response === undefined) return 'undecided'
   if (response.status === 204) return 'fenced'
   const reason = parseProblem(response.text)?.reason
+  // The server of an attached cluster has no fencing routes.
+  if (reason === 'NotFound') return 'other-cluster'
   const outcomes = Object.keys(NOTICE_REASONS) as Array<keyof typeof NOTICE_REASONS>
   return outcomes.find(outcome => NOTICE_REASONS[outcome] === reason) ?? 'undecided'
 }

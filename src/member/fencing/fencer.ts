@@ -1,4 +1,5 @@
 /** A server's part in fencing: it stops its own member if superseded, and fences the clusters that it replaced. */
+import type { FastifyBaseLogger } from 'fastify'
 import type { Store } from '../../admission/ports.ts'
 import type { ViewSource } from '../../admission/responses.ts'
 import { missingVoters } from '../../admission/rules/quorum.ts'
@@ -6,7 +7,6 @@ import { deliverFenceNotice, fetchFenceReport } from './client.ts'
 import type { NoticeOutcome } from './client.ts'
 import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
 import { findRunningClusters, hasMajority } from '../../etcd/probe/clusters.ts'
-import type { Fencing } from '../../plugins/services.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { memberCaFiles } from '../state/certificates.ts'
@@ -24,7 +24,6 @@ import { isRestoreRunning } from '../restore/commit.ts'
 import { readMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
-import type { StartupContext } from '../../server/context.ts'
 
 /** Bounds how long superseded members that return can serve clients. */
 const INTERVAL_MS = 2_000
@@ -32,21 +31,20 @@ const INTERVAL_MS = 2_000
 const SLOW_INTERVAL_MS = 60_000
 const RECENT_MS = 7 * 24 * 3_600_000
 
-/** Applies to attached clusters, which Lockkeeper does not restore. */
-export const NO_FENCING: Fencing = { report: async () => ({ notices: [] }), receiveNotice: async () => 'other-cluster' }
-
-export interface FencingOptions extends Pick<StartupContext, 'logger' | 'shutdownSignal'> {
+export interface FencingOptions {
   /** The directory of the local standalone member. */
   readonly dataDir: string
   readonly member: ActiveMember
   readonly store: Store
   readonly views: ViewSource
+  readonly logger: FastifyBaseLogger
+  readonly shutdownSignal: AbortSignal
   /** Receives the number of unresolved conflicts with other clusters. */
   readonly onConflicts: (count: number) => void
 }
 
 /** Takes part in fencing from its construction until the server shuts down. */
-export class Fencer implements Fencing {
+export class Fencer {
   readonly #options: FencingOptions
   readonly #startedAtMs = systemClock.now()
   #state: FenceState = NO_FENCES
@@ -71,6 +69,7 @@ export class Fencer implements Fencing {
     void this.#repeat('check the superseded clusters', async () => this.#checkSuperseded(), MIN_SERVING_MS)
   }
 
+  /** Returns the notices against the clusters that this one superseded, or else the one against this cluster. */
   async report (): Promise<FenceReport> {
     // A fenced server passes its notice on, because the other cluster may not know all of the members.
     const own = await this.#readOwnFence()
@@ -80,6 +79,7 @@ export class Fencer implements Fencing {
     return this.#hasQuorum() ? { servingClusterId: clusterId, notices } : { notices }
   }
 
+  /** Stops the local member if it must obey the notice. */
   async receiveNotice (notice: FenceNotice): Promise<NoticeOutcome> {
     const { dataDir, logger } = this.#options
     const wasFenced = await this.#readOwnFence() !== undefined

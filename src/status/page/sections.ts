@@ -4,13 +4,11 @@ import type { Policy } from '../../admission/rules/policy.ts'
 import { displayName, pendingMembers } from '../../admission/rules/quorum.ts'
 import { hexId } from '../../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
-import type {
-  AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary, ProtectionStatus
-} from '../../api/schemas.ts'
+import type { AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
 import { unavailableFinding } from '../findings.ts'
-import { formatProtection } from '../../k0s/protection.ts'
 import { formatReplacementTime } from '../replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportJoins, reportMembers } from '../report.ts'
+import type { ProtectionReport } from '../report.ts'
 import { formatExpiry } from '../../lib/duration.ts'
 import { formatSize } from '../../lib/size.ts'
 
@@ -20,11 +18,11 @@ const MAX_RECENT_JOINS = 12
 export type Sections = Readonly<Record<'summary' | 'members' | 'admission' | 'joins' | 'servers', string>>
 
 /** Renders every section from a view of the cluster. */
-export function renderSections (view: ClusterView, policy: Policy, protection?: ProtectionStatus): Sections {
+export function renderSections (view: ClusterView, policy: Policy, protection?: ProtectionReport): Sections {
   const membership = reportMembers(view)
   const admission = reportAdmission(view, policy, protection)
   return {
-    summary: renderSummary(membership, admission, view.alarms.length > 0),
+    summary: renderSummary(membership, admission, view.alarms.length > 0, protection),
     members: renderQuorumBar(membership) + renderMembers(view, membership),
     admission: renderAdmission(view, admission),
     joins: renderJoins(reportJoins(view).joins.slice(0, MAX_RECENT_JOINS)),
@@ -47,17 +45,17 @@ const BANNER_ICONS: Readonly<Record<BannerLevel, string>> = {
 }
 
 function renderSummary (
-  membership: MembershipStatus, { findings, blocker, protection }: AdmissionStatus, hasAlarm: boolean
+  membership: MembershipStatus, { findings, blocker }: AdmissionStatus, hasAlarm: boolean, protection?: ProtectionReport
 ): string {
   const { quorum, failureTolerance, stale } = membership
   let level: BannerLevel = 'ok'
-  const isUnprotected = protection?.controllers.some(({ state }) => state === 'unprotected') === true
+  const isUnprotected = protection?.status.controllers.some(({ state }) => state === 'unprotected') === true
   if (hasAlarm || isUnprotected || (failureTolerance === 0 && quorum > 1)) level = 'warning'
   if (stale || failureTolerance < 0) level = 'critical'
   let subtitle = ''
   if (blocker === null) subtitle = 'Ready to admit new members.'
   else if (findings.length === 0) subtitle = 'A join is in progress. New joiners will be queued.'
-  if (protection !== undefined) subtitle = `${formatProtection(protection)}. ${subtitle}`.trim()
+  if (protection !== undefined) subtitle = `${protection.summary}. ${subtitle}`.trim()
   return renderBanner(level, formatFailureTolerance(membership), findings, subtitle)
 }
 

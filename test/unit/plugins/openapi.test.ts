@@ -65,7 +65,6 @@ t.test('responses to the example requests conform to the OpenAPI document', asyn
     checked.push(`${method} ${path}`)
   }
   for (const [path, operations] of Object.entries(document.paths)) {
-    if (path.endsWith('/events')) continue
     for (const method of Object.keys(operations)) if (method !== 'delete') await checkOperation(path, method)
   }
   // Check these again now that a join is in progress, which populates more fields.

@@ -1,4 +1,6 @@
 import t from 'tap'
+import { hexId } from '../../../src/admission/rules/types.ts'
+import { RECORDS_PREFIX } from '../../../src/admission/state/records.ts'
 import { createTestApp } from '../../support/app.ts'
 import { buildJoinRequest, PAUSE_PATH } from '../../support/requests.ts'
 
@@ -23,38 +25,16 @@ t.test('an admin can pause and resume admission', async t => {
   t.equal(withoutBody.statusCode, 200, 'the reason is optional')
 })
 
-t.test('the event stream sends a snapshot, then changes, and ends on shutdown', async t => {
-  const { app, authorize } = await createTestApp(t)
-  const admin = await authorize({ role: 'admin' })
-  const response = await app.inject({ url: '/v1beta1/admission/events', headers: admin, payloadAsStream: true })
-  t.match(response.headers, { 'content-type': 'text/event-stream' })
-  let output = ''
-  for await (const chunk of response.stream()) {
-    // The first chunk is the full snapshot, and the second contains only the change.
-    if (output === '') {
-      await app.inject({ method: 'PUT', url: PAUSE_PATH, headers: admin, payload: { reason: 'an upgrade' } })
-    } else {
-      // Awaiting this would deadlock, because close() waits for the stream to end.
-      void app.close()
-    }
-    output += String(chunk)
-  }
-  t.match(output.split('\n\n'), [
-    /^event: unavailable\ndata: null$/,
-    /^event: members\ndata: .*"m1"/,
-    /^event: admission\ndata: .*"pause":null/,
-    /^event: history\ndata: {"joins":\[\]}$/,
-    /^event: admission\ndata: .*an upgrade/
-  ])
-})
-
-t.test('limits each token to 100 event streams', async t => {
-  const { app, authorize } = await createTestApp(t)
-  const [token, other] = [await authorize({ role: 'viewer' }), await authorize({ role: 'viewer' })]
-  const open = async (headers: Record<string, string>) =>
-    app.inject({ url: '/v1beta1/admission/events', headers, payloadAsStream: true })
-  const streams = await Promise.all(Array.from({ length: 100 }, async () => open(token)))
-  t.ok(streams.every(({ statusCode }) => statusCode === 200))
-  t.match(await open(token), { statusCode: 429, headers: { 'retry-after': '10' } })
-  t.match(await open(other), { statusCode: 200 })
+t.test('a response carries only the fields of its schema, whatever an etcd client has stored', async t => {
+  const { app, cluster, authorize } = await createTestApp(t)
+  const headers = await authorize({ role: 'viewer' })
+  const memberId = cluster.members[0]!.id
+  const record = { memberId, node: 'm1', peerAddress: '', origin: 'request', addedAt: 'never', secretHash: 'hash' }
+  const value = JSON.stringify({ ...record, durationMs: -1e308, planted: 'text' })
+  const key = `${RECORDS_PREFIX}${hexId(memberId)}`
+  await cluster.store.txn({ compare: [], success: [{ op: 'put', key, value }] }, { timeoutMs: 1_000 })
+  await cluster.clock.advance(2_000)
+  const { joins } = (await app.inject({ url: '/v1beta1/admission/history', headers })).json<{ joins: object[] }>()
+  t.same(joins.map(Object.keys).flat().sort(), ['addedAt', 'durationMs', 'memberId', 'node', 'origin', 'peerAddress'])
+  t.match(await app.inject({ url: '/v1beta1/admission', headers }), { statusCode: 200 })
 })

@@ -1,3 +1,4 @@
+import type { FastifyPluginAsync } from 'fastify'
 import t from 'tap'
 import { hexId } from '../../../src/admission/rules/types.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
@@ -16,9 +17,6 @@ const ALLOWED_CALLERS: Record<string, readonly string[]> = {
   'GET /livez': ALL_CALLERS,
   'GET /readyz': ALL_CALLERS,
   'GET /healthz': ALL_CALLERS,
-  // Notices are authenticated by their signature. test/unit/member/restore/restore.test.ts covers that.
-  'GET /v1beta1/fences': ALL_CALLERS,
-  'POST /v1beta1/fences': ALL_CALLERS,
   'GET /v1beta1/ca': ['k0s'],
   'POST /v1beta1/certificates': ['member'],
   'GET /v1beta1/etcd/members': READERS,
@@ -28,7 +26,6 @@ const ALLOWED_CALLERS: Record<string, readonly string[]> = {
   'DELETE /v1beta1/etcd/members/{id}': ['admin'],
   'GET /v1beta1/admission': READERS,
   'GET /v1beta1/admission/history': READERS,
-  'GET /v1beta1/admission/events': READERS,
   'PUT /v1beta1/admission/pause': ['admin'],
   'DELETE /v1beta1/admission/pause': ['admin'],
   'GET /metrics': READERS,
@@ -80,4 +77,10 @@ t.test('each route accepts exactly the intended tokens', async t => {
     }
     t.same(accepted, allowed, route)
   }
+})
+
+t.test('a route that declares no roles prevents startup', async t => {
+  const forgetful: FastifyPluginAsync = async app => { app.get('/secrets', async () => 'secret') }
+  const { app } = await createTestApp(t)
+  await t.rejects(async () => app.register(forgetful), /route GET \/secrets does not declare config.roles/)
 })

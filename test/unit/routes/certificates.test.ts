@@ -36,7 +36,7 @@ interface Scenario {
 /** Admits a joiner to a cluster whose voter is m1.example. */
 async function admit (t: Teardown, peerAddress: string, scenario: Scenario = {}) {
   const { isListening = false, isPreAdded = false, peerCidr = [], san = 'unused', issuer = ca, port } = scenario
-  const overrides = { tls, policy: () => ({ ...policy, peerCidr }), settings: () => ({ 'etcd-san': san }) }
+  const overrides = { tls, cluster: { policy: () => ({ ...policy, peerCidr }), settings: () => ({ 'etcd-san': san }) } }
   const { app, cluster, authorize } = await createTestApp(t, { readEtcdCa: async () => issuer }, overrides)
   cluster.hosts.set('m1.example', VOTER_IP).set('alias.example', VOTER_IP).set('a.example', '198.51.100.2')
   if (isListening) cluster.challenges.set(peerAddress, 'challenge')

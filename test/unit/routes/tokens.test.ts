@@ -51,7 +51,7 @@ t.test('revoking a token while its member is being added rolls back the join', a
 })
 
 t.test('in a standalone cluster, a controller token grants the CA keys by default if its creator has them', async t => {
-  const { app, authorize } = await createTestApp(t, {}, { isStandalone: true })
+  const { app, authorize } = await createTestApp(t, {}, { cluster: { isStandalone: true } })
   const grantsKeys = async (creatorHasKeys: boolean, payload: object): Promise<boolean> => {
     const headers = await authorize({ role: 'admin', caKeys: creatorHasKeys })
     const response = await app.inject({ method: 'POST', url: '/v1beta1/tokens', headers, payload })

@@ -12,7 +12,6 @@ import type { Store } from '../../../../src/admission/ports.ts'
 import { deliverFenceNotice } from '../../../../src/member/fencing/client.ts'
 import type { FenceNotice } from '../../../../src/api/schemas.ts'
 import { readHolderUptimeMs } from '../../../../src/member/etcd/holder.ts'
-import type { Fencing } from '../../../../src/plugins/services.ts'
 import { writeClusterCache } from '../../../../src/member/state/cluster-cache.ts'
 import {
   discardStaleFence, dismissNotice, findNotice, listApiUrls, readFence, receiveNotice
@@ -22,7 +21,8 @@ import { NO_FENCES, readFenceState, signRecord } from '../../../../src/member/fe
 import { decideNotice, NO_HISTORY, supersedeEarlierRestore } from '../../../../src/member/fencing/rules.ts'
 import type { MemberFacts, QuorumHistory } from '../../../../src/member/fencing/rules.ts'
 import { syncFenceState } from '../../../../src/member/fencing/state.ts'
-import { NO_FENCING } from '../../../../src/member/fencing/fencer.ts'
+import { fenceRoutes } from '../../../../src/member/fencing/plugin.ts'
+import type { FenceRoutesOptions } from '../../../../src/member/fencing/plugin.ts'
 import { createTestApp } from '../../../support/app.ts'
 import { ca, createMember, member, notice, otherCa, statement, writeData } from '../fixtures.ts'
 
@@ -30,10 +30,18 @@ const HOUR_MS = 3_600_000
 const SERVING: QuorumHistory = { quorum: 'present', observedForMs: HOUR_MS, sinceLostMs: Infinity }
 const forced = signNotice({ ...statement, isForced: true }, ca.key)
 
-async function startServer (t: Test, fencing: Partial<Fencing>): Promise<string> {
-  const { app } = await createTestApp(t, {}, { fencing: { ...NO_FENCING, ...fencing } })
+async function startServer (t: Test, overrides: Partial<FenceRoutesOptions['fencer']>): Promise<string> {
+  const { app } = await createTestApp(t)
+  await app.register(fenceRoutes, {
+    fencer: { report: async () => ({ notices: [] }), receiveNotice: async () => 'undecided', ...overrides }
+  })
   return app.listen({ host: '127.0.0.1', port: 0 })
 }
+
+t.test('a notice does not apply to the server of an attached cluster', async t => {
+  const { app } = await createTestApp(t)
+  t.equal(await deliverFenceNotice(await app.listen({ host: '127.0.0.1', port: 0 }), notice), 'other-cluster')
+})
 
 t.test('a signature covers every field of a notice', async t => {
   t.ok(isSignedByCa(notice, ca.cert))

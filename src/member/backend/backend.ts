@@ -1,0 +1,51 @@
+/** The backend of a server whose etcd is a member that Lockkeeper runs. */
+import type { FastifyPluginAsync } from 'fastify'
+import type { StoredSettings } from '../../admission/rules/types.ts'
+import { settingsFromFlags } from '../../config/options.ts'
+import { resolveSettings } from '../../config/settings.ts'
+import type { Settings } from '../../config/settings.ts'
+import { readOptionFile } from '../../etcd/client/credentials.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
+import { loadMemberPki, loadServerPki } from '../../pki/server-pki.ts'
+import type { Backend } from '../../server/backend.ts'
+import type { Lifecycle } from '../../server/context.ts'
+import { createLiveSettings } from '../../server/live-settings.ts'
+import { omitUnsafeUrl } from '../../tokens/servers.ts'
+import { registerBackupMetrics } from '../backup/metrics.ts'
+import { readBackupStatus } from '../backup/schedule.ts'
+import { createFencingPlugin } from '../fencing/plugin.ts'
+import { readClusterCache } from '../state/cluster-cache.ts'
+import { findMemberCas } from '../state/discovery.ts'
+import { requestSync } from '../sync/sync.ts'
+import { openLocalMember } from './local-member.ts'
+
+/**
+ * Returns the backend for the member on this host. See {@link openLocalMember} for how it is found or started.
+ * @throws LockkeeperError with the code `CaKeysMissing` if a standalone member does not have the CA keys
+ */
+export async function openMemberBackend (lifecycle: Lifecycle): Promise<Backend> {
+  const { flags, logger, shutdownSignal } = lifecycle
+  const { dataDir, member, stopped } = await openLocalMember(lifecycle)
+  const { etcd: { endpoint, ...files }, standalone: isStandalone = false, peerUrl, clientUrl } = member
+  const cas = isStandalone || flags.pkiDir === undefined ? findMemberCas(dataDir) : undefined
+  // A generated CA would split the servers into two groups, whose tokens do not work with each other.
+  if (isStandalone && cas === undefined && flags.pkiDir === undefined) {
+    throw new LockkeeperError(`cannot run the join API: the member in ${dataDir} does not have the CA keys. ` +
+      'Use another node, or rejoin with a token that grants the keys', { code: 'CaKeysMissing' })
+  }
+  const pki = cas === undefined ? await loadServerPki(flags.dataDir, flags.pkiDir, files.ca) : await loadMemberPki(cas)
+
+  const etcdCa = (await readOptionFile('--etcd-ca', files.ca))?.toString()
+  const resolve = (stored: StoredSettings): Settings =>
+    resolveSettings(omitUnsafeUrl(stored, pki.serverCa.cert, etcdCa), isStandalone)
+  const cache = await readClusterCache(dataDir)
+  const settings = createLiveSettings(cache.settings, settingsFromFlags(flags), resolve, logger)
+
+  const plugins: FastifyPluginAsync[] = [async app => {
+    settings.onChange(() => { void requestSync(dataDir) })
+    registerBackupMetrics(app.metrics.registry, async () => readBackupStatus(dataDir))
+  }]
+  if (isStandalone) plugins.push(createFencingPlugin({ dataDir, member, shutdownSignal }))
+  const access = { endpoints: [endpoint], ...files }
+  return { access, pki, settings, isStandalone, plugins, member: { dataDir, peerUrl, clientUrl, stopped } }
+}

@@ -1,0 +1,42 @@
+/** The cluster behind a server. */
+import type { FastifyPluginAsync } from 'fastify'
+import type { EtcdAccess } from '../config/etcd-access.ts'
+import { settingsFromFlags } from '../config/options.ts'
+import { resolveSettings } from '../config/settings.ts'
+import { loadServerPki } from '../pki/server-pki.ts'
+import type { ServerPki } from '../pki/server-pki.ts'
+import type { Lifecycle } from './context.ts'
+import { createLiveSettings } from './live-settings.ts'
+import type { LiveSettings } from './live-settings.ts'
+import type { K0sAttachment } from './server-file.ts'
+
+export interface Backend {
+  readonly access: EtcdAccess
+  readonly pki: ServerPki
+  readonly settings: LiveSettings
+  /** True if Lockkeeper bootstrapped the cluster. */
+  readonly isStandalone: boolean
+  /** The routes, metrics and background work that this kind of cluster adds to the server. */
+  readonly plugins: readonly FastifyPluginAsync[]
+  /** Set if Lockkeeper runs the member that the server connects to. */
+  readonly member?: BackendMember
+  readonly k0s?: K0sAttachment
+}
+
+export interface BackendMember {
+  readonly dataDir: string
+  readonly peerUrl: string
+  readonly clientUrl: string
+  /**
+   * Settles when the server must stop. If this process runs the member, resolves once it has left the cluster, and
+   * rejects if it fails. Otherwise rejects if the member has changed in a way that requires the server to restart.
+   */
+  readonly stopped: Promise<void>
+}
+
+/** Returns the backend for an etcd that another tool runs (`--etcd-endpoints`). */
+export async function openAttachedBackend ({ flags, logger }: Lifecycle, access: EtcdAccess): Promise<Backend> {
+  const pki = await loadServerPki(flags.dataDir, flags.pkiDir, access.ca)
+  const settings = createLiveSettings({}, settingsFromFlags(flags), stored => resolveSettings(stored, false), logger)
+  return { access, pki, settings, isStandalone: false, plugins: [] }
+}

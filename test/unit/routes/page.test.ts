@@ -1,0 +1,40 @@
+import t from 'tap'
+import { createTestApp } from '../../support/app.ts'
+import { PAUSE_PATH } from '../../support/requests.ts'
+
+t.test('the event stream sends a snapshot, then changes, and ends on shutdown', async t => {
+  const { app, authorize } = await createTestApp(t)
+  const admin = await authorize({ role: 'admin' })
+  const response = await app.inject({ url: '/page', headers: admin, payloadAsStream: true })
+  t.match(response.headers, { 'content-type': 'text/event-stream' })
+  let output = ''
+  for await (const chunk of response.stream()) {
+    // The first chunk is the full snapshot, and the second contains only the change.
+    if (output === '') {
+      await app.inject({ method: 'PUT', url: PAUSE_PATH, headers: admin, payload: { reason: 'an upgrade' } })
+    } else {
+      // Awaiting this would deadlock, because close() waits for the stream to end.
+      void app.close()
+    }
+    output += String(chunk)
+  }
+  t.match(output.split('\n\n'), [
+    /^event: summary\ndata: .*Ready to admit/,
+    /^event: members\ndata: .*m1/,
+    /^event: admission\n/,
+    /^event: joins\n/,
+    /^event: servers\n/,
+    /^event: summary\ndata: .*an upgrade/
+  ])
+})
+
+t.test('limits each token to 100 event streams', async t => {
+  const { app, authorize } = await createTestApp(t)
+  const [token, other] = [await authorize({ role: 'viewer' }), await authorize({ role: 'viewer' })]
+  const open = async (headers: Record<string, string>) =>
+    app.inject({ url: '/page', headers, payloadAsStream: true })
+  const streams = await Promise.all(Array.from({ length: 100 }, async () => open(token)))
+  t.ok(streams.every(({ statusCode }) => statusCode === 200))
+  t.match(await open(token), { statusCode: 429, headers: { 'retry-after': '10' } })
+  t.match(await open(other), { statusCode: 200 })
+})
