@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
 import { REPO_ROOT } from '../support/executable.ts'
-import { readStatus, startServer } from '../support/server.ts'
+import { createJoinToken, readStatus, startServer, startVoter, temporaryDirectory } from '../support/server.ts'
 
 const README = readFileSync(join(REPO_ROOT, 'README.md'), 'utf8')
 
@@ -18,6 +18,7 @@ function findBlock (text: string): string {
 
 t.test('the curl requests get the responses that the README shows, and the learner can be removed', async t => {
   const server = await startServer(t)
+  await startVoter(t, `--data-dir=${await temporaryDirectory(t)}`, await createJoinToken(server))
   const run = async (script: string): Promise<string> => {
     const options = { cwd: REPO_ROOT, env: { ...process.env, NODE_OPTIONS: '', LOCKKEEPER_DATA_DIR: server.dataDir } }
     return (await promisify(execFile)('sh', ['-ec', script.replace(':9443', `:${server.port}`)], options)).stdout
@@ -32,7 +33,6 @@ t.test('the curl requests get the responses that the README shows, and the learn
   t.ok(fields.length > 0)
   t.same(fields.filter(field => !output.includes(field)), [])
 
-  // The block's other command, `join`, is covered by test/integration/join.test.ts.
-  await run(findBlock('member remove').split('\n')[0]!)
-  t.equal((await readStatus(server)).members.length, 1)
+  await run(findBlock('member remove'))
+  t.equal((await readStatus(server)).members.length, 2)
 })
