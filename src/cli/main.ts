@@ -11,7 +11,6 @@ import { serverFilePath } from '../server/server-file.ts'
 import { backupCommand } from './commands/backup.ts'
 import { certCommand } from './commands/cert.ts'
 import { defragCommand } from './commands/defrag.ts'
-import { demoCommand } from './commands/demo.ts'
 import { doctorCommand } from './commands/doctor.ts'
 import { fenceCommand } from './commands/fence.ts'
 import { healthCommand } from './commands/health.ts'
@@ -82,8 +81,7 @@ async function main (): Promise<number> {
     backupCommand(),
     settingsCommand(),
     ...pauseCommands(),
-    defragCommand(),
-    demoCommand()
+    defragCommand()
   ]
   for (const command of commands) program.addCommand(command)
   for (const command of flattenCommands(program)) command.exitOverride()

@@ -3,7 +3,7 @@
  * member list, so no figure depends on what Lockkeeper reports about itself.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { startProbe } from '../../src/demo/probe.ts'
+import { startProbe } from '../../demo/probe.ts'
 import { startMember } from '../support/etcd.ts'
 import type { Teardown, TestMember } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'

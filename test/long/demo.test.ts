@@ -1,6 +1,6 @@
 import { readdir, readFile } from 'node:fs/promises'
 import t from 'tap'
-import type { ScenarioResult } from '../../src/demo/scenario.ts'
+import type { ScenarioResult } from '../../demo/scenario.ts'
 import { lockkeeper, temporaryDirectory } from '../support/server.ts'
 
 t.test('the demo disrupts the cluster only without Lockkeeper, and cleans up afterward', async t => {

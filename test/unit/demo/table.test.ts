@@ -1,7 +1,7 @@
 import t from 'tap'
-import { formatComparison } from '../../../src/demo/report.ts'
-import type { ScenarioResult } from '../../../src/demo/scenario.ts'
-import { formatWrappedTable } from '../../../src/demo/table.ts'
+import { formatComparison } from '../../../demo/report.ts'
+import type { ScenarioResult } from '../../../demo/scenario.ts'
+import { formatWrappedTable } from '../../../demo/table.ts'
 
 const maxLineLength = (text: string): number => Math.max(...text.split('\n').map(line => line.length))
 

@@ -3,8 +3,8 @@ import { setMaxListeners } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { spawnEtcd } from '../member/etcd/spawn.ts'
-import type { EtcdExit, EtcdProcess } from '../member/etcd/spawn.ts'
+import { spawnEtcd } from '../src/member/etcd/spawn.ts'
+import type { EtcdExit, EtcdProcess } from '../src/member/etcd/spawn.ts'
 
 export interface Sandbox {
   readonly directory: string

@@ -1,7 +1,7 @@
 import { Command, Option } from 'commander'
-import type { ScenarioOptions } from '../../demo/scenario.ts'
-import { LockkeeperError } from '../../lib/errors.ts'
-import { onInterrupt } from '../../lib/signals.ts'
+import type { ScenarioOptions } from './scenario.ts'
+import { LockkeeperError } from '../src/lib/errors.ts'
+import { onInterrupt } from '../src/lib/signals.ts'
 
 interface DemoFlags {
   readonly joiners: string
@@ -45,12 +45,12 @@ Examples:
 }
 
 async function runDemo ({ joiners, json }: DemoFlags): Promise<void> {
-  const { findEtcd } = await import('../../member/etcd/binary.ts')
-  const { formatVersion } = await import('../../etcd/version.ts')
-  const { runScenario } = await import('../../demo/scenario.ts')
-  const { withoutLockkeeper } = await import('../../demo/without-lockkeeper.ts')
-  const { withLockkeeper } = await import('../../demo/with-lockkeeper.ts')
-  const { formatComparison, formatSeconds } = await import('../../demo/report.ts')
+  const { findEtcd } = await import('../src/member/etcd/binary.ts')
+  const { formatVersion } = await import('../src/etcd/version.ts')
+  const { runScenario } = await import('./scenario.ts')
+  const { withoutLockkeeper } = await import('./without-lockkeeper.ts')
+  const { withLockkeeper } = await import('./with-lockkeeper.ts')
+  const { formatComparison, formatSeconds } = await import('./report.ts')
   const lookup = await findEtcd()
   if (!lookup.ok) throw new LockkeeperError(lookup.message)
 

@@ -2,11 +2,11 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { EtcdExit } from '../member/etcd/spawn.ts'
-import { LockkeeperError } from '../lib/errors.ts'
-import { findFreePort } from '../lib/free-port.ts'
-import { SELF_COMMAND } from '../lib/program.ts'
-import { readServerFile } from '../server/server-file.ts'
+import type { EtcdExit } from '../src/member/etcd/spawn.ts'
+import { LockkeeperError } from '../src/lib/errors.ts'
+import { findFreePort } from '../src/lib/free-port.ts'
+import { SELF_COMMAND } from '../src/lib/program.ts'
+import { readServerFile } from '../src/server/server-file.ts'
 import type { Scenario } from './scenario.ts'
 
 const POLL_INTERVAL_MS = 50

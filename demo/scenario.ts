@@ -1,8 +1,8 @@
 /** The driver shared by both demo scenarios. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
-import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
-import { LockkeeperError } from '../lib/errors.ts'
+import { createEtcdHttpClient } from '../src/etcd/probe/http-client.ts'
+import type { EtcdHttpClient } from '../src/etcd/probe/http-client.ts'
+import { LockkeeperError } from '../src/lib/errors.ts'
 import { allocateMember, extractLastError, fetchMembership, runDemoMember } from './member.ts'
 import type { DemoMember, ReportedMembership } from './member.ts'
 import { startProbe } from './probe.ts'

@@ -1,5 +1,5 @@
 /** Measures availability from a client's perspective by reading and writing continuously. */
-import { createEndpoint } from '../etcd/client/endpoint.ts'
+import { createEndpoint } from '../src/etcd/client/endpoint.ts'
 
 export interface Availability {
   /** The total number of reads and writes. */

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
-import { createEndpoint } from '../etcd/client/endpoint.ts'
+import { createEndpoint } from '../src/etcd/client/endpoint.ts'
 import type { DemoMember } from './member.ts'
 
 /** Longer than the joiners' timeout. */
