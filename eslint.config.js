@@ -33,7 +33,7 @@ export default tseslint.config(
   },
   {
     // Keep functions short enough to read without scrolling.
-    files: ['src/**/*.ts', 'routes/**/*.ts'],
+    files: ['src/**/*.ts', 'routes/**/*.ts', 'demo/**/*.ts'],
     rules: { 'max-lines-per-function': ['error', { max: 60, skipBlankLines: true, skipComments: true }] }
   },
   {

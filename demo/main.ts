@@ -1,12 +1,24 @@
+/** `npm run demo` compares concurrent joins with and without Lockkeeper. */
+import { join } from 'node:path'
 import { Command, Option } from 'commander'
+import { runProgram } from '../src/cli/run.ts'
+import { formatVersion } from '../src/etcd/version.ts'
+import { findEtcd } from '../src/member/etcd/binary.ts'
+import { formatComparison, formatSeconds } from './report.ts'
+import { runScenario } from './scenario.ts'
 import type { ScenarioOptions } from './scenario.ts'
 import { LockkeeperError } from '../src/lib/errors.ts'
 import { onInterrupt } from '../src/lib/signals.ts'
+import { withLockkeeper } from './with-lockkeeper.ts'
+import { withoutLockkeeper } from './without-lockkeeper.ts'
 
 interface DemoFlags {
   readonly joiners: string
   readonly json?: true
 }
+
+/** npm builds this bundle before it starts the demo. */
+const LOCKKEEPER = [process.execPath, join(import.meta.dirname, '..', 'dist', 'lockkeeper.js')] as const
 
 const WITHOUT_LOCKKEEPER_INTRO = `
 1. Without Lockkeeper
@@ -25,32 +37,7 @@ const WITH_LOCKKEEPER_INTRO = `
 
 `
 
-/** Creates the `lockkeeper demo` command. */
-export function demoCommand (): Command {
-  return new Command('demo')
-    .summary('compare concurrent joins with and without Lockkeeper')
-    .description('Starts a single-member etcd cluster and joins several members concurrently, ' +
-      'first through a naive join API and then through Lockkeeper. The demo runs real etcd processes ' +
-      'on this host, takes less than a minute, and cleans up on exit.')
-    .addOption(new Option('--joiners <n>', 'number of concurrent joiners')
-      .choices(['1', '2', '3', '4', '5', '6'])
-      .default('4'))
-    .option('--json', 'print the results as JSON, and progress to stderr')
-    .addHelpText('after', `
-Examples:
-  lockkeeper demo
-  lockkeeper demo --joiners 2 --json
-`)
-    .action(async (flags: DemoFlags) => { await runDemo(flags) })
-}
-
 async function runDemo ({ joiners, json }: DemoFlags): Promise<void> {
-  const { findEtcd } = await import('../src/member/etcd/binary.ts')
-  const { formatVersion } = await import('../src/etcd/version.ts')
-  const { runScenario } = await import('./scenario.ts')
-  const { withoutLockkeeper } = await import('./without-lockkeeper.ts')
-  const { withLockkeeper } = await import('./with-lockkeeper.ts')
-  const { formatComparison, formatSeconds } = await import('./report.ts')
   const lookup = await findEtcd()
   if (!lookup.ok) throw new LockkeeperError(lookup.message)
 
@@ -72,7 +59,7 @@ All are real etcd ${version} processes on this host. This takes less than a minu
     progress.write(WITHOUT_LOCKKEEPER_INTRO)
     const naiveResult = await runScenario(withoutLockkeeper, options)
     progress.write(WITH_LOCKKEEPER_INTRO)
-    const lockkeeperResult = await runScenario(withLockkeeper, options)
+    const lockkeeperResult = await runScenario(withLockkeeper(LOCKKEEPER), options)
     const output = json === true
       ? JSON.stringify({ etcd: version, without: naiveResult, with: lockkeeperResult }, undefined, 2)
       : `\n${formatComparison(naiveResult, lockkeeperResult)}`
@@ -82,3 +69,20 @@ All are real etcd ${version} processes on this host. This takes less than a minu
     throw error
   }
 }
+
+const program = new Command('npm run demo --')
+  .description('Starts a single-member etcd cluster and joins several members concurrently, ' +
+    'first through a naive join API and then through Lockkeeper. The demo runs real etcd processes ' +
+    'on this host, takes less than a minute, and cleans up on exit.')
+  .addOption(new Option('--joiners <n>', 'number of concurrent joiners')
+    .choices(['1', '2', '3', '4', '5', '6'])
+    .default('4'))
+  .option('--json', 'print the results as JSON, and progress to stderr')
+  .addHelpText('after', `
+Examples:
+  npm run demo
+  npm run --silent demo -- --joiners 2 --json
+`)
+  .action(runDemo)
+
+await runProgram(program)

@@ -13,7 +13,7 @@ import type { Sandbox } from './sandbox.ts'
 const POLL_INTERVAL_MS = 100
 
 /** Joins the cluster and runs the joiner's etcd until the sandbox closes. */
-type RunJoiner = (joiner: DemoMember, report: (message: string) => void) => Promise<never>
+export type RunJoiner = (joiner: DemoMember, report: (message: string) => void) => Promise<never>
 
 export interface Scenario {
   /** Starts a join API for the seed member's cluster, and returns a function that joins through it. */

@@ -5,48 +5,54 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { EtcdExit } from '../src/member/etcd/spawn.ts'
 import { LockkeeperError } from '../src/lib/errors.ts'
 import { findFreePort } from '../src/lib/free-port.ts'
-import { SELF_COMMAND } from '../src/lib/program.ts'
 import { readServerFile } from '../src/server/server-file.ts'
-import type { Scenario } from './scenario.ts'
+import type { DemoMember } from './member.ts'
+import type { Sandbox } from './sandbox.ts'
+import type { RunJoiner, Scenario } from './scenario.ts'
 
 const POLL_INTERVAL_MS = 50
 
-export const withLockkeeper: Scenario = {
-  timeoutMs: 60_000,
-  async startJoinApi ({ directory, etcdBinary, signal, run, supervise }, seed) {
-    const runLockkeeper = async (processName: string, args: readonly string[]): Promise<EtcdExit> =>
-      run(processName, [...SELF_COMMAND, ...args], 'SIGTERM')
+type Program = readonly [string, ...string[]]
 
-    const dataDir = join(directory, 'server')
-    const serverExit = runLockkeeper('server', [
-      'serve',
-      `--listen=127.0.0.1:${await findFreePort()}`,
-      `--data-dir=${dataDir}`,
-      `--etcd-endpoints=${seed.clientUrl}`
+/** @param program the command and leading arguments that run Lockkeeper */
+export function withLockkeeper (program: Program): Scenario {
+  return { timeoutMs: 60_000, startJoinApi: async (sandbox, seed) => startJoinApi(program, sandbox, seed) }
+}
+
+async function startJoinApi (program: Program, sandbox: Sandbox, seed: DemoMember): Promise<RunJoiner> {
+  const { directory, etcdBinary, signal, run, supervise } = sandbox
+  const runLockkeeper = async (processName: string, args: readonly string[]): Promise<EtcdExit> =>
+    run(processName, [...program, ...args], 'SIGTERM')
+
+  const dataDir = join(directory, 'server')
+  const serverExit = runLockkeeper('server', [
+    'serve',
+    `--listen=127.0.0.1:${await findFreePort()}`,
+    `--data-dir=${dataDir}`,
+    `--etcd-endpoints=${seed.clientUrl}`
+  ])
+  supervise(serverExit.then(exit => { throw exitError('serve', exit) }))
+  // The server writes its state file once it is listening.
+  while (await readServerFile(dataDir) === undefined) await sleep(POLL_INTERVAL_MS, undefined, { signal })
+  const tokenExit = await runLockkeeper('token', ['token', 'create', `--data-dir=${dataDir}`])
+  if (tokenExit.code !== 0) throw exitError('token create', tokenExit)
+  const tokenFile = join(directory, 'token')
+  await writeFile(tokenFile, tokenExit.lastLines.join(''), { mode: 0o600 })
+
+  return async ({ name, peerUrl, clientUrl }) => {
+    const exit = await runLockkeeper(name, [
+      'join',
+      `--name=${name}`,
+      `--peer-url=${peerUrl}`,
+      `--data-dir=${join(directory, name)}`,
+      `--token-file=${tokenFile}`,
+      `--etcd-binary=${etcdBinary}`,
+      '--',
+      // Avoid etcd's default client port, which may be in use on this host.
+      `--listen-client-urls=${clientUrl}`,
+      `--advertise-client-urls=${clientUrl}`
     ])
-    supervise(serverExit.then(exit => { throw exitError('serve', exit) }))
-    // The server writes its state file once it is listening.
-    while (await readServerFile(dataDir) === undefined) await sleep(POLL_INTERVAL_MS, undefined, { signal })
-    const tokenExit = await runLockkeeper('token', ['token', 'create', `--data-dir=${dataDir}`])
-    if (tokenExit.code !== 0) throw exitError('token create', tokenExit)
-    const tokenFile = join(directory, 'token')
-    await writeFile(tokenFile, tokenExit.lastLines.join(''), { mode: 0o600 })
-
-    return async ({ name, peerUrl, clientUrl }) => {
-      const exit = await runLockkeeper(name, [
-        'join',
-        `--name=${name}`,
-        `--peer-url=${peerUrl}`,
-        `--data-dir=${join(directory, name)}`,
-        `--token-file=${tokenFile}`,
-        `--etcd-binary=${etcdBinary}`,
-        '--',
-        // Avoid etcd's default client port, which may be in use on this host.
-        `--listen-client-urls=${clientUrl}`,
-        `--advertise-client-urls=${clientUrl}`
-      ])
-      throw exitError('join', exit)
-    }
+    throw exitError('join', exit)
   }
 }
 

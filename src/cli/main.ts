@@ -1,11 +1,9 @@
 #!/usr/bin/env node
 /** The entry point of the `lockkeeper` command. */
-import { Command, CommanderError } from 'commander'
+import { Command } from 'commander'
 import { defaultDataDir } from '../config/options.ts'
-import { ERROR_PREFIX, EXIT } from '../lib/errors.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { redactStream } from '../lib/redact.ts'
-import { sanitizeLines } from '../lib/sanitize.ts'
 import { VERSION } from '../lib/version.ts'
 import { serverFilePath } from '../server/server-file.ts'
 import { backupCommand } from './commands/backup.ts'
@@ -26,16 +24,17 @@ import { statusCommand } from './commands/status.ts'
 import { tokenCommand } from './commands/token.ts'
 import { uninstallCommand } from './commands/uninstall.ts'
 import { applyConfigFile } from './config-file.ts'
-import { describeError, fileErrorRemediation } from './errors.ts'
+import { fileErrorRemediation } from './errors.ts'
 import { applyK0sDefaults } from './k0s.ts'
 import { dropPrivilegesForNode } from './node.ts'
+import { runProgram } from './run.ts'
 
 /** These commands drop privileges themselves, because they select a member directory or first need root. */
 const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'unfence', 'issue', 'backup', 'fence', 'doctor']
 /** These commands report errors and progress on stdout. Others print data there, such as a new token. */
 const REPORTING_COMMANDS = ['join', 'install', 'uninstall', 'restore', 'doctor']
 
-async function main (): Promise<number> {
+async function main (): Promise<void> {
   // Treat empty variables as unset, so that `LOCKKEEPER_X: ${X:-}` works in a Compose file.
   for (const [name, value] of Object.entries(process.env)) {
     if (name.startsWith('LOCKKEEPER_') && value === '') Reflect.deleteProperty(process.env, name)
@@ -84,31 +83,10 @@ async function main (): Promise<number> {
     defragCommand()
   ]
   for (const command of commands) program.addCommand(command)
-  for (const command of flattenCommands(program)) command.exitOverride()
-  try {
-    await program.parseAsync()
-    return EXIT.success
-  } catch (error) {
-    // commander has already printed the message. It also throws for --help and --version, with exit code 0.
-    if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.success : EXIT.usage
-    const { message, exitCode } = describeError(error)
-    const remediation = fileErrorRemediation(error, dataDir)
-    const output = remediation === undefined ? message : `${message}. ${remediation}`
-    process.stderr.write(`${ERROR_PREFIX}${sanitizeLines(output)}\n`)
-    return exitCode
-  }
-}
-
-function flattenCommands (command: Command): Command[] {
-  return [command, ...command.commands.flatMap(flattenCommands)]
+  await runProgram(program, error => fileErrorRemediation(error, dataDir))
 }
 
 // Operators cannot act on deprecation warnings from our dependencies.
 process.noDeprecation = true
-// Keep running if the reader closes the pipe, as `| head` does.
-for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined)
 redactStream(process.stderr)
-void main().then(exitCode => {
-  // Without exit(), a connection to a hung etcd would keep the process alive until grpc-js times out (20 s in 1.14).
-  process.stdout.write('', () => process.exit(exitCode))
-})
+void main()

@@ -1,14 +1,18 @@
+import { execFile } from 'node:child_process'
 import { readdir, readFile } from 'node:fs/promises'
 import t from 'tap'
+import { promisify } from 'node:util'
 import type { ScenarioResult } from '../../demo/scenario.ts'
-import { lockkeeper, temporaryDirectory } from '../support/server.ts'
+import { REPO_ROOT } from '../support/executable.ts'
+import { temporaryDirectory } from '../support/server.ts'
 
 t.test('the demo disrupts the cluster only without Lockkeeper, and cleans up afterward', async t => {
   // Use a private TMPDIR, so that other programs' files are not mistaken for leftovers.
   const tempDir = await temporaryDirectory(t)
-  process.env['TMPDIR'] = tempDir
-  const { code, stdout, stderr } = await lockkeeper('demo', '--json')
-  if (code !== 0) throw new Error(stderr)
+  // tsx would leave its cache there.
+  const env = { ...process.env, TMPDIR: tempDir, TSX_DISABLE_CACHE: '1', NODE_OPTIONS: '' }
+  const args = ['--import', 'tsx', 'demo/main.ts', '--json']
+  const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: REPO_ROOT, env })
   const results = JSON.parse(stdout) as Record<'without' | 'with', ScenarioResult>
 
   t.ok(results.without.clusters > 1 || results.without.failures > 0, 'the naive API causes split brain or an outage')

@@ -1,15 +1,24 @@
 /** Tests the standalone executable and the bundle. Requires root for chroot, and the npm registry to download Node. */
 import { execFile } from 'node:child_process'
-import { cp, mkdir } from 'node:fs/promises'
-import { join } from 'node:path'
+import { cp, mkdir, symlink } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
+import { runScenario } from '../../demo/scenario.ts'
+import type { ScenarioResult } from '../../demo/scenario.ts'
+import { withLockkeeper } from '../../demo/with-lockkeeper.ts'
 import { findTestEtcd } from '../support/etcd.ts'
 import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../support/executable.ts'
 import { temporaryDirectory } from '../support/server.ts'
 
 const run = async (file: string, args: readonly string[], env: NodeJS.ProcessEnv = process.env): Promise<string> =>
   (await promisify(execFile)(file, args, { cwd: REPO_ROOT, env })).stdout
+
+/** Runs `serve`, `token create` and `join` with `program`, as the demo does. */
+async function joinOneMember (program: readonly [string, ...string[]], etcdBinary: string): Promise<ScenarioResult> {
+  const { signal } = new AbortController()
+  return runScenario(withLockkeeper(program), { etcdBinary, joinerCount: 1, signal, onProgress: () => undefined })
+}
 
 t.before(buildExecutable)
 
@@ -25,8 +34,8 @@ t.test('the single-file bundle runs on Node without node_modules', async t => {
   await run('npm', ['run', 'bundle'])
   const directory = await temporaryDirectory(t)
   await cp(join(REPO_ROOT, 'release/lockkeeper.cjs'), join(directory, 'lockkeeper.cjs'))
-  const result = await run(process.execPath, [join(directory, 'lockkeeper.cjs'), 'demo', '--joiners=1', '--json'])
-  t.match(JSON.parse(result), { with: { clusters: 1, voters: 2 } })
+  const program = [process.execPath, join(directory, 'lockkeeper.cjs')] as const
+  t.match(await joinOneMember(program, await findTestEtcd()), { clusters: 1, voters: 2 })
 })
 
 t.test('the executable depends only on glibc and etcd', async t => {
@@ -38,7 +47,10 @@ t.test('the executable depends only on glibc and etcd', async t => {
   }
   for (const directory of ['dev', 'tmp']) await mkdir(join(root, directory))
   await run('mknod', [join(root, 'dev/null'), 'c', '1', '3'])
-  const demo = ['lockkeeper', 'demo', '--joiners=1', '--json']
-  const result = await run('env', ['-i', 'PATH=/bin', '/usr/sbin/chroot', root, ...demo])
-  t.match(JSON.parse(result), { with: { clusters: 1 } })
+  // The link makes a path below `root` valid both inside and outside the chroot.
+  await mkdir(dirname(join(root, root)), { recursive: true })
+  await symlink('/', join(root, root))
+  process.env['TMPDIR'] = join(root, 'tmp')
+  const program = ['env', '-i', 'PATH=/bin', '/usr/sbin/chroot', root, 'lockkeeper'] as const
+  t.match(await joinOneMember(program, join(root, 'bin/etcd')), { clusters: 1, voters: 2 })
 })
