@@ -6,11 +6,13 @@ import { describeOutage } from '../admission/responses.ts'
 import type { Policy } from '../admission/rules/policy.ts'
 import { missingVoters } from '../admission/rules/quorum.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
+import { startViewCache } from '../admission/view.ts'
 import type { ViewCache } from '../admission/view.ts'
 import { parseEtcdAccess } from '../config/etcd-access.ts'
 import type { ClusterFlags } from '../config/options.ts'
 import { resolveSettings, toPolicy } from '../config/settings.ts'
 import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
+import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../etcd/connect.ts'
 import type { PeerCredentials } from '../etcd/probe/http-client.ts'
 import { readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
@@ -59,7 +61,6 @@ export async function withClusterAccess<T> (
     throw new LockkeeperError(`cannot locate etcd: ${server.k0s.dataDir} has no certificates. ` +
       'If you ran `k0s reset`, join this controller again, then run `lockkeeper install server --k0s`')
   }
-  const { loadEtcdOptions, toAdmissionDeps, withEtcd } = await import('../etcd/connect.ts')
   const options = await loadEtcdOptions(access, explicitAccess === undefined ? server?.peer : undefined)
   return withEtcd(options, async connection => {
     return action({ ...options, connection, deps: toAdmissionDeps(connection, WARNINGS_ONLY), node, server })
@@ -68,7 +69,6 @@ export async function withClusterAccess<T> (
 
 /** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */
 export async function withCluster<T> (flags: ClusterFlags, action: (cluster: Cluster) => Promise<T>): Promise<T> {
-  const { startViewCache } = await import('../admission/view.ts')
   return await withClusterAccess(flags, async access => {
     const views = startViewCache(access.deps)
     const { standalone = false, overrides } = access.node ?? {}

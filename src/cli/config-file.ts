@@ -4,27 +4,37 @@ import type { Command, Option } from 'commander'
 import type { Document } from 'yaml'
 import { ETCD_FLAGS_KEY, readConfigFile } from '../config/file.ts'
 import type { ConfigValues } from '../config/file.ts'
+import { joinOptions, serveOptions } from '../config/options.ts'
 import { UsageError } from '../lib/errors.ts'
+import { flattenCommands } from './run.ts'
 
 /**
  * Fills in the unset options of `command` from its --config file, if any.
+ * @param loadProgram returns the program with all its commands
  * @throws UsageError if the file is unreadable, or contains an unknown option or an invalid value
  */
-export async function applyConfigFile (program: Command, command: Command): Promise<void> {
+export async function applyConfigFile (command: Command, loadProgram: () => Promise<Command>): Promise<void> {
   const path = command.getOptionValue('config') as string | undefined
-  if (path !== undefined) applyConfig(program, command, await readConfigFile(path), path)
+  if (path === undefined) return
+  const config = await readConfigFile(path)
+  // All commands share one file, so it may contain options that do not apply to the current command.
+  // Loading all commands is slow, and a service's file does not need it.
+  const knownOptions = [...command.options, ...serveOptions(), ...joinOptions()]
+  if (findUnknownOption(config, knownOptions) !== undefined) {
+    knownOptions.push(...flattenCommands(await loadProgram()).flatMap(({ options }) => options))
+  }
+  applyConfig(command, config, path, knownOptions)
 }
 
 /** Like {@link applyConfigFile}, for a file that has been read. Its etcd flags become the option `etcdFlags`. */
-export function applyConfig (program: Command, command: Command, config: Document, path: string): void {
+export function applyConfig (command: Command, config: Document, path: string, knownOptions = command.options): void {
+  const unknown = findUnknownOption(config, knownOptions)
+  if (unknown !== undefined) throw new UsageError(`unknown option ${JSON.stringify(unknown)} in config file ${path}`)
   const { [ETCD_FLAGS_KEY]: etcdFlags, ...options } = config.toJS() as ConfigValues
   if (etcdFlags) {
     command.setOptionValue('etcdFlags', Object.entries(etcdFlags).map(([name, value]) => `--${name}=${value ?? ''}`))
   }
-  // All commands share one file, so it may contain options that do not apply to the current command.
-  const knownNames = new Set(collectOptionNames(program))
   for (const [name, value] of Object.entries(options)) {
-    if (!knownNames.has(name)) throw new UsageError(`unknown option ${JSON.stringify(name)} in config file ${path}`)
     try {
       setOptionIfUnset(command, name, value, 'config')
     } catch (cause) {
@@ -54,6 +64,7 @@ export function setOptionIfUnset (command: Command, name: string, value: unknown
   command.setOptionValueWithSource(option.attributeName(), parsed, source)
 }
 
-function collectOptionNames (command: Command): string[] {
-  return [...command.options.map(option => option.name()), ...command.commands.flatMap(collectOptionNames)]
+function findUnknownOption (config: Document, knownOptions: readonly Option[]): string | undefined {
+  const knownNames = [ETCD_FLAGS_KEY, ...knownOptions.map(option => option.name())]
+  return Object.keys(config.toJS() as ConfigValues).find(name => !knownNames.includes(name))
 }

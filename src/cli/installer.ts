@@ -4,11 +4,13 @@ import type { Command } from 'commander'
 import { duration } from '../config/parse.ts'
 import { onInterrupt } from '../lib/signals.ts'
 import type { InstallEvent } from '../member/install/context.ts'
+import { executePlan } from '../member/install/plan.ts'
 import type { Planner } from '../member/install/plan.ts'
 import { formatDuration } from '../lib/duration.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import { formatOutput } from '../lib/sanitize.ts'
 import { confirm } from './confirm.ts'
+import { printErrorEvent } from './output/progress.ts'
 
 export interface InstallerFlags {
   readonly dryRun?: true
@@ -36,8 +38,6 @@ export function addInstallerOptions (
 /** Plans and applies changes to this host, and prints the progress. A signal or the timeout causes a rollback. */
 export async function runInstaller (flags: InstallerFlags, planner: Planner): Promise<void> {
   const { dryRun = false, json = false, yes = false, timeout } = flags
-  const { executePlan } = await import('../member/install/plan.ts')
-  const { printErrorEvent } = await import('./output/progress.ts')
   const controller = new AbortController()
   const abort = (code: string, message: string): void => { controller.abort(new LockkeeperError(message, { code })) }
   onInterrupt(signal => { abort('Interrupted', `interrupted by ${signal}`) })

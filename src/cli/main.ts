@@ -1,33 +1,15 @@
 #!/usr/bin/env node
 /** The entry point of the `lockkeeper` command. */
-import { Command } from 'commander'
 import { defaultDataDir } from '../config/options.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { redactStream } from '../lib/redact.ts'
-import { VERSION } from '../lib/version.ts'
 import { serverFilePath } from '../server/server-file.ts'
-import { backupCommand } from './commands/backup.ts'
-import { certCommand } from './commands/cert.ts'
-import { defragCommand } from './commands/defrag.ts'
-import { doctorCommand } from './commands/doctor.ts'
-import { fenceCommand } from './commands/fence.ts'
-import { healthCommand } from './commands/health.ts'
-import { installCommand } from './commands/install.ts'
-import { joinCommand } from './commands/join.ts'
-import { leaveCommand } from './commands/leave.ts'
-import { memberCommand } from './commands/member.ts'
-import { pauseCommands } from './commands/pause.ts'
-import { restoreCommand } from './commands/restore.ts'
-import { serveCommand } from './commands/serve.ts'
-import { settingsCommand } from './commands/settings.ts'
-import { statusCommand } from './commands/status.ts'
-import { tokenCommand } from './commands/token.ts'
-import { uninstallCommand } from './commands/uninstall.ts'
 import { applyConfigFile } from './config-file.ts'
 import { fileErrorRemediation } from './errors.ts'
 import { applyK0sDefaults } from './k0s.ts'
-import { dropPrivilegesForNode } from './node.ts'
+import { loadProgram } from './program.ts'
 import { runProgram } from './run.ts'
+import { dropPrivilegesForNode } from './state-owner.ts'
 
 /** These commands drop privileges themselves, because they select a member directory or first need root. */
 const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'unfence', 'issue', 'backup', 'fence', 'doctor']
@@ -41,17 +23,15 @@ async function main (): Promise<void> {
   }
 
   let dataDir = defaultDataDir(process.env)
-  const program = new Command('lockkeeper')
-    .description('Admits controllers to an etcd cluster one at a time.')
-    .version(VERSION)
-    .configureHelp({ showGlobalOptions: true })
+  const program = await loadProgram(process.argv.slice(2))
+  program
     .hook('preSubcommand', (_program, command) => {
       if (REPORTING_COMMANDS.includes(command.name())) redactStream(process.stdout)
     })
     .hook('preAction', async (_program, command) => {
       // The installer needs root throughout, and resolves the service's options itself.
       if (command.parent?.name() === 'install' || command.name() === 'restore') return
-      await applyConfigFile(program, command)
+      await applyConfigFile(command, loadProgram)
       await applyK0sDefaults(command)
       const flags = command.opts<{ dataDir?: string }>()
       if (flags.dataDir === undefined) return
@@ -63,26 +43,6 @@ async function main (): Promise<void> {
       }
       flags.dataDir = dataDir = dropPrivilegesForNode(dataDir)
     })
-  const commands = [
-    serveCommand(),
-    joinCommand(),
-    leaveCommand(),
-    installCommand(),
-    uninstallCommand(),
-    restoreCommand(),
-    fenceCommand(),
-    statusCommand(),
-    healthCommand(),
-    doctorCommand(),
-    memberCommand(),
-    tokenCommand(),
-    certCommand(),
-    backupCommand(),
-    settingsCommand(),
-    ...pauseCommands(),
-    defragCommand()
-  ]
-  for (const command of commands) program.addCommand(command)
   await runProgram(program, error => fileErrorRemediation(error, dataDir))
 }
 

@@ -1,17 +1,15 @@
 /** Locates the state through which operator commands reach the cluster: that of the local server or member. */
-import { existsSync, statSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClusterFlags } from '../config/options.ts'
-import { hasErrorCode } from '../lib/errors.ts'
-import { dropPrivilegesFor, isRoot } from '../lib/privileges.ts'
-import {
-  findHostMember, findMemberCas, listMemberDirs, serverMemberDir, serviceMemberDir
-} from '../member/state/discovery.ts'
-import { isMemberDirReserved, memberFilePath } from '../member/state/member-file.ts'
-import { readServerFile, serverFilePath } from '../server/server-file.ts'
+import { readClusterCache } from '../member/state/cluster-cache.ts'
+import { findHostMember, findMemberCas, serverMemberDir } from '../member/state/discovery.ts'
+import { isMemberDirReserved } from '../member/state/member-file.ts'
+import { readServerFile } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
+import { listCandidateDirs } from './state-owner.ts'
 
 /** A server's first start normally takes a few seconds. */
 const FIRST_START_TIMEOUT_MS = 15_000
@@ -29,40 +27,6 @@ export interface LocalNode
   readonly readServerCa: () => Promise<string | undefined>
 }
 
-/** Switches to the user who controls the state that a command will trust, and returns the directory to use. */
-export function dropPrivilegesForNode (requestedDir: string): string {
-  const dataDir = skipUnusedDataDir(requestedDir)
-  dropPrivilegesFor(findStateFile(dataDir))
-  return dataDir
-}
-
-/** Returns the state file that a command will trust, so that it can first switch to the user who controls the file. */
-export function findStateFile (dataDir: string): string {
-  if (existsSync(serverFilePath(dataDir))) return serverFilePath(dataDir)
-  const memberDir = listCandidateDirs(dataDir).find(isMemberDirReserved)
-  return memberDir === undefined ? serverFilePath(dataDir) : memberFilePath(memberDir)
-}
-
-/**
- * Returns `dataDir`, or the directory of the member service if `dataDir` is an unused directory that belongs to root.
- * The command is going to run as the member's user, who could not look inside it. Call this before dropping privileges.
- */
-export function skipUnusedDataDir (dataDir: string): string {
-  const memberDir = serviceMemberDir(dataDir)
-  if (!isRoot() || findStateFile(dataDir) !== memberFilePath(memberDir)) return dataDir
-  return existsSync(dataDir) && statSync(dataDir).uid === 0 ? memberDir : dataDir
-}
-
-/** The directory given to a command may also be that of a member. */
-function listCandidateDirs (dataDir: string): string[] {
-  try {
-    return [dataDir, ...listMemberDirs(dataDir)]
-  } catch (error) {
-    if (hasErrorCode(error, 'EACCES', 'ENOTDIR')) return [] // Reading the server's state file reports the problem.
-    throw error
-  }
-}
-
 /** Returns the state of the local server, or else that of the local member. Undefined if this host has neither. */
 export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | undefined> {
   const server = await findServer(flags)
@@ -74,7 +38,6 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
   const found = flags.etcdEndpoints === undefined ? await findHostMember(listCandidateDirs(flags.dataDir)) : undefined
   if (found === undefined) return undefined
   const { dataDir, member: { etcd: { endpoint, ...files }, standalone = false, server: known } } = found
-  const { readClusterCache } = await import('../member/state/cluster-cache.ts')
   const ca = findMemberCas(dataDir)?.etcdCa
   return {
     etcd: { endpoints: [endpoint], ...files },

@@ -4,7 +4,9 @@ import type { Option } from 'commander'
 import type { ConfigValues } from '../config/file.ts'
 import { joinOptions, serveOptions } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
+import { readServiceConfig } from '../member/install/service-config.ts'
 import type { ServiceConfig } from '../member/install/service-config.ts'
+import { configPath } from '../member/install/units.ts'
 import type { ServiceRole } from '../member/install/units.ts'
 import { UsageError } from '../lib/errors.ts'
 import { applyConfig } from './config-file.ts'
@@ -49,16 +51,14 @@ export function addServiceOptions (command: Command, options: readonly Option[])
  * @throws UsageError if an option is invalid
  */
 export async function parseServiceOptions (role: ServiceRole, config: ServiceConfig): Promise<Command> {
-  const { configPath } = await import('../member/install/units.ts')
   const command = new Command()
   for (const option of role === 'server' ? serveOptions() : joinOptions()) command.addOption(option)
-  applyConfig(command, command, config, configPath(role))
+  applyConfig(command, config, configPath(role))
   return command
 }
 
 /** Returns the options in the server's config file, without those that --k0s implies. */
 export async function readServerFlags (): Promise<ServeFlags> {
-  const { readServiceConfig } = await import('../member/install/service-config.ts')
   return (await parseServiceOptions('server', await readServiceConfig('server'))).opts<ServeFlags>()
 }
 

@@ -2,13 +2,13 @@ import type { ClusterView } from '../admission/rules/types.ts'
 import { identifyApi } from '../api/identify.ts'
 import type { ProtectionStatus } from '../api/schemas.ts'
 import type { ServerFile } from '../server/server-file.ts'
+import { surveyControllers } from './survey.ts'
 
 /** Surveys the k0s controllers, even if the local server is down. Returns undefined for a server without --k0s. */
 export async function readProtection (
   server: ServerFile | undefined, view: ClusterView | undefined
 ): Promise<ProtectionStatus | undefined> {
   if (server?.k0s === undefined) return undefined
-  const { surveyControllers } = await import('./survey.ts')
   // Skip TLS verification, because a custom certificate may be valid only for the load balancer.
   const api = await identifyApi(server.localUrl)
   return surveyControllers(server.k0s, view, { isServerRunning: api.ok && api.responder === 'lockkeeper' })

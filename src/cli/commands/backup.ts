@@ -12,9 +12,11 @@ import { withOwnerOf } from '../../lib/privileges.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
+import { streamBackup, withAtomicFile, writeBackup } from '../../member/backup/create.ts'
 import type { BackupOptions, BackupSource, SourceState } from '../../member/backup/create.ts'
 import { withClusterAccess } from '../cluster.ts'
-import { findLocalNode, findStateFile, skipUnusedDataDir } from '../node.ts'
+import { findLocalNode } from '../node.ts'
+import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
 
 const STDOUT = '-'
 const TERMINAL_PROGRESS_MS = 200
@@ -69,7 +71,6 @@ async function checkDestination (file: string): Promise<void> {
 }
 
 async function backUp (path: string, givenFlags: ClusterFlags, options: BackupOptions): Promise<BackupReport> {
-  const { streamBackup, withAtomicFile, writeBackup } = await import('../../member/backup/create.ts')
   const flags = { ...givenFlags, dataDir: skipUnusedDataDir(givenFlags.dataDir) }
   // The invoking user creates and renames the file. Everything in between runs as the owner of the member's state.
   const withSource = async (write: (source: BackupSource) => Promise<SourceState>): Promise<SourceState> =>

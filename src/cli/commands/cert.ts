@@ -10,11 +10,15 @@ import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
+import { validateCa } from '../../pki/authority.ts'
+import { writeClientBundle } from '../../pki/client-bundle.ts'
 import type { ClientBundle, ClientBundleSpec } from '../../pki/client-bundle.ts'
+import { readPair } from '../../pki/files.ts'
+import { certificatesOnly } from '../../pki/pem.ts'
 import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
 import { withClusterAccess } from '../cluster.ts'
 import type { ClusterAccess } from '../cluster.ts'
-import { findStateFile, skipUnusedDataDir } from '../node.ts'
+import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
 
 const LIST_TIMEOUT_MS = 3_000
 /** RFC 5280 limits a common name to 64 characters. */
@@ -48,7 +52,6 @@ Examples:
 `)
     .action(async (name: string, flags: IssueFlags) => {
       if (!CLIENT_NAME.test(name)) throw new UsageError('invalid name: use 1 to 64 letters, digits or any of _.:@-')
-      const { writeClientBundle } = await import('../../pki/client-bundle.ts')
       const dataDir = skipUnusedDataDir(flags.dataDir)
       const issuer = await withOwnerOf(findStateFile(dataDir), async () =>
         withClusterAccess({ ...flags, dataDir }, readIssuer))
@@ -62,9 +65,6 @@ Examples:
 }
 
 async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec, 'ca' | 'trustBundle' | 'endpoints'>> {
-  const { validateCa } = await import('../../pki/authority.ts')
-  const { readPair } = await import('../../pki/files.ts')
-  const { certificatesOnly } = await import('../../pki/pem.ts')
   const { etcdCaFile: cert, caKeyFile: key } = access.node ?? {}
   if (access.credentials.ca === undefined) {
     throw new LockkeeperError('cannot issue a certificate: this cluster serves clients without TLS')

@@ -2,6 +2,7 @@
 import { hostname } from 'node:os'
 import { Command } from 'commander'
 import { createDefragmenter } from '../../defrag/defragmenter.ts'
+import { defragmentCluster } from '../../defrag/run.ts'
 import type { DefragReport } from '../../defrag/run.ts'
 import { clusterOptions, configOption, defragTimeoutOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
@@ -41,7 +42,6 @@ and 3 if nothing was changed because the cluster is unavailable, degraded or bus
 }
 
 async function defrag (flags: DefragFlags): Promise<void> {
-  const { defragmentCluster } = await import('../../defrag/run.ts')
   const onProgress = (message: string): void => { process.stderr.write(`${sanitize(message)}\n`) }
   const report = await withCluster(flags, async cluster => {
     const interrupt = new AbortController()

@@ -9,6 +9,8 @@ import type { ProtectionStatus } from '../../api/schemas.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { filterSettings } from '../../config/settings.ts'
+import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
+import { readBackupStatus } from '../../member/backup/schedule.ts'
 import { diagnoseBackups, formatBackupStatus } from '../../member/backup/status.ts'
 import type { BackupStatus } from '../../member/backup/status.ts'
 import {
@@ -17,6 +19,7 @@ import {
 import type { MemberFacts } from '../../doctor/cluster.ts'
 import { diagnoseDrift, diagnoseOverrides } from '../../doctor/drift.ts'
 import { inspectEtcdProcesses, trustedUids } from '../../doctor/etcd-processes.ts'
+import { PkiError, readPair } from '../../pki/files.ts'
 import { diagnoseCertificate, errorFinding, START_SERVER, warningFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { diagnoseDisk } from '../../doctor/host.ts'
@@ -35,14 +38,16 @@ import { readValidity } from '../../pki/validity.ts'
 import type { ServerFile } from '../../server/server-file.ts'
 import { probeApi } from '../../doctor/api-probe.ts'
 import type { ApiProbeResult } from '../../doctor/api-probe.ts'
+import { createIssuerCheck } from '../../status/issuer.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { describeError, fileErrorRemediation } from '../errors.ts'
 import { checkHost, checkReachability } from '../../doctor/host-survey.ts'
 import { readDrift } from '../member-flags.ts'
-import { dropPrivilegesForNode, findLocalNode } from '../node.ts'
+import { findLocalNode } from '../node.ts'
 import { readProtection } from '../../k0s/local-survey.ts'
 import { diagnoseOutage, diagnoseSplitBrain } from '../recovery.ts'
+import { dropPrivilegesForNode } from '../state-owner.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
 const JOURNAL_TIMEOUT_MS = 5_000
@@ -105,7 +110,6 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
 async function runChecks (cluster: Cluster): Promise<Report> {
   const { views, policy, server, credentials, peerCredentials } = cluster
   const view = await readConfirmedView(views)
-  const { createEtcdHttpClient } = await import('../../etcd/probe/http-client.ts')
   const clientHttp = createEtcdHttpClient(credentials)
   const peerHttp = createEtcdHttpClient(peerCredentials)
   try {
@@ -142,7 +146,6 @@ async function runChecks (cluster: Cluster): Promise<Report> {
 }
 
 async function checkBackups ({ node }: Cluster): Promise<Pick<Report, 'backups'> & { backupFindings: Finding[] }> {
-  const { readBackupStatus } = await import('../../member/backup/schedule.ts')
   try {
     if (node?.memberDir === undefined) return { backups: undefined, backupFindings: [] }
     const backups = await readBackupStatus(node.memberDir)
@@ -166,8 +169,6 @@ function apiFinding ({ url, k0s }: ServerFile, cause: string): Finding {
 async function checkIssuer (cluster: Cluster, view: ClusterView | undefined): Promise<Finding[]> {
   const { etcdCaFile: caFile, caKeyFile } = cluster.node ?? {}
   if (caFile === undefined || caKeyFile === undefined) return []
-  const { createIssuerCheck } = await import('../../status/issuer.ts')
-  const { PkiError, readPair } = await import('../../pki/files.ts')
   const failure = (message: string): Finding[] =>
     [errorFinding('IssuerUnusable', 'Cannot issue valid certificates to joiners.', message)]
   try {

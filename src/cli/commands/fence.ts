@@ -26,8 +26,8 @@ import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
 import { selectMemberDir } from '../member-dir.ts'
-import { dropPrivilegesForNode } from '../node.ts'
 import { findRivals, readClusterFences } from '../recovery.ts'
+import { dropPrivilegesForNode } from '../state-owner.ts'
 
 /** Members whose server this host cannot reach get the notice from their peers within a few seconds. */
 const STOP_TIMEOUT_MS = 15_000

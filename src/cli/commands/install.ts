@@ -8,21 +8,27 @@ import type { JoinFlags, ServeFlags } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
 import { parseSettings } from '../../config/settings.ts'
 import { parseFlags } from '../../etcd/flags.ts'
+import { bootstrapCluster, splitSharedFlags } from '../../member/bootstrap/bootstrap.ts'
 import type { InstallContext } from '../../member/install/context.ts'
+import { planMemberInstall } from '../../member/install/member.ts'
 import type { MemberRequest } from '../../member/install/member.ts'
+import { planServerInstall } from '../../member/install/server.ts'
 import type { ServerRequest } from '../../member/install/server.ts'
+import { emptyConfig, mergeConfig, readServiceConfig } from '../../member/install/service-config.ts'
 import type { ServiceConfig } from '../../member/install/service-config.ts'
 import type { InitRequest } from '../../member/install/steps/bootstrap.ts'
+import { INHERITED_FD, receiveInput, reportToInstaller } from '../../member/install/steps/subcommand.ts'
 import type { ServiceRole } from '../../member/install/units.ts'
 import { UsageError } from '../../lib/errors.ts'
 import type { BootstrapSpec } from '../../member/bootstrap/bootstrap.ts'
+import { stageRestore } from '../../member/restore/stage.ts'
 import type { RestoreSpec } from '../../member/restore/stage.ts'
 import { setOptionIfUnset } from '../config-file.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { applyK0sDefaults } from '../k0s.ts'
 import { addServiceOptions, hasAttachedServer, parseServiceOptions } from '../service-options.ts'
-import { parseOperands, readToken } from './join.ts'
+import { parseOperands, readToken } from '../operands.ts'
 
 const COMMON_HELP = 'If a step fails, the installer rolls back its changes. Rerun this command to upgrade, ' +
   'repair or reconfigure the service. It changes only the given options. To remove one, delete it from the YAML file ' +
@@ -76,7 +82,6 @@ Examples:
   listen?.default(listen.defaultValue, SERVICE_LISTEN)
   const getGivenOptions = addServiceOptions(command, options)
   return command.action(async (flags: InstallFlags) => runInstaller(flags, async context => {
-    const { planServerInstall } = await import('../../member/install/server.ts')
     const config = await chooseConfig('server', getGivenOptions(), [], flags, context)
     return planServerInstall({ config, flags: await parseServeFlags(config), dataDir: flags.dataDir }, context)
   }))
@@ -131,7 +136,6 @@ Examples:
     // Hide the token from `ps`.
     process.title = 'lockkeeper install'
     await runInstaller(flags, async context => {
-      const { planMemberInstall } = await import('../../member/install/member.ts')
       const { tokenFile, dataDir, etcdVersion, moveAside, rejoin = false, dryRun = false } = flags
       const operands = parseOperands(command)
       const hasToken = (operands.tokenArgument ?? tokenFile ?? process.env['LOCKKEEPER_TOKEN']) !== undefined
@@ -159,14 +163,12 @@ async function parseInit (
     throw new UsageError(`--${name} requires --init. In an existing cluster, use \`lockkeeper settings set\``)
   }
   if (hasToken) throw new UsageError('cannot use --init with a token: --init creates a cluster, and a token joins one')
-  const { splitSharedFlags } = await import('../../member/bootstrap/bootstrap.ts')
   const { shared, local } = splitSharedFlags(etcdFlags)
   return { init: { settings: parseSettings({ ...shared, ...settings }), pkiDir }, etcdFlags: local }
 }
 
 /** Returns the options for the join API beside the member: those of the installed one, or else the defaults. */
 export async function readMemberServerOptions (): Promise<ServerRequest | undefined> {
-  const { readServiceConfig } = await import('../../member/install/service-config.ts')
   if (await hasAttachedServer()) return undefined
   const config = await readServiceConfig('server')
   return { config, flags: await parseServeFlags(config), dataDir: undefined }
@@ -177,8 +179,6 @@ function bootstrapCommand (): Command {
   return new Command('bootstrap')
     .summary('create the first member\'s data')
     .action(async () => {
-      const { bootstrapCluster } = await import('../../member/bootstrap/bootstrap.ts')
-      const { receiveInput } = await import('../../member/install/steps/subcommand.ts')
       const { input, signal } = await receiveInput()
       await bootstrapCluster(input as BootstrapSpec, signal)
     })
@@ -189,8 +189,6 @@ function stageRestoreCommand (): Command {
   return new Command('stage-restore')
     .summary('create the restored member\'s data')
     .action(async () => {
-      const { stageRestore } = await import('../../member/restore/stage.ts')
-      const { INHERITED_FD, receiveInput, reportToInstaller } = await import('../../member/install/steps/subcommand.ts')
       const { input, signal } = await receiveInput()
       const openBackup = (): ReadStream => createReadStream('', { fd: INHERITED_FD, start: 0 })
       await stageRestore(input as RestoreSpec, { openBackup, signal, onProgress: reportToInstaller })
@@ -201,7 +199,6 @@ function stageRestoreCommand (): Command {
 async function chooseConfig (
   role: ServiceRole, given: ConfigValues, etcdFlags: readonly string[], flags: InstallFlags, { onEvent }: InstallContext
 ): Promise<ServiceConfig> {
-  const { emptyConfig, mergeConfig, readServiceConfig } = await import('../../member/install/service-config.ts')
   const hasStray = etcdFlags.some((arg, index) => !arg.startsWith('-') && !/^-[^=]+$/.test(etcdFlags[index - 1] ?? ''))
   if (hasStray) throw new UsageError('invalid etcd flags: expected --NAME=VALUE', { code: 'EtcdFlagInvalid' })
   const current = await readServiceConfig(role)

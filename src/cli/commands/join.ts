@@ -5,10 +5,15 @@ import { configOption, joinOptions, membersDir } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { droppedUser, isRoot } from '../../lib/privileges.ts'
 import { onInterrupt } from '../../lib/signals.ts'
-import { JoinError, MemberUsageError } from '../../member/errors.ts'
+import { JoinError } from '../../member/errors.ts'
 import type { JoinEventListener } from '../../member/join/events.ts'
+import { joinCluster } from '../../member/join/join.ts'
+import { listLocalMembers } from '../../member/state/discovery.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
-import { readSecret } from '../stdin.ts'
+import { dropPrivilegesForMember } from '../member-dir.ts'
+import { parseOperands, readToken } from '../operands.ts'
+import type { Operands } from '../operands.ts'
+import { createProgressPrinter, printErrorEvent } from '../output/progress.ts'
 
 /** Creates the `join` command. */
 export function joinCommand (): Command {
@@ -33,7 +38,6 @@ Examples:
 async function run (flags: JoinFlags, command: Command): Promise<void> {
   // Hide the token from `ps`.
   process.title = 'lockkeeper join'
-  const { createProgressPrinter, printErrorEvent } = await import('../output/progress.ts')
   const progress = createProgressPrinter(process.stdout, flags.json === true)
   try {
     await runJoiner(flags, parseOperands(command), progress.onEvent)
@@ -46,8 +50,6 @@ async function run (flags: JoinFlags, command: Command): Promise<void> {
 }
 
 async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEventListener): Promise<void> {
-  const { joinCluster } = await import('../../member/join/join.ts')
-  const { dropPrivilegesForMember } = await import('../member-dir.ts')
   // Drop privileges last: the default directory depends on the user, and the token file may be readable only by root.
   const parentDir = membersDir(process.env)
   const shutdown = new AbortController()
@@ -84,7 +86,6 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
 async function createTokenProvider (
   { tokenFile, name, dataDir }: JoinFlags, tokenArgument: string | undefined, parentDir: string, signal: AbortSignal
 ): Promise<() => Promise<JoinToken>> {
-  const { listLocalMembers } = await import('../../member/state/discovery.ts')
   // A pipe is not preloaded, because it can be read only once.
   const shouldPreload = isRoot() && tokenFile !== undefined && isRegularFile(tokenFile)
   // A restart needs no token, so errors are deferred to the second read below.
@@ -102,56 +103,4 @@ async function createTokenProvider (
 
 function isRegularFile (path: string): boolean {
   return statSync(path, { throwIfNoEntry: false })?.isFile() === true
-}
-
-interface Operands {
-  readonly tokenArgument: string | undefined
-  readonly etcdFlags: readonly string[]
-}
-
-/**
- * Splits the positional arguments into the token and the etcd flags, which follow those from the config file.
- * @throws MemberUsageError if more than one argument precedes `--`
- */
-export function parseOperands (command: Command): Operands {
-  const separatorIndex = process.argv.indexOf('--')
-  const etcdFlags = separatorIndex === -1 ? [] : process.argv.slice(separatorIndex + 1)
-  const [tokenArgument, ...excess] = command.args.slice(0, command.args.length - etcdFlags.length)
-  if (excess.length > 0) {
-    throw new MemberUsageError('MultipleTokens', 'too many arguments: expected one token. Put etcd flags after --')
-  }
-  return { tokenArgument, etcdFlags: [...command.opts<JoinFlags>().etcdFlags ?? [], ...etcdFlags] }
-}
-
-/**
- * Reads the join token from the argument, the token file, stdin or LOCKKEEPER_TOKEN.
- * @param localMembers the existing members to suggest restarting if there is no token
- * @throws UsageError unless exactly one source is set and holds a valid token
- */
-export async function readToken (
-  argument: string | undefined, file: string | undefined, signal: AbortSignal, localMembers: readonly string[] = []
-): Promise<JoinToken> {
-  const [source, ...excess] = [argument, file, process.env['LOCKKEEPER_TOKEN']].filter(value => value !== undefined)
-  if (excess.length > 0) {
-    throw new MemberUsageError('MultipleTokens',
-      'more than one token was given. Use only one source: --token-file, LOCKKEEPER_TOKEN or the argument')
-  }
-  if (source === undefined) {
-    const restartHint = `. To restart an existing member, set --name to ${localMembers.join(' or ')}`
-    throw new MemberUsageError('TokenMissing', 'a join token is required. Run `lockkeeper token create` on a node ' +
-      `of the cluster, and pass the token with \`--token-file -\`${localMembers.length === 0 ? '' : restartHint}`)
-  }
-  const { decodeJoinToken } = await import('../../tokens/join-token.ts')
-  const decoded = decodeJoinToken(file === undefined ? source : await readTokenFile(file, signal))
-  if (!decoded.ok) throw new MemberUsageError('TokenMalformed', decoded.message)
-  return decoded.token
-}
-
-/** A join may need the token several times, but stdin can be read only once. */
-let tokenFromStdin: Promise<string> | undefined
-
-async function readTokenFile (file: string, signal: AbortSignal): Promise<string> {
-  if (file === '-') return tokenFromStdin ??= readSecret('Join token (not shown): ', signal)
-  const { readOptionFile } = await import('../../etcd/client/credentials.ts')
-  return String(await readOptionFile('--token-file', file))
 }

@@ -5,6 +5,8 @@ import type { JoinFlags } from '../../config/options.ts'
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import type { JoinErrorCode } from '../../member/errors.ts'
+import { leaveCluster } from '../../member/join/leave.ts'
+import { selectMemberDir } from '../member-dir.ts'
 
 type LeaveFlags = Pick<JoinFlags, 'name' | 'dataDir' | 'timeout'>
 
@@ -26,8 +28,6 @@ export function leaveCommand (): Command {
  * @throws MemberUsageError if this host has several members and none is selected
  */
 async function leave (flags: LeaveFlags): Promise<void> {
-  const { leaveCluster } = await import('../../member/join/leave.ts')
-  const { selectMemberDir } = await import('../member-dir.ts')
   const dataDir = await selectMemberDir(flags)
   const result = await leaveCluster(dataDir, flags.timeout)
   switch (result.kind) {

@@ -1,4 +1,5 @@
 import { Command } from 'commander'
+import { removeMember } from '../../admission/removal.ts'
 import { displayName } from '../../admission/rules/quorum.ts'
 import { hexId } from '../../admission/rules/types.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
@@ -10,10 +11,7 @@ import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
-import { unfenceCommand } from './fence.ts'
-import { formatMemberTable } from './status.ts'
-import { recoverCommand } from './recover.ts'
-import { syncCommand } from './sync.ts'
+import { formatMemberTable } from '../output/members.ts'
 
 interface RemoveFlags extends ClusterFlags {
   readonly yes?: true
@@ -21,37 +19,34 @@ interface RemoveFlags extends ClusterFlags {
   readonly timeout: number
 }
 
-/** Creates the `lockkeeper member` command and its subcommands. */
-export function memberCommand (): Command {
-  const list = new Command('list').summary('list the members of the cluster')
+/** Creates the `member list` subcommand. */
+export function listCommand (): Command {
+  const command = new Command('list').summary('list the members of the cluster')
     .option('--json', 'print output as JSON')
-    .action(async (flags: ClusterFlags & { readonly json?: true }) => withCluster(flags, async cluster => {
-      const report = reportMembers(await requireView(cluster))
-      const output = formatOutput(report, flags.json === true, ({ members }) => formatMemberTable(members))
-      process.stdout.write(`${output}\n`)
-    }))
+  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
+  return command.action(async (flags: ClusterFlags & { readonly json?: true }) => withCluster(flags, async cluster => {
+    const report = reportMembers(await requireView(cluster))
+    const output = formatOutput(report, flags.json === true, ({ members }) => formatMemberTable(members))
+    process.stdout.write(`${output}\n`)
+  }))
+}
 
-  const remove = new Command('remove').summary('safely remove a member from the cluster')
+/** Creates the `member remove` subcommand. */
+export function removeCommand (): Command {
+  const command = new Command('remove').summary('safely remove a member from the cluster')
     .description('Removes a member from the cluster, provided that quorum is preserved. Waits for any join in ' +
       'progress, and transfers leadership if necessary. The member\'s data is not deleted. ' +
       'A member that Lockkeeper manages can also remove itself with `lockkeeper leave`.')
     .argument('<member>', 'member name or ID')
     .option('-y, --yes', 'skip the confirmation prompt')
     .addOption(removalTimeoutOption())
-    .action(async (nameOrId: string, flags: RemoveFlags) => {
-      await withCluster(flags, async cluster => { await confirmAndRemove(cluster, nameOrId, flags) })
-    })
-
-  const command = new Command('member').summary('list, remove, sync and unfence members')
-  for (const subcommand of [list, remove]) {
-    for (const option of [configOption(), ...clusterOptions()]) subcommand.addOption(option)
-    command.addCommand(subcommand)
-  }
-  return command.addCommand(syncCommand()).addCommand(recoverCommand()).addCommand(unfenceCommand())
+  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
+  return command.action(async (nameOrId: string, flags: RemoveFlags) => {
+    await withCluster(flags, async cluster => { await confirmAndRemove(cluster, nameOrId, flags) })
+  })
 }
 
 async function confirmAndRemove (cluster: Cluster, nameOrId: string, { yes, timeout }: RemoveFlags): Promise<void> {
-  const { removeMember } = await import('../../admission/removal.ts')
   const member = findMember(await requireView(cluster), nameOrId)
   const name = member.name === '' ? 'unstarted member' : member.name
   const label = sanitize(`${name} (${hexId(member.id)}, ${member.peerUrls.join(', ')})`)

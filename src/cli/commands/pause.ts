@@ -9,9 +9,9 @@ import { droppedUser } from '../../lib/privileges.ts'
 import { withClusterAccess } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
 
-/** Creates the `lockkeeper pause` and `lockkeeper resume` commands. */
-export function pauseCommands (): Command[] {
-  const pause = new Command('pause').summary('pause admission of new members')
+/** Creates the `lockkeeper pause` command. */
+export function pauseCommand (): Command {
+  const command = new Command('pause').summary('pause admission of new members')
     .description('Pauses admission on all servers until you run `lockkeeper resume`, for example during an ' +
       'upgrade or a backup. A join that is already in progress completes; all other joiners wait. ' +
       'Dead-member cleanup is suspended too.')
@@ -24,15 +24,19 @@ export function pauseCommands (): Command[] {
       await savePause(flags, { user, reason: flags.reason, since: new Date().toISOString() })
       process.stdout.write('admission paused; run `lockkeeper resume` to admit members again\n')
     })
-  const resume = new Command('resume').summary('resume admission of new members')
+  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
+  return command
+}
+
+/** Creates the `lockkeeper resume` command. */
+export function resumeCommand (): Command {
+  const command = new Command('resume').summary('resume admission of new members')
     .action(async (flags: ClusterFlags) => {
       await savePause(flags, undefined)
       process.stdout.write('admission resumed\n')
     })
-  for (const command of [pause, resume]) {
-    for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
-  }
-  return [pause, resume]
+  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
+  return command
 }
 
 async function savePause (flags: ClusterFlags, pause: Pause | undefined): Promise<void> {

@@ -1,6 +1,8 @@
 /** The `lockkeeper member recover` command. */
 import { Command } from 'commander'
 import { path } from '../../config/parse.ts'
+import { recoverService } from '../../member/join/phases/recover.ts'
+import { createProgressPrinter } from '../output/progress.ts'
 
 /** Creates the `recover` subcommand, which etcd.service runs after etcd has exited by itself. */
 export function recoverCommand (): Command {
@@ -12,8 +14,6 @@ export function recoverCommand (): Command {
     .requiredOption('--data-dir <dir>', 'directory for the member\'s data and certificates', path)
     .requiredOption('--etcd-env-file <file>', 'the environment file that etcd was started from', path)
     .action(async ({ dataDir, etcdEnvFile }: { readonly dataDir: string, readonly etcdEnvFile: string }) => {
-      const { recoverService } = await import('../../member/join/phases/recover.ts')
-      const { createProgressPrinter } = await import('../output/progress.ts')
       const progress = createProgressPrinter(process.stdout, false)
       await recoverService(dataDir, etcdEnvFile, progress.onEvent).finally(progress.close)
     })

@@ -2,7 +2,11 @@
 import { Command, Option } from 'commander'
 import { joinOptions } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
+import { readK0sUnit } from '../../k0s/unit.ts'
 import { UsageError } from '../../lib/errors.ts'
+import { mergeConfig, readServiceConfig } from '../../member/install/service-config.ts'
+import { planRestore } from '../../member/restore/plan.ts'
+import { notStandalone } from '../../member/restore/source.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { addServiceOptions } from '../service-options.ts'
@@ -51,21 +55,12 @@ Examples:
   return command.action(async (file: string | undefined, flags: RestoreFlags) => runInstaller(flags, async context => {
     const { fromLocalData = false, newCa = false, pkiDir, fence, force = false, dataDir, etcdVersion } = flags
     if ((file === undefined) !== fromLocalData) throw new UsageError('specify either a backup or --from-local-data')
-    const { planRestore } = await import('../../member/restore/plan.ts')
     const server = await readMemberServerOptions()
-    if (server === undefined || await isK0sHost()) {
-      throw (await import('../../member/restore/source.ts')).notStandalone('this host is part of')
-    }
-    const { mergeConfig, readServiceConfig } = await import('../../member/install/service-config.ts')
+    if (server === undefined || await readK0sUnit() !== undefined) throw notStandalone('this host is part of')
     // The restored member issues its own certificates.
     const config = mergeConfig(await readServiceConfig('member'), { ...getGivenOptions(), 'cert-dir': undefined })
     const options = { ...await parseMemberConfig(config), dataDir, etcdVersion, server }
     const member = { ...options, token: undefined, init: undefined, rejoin: false, dryRun: false }
     return planRestore({ file, newCa, pkiDir, isDrill: !fence, force, member }, context)
   }))
-}
-
-async function isK0sHost (): Promise<boolean> {
-  const { readK0sUnit } = await import('../../k0s/unit.ts')
-  return await readK0sUnit() !== undefined
 }

@@ -11,7 +11,7 @@ import { sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { VERSION } from '../../lib/version.ts'
 import type { RunningServer } from '../../server/start.ts'
-import { parseOperands } from './join.ts'
+import { parseOperands } from '../operands.ts'
 
 /** The process exits this long after a signal, even if graceful shutdown hangs. */
 const SHUTDOWN_TIMEOUT_MS = 2_000
@@ -46,7 +46,7 @@ Examples:
 }
 
 async function serve (flags: ServeFlags): Promise<void> {
-  // Import lazily, so that usage errors are reported without first loading Fastify and the etcd client.
+  // Import lazily, so that the help and usage errors appear without first loading Fastify.
   const { createLogger } = await import('../../lib/logger.ts')
   const { startServer } = await import('../../server/start.ts')
   const { openBackend } = await import('../backend.ts')

@@ -2,6 +2,7 @@
 import { Command } from 'commander'
 import { isOutcomeUnknown } from '../../admission/ports.ts'
 import type { ClusterView, StoredSettings } from '../../admission/rules/types.ts'
+import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import {
@@ -13,8 +14,11 @@ import type { Drift } from '../../doctor/drift.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
+import { syncMember } from '../../member/sync/sync.ts'
+import { omitUnsafeUrl } from '../../tokens/servers.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
+import { readDrift } from '../member-flags.ts'
 import { formatColumns } from '../output/columns.ts'
 
 const RESTART_HINT = 'etcd flags take effect when a member restarts. Restart the members one at a time. ' +
@@ -85,7 +89,6 @@ function parseAssignment (text: string): [SettingName, string] {
 
 async function change (cluster: Cluster, update: (current: Settings) => StoredSettings): Promise<void> {
   const { deps, node } = cluster
-  const { updateSettings } = await import('../../admission/state/stored-settings.ts')
   const view = await requireView(cluster)
   const omitUnsafe = await createUrlFilter(cluster)
   const result = await updateSettings(deps.store, stored => {
@@ -114,14 +117,12 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
   process.stdout.write(`${formatOutput(lines, false, text => text.join('\n') || 'No changes are needed.')}\n`)
 
   if (node?.memberDir === undefined) return
-  const { syncMember } = await import('../../member/sync/sync.ts')
   // Best effort: a cluster's only member has no peer to fetch the settings from if it restarts before its next sync.
   await syncMember(node.memberDir).catch(() => undefined)
 }
 
 /** Returns a function that drops a stored external URL if the servers ignore it. */
 async function createUrlFilter ({ node, credentials }: Cluster): Promise<(stored: StoredSettings) => StoredSettings> {
-  const { omitUnsafeUrl } = await import('../../tokens/servers.ts')
   const ca = node?.standalone === true ? await node.readServerCa() ?? '' : ''
   return stored => omitUnsafeUrl(stored, ca, credentials.ca?.toString())
 }
@@ -148,7 +149,6 @@ function checkChange (current: Settings, updated: Settings, view: ClusterView, i
 }
 
 async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {
-  const { readDrift } = await import('../member-flags.ts')
   const view = await requireView(cluster)
   if (view.stale) throw new LockkeeperError('cannot read the settings: etcd has no quorum')
   const { standalone = false, overrides = {} } = cluster.node ?? {}

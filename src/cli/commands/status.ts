@@ -1,7 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
+import { createLogUpdate } from 'log-update'
 import type { ClusterView } from '../../admission/rules/types.ts'
-import type { AdmissionStatus, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
+import type { AdmissionStatus, MembershipStatus } from '../../api/schemas.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
@@ -10,16 +11,14 @@ import type { Finding } from '../../status/findings.ts'
 import { formatProtection, reportProtection } from '../../k0s/protection.ts'
 import { formatReplacementTime } from '../../status/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportMembers } from '../../status/report.ts'
-import { formatExpiry } from '../../lib/duration.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
-import { formatSize } from '../../lib/size.ts'
 import { probeApi } from '../../doctor/api-probe.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
-import { formatColumns } from '../output/columns.ts'
 import { readProtection } from '../../k0s/local-survey.ts'
+import { formatMemberTable } from '../output/members.ts'
 import { diagnoseConflicts, diagnoseOutage } from '../recovery.ts'
-import { withTokens } from './token.ts'
+import { withTokens } from '../token-store.ts'
 
 const WATCH_INTERVAL_MS = 500
 const PAGE_TOKEN_TTL_MS = 12 * 3_600_000
@@ -94,7 +93,6 @@ async function watch (render: () => Promise<string>): Promise<void> {
   const interrupted = new Promise<true>(resolve => {
     onInterrupt(() => { resolve(true) }, { once: true })
   })
-  const { createLogUpdate } = await import('log-update')
   const redraw = process.stdout.isTTY ? createLogUpdate(process.stdout) : undefined
   let previous = ''
   do {
@@ -130,21 +128,4 @@ function formatStatus ({ admission, ...membership }: StatusReport): string {
 
 function formatFinding ({ message, remediation }: Finding): string {
   return `${message}\n  ${remediation}`
-}
-
-/** Formats the member table that `status` and `member list` print. */
-export function formatMemberTable (members: readonly MemberSummary[]): string {
-  const header = ['NAME', 'ROLE', 'HEALTH', 'VERSION', 'DB SIZE', 'RAFT LAG', 'CERT EXPIRY', 'ID', 'PEER URL']
-  const rows = members.map(({ name, role, leader, health, version, dbSize, raftLag, id, peerURLs, ...member }) => [
-    name === '' ? '-' : name,
-    leader ? 'leader' : role,
-    health,
-    version ?? '-',
-    dbSize === null ? '-' : formatSize(dbSize),
-    raftLag === null ? '-' : String(raftLag),
-    member.certificateExpiresAt === null ? '-' : formatExpiry(member.certificateExpiresAt),
-    id,
-    peerURLs.join(',')
-  ])
-  return formatColumns([header, ...rows])
 }

@@ -6,6 +6,9 @@ import { formatExpiry } from '../../lib/duration.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
+import { backUpIfDue } from '../../member/backup/schedule.ts'
+import { syncMember, syncPeriodically } from '../../member/sync/sync.ts'
+import { selectMemberDir } from '../member-dir.ts'
 
 interface SyncFlags extends Pick<JoinFlags, 'name' | 'dataDir'> {
   readonly backup?: true
@@ -22,8 +25,6 @@ export function syncCommand (): Command {
     .option('-q, --quiet', 'report only a failed renewal or backup')
   for (const option of [configOption(), ...memberOptions()]) command.addOption(option)
   return command.action(async (flags: SyncFlags) => {
-    const { syncMember } = await import('../../member/sync/sync.ts')
-    const { selectMemberDir } = await import('../member-dir.ts')
     const dataDir = await selectMemberDir(flags)
     const { node, etcdError, renewalError, certificate } = await syncMember(dataDir)
     // A failed renewal does not prevent the backup, and a failed backup does not hide a failed renewal.
@@ -40,8 +41,6 @@ export function syncCommand (): Command {
 }
 
 async function backUp (dataDir: string, { quiet }: SyncFlags): Promise<void> {
-  const { backUpIfDue } = await import('../../member/backup/schedule.ts')
-  const { syncPeriodically } = await import('../../member/sync/sync.ts')
   const done = new AbortController()
   onInterrupt(() => { done.abort() }, { once: true })
   let syncing: Promise<void> | undefined

@@ -1,22 +1,18 @@
-import { readFile } from 'node:fs/promises'
 import { Command, Option } from 'commander'
+import { cancelJoins } from '../../admission/removal.ts'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
-import { resolveSettings } from '../../config/settings.ts'
-import { hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { UsageError } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
-import type { TokenLocation } from '../../tokens/open.ts'
+import { encodeJoinToken } from '../../tokens/join-token.ts'
+import { toJoinToken } from '../../tokens/servers.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
-import type { Role, TokenInfo, TokenSpec, TokenStore } from '../../tokens/store.ts'
+import type { Role, TokenInfo, TokenSpec } from '../../tokens/store.ts'
 import { isTokenId } from '../../tokens/token.ts'
-import { withCluster, withClusterAccess } from '../cluster.ts'
-import type { ClusterAccess } from '../cluster.ts'
-import { findLocalNode } from '../node.ts'
-import type { LocalNode } from '../node.ts'
+import { withCluster } from '../cluster.ts'
 import { formatColumns } from '../output/columns.ts'
-import { WARNINGS_ONLY } from '../output/warnings.ts'
-
-const READ_TIMEOUT_MS = 2_000
+import { withTokens } from '../token-store.ts'
+import type { TokenAccess } from '../token-store.ts'
 
 type TokenFormat = 'join' | 'bearer'
 
@@ -30,19 +26,6 @@ interface CreateFlags extends ClusterFlags {
   /** False with --no-ca-keys. */
   readonly caKeys: boolean
   readonly description?: string
-}
-
-/** The cluster's token store, and the connection details that go into a join token. */
-interface TokenAccess {
-  readonly tokens: TokenStore
-  readonly node: LocalNode | undefined
-  /**
-   * Returns the server URLs in order of preference, and the PEM CA that verifies them.
-   * @throws LockkeeperError if this host does not know them
-   */
-  readonly findServers: () => Promise<{ readonly urls: readonly string[], readonly ca: string }>
-  /** Converts a failed store operation to an error, with a hint that suits the store's backend. */
-  readonly toError: (operation: string, failure: { readonly message: string, readonly cause?: unknown }) => Error
 }
 
 /** Creates the `lockkeeper token` command and its subcommands. */
@@ -119,8 +102,6 @@ async function createToken (access: TokenAccess, spec: TokenSpec, format: TokenF
   const created = await access.tokens.create(spec)
   if (!created.ok) throw access.toError('create token', created)
   if (servers === undefined) return created.token
-  const { encodeJoinToken } = await import('../../tokens/join-token.ts')
-  const { toJoinToken } = await import('../../tokens/servers.ts')
   return encodeJoinToken(toJoinToken(servers.urls, servers.ca, created.token))
 }
 
@@ -147,7 +128,6 @@ function revokeCommand (): Command {
   return new Command('revoke').argument('<id...>', 'token IDs from `lockkeeper token list`, without the secret')
     .summary('revoke tokens, and evict any unstarted members they admitted')
     .action(async (args: readonly string[], flags: ClusterFlags) => withTokens(flags, async ({ tokens, toError }) => {
-      const { cancelJoins } = await import('../../admission/removal.ts')
       // Also accept a full token or the name of its Kubernetes Secret, but never echo the secret part.
       for (const id of args.map(arg => arg.replace(/^bootstrap-token-/, '').split('.')[0] ?? '')) {
         if (!isTokenId(id)) throw new UsageError('invalid token ID: expected 6 characters. See `lockkeeper token list`')
@@ -162,61 +142,4 @@ function revokeCommand (): Command {
         }
       }
     }))
-}
-
-/** Opens the cluster's token store in etcd or Kubernetes, runs `action`, and closes the store. */
-export async function withTokens (flags: ClusterFlags, action: (access: TokenAccess) => Promise<void>): Promise<void> {
-  const node = await findLocalNode(flags)
-  if (node !== undefined && node.server === undefined && !node.standalone && flags.kubeconfig === undefined) {
-    throw new LockkeeperError('cannot manage tokens on this host: in an attached cluster, only the servers know ' +
-      'where tokens are stored. Run this command on a host that runs a server')
-  }
-  const [{ openTokenStore }, { systemClock }] =
-    await Promise.all([import('../../tokens/open.ts'), import('../../lib/clock.ts')])
-
-  async function runWithStore (location: TokenLocation, cluster?: ClusterAccess): Promise<void> {
-    const tokens = openTokenStore(location, systemClock, WARNINGS_ONLY)
-    const hint = cluster === undefined ? '' : '. Run `lockkeeper doctor` to diagnose etcd'
-    const toError: TokenAccess['toError'] = (operation, { message, cause }) =>
-      new LockkeeperError(`cannot ${operation}: ${message}${hint}`, { cause })
-    try {
-      await action({ tokens, node, findServers: async () => findServers(flags, node), toError })
-    } finally {
-      tokens.close()
-    }
-  }
-  const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? node?.server?.kubeconfig : undefined)
-  if (kubeconfig !== undefined) return runWithStore({ kubeconfig })
-  const caKey = node?.caKeyFile === undefined ? undefined : await readCaKey(node.caKeyFile)
-  return withClusterAccess(flags, async cluster => runWithStore({ store: cluster.deps.store, caKey }, cluster))
-}
-
-async function findServers (flags: ClusterFlags, node: LocalNode | undefined): ReturnType<TokenAccess['findServers']> {
-  const { readClusterConfig } = await import('../../admission/state/stored-settings.ts')
-  const { listServerUrls, omitUnsafeUrl } = await import('../../tokens/servers.ts')
-  const ca = await node?.readServerCa()
-  if (node === undefined || ca === undefined) {
-    throw new LockkeeperError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir}. ` +
-      'Start a server, or specify its --data-dir')
-  }
-  // Best effort: tokens stored in Kubernetes can be created without access to etcd, and then list only this server.
-  const { read, etcdCa } = await withClusterAccess(flags, async ({ deps, credentials }) => {
-    return { read: await readClusterConfig(deps.store, READ_TIMEOUT_MS), etcdCa: credentials.ca?.toString() }
-  }).catch(() => ({ read: undefined, etcdCa: undefined }))
-  const { settings = {}, replicas = [] } = read?.ok === true ? read.value : {}
-  const externalUrl = flags.externalUrl ?? node.overrides['external-url'] ??
-    resolveSettings(omitUnsafeUrl(settings, ca, etcdCa), node.standalone)['external-url']
-  const urls = listServerUrls({ externalUrl, localUrls: node.serverUrls, ca, etcdCa, replicas })
-  if (urls.length === 0) throw new LockkeeperError('cannot determine the server URL: no server is running. Start one')
-  return { urls, ca }
-}
-
-/** Returns the CA key, or undefined if it is missing or inaccessible. Only tokens that grant it depend on it. */
-async function readCaKey (path: string): Promise<string | undefined> {
-  try {
-    return await readFile(path, 'utf8')
-  } catch (error) {
-    if (hasErrorCode(error, 'ENOENT', 'EACCES')) return undefined
-    throw error
-  }
 }

@@ -1,5 +1,7 @@
 /** The `lockkeeper uninstall` command. */
 import { Command } from 'commander'
+import { planK0sUninstall, planMemberUninstall, planServerUninstall } from '../../member/install/uninstall.ts'
+import { isInstalled } from '../../member/install/units.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { hasAttachedServer, readServerFlags } from '../service-options.ts'
@@ -18,7 +20,6 @@ function uninstallServerCommand (): Command {
     .description('Stops the server and removes its service. Data is not deleted. On a k0s controller, ' +
       'also restarts k0s with its built-in join API enabled.')
     .action(async (flags: InstallerFlags) => runInstaller(flags, async () => {
-      const { planK0sUninstall, planServerUninstall } = await import('../../member/install/uninstall.ts')
       return (await readServerFlags()).k0s ? planK0sUninstall() : planServerUninstall()
     }))
 }
@@ -31,8 +32,6 @@ function uninstallMemberCommand (): Command {
       'To stop the member temporarily, use `systemctl stop etcd` instead.')
     .option('--force', 'uninstall the service without leaving the cluster')
     .action(async (flags: InstallerFlags & { readonly force?: true }) => runInstaller(flags, async () => {
-      const { planMemberUninstall } = await import('../../member/install/uninstall.ts')
-      const { isInstalled } = await import('../../member/install/units.ts')
       const withServer = await isInstalled('server') && !await hasAttachedServer()
       return planMemberUninstall(flags.force === true, flags.timeout, withServer)
     }))

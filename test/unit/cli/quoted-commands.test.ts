@@ -1,22 +1,12 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Command } from 'commander'
 import t from 'tap'
+import type { Command } from 'commander'
+import { loadProgram } from '../../../src/cli/program.ts'
 import { REPO_ROOT } from '../../support/executable.ts'
 
 /** Matches a command in backticks, in a <code> element, or on a line of a help example. */
 const QUOTED_COMMAND = /(?:`|<code>|^ {2}|\| |\$\()lockkeeper ([a-z][^`<|&)\n]*)/gm
-
-/** Assembles the commands in src/cli/commands, because importing main.ts would run the program. */
-async function loadProgram (): Promise<Command> {
-  const program = new Command('lockkeeper')
-  const main = readFileSync(join(REPO_ROOT, 'src/cli/main.ts'), 'utf8')
-  for (const [, name = '', file = ''] of main.matchAll(/import \{ (\w+) \} from '\.\/commands\/(.+)'/g)) {
-    const module = await import(`../../../src/cli/commands/${file}`) as Record<string, () => Command | Command[]>
-    for (const command of [module[name]?.() ?? []].flat()) program.addCommand(command)
-  }
-  return program
-}
 
 /** Returns the first subcommand or option that does not exist. Interpolated values and etcd's flags are skipped. */
 function findUnknownWord (program: Command, line: string): string | undefined {

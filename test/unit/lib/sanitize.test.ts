@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import t from 'tap'
-import { formatMemberTable } from '../../../src/cli/commands/status.ts'
+import { formatMemberTable } from '../../../src/cli/output/members.ts'
 import { quoteShellArg, sanitize, sanitizeLines, formatOutput } from '../../../src/lib/sanitize.ts'
 import { reportMembers } from '../../../src/status/report.ts'
 import { view, voter } from '../../support/views.ts'

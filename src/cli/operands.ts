@@ -1,0 +1,58 @@
+/** Reads what `join`, `serve` and `install member` take besides options: the join token and the etcd flags. */
+import { Command } from 'commander'
+import type { JoinFlags } from '../config/options.ts'
+import { readOptionFile } from '../etcd/client/credentials.ts'
+import { MemberUsageError } from '../member/errors.ts'
+import { decodeJoinToken } from '../tokens/join-token.ts'
+import type { JoinToken } from '../tokens/join-token.ts'
+import { readSecret } from './stdin.ts'
+
+export interface Operands {
+  readonly tokenArgument: string | undefined
+  readonly etcdFlags: readonly string[]
+}
+
+/**
+ * Splits the positional arguments into the token and the etcd flags, which follow those from the config file.
+ * @throws MemberUsageError if more than one argument precedes `--`
+ */
+export function parseOperands (command: Command): Operands {
+  const separatorIndex = process.argv.indexOf('--')
+  const etcdFlags = separatorIndex === -1 ? [] : process.argv.slice(separatorIndex + 1)
+  const [tokenArgument, ...excess] = command.args.slice(0, command.args.length - etcdFlags.length)
+  if (excess.length > 0) {
+    throw new MemberUsageError('MultipleTokens', 'too many arguments: expected one token. Put etcd flags after --')
+  }
+  return { tokenArgument, etcdFlags: [...command.opts<JoinFlags>().etcdFlags ?? [], ...etcdFlags] }
+}
+
+/**
+ * Reads the join token from the argument, the token file, stdin or LOCKKEEPER_TOKEN.
+ * @param localMembers the existing members to suggest restarting if there is no token
+ * @throws UsageError unless exactly one source is set and holds a valid token
+ */
+export async function readToken (
+  argument: string | undefined, file: string | undefined, signal: AbortSignal, localMembers: readonly string[] = []
+): Promise<JoinToken> {
+  const [source, ...excess] = [argument, file, process.env['LOCKKEEPER_TOKEN']].filter(value => value !== undefined)
+  if (excess.length > 0) {
+    throw new MemberUsageError('MultipleTokens',
+      'more than one token was given. Use only one source: --token-file, LOCKKEEPER_TOKEN or the argument')
+  }
+  if (source === undefined) {
+    const restartHint = `. To restart an existing member, set --name to ${localMembers.join(' or ')}`
+    throw new MemberUsageError('TokenMissing', 'a join token is required. Run `lockkeeper token create` on a node ' +
+      `of the cluster, and pass the token with \`--token-file -\`${localMembers.length === 0 ? '' : restartHint}`)
+  }
+  const decoded = decodeJoinToken(file === undefined ? source : await readTokenFile(file, signal))
+  if (!decoded.ok) throw new MemberUsageError('TokenMalformed', decoded.message)
+  return decoded.token
+}
+
+/** A join may need the token several times, but stdin can be read only once. */
+let tokenFromStdin: Promise<string> | undefined
+
+async function readTokenFile (file: string, signal: AbortSignal): Promise<string> {
+  if (file === '-') return tokenFromStdin ??= readSecret('Join token (not shown): ', signal)
+  return String(await readOptionFile('--token-file', file))
+}

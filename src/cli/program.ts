@@ -1,0 +1,62 @@
+/**
+ * The tree of commands. A process loads only the command that it runs, because `join` and `member recover` delay the
+ * start of etcd, and `health` and `member sync` run often.
+ */
+import { Command } from 'commander'
+import { VERSION } from '../lib/version.ts'
+
+/** Maps the name of each command to a function that loads it, given the arguments that follow the name. */
+type CommandLoaders = Readonly<Record<string, (args: readonly string[]) => Promise<Command>>>
+
+const MEMBER_COMMANDS: CommandLoaders = {
+  list: async () => (await import('./commands/member.ts')).listCommand(),
+  remove: async () => (await import('./commands/member.ts')).removeCommand(),
+  sync: async () => (await import('./commands/sync.ts')).syncCommand(),
+  recover: async () => (await import('./commands/recover.ts')).recoverCommand(),
+  unfence: async () => (await import('./commands/fence.ts')).unfenceCommand()
+}
+
+const COMMANDS: CommandLoaders = {
+  serve: async () => (await import('./commands/serve.ts')).serveCommand(),
+  join: async () => (await import('./commands/join.ts')).joinCommand(),
+  leave: async () => (await import('./commands/leave.ts')).leaveCommand(),
+  install: async () => (await import('./commands/install.ts')).installCommand(),
+  uninstall: async () => (await import('./commands/uninstall.ts')).uninstallCommand(),
+  restore: async () => (await import('./commands/restore.ts')).restoreCommand(),
+  fence: async () => (await import('./commands/fence.ts')).fenceCommand(),
+  status: async () => (await import('./commands/status.ts')).statusCommand(),
+  health: async () => (await import('./commands/health.ts')).healthCommand(),
+  doctor: async () => (await import('./commands/doctor.ts')).doctorCommand(),
+  member: async args => addCommands(memberCommand(), MEMBER_COMMANDS, args),
+  token: async () => (await import('./commands/token.ts')).tokenCommand(),
+  cert: async () => (await import('./commands/cert.ts')).certCommand(),
+  backup: async () => (await import('./commands/backup.ts')).backupCommand(),
+  settings: async () => (await import('./commands/settings.ts')).settingsCommand(),
+  pause: async () => (await import('./commands/pause.ts')).pauseCommand(),
+  resume: async () => (await import('./commands/pause.ts')).resumeCommand(),
+  defrag: async () => (await import('./commands/defrag.ts')).defragCommand()
+}
+
+/** Creates the program with the command that `args` select. If they select none, it has all commands. */
+export async function loadProgram (args: readonly string[] = []): Promise<Command> {
+  const program = new Command('lockkeeper')
+    .description('Admits controllers to an etcd cluster one at a time.')
+    .version(VERSION)
+    .configureHelp({ showGlobalOptions: true })
+  if (args[0] === '--version' || args[0] === '-V') return program
+  return addCommands(program, COMMANDS, args)
+}
+
+function memberCommand (): Command {
+  return new Command('member').summary('list, remove, sync and unfence members')
+}
+
+async function addCommands (
+  parent: Command, loaders: CommandLoaders, [name, ...args]: readonly string[]
+): Promise<Command> {
+  const all = Object.entries(loaders)
+  const selected = all.filter(([candidate]) => candidate === name)
+  // The help, and the suggestion for a misspelled name, need all commands.
+  for (const [, load] of selected.length > 0 ? selected : all) parent.addCommand(await load(args))
+  return parent
+}

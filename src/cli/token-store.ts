@@ -1,0 +1,84 @@
+/** Access to the token store for operator commands. */
+import { readFile } from 'node:fs/promises'
+import { readClusterConfig } from '../admission/state/stored-settings.ts'
+import type { ClusterFlags } from '../config/options.ts'
+import { resolveSettings } from '../config/settings.ts'
+import { systemClock } from '../lib/clock.ts'
+import { hasErrorCode, LockkeeperError } from '../lib/errors.ts'
+import { openTokenStore } from '../tokens/open.ts'
+import type { TokenLocation } from '../tokens/open.ts'
+import { listServerUrls, omitUnsafeUrl } from '../tokens/servers.ts'
+import type { TokenStore } from '../tokens/store.ts'
+import { withClusterAccess } from './cluster.ts'
+import type { ClusterAccess } from './cluster.ts'
+import { findLocalNode } from './node.ts'
+import type { LocalNode } from './node.ts'
+import { WARNINGS_ONLY } from './output/warnings.ts'
+
+const READ_TIMEOUT_MS = 2_000
+
+/** The cluster's token store, and the connection details that go into a join token. */
+export interface TokenAccess {
+  readonly tokens: TokenStore
+  readonly node: LocalNode | undefined
+  /**
+   * Returns the server URLs in order of preference, and the PEM CA that verifies them.
+   * @throws LockkeeperError if this host does not know them
+   */
+  readonly findServers: () => Promise<{ readonly urls: readonly string[], readonly ca: string }>
+  /** Converts a failed store operation to an error, with a hint that suits the store's backend. */
+  readonly toError: (operation: string, failure: { readonly message: string, readonly cause?: unknown }) => Error
+}
+
+/** Opens the cluster's token store in etcd or Kubernetes, runs `action`, and closes the store. */
+export async function withTokens (flags: ClusterFlags, action: (access: TokenAccess) => Promise<void>): Promise<void> {
+  const node = await findLocalNode(flags)
+  if (node !== undefined && node.server === undefined && !node.standalone && flags.kubeconfig === undefined) {
+    throw new LockkeeperError('cannot manage tokens on this host: in an attached cluster, only the servers know ' +
+      'where tokens are stored. Run this command on a host that runs a server')
+  }
+
+  async function runWithStore (location: TokenLocation, cluster?: ClusterAccess): Promise<void> {
+    const tokens = openTokenStore(location, systemClock, WARNINGS_ONLY)
+    const hint = cluster === undefined ? '' : '. Run `lockkeeper doctor` to diagnose etcd'
+    const toError: TokenAccess['toError'] = (operation, { message, cause }) =>
+      new LockkeeperError(`cannot ${operation}: ${message}${hint}`, { cause })
+    try {
+      await action({ tokens, node, findServers: async () => findServers(flags, node), toError })
+    } finally {
+      tokens.close()
+    }
+  }
+  const kubeconfig = flags.kubeconfig ?? (flags.etcdEndpoints === undefined ? node?.server?.kubeconfig : undefined)
+  if (kubeconfig !== undefined) return runWithStore({ kubeconfig })
+  const caKey = node?.caKeyFile === undefined ? undefined : await readCaKey(node.caKeyFile)
+  return withClusterAccess(flags, async cluster => runWithStore({ store: cluster.deps.store, caKey }, cluster))
+}
+
+async function findServers (flags: ClusterFlags, node: LocalNode | undefined): ReturnType<TokenAccess['findServers']> {
+  const ca = await node?.readServerCa()
+  if (node === undefined || ca === undefined) {
+    throw new LockkeeperError(`cannot determine the server URL and CA: no server state found in ${flags.dataDir}. ` +
+      'Start a server, or specify its --data-dir')
+  }
+  // Best effort: tokens stored in Kubernetes can be created without access to etcd, and then list only this server.
+  const { read, etcdCa } = await withClusterAccess(flags, async ({ deps, credentials }) => {
+    return { read: await readClusterConfig(deps.store, READ_TIMEOUT_MS), etcdCa: credentials.ca?.toString() }
+  }).catch(() => ({ read: undefined, etcdCa: undefined }))
+  const { settings = {}, replicas = [] } = read?.ok === true ? read.value : {}
+  const externalUrl = flags.externalUrl ?? node.overrides['external-url'] ??
+    resolveSettings(omitUnsafeUrl(settings, ca, etcdCa), node.standalone)['external-url']
+  const urls = listServerUrls({ externalUrl, localUrls: node.serverUrls, ca, etcdCa, replicas })
+  if (urls.length === 0) throw new LockkeeperError('cannot determine the server URL: no server is running. Start one')
+  return { urls, ca }
+}
+
+/** Returns the CA key, or undefined if it is missing or inaccessible. Only tokens that grant it depend on it. */
+async function readCaKey (path: string): Promise<string | undefined> {
+  try {
+    return await readFile(path, 'utf8')
+  } catch (error) {
+    if (hasErrorCode(error, 'ENOENT', 'EACCES')) return undefined
+    throw error
+  }
+}

@@ -1,0 +1,31 @@
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Command } from 'commander'
+import t from 'tap'
+import { loadProgram } from '../../../src/cli/program.ts'
+import { flattenCommands } from '../../../src/cli/run.ts'
+import { lockkeeper, temporaryDirectory } from '../../support/server.ts'
+
+const listNames = (program: Command): string[] => flattenCommands(program).slice(1).map(command => command.name())
+
+t.test('loads only the selected command', async t => {
+  t.same(listNames(await loadProgram(['member', 'recover', '--help'])), ['member', 'recover'])
+  t.same(listNames(await loadProgram(['--version'])), [])
+  for (const command of (await loadProgram()).commands) {
+    t.same(listNames(await loadProgram([command.name()])), flattenCommands(command).map(each => each.name()))
+  }
+})
+
+t.test('loads all commands if none is selected', async t => {
+  const all = listNames(await loadProgram())
+  for (const name of ['--help', 'jion', 'constructor']) t.same(listNames(await loadProgram([name])), all, name)
+})
+
+t.test('a config file may contain the options of commands that are not loaded', async t => {
+  const directory = await temporaryDirectory(t)
+  const config = join(directory, 'config.yaml')
+  await writeFile(config, 'ttl: 5m\n')
+  t.match(await lockkeeper('health', '--config', config, '--data-dir', directory), { code: 1, stderr: /no server/ })
+  await writeFile(config, 'tll: 5m\n')
+  t.match(await lockkeeper('health', '--config', config), { code: 2, stderr: /unknown option "tll"/ })
+})
