@@ -4,15 +4,23 @@ import { createServer } from 'node:net'
 import { hasErrorCode } from './errors.ts'
 
 /**
- * Locks a directory by binding an abstract Unix socket (see unix(7)), which needs no disk space and is released even if
- * the process crashes. The socket is named after the inode, so all paths to the directory share one lock.
+ * Locks a directory. The lock is named after the inode, so all paths to the directory share it.
  * @returns a function that releases the lock, or undefined if the lock is already held
  */
 export async function tryLockDirectory (directory: string): Promise<(() => void) | undefined> {
   const { dev, ino } = await stat(directory, { bigint: true })
+  return tryLock(`lock/${dev}/${ino}`)
+}
+
+/**
+ * Locks a name by binding an abstract Unix socket (see unix(7)), which needs no disk space and is released even if the
+ * process crashes.
+ * @returns a function that releases the lock, or undefined if the lock is already held
+ */
+export async function tryLock (name: string): Promise<(() => void) | undefined> {
   const server = createServer().unref()
   try {
-    server.listen(`\0lockkeeper/lock/${dev}/${ino}`)
+    server.listen(`\0lockkeeper/${name}`)
     await once(server, 'listening')
     return () => { server.close() }
   } catch (error) {

@@ -1,52 +1,44 @@
 /**
  * Allocates ports for processes that need them before they start, as etcd does for its peer URL.
  *
- * A port must stay free until the process binds it. Ports are chosen below the kernel's ephemeral range, so that
- * outgoing connections cannot take them. To avoid conflicts between Lockkeeper processes, each process allocates from
- * its own blocks of ports. It claims a block by listening on the block's first port.
+ * A port must stay free until the process binds it, so asking the kernel for one, as `get-port` does, is not enough.
+ * Ports are chosen below the kernel's ephemeral range, so that outgoing connections cannot take them, and are locked,
+ * so that other Lockkeeper processes cannot.
  */
 import { hash, randomInt } from 'node:crypto'
-import { createServer } from 'node:net'
-import type { Server } from 'node:net'
+import { tryLock } from './directory-lock.ts'
+import { findBindError } from './net.ts'
 
 const FIRST_PORT = 12_000
 const END_PORT = 32_000
-const BLOCK_SIZE = 40
-const BLOCK_COUNT = (END_PORT - FIRST_PORT) / BLOCK_SIZE
+const MAX_ATTEMPTS = 10_000
 const DERIVED_PORT_COUNT = 1_000
+/** A long-running process unlocks its oldest ports, so that it does not exhaust the range or its file descriptors. */
+const MAX_ALLOCATIONS = 500
 
-/**
- * A long-running process releases its oldest blocks so that it does not exhaust the range. The next owner of a block
- * skips any ports that are still in use.
- */
-const MAX_HELD_BLOCKS = 12
-
-/** Ports in the newest block that have not been allocated yet. */
-let unusedPorts: number[] = []
-/** One listener per claimed block. */
-const guards: Server[] = []
-let claiming: Promise<void> | undefined
+/** Unlocks each port that {@link findFreePort} has allocated, oldest first. */
+const allocations: Array<() => void> = []
+/** Unlocks each port that {@link preferPort} has reserved. */
+const reservations = new Map<number, () => void>()
 
 /** Returns a free port that is not allocated to any other caller, in this process or another. */
 export async function findFreePort (): Promise<number> {
-  for (;;) {
-    const port = unusedPorts.pop()
-    if (port === undefined) {
-      claiming ??= claimBlock().finally(() => { claiming = undefined })
-      await claiming
-      continue
-    }
+  for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
+    const port = randomInt(FIRST_PORT, END_PORT)
+    // This is not the lock of `preferPort`, because the caller may pass the port to another process that prefers it.
+    const unlock = await tryLock(`allocated-port/${port}`)
+    if (unlock === undefined) continue
+    allocations.push(unlock)
+    if (allocations.length > MAX_ALLOCATIONS) allocations.shift()?.()
     if (await isFree(port)) return port
   }
+  throw new Error(`cannot find a free port between ${FIRST_PORT} and ${END_PORT}`)
 }
 
 /** Derives a port from a key, outside the range of {@link findFreePort}. The port is not necessarily free. */
 export function derivePort (key: string): number {
   return FIRST_PORT - 1 - hash('sha256', key, 'buffer').readUInt32BE() % DERIVED_PORT_COUNT
 }
-
-/** The ports that {@link preferPort} has reserved for this process, each with its lock. */
-const reservations = new Map<number, Server>()
 
 /**
  * Returns the first of the preferred ports that is free and that no other Lockkeeper process has reserved, or else any
@@ -59,47 +51,19 @@ export async function preferPort (...preferred: readonly number[]): Promise<numb
   return findFreePort()
 }
 
-async function tryReserve (port: number): Promise<boolean> {
-  if (reservations.has(port)) return true
-  // An abstract Unix socket (unix(7)): the kernel releases it even if the process crashes.
-  const lock = await tryListen(`\0lockkeeper/port/${port}`)
-  if (lock !== undefined) reservations.set(port, lock.unref())
-  return lock !== undefined
-}
-
-async function isFree (port: number): Promise<boolean> {
-  const server = await tryListen(port)
-  if (server !== undefined) await new Promise(resolve => { server.close(resolve) })
-  return server !== undefined
-}
-
 /** Releases the reservations of {@link preferPort}, so that another process can pick the same ports. */
 export function releasePreferredPorts (): void {
-  for (const lock of reservations.values()) lock.close()
+  for (const unlock of reservations.values()) unlock()
   reservations.clear()
 }
 
-async function claimBlock (): Promise<void> {
-  for (let attempt = 0; attempt < 20 * BLOCK_COUNT; attempt++) {
-    const first = FIRST_PORT + BLOCK_SIZE * randomInt(BLOCK_COUNT)
-    const guard = await tryListen(first)
-    if (guard === undefined) continue
-    // The guard must not keep the process alive.
-    guard.unref()
-    guards.push(guard)
-    if (guards.length > MAX_HELD_BLOCKS) guards.shift()?.close()
-    unusedPorts = Array.from({ length: BLOCK_SIZE - 1 }, (_, index) => first + 1 + index)
-    return
-  }
-  throw new Error(`cannot find a free port between ${FIRST_PORT} and ${END_PORT}`)
+async function tryReserve (port: number): Promise<boolean> {
+  if (reservations.has(port)) return true
+  const unlock = await tryLock(`port/${port}`)
+  if (unlock !== undefined) reservations.set(port, unlock)
+  return unlock !== undefined
 }
 
-/** Binds a port or Unix socket. Resolves with undefined if it is unavailable. */
-function tryListen (portOrPath: number | string): Promise<Server | undefined> {
-  return new Promise(resolve => {
-    const server = createServer()
-    server.once('error', () => { resolve(undefined) })
-    const address = typeof portOrPath === 'number' ? { port: portOrPath } : { path: portOrPath }
-    server.listen(address, () => { resolve(server) })
-  })
+async function isFree (port: number): Promise<boolean> {
+  return await findBindError(undefined, port) === undefined
 }

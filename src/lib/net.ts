@@ -83,7 +83,7 @@ export function isLocalAddress (host: string): boolean {
 }
 
 /** Briefly listens on a TCP address, and returns the error code if that fails, such as `EADDRINUSE`. */
-export async function findBindError (host: string, port: number): Promise<string | undefined> {
+export async function findBindError (host: string | undefined, port: number): Promise<string | undefined> {
   const server = createServer().listen(port, host)
   return once(server, 'listening').then(() => undefined, (error: unknown) => (error as NodeJS.ErrnoException).code)
     .finally(() => server.close())
