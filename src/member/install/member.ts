@@ -30,13 +30,13 @@ import { requireDataNotInUse } from './preflight/running.ts'
 import { checkDropIn, readOperatorDropIns, requireOwnUnit } from './preflight/unit.ts'
 import { checkMemberServer, planMemberServer } from './server.ts'
 import type { ServerRequest } from './server.ts'
-import { mergeConfig, readInstalledPath } from './service-config.ts'
+import { mergeConfig } from './service-config.ts'
 import type { ServiceConfig } from './service-config.ts'
 import { planBootstrap } from './steps/bootstrap.ts'
 import type { InitRequest } from './steps/bootstrap.ts'
 import { ensureDataDir, ensurePrivate, resolveDataDir } from './steps/data-dir.ts'
 import { planEtcdBinary } from './steps/etcd-binary.ts'
-import type { EtcdBinaryPlan } from './steps/etcd-binary.ts'
+import type { EtcdBinaryPlan, EtcdBinaryRequest } from './steps/etcd-binary.ts'
 import { entryExists } from './steps/files.ts'
 import { guardMemberStart, moveAsideStep } from './steps/membership.ts'
 import { verifyMoveStep } from './steps/move.ts'
@@ -56,11 +56,10 @@ import { loadEtcdOptions } from '../../etcd/connect.ts'
 const { name: SERVICE } = SERVICES.member
 const DEBIAN_PURGE_SCRIPT = '/var/lib/dpkg/info/etcd-server.postrm'
 
-export interface MemberRequest {
+export interface MemberRequest extends EtcdBinaryRequest {
   readonly config: ServiceConfig
   /** `config`, as the service will parse it. */
   readonly flags: JoinFlags
-  readonly etcdFlags: readonly string[]
   readonly dataDir: string | undefined
   /** Replaces the installed token. */
   readonly token: JoinToken | undefined
@@ -70,8 +69,6 @@ export interface MemberRequest {
   readonly rejoin: boolean
   /** The ID of a stopped member whose data is to be moved aside. */
   readonly moveAside?: string | undefined
-  /** The minor version of etcd to install or upgrade to. */
-  readonly etcdVersion: string | undefined
   /** The options of the join API beside the member. Undefined if this host has a server for another etcd. */
   readonly server: ServerRequest | undefined
   readonly dryRun: boolean
@@ -104,14 +101,12 @@ async function prepareRejoin (
 }
 
 async function planSteps (request: MemberRequest, dataDir: string, context: InstallContext): Promise<Plan> {
-  const { flags: { name, peerUrl }, moveAside, token, init, etcdFlags, etcdVersion: requestedVersion } = request
+  const { flags: { name, peerUrl }, moveAside, token, init, etcdFlags } = request
   const extraFlags = parseExtraFlags(etcdFlags)
   const program = await planProgram(SERVICE_USER)
   const existing = await inspectMemberData(dataDir, moveAside)
   await checkHost({ ...request, dataDir }, existing, context)
-  const currentPath = await readInstalledPath('member', 'etcd-binary')
-  const { dataVersion } = existing
-  const etcd = await planEtcdBinary({ currentPath, dataVersion, requestedVersion, etcdFlags }, context)
+  const etcd = await planEtcdBinary(request, existing.dataVersion, context)
   await checkCluster(request, existing, etcd.sourcePath, context)
   const host = { dataDir, extraFlags, existing, program: program.command, etcd }
   const bootstrapSteps = init === undefined ? [] : await planBootstrap({ ...init, ...host, name, peerUrl }, context)

@@ -11,7 +11,6 @@ import type { Plan } from '../install/plan.ts'
 import { runChecks } from '../install/preflight/checks.ts'
 import { checkMemberServer } from '../install/server.ts'
 import type { ServerRequest } from '../install/server.ts'
-import { readInstalledPath } from '../install/service-config.ts'
 import { ensureDataDir, ensurePrivate, findExistingAncestor, resolveDataDir } from '../install/steps/data-dir.ts'
 import { planEtcdBinary, planEtcdutl } from '../install/steps/etcd-binary.ts'
 import { planProgram } from '../install/steps/program.ts'
@@ -100,12 +99,10 @@ async function findUnfinished (dataDir: string, local: LocalCluster | undefined)
 async function planNewRestore (restore: Restore, id: string, context: InstallContext): Promise<Plan> {
   const { request, dataDir, source, local } = restore
   const { member, isDrill, force: isForced } = request
-  const { etcdFlags, etcdVersion: requestedVersion } = member
+  const { etcdFlags } = member
   const pki = await choosePki(restore)
   const program = await planProgram(SERVICE_USER)
-  const currentPath = await readInstalledPath('member', 'etcd-binary')
-  const dataVersion = source.etcdVersion
-  const etcd = await planEtcdBinary({ currentPath, dataVersion, requestedVersion, etcdFlags }, context)
+  const etcd = await planEtcdBinary(member, source.etcdVersion, context)
   const etcdutl = await planEtcdutl(etcd.sourcePath, context)
   const identity = await chooseIdentity(restore).finally(releasePreferredPorts)
   await checkDiskSpace(restore)

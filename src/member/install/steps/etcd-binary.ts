@@ -3,13 +3,14 @@ import { existsSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { ETCD_BINARY_VARIABLE, etcdCacheDir, findEtcd, readBinaryVersion } from '../../etcd/binary.ts'
-import type { EtcdBinary } from '../../etcd/binary.ts'
+import type { EtcdBinary, FindEtcdResult } from '../../etcd/binary.ts'
 import { downloadRelease, ETCD_MIRROR_VARIABLE, ETCD_TOOLS, PINNED_RELEASE } from '../../etcd/download.ts'
 import { findEtcdutl } from '../../etcd/etcdutl.ts'
 import { validateEtcdArgs } from '../../etcd/spawn.ts'
 import { formatMinorVersion, formatVersion, isUpgradeSupported } from '../../../etcd/version.ts'
 import { errorMessage, ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import type { InstallContext } from '../context.ts'
+import { readInstalledPath } from '../service-config.ts'
 import { findAccessError } from '../preflight/access.ts'
 import { readServiceState } from '../systemd.ts'
 import type { Step } from '../transaction.ts'
@@ -17,13 +18,11 @@ import { SERVICE_USER, SERVICES } from '../units.ts'
 import { ensureFile } from './files.ts'
 import { BIN_DIR } from './program.ts'
 
+const RELEASE_HINT = `Install it from https://github.com/etcd-io/etcd/releases into ${BIN_DIR}`
+
 export interface EtcdBinaryRequest {
-  /** The binary in the installed config file, if any. */
-  readonly currentPath: string | undefined
-  /** The cluster version in the member's data, if there is any data. */
-  readonly dataVersion: string | undefined
-  /** The value of --etcd-version. */
-  readonly requestedVersion: string | undefined
+  /** The minor version of etcd to install or upgrade to. */
+  readonly etcdVersion: string | undefined
   readonly etcdFlags: readonly string[]
 }
 
@@ -39,15 +38,21 @@ export interface EtcdBinaryPlan {
 
 /**
  * Finds or downloads a suitable etcd, and plans to copy it to /usr/local/bin if the service cannot access it.
+ * @param dataVersion the cluster version in the member's data, if there is any data
  * @throws UsageError if there is no such binary, it cannot use the data, or it rejects `etcdFlags`
  */
-export async function planEtcdBinary (request: EtcdBinaryRequest, context: InstallContext): Promise<EtcdBinaryPlan> {
-  const { dataVersion, requestedVersion, etcdFlags } = request
+export async function planEtcdBinary (
+  { etcdVersion: requestedVersion, etcdFlags }: EtcdBinaryRequest,
+  dataVersion: string | undefined,
+  context: InstallContext
+): Promise<EtcdBinaryPlan> {
+  const currentPath = await readInstalledPath('member', 'etcd-binary')
   if (requestedVersion !== undefined) requireSupportedUpgrade(dataVersion, requestedVersion)
-  const { path: sourcePath, version, source } = await obtainEtcd(request, context)
+  const wantedVersion = requestedVersion ?? await chooseVersion(currentPath, dataVersion)
+  const { path: sourcePath, version, source } = await obtainEtcd(wantedVersion, currentPath, context)
   const minorVersion = formatMinorVersion(version)
-  if (minorVersion !== (requestedVersion ?? minorVersion)) {
-    throw new UsageError(`cannot use --etcd-version ${requestedVersion ?? ''}: ${ETCD_BINARY_VARIABLE} selects ` +
+  if (requestedVersion !== undefined && requestedVersion !== minorVersion) {
+    throw new UsageError(`cannot use --etcd-version ${requestedVersion}: ${ETCD_BINARY_VARIABLE} selects ` +
       `etcd ${formatVersion(version)}. Omit the option, or unset the variable`)
   }
   requireSupportedUpgrade(dataVersion, minorVersion)
@@ -62,9 +67,11 @@ export async function planEtcdBinary (request: EtcdBinaryRequest, context: Insta
   const path = join(BIN_DIR, 'etcd')
   const steps = await ensureFile(path, await readFile(sourcePath), 0o755)
   const needsRestart = steps.length > 0
-  for (const tool of source === 'cache' ? ETCD_TOOLS : []) {
-    const toolPath = join(dirname(sourcePath), tool)
-    if (existsSync(toolPath)) steps.push(...await ensureFile(join(BIN_DIR, tool), await readFile(toolPath), 0o755))
+  if (source === 'cache') {
+    for (const tool of ETCD_TOOLS) {
+      const toolPath = join(dirname(sourcePath), tool)
+      if (existsSync(toolPath)) steps.push(...await ensureFile(join(BIN_DIR, tool), await readFile(toolPath), 0o755))
+    }
   }
   return { steps, sourcePath, path, needsRestart }
 }
@@ -74,17 +81,10 @@ export async function planEtcdBinary (request: EtcdBinaryRequest, context: Insta
  * @throws UsageError if there is none, and the download fails
  */
 export async function planEtcdutl (
-  etcdPath: string, { signal, onEvent }: InstallContext
+  etcdPath: string, context: InstallContext
 ): Promise<Pick<EtcdBinaryPlan, 'steps' | 'path'>> {
-  let sourcePath = await findEtcdutl(etcdPath)
-  if (sourcePath === undefined) {
-    onEvent({ kind: 'step', phase: 'preflight', message: `download etcdutl ${PINNED_RELEASE.version}` })
-    sourcePath = join(dirname(await downloadRelease(etcdCacheDir(), signal).catch((cause: unknown) => {
-      signal.throwIfAborted()
-      throw notFound(`${errorMessage(cause)}. A restore needs etcdutl 3.5.10 or newer. Install it from ` +
-        `https://github.com/etcd-io/etcd/releases into ${BIN_DIR}, or set ${ETCD_MIRROR_VARIABLE}`)
-    })), 'etcdutl')
-  }
+  const remedy = `A restore needs etcdutl 3.5.10 or newer. ${RELEASE_HINT}, or set ${ETCD_MIRROR_VARIABLE}`
+  const sourcePath = await findEtcdutl(etcdPath) ?? await download('etcdutl', remedy, context)
   if (await findAccessError(sourcePath, SERVICE_USER) === undefined) return { steps: [], path: sourcePath }
   const path = join(BIN_DIR, 'etcdutl')
   return { steps: await ensureFile(path, await readFile(sourcePath), 0o755), path }
@@ -98,18 +98,19 @@ function requireSupportedUpgrade (dataVersion: string | undefined, version: stri
 }
 
 /** Returns the minor version to run. A member keeps its binary, which is ahead of the data in a rolling upgrade. */
-async function chooseVersion (request: EtcdBinaryRequest): Promise<string | undefined> {
-  const { currentPath, dataVersion, requestedVersion } = request
-  if (requestedVersion !== undefined || dataVersion === undefined) return requestedVersion
+async function chooseVersion (
+  currentPath: string | undefined, dataVersion: string | undefined
+): Promise<string | undefined> {
+  if (dataVersion === undefined) return undefined
   const current = currentPath === undefined ? undefined : await readBinaryVersion(currentPath)
   const isUsable = current !== undefined && isUpgradeSupported(dataVersion, formatMinorVersion(current))
   return isUsable ? formatMinorVersion(current) : dataVersion
 }
 
-async function obtainEtcd (request: EtcdBinaryRequest, { signal, onEvent }: InstallContext): Promise<EtcdBinary> {
-  const wanted = await chooseVersion(request)
-  const find = async (): ReturnType<typeof findEtcd> =>
-    findEtcd({ preferredVersion: wanted, preferredPath: request.currentPath })
+async function obtainEtcd (
+  wanted: string | undefined, currentPath: string | undefined, context: InstallContext
+): Promise<EtcdBinary> {
+  const find = async (): Promise<FindEtcdResult> => findEtcd({ preferredVersion: wanted, preferredPath: currentPath })
   const found = await find()
   const foundVersion = found.ok ? formatMinorVersion(found.etcd.version) : undefined
   const isConfigured = process.env[ETCD_BINARY_VARIABLE] !== undefined
@@ -118,23 +119,29 @@ async function obtainEtcd (request: EtcdBinaryRequest, { signal, onEvent }: Inst
 
   const isPinned = wanted === undefined || PINNED_RELEASE.version.startsWith(`${wanted}.`)
   const missing = `This host needs etcd ${wanted ?? '3.4 or newer'}`
-  const remedy = `Install it from https://github.com/etcd-io/etcd/releases into ${BIN_DIR}, ` +
-    'or from a package (Debian and Ubuntu: etcd-server and etcd-client)'
+  const remedy = `${RELEASE_HINT}, or from a package (Debian and Ubuntu: etcd-server and etcd-client)`
   if (!isPinned) {
     const canUpgrade = foundVersion !== undefined && isUpgradeSupported(wanted, foundVersion)
     const upgradeHint = canUpgrade ? `. To upgrade instead, add --etcd-version ${foundVersion}` : ''
     throw notFound(`${missing}, and Lockkeeper can download only ${PINNED_RELEASE.version}. ${remedy}${upgradeHint}`)
   }
 
-  onEvent({ kind: 'step', phase: 'preflight', message: `download etcd ${PINNED_RELEASE.version}` })
-  await downloadRelease(etcdCacheDir(), signal).catch((cause: unknown) => {
-    signal.throwIfAborted()
-    throw notFound(`${errorMessage(cause)}. ${missing}. ${remedy}. ` +
-      `To download from a mirror instead, set ${ETCD_MIRROR_VARIABLE}`)
-  })
+  const mirrorHint = `To download from a mirror instead, set ${ETCD_MIRROR_VARIABLE}`
+  await download('etcd', `${missing}. ${remedy}. ${mirrorHint}`, context)
   const downloaded = await find()
   if (!downloaded.ok) throw notFound(downloaded.message)
   return downloaded.etcd
+}
+
+/** Downloads the pinned release into the cache, and returns the path of one of its programs. */
+async function download (program: string, remedy: string, { signal, onEvent }: InstallContext): Promise<string> {
+  onEvent({ kind: 'step', phase: 'preflight', message: `download ${program} ${PINNED_RELEASE.version}` })
+  try {
+    return join(dirname(await downloadRelease(etcdCacheDir(), signal)), program)
+  } catch (cause) {
+    signal.throwIfAborted()
+    throw notFound(`${errorMessage(cause)}. ${remedy}`)
+  }
 }
 
 function notFound (message: string): UsageError {
