@@ -20,14 +20,15 @@ import type { JoinToken } from '../../tokens/join-token.ts'
 import type { InstallContext } from './context.ts'
 import { hasFallenBack, requireNoFallback } from './fallback.ts'
 import type { Plan } from './plan.ts'
-import { mayGrantAccess, requireAccess } from './preflight/access.ts'
+import { listAccessChecks } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
+import type { PreflightCheck } from './preflight/checks.ts'
 import { inspectMemberData } from './preflight/data.ts'
 import type { ExistingData } from './preflight/data.ts'
 import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } from './preflight/join.ts'
 import { checkCanRejoin } from './preflight/rejoin.ts'
 import { requireDataNotInUse } from './preflight/running.ts'
-import { checkDropIn, readOperatorDropIns, requireOwnUnit } from './preflight/unit.ts'
+import { listUnitChecks } from './preflight/unit.ts'
 import { checkMemberServer, planMemberServer } from './server.ts'
 import type { ServerRequest } from './server.ts'
 import { mergeConfig } from './service-config.ts'
@@ -275,18 +276,13 @@ async function checkHost (
 /** Returns the checks that the member's services can be installed and started, regardless of their data. */
 export async function listHostChecks (
   dataDir: string, { flags, etcdFlags }: MemberRequest, requireStopped = false
-): Promise<Array<() => unknown>> {
-  const dropIns = await readOperatorDropIns('member')
-  const syncDropIns = await readOperatorDropIns('sync')
+): Promise<PreflightCheck[]> {
   // The service will own the files in its data directory.
   const outsideFiles = listFiles(flags.certDir, parseExtraFlags(etcdFlags))
     .filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
   return [
-    ...mayGrantAccess(dropIns) ? [] : outsideFiles.map(path => async () => requireAccess(path, SERVICE_USER)),
-    ...dropIns.map(dropIn => async () => checkDropIn('member', dropIn, SERVICE_USER)),
-    ...syncDropIns.map(dropIn => async () => checkDropIn('sync', dropIn, SERVICE_USER)),
-    async () => requireOwnUnit('member'),
-    async () => requireOwnUnit('sync'),
+    ...await listAccessChecks('member', outsideFiles, SERVICE_USER),
+    ...await listUnitChecks(['member', 'sync'], SERVICE_USER),
     async () => requireDataNotInUse(dataDir, requireStopped)
   ]
 }

@@ -22,9 +22,10 @@ import { checkServerReady } from '../../server/health.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import type { InstallContext } from './context.ts'
 import type { Plan } from './plan.ts'
-import { mayGrantAccess, requireAccess } from './preflight/access.ts'
+import { listAccessChecks } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
-import { checkDropIn, readOperatorDropIns, requireOwnUnit } from './preflight/unit.ts'
+import type { PreflightCheck } from './preflight/checks.ts'
+import { listUnitChecks } from './preflight/unit.ts'
 import { readCluster } from './quorum.ts'
 import type { ServiceConfig } from './service-config.ts'
 import { ensureDataDir, ensurePrivate, listEntries, pinDirectory, resolveDataDir } from './steps/data-dir.ts'
@@ -179,21 +180,19 @@ async function restoreStateOnRollback (dataDir: string, { onRollback }: Transact
 /** @param releasedPort a port that is in use now, but that the installer will free */
 async function listCommonChecks (
   flags: ServeFlags, dataDir: string, user: string, releasedPort?: number
-): Promise<Array<() => unknown>> {
-  const dropIns = await readOperatorDropIns('server')
+): Promise<PreflightCheck[]> {
   const paths = [
     flags.pkiDir, flags.tlsCert, flags.tlsKey, flags.kubeconfig, flags.etcdCa, flags.etcdCert, flags.etcdKey,
     flags.etcdPeerCert, flags.etcdPeerKey, flags.etcdPasswordFile
   ].filter(path => path !== undefined)
   return [
     () => requireBothOrNeither(['--tls-cert', flags.tlsCert], ['--tls-key', flags.tlsKey]),
-    ...mayGrantAccess(dropIns) ? [] : paths.map(path => async () => requireAccess(path, user)),
+    ...await listAccessChecks('server', paths, user),
     async () => checkListenAddress(flags).catch(async (error: unknown) => {
       const isInUse = error instanceof Error && hasErrorCode(error.cause, 'EADDRINUSE')
       if (!isInUse || ![releasedPort, await readCurrentPort(dataDir)].includes(flags.listen.port)) throw error
     }),
-    ...dropIns.map(dropIn => async () => checkDropIn('server', dropIn, user)),
-    async () => requireOwnUnit('server')
+    ...await listUnitChecks(['server'], user)
   ]
 }
 

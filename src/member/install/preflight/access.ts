@@ -5,8 +5,10 @@ import { errorMessage, hasErrorCode, UsageError } from '../../../lib/errors.ts'
 import { withIdentity } from '../../../lib/privileges.ts'
 import type { UserIdentity } from '../../../lib/privileges.ts'
 import { listAssignments } from '../../../lib/unit-file.ts'
-import type { UnitFile } from '../../../lib/unit-file.ts'
 import { findUser } from '../steps/user.ts'
+import type { UnitRole } from '../units.ts'
+import type { PreflightCheck } from './checks.ts'
+import { readOperatorDropIns } from './unit.ts'
 
 /** Stands in for an account that does not exist yet, and therefore owns no files. */
 const UNPRIVILEGED: UserIdentity = { uid: 65_534, gid: 65_534, groups: [] }
@@ -22,9 +24,14 @@ export function isHiddenFromServices (path: string): boolean {
   return /^\/(home|root|tmp|var\/tmp|run\/user)(\/|$)/.test(path)
 }
 
-/** Reports whether drop-ins may grant access that {@link findAccessError} cannot predict. */
-export function mayGrantAccess (dropIns: readonly UnitFile[]): boolean {
-  return dropIns.some(({ text }) => ACCESS_DIRECTIVES.some(directive => listAssignments(text, directive).length > 0))
+/** Returns a check for each file that a service must read, unless its drop-ins may grant access that these miss. */
+export async function listAccessChecks (
+  role: UnitRole, paths: readonly string[], user: string
+): Promise<PreflightCheck[]> {
+  for (const { text } of await readOperatorDropIns(role)) {
+    if (ACCESS_DIRECTIVES.some(directive => listAssignments(text, directive).length > 0)) return []
+  }
+  return paths.map(path => async () => requireAccess(path, user))
 }
 
 /** Explains why a service that runs as `user` cannot read a file or enter a directory. Undefined if it can. */

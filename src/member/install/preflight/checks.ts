@@ -1,12 +1,15 @@
 import { LockkeeperError, UsageError } from '../../../lib/errors.ts'
 
+/** Throws a LockkeeperError if the host fails the check. */
+export type PreflightCheck = () => unknown
+
 /**
  * Runs every check, even if an earlier one fails. The operator should learn of all problems before acting on any of
  * them, because some remedies, such as stopping the previous etcd, are disruptive. Checks run one at a time, since
  * they may switch the effective user.
  * @throws the original error if one check fails, or a UsageError that lists the failures if several do
  */
-export async function runChecks (checks: ReadonlyArray<() => unknown>): Promise<void> {
+export async function runChecks (checks: readonly PreflightCheck[]): Promise<void> {
   const errors: LockkeeperError[] = []
   for (const check of checks) {
     try {

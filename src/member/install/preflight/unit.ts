@@ -7,12 +7,23 @@ import { findUnsafeVariable } from '../../etcd/config.ts'
 import { readServiceState, unitFilePath } from '../systemd.ts'
 import { CONFIG_DIR, dropInPath, isInstalled, SERVICES } from '../units.ts'
 import type { UnitRole } from '../units.ts'
+import type { PreflightCheck } from './checks.ts'
+
+/** Returns the checks that no unit or drop-in conflicts with these services, which run as `user`. */
+export async function listUnitChecks (roles: readonly UnitRole[], user: string): Promise<PreflightCheck[]> {
+  const checks: PreflightCheck[] = []
+  for (const role of roles) {
+    for (const dropIn of await readOperatorDropIns(role)) checks.push(async () => checkDropIn(role, dropIn, user))
+  }
+  for (const role of roles) checks.push(async () => requireOwnUnit(role))
+  return checks
+}
 
 /**
  * Checks that a service's name is free, or is used by Lockkeeper.
  * @throws UsageError if the unit is masked or belongs to another program
  */
-export async function requireOwnUnit (role: UnitRole): Promise<void> {
+async function requireOwnUnit (role: UnitRole): Promise<void> {
   const { name } = SERVICES[role]
   const unit = await readUnitFile(name)
   if (unit?.text === '') throw conflict(`${name}.service is masked. Run \`systemctl unmask ${name}\` first`)
@@ -34,14 +45,17 @@ export async function readOperatorDropIns (role: UnitRole): Promise<UnitFile[]> 
  * @throws UsageError with the name of the drop-in
  */
 export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: string): Promise<void> {
-  const assigns = (directive: string, isConflict: (value: string) => boolean): string[] =>
-    listAssignments(dropIn.text, directive).some(isConflict) ? [`${directive}=`] : []
-  const overrides = [
-    ...assigns('ExecStart', () => true),
-    ...['ExecCondition', 'ExecStartPre'].flatMap(directive => assigns(directive, value => value === '')),
-    ...['User', 'Group'].flatMap(directive => assigns(directive, value => value !== user))
-  ]
-  const environment = await readEnvironment([dropIn])
+  const valuesOf = (directive: string): string[] => listAssignments(dropIn.text, directive)
+  const overrides: string[] = []
+  if (valuesOf('ExecStart').length > 0) overrides.push('ExecStart=')
+  // An empty value removes the unit's own commands.
+  for (const directive of ['ExecCondition', 'ExecStartPre']) {
+    if (valuesOf(directive).includes('')) overrides.push(`${directive}=`)
+  }
+  for (const directive of ['User', 'Group']) {
+    if (valuesOf(directive).some(value => value !== user)) overrides.push(`${directive}=`)
+  }
+  const environment = await readEnvironment(dropIn)
   if (Object.keys(environment).some(name => name.startsWith('LOCKKEEPER_'))) {
     overrides.push(`the options in ${CONFIG_DIR} with a LOCKKEEPER_* variable`)
   }
@@ -53,9 +67,9 @@ export async function checkDropIn (role: UnitRole, dropIn: UnitFile, user: strin
 }
 
 /** As in systemd, EnvironmentFile= takes precedence over Environment=. */
-async function readEnvironment (files: readonly UnitFile[]): Promise<Record<string, string>> {
-  const assignments = effectiveValues(files, 'Environment').flatMap(splitCommandLine)
-  for (const path of effectiveValues(files, 'EnvironmentFile')) {
+async function readEnvironment (file: UnitFile): Promise<Record<string, string>> {
+  const assignments = effectiveValues([file], 'Environment').flatMap(splitCommandLine)
+  for (const path of effectiveValues([file], 'EnvironmentFile')) {
     assignments.push(...(await readFile(path.replace(/^-/, ''), 'utf8').catch(ignoreNotFound))?.split('\n') ?? [])
   }
   return Object.fromEntries(assignments.flatMap(assignment => {
