@@ -3,6 +3,8 @@ import { rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { JoinFlags } from '../../config/options.ts'
+import { loadEtcdOptions } from '../../etcd/connect.ts'
+import type { EtcdOptions } from '../../etcd/connect.ts'
 import { hasWal } from '../etcd/data-dir.ts'
 import type { Result } from '../../lib/result.ts'
 import { isLocalPeerUrl } from '../join/address-change.ts'
@@ -44,15 +46,14 @@ import { verifyMoveStep } from './steps/move.ts'
 import { planProgram } from './steps/program.ts'
 import type { ProgramPlan } from './steps/program.ts'
 import { planService } from './steps/service.ts'
-import type { ServicePlan, ServiceSpec } from './steps/service.ts'
+import type { ServicePlan } from './steps/service.ts'
 import { ensureToken } from './steps/token.ts'
 import { ensureUser } from './steps/user.ts'
 import { applyStep, deferredStep, verifyStep } from './transaction.ts'
 import type { Step } from './transaction.ts'
-import { planServerUninstall } from './uninstall.ts'
+import { planServerRemoval } from './uninstall.ts'
 import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
 import { waitForService, waitUntilRunning } from './wait.ts'
-import { loadEtcdOptions } from '../../etcd/connect.ts'
 
 const { name: SERVICE } = SERVICES.member
 const DEBIAN_PURGE_SCRIPT = '/var/lib/dpkg/info/etcd-server.postrm'
@@ -75,13 +76,29 @@ export interface MemberRequest extends EtcdBinaryRequest {
   readonly dryRun: boolean
 }
 
+/** What preflight has learned about this host. */
+interface Host {
+  readonly dataDir: string
+  readonly extraFlags: ExtraFlags
+  readonly existing: ExistingData
+  readonly program: ProgramPlan
+  readonly etcd: EtcdBinaryPlan
+}
+
 /**
  * Plans the steps that make this host a voter: in a new cluster, the token's cluster, or that of its existing data.
  * @throws LockkeeperError if a preflight check fails
  */
-export async function planMemberInstall (request: MemberRequest, context: InstallContext): Promise<Plan> {
-  const dataDir = await resolveDataDir('member', request.dataDir, SERVICE_USER)
-  return planSteps(request.rejoin ? await prepareRejoin(request, dataDir, context) : request, dataDir, context)
+export async function planMemberInstall (given: MemberRequest, context: InstallContext): Promise<Plan> {
+  const dataDir = await resolveDataDir('member', given.dataDir, SERVICE_USER)
+  const request = given.rejoin ? await prepareRejoin(given, dataDir, context) : given
+  const program = await planProgram(SERVICE_USER)
+  const existing = await inspectMemberData(dataDir, request.moveAside)
+  await checkHost(request, dataDir, existing, context)
+  const etcd = await planEtcdBinary(request, existing.dataVersion, context)
+  await checkCluster(request, existing, etcd.sourcePath, context)
+  const extraFlags = parseExtraFlags(request.etcdFlags)
+  return planSteps(request, { dataDir, extraFlags, existing, program, etcd }, context)
 }
 
 /** Turns --rejoin into --move-aside with the member's ID. */
@@ -101,103 +118,79 @@ async function prepareRejoin (
   return { ...request, rejoin: member !== undefined, moveAside }
 }
 
-async function planSteps (request: MemberRequest, dataDir: string, context: InstallContext): Promise<Plan> {
-  const { flags: { name, peerUrl }, moveAside, token, init, etcdFlags } = request
-  const extraFlags = parseExtraFlags(etcdFlags)
-  const program = await planProgram(SERVICE_USER)
-  const existing = await inspectMemberData(dataDir, moveAside)
-  await checkHost({ ...request, dataDir }, existing, context)
-  const etcd = await planEtcdBinary(request, existing.dataVersion, context)
-  await checkCluster(request, existing, etcd.sourcePath, context)
-  const host = { dataDir, extraFlags, existing, program: program.command, etcd }
+async function planSteps (request: MemberRequest, host: Host, context: InstallContext): Promise<Plan> {
+  const { flags: { name, peerUrl }, token, init } = request
+  const { dataDir, extraFlags, existing, program, etcd } = host
   const bootstrapSteps = init === undefined ? [] : await planBootstrap({ ...init, ...host, name, peerUrl }, context)
-
   const dataSteps = [...await ensureDataDir('member', dataDir, SERVICE_USER), ...linkPackageData(dataDir, existing)]
-  const { searchPath } = program
-  const shouldMoveAside = moveAside === existing.moveAsideId
-  const service = await planEtcdService(host, {
-    config: mergeConfig(request.config, { 'etcd-binary': etcd.path }),
-    searchPath,
-    forceRestart: dataSteps.length > 0,
-    forceStop: shouldMoveAside
-  }, context)
-  const sync = await planService({ role: 'sync', dataDir, searchPath, forceRestart: false })
-  const isMove = isMoving(existing, peerUrl)
-  const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, dataDir, program, isMove)
-  return {
-    steps: [
-      ...service.stop,
-      ...sync.stop,
-      ...await ensureUser(SERVICE_USER),
-      ...program.steps,
-      ...etcd.steps,
-      ...dataSteps,
-      ...await ensurePrivate(dataDir),
-      ...await ensureToken(token),
-      ...bootstrapSteps,
-      ...sync.configure,
-      ...service.configure,
-      ...shouldMoveAside ? [moveAsideStep(dataDir, extraFlags)] : [],
-      ...service.start,
-      verifyStep('confirm that the member is a voter', async transaction => {
-        const check = async (): Promise<Result> => {
-          await requireNoFallback()
-          return asMemberOwner(dataDir, async () => checkVoter(dataDir, extraFlags))
-        }
-        await waitForService(SERVICE, check, transaction)
-      }),
-      ...peerUrl !== undefined && isMove ? [verifyMoveStep(dataDir, peerUrl, extraFlags)] : [],
-      ...sync.start,
-      verifyStep('confirm that certificate renewal is running', async transaction => {
-        await waitUntilRunning(SERVICES.sync.name, transaction)
-      }),
-      // Starting the service may change the member's identity and its CAs.
-      ...service.start.length === 0
-        ? await planServer()
-        : [deferredStep('set up the join API if this node has the CA keys', planServer)]
-    ],
-    restartedMember: service.isRestart ? await planLocalEtcd(host, peerUrl) : undefined,
-    summarize: async () => summarize(dataDir, bootstrapSteps.length > 0)
-  }
-}
+  const service = await planEtcdService(request.config, host, dataSteps.length > 0, context)
+  const sync = await planService({ role: 'sync', dataDir, searchPath: program.searchPath, forceRestart: false })
+  const isMove = peerUrl !== undefined && isMoving(existing, peerUrl)
 
-/** What preflight has learned about this host. */
-interface Host {
-  readonly dataDir: string
-  readonly extraFlags: ExtraFlags
-  readonly existing: ExistingData
-  readonly etcd: EtcdBinaryPlan
-}
+  const steps = [
+    ...service.stop,
+    ...sync.stop,
+    ...await ensureUser(SERVICE_USER),
+    ...program.steps,
+    ...etcd.steps,
+    ...dataSteps,
+    ...await ensurePrivate(dataDir),
+    ...await ensureToken(token),
+    ...bootstrapSteps,
+    ...sync.configure,
+    ...service.configure
+  ]
+  if (existing.willMoveAside) steps.push(moveAsideStep(dataDir, extraFlags))
+  steps.push(...service.start, verifyVoterStep(host))
+  if (isMove) steps.push(verifyMoveStep(dataDir, peerUrl, extraFlags))
+  steps.push(...sync.start, verifyStep('confirm that certificate renewal is running', async transaction => {
+    await waitUntilRunning(SERVICES.sync.name, transaction)
+  }))
 
-function isMoving ({ state, stored }: ExistingData, peerUrl: string | undefined): boolean {
-  return state !== undefined && stored !== undefined && peerUrl !== undefined &&
-    normalizePeerUrl(peerUrl) !== normalizePeerUrl(state.peerUrl)
-}
+  const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, host, isMove)
+  // Starting the service may change the member's identity and its CAs.
+  if (service.start.length > 0) steps.push(deferredStep('set up the join API if this node has the CA keys', planServer))
+  else steps.push(...await planServer())
 
-/** Returns the means to check quorum before the running member is restarted, or undefined if no check is needed. */
-async function planLocalEtcd (
-  { dataDir, extraFlags, existing }: Host, peerUrl: string | undefined
-): Promise<Plan['restartedMember']> {
-  const { state } = existing
+  const plan = { steps, summarize: async () => summarize(dataDir, bootstrapSteps.length > 0) }
+  if (!service.isRestart) return plan
   // No peer can connect to a member that has lost its address, so quorum does not depend on it.
-  if (state !== undefined && isMoving(existing, peerUrl)) {
-    // Behind NAT, the only sign of that loss is that the member has no leader.
-    const hasLostAddress = state.isBehindNat === true
-      ? !(await asMemberOwner(dataDir, async () => checkVoter(dataDir, extraFlags))).ok
-      : !isLocalPeerUrl(state, extraFlags)
-    if (hasLostAddress) return undefined
+  if (isMove && await hasLostAddress(host)) return plan
+  return { ...plan, restartedMember: async () => loadMemberEtcdOptions(host) }
+}
+
+function verifyVoterStep ({ dataDir, extraFlags }: Host): Step {
+  const check = async (): Promise<Result> => {
+    await requireNoFallback()
+    return asMemberOwner(dataDir, async () => checkVoter(dataDir, extraFlags))
   }
+  return verifyStep('confirm that the member is a voter', async context => waitForService(SERVICE, check, context))
+}
+
+function isMoving ({ state, stored }: ExistingData, peerUrl: string): boolean {
+  if (state === undefined || stored === undefined) return false
+  return normalizePeerUrl(peerUrl) !== normalizePeerUrl(state.peerUrl)
+}
+
+async function hasLostAddress ({ dataDir, extraFlags, existing: { state } }: Host): Promise<boolean> {
+  if (state === undefined) return false
+  if (state.isBehindNat !== true) return !isLocalPeerUrl(state, extraFlags)
+  // Behind NAT, the only sign of that loss is that the member has no leader.
+  const voter = await asMemberOwner(dataDir, async () => checkVoter(dataDir, extraFlags))
+  return !voter.ok
+}
+
+async function loadMemberEtcdOptions ({ dataDir, existing: { state } }: Host): Promise<EtcdOptions | undefined> {
   const local = state?.etcd
-  if (local === undefined) return async () => undefined
-  return async () => asMemberOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
+  if (local === undefined) return undefined
+  return asMemberOwner(dataDir, async () => loadEtcdOptions({ ...local, endpoints: [local.endpoint] }))
 }
 
 /** Plans etcd.service. A new Lockkeeper version needs no restart, because it runs there only while etcd starts. */
 async function planEtcdService (
-  { dataDir, extraFlags, existing: { state, stored }, etcd }: Host,
-  spec: Omit<ServiceSpec, 'role' | 'dataDir'>,
-  { onEvent }: InstallContext
+  config: ServiceConfig, host: Host, hasNewDataDir: boolean, { onEvent }: InstallContext
 ): Promise<ServicePlan> {
+  const { dataDir, extraFlags, existing: { state, stored, willMoveAside }, program, etcd } = host
   const pendingFlags = stored !== undefined && isActive(state)
     ? await asMemberOwner(dataDir, async () => listPendingFlags(state, extraFlags))
     : []
@@ -206,12 +199,13 @@ async function planEtcdService (
   }
   const isOnFallback = state?.failedFlags !== undefined || await hasFallenBack()
   return planService({
-    ...spec,
     role: 'member',
     dataDir,
+    config: mergeConfig(config, { 'etcd-binary': etcd.path }),
+    searchPath: program.searchPath,
     // A missing state file is recreated only when the service starts.
-    forceRestart: spec.forceRestart || etcd.needsRestart || state === undefined || pendingFlags.length > 0 ||
-      isOnFallback,
+    forceRestart: hasNewDataDir || etcd.needsRestart || state === undefined || pendingFlags.length > 0 || isOnFallback,
+    forceStop: willMoveAside,
     async guardStart (transaction, start) {
       // The joiner's own poll for the settings is brief, and may miss them.
       if (pendingFlags.length > 0) await asMemberOwner(dataDir, async () => syncMember(dataDir))
@@ -222,7 +216,7 @@ async function planEtcdService (
 
 /** Plans the join API. A standalone node runs it only if it has the CA keys; any other keeps it if it is installed. */
 async function planServerIfWanted (
-  server: ServerRequest | undefined, dataDir: string, program: ProgramPlan, hasMoved: boolean
+  server: ServerRequest | undefined, { dataDir, program }: Host, hasMoved: boolean
 ): Promise<Step[]> {
   if (server === undefined) return []
   const hasServer = await isInstalled('server')
@@ -231,42 +225,44 @@ async function planServerIfWanted (
     return findMemberCas(dataDir) !== undefined || server.flags.pkiDir !== undefined
   })
   if (isWanted) return planMemberServer(server, program, hasMoved)
-  return hasServer ? [...(await planServerUninstall()).steps] : []
+  return hasServer ? planServerRemoval() : []
 }
 
 async function summarize (dataDir: string, isNewCluster: boolean): Promise<string> {
-  const { dataDir: serverDir } = SERVICES.server
+  const sentences: string[] = []
   const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
-  const { node = '', clusterId = '', clientUrl = '' } = member ?? {}
-  const server = await isInstalled('server')
-    ? await asServerOwner(serverDir, async () => readServerFile(serverDir))
-    : undefined
-  return [
-    `${node} is a voter in cluster ${clusterId}, serving clients at ${clientUrl}.`,
-    ...server?.memberDir === undefined ? [] : [`The join API is ready at ${server.url}.`],
-    ...isNewCluster
-      ? ['To add nodes, run `lockkeeper token create`, then `lockkeeper install member --token-file -` on each host.']
-      : []
-  ].join(' ')
+  if (member?.clusterId !== undefined) {
+    sentences.push(`${member.node} is a voter in cluster ${member.clusterId}, serving clients at ${member.clientUrl}.`)
+  }
+  if (await isInstalled('server')) {
+    const { dataDir: serverDir } = SERVICES.server
+    const server = await asServerOwner(serverDir, async () => readServerFile(serverDir))
+    if (server?.memberDir !== undefined) sentences.push(`The join API is ready at ${server.url}.`)
+  }
+  if (isNewCluster) {
+    sentences.push('To add nodes, run `lockkeeper token create`, then `lockkeeper install member --token-file -` ' +
+      'on each host.')
+  }
+  return sentences.join(' ')
 }
 
 /** Runs the checks that need no etcd binary, so that they fail before one is downloaded. */
 async function checkHost (
-  request: MemberRequest & { readonly dataDir: string }, existing: ExistingData, context: InstallContext
+  request: MemberRequest, dataDir: string, existing: ExistingData, context: InstallContext
 ): Promise<void> {
-  const { flags: { name, peerUrl, certDir }, moveAside, etcdFlags, dataDir, token, init, server, rejoin } = request
+  const { flags: { name, peerUrl, certDir }, etcdFlags, token, init, server, rejoin } = request
   const extraFlags = parseExtraFlags(etcdFlags)
-  await runChecks([
-    async () => {
-      if (token !== undefined) await checkSameCluster(existing, token, context)
-      else if (init === undefined) await requireDataOrToken(existing)
-      checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
-      if (init === undefined) checkAdoptable(dataDir, existing, listFiles(certDir, extraFlags).length > 0)
-    },
-    // --rejoin has already established that the cluster does not depend on a running member.
-    ...await listHostChecks(dataDir, request, moveAside === existing.moveAsideId && !rejoin),
-    ...init === undefined || server === undefined ? [] : [async () => checkMemberServer(server)]
-  ])
+  const checkData = async (): Promise<void> => {
+    if (token !== undefined) await checkSameCluster(existing, token, context)
+    else if (init === undefined) await requireDataOrToken(existing)
+    checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
+    if (init === undefined) checkAdoptable(dataDir, existing, listFiles(certDir, extraFlags).length > 0)
+  }
+  // --rejoin has already established that the cluster does not depend on a running member.
+  const requireStopped = existing.willMoveAside && !rejoin
+  const checks = [checkData, ...await listHostChecks(dataDir, request, requireStopped)]
+  if (init !== undefined && server !== undefined) checks.push(async () => checkMemberServer(server))
+  await runChecks(checks)
   if (existing.state === undefined && await entryExists(DEBIAN_PURGE_SCRIPT)) {
     const message = `do not purge the etcd-server package: that stops etcd and deletes ${SERVICES.member.dataDir}`
     context.onEvent({ kind: 'warning', code: 'PackageOwnsDataDir', message })
@@ -295,7 +291,8 @@ async function checkCluster (
   // An installed service may be in the middle of joining, in which case it holds the peer port.
   if (token === undefined || !isEmpty || await isInstalled('member')) return
   const options = { token: async () => token, name, peerUrl, certDir, etcdFlags, etcdBinary }
-  if (await checkCanJoin(options, !dryRun, context) && server !== undefined) await checkMemberServer(server)
+  const willServe = await checkCanJoin(options, !dryRun, context)
+  if (willServe && server !== undefined) await checkMemberServer(server)
 }
 
 async function requireDataOrToken ({ stored }: ExistingData): Promise<void> {
@@ -315,7 +312,11 @@ function listFiles (certDir: string | undefined, { values }: ExtraFlags): string
     'peer-key-file': tls?.peer.key,
     ...Object.fromEntries(values)
   }))
-  return [...new Set([...flags].flatMap(([flag, path = '']) => flag.endsWith('-file') && path !== '' ? [path] : []))]
+  const paths = new Set<string>()
+  for (const [flag, path] of flags) {
+    if (flag.endsWith('-file') && path !== undefined && path !== '') paths.add(path)
+  }
+  return [...paths]
 }
 
 /** Links a package's data instead of moving it: the package's etcd would bootstrap a cluster in an empty directory. */

@@ -48,7 +48,8 @@ export async function executePlan (planner: Planner, options: ExecuteOptions): P
   try {
     options.onEvent({ kind: 'step', phase: 'preflight', message: 'check this host' })
     const plan = await planner(options)
-    await (plan.restartedMember === undefined ? applyPlan(plan, options) : applyWithRestart(plan, options))
+    if (plan.restartedMember === undefined) await applyPlan(plan, options)
+    else await applyWithRestart(plan, options)
   } finally {
     process.umask(umask)
     unlock()

@@ -29,7 +29,7 @@ import { listUnitChecks } from './preflight/unit.ts'
 import { readCluster } from './quorum.ts'
 import type { ServiceConfig } from './service-config.ts'
 import { ensureDataDir, ensurePrivate, listEntries, pinDirectory, resolveDataDir } from './steps/data-dir.ts'
-import { planK0sJoinApi, verifyK0sStep } from './steps/k0s.ts'
+import { planK0sJoinApi } from './steps/k0s.ts'
 import { planProgram } from './steps/program.ts'
 import type { ProgramPlan } from './steps/program.ts'
 import { planService } from './steps/service.ts'
@@ -112,11 +112,12 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
   const dataDir = await resolveDataDir('server', request.dataDir, 'root')
   const program = await planProgram('root')
   const k0s = flags.k0s === undefined ? undefined : await readK0sConfig(flags.k0s)
-  const k0sPlan = k0s === undefined ? { steps: [], isRestart: false } : await planK0sJoinApi(k0s, false)
+  const k0sPlan = k0s === undefined ? undefined : await planK0sJoinApi(k0s, false)
+  const restartsK0s = k0sPlan?.isRestart === true
   await runChecks([
     () => { requireRootOwnedState(dataDir) },
     () => { if (k0s !== undefined) requireK0sAddress(k0s, flags) },
-    ...await listCommonChecks(flags, dataDir, 'root', k0sPlan.isRestart ? k0s?.apiPort : undefined)
+    ...await listCommonChecks(flags, dataDir, 'root', restartsK0s ? k0s?.apiPort : undefined)
   ])
   const etcd = await loadEtcdOptions(access, peer)
   const view = await requireEtcd(etcd, context)
@@ -126,21 +127,20 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
   // etcd is available, so a server that is not ready has stale state, such as credentials from before `k0s reset`.
   const forceRestart = hasMoved || !(await checkReady(dataDir)).ok
   const service = await planServerService(request, program, { dataDir, isAttached: true, forceRestart })
+  const steps = [
+    ...service.stop,
+    ...program.steps,
+    ...await ensureDataDir('server', dataDir, 'root'),
+    ...await ensurePrivate(dataDir),
+    // Enable the service before editing k0s, so that the host has a join API even after a power failure in between.
+    ...service.configure
+  ]
+  if (k0sPlan === undefined) steps.push(...await importLocalSettings(view, etcd))
+  else steps.push(...k0sPlan.steps, k0sPlan.verify)
+  steps.push(...service.start, verifyServerStep(dataDir))
   return {
-    steps: [
-      ...service.stop,
-      ...program.steps,
-      ...await ensureDataDir('server', dataDir, 'root'),
-      ...await ensurePrivate(dataDir),
-      // Enable the service before editing k0s, so that the host has a join API even after a power failure in between.
-      ...service.configure,
-      ...k0sPlan.steps,
-      ...k0s === undefined ? [] : [verifyK0sStep(k0s, k0sPlan)],
-      ...k0s === undefined ? await importLocalSettings(view, etcd) : [],
-      ...service.start,
-      verifyServerStep(dataDir)
-    ],
-    restartedMember: k0sPlan.isRestart ? async () => etcd : undefined,
+    steps,
+    restartedMember: restartsK0s ? async () => etcd : undefined,
     summarize: async () => summarize(dataDir, flags)
   }
 }
@@ -251,13 +251,14 @@ async function checkReady (dataDir: string): Promise<Result> {
 
 async function summarize (dataDir: string, { k0s }: ServeFlags): Promise<string> {
   return asServerOwner(dataDir, async () => {
-    const { url = '', caKeyFile = '' } = await readServerFile(dataDir) ?? {}
-    const status = `The join API is ready at ${url}.`
+    const server = await readServerFile(dataDir)
+    if (server === undefined) return 'The join API is ready.'
+    const status = `The join API is ready at ${server.url}.`
     if (k0s !== undefined) {
       return `${status} Install Lockkeeper on every controller, one at a time, then run ` +
         '`lockkeeper doctor`. Create tokens as usual: `k0s token create --role controller`.'
     }
-    return existsSync(caKeyFile)
+    return server.caKeyFile !== undefined && existsSync(server.caKeyFile)
       ? `${status} To add members, run \`lockkeeper token create\` here, then ` +
       '`lockkeeper install member --token-file -` on each new host.'
       : `${status} It does not have the etcd CA key, so each joiner must provide its certificates with --cert-dir.`

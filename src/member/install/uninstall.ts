@@ -13,7 +13,7 @@ import { isListening } from '../join/urls.ts'
 import type { Plan } from './plan.ts'
 import { loadServerEtcdOptions } from './server.ts'
 import { ensureAbsent } from './steps/files.ts'
-import { checkK0sUsable, planK0sJoinApi, verifyK0sStep } from './steps/k0s.ts'
+import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
 import { INSTALLED_PROGRAM } from './steps/program.ts'
 import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.ts'
 import { readServiceState, unitFilePath } from './systemd.ts'
@@ -33,7 +33,7 @@ const FORCE_HINT = 'To uninstall anyway, use --force. The member then counts tow
  * @throws UsageError if no server is installed
  */
 export async function planServerUninstall (): Promise<Plan> {
-  return { steps: await planRemoval('server'), summarize: async () => describeRemoval('server') }
+  return { steps: await planServerRemoval(), summarize: async () => describeRemoval('server') }
 }
 
 /**
@@ -49,11 +49,11 @@ export async function planK0sUninstall (): Promise<Plan> {
     const message = `nothing is listening at ${url}`
     await waitUntil(async () => await isListening(url) ? { ok: true } : { ok: false, message }, transaction)
   })
+  const k0sSteps = [...k0s.steps]
   // A controller that is already broken must not prevent uninstalling.
-  const canVerify = k0s.isRestart && (await checkK0sUsable(config)).ok
-  const verifySteps = canVerify ? [verifyK0sStep(config, k0s), verifyApi] : []
+  if (k0s.isRestart && (await checkK0sUsable(config)).ok) k0sSteps.push(k0s.verify, verifyApi)
   return {
-    steps: await planRemoval('server', [], [...k0s.steps, ...verifySteps]),
+    steps: await planServerRemoval(k0sSteps),
     restartedMember: k0s.isRestart ? async () => loadServerEtcdOptions(dataDir) : undefined,
     summarize: async () => `${describeRemoval('server')} If k0sctl or another tool starts k0s, remove ` +
       `${DISABLE_JOIN_API_FLAG} from its configuration too, or this controller will be left without a join API.`
@@ -64,20 +64,27 @@ export async function planK0sUninstall (): Promise<Plan> {
  * Plans to remove the member from its cluster, and then to remove its services.
  * @param force skips leaving the cluster
  * @param timeoutMs limits the wait for the cluster to allow the removal
- * @param withServer also removes the join API, because it serves this member
+ * @param withServer also removes the installed join API, because it serves this member
  * @throws UsageError if no member is installed, or its state file is missing
  */
 export async function planMemberUninstall (force: boolean, timeoutMs: number, withServer: boolean): Promise<Plan> {
   const { dataDir } = SERVICES.member
-  const dependents: UnitRole[] = withServer ? ['server', 'sync'] : ['sync']
-  const removal = await planRemoval('member', dependents, await ensureAbsent(TOKEN_FILE))
+  await requireInstalled('member')
+  const steps: Step[] = []
+  const outcomes = [describeRemoval('member')]
   const node = force ? undefined : await asMemberOwner(dataDir, async () => findNodeToRemove(dataDir))
-  const outcome = node === undefined ? '' : `${node} left the cluster. `
-  const serverOutcome = withServer ? ' The join API was removed too.' : ''
-  return {
-    steps: node === undefined ? removal : [leaveStep(node, dataDir, Math.min(timeoutMs, LEAVE_TIMEOUT_MS)), ...removal],
-    summarize: async () => outcome + describeRemoval('member') + serverOutcome
+  if (node !== undefined) {
+    steps.push(leaveStep(node, dataDir, Math.min(timeoutMs, LEAVE_TIMEOUT_MS)))
+    outcomes.unshift(`${node} left the cluster.`)
   }
+  if (withServer) {
+    steps.push(...await planUnitRemoval('server'))
+    outcomes.push('The join API was removed too.')
+  }
+  if (await isInstalled('sync')) steps.push(...await planUnitRemoval('sync'))
+  steps.push(...await planUnitRemoval('member', await ensureAbsent(TOKEN_FILE)), reloadStep())
+  if (withServer || !await isInstalled('server')) steps.push(...await ensureAbsent(INSTALLED_PROGRAM))
+  return { steps, summarize: async () => outcomes.join(' ') }
 }
 
 /** Returns the name of the local member, or undefined if it has never started, has already left or is fenced. */
@@ -110,32 +117,28 @@ function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
 }
 
 /**
- * @param dependents services that are removed first, if they are installed
- * @param whileStopped steps that run before the unit is removed, so that an interrupted uninstall can be rerun
+ * Plans to remove the server's service, and the program unless a member needs it.
+ * @param whileStopped see {@link planUnitRemoval}
+ * @throws UsageError if no server is installed
  */
-async function planRemoval (
-  role: ServiceRole, dependents: readonly UnitRole[] = [], whileStopped: readonly Step[] = []
-): Promise<Step[]> {
-  if (!await isInstalled(role)) {
-    throw new UsageError(`no ${role} is installed on this host`, { code: 'NotInstalled' })
-  }
-  const steps: Step[] = []
-  for (const unitRole of [...dependents, role]) {
-    const { name } = SERVICES[unitRole]
-    if (!await isInstalled(unitRole)) continue
-    steps.push(
-      ...ensureStopped(name, await readServiceState(name)),
-      ...unitRole === role ? whileStopped : [],
-      ...await ensureAbsent(enablementLinkPath(name)),
-      ...await ensureAbsent(checksumPath(unitRole)),
-      ...await ensureAbsent(dropInPath(unitRole)),
-      ...await ensureAbsent(unitFilePath(name)),
-      ...await ensureAbsent(configPath(unitRole))
-    )
-  }
-  const otherRole = role === 'server' ? 'member' : 'server'
-  const isBinaryShared = !dependents.includes(otherRole) && await isInstalled(otherRole)
-  return [...steps, reloadStep(), ...isBinaryShared ? [] : await ensureAbsent(INSTALLED_PROGRAM)]
+export async function planServerRemoval (whileStopped: readonly Step[] = []): Promise<Step[]> {
+  await requireInstalled('server')
+  const steps = [...await planUnitRemoval('server', whileStopped), reloadStep()]
+  if (!await isInstalled('member')) steps.push(...await ensureAbsent(INSTALLED_PROGRAM))
+  return steps
+}
+
+/** @param whileStopped steps that run before the unit is removed, so that an interrupted uninstall can be rerun */
+async function planUnitRemoval (role: UnitRole, whileStopped: readonly Step[] = []): Promise<Step[]> {
+  const { name } = SERVICES[role]
+  const steps = [...ensureStopped(name, await readServiceState(name)), ...whileStopped]
+  const paths = [enablementLinkPath(name), checksumPath(role), dropInPath(role), unitFilePath(name), configPath(role)]
+  for (const path of paths) steps.push(...await ensureAbsent(path))
+  return steps
+}
+
+async function requireInstalled (role: ServiceRole): Promise<void> {
+  if (!await isInstalled(role)) throw new UsageError(`no ${role} is installed on this host`, { code: 'NotInstalled' })
 }
 
 function describeRemoval (role: ServiceRole): string {

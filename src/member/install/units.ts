@@ -56,7 +56,8 @@ export interface DropInSpec {
 
 /** Returns the text of a service's drop-in, or undefined if it needs none. */
 export function formatDropIn ({ role, dataDir, searchPath, isAttached = false }: DropInSpec): string | undefined {
-  const sections = isAttached ? [ATTACHED_DROP_IN] : []
+  const sections: string[] = []
+  if (isAttached) sections.push(ATTACHED_DROP_IN)
   if (dataDir !== SERVICES[role].dataDir) {
     const path = quoteCommandLine([dataDir])
     // StateDirectory= fails on a symlink (status 238).

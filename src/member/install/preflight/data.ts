@@ -21,6 +21,7 @@ export interface ExistingData {
   readonly state: MemberFile | undefined
   /** The value of --move-aside that selects this data. */
   readonly moveAsideId: string
+  readonly willMoveAside: boolean
   /** The member that the service will resume or adopt. Undefined if there is no data, or it will be moved aside. */
   readonly stored: LocalMember | undefined
   /** The cluster version in the data of `stored`. */
@@ -41,7 +42,7 @@ export async function inspectMemberData (dataDir: string, moveAside: string | un
     const state = await readMemberFile(dataDir)
     const moveAsideId = await readMoveAsideId(dataDir)
     if (moveAside === moveAsideId) {
-      return { state, moveAsideId, stored: undefined, packageDir: undefined, isEmpty: false }
+      return { state, moveAsideId, willMoveAside: true, stored: undefined, packageDir: undefined, isEmpty: false }
     }
     if (state?.phase === 'left') {
       throw new MemberUsageError('MemberRemoved', `cannot use the data in ${dataDir}: ${state.node} left its cluster ` +
@@ -55,7 +56,7 @@ export async function inspectMemberData (dataDir: string, moveAside: string | un
       const isEmpty = state === undefined && !hasWal(etcdDir)
       const stored = await readLocalMember(etcdDir)
       const dataVersion = stored && await readDataVersion(etcdDir)
-      return { state, moveAsideId, stored, dataVersion, packageDir, isEmpty }
+      return { state, moveAsideId, willMoveAside: false, stored, dataVersion, packageDir, isEmpty }
     } catch (error) {
       if (error instanceof Error && hasErrorCode(error.cause, 'EACCES')) {
         const message = `${error.message}. Give that file the same owner as ${dataDir}`

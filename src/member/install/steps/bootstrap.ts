@@ -20,8 +20,10 @@ import { applyStep } from '../transaction.ts'
 import type { Step, Transaction } from '../transaction.ts'
 import { isInstalled, SERVICES, TOKEN_FILE } from '../units.ts'
 import { pinDirectory } from './data-dir.ts'
+import type { EtcdBinaryPlan } from './etcd-binary.ts'
 import { entryExists } from './files.ts'
 import { restoreMemberDir, snapshotMemberDir } from './membership.ts'
+import type { ProgramPlan } from './program.ts'
 import { runAsServiceUser } from './subcommand.ts'
 
 export interface InitRequest {
@@ -36,9 +38,8 @@ interface BootstrapOptions extends InitRequest {
   readonly peerUrl: string | undefined
   readonly extraFlags: ExtraFlags
   readonly existing: ExistingData
-  /** The command that runs Lockkeeper after the preceding steps. */
-  readonly program: readonly string[]
-  readonly etcd: { readonly sourcePath: string, readonly path: string }
+  readonly program: ProgramPlan
+  readonly etcd: EtcdBinaryPlan
 }
 
 /**
@@ -73,7 +74,7 @@ async function planSteps (options: BootstrapOptions, context: InstallContext): P
   return [applyStep(`bootstrap a cluster with ${name} as its first member`, async transaction => {
     await restoreOnRollback(dataDir, transaction)
     const input: BootstrapSpec = { ...spec, pki, etcdBinary: etcd.path }
-    await runAsServiceUser({ program: options.program, args: ['bootstrap'], input }, transaction)
+    await runAsServiceUser({ program: options.program.command, args: ['bootstrap'], input }, transaction)
   })]
 }
 
@@ -93,12 +94,11 @@ async function requireNoCluster (dataDir: string, isDirEmpty: boolean): Promise<
   const { dataDir: serverDir } = SERVICES.server
   // `lockkeeper join` and `lockkeeper serve` keep their members elsewhere.
   const otherDirs = listMemberDirs(serverDir).filter(dir => dir !== SERVICES.member.dataDir && dir !== dataDir)
-  const usedDirs = [...isDirEmpty ? [] : [dataDir], ...otherDirs.filter(dir => !canBootstrapIn(dir))]
-  const evidence = [
-    ...usedDirs.map(dir => `${dir} has the data or the state file of a member`),
-    hasUnit && 'etcd.service is already installed',
-    await entryExists(TOKEN_FILE) && `${TOKEN_FILE} exists`
-  ].filter(text => text !== false)
+  const usedDirs = otherDirs.filter(dir => !canBootstrapIn(dir))
+  if (!isDirEmpty) usedDirs.unshift(dataDir)
+  const evidence = usedDirs.map(dir => `${dir} has the data or the state file of a member`)
+  if (hasUnit) evidence.push('etcd.service is already installed')
+  if (await entryExists(TOKEN_FILE)) evidence.push(`${TOKEN_FILE} exists`)
   if (evidence.length > 0) {
     const uninstall = hasUnit ? 'run `lockkeeper uninstall member --force`, ' : ''
     throw new BootstrapRefusedError('PreviousClusterFound', 'this host has joined a cluster before, or tried to ' +

@@ -100,10 +100,10 @@ export async function ensureDataDir (role: ServiceRole, dataDir: string, user: s
       onRollback(`restore ${defaultDir}`, async () => rename(asidePath, defaultDir))
     }))
   }
-  return [
-    ...steps,
-    applyStep(`link ${defaultDir} to ${dataDir}`, async transaction => createSymlink(dataDir, defaultDir, transaction))
-  ]
+  steps.push(applyStep(`link ${defaultDir} to ${dataDir}`, async transaction => {
+    await createSymlink(dataDir, defaultDir, transaction)
+  }))
+  return steps
 }
 
 /** Plans to revoke other users' access to an existing data directory. */

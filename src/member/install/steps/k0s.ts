@@ -16,8 +16,12 @@ import { waitForService, waitUntil } from '../wait.ts'
 import { ensureFile } from './files.ts'
 import { reloadStep, restartAfterRollback, restartService } from './service.ts'
 
+const VERIFY_DESCRIPTION = 'confirm that k0s is ready'
+
 export interface K0sPlan {
   readonly steps: readonly Step[]
+  /** Waits until `k0s token create` would work. */
+  readonly verify: Step
   /** Whether the steps restart a running controller. */
   readonly isRestart: boolean
 }
@@ -28,8 +32,10 @@ export interface K0sPlan {
  * @throws UsageError if the operator must edit the unit manually
  */
 export async function planK0sJoinApi (config: K0sConfig, enabled: boolean): Promise<K0sPlan> {
+  const check = async (): Promise<Result> => checkK0sUsable(config)
+  const verify = verifyStep(VERIFY_DESCRIPTION, async context => { await waitUntil(check, context) })
   const unit = await readK0sUnit()
-  if (unit === undefined) return { steps: [], isRestart: false }
+  if (unit === undefined) return { steps: [], verify, isRestart: false }
   const { file } = unit
   const state = await readServiceState(K0S_SERVICE)
   const text = setJoinApiEnabled(file, enabled)
@@ -43,27 +49,21 @@ export async function planK0sJoinApi (config: K0sConfig, enabled: boolean): Prom
       '`k0s controller`, restart k0s, and try again', { code: 'K0sUnitUnsupported' })
   }
 
-  // The unit may contain secrets in its environment, so keep its mode.
-  const steps = isEditable && text !== file.text
-    ? await ensureFile(file.path, text, (await stat(file.path)).mode & 0o777)
-    : []
-  if (steps.length > 0 || state.needsReload) steps.push(reloadStep())
-  if (isRestart) {
-    const description = `restart k0s with its built-in join API ${enabled ? 'enabled' : 'disabled'}`
-    steps.push(applyStep(description, async transaction => {
-      restartAfterRollback(K0S_SERVICE, state, transaction, async () => checkK0sUsable(config))
-      await restartService(K0S_SERVICE, transaction)
-    }))
+  const steps: Step[] = []
+  if (isEditable && text !== file.text) {
+    // The unit may contain secrets in its environment, so keep its mode.
+    steps.push(...await ensureFile(file.path, text, (await stat(file.path)).mode & 0o777))
   }
-  return { steps, isRestart }
-}
+  if (steps.length > 0 || state.needsReload) steps.push(reloadStep())
+  if (!isRestart) return { steps, verify, isRestart }
 
-/** Returns a step that waits until `k0s token create` would work. */
-export function verifyK0sStep (config: K0sConfig, { isRestart }: K0sPlan): Step {
-  const check = async (): Promise<Result> => checkK0sUsable(config)
-  return verifyStep('confirm that k0s is ready', async transaction => {
-    await (isRestart ? waitForService(K0S_SERVICE, check, transaction) : waitUntil(check, transaction))
-  })
+  const description = `restart k0s with its built-in join API ${enabled ? 'enabled' : 'disabled'}`
+  steps.push(applyStep(description, async transaction => {
+    restartAfterRollback(K0S_SERVICE, state, transaction, check)
+    await restartService(K0S_SERVICE, transaction)
+  }))
+  const verifyRestart = verifyStep(VERIFY_DESCRIPTION, async context => waitForService(K0S_SERVICE, check, context))
+  return { steps, verify: verifyRestart, isRestart }
 }
 
 /** Checks the two things that `k0s token create` needs: k0s's status socket, and the Secrets in Kubernetes. */

@@ -134,9 +134,11 @@ export async function restoreMemberDir (dataDir: string, snapshot: MemberSnapsho
     if (memberId !== undefined && (await readMemberFile(dataDir))?.memberId === memberId) return
     await rm(currentPath, { recursive: true })
   }
-  for (const name of dataInode === undefined ? [] : await readdir(etcdDir)) {
-    const path = join(etcdDir, name)
-    if (name.startsWith('member.aside-') && await readInode(path) === dataInode) await rename(path, dataPath)
+  if (dataInode !== undefined) {
+    for (const name of await readdir(etcdDir)) {
+      const path = join(etcdDir, name)
+      if (name.startsWith('member.aside-') && await readInode(path) === dataInode) await rename(path, dataPath)
+    }
   }
   for (const name of [...STATE_ENTRIES, 'etcd', BACKUP_DIR].filter(name => !entries.includes(name))) {
     await rm(join(dataDir, name), { recursive: true, force: true })

@@ -55,7 +55,8 @@ export async function planService (spec: ServiceSpec): Promise<ServicePlan> {
       transaction.onRollback(`stop ${name}.service`, async () => stopForRollback(name))
       await restartService(name, transaction)
     }
-    await (guardStart?.(transaction, run) ?? run())
+    if (guardStart === undefined) await run()
+    else await guardStart(transaction, run)
   })
   return { stop: isRunning ? [] : ensureStopped(name, state), configure, start: [start], isRestart: isRunning }
 }
@@ -70,17 +71,17 @@ async function planFiles (
   const dropIn = formatDropIn(spec)
   const checksum = createHash('sha256').update(JSON.stringify([unit, dropIn, config, restartTriggers])).digest('hex')
   const checksumVariable = `LOCKKEEPER_CHECKSUM=${checksum.slice(0, 16)}`
-  const unitSteps = [
-    ...dropIn === undefined ? await ensureAbsent(dropInPath(role)) : await ensureFile(dropInPath(role), dropIn, 0o644),
-    ...await ensureFile(unitFilePath(name), unit, 0o644)
-  ]
+
+  const dropInSteps = dropIn === undefined
+    ? await ensureAbsent(dropInPath(role))
+    : await ensureFile(dropInPath(role), dropIn, 0o644)
+  const unitSteps = [...dropInSteps, ...await ensureFile(unitFilePath(name), unit, 0o644)]
   const systemdSteps = [...unitSteps, ...await ensureEnabled(name)]
-  const steps = [
-    ...config === undefined ? [] : await ensureFile(configPath(role), formatConfig(config), 0o644),
-    ...systemdSteps.length > 0 || needsReload ? [...systemdSteps, reloadStep()] : [],
-    // This comes last, because systemd may restart the service at any time.
-    ...await ensureFile(checksumPath(role), `${checksumVariable}\n`, 0o644)
-  ]
+  const steps: Step[] = []
+  if (config !== undefined) steps.push(...await ensureFile(configPath(role), formatConfig(config), 0o644))
+  if (systemdSteps.length > 0 || needsReload) steps.push(...systemdSteps, reloadStep())
+  // This comes last, because systemd may restart the service at any time.
+  steps.push(...await ensureFile(checksumPath(role), `${checksumVariable}\n`, 0o644))
   return { steps, checksumVariable, hasDrifted: unitSteps.length > 0 }
 }
 

@@ -12,6 +12,7 @@ import { dead, learner, view, voter } from '../../../support/views.ts'
 const check = async (text: string): Promise<void> => checkDropIn('member', { path: 'old.conf', text }, 'lockkeeper')
 
 const STORED = { id: '1', clusterId: '2', name: 'a', clientUrls: [], otherClientUrls: [] }
+const KEPT_DATA = { moveAsideId: '1', willMoveAside: false, packageDir: undefined, isEmpty: false }
 
 t.test('rejects drop-ins that replace the command or the user, or could bootstrap a cluster', async t => {
   const directory = t.testdir({ env: '# comment\nETCD_CONFIG_FILE="/etc/etcd.yml"\n' })
@@ -36,7 +37,7 @@ t.test('accepts drop-ins that only tune the service', async t => {
 t.test('rejects an adoption that would fail only after the old etcd has been stopped', async t => {
   const adopt = (otherPeerUrls: string[][], hasCertificates: boolean) => (): void => {
     const stored = { ...STORED, peerUrls: ['https://a:2380'], otherPeerUrls }
-    const existing = { state: undefined, moveAsideId: '1', stored, packageDir: undefined, isEmpty: false }
+    const existing = { state: undefined, stored, ...KEPT_DATA }
     checkAdoptable('/missing', existing, hasCertificates)
   }
   t.throws(adopt([], true), { code: 'ClusterUnconfirmed' })
@@ -48,7 +49,7 @@ t.test('rejects another --name, and a --peer-url that the existing member cannot
   const check = async (url: string, options: { name?: string, peerUrl?: string }): Promise<void> => {
     const stored = { ...STORED, peerUrls: [url], otherPeerUrls: [] }
     const state = { node: 'a', peerUrl: url, clientUrl: url, phase: 'joined', memberId: '1', clusterId: 'c' } as const
-    const existing = { state, moveAsideId: '1', stored, packageDir: undefined, isEmpty: false }
+    const existing = { state, stored, ...KEPT_DATA }
     checkSameIdentity({ dataDir: '/missing', extraFlags: parseExtraFlags([]), ...options }, existing)
   }
   const localUrl = 'https://127.0.0.1:2380'
