@@ -14,7 +14,7 @@ import type { JoinErrorCode } from '../../errors.ts'
 import type { JoinEvent } from '../../join/events.ts'
 import { joinCluster } from '../../join/join.ts'
 import type { JoinOptions } from '../../join/options.ts'
-import { checkIdentity, describeCluster } from '../../join/phases/adopt.ts'
+import { checkHasPeerCertificate, checkIdentity, describeCluster } from '../../join/phases/adopt.ts'
 import { rejoinHint } from '../../remediation.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import type { InstallContext } from '../context.ts'
@@ -73,7 +73,7 @@ export async function checkSameCluster (
   const { clusterId } = await describeCluster({ token: async () => token, signal }, request)
   // A rerun may use a token that has since expired. Its CA still identifies the cluster.
   const hasSameCa = state?.server === undefined || state.server.ca === token.ca
-  if (clusterId === undefined ? hasSameCa : clusterId === stored.clusterId) return
+  if (clusterId === stored.clusterId || (clusterId === undefined && hasSameCa)) return
   const tokenCluster = clusterId === undefined ? 'a server with a different CA' : `cluster ${clusterId}`
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
     `${stored.clusterId}, but the token is for ${tokenCluster}. To keep the member, omit the token. ` +
@@ -111,8 +111,5 @@ export function checkAdoptable (dataDir: string, { state, stored }: ExistingData
     throw new MemberUsageError('ClusterUnconfirmed', `cannot adopt ${stored.name}: it is the only member of its ` +
       'cluster. Keep it running, and first add members on other hosts (see docs/existing-etcd.md)')
   }
-  const usesTls = stored.peerUrls[0]?.startsWith('https:') === true
-  if (!usesTls || hasCertificates || existsSync(memberCaFiles(dataDir).cert)) return
-  throw new MemberUsageError('CertificateRequired', `cannot adopt ${stored.name}: it uses peer TLS. ` +
-    'Set --cert-dir to the directory with its certificates')
+  checkHasPeerCertificate(stored, hasCertificates || existsSync(memberCaFiles(dataDir).cert))
 }

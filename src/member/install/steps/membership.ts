@@ -8,7 +8,7 @@ import { BACKUP_DIR } from '../../backup/schedule.ts'
 import { CLUSTER_CACHE_FILE } from '../../state/cluster-cache.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
-import { discardLastGood, LAST_GOOD_FILE } from '../../state/env-file.ts'
+import { LAST_GOOD_FILE } from '../../state/env-file.ts'
 import { FENCE_FILE } from '../../fencing/fence.ts'
 import type { JoinEventListener } from '../../join/events.ts'
 import { leaveCluster } from '../../join/leave.ts'
@@ -42,11 +42,9 @@ export function moveAsideStep (dataDir: string, extraFlags: ExtraFlags): Step {
     const onEvent: JoinEventListener = event => {
       if (event.kind === 'data-moved-aside') transaction.onEvent({ kind: 'progress', message: `kept ${event.path}` })
     }
-    await guardMemberStart(dataDir, transaction, async () => asMemberOwner(dataDir, async () => {
-      // The service must never fall back to the configuration of the old member.
-      await discardLastGood(dataDir)
-      await moveMemberAside({ dataDir, extraFlags, onEvent })
-    }))
+    await guardMemberStart(dataDir, transaction, async () => {
+      await asMemberOwner(dataDir, async () => moveMemberAside({ dataDir, extraFlags, onEvent }))
+    })
   })
 }
 

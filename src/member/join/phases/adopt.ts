@@ -54,10 +54,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
     clusterId: stored.clusterId
   }
   const config = buildMemberConfig(context, member, await ensureCertificates(context, member))
-  if (peerUrl.startsWith('https:') && config.peerTls.cert === undefined) {
-    throw new MemberUsageError('CertificateRequired', `cannot adopt ${stored.name}: it uses peer TLS. ` +
-      'Set --cert-dir to the directory with its certificates, such as /etc/kubernetes/pki/etcd')
-  }
+  checkHasPeerCertificate(stored, config.peerTls.cert !== undefined)
   // The port check also fails if the member's previous etcd process is still running.
   await checkEtcdConfig(binary.path, config)
   context.onEvent({ kind: 'adopted', node: stored.name, memberId: stored.id, peerUrl })
@@ -107,6 +104,16 @@ export function checkIdentity (
   throw new MemberUsageError('IdentityMismatch', `cannot use the etcd data in ${dataDir}: ` +
     `it belongs to ${stored.name} at ${stored.peerUrls.join(', ')}. ` +
     'Omit --name and --peer-url to run that member, or use a different --data-dir')
+}
+
+/**
+ * Checks that a member has a certificate if it needs one for its peer URL.
+ * @throws MemberUsageError with the code `CertificateRequired`
+ */
+export function checkHasPeerCertificate ({ name, peerUrls: [peerUrl] }: LocalMember, hasCertificate: boolean): void {
+  if (hasCertificate || peerUrl?.startsWith('https:') !== true) return
+  throw new MemberUsageError('CertificateRequired', `cannot adopt ${name}: it uses peer TLS. ` +
+    'Set --cert-dir to the directory with its certificates, such as /etc/kubernetes/pki/etcd')
 }
 
 function checkCluster ({ dataDir, runner }: JoinContext, stored: LocalMember, expectedId: string | undefined): void {
