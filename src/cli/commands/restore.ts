@@ -61,6 +61,6 @@ Examples:
     const config = mergeConfig(await readServiceConfig('member'), { ...getGivenOptions(), 'cert-dir': undefined })
     const options = { ...await parseMemberConfig(config), dataDir, etcdVersion, server }
     const member = { ...options, token: undefined, init: undefined, rejoin: false, dryRun: false }
-    return planRestore({ file, newCa, pkiDir, isDrill: !fence, force, member }, context)
+    return planRestore({ file, newCa, pkiDir, isDrill: !fence, isForced: force, member }, context)
   }))
 }

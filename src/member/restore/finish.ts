@@ -21,7 +21,7 @@ import { NO_HISTORY } from '../fencing/rules.ts'
 import { asMemberOwner } from '../state/member-file.ts'
 import { completeRestore, readRestoreRecord, removeRestoreRecord } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
-import { findRivals } from './rules.ts'
+import { chooseWaitMs, findRivals } from './rules.ts'
 import type { Rival, Survey } from './rules.ts'
 import { readLocalCluster } from './source.ts'
 import type { LocalCluster } from './source.ts'
@@ -30,10 +30,6 @@ import type { KnownCluster } from './survey.ts'
 
 export const RERUN_HINT = 'The data was restored, which cannot be rolled back. Run the same command again to finish'
 
-/** The time for a superseded cluster to obey its notice. */
-const FENCE_TIMEOUT_MS = 10_000
-/** The time for a concurrent restore on another host to reach this check, and to yield. */
-const YIELD_TIMEOUT_MS = 60_000
 const POLL_INTERVAL_MS = 1_000
 
 export interface FinishOptions {
@@ -134,42 +130,46 @@ async function omitOwnUrls (urls: readonly string[], { member }: LocalCluster): 
 
 /**
  * Waits for the other clusters to stop, or stops this one. Every restore is running before it gets here, so of two that
- * can reach each other, at least one sees the other. The one with the lower peer URL waits, and the other yields.
+ * can reach each other, at least one sees the other.
  * @throws RefusedError if this member was stopped
  */
 async function ensureSoleCluster (options: FinishOptions, restored: Restored, transaction: Transaction): Promise<void> {
   const { dataDir, isForced, hasNewCa } = options
   const { record: { clusterId, fences }, local } = restored
+  const fencedIds = fences.map(({ notice }) => notice.clusterId)
+  // A host that is being locked out can pose as a verified rival.
+  const ignoresRivals = isForced && hasNewCa
   const startedAtMs = performance.now()
   for (;;) {
     // Delivery is idempotent, and a host may have returned since the previous attempt.
     const fencedHosts = await deliverFences(fences)
     const survey = await surveyOthers(options, restored)
-    const { notice } = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir)) ?? {}
-    if (notice !== undefined) throw lost(describeFence(notice), transaction)
-    // A host that is being locked out can pose as a verified rival.
-    const [rival] = isForced && hasNewCa ? [] : findRivals(survey, clusterId, isForced)
-    if (rival === undefined) return warnOfUnfenced(options, survey, local, fencedHosts, transaction)
-    const isSuperseded = fences.some(record => record.notice.clusterId === rival.clusterId)
-    const hasPriority = local.member.peerUrl < rival.url
-    const timeoutMs = isSuperseded ? FENCE_TIMEOUT_MS : YIELD_TIMEOUT_MS
-    const mayWait = (isSuperseded || hasPriority) && performance.now() - startedAtMs < timeoutMs
-    if (!mayWait || transaction.signal.aborted) await yieldTo(rival, dataDir, restored, transaction)
+    const current = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir))
+    if (current?.notice !== undefined) throw lost(describeFence(current.notice), transaction)
+    const [rival] = findRivals(survey, clusterId, isForced)
+    if (rival === undefined || ignoresRivals) return warnOfUnfenced(options, survey, local, fencedHosts, transaction)
+    const hasTimedOut = performance.now() - startedAtMs >= chooseWaitMs(rival, local.member.peerUrl, fencedIds)
+    if (hasTimedOut || transaction.signal.aborted) return yieldTo(rival, dataDir, restored, transaction)
     await sleep(POLL_INTERVAL_MS)
   }
 }
 
 /** Fences the restored member, so that it also stays stopped after a reboot. */
 async function yieldTo (rival: Rival, dataDir: string, { local }: Restored, transaction: Transaction): Promise<never> {
-  const { clusterId, ca: { key = '' } } = local
+  const { clusterId, ca: { key } } = local
+  const rivalName = rival.clusterId === undefined ? 'another cluster' : `cluster ${rival.clusterId}`
+  const reason = `${rivalName} is serving at ${rival.url}`
+  if (key === undefined) {
+    throw new JoinError('RestoreIncomplete', `${reason}, but this member cannot be fenced without its CA key. ` +
+      'Run `systemctl disable --now etcd`')
+  }
   const statement = { clusterId, supersededBy: rival.clusterId ?? '0', peerUrl: rival.url, isForced: true }
   const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, key)
   await asMemberOwner(dataDir, async () => {
     await receiveNotice(dataDir, notice, NO_HISTORY)
     await removeRestoreRecord(dataDir)
   })
-  throw lost(`${rival.clusterId === undefined ? 'another cluster' : `cluster ${rival.clusterId}`} is serving at ` +
-    rival.url, transaction)
+  throw lost(reason, transaction)
 }
 
 function lost (reason: string, { checkpoint }: Transaction): RefusedError {
@@ -186,7 +186,7 @@ async function warnOfUnfenced (
   { onEvent }: InstallContext
 ): Promise<void> {
   const superseded = clusters.filter(({ clusterId }) => known.some(cluster => cluster.clusterId === clusterId))
-  const fenceable = superseded.flatMap(({ ca, peerUrls }) => ca.key === undefined ? [] : peerUrls)
+  const fenceable = superseded.filter(({ ca }) => ca.key !== undefined).flatMap(({ peerUrls }) => peerUrls)
   const others = [...superseded.flatMap(({ peerUrls }) => peerUrls), ...snapshotPeerUrls]
     .filter(url => !fenceable.includes(url))
   const warn = async (peerUrls: readonly string[], outlook: string): Promise<void> => {

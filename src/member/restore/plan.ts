@@ -45,6 +45,7 @@ import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
 import { findUnverifiedMembers, surveyClusters } from './survey.ts'
 import type { KnownCluster } from './survey.ts'
+import type { GrantedCas } from '../state/certificates.ts'
 import { asMemberOwner } from '../state/member-file.ts'
 
 export interface RestoreRequest {
@@ -54,7 +55,7 @@ export interface RestoreRequest {
   /** A directory with the CAs to use. */
   readonly pkiDir: string | undefined
   readonly isDrill: boolean
-  readonly force: boolean
+  readonly isForced: boolean
   /** The services to install afterward. */
   readonly member: MemberRequest & { readonly server: ServerRequest }
 }
@@ -67,15 +68,25 @@ interface Restore {
   readonly local: LocalCluster | undefined
 }
 
+/** What preflight has learned about the clusters that the restore supersedes. */
+interface OldClusters extends Survey {
+  /** The peer URLs that this host knew before the survey, during which members can report others. */
+  readonly recordedPeerUrls: readonly string[]
+  /** The members that a plain snapshot lists. */
+  readonly snapshotPeerUrls: readonly string[]
+}
+
+const NO_OLD_CLUSTERS: OldClusters = { clusters: [], unverifiedUrls: [], recordedPeerUrls: [], snapshotPeerUrls: [] }
+
 /**
  * Plans a restore, or the rest of one that was interrupted.
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planRestore (request: RestoreRequest, context: InstallContext): Promise<Plan> {
-  const { file, newCa, pkiDir, isDrill, force, member } = request
+  const { file, newCa, pkiDir, isDrill, isForced, member } = request
   const dataDir = await resolveDataDir('member', member.dataDir, SERVICE_USER)
   const backup = file === undefined ? undefined : await openBackup(file, context)
-  const id = JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, force])
+  const id = JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, isForced])
   await runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)])
   const local = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir))
   const unfinished = await asMemberOwner(dataDir, async () => findUnfinished(dataDir, local))
@@ -98,27 +109,24 @@ async function findUnfinished (dataDir: string, local: LocalCluster | undefined)
 
 async function planNewRestore (restore: Restore, id: string, context: InstallContext): Promise<Plan> {
   const { request, dataDir, source, local } = restore
-  const { member, isDrill, force: isForced } = request
-  const { etcdFlags } = member
+  const { member, isDrill, isForced } = request
   const pki = await choosePki(restore)
   const program = await planProgram(SERVICE_USER)
   const etcd = await planEtcdBinary(member, source.etcdVersion, context)
   const etcdutl = await planEtcdutl(etcd.sourcePath, context)
   const identity = await chooseIdentity(restore).finally(releasePreferredPorts)
   await checkDiskSpace(restore)
-  const known = isDrill ? [] : await listKnownClusters(restore, pki, identity, context)
-  const snapshotPeerUrls = isDrill ? [] : listSnapshotPeerUrls(source)
-  const facts = { source, local, ...await survey(known, snapshotPeerUrls, local?.member.peerUrl) }
-  if (!isDrill) refuseUnlessForced(findBlockers(facts), request, context)
+  // A drill never contacts the original cluster.
+  const old = isDrill ? NO_OLD_CLUSTERS : await checkOldClusters(restore, pki, identity, context)
   // A running member holds the ports until it is stopped.
   const checkConfig = async (binary: string): Promise<void> => checkMemberConfig(restore, identity, binary)
   if ((await readServiceState(SERVICES.member.name)).status === 'stopped') await checkConfig(etcd.sourcePath)
 
   const hasNewCa = request.newCa || (source.cas.ca !== undefined && source.cas.ca.cert !== pki.etcdCa.cert)
   const choices = { isDrill, isForced, hasNewCa, settings: chooseSettings(source, { hasNewCa, isDrill }) }
-  const targets = listTargets(facts, hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined)
+  const targets = listTargets(old, hasNewCa ? old.recordedPeerUrls : undefined)
   const stage = stageStep(program.command, source, {
-    ...choices, dataDir, request: id, format: source.format, identity, pki, etcdFlags, targets,
+    ...choices, dataDir, request: id, format: source.format, identity, pki, etcdFlags: member.etcdFlags, targets,
     etcdBinary: etcd.path, etcdutl: etcdutl.path
   })
   const steps = [
@@ -131,17 +139,17 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
   steps.push(verifyStep('check etcd\'s ports and files', async () => checkConfig(etcd.path)))
   if (!isForced && !isDrill) {
     // The prompt and the staging can take long enough for the old members to return.
-    steps.push(verifyStep('check again that no other cluster has quorum', async transaction => {
-      const latest = await survey(facts.clusters, snapshotPeerUrls, local?.member.peerUrl)
-      refuseUnlessForced(findQuorumBlockers(latest), request, transaction)
+    steps.push(verifyStep('check again that no other cluster has quorum', async () => {
+      refuseIfBlocked(findQuorumBlockers(await survey(old.clusters, restore)))
     }))
   }
   steps.push(applyStep('commit to the restore', async ({ checkpoint }) => {
     await asMemberOwner(dataDir, async () => commitRestore(dataDir))
     checkpoint(RERUN_HINT)
   }))
-  const finish = planFinish({ ...choices, dataDir, member, known: facts.clusters, snapshotPeerUrls, isResumed: false })
-  const preview = describeRestore(facts, { ...identity, ...choices })
+  const { clusters: known, snapshotPeerUrls } = old
+  const finish = planFinish({ ...choices, dataDir, member, known, snapshotPeerUrls, isResumed: false })
+  const preview = describeRestore({ ...old, source, local }, { ...identity, ...choices })
   return { preview, steps: [...steps, ...finish.steps], summarize: finish.summarize }
 }
 
@@ -149,11 +157,13 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
 function planResume (
   { request, dataDir, local }: Omit<Restore, 'source'>, backup: RestoreSource | undefined, record: RestoreRecord
 ): Plan {
-  const { member, isDrill, force: isForced, newCa: hasNewCa } = request
+  const { member, isDrill, isForced, newCa: hasNewCa } = request
   // After `--from-local-data --new-ca`, this is the new CA, and only the old servers' own reports remain.
   const ca = backup?.cas.ca ?? local?.ca
-  const known = record.fences.flatMap(({ notice: { clusterId }, peerUrls, servers }) =>
-    ca === undefined ? [] : [{ clusterId, ca, peerUrls, servers }])
+  let known: KnownCluster[] = []
+  if (ca !== undefined) {
+    known = record.fences.map(({ notice: { clusterId }, peerUrls, servers }) => ({ clusterId, ca, peerUrls, servers }))
+  }
   const snapshotPeerUrls = backup === undefined ? [] : listSnapshotPeerUrls(backup)
   return {
     preview: [`Finish the interrupted restore of cluster ${record.clusterId}.`],
@@ -161,11 +171,28 @@ function planResume (
   }
 }
 
+/**
+ * Surveys the clusters that the restore would supersede. With --force, the reasons not to restore are only warnings.
+ * @throws RefusedError if there is such a reason
+ */
+async function checkOldClusters (
+  restore: Restore, pki: ClusterPki, { peerUrl }: MemberIdentity, { signal, onEvent }: InstallContext
+): Promise<OldClusters> {
+  const { request, source, local } = restore
+  onEvent({ kind: 'step', phase: 'preflight', message: 'check whether the old cluster is running' })
+  const known = await listKnownClusters(restore, pki, peerUrl, signal)
+  const found = await survey(known, restore)
+  const blockers = findBlockers({ ...found, source, local })
+  if (!request.isForced) refuseIfBlocked(blockers)
+  for (const blocker of blockers) onEvent({ kind: 'warning', ...blocker })
+  const recordedPeerUrls = known.flatMap(({ peerUrls }) => peerUrls)
+  return { ...found, recordedPeerUrls, snapshotPeerUrls: listSnapshotPeerUrls(source) }
+}
+
 /** Lists the clusters that the restore would supersede, with every address from which they could get the notice. */
 async function listKnownClusters (
-  { source, local }: Restore, pki: ClusterPki, { peerUrl }: MemberIdentity, { signal, onEvent }: InstallContext
+  { source, local }: Restore, pki: ClusterPki, peerUrl: string, signal: AbortSignal
 ): Promise<KnownCluster[]> {
-  onEvent({ kind: 'step', phase: 'preflight', message: 'check whether the old cluster is running' })
   const { clusterId, peerUrls, servers, cas: { ca = pki.etcdCa } } = source
   const known: KnownCluster[] = [{ clusterId, ca, peerUrls, servers }]
   if (local === undefined) {
@@ -186,35 +213,38 @@ function listSnapshotPeerUrls ({ clusterId, peerUrls }: RestoreSource): readonly
   return clusterId === undefined ? peerUrls : []
 }
 
-async function survey (
-  known: readonly KnownCluster[], snapshotPeerUrls: readonly string[], localPeerUrl: string | undefined
-): Promise<Survey> {
-  const clusters = await surveyClusters(known, localPeerUrl && urlHost(localPeerUrl))
-  return { clusters, unverifiedUrls: await findUnverifiedMembers(snapshotPeerUrls, clusters) }
+async function survey (known: readonly KnownCluster[], { source, local }: Restore): Promise<Survey> {
+  const localHost = local === undefined ? undefined : urlHost(local.member.peerUrl)
+  const clusters = await surveyClusters(known, localHost)
+  return { clusters, unverifiedUrls: await findUnverifiedMembers(listSnapshotPeerUrls(source), clusters) }
 }
 
 /** Reports all blockers together, because --force overrides them together. */
-function refuseUnlessForced (
-  blockers: readonly RestoreBlocker[], { force }: RestoreRequest, { onEvent }: InstallContext
-): void {
-  if (blockers[0] !== undefined && !force) {
-    const reasons = blockers.map(({ message }) => message).join('.\nAlso, ')
-    const message = `refusing to restore: ${reasons}. To restore anyway, use --force`
-    throw new RefusedError(message, { code: blockers[0].code })
-  }
-  for (const blocker of blockers) onEvent({ kind: 'warning', ...blocker })
+function refuseIfBlocked (blockers: readonly RestoreBlocker[]): void {
+  const [first] = blockers
+  if (first === undefined) return
+  const reasons = blockers.map(({ message }) => message).join('.\nAlso, ')
+  throw new RefusedError(`refusing to restore: ${reasons}. To restore anyway, use --force`, { code: first.code })
 }
 
-async function choosePki ({ request: { newCa, pkiDir }, source, local }: Restore): Promise<ClusterPki> {
+async function choosePki (restore: Restore): Promise<ClusterPki> {
+  const { request: { newCa, pkiDir }, source } = restore
   if (newCa || pkiDir !== undefined) return createClusterPki(pkiDir)
-  // A plain snapshot, or a backup from a node without the CA keys, can be restored on a node that has them.
-  const isPlain = source.cas.ca === undefined
-  const usesLocalKeys = source.cas.ca?.key === undefined && (isPlain || source.cas.ca.cert === local?.ca.cert)
-  const { ca, clusterCa } = usesLocalKeys && local !== undefined ? local.cas : source.cas
+  const { ca, clusterCa } = chooseCas(restore)
   if (ca?.key !== undefined && clusterCa !== undefined) return { etcdCa: { cert: ca.cert, key: ca.key }, clusterCa }
-  const cause = isPlain ? 'an etcd snapshot does not include the CAs' : 'the data is from a node without the CA keys'
+  const cause = source.cas.ca === undefined
+    ? 'an etcd snapshot does not include the CAs'
+    : 'the data is from a node without the CA keys'
   throw new UsageError(`cannot restore: ${cause}. To keep the clients' certificates, pass the CAs with --pki-dir, or ` +
     'restore on a node that has the keys. Otherwise add --new-ca', { code: 'CaKeysMissing' })
+}
+
+/** A plain snapshot, or a backup from a node without the CA keys, can be restored on a node that has them. */
+function chooseCas ({ source, local }: Restore): GrantedCas {
+  const { ca } = source.cas
+  if (local === undefined || ca?.key !== undefined) return source.cas
+  const isOtherCa = ca !== undefined && ca.cert !== local.ca.cert
+  return isOtherCa ? source.cas : local.cas
 }
 
 /** Keeps the local member's name and URLs where possible. */

@@ -8,6 +8,10 @@ import type { FenceTarget } from './stage.ts'
 import type { SurveyedCluster } from './survey.ts'
 
 const REJOIN = '`lockkeeper install member --rejoin --token-file -`'
+/** The time for a superseded cluster to obey its notice. */
+const FENCE_TIMEOUT_MS = 10_000
+/** The time for a concurrent restore on another host to notice this one, and to yield. */
+const YIELD_TIMEOUT_MS = 60_000
 
 /** What is running at the old members' addresses. Empty for a drill. */
 export interface Survey {
@@ -50,25 +54,40 @@ export function findQuorumBlockers ({ clusters, unverifiedUrls }: Survey): Resto
 
 /** Lists the reasons not to restore. `--force` overrides all of them. */
 export function findBlockers (facts: RestoreFacts): RestoreBlocker[] {
-  const { source, local, clusters } = facts
-  const blockers = findQuorumBlockers(facts)
+  return [...findQuorumBlockers(facts), ...findSuccessors(facts), ...findForeignData(facts), ...findNewerMembers(facts)]
+}
+
+/** Lists the clusters that an earlier restore created, that seem to be down, and that the operator may not know of. */
+function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBlocker[] {
+  const blockers: RestoreBlocker[] = []
   for (const { notice } of clusters) {
-    const successor = clusters.find(({ clusterId }) => clusterId === notice?.supersededBy)
-    // A successor with quorum is reported above, and the operator knows of one that this host or the source is from.
-    if (notice === undefined || successor?.quorum !== 'lost' || successor.notice !== undefined) continue
-    if (successor.clusterId === local?.clusterId || successor.clusterId === source.clusterId) continue
+    if (notice === undefined) continue
+    const successor = clusters.find(({ clusterId }) => clusterId === notice.supersededBy)
+    // `findQuorumBlockers` reports a successor that has quorum, or may have.
+    if (successor?.quorum !== 'lost') continue
+    const isSuperseded = successor.notice !== undefined
+    const isKnown = successor.clusterId === local?.clusterId || successor.clusterId === source.clusterId
+    if (isSuperseded || isKnown) continue
     const message = `${describeFence(notice)}. That cluster may still be running, or have newer data. ` +
       `To join it, run ${REJOIN}`
     blockers.push({ code: 'AlreadyRestored', message })
   }
-  if (local !== undefined && source.cas.ca !== undefined && local.ca.cert !== source.cas.ca.cert) {
-    const message = `this host is a member of cluster ${local.clusterId}, which has a different CA than the backup. ` +
-      'If that CA was replaced to lock out a host, restoring without --new-ca gives that host access again'
-    blockers.push({ code: 'DataForeign', message })
-  }
+  return blockers
+}
+
+function findForeignData ({ source: { cas: { ca } }, local }: RestoreFacts): RestoreBlocker[] {
+  if (local === undefined || ca === undefined || local.ca.cert === ca.cert) return []
+  const message = `this host is a member of cluster ${local.clusterId}, which has a different CA than the backup. ` +
+    'If that CA was replaced to lock out a host, restoring without --new-ca gives that host access again'
+  return [{ code: 'DataForeign', message }]
+}
+
+function findNewerMembers (facts: RestoreFacts): RestoreBlocker[] {
   const { ownRevision, others } = compareSurvivors(facts)
+  if (ownRevision === undefined) return []
+  const blockers: RestoreBlocker[] = []
   for (const { url, revision } of others) {
-    if (ownRevision === undefined || revision === undefined || revision <= ownRevision) continue
+    if (revision === undefined || revision <= ownRevision) continue
     const message = `the member at ${url} has newer data (revision ${revision}, against ${ownRevision} here). ` +
       'Run this command on that host'
     blockers.push({ code: 'NewerMemberExists', message })
@@ -80,9 +99,10 @@ export function findBlockers (facts: RestoreFacts): RestoreBlocker[] {
 function compareSurvivors (
   { source, local, clusters }: RestoreFacts
 ): { readonly ownRevision: bigint | undefined, readonly others: SurveyedCluster['running'] } {
-  const cluster = clusters.find(({ clusterId }) => source.format === 'local' && clusterId === local?.clusterId)
-  const own = cluster?.running.find(({ url }) => url === local?.peerUrls[0])
-  return { ownRevision: own?.revision, others: cluster?.running.filter(member => member !== own) ?? [] }
+  if (source.format !== 'local' || local === undefined) return { ownRevision: undefined, others: [] }
+  const running = clusters.find(({ clusterId }) => clusterId === local.clusterId)?.running ?? []
+  const own = running.find(({ url }) => url === local.peerUrls[0])
+  return { ownRevision: own?.revision, others: running.filter(member => member !== own) }
 }
 
 /**
@@ -112,7 +132,8 @@ export interface Rival {
 
 /** Lists the clusters that a restored member must not run beside, by URL. With --force, they must be verified. */
 export function findRivals ({ clusters, unverifiedUrls }: Survey, ownClusterId: string, isForced: boolean): Rival[] {
-  const rivals: Rival[] = isForced ? [] : unverifiedUrls.map(url => ({ clusterId: undefined, url }))
+  const rivals: Rival[] = []
+  if (!isForced) rivals.push(...unverifiedUrls.map(url => ({ clusterId: undefined, url })))
   for (const { clusterId, quorum, running: [member], peerUrls: [namedUrl] } of clusters) {
     if (clusterId === ownClusterId || member === undefined) continue
     // Another restore with --new-ca cannot be verified, but its notice is signed by the old CA.
@@ -121,6 +142,16 @@ export function findRivals ({ clusters, unverifiedUrls }: Survey, ownClusterId: 
     else if (quorum === 'reported' && isSuccessor && !isForced) rivals.push({ clusterId, url: namedUrl ?? member.url })
   }
   return rivals.sort((a, b) => a.url < b.url ? -1 : 1)
+}
+
+/**
+ * Returns how long a restored member waits for a rival to stop, before it stops instead. Of two concurrent restores,
+ * the one with the lower peer URL waits, and the other yields at once.
+ * @param fencedIds the clusters that this restore has sent a notice
+ */
+export function chooseWaitMs (rival: Rival, ownPeerUrl: string, fencedIds: readonly string[]): number {
+  if (rival.clusterId !== undefined && fencedIds.includes(rival.clusterId)) return FENCE_TIMEOUT_MS
+  return ownPeerUrl < rival.url ? YIELD_TIMEOUT_MS : 0
 }
 
 /** Returns the settings of the restored cluster. */

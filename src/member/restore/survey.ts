@@ -37,8 +37,11 @@ export interface KnownCluster extends ClusterAddresses {
   readonly notice?: FenceNotice | undefined
 }
 
-export interface SurveyedCluster extends KnownCluster {
+interface IdentifiedCluster extends KnownCluster {
   readonly clusterId: string
+}
+
+export interface SurveyedCluster extends IdentifiedCluster {
   /**
    * - present: verified members have quorum.
    * - reported: only an unverified server says so.
@@ -89,10 +92,15 @@ async function surveyCa (
     const queried = new Set(clusters.flatMap(listApiUrls))
     const responses = await query(clusters, ca.cert, leaf, listAliases)
     clusters = mergeClusters([...clusters, ...listDiscovered(clusters, responses).map(more => ({ ...more, ca, leaf }))])
-    if (round < MAX_ROUNDS && clusters.flatMap(listApiUrls).some(url => !queried.has(url))) continue
-    return Promise.all(clusters.flatMap(({ clusterId, ...cluster }) =>
-      clusterId === undefined ? [] : [assess({ ...cluster, clusterId }, responses, listAliases)]))
+    const isComplete = clusters.flatMap(listApiUrls).every(url => queried.has(url))
+    if (isComplete || round === MAX_ROUNDS) {
+      return Promise.all(clusters.filter(isIdentified).map(async cluster => assess(cluster, responses, listAliases)))
+    }
   }
+}
+
+function isIdentified (cluster: KnownCluster): cluster is IdentifiedCluster {
+  return cluster.clusterId !== undefined
 }
 
 async function query (
@@ -100,7 +108,8 @@ async function query (
 ): Promise<Responses> {
   const client = createEtcdHttpClient({ ca: caCert, ...leaf })
   const get: EtcdHttpClient['get'] = async (url, ...request) => {
-    for (const alias of URL.canParse(url) ? listAliases(url) : []) {
+    if (!URL.canParse(url)) return undefined
+    for (const alias of listAliases(url)) {
       const response = await client.get(alias, ...request)
       if (verifiedPayload(response) !== undefined) return response
     }
@@ -148,14 +157,16 @@ function mergeClusters (entries: readonly KnownCluster[]): KnownCluster[] {
 }
 
 async function assess (
-  cluster: KnownCluster & { readonly clusterId: string }, { found, reports }: Responses, listAliases: ListAliases
+  cluster: IdentifiedCluster, { found, reports }: Responses, listAliases: ListAliases
 ): Promise<SurveyedCluster> {
   const { clusterId, ca, leaf } = cluster
   const responding = found.find(other => other.clusterId === clusterId)
-  const { running, hasQuorum } = leaf === undefined || responding === undefined
-    ? { running: [], hasQuorum: false }
-    : await inspect(responding, ca.cert, leaf, listAliases)
-  if (hasQuorum) return { ...cluster, running, quorum: 'present' }
+  let running: SurveyedCluster['running'] = []
+  if (leaf !== undefined && responding !== undefined) {
+    const members = await inspect(responding, ca.cert, leaf, listAliases)
+    if (members.hasQuorum) return { ...cluster, running: members.running, quorum: 'present' }
+    running = members.running
+  }
   // A notice can reach a host whose peer port cannot be reached. On any other host, the member is more up to date.
   const peerHosts = running.map(({ url }) => urlHost(url))
   const servers = reports.filter(({ url, servingClusterId }) =>

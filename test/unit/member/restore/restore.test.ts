@@ -16,7 +16,7 @@ import {
 } from '../../../../src/member/restore/commit.ts'
 import { detectFormat } from '../../../../src/member/restore/formats.ts'
 import {
-  chooseSettings, describeRestore, findBlockers, findRivals, listTargets
+  chooseSettings, chooseWaitMs, describeRestore, findBlockers, findRivals, listTargets
 } from '../../../../src/member/restore/rules.ts'
 import type { RestoreFacts } from '../../../../src/member/restore/rules.ts'
 import { surveyClusters } from '../../../../src/member/restore/survey.ts'
@@ -194,4 +194,13 @@ t.test('the restored settings', async t => {
   t.match(choose({}, 10_000_000), { 'quota-backend-bytes': '20000000' }, 'a full database gets room')
   const plan = describeRestore({ ...FACTS, source: { ...source, settings } }, { ...CHOICES, settings: etcdSettings })
   t.match(plan.join('\n'), /Use these settings: quota-backend-bytes=10000000\nDiscard.*external-url=.* max-members=1/)
+})
+
+t.test('of two concurrent restores exactly one waits, and a fenced cluster gets time to stop', async t => {
+  const [low, high] = ['https://m1:2380', 'https://m2:2380']
+  t.equal(chooseWaitMs({ clusterId: 'c', url: high }, low, ['a']), 60_000)
+  t.equal(chooseWaitMs({ clusterId: 'b', url: low }, high, ['a']), 0)
+  t.equal(chooseWaitMs({ clusterId: undefined, url: low }, high, ['a']), 0)
+  t.equal(chooseWaitMs({ clusterId: 'a', url: low }, high, ['a']), 10_000)
+  t.equal(chooseWaitMs({ clusterId: 'a', url: high }, low, ['a']), 10_000)
 })
