@@ -3,12 +3,12 @@ import { lstat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { Writable } from 'node:stream'
 import { Command } from 'commander'
-import { createLogUpdate } from 'log-update'
 import { clusterOptions, configOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { readK0sUnit } from '../../k0s/unit.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
+import { reportPercent } from '../../lib/progress.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -19,8 +19,6 @@ import { findLocalNode } from '../node.ts'
 import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
 
 const STDOUT = '-'
-const TERMINAL_PROGRESS_MS = 200
-const LOG_PROGRESS_MS = 5_000
 
 type BackupReport = Pick<SourceState['manifest'], 'createdAt' | 'node' | 'clusterId' | 'revision' | 'etcdVersion'> & {
   readonly path: string
@@ -48,10 +46,9 @@ Examples:
     await checkDestination(file)
     const interrupt = new AbortController()
     onInterrupt(() => { interrupt.abort() }, { once: true })
-    const progress = createProgress(process.stderr)
-    const report = await backUp(path, flags, { signal: interrupt.signal, onProgress: progress.update })
+    const onProgress = reportPercent(message => process.stderr.write(`${message}\n`))
+    const report = await backUp(path, flags, { signal: interrupt.signal, onProgress })
       .catch((error: unknown) => { throw explainFailure(error, path, interrupt.signal) })
-      .finally(progress.clear)
     for (const { message } of report.warnings) process.stderr.write(`warning: ${message}\n`)
     const output = file === STDOUT ? process.stderr : process.stdout
     output.write(`${formatOutput(report, flags.json === true, formatReport)}\n`)
@@ -133,22 +130,4 @@ function explainFailure (error: unknown, path: string, signal: AbortSignal): unk
 function formatReport ({ path, sizeBytes, node, revision }: BackupReport): string {
   const outcome = path === STDOUT ? 'Wrote the backup to stdout' : `Saved and verified ${path}`
   return `${outcome} (${formatSize(sizeBytes)}, revision ${revision}, from ${node}).`
-}
-
-/** Shows progress on one line of a terminal, and otherwise as an occasional new line. */
-function createProgress (
-  stream: NodeJS.WriteStream
-): { readonly update: NonNullable<BackupOptions['onProgress']>, readonly clear: () => void } {
-  const line = stream.isTTY && stream.columns > 0 ? createLogUpdate(stream, { showCursor: true }) : undefined
-  let printedAtMs = performance.now()
-  return {
-    update (phase, bytes, totalBytes) {
-      if (performance.now() - printedAtMs < (line === undefined ? LOG_PROGRESS_MS : TERMINAL_PROGRESS_MS)) return
-      printedAtMs = performance.now()
-      const text = `${phase}: ${Math.floor(100 * bytes / totalBytes)}% of ${formatSize(totalBytes)}`
-      if (line === undefined) stream.write(`${text}\n`)
-      else line(text)
-    },
-    clear: () => line?.clear()
-  }
 }

@@ -17,7 +17,7 @@ import type { ServerRequest } from '../../member/install/server.ts'
 import { emptyConfig, mergeConfig, readServiceConfig } from '../../member/install/service-config.ts'
 import type { ServiceConfig } from '../../member/install/service-config.ts'
 import type { InitRequest } from '../../member/install/steps/bootstrap.ts'
-import { INHERITED_FD, receiveInput, reportToInstaller } from '../../member/install/steps/subcommand.ts'
+import { INHERITED_FD, receiveInput } from '../../member/install/steps/subcommand.ts'
 import type { ServiceRole } from '../../member/install/units.ts'
 import { UsageError } from '../../lib/errors.ts'
 import type { BootstrapSpec } from '../../member/bootstrap/bootstrap.ts'
@@ -189,9 +189,9 @@ function stageRestoreCommand (): Command {
   return new Command('stage-restore')
     .summary('create the restored member\'s data')
     .action(async () => {
-      const { input, signal } = await receiveInput()
+      const { input, ...context } = await receiveInput()
       const openBackup = (): ReadStream => createReadStream('', { fd: INHERITED_FD, start: 0 })
-      await stageRestore(input as RestoreSpec, { openBackup, signal, onProgress: reportToInstaller })
+      await stageRestore(input as RestoreSpec, { ...context, openBackup })
     })
 }
 

@@ -10,6 +10,7 @@ import { readDataVersion, readSnapshotCluster } from '../etcd/local-member.ts'
 import type { InstallContext } from '../install/context.ts'
 import { formatDuration } from '../../lib/duration.ts'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
+import { reportPercent } from '../../lib/progress.ts'
 import { formatSize } from '../../lib/size.ts'
 import { openCaFiles } from '../../pki/ca-files.ts'
 import { PkiError, readFileIfExists, readPair } from '../../pki/files.ts'
@@ -26,7 +27,6 @@ import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { MemberFile } from '../state/member-file.ts'
 import { describePath, detectFormat, invalidBackup, openBackupFile } from './formats.ts'
 import type { BackupFormat } from './formats.ts'
-import { reportPercent } from './stage.ts'
 import { withRestoreUrls } from './survey.ts'
 import type { KnownCluster } from './survey.ts'
 
@@ -67,8 +67,8 @@ export async function openBackup (path: string, { signal, onEvent }: InstallCont
   onEvent({ kind: 'step', phase: 'preflight', message: `verify ${describePath(path)}` })
   const file = await openBackupFile(path, signal)
   const format = await detectFormat(file)
-  const onProgress = reportPercent('verifying', message => { onEvent({ kind: 'progress', message }) })
-  const options = { signal, onProgress }
+  const progress = reportPercent(message => { onEvent({ kind: 'progress', message }) })
+  const options: ReadOptions = { signal, onProgress: (...counts) => progress('verifying', ...counts) }
   return format === 'archive' ? openArchive(file, options) : openSnapshot(file, format, options)
 }
 

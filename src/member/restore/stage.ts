@@ -18,6 +18,7 @@ import { formatFlags, parseFlags } from '../../etcd/flags.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
 import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
+import { reportPercent } from '../../lib/progress.ts'
 import { createCa, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
@@ -35,6 +36,7 @@ import type { MemberIdentity, StagingEtcd, StagingOptions } from '../bootstrap/s
 import { writeMemberFile } from '../state/member-file.ts'
 import { stagingPath, writeRestoreRecord } from './commit.ts'
 import type { BackupFormat } from './formats.ts'
+import type { InstallContext } from '../install/context.ts'
 
 /** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */
 const START_TIMEOUT_MS = 15 * 60_000
@@ -68,11 +70,8 @@ export interface RestoreSpec {
   readonly etcdutl: string
 }
 
-export interface StageOptions {
+export interface StageOptions extends InstallContext {
   readonly openBackup: () => Readable
-  readonly signal: AbortSignal
-  /** A message with a `code` is a warning. */
-  readonly onProgress: (message: string, code?: string) => void
 }
 
 /**
@@ -82,7 +81,7 @@ export interface StageOptions {
  */
 export async function stageRestore (spec: RestoreSpec, options: StageOptions): Promise<void> {
   const { dataDir, request, format, identity, pki, settings } = spec
-  const { signal, onProgress } = options
+  const { signal, onEvent } = options
   const stagingDir = stagingPath(dataDir)
   const sourceDir = join(stagingDir, 'source')
   for (const dir of [sourceDir, stagingDir]) await stopOrphan(etcdPidPath(dir), join(dir, 'etcd'))
@@ -92,14 +91,14 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   const snapshotFile = format === 'local'
     ? await copyLocalData(spec, sourceDir, options)
     : await extractSnapshot(format, sourceDir, options)
-  onProgress('creating the data directory')
+  onEvent({ kind: 'progress', message: 'creating the data directory' })
   const hasChecksum = format === 'archive' || format === 'snapshot'
   const { node: name, peerUrl } = identity
   const restore = { snapshotFile, hasChecksum, etcdDir: join(stagingDir, 'etcd'), name, peerUrl }
   const { from: revision } = await restoreSnapshot(spec.etcdutl, restore, signal)
   await rm(sourceDir, { recursive: true })
 
-  onProgress('checking that etcd starts')
+  onEvent({ kind: 'progress', message: 'checking that etcd starts' })
   await issueCertificates(stagingDir, identity, pki)
   const { ids, fences } = await runTrial(spec, stagingDir, signal)
   await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
@@ -148,28 +147,16 @@ async function runTrial (
 }
 
 async function extractSnapshot (format: BackupFormat, directory: string, options: StageOptions): Promise<string> {
-  const { openBackup, signal, onProgress } = options
+  const { openBackup, signal, onEvent } = options
   const path = join(directory, 'snapshot.db')
   const snapshot = createWriteStream(path, { mode: 0o600 })
   if (format === 'archive') {
-    await readArchive(openBackup(), { snapshot, signal, onProgress: reportPercent('extracting', onProgress) })
+    const progress = reportPercent(message => { onEvent({ kind: 'progress', message }) })
+    await readArchive(openBackup(), { snapshot, signal, onProgress: (...counts) => progress('extracting', ...counts) })
   } else {
     await pipeline(openBackup(), snapshot, { signal })
   }
   return path
-}
-
-/** Returns a progress listener that reports each further tenth, at most once a second. */
-export function reportPercent (
-  activity: string, report: (message: string) => void
-): (bytes: number, totalBytes: number) => void {
-  let last = { percent: 0, atMs: performance.now() }
-  return (bytes, totalBytes) => {
-    const current = { percent: Math.floor(10 * bytes / totalBytes) * 10, atMs: performance.now() }
-    if (current.percent === last.percent || current.atMs - last.atMs < 1_000) return
-    last = current
-    report(`${activity}: ${current.percent} %`)
-  }
 }
 
 /**
@@ -178,10 +165,10 @@ export function reportPercent (
  * @returns the path of the database
  */
 async function copyLocalData (spec: RestoreSpec, directory: string, options: StageOptions): Promise<string> {
-  const { signal, onProgress } = options
+  const { signal, onEvent } = options
   const [original, copy] = [join(findEtcdDataDir(spec.dataDir), 'member'), join(directory, 'etcd', 'member')]
   const database = join('snap', 'db')
-  onProgress('copying the local data')
+  onEvent({ kind: 'progress', message: 'copying the local data' })
   await cp(original, copy, { recursive: true, dereference: true })
   // The copy still lists the old members. With a throwaway CA, it cannot talk to any that are running.
   await issueCertificates(directory, spec.identity, { etcdCa: await createCa('lockkeeper-restore') })
@@ -194,7 +181,8 @@ async function copyLocalData (spec: RestoreSpec, directory: string, options: Sta
     })
   } catch (error) {
     if (!hasErrorCode(error, 'EtcdExited')) throw error
-    onProgress(`cannot replay the WAL, so the latest writes may be missing: ${errorMessage(error)}`, 'WalNotReplayed')
+    const message = `cannot replay the WAL, so the latest writes may be missing: ${errorMessage(error)}`
+    onEvent({ kind: 'warning', code: 'WalNotReplayed', message })
     await cp(join(original, database), join(copy, database), { dereference: true })
   }
   return join(copy, database)

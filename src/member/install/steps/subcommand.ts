@@ -27,7 +27,7 @@ export interface Subcommand {
 }
 
 /**
- * Runs a subcommand, and relays what it sends with {@link reportToInstaller}.
+ * Runs a subcommand, and relays its events. It is unprivileged, so they count only as progress or as warnings.
  * @throws LockkeeperError with the subcommand's error message
  */
 export async function runAsServiceUser (
@@ -53,17 +53,16 @@ export async function runAsServiceUser (
   throw new LockkeeperError(output.replace(ERROR_PREFIX, '').trim() || `killed by ${child.signalCode ?? 'a signal'}`)
 }
 
-/** Reads the input in a subcommand. The signal aborts on SIGTERM, or when the installer has exited. */
-export async function receiveInput (): Promise<{ readonly input: unknown, readonly signal: AbortSignal }> {
+/** Reads the input in a subcommand. Its signal aborts on SIGTERM, or when the installer has exited. */
+export async function receiveInput (): Promise<InstallContext & { readonly input: unknown }> {
   const interrupted = new AbortController()
   const abort = (): void => { interrupted.abort() }
   process.on('SIGTERM', abort)
   const lines = createInterface(process.stdin).on('close', abort)
   const [line] = await once(lines, 'line', { signal: interrupted.signal }) as [string]
-  return { input: JSON.parse(line), signal: interrupted.signal }
-}
-
-/** Reports progress from a subcommand, or a warning if `code` is given. */
-export function reportToInstaller (message: string, code?: string): void {
-  process.stdout.write(`${JSON.stringify({ code, message })}\n`)
+  return {
+    input: JSON.parse(line),
+    signal: interrupted.signal,
+    onEvent: event => process.stdout.write(`${JSON.stringify(event)}\n`)
+  }
 }
