@@ -15,7 +15,7 @@ import { findEtcdDataDir } from '../state/directory.ts'
 import { findMemberCas } from '../state/discovery.ts'
 import { MemberUsageError } from '../errors.ts'
 import { checkVoter } from '../etcd/local-status.ts'
-import { asMemberOwner, isActive, readMemberFile, readMoveAsideId } from '../state/member-file.ts'
+import { asMemberOwner, isActive, isAdmitted, readMemberFile, readMoveAsideId } from '../state/member-file.ts'
 import { listPendingFlags, syncMember } from '../sync/sync.ts'
 import { asServerOwner, readServerFile } from '../../server/server-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
@@ -231,7 +231,7 @@ async function planServerIfWanted (
 async function summarize (dataDir: string, isNewCluster: boolean): Promise<string> {
   const sentences: string[] = []
   const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
-  if (member?.clusterId !== undefined) {
+  if (isAdmitted(member)) {
     sentences.push(`${member.node} is a voter in cluster ${member.clusterId}, serving clients at ${member.clientUrl}.`)
   }
   if (await isInstalled('server')) {

@@ -1,7 +1,9 @@
 /** Detects units and drop-ins that conflict with Lockkeeper's, typically left over from an earlier etcd. */
 import { readFile } from 'node:fs/promises'
 import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
-import { effectiveValues, listAssignments, readDropIns, readUnitFile, splitCommandLine } from '../../../lib/unit-file.ts'
+import {
+  effectiveValues, listAssignments, readDropIns, readUnitFile, splitCommandLine
+} from '../../../lib/unit-file.ts'
 import type { UnitFile } from '../../../lib/unit-file.ts'
 import { findUnsafeVariable } from '../../etcd/config.ts'
 import { readServiceState, unitFilePath } from '../systemd.ts'

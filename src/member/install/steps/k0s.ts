@@ -4,7 +4,9 @@ import { join } from 'node:path'
 import { NOOP_LOGGER } from '../../../admission/ports.ts'
 import type { K0sConfig } from '../../../k0s/config.ts'
 import { readRunningCommand } from '../../../k0s/status.ts'
-import { DISABLE_JOIN_API_FLAG, isJoinApiEnabled, K0S_SERVICE, readK0sUnit, setJoinApiEnabled } from '../../../k0s/unit.ts'
+import {
+  DISABLE_JOIN_API_FLAG, isJoinApiEnabled, K0S_SERVICE, readK0sUnit, setJoinApiEnabled
+} from '../../../k0s/unit.ts'
 import { systemClock } from '../../../lib/clock.ts'
 import { UsageError } from '../../../lib/errors.ts'
 import type { Result } from '../../../lib/result.ts'
