@@ -2,32 +2,31 @@
  * A typed HTTPS client for the join API. It fails over between the token's servers, trusts only the token's CA, and
  * does not follow redirects.
  */
-import { once } from 'node:events'
-import type { IncomingMessage } from 'node:http'
-import https from 'node:https'
 import type { Socket } from 'node:net'
 import { LockkeeperError } from '../lib/errors.ts'
-import { urlHost } from '../lib/net.ts'
-import { clientContext, expectHost } from '../pki/tls.ts'
+import { parseTimestamp } from '../lib/timestamp.ts'
 import { listServers } from '../tokens/join-token.ts'
 import type { JoinToken } from '../tokens/join-token.ts'
 import { decodeCertificate, decodeDryRun, decodeJoin, decodeProblem } from './decode.ts'
 import type { CertificateBody, DryRunBody, JoinBody, ProblemBody } from './decode.ts'
+import { requestVerified } from './http.ts'
+import type { HttpResponse } from './http.ts'
 import type { CertificateRequestBody, JoinRequestBody } from './schemas.ts'
 
 const MEMBERS_PATH = '/etcd/members'
 /** Added to the long-poll duration, because the server queries etcd before it responds. */
 const RESPONSE_TIMEOUT_MS = 20_000
-/** Kept short so that an unreachable server barely delays a member's restart. */
-const SIGN_TIMEOUT_MS = 5_000
+/**
+ * Limits the time spent on each server by a request that has no signal. Kept short so that an unreachable server barely
+ * delays a member's restart.
+ */
+const ATTEMPT_TIMEOUT_MS = 5_000
 /** Limits the TCP and TLS handshakes if there is another server to try. Allows for one lost SYN. */
 const FAILOVER_CONNECT_TIMEOUT_MS = 2_500
 /** TCP keep-alive detects a server whose host dies during a long poll. */
 const KEEPALIVE_DELAY_MS = 2_000
 /** These reasons may apply to one server only, for example because its member is down or partitioned. */
 const SERVER_SPECIFIC_REASONS = ['EtcdUnreachable', 'NoQuorum', 'TokenStoreUnavailable', 'CaFilesUnavailable']
-/** A typical response, with a member list and two CAs, is a few thousand characters long. */
-const MAX_BODY_LENGTH = 1024 * 1024
 const MAX_DETAIL_LENGTH = 500
 /**
  * Matches the TLS errors for a certificate from a different CA or for a different host. Expiry is excluded, because
@@ -93,8 +92,7 @@ export async function deleteMember (token: JoinToken, memberId: string, options:
 export async function postCsr (
   credentials: JoinToken, payload: CertificateRequestBody
 ): Promise<ApiResponse<CertificateBody>> {
-  const request = { method: 'POST', path: '/certificates', payload } as const
-  return send(credentials, { ...request, attemptTimeoutMs: SIGN_TIMEOUT_MS }, decodeCertificate)
+  return send(credentials, { method: 'POST', path: '/certificates', payload }, decodeCertificate)
 }
 
 /** Formats a response as `Reason: detail`. The detail is truncated and reduced to one line of printable text. */
@@ -107,16 +105,14 @@ export function describeResponse ({ status, problem: { reason, detail = '' } }: 
 export function parseRetryAfterMs (header: string | undefined, nowMs: number = Date.now()): number | undefined {
   if (header === undefined) return undefined
   if (/^\d{1,6}$/.test(header.trim())) return Number(header) * 1_000
-  const dateMs = Date.parse(header)
-  return Number.isNaN(dateMs) ? undefined : Math.max(0, dateMs - nowMs)
+  const dateMs = parseTimestamp(header)
+  return dateMs === undefined ? undefined : Math.max(0, dateMs - nowMs)
 }
 
 interface ApiRequest extends Partial<RequestOptions> {
   readonly method: 'POST' | 'DELETE'
   readonly path: string
   readonly payload?: JoinRequestBody | CertificateRequestBody
-  /** Limits the total time spent on each server. Applies only without `signal`. */
-  readonly attemptTimeoutMs?: number
 }
 
 /** When each server last failed, on the `performance.now()` clock. Later requests try those servers last. */
@@ -161,31 +157,25 @@ function combineErrors (errors: readonly ApiConnectionError[]): ApiConnectionErr
 
 async function sendTo<Body> (
   { server, ca, bearer }: JoinToken,
-  { method, path, payload, waitSeconds = 0, signal, attemptTimeoutMs }: ApiRequest,
+  { method, path, payload, waitSeconds = 0, signal = AbortSignal.timeout(ATTEMPT_TIMEOUT_MS) }: ApiRequest,
   decode: (json: unknown) => Body,
   canFailOver: boolean
 ): Promise<ApiResponse<Body>> {
   const url = new URL(`${server.replace(/(?<!\/)\/+$/, '')}/v1beta1${path}`)
-  const request = https.request(url, {
-    method,
-    secureContext: clientContext({ ca }),
-    ...expectHost(urlHost(url)),
-    agent: false,
-    signal: signal ?? (attemptTimeoutMs === undefined ? undefined : AbortSignal.timeout(attemptTimeoutMs)),
-    timeout: waitSeconds * 1_000 + RESPONSE_TIMEOUT_MS,
-    headers: {
-      authorization: `Bearer ${bearer}`,
-      accept: 'application/json, application/problem+json',
-      ...payload === undefined ? {} : { 'content-type': 'application/json' },
-      prefer: `wait=${waitSeconds}`
-    }
-  } as https.RequestOptions)
-  request.on('timeout', () => request.destroy(new Error('timed out')))
-  request.on('socket', socket => { monitorConnection(socket, canFailOver) })
-  request.end(payload === undefined ? undefined : JSON.stringify(payload))
   try {
-    const [response] = await once(request, 'response') as [IncomingMessage]
-    return await readResponse(response, decode)
+    const response = await requestVerified(url, ca, {
+      method,
+      headers: {
+        authorization: `Bearer ${bearer}`,
+        accept: 'application/json, application/problem+json',
+        prefer: `wait=${waitSeconds}`
+      },
+      json: payload,
+      signal,
+      idleTimeoutMs: waitSeconds * 1_000 + RESPONSE_TIMEOUT_MS,
+      onSocket: socket => { monitorConnection(socket, canFailOver) }
+    })
+    return toApiResponse(response, decode)
   } catch (error) {
     throw toConnectionError(error, url.host)
   }
@@ -198,21 +188,17 @@ function monitorConnection (socket: Socket, canFailOver: boolean): void {
   for (const event of ['secureConnect', 'close']) socket.once(event, () => { clearTimeout(timer) })
 }
 
-async function readResponse<Body> (
-  response: IncomingMessage, decode: (json: unknown) => Body
-): Promise<ApiResponse<Body>> {
-  let text = ''
-  for await (const chunk of response.setEncoding('utf8')) {
-    text += chunk as string
-    if (text.length > MAX_BODY_LENGTH) throw new Error('response is too large')
-  }
+function toApiResponse<Body> (
+  { status, headers, text }: HttpResponse, decode: (json: unknown) => Body
+): ApiResponse<Body> {
   const json = parseJsonObject(text)
+  const serverTimeMs = parseTimestamp(headers.date)
   return {
-    status: response.statusCode ?? 0,
+    status,
     body: decode(json),
     problem: json === undefined ? { detail: text } : decodeProblem(json),
-    retryAfterMs: parseRetryAfterMs(response.headers['retry-after']),
-    clockOffsetMs: (Date.parse(response.headers.date ?? '') || Date.now()) - Date.now()
+    retryAfterMs: parseRetryAfterMs(headers['retry-after']),
+    clockOffsetMs: serverTimeMs === undefined ? 0 : serverTimeMs - Date.now()
   }
 }
 

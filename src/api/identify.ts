@@ -1,13 +1,8 @@
 /** Distinguishes Lockkeeper from k0s's built-in join API. They share a certificate, so a handshake is not enough. */
-import { once } from 'node:events'
-import type { IncomingMessage } from 'node:http'
-import https from 'node:https'
-import { TLSSocket } from 'node:tls'
-import type { PeerCertificate } from 'node:tls'
 import { errorMessage } from '../lib/errors.ts'
-import { urlHost } from '../lib/net.ts'
 import type { Result } from '../lib/result.ts'
-import { clientContext, expectHost } from '../pki/tls.ts'
+import { requestUnverified, requestVerified } from './http.ts'
+import type { HttpResponse } from './http.ts'
 
 /** The Server header of the health endpoints. */
 export const SERVER_NAME = 'lockkeeper'
@@ -26,32 +21,24 @@ export type ApiIdentity = Result<{
   cert: Buffer
 }>
 
-/** Identifies the server from its response to a health check. Call this before consuming the response. */
-export function identifyResponder (response: IncomingMessage): Responder {
-  if (response.headers['server'] === SERVER_NAME) return 'lockkeeper'
+/** Identifies the server from its response to a health check. */
+export function identifyResponder ({ status, headers, cert }: HttpResponse): Responder {
+  if (headers['server'] === SERVER_NAME) return 'lockkeeper'
   // k0s has no health endpoints.
-  return response.statusCode === 404 && readCertificate(response).subject?.CN === 'k0s-api' ? 'k0s' : 'other'
+  return status === 404 && cert.subject?.CN === 'k0s-api' ? 'k0s' : 'other'
 }
 
 /** Identifies the server at `url`, without sending credentials. Verifies its certificate only if `ca` is given. */
 export async function identifyApi (url: string, ca?: string | Buffer): Promise<ApiIdentity> {
-  const signal = AbortSignal.timeout(TIMEOUT_MS)
-  const tls = ca === undefined
-    ? { rejectUnauthorized: false }
-    : { secureContext: clientContext({ ca }), ...expectHost(urlHost(url)) }
-  const request = https.get(`${url.replace(/\/$/, '')}/livez`, { ...tls, agent: false, signal })
+  const options = { signal: AbortSignal.timeout(TIMEOUT_MS), skipBody: true }
   try {
-    const [response] = await once(request, 'response') as [IncomingMessage]
-    const cert = readCertificate(response).raw
-    if (cert === undefined) return { ok: false, message: 'the server presented no certificate' }
-    return { ok: true, responder: identifyResponder(response), cert }
+    const livez = new URL(`${url.replace(/\/$/, '')}/livez`)
+    const response = ca === undefined
+      ? (await requestUnverified(livez, options)).unverified
+      : await requestVerified(livez, ca, options)
+    if (response.cert.raw === undefined) return { ok: false, message: 'the server presented no certificate' }
+    return { ok: true, responder: identifyResponder(response), cert: response.cert.raw }
   } catch (error) {
-    return { ok: false, message: signal.aborted ? 'connection timed out' : errorMessage(error) }
-  } finally {
-    request.on('error', () => undefined).destroy()
+    return { ok: false, message: options.signal.aborted ? 'connection timed out' : errorMessage(error) }
   }
-}
-
-function readCertificate ({ socket }: IncomingMessage): Partial<PeerCertificate> {
-  return socket instanceof TLSSocket ? socket.getPeerCertificate() : {}
 }

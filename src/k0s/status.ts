@@ -1,9 +1,8 @@
 /** Queries the status socket of a running k0s, like `k0s status`. */
 import { once } from 'node:events'
 import { stat } from 'node:fs/promises'
-import http from 'node:http'
 import { connect } from 'node:net'
-import { text } from 'node:stream/consumers'
+import { requestSocket } from '../api/http.ts'
 import { jsonParser, STRINGS } from '../lib/json.ts'
 import type { K0sConfig } from './config.ts'
 
@@ -43,12 +42,9 @@ async function identifySocket (path: string): Promise<string | undefined> {
 }
 
 async function fetchCommand (socketPath: string): Promise<readonly string[] | undefined> {
-  const request = http.get({ socketPath, path: '/status', agent: false, signal: AbortSignal.timeout(TIMEOUT_MS) })
-  // An error after the headers also fails the read of the body.
-  request.on('error', () => undefined)
   try {
-    const [response] = await once(request, 'response') as [http.IncomingMessage]
-    return parseStatus(await text(response))?.Args
+    const { text } = await requestSocket(socketPath, '/status', { signal: AbortSignal.timeout(TIMEOUT_MS) })
+    return parseStatus(text)?.Args
   } catch {
     return undefined
   }

@@ -2,9 +2,8 @@
  * A client for the fencing routes. It sends no credentials and does not verify the server, which may have a different
  * CA after a restore. A notice is authenticated by its signature instead.
  */
-import { once } from 'node:events'
-import type { IncomingMessage } from 'node:http'
-import https from 'node:https'
+import { requestUnverified } from '../../api/http.ts'
+import type { HttpResponse } from '../../api/http.ts'
 import { BOOLEAN, HEX_ID, jsonParser, STRING, TEXT } from '../../lib/json.ts'
 import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
 
@@ -59,24 +58,15 @@ export async function deliverFenceNotice (serverUrl: string, notice: FenceNotice
   return outcomes.find(outcome => NOTICE_REASONS[outcome] === reason) ?? 'undecided'
 }
 
-async function send (
-  serverUrl: string, timeoutMs: number, notice?: FenceNotice
-): Promise<{ status: number, text: string } | undefined> {
+async function send (serverUrl: string, timeoutMs: number, notice?: FenceNotice): Promise<HttpResponse | undefined> {
   try {
-    const request = https.request(new URL(FENCES_PATH, serverUrl), {
-      ...notice && { method: 'POST', headers: { 'content-type': 'application/json' } },
-      rejectUnauthorized: false,
-      agent: false,
-      signal: AbortSignal.timeout(timeoutMs)
+    const { unverified } = await requestUnverified(new URL(FENCES_PATH, serverUrl), {
+      method: notice === undefined ? 'GET' : 'POST',
+      json: notice,
+      signal: AbortSignal.timeout(timeoutMs),
+      maxBodyLength: MAX_BODY_LENGTH
     })
-    request.on('error', () => undefined).end(notice && JSON.stringify(notice))
-    const [response] = await once(request, 'response') as [IncomingMessage]
-    let text = ''
-    for await (const chunk of response.setEncoding('utf8')) {
-      text += chunk as string
-      if (text.length > MAX_BODY_LENGTH) return undefined
-    }
-    return { status: response.statusCode ?? 0, text }
+    return unverified
   } catch {
     return undefined // The URL is invalid, or the server is down. Both are expected after a disaster.
   }
