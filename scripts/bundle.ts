@@ -12,9 +12,9 @@ const ROOT = join(import.meta.dirname, '..')
 const inlineAssets: Plugin = {
   name: 'inline-assets',
   setup (builder) {
-    // These modules only read files, so they can be evaluated at build time.
+    // These modules only read files or export JSON constants, so they can be evaluated at build time.
     builder.onLoad({ filter: /\/src\/(.+\/assets|lib\/version)\.ts$/ }, async ({ path }) => {
-      const values = Object.entries(await import(path) as Record<string, string>)
+      const values = Object.entries(await import(path) as Record<string, unknown>)
       return { contents: values.map(([name, value]) => `export const ${name} = ${JSON.stringify(value)}`).join('\n') }
     })
     builder.onLoad({ filter: /\/etcd3\/lib\/connection-pool\.js$/ }, async ({ path }) => {

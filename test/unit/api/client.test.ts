@@ -21,7 +21,7 @@ t.test('drops mistyped fields and keeps the rest, including unknown enum values'
   const etcd = { versions: 3, databaseBytes: '1', flags: { a: 1, b: '2' } }
   const { token } = await startStubServer(t, [[200, { verdict: 'new', reason: 'New', queue: null, ca: 0, etcd }]])
   const { body, problem } = await postDryRun(token, PARAMS, signal)
-  t.strictSame(JSON.parse(JSON.stringify(body)), { verdict: 'new', etcd: { flags: { b: '2' } } })
+  t.strictSame(body, { verdict: 'new', reason: 'New', etcd: { flags: { b: '2' } } })
   t.equal(problem.reason, 'New')
 })
 
