@@ -119,14 +119,13 @@ async function removeDeadVoter ({ context, joiner, lock }: Attempt, id: MemberId
 
   const { node, peerUrl, hostProof } = joiner.request
   logger.step('replaced', { node, peerUrl, member: id, message: hostProof && `host verified by ${hostProof.kind}` })
-  const removed = await membership.remove(id, lock.callOptions(PROBE_TTL_MS))
-  lock.hasUnconfirmedChange = !removed.ok && isOutcomeUnknown(removed.failure)
+  const removed = await lock.changeMembership(async options => membership.remove(id, options), PROBE_TTL_MS)
 
   const deadlineMs = clock.now() + REMOVAL_TIMEOUT_MS
   while (lock.isHeld()) {
     const view = await views.refresh()
     if (view !== undefined && !view.stale && !view.members.some(member => member.id === id)) {
-      lock.hasUnconfirmedChange = false
+      lock.confirmChange()
       await clock.sleep(ID_COLLISION_DELAY_MS, lock.signal)
       return undefined
     }
@@ -185,9 +184,7 @@ async function addLearner ({ context, joiner, lock }: Attempt): Promise<MemberId
   for (;;) {
     if (joiner.signal.aborted) return REQUEST_CANCELED
     if (!lock.isHeld()) return LOCK_LOST
-    const added = await membership.addLearner(peerUrl, lock.callOptions())
-    // A rejected retry must not clear the flag, because an earlier call that timed out can still be applied.
-    lock.hasUnconfirmedChange = !added.ok && (lock.hasUnconfirmedChange || isOutcomeUnknown(added.failure))
+    const added = await lock.changeMembership(async options => membership.addLearner(peerUrl, options))
     if (added.ok) return added.value
 
     const { kind, message } = added.failure
@@ -204,7 +201,7 @@ async function addLearner ({ context, joiner, lock }: Attempt): Promise<MemberId
     const verdict = joiner.evaluate(view, lock.revision)
     if (verdict.kind === 'resume' && isUnstartedLearner(view, verdict.member)) {
       // An earlier call was applied, and only its response was lost.
-      lock.hasUnconfirmedChange = false
+      lock.confirmChange()
       return verdict.member
     }
     if (verdict.kind !== 'admit') return verdictToBlocker(verdict)

@@ -135,9 +135,8 @@ async function removeLocked (
   state.countdowns = advanceCountdowns(state.countdowns, view, traffic, sampledAtMs)
   if (selectDeadVoter(view, state.countdowns, sampledAtMs, policy(), lock.revision)?.id !== voter.id) return
 
-  const result = await membership.remove(voter.id, lock.callOptions(PROBE_TTL_MS))
-  lock.hasUnconfirmedChange = !result.ok && isOutcomeUnknown(result.failure)
-  if (result.ok || lock.hasUnconfirmedChange) state.removed = { voter, message }
+  const result = await lock.changeMembership(async options => membership.remove(voter.id, options), PROBE_TTL_MS)
+  if (result.ok || isOutcomeUnknown(result.failure)) state.removed = { voter, message }
   if (result.ok) {
     logRemoval(state)
     return

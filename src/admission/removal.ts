@@ -4,7 +4,6 @@
  */
 import type { AdmissionContext } from './context.ts'
 import { failureToWait } from './failures.ts'
-import { isOutcomeUnknown } from './ports.ts'
 import type { EtcdFailure, EtcdResult } from './ports.ts'
 import { describeOutage } from './responses.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
@@ -73,7 +72,7 @@ export async function removeMember (
       await clock.sleep(RETRY_INTERVAL_MS)
     }
 
-    if (lock !== undefined) lock.hasUnconfirmedChange = false
+    lock?.confirmChange()
     if (removedVoter !== undefined) {
       logger.step('removed', { node: removedVoter.name, peerUrl: removedVoter.peerUrls[0] ?? '', member: id, message })
     }
@@ -137,9 +136,7 @@ async function transferLeadership (
 
 async function removeVoter ({ deps }: AdmissionContext, id: MemberId, lock: JoinLock): Promise<Wait | undefined> {
   // The removal is safe only while the probes behind the quorum check are fresh.
-  const removed = await deps.membership.remove(id, lock.callOptions(PROBE_TTL_MS))
-  // A rejected retry must not clear the flag, because an earlier call that timed out can still be applied.
-  lock.hasUnconfirmedChange = !removed.ok && (lock.hasUnconfirmedChange || isOutcomeUnknown(removed.failure))
+  const removed = await lock.changeMembership(async options => deps.membership.remove(id, options), PROBE_TTL_MS)
   if (removed.ok) return undefined
   return mustWait('MemberDown', `cannot remove member ${hexId(id)} yet: ${removed.failure.message}`)
 }

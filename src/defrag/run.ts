@@ -145,7 +145,7 @@ async function defragment (run: Run, member: ObservedMember, report: DefragRepor
   const probe = await defragmenter.inspect(member, QUICK_CALL)
   // The member is idle again, or is not running at all.
   if (probe.ok || probe.failure.kind === 'never-sent') throw new DefragError(message, { code: 'CallFailed' })
-  if (lock !== undefined) lock.hasUnconfirmedChange = true
+  lock?.markUnconfirmed()
   const suffix = lock === undefined ? '' : `, so the join lock stays for up to ${formatDuration(lockTtlMs(run))}`
   throw new DefragError(`${message}. The member may still be defragmenting${suffix}`, { code: 'Timeout' })
 }

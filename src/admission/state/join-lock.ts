@@ -2,9 +2,9 @@
  * The join lock: a leased key that serializes membership changes across server replicas.
  *
  * Key-value writes are fenced by comparing the lock's create revision. etcd's membership calls accept no such
- * condition, so they rely on timing instead: see `isHeld`, `callOptions` and `hasUnconfirmedChange`.
+ * condition, so they rely on timing instead: see `isHeld`, `callOptions` and `changeMembership`.
  */
-import { ok } from '../ports.ts'
+import { isOutcomeUnknown, ok } from '../ports.ts'
 import type { AdmissionDeps, CallOptions, Compare, EtcdResult, Op } from '../ports.ts'
 import type { JoinerIdentity, LockValue, MemberId } from '../rules/types.ts'
 import { createLeasedKey } from './lease.ts'
@@ -37,11 +37,19 @@ export interface JoinLock extends HeldLease {
    */
   callOptions: (maxTimeoutMs?: number) => CallOptions
   /**
-   * Set by the holder while a membership call has an unknown outcome. If the lock were released then, the next holder
-   * could read the member list before etcd applies that call, and make a conflicting change. While this flag is set,
-   * `release` lets the lease expire instead of revoking it, which gives the call time to be applied or dropped.
+   * Makes a membership call with `callOptions(maxTimeoutMs)`, and tracks whether its outcome is known.
+   *
+   * If the lock were released while the outcome is unknown, the next holder could read the member list before etcd
+   * applies the call, and make a conflicting change. Until the change is confirmed, `release` therefore lets the lease
+   * expire instead of revoking it, which gives the call time to be applied or dropped.
    */
-  hasUnconfirmedChange: boolean
+  changeMembership: <T>(
+    call: (options: CallOptions) => Promise<EtcdResult<T>>, maxTimeoutMs?: number
+  ) => Promise<EtcdResult<T>>
+  /** Confirms a change whose response was lost. Call it once a fresh member list shows the change. */
+  confirmChange: () => void
+  /** Makes `release` let the lease expire, because an operation such as a defragmentation may still be running. */
+  markUnconfirmed: () => void
 }
 
 /**
@@ -52,18 +60,19 @@ export interface JoinLock extends HeldLease {
 export async function tryAcquireLock (
   deps: AdmissionDeps, value: LockValue, ttlMs: number, pendingOwner?: JoinerIdentity
 ): Promise<EtcdResult<JoinLock | undefined>> {
-  const extraOps: Op[] = pendingOwner === undefined
-    ? []
-    : [{ op: 'put', key: PENDING_OWNER_KEY, value: JSON.stringify(pendingOwner) }]
+  const extraOps: Op[] = []
+  if (pendingOwner !== undefined) {
+    extraOps.push({ op: 'put', key: PENDING_OWNER_KEY, value: JSON.stringify(pendingOwner) })
+  }
   const created = await createLeasedKey(deps, LOCK_KEY, JSON.stringify(value), ttlMs, extraOps)
   if (!created.ok) return created
   const lease = created.value
   if (lease === undefined) return ok(undefined)
 
+  let hasUnconfirmedChange = false
   const lock: JoinLock = {
     ...lease,
     guard: { key: LOCK_KEY, createRevision: lease.revision },
-    hasUnconfirmedChange: false,
     progressOp (memberId, message) {
       const updated: LockValue = { ...value, memberId, message }
       return { op: 'put', key: LOCK_KEY, value: JSON.stringify(updated), leaseId: lease.leaseId }
@@ -71,8 +80,17 @@ export async function tryAcquireLock (
     callOptions (maxTimeoutMs = CALL_TIMEOUT_MS) {
       return { timeoutMs: Math.max(1, Math.min(maxTimeoutMs, lease.remainingMs())) }
     },
+    async changeMembership (call, maxTimeoutMs) {
+      const result = await call(lock.callOptions(maxTimeoutMs))
+      // A rejected retry confirms nothing, because an earlier call that timed out can still be applied.
+      if (result.ok) hasUnconfirmedChange = false
+      else if (isOutcomeUnknown(result.failure)) hasUnconfirmedChange = true
+      return result
+    },
+    confirmChange () { hasUnconfirmedChange = false },
+    markUnconfirmed () { hasUnconfirmedChange = true },
     async release () {
-      if (lock.hasUnconfirmedChange) lease.abandon()
+      if (hasUnconfirmedChange) lease.abandon()
       else await lease.release()
     }
   }
