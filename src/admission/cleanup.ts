@@ -17,9 +17,10 @@ import { deadVoters } from './rules/quorum.ts'
 import { probeTtlMs } from './rules/timing.ts'
 import { hexId } from './rules/types.ts'
 import type { ClusterView, JoinRecord, LeaderTraffic, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
-import { createCleanupPublisher, recordSuccessor } from './state/cleanup.ts'
+import { createCleanupPublisher } from './state/cleanup.ts'
 import type { CleanupPublisher } from './state/cleanup.ts'
 import type { JoinLock } from './state/join-lock.ts'
+import { recordSuccessor } from './state/notices.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
 
 /** Limits the requests for the leader's metrics, because the view is refreshed many times per second during a join. */

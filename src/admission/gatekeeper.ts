@@ -18,10 +18,10 @@ import type { ClusterView, JoinRecord, JoinRequest, MemberId, Refusal, Wait, Wai
 import { decideJoin } from './rules/verdict.ts'
 import type { Verdict } from './rules/verdict.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
+import { createReplacementReporter } from './state/notices.ts'
+import type { ReplacementReporter } from './state/notices.ts'
 import type { JoinQueue, Waiter } from './state/queue.ts'
 import { createAdoptedRecord, updateRecord } from './state/records.ts'
-import { createReplacementReporter } from './state/replacements.ts'
-import type { ReplacementReporter } from './state/replacements.ts'
 
 /**
  * A request gets its response at most this long after its hold expires, even if a call to etcd hangs. k0s times out

@@ -7,7 +7,7 @@ import type { AdmissionDeps } from './ports.ts'
 import { probeTtlMs } from './rules/timing.ts'
 import { memberId, mustWait, refuse } from './rules/types.ts'
 import type { ClusterView, JoinRequest, Member, Refusal, Wait } from './rules/types.ts'
-import { recordUnreachable } from './state/unreachable.ts'
+import { recordUnreachable } from './state/notices.ts'
 
 /** Used to probe a joiner as if it were a member. etcd never assigns this ID. */
 export const PLACEHOLDER_ID = memberId('0')

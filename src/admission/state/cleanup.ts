@@ -1,4 +1,4 @@
-/** The keys of dead-member cleanup: each server's countdowns, and the joiners that will take a dead voter's place. */
+/** Publishes each server's countdowns to the removal of dead voters. */
 import type { AdmissionDeps } from '../ports.ts'
 import { hexId } from '../rules/types.ts'
 import type { MemberId, PendingCleanup } from '../rules/types.ts'
@@ -6,13 +6,11 @@ import { createLeasedKey } from './lease.ts'
 import type { HeldLease } from './lease.ts'
 
 export const CLEANUPS_PREFIX = 'cleanups/'
-export const SUCCESSORS_PREFIX = 'successors/'
 
-/** How long an entry outlives its server or its joiner. */
+/** How long an entry outlives its server. */
 const TTL_MS = 10_000
 /** A published countdown is rewritten only if it is wrong by more than this. */
 const MAX_DRIFT_MS = 3_000
-const CALL_OPTIONS = { timeoutMs: 2_000 }
 
 type Cleanup = Omit<PendingCleanup, 'recordedAt'>
 
@@ -42,13 +40,4 @@ export function createCleanupPublisher (deps: AdmissionDeps, replicaId: string):
       if (lease !== undefined) published.set(cleanup.memberId, { ...cleanup, atMs, lease })
     }
   }
-}
-
-/** Records that a joiner is ready to take a dead voter's place. Ignores etcd failures and never rejects. */
-export async function recordSuccessor ({ store }: AdmissionDeps, memberId: MemberId, node: string): Promise<void> {
-  const granted = await store.leaseGrant(TTL_MS, CALL_OPTIONS)
-  if (!granted.ok) return
-  const key = SUCCESSORS_PREFIX + hexId(memberId)
-  const value = JSON.stringify({ memberId, node })
-  await store.txn({ compare: [], success: [{ op: 'put', key, value, leaseId: granted.value }] }, CALL_OPTIONS)
 }

@@ -1,20 +1,19 @@
 /** Builds and decodes the transaction that reads all admission state at a single revision. */
 import type { ReadOp, TxnReply } from '../ports.ts'
 import type { ClusterView, LockValue, Member, Pause } from '../rules/types.ts'
-import { CLEANUPS_PREFIX, SUCCESSORS_PREFIX } from './cleanup.ts'
+import { CLEANUPS_PREFIX } from './cleanup.ts'
 import {
   parseCleanup, parseJoiner, parseLockValue, parsePause, parseReplacement, parseReplica, parseStoredSettings,
   parseSuccessor
 } from './codec.ts'
 import type { Decoder } from './codec.ts'
 import { LOCK_KEY, PENDING_OWNER_KEY } from './join-lock.ts'
+import { decodeUnreachable, REPLACEMENTS_PREFIX, SUCCESSORS_PREFIX, UNREACHABLE_PREFIX } from './notices.ts'
 import { PAUSE_KEY } from './pause.ts'
 import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
 import { decodeRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
-import { REPLACEMENTS_PREFIX } from './replacements.ts'
 import { REPLICAS_PREFIX } from './replicas.ts'
 import { SETTINGS_KEY } from './stored-settings.ts'
-import { decodeUnreachable, UNREACHABLE_PREFIX } from './unreachable.ts'
 
 /** The part of the view that is stored under Lockkeeper's prefix. */
 export type StoredState = Pick<
