@@ -1,4 +1,5 @@
 /** Evaluates join requests against the cached view, and confirms irreversible verdicts against a fresh one. */
+import { isEvictionRequested } from './rules/types.ts'
 import type { ClusterView, MemberId, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
 import type { ViewCache } from './view.ts'
@@ -26,7 +27,7 @@ export async function evaluateLatest (
   return view === undefined ? undefined : { view, verdict: evaluate(view) }
 }
 
-/** Reports whether the verdict evicts the joiner's former member, and that member is not yet marked `dataLost`. */
+/** Reports whether the verdict evicts the joiner's former member, and that eviction is not yet requested. */
 export function triggersEviction (verdict: Verdict, view: ClusterView): verdict is Wait & { readonly evict: MemberId } {
-  return verdict.kind === 'wait' && verdict.evict !== undefined && view.records.get(verdict.evict)?.dataLost !== true
+  return verdict.kind === 'wait' && verdict.evict !== undefined && !isEvictionRequested(view.records.get(verdict.evict))
 }

@@ -15,7 +15,7 @@ import { hexId, isStarted } from './rules/types.ts'
 import type { ClusterView, JoinRecord, LockValue, MemberId, ObservedMember } from './rules/types.ts'
 import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
-import { createAdoptedRecord, pruneRecords, updateRecord } from './state/records.ts'
+import { createAdoptedRecord, pruneRecords, recordEviction, updateRecord } from './state/records.ts'
 
 /** The delay before the first warning about a blocked promotion, and the minimum time between warnings. */
 const WARNING_INTERVAL_MS = 10_000
@@ -212,11 +212,7 @@ async function tryEvict (
   { deps, views }: AdmissionContext, join: TrackedJoin, pending: ObservedMember, message: string
 ): Promise<boolean> {
   const { lock, node, peerUrl } = join
-  const now = deps.clock.date()
-  const recorded = await updateRecord(deps, pending.id, (record): JoinRecord | undefined => {
-    if (record?.evictingAt !== undefined) return undefined
-    return { ...record ?? createAdoptedRecord(pending, now), evictingAt: now, message }
-  }, lock.guard)
+  const recorded = await recordEviction(deps, pending, { message }, lock.guard)
   if (!recorded.ok) return false
 
   // A MemberPromote call that timed out may have been applied since this step was planned. Check the role again, and

@@ -10,11 +10,11 @@ import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findOwner } from './rules/ownership.ts'
 import { decideRemoval } from './rules/removal.ts'
 import { hexId, isStarted, mustWait } from './rules/types.ts'
-import type { ClusterView, JoinRecord, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
+import type { ClusterView, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
 import { tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
 import { revokeLease } from './state/lease.ts'
-import { createAdoptedRecord, updateRecord } from './state/records.ts'
+import { recordEviction } from './state/records.ts'
 
 /** etcd rejects a removal until its voters have been connected for 5 s, and while it applies another change. */
 const RETRY_INTERVAL_MS = 200
@@ -104,12 +104,7 @@ export async function cancelJoins (context: AdmissionContext, tokenId: string): 
 
 /** Marks a pending member for eviction by the lock holder. Removing the member here would race with its promotion. */
 async function requestEviction ({ deps }: AdmissionContext, member: ObservedMember, message: string): Promise<Wait> {
-  const now = deps.clock.date()
-  const recorded = await updateRecord(deps, member.id, (record): JoinRecord | undefined => {
-    if (record?.evictingAt !== undefined) return undefined
-    // The reconciler evicts an unstarted voter only if `dataLost` is set.
-    return { ...record ?? createAdoptedRecord(member, now), evictingAt: now, dataLost: true, message }
-  })
+  const recorded = await recordEviction(deps, member, { message, removalRequested: true })
   if (!recorded.ok) return failureToWait(recorded.failure)
   return mustWait('JoinInProgress', `member ${hexId(member.id)} is being removed`)
 }

@@ -346,6 +346,7 @@ export const JoinHistoryEntry = Type.Object({
   evictedAt: optional(Timestamp),
   removedAt: optional(Type.String({ description: 'When dead-member cleanup removed the voter, in RFC 3339 format' })),
   dataLost: optional(Type.Boolean()),
+  removalRequested: optional(Type.Boolean()),
   message: optional(Text),
   durationMs: optional(Type.Number())
 })

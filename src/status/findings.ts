@@ -8,7 +8,7 @@ import {
   areDisconnected, displayName, explainPending, formatMember, missingVoters, pendingMembers
 } from '../admission/rules/quorum.ts'
 import { REASONS } from '../admission/rules/reasons.ts'
-import { hexId, isStarted } from '../admission/rules/types.ts'
+import { hexId, isEvictionRequested, isStarted } from '../admission/rules/types.ts'
 import type { Alarm, ClusterView, ObservedMember, Wait } from '../admission/rules/types.ts'
 import { admissionBlocker } from '../admission/rules/verdict.ts'
 import type { FindingCode } from '../api/finding-codes.ts'
@@ -233,9 +233,10 @@ function diagnoseRecentEvictions (view: ClusterView, nowMs: number): Finding[] {
   const memberNames = new Set(view.members.map(member => displayName(view, member)))
   // Records are ordered oldest first, so the map keeps the latest record of each node.
   const latestByNode = new Map([...view.records.values()].map(record => [record.node, record]))
-  return [...latestByNode.values()].flatMap(({ node, evictingAt, evictedAt, dataLost, message }) => {
+  return [...latestByNode.values()].flatMap(record => {
+    const { node, evictingAt, evictedAt, message } = record
     const isRecent = evictedAt !== undefined && nowMs - Date.parse(evictedAt) < EVICTION_REPORT_MS
-    if (!isRecent || evictingAt === undefined || dataLost === true || memberNames.has(node)) return []
+    if (!isRecent || evictingAt === undefined || isEvictionRequested(record) || memberNames.has(node)) return []
     return errorFinding(
       'JoinerEvicted',
       `${node} was admitted and then evicted: ${message ?? 'it never became a voter'}.`,

@@ -2,7 +2,7 @@
 import { explainForeignLearner, explainNoContact, hasNoContact, noContactRemediation } from './diagnosis.ts'
 import type { Policy } from './policy.ts'
 import { canRemoveSafely, promotionBlocker } from './quorum.ts'
-import { isPending, isStarted } from './types.ts'
+import { isEvictionRequested, isPending, isStarted } from './types.ts'
 import type { ClusterView, MemberId, ObservedMember } from './types.ts'
 
 /** k0s may send its join request shortly before it stops an etcd that is left over from an earlier run. */
@@ -30,10 +30,10 @@ export function planNextStep (view: ClusterView, id: MemberId, elapsedMs: number
   if (!isPending(member)) return { kind: 'finish', outcome: 'promoted' }
 
   if (!member.isLearner) {
-    // An unstarted voter was added manually or by another join API. Evict it only if its owner reports data loss.
-    const dataLoss = checkDataLoss(view, member, elapsedMs, policy)
-    return dataLoss !== undefined && canRemoveSafely(view, member)
-      ? { kind: 'evict', member, message: dataLoss }
+    // An unstarted voter was added manually or by another join API. Evict it only on request.
+    const cause = checkEvictionRequest(view, member, elapsedMs, policy)
+    return cause !== undefined && canRemoveSafely(view, member)
+      ? { kind: 'evict', member, message: cause }
       : { kind: 'wait', message: 'the member was added as a voter but has not started' }
   }
   const cause = findEvictionCause(view, member, elapsedMs, policy)
@@ -49,18 +49,20 @@ function findEvictionCause (
 ): string | undefined {
   const record = view.records.get(learner.id)
   if (record?.evictingAt !== undefined) return record.message ?? 'removal was requested'
-  const cause = checkDataLoss(view, learner, elapsedMs, policy) ?? checkForeignPeer(view, learner, elapsedMs)
+  const cause = checkEvictionRequest(view, learner, elapsedMs, policy) ?? checkForeignPeer(view, learner, elapsedMs)
   if (cause !== undefined) return cause
   return isStarted(learner)
     ? checkCatchUpTimeouts(learner, elapsedMs, policy)
     : checkStartTimeouts(view, learner, elapsedMs, policy)
 }
 
-function checkDataLoss (
+function checkEvictionRequest (
   view: ClusterView, member: ObservedMember, elapsedMs: number, policy: Policy
 ): string | undefined {
-  if (view.records.get(member.id)?.dataLost !== true) return undefined
-  return !member.alive || elapsedMs >= policy.startTimeoutMs ? 'the member lost its data' : undefined
+  const record = view.records.get(member.id)
+  if (!isEvictionRequested(record)) return undefined
+  const cause = record?.dataLost === true ? 'the member lost its data' : 'removal was requested'
+  return !member.alive || elapsedMs >= policy.startTimeoutMs ? cause : undefined
 }
 
 /** An etcd with another cluster's data can never join, so there is no point in waiting for the start timeout. */

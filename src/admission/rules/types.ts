@@ -217,6 +217,8 @@ export interface JoinRecord extends Owner {
   readonly replaces?: MemberId
   /** Set if the member lost its data. It is then evicted, and never resumed or promoted. */
   readonly dataLost?: boolean
+  /** Set, together with `evictingAt`, if the member's removal was requested or its token was revoked. */
+  readonly removalRequested?: boolean
   /** Written before the eviction starts. Once set, the member is never resumed or promoted. */
   readonly evictingAt?: string
   readonly evictedAt?: string
@@ -226,6 +228,11 @@ export interface JoinRecord extends Owner {
   readonly message?: string | undefined
   /** The time from admission to promotion, measured on a monotonic clock. */
   readonly durationMs?: number
+}
+
+/** Reports whether the member's owner or an operator asked for its eviction, as opposed to a timeout causing it. */
+export function isEvictionRequested (record: JoinRecord | undefined): boolean {
+  return record?.dataLost === true || record?.removalRequested === true
 }
 
 /** What a server with --k0s observes on its own host. Admission decisions never depend on it. */

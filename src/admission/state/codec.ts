@@ -98,6 +98,7 @@ export const parseJoinRecord = createParser<JoinRecord>({
     promotedAt: STRING,
     replaces: UINT64,
     dataLost: BOOLEAN,
+    removalRequested: BOOLEAN,
     evictingAt: STRING,
     evictedAt: STRING,
     removedAt: STRING,

@@ -88,6 +88,17 @@ export async function updateRecord (
   return fail('overloaded', `cannot update the join record of ${hexId(id)}: ${MAX_UPDATE_ATTEMPTS} conflicts in a row`)
 }
 
+/** Records the intent to evict a pending member, unless it is already recorded. See {@link updateRecord}. */
+export async function recordEviction (
+  deps: AdmissionDeps, member: Member, cause: Pick<JoinRecord, 'message' | 'removalRequested'>, guard?: Compare
+): Promise<EtcdResult<JoinRecord | undefined>> {
+  const now = deps.clock.date()
+  return updateRecord(deps, member.id, record => {
+    if (record?.evictingAt !== undefined) return undefined
+    return { ...record ?? createAdoptedRecord(member, now), evictingAt: now, ...cause }
+  }, guard)
+}
+
 /** Deletes records that exceed the retention limits. Failures are ignored, because pruning runs after every join. */
 export async function pruneRecords ({ store }: AdmissionDeps, members: readonly Member[]): Promise<void> {
   const options = { timeoutMs: CALL_TIMEOUT_MS }

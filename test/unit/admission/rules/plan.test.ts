@@ -136,6 +136,11 @@ const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expe
   ],
   'evicts an unstarted voter whose owner reports data loss':
     [view([...voters, unstarted('n', { isLearner: false })], withDataLoss), 1_000, { kind: 'evict' }],
+  'evicts an unstarted voter whose removal was requested': [
+    view([...voters, unstarted('n', { isLearner: false })], { records: records({ n: { removalRequested: true } }) }),
+    1_000,
+    { kind: 'evict', message: 'removal was requested' }
+  ],
   'keeps an unstarted voter with lost data if removal would break quorum':
     [view([dead(m1), unstarted('n', { isLearner: false })], withDataLoss), 1_000, { kind: 'wait' }],
   'finishes once the member is a voter':
