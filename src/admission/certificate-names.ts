@@ -48,7 +48,8 @@ export async function approveNames (
   if (addressError !== undefined) return deny(`${addressError}. Change the peer URL, or the server's --peer-cidr`)
 
   // A voter's host also counts as verified, because a learner is promoted only if it responds at its peer URL.
-  const verified = [...record?.verifiedAddresses ?? [], ...isPending(member) ? [] : [host]].map(normalizeHost)
+  const verified = record?.verifiedAddresses?.map(normalizeHost) ?? []
+  if (!isPending(member)) verified.push(normalizeHost(host))
   const otherHosts = (await listOtherHosts(member, context))
     .filter(names => !names.some(name => verified.includes(name)))
   const aliases = apiNames.filter(name => !localNames.includes(name) && !verified.includes(name)).map(normalizeHost)

@@ -15,7 +15,7 @@ import type { Countdowns } from './rules/cleanup.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { deadVoters } from './rules/quorum.ts'
 import { probeTtlMs } from './rules/timing.ts'
-import { hexId } from './rules/types.ts'
+import { hexId, primaryPeerUrl } from './rules/types.ts'
 import type { ClusterView, JoinRecord, LeaderTraffic, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
 import { createCleanupPublisher } from './state/cleanup.ts'
 import type { CleanupPublisher } from './state/cleanup.ts'
@@ -162,9 +162,9 @@ async function settleRemovals (state: CleanupState, view: ClusterView): Promise<
 
 function logRemoval (state: CleanupState): void {
   if (state.removed === undefined) return
-  const { voter: { id, name, peerUrls: [peerUrl = ''] }, message } = state.removed
+  const { voter, message } = state.removed
   state.removed = undefined
-  state.deps.logger.step('pruned', { node: name, peerUrl, member: id, message })
+  state.deps.logger.step('pruned', { node: voter.name, peerUrl: primaryPeerUrl(voter), member: voter.id, message })
 }
 
 /**

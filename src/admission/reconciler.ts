@@ -11,7 +11,7 @@ import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findPendingOwner } from './rules/ownership.ts'
 import { planNextStep } from './rules/plan.ts'
 import { canRemoveSafely, displayName, pendingMembers } from './rules/quorum.ts'
-import { hexId, isStarted } from './rules/types.ts'
+import { hexId, isStarted, primaryPeerUrl } from './rules/types.ts'
 import type { ClusterView, JoinRecord, LockValue, MemberId, ObservedMember } from './rules/types.ts'
 import { DELETE_PENDING_OWNER, tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
@@ -130,7 +130,8 @@ async function adoptOrphan (context: AdmissionContext, view: ClusterView): Promi
   const { deps, policy, replicaId } = context
   const [orphan] = pendingMembers(view)
   if (view.stale || view.lock !== undefined || orphan === undefined) return undefined
-  const { id: memberId, peerUrls: [peerUrl = ''] } = orphan
+  const memberId = orphan.id
+  const peerUrl = primaryPeerUrl(orphan)
   const record = view.records.get(memberId)
   const since = record?.addedAt ?? deps.clock.date()
   const owner = findPendingOwner(view, orphan)

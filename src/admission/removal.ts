@@ -9,7 +9,7 @@ import { describeOutage } from './responses.ts'
 import { PROBE_TTL_MS } from './rules/observe.ts'
 import { findOwner } from './rules/ownership.ts'
 import { decideRemoval } from './rules/removal.ts'
-import { hexId, isStarted, mustWait } from './rules/types.ts'
+import { hexId, isStarted, mustWait, primaryPeerUrl } from './rules/types.ts'
 import type { ClusterView, MemberId, ObservedMember, Refusal, Wait } from './rules/types.ts'
 import { tryAcquireLock } from './state/join-lock.ts'
 import type { JoinLock } from './state/join-lock.ts'
@@ -74,7 +74,7 @@ export async function removeMember (
 
     lock?.confirmChange()
     if (removedVoter !== undefined) {
-      logger.step('removed', { node: removedVoter.name, peerUrl: removedVoter.peerUrls[0] ?? '', member: id, message })
+      logger.step('removed', { node: removedVoter.name, peerUrl: primaryPeerUrl(removedVoter), member: id, message })
     }
     return undefined
   } finally {
@@ -111,10 +111,10 @@ async function requestEviction ({ deps }: AdmissionContext, member: ObservedMemb
 
 /** Acquires the join lock on behalf of a member that is being removed. See {@link tryAcquireLock}. */
 export async function tryLockForRemoval (
-  { deps, policy, replicaId }: AdmissionContext, { id, name, peerUrls: [peerAddress = ''] }: ObservedMember
+  { deps, policy, replicaId }: AdmissionContext, member: ObservedMember
 ): Promise<EtcdResult<JoinLock | undefined>> {
-  const since = deps.clock.date()
-  return tryAcquireLock(deps, { node: name, peerAddress, memberId: id, replica: replicaId, since }, policy().lockTtlMs)
+  const holder = { node: member.name, peerAddress: primaryPeerUrl(member), memberId: member.id }
+  return tryAcquireLock(deps, { ...holder, replica: replicaId, since: deps.clock.date() }, policy().lockTtlMs)
 }
 
 /**

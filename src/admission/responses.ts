@@ -5,7 +5,7 @@ import { initialCluster } from './rules/initial-cluster.ts'
 import type { Policy } from './rules/policy.ts'
 import { holdsJoinLock, listWaiting } from './rules/queue-order.ts'
 import { displayName, findMembershipLock, missingVoters, pendingMembers } from './rules/quorum.ts'
-import { mustWait } from './rules/types.ts'
+import { mustWait, primaryPeerUrl } from './rules/types.ts'
 import type { ClusterView, JoinRequest, MemberId, Refusal, Wait } from './rules/types.ts'
 import type { Verdict } from './rules/verdict.ts'
 
@@ -182,7 +182,7 @@ export function buildJoinStatus (view: ClusterView | undefined, position: number
 function findPendingJoin (view: ClusterView): PendingJoin | undefined {
   const [member] = pendingMembers(view)
   if (member !== undefined) {
-    return { node: displayName(view, member), peerAddress: member.peerUrls[0] ?? '', memberId: member.id }
+    return { node: displayName(view, member), peerAddress: primaryPeerUrl(member), memberId: member.id }
   }
   const lock = findMembershipLock(view)
   return lock && { node: lock.node, peerAddress: lock.peerAddress, memberId: lock.memberId }

@@ -115,6 +115,14 @@ export async function signCertificate (
   const issuerKeyId = subjectKeyId(issuer)
   const names = [...new Set(request.names.map(normalizeHost))].filter(permittedBy(ca.cert))
   const spki = new Uint8Array(publicKey.export({ type: 'spki', format: 'der' }))
+  const extensions: x509.Extension[] = [
+    new x509.BasicConstraintsExtension(false, undefined, true),
+    new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
+    new x509.ExtendedKeyUsageExtension(request.usages.map(usage => USAGE_OIDS[usage]))
+  ]
+  if (issuerKeyId !== undefined) extensions.push(new x509.AuthorityKeyIdentifierExtension(issuerKeyId))
+  extensions.push(await x509.SubjectKeyIdentifierExtension.create(spki))
+  if (names.length > 0) extensions.push(createSanExtension(names))
   const signer = await importSigningKey(ca.key)
   const cert = await x509.X509CertificateGenerator.create({
     subject: [request.commonName === undefined ? { O: [request.organization ?? ''] } : { CN: [request.commonName] }],
@@ -125,14 +133,7 @@ export async function signCertificate (
     // No certificate outlives its CA.
     notAfter: new Date(Math.min(now.getTime() + (request.ttlMs ?? DEFAULT_CERT_TTL_MS), notAfter.getTime())),
     signingAlgorithm: { ...signer.algorithm, hash: 'SHA-256' },
-    extensions: [
-      new x509.BasicConstraintsExtension(false, undefined, true),
-      new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
-      new x509.ExtendedKeyUsageExtension(request.usages.map(usage => USAGE_OIDS[usage])),
-      ...issuerKeyId === undefined ? [] : [new x509.AuthorityKeyIdentifierExtension(issuerKeyId)],
-      await x509.SubjectKeyIdentifierExtension.create(spki),
-      ...names.length === 0 ? [] : [createSanExtension(names)]
-    ]
+    extensions
   })
   return certificateToPem(cert) + extractIntermediates(ca.cert)
 }

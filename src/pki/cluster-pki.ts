@@ -46,9 +46,10 @@ async function locateBootstrapCas (pkiDir: string): Promise<CaLocations> {
 }
 
 async function loadCa (files: KeyPairPaths | undefined, usages: readonly Usage[]): Promise<CertifiedKey | undefined> {
-  const ca = files && await readPair(files)
+  if (files === undefined) return undefined
+  const ca = await readPair(files)
   const error = ca && validateCa(ca.cert, usages)
-  if (error !== undefined) throw new PkiError(`cannot use ${files?.cert ?? ''}: ${error}`)
+  if (error !== undefined) throw new PkiError(`cannot use ${files.cert}: ${error}`)
   return ca
 }
 

@@ -3,6 +3,7 @@
  * follows k0s, which reads the same Secrets.
  */
 import type { Result } from '../lib/result.ts'
+import { parseTimestamp } from '../lib/timestamp.ts'
 import type { Role, TokenInfo } from './store.ts'
 import { hashSecret, isTokenId, parseToken } from './token.ts'
 import type { TokenParts } from './token.ts'
@@ -46,7 +47,7 @@ export function decodeSecret ({ name, createdAt, data }: BootstrapSecret): Resul
   if (!isTokenId(id)) return { ok: false, message: 'token-id must match [a-z0-9]{6}' }
   if (name !== secretName(id)) return { ok: false, message: `the Secret name does not match token-id ${id}` }
   if (parseToken(`${id}.${secret}`) === undefined) return { ok: false, message: 'token-secret must match [a-z0-9]{16}' }
-  if (expiration !== '' && (!RFC_3339.test(expiration) || Number.isNaN(Date.parse(expiration)))) {
+  if (expiration !== '' && (!RFC_3339.test(expiration) || parseTimestamp(expiration) === undefined)) {
     return { ok: false, message: `expiration is not a timestamp like 2030-01-31T12:00:00Z: ${expiration.slice(0, 40)}` }
   }
   const role = USAGES.find(([key]) => data[key] === 'true')?.[1] ?? 'worker'

@@ -4,6 +4,7 @@
  * Predictions never affect admission decisions, so they may rely on the wall-clock timestamps in the join records.
  * `nowMs` is always wall-clock time. All other times are in milliseconds from now, and are negative if they are past.
  */
+import { parseTimestamp } from '../../lib/timestamp.ts'
 import type { Policy } from './policy.ts'
 import { clusterRequiresAllVoters, findMembershipLock, pendingMembers, quorum, readyVoters, voters } from './quorum.ts'
 import { REASONS } from './reasons.ts'
@@ -43,12 +44,9 @@ export function medianPhasesMs (view: ClusterView): JoinPhases {
   // Only a record with `durationMs` has timestamps from one clock. The value itself includes etcd's 5 s wait.
   const joins = [...view.records.values()].filter(({ durationMs }) => durationMs !== undefined)
     .slice(-MEDIAN_SAMPLE_SIZE)
-  return {
-    start: median(joins.map(({ addedAt, startedAt }) => parseTime(startedAt) - parseTime(addedAt))) ??
-      DEFAULT_PHASES_MS.start,
-    catchUp: median(joins.map(({ startedAt, promotedAt }) => parseTime(promotedAt) - parseTime(startedAt))) ??
-      DEFAULT_PHASES_MS.catchUp
-  }
+  const startMs = median(joins.map(({ addedAt, startedAt }) => timeBetweenMs(addedAt, startedAt)))
+  const catchUpMs = median(joins.map(({ startedAt, promotedAt }) => timeBetweenMs(startedAt, promotedAt)))
+  return { start: startMs ?? DEFAULT_PHASES_MS.start, catchUp: catchUpMs ?? DEFAULT_PHASES_MS.catchUp }
 }
 
 /** Returns the time until etcd would accept a member with the current voters. 0 if too few of them are ready. */
@@ -153,16 +151,18 @@ function listConnectionTimesMs (view: ClusterView, connectionTime: ConnectionTim
  * from a clock that is ahead, and a command or a restarted server has only just begun to observe.
  */
 function ageMs (timestamp: string | undefined, observedMs: number, nowMs: number): number {
-  return Math.max(observedMs, nowMs - parseTime(timestamp) || 0)
+  const timeMs = parseTimestamp(timestamp)
+  return timeMs === undefined ? observedMs : Math.max(observedMs, nowMs - timeMs)
 }
 
-/** Returns NaN if the timestamp is missing or malformed. */
-function parseTime (timestamp: string | undefined): number {
-  return timestamp === undefined ? NaN : Date.parse(timestamp)
+/** Returns undefined for a malformed record, and for a negative duration, which a clock adjustment produces. */
+function timeBetweenMs (from: string | undefined, to: string | undefined): number | undefined {
+  const [fromMs, toMs] = [parseTimestamp(from), parseTimestamp(to)]
+  if (fromMs === undefined || toMs === undefined || toMs < fromMs) return undefined
+  return toMs - fromMs
 }
 
-/** Ignores the durations that a malformed record or a clock adjustment produces. */
-function median (durationsMs: readonly number[]): number | undefined {
-  const sorted = durationsMs.filter(durationMs => durationMs >= 0).sort((a, b) => a - b)
+function median (durationsMs: ReadonlyArray<number | undefined>): number | undefined {
+  const sorted = durationsMs.filter(durationMs => durationMs !== undefined).sort((a, b) => a - b)
   return sorted[Math.floor(sorted.length / 2)]
 }

@@ -32,6 +32,11 @@ export interface Member {
   readonly localUrl?: string | undefined
 }
 
+/** Returns the peer URL by which logs and records identify a member. etcd rejects a member that has none. */
+export function primaryPeerUrl ({ peerUrls }: Pick<Member, 'peerUrls'>): string {
+  return peerUrls[0] ?? ''
+}
+
 /** Reports whether a member has published its attributes. As in etcd, a dead member still counts as started. */
 export function isStarted (member: Member): boolean {
   return member.name !== '' || member.clientUrls.length > 0

@@ -1,7 +1,7 @@
 /** Stores one join record per membership, keyed by member ID. A record holds the owner and the history of the join. */
 import { fail, ok } from '../ports.ts'
 import type { AdmissionDeps, Compare, EtcdResult, KeyValue, Op } from '../ports.ts'
-import { hexId } from '../rules/types.ts'
+import { hexId, primaryPeerUrl } from '../rules/types.ts'
 import type { JoinRecord, Member, MemberId } from '../rules/types.ts'
 import { parseJoinRecord } from './codec.ts'
 
@@ -27,10 +27,8 @@ export function sortByModRevision (pairs: readonly KeyValue[]): KeyValue[] {
 }
 
 /** Returns an initial record for a member that was added outside Lockkeeper or whose record was lost. */
-export function createAdoptedRecord (
-  { id, name, peerUrls }: Pick<Member, 'id' | 'name' | 'peerUrls'>, addedAt: string
-): JoinRecord {
-  return { memberId: id, node: name, peerAddress: peerUrls[0] ?? '', origin: 'adopted', addedAt }
+export function createAdoptedRecord (member: Pick<Member, 'id' | 'name' | 'peerUrls'>, addedAt: string): JoinRecord {
+  return { memberId: member.id, node: member.name, peerAddress: primaryPeerUrl(member), origin: 'adopted', addedAt }
 }
 
 /**

@@ -21,9 +21,9 @@ export async function readClusterConfig (store: Store, timeoutMs: number): Promi
   const reads = [{ op: 'get', key: SETTINGS_KEY }, { op: 'range', prefix: REPLICAS_PREFIX }] as const
   const read = await store.readLocal(reads, { timeoutMs })
   if (!read.ok) return read
-  const [settings = [], replicas = []] = read.value.reads
+  const [[settings] = [], replicas = []] = read.value.reads
   return ok({
-    settings: parseStoredSettings(settings[0]?.value ?? '') ?? {},
+    settings: (settings && parseStoredSettings(settings.value)) ?? {},
     replicas: replicas.flatMap(({ value }) => parseReplica(value) ?? [])
   })
 }
@@ -79,7 +79,8 @@ export async function reportFlags (
   const reports = await readFlagReports(store)
   if (!reports.ok) return reports
   const formerId = [...reports.value.keys()].find(id => id !== memberId && !memberIds.includes(id))
-  const ops: Op[] = formerId === undefined ? [] : [{ op: 'delete', key: REPORTS_PREFIX + formerId }]
+  const ops: Op[] = []
+  if (formerId !== undefined) ops.push({ op: 'delete', key: REPORTS_PREFIX + formerId })
   if (!isDeepStrictEqual(reports.value.get(memberId), flags)) {
     ops.push({ op: 'put', key: REPORTS_PREFIX + memberId, value: JSON.stringify(flags) })
   }

@@ -102,8 +102,9 @@ function toProbe (
   const ranked = STATE_PRECEDENCE.flatMap(state => probes.filter(({ peer }) => peer === state))
   const best = ranked.find(({ isUnverified }) => isUnverified !== true) ?? ranked[0] ?? UNREACHABLE
   // The reported version is printed to terminals.
-  const reportedVersion = best.version ?? status?.version ?? ''
-  const version = parseVersion(reportedVersion) === undefined ? undefined : reportedVersion
+  const reportedVersion = best.version ?? status?.version
+  const isWellFormed = reportedVersion !== undefined && parseVersion(reportedVersion) !== undefined
+  const version = isWellFormed ? reportedVersion : undefined
   return {
     ...best,
     status: status && toStatus(status),
