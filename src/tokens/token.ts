@@ -1,29 +1,18 @@
 /** Bearer tokens in the Kubernetes bootstrap token format, `<id>.<secret>`. Only the ID may be logged. */
-import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
+import { createHash, randomInt, timingSafeEqual } from 'node:crypto'
 
 const ALPHABET = '0123456789abcdefghijklmnopqrstuvwxyz'
 const ID_LENGTH = 6
 const SECRET_LENGTH = 16
-/** Bytes at or above this limit would introduce modulo bias, because 256 is not a multiple of 36. */
-const UNBIASED_BYTE_LIMIT = 256 - 256 % ALPHABET.length
 
 export interface TokenParts {
   readonly id: string
   readonly secret: string
 }
 
-/**
- * Returns a uniformly random string over `[a-z0-9]`, using rejection sampling.
- * @param random the source of random bytes, which tests can override
- */
-export function randomText (length: number, random: (bytes: number) => Uint8Array = randomBytes): string {
-  let text = ''
-  while (text.length < length) {
-    for (const byte of random(length - text.length)) {
-      if (byte < UNBIASED_BYTE_LIMIT) text += ALPHABET.charAt(byte % ALPHABET.length)
-    }
-  }
-  return text
+/** Returns a uniformly random string over `[a-z0-9]`. */
+export function randomText (length: number): string {
+  return Array.from({ length }, () => ALPHABET.charAt(randomInt(ALPHABET.length))).join('')
 }
 
 /** Generates a random token ID and secret. */

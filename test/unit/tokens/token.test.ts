@@ -23,17 +23,6 @@ t.test('rejects malformed tokens', async t => {
   for (const text of malformed) t.equal(parseToken(text), undefined, JSON.stringify(text))
 })
 
-t.test('discards random bytes that would cause modulo bias', async t => {
-  const requests: number[] = []
-  const bytes = [[255, 252, 251, 0], [35, 36]]
-  const text = randomText(4, count => {
-    requests.push(count)
-    return Uint8Array.from(bytes[requests.length - 1] ?? [])
-  })
-  t.equal(text, 'z0z0', '252 and 255 are discarded; 251 maps to the last character and 0 to the first')
-  t.same(requests, [4, 2], 'only the discarded bytes are redrawn')
-})
-
 t.test('generates uniformly distributed characters', async t => {
   const counts = new Map<string, number>()
   for (const char of randomText(36_000)) counts.set(char, (counts.get(char) ?? 0) + 1)
