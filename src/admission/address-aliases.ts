@@ -29,7 +29,7 @@ export async function resolvesToAddress (
 }
 
 /** Finds the member URL that shares an IP address and a port with `peerUrl`. All URLs must be normalized. */
-export async function findEquivalentUrl (
+async function findEquivalentUrl (
   memberUrls: readonly string[], peerUrl: string, resolveHost: HostResolver
 ): Promise<string | undefined> {
   if (memberUrls.includes(peerUrl)) return peerUrl

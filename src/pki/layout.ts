@@ -8,18 +8,18 @@ import { errorMessage, hasErrorCode, UsageError } from '../lib/errors.ts'
 import { chainsTo } from './authority.ts'
 import { createCa } from './certificates.ts'
 import type { CertifiedKey } from './certificates.ts'
-import { findPair } from './discovery.ts'
+import { findPair, pairPaths } from './discovery.ts'
 import { PkiError, readFileIfExists, readPair, writePair } from './files.ts'
 import type { KeyPairPaths } from './files.ts'
 
 /** Returns the paths of the cluster CA. */
 export function clusterCaFiles (pkiDir: string): KeyPairPaths {
-  return { cert: join(pkiDir, 'ca.crt'), key: join(pkiDir, 'ca.key') }
+  return pairPaths(pkiDir, 'ca')
 }
 
 /** Returns the paths of the etcd CA. */
 export function etcdCaFiles (pkiDir: string): KeyPairPaths {
-  return { cert: join(pkiDir, 'etcd', 'ca.crt'), key: join(pkiDir, 'etcd', 'ca.key') }
+  return pairPaths(join(pkiDir, 'etcd'), 'ca')
 }
 
 /** Returns the paths of the service account key pair. */

@@ -9,16 +9,12 @@ import { TLSSocket } from 'node:tls'
 import { BOOLEAN, jsonParser, STRINGS, UINT64 } from '../../lib/json.ts'
 import { urlHost } from '../../lib/net.ts'
 import { checkHostName, clientContext, expectHost, isSignedByCa, isTrustedServer } from '../../pki/tls.ts'
+import type { ClientCredentials } from '../../pki/tls.ts'
 import { renewalTimeMs } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
 
-export interface PeerCredentials {
-  /** The PEM CA bundle that members use to verify each other. */
-  readonly ca?: string | Buffer | undefined
-  /** The PEM client certificate. Without it, a peer port that uses TLS aborts the handshake. */
-  readonly cert?: string | Buffer | undefined
-  readonly key?: string | Buffer | undefined
-}
+/** Without a client certificate, a peer port that uses TLS aborts the handshake. */
+export type PeerCredentials = ClientCredentials
 
 /**
  * The outcome of a request. `unidentified` means that an unverified server is listening, but aborted the TLS handshake
