@@ -13,8 +13,8 @@ const RULES_DIR = 'src/admission/rules/'
 export interface Mutation {
   /** Relative to the project root. */
   readonly file: string
-  /** Must occur exactly once in the file. */
-  readonly from: string
+  /** Must occur exactly once in the file. A regular expression must not have capturing groups. */
+  readonly from: string | RegExp
   readonly to: string
 }
 
@@ -58,9 +58,12 @@ export async function buildSimulation (name: string, mutations: readonly Mutatio
   return outfile
 }
 
-function applyMutation (source: string, { file, from, to }: Mutation): string {
+/** @throws Error if the mutation does not apply exactly once */
+export function applyMutation (source: string, { file, from, to }: Mutation): string {
   const matches = source.split(from).length - 1
-  if (matches !== 1) throw new Error(`cannot mutate ${file}: expected 1 match, found ${matches}: ${from}`)
+  if (matches !== 1) {
+    throw new Error(`cannot mutate ${file}: found ${matches} matches for ${String(from)}. Update test/sim/bugs.ts`)
+  }
   return source.replace(from, () => to)
 }
 

@@ -7,10 +7,12 @@ import type TypeScript from 'typescript'
 const ts = createRequire(import.meta.url)('typescript') as typeof TypeScript
 
 /** The return types of decision functions: verdicts, reconciler steps, evidence, blockers and selected members. */
-const DECISION_TYPE =
-  /^(?:\w*Verdict|Wait|Refusal|ReconcileStep|Claim|HostProof|(?:string|ObservedMember|MemberId) \| undefined)\b/
+export const DECISION_TYPES = [
+  /^\w*Verdict\b/, /^Wait\b/, /^Refusal\b/, /^ReconcileStep\b/, /^Claim\b/, /^HostProof\b/,
+  /^string \| undefined\b/, /^ObservedMember \| undefined\b/, /^MemberId \| undefined\b/
+]
 /** The names of functions that evaluate rules only to produce a message, a status report or a wait estimate. */
-const REPORTING_FUNCTION = /^(?:explain\w+|admissionBlocker|persistentBlocker)$/
+export const REPORTING_FUNCTIONS = [/^explain\w+$/, /^admissionBlocker$/, /^persistentBlocker$/]
 /** estimate.ts computes wait estimates and Retry-After, not verdicts. types.ts only has the verdicts' constructors. */
 const RULES_FILE = /\/admission\/rules\/(?!(?:estimate|types)\.ts$)/
 const MAX_NAME_LENGTH = 105
@@ -21,7 +23,6 @@ const MAX_NAME_LENGTH = 105
  * function and its own source text.
  */
 export function instrumentRules (path: string, source: string): string {
-  const file = ts.createSourceFile(path, source, ts.ScriptTarget.Latest, /* setParentNodes */ true)
   let output = ''
   let position = 0
   const wrap = (node: TypeScript.Node, prefix: string, suffix: string): void => {
@@ -29,15 +30,11 @@ export function instrumentRules (path: string, source: string): string {
     position = node.getEnd()
   }
   const names: string[] = []
-  for (const { name, type, body } of file.statements.filter(ts.isFunctionDeclaration)) {
-    if (name === undefined || body === undefined) continue
-    if (REPORTING_FUNCTION.test(name.text)) {
-      wrap(body, '{ return withoutCounting(() => ', ') }')
-    } else if (RULES_FILE.test(path) && DECISION_TYPE.test(type?.getText() ?? '')) {
-      for (const rule of findReturnValues(body).flatMap(splitAlternatives)) {
-        wrap(rule, `rule$${names.length}(`, ')')
-        names.push(`${name.text}: ${rule.getText().replace(/\s+/g, ' ')}`.slice(0, MAX_NAME_LENGTH))
-      }
+  for (const { name, body, rules } of listFunctions(path, source)) {
+    if (isReporting(name)) wrap(body, '{ return withoutCounting(() => ', ') }')
+    for (const rule of rules) {
+      wrap(rule.node, `rule$${names.length}(`, ')')
+      names.push(rule.name)
     }
   }
   const countersPath = fileURLToPath(new URL('rule-counts.ts', import.meta.url))
@@ -46,6 +43,33 @@ export function instrumentRules (path: string, source: string): string {
     `import { defineRule, withoutCounting } from ${JSON.stringify(countersPath)}`,
     ...names.map((name, index) => `const rule$${index} = defineRule(${JSON.stringify(name)})`)
   ].join('\n')
+}
+
+interface SourceFunction {
+  readonly name: string
+  readonly returnType: string
+  readonly body: TypeScript.Node
+  /** Empty unless this is a decision function. */
+  readonly rules: ReadonlyArray<{ readonly name: string, readonly node: TypeScript.Node }>
+}
+
+/** Returns the top-level functions of a source file, with their rules. */
+export function listFunctions (path: string, source: string): SourceFunction[] {
+  const file = ts.createSourceFile(path, source, ts.ScriptTarget.Latest, /* setParentNodes */ true)
+  return file.statements.filter(ts.isFunctionDeclaration).flatMap(({ name: identifier, type, body }) => {
+    if (identifier === undefined || type === undefined || body === undefined) return []
+    const [name, returnType] = [identifier.text, type.getText()]
+    const isDecision = RULES_FILE.test(path) && DECISION_TYPES.some(pattern => pattern.test(returnType))
+    if (!isDecision || isReporting(name)) return { name, returnType, body, rules: [] }
+    const rules = findReturnValues(body).flatMap(splitAlternatives).map(node => {
+      return { name: `${name}: ${node.getText().replace(/\s+/g, ' ')}`.slice(0, MAX_NAME_LENGTH), node }
+    })
+    return { name, returnType, body, rules }
+  })
+}
+
+function isReporting (name: string): boolean {
+  return REPORTING_FUNCTIONS.some(pattern => pattern.test(name))
 }
 
 function findReturnValues (node: TypeScript.Node): TypeScript.Expression[] {

@@ -3,7 +3,7 @@ import { REASONS } from '../../src/admission/rules/reasons.ts'
 import type { WaitReason } from '../../src/admission/rules/types.ts'
 
 /** The rules that the simulation cannot reach, by the start of their name. Unit tests cover them. */
-const EXCLUSIONS: Readonly<Record<string, string>> = {
+export const EXCLUSIONS: Readonly<Record<string, string>> = {
   'validateNodeName:': 'the HTTP API validates the request',
   'validatePeerAddresses:': 'simulated hosts have no IP addresses',
   'normalizeHost:': 'parses URLs, and simulated hosts have no IP addresses',

@@ -1,0 +1,110 @@
+/**
+ * The bugs that test/long/checker.test.ts injects into the production source. `npm run mutate` covers
+ * src/admission/rules, so these are in the code around it. patterns.test.ts checks that each one still applies.
+ */
+import type { Mutation } from './build.ts'
+
+const SKIP_REPLICATION_CHECK: Mutation = {
+  file: 'src/admission/promotion.ts',
+  from: 'if (!hasAppliedMarker) {',
+  to: 'if (false) {'
+}
+
+export const BUGS: Readonly<Record<string, readonly Mutation[]>> = {
+  'a joiner that is added as a voter': [{
+    file: 'src/etcd/client/membership.ts',
+    from: 'peerURLs: [peerUrl], isLearner: true',
+    to: 'peerURLs: [peerUrl], isLearner: false'
+  }],
+  'a join lock without mutual exclusion': [{
+    file: 'src/admission/state/lease.ts',
+    from: 'compare: [{ key, createRevision: 0n }]',
+    to: 'compare: []'
+  }],
+  'a join lock that is not released after a join': [{
+    file: 'src/admission/reconciler.ts',
+    from: /await lock\.release\(\)(?=\s+logger\.step\()/,
+    to: ''
+  }],
+  'a verdict that is not rechecked under the join lock': [{
+    file: 'src/admission/admit.ts',
+    from: /joiner\.evaluate\(.*\)(?=\s+if \(\w+\.kind !== 'admit' &&)/,
+    to: '{ kind: \'admit\' }'
+  }],
+  'a promotion that ignores the final probe': [{
+    file: 'src/admission/promotion.ts',
+    from: 'if (blocker !== undefined) return blocker',
+    to: ''
+  }, SKIP_REPLICATION_CHECK],
+  'the promotion of a partitioned learner': [SKIP_REPLICATION_CHECK],
+  'a promotion based on a stale probe': [{
+    file: 'src/admission/promotion.ts',
+    from: /(?<=const probeValidForMs = ).*/,
+    to: '60_000'
+  }],
+  'a probe that gives up before it has connected to a distant member': [{
+    file: 'src/admission/observer.ts',
+    from: '\'wait-for-connections\'',
+    to: '\'strict\''
+  }],
+  'a host proof that ignores a failed challenge': [{
+    file: 'src/admission/host-proof.ts',
+    from: /await answersAtPeerUrl\(.*\)/,
+    to: 'true'
+  }, {
+    // The reachability check before admission would also stop the impostor.
+    file: 'src/admission/reachability.ts',
+    from: 'request.challenge === undefined || !isInPeerNetwork',
+    to: 'true'
+  }],
+  'a host proof that accepts any source address': [{
+    file: 'src/admission/host-proof.ts',
+    from: '!isMemberAddress || ',
+    to: ''
+  }],
+  'a host proof that mistakes a partition for a closed port': [{
+    file: 'src/admission/host-proof.ts',
+    from: 'return prober.refusesConnections(',
+    to: 'return true || ('
+  }],
+  'a host proof that rejects a reinstalled k0s controller': [{
+    file: 'src/admission/host-proof.ts',
+    from: /await isFromStoppedMemberHost\(.*\)/,
+    to: 'false'
+  }],
+  'a host proof that rejects a correct answer to the challenge': [{
+    file: 'src/admission/host-proof.ts',
+    from: /await answersAtPeerUrl\(.*\)/,
+    to: 'false'
+  }],
+  'a pending member that is not adopted after its server dies': [{
+    file: 'src/admission/reconciler.ts',
+    from: 'if (view.stale || view.lock !== undefined || orphan === undefined)',
+    to: 'if (true)'
+  }],
+  'a joiner that overtakes earlier joiners on the same server': [{
+    file: 'src/admission/state/queue.ts',
+    from: 'return [...rivals.keys()].some(isAhead)',
+    to: 'return false'
+  }],
+  'a joiner that overtakes earlier joiners on other servers': [{
+    file: 'src/admission/state/queue.ts',
+    from: /(?<=const HEAD_START_MS = ).*/,
+    to: '0'
+  }],
+  'a refusal based on a stale view': [{
+    file: 'src/admission/evaluate.ts',
+    from: /if \(\w+\.kind !== 'refuse' && .*\)(?= return)/,
+    to: 'if (true)'
+  }],
+  'a cleanup that is not rechecked under the join lock': [{
+    file: 'src/admission/cleanup.ts',
+    from: /selectDeadVoter\(.*\)\?\.id !== \w+\.id/,
+    to: 'false'
+  }],
+  'a queue entry that is not deleted after admission': [{
+    file: 'src/admission/state/queue.ts',
+    from: /if \(entry !== undefined\) void revokeLease\(.*\)/,
+    to: ''
+  }]
+}
