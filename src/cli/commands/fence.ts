@@ -1,5 +1,4 @@
 /** The commands with which an operator chooses between two clusters: `lockkeeper fence` and `member unfence`. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
 import { hexId, memberId } from '../../admission/rules/types.ts'
 import { deliverFenceNotice, fetchFenceReport } from '../../member/fencing/client.ts'
@@ -12,6 +11,7 @@ import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
+import { retryUntilOk } from '../../lib/poll.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { memberCaFiles } from '../../member/state/certificates.ts'
 import { readKnownServers } from '../../member/state/cluster-cache.ts'
@@ -131,18 +131,15 @@ async function deliver (record: FenceRecord): Promise<ReadonlySet<NoticeOutcome>
 }
 
 async function waitUntilStopped ({ notice, peerUrls }: FenceRecord, peerClient: EtcdHttpClient): Promise<void> {
-  const deadlineMs = performance.now() + STOP_TIMEOUT_MS
-  for (;;) {
+  const { running } = await retryUntilOk(async () => {
     const clusters = await findRunningClusters(peerClient, peerUrls)
     const running = clusters.find(({ clusterId }) => clusterId === notice.clusterId)
-    if (running === undefined) return
-    if (performance.now() >= deadlineMs) {
-      const hosts = running.responses.map(({ url }) => urlHost(url)).join(', ')
-      throw new LockkeeperError(`members of cluster ${notice.clusterId} are still running. Stop and disable them on ` +
-        `${hosts} (systemd: \`systemctl disable --now etcd\`), and run this again`, { code: 'SplitBrain' })
-    }
-    await sleep(POLL_INTERVAL_MS)
-  }
+    return { ok: running === undefined, running }
+  }, { intervalMs: POLL_INTERVAL_MS, timeoutMs: STOP_TIMEOUT_MS })
+  if (running === undefined) return
+  const hosts = running.responses.map(({ url }) => urlHost(url)).join(', ')
+  throw new LockkeeperError(`members of cluster ${notice.clusterId} are still running. Stop and disable them on ` +
+    `${hosts} (systemd: \`systemctl disable --now etcd\`), and run this again`, { code: 'SplitBrain' })
 }
 
 /** Creates the `member unfence` subcommand. */

@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
 import { createLogUpdate } from 'log-update'
 import type { ClusterView } from '../../admission/rules/types.ts'
@@ -11,6 +10,7 @@ import type { Finding } from '../../status/findings.ts'
 import { formatProtection, reportProtection } from '../../k0s/protection.ts'
 import { formatReplacementTime } from '../../status/replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportMembers } from '../../status/report.ts'
+import { repeatEvery } from '../../lib/poll.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
 import { probeApi } from '../../doctor/api-probe.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
@@ -90,19 +90,18 @@ async function printPageLink (flags: StatusFlags): Promise<void> {
 
 /** Prints the output of `render` whenever it changes, until interrupted. Redraws in place on a terminal. */
 async function watch (render: () => Promise<string>): Promise<void> {
-  const interrupted = new Promise<true>(resolve => {
-    onInterrupt(() => { resolve(true) }, { once: true })
-  })
+  const interrupted = new AbortController()
+  onInterrupt(() => { interrupted.abort() }, { once: true })
   const redraw = process.stdout.isTTY ? createLogUpdate(process.stdout) : undefined
   let previous = ''
-  do {
+  await repeatEvery(WATCH_INTERVAL_MS, interrupted.signal, async () => {
     const output = await render()
     if (output !== previous) {
       if (redraw === undefined) process.stdout.write(`${output}\n`)
       else redraw(output)
     }
     previous = output
-  } while (await Promise.race([interrupted, sleep(WATCH_INTERVAL_MS)]) !== true)
+  })
   redraw?.done()
 }
 

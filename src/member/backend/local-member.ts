@@ -11,10 +11,10 @@ import { settingsFromFlags } from '../../config/options.ts'
 import type { ServeFlags } from '../../config/options.ts'
 import { parseSettings } from '../../config/settings.ts'
 import { readOtherPeerUrls } from '../etcd/local-member.ts'
-import { systemClock } from '../../lib/clock.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
+import { repeatEvery } from '../../lib/poll.ts'
 import {
   bootstrapCluster, BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, splitSharedFlags
 } from '../bootstrap/bootstrap.ts'
@@ -71,15 +71,14 @@ export async function openLocalMember (context: Lifecycle): Promise<ServedMember
 /** Rejects if the member moves to another address or cluster, since the server reads those only at startup. */
 async function watchForChange ({ dataDir, member }: HostMember, signal: AbortSignal): Promise<void> {
   const identify = ({ clusterId, peerUrl, etcd }: ActiveMember): unknown => [clusterId, peerUrl, etcd]
-  while (!signal.aborted) {
-    await systemClock.sleep(CHANGE_POLL_INTERVAL_MS, signal)
+  await repeatEvery(CHANGE_POLL_INTERVAL_MS, signal, async () => {
     // A missing or unreadable member may come back unchanged. Meanwhile, the server reports that it is not ready.
     const current = await readTrustedMember(dataDir).catch(() => undefined)
     if (isActive(current) && !isDeepStrictEqual(identify(current), identify(member))) {
       throw new LockkeeperError(`the member in ${dataDir} has moved to another address or cluster. Restart the server`,
         { code: 'MemberChanged' })
     }
-  }
+  })
 }
 
 async function lockServerDir ({ flags: { dataDir }, onClose }: Lifecycle): Promise<void> {

@@ -11,9 +11,9 @@ import type { MemberIds } from '../etcd/wal.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { findFreePort } from '../../lib/free-port.ts'
 import { formatUrl } from '../../lib/net.ts'
+import { retryUntilOk } from '../../lib/poll.ts'
 import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import { JoinError } from '../errors.ts'
-import { sleepUnlessAborted } from '../join/retry.ts'
 import type { ActiveMember, MemberFile } from '../state/member-file.ts'
 
 const STOP_TIMEOUT_MS = 10_000
@@ -87,16 +87,16 @@ export async function withStagingEtcd<T> (
 async function retryUntilReady<T> (
   timeoutMs: number, signal: AbortSignal, attempt: () => Promise<EtcdResult<T>>
 ): Promise<T> {
-  const deadlineMs = performance.now() + timeoutMs
-  for (;;) {
-    signal.throwIfAborted()
+  const last = await retryUntilOk(async () => {
     const result = await attempt()
-    if (result.ok) return result.value
-    const { kind, message } = result.failure
-    if (PERMANENT_FAILURES.includes(kind)) throw new LockkeeperError(`etcd rejected a request: ${message}`)
-    if (performance.now() >= deadlineMs) throw new JoinError('Timeout', `etcd did not become ready: ${message}`)
-    await sleepUnlessAborted(POLL_INTERVAL_MS, signal)
-  }
+    if (!result.ok && PERMANENT_FAILURES.includes(result.failure.kind)) {
+      throw new LockkeeperError(`etcd rejected a request: ${result.failure.message}`)
+    }
+    return result
+  }, { intervalMs: POLL_INTERVAL_MS, timeoutMs, signal })
+  if (last.ok) return last.value
+  signal.throwIfAborted()
+  throw new JoinError('Timeout', `etcd did not become ready: ${last.failure.message}`)
 }
 
 /**

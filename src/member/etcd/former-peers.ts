@@ -6,7 +6,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { Server } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { systemClock } from '../../lib/clock.ts'
 import { isLoopback, unmapIPv4, urlHost } from '../../lib/net.ts'
 
 /** Dials over loopback fail immediately, so a local peer retries about ten times in this period. */
@@ -43,8 +43,7 @@ export async function listenForFormerPeers (peerUrl: string, signal: AbortSignal
   if (isOnLoopback) await listen(server, port, host)
   else await listen(server, port).catch(async () => listen(server, port, host))
   // Sleep rather than use AbortSignal.timeout, which Node may garbage-collect inside AbortSignal.any before it fires.
-  // The sleep rejects only on abort, which just ends the wait.
-  await sleep(isOnLoopback ? LOOPBACK_LISTEN_MS : NETWORK_LISTEN_MS, undefined, { signal }).catch(() => undefined)
+  await systemClock.sleep(isOnLoopback ? LOOPBACK_LISTEN_MS : NETWORK_LISTEN_MS, signal)
   server.close()
   // Dials over loopback come from a single-host cluster, so they count only if the peer URL is also on loopback.
   return [...dialCounts]

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { closeSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { pollUntil } from '../../lib/poll.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { followSpool, openSpool } from './log-spool.ts'
 
@@ -168,10 +168,10 @@ export async function stopOrphan (pidFile: string, dataDir: string): Promise<num
   if (readProcessStat(pid)?.parentPid === parentPid) return parentPid
   sendSignal(pid, 'SIGTERM')
   sendSignal(pid, 'SIGCONT') // A stopped process handles SIGTERM only after it resumes.
-  const deadlineMs = performance.now() + SIGTERM_GRACE_MS
-  while (isEtcdRunning(pid, dataDir)) {
-    if (performance.now() > deadlineMs) sendSignal(pid, 'SIGKILL')
-    await sleep(POLL_INTERVAL_MS)
+  const hasExited = (): boolean => !isEtcdRunning(pid, dataDir)
+  if (!await pollUntil(hasExited, { intervalMs: POLL_INTERVAL_MS, timeoutMs: SIGTERM_GRACE_MS })) {
+    sendSignal(pid, 'SIGKILL')
+    await pollUntil(hasExited, { intervalMs: POLL_INTERVAL_MS })
   }
   return undefined
 }

@@ -9,6 +9,7 @@ import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
 import { findRunningClusters, hasMajority } from '../../etcd/probe/clusters.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
+import { repeatEvery } from '../../lib/poll.ts'
 import { memberCaFiles } from '../state/certificates.ts'
 import {
   describeFence, findNotice, isAuthentic, listApiUrls, readFence, receiveNotice
@@ -96,14 +97,13 @@ export class Fencer {
   async #repeat (operation: string, action: () => Promise<void>, intervalMs = INTERVAL_MS): Promise<void> {
     const { logger, shutdownSignal } = this.#options
     let lastError: string | undefined
-    while (!shutdownSignal.aborted) {
+    await repeatEvery(intervalMs, shutdownSignal, async () => {
       const error = await action().then(() => undefined, errorMessage)
       if (error !== undefined && error !== lastError) {
         logger.error({ event: 'fencing-failed' }, `cannot ${operation}: ${error}`)
       }
       lastError = error
-      await systemClock.sleep(intervalMs, shutdownSignal)
-    }
+    })
   }
 
   async #readOwnFence (): Promise<FenceNotice | undefined> {

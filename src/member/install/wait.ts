@@ -1,6 +1,7 @@
 /** Waits for conditions and services, and reports the reason for a long wait. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
+import { retryUntilOk } from '../../lib/poll.ts'
 import type { Result } from '../../lib/result.ts'
 import { findExitCause } from '../join/decide.ts'
 import type { InstallContext } from './context.ts'
@@ -25,21 +26,19 @@ export async function waitUntil<Value extends object> (
 ): Promise<Value> {
   let quietSinceMs = performance.now()
   let reported = ''
-  for (;;) {
+  const last = await retryUntilOk(async () => {
     const result = await check()
-    if (result.ok) return result
-    if (signal.aborted) {
-      const cause: unknown = signal.reason
-      const code = cause instanceof LockkeeperError ? cause.code : 'Timeout'
-      throw new LockkeeperError(`${errorMessage(cause)}. Last status: ${result.message}`, { code, cause })
-    }
-    if (result.message !== reported && performance.now() - quietSinceMs >= QUIET_PERIOD_MS) {
+    if (!result.ok && result.message !== reported && performance.now() - quietSinceMs >= QUIET_PERIOD_MS) {
       quietSinceMs = performance.now()
       reported = result.message
       onEvent({ kind: 'progress', message: reported })
     }
-    await sleep(POLL_INTERVAL_MS)
-  }
+    return result
+  }, { intervalMs: POLL_INTERVAL_MS, signal })
+  if (last.ok) return last
+  const cause: unknown = signal.reason
+  const code = cause instanceof LockkeeperError ? cause.code : 'Timeout'
+  throw new LockkeeperError(`${errorMessage(cause)}. Last status: ${last.message}`, { code, cause })
 }
 
 /**

@@ -3,13 +3,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { ApiConnectionError, describeResponse } from '../../api/client.ts'
 import type { ApiResponse } from '../../api/client.ts'
 import { errorMessage, RefusedError } from '../../lib/errors.ts'
+import { backoffMs } from '../../lib/poll.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener, WaitingEvent } from './events.ts'
 
 /** Load balancers close idle connections after 30 to 60 seconds by default. */
 const LONG_POLL_SECONDS = 25
 /** The backoff applies only if there is no Retry-After header. */
-const INITIAL_BACKOFF_MS = 1_000
 const MAX_BACKOFF_MS = 5_000
 const RETRYABLE_CLIENT_ERRORS = [408, 425, 429]
 
@@ -50,7 +50,7 @@ export async function pollServer<Body, Value> (
 
     const { event, retryAfterMs } = attempt
     failures = retryAfterMs === undefined ? failures + 1 : 0
-    const delayMs = addJitter(retryAfterMs ?? Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** (failures - 1)))
+    const delayMs = addJitter(retryAfterMs ?? backoffMs(failures, MAX_BACKOFF_MS))
     if (performance.now() + delayMs >= deadlineMs) {
       throw new JoinError('Timeout', `not admitted within --timeout: ${event.detail}`)
     }

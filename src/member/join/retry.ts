@@ -1,7 +1,7 @@
 /** The deadline and backoff for restarting etcd. */
-import { setTimeout as sleep } from 'node:timers/promises'
+import { systemClock } from '../../lib/clock.ts'
+import { backoffMs } from '../../lib/poll.ts'
 
-const INITIAL_BACKOFF_MS = 1_000
 const MAX_BACKOFF_MS = 30_000
 
 /** Tracks the deadline of a join and the exponential backoff between its attempts. */
@@ -31,15 +31,7 @@ export class RetryBudget {
 
   /** Waits until the next attempt is due or `signal` is aborted. */
   async backOff (signal: AbortSignal): Promise<void> {
-    await sleepUnlessAborted(Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** this.#failures++), signal)
-  }
-}
-
-/** Sleeps for `delayMs`, but resolves early if `signal` is aborted. */
-export async function sleepUnlessAborted (delayMs: number, signal: AbortSignal): Promise<void> {
-  try {
-    await sleep(delayMs, undefined, { signal })
-  } catch (error) {
-    if (!signal.aborted) throw error
+    this.#failures++
+    await systemClock.sleep(backoffMs(this.#failures, MAX_BACKOFF_MS), signal)
   }
 }

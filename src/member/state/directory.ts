@@ -47,7 +47,7 @@ export async function readDataIds (dataDir: string): Promise<MemberIds | undefin
   try {
     return await readWalMetadata(join(findEtcdDataDir(dataDir), 'member', 'wal'))
   } catch (error) {
-    return ignoreUnreadableData(error)
+    ignoreUnreadableData(error); return
   }
 }
 

@@ -5,15 +5,15 @@
 import { existsSync } from 'node:fs'
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
-import type { Store } from '../../admission/ports.ts'
 import { hexId } from '../../admission/rules/types.ts'
 import { readClusterConfig, reportFlags } from '../../admission/state/stored-settings.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
 import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
 import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
+import { systemClock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
+import { pollUntil } from '../../lib/poll.ts'
 import { readValidity, renewalTimeMs } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
 import { backUpIfDue } from '../backup/schedule.ts'
@@ -29,7 +29,6 @@ import { putConflict } from '../fencing/records.ts'
 import { NO_HISTORY, quorumLossTimeoutMs } from '../fencing/rules.ts'
 import { confirmQuorum, syncFenceState } from '../fencing/state.ts'
 import { renewCertificate } from '../join/phases/certificates.ts'
-import { sleepUnlessAborted } from '../join/retry.ts'
 import { isActive, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 
@@ -96,22 +95,15 @@ async function enforceFence (dataDir: string, member: ActiveMember): Promise<Fen
   let outcome = await receiveNotice(dataDir, notice, NO_HISTORY)
   if (outcome === 'undecided') {
     outcome = await withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => {
-      const quorum = await waitForQuorum(store, quorumLossTimeoutMs(member.runningFlags))
+      const polling = { intervalMs: QUORUM_POLL_MS, timeoutMs: quorumLossTimeoutMs(member.runningFlags) }
+      const hasQuorum = await pollUntil(async () => confirmQuorum(store), polling)
+      const quorum = hasQuorum ? 'present' : 'lost'
       const decided = await receiveNotice(dataDir, notice, { ...NO_HISTORY, quorum })
       if (decided === 'refused') await putConflict(store, notice.supersededBy, notice)
       return decided
     })
   }
   return outcome === 'fenced' ? notice : undefined
-}
-
-async function waitForQuorum (store: Store, timeoutMs: number): Promise<'present' | 'lost'> {
-  const deadlineMs = performance.now() + timeoutMs
-  while (performance.now() < deadlineMs) {
-    if (await confirmQuorum(store)) return 'present'
-    await sleep(QUORUM_POLL_MS)
-  }
-  return 'lost'
 }
 
 interface Exchange {
@@ -199,7 +191,7 @@ export async function syncPeriodically (
       if (!isStopped()) onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) })
     })
     for (let delayMs = MIN_INTERVAL_MS; delayMs > 0 && !isStopped(); delayMs = await readDelayMs(dataDir)) {
-      await sleepUnlessAborted(Math.min(delayMs, SCHEDULE_POLL_MS), signal)
+      await systemClock.sleep(Math.min(delayMs, SCHEDULE_POLL_MS), signal)
     }
   }
 }

@@ -4,10 +4,10 @@ import type { JoinContext } from '../context.ts'
 import type { WaitingEvent } from '../events.ts'
 import { describeAlarm, describeNoLeader, fetchAlarm, fetchLocalStatus, hasLeader } from '../../etcd/local-status.ts'
 import type { LocalStatus } from '../../etcd/local-status.ts'
-import { sleepUnlessAborted } from '../retry.ts'
 import type { PreparedMember, Runner, RunningEtcd } from '../runners/runner.ts'
 import { readSnapshotProgress } from '../snapshot-progress.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
+import { systemClock } from '../../../lib/clock.ts'
 
 const POLL_INTERVAL_MS = 100
 const REPORT_INTERVAL_MS = 1_000
@@ -79,6 +79,6 @@ async function* pollLocalStatus (
   while (!polling.signal.aborted) {
     const status = await fetchLocalStatus(client, member, config)
     if (status !== undefined) yield status
-    await sleepUnlessAborted(POLL_INTERVAL_MS, polling.signal)
+    await systemClock.sleep(POLL_INTERVAL_MS, polling.signal)
   }
 }

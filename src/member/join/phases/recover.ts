@@ -20,13 +20,13 @@ import { checkPeerTls } from '../../etcd/peers.ts'
 import { rejoinHint, rejoinRemediation } from '../../remediation.ts'
 import type { RejoinCommand } from '../../remediation.ts'
 import { findRemovalEvidence } from '../removal.ts'
-import { sleepUnlessAborted } from '../retry.ts'
 import type { RetryBudget } from '../retry.ts'
 import type { PreparedMember } from '../runners/runner.ts'
 import {
   isAdmitted, readMemberFile, readMoveAsideId, withoutMembership, writeMemberFile
 } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
+import { pollUntil } from '../../../lib/poll.ts'
 
 const ADDRESS_POLL_INTERVAL_MS = 500
 
@@ -66,9 +66,8 @@ export async function recoverFromExit (
   }
   if (diagnosis.kind === 'address-missing') {
     onEvent({ kind: 'waiting', reason: 'AddressMissing', detail: diagnosis.message })
-    while (!signal.aborted && await findMissingAddress(flags) !== undefined) {
-      await sleepUnlessAborted(ADDRESS_POLL_INTERVAL_MS, signal)
-    }
+    const hasAddress = async (): Promise<boolean> => await findMissingAddress(flags) === undefined
+    await pollUntil(hasAddress, { intervalMs: ADDRESS_POLL_INTERVAL_MS, signal })
     return signal.aborted ? 'done' : 'retry'
   }
 

@@ -2,13 +2,13 @@
  * The resume phase, which replaces the preflight and request phases if the member has data and a state file. Such a
  * member needs no permission to start: only a fence notice stops it, and everything else here is best effort.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { loadEtcdOptions, withEtcd } from '../../../etcd/connect.ts'
 import type { PortTls } from '../../../etcd/flags.ts'
 import { ignoreUnreadableData } from '../../etcd/data-file.ts'
 import { readLocalMember } from '../../etcd/local-member.ts'
 import type { LocalMember } from '../../etcd/local-member.ts'
 import { isLoopback, urlHost } from '../../../lib/net.ts'
+import { pollUntil } from '../../../lib/poll.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import { reconcileAddress } from '../address-change.ts'
 import { refreshClusterCache } from '../../state/cluster-cache.ts'
@@ -71,7 +71,7 @@ export async function pollCluster (
 /** Counts only the time spent waiting. On a host that is booting, this process's own work would use up a deadline. */
 async function waitUntilIdleFor (idleMs: number): Promise<undefined> {
   const start = performance.eventLoopUtilization()
-  while (performance.eventLoopUtilization(start).idle < idleMs) await sleep(IDLE_CHECK_INTERVAL_MS)
+  await pollUntil(() => performance.eventLoopUtilization(start).idle >= idleMs, { intervalMs: IDLE_CHECK_INTERVAL_MS })
   return undefined
 }
 
