@@ -41,11 +41,11 @@ const options = {
   logLevel: 'warning'
 } satisfies BuildOptions
 
-/** Builds `dist/lockkeeper.js`, `dist/joiner.js` and `dist/LICENSES`. */
+/** Builds `dist/lockkeeper.js` and `dist/LICENSES`. */
 export async function bundle (): Promise<void> {
   const { metafile, outputFiles } = await build({
     ...options,
-    entryPoints: { lockkeeper: 'src/cli/main.ts', joiner: 'src/member/index.ts' },
+    entryPoints: { lockkeeper: 'src/cli/main.ts' },
     outdir: 'dist',
     chunkNames: 'chunks/[name]-[hash]',
     // Each command loads only the chunks that it needs.

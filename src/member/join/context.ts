@@ -1,8 +1,31 @@
-/** The values that the phases of a join share. */
+/** The options of a join, and the values that its phases share. */
 import type { ExtraFlags } from '../etcd/config.ts'
-import type { JoinOptions } from './options.ts'
 import type { Runner } from './runners/runner.ts'
+import type { RunnerOptions } from './runners/select.ts'
+import type { MemberDirOptions } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
+
+export interface JoinOptions extends MemberDirOptions, RunnerOptions {
+  /** Provides the join token. It may reject if there is none: restarting a member does not require a token. */
+  readonly token: () => Promise<JoinToken>
+  /** Defaults to an address of this host that the server can reach. */
+  readonly peerUrl?: string | undefined
+  /** A directory with the member's certificates. By default they are issued by the cluster's etcd CA. */
+  readonly certDir?: string | undefined
+  /** Extra etcd flags, which override the joiner's settings. */
+  readonly etcdFlags?: readonly string[]
+  /** The path of the etcd binary. Defaults to LOCKKEEPER_ETCD_BINARY, or else the first suitable one on PATH. */
+  readonly etcdBinary?: string | undefined
+  /** If the existing member has this ID, its data is renamed and the host rejoins. Use `unknown` if it has no ID. */
+  readonly moveAside?: string | undefined
+  /** Runs the preflight checks without joining. */
+  readonly checkOnly?: boolean
+  /** How long to keep retrying. Defaults to 30 minutes. The timeout never stops a running etcd. */
+  readonly timeoutMs?: number
+  /** Cancels the join and stops etcd. */
+  readonly signal: AbortSignal
+}
 
 export interface JoinContext extends Pick<
   JoinOptions, 'name' | 'token' | 'peerUrl' | 'certDir' | 'etcdBinary' | 'moveAside' | 'signal' | 'onEvent'

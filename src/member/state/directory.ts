@@ -12,12 +12,20 @@ import { UsageError } from '../../lib/errors.ts'
 import { discardLastGood } from './env-file.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener } from '../join/events.ts'
-import type { MemberDirOptions } from '../join/options.ts'
 import { joinCommandFor } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
 
 /** The member directory of deploy/systemd/etcd.service. */
 const SERVICE_DIR = '/var/lib/etcd'
+
+export interface MemberDirOptions {
+  /** The member name. Defaults to the host name. */
+  readonly name?: string | undefined
+  /** The member directory. */
+  readonly dataDir?: string | undefined
+  /** If `dataDir` is not set, the member directory is `<membersDir>/<name>`. */
+  readonly membersDir?: string | undefined
+}
 
 export interface MemberDirLock {
   readonly dataDir: string

@@ -1,7 +1,15 @@
-import type { RunnerOptions } from '../options.ts'
 import { createChildProcessRunner } from './child-process.ts'
 import type { Runner } from './runner.ts'
 import { createSystemdRunner } from './systemd.ts'
+import type { JoinEventListener } from '../events.ts'
+
+export interface RunnerOptions {
+  /** If set, etcd's configuration is written to this file as ETCD_* variables, and a service manager starts etcd. */
+  readonly etcdEnvFile?: string | undefined
+  /** Receives each log line of the etcd child process. */
+  readonly onEtcdLine?: (line: string) => void
+  readonly onEvent: JoinEventListener
+}
 
 /** Returns the systemd runner if an environment file is configured, and the child process runner otherwise. */
 export function selectRunner ({ etcdEnvFile, onEtcdLine, onEvent }: RunnerOptions, dataDir: string): Runner {

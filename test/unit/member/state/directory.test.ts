@@ -3,9 +3,8 @@ import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import { findRejoinCommand, lockMemberDir } from '../../../../src/member/state/directory.ts'
-import type { MemberDirLock } from '../../../../src/member/state/directory.ts'
+import type { MemberDirLock, MemberDirOptions } from '../../../../src/member/state/directory.ts'
 import { listLocalMembers } from '../../../../src/member/state/discovery.ts'
-import type { MemberDirOptions } from '../../../../src/member/join/options.ts'
 import { writeMemberFile } from '../../../../src/member/state/member-file.ts'
 
 /** The lock must be released on teardown, because a later test directory may reuse the inode. */
