@@ -10,7 +10,6 @@ import type { FastifyBaseLogger } from 'fastify'
 import { settingsFromFlags } from '../../config/options.ts'
 import type { ServeFlags } from '../../config/options.ts'
 import { parseSettings } from '../../config/settings.ts'
-import { readOtherPeerUrls } from '../etcd/local-member.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
@@ -19,7 +18,7 @@ import {
   bootstrapCluster, BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, splitSharedFlags
 } from '../bootstrap/bootstrap.ts'
 import { parseExtraFlags } from '../etcd/config.ts'
-import { findEtcdDataDir, findRejoinCommand, isMemberDirLocked } from '../state/directory.ts'
+import { findRejoinCommand, isMemberDirLocked } from '../state/directory.ts'
 import {
   findHostMember, ignoreInaccessible, listMemberDirs, readTrustedMember, serverMemberDir, serviceMemberDir
 } from '../state/discovery.ts'
@@ -171,7 +170,6 @@ export async function checkNoPreviousCluster (dataDir: string, rejoinCommand: st
 /** Runs the joiner on the server's own member directory, and waits briefly for etcd to have a leader. */
 async function runMember ({ flags, logger, startupSignal, onClose }: Lifecycle, dataDir: string): Promise<ServedMember> {
   const stop = new AbortController()
-  const peerUrl = flags.peerUrl ?? await findPublicPeerUrl(flags, dataDir, logger)
   const etcdLogger = logger.child({ from: 'etcd' })
   let onStarted = (): void => undefined
   const started = new Promise<void>(resolve => {
@@ -181,7 +179,7 @@ async function runMember ({ flags, logger, startupSignal, onClose }: Lifecycle, 
   const stopped = joinCluster({
     dataDir,
     name: flags.name,
-    peerUrl,
+    peerUrl: flags.peerUrl,
     etcdFlags: flags.etcdFlags,
     token: async () => Promise.reject(new MemberUsageError('TokenMissing', '`lockkeeper serve` takes no token')),
     signal: stop.signal,
@@ -206,21 +204,6 @@ async function runMember ({ flags, logger, startupSignal, onClose }: Lifecycle, 
   const found = await findHostMember([dataDir])
   if (found === undefined) throw new MemberUsageError('MemberRemoved', `the member in ${dataDir} left its cluster`)
   return { ...found, stopped }
-}
-
-/** Returns a peer URL that other hosts can reach, if the server now listens on the network but its member does not. */
-async function findPublicPeerUrl (
-  flags: ServeFlags, dataDir: string, logger: FastifyBaseLogger
-): Promise<string | undefined> {
-  const { peerUrl = '', memberId = '' } = await readTrustedMember(dataDir) ?? {}
-  const host = await chooseAdvertiseHost(flags)
-  if (isLoopback(host) || !isLoopback(urlHost(peerUrl))) return undefined
-  // The joiner reports unreadable data, with instructions for recovery.
-  const peers = await readOtherPeerUrls(findEtcdDataDir(dataDir), memberId).catch(() => [])
-  if (peers.length === 0) return chooseFirstPeerUrl(host, dataDir)
-  logger.warn({ event: 'etcd-on-loopback' }, `etcd listens on loopback (${peerUrl}), so joiners on other hosts will ` +
-  `be refused. To move it to ${host}, remove the other members (\`lockkeeper leave\`) and restart the server`)
-  return undefined
 }
 
 function logMemberEvent (logger: FastifyBaseLogger, event: JoinEvent): void {

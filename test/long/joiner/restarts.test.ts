@@ -10,6 +10,8 @@ import {
   temporaryDirectory
 } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
+import { findFreePort } from '../../../src/lib/free-port.ts'
+import { formatUrl, hostAddresses } from '../../../src/lib/net.ts'
 
 t.test('a restarted member does not report itself as a voter until the cluster has a leader', async t => {
   const server = await startServer(t)
@@ -33,10 +35,12 @@ t.test('join without --json warns that stopping one of two voters breaks quorum'
   t.match(joiner.stdout(), /loses quorum/)
 })
 
-t.test('a server bootstrapped on loopback moves to a routable address and admits joiners', async t => {
+t.test('a server bootstrapped on loopback moves to a routable --peer-url and admits joiners', async t => {
   const original = await startServer(t)
   await original.stop()
-  const options = { dataDir: original.dataDir, port: original.port, flags: [`--listen=:${original.port}`] }
+  const routableUrl = formatUrl('https', hostAddresses()[0]!, await findFreePort())
+  const flags = [`--listen=:${original.port}`, `--peer-url=${routableUrl}`]
+  const options = { dataDir: original.dataDir, port: original.port, flags }
   const stateFile = join(original.dataDir, 'member', 'member.json')
   const oldState = await readFile(stateFile, 'utf8')
   const moved = await startServer(t, options)
