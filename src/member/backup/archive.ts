@@ -13,7 +13,7 @@ import * as tar from 'tar-stream'
 import { filterSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { errorMessage, UsageError } from '../../lib/errors.ts'
-import { BOOLEAN, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
+import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
 import type { GrantedCas } from '../state/certificates.ts'
 
 export interface BackupManifest {
@@ -73,7 +73,7 @@ const parseFields = jsonParser({
   properties: {
     createdAt: { type: 'string', format: 'date-time' },
     node: STRING,
-    clusterId: { type: 'string', pattern: '^[0-9a-f]{1,16}$' },
+    clusterId: HEX_ID,
     revision: UINT64,
     etcdVersion: STRING,
     standalone: BOOLEAN,

@@ -16,7 +16,6 @@ import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import { JoinError } from '../errors.ts'
 import type { ActiveMember, MemberFile } from '../state/member-file.ts'
 
-const STOP_TIMEOUT_MS = 10_000
 const CALL_TIMEOUT_MS = 1_000
 const POLL_INTERVAL_MS = 50
 const PERMANENT_FAILURES: readonly FailureKind[] = ['invalid', 'no-space', 'corrupt', 'auth']
@@ -77,10 +76,8 @@ export async function withStagingEtcd<T> (
     }))
   } finally {
     // A clean shutdown flushes the database, from which the joiner reads the member's identity.
-    child.signal('SIGTERM')
-    const killTimer = setTimeout(() => { child.signal('SIGKILL') }, STOP_TIMEOUT_MS)
+    child.terminate()
     await child.exited
-    clearTimeout(killTimer)
   }
 }
 

@@ -77,8 +77,9 @@ export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcd
 async function * findCandidates (
   env: Environment, preferredPath: string | undefined, readVersion: typeof readBinaryVersion
 ): AsyncGenerator<EtcdBinary> {
-  const paths = listPathCandidates(env['PATH'] ?? '')
-  for (const path of preferredPath === undefined ? paths : [preferredPath, ...paths]) {
+  const paths = listPathDirectories(env).map(directory => resolve(directory, 'etcd'))
+  if (preferredPath !== undefined) paths.unshift(preferredPath)
+  for (const path of paths) {
     if (!await isExecutable(path)) continue
     const version = await readVersion(path)
     if (version !== undefined && !isTooOld(version)) yield { path, version, source: 'path' }
@@ -122,9 +123,9 @@ function isTooOld (version: EtcdVersion): boolean {
   return compareVersions(version, MIN_ETCD_VERSION) < 0
 }
 
-/** Skips empty PATH entries, which would run a binary from the current directory. */
-function listPathCandidates (path: string): string[] {
-  return path.split(delimiter).filter(directory => directory !== '').map(directory => resolve(directory, 'etcd'))
+/** Lists the directories on PATH. Skips empty entries, which would run a binary from the current directory. */
+export function listPathDirectories (env: Environment): string[] {
+  return (env['PATH'] ?? '').split(delimiter).filter(directory => directory !== '')
 }
 
 /** Lists the supported versions in the cache, newest first. Skips other entries, such as unfinished downloads. */

@@ -1,11 +1,11 @@
 /** Locates and runs `etcdutl`, which writes restored data so that Lockkeeper need not know etcd's storage format. */
 import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
-import { delimiter, dirname, join, resolve } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { jsonParser, NUMBER } from '../../lib/json.ts'
-import { etcdCacheDir } from './binary.ts'
+import { etcdCacheDir, listPathDirectories } from './binary.ts'
 import { PINNED_RELEASE } from './download.ts'
 import { etcdEnvironment } from './spawn.ts'
 
@@ -27,7 +27,7 @@ export interface SnapshotRestore {
 
 /** Finds an etcdutl that can bump the revision (3.5.10 or newer): next to etcd, on PATH, or in the cache. */
 export async function findEtcdutl (etcdBinary: string): Promise<string | undefined> {
-  const onPath = (process.env['PATH'] ?? '').split(delimiter).filter(directory => directory !== '')
+  const onPath = listPathDirectories(process.env)
   for (const directory of [dirname(etcdBinary), ...onPath, join(etcdCacheDir(), PINNED_RELEASE.version)]) {
     const path = resolve(directory, 'etcdutl')
     const help = await run(path, ['snapshot', 'restore', '--help'], AbortSignal.timeout(HELP_TIMEOUT_MS))

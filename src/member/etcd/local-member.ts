@@ -64,7 +64,7 @@ export async function readLocalMember (etcdDir: string): Promise<LocalMember | u
   // These reach the state file, and the messages of commands that root runs.
   if ([name, ...peerURLs, ...clientURLs ?? []].some(text => /\p{Cc}/u.test(text))) return undefined
   const otherPeerUrls = listOtherPeerUrls(members, memberId)
-  const otherClientUrls = [...members].flatMap(([id, other]) => id === memberId ? [] : other.clientURLs?.[0] ?? [])
+  const otherClientUrls = listOthers(members, memberId).flatMap(other => other.clientURLs?.[0] ?? [])
   const urls = { peerUrls: peerURLs, clientUrls: clientURLs ?? [], otherPeerUrls, otherClientUrls }
   return { id: memberId, clusterId, name, ...urls }
 }
@@ -105,7 +105,7 @@ export async function isMarkedRemoved (etcdDir: string, memberId: string): Promi
  */
 export async function readLearners (etcdDir: string): Promise<readonly string[]> {
   const directory = join(etcdDir, 'member', 'snap')
-  const learners = [...await readMembers(etcdDir)].flatMap(([id, { isLearner }]) => isLearner === true ? [id] : [])
+  const learners = [...await readMembers(etcdDir)].filter(([, { isLearner }]) => isLearner === true).map(([id]) => id)
   if (learners.length === 0) return []
   if (learners.length > MAX_SEARCHES) throw new EtcdDataError('DataCorrupt', databasePath(etcdDir), 'too many learners')
   const [snapshot] = await listNewestFirst(directory, '.snap')
@@ -174,7 +174,11 @@ const parseMember: (json: string) => StoredMember | undefined = jsonParser({
 function listOtherPeerUrls (
   members: ReadonlyMap<string, StoredMember>, memberId: string
 ): ReadonlyArray<readonly string[]> {
-  return [...members].flatMap(([id, { peerURLs }]) => id === memberId || peerURLs === undefined ? [] : [peerURLs])
+  return listOthers(members, memberId).map(({ peerURLs }) => peerURLs).filter(urls => urls !== undefined)
+}
+
+function listOthers (members: ReadonlyMap<string, StoredMember>, memberId: string): StoredMember[] {
+  return [...members].filter(([id]) => id !== memberId).map(([, member]) => member)
 }
 
 /** Reads the `members` bucket, keyed by hexadecimal member ID. */
@@ -217,6 +221,7 @@ function parseVersion (cluster: ReadonlyMap<string, Buffer>): string | undefined
   return /^\d{1,2}\.\d{1,2}/.exec(cluster.get('clusterVersion')?.toString() ?? '')?.[0]
 }
 
-function databasePath (etcdDir: string): string {
+/** Returns the path of the database in an etcd data directory. */
+export function databasePath (etcdDir: string): string {
   return join(etcdDir, 'member', 'snap', 'db')
 }

@@ -17,6 +17,8 @@ export interface EtcdProcess {
   readonly exited: Promise<EtcdExit>
   /** Sends a signal to etcd. Does nothing if etcd has exited. */
   signal: (signal: NodeJS.Signals) => void
+  /** Starts a graceful shutdown, and kills etcd if that takes too long. */
+  terminate: () => void
 }
 
 export interface EtcdExit {
@@ -87,7 +89,11 @@ export async function spawnEtcd ({ binary, args, pidFile, onLine }: SpawnEtcdOpt
     rmSync(pidFile, { force: true })
     return { code: code as EtcdExit['code'], signal: signal as EtcdExit['signal'], lastLines }
   })
-  return { pid, exited, signal: signal => { child.kill(signal) } }
+  const terminate = (): void => {
+    child.kill('SIGTERM')
+    setTimeout(() => { child.kill('SIGKILL') }, SIGTERM_GRACE_MS).unref()
+  }
+  return { pid, exited, terminate, signal: signal => { child.kill(signal) } }
 }
 
 /** Remediation for fatal etcd errors whose message does not suggest a fix. */
@@ -106,7 +112,7 @@ export function describeExit ({ code, signal, lastLines }: EtcdExit): string {
   const summary = `etcd exited (${signal ?? `exit code ${code ?? '?'}`})`
   const fatalMessage = findFatalMessage(lastLines)
   if (fatalMessage === undefined) return [`${summary}. Last output:`, ...lastLines.slice(-DISPLAYED_LINES)].join('\n')
-  const hints = FATAL_ERROR_HINTS.flatMap(([pattern, hint]) => pattern.test(fatalMessage) ? [hint] : [])
+  const hints = FATAL_ERROR_HINTS.filter(([pattern]) => pattern.test(fatalMessage)).map(([, hint]) => hint)
   return [`${summary}: ${fatalMessage}`, ...hints].join('. ')
 }
 
@@ -141,11 +147,6 @@ export function validateEtcdArgs (binary: string, args: readonly string[]): stri
   const lines = `${stderr}${stdout}`.split('\n').filter(line => line.trim() !== '')
   const loggedError = /"error":"([^"]*)"/.exec(lines.at(-1) ?? '')?.[1]
   return error?.message ?? loggedError ?? lines[0] ?? `exit code ${status ?? '?'}`
-}
-
-/** Returns the port that etcd found already in use, or undefined if etcd exited for another reason. */
-export function findConflictingPort ({ lastLines }: EtcdExit): string | undefined {
-  return lastLines.map(line => /:(\d+): bind: address already in use/.exec(line)?.[1]).find(port => port !== undefined)
 }
 
 /**

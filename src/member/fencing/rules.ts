@@ -3,6 +3,7 @@ import type { FenceNotice } from '../../api/schemas.ts'
 
 /** A restore assumes that the old cluster is dead. A cluster that has served for this long refutes that. */
 export const MIN_SERVING_MS = 60_000
+const MIN_QUORUM_LOSS_MS = 10_000
 
 /** What a process has observed of the local member's quorum. */
 export interface QuorumHistory {
@@ -73,5 +74,6 @@ export function supersedeEarlierRestore (
 /** Returns the time after which a failure can no longer be due to an election, given the member's etcd flags. */
 export function quorumLossTimeoutMs (flags: { readonly 'election-timeout'?: string } | undefined): number {
   // etcd randomizes the timeout up to twice its value, and a split vote repeats the election.
-  return Math.max(10_000, 4 * Number(flags?.['election-timeout']) || 0)
+  const electionsMs = 4 * Number(flags?.['election-timeout'])
+  return Number.isNaN(electionsMs) ? MIN_QUORUM_LOSS_MS : Math.max(MIN_QUORUM_LOSS_MS, electionsMs)
 }

@@ -56,13 +56,17 @@ export async function syncFenceState (
 
 /** Keeps one record per cluster. A forced one replaces an unforced one, and otherwise the first of the latest wins. */
 function selectLatest (records: readonly FenceRecord[]): FenceRecord[] {
-  const rank = ({ notice }: FenceRecord): string => `${Number(notice.isForced)} ${notice.issuedAt}`
   const latest = new Map<string, FenceRecord>()
   for (const record of records) {
     const other = latest.get(record.notice.clusterId)
-    if (other === undefined || rank(record) > rank(other)) latest.set(record.notice.clusterId, record)
+    if (other === undefined || outranks(record, other)) latest.set(record.notice.clusterId, record)
   }
   return [...latest.values()]
+}
+
+function outranks ({ notice }: FenceRecord, { notice: other }: FenceRecord): boolean {
+  if (notice.isForced !== other.isForced) return notice.isForced
+  return notice.issuedAt > other.issuedAt
 }
 
 async function syncDismissals (dataDir: string, clusterId: string, state: FenceState, store: Store): Promise<void> {

@@ -18,7 +18,7 @@ export type PeerAddress = Pick<MemberFile, 'peerUrl' | 'isBehindNat'>
 
 /** Determines how this host relates to a peer URL that has just been chosen for it. */
 export function toPeerAddress (peerUrl: string): PeerAddress {
-  return isLocalAddress(urlHost(peerUrl)) ? { peerUrl, isBehindNat: undefined } : { peerUrl, isBehindNat: true }
+  return { peerUrl, isBehindNat: isLocalAddress(urlHost(peerUrl)) ? undefined : true }
 }
 
 /** Returns the URL at which this host reaches its own member's peer port. Few routers reflect a public address. */
@@ -49,7 +49,8 @@ export async function chooseClientUrl (
 
 /** Returns the default peer URL of a cluster's first member. On loopback, the port need not be the standard one. */
 export async function chooseFirstPeerUrl (host: string, dataDir: string): Promise<string> {
-  return formatUrl('https', host, isLoopback(host) ? await preferPort(PEER_PORT, fallbackPeerPort(dataDir)) : PEER_PORT)
+  if (!isLoopback(host)) return formatUrl('https', host, PEER_PORT)
+  return formatUrl('https', host, await preferPort(PEER_PORT, fallbackPeerPort(dataDir)))
 }
 
 /**
@@ -82,7 +83,8 @@ export async function listCandidatePeerUrls (
   const addresses = hostAddresses().sort((a, b) => Number(isSameFamily(b)) - Number(isSameFamily(a)))
   const hosts = addresses.includes(sourceAddress) ? [sourceAddress, ...addresses] : [...addresses, sourceAddress]
   const urls = hosts.map(host => formatUrl('https', host, port))
-  return [...new Set(previousUrl === undefined ? urls : [previousUrl, ...urls])]
+  if (previousUrl !== undefined) urls.unshift(previousUrl)
+  return [...new Set(urls)]
 }
 
 /** Returns the first server to which there is a route. The name of a server that is gone may no longer resolve. */

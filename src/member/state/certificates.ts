@@ -54,7 +54,8 @@ export async function storeCas (
   if (isRecovery && ca.key === undefined && await readFileIfExists(files.cert) === ca.cert) return
   const clusterPkiDir = clusterPkiPath(dataDir)
   await rm(clusterPkiDir, { recursive: true, force: true })
-  await (ca.key === undefined ? rm(files.key, { force: true }) : writeSecret(files.key, ca.key))
+  if (ca.key === undefined) await rm(files.key, { force: true })
+  else await writeSecret(files.key, ca.key)
   await writePublic(files.cert, ca.cert)
   if (clusterCa !== undefined) await writeClusterCa(clusterPkiDir, clusterCa)
 }

@@ -44,9 +44,11 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   const cluster = await describeCluster(context, { node: stored.name, peerAddress: peerUrl })
   checkCluster(context, stored, cluster.clusterId)
 
+  // Only a URL that the operator passed can be behind NAT. Otherwise a missing address may just be late.
+  const address = context.peerUrl === undefined ? { peerUrl } : toPeerAddress(peerUrl)
   const member: AdmittedMember = {
     node: stored.name,
-    ...context.peerUrl === undefined ? { peerUrl } : toPeerAddress(peerUrl),
+    ...address,
     clientUrl: stored.clientUrls[0] ?? await chooseClientUrl(peerUrl),
     // Even a learner is recorded as joined. The joiner did not create this membership and must never roll it back.
     phase: 'joined',

@@ -88,7 +88,8 @@ async function renewLeaf (
   const [caFiles, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir, port)]
   const { settings, servers } = await readClusterCache(dataDir)
   const peerHost = urlHost(member.peerUrl)
-  const primaryNames = [peerHost, ...port === 'client' ? listEtcdSans(settings) : []]
+  const primaryNames = [peerHost]
+  if (port === 'client') primaryNames.push(...listEtcdSans(settings))
   // Include every local address, because peers check a connection's source address against the certificate.
   const request = { ...PROFILES[port], names: localNames(primaryNames), ttlMs: certTtlMs(settings) }
   const caCert = await readFileIfExists(caFiles.cert)
@@ -135,13 +136,15 @@ async function renewThroughServer (
   const [{ cert: caFile }, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir, port)]
   const caCert = await readFileIfExists(caFile)
   // `assessRenewal` has already reported an unusable key pair.
-  const existingKey = caCert && findReusableKey(await readPair(leafFiles).catch(() => undefined), caCert)
+  const existing = await readPair(leafFiles).catch(() => undefined)
+  const existingKey = caCert === undefined ? undefined : findReusableKey(existing, caCert)
   const { request, key } = await createCsr(names, existingKey)
   const result = await requestCertificate(credentials, { request, port }, caCert, maxAttempts)
   if (!result.ok) return result
   const { cert } = result
   if (caCert === undefined) await writePublic(caFile, result.ca)
-  await (existingKey === undefined ? writePair(leafFiles, { cert, key }) : writePublic(leafFiles.cert, cert))
+  if (existingKey === undefined) await writePair(leafFiles, { cert, key })
+  else await writePublic(leafFiles.cert, cert)
   return { ok: true }
 }
 

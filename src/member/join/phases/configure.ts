@@ -1,7 +1,6 @@
 /** The configure phase: builds etcd's final configuration and records that the member is starting. */
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { fallbackValue } from '../../../config/settings.ts'
 import type { Settings } from '../../../config/settings.ts'
@@ -16,6 +15,7 @@ import { isValidForHost } from '../../../pki/certificates.ts'
 import { readClusterCache, selectSharedFlags } from '../../state/cluster-cache.ts'
 import { buildMemberConfig, renderFlags, selectSettings, toLocalUrls } from '../../etcd/config.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
+import { databasePath } from '../../etcd/local-member.ts'
 import type { JoinContext, Membership } from '../context.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
 import { diffFlags, lastGoodPath, readEnvFile } from '../../state/env-file.ts'
@@ -46,14 +46,17 @@ export async function configureMember (
       'Unless NAT forwards that address to this host, correct --peer-url'
     context.onEvent({ kind: 'warning', code: 'AddressNotLocal', message })
   }
-  const member: AdmittedMember = {
+  let member: AdmittedMember = {
     ...state,
-    ...config.peerUrl === state.peerUrl ? {} : { ...toPeerAddress(config.peerUrl), clientUrl: advertisedUrl },
     phase: state.phase === 'joined' ? 'joined' : 'started',
     runningFlags: selectSettings(renderFlags(config)),
     failedFlags: lastGood === undefined ? undefined : state.failedFlags,
     hasFallenBack: lastGood === undefined ? undefined : true,
     etcd: { endpoint, ca: config.clientTls.ca, cert: config.peerTls.cert, key: config.peerTls.key }
+  }
+  // A fallback undoes a move.
+  if (config.peerUrl !== state.peerUrl) {
+    member = { ...member, ...toPeerAddress(config.peerUrl), clientUrl: advertisedUrl }
   }
   await writeMemberFile(dataDir, member).catch((error: unknown) => {
     // etcd preallocates its files, so an existing member may run on a full disk.
@@ -69,8 +72,9 @@ async function findLoopbackEndpoint ({ listenClientUrls, clientTls }: MemberConf
   const [url] = toLocalUrls(listenClientUrls)
   if (url === undefined || !isLoopback(urlHost(url))) return undefined
   if (url.startsWith('http:')) return url
+  if (clientTls.cert === undefined) return undefined
   try {
-    return isValidForHost(await readFile(clientTls.cert ?? '', 'utf8'), urlHost(url)) ? url : undefined
+    return isValidForHost(await readFile(clientTls.cert, 'utf8'), urlHost(url)) ? url : undefined
   } catch {
     return undefined // etcd reports an unusable certificate.
   }
@@ -86,7 +90,7 @@ async function keepSufficientQuota (
   const name = 'quota-backend-bytes'
   const previous = runningFlags?.[name] ?? fallbackValue(name) ?? ''
   const quotaBytes = Number(flags[name] ?? fallbackValue(name))
-  const path = join(findEtcdDataDir(dataDir), 'member', 'snap', 'db')
+  const path = databasePath(findEtcdDataDir(dataDir))
   const sizeBytes = await readDatabaseSize(path).catch(ignoreUnreadableData) ?? databaseBytes
   // A negative quota is unlimited.
   const isLower = quotaBytes > 0 && (Number(previous) < 0 || quotaBytes < Number(previous))

@@ -138,12 +138,13 @@ async function recordRemoval (
   if (evidence === 'none') return undefined
   const wasLearner = member.phase !== 'joined' &&
     await wasNeverPromoted(findEtcdDataDir(dataDir), member.memberId).catch(ignoreUnreadableData) === true
+  if (wasLearner) {
+    await applyRecoveryPlan(context, member, planRecovery('MemberRemoved', 'started'))
+    return { kind: 'repaired', cause: 'MemberRemoved', message: 'the learner was evicted, and will join again' }
+  }
   // Without authentication, the report may be forged. Like plain etcd, a voter then tries again when it is restarted.
-  if (!wasLearner && evidence === 'unauthenticated') return { kind: 'left' }
-  const plan = planRecovery('MemberRemoved', wasLearner ? 'started' : 'joined')
-  await applyRecoveryPlan(context, member, plan)
-  if (!plan.retry) return { kind: 'left' }
-  return { kind: 'repaired', cause: 'MemberRemoved', message: 'the learner was evicted, and will join again' }
+  if (evidence === 'verified') await applyRecoveryPlan(context, member, planRecovery('MemberRemoved', 'joined'))
+  return { kind: 'left' }
 }
 
 /** Returns the cause that etcd logged, if another attempt may succeed. Throws otherwise. */

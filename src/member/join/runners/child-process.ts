@@ -1,7 +1,7 @@
 /** Runs etcd as a child process of the joiner. */
 import { rm, writeFile } from 'node:fs/promises'
 import { describeExit, spawnEtcd } from '../../etcd/spawn.ts'
-import type { EtcdExit, EtcdProcess } from '../../etcd/spawn.ts'
+import type { EtcdExit } from '../../etcd/spawn.ts'
 import { renderArgs } from '../../etcd/config.ts'
 import { etcdExitPath, etcdPidPath } from '../../state/directory.ts'
 import type { JoinEventListener } from '../events.ts'
@@ -9,9 +9,6 @@ import { createPeerClient } from '../../etcd/peers.ts'
 import { joinCommandFor } from '../../remediation.ts'
 import { chooseClientUrl } from '../urls.ts'
 import type { Runner } from './runner.ts'
-
-/** On SIGTERM etcd transfers leadership, which can take as long as its request timeout (7 seconds). */
-const SHUTDOWN_TIMEOUT_MS = 10_000
 
 /** Creates a runner that spawns etcd and passes each line of its log to `onLine`. */
 export function createChildProcessRunner (
@@ -44,7 +41,7 @@ export function createChildProcessRunner (
         const child = await spawnEtcd({ binary: binary.path, args, pidFile: etcdPidPath(dataDir), onLine })
         onEvent({ kind: 'started', pid: child.pid, dataDir })
         const exited = child.exited.then(async exit => recordFailure(dataDir, exit))
-        return { client, exited, terminate: () => { terminate(child) } }
+        return { client, exited, terminate: child.terminate }
       } catch (error) {
         client.close()
         throw error
@@ -58,9 +55,4 @@ async function recordFailure (dataDir: string, exit: EtcdExit): Promise<EtcdExit
   if (exit.code === 0 || exit.signal === 'SIGTERM') return exit
   await writeFile(etcdExitPath(dataDir), describeExit(exit), { mode: 0o600 }).catch(() => undefined)
   return exit
-}
-
-function terminate (child: EtcdProcess): void {
-  child.signal('SIGTERM')
-  setTimeout(() => { child.signal('SIGKILL') }, SHUTDOWN_TIMEOUT_MS).unref()
 }

@@ -1,7 +1,7 @@
 /** The interface that hides whether etcd runs as a child process or under a service manager. */
 import type { EtcdHttpClient } from '../../../etcd/probe/http-client.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
-import type { EtcdExit } from '../../etcd/spawn.ts'
+import type { EtcdProcess } from '../../etcd/spawn.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import type { RejoinCommand } from '../../remediation.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
@@ -26,10 +26,7 @@ export interface PreparedMember {
   readonly binary: EtcdBinary
 }
 
-export interface RunningEtcd {
+export interface RunningEtcd extends Pick<EtcdProcess, 'exited' | 'terminate'> {
   /** A client for this member and its peers. The caller must close it. */
   readonly client: EtcdHttpClient
-  readonly exited: Promise<EtcdExit>
-  /** Starts a graceful shutdown, and kills etcd if that takes too long. */
-  terminate: () => void
 }
