@@ -168,7 +168,9 @@ export async function checkNoPreviousCluster (dataDir: string, rejoinCommand: st
 }
 
 /** Runs the joiner on the server's own member directory, and waits briefly for etcd to have a leader. */
-async function runMember ({ flags, logger, startupSignal, onClose }: Lifecycle, dataDir: string): Promise<ServedMember> {
+async function runMember (
+  { flags, logger, startupSignal, onClose }: Lifecycle, dataDir: string
+): Promise<ServedMember> {
   const stop = new AbortController()
   const etcdLogger = logger.child({ from: 'etcd' })
   let onStarted = (): void => undefined

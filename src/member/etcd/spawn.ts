@@ -159,22 +159,20 @@ export function etcdEnvironment (env: NodeJS.ProcessEnv = process.env): NodeJS.P
 
 /**
  * Stops the etcd that a killed parent left running on this data directory, and waits for it to exit.
- * @returns the parent's PID if the parent is still alive, in which case etcd is left running
+ * An etcd whose parent is still alive is left running.
  * @throws Error if the PID file exists but cannot be read
  */
-export async function stopOrphan (pidFile: string, dataDir: string): Promise<number | undefined> {
+export async function stopOrphan (pidFile: string, dataDir: string): Promise<void> {
   const [pid = NaN, parentPid = NaN] = (await readStateFile(pidFile) ?? '').trim().split(' ').map(Number)
-  if (!isEtcdRunning(pid, dataDir)) return undefined
+  if (!isEtcdRunning(pid, dataDir)) return
   // An orphan would have been reparented.
-  if (readProcessStat(pid)?.parentPid === parentPid) return parentPid
+  if (readProcessStat(pid)?.parentPid === parentPid) return
   sendSignal(pid, 'SIGTERM')
   sendSignal(pid, 'SIGCONT') // A stopped process handles SIGTERM only after it resumes.
   const hasExited = (): boolean => !isEtcdRunning(pid, dataDir)
-  if (!await pollUntil(hasExited, { intervalMs: POLL_INTERVAL_MS, timeoutMs: SIGTERM_GRACE_MS })) {
-    sendSignal(pid, 'SIGKILL')
-    await pollUntil(hasExited, { intervalMs: POLL_INTERVAL_MS })
-  }
-  return undefined
+  if (await pollUntil(hasExited, { intervalMs: POLL_INTERVAL_MS, timeoutMs: SIGTERM_GRACE_MS })) return
+  sendSignal(pid, 'SIGKILL')
+  await pollUntil(hasExited, { intervalMs: POLL_INTERVAL_MS })
 }
 
 /** Parses `pid (comm) state ppid ...` as described in proc_pid_stat(5). */

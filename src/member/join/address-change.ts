@@ -103,7 +103,8 @@ function choosePeerUrl (context: JoinContext, member: AdmittedMember, stored: Lo
   return currentUrl
 }
 
-function isRegistered ({ peerUrls }: LocalMember, url: string): boolean {
+/** Reports whether etcd's data lists a peer URL for its member, however the URL is spelled. */
+export function isRegistered ({ peerUrls }: LocalMember, url: string): boolean {
   return peerUrls.map(normalizePeerUrl).includes(normalizePeerUrl(url))
 }
 

@@ -4,7 +4,7 @@ import { mkdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { hasWal, moveDataAside } from '../etcd/data-dir.ts'
-import { ignoreUnreadableData } from '../etcd/data-file.ts'
+import { EtcdDataError } from '../etcd/data-file.ts'
 import { readWalMetadata } from '../etcd/wal.ts'
 import type { MemberIds } from '../etcd/wal.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
@@ -55,7 +55,8 @@ export async function readDataIds (dataDir: string): Promise<MemberIds | undefin
   try {
     return await readWalMetadata(join(findEtcdDataDir(dataDir), 'member', 'wal'))
   } catch (error) {
-    ignoreUnreadableData(error); return
+    if (error instanceof EtcdDataError) return undefined
+    throw error
   }
 }
 

@@ -3,7 +3,6 @@
  * Either another tool ran the member, or the state file was lost.
  */
 import type { EtcdSettings } from '../../../admission/ports.ts'
-import { parsePeerUrl } from '../../../admission/rules/peer-url.ts'
 import { postDryRun } from '../../../api/client.ts'
 import type { DryRunBody } from '../../../api/decode.ts'
 import type { JoinRequestBody } from '../../../api/schemas.ts'
@@ -15,6 +14,7 @@ import { readLocalMember } from '../../etcd/local-member.ts'
 import type { LocalMember } from '../../etcd/local-member.ts'
 import { readClusterCache, writeClusterCache } from '../../state/cluster-cache.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'
+import { isRegistered } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
 import { MemberUsageError } from '../../errors.ts'
@@ -101,7 +101,7 @@ export function checkIdentity (
   { dataDir, name, peerUrl }: Pick<JoinContext, 'dataDir' | 'name' | 'peerUrl'>, stored: LocalMember
 ): void {
   const nameMatches = name === undefined || name === stored.name
-  const urlMatches = peerUrl === undefined || stored.peerUrls.some(url => isSamePeerUrl(url, peerUrl))
+  const urlMatches = peerUrl === undefined || isRegistered(stored, peerUrl)
   if (nameMatches && urlMatches) return
   throw new MemberUsageError('IdentityMismatch', `cannot use the etcd data in ${dataDir}: ` +
     `it belongs to ${stored.name} at ${stored.peerUrls.join(', ')}. ` +
@@ -141,9 +141,4 @@ export async function describeCluster (
   } catch {
     return {} // Adoption needs neither a token nor a server, except in the case that `checkCluster` rejects.
   }
-}
-
-function isSamePeerUrl (a: string, b: string): boolean {
-  const [parsedA, parsedB] = [parsePeerUrl(a), parsePeerUrl(b)]
-  return parsedA.ok && parsedB.ok && parsedA.url === parsedB.url
 }

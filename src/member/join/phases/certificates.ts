@@ -12,7 +12,9 @@ import { errorMessage } from '../../../lib/errors.ts'
 import { urlHost } from '../../../lib/net.ts'
 import type { Result } from '../../../lib/result.ts'
 import { chainsTo } from '../../../pki/authority.ts'
-import { createCsr, isValidForHost, PROFILES, renewalCause, validatePeerCertificate } from '../../../pki/certificates.ts'
+import {
+  createCsr, isValidForHost, PROFILES, renewalCause, validatePeerCertificate
+} from '../../../pki/certificates.ts'
 import type { EtcdPort, LeafRequest } from '../../../pki/certificates.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic } from '../../../pki/files.ts'
 import type { KeyPairPaths } from '../../../pki/files.ts'
