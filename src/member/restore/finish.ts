@@ -29,6 +29,9 @@ import { findUnverifiedMembers, surveyClusters } from './survey.ts'
 import type { KnownCluster } from './survey.ts'
 
 export const RERUN_HINT = 'The data was restored, which cannot be rolled back. Run the same command again to finish'
+const END_DRILL_HINT = 'To end the drill, run `lockkeeper uninstall member --force`.'
+const ADD_NODES_HINT = 'To add nodes, run `lockkeeper token create`, then ' +
+  '`lockkeeper install member --rejoin --token-file -` on each host.'
 
 const POLL_INTERVAL_MS = 1_000
 
@@ -80,18 +83,20 @@ export function planFinish (options: FinishOptions): Plan {
     installed = await planMemberInstall(member, context)
     return installed.steps
   }))
-  const lastCheck = isDrill ? 'finish the drill' : 'confirm that no other cluster has quorum'
-  steps.push(verifyStep(lastCheck, async transaction => {
-    transaction.checkpoint(RERUN_HINT)
-    if (!isDrill) await ensureSoleCluster(options, restored, transaction)
-    await asMemberOwner(dataDir, async () => removeRestoreRecord(dataDir))
-    transaction.checkpoint('The restored cluster is running; do not repeat the restore')
-  }))
-  if (!isDrill) steps.push(applyStep('back up the restored cluster', async context => backUp(dataDir, context)))
-  const nextSteps = isDrill
-    ? 'To end the drill, run `lockkeeper uninstall member --force`.'
-    : 'To add nodes, run `lockkeeper token create`, then ' +
-      '`lockkeeper install member --rejoin --token-file -` on each host.'
+  if (isDrill) {
+    steps.push(verifyStep('finish the drill', async transaction => {
+      transaction.checkpoint(RERUN_HINT)
+      await markFinished(dataDir, transaction)
+    }))
+  } else {
+    steps.push(verifyStep('confirm that no other cluster has quorum', async transaction => {
+      transaction.checkpoint(RERUN_HINT)
+      await ensureSoleCluster(options, restored, transaction)
+      await markFinished(dataDir, transaction)
+    }))
+    steps.push(applyStep('back up the restored cluster', async context => backUp(dataDir, context)))
+  }
+  const nextSteps = isDrill ? END_DRILL_HINT : ADD_NODES_HINT
   return {
     steps,
     summarize: async () => `Restored revision ${restored.record.revision}. ${await installed.summarize()} ${nextSteps}`
@@ -103,6 +108,11 @@ async function moveIntoPlace (dataDir: string, { onEvent }: InstallContext): Pro
   const [record, local] = [await readRestoreRecord(dataDir), await readLocalCluster(dataDir)]
   if (record !== undefined && local !== undefined) return { record, local }
   throw new JoinError('RestoreIncomplete', `the restored files are missing from ${dataDir}`)
+}
+
+async function markFinished (dataDir: string, { checkpoint }: Transaction): Promise<void> {
+  await asMemberOwner(dataDir, async () => removeRestoreRecord(dataDir))
+  checkpoint('The restored cluster is running; do not repeat the restore')
 }
 
 /** Sends each notice to the old members' servers once, and returns the hosts that confirmed. */

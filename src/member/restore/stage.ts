@@ -116,12 +116,15 @@ async function runTrial (
   const args = formatFlags(new Map([...Object.entries(sharedFlags), ...ownFlags]))
   const issuedAt = new Date().toISOString()
   // A repeated attempt must not read these again, because the first one may have deleted them.
-  let inherited: readonly FenceRecord[] | undefined = isDrill ? [] : undefined
+  let inherited: readonly FenceRecord[] | undefined
+  if (isDrill) inherited = []
   return withStagingEtcd(stagingOptions(spec, stagingDir, signal, args), async etcd => {
     const { store, ids } = etcd
-    // The host that is being locked out may have set root's password.
-    const unlocked = spec.hasNewCa ? await disableAuth(etcd.endpoint, etcdCa) : ok(undefined)
-    if (!unlocked.ok) return unlocked
+    if (spec.hasNewCa) {
+      // The host that is being locked out may have set root's password.
+      const unlocked = await disableAuth(etcd.endpoint, etcdCa)
+      if (!unlocked.ok) return unlocked
+    }
     const provisioned = await provisionMemberUser(etcd.endpoint, etcdCa)
     if (!provisioned.ok) return provisioned
     const disarmed = await disarmAlarms(etcd.client)
@@ -219,7 +222,8 @@ async function deleteOwnKeys (client: ClusterClient): Promise<EtcdResult<unknown
 /** A snapshot includes the old members' alarms, which would block writes. etcd raises NOSPACE again if it applies. */
 async function disarmAlarms (client: ClusterClient): Promise<EtcdResult<unknown>> {
   const list = await client.unary('Maintenance.Alarm', { action: 'Get' }, CALL_OPTIONS)
-  for (const alarm of list.ok ? list.value.alarms : []) {
+  if (!list.ok) return list
+  for (const alarm of list.value.alarms) {
     const disarmed = await client.unary('Maintenance.Alarm', { ...alarm, action: 'Deactivate' }, CALL_OPTIONS)
     if (!disarmed.ok) return disarmed
   }
