@@ -1,14 +1,13 @@
 /** The stable identifiers of findings. docs/reference.md describes each one. */
 export const FINDING_CODES = [
   'DiskSpaceLow', 'InodesLow', 'AddressMissing', 'InboundBlocked', 'OutboundBlocked', 'EtcdExited', 'MemberFenced',
-  'MemberRemoved', 'UnsafeEtcdFlag', 'ProxyConfigured', 'DatabaseUnreadable', 'StaleLearnerRecords', 'BackupFailed',
-  'BackupOverdue', 'CheckIncomplete', 'EtcdUnavailable', 'NoQuorum', 'AlarmActive', 'QuotaAlmostFull', 'SplitBrain',
-  'MemberDown', 'ForeignMember', 'PeerUrlUnreachable', 'PeersDisconnected', 'RoleMismatch', 'DuplicateMemberName',
-  'ClockSkew', 'CertificateExpiring', 'SingleVoter', 'EvenVoterCount', 'TooManyVoters', 'MixedEtcdVersions',
-  'EtcdVersionUnsupported', 'EtcdVersionDefect', 'SettingDrift', 'SettingOverridden', 'AdmissionPaused',
-  'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck', 'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable',
-  'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected', 'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored',
-  'AddressUnconfirmed'
+  'MemberRemoved', 'UnsafeEtcdFlag', 'ProxyConfigured', 'BackupFailed', 'BackupOverdue', 'CheckIncomplete',
+  'EtcdUnavailable', 'NoQuorum', 'AlarmActive', 'QuotaAlmostFull', 'SplitBrain', 'MemberDown', 'ForeignMember',
+  'PeerUrlUnreachable', 'PeersDisconnected', 'RoleMismatch', 'DuplicateMemberName', 'ClockSkew', 'CertificateExpiring',
+  'SingleVoter', 'EvenVoterCount', 'TooManyVoters', 'MixedEtcdVersions', 'EtcdVersionUnsupported', 'EtcdVersionDefect',
+  'SettingDrift', 'SettingOverridden', 'AdmissionPaused', 'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck',
+  'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable', 'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected',
+  'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored', 'AddressUnconfirmed'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

@@ -1,6 +1,6 @@
 /** The checks behind `lockkeeper doctor`. They perform no I/O; the command collects their inputs. */
 import type { Policy } from '../admission/rules/policy.ts'
-import { formatMember, voters } from '../admission/rules/quorum.ts'
+import { voters } from '../admission/rules/quorum.ts'
 import { hexId } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { compareVersions, MIN_ETCD_VERSION, parseVersion, requiresAllVoters } from '../etcd/version.ts'
@@ -185,27 +185,6 @@ export function diagnoseFlags (processLabel: string, flags: ReadonlyMap<string, 
     ))
   }
   return findings
-}
-
-/**
- * Reports voters that a local etcd database still lists as learners.
- *
- * etcd 3.5.1 to 3.5.19 does not persist promotions to the database, from which 3.6 loads the membership (#19557). Later
- * versions repair a member's entry when that member starts, so the last member to be upgraded misses the repairs for
- * the members upgraded before it.
- * @param learnerIds the hexadecimal IDs of the learners in the database
- */
-export function diagnoseDatabase (processLabel: string, learnerIds: readonly string[], view: ClusterView): Finding[] {
-  const promoted = voters(view).filter(({ id }) => learnerIds.includes(hexId(id)))
-  // etcd 3.6 tolerates a single stale entry and repairs it at startup.
-  if (promoted.length < 2) return []
-  return [errorFinding(
-    'StaleLearnerRecords',
-    `The database of ${processLabel} lists the voters ${promoted.map(formatMember).join(' and ')} as learners. ` +
-    'That etcd would fail to start after an upgrade to 3.6.',
-    'Before you upgrade to 3.6, upgrade all members to 3.5.26 or later, restart each of them once more, ' +
-    'and run this command again on every host.'
-  )]
 }
 
 /** Reports proxy variables in a local etcd process. Go uses the proxy for every host not listed in NO_PROXY. */

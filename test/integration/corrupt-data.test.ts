@@ -10,7 +10,7 @@ import { hasWal } from '../../src/member/etcd/data-dir.ts'
 import { EtcdDataError, listNewestFirst } from '../../src/member/etcd/data-file.ts'
 import { readBucket } from '../../src/member/etcd/database.ts'
 import {
-  hasParticipated, isMarkedRemoved, readDataVersion, readLearners, readLocalMember, readOtherPeerUrls, verifyData
+  hasParticipated, isMarkedRemoved, readDataVersion, readLocalMember, readOtherPeerUrls, verifyData
 } from '../../src/member/etcd/local-member.ts'
 import { readLastRole, readWalMetadata } from '../../src/member/etcd/wal.ts'
 import { inspectMemberData } from '../../src/member/install/preflight/data.ts'
@@ -68,7 +68,6 @@ const databaseReaders: ReadonlyArray<() => Promise<unknown>> = [
   async () => readLocalMember(etcdDir),
   async () => readOtherPeerUrls(etcdDir, memberId),
   async () => isMarkedRemoved(etcdDir, memberId),
-  async () => readLearners(etcdDir),
   async () => readDataVersion(etcdDir)
 ]
 const readRole = async (): Promise<string> => readLastRole(etcdDir, memberId)
@@ -127,7 +126,7 @@ t.test('a database that changes during every read is reported as unavailable, no
 })
 
 t.test('FIFOs and devices are rejected without blocking', async t => {
-  const cases = [[snapshot, readRole], [wal, readRole], [db, async () => readLearners(etcdDir)]] as const
+  const cases = [[snapshot, readRole], [wal, readRole], [db, async () => isMarkedRemoved(etcdDir, memberId)]] as const
   for (const [{ path }, read] of cases) {
     for (const create of [() => execFileSync('mkfifo', [path]), () => { symlinkSync('/dev/zero', path) }]) {
       rmSync(path)

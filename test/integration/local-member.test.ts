@@ -2,9 +2,7 @@ import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { findEtcd } from '../../src/member/etcd/binary.ts'
-import {
-  readDataVersion, readLearners, readLocalMember, readOtherPeerUrls
-} from '../../src/member/etcd/local-member.ts'
+import { readDataVersion, readLocalMember, readOtherPeerUrls } from '../../src/member/etcd/local-member.ts'
 import { formatMinorVersion } from '../../src/etcd/version.ts'
 import { startCluster, startMember } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
@@ -50,20 +48,14 @@ t.test('reads the identity, peers and etcd version of a joined member from its d
   t.equal(await readDataVersion(first.dataDir), minorVersion, 'reads the cluster version')
 })
 
-t.test('reads learners from a running etcd, and excludes them once promoted', async t => {
-  const { first } = await startCluster(t, { extraArgs: ['--snapshot-count=5'] })
+t.test('reads the other members\' peer URLs from a running etcd', async t => {
+  const { first } = await startCluster(t)
   const etcd = createRawClient(t, first.clientUrl)
   const peerUrl = await freeUrl()
   const { id } = await etcd.addLearner(peerUrl)
   const initialCluster = [first.initialClusterEntry, `m2=${peerUrl}`]
   const second = await startMember(t, { name: 'm2', peerUrl, state: 'existing', initialCluster })
   await second.ready()
-  const listLearners = async (): Promise<string> => (await readLearners(first.dataDir)).join()
-  await until('the database lists the learner', async () => await listLearners() === BigInt(id).toString(16))
+  await until('the database lists both members', async () => (await readOtherPeerUrls(first.dataDir, '')).length === 2)
   t.same(await readOtherPeerUrls(first.dataDir, BigInt(id).toString(16)), [[first.peerUrl]])
-
-  // etcd rejects the promotion until the learner has caught up.
-  await until('the learner is promoted', async () => etcd.promote(id).then(() => true, () => false))
-  for (let entry = 0; entry < 20; entry++) await etcd.client.put('key').value(entry)
-  await until('no learner is left', async () => await listLearners() === '')
 })

@@ -13,9 +13,7 @@ import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { readBackupStatus } from '../../member/backup/schedule.ts'
 import { diagnoseBackups, formatBackupStatus } from '../../member/backup/status.ts'
 import type { BackupStatus } from '../../member/backup/status.ts'
-import {
-  diagnoseCluster, diagnoseDatabase, diagnoseFlags, diagnoseMembers, diagnoseProxy
-} from '../../doctor/cluster.ts'
+import { diagnoseCluster, diagnoseFlags, diagnoseMembers, diagnoseProxy } from '../../doctor/cluster.ts'
 import type { MemberFacts } from '../../doctor/cluster.ts'
 import { diagnoseDrift, diagnoseOverrides } from '../../doctor/drift.ts'
 import { inspectEtcdProcesses, trustedUids } from '../../doctor/etcd-processes.ts'
@@ -27,9 +25,7 @@ import { diagnoseProtection, formatProtection } from '../../k0s/protection.ts'
 import { listClientCertificates } from '../../etcd/client/credentials.ts'
 import { fetchMetrics } from '../../etcd/probe/metrics.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../../etcd/probe/http-client.ts'
-import { EtcdDataError } from '../../member/etcd/data-file.ts'
 import { readFreeSpace } from '../../member/etcd/disk.ts'
-import { readLearners } from '../../member/etcd/local-member.ts'
 import { readLastFailure } from '../../member/install/systemd.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
@@ -119,7 +115,7 @@ async function runChecks (cluster: Cluster): Promise<Report> {
       Promise.all((view?.members ?? []).map(async member => inspectMember(member, clientHttp, peerHttp)))
     ])
     // These checks change the effective user, so they must not overlap with the file reads above.
-    const processFindings = await checkLocalProcesses(cluster, view)
+    const processFindings = await checkLocalProcesses(cluster)
     const drift = view === undefined || view.stale ? [] : await readDrift(cluster, view)
     const { backups, backupFindings } = await checkBackups(cluster)
     const findings = view === undefined ? [await diagnoseOutage(cluster)] : diagnoseCluster(view, policy())
@@ -230,8 +226,8 @@ function estimateClockSkewMs (response: EtcdHttpResult, sentAtMs: number, receiv
   return dateMs > receivedAtMs ? dateMs - receivedAtMs : Math.min(0, dateMs + 1_000 - sentAtMs)
 }
 
-/** Checks the flags and databases of the local etcd processes, which cannot be inspected over the network. */
-async function checkLocalProcesses ({ node }: Cluster, view: ClusterView | undefined): Promise<Finding[]> {
+/** Checks the flags and disks of the local etcd processes, which cannot be inspected over the network. */
+async function checkLocalProcesses ({ node }: Cluster): Promise<Finding[]> {
   const findings: Finding[] = []
   const skippedPids = await inspectEtcdProcesses(await trustedUids(), async ({ pid, flags, environment, dataDir }) => {
     const label = `etcd (PID ${pid})`
@@ -239,19 +235,6 @@ async function checkLocalProcesses ({ node }: Cluster, view: ClusterView | undef
     // The disk of a member that Lockkeeper manages is checked even while etcd is down.
     const space = node?.memberDir === undefined ? await readFreeSpace(dataDir).catch(() => undefined) : undefined
     if (space !== undefined && flags.has('data-dir')) findings.push(...diagnoseDisk(label, space))
-    try {
-      if (view !== undefined) findings.push(...diagnoseDatabase(label, await readLearners(dataDir), view))
-    } catch (error) {
-      if (!(error instanceof EtcdDataError)) throw error
-      // `dataDir` is a path under /proc, so show the path from the process's command line instead.
-      const message = error.message.replaceAll(dataDir, flags.get('data-dir') ?? '.')
-      // This is only a warning, because the process may belong to another cluster.
-      findings.push(warningFinding(
-        'DatabaseUnreadable',
-        `Cannot check the database of ${label}: ${message}.`,
-        'If the process is a member of this cluster, see "A member\'s data is corrupt" in docs/runbooks.md.'
-      ))
-    }
   })
   if (skippedPids.length > 0) {
     findings.push(warningFinding(

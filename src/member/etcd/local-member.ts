@@ -9,7 +9,7 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { BOOLEAN, jsonParser, STRING, STRINGS } from '../../lib/json.ts'
+import { jsonParser, STRING, STRINGS } from '../../lib/json.ts'
 import { hasWal } from './data-dir.ts'
 import { EtcdDataError, listNewestFirst, parseFile } from './data-file.ts'
 import { readBucket } from './database.ts'
@@ -34,7 +34,7 @@ interface Attributes {
   readonly clientURLs?: readonly string[]
 }
 
-type StoredMember = Attributes & { readonly peerURLs?: readonly string[], readonly isLearner?: boolean }
+type StoredMember = Attributes & { readonly peerURLs?: readonly string[] }
 
 /** Bounds the number of members for which a file is searched. Far more than any real cluster has. */
 const MAX_SEARCHES = 64
@@ -99,24 +99,6 @@ export async function isMarkedRemoved (etcdDir: string, memberId: string): Promi
 }
 
 /**
- * Returns the members that etcd 3.6 would treat as learners if it started on this data. These are the learners in the
- * database, except those that the newest snapshot lists as voters. Safe to call while etcd is running.
- * @returns hexadecimal IDs
- */
-export async function readLearners (etcdDir: string): Promise<readonly string[]> {
-  const directory = join(etcdDir, 'member', 'snap')
-  const learners = [...await readMembers(etcdDir)].filter(([, { isLearner }]) => isLearner === true).map(([id]) => id)
-  if (learners.length === 0) return []
-  if (learners.length > MAX_SEARCHES) throw new EtcdDataError('DataCorrupt', databasePath(etcdDir), 'too many learners')
-  const [snapshot] = await listNewestFirst(directory, '.snap')
-  if (snapshot === undefined) return learners
-  return parseFile(snapshot, content => learners.filter(id => {
-    const attributes = searchAttributes(snapshot, content, `/0/members/${id}/raftAttributes`)
-    return attributes === undefined || attributes.isLearner === true
-  }))
-}
-
-/**
  * Reads the members, and searches the WAL and then the snapshots, newest first, for attributes that the database lacks.
  * The search for those of the other members is best effort, because the local member can start without them.
  */
@@ -168,7 +150,7 @@ function searchAttributes (file: string, content: Buffer, key: string): StoredMe
 /** Parses a member record. Returns undefined if the JSON is malformed or a field has the wrong type. */
 const parseMember: (json: string) => StoredMember | undefined = jsonParser({
   type: 'object',
-  properties: { name: STRING, isLearner: BOOLEAN, peerURLs: STRINGS, clientURLs: STRINGS }
+  properties: { name: STRING, peerURLs: STRINGS, clientURLs: STRINGS }
 })
 
 function listOtherPeerUrls (

@@ -1,7 +1,6 @@
 import t from 'tap'
-import { hexId } from '../../../src/admission/rules/types.ts'
 import {
-  diagnoseCluster, diagnoseDatabase, diagnoseFlags, diagnoseMembers, diagnoseProxy, diagnoseVersion
+  diagnoseCluster, diagnoseFlags, diagnoseMembers, diagnoseProxy, diagnoseVersion
 } from '../../../src/doctor/cluster.ts'
 import { collectFindings } from '../../../src/status/findings.ts'
 import type { Finding } from '../../../src/status/findings.ts'
@@ -93,13 +92,6 @@ t.test('reports each problem with the expected severity', async t => {
       [collectFindings(view(certificateHolders), policy, 0), ['error', 'error'], /A .*on 1970-01-11.*B .*expired/s],
     'flags that disable safety checks':
       [diagnoseFlags('etcd', new Map([['strict-reconfig-check', '0'], ['max-learners', '3']])), ['error', 'warning']],
-    'database with two stale learners': [
-      diagnoseDatabase('etcd', [hexId(m2.id), hexId(m3.id)], view(voters)),
-      ['error'],
-      /m2 .* and m3 .*restart each of them once more/s
-    ],
-    'database with one stale learner, which etcd 3.6 repairs':
-      [diagnoseDatabase('etcd', [hexId(m2.id)], view(voters)), []],
     'proxy without NO_PROXY':
       [diagnoseProxy('etcd', new Map([['HTTPS_PROXY', 'http://proxy:3128']])), ['error'], /HTTPS_PROXY/],
     'proxy with a partial NO_PROXY':
