@@ -26,7 +26,7 @@ import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
 import { selectMemberDir } from '../member-dir.ts'
-import { findRivals, readClusterFences } from '../recovery.ts'
+import { findRivals, readClusterFences } from '../../doctor/recovery.ts'
 import { dropPrivilegesForNode } from '../state-owner.ts'
 
 /** Members whose server this host cannot reach get the notice from their peers within a few seconds. */

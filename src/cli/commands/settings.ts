@@ -18,7 +18,7 @@ import { syncMember } from '../../member/sync/sync.ts'
 import { omitUnsafeUrl } from '../../tokens/servers.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
-import { readDrift } from '../member-flags.ts'
+import { readDrift } from '../../doctor/drift-survey.ts'
 import { formatColumns } from '../output/columns.ts'
 
 const RESTART_HINT = 'etcd flags take effect when a member restarts. Restart the members one at a time. ' +

@@ -17,7 +17,7 @@ import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { readProtection } from '../../k0s/local-survey.ts'
 import { formatMemberTable } from '../output/members.ts'
-import { diagnoseConflicts, diagnoseOutage } from '../recovery.ts'
+import { diagnoseConflicts, diagnoseOutage } from '../../doctor/recovery.ts'
 import { withTokens } from '../token-store.ts'
 
 const WATCH_INTERVAL_MS = 500

@@ -4,7 +4,7 @@ import { updateSettings } from '../../../admission/state/stored-settings.ts'
 import { completeEtcdSettings, pickEtcdSettings } from '../../../config/settings.ts'
 import {
   findMemberOf, inspectEtcdProcesses, readEffectiveFlags, trustedUids
-} from '../../../doctor/etcd-processes.ts'
+} from '../../etcd/processes.ts'
 import { withEtcd } from '../../../etcd/connect.ts'
 import type { EtcdOptions } from '../../../etcd/connect.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'

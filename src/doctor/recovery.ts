@@ -14,7 +14,7 @@ import type { ClusterAddresses, FenceState } from '../member/fencing/records.ts'
 import { rejoinHint } from '../member/remediation.ts'
 import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
-import type { Cluster } from './cluster.ts'
+import type { Cluster } from '../cli/cluster.ts'
 
 /** Explains why etcd is unavailable. A member that was fenced or removed is down on purpose. */
 export async function diagnoseOutage (cluster: Cluster): Promise<Finding> {

@@ -5,12 +5,12 @@ import type { ClusterView, MemberId } from '../admission/rules/types.ts'
 import { readFlagReports } from '../admission/state/stored-settings.ts'
 import { completeEtcdSettings, pickEtcdSettings, resolveSettings } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
-import { findDrift } from '../doctor/drift.ts'
-import type { Drift } from '../doctor/drift.ts'
-import { findMemberOf, inspectEtcdProcesses, readEffectiveFlags, trustedUids } from '../doctor/etcd-processes.ts'
+import { findDrift } from './drift.ts'
+import type { Drift } from './drift.ts'
+import { findMemberOf, inspectEtcdProcesses, readEffectiveFlags, trustedUids } from '../member/etcd/processes.ts'
 import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { fetchSettings } from '../etcd/probe/member-settings.ts'
-import type { ClusterAccess } from './cluster.ts'
+import type { ClusterAccess } from '../cli/cluster.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
 

@@ -2,12 +2,12 @@
 import { constants } from 'node:fs'
 import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
-import { normalizePeerUrl } from '../admission/rules/peer-url.ts'
-import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
-import { parseFlags } from '../etcd/flags.ts'
-import { hasErrorCode } from '../lib/errors.ts'
-import { withIdentity } from '../lib/privileges.ts'
-import type { UserIdentity } from '../lib/privileges.ts'
+import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
+import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
+import { parseFlags } from '../../etcd/flags.ts'
+import { hasErrorCode } from '../../lib/errors.ts'
+import { withIdentity } from '../../lib/privileges.ts'
+import type { UserIdentity } from '../../lib/privileges.ts'
 
 /** The service accounts that run etcd in Lockkeeper's systemd units, k0s and distribution packages. */
 const ETCD_ACCOUNTS = ['lockkeeper', 'etcd']
