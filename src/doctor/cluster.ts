@@ -1,4 +1,4 @@
-/** The checks behind `lockkeeper doctor`. They perform no I/O; the command collects their inputs. */
+/** The checks behind `lockkeeper doctor`. They perform no I/O; cluster-survey.ts collects their inputs. */
 import type { Policy } from '../admission/rules/policy.ts'
 import { voters } from '../admission/rules/quorum.ts'
 import { hexId } from '../admission/rules/types.ts'

@@ -5,12 +5,12 @@ import type { ClusterView, MemberId } from '../admission/rules/types.ts'
 import { readFlagReports } from '../admission/state/stored-settings.ts'
 import { completeEtcdSettings, pickEtcdSettings, resolveSettings } from '../config/settings.ts'
 import type { Settings } from '../config/settings.ts'
-import { findDrift } from './drift.ts'
-import type { Drift } from './drift.ts'
-import { findMemberOf, inspectEtcdProcesses, readEffectiveFlags, trustedUids } from '../member/etcd/processes.ts'
 import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { fetchSettings } from '../etcd/probe/member-settings.ts'
-import type { ClusterAccess } from '../cli/cluster.ts'
+import { findMemberOf, inspectEtcdProcesses, readEffectiveFlags, trustedUids } from '../member/etcd/processes.ts'
+import type { DoctorContext } from './context.ts'
+import { findDrift } from './drift.ts'
+import type { Drift } from './drift.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
 
@@ -18,7 +18,7 @@ const REQUEST_TIMEOUT_MS = 2_000
  * Compares the members' flags with the cluster settings. The flags come from the members' own reports, from their
  * client ports, and from local processes. This may change the effective user, so it must not overlap with file reads.
  */
-export async function readDrift ({ deps, credentials, node }: ClusterAccess, view: ClusterView): Promise<Drift[]> {
+export async function readDrift ({ deps, credentials, node }: DoctorContext, view: ClusterView): Promise<Drift[]> {
   const reports = await readFlagReports(deps.store)
   const local = await readLocalFlags(view)
   const client = createEtcdHttpClient(credentials)

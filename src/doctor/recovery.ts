@@ -3,21 +3,21 @@ import { describeOutage } from '../admission/responses.ts'
 import { hexId, memberId } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import type { FenceNotice } from '../api/schemas.ts'
-import { errorFinding, unavailableFinding } from '../status/findings.ts'
-import type { Finding } from '../status/findings.ts'
 import { findRunningClusters } from '../etcd/probe/clusters.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
-import { findRejoinCommand } from '../member/state/directory.ts'
 import { describeFence, fenceRemediation, readFence, readKnownPeers } from '../member/fencing/fence.ts'
 import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'
 import type { ClusterAddresses, FenceState } from '../member/fencing/records.ts'
 import { rejoinHint } from '../member/remediation.ts'
+import { findRejoinCommand } from '../member/state/directory.ts'
 import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
-import type { Cluster } from '../cli/cluster.ts'
+import { errorFinding, unavailableFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
+import type { DoctorContext } from './context.ts'
 
 /** Explains why etcd is unavailable. A member that was fenced or removed is down on purpose. */
-export async function diagnoseOutage (cluster: Cluster): Promise<Finding> {
+export async function diagnoseOutage (cluster: DoctorContext): Promise<Finding> {
   const { dataDir, member, notice } = await readLocalState(cluster) ?? {}
   if (dataDir === undefined || member === undefined || (notice === undefined && member.phase !== 'left')) {
     return unavailableFinding(describeOutage(cluster.views))
@@ -37,14 +37,16 @@ export interface Rival extends ClusterAddresses {
 }
 
 /** Reads the fencing state of the cluster, if it is standalone and the local member responds. */
-export async function readClusterFences ({ node, deps, peerCredentials }: Cluster, ownId: string): Promise<FenceState> {
+export async function readClusterFences (
+  { node, deps, peerCredentials }: DoctorContext, ownId: string
+): Promise<FenceState> {
   const caCert = node?.standalone === true ? peerCredentials.ca?.toString() : undefined
   const read = caCert === undefined ? undefined : await readFenceState(deps.store, ownId, caCert)
   return read?.ok === true ? read.value : NO_FENCES
 }
 
 /** Reports the conflicts that the servers have recorded. Contacts no other cluster. */
-export async function diagnoseConflicts (cluster: Cluster, view: ClusterView): Promise<Finding[]> {
+export async function diagnoseConflicts (cluster: DoctorContext, view: ClusterView): Promise<Finding[]> {
   const ownId = hexId(memberId(view.clusterId))
   return (await readClusterFences(cluster, ownId)).conflicts.map(rival => splitBrainFinding(cluster, ownId, rival))
 }
@@ -54,7 +56,7 @@ export async function diagnoseConflicts (cluster: Cluster, view: ClusterView): P
  * @param peerClient must use the cluster's CA and a peer certificate
  */
 export async function diagnoseSplitBrain (
-  cluster: Cluster, view: ClusterView | undefined, peerClient: EtcdHttpClient
+  cluster: DoctorContext, view: ClusterView | undefined, peerClient: EtcdHttpClient
 ): Promise<Finding[]> {
   const local = await readLocalState(cluster)
   const ownId = view === undefined ? local?.member.clusterId : hexId(memberId(view.clusterId))
@@ -82,7 +84,7 @@ export async function findRivals (
   return [...rivals.values()]
 }
 
-function splitBrainFinding ({ node }: Cluster, ownId: string, { clusterId, peerUrls }: Rival): Finding {
+function splitBrainFinding ({ node }: DoctorContext, ownId: string, { clusterId, peerUrls }: Rival): Finding {
   const remediation = node?.standalone === true
     ? `To keep this one, run \`lockkeeper fence ${clusterId}\` on a node with quorum and the CA keys, even if the ` +
     `other one is gone by now. To keep the other, run \`lockkeeper fence ${ownId}\` there.`
@@ -92,7 +94,7 @@ function splitBrainFinding ({ node }: Cluster, ownId: string, { clusterId, peerU
 }
 
 async function readLocalState (
-  { node }: Cluster
+  { node }: DoctorContext
 ): Promise<{ dataDir: string, member: AdmittedMember, notice: FenceNotice | undefined } | undefined> {
   const dataDir = node?.memberDir
   if (dataDir === undefined) return undefined

@@ -1,0 +1,188 @@
+/** Gathers the inputs for the checks that need a connection to the cluster. */
+import { X509Certificate } from 'node:crypto'
+import { formatMember } from '../admission/rules/quorum.ts'
+import type { ClusterView, ObservedMember } from '../admission/rules/types.ts'
+import type { ProtectionStatus } from '../api/schemas.ts'
+import { filterSettings } from '../config/settings.ts'
+import { listClientCertificates } from '../etcd/client/credentials.ts'
+import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
+import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
+import type { EtcdHttpClient, EtcdHttpResult } from '../etcd/probe/http-client.ts'
+import { fetchMetrics } from '../etcd/probe/metrics.ts'
+import { readProtection } from '../k0s/local-survey.ts'
+import { diagnoseProtection } from '../k0s/protection.ts'
+import { errorMessage } from '../lib/errors.ts'
+import { readBackupStatus } from '../member/backup/schedule.ts'
+import { diagnoseBackups } from '../member/backup/status.ts'
+import type { BackupStatus } from '../member/backup/status.ts'
+import { readFreeSpace } from '../member/etcd/disk.ts'
+import { inspectEtcdProcesses, trustedUids } from '../member/etcd/processes.ts'
+import { PkiError, readPair } from '../pki/files.ts'
+import { readValidity } from '../pki/validity.ts'
+import type { ServerFile } from '../server/server-file.ts'
+import { diagnoseCertificate, errorFinding, START_SERVER, warningFinding } from '../status/findings.ts'
+import type { Finding } from '../status/findings.ts'
+import { createIssuerCheck } from '../status/issuer.ts'
+import { probeApi } from './api-probe.ts'
+import type { ApiProbeResult } from './api-probe.ts'
+import { diagnoseCluster, diagnoseFlags, diagnoseMembers, diagnoseProxy } from './cluster.ts'
+import type { MemberFacts } from './cluster.ts'
+import type { DoctorContext } from './context.ts'
+import { readDrift } from './drift-survey.ts'
+import { diagnoseDrift, diagnoseOverrides } from './drift.ts'
+import { checkReachability } from './host-survey.ts'
+import { diagnoseDisk } from './host.ts'
+import { diagnoseOutage, diagnoseSplitBrain } from './recovery.ts'
+
+const REQUEST_TIMEOUT_MS = 2_000
+
+export interface Report {
+  readonly findings: readonly Finding[]
+  readonly protection?: ProtectionStatus | undefined
+  /** Undefined if this host takes no scheduled backups. */
+  readonly backups?: BackupStatus | undefined
+}
+
+/**
+ * Runs the checks of the cluster, the local server and the local etcd processes.
+ * @param view undefined if etcd is unavailable
+ */
+export async function checkCluster (cluster: DoctorContext, view: ClusterView | undefined): Promise<Report> {
+  const { policy, server, credentials, peerCredentials } = cluster
+  const clientHttp = createEtcdHttpClient(credentials)
+  const peerHttp = createEtcdHttpClient(peerCredentials)
+  try {
+    const [api, protection, members] = await Promise.all([
+      server === undefined ? undefined : probeApi(server),
+      readProtection(server, view),
+      Promise.all((view?.members ?? []).map(async member => inspectMember(member, clientHttp, peerHttp)))
+    ])
+    // These checks change the effective user, so they must not overlap with the file reads above.
+    const processFindings = await checkLocalProcesses(cluster)
+    const drift = view === undefined || view.stale ? [] : await readDrift(cluster, view)
+    const { backups, findings: backupFindings } = await checkBackups(cluster)
+    const findings = view === undefined ? [await diagnoseOutage(cluster)] : diagnoseCluster(view, policy())
+    if (view !== undefined) findings.unshift(...await checkReachability(view))
+    findings.push(...await diagnoseSplitBrain(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
+    // An unprotected local controller has a more specific finding.
+    const isExplained = protection?.controllers[0]?.state === 'unprotected'
+    if (server !== undefined && api?.ok === false && !isExplained) findings.push(apiFinding(server, api.message))
+    findings.push(
+      ...checkLocalCertificates(api, credentials),
+      ...await checkIssuer(cluster, view),
+      ...diagnoseMembers(members),
+      ...diagnoseDrift(drift),
+      ...diagnoseOverrides(filterSettings(view?.settings ?? {}), server?.overrides ?? {}),
+      ...backupFindings,
+      ...processFindings
+    )
+    // Without a view, the number of controllers is unknown.
+    return { findings, protection: view && protection, backups }
+  } finally {
+    clientHttp.close()
+    peerHttp.close()
+  }
+}
+
+async function checkBackups ({ node }: DoctorContext): Promise<Report> {
+  if (node?.memberDir === undefined) return { findings: [] }
+  try {
+    const backups = await readBackupStatus(node.memberDir)
+    return { backups, findings: diagnoseBackups(backups, node.memberDir, Date.now()) }
+  } catch (error) {
+    const message = `Cannot check the scheduled backups: ${errorMessage(error)}.`
+    const finding = warningFinding('CheckIncomplete', message, 'Give the member\'s user access to them.')
+    return { findings: [finding] }
+  }
+}
+
+function apiFinding ({ url, k0s }: ServerFile, cause: string): Finding {
+  const remediation = k0s === undefined
+    ? `${START_SERVER}. If the server is already running, check its certificate, \`--external-url\`, and the network.`
+    : 'Tokens point to this URL. Check spec.api.externalAddress and spec.api.address in the k0s configuration, ' +
+      'and that every controller behind that address runs Lockkeeper.'
+  return errorFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)
+}
+
+/** Checks that the server can issue certificates that the cluster accepts. */
+async function checkIssuer (cluster: DoctorContext, view: ClusterView | undefined): Promise<Finding[]> {
+  const { etcdCaFile: caFile, caKeyFile } = cluster.node ?? {}
+  if (caFile === undefined || caKeyFile === undefined) return []
+  const failure = (message: string): Finding[] =>
+    [errorFinding('IssuerUnusable', 'Cannot issue valid certificates to joiners.', message)]
+  try {
+    const ca = await readPair({ cert: caFile, key: caKeyFile })
+    if (ca === undefined) return failure(`Restore the missing file ${caFile}.`)
+    const error = await createIssuerCheck({ caFile, serverCerts: () => listClientCertificates(cluster) })(ca, view)
+    return error === undefined ? [] : failure(error)
+  } catch (error) {
+    if (error instanceof PkiError) return failure(error.message)
+    throw error
+  }
+}
+
+/** Checks this host's certificates. One with several purposes, such as a self-signed one, is reported once. */
+function checkLocalCertificates (api: ApiProbeResult | undefined, { cert }: EtcdCredentials): Finding[] {
+  const certificates = new Map<string, string | Buffer>()
+  if (api?.ok === true) certificates.set('The API certificate', api.cert).set('The API CA certificate', api.ca)
+  if (cert !== undefined) certificates.set('The etcd client certificate', cert)
+  const remediation = 'Renew the certificate with its issuer. Running processes reload it automatically.'
+  const seen = new Set<string>()
+  return [...certificates].flatMap(([label, certificate]) => {
+    const { fingerprint256 } = new X509Certificate(certificate)
+    if (seen.has(fingerprint256)) return []
+    seen.add(fingerprint256)
+    return diagnoseCertificate(label, readValidity(certificate), Date.now(), remediation)
+  })
+}
+
+async function inspectMember (
+  member: ObservedMember, clientHttp: EtcdHttpClient, peerHttp: EtcdHttpClient
+): Promise<MemberFacts> {
+  const [peerUrl = ''] = member.peerUrls
+  const [clientUrl = ''] = member.clientUrls
+  const sentAtMs = Date.now()
+  const peerResponse = await peerHttp.get(peerUrl, '/version', REQUEST_TIMEOUT_MS)
+  const receivedAtMs = Date.now()
+  // All k0s members advertise the same client URL. Only a Status response proves that the URL reaches this member.
+  const metrics = member.status && await fetchMetrics(clientHttp, clientUrl, REQUEST_TIMEOUT_MS)
+  return {
+    name: formatMember(member),
+    clockSkewMs: estimateClockSkewMs(peerResponse, sentAtMs, receivedAtMs),
+    dbSizeBytes: member.status?.dbSizeBytes,
+    hasRoleMismatch: !member.isLearner && metrics?.isLearner === true,
+    quotaBytes: metrics?.quotaBytes
+  }
+}
+
+/**
+ * Returns the smallest clock skew that explains a response's Date header: positive if the member's clock is ahead of
+ * ours, negative if it is behind. The header is truncated to seconds, so the true time may be up to 1 s later.
+ */
+function estimateClockSkewMs (response: EtcdHttpResult, sentAtMs: number, receivedAtMs: number): number | undefined {
+  if (typeof response !== 'object') return undefined
+  // A wrong clock is one reason why verification fails.
+  const dateMs = Date.parse(response.isVerified ? response.date : response.unverified.date)
+  if (Number.isNaN(dateMs)) return undefined
+  return dateMs > receivedAtMs ? dateMs - receivedAtMs : Math.min(0, dateMs + 1_000 - sentAtMs)
+}
+
+/** Checks the flags and disks of the local etcd processes, which cannot be inspected over the network. */
+async function checkLocalProcesses ({ node }: DoctorContext): Promise<Finding[]> {
+  const findings: Finding[] = []
+  const skippedPids = await inspectEtcdProcesses(await trustedUids(), async ({ pid, flags, environment, dataDir }) => {
+    const label = `etcd (PID ${pid})`
+    findings.push(...diagnoseProxy(label, environment), ...diagnoseFlags(label, flags))
+    // The disk of a member that Lockkeeper manages is checked even while etcd is down.
+    const space = node?.memberDir === undefined ? await readFreeSpace(dataDir).catch(() => undefined) : undefined
+    if (space !== undefined && flags.has('data-dir')) findings.push(...diagnoseDisk(label, space))
+  })
+  if (skippedPids.length > 0) {
+    findings.push(warningFinding(
+      'CheckIncomplete',
+      `etcd processes owned by other users were not checked (PIDs: ${skippedPids.join(', ')}).`,
+      'If any of them is a member of this cluster, run `lockkeeper doctor --etcd-endpoints …` as its owner.'
+    ))
+  }
+  return findings
+}
