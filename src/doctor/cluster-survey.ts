@@ -16,7 +16,7 @@ import { readBackupStatus } from '../member/backup/schedule.ts'
 import { diagnoseBackups } from '../member/backup/status.ts'
 import type { BackupStatus } from '../member/backup/status.ts'
 import { readFreeSpace } from '../member/etcd/disk.ts'
-import { inspectEtcdProcesses, trustedUids } from '../member/etcd/processes.ts'
+import { inspectEtcdProcesses } from '../member/etcd/processes.ts'
 import { PkiError, readPair } from '../pki/files.ts'
 import { readValidity } from '../pki/validity.ts'
 import type { ServerFile } from '../server/server-file.ts'
@@ -170,7 +170,7 @@ function estimateClockSkewMs (response: EtcdHttpResult, sentAtMs: number, receiv
 /** Checks the flags and disks of the local etcd processes, which cannot be inspected over the network. */
 async function checkLocalProcesses ({ node }: DoctorContext): Promise<Finding[]> {
   const findings: Finding[] = []
-  const skippedPids = await inspectEtcdProcesses(await trustedUids(), async ({ pid, flags, environment, dataDir }) => {
+  const skippedPids = await inspectEtcdProcesses(async ({ pid, flags, environment, dataDir }) => {
     const label = `etcd (PID ${pid})`
     findings.push(...diagnoseProxy(label, environment), ...diagnoseFlags(label, flags))
     // The disk of a member that Lockkeeper manages is checked even while etcd is down.

@@ -1,13 +1,12 @@
 /** Collects the etcd flags that each member is running with, for `doctor` and `settings show`. */
 import { displayName } from '../admission/rules/quorum.ts'
 import { hexId } from '../admission/rules/types.ts'
-import type { ClusterView, MemberId } from '../admission/rules/types.ts'
+import type { ClusterView } from '../admission/rules/types.ts'
 import { readFlagReports } from '../admission/state/stored-settings.ts'
-import { completeEtcdSettings, pickEtcdSettings, resolveSettings } from '../config/settings.ts'
-import type { Settings } from '../config/settings.ts'
+import { pickEtcdSettings, resolveSettings } from '../config/settings.ts'
 import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { fetchSettings } from '../etcd/probe/member-settings.ts'
-import { findMemberOf, inspectEtcdProcesses, readEffectiveFlags, trustedUids } from '../member/etcd/processes.ts'
+import { readLocalSettings } from '../member/etcd/processes.ts'
 import type { DoctorContext } from './context.ts'
 import { findDrift } from './drift.ts'
 import type { Drift } from './drift.ts'
@@ -20,7 +19,7 @@ const REQUEST_TIMEOUT_MS = 2_000
  */
 export async function readDrift ({ deps, credentials, node }: DoctorContext, view: ClusterView): Promise<Drift[]> {
   const reports = await readFlagReports(deps.store)
-  const local = await readLocalFlags(view)
+  const local = await readLocalSettings(view)
   const client = createEtcdHttpClient(credentials)
   try {
     const members = await Promise.all(view.members.map(async member => {
@@ -28,7 +27,7 @@ export async function readDrift ({ deps, credentials, node }: DoctorContext, vie
       const exposed = member.status && await fetchSettings(client, member.clientUrls[0] ?? '', REQUEST_TIMEOUT_MS)
       // A member that is down takes the current settings when it starts.
       const reported = reports.ok && member.alive ? reports.value.get(hexId(member.id)) : undefined
-      const flags = pickEtcdSettings({ ...reported, ...local.get(member.id), ...exposed?.flags })
+      const flags = pickEtcdSettings({ ...reported, ...local.get(member.id)?.settings, ...exposed?.flags })
       return { name: displayName(view, member), flags }
     }))
     const isStandalone = node?.standalone === true
@@ -36,15 +35,4 @@ export async function readDrift ({ deps, credentials, node }: DoctorContext, vie
   } finally {
     client.close()
   }
-}
-
-async function readLocalFlags (view: ClusterView): Promise<ReadonlyMap<MemberId, Settings>> {
-  const flagsById = new Map<MemberId, Settings>()
-  await inspectEtcdProcesses(await trustedUids(), async process => {
-    const flags = await readEffectiveFlags(process)
-    const member = flags && findMemberOf(flags, view)
-    if (flags === undefined || member === undefined) return
-    flagsById.set(member.id, completeEtcdSettings(pickEtcdSettings(Object.fromEntries(flags))))
-  })
-  return flagsById
 }

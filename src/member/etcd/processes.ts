@@ -1,9 +1,11 @@
-/** Finds the etcd processes that `doctor` can trust. Any user can start a process named `etcd`, with any flags. */
+/** Finds the trusted etcd processes on this host. Any user can start a process named `etcd`, with any flags. */
 import { constants } from 'node:fs'
 import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
-import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
+import type { ClusterView, MemberId, ObservedMember } from '../../admission/rules/types.ts'
+import { completeEtcdSettings, pickEtcdSettings } from '../../config/settings.ts'
+import type { Settings } from '../../config/settings.ts'
 import { parseFlags } from '../../etcd/flags.ts'
 import { hasErrorCode } from '../../lib/errors.ts'
 import { withIdentity } from '../../lib/privileges.ts'
@@ -25,20 +27,24 @@ export interface LocalEtcd {
   readonly hasHiddenFlags: boolean
 }
 
+type LocalSettings = Pick<LocalEtcd, 'hasHiddenFlags'> & { readonly settings: Settings }
+
 /** Returns the users whose etcd processes are trusted: root, the current user and the etcd service accounts. */
-export async function trustedUids (): Promise<number[]> {
+async function trustedUids (): Promise<number[]> {
   const passwd = await readFile('/etc/passwd', 'utf8').catch(ignoreInaccessible) ?? ''
   const accounts = passwd.split('\n').map(line => line.split(':')).filter(([name = '']) => ETCD_ACCOUNTS.includes(name))
   return [0, process.geteuid?.() ?? 0, ...accounts.map(([, , uid]) => Number(uid))]
 }
 
 /**
- * Calls `inspect` sequentially for each etcd process owned by one of `uids`, with that user's file permissions.
+ * Calls `inspect` sequentially for each etcd process of a trusted user, with that user's file permissions.
+ * @param uids overrides the trusted users
  * @returns the PIDs of the processes named etcd that were skipped as untrusted or inaccessible
  */
 export async function inspectEtcdProcesses (
-  uids: readonly number[], inspect: (etcd: LocalEtcd) => Promise<void>, procDir = '/proc'
+  inspect: (etcd: LocalEtcd) => Promise<void>, uids?: readonly number[], procDir = '/proc'
 ): Promise<string[]> {
+  const trusted = uids ?? await trustedUids()
   const skipped: string[] = []
   const entries = await readdir(procDir).catch(ignoreInaccessible) ?? []
   for (const pid of entries.filter(name => /^\d+$/.test(name))) {
@@ -51,8 +57,7 @@ export async function inspectEtcdProcesses (
       const status = await readFile(join(directory, 'status'), 'utf8')
       if (!/^Name:\tetcd$/m.test(status)) continue
       const identity = parseIdentity(status)
-      // A setuid program runs as root with the name and arguments that its caller chose.
-      if (!uids.includes(identity.uid) || ((await stat(join(directory, 'exe'))).mode & SETUID) !== 0) {
+      if (identity === undefined || !trusted.includes(identity.uid) || await isSetuid(join(directory, 'exe'))) {
         skipped.push(pid)
         continue
       }
@@ -71,6 +76,11 @@ export async function inspectEtcdProcesses (
   return skipped
 }
 
+/** A setuid program runs as root with the name and arguments that its caller chose. */
+async function isSetuid (program: string): Promise<boolean> {
+  return ((await stat(program)).mode & SETUID) !== 0
+}
+
 /** A rejection handler for paths that may be missing or hidden, such as /proc entries of exited processes. */
 function ignoreInaccessible (error: unknown): undefined {
   if (hasErrorCode(error, 'ENOENT', 'ESRCH', 'EACCES', 'EPERM')) return undefined
@@ -78,10 +88,13 @@ function ignoreInaccessible (error: unknown): undefined {
 }
 
 /** Parses the real user and group IDs from proc_pid_status(5). */
-function parseIdentity (status: string): UserIdentity {
+function parseIdentity (status: string): UserIdentity | undefined {
   const parseNumbers = (field: string): number[] =>
     status.split('\n').find(line => line.startsWith(`${field}:`))?.match(/\d+/g)?.map(Number) ?? []
-  return { uid: parseNumbers('Uid')[0] ?? NaN, gid: parseNumbers('Gid')[0] ?? NaN, groups: parseNumbers('Groups') }
+  const [uid] = parseNumbers('Uid')
+  const [gid] = parseNumbers('Gid')
+  if (uid === undefined || gid === undefined) return undefined
+  return { uid, gid, groups: parseNumbers('Groups') }
 }
 
 async function readProcess (pid: string, directory: string): Promise<LocalEtcd | undefined> {
@@ -102,10 +115,27 @@ async function readProcess (pid: string, directory: string): Promise<LocalEtcd |
 }
 
 /**
+ * Returns the shared etcd flags of each member that runs on this host. etcd does not expose them over the network if
+ * they come from the environment or a YAML file. The restrictions of {@link withIdentity} apply.
+ */
+export async function readLocalSettings (view: ClusterView): Promise<ReadonlyMap<MemberId, LocalSettings>> {
+  const settingsById = new Map<MemberId, LocalSettings>()
+  await inspectEtcdProcesses(async etcd => {
+    const flags = await readEffectiveFlags(etcd)
+    if (flags === undefined) return
+    const member = findMemberOf(flags, view)
+    if (member === undefined) return
+    const settings = completeEtcdSettings(pickEtcdSettings(Object.fromEntries(flags)))
+    settingsById.set(member.id, { settings, hasHiddenFlags: etcd.hasHiddenFlags })
+  })
+  return settingsById
+}
+
+/**
  * Returns the flags that are in effect for a process. With a YAML configuration, etcd ignores all other sources.
  * @returns undefined if the configuration cannot be read
  */
-export async function readEffectiveFlags ({ flags, configFile }: LocalEtcd): Promise<LocalEtcd['flags'] | undefined> {
+async function readEffectiveFlags ({ flags, configFile }: LocalEtcd): Promise<LocalEtcd['flags'] | undefined> {
   if (configFile === undefined) return flags
   const { parse } = await import('yaml')
   try {
@@ -119,7 +149,7 @@ export async function readEffectiveFlags ({ flags, configFile }: LocalEtcd): Pro
 }
 
 /** Returns the member that a process with these flags runs, or undefined if the process is not in this cluster. */
-export function findMemberOf (flags: LocalEtcd['flags'], { members }: ClusterView): ObservedMember | undefined {
+function findMemberOf (flags: LocalEtcd['flags'], { members }: ClusterView): ObservedMember | undefined {
   const peerUrls = flags.get('initial-advertise-peer-urls')?.split(',').map(normalizePeerUrl) ?? []
   const clientUrls = flags.get('advertise-client-urls')?.split(',') ?? []
   return members.find(member => member.name === (flags.get('name') ?? 'default') && (peerUrls.length > 0

@@ -1,10 +1,7 @@
 /** Copies the etcd flags that joiners cannot read over the network into the cluster settings. */
 import type { ClusterView } from '../../../admission/rules/types.ts'
 import { updateSettings } from '../../../admission/state/stored-settings.ts'
-import { completeEtcdSettings, pickEtcdSettings } from '../../../config/settings.ts'
-import {
-  findMemberOf, inspectEtcdProcesses, readEffectiveFlags, trustedUids
-} from '../../etcd/processes.ts'
+import { readLocalSettings } from '../../etcd/processes.ts'
 import { withEtcd } from '../../../etcd/connect.ts'
 import type { EtcdOptions } from '../../../etcd/connect.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
@@ -16,13 +13,10 @@ import type { Step } from '../transaction.ts'
  * settings are kept. The quota is left out, because etcd exposes it as a metric.
  */
 export async function importLocalSettings (view: ClusterView, etcd: EtcdOptions): Promise<Step[]> {
-  let imported: Record<string, string> = {}
-  await inspectEtcdProcesses(await trustedUids(), async process => {
-    const flags = await readEffectiveFlags(process)
-    if (flags === undefined || !process.hasHiddenFlags || findMemberOf(flags, view) === undefined) return
-    imported = Object.fromEntries(Object.entries(completeEtcdSettings(pickEtcdSettings(Object.fromEntries(flags))))
-      .filter(([name]) => name !== 'quota-backend-bytes' && !(name in view.settings)))
-  })
+  const local = [...(await readLocalSettings(view)).values()].findLast(({ hasHiddenFlags }) => hasHiddenFlags)
+  if (local === undefined) return []
+  const imported = Object.fromEntries(Object.entries(local.settings)
+    .filter(([name]) => name !== 'quota-backend-bytes' && !(name in view.settings)))
   const assignments = Object.entries(imported).map(([name, value]) => `${name}=${value}`)
   if (assignments.length === 0) return []
 

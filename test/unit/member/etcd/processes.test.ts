@@ -20,9 +20,9 @@ async function inspect (t: Test, uids: string, exeMode = 0o755): Promise<object>
   })
   chmodSync(join(proc, '42', 'exe'), exeMode)
   const read: string[] = []
-  const skipped = await inspectEtcdProcesses([0], async ({ dataDir }) => {
+  const skipped = await inspectEtcdProcesses(async ({ dataDir }) => {
     read.push(await readFile(join(dataDir, 'db'), 'utf8'))
-  }, proc)
+  }, [0], proc)
   return { read, skipped }
 }
 
