@@ -222,11 +222,6 @@ export function joinOptions (): Option[] {
   ]
 }
 
-/** Returns the options of `lockkeeper leave`. */
-export function leaveOptions (): Option[] {
-  return [...memberOptions(), removalTimeoutOption()]
-}
-
 /** Returns the --timeout option of the commands that remove a member. */
 export function removalTimeoutOption (): Option {
   return option('--timeout <duration>', 'maximum time to wait until the member can be removed safely',

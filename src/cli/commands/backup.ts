@@ -3,7 +3,7 @@ import { lstat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { Writable } from 'node:stream'
 import { Command } from 'commander'
-import { clusterOptions, configOption } from '../../config/options.ts'
+import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { readK0sUnit } from '../../k0s/unit.ts'
 import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
@@ -16,6 +16,8 @@ import { streamBackup, withAtomicFile, writeBackup } from '../../member/backup/c
 import type { BackupOptions, BackupSource, SourceState } from '../../member/backup/create.ts'
 import { withClusterAccess } from '../cluster.ts'
 import { findLocalNode } from '../node.ts'
+import { jsonOption, withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
 import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
 
 const STDOUT = '-'
@@ -34,14 +36,13 @@ export function backupCommand (): Command {
       'mode 0600. The file appears, or is replaced, only after it has been verified. Works without quorum. ' +
       'The file grants full access to the cluster, so store it securely, on another host.')
     .argument('<file>', 'the archive to write, or - for stdout')
-    .option('--json', 'print output as JSON')
+    .addOption(jsonOption())
     .addHelpText('after', `
 Examples:
   lockkeeper backup /root/etcd-$(date +%F).tar.gz
   lockkeeper backup - | age --recipients-file recipients > backup.age
 `)
-  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
-  return command.action(async (file: string, flags: ClusterFlags & { readonly json?: true }) => {
+  return withOptions(command, clusterOptions()).action(async (file: string, flags: ClusterFlags & JsonFlag) => {
     const path = file === STDOUT ? file : resolve(file)
     await checkDestination(file)
     const interrupt = new AbortController()

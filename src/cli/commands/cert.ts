@@ -1,7 +1,7 @@
 /** The `lockkeeper cert` command. */
 import { join } from 'node:path'
 import { Command, Option } from 'commander'
-import { clusterOptions, configOption } from '../../config/options.ts'
+import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { path } from '../../config/parse.ts'
 import { certificateTtl } from '../../config/settings.ts'
@@ -9,7 +9,6 @@ import { formatDuration, formatExpiry } from '../../lib/duration.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
-import { formatOutput } from '../../lib/sanitize.ts'
 import { validateCa } from '../../pki/authority.ts'
 import { writeClientBundle } from '../../pki/client-bundle.ts'
 import type { ClientBundle, ClientBundleSpec } from '../../pki/client-bundle.ts'
@@ -18,18 +17,20 @@ import { certificatesOnly } from '../../pki/pem.ts'
 import { DEFAULT_CERT_TTL_MS } from '../../pki/validity.ts'
 import { withClusterAccess } from '../cluster.ts'
 import type { ClusterAccess } from '../cluster.ts'
+import { jsonOption, withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
+import { printResult } from '../output/result.ts'
 import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
 
 const LIST_TIMEOUT_MS = 3_000
 /** RFC 5280 limits a common name to 64 characters. */
 const CLIENT_NAME = /^[\w.:@-]{1,64}$/
 
-interface IssueFlags extends ClusterFlags {
+interface IssueFlags extends ClusterFlags, JsonFlag {
   readonly out: string
   /** In milliseconds. */
   readonly ttl: number
   readonly commonName: boolean
-  readonly json?: true
 }
 
 /** Creates the `lockkeeper cert` command and its subcommands. */
@@ -43,7 +44,7 @@ export function certCommand (): Command {
     .addOption(new Option('--ttl <duration>', 'lifetime of the certificate')
       .argParser(certificateTtl).default(DEFAULT_CERT_TTL_MS, formatDuration(DEFAULT_CERT_TTL_MS)))
     .option('--no-common-name', 'for a client that sends a password through etcd\'s JSON gateway, as Patroni does')
-    .option('--json', 'print output as JSON')
+    .addOption(jsonOption())
     .addHelpText('after', `
 Examples:
   lockkeeper cert issue admin --out /root/etcd && . /root/etcd/etcdctl.env && etcdctl member list
@@ -58,10 +59,9 @@ Examples:
       // A user who controls the output directory could plant links in it, and redirect root's writes to any file.
       const bundle = await withOwnerOf(join(flags.out, '.probe'), async () =>
         writeClientBundle(flags.out, { ...issuer, name, hasCommonName: flags.commonName, ttlMs: flags.ttl }))
-      process.stdout.write(`${formatOutput(bundle, flags.json === true, formatBundle)}\n`)
+      printResult(bundle, flags, formatBundle)
     })
-  for (const option of [configOption(), ...clusterOptions()]) issue.addOption(option)
-  return new Command('cert').summary('issue client certificates').addCommand(issue)
+  return new Command('cert').summary('issue client certificates').addCommand(withOptions(issue, clusterOptions()))
 }
 
 async function readIssuer (access: ClusterAccess): Promise<Pick<ClientBundleSpec, 'ca' | 'trustBundle' | 'endpoints'>> {

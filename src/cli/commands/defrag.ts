@@ -1,25 +1,27 @@
 /** The `lockkeeper defrag` command. */
 import { hostname } from 'node:os'
 import { Command } from 'commander'
+import { clusterOptions, defragTimeoutOption } from '../../config/options.ts'
+import type { ClusterFlags } from '../../config/options.ts'
 import { createDefragmenter } from '../../defrag/defragmenter.ts'
 import { defragmentCluster } from '../../defrag/run.ts'
 import type { DefragReport } from '../../defrag/run.ts'
-import { clusterOptions, configOption, defragTimeoutOption } from '../../config/options.ts'
-import type { ClusterFlags } from '../../config/options.ts'
 import { formatDuration } from '../../lib/duration.ts'
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
-import { formatOutput, sanitize } from '../../lib/sanitize.ts'
+import { sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { formatSize } from '../../lib/size.ts'
 import { withCluster } from '../cluster.ts'
+import { jsonOption, withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
+import { printResult } from '../output/result.ts'
 
 const RUNBOOK = 'See "The database is full" in docs/runbooks.md'
 
-interface DefragFlags extends ClusterFlags {
+interface DefragFlags extends ClusterFlags, JsonFlag {
   readonly compact?: true
   readonly dryRun?: true
-  readonly json?: true
   /** In milliseconds. */
   readonly timeout: number
 }
@@ -32,13 +34,13 @@ export function defragCommand (): Command {
       'defragmented, so a cluster of one or two voters has an outage. On k0s, run it on each controller in turn.')
     .option('--compact', 'first discard all history; clients that watch or read an older revision must resync')
     .option('--dry-run', 'check the cluster and show the sizes, but change nothing')
-    .option('--json', 'print output as JSON')
+    .addOption(jsonOption())
+    .addOption(defragTimeoutOption())
     .addHelpText('after', `
 Exit status: 0 on success, 1 if the run stopped or NOSPACE is still active, 2 for a usage error,
 and 3 if nothing was changed because the cluster is unavailable, degraded or busy.
 `)
-  for (const option of [defragTimeoutOption(), configOption(), ...clusterOptions()]) command.addOption(option)
-  return command.action(defrag)
+  return withOptions(command, clusterOptions()).action(defrag)
 }
 
 async function defrag (flags: DefragFlags): Promise<void> {
@@ -58,8 +60,7 @@ async function defrag (flags: DefragFlags): Promise<void> {
       onProgress
     })
   })
-  const output = formatOutput(report, flags.json === true, sanitized => formatReport(sanitized, flags))
-  if (output !== '') process.stdout.write(`${output}\n`)
+  printResult(report, flags, sanitized => formatReport(sanitized, flags))
   if (report.error === undefined) return
   const { code, message } = report.error
   const hasStarted = report.members.length > 0
@@ -70,7 +71,7 @@ async function defrag (flags: DefragFlags): Promise<void> {
 }
 
 function suggestFix ({ error, alarm }: DefragReport, flags: DefragFlags): string {
-  switch (error?.code ?? '') {
+  switch (error?.code) {
     case 'NoRoom':
       return flags.compact === true
         ? `Delete keys and repeat this command, or raise the quota. ${RUNBOOK}`

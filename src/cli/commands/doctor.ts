@@ -2,14 +2,13 @@
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
-import { clusterOptions, configOption } from '../../config/options.ts'
+import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { checkCluster } from '../../doctor/cluster-survey.ts'
 import type { Report } from '../../doctor/cluster-survey.ts'
 import { checkHost } from '../../doctor/host-survey.ts'
 import { formatProtection } from '../../k0s/protection.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
-import { formatOutput } from '../../lib/sanitize.ts'
 import { formatBackupStatus } from '../../member/backup/status.ts'
 import { readLastFailure } from '../../member/install/systemd.ts'
 import { asMemberOwner } from '../../member/state/member-file.ts'
@@ -19,6 +18,9 @@ import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { describeError, fileErrorRemediation } from '../errors.ts'
 import { findLocalNode } from '../node.ts'
+import { jsonOption, withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
+import { printResult } from '../output/result.ts'
 import { dropPrivilegesForNode } from '../state-owner.ts'
 
 const JOURNAL_TIMEOUT_MS = 5_000
@@ -32,12 +34,11 @@ export function doctorCommand (): Command {
       'the local server, its certificates, the etcd version and flags, and every member. ' +
       'Reports members whose flags differ from the cluster settings. ' +
       'On k0s, also checks that no controller bypasses admission. Exits with status 1 if any check reports an error.')
-    .option('--json', 'print output as JSON')
-  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
-  return command.action(async (flags: ClusterFlags & { readonly json?: true }) => {
+    .addOption(jsonOption())
+  return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
     const report = await diagnose(flags)
     const errorCount = report.findings.filter(({ severity }) => severity === 'error').length
-    process.stdout.write(`${formatOutput({ ok: errorCount === 0, ...report }, flags.json === true, formatReport)}\n`)
+    printResult({ ok: errorCount === 0, ...report }, flags, formatReport)
     if (errorCount > 0) throw new LockkeeperError(`found ${errorCount} ${errorCount === 1 ? 'error' : 'errors'}`)
   })
 }

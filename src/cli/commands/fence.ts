@@ -1,11 +1,10 @@
 /** The commands with which an operator chooses between two clusters: `lockkeeper fence` and `member unfence`. */
 import { Command } from 'commander'
 import { hexId, memberId } from '../../admission/rules/types.ts'
-import { deliverFenceNotice, fetchFenceReport } from '../../member/fencing/client.ts'
-import type { NoticeOutcome } from '../../member/fencing/client.ts'
-import { clusterOptions, configOption, memberOptions } from '../../config/options.ts'
+import { clusterOptions, memberOptions } from '../../config/options.ts'
 import type { ClusterFlags, JoinFlags } from '../../config/options.ts'
 import { path } from '../../config/parse.ts'
+import { findRivals, readClusterFences } from '../../doctor/recovery.ts'
 import { findRunningClusters } from '../../etcd/probe/clusters.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
@@ -13,20 +12,22 @@ import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
 import { sanitize } from '../../lib/sanitize.ts'
-import { memberCaFiles } from '../../member/state/certificates.ts'
-import { readKnownServers } from '../../member/state/cluster-cache.ts'
-import { findRejoinCommand } from '../../member/state/directory.ts'
+import { deliverFenceNotice, fetchFenceReport } from '../../member/fencing/client.ts'
+import type { NoticeOutcome } from '../../member/fencing/client.ts'
 import { discardStaleFence, dismissNotice, findNotice, isAuthentic, listApiUrls } from '../../member/fencing/fence.ts'
 import { signNotice } from '../../member/fencing/notice.ts'
 import { deleteConflict, putFenceRecord, signRecord } from '../../member/fencing/records.ts'
 import type { FenceRecord } from '../../member/fencing/records.ts'
+import { memberCaFiles } from '../../member/state/certificates.ts'
+import { readKnownServers } from '../../member/state/cluster-cache.ts'
+import { findRejoinCommand } from '../../member/state/directory.ts'
 import { readMemberFile } from '../../member/state/member-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
 import { selectMemberDir } from '../member-dir.ts'
-import { findRivals, readClusterFences } from '../../doctor/recovery.ts'
+import { withOptions } from '../options.ts'
 import { dropPrivilegesForNode } from '../state-owner.ts'
 
 /** Members whose server this host cannot reach get the notice from their peers within a few seconds. */
@@ -36,6 +37,10 @@ const POLL_INTERVAL_MS = 1_000
 interface FenceFlags extends ClusterFlags {
   readonly caKey?: string
   readonly yes?: true
+}
+
+interface UnfenceFlags extends Pick<JoinFlags, 'name' | 'dataDir'> {
+  readonly force?: true
 }
 
 interface FenceRequest {
@@ -54,8 +59,7 @@ export function fenceCommand (): Command {
     .argument('<cluster-id>', 'the ID of the cluster to stop')
     .option('--ca-key <file>', 'the key of the other cluster\'s etcd CA, if it differs after --new-ca', path)
     .option('-y, --yes', 'skip the confirmation prompt')
-  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
-  return command.action(async (clusterId: string, flags: FenceFlags) => {
+  return withOptions(command, clusterOptions()).action(async (clusterId: string, flags: FenceFlags) => {
     // The service's user may not be allowed to read the file.
     const caKey = flags.caKey === undefined ? undefined : await readCaKey(flags.caKey)
     await withCluster({ ...flags, dataDir: dropPrivilegesForNode(flags.dataDir) }, async cluster => {
@@ -149,8 +153,7 @@ export function unfenceCommand (): Command {
     .description('Lifts the fence on this host, and ignores its notice from now on. Run it on every host of the ' +
       'fenced cluster. Fencing changes no data, so the cluster resumes where it stopped.')
     .option('--force', 'unfence even if the other cluster is serving, which causes a split brain')
-  for (const option of [configOption(), ...memberOptions()]) command.addOption(option)
-  return command.action(async (flags: Pick<JoinFlags, 'name' | 'dataDir'> & { readonly force?: true }) => {
+  return withOptions(command, memberOptions()).action(async (flags: UnfenceFlags) => {
     await unfence(await selectMemberDir(flags), flags.force === true)
   })
 }

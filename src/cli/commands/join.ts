@@ -1,7 +1,7 @@
 /** The `lockkeeper join` command. */
 import { statSync } from 'node:fs'
 import { Command } from 'commander'
-import { configOption, joinOptions, membersDir } from '../../config/options.ts'
+import { joinOptions, membersDir } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { droppedUser, isRoot } from '../../lib/privileges.ts'
 import { onInterrupt } from '../../lib/signals.ts'
@@ -13,6 +13,7 @@ import type { JoinToken } from '../../tokens/join-token.ts'
 import { dropPrivilegesForMember } from '../member-dir.ts'
 import { parseOperands, readToken } from '../operands.ts'
 import type { Operands } from '../operands.ts'
+import { withOptions } from '../options.ts'
 import { createProgressPrinter, printErrorEvent } from '../output/progress.ts'
 
 /** Creates the `join` command. */
@@ -31,11 +32,10 @@ Examples:
   lockkeeper join --token-file token --name m2 --peer-url https://10.0.0.2:2380
   lockkeeper join --token-file token -- --quota-backend-bytes=8589934592
 `)
-  for (const option of [configOption(), ...joinOptions()]) command.addOption(option)
-  return command.action(async (_token: string | undefined, flags: JoinFlags) => { await run(flags, command) })
+  return withOptions(command, joinOptions()).action(run)
 }
 
-async function run (flags: JoinFlags, command: Command): Promise<void> {
+async function run (_token: string | undefined, flags: JoinFlags, command: Command): Promise<void> {
   // Hide the token from `ps`.
   process.title = 'lockkeeper join'
   const progress = createProgressPrinter(process.stdout, flags.json === true)

@@ -1,12 +1,13 @@
 /** The `lockkeeper leave` command. */
 import { Command } from 'commander'
-import { configOption, leaveOptions } from '../../config/options.ts'
+import { memberOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { LockkeeperError, RefusedError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import type { JoinErrorCode } from '../../member/errors.ts'
 import { leaveCluster } from '../../member/join/leave.ts'
 import { selectMemberDir } from '../member-dir.ts'
+import { withOptions } from '../options.ts'
 
 type LeaveFlags = Pick<JoinFlags, 'name' | 'dataDir' | 'timeout'>
 
@@ -18,8 +19,7 @@ export function leaveCommand (): Command {
       'quorum. etcd then stops, and its data stays on disk. ' +
       'To rejoin, run `lockkeeper join --move-aside ID --token-file -`. ' +
       'If the member was installed as a service, use `lockkeeper uninstall member`, which also removes the service.')
-  for (const option of [configOption(), ...leaveOptions()]) command.addOption(option)
-  return command.action(leave)
+  return withOptions(command, [...memberOptions(), removalTimeoutOption()]).action(leave)
 }
 
 /**

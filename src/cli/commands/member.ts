@@ -3,15 +3,18 @@ import { removeMember } from '../../admission/removal.ts'
 import { displayName } from '../../admission/rules/quorum.ts'
 import { hexId } from '../../admission/rules/types.ts'
 import type { ClusterView, ObservedMember } from '../../admission/rules/types.ts'
-import { clusterOptions, configOption, removalTimeoutOption } from '../../config/options.ts'
+import { clusterOptions, removalTimeoutOption } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
-import { formatFailureTolerance, reportMembers } from '../../status/report.ts'
 import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
-import { formatOutput, sanitize } from '../../lib/sanitize.ts'
+import { sanitize } from '../../lib/sanitize.ts'
+import { formatFailureTolerance, reportMembers } from '../../status/report.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
+import { jsonOption, withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
 import { formatMemberTable } from '../output/members.ts'
+import { printResult } from '../output/result.ts'
 
 interface RemoveFlags extends ClusterFlags {
   readonly yes?: true
@@ -22,13 +25,11 @@ interface RemoveFlags extends ClusterFlags {
 /** Creates the `member list` subcommand. */
 export function listCommand (): Command {
   const command = new Command('list').summary('list the members of the cluster')
-    .option('--json', 'print output as JSON')
-  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
-  return command.action(async (flags: ClusterFlags & { readonly json?: true }) => withCluster(flags, async cluster => {
-    const report = reportMembers(await requireView(cluster))
-    const output = formatOutput(report, flags.json === true, ({ members }) => formatMemberTable(members))
-    process.stdout.write(`${output}\n`)
-  }))
+    .addOption(jsonOption())
+  return withOptions(command, clusterOptions()).action(async (flags: ClusterFlags & JsonFlag) => {
+    const view = await withCluster(flags, requireView)
+    printResult(reportMembers(view), flags, ({ members }) => formatMemberTable(members))
+  })
 }
 
 /** Creates the `member remove` subcommand. */
@@ -40,8 +41,7 @@ export function removeCommand (): Command {
     .argument('<member>', 'member name or ID')
     .option('-y, --yes', 'skip the confirmation prompt')
     .addOption(removalTimeoutOption())
-  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
-  return command.action(async (nameOrId: string, flags: RemoveFlags) => {
+  return withOptions(command, clusterOptions()).action(async (nameOrId: string, flags: RemoveFlags) => {
     await withCluster(flags, async cluster => { await confirmAndRemove(cluster, nameOrId, flags) })
   })
 }

@@ -2,12 +2,13 @@ import { hostname, userInfo } from 'node:os'
 import { Command } from 'commander'
 import type { Pause } from '../../admission/rules/types.ts'
 import { setPause } from '../../admission/state/pause.ts'
-import { clusterOptions, configOption } from '../../config/options.ts'
+import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { droppedUser } from '../../lib/privileges.ts'
 import { withClusterAccess } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
+import { withOptions } from '../options.ts'
 
 /** Creates the `lockkeeper pause` command. */
 export function pauseCommand (): Command {
@@ -24,8 +25,7 @@ export function pauseCommand (): Command {
       await savePause(flags, { user, reason: flags.reason, since: new Date().toISOString() })
       process.stdout.write('admission paused; run `lockkeeper resume` to admit members again\n')
     })
-  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
-  return command
+  return withOptions(command, clusterOptions())
 }
 
 /** Creates the `lockkeeper resume` command. */
@@ -35,8 +35,7 @@ export function resumeCommand (): Command {
       await savePause(flags, undefined)
       process.stdout.write('admission resumed\n')
     })
-  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
-  return command
+  return withOptions(command, clusterOptions())
 }
 
 async function savePause (flags: ClusterFlags, pause: Pause | undefined): Promise<void> {

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { isIP } from 'node:net'
 import { Command } from 'commander'
-import { configOption, defaultDataDir, serveOptions } from '../../config/options.ts'
+import { defaultDataDir, serveOptions } from '../../config/options.ts'
 import type { ServeFlags } from '../../config/options.ts'
 import { EXIT, UsageError } from '../../lib/errors.ts'
 import { hostAddresses, isLoopback, urlHost } from '../../lib/net.ts'
@@ -12,6 +12,7 @@ import { onInterrupt } from '../../lib/signals.ts'
 import { VERSION } from '../../lib/version.ts'
 import type { RunningServer } from '../../server/start.ts'
 import { parseOperands } from '../operands.ts'
+import { withOptions } from '../options.ts'
 
 /** The process exits this long after a signal, even if graceful shutdown hangs. */
 const SHUTDOWN_TIMEOUT_MS = 2_000
@@ -37,8 +38,7 @@ Examples:
   lockkeeper serve --etcd-endpoints https://10.0.0.1:2379,https://10.0.0.2:2379 \\
     --etcd-ca ca.crt --etcd-cert client.crt --etcd-key client.key --pki-dir /var/lib/k0s/pki
 `)
-  for (const option of [configOption(), ...serveOptions()]) command.addOption(option)
-  return command.action(async (flags: Omit<ServeFlags, 'etcdFlags'>) => {
+  return withOptions(command, serveOptions()).action(async (flags: Omit<ServeFlags, 'etcdFlags'>) => {
     const { tokenArgument, etcdFlags } = parseOperands(command)
     if (tokenArgument !== undefined) throw new UsageError('`serve` takes no arguments. Put etcd flags after --')
     await serve({ ...flags, etcdFlags })

@@ -3,12 +3,13 @@ import { Command } from 'commander'
 import { isOutcomeUnknown } from '../../admission/ports.ts'
 import type { ClusterView, StoredSettings } from '../../admission/rules/types.ts'
 import { updateSettings } from '../../admission/state/stored-settings.ts'
-import { clusterOptions, configOption } from '../../config/options.ts'
+import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import {
   fallbackValue, filterSettings, isEtcdSettingName, parseSettings, requireSettingName, resolveSettings, SETTING_NAMES
 } from '../../config/settings.ts'
 import type { SettingName, Settings } from '../../config/settings.ts'
+import { readDrift } from '../../doctor/drift-survey.ts'
 import { formatDriftingMembers } from '../../doctor/drift.ts'
 import type { Drift } from '../../doctor/drift.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
@@ -18,8 +19,10 @@ import { syncMember } from '../../member/sync/sync.ts'
 import { omitUnsafeUrl } from '../../tokens/servers.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
-import { readDrift } from '../../doctor/drift-survey.ts'
+import { jsonOption, withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
+import { printResult } from '../output/result.ts'
 
 const RESTART_HINT = 'etcd flags take effect when a member restarts. Restart the members one at a time. ' +
   'If `lockkeeper install member` installed them, rerun it on each host.'
@@ -45,9 +48,9 @@ interface SettingReport {
 /** Creates the `lockkeeper settings` command and its subcommands. */
 export function settingsCommand (): Command {
   const show = new Command('show').summary('show the cluster settings, and the members that do not use them yet')
-    .option('--json', 'print output as JSON')
-    .action(async (flags: ClusterFlags & { readonly json?: true }) => withCluster(flags, async cluster => {
-      process.stdout.write(`${formatOutput(await reportSettings(cluster), flags.json === true, formatSettings)}\n`)
+    .addOption(jsonOption())
+    .action(async (flags: ClusterFlags & JsonFlag) => withCluster(flags, async cluster => {
+      printResult(await reportSettings(cluster), flags, formatSettings)
     }))
 
   const set = new Command('set').summary('change cluster settings')
@@ -75,8 +78,7 @@ Examples:
 
   const command = new Command('settings').summary('show and change the settings that all nodes share')
   for (const subcommand of [show, set, unset]) {
-    for (const option of [configOption(), ...clusterOptions()]) subcommand.addOption(option)
-    command.addCommand(subcommand, { isDefault: subcommand === show })
+    command.addCommand(withOptions(subcommand, clusterOptions()), { isDefault: subcommand === show })
   }
   return command
 }

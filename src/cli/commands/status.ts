@@ -2,29 +2,30 @@ import { Command } from 'commander'
 import { createLogUpdate } from 'log-update'
 import type { ClusterView } from '../../admission/rules/types.ts'
 import type { AdmissionStatus, MembershipStatus } from '../../api/schemas.ts'
-import { clusterOptions, configOption } from '../../config/options.ts'
+import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
-import { LockkeeperError } from '../../lib/errors.ts'
-import { onInterrupt } from '../../lib/signals.ts'
-import type { Finding } from '../../status/findings.ts'
+import { probeApi } from '../../doctor/api-probe.ts'
+import { diagnoseConflicts, diagnoseOutage } from '../../doctor/recovery.ts'
+import { readProtection } from '../../k0s/local-survey.ts'
 import { formatProtection, reportProtection } from '../../k0s/protection.ts'
-import { formatReplacementTime } from '../../status/replacements.ts'
-import { formatFailureTolerance, reportAdmission, reportMembers } from '../../status/report.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import { formatOutput, sanitize } from '../../lib/sanitize.ts'
-import { probeApi } from '../../doctor/api-probe.ts'
+import { onInterrupt } from '../../lib/signals.ts'
+import type { Finding } from '../../status/findings.ts'
+import { formatReplacementTime } from '../../status/replacements.ts'
+import { formatFailureTolerance, reportAdmission, reportMembers } from '../../status/report.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
-import { readProtection } from '../../k0s/local-survey.ts'
+import { withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
 import { formatMemberTable } from '../output/members.ts'
-import { diagnoseConflicts, diagnoseOutage } from '../../doctor/recovery.ts'
 import { withTokens } from '../token-store.ts'
 
 const WATCH_INTERVAL_MS = 500
 const PAGE_TOKEN_TTL_MS = 12 * 3_600_000
 
-interface StatusFlags extends ClusterFlags {
-  readonly json?: true
+interface StatusFlags extends ClusterFlags, JsonFlag {
   readonly watch?: true
   readonly open?: true
 }
@@ -40,8 +41,7 @@ export function statusCommand (): Command {
     .option('-w, --watch', 'watch for changes until interrupted')
     .option('--open', 'print a link to the live status page; anyone with the link can view it for 12 hours')
     .option('--json', 'print output as JSON (one line per change with --watch)')
-  for (const option of [configOption(), ...clusterOptions()]) command.addOption(option)
-  return command.action(async (flags: StatusFlags) => {
+  return withOptions(command, clusterOptions()).action(async (flags: StatusFlags) => {
     if (flags.open === true) return printPageLink(flags)
     return withCluster(flags, async cluster => printStatus(cluster, flags))
   })

@@ -1,6 +1,6 @@
 /** The `lockkeeper member sync` command. */
 import { Command } from 'commander'
-import { configOption, memberOptions } from '../../config/options.ts'
+import { memberOptions } from '../../config/options.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import { formatExpiry } from '../../lib/duration.ts'
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
@@ -9,6 +9,7 @@ import { onInterrupt } from '../../lib/signals.ts'
 import { backUpIfDue } from '../../member/backup/schedule.ts'
 import { syncMember, syncPeriodically } from '../../member/sync/sync.ts'
 import { selectMemberDir } from '../member-dir.ts'
+import { withOptions } from '../options.ts'
 
 interface SyncFlags extends Pick<JoinFlags, 'name' | 'dataDir'> {
   readonly backup?: true
@@ -23,8 +24,7 @@ export function syncCommand (): Command {
       'and the server list. Never restarts etcd. lockkeeper-sync.service and `lockkeeper join` do this automatically.')
     .option('--backup', 'also take the scheduled local backup if it is due')
     .option('-q, --quiet', 'report only a failed renewal or backup')
-  for (const option of [configOption(), ...memberOptions()]) command.addOption(option)
-  return command.action(async (flags: SyncFlags) => {
+  return withOptions(command, memberOptions()).action(async (flags: SyncFlags) => {
     const dataDir = await selectMemberDir(flags)
     const { node, etcdError, renewalError, certificate } = await syncMember(dataDir)
     // A failed renewal does not prevent the backup, and a failed backup does not hide a failed renewal.

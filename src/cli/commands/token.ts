@@ -1,16 +1,18 @@
 import { Command, Option } from 'commander'
 import { cancelJoins } from '../../admission/removal.ts'
-import { clusterOptions, configOption } from '../../config/options.ts'
+import { clusterOptions } from '../../config/options.ts'
 import type { ClusterFlags } from '../../config/options.ts'
 import { UsageError } from '../../lib/errors.ts'
-import { formatOutput } from '../../lib/sanitize.ts'
 import { encodeJoinToken } from '../../tokens/join-token.ts'
 import { toJoinToken } from '../../tokens/servers.ts'
 import { DEFAULT_TTL, parseTokenRequest } from '../../tokens/spec.ts'
 import type { Role, TokenInfo, TokenSpec } from '../../tokens/store.ts'
 import { isTokenId } from '../../tokens/token.ts'
 import { withCluster } from '../cluster.ts'
+import { jsonOption, withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
+import { printResult } from '../output/result.ts'
 import { withTokens } from '../token-store.ts'
 import type { TokenAccess } from '../token-store.ts'
 
@@ -34,8 +36,7 @@ export function tokenCommand (): Command {
     .description('Manages tokens, which are stored in etcd with their secrets hashed. ' +
       'Run these commands on any node of a standalone cluster, or on a host that runs a server.')
   for (const subcommand of [createCommand(), listCommand(), revokeCommand()]) {
-    for (const option of [configOption(), ...clusterOptions()]) subcommand.addOption(option)
-    command.addCommand(subcommand)
+    command.addCommand(withOptions(subcommand, clusterOptions()))
   }
   return command
 }
@@ -107,11 +108,11 @@ async function createToken (access: TokenAccess, spec: TokenSpec, format: TokenF
 
 function listCommand (): Command {
   return new Command('list').summary('list tokens, without their secrets')
-    .option('--json', 'print output as JSON')
-    .action(async (flags: ClusterFlags & { readonly json?: true }) => withTokens(flags, async ({ tokens, toError }) => {
+    .addOption(jsonOption())
+    .action(async (flags: ClusterFlags & JsonFlag) => withTokens(flags, async ({ tokens, toError }) => {
       const result = await tokens.list()
       if (!result.ok) throw toError('list tokens', result)
-      process.stdout.write(`${formatOutput(result.tokens, flags.json === true, formatTokenTable)}\n`)
+      printResult(result.tokens, flags, formatTokenTable)
     }))
 }
 

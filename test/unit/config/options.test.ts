@@ -2,7 +2,7 @@ import { Command, CommanderError } from 'commander'
 import t from 'tap'
 import { DEFAULT_POLICY } from '../../../src/admission/rules/policy.ts'
 import {
-  configOption, defaultDataDir, joinOptions, leaveOptions, membersDir, serveOptions, settingsFromFlags
+  configOption, defaultDataDir, joinOptions, membersDir, removalTimeoutOption, serveOptions, settingsFromFlags
 } from '../../../src/config/options.ts'
 import { toPolicy } from '../../../src/config/settings.ts'
 
@@ -117,7 +117,7 @@ for (const [command, createOptions, cases] of COMMANDS) {
 
 t.test('every environment variable has the LOCKKEEPER_ prefix and maps to a single flag', async t => {
   const flagByVariable = new Map<string, string>()
-  for (const option of [configOption(), ...serveOptions(), ...joinOptions(), ...leaveOptions()]) {
+  for (const option of [configOption(), ...serveOptions(), ...joinOptions(), removalTimeoutOption()]) {
     if (option.envVar === undefined) continue
     t.match(option.envVar, /^LOCKKEEPER_[A-Z0-9_]+$/)
     const flag = flagByVariable.get(option.envVar) ?? option.long
