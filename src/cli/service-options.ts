@@ -39,7 +39,7 @@ export function addServiceOptions (command: Command, options: readonly Option[])
   }
   return () => {
     const variable = options.filter(option => option.name() !== 'etcd-binary')
-      .find(({ envVar = '' }) => process.env[envVar] !== undefined)?.envVar
+      .find(({ envVar }) => envVar !== undefined && process.env[envVar] !== undefined)?.envVar
     if (variable === undefined) return values
     throw new UsageError(`${variable} is set, but the service will not inherit it. Unset it and use the flag instead`)
   }

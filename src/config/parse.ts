@@ -49,8 +49,9 @@ export function duration (minMs: number, maxMs: number): OptionParser<number> {
 /** Returns a parser for a non-negative integer. Both bounds are inclusive. */
 export function integer (min: number, max: number): OptionParser<number> {
   return text => {
-    const value = /^\d{1,9}$/.test(text) ? Number(text) : NaN
-    return value >= min && value <= max ? value : rejectValue(`Expected an integer between ${min} and ${max}.`)
+    const value = Number(text)
+    if (/^\d{1,9}$/.test(text) && value >= min && value <= max) return value
+    return rejectValue(`Expected an integer between ${min} and ${max}.`)
   }
 }
 

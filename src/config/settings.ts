@@ -35,8 +35,9 @@ const MAX_UNITLESS_RETENTION_HOURS = 720
 export const certificateTtl = duration(60_000, 10 * DEFAULT_CERT_TTL_MS)
 
 const quota: OptionParser<number> = text => {
-  const bytes = /^(-1|0|[1-9]\d*)$/.test(text) ? Number(text) : NaN
-  if (bytes <= 0 || (bytes >= MIN_QUOTA_BYTES && bytes <= MAX_QUOTA_BYTES)) return bytes
+  const bytes = Number(text)
+  if (text === '-1' || text === '0') return bytes
+  if (/^[1-9]\d*$/.test(text) && bytes >= MIN_QUOTA_BYTES && bytes <= MAX_QUOTA_BYTES) return bytes
   return rejectValue(`Expected a number of bytes between ${MIN_QUOTA_BYTES} and ${MAX_QUOTA_BYTES}, ` +
     'such as 8589934592 for 8 GiB.')
 }
@@ -178,7 +179,8 @@ function invalidSetting (message: string): UsageError {
 }
 
 function findTimingConflict (settings: Settings): string | undefined {
-  const { 'heartbeat-interval': heartbeatMs = '', 'election-timeout': electionMs = '' } = completeEtcdSettings(settings)
+  const heartbeatMs = settings['heartbeat-interval'] ?? ETCD_SETTINGS['heartbeat-interval'].fallback
+  const electionMs = settings['election-timeout'] ?? ETCD_SETTINGS['election-timeout'].fallback
   if (Number(electionMs) >= MIN_HEARTBEATS_PER_ELECTION * Number(heartbeatMs)) return undefined
   return `election-timeout (${electionMs}) must be at least ${MIN_HEARTBEATS_PER_ELECTION} times ` +
     `heartbeat-interval (${heartbeatMs}), or etcd will not start. Set both together`
@@ -203,10 +205,9 @@ function findCompactionConflict (settings: Settings): string | undefined {
 export function filterSettings (values: Readonly<Record<string, unknown>>): Settings {
   const valid = listValidSettings(values)
   const settings = Object.fromEntries(valid)
-  const omitted = [
-    ...hasTimingConflict(settings) ? ['heartbeat-interval', 'election-timeout'] : [],
-    ...findCompactionConflict(settings) === undefined ? [] : ['auto-compaction-mode', 'auto-compaction-retention']
-  ]
+  const omitted: SettingName[] = []
+  if (hasTimingConflict(settings)) omitted.push('heartbeat-interval', 'election-timeout')
+  if (findCompactionConflict(settings) !== undefined) omitted.push('auto-compaction-mode', 'auto-compaction-retention')
   return Object.fromEntries(valid.filter(([name]) => !omitted.includes(name)))
 }
 

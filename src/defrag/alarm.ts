@@ -21,10 +21,11 @@ const TEST_LEASE_TTL_MS = 5_000
  */
 export async function clearNoSpaceAlarm (run: Run, { view, accessible, inaccessible }: Survey): Promise<void> {
   const { deps, defragmenter } = run
-  const full = accessible.flatMap(({ member, database: { sizeBytes, quotaBytes = Infinity } }) =>
-    sizeBytes < quotaBytes * MAX_QUOTA_USAGE
-      ? []
-      : `${formatMember(member)} uses ${formatSize(sizeBytes)} of ${formatSize(quotaBytes)}`)
+  const full: string[] = []
+  for (const { member, database: { sizeBytes, quotaBytes } } of accessible) {
+    if (quotaBytes === undefined || sizeBytes < quotaBytes * MAX_QUOTA_USAGE) continue
+    full.push(`${formatMember(member)} uses ${formatSize(sizeBytes)} of ${formatSize(quotaBytes)}`)
+  }
   if (full.length > 0) {
     throw new DefragError(`cannot clear the NOSPACE alarm: every member must be below ${MAX_QUOTA_USAGE * 100}% of ` +
       `its quota, but ${full.join(', ')}`, { code: 'NoRoom' })

@@ -1,5 +1,5 @@
 /** Detects members whose etcd flags differ from the cluster settings, or from each other. */
-import { ETCD_SETTING_NAMES, fallbackValue } from '../config/settings.ts'
+import { ETCD_SETTING_NAMES, fallbackValue, SETTING_NAMES } from '../config/settings.ts'
 import type { EtcdSettingName, Settings } from '../config/settings.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
@@ -54,12 +54,13 @@ export function diagnoseDrift (drift: readonly Drift[]): Finding[] {
 
 /** Reports options of the local server that hide a cluster setting. */
 export function diagnoseOverrides (settings: Settings, overrides: Settings): Finding[] {
-  const clusterValues = new Map(Object.entries(settings))
-  return Object.entries(overrides)
-    .filter(([name, value]) => (clusterValues.get(name) ?? value) !== value)
-    .map(([name, value]) => warningFinding(
+  return SETTING_NAMES.flatMap(name => {
+    const [override, value] = [overrides[name], settings[name]]
+    if (override === undefined || value === undefined || override === value) return []
+    return warningFinding(
       'SettingOverridden',
-      `This host's server runs with --${name}=${value}, but the cluster setting is ${clusterValues.get(name) ?? ''}.`,
+      `This host's server runs with --${name}=${override}, but the cluster setting is ${value}.`,
       'Remove the option from the server, so that all servers behave alike.'
-    ))
+    )
+  })
 }

@@ -18,10 +18,11 @@ import type { DoctorContext } from './context.ts'
 
 /** Explains why etcd is unavailable. A member that was fenced or removed is down on purpose. */
 export async function diagnoseOutage (cluster: DoctorContext): Promise<Finding> {
-  const { dataDir, member, notice } = await readLocalState(cluster) ?? {}
-  if (dataDir === undefined || member === undefined || (notice === undefined && member.phase !== 'left')) {
+  const local = await readLocalState(cluster)
+  if (local === undefined || (local.notice === undefined && local.member.phase !== 'left')) {
     return unavailableFinding(describeOutage(cluster.views))
   }
+  const { dataDir, member, notice } = local
   const command = findRejoinCommand(dataDir)
   if (notice === undefined) {
     return errorFinding('MemberRemoved', `${member.node} left its cluster or was removed from it.`,
@@ -63,7 +64,9 @@ export async function diagnoseSplitBrain (
   // A fenced member is not running, so it cannot be part of a split brain.
   if (ownId === undefined || local?.notice !== undefined) return []
   const state = view === undefined ? NO_FENCES : await readClusterFences(cluster, ownId)
-  const members = view?.members ?? (local === undefined ? [] : [await readKnownPeers(local.dataDir, local.member)])
+  let members: ReadonlyArray<Pick<ClusterAddresses, 'peerUrls'>> = []
+  if (view !== undefined) members = view.members
+  else if (local !== undefined) members = [await readKnownPeers(local.dataDir, local.member)]
   const rivals = await findRivals(ownId, members, state, peerClient)
   return rivals.map(rival => splitBrainFinding(cluster, ownId, rival))
 }

@@ -102,7 +102,7 @@ function parseApiSpec (clusterConfig: unknown): Omit<K0sConfig, 'dataDir' | 'sta
   return {
     apiPort: Number(lookup(api, 'k0sApiPort')) || DEFAULT_API_PORT,
     address,
-    bindAddress: WILDCARD_ADDRESSES.includes(bindAddress ?? '') ? undefined : bindAddress,
+    bindAddress: bindAddress === undefined || WILDCARD_ADDRESSES.includes(bindAddress) ? undefined : bindAddress,
     externalAddress: lookupString(api, 'externalAddress')
   }
 }

@@ -22,10 +22,12 @@ import { findStateFile, skipUnusedDataDir } from '../state-owner.ts'
 
 const STDOUT = '-'
 
+type BackupWarning = Readonly<Record<'code' | 'message', string>>
+
 type BackupReport = Pick<SourceState['manifest'], 'createdAt' | 'node' | 'clusterId' | 'revision' | 'etcdVersion'> & {
   readonly path: string
   readonly sizeBytes: number
-  readonly warnings: ReadonlyArray<{ readonly code: string, readonly message: string }>
+  readonly warnings: readonly BackupWarning[]
 }
 
 /** Creates the `lockkeeper backup` command. */
@@ -100,16 +102,21 @@ async function rejectK0s (flags: ClusterFlags): Promise<void> {
     'Run `k0s backup`, which includes everything that Lockkeeper needs')
 }
 
-function listWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm }: SourceState): BackupReport['warnings'] {
-  const hasKeys = cas.ca?.key !== undefined && cas.clusterCa !== undefined
-  return Object.entries({
-    NoQuorum: !hasQuorum && 'the member has no quorum, so the backup may lack recent writes',
-    CorruptAlarm: hasCorruptAlarm && 'etcd has a CORRUPT alarm, so the data may be inconsistent. Keep older backups',
-    CaKeysMissing: manifest.standalone && !hasKeys && 'this node does not have the CA keys, so restoring this ' +
-    'backup on a host without them requires --new-ca and new client certificates. Back up a node that has the keys',
-    AttachedCluster: !manifest.standalone && 'another tool manages this cluster. Back up its certificates and ' +
-    'configuration separately, and restore the archive\'s snapshot.db by following that tool\'s procedure'
-  }).flatMap(([code, message]) => message === false ? [] : { code, message })
+function listWarnings ({ manifest, cas, hasQuorum, hasCorruptAlarm }: SourceState): BackupWarning[] {
+  const warnings: BackupWarning[] = []
+  const warn = (code: string, message: string): void => { warnings.push({ code, message }) }
+  if (!hasQuorum) warn('NoQuorum', 'the member has no quorum, so the backup may lack recent writes')
+  if (hasCorruptAlarm) {
+    warn('CorruptAlarm', 'etcd has a CORRUPT alarm, so the data may be inconsistent. Keep older backups')
+  }
+  if (!manifest.standalone) {
+    warn('AttachedCluster', 'another tool manages this cluster. Back up its certificates and ' +
+    'configuration separately, and restore the archive\'s snapshot.db by following that tool\'s procedure')
+  } else if (cas.ca?.key === undefined || cas.clusterCa === undefined) {
+    warn('CaKeysMissing', 'this node does not have the CA keys, so restoring this ' +
+    'backup on a host without them requires --new-ca and new client certificates. Back up a node that has the keys')
+  }
+  return warnings
 }
 
 /** Rewords file errors, which name the temporary file, and for which the general hints about --data-dir are wrong. */

@@ -86,7 +86,7 @@ async function listEndpoints ({ deps, endpoints: localEndpoints }: ClusterAccess
     process.stderr.write('warning: etcd is not responding, so etcdctl.env lists only this host\'s endpoint\n')
     return localEndpoints
   }
-  const urls = list.value.members.flatMap(({ isLearner, clientUrls }) => isLearner ? [] : clientUrls)
+  const urls = list.value.members.filter(({ isLearner }) => !isLearner).flatMap(({ clientUrls }) => clientUrls)
     .filter(url => url.startsWith('https:') && URL.canParse(url))
   const remoteUrls = urls.filter(url => !isLoopback(urlHost(url)))
   return [...new Set(remoteUrls.length > 0 ? remoteUrls : urls)].sort()

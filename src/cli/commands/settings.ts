@@ -176,9 +176,12 @@ async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {
 function formatSettings (settings: readonly SettingReport[]): string {
   const rows = settings.map(({ name, value, source, drift }) =>
     [name, value ?? '-', source, drift === null ? '' : formatDriftingMembers(drift)])
-  const table = formatColumns([['SETTING', 'VALUE', 'SOURCE', 'DIFFERS ON'], ...rows])
-  const notes = settings.flatMap(({ name, ignored }) => ignored === null
-    ? []
-    : `The stored value ${JSON.stringify(ignored)} is ignored. To clear it, run \`lockkeeper settings unset ${name}\`.`)
-  return [table, ...notes, ...settings.some(({ drift }) => drift !== null) ? [RESTART_HINT] : []].join('\n\n')
+  const paragraphs = [formatColumns([['SETTING', 'VALUE', 'SOURCE', 'DIFFERS ON'], ...rows])]
+  for (const { name, ignored } of settings) {
+    if (ignored === null) continue
+    const value = JSON.stringify(ignored)
+    paragraphs.push(`The stored value ${value} is ignored. To clear it, run \`lockkeeper settings unset ${name}\`.`)
+  }
+  if (settings.some(({ drift }) => drift !== null)) paragraphs.push(RESTART_HINT)
+  return paragraphs.join('\n\n')
 }
