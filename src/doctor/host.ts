@@ -1,4 +1,4 @@
-/** Findings about this host that need neither etcd nor certificates. src/doctor/host-survey.ts collects their inputs. */
+/** Findings about this host that need neither etcd nor certificates. host-survey.ts collects their inputs. */
 import { formatMember } from '../admission/rules/quorum.ts'
 import type { ObservedMember } from '../admission/rules/types.ts'
 import { MIN_FREE_BYTES, WAL_RESERVE_BYTES } from '../member/etcd/disk.ts'
