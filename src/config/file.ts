@@ -13,7 +13,7 @@ export type ConfigValues = Readonly<Record<string, unknown>>
  * @throws UsageError if the file is unreadable, or is not a YAML mapping
  */
 export async function readConfigFile (path: string): Promise<Document> {
-  const { isMap, parseDocument } = await import('yaml')
+  const { isMap, parseDocument } = await import('../lib/yaml.ts')
   try {
     // Warnings quote an excerpt of the file, which may be part of a token.
     const config: Document = parseDocument(readFileSync(path, 'utf8'), { logLevel: 'error' })

@@ -111,7 +111,7 @@ function parseApiSpec (clusterConfig: unknown): Omit<K0sConfig, 'dataDir' | 'sta
 async function readYaml (path: string): Promise<unknown> {
   try {
     const text = await readFile(path, 'utf8')
-    const [document] = (await import('yaml')).parseAllDocuments(text, { version: '1.1' })
+    const [document] = (await import('../lib/yaml.ts')).parseAllDocuments(text, { version: '1.1' })
     const [syntaxError] = document?.errors ?? []
     if (syntaxError !== undefined) throw syntaxError
     return document?.toJS()

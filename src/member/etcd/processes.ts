@@ -2,6 +2,7 @@
 import { constants } from 'node:fs'
 import { open, readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { basename, join, resolve } from 'node:path'
+import { parse } from 'yaml'
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
 import type { ClusterView, MemberId, ObservedMember } from '../../admission/rules/types.ts'
 import { completeEtcdSettings, pickEtcdSettings } from '../../config/settings.ts'
@@ -137,7 +138,6 @@ export async function readLocalSettings (view: ClusterView): Promise<ReadonlyMap
  */
 async function readEffectiveFlags ({ flags, configFile }: LocalEtcd): Promise<LocalEtcd['flags'] | undefined> {
   if (configFile === undefined) return flags
-  const { parse } = await import('yaml')
   try {
     const text = await readFile(configFile, { encoding: 'utf8', flag: constants.O_RDONLY | constants.O_NONBLOCK })
     // The failsafe schema keeps every scalar as text.
