@@ -99,17 +99,21 @@ export async function checkCanBootstrap (
   await checkEtcdConfig((await selectBinary(etcdBinary)).path, config)
   const [listenUrl = peerUrl] = config.listenPeerUrls
   const fallbackUrl = formatUrl('https', urlHost(peerUrl), fallbackPeerPort(dataDir))
+  // A lost member may have used the fallback port even if the standard port is available now.
+  const hasFallback = isLoopback(urlHost(peerUrl)) && new URL(listenUrl).port !== new URL(fallbackUrl).port
   const [peersAtFallback, peers] = await Promise.all([
-    // A lost member may have used the fallback port even if the standard port is available now.
-    isLoopback(urlHost(peerUrl)) && new URL(listenUrl).port !== new URL(fallbackUrl).port
-      ? listenForFormerPeers(fallbackUrl, signal).catch(() => []) // Another program may be using the port.
-      : [],
+    hasFallback ? listenForFormerPeers(fallbackUrl, signal).catch(() => []) : [], // Another program may have the port.
     listenForFormerPeers(listenUrl, signal)
   ])
   signal.throwIfAborted()
-  const [formerUrl, formerPeers] = peersAtFallback.length > 0 ? [fallbackUrl, peersAtFallback] : [peerUrl, peers]
-  if (formerPeers.length === 0) return
-  throw new BootstrapRefusedError('ExistingCluster', 'this host has no etcd data, but an existing cluster ' +
+  if (peersAtFallback.length > 0) throw existingClusterError(name, fallbackUrl, peersAtFallback, rejoinCommand)
+  if (peers.length > 0) throw existingClusterError(name, peerUrl, peers, rejoinCommand)
+}
+
+function existingClusterError (
+  name: string, formerUrl: string, formerPeers: readonly string[], rejoinCommand: RejoinCommand
+): BootstrapRefusedError {
+  return new BootstrapRefusedError('ExistingCluster', 'this host has no etcd data, but an existing cluster ' +
     `(members at ${formerPeers.join(', ')}) expects it as a member. To rejoin, run \`lockkeeper token create\` on ` +
     `another node, and then \`lockkeeper ${rejoinCommand} --name ${name} --peer-url ${formerUrl} --token-file -\` ` +
     'here. If you no longer need that cluster, stop its members first')
