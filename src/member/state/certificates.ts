@@ -1,4 +1,5 @@
 /** The layout of a member's certificate and CA files. */
+import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { MemberTls } from '../../etcd/flags.ts'
@@ -8,6 +9,7 @@ import type { EtcdPort } from '../../pki/certificates.ts'
 import { findCaBundle, findPair, pairPaths } from '../../pki/discovery.ts'
 import { readFileIfExists, writePublic, writeSecret } from '../../pki/files.ts'
 import type { KeyPairPaths } from '../../pki/files.ts'
+import type { MemberCas } from '../../pki/server-pki.ts'
 
 /** The PEM CAs from a join response. Private keys are included only if the token grants them. */
 export interface GrantedCas {
@@ -58,4 +60,10 @@ export async function storeCas (
   else await writeSecret(files.key, ca.key)
   await writePublic(files.cert, ca.cert)
   if (clusterCa !== undefined) await writeClusterCa(clusterPkiDir, clusterCa)
+}
+
+/** Returns the paths of a member's CAs, or undefined if it does not have their keys. */
+export function findMemberCas (dataDir: string): MemberCas | undefined {
+  const etcdCa = memberCaFiles(dataDir)
+  return existsSync(etcdCa.key) ? { etcdCa, clusterPkiDir: clusterPkiPath(dataDir) } : undefined
 }

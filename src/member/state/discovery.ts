@@ -6,8 +6,6 @@ import { hasWal } from '../etcd/data-dir.ts'
 import { hasErrorCode, ignoreNotFound, LockkeeperError } from '../../lib/errors.ts'
 import { findPathOwner } from '../../lib/path-owner.ts'
 import { isRoot } from '../../lib/privileges.ts'
-import type { MemberCas } from '../../pki/server-pki.ts'
-import { clusterPkiPath, memberCaFiles } from './certificates.ts'
 import { findEtcdDataDir } from './directory.ts'
 import { isActive, isMemberDirReserved, memberFilePath, readMemberFile } from './member-file.ts'
 import type { ActiveMember, MemberFile } from './member-file.ts'
@@ -85,10 +83,4 @@ export async function readTrustedMember (directory: string): Promise<MemberFile 
 export function ignoreInaccessible (error: unknown): undefined {
   if (hasErrorCode(error, 'ENOENT', 'ENOTDIR', 'EACCES')) return undefined
   throw error
-}
-
-/** Returns the paths of a member's CAs, or undefined if it does not have their keys. */
-export function findMemberCas (dataDir: string): MemberCas | undefined {
-  const etcdCa = memberCaFiles(dataDir)
-  return existsSync(etcdCa.key) ? { etcdCa, clusterPkiDir: clusterPkiPath(dataDir) } : undefined
 }
