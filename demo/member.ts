@@ -1,10 +1,10 @@
 /** The demo's etcd members, which run on loopback without TLS. */
 import { join } from 'node:path'
+import { buildMemberArgs } from '../src/etcd/flags.ts'
 import { fetchUnverifiedMembers } from '../src/etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../src/etcd/probe/http-client.ts'
-import { buildMemberArgs } from '../src/etcd/flags.ts'
-import type { EtcdExit } from '../src/member/etcd/spawn.ts'
 import { findFreePort } from '../src/lib/free-port.ts'
+import type { EtcdExit } from '../src/member/etcd/spawn.ts'
 import type { Sandbox } from './sandbox.ts'
 
 const REQUEST_TIMEOUT_MS = 500

@@ -2,9 +2,9 @@
 import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { Pause } from '../src/admission/rules/types.ts'
 import { AdmissionStatus, JoinHistory, NoContent, PauseRequestBody, PauseStatus } from '../src/api/schemas.ts'
-import { reportAdmission, reportJoins } from '../src/status/report.ts'
 import { requireToken } from '../src/plugins/auth.ts'
 import { Problem, requireView } from '../src/plugins/problems.ts'
+import { reportAdmission, reportJoins } from '../src/status/report.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { views, setPause } = app.admission

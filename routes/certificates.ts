@@ -4,12 +4,12 @@ import { approveNames } from '../src/admission/certificate-names.ts'
 import { hexId } from '../src/admission/rules/types.ts'
 import { CertificateRequestBody, CertificateResponse } from '../src/api/schemas.ts'
 import { certTtlMs, listEtcdSans } from '../src/config/settings.ts'
-import { requireToken } from '../src/plugins/auth.ts'
-import { Problem } from '../src/plugins/problems.ts'
 import { chainsTo, extractIntermediates, validateCa, validateNameConstraints } from '../src/pki/authority.ts'
 import { MEMBER_PROFILE, PROFILES, signCertificate, subjectAltNames } from '../src/pki/certificates.ts'
 import { parseCsr } from '../src/pki/csr.ts'
 import { localNames } from '../src/pki/leaf.ts'
+import { requireToken } from '../src/plugins/auth.ts'
+import { Problem } from '../src/plugins/problems.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {
   const { policy, settings, readRoster } = app.cluster

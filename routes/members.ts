@@ -4,9 +4,9 @@ import { retryAfterSeconds } from '../src/admission/rules/estimate.ts'
 import { hexId, isPending, memberIdFromHex } from '../src/admission/rules/types.ts'
 import type { ClusterView, ObservedMember } from '../src/admission/rules/types.ts'
 import { MemberParams, MemberSummary, MembershipStatus, NoContent } from '../src/api/schemas.ts'
-import { reportMember, reportMembers } from '../src/status/report.ts'
 import { requireToken } from '../src/plugins/auth.ts'
 import { Problem, requireView } from '../src/plugins/problems.ts'
+import { reportMember, reportMembers } from '../src/status/report.ts'
 import type { TokenInfo } from '../src/tokens/store.ts'
 
 const routes: FastifyPluginAsyncTypebox = async app => {

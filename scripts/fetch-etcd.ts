@@ -12,10 +12,10 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { etcdCacheDir, readBinaryVersion } from '../src/member/etcd/binary.ts'
-import { downloadRelease } from '../src/member/etcd/download.ts'
 import { formatVersion } from '../src/etcd/version.ts'
 import { hasErrorCode } from '../src/lib/errors.ts'
+import { etcdCacheDir, readBinaryVersion } from '../src/member/etcd/binary.ts'
+import { downloadRelease } from '../src/member/etcd/download.ts'
 
 /** Long enough to download the package index of a suite (about 10 MB) from any usable mirror. */
 const APT_TIMEOUT_MS = 120_000

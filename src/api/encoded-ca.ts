@@ -1,6 +1,6 @@
 /** The wire encoding of CA files. */
-import type { EncodedClusterCa } from './schemas.ts'
 import type { ClusterCa } from '../pki/ca-files.ts'
+import type { EncodedClusterCa } from './schemas.ts'
 
 /** Encodes a PEM file as padded standard base64, which is how Go marshals a []byte to JSON. */
 export function encodeBase64 (pem: string): string {

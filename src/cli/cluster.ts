@@ -13,6 +13,7 @@ import type { ClusterFlags } from '../config/options.ts'
 import { resolveSettings, toPolicy } from '../config/settings.ts'
 import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
 import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../etcd/connect.ts'
+import type { EtcdConnection } from '../etcd/connect.ts'
 import type { PeerCredentials } from '../etcd/probe/http-client.ts'
 import { readK0sUnit } from '../k0s/unit.ts'
 import { LockkeeperError } from '../lib/errors.ts'
@@ -20,7 +21,6 @@ import type { ServerFile } from '../server/server-file.ts'
 import { findLocalNode } from './node.ts'
 import type { LocalNode } from './node.ts'
 import { WARNINGS_ONLY } from './output/warnings.ts'
-import type { EtcdConnection } from '../etcd/connect.ts'
 
 export interface ClusterAccess {
   readonly deps: AdmissionDeps

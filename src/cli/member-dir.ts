@@ -5,8 +5,8 @@ import { dirname, join } from 'node:path'
 import { membersDir } from '../config/options.ts'
 import { hasErrorCode } from '../lib/errors.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
-import { listLocalMembers, serverMemberDir, serviceMemberDir } from '../member/state/discovery.ts'
 import { MemberUsageError } from '../member/errors.ts'
+import { listLocalMembers, serverMemberDir, serviceMemberDir } from '../member/state/discovery.ts'
 import { isMemberDirReserved, memberFilePath, readMemberFile } from '../member/state/member-file.ts'
 
 interface MemberSelector {

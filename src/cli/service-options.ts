@@ -4,11 +4,11 @@ import type { Option } from 'commander'
 import type { ConfigValues } from '../config/file.ts'
 import { joinOptions, serveOptions } from '../config/options.ts'
 import type { ServeFlags } from '../config/options.ts'
+import { UsageError } from '../lib/errors.ts'
 import { readServiceConfig } from '../member/install/service-config.ts'
 import type { ServiceConfig } from '../member/install/service-config.ts'
 import { configPath } from '../member/install/units.ts'
 import type { ServiceRole } from '../member/install/units.ts'
-import { UsageError } from '../lib/errors.ts'
 import { applyConfig } from './config-file.ts'
 
 /** Options that the unit files already set, that the installer redefines, or that make no sense for a service. */

@@ -1,9 +1,9 @@
 /** Clears a NOSPACE alarm once the members have room again. */
-import { formatSize } from '../lib/size.ts'
 import { formatMember } from '../admission/rules/quorum.ts'
 import { hexId } from '../admission/rules/types.ts'
 import type { MemberId } from '../admission/rules/types.ts'
 import { revokeLease } from '../admission/state/lease.ts'
+import { formatSize } from '../lib/size.ts'
 import { DefragError } from './guard.ts'
 import type { Run, Survey } from './guard.ts'
 import { QUICK_CALL } from './ports.ts'

@@ -1,16 +1,16 @@
 /** Guards each step of a defragmentation with the join lock and a health check of all voters. */
-import { LockkeeperError } from '../lib/errors.ts'
 import { failureToWait } from '../admission/failures.ts'
 import type { EtcdFailure, FailureKind } from '../admission/ports.ts'
 import { describeOutage } from '../admission/responses.ts'
-import { findCompetingOperation, findDegradation } from './rules.ts'
 import { formatMember, voters } from '../admission/rules/quorum.ts'
 import { mustWait } from '../admission/rules/types.ts'
 import type { ClusterView, LockValue, MemberId, ObservedMember, Wait } from '../admission/rules/types.ts'
 import { tryAcquireLock } from '../admission/state/join-lock.ts'
 import type { JoinLock } from '../admission/state/join-lock.ts'
+import { LockkeeperError } from '../lib/errors.ts'
 import { QUICK_CALL } from './ports.ts'
 import type { Database, DefragContext, DefragOptions } from './ports.ts'
+import { findCompetingOperation, findDegradation } from './rules.ts'
 
 export const RETRY_INTERVAL_MS = 500
 /** Outlasts an election, or a lost probe on a busy host. */

@@ -1,8 +1,8 @@
 /** Defragments the voters one at a time, leader last. docs/protocol.md describes what this guarantees. */
-import { formatDuration } from '../lib/duration.ts'
 import { formatMember, voters } from '../admission/rules/quorum.ts'
 import { hexId } from '../admission/rules/types.ts'
 import type { MemberId, ObservedMember } from '../admission/rules/types.ts'
+import { formatDuration } from '../lib/duration.ts'
 import { clearNoSpaceAlarm } from './alarm.ts'
 import { awaitHealthyCluster, DefragError, lockTtlMs, RETRY_INTERVAL_MS } from './guard.ts'
 import type { Run, Survey } from './guard.ts'

@@ -2,21 +2,21 @@
 import { existsSync } from 'node:fs'
 import { isStarted } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
+import { resolveHost } from '../lib/dns.ts'
+import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
+import { readStateFile } from '../lib/state-file.ts'
+import { readTcpConnections } from '../lib/tcp-table.ts'
+import { readFreeSpace } from '../member/etcd/disk.ts'
+import { hasFallenBack } from '../member/install/fallback.ts'
+import type { ServiceFailure } from '../member/install/systemd.ts'
+import { etcdExitPath, findRejoinCommand } from '../member/state/directory.ts'
+import { describeFallback, lastGoodPath, readEnvFile } from '../member/state/env-file.ts'
+import { readMemberFile } from '../member/state/member-file.ts'
 import type { Finding } from '../status/findings.ts'
 import {
   diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseNat,
   diagnoseReachability
 } from './host.ts'
-import { readFreeSpace } from '../member/etcd/disk.ts'
-import { hasFallenBack } from '../member/install/fallback.ts'
-import type { ServiceFailure } from '../member/install/systemd.ts'
-import { resolveHost } from '../lib/dns.ts'
-import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
-import { readStateFile } from '../lib/state-file.ts'
-import { readTcpConnections } from '../lib/tcp-table.ts'
-import { etcdExitPath, findRejoinCommand } from '../member/state/directory.ts'
-import { describeFallback, lastGoodPath, readEnvFile } from '../member/state/env-file.ts'
-import { readMemberFile } from '../member/state/member-file.ts'
 
 /**
  * Checks the disk, the address and the last exit of the local member.

@@ -1,11 +1,11 @@
 /** Findings about this host that need neither etcd nor certificates. host-survey.ts collects their inputs. */
 import { formatMember } from '../admission/rules/quorum.ts'
 import type { ObservedMember } from '../admission/rules/types.ts'
-import { MIN_FREE_BYTES, WAL_RESERVE_BYTES } from '../member/etcd/disk.ts'
-import type { FreeSpace } from '../member/etcd/disk.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { formatSize } from '../lib/size.ts'
 import type { TcpConnection } from '../lib/tcp-table.ts'
+import { MIN_FREE_BYTES, WAL_RESERVE_BYTES } from '../member/etcd/disk.ts'
+import type { FreeSpace } from '../member/etcd/disk.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 

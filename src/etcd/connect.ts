@@ -13,10 +13,10 @@ import { createEndpoint } from './client/endpoint.ts'
 import type { EtcdCredentials } from './client/endpoint.ts'
 import { createMembershipApi } from './client/membership.ts'
 import { createStore } from './client/store.ts'
-import { createMemberClients } from './probe/member-clients.ts'
-import type { MemberClients } from './probe/member-clients.ts'
 import { createEtcdHttpClient } from './probe/http-client.ts'
 import type { PeerCredentials } from './probe/http-client.ts'
+import { createMemberClients } from './probe/member-clients.ts'
+import type { MemberClients } from './probe/member-clients.ts'
 import { createProber } from './probe/prober.ts'
 
 export interface EtcdOptions extends Credentials {

@@ -1,14 +1,14 @@
 /** Decides whether joiners can bypass admission through a k0s controller. survey.ts collects the inputs. */
-import type { ClusterView } from '../admission/rules/types.ts'
 import { hexId } from '../admission/rules/types.ts'
+import type { ClusterView } from '../admission/rules/types.ts'
 import type { ProtectionReason, ProtectionState, ProtectionStatus } from '../api/schemas.ts'
-import { validateK0sListen } from './config.ts'
-import type { K0sConfig } from './config.ts'
-import { DISABLE_JOIN_API_FLAG, isJoinApiEnabled } from './unit.ts'
 import type { K0sAttachment } from '../server/server-file.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import type { ProtectionReport } from '../status/report.ts'
+import { validateK0sListen } from './config.ts'
+import type { K0sConfig } from './config.ts'
+import { DISABLE_JOIN_API_FLAG, isJoinApiEnabled } from './unit.ts'
 
 /** What can be observed on a controller's own host. */
 export interface LocalFacts {

@@ -6,9 +6,9 @@
  * unclassified errors yield `Failed`.
  */
 import { constants } from 'node:os'
+import { LockkeeperError, UsageError } from '../lib/errors.ts'
 import { describeExit } from './etcd/spawn.ts'
 import type { EtcdExit } from './etcd/spawn.ts'
-import { LockkeeperError, UsageError } from '../lib/errors.ts'
 
 /** The options are invalid, or conflict with the state of this host. The CLI exits with status 2. */
 export type MemberUsageCode =

@@ -1,9 +1,9 @@
 /** The CA files that are sent to joiners. They are reread for each request, since they may be rotated at any time. */
 import { LockkeeperError } from '../lib/errors.ts'
 import type { CertifiedKey } from './certificates.ts'
+import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from './files.ts'
 import { clusterCaFiles, serviceAccountFiles } from './layout.ts'
 import type { CaLocations } from './layout.ts'
-import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecret } from './files.ts'
 
 /** The files are small, so only a stalled file system takes this long. Meanwhile, this server admits nobody. */
 const READ_TIMEOUT_MS = 3_000

@@ -11,8 +11,8 @@ import { normalizeHost } from '../lib/net.ts'
 import {
   allowsUsage, extractIntermediates, isIssuedBy, permittedBy, subjectKeyId, USAGE_OIDS
 } from './authority.ts'
-import { CURVES } from './key-types.ts'
 import type { Usage } from './authority.ts'
+import { CURVES } from './key-types.ts'
 import { CLOCK_SKEW_MS, DEFAULT_CERT_TTL_MS, readValidity, renewalTimeMs } from './validity.ts'
 
 const DAY_MS = 24 * 3_600_000

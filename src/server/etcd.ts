@@ -1,8 +1,6 @@
 /** The server's connection to etcd. */
 import { requireBothOrNeither } from '../config/etcd-access.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
-import { createIssuerCheck } from '../status/issuer.ts'
-import type { IssuerCheck } from '../status/issuer.ts'
 import { listClientCertificates, readCredentials } from '../etcd/client/credentials.ts'
 import type { Credentials } from '../etcd/client/credentials.ts'
 import { connectEtcd } from '../etcd/connect.ts'
@@ -11,6 +9,8 @@ import { systemClock } from '../lib/clock.ts'
 import type { KeyPairPaths } from '../pki/files.ts'
 import { watchRenewals } from '../pki/renewal.ts'
 import type { ServerPki } from '../pki/server-pki.ts'
+import { createIssuerCheck } from '../status/issuer.ts'
+import type { IssuerCheck } from '../status/issuer.ts'
 import type { StartupContext } from './context.ts'
 
 export interface ServerEtcd {

@@ -6,12 +6,12 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { memberId } from '../admission/rules/types.ts'
 import type { JoinRecord, Member, Roster } from '../admission/rules/types.ts'
+import { parseJoinRecord } from '../admission/state/codec.ts'
 import type { ViewCache } from '../admission/view.ts'
 import { errorMessage } from '../lib/errors.ts'
 import { BOOLEAN, FLAT_OBJECT, jsonParser, STRING, STRINGS, UINT64 } from '../lib/json.ts'
 import type { Logger } from '../lib/logger.ts'
 import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
-import { parseJoinRecord } from '../admission/state/codec.ts'
 
 interface RosterFile {
   readonly members: readonly Member[]

@@ -8,11 +8,11 @@ import { listWaiting } from '../admission/rules/queue-order.ts'
 import { displayName } from '../admission/rules/quorum.ts'
 import { ALARMS } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
-import { reportMembers } from './report.ts'
 import { ETCD_CALL_CHANNEL } from '../etcd/client/endpoint.ts'
 import type { EtcdCall } from '../etcd/client/endpoint.ts'
 import { lifetimeMs, readValidity } from '../pki/validity.ts'
 import type { Validity } from '../pki/validity.ts'
+import { reportMembers } from './report.ts'
 
 /** Covers the maximum hold time of a request. */
 const REQUEST_BUCKETS_SECONDS = [0.01, 0.05, 0.25, 1, 2.5, 5, 8, 10, 30, 60]

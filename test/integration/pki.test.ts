@@ -1,12 +1,12 @@
 /** Tests TLS handshakes with a real etcd, using third-party PKIs. test/long/pki.test.ts covers complete joins. */
 import t from 'tap'
-import { createIssuerCheck } from '../../src/status/issuer.ts'
 import { listClientCertificates, readCredentials } from '../../src/etcd/client/credentials.ts'
 import { createEndpoint } from '../../src/etcd/client/endpoint.ts'
 import { createEtcdHttpClient } from '../../src/etcd/probe/http-client.ts'
 import { isIssuedBy } from '../../src/pki/authority.ts'
 import { issueCertificate, MEMBER_PROFILE, renewalCause } from '../../src/pki/certificates.ts'
 import { loadServerPki } from '../../src/pki/server-pki.ts'
+import { createIssuerCheck } from '../../src/status/issuer.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { INVALID_SHAPES, startClusterWith, VALID_SHAPES } from '../support/pki-shapes.ts'
 import type { PkiShape } from '../support/pki-shapes.ts'

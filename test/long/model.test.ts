@@ -22,9 +22,9 @@
  */
 import t from 'tap'
 import type { Member } from '../../src/admission/rules/types.ts'
-import { findEtcd } from '../../src/member/etcd/binary.ts'
 import { formatVersion, requiresAllVoters } from '../../src/etcd/version.ts'
 import { errorMessage } from '../../src/lib/errors.ts'
+import { findEtcd } from '../../src/member/etcd/binary.ts'
 import { Random } from '../sim/engine.ts'
 import { ClusterPair, UNKNOWN_OUTCOME } from '../support/differential.ts'
 import type { Host, Outcomes } from '../support/differential.ts'

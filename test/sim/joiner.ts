@@ -6,6 +6,7 @@ import type { JoinResult } from '../../src/admission/responses.ts'
 import { hexId, memberIdFromHex } from '../../src/admission/rules/types.ts'
 import type { JoinRequest, MemberId } from '../../src/admission/rules/types.ts'
 import { urlHost } from '../../src/lib/net.ts'
+import type { MemberIds } from '../../src/member/etcd/wal.ts'
 import { decideNextStep, planRecovery } from '../../src/member/join/decide.ts'
 import { isAdmitted, withoutMembership } from '../../src/member/state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../../src/member/state/member-file.ts'
@@ -13,7 +14,6 @@ import type { Environment } from './endpoint.ts'
 import { SimulatedProcess } from './engine.ts'
 import type { EtcdNode, NodeExitCause } from './etcd.ts'
 import type { SimulatedServer } from './server.ts'
-import type { MemberIds } from '../../src/member/etcd/wal.ts'
 
 /**
  * How a joiner sends its requests.

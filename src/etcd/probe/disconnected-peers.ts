@@ -1,8 +1,8 @@
 /** Detects broken peer connections from each member's metrics. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { MemberId } from '../../admission/rules/types.ts'
-import { fetchMetrics } from './metrics.ts'
 import type { EtcdHttpClient } from './http-client.ts'
+import { fetchMetrics } from './metrics.ts'
 
 /** The metrics response is large, and connectivity rarely changes. */
 const CACHE_TTL_MS = 10_000

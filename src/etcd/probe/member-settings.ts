@@ -3,9 +3,9 @@ import type { EtcdSettings } from '../../admission/ports.ts'
 import { ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
 import { jsonParser, STRINGS } from '../../lib/json.ts'
 import { parseFlags } from '../flags.ts'
-import { fetchMetrics } from './metrics.ts'
 import { trustedPayload } from './http-client.ts'
 import type { EtcdHttpClient } from './http-client.ts'
+import { fetchMetrics } from './metrics.ts'
 
 /** Keeps the load on etcd independent of the number of joiners. */
 const CACHE_TTL_MS = 5_000

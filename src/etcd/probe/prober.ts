@@ -9,11 +9,11 @@ import { parseVersion, requiresAllVoters } from '../version.ts'
 import { verifyChallenge } from './challenge.ts'
 import { createClientPortQuery } from './client-port.ts'
 import type { ClientPortResponse } from './client-port.ts'
+import { trustedPayload, unverifiedPayload } from './http-client.ts'
+import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
 import { hasAppliedLease } from './lease.ts'
 import { MAX_URLS_PER_MEMBER } from './member-clients.ts'
 import type { MemberClients } from './member-clients.ts'
-import { trustedPayload, unverifiedPayload } from './http-client.ts'
-import type { EtcdHttpClient, EtcdHttpResult } from './http-client.ts'
 import type { StatusReply } from './status.ts'
 
 /** What a member returned on its client and peer ports. */

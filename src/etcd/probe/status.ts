@@ -4,9 +4,9 @@ import { ok } from '../../admission/ports.ts'
 import type { CallOptions, EtcdResult } from '../../admission/ports.ts'
 import type { ClusterClient } from '../client/cluster-client.ts'
 import type { Endpoint } from '../client/endpoint.ts'
+import type { EtcdHttpClient } from './http-client.ts'
 import { fetchMetrics } from './metrics.ts'
 import type { EtcdMetrics } from './metrics.ts'
-import type { EtcdHttpClient } from './http-client.ts'
 
 /** The fields of etcd's StatusResponse that Lockkeeper uses. */
 export interface StatusReply extends Pick<

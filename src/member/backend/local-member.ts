@@ -14,27 +14,27 @@ import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
 import { repeatEvery } from '../../lib/poll.ts'
-import {
-  bootstrapCluster, BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, splitSharedFlags
-} from '../bootstrap/bootstrap.ts'
-import { parseExtraFlags } from '../etcd/config.ts'
-import { findRejoinCommand, isMemberDirLocked } from '../state/directory.ts'
-import {
-  findHostMember, ignoreInaccessible, listMemberDirs, readTrustedMember, serverMemberDir, serviceMemberDir
-} from '../state/discovery.ts'
-import type { HostMember } from '../state/discovery.ts'
-import { MemberUsageError } from '../errors.ts'
-import type { JoinEvent } from '../join/events.ts'
-import { joinCluster } from '../join/join.ts'
-import { joinCommandFor, rejoinHint } from '../remediation.ts'
-import { isActive, isAdmitted, isMemberDirReserved, readMoveAsideId } from '../state/member-file.ts'
-import type { ActiveMember } from '../state/member-file.ts'
-import { chooseFirstPeerUrl } from '../join/urls.ts'
 import { createClusterPki } from '../../pki/cluster-pki.ts'
 import { chooseAdvertiseHost } from '../../server/address.ts'
 import type { BackendMember } from '../../server/backend.ts'
 import type { Lifecycle } from '../../server/context.ts'
 import { readServerFile, serverFilePath } from '../../server/server-file.ts'
+import {
+  bootstrapCluster, BootstrapRefusedError, canBootstrapIn, checkCanBootstrap, splitSharedFlags
+} from '../bootstrap/bootstrap.ts'
+import { MemberUsageError } from '../errors.ts'
+import { parseExtraFlags } from '../etcd/config.ts'
+import type { JoinEvent } from '../join/events.ts'
+import { joinCluster } from '../join/join.ts'
+import { chooseFirstPeerUrl } from '../join/urls.ts'
+import { joinCommandFor, rejoinHint } from '../remediation.ts'
+import { findRejoinCommand, isMemberDirLocked } from '../state/directory.ts'
+import {
+  findHostMember, ignoreInaccessible, listMemberDirs, readTrustedMember, serverMemberDir, serviceMemberDir
+} from '../state/discovery.ts'
+import type { HostMember } from '../state/discovery.ts'
+import { isActive, isAdmitted, isMemberDirReserved, readMoveAsideId } from '../state/member-file.ts'
+import type { ActiveMember } from '../state/member-file.ts'
 
 /** On loopback, the host name is left for the joiners, which all run on this host too. */
 const LOOPBACK_MEMBER_NAME = 'lockkeeper'

@@ -3,10 +3,10 @@
  * so Lockkeeper keeps working if the name in the members' peer certificates has the root role.
  */
 import type { EtcdResult } from '../../admission/ports.ts'
-import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
-import type { CertifiedKey } from '../../pki/certificates.ts'
 import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
+import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
+import type { CertifiedKey } from '../../pki/certificates.ts'
 import { toEtcdOptions } from '../etcd/access.ts'
 
 const CALL_OPTIONS = { timeoutMs: 10_000 }

@@ -7,8 +7,8 @@ import type { Settings } from '../../config/settings.ts'
 import { buildMemberFlags, defaultMemberSettings, formatFlags, parseFlags } from '../../etcd/flags.ts'
 import type { EtcdFlags, MemberSettings, MemberTls, PortTls } from '../../etcd/flags.ts'
 import { isLoopback, urlHost } from '../../lib/net.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
 import { MemberUsageError } from '../errors.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
 import type { MemberFile } from '../state/member-file.ts'
 
 /** The etcd flags that the user passed after `--`. They take precedence over the joiner's settings. */

@@ -1,8 +1,8 @@
 /** Queries other members at their peer ports, which respond even without quorum. */
 import { readFile } from 'node:fs/promises'
+import type { PortTls } from '../../etcd/flags.ts'
 import { createEtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
-import type { PortTls } from '../../etcd/flags.ts'
 import { JoinError } from '../errors.ts'
 
 export const PROBE_TIMEOUT_MS = 1_000

@@ -4,8 +4,8 @@
  */
 import { requestUnverified } from '../../api/http.ts'
 import type { HttpResponse } from '../../api/http.ts'
-import { BOOLEAN, HEX_ID, jsonParser, STRING, TEXT } from '../../lib/json.ts'
 import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
+import { BOOLEAN, HEX_ID, jsonParser, STRING, TEXT } from '../../lib/json.ts'
 
 export const FENCES_PATH = '/v1beta1/fences'
 const FETCH_TIMEOUT_MS = 2_000

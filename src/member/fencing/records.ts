@@ -6,9 +6,9 @@
  */
 import { ok } from '../../admission/ports.ts'
 import type { EtcdResult, Op, Store } from '../../admission/ports.ts'
-import { FENCE_NOTICE } from './client.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
 import { HEX_ID, jsonParser, TEXT, TEXTS } from '../../lib/json.ts'
+import { FENCE_NOTICE } from './client.ts'
 import { isSignedByCa, signFields, verifyFields } from './notice.ts'
 import type { SignedFields } from './notice.ts'
 import type { Dismissal } from './rules.ts'

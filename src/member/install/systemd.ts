@@ -4,9 +4,9 @@ import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
-import { findFatalMessage } from '../etcd/spawn.ts'
 import { ERROR_PREFIX, errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { listAssignments, UNIT_DIR } from '../../lib/unit-file.ts'
+import { findFatalMessage } from '../etcd/spawn.ts'
 
 /** The IDs of the messages that systemd logs when a unit ends. See sd-messages.h. */
 const UNIT_SUCCEEDED = 'MESSAGE_ID=7ad2d189f7e94e70a38c781354912448'

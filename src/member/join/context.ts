@@ -1,10 +1,10 @@
 /** The options of a join, and the values that its phases share. */
+import type { JoinToken } from '../../tokens/join-token.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
-import type { Runner } from './runners/runner.ts'
-import type { RunnerOptions } from './runners/select.ts'
 import type { MemberDirOptions } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
-import type { JoinToken } from '../../tokens/join-token.ts'
+import type { Runner } from './runners/runner.ts'
+import type { RunnerOptions } from './runners/select.ts'
 
 export interface JoinOptions extends MemberDirOptions, RunnerOptions {
   /** Provides the join token. It may reject if there is none: restarting a member does not require a token. */

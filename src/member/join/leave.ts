@@ -5,10 +5,10 @@ import { memberIdFromHex } from '../../admission/rules/types.ts'
 import type { Refusal, Wait } from '../../admission/rules/types.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
-import { findRemovalEvidence } from './removal.ts'
+import { loadMemberOptions } from '../etcd/access.ts'
 import { isAdmitted, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { MemberFile } from '../state/member-file.ts'
-import { loadMemberOptions } from '../etcd/access.ts'
+import { findRemovalEvidence } from './removal.ts'
 
 /** Kept short because a removed member cannot release the join lock, so joiners must wait for the lease to expire. */
 const LOCK_TTL_MS = 3_000

@@ -6,9 +6,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { deleteMember, postDryRun, postJoin } from '../../api/client.ts'
 import type { JoinRequestBody } from '../../api/schemas.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
-import type { JoinContext } from './context.ts'
 import { memberCredentials, readMemberFile, withoutMembership, writeMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
+import type { JoinContext } from './context.ts'
 
 const ROLLBACK_TIMEOUT_MS = 4_000
 const REMOVAL_WAIT_SECONDS = 2

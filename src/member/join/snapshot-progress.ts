@@ -1,6 +1,6 @@
 /** Reports how much of the cluster's database a new member has received. */
-import { readIncomingSnapshotBytes } from '../etcd/data-dir.ts'
 import { formatSize } from '../../lib/size.ts'
+import { readIncomingSnapshotBytes } from '../etcd/data-dir.ts'
 import type { SnapshotEvent } from './events.ts'
 
 /**

@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { constants, gunzipSync } from 'node:zlib'
-import { readAt } from '../etcd/data-file.ts'
 import { errorMessage, UsageError } from '../../lib/errors.ts'
+import { readAt } from '../etcd/data-file.ts'
 
 /**
  * - archive: from `lockkeeper backup`.

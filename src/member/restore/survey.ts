@@ -3,7 +3,6 @@
  * reach every host that a notice would. A compromised member can respond too, so its results are bounded.
  */
 import { SETTINGS_KEY } from '../../admission/state/stored-settings.ts'
-import { fetchFenceReport } from '../fencing/client.ts'
 import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
 import { withEtcd } from '../../etcd/connect.ts'
 import { findRunningClusters, hasMajority, listOrigins } from '../../etcd/probe/clusters.ts'
@@ -14,11 +13,12 @@ import { resolveHost } from '../../lib/dns.ts'
 import { formatUrl, replaceHost, urlHost } from '../../lib/net.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
+import { toEtcdOptions } from '../etcd/access.ts'
+import { fetchFenceReport } from '../fencing/client.ts'
 import { listApiUrls } from '../fencing/fence.ts'
 import { isSignedByCa } from '../fencing/notice.ts'
 import type { ClusterAddresses } from '../fencing/records.ts'
 import { PEER_PORT } from '../join/urls.ts'
-import { toEtcdOptions } from '../etcd/access.ts'
 
 const CALL_OPTIONS = { timeoutMs: 2_000 }
 const MAX_CLUSTERS = 8

@@ -5,11 +5,11 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
-import { ETCD_BINARY_VARIABLE } from '../etcd/binary.ts'
 import { parseFlags } from '../../etcd/flags.ts'
 import type { EtcdFlags } from '../../etcd/flags.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { readStateFile } from '../../lib/state-file.ts'
+import { ETCD_BINARY_VARIABLE } from '../etcd/binary.ts'
 
 export const LAST_GOOD_FILE = 'etcd.env'
 

@@ -10,10 +10,10 @@ import { withOwnerOf } from '../../lib/privileges.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { formatMemberToken } from '../../tokens/member-secret.ts'
-import { readDataIds } from './directory.ts'
-import { discardLastGood } from './env-file.ts'
 import type { MemberIds } from '../etcd/wal.ts'
 import { UNKNOWN_MEMBER_ID } from '../remediation.ts'
+import { readDataIds } from './directory.ts'
+import { discardLastGood } from './env-file.ts'
 
 /**
  * A member's lifecycle phase.

@@ -5,12 +5,12 @@ import { displayName, pendingMembers } from '../../admission/rules/quorum.ts'
 import { hexId } from '../../admission/rules/types.ts'
 import type { ClusterView, Wait } from '../../admission/rules/types.ts'
 import type { AdmissionStatus, JoinHistoryEntry, MembershipStatus, MemberSummary } from '../../api/schemas.ts'
+import { formatExpiry } from '../../lib/duration.ts'
+import { formatSize } from '../../lib/size.ts'
 import { unavailableFinding } from '../findings.ts'
 import { formatReplacementTime } from '../replacements.ts'
 import { formatFailureTolerance, reportAdmission, reportJoins, reportMembers } from '../report.ts'
 import type { ProtectionReport } from '../report.ts'
-import { formatExpiry } from '../../lib/duration.ts'
-import { formatSize } from '../../lib/size.ts'
 
 const MAX_RECENT_JOINS = 12
 

@@ -3,6 +3,8 @@ import { existsSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { findFreePort } from '../../../src/lib/free-port.ts'
+import { formatUrl, hostAddresses } from '../../../src/lib/net.ts'
 import { readMemberFile } from '../../../src/member/state/member-file.ts'
 import { findTestEtcd } from '../../support/etcd.ts'
 import {
@@ -10,8 +12,6 @@ import {
   temporaryDirectory
 } from '../../support/server.ts'
 import { until } from '../../support/until.ts'
-import { findFreePort } from '../../../src/lib/free-port.ts'
-import { formatUrl, hostAddresses } from '../../../src/lib/net.ts'
 
 t.test('a restarted member does not report itself as a voter until the cluster has a leader', async t => {
   const server = await startServer(t)

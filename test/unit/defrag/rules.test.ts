@@ -1,7 +1,7 @@
 import t from 'tap'
-import { findCompetingOperation, findDegradation } from '../../../src/defrag/rules.ts'
 import { decideRemoval } from '../../../src/admission/rules/removal.ts'
 import { admissionBlocker } from '../../../src/admission/rules/verdict.ts'
+import { findCompetingOperation, findDegradation } from '../../../src/defrag/rules.ts'
 import { dead, learner, lockHeldFor, policy, view, voter } from '../../support/views.ts'
 
 const [m1, m2, m3] = [voter('m1'), voter('m2'), voter('m3')]

@@ -2,9 +2,9 @@ import t from 'tap'
 import type { ClusterView, ReplicaInfo } from '../../../src/admission/rules/types.ts'
 import type { Responder } from '../../../src/api/identify.ts'
 import type { ProtectionReason, ProtectionStatus } from '../../../src/api/schemas.ts'
-import { surveyMembers } from '../../../src/k0s/survey.ts'
 import { assessLocalController, diagnoseProtection, formatProtection } from '../../../src/k0s/protection.ts'
 import type { LocalFacts } from '../../../src/k0s/protection.ts'
+import { surveyMembers } from '../../../src/k0s/survey.ts'
 import { dead, fakeMemberId, learner, view, voter } from '../../support/views.ts'
 
 const ENABLED = ['k0s', 'controller']

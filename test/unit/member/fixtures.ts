@@ -1,8 +1,8 @@
 /** Member directories for the fencing and restore tests. */
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { storeCas } from '../../../src/member/state/certificates.ts'
 import { signNotice } from '../../../src/member/fencing/notice.ts'
+import { storeCas } from '../../../src/member/state/certificates.ts'
 import { writeMemberFile } from '../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../src/member/state/member-file.ts'
 import { createCa } from '../../../src/pki/certificates.ts'

@@ -4,14 +4,14 @@ import { createPublicKey, KeyObject, webcrypto, X509Certificate } from 'node:cry
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { BasicConstraintsExtension, X509CertificateGenerator } from '@peculiar/x509'
+import { openCaFiles } from '../../../src/pki/ca-files.ts'
 import {
   createCa, fingerprint, issueCertificate, MEMBER_PROFILE, validateKeyPair, renewalCause, validatePeerCertificate
 } from '../../../src/pki/certificates.ts'
 import { createClusterPki } from '../../../src/pki/cluster-pki.ts'
-import { openCaFiles } from '../../../src/pki/ca-files.ts'
 import { locateCas } from '../../../src/pki/layout.ts'
-import { loadServerPki } from '../../../src/pki/server-pki.ts'
 import { ensureLeaf, localNames } from '../../../src/pki/leaf.ts'
+import { loadServerPki } from '../../../src/pki/server-pki.ts'
 import { ensurePkiDir } from '../../support/pki-dir.ts'
 
 const SERVER = { commonName: 'lockkeeper', names: ['localhost', '127.0.0.1', '::1'], usages: ['server'] } as const

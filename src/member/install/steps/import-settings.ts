@@ -1,10 +1,10 @@
 /** Copies the etcd flags that joiners cannot read over the network into the cluster settings. */
 import type { ClusterView } from '../../../admission/rules/types.ts'
 import { updateSettings } from '../../../admission/state/stored-settings.ts'
-import { readLocalSettings } from '../../etcd/processes.ts'
 import { withEtcd } from '../../../etcd/connect.ts'
 import type { EtcdOptions } from '../../../etcd/connect.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
+import { readLocalSettings } from '../../etcd/processes.ts'
 import { applyStep } from '../transaction.ts'
 import type { Step } from '../transaction.ts'
 

@@ -1,9 +1,9 @@
 /** Verifies that the other members can connect to a member that has moved to another peer URL. */
-import { readLocalMember } from '../../etcd/local-member.ts'
 import { LockkeeperError } from '../../../lib/errors.ts'
 import { isLocalAddress, urlPort } from '../../../lib/net.ts'
 import { readTcpConnections } from '../../../lib/tcp-table.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
+import { readLocalMember } from '../../etcd/local-member.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
 import { asMemberOwner } from '../../state/member-file.ts'
 import { verifyStep } from '../transaction.ts'

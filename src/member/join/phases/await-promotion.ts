@@ -1,13 +1,13 @@
 /** The promotion phase: polls the local etcd until it is a voter in the expected cluster and has a leader. */
+import { systemClock } from '../../../lib/clock.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
-import type { JoinContext } from '../context.ts'
-import type { WaitingEvent } from '../events.ts'
 import { describeAlarm, describeNoLeader, fetchAlarm, fetchLocalStatus, hasLeader } from '../../etcd/local-status.ts'
 import type { LocalStatus } from '../../etcd/local-status.ts'
+import type { AdmittedMember } from '../../state/member-file.ts'
+import type { JoinContext } from '../context.ts'
+import type { WaitingEvent } from '../events.ts'
 import type { PreparedMember, Runner, RunningEtcd } from '../runners/runner.ts'
 import { readSnapshotProgress } from '../snapshot-progress.ts'
-import type { AdmittedMember } from '../../state/member-file.ts'
-import { systemClock } from '../../../lib/clock.ts'
 
 const POLL_INTERVAL_MS = 100
 const REPORT_INTERVAL_MS = 1_000

@@ -20,13 +20,13 @@ import { PkiError, readFileIfExists, readPair, writePair, writePublic } from '..
 import type { KeyPairPaths } from '../../../pki/files.ts'
 import { ensureLeaf, findReusableKey, localNames } from '../../../pki/leaf.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
-import { findCertificates, memberCaFiles, memberLeafFiles } from '../../state/certificates.ts'
-import { readClusterCache } from '../../state/cluster-cache.ts'
-import type { JoinContext } from '../context.ts'
 import { JoinError } from '../../errors.ts'
 import { rejoinHint } from '../../remediation.ts'
+import { findCertificates, memberCaFiles, memberLeafFiles } from '../../state/certificates.ts'
+import { readClusterCache } from '../../state/cluster-cache.ts'
 import { memberCredentials } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
+import type { JoinContext } from '../context.ts'
 
 /** Signing is retried because a server replica may not yet have seen a member that another replica just admitted. */
 const MAX_SIGN_ATTEMPTS = 5

@@ -1,21 +1,21 @@
 /** The inspect phase: reads the member directory, decides how to proceed, and selects an etcd binary. */
+import { JoinError, MemberUsageError } from '../../errors.ts'
 import { findEtcd } from '../../etcd/binary.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import { hasWal } from '../../etcd/data-dir.ts'
 import { ignoreUnreadableData } from '../../etcd/data-file.ts'
 import { readDataVersion, verifyData } from '../../etcd/local-member.ts'
-import { isLocalPeerUrl } from '../address-change.ts'
-import type { JoinContext } from '../context.ts'
-import { decideNextStep } from '../decide.ts'
-import type { NextStep } from '../decide.ts'
-import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
-import { JoinError, MemberUsageError } from '../../errors.ts'
 import { rejoinHint } from '../../remediation.ts'
 import { checkRestoreComplete } from '../../restore/commit.ts'
+import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
 import {
   readMemberFile, readMoveAsideId, removeMemberFile, withoutMembership, writeMemberFile
 } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
+import { isLocalPeerUrl } from '../address-change.ts'
+import type { JoinContext } from '../context.ts'
+import { decideNextStep } from '../decide.ts'
+import type { NextStep } from '../decide.ts'
 import { isListening, toLocalPeerUrl } from '../urls.ts'
 
 export type LocalState = Exclude<NextStep, { kind: 'refuse' }> & {

@@ -4,20 +4,20 @@
  */
 import { loadEtcdOptions, withEtcd } from '../../../etcd/connect.ts'
 import type { PortTls } from '../../../etcd/flags.ts'
-import { ignoreUnreadableData } from '../../etcd/data-file.ts'
-import { readLocalMember } from '../../etcd/local-member.ts'
-import type { LocalMember } from '../../etcd/local-member.ts'
 import { isLoopback, urlHost } from '../../../lib/net.ts'
 import { pollUntil } from '../../../lib/poll.ts'
 import { listServers } from '../../../tokens/join-token.ts'
-import { reconcileAddress } from '../address-change.ts'
-import { refreshClusterCache } from '../../state/cluster-cache.ts'
-import type { JoinContext } from '../context.ts'
-import { findEtcdDataDir } from '../../state/directory.ts'
+import { ignoreUnreadableData } from '../../etcd/data-file.ts'
+import { readLocalMember } from '../../etcd/local-member.ts'
+import type { LocalMember } from '../../etcd/local-member.ts'
 import { fencedError, findNotice, receiveNotice } from '../../fencing/fence.ts'
 import { NO_HISTORY } from '../../fencing/rules.ts'
 import { syncFenceState } from '../../fencing/state.ts'
+import { refreshClusterCache } from '../../state/cluster-cache.ts'
+import { findEtcdDataDir } from '../../state/directory.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
+import { reconcileAddress } from '../address-change.ts'
+import type { JoinContext } from '../context.ts'
 
 /** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
 const POLL_IDLE_MS = 400

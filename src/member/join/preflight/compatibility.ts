@@ -6,9 +6,9 @@ import type { EtcdSettingName, Settings } from '../../../config/settings.ts'
 import { compareVersions, formatMinorVersion, formatVersion, parseVersion } from '../../../etcd/version.ts'
 import type { EtcdVersion } from '../../../etcd/version.ts'
 import { CLOCK_SKEW_MS } from '../../../pki/validity.ts'
-import { selectSharedFlags } from '../../state/cluster-cache.ts'
-import type { ExtraFlags } from '../../etcd/config.ts'
 import { JoinError } from '../../errors.ts'
+import type { ExtraFlags } from '../../etcd/config.ts'
+import { selectSharedFlags } from '../../state/cluster-cache.ts'
 import type { JoinEvent } from '../events.ts'
 
 const DEFAULT_QUOTA_BYTES = Number(fallbackValue('quota-backend-bytes'))

@@ -1,12 +1,12 @@
 /** Runs etcd as a child process of the joiner. */
 import { rm, writeFile } from 'node:fs/promises'
+import { renderArgs } from '../../etcd/config.ts'
+import { createPeerClient } from '../../etcd/peers.ts'
 import { describeExit, spawnEtcd } from '../../etcd/spawn.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
-import { renderArgs } from '../../etcd/config.ts'
+import { joinCommandFor } from '../../remediation.ts'
 import { etcdExitPath, etcdPidPath } from '../../state/directory.ts'
 import type { JoinEventListener } from '../events.ts'
-import { createPeerClient } from '../../etcd/peers.ts'
-import { joinCommandFor } from '../../remediation.ts'
 import { chooseClientUrl } from '../urls.ts'
 import type { Runner } from './runner.ts'
 

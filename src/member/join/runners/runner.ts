@@ -1,8 +1,8 @@
 /** The interface that hides whether etcd runs as a child process or under a service manager. */
 import type { EtcdHttpClient } from '../../../etcd/probe/http-client.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
-import type { EtcdProcess } from '../../etcd/spawn.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
+import type { EtcdProcess } from '../../etcd/spawn.ts'
 import type { RejoinCommand } from '../../remediation.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 

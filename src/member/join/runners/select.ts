@@ -1,7 +1,7 @@
+import type { JoinEventListener } from '../events.ts'
 import { createChildProcessRunner } from './child-process.ts'
 import type { Runner } from './runner.ts'
 import { createSystemdRunner } from './systemd.ts'
-import type { JoinEventListener } from '../events.ts'
 
 export interface RunnerOptions {
   /** If set, etcd's configuration is written to this file as ETCD_* variables, and a service manager starts etcd. */

@@ -2,13 +2,13 @@
  * Writes etcd's configuration to an environment file for systemd or another service manager. The joiner exits before
  * etcd starts. If etcd exits by itself, the service manager runs `lockkeeper member recover`.
  */
+import { renderFlags } from '../../etcd/config.ts'
 import { ignoreUnreadableData } from '../../etcd/data-file.ts'
 import { hasParticipated } from '../../etcd/local-member.ts'
-import { renderFlags } from '../../etcd/config.ts'
 import { findEtcdDataDir, findRejoinCommand } from '../../state/directory.ts'
 import { writeEnvFile } from '../../state/env-file.ts'
-import type { JoinEventListener } from '../events.ts'
 import { reserveMemberDir } from '../../state/member-file.ts'
+import type { JoinEventListener } from '../events.ts'
 import { isListening, toLocalPeerUrl } from '../urls.ts'
 import type { Runner } from './runner.ts'
 

@@ -1,6 +1,6 @@
 import t from 'tap'
-import { hasAppliedLease } from '../../../../src/etcd/probe/lease.ts'
 import type { EtcdHttpClient } from '../../../../src/etcd/probe/http-client.ts'
+import { hasAppliedLease } from '../../../../src/etcd/probe/lease.ts'
 
 t.test('encodes a 64-bit lease ID with full precision', async t => {
   const bodies: string[] = []

@@ -1,13 +1,13 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { checkMayBootstrap } from '../../../../src/member/backend/local-member.ts'
 import { lockMemberDir } from '../../../../src/member/state/directory.ts'
 import { findHostMember, listMemberDirs } from '../../../../src/member/state/discovery.ts'
 import {
   memberFilePath, reserveMemberDir, withoutMembership, writeMemberFile
 } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
-import { checkMayBootstrap } from '../../../../src/member/backend/local-member.ts'
 import { writeServerFile } from '../../../../src/server/server-file.ts'
 import { temporaryDirectory } from '../../../support/server.ts'
 

@@ -8,12 +8,12 @@ import { gunzipSync, gzipSync } from 'node:zlib'
 import t from 'tap'
 import * as tar from 'tar-stream'
 import { ok } from '../../../../src/admission/ports.ts'
-import { diagnoseBackups } from '../../../../src/member/backup/status.ts'
 import type { Endpoint } from '../../../../src/etcd/client/endpoint.ts'
 import { withSnapshot } from '../../../../src/etcd/client/snapshot.ts'
 import { readArchive, writeArchive } from '../../../../src/member/backup/archive.ts'
 import type { Backup, ReadOptions } from '../../../../src/member/backup/archive.ts'
 import { backUpIfDue, readBackupStatus, selectExpired } from '../../../../src/member/backup/schedule.ts'
+import { diagnoseBackups } from '../../../../src/member/backup/status.ts'
 
 const DATABASE = randomBytes(600 * 1024)
 const SNAPSHOT = Buffer.concat([DATABASE, createHash('sha256').update(DATABASE).digest()])

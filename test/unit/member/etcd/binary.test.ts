@@ -1,9 +1,9 @@
 import { chmod, mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { cacheRoot, etcdCacheDir, findEtcd } from '../../../../src/member/etcd/binary.ts'
 import { formatVersion } from '../../../../src/etcd/version.ts'
 import type { EtcdVersion } from '../../../../src/etcd/version.ts'
+import { cacheRoot, etcdCacheDir, findEtcd } from '../../../../src/member/etcd/binary.ts'
 
 /** Writes a script that imitates `etcd --version`. */
 async function writeFakeEtcd (path: string, version: string): Promise<string> {

@@ -1,12 +1,12 @@
 import t from 'tap'
 import type { FailureKind } from '../../../../src/admission/ports.ts'
 import type { MemberId, ObservedMember } from '../../../../src/admission/rules/types.ts'
+import { UsageError } from '../../../../src/lib/errors.ts'
+import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import { runChecks } from '../../../../src/member/install/preflight/checks.ts'
 import { checkAdoptable, checkSameIdentity } from '../../../../src/member/install/preflight/join.ts'
 import { checkDropIn } from '../../../../src/member/install/preflight/unit.ts'
 import { assessRestart } from '../../../../src/member/install/quorum.ts'
-import { UsageError } from '../../../../src/lib/errors.ts'
-import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import { dead, learner, view, voter } from '../../../support/views.ts'
 
 const check = async (text: string): Promise<void> => checkDropIn('member', { path: 'old.conf', text }, 'lockkeeper')

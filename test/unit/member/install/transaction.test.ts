@@ -1,7 +1,7 @@
 import t from 'tap'
+import { LockkeeperError } from '../../../../src/lib/errors.ts'
 import { applyStep, RollbackHaltedError, runTransaction, verifyStep } from '../../../../src/member/install/transaction.ts'
 import type { Step } from '../../../../src/member/install/transaction.ts'
-import { LockkeeperError } from '../../../../src/lib/errors.ts'
 
 let calls: string[] = []
 t.beforeEach(() => { calls = [] })

@@ -1,7 +1,7 @@
 import t from 'tap'
+import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import type { LocalMember } from '../../../../src/member/etcd/local-member.ts'
 import { findMissingAddress, reconcileAddress } from '../../../../src/member/join/address-change.ts'
-import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import type { JoinContext } from '../../../../src/member/join/context.ts'
 import type { JoinEvent } from '../../../../src/member/join/events.ts'
 import { selectRunner } from '../../../../src/member/join/runners/select.ts'

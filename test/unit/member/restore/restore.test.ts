@@ -9,8 +9,8 @@ import { gzipSync } from 'node:zlib'
 import t from 'tap'
 import type { Test } from 'tap'
 import { listOrigins } from '../../../../src/etcd/probe/clusters.ts'
-import { chooseRevision } from '../../../../src/member/etcd/etcdutl.ts'
 import { errorMessage } from '../../../../src/lib/errors.ts'
+import { chooseRevision } from '../../../../src/member/etcd/etcdutl.ts'
 import {
   checkRestoreComplete, commitRestore, completeRestore, stagingPath, writeRestoreRecord
 } from '../../../../src/member/restore/commit.ts'

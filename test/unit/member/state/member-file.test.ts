@@ -2,13 +2,13 @@ import { execFileSync } from 'node:child_process'
 import { rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { readClusterCache } from '../../../../src/member/state/cluster-cache.ts'
+import { readWalMetadata } from '../../../../src/member/etcd/wal.ts'
 import { readFence } from '../../../../src/member/fencing/fence.ts'
 import { readRestoreRecord } from '../../../../src/member/restore/commit.ts'
+import { readClusterCache } from '../../../../src/member/state/cluster-cache.ts'
 import { memberFilePath, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import { startMember } from '../../../support/etcd.ts'
-import { readWalMetadata } from '../../../../src/member/etcd/wal.ts'
 
 const URLS = { peerUrl: 'https://10.0.0.1:2380', clientUrl: 'https://10.0.0.1:2379' }
 const MEMBER: AdmittedMember = { node: 'm1', ...URLS, phase: 'joined', memberId: 'a1', clusterId: 'c1' }
