@@ -57,12 +57,10 @@ export function effectiveValues (files: readonly UnitFile[], directive: string):
   return values.slice(values.lastIndexOf('') + 1)
 }
 
-/** Quotes arguments for a systemd command line, and escapes `$` and `%` to prevent their expansion. */
-export function quoteCommandLine (args: readonly string[]): string {
-  return args.map(arg => {
-    const text = arg.replaceAll('%', '%%').replaceAll('$', '$$$$')
-    return /^[^\s"'\\;]+$/.test(text) ? text : `"${text.replace(/["\\]/g, '\\$&').replaceAll('\n', '\\x0a')}"`
-  }).join(' ')
+/** Quotes a path for a directive such as ReadWritePaths=, which expands `%` specifiers but not `$` variables. */
+export function quotePath (path: string): string {
+  const text = path.replaceAll('%', '%%')
+  return /^[^\s"'\\;]+$/.test(text) ? text : `"${text.replace(/["\\]/g, '\\$&').replaceAll('\n', '\\x0a')}"`
 }
 
 /** Splits a systemd command line into arguments. Variables and specifiers are not expanded. */

@@ -2,7 +2,7 @@
  * The files of each service. Its unit is a verbatim copy from deploy/systemd/, and its options are in a config file.
  * A drop-in holds the few settings that only systemd can apply.
  */
-import { quoteCommandLine, readUnitFile, UNIT_DIR } from '../../lib/unit-file.ts'
+import { quotePath, readUnitFile, UNIT_DIR } from '../../lib/unit-file.ts'
 import { ATTACHED_DROP_IN, MEMBER_UNIT, SERVER_UNIT, SYNC_UNIT } from './assets.ts'
 import { unitFilePath } from './systemd.ts'
 
@@ -59,7 +59,7 @@ export function formatDropIn ({ role, dataDir, searchPath, isAttached = false }:
   const sections: string[] = []
   if (isAttached) sections.push(ATTACHED_DROP_IN)
   if (dataDir !== SERVICES[role].dataDir) {
-    const path = quoteCommandLine([dataDir])
+    const path = quotePath(dataDir)
     // StateDirectory= fails on a symlink (status 238).
     sections.push(`[Unit]\nRequiresMountsFor=${path}\n[Service]\nStateDirectory=\nReadWritePaths=${path}\n`)
   }

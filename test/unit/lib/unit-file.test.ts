@@ -1,11 +1,11 @@
 import { join } from 'node:path'
 import t from 'tap'
-import { effectiveValues, quoteCommandLine, readDropIns, splitCommandLine } from '../../../src/lib/unit-file.ts'
+import { effectiveValues, quotePath, readDropIns, splitCommandLine } from '../../../src/lib/unit-file.ts'
 
 t.test('quotes arguments that systemd would expand or split, and parses them back', async t => {
   const args = ['$HOME', '%h', 'a b', 'a"b', "a'b", 'a\\b', 'a;', '', 'a\nb']
-  t.equal(quoteCommandLine(args), '$$HOME %%h "a b" "a\\"b" "a\'b" "a\\\\b" "a;" "" "a\\x0ab"')
-  t.same(splitCommandLine(quoteCommandLine(args)), args)
+  t.equal(args.map(quotePath).join(' '), '$HOME %%h "a b" "a\\"b" "a\'b" "a\\\\b" "a;" "" "a\\x0ab"')
+  t.same(splitCommandLine(args.map(quotePath).join(' ')), args)
 })
 
 t.test('parses single quotes, quotes within an argument, and the escaped spaces that k0s writes', async t => {
