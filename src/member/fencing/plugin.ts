@@ -26,7 +26,7 @@ export function createFencingPlugin (
 export function registerSplitBrainMetric (registry: Registry): Gauge {
   return new Gauge({
     name: 'lockkeeper_split_brain',
-    help: 'Number of other clusters that were found serving a copy of this one, until `lockkeeper fence` resolves it',
+    help: 'Number of other clusters found serving a copy of this standalone cluster, until `lockkeeper fence` is run',
     registers: [registry]
   })
 }
