@@ -1,5 +1,6 @@
 /** Tests how two clusters with the same data become one again. Requires root, systemd, iproute2 and Go. */
 import t from 'tap'
+import type { FenceReport } from '../../../src/api/schemas.ts'
 import { MIN_SERVING_MS } from '../../../src/member/fencing/rules.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { buildEtcdTools } from '../../support/etcd-releases.ts'
@@ -67,7 +68,8 @@ t.test('a restore that could not reach a serving cluster', async t => {
   await t.test('is still refused after a power cut', async t => {
     await Promise.all(production.map(async machine => machine.reboot()))
     await waitForVoters(first, 3)
-    await spare.mustRun('curl -sk https://127.0.0.1:9443/v1beta1/fences | sed \'s/.*\\[//; s/]}$//\' > notice.json')
+    const report = JSON.parse(await spare.mustRun('curl -sk https://127.0.0.1:9443/v1beta1/fences')) as FenceReport
+    await spare.mustRun(`echo '${JSON.stringify(report.notices[0])}' > notice.json`)
     for (const machine of production) {
       const refuses = async (): Promise<string> => spare.mustRun(`${deliver(machine)} | grep FenceRefused`)
       await t.resolves(until(`${machine.name} refuses`, refuses))
