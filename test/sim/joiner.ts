@@ -1,6 +1,6 @@
 /**
- * A simulated `lockkeeper join`. It uses the production decision logic (src/member/join/decide.ts), which depends only on
- * the state on disk, so the host can crash at any point.
+ * A simulated `lockkeeper join`. It uses the production decision logic (src/member/join/decide.ts), which depends
+ * only on the state on disk, so the host can crash at any point.
  */
 import type { JoinResult } from '../../src/admission/responses.ts'
 import { hexId, memberIdFromHex } from '../../src/admission/rules/types.ts'

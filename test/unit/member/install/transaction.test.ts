@@ -1,6 +1,8 @@
 import t from 'tap'
 import { LockkeeperError } from '../../../../src/lib/errors.ts'
-import { applyStep, RollbackHaltedError, runTransaction, verifyStep } from '../../../../src/member/install/transaction.ts'
+import {
+  applyStep, RollbackHaltedError, runTransaction, verifyStep
+} from '../../../../src/member/install/transaction.ts'
 import type { Step } from '../../../../src/member/install/transaction.ts'
 
 let calls: string[] = []
