@@ -5,7 +5,7 @@ import { PkiError, readFileIfExists, readPair, writePair, writePublic, writeSecr
 import { clusterCaFiles, serviceAccountFiles } from './layout.ts'
 import type { CaLocations } from './layout.ts'
 
-/** The files are small, so only a stalled file system takes this long. Meanwhile, this server admits nobody. */
+/** The files are small, so only a stalled file system takes this long. Meanwhile, no joiner is admitted. */
 const READ_TIMEOUT_MS = 3_000
 
 /** The cluster CA and the service account key pair, PEM-encoded. */
