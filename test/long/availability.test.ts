@@ -2,7 +2,7 @@
 import t from 'tap'
 import { buildEtcd } from '../support/etcd-releases.ts'
 import { buildExecutable } from '../support/executable.ts'
-import { readMachineStatus, waitForVoters } from '../support/machines.ts'
+import { bootMachines, copyBinaries, readMachineStatus, waitForVoters } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { until } from '../support/until.ts'
 import { install, writeDropIn } from './install/helpers.ts'
@@ -125,6 +125,15 @@ t.test('a cluster of three', async t => {
     t.equal(await runsEtcdWithoutLockkeeper(second), false)
     await rejoin(first, [second])
   })
+})
+
+t.test('a silent member behind NAT is not restarted for a move, because silence is no lost address', async t => {
+  const [machine] = await bootMachines(t, 1) as [Machine]
+  await copyBinaries(machine)
+  await machine.moveBehindNat()
+  await machine.mustRun(`./lockkeeper install member --init --peer-url https://${machine.address}:2380`)
+  await machine.mustRun('systemctl kill --signal=STOP etcd')
+  t.match((await install(machine, 'member --yes --peer-url https://10.98.0.99:2380')).last, { code: 'RestartUnsafe' })
 })
 
 t.test('etcd is upgraded and downgraded by its own procedure, or with --etcd-version', async t => {

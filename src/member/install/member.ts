@@ -154,7 +154,7 @@ async function planSteps (request: MemberRequest, host: Host, context: InstallCo
   const plan = { steps, summarize: async () => summarize(dataDir, bootstrapSteps.length > 0) }
   if (!service.isRestart) return plan
   // No peer can connect to a member that has lost its address, so quorum does not depend on it.
-  if (isMove && await hasLostAddress(host)) return plan
+  if (isMove && existing.state !== undefined && !isLocalPeerUrl(existing.state, extraFlags)) return plan
   return { ...plan, restartedMember: async () => loadMemberEtcdOptions(host) }
 }
 
@@ -169,14 +169,6 @@ function verifyVoterStep ({ dataDir, extraFlags }: Host): Step {
 function isMoving ({ state, stored }: ExistingData, peerUrl: string): boolean {
   if (state === undefined || stored === undefined) return false
   return normalizePeerUrl(peerUrl) !== normalizePeerUrl(state.peerUrl)
-}
-
-async function hasLostAddress ({ dataDir, extraFlags, existing: { state } }: Host): Promise<boolean> {
-  if (state === undefined) return false
-  if (state.isBehindNat !== true) return !isLocalPeerUrl(state, extraFlags)
-  // Behind NAT, the only sign of that loss is that the member has no leader.
-  const voter = await asMemberOwner(dataDir, async () => checkVoter(dataDir, extraFlags))
-  return !voter.ok
 }
 
 async function loadMemberEtcdOptions ({ dataDir, existing: { state } }: Host): Promise<EtcdOptions | undefined> {
