@@ -82,7 +82,6 @@ async function serveMembers (t: Test, keyPair: CertifiedKey | undefined): Promis
 }
 
 const client = createEtcdHttpClient({ ca: ca.cert })
-t.teardown(client.close)
 const longAgo = new Date(Date.now() - 10 * 365 * 24 * 3_600_000)
 
 t.test('only a verified server counts as a member or as a running cluster', async t => {

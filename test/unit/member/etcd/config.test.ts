@@ -4,7 +4,7 @@ import { buildMemberConfig, parseExtraFlags, renderArgs, renderFlags } from '../
 import type { MemberConfig } from '../../../../src/member/etcd/config.ts'
 import type { MemberFile } from '../../../../src/member/state/member-file.ts'
 
-const dataDir = t.testdir()
+const dataDir = '/var/lib/member'
 const MEMBER: MemberFile = {
   node: 'm2',
   peerUrl: 'https://10.0.0.2:2380',

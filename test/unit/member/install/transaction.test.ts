@@ -6,7 +6,6 @@ import {
 import type { Step } from '../../../../src/member/install/transaction.ts'
 
 let calls: string[] = []
-t.beforeEach(() => { calls = [] })
 
 function step (name: string, undoError?: Error): Step {
   return applyStep(name, async ({ onRollback, afterRollback, onCommit }) => {
@@ -24,6 +23,7 @@ function step (name: string, undoError?: Error): Step {
 const failure = verifyStep('verify', async () => { throw new LockkeeperError('crashed', { code: 'ServiceFailed' }) })
 
 async function run (steps: readonly Step[], { signal } = new AbortController()): Promise<void> {
+  calls = []
   return runTransaction(steps, { signal, onEvent: () => undefined })
 }
 

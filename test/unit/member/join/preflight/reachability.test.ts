@@ -9,7 +9,6 @@ import { choosePeerUrl, startChallengeListener } from '../../../../../src/member
 import { startStubServer } from '../../../../support/joiner.ts'
 
 const client = createEtcdHttpClient({})
-t.teardown(() => { client.close() })
 
 t.test('the listener passes the challenge until it is closed', async t => {
   const url = `https://127.0.0.1:${await findFreePort()}`

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
 import t from 'tap'
 import { findFreePort } from '../../../../../src/lib/free-port.ts'
 import { buildMemberConfig, parseExtraFlags } from '../../../../../src/member/etcd/config.ts'
@@ -9,7 +10,7 @@ import type { PreflightBlocker } from '../../../../../src/member/join/preflight/
 import type { MemberFile } from '../../../../../src/member/state/member-file.ts'
 import { dryRunResponse } from '../../../../support/joiner.ts'
 
-const dataDir = t.testdir()
+const dataDir = tmpdir()
 const MEMBER: MemberFile = { node: 'a', peerUrl: 'https://a:2380', clientUrl: 'https://a:2379', phase: 'intended' }
 
 async function findBlocker (dryRunFields: object, flags: string[] = []): Promise<PreflightBlocker | undefined> {

@@ -1,0 +1,26 @@
+/**
+ * Runs many unit test files in one process, because starting a process under tap takes longer than most of them do.
+ * Each file also runs alone: `npm test FILE`.
+ *
+ * The files share tap's root test, so they must not register hooks or fixtures on it.
+ */
+import { once } from 'node:events'
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import t from 'tap'
+
+const UNIT_DIR = join(import.meta.dirname, '..', 'unit')
+
+/**
+ * Runs one share of the files in test/unit, one file at a time.
+ * @param shard counts from 1
+ */
+export async function runShard (shard: number, shardCount: number): Promise<void> {
+  const files = readdirSync(UNIT_DIR, { recursive: true, encoding: 'utf8' }).filter(file => file.endsWith('.test.ts'))
+  for (const file of files.sort().filter((_, index) => index % shardCount === shard - 1)) {
+    t.comment(`test/unit/${file}`)
+    await import(pathToFileURL(join(UNIT_DIR, file)).href)
+    if (!t.idle) await once(t, 'idle')
+  }
+}
