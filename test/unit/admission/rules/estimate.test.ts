@@ -46,6 +46,8 @@ t.test('the phase durations are medians over the last nine joins that one server
   t.match(medians(...startsMs.map(ms => completedJoin(ms, 0))), { start: 5 })
   t.same(medians({ addedAt: ago(9), startedAt: ago(5), promotedAt: ago(0) }), defaults, 'completed by another server')
   t.same(medians(completedJoin(-1, -1), { durationMs: 1 }), defaults, 'clock adjustment, or missing timestamps')
+  const halfRecorded = { durationMs: 1, startedAt: ago(5) }
+  t.same(medians(halfRecorded, halfRecorded, completedJoin(3, 4)), { start: 3, catchUp: 4 }, 'such joins are skipped')
 })
 
 t.test('stabilization ends 5 s after the last voter that etcd requires has connected', async t => {

@@ -12,6 +12,7 @@ const DOWN: Probe = { status: undefined, peer: 'unreachable' }
 const UNINITIALIZED: Probe = { status: undefined, peer: 'uninitialized' }
 const UNIDENTIFIED: Probe = { status: undefined, peer: 'unidentified' }
 const PEER_PORT_ONLY: Probe = { status: undefined, peer: 'member' }
+const UNVERIFIED: Probe = { ...PEER_PORT_ONLY, isUnverified: true }
 const CLIENT_PORT_ONLY: Probe = { ...healthy(), peer: 'unreachable' }
 
 type TimedProbe = readonly [atMs: number, probe: Probe]
@@ -40,6 +41,17 @@ t.test('a member stays alive and ready for one second after its last successful 
   t.match(replay(probes, 1_000), { alive: true, ready: true, unreachableForMs: 0 })
   probes.push([1_001, DOWN])
   t.match(replay(probes, 1_001), { alive: false, ready: false, unreachableForMs: 501, health: 'unreachable' })
+})
+
+t.test('an unverified peer response makes a member alive, but not ready', async t => {
+  t.match(replay([[0, PEER_PORT_ONLY]], 0), { alive: true, ready: true }, 'verified')
+  t.match(replay([[0, UNVERIFIED]], 0), { alive: true, ready: false })
+  t.match(replay([[0, { ...healthy(), isUnverified: true }]], 0), { ready: true }, 'unless the client port responds')
+})
+
+t.test('an unverified peer response cannot make a loading member look wiped', async t => {
+  t.match(replay([[0, PEER_PORT_ONLY], [2_000, UNINITIALIZED]], 2_000), { alive: false }, 'verified')
+  t.match(replay([[0, UNVERIFIED], [2_000, UNINITIALIZED]], 2_000), { alive: true })
 })
 
 t.test('a failed probe resets readyForMs', async t => {

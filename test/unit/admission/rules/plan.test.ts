@@ -18,7 +18,8 @@ const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expe
   'promotes a ready learner': [view([...voters, learner('n')]), 1_000, { kind: 'promote' }],
   'promotes a learner in a single-voter cluster': [view([m1, learner('n')]), 1_000, { kind: 'promote' }],
   'does not promote a learner that just died': [view([...voters, dead(learner('n'), 10)]), 1_000, { kind: 'wait' }],
-  'waits for an unstarted learner': [view([...voters, unstarted('n')]), 1_000, { kind: 'wait' }],
+  'waits for an unstarted learner':
+    [view([...voters, unstarted('n')]), 1_000, { kind: 'wait', message: /has not started/ }],
   'does not promote without quorum': [view([...voters, learner('n')], { stale: true }), 1_000, { kind: 'wait' }],
   'promotes if the learner and the ready voters form the new quorum':
     [view([m1, dead(m2), learner('n')]), 1_000, { kind: 'promote' }],
@@ -30,6 +31,23 @@ const cases: Record<string, readonly [view: ClusterView, elapsedMs: number, expe
     [view([...voters, unstarted('n', { alive: true, ready: true })]), 1_000, { kind: 'wait', message: /data$/ }],
   'suggests no remedy for a started learner that is down':
     [view([...voters, dead(learner('n'), 10)]), 1_000, { message: /not responding within 700 ms.*latency/ }],
+  'blames neither the peer URL nor TLS for a learner that is down': [
+    view([...voters, dead(learner('n', { peerUnreachableForMs: 10, isUnverified: true }), 10)]),
+    1_000,
+    { kind: 'wait', message: /not responding/ }
+  ],
+  'does not promote a learner that the server cannot verify': [
+    view([...voters, learner('n', { ready: false, isUnverified: true })]),
+    1_000,
+    { kind: 'wait', message: /cannot verify/ }
+  ],
+  'does not blame TLS for a slow learner whose client port is verified': [
+    view([...voters, learner('n', { ready: false, isUnverified: true, status: lagging })]),
+    1_000,
+    { kind: 'wait', message: /not responding/ }
+  ],
+  'names data loss as the cause of an eviction':
+    [view([...voters, dead(learner('n'))], withDataLoss), 0, { kind: 'evict', message: /lost its data/ }],
   'evicts with the recorded cause': [
     view([...voters, learner('n')], { records: records({ n: { evictingAt: 'now', message: 'revoked' } }) }),
     0,

@@ -522,3 +522,10 @@ t.test('only resumes the member that has the joiner\'s peer URL', async t => {
   }), { numRuns: 3_000 })
   t.pass('3,000 views')
 })
+
+t.test('a joiner waits while a defragmentation holds the join lock', async t => {
+  const { value, createRevision } = lockHeldFor('m2')
+  const cluster = view(threeVoters, { lock: { value: { ...value, operation: 'defrag' }, createRevision } })
+  const verdict = decideJoin(cluster, joinRequest, { policy, mustYield: false })
+  t.match(verdict, { ...waits('Defragmenting'), detail: /on m2/ })
+})
