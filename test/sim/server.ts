@@ -234,14 +234,15 @@ export class SimulatedServer {
         })
       })
     }
-    const lastUsedMs = new Map<string, number>()
+    // Keyed by member, because the connection that verifies a joiner does not carry over to its etcd.
+    const lastUsedMs = new Map<MemberId, number>()
     /** Returns the delay that a member's distance adds to a probe, or undefined if that exceeds `limitMs`. */
-    const crossLink = ({ peerUrls }: Member, limitMs: number): number | undefined => {
+    const crossLink = ({ id, peerUrls }: Member, limitMs: number): number | undefined => {
       const { host = '' } = etcd.findNodeByPeerUrl(peerUrls[0]) ?? {}
-      const isConnected = simulation.nowMs - (lastUsedMs.get(host) ?? -Infinity) < IDLE_TIMEOUT_MS
+      const isConnected = simulation.nowMs - (lastUsedMs.get(id) ?? -Infinity) < IDLE_TIMEOUT_MS
       // TCP and TLS each take a round trip, and a timeout destroys the connection.
       const delayMs = (isConnected ? 1 : 3) * (this.options.distancesMs[host] ?? 0)
-      lastUsedMs.set(host, delayMs > limitMs ? -Infinity : simulation.nowMs)
+      lastUsedMs.set(id, delayMs > limitMs ? -Infinity : simulation.nowMs)
       return delayMs > limitMs ? undefined : delayMs
     }
     return {
