@@ -2,7 +2,7 @@
 #
 #   docker compose up --detach --build --wait
 #   export LOCKKEEPER_TOKEN=$(docker compose exec --no-TTY lockkeeper1 lockkeeper token create)
-#   docker compose up --detach --scale controller=2 controller
+#   docker compose up --detach controller1 controller2
 #   docker compose exec etcd1 etcdctl member list
 #
 # The etcd members use plain HTTP on a private network. Only the join API is published.
@@ -36,6 +36,14 @@ x-lockkeeper: &lockkeeper
     interval: 2s
     timeout: 3s
     retries: 30
+
+# Additional controllers, which join through the load balancer. They start only when requested by name.
+x-controller: &controller
+  image: lockkeeper
+  profiles: ["join"]
+  restart: unless-stopped
+  environment:
+    LOCKKEEPER_TOKEN: ${LOCKKEEPER_TOKEN:-}
 
 services:
   etcd1:
@@ -97,14 +105,14 @@ services:
     ports: ["9443:9443"]
     volumes: ["./deploy/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
 
-  # Additional controllers, which join through the load balancer. They start only when requested by name.
-  controller:
-    image: lockkeeper
-    profiles: ["join"]
-    restart: unless-stopped
-    environment:
-      LOCKKEEPER_TOKEN: ${LOCKKEEPER_TOKEN:-}
-    command: ["join"]
+  # A container may get another IP address at each start, so the peer URLs must have names.
+  controller1:
+    <<: *controller
+    command: ["join", "--name=controller1", "--peer-url=http://controller1:2380"]
+
+  controller2:
+    <<: *controller
+    command: ["join", "--name=controller2", "--peer-url=http://controller2:2380"]
 
 volumes:
   etcd1:

@@ -6,6 +6,8 @@ import type { MembershipStatus } from '../../src/api/schemas.ts'
 import { MEMBERS_PATH, sendRequest } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
+const CONTROLLERS = ['controller1', 'controller2']
+
 interface EtcdctlMember {
   readonly name?: string
   readonly isLearner?: boolean
@@ -45,7 +47,7 @@ t.test('grows from three voters to five despite crashes and restarts', { timeout
 
   const token = await execInService('lockkeeper1', 'lockkeeper', 'token', 'create')
   await Promise.all([
-    compose(['up', '--detach', '--no-recreate', '--scale=controller=2', 'controller'], { LOCKKEEPER_TOKEN: token }),
+    compose(['up', '--detach', '--no-recreate', ...CONTROLLERS], { LOCKKEEPER_TOKEN: token }),
     compose(['kill', 'lockkeeper1', 'etcd2'])
   ])
   await compose(['start', 'etcd2'])
@@ -64,7 +66,7 @@ t.test('grows from three voters to five despite crashes and restarts', { timeout
 
   // Restart in a different order, so that the containers swap IP addresses.
   await compose(['stop'])
-  await compose(['start', 'controller'])
+  await compose(['start', ...CONTROLLERS])
   await compose(['start'])
   const viewerToken = await execInService('lockkeeper2', 'lockkeeper', 'token', 'create', '--role=viewer')
   await until('status, the API and the metrics all report a failure tolerance of 2', async () => {
