@@ -127,7 +127,7 @@ t.test('a cluster of three', async t => {
   })
 })
 
-t.test('a silent member behind NAT is not restarted for a move, because silence is no lost address', async t => {
+t.test('refuses to move a member behind NAT while its etcd does not respond', async t => {
   const [machine] = await bootMachines(t, 1) as [Machine]
   await copyBinaries(machine)
   await machine.moveBehindNat()
