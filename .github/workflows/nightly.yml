@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [availability, backup, chaos, checker, cleanup, defrag, demo, etcd-client, faults, helpers, metrics, model, page, restore, versions]
+        suite: [availability, backup, checker, cleanup, defrag, demo, etcd-client, faults, helpers, metrics, model, page, restore, soak, versions]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
@@ -37,6 +37,11 @@ jobs:
           sudo apt-get update && sudo apt-get install --yes debian-archive-keyring
           echo '# deb http://deb.debian.org/debian bookworm main' | sudo tee /etc/apt/sources.list.d/debian.list
       - run: sudo --preserve-env env "PATH=$PATH" npm run test:long ${{ matrix.suite }}
+        # The soak test takes new seeds each night. A failure prints the command that replays it.
+        env: { SOAK_RUNS: 6 }
+      - if: failure() && matrix.suite == 'soak'
+        uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        with: { name: soak, path: coverage/soak/ }
 
   simulation:
     runs-on: ubuntu-24.04

@@ -38,8 +38,8 @@ export interface Host {
   changeAddress: (newAddress: string) => Promise<void>
   /** Gives the initial address to a router with 1:1 NAT, which does not reflect it back. Requires nftables. */
   moveBehindNat: () => Promise<void>
-  /** Delays all of this host's traffic. Requires Python. */
-  addLatency: (roundTripMs: number) => Promise<void>
+  /** Delays all of this host's traffic, and returns a function that removes the delay. Requires Python. */
+  addLatency: (roundTripMs: number) => Promise<() => Promise<void>>
   /** Rewrites /etc/hosts with localhost, the host's own name and the given entries. */
   setHostsEntries: (addressByName: Readonly<Record<string, string>>) => Promise<void>
 }
@@ -154,7 +154,9 @@ async function insertRouter (t: Teardown, host: string, publicAddress: string, i
   }`])
 }
 
-async function insertSlowLink (t: Teardown, bridge: string, id: number, roundTripMs: number): Promise<void> {
+async function insertSlowLink (
+  t: Teardown, bridge: string, id: number, roundTripMs: number
+): Promise<() => Promise<void>> {
   const [cable, near, far] = [`v${id}`, `near${id}`, `far${id}`]
   await ip('-n', bridge, 'link', 'set', cable, 'nomaster')
   await ip('-n', bridge, 'link', 'add', near, 'type', 'veth', 'peer', 'name', far)
@@ -164,8 +166,14 @@ async function insertSlowLink (t: Teardown, bridge: string, id: number, roundTri
   const script = fileURLToPath(new URL('slow-link.py', import.meta.url))
   const relay = execInNamespace(bridge, ['python3', script, cable, far, String(roundTripMs)], stop.signal)
     .catch((error: unknown) => { if (!stop.signal.aborted) throw error })
-  t.teardown(async () => {
+  const stopRelay = async (): Promise<void> => {
     stop.abort()
     await relay
-  })
+  }
+  t.teardown(stopRelay)
+  return async () => {
+    await stopRelay()
+    await ip('-n', bridge, 'link', 'delete', near)
+    await ip('-n', bridge, 'link', 'set', cable, 'master', 'br0')
+  }
 }

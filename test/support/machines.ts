@@ -2,7 +2,7 @@
 import { execFile, spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { readFile } from 'node:fs/promises'
+import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { findTestEtcd } from './etcd.ts'
@@ -13,7 +13,8 @@ import type { Host } from './hosts.ts'
 import type { StatusOutput } from './server.ts'
 import { until } from './until.ts'
 
-export interface Machine extends Pick<Host, 'name' | 'address' | 'namespace' | 'moveBehindNat'> {
+export interface Machine
+  extends Pick<Host, 'name' | 'address' | 'namespace' | 'exec' | 'addLatency' | 'moveBehindNat'> {
   /** The overlay directory with all files that the machine has written. Readable even while the machine is off. */
   readonly diskDir: string
   /** Runs a shell command as root. `output` combines stdout and stderr. */
@@ -28,9 +29,13 @@ export interface Machine extends Pick<Host, 'name' | 'address' | 'namespace' | '
   boot: () => Promise<void>
   /** Cuts the power and boots the machine again. */
   reboot: () => Promise<void>
+  /** Cuts the power and replaces the disk with an empty one. */
+  wipe: () => Promise<void>
 }
 
 const BOOT_SCRIPT = join(import.meta.dirname, 'boot.sh')
+/** What a shell reports for SIGKILL, which a power cut sends. */
+const KILLED_EXIT_CODE = 137
 const NSENTER_FLAGS = ['--mount', '--uts', '--ipc', '--pid', '--cgroup', '--root', '--wd', '--']
 
 /**
@@ -49,19 +54,22 @@ export async function bootMachines (t: Teardown, count: number, diskSize?: strin
 }
 
 async function bootMachine (t: Teardown, host: Host): Promise<Machine> {
-  const { name, address, varLibDir, namespace, moveBehindNat } = host
+  const { name, address, varLibDir, namespace, exec, addLatency, moveBehindNat } = host
+  const diskDir = join(varLibDir, 'changes')
   const netFlag = `--net=/run/netns/${namespace}`
   let launcher: ChildProcess
-  let systemdPid = ''
+  /** Set only while systemd runs. Before and after, that PID would lead to the real root file system. */
+  let systemdPid: string | undefined
 
   const run: Machine['run'] = async command => {
+    if (systemdPid === undefined) return { code: 255, output: `${name} is off` }
     const args = [netFlag, `--target=${systemdPid}`, ...NSENTER_FLAGS, 'sh', '-c', `cd; exec 2>&1; ${command}`]
     const env = { PATH: '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin', HOME: '/root' }
     return await promisify(execFile)('nsenter', args, { env, maxBuffer: 1e8 }).then(
       ({ stdout }) => ({ code: 0, output: stdout }),
       (error: unknown) => {
-        const { code, stdout } = error as { readonly code: number, readonly stdout: string }
-        return { code, output: stdout }
+        const { code, stdout } = error as { readonly code: number | null, readonly stdout: string }
+        return { code: code ?? KILLED_EXIT_CODE, output: stdout }
       }
     )
   }
@@ -72,14 +80,16 @@ async function bootMachine (t: Teardown, host: Host): Promise<Machine> {
     // The launcher eventually execs `unshare`, whose only child execs systemd.
     const childrenFile = `/proc/${launcher.pid}/task/${launcher.pid}/children`
     await until(`${name} has booted`, async () => {
-      systemdPid = (await readFile(childrenFile, 'utf8')).trim()
+      const pid = (await readFile(childrenFile, 'utf8')).trim()
+      if (await readFile(`/proc/${pid}/comm`, 'utf8') === 'systemd\n') systemdPid = pid
       return targetState.test((await run('systemctl is-system-running')).output)
     })
   }
   async function cutPower (): Promise<void> {
-    if (launcher.exitCode !== null || launcher.signalCode !== null) return
+    if (systemdPid === undefined || launcher.exitCode !== null || launcher.signalCode !== null) return
     const exited = once(launcher, 'exit')
     process.kill(Number(systemdPid), 'SIGKILL')
+    systemdPid = undefined
     await exited
   }
   await boot(/^running/)
@@ -98,17 +108,24 @@ async function bootMachine (t: Teardown, host: Host): Promise<Machine> {
       return output
     },
     async copy (source, destination) {
+      if (systemdPid === undefined) throw new Error(`${name} is off`)
       await promisify(execFile)('cp', [source, `/proc/${systemdPid}/root${destination}`])
     },
     async reboot () {
       await cutPower()
       await boot()
     },
+    async wipe () {
+      await cutPower()
+      await rm(diskDir, { recursive: true })
+    },
     cutPower,
     boot: async () => boot(),
     namespace,
+    exec,
+    addLatency,
     moveBehindNat,
-    diskDir: join(varLibDir, 'changes')
+    diskDir
   }
 }
 

@@ -1,0 +1,84 @@
+/**
+ * Runs random operator commands and faults against systemd hosts while clients read and write, and judges the result by
+ * what the clients saw. docs/testing.md describes the checks. Requires root, systemd, iproute2, curl, Python and Go.
+ *
+ * SOAK_SEED is the first seed, SOAK_RUNS the number of seeds, and SOAK_EXECUTABLE another build to test.
+ */
+import { execFileSync } from 'node:child_process'
+import { randomInt } from 'node:crypto'
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { decodeJoinToken } from '../../src/tokens/join-token.ts'
+import { createPlan } from '../soak/plan.ts'
+import { runPlan } from '../soak/run.ts'
+import { Testbed } from '../soak/testbed.ts'
+import { drawTimeline, formatTimeline } from '../soak/timeline.ts'
+import { buildWorkload, checkLinearizability, falsifyRead } from '../soak/workload.ts'
+import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../support/executable.ts'
+import type { Machine } from '../support/machines.ts'
+
+const FIRST_SEED = Number(process.env['SOAK_SEED'] ?? randomInt(1e6))
+const RUNS = Number(process.env['SOAK_RUNS'] ?? 1)
+const executable = process.env['SOAK_EXECUTABLE'] ?? EXECUTABLE
+
+if (executable === EXECUTABLE) buildExecutable()
+buildWorkload()
+
+for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
+  t.test(`seed ${seed}`, async t => {
+    const plan = createPlan(seed)
+    const testbed = await Testbed.boot(t, plan.hostCount, executable)
+    const { history, hosts } = testbed
+    const reportDir = join(REPO_ROOT, 'coverage', 'soak', String(seed))
+    // Teardown runs in reverse order, so the hosts' disks still exist.
+    t.teardown(() => {
+      writeReport(testbed, reportDir)
+      if (!t.passing()) console.error(`${formatTimeline(history)}\nReplay: SOAK_SEED=${seed} npm run test:long soak`)
+      console.error(`The timeline, the history and the journals are in ${reportDir}`)
+    })
+    await testbed.bootstrap(t)
+    await runPlan(testbed, plan)
+
+    t.same(testbed.violations.map(({ name, detail }) => `${name}: ${detail}`), [], 'no promise is broken')
+    t.not(checkLinearizability(falsifyRead(history.operations)).length, 0, 'the checker rejects a falsified read')
+    const secrets = [...testbed.tokens.flatMap(extractTokenSecrets), ...hosts.flatMap(readHostSecrets)]
+    const journals = hosts.map(readJournal).join('\n')
+    t.match(journals, 'Lockkeeper', 'the hosts have journals')
+    t.notOk(secrets.some(secret => journals.includes(secret)), 'the journals contain no secrets')
+  })
+}
+
+function writeReport ({ history, hosts }: Testbed, directory: string): void {
+  mkdirSync(directory, { recursive: true })
+  writeFileSync(join(directory, 'history.json'), JSON.stringify(history))
+  writeFileSync(join(directory, 'timeline.txt'), formatTimeline(history))
+  writeFileSync(join(directory, 'timeline.svg'), drawTimeline(history, hosts.map(({ name }) => name)))
+  for (const host of hosts) writeFileSync(join(directory, `${host.name}.log`), readJournal(host))
+}
+
+/** Reads the journal from the host's disk. Its timestamps are from the same clock as those of the history. */
+function readJournal ({ diskDir }: Machine): string {
+  const directory = join(diskDir, 'var/log/journal')
+  if (!existsSync(directory)) return ''
+  const args = [`--directory=${directory}`, '--quiet', '--all', '--output=short-monotonic']
+  return execFileSync('journalctl', args, { encoding: 'utf8', maxBuffer: 1e9, stdio: 'pipe' })
+}
+
+/** Returns the join token and the bearer secret encoded in it. */
+function extractTokenSecrets (joinToken: string): string[] {
+  const decoded = decodeJoinToken(joinToken)
+  if (!decoded.ok) throw new Error(decoded.message)
+  return [joinToken, decoded.token.bearer.split('.')[1] as string]
+}
+
+/** Returns the host's member secret and the individual lines of its private keys. */
+function readHostSecrets ({ diskDir }: Machine): string[] {
+  const directory = join(diskDir, 'var/lib/etcd')
+  if (!existsSync(directory)) return []
+  const files = readdirSync(directory, { recursive: true, withFileTypes: true })
+    .filter(entry => entry.isFile() && /\.key$|^member\.json$/.test(entry.name))
+  return files.map(({ parentPath, name }) => readFileSync(join(parentPath, name), 'utf8'))
+    .flatMap(text => [...text.matchAll(/^([\w+/=]{40,})$|"secret": "(.+)"/gm)])
+    .map(([, line, secret]) => line ?? secret ?? '')
+}

@@ -1,0 +1,104 @@
+/** What the operator does during a soak run. The host is chosen blindly, so many of these are mistakes. */
+import { copyFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Machine } from '../support/machines.ts'
+import { nowMs } from './history.ts'
+import { isInstalled } from './observe.ts'
+import type { Random } from './random.ts'
+import { ETCDCTL, INSTALLER_TIMEOUT } from './testbed.ts'
+import type { Operator } from './testbed.ts'
+
+/** Values at the bounds of the settings, and beyond them. */
+const EXTREME_SETTINGS = [
+  'quota-backend-bytes=1000000', 'quota-backend-bytes=137438953472', 'quota-backend-bytes=9000000000000000',
+  'heartbeat-interval=10 election-timeout=500', 'heartbeat-interval=2000 election-timeout=10000',
+  'heartbeat-interval=1 election-timeout=5', 'heartbeat-interval=10000 election-timeout=50000',
+  'max-request-bytes=65536', 'max-request-bytes=1', 'max-request-bytes=10485760',
+  'auto-compaction-retention=1s', 'auto-compaction-retention=1ns',
+  'start-timeout=10s', 'replace-after=1s', 'lock-ttl=3s', 'cert-ttl=1m', 'dead-member-timeout=10s'
+]
+
+type Command = (operator: Operator, host: Machine, random: Random) => Promise<unknown>
+
+export const COMMANDS = {
+  /** Joins every host that has no member, and this one, all at once. */
+  async join (operator, host, random) {
+    const joiners = operator.testbed.hosts.filter(other => other === host || !isInstalled(other, 'etcd'))
+    const tokenFlags = random.oneIn(4) ? '--no-ca-keys' : ''
+    await Promise.all(joiners.map(async joiner => operator.join(joiner, { tokenFlags })))
+  },
+
+  async leave (operator, host) {
+    await operator.run(host, `lockkeeper uninstall member --yes ${INSTALLER_TIMEOUT}`)
+  },
+
+  async rejoin (operator, host) {
+    await operator.join(host, { flags: '--rejoin' })
+  },
+
+  /** Removes the host's member from another host, whether or not it is down, and joins it again. */
+  async replace (operator, host, random) {
+    const other = random.pick(operator.testbed.hosts.filter(other => other !== host))
+    await operator.run(other, `lockkeeper member remove --yes ${host.name}`)
+    await operator.join(host, { flags: '--rejoin' })
+  },
+
+  async changeSettings (operator, host, random) {
+    const { code } = await operator.run(host, `lockkeeper settings set ${random.pick(EXTREME_SETTINGS)}`)
+    if (code === 0 && !random.oneIn(3)) await reinstallAll(operator, random)
+  },
+
+  async upgrade (operator, _host, random) {
+    await reinstallAll(operator, random, '--etcd-version 3.6')
+  },
+
+  /** Follows etcd's procedure, or forgets its first step. */
+  async downgrade (operator, host, random) {
+    if (!random.oneIn(4)) await operator.run(host, `${ETCDCTL} downgrade enable 3.5`)
+    await reinstallAll(operator, random, '--etcd-version 3.5')
+  },
+
+  async enableAuth (operator, host) {
+    await operator.run(host, `${ETCDCTL} user add root --no-password`)
+    await operator.run(host, `${ETCDCTL} auth enable`)
+  },
+
+  async defrag (operator, host, random) {
+    await operator.run(host, `lockkeeper defrag ${random.oneIn(2) ? '--compact' : ''}`)
+  },
+
+  async backUp (operator, host) {
+    const { backups, directory } = operator.testbed
+    const name = `backup-${Math.round(nowMs())}`
+    const isMarked = (await host.run(`${ETCDCTL} put /soak/${name} ''`)).code === 0
+    const { code, output } = await operator.run(host, `lockkeeper backup ${name}.tgz`)
+    if (code !== 0) return
+    const path = join(directory, `${name}.tgz`)
+    const marker = isMarked && !output.includes('quorum') ? `/soak/${name}` : undefined
+    // A fault may have wiped the disk by now.
+    await copyFile(join(host.diskDir, 'root', `${name}.tgz`), path).then(() => backups.push({ path, marker }), () => {})
+  },
+
+  async restore (operator, host, random) {
+    await operator.restore(host, random.pick(operator.testbed.backups))
+  },
+
+  async restoreLocalData (operator, host) {
+    await operator.run(host, `lockkeeper restore --yes --from-local-data ${INSTALLER_TIMEOUT}`)
+  },
+
+  async forceRestore (operator, host, random) {
+    await operator.restore(host, random.pick(operator.testbed.backups), '--force')
+  }
+} satisfies Record<string, Command>
+
+export type CommandName = keyof typeof COMMANDS
+
+/** Reruns the installer on every member, in turn or all at once. */
+async function reinstallAll (operator: Operator, random: Random, flags = ''): Promise<void> {
+  const members = operator.testbed.hosts.filter(host => isInstalled(host, 'etcd'))
+  const reinstall = async (host: Machine): Promise<number> =>
+    (await operator.run(host, `lockkeeper install member ${flags} ${INSTALLER_TIMEOUT}`)).code
+  if (random.oneIn(2)) await Promise.all(members.map(reinstall))
+  else for (const host of members) if (await reinstall(host) !== 0) break
+}

@@ -1,0 +1,122 @@
+/** The faults that a soak run injects. */
+import { execFile } from 'node:child_process'
+import { rm } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { promisify } from 'node:util'
+import type { Machine } from '../support/machines.ts'
+import type { Random } from './random.ts'
+import { DISK_SIZE } from './testbed.ts'
+import type { Testbed } from './testbed.ts'
+
+const PROGRAM = '/usr/local/bin/lockkeeper'
+
+/** A fault in effect. */
+interface Injection {
+  readonly detail?: string
+  readonly heal?: () => Promise<unknown>
+}
+
+type Fault = (host: Machine, random: Random, testbed: Testbed) => Promise<Injection>
+
+/** Each function injects its fault on one host. */
+export const FAULTS = {
+  async kill (host, random) {
+    const unit = random.pick(['etcd', 'lockkeeper'])
+    await host.run(`systemctl kill --signal=KILL ${unit}`)
+    return { detail: unit }
+  },
+
+  async freeze (host, random) {
+    const units = random.pick(['etcd', 'lockkeeper', 'etcd lockkeeper'])
+    await host.run(`systemctl kill --signal=STOP ${units}`)
+    return { detail: units, heal: async () => host.run('kill -CONT -1') }
+  },
+
+  async powerCut (host) {
+    await host.cutPower()
+    return { heal: host.boot }
+  },
+
+  /** The host is reinstalled. */
+  async wipedDisk (host, _random, testbed) {
+    await host.wipe()
+    return {
+      async heal () {
+        await host.boot()
+        await testbed.provision(host)
+      }
+    }
+  },
+
+  /** The host keeps its services, but loses the volume with etcd's data. */
+  async lostData (host) {
+    await host.cutPower()
+    await rm(join(host.diskDir, 'var/lib/etcd'), { recursive: true, force: true })
+    return { heal: host.boot }
+  },
+
+  /** Shrinks the disk to its contents, which takes less memory than filling it. */
+  async fullDisk (host) {
+    const shell = async (script: string): Promise<unknown> =>
+      promisify(execFile)('sh', ['-c', script, dirname(host.diskDir)])
+    // The remount fails if the host has written in between.
+    await shell('until mount -o "remount,size=$(df -k --output=used "$0" | tail -1 | xargs)k" "$0"; do :; done')
+    return { heal: async () => shell(`mount -o remount,size=${DISK_SIZE} "$0"`) }
+  },
+
+  async partition (host) {
+    return { heal: await dropPackets(host, ['']) }
+  },
+
+  /** A firewall lets connections through in only one direction. */
+  async oneWayPartition (host, random) {
+    const [direction, field] = random.pick([['inbound', 'dport'], ['outbound', 'sport']] as const)
+    const heal = await dropPackets(host, [2379, 2380, 9443].map(port => `ipproto tcp ${field} ${port}`))
+    return { detail: `no ${direction} connections`, heal }
+  },
+
+  async latency (host, random) {
+    const roundTripMs = random.pick([100, 400, 1_500])
+    return { detail: `${roundTripMs} ms`, heal: await host.addLatency(roundTripMs) }
+  },
+
+  /** The host boots with another address, as from a second interface, and gets its own later. */
+  async lateAddress (host) {
+    const setAddress = async (address: string): Promise<unknown> =>
+      host.exec(['sh', '-c', `ip address flush dev eth0 && ip address add ${address}/24 dev eth0`])
+    await host.cutPower()
+    await setAddress(host.address.replace('10.98.0.', '198.51.100.'))
+    await host.boot()
+    return { heal: async () => setAddress(host.address) }
+  },
+
+  /** The host reboots after a failed upgrade. Only {@link repairExecutable} undoes the damage. */
+  async damagedExecutable (host, random) {
+    const [detail, command] = random.pick([
+      ['truncated', 'head -c 50000000 lockkeeper'],
+      ['empty', 'true'],
+      ['hanging', 'printf "#!/bin/sh\\nexec sleep 1000\\n"']
+    ] as const)
+    await host.run(`rm ${PROGRAM} && ${command} > ${PROGRAM} && chmod 755 ${PROGRAM}`)
+    await host.reboot()
+    return { detail }
+  }
+} satisfies Record<string, Fault>
+
+export type FaultName = keyof typeof FAULTS
+
+/** Silently drops the incoming packets that match a selector of `ip rule`. Returns a function that ends that. */
+async function dropPackets (host: Machine, selectors: readonly string[]): Promise<() => Promise<unknown>> {
+  const change = async (verb: string): Promise<unknown> => host.exec(
+    ['sh', '-ec', selectors.map(selector => `ip rule ${verb} iif eth0 ${selector} pref 10 blackhole`).join('\n')])
+  await change('add')
+  return async () => change('delete')
+}
+
+/** Replaces a damaged executable, and restarts the services that ran it. Returns false if it was intact. */
+export async function repairExecutable (host: Machine): Promise<boolean> {
+  const { code } = await host.run(`test -e ${PROGRAM} && ! cmp -s lockkeeper ${PROGRAM} && rm ${PROGRAM} &&
+    cp lockkeeper ${PROGRAM} && { systemctl try-restart --no-block lockkeeper lockkeeper-sync
+    pkill -x sleep; true; }`)
+  return code === 0
+}

@@ -1,0 +1,86 @@
+/** Turns a seed into the faults and commands of a run. */
+import { COMMANDS } from './commands.ts'
+import type { CommandName } from './commands.ts'
+import { FAULTS } from './faults.ts'
+import type { FaultName } from './faults.ts'
+import { Random } from './random.ts'
+
+const ROUND_COUNT = 6
+/** Longer than the minute after which a cluster refuses a fence notice. */
+const CALM_MS = 70_000
+/** The faults that also strike all hosts at once. */
+const SHARED_FAULTS: readonly FaultName[] = ['powerCut', 'lateAddress', 'damagedExecutable']
+/** A restore differs from the other commands only during a fault, so it is planned more often. */
+const COMMAND_NAMES = [
+  ...Object.keys(COMMANDS) as CommandName[], 'restore', 'restore', 'join', 'changeSettings'
+] as const
+const FAULT_NAMES = [...Object.keys(FAULTS) as FaultName[], 'partition', 'partition', 'powerCut'] as const
+
+interface Step {
+  /** The time from the start of the round. */
+  readonly delayMs: number
+  /** The source of the step's own choices. */
+  readonly random: Random
+}
+
+export interface PlannedFault extends Step {
+  readonly name: FaultName
+  /** Indexes into the testbed's hosts. The faults of a round never share a host. */
+  readonly hosts: readonly number[]
+  readonly durationMs: number
+}
+
+export interface PlannedCommand extends Step {
+  readonly name: CommandName
+  readonly host: number
+}
+
+/** Faults and commands that overlap. When all have ended, the cluster is checked. */
+export interface Round {
+  /** The time for which the cluster is first left alone. */
+  readonly calmMs: number
+  readonly faults: readonly PlannedFault[]
+  readonly commands: readonly PlannedCommand[]
+  /** If false, the next round inherits the damage. */
+  readonly isRepaired: boolean
+}
+
+export interface Plan {
+  readonly hostCount: number
+  /** The number of hosts that are members before the first round. */
+  readonly memberCount: number
+  readonly rounds: readonly Round[]
+}
+
+/** Returns the plan for a seed. The seed fixes every choice, but not the timing of the hosts. */
+export function createPlan (seed: number): Plan {
+  const random = new Random(String(seed))
+  const hostCount = random.between(3, 5)
+  const memberCount = random.between(3, hostCount)
+  const rounds = Array.from({ length: ROUND_COUNT }, (_, index) => {
+    const faults = planFaults(random, hostCount)
+    const commands = Array.from({ length: random.between(1, 2) }, () => planCommand(random, hostCount, faults))
+    const isRepaired = index === ROUND_COUNT - 1 || !random.oneIn(4)
+    return { calmMs: random.oneIn(4) ? CALM_MS : 0, faults, commands, isRepaired }
+  })
+  return { hostCount, memberCount, rounds }
+}
+
+function planFaults (random: Random, hostCount: number): PlannedFault[] {
+  const hosts = random.shuffle([...Array(hostCount).keys()])
+  const plan = (name: FaultName, targets: readonly number[]): PlannedFault => ({
+    name,
+    hosts: targets,
+    delayMs: random.between(0, 8_000),
+    durationMs: random.between(5_000, 40_000),
+    random: random.fork()
+  })
+  if (random.oneIn(5)) return [plan(random.pick(SHARED_FAULTS), hosts)]
+  return hosts.slice(0, random.between(1, 2)).map(host => plan(random.pick(FAULT_NAMES), [host]))
+}
+
+function planCommand (random: Random, hostCount: number, faults: readonly PlannedFault[]): PlannedCommand {
+  // An operator is most likely to act on the host that is in trouble.
+  const host = random.oneIn(2) ? random.pick(random.pick(faults).hosts) : random.between(0, hostCount - 1)
+  return { name: random.pick(COMMAND_NAMES), host, delayMs: random.between(0, 15_000), random: random.fork() }
+}

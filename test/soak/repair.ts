@@ -1,0 +1,142 @@
+/** An operator who does what `doctor` prints, and follows the runbooks only where it refers to them. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Machine } from '../support/machines.ts'
+import { checkDoctor, formatDiagnosis } from './doctor.ts'
+import type { Diagnosis, Finding } from './doctor.ts'
+import { findMembers } from './history.ts'
+import { findHost, isInstalled, listReplicas } from './observe.ts'
+import { INSTALLER_TIMEOUT, Operator } from './testbed.ts'
+import type { Testbed } from './testbed.ts'
+
+const MAX_STEPS = 16
+/** A remedy that has failed this often is skipped, in favor of the next one. */
+const MAX_ATTEMPTS = 2
+const WAIT_MS = 10_000
+
+interface Remedy {
+  /** Matches a finding's remediation. */
+  readonly pattern: RegExp
+  /** @param argument the pattern's first group */
+  readonly apply: (operator: Operator, finding: Finding, argument: string) => Promise<unknown>
+}
+
+const runAsPrinted: Remedy['apply'] = async (operator, { host }, command) => operator.run(host, command)
+
+/** The most urgent first. */
+const REMEDIES: readonly Remedy[] = [
+  { pattern: /`(lockkeeper fence \w+)`/, apply: async (it, { host }, command) => it.run(host, `${command} --yes`) },
+  { pattern: /`(systemctl start lockkeeper|lockkeeper member sync)`/, apply: runAsPrinted },
+  { pattern: /`lockkeeper defrag`/, apply: async (operator, { host }) => defragment(operator, host) },
+  {
+    pattern: /`lockkeeper install member( --rejoin)? (--token-file -|TOKEN)`/,
+    apply: async (operator, { host }, flags) => operator.join(host, { flags })
+  },
+  {
+    pattern: /`lockkeeper member remove (\w+)`/,
+    apply: async (operator, { host }, memberId) => startOrRemove(operator, host, memberId)
+  },
+  { pattern: /`lockkeeper install member`/, apply: async operator => reinstallAll(operator) },
+  {
+    pattern: /`systemctl restart etcd`/,
+    apply: async (operator, { host }) => operator.run(host, 'systemctl restart --no-block etcd')
+  },
+  { pattern: /No action is needed|will be evicted|Other joins wait/, apply: async () => sleep(WAIT_MS) }
+]
+
+/** Applies remedies until the cluster is whole and has at least three members. Returns false if that fails. */
+export async function repair (testbed: Testbed, initial: Diagnosis): Promise<boolean> {
+  const attempts = new Map<string, number>()
+  let diagnosis = initial
+  for (let step = 0; step < MAX_STEPS && testbed.violations.length === 0; step++) {
+    const action = chooseAction(testbed, diagnosis, key => (attempts.get(key) ?? 0) < MAX_ATTEMPTS)
+    if (action === undefined) break
+    attempts.set(action.key, (attempts.get(action.key) ?? 0) + 1)
+    testbed.record('remedy', 'doctor', [], formatDiagnosis(diagnosis))
+    await action.run()
+    diagnosis = await checkDoctor(testbed)
+  }
+  if (testbed.violations.length > 0) return false
+  if (diagnosis.defects.length === 0 && diagnosis.failed.length === 0 && countServing(testbed) >= 3) return true
+  testbed.reportViolation('remedies work', `no remedy is left\n${formatDiagnosis(diagnosis)}`)
+  return false
+}
+
+interface Action {
+  /** Identifies repeated attempts. */
+  readonly key: string
+  readonly run: () => Promise<unknown>
+}
+
+function chooseAction (
+  testbed: Testbed, { defects, findings, failed }: Diagnosis, canTry: (key: string) => boolean
+): Action | undefined {
+  const operator = new Operator(testbed, 'remedy', 'repair')
+  const actions: Action[] = []
+  if (countServing(testbed) === 0) {
+    actions.push({ key: 'restore', run: async () => recoverQuorum(operator) })
+  } else if (defects.length > 0 || failed.length > 0) {
+    actions.push(...REMEDIES.flatMap(({ pattern, apply }) => findings.flatMap(finding => {
+      const [text, argument = ''] = pattern.exec(finding.remediation) ?? []
+      if (text === undefined) return []
+      return { key: `${finding.host.name} ${text}`, run: async () => apply(operator, finding, argument) }
+    })))
+  } else if (countServing(testbed) < 3) {
+    const spares = testbed.hosts.filter(host => !isInstalled(host, 'etcd')).slice(0, 3 - countServing(testbed))
+    const run = async (): Promise<unknown> => Promise.all(spares.map(async host => addMember(operator, host)))
+    actions.push({ key: `add ${spares.map(({ name }) => name).join()}`, run })
+  }
+  return actions.find(({ key }) => canTry(key))
+}
+
+function countServing (testbed: Testbed): number {
+  return [...testbed.listServing().values()].flat().length
+}
+
+/** `--rejoin` also works on a host without a past. */
+async function addMember (operator: Operator, host: Machine): Promise<void> {
+  await operator.join(host, { flags: '--rejoin' })
+}
+
+/** "Start the member. If it is permanently lost, remove it and add a replacement." */
+async function startOrRemove (operator: Operator, host: Machine, memberId: string): Promise<void> {
+  const { testbed } = operator
+  const replica = (await listReplicas(testbed)).find(replica => replica.memberId === memberId)
+  if (replica !== undefined) {
+    await operator.run(replica.host, 'systemctl start --no-block etcd')
+    await sleep(WAIT_MS)
+    return
+  }
+  const members = [...testbed.listServing().keys()].flatMap(id => findMembers(testbed.history.operations, id))
+  await operator.run(host, `lockkeeper member remove --yes ${memberId}`)
+  const member = members.find(({ id }) => id === memberId)
+  const replacement = member && findHost(testbed, member)
+  if (replacement !== undefined) await addMember(operator, replacement)
+}
+
+/** "Restart these members one at a time." */
+async function reinstallAll (operator: Operator): Promise<void> {
+  for (const host of [...operator.testbed.listServing().values()].flat()) {
+    await operator.run(host, `lockkeeper install member --yes ${INSTALLER_TIMEOUT}`)
+  }
+}
+
+/** "The database is full", in docs/runbooks.md. The workload would soon fill the smallest quota again. */
+async function defragment (operator: Operator, host: Machine): Promise<void> {
+  await operator.run(host, 'lockkeeper defrag --compact')
+  await operator.run(host, 'lockkeeper settings set quota-backend-bytes=2147483648')
+}
+
+/** "Quorum is lost", in docs/runbooks.md: restore from a survivor, or else from the latest backup. */
+async function recoverQuorum (operator: Operator): Promise<void> {
+  const { testbed } = operator
+  const { hosts, backups } = testbed
+  const survivors = (await listReplicas(testbed)).map(({ host }) => host)
+  // A restore is refused if newer data may exist. This operator knows that it is gone.
+  for (const flags of ['', '--force']) {
+    for (const host of survivors) {
+      const command = `lockkeeper restore --yes --from-local-data ${flags} ${INSTALLER_TIMEOUT}`
+      if ((await operator.run(host, command)).code === 0 || countServing(testbed) > 0) return
+    }
+    if ((await operator.restore(hosts[0]!, backups.at(-1)!, flags)).code === 0) return
+  }
+}

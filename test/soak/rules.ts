@@ -1,0 +1,77 @@
+/** Judges a finished history. These functions perform no I/O, and each returns a description of every violation. */
+import { findMembers, listSpans, overlaps } from './history.ts'
+import type { Event, History, Member, Operation } from './history.ts'
+
+/** A cluster that has served for a minute must survive a restore. The rest is a margin. */
+const ESTABLISHED_MS = 65_000
+/** How long after a fault or a command its host may still go down because of it. */
+const AFTERMATH_MS = 5_000
+
+/** Finds the member lists with more than one member that does not vote yet (I1). */
+export function checkPendingMembers (operations: readonly Operation[]): string[] {
+  return operations.flatMap(({ members = [], clusterId = '' }) => {
+    const pending = members.filter(({ isLearner, name }) => isLearner || name === '').map(({ peerUrl }) => peerUrl)
+    return pending.length > 1 ? `cluster ${clusterId} has the pending members ${pending.join(' and ')}` : []
+  })
+}
+
+/**
+ * Finds the clusters whose revision went back. That reveals a lost write even if it was overwritten before any read,
+ * in which case the history is still linearizable.
+ */
+export function checkRevisions (operations: readonly Operation[]): string[] {
+  const moments = operations.filter(({ kind, clusterId }) => kind !== 'members' && clusterId !== undefined)
+    .flatMap(op => [{ op, atMs: op.startMs, isEnd: false }, { op, atMs: op.endMs, isEnd: true }])
+  const acknowledged = new Map<string, number>()
+  const violations = new Map<string, string>()
+  for (const { op: { kind, clusterId = '', revision = 0 }, isEnd } of moments.sort((a, b) => a.atMs - b.atMs)) {
+    const latest = acknowledged.get(clusterId) ?? 0
+    if (isEnd) {
+      acknowledged.set(clusterId, Math.max(latest, revision))
+    } else if (revision < (kind === 'put' ? latest + 1 : latest) && !violations.has(clusterId)) {
+      violations.set(clusterId, `cluster ${clusterId} went back from revision ${latest} to ${revision}`)
+    }
+  }
+  return [...violations.values()]
+}
+
+/**
+ * Finds the established clusters that stopped for good, although a majority of their voters was left alone and no
+ * operator forced it. Their writes since the backup are lost. Expects one cluster to be serving at the end.
+ */
+export function checkRestores ({ operations, events }: History): string[] {
+  const spans = listSpans(operations)
+  const lastSpans = new Map(spans.toSorted((a, b) => a.endMs - b.endMs).map(span => [span.clusterId, span]))
+  const superseded = [...lastSpans.values()].sort((a, b) => a.endMs - b.endMs).slice(0, -1)
+  return superseded.flatMap(({ clusterId, endMs }) => {
+    const restore = events.findLast(event => isRestore(event) && event.startMs < endMs)
+    if (restore === undefined) return []
+    const period = { startMs: restore.startMs - ESTABLISHED_MS, endMs }
+    const disturbances = events.filter(event => overlaps({ ...event, endMs: event.endMs + AFTERMATH_MS }, period))
+    if (disturbances.some(isForced)) return []
+    const voters = findMembers(operations, clusterId, endMs).filter(({ isLearner }) => !isLearner)
+    const undisturbed = voters.filter(({ name }) => !disturbances.some(({ hosts }) => hosts.includes(name)) &&
+      spans.some(span => span.host === name && span.clusterId === clusterId && span.startMs <= period.startMs &&
+        span.endMs >= Math.max(restore.startMs, endMs - AFTERMATH_MS)))
+    if (!isMajority(undisturbed, voters)) return []
+    return `the restore on ${restore.hosts.join()} stopped cluster ${clusterId}, which had served for over a minute`
+  })
+}
+
+function isRestore ({ detail }: Event): boolean {
+  return detail.startsWith('lockkeeper restore ')
+}
+
+function isForced ({ detail }: Event): boolean {
+  return /^lockkeeper (fence |restore .*--force)/.test(detail)
+}
+
+/** Reports whether the members with these IDs are a quorum, even if a learner was promoted since the list was read. */
+export function canFormQuorum (members: readonly Member[], availableIds: readonly string[]): boolean {
+  return [members, members.filter(({ isLearner }) => !isLearner)]
+    .every(voters => isMajority(voters.filter(({ id }) => availableIds.includes(id)), voters))
+}
+
+function isMajority (some: readonly Member[], all: readonly Member[]): boolean {
+  return some.length > all.length / 2
+}

@@ -1,0 +1,180 @@
+/** The hosts of a soak run, and the means to act on them. Requires root, systemd, iproute2 and Go. */
+import { cp } from 'node:fs/promises'
+import { join } from 'node:path'
+import { buildEtcd, buildEtcdTools } from '../support/etcd-releases.ts'
+import type { Teardown } from '../support/etcd.ts'
+import { bootMachines } from '../support/machines.ts'
+import type { Machine } from '../support/machines.ts'
+import { temporaryDirectory } from '../support/server.ts'
+import { listServing, nowMs } from './history.ts'
+import type { Event, History } from './history.ts'
+import { formatEvent } from './timeline.ts'
+import { startClient, WORKLOAD } from './workload.ts'
+
+export const DISK_SIZE = '4G'
+/** The name `root` keeps the certificate working once etcd's authentication is enabled. */
+const ISSUE_CERTIFICATE = './lockkeeper cert issue root --out /root/client'
+export const ETCDCTL = 'etcdctl --endpoints=https://127.0.0.1:2379 --command-timeout=10s ' +
+  '--cacert=/root/client/ca.crt --cert=/root/client/client.crt --key=/root/client/client.key'
+/** Makes the installer roll back instead of waiting for a fault to end. */
+export const INSTALLER_TIMEOUT = '--timeout=75s'
+/** No command may take longer, even with a rollback. */
+const COMMAND_TIMEOUT_SECONDS = 240
+const TIMEOUT_EXIT_CODE = 124
+/** A cluster counts as serving if it has responded this recently. */
+const RECENT_MS = 4_000
+
+export type Result = Awaited<ReturnType<Machine['run']>>
+
+export interface Backup {
+  /** The path on the real file system. */
+  readonly path: string
+  /** A key that was acknowledged before the backup began, if there was quorum to write one. */
+  readonly marker: string | undefined
+}
+
+export class Testbed {
+  readonly history: History = { operations: [], events: [] }
+  readonly backups: Backup[] = []
+  readonly tokens: string[] = []
+  readonly hosts: readonly Machine[]
+  /** A directory that outlives every host's disk. */
+  readonly directory: string
+  /** The source of each program, by its path on a host. */
+  readonly #programs: Readonly<Record<string, string>>
+
+  private constructor (hosts: readonly Machine[], directory: string, programs: Readonly<Record<string, string>>) {
+    this.hosts = hosts
+    this.directory = directory
+    this.#programs = programs
+  }
+
+  /** Boots `hostCount` hosts with the programs, but without a cluster. */
+  static async boot (t: Teardown, hostCount: number, executable: string): Promise<Testbed> {
+    const tools = await buildEtcdTools()
+    const programs = {
+      '/root/lockkeeper': executable,
+      // The installer takes the first etcd on the PATH that has the right minor version.
+      '/usr/local/bin/etcd': await buildEtcd('3.6.17'),
+      '/usr/bin/etcd': await buildEtcd('3.5.33'),
+      '/usr/bin/etcdctl': tools,
+      '/usr/bin/etcdutl': tools
+    }
+    const testbed = new Testbed(await bootMachines(t, hostCount, DISK_SIZE), await temporaryDirectory(t), programs)
+    for (const host of testbed.hosts) {
+      // The rule for local addresses has priority 0, and would match before those of a partition.
+      await host.exec(['sh', '-c', 'ip rule add pref 20 table local && ip rule delete pref 0'])
+    }
+    return testbed
+  }
+
+  /** Bootstraps a cluster on the first host, and starts a client on every host. */
+  async bootstrap (t: Teardown): Promise<void> {
+    const [first, ...others] = this.hosts as [Machine, ...Machine[]]
+    const certDir = join(this.directory, 'client')
+    await this.#copyPrograms(first)
+    await first.mustRun(`./lockkeeper install member --init && ${ISSUE_CERTIFICATE}`)
+    await cp(join(first.diskDir, 'root/client'), certDir, { recursive: true })
+    for (const host of others) await this.provision(host)
+    for (const { name, address, namespace } of this.hosts) {
+      // The client shares only the host's network, so it keeps running through a power cut.
+      const command = ['ip', 'netns', 'exec', namespace, WORKLOAD]
+      t.teardown(startClient({ name, endpoint: `${address}:2379`, certDir, command }, this.history.operations))
+    }
+  }
+
+  /** Copies the programs and the client certificate to an empty host. */
+  async provision (host: Machine): Promise<void> {
+    await this.#copyPrograms(host)
+    await host.mustRun('mkdir -p client')
+    for (const file of ['ca.crt', 'client.crt', 'client.key']) {
+      await host.copy(join(this.directory, 'client', file), `/root/client/${file}`)
+    }
+  }
+
+  async #copyPrograms (host: Machine): Promise<void> {
+    for (const [path, source] of Object.entries(this.#programs)) await host.copy(source, path)
+  }
+
+  /** Adds an event that ends now to the history, and prints it as progress. */
+  record (type: Event['type'], name: string, hosts: readonly Machine[], detail: string, startMs = nowMs()): void {
+    const event = { type, name, hosts: hosts.map(host => host.name), detail, startMs, endMs: nowMs() }
+    this.history.events.push(event)
+    console.error(type === 'violation' ? formatEvent(event) : formatEvent(event).split('\n')[0])
+  }
+
+  /** Records that a promise was broken. */
+  reportViolation (rule: string, detail: string): void {
+    this.record('violation', rule, [], detail)
+  }
+
+  get violations (): Event[] {
+    return this.history.events.filter(({ type }) => type === 'violation')
+  }
+
+  /** Returns the clusters that are serving now, with the hosts that serve each. */
+  listServing (sinceMs = nowMs() - RECENT_MS): Map<string, Machine[]> {
+    const serving = [...listServing(this.history.operations, sinceMs)]
+    return new Map(serving.map(([clusterId, names]) => [clusterId, this.hosts.filter(({ name }) => names.has(name))]))
+  }
+}
+
+/** Runs commands as an operator would, and records them under one name. */
+export class Operator {
+  readonly testbed: Testbed
+  readonly #type: 'command' | 'remedy'
+  readonly #name: string
+
+  constructor (testbed: Testbed, type: 'command' | 'remedy', name: string) {
+    this.testbed = testbed
+    this.#type = type
+    this.#name = name
+  }
+
+  /**
+   * Runs a command. `lockkeeper` is the operator's own copy, which no fault damages.
+   * @param token is passed in the environment, where it counts as unset if it is empty
+   */
+  async run (host: Machine, command: string, token = ''): Promise<Result> {
+    const startMs = nowMs()
+    const program = command.replace(/^lockkeeper /, './lockkeeper ')
+    const timeout = `timeout --kill-after=30 ${COMMAND_TIMEOUT_SECONDS}`
+    const result = await host.run(`LOCKKEEPER_TOKEN=${token} ${timeout} ${program} < /dev/null`)
+    const detail = `${command.replace(ETCDCTL, 'etcdctl').replace(/ +/g, ' ')}: exit ${result.code}\n${result.output.trim()}`
+    this.testbed.record(this.#type, this.#name, [host], detail, startMs)
+    // systemctl waits for etcd, which waits for quorum.
+    if (result.code === TIMEOUT_EXIT_CODE && command.startsWith('lockkeeper ')) {
+      this.testbed.reportViolation('commands end', `\`${command}\` hung on ${host.name}`)
+    }
+    return result
+  }
+
+  /**
+   * Installs a member with a new token from the first serving host that can create one.
+   * @param options.issuers the hosts to ask for the token. Default: all that are serving
+   */
+  async join (
+    host: Machine,
+    { flags = '', tokenFlags = '', issuers = [...this.testbed.listServing().values()].flat() } = {}
+  ): Promise<void> {
+    for (const issuer of issuers) {
+      const { code, output } = await issuer.run(`./lockkeeper token create ${tokenFlags} 2> /dev/null`)
+      if (code !== 0) continue
+      this.testbed.tokens.push(output.trim())
+      await this.run(host, `lockkeeper install member ${flags} ${INSTALLER_TIMEOUT}`, output.trim())
+      return
+    }
+    this.testbed.record(this.#type, this.#name, [], `no host can create a token for ${host.name}`)
+  }
+
+  /** Restores a backup, and checks that the new cluster has what was acknowledged before the backup. */
+  async restore (host: Machine, { path, marker }: Backup, flags = ''): Promise<Result> {
+    // If the host is off or full, the command fails too.
+    await host.copy(path, '/root/restore.tgz').catch(() => {})
+    const result = await this.run(host, `lockkeeper restore --yes ${flags} ${INSTALLER_TIMEOUT} restore.tgz`)
+    if (result.code !== 0 || marker === undefined) return result
+    const { code, output } = await host.run(`${ETCDCTL} get ${marker}`)
+    if (code === 0 && output === '') this.testbed.reportViolation('durability', `the backup has lost ${marker}`)
+    return result
+  }
+}

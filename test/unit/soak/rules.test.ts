@@ -1,0 +1,65 @@
+import t from 'tap'
+import type { Event, Member, Operation } from '../../soak/history.ts'
+import { createPlan } from '../../soak/plan.ts'
+import { canFormQuorum, checkPendingMembers, checkRestores, checkRevisions } from '../../soak/rules.ts'
+
+const HOSTS = ['a', 'b', 'c']
+const VOTERS = HOSTS.map((name): Member => ({ id: name, name, peerUrl: `https://${name}:2380`, isLearner: false }))
+const LEARNER: Member = { id: 'd', name: 'd', peerUrl: 'https://d:2380', isLearner: true }
+
+function call (startMs: number, fields: Partial<Operation> = {}): Operation {
+  return { client: 'a', kind: 'get', key: 'k', value: '', startMs, endMs: startMs + 10, clusterId: 'old', ...fields }
+}
+
+/** Returns one successful call per second and host. */
+function serve (clusterId: string, hosts: readonly string[], fromSeconds: number, toSeconds: number): Operation[] {
+  const seconds = Array.from({ length: toSeconds - fromSeconds }, (_, index) => fromSeconds + index)
+  return seconds.flatMap(second => hosts.map(client => call(second * 1_000, { client, clusterId })))
+}
+
+function event (host: string, atSeconds: number, detail: string): Event {
+  return { type: 'command', name: '', hosts: [host], detail, startMs: atSeconds * 1e3, endMs: (atSeconds + 5) * 1e3 }
+}
+
+t.test('a second member that does not vote yet is a violation', async t => {
+  const list = (...members: Member[]): Operation[] => [call(0, { kind: 'members', members: [...VOTERS, ...members] })]
+  t.same(checkPendingMembers(list(LEARNER)), [])
+  t.equal(checkPendingMembers(list(LEARNER, { ...LEARNER, name: '', isLearner: false })).length, 1)
+})
+
+t.test('a revision may go back only between concurrent calls, or across a restore', async t => {
+  const put = call(0, { kind: 'put', revision: 5 })
+  t.same(checkRevisions([put, call(5, { revision: 4 })]), [])
+  t.same(checkRevisions([put, call(20, { revision: 4, clusterId: 'new' })]), [])
+  t.same(checkRevisions([put, call(20, { revision: 5 })]), [])
+  t.equal(checkRevisions([put, call(20, { revision: 4 })]).length, 1)
+  t.equal(checkRevisions([put, call(20, { kind: 'put', revision: 5 })]).length, 1, 'two writes share a revision')
+})
+
+t.test('an unforced restore must not stop an established cluster', async t => {
+  const restore = event('c', 100, 'lockkeeper restore --yes backup.tgz')
+  const check = (events: Event[], old = serve('old', HOSTS, 0, 130)): number => {
+    const operations = [call(0, { kind: 'members', members: VOTERS }), ...old, ...serve('new', ['c'], 130, 200)]
+    return checkRestores({ operations, events }).length
+  }
+  t.equal(check([restore]), 1)
+  t.equal(check([restore, event('c', 120, 'power cut')]), 1, 'a fault on a minority is no excuse')
+  t.equal(check([restore, event('a', 125, 'power cut')]), 0, 'a fault took its majority')
+  t.equal(check([event('c', 100, 'lockkeeper restore --yes --force backup.tgz')]), 0)
+  t.equal(check([restore, event('c', 128, 'lockkeeper fence old --yes')]), 0)
+  t.equal(check([restore], [...serve('old', HOSTS, 0, 50), ...serve('old', HOSTS, 70, 130)]), 0, 'a recent outage')
+  t.equal(check([restore], serve('old', HOSTS, 0, 99)), 0, 'it had already stopped')
+})
+
+t.test('a quorum must not depend on whether a learner was promoted', async t => {
+  t.ok(canFormQuorum(VOTERS, ['a', 'b']))
+  t.notOk(canFormQuorum(VOTERS, ['a']))
+  t.notOk(canFormQuorum([...VOTERS, LEARNER], ['a', 'b']))
+  t.notOk(canFormQuorum([], ['a']))
+})
+
+t.test('a seed determines its plan', async t => {
+  const describe = (seed: number): string => JSON.stringify(createPlan(seed))
+  t.equal(describe(1), describe(1))
+  t.not(describe(1), describe(2))
+})
