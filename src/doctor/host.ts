@@ -79,6 +79,12 @@ export function diagnoseExit (error: string, command: MemberCommand): Finding {
   )
 }
 
+/** Omits etcd's last exit if the member is down on purpose, because a restart would not help. */
+export function omitExplainedExit (findings: readonly Finding[]): Finding[] {
+  const isExplained = findings.some(({ code }) => code === 'MemberFenced' || code === 'MemberRemoved')
+  return findings.filter(({ code }) => !isExplained || code !== 'EtcdExited')
+}
+
 /** Reports that the member has fallen back to the last flags that worked. */
 export function diagnoseFailedSettings (description: string): Finding {
   return errorFinding('SettingsFailed', `${description}.`,

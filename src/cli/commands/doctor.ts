@@ -7,6 +7,7 @@ import type { ClusterFlags } from '../../config/options.ts'
 import { checkCluster } from '../../doctor/cluster-survey.ts'
 import type { Report } from '../../doctor/cluster-survey.ts'
 import { checkHost } from '../../doctor/host-survey.ts'
+import { omitExplainedExit } from '../../doctor/host.ts'
 import { formatProtection } from '../../k0s/protection.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { formatBackupStatus } from '../../member/backup/status.ts'
@@ -73,5 +74,5 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
     return { findings: [errorFinding('CheckIncomplete', message, `${remediation}.`)] }
   })
   const hostFindings = await asMemberOwner(memberDir, async () => checkHost(memberDir, serviceFailure))
-  return { ...report, findings: [...hostFindings, ...report.findings] }
+  return { ...report, findings: omitExplainedExit([...hostFindings, ...report.findings]) }
 }

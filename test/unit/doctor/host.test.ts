@@ -3,8 +3,11 @@ import { join } from 'node:path'
 import t from 'tap'
 import type { ObservedMember } from '../../../src/admission/rules/types.ts'
 import { FINDING_CODES } from '../../../src/api/finding-codes.ts'
-import { diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseReachability } from '../../../src/doctor/host.ts'
+import {
+  diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseReachability, omitExplainedExit
+} from '../../../src/doctor/host.ts'
 import type { TcpConnection } from '../../../src/lib/tcp-table.ts'
+import { errorFinding } from '../../../src/status/findings.ts'
 import { REPO_ROOT } from '../../support/executable.ts'
 import { voter } from '../../support/views.ts'
 
@@ -59,4 +62,12 @@ t.test('a peer that may connect through NAT is reported only if it confirms the 
 t.test('the reference lists exactly the codes of all findings', async t => {
   const [, section = ''] = readFileSync(join(REPO_ROOT, 'docs/reference.md'), 'utf8').split('\n## Findings\n')
   t.same(section.match(/(?<=`)[A-Z]\w+(?=`)/g)?.sort(), [...FINDING_CODES].sort())
+})
+
+t.test('a fenced or removed member is not advised to restart etcd', async t => {
+  const exit = diagnoseExit('killed', 'install member')
+  for (const code of ['MemberFenced', 'MemberRemoved'] as const) {
+    t.same(omitExplainedExit([exit, errorFinding(code, '', '')]).map(finding => finding.code), [code])
+  }
+  t.has(omitExplainedExit([exit, errorFinding('EtcdUnavailable', '', '')]), [exit])
 })
