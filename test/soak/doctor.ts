@@ -44,7 +44,7 @@ export async function checkDoctor (testbed: Testbed): Promise<Diagnosis> {
 
 async function runDoctor ({ hosts }: Testbed): Promise<Omit<Diagnosis, 'defects'>> {
   const reports = await Promise.all(hosts.filter(host => isInstalled(host, 'etcd')).map(async host => {
-    const { code, output } = await host.run('timeout 60 ./lockkeeper doctor --json')
+    const { code, output } = await host.run('setsid --wait timeout 60 ./lockkeeper doctor --json')
     const json = /^\{.*^\}|^\{[^\n]*\}$/ms.exec(output)?.[0]
     const findings = json === undefined
       ? [{ severity: 'error', message: `exit ${code}`, remediation: output.trim() } as const]

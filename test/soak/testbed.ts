@@ -138,9 +138,11 @@ export class Operator {
   async run (host: Machine, command: string, token = ''): Promise<Result> {
     const startMs = nowMs()
     const program = command.replace(/^lockkeeper /, './lockkeeper ')
-    const timeout = `timeout --kill-after=30 ${COMMAND_TIMEOUT_SECONDS}`
+    // The scheduler shares the CPU between sessions, so in the test's own session, all commands would starve together.
+    const timeout = `setsid --wait timeout --kill-after=30 ${COMMAND_TIMEOUT_SECONDS}`
     const result = await host.run(`LOCKKEEPER_TOKEN=${token} ${timeout} ${program} < /dev/null`)
-    const detail = `${command.replace(ETCDCTL, 'etcdctl').replace(/ +/g, ' ')}: exit ${result.code}\n${result.output.trim()}`
+    const shown = command.replace(ETCDCTL, 'etcdctl').replace(/ +/g, ' ')
+    const detail = `${shown}: exit ${result.code}\n${result.output.trim()}`
     this.testbed.record(this.#type, this.#name, [host], detail, startMs)
     // systemctl waits for etcd, which waits for quorum.
     if (result.code === TIMEOUT_EXIT_CODE && command.startsWith('lockkeeper ')) {
