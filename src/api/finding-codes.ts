@@ -4,7 +4,8 @@ export const FINDING_CODES = [
   'MemberRemoved', 'UnsafeEtcdFlag', 'ProxyConfigured', 'BackupFailed', 'BackupOverdue', 'CheckIncomplete',
   'EtcdUnavailable', 'NoQuorum', 'AlarmActive', 'QuotaAlmostFull', 'SplitBrain', 'MemberDown', 'ForeignMember',
   'PeerUrlUnreachable', 'PeersDisconnected', 'RoleMismatch', 'DuplicateMemberName', 'ClockSkew', 'CertificateExpiring',
-  'SingleVoter', 'EvenVoterCount', 'TooManyVoters', 'MixedEtcdVersions', 'EtcdVersionUnsupported', 'EtcdVersionDefect',
+  'SingleVoter', 'EvenVoterCount', 'TooManyVoters', 'MixedEtcdVersions', 'DowngradeInProgress',
+  'EtcdVersionUnsupported', 'EtcdVersionDefect',
   'SettingDrift', 'SettingOverridden', 'AdmissionPaused', 'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck',
   'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable', 'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected',
   'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored', 'AddressUnconfirmed'

@@ -6,7 +6,7 @@ import type { ProtectionStatus } from '../api/schemas.ts'
 import { filterSettings } from '../config/settings.ts'
 import { listClientCertificates } from '../etcd/client/credentials.ts'
 import type { EtcdCredentials } from '../etcd/client/endpoint.ts'
-import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
+import { createEtcdHttpClient, verifiedPayload } from '../etcd/probe/http-client.ts'
 import type { EtcdHttpClient, EtcdHttpResult } from '../etcd/probe/http-client.ts'
 import { fetchMetrics } from '../etcd/probe/metrics.ts'
 import { readProtection } from '../k0s/local-survey.ts'
@@ -25,7 +25,7 @@ import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck } from '../status/issuer.ts'
 import { probeApi } from './api-probe.ts'
 import type { ApiProbeResult } from './api-probe.ts'
-import { diagnoseCluster, diagnoseFlags, diagnoseMembers, diagnoseProxy } from './cluster.ts'
+import { diagnoseCluster, diagnoseDowngrade, diagnoseFlags, diagnoseMembers, diagnoseProxy } from './cluster.ts'
 import type { MemberFacts } from './cluster.ts'
 import type { DoctorContext } from './context.ts'
 import { readDrift } from './drift-survey.ts'
@@ -71,6 +71,7 @@ export async function checkCluster (cluster: DoctorContext, view: ClusterView | 
       ...checkLocalCertificates(api, credentials),
       ...await checkIssuer(cluster, view),
       ...diagnoseMembers(members),
+      ...diagnoseDowngrade(members),
       ...diagnoseDrift(drift),
       ...diagnoseOverrides(filterSettings(view?.settings ?? {}), server?.overrides ?? {}),
       ...backupFindings,
@@ -146,8 +147,10 @@ async function inspectMember (
   const receivedAtMs = Date.now()
   // All k0s members advertise the same client URL. Only a Status response proves that the URL reaches this member.
   const metrics = member.status && await fetchMetrics(clientHttp, clientUrl, REQUEST_TIMEOUT_MS)
+  const downgrade = member.ready ? await peerHttp.get(peerUrl, '/downgrade/enabled', REQUEST_TIMEOUT_MS) : undefined
   return {
     name: formatMember(member),
+    isDowngrading: verifiedPayload(downgrade)?.text === 'true',
     clockSkewMs: estimateClockSkewMs(peerResponse, sentAtMs, receivedAtMs),
     dbSizeBytes: member.status?.dbSizeBytes,
     hasRoleMismatch: !member.isLearner && metrics?.isLearner === true,

@@ -21,6 +21,8 @@ export interface MemberFacts {
    * Undetectable after a snapshot, when that metric is always 0 (etcd 3.4.23, 3.5.16).
    */
   readonly hasRoleMismatch?: boolean
+  /** True from `etcdctl downgrade enable` until all members run the older version. */
+  readonly isDowngrading?: boolean
 }
 
 /** Known etcd bugs that affect membership changes. */
@@ -157,6 +159,13 @@ export function diagnoseMembers (members: readonly MemberFacts[]): Finding[] {
     }
     return findings
   })
+}
+
+/** Reports a downgrade, during which a new member of either version exits with "incompatible" (etcd 3.6.17). */
+export function diagnoseDowngrade (members: readonly MemberFacts[]): Finding[] {
+  if (!members.some(({ isDowngrading }) => isDowngrading === true)) return []
+  return [warningFinding('DowngradeInProgress', 'A downgrade of etcd is in progress, so no new member can start.',
+    'Restart the remaining members with the older version, or run `etcdctl downgrade cancel`.')]
 }
 
 /** The values that Go's flag package parses as false. */

@@ -164,6 +164,9 @@ t.test('etcd is upgraded and downgraded by its own procedure, or with --etcd-ver
   t.match(await third.run('lockkeeper install member --etcd-version 3.5'), { code: 2, output: 'downgrade enable' })
   await first.mustRun(`${ETCDCTL} downgrade enable 3.5`)
   await waitForStorageVersion('3.5')
+  t.match(await third.run('lockkeeper doctor --json'), { output: 'DowngradeInProgress' })
   await changeVersion('3.5.33', '3.5')
+  await until('the downgrade has ended', async () =>
+    !(await third.run('lockkeeper doctor --json')).output.includes('DowngradeInProgress'))
   t.equal(await readKey(third), 'saved')
 })

@@ -5,9 +5,10 @@ import { checkDoctor, formatDiagnosis } from './doctor.ts'
 import type { Diagnosis, Finding } from './doctor.ts'
 import { findMembers } from './history.ts'
 import { findHost, isInstalled, listReplicas } from './observe.ts'
-import { INSTALLER_TIMEOUT, Operator } from './testbed.ts'
+import { ETCDCTL, INSTALLER_TIMEOUT, Operator } from './testbed.ts'
 import type { Testbed } from './testbed.ts'
 
+const MIN_MEMBERS = 3
 const MAX_STEPS = 16
 /** A remedy that has failed this often is skipped, in favor of the next one. */
 const MAX_ATTEMPTS = 2
@@ -25,6 +26,7 @@ const runAsPrinted: Remedy['apply'] = async (operator, { host }, command) => ope
 /** The most urgent first. */
 const REMEDIES: readonly Remedy[] = [
   { pattern: /`(lockkeeper fence \w+)`/, apply: async (it, { host }, command) => it.run(host, `${command} --yes`) },
+  { pattern: /`etcdctl (downgrade cancel)`/, apply: async (it, { host }, args) => it.run(host, `${ETCDCTL} ${args}`) },
   { pattern: /`(systemctl start lockkeeper|lockkeeper member sync)`/, apply: runAsPrinted },
   { pattern: /`lockkeeper defrag`/, apply: async (operator, { host }) => defragment(operator, host) },
   {
@@ -56,7 +58,7 @@ export async function repair (testbed: Testbed, initial: Diagnosis): Promise<boo
     diagnosis = await checkDoctor(testbed)
   }
   if (testbed.violations.length > 0) return false
-  if (diagnosis.defects.length === 0 && diagnosis.failed.length === 0 && countServing(testbed) >= 3) return true
+  if (isHealthy(diagnosis) && countServing(testbed) >= MIN_MEMBERS) return true
   testbed.reportViolation('remedies work', `no remedy is left\n${formatDiagnosis(diagnosis)}`)
   return false
 }
@@ -67,25 +69,28 @@ interface Action {
   readonly run: () => Promise<unknown>
 }
 
-function chooseAction (
-  testbed: Testbed, { defects, findings, failed }: Diagnosis, canTry: (key: string) => boolean
-): Action | undefined {
+function chooseAction (testbed: Testbed, diagnosis: Diagnosis, canTry: (key: string) => boolean): Action | undefined {
   const operator = new Operator(testbed, 'remedy', 'repair')
-  const actions: Action[] = []
-  if (countServing(testbed) === 0) {
-    actions.push({ key: 'restore', run: async () => recoverQuorum(operator) })
-  } else if (defects.length > 0 || failed.length > 0) {
-    actions.push(...REMEDIES.flatMap(({ pattern, apply }) => findings.flatMap(finding => {
-      const [text, argument = ''] = pattern.exec(finding.remediation) ?? []
-      if (text === undefined) return []
-      return { key: `${finding.host.name} ${text}`, run: async () => apply(operator, finding, argument) }
-    })))
-  } else if (countServing(testbed) < 3) {
-    const spares = testbed.hosts.filter(host => !isInstalled(host, 'etcd')).slice(0, 3 - countServing(testbed))
+  const servingCount = countServing(testbed)
+  if (servingCount === 0) {
+    return canTry('restore') ? { key: 'restore', run: async () => recoverQuorum(operator) } : undefined
+  }
+  if (isHealthy(diagnosis) && servingCount >= MIN_MEMBERS) return undefined
+  const actions = REMEDIES.flatMap(({ pattern, apply }) => diagnosis.findings.flatMap((finding): Action[] => {
+    const [text, argument = ''] = pattern.exec(finding.remediation) ?? []
+    if (text === undefined) return []
+    return [{ key: `${finding.host.name} ${text}`, run: async () => apply(operator, finding, argument) }]
+  }))
+  if (isHealthy(diagnosis)) {
+    const spares = testbed.hosts.filter(host => !isInstalled(host, 'etcd')).slice(0, MIN_MEMBERS - servingCount)
     const run = async (): Promise<unknown> => Promise.all(spares.map(async host => addMember(operator, host)))
     actions.push({ key: `add ${spares.map(({ name }) => name).join()}`, run })
   }
   return actions.find(({ key }) => canTry(key))
+}
+
+function isHealthy ({ defects, failed }: Diagnosis): boolean {
+  return defects.length === 0 && failed.length === 0
 }
 
 function countServing (testbed: Testbed): number {

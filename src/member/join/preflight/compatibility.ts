@@ -78,7 +78,8 @@ function checkVersion (local: EtcdVersion, memberVersions: readonly string[]): v
   if (minorsAhead === 0 || minorsAhead === 1) return
   throw new JoinError('VersionMismatch',
     `etcd ${formatVersion(local)} cannot join a cluster that runs etcd ${formatVersion(oldest)}. ` +
-    `Install etcd ${formatMinorVersion(oldest)} and set LOCKKEEPER_ETCD_BINARY to its path`)
+    `Install etcd ${formatMinorVersion(oldest)} and set LOCKKEEPER_ETCD_BINARY to its path. ` +
+    'During a downgrade, no version can join, so first finish or cancel it')
 }
 
 function checkQuota ({ values }: ExtraFlags, { 'quota-backend-bytes': clusterBytes }: Settings): void {
