@@ -80,12 +80,13 @@ export const FAULTS = {
     return { detail: `${roundTripMs} ms`, heal: await host.addLatency(roundTripMs) }
   },
 
-  /** The host boots with another address, as from a second interface, and gets its own later. */
+  /** The host boots with only a second interface and its default route, and gets its own address later. */
   async lateAddress (host) {
     const setAddress = async (address: string): Promise<unknown> =>
       host.exec(['sh', '-c', `ip address flush dev eth0 && ip address add ${address}/24 dev eth0`])
     await host.cutPower()
     await setAddress(host.address.replace('10.98.0.', '198.51.100.'))
+    await host.exec(['ip', 'route', 'add', 'default', 'via', '198.51.100.254'])
     await host.boot()
     return { heal: async () => setAddress(host.address) }
   },

@@ -20,7 +20,6 @@ export const ETCDCTL = 'etcdctl --endpoints=https://127.0.0.1:2379 --command-tim
 export const INSTALLER_TIMEOUT = '--timeout=75s'
 /** No command may take longer, even with a rollback. */
 const COMMAND_TIMEOUT_SECONDS = 240
-const TIMEOUT_EXIT_CODE = 124
 /** A cluster counts as serving if it has responded this recently. */
 const RECENT_MS = 4_000
 
@@ -144,8 +143,7 @@ export class Operator {
     const shown = command.replace(ETCDCTL, 'etcdctl').replace(/ +/g, ' ')
     const detail = `${shown}: exit ${result.code}\n${result.output.trim()}`
     this.testbed.record(this.#type, this.#name, [host], detail, startMs)
-    // systemctl waits for etcd, which waits for quorum.
-    if (result.code === TIMEOUT_EXIT_CODE && command.startsWith('lockkeeper ')) {
+    if (nowMs() - startMs >= COMMAND_TIMEOUT_SECONDS * 1_000) {
       this.testbed.reportViolation('commands end', `\`${command}\` hung on ${host.name}`)
     }
     return result
