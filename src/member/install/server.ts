@@ -156,7 +156,8 @@ async function planServerService (
     searchPath,
     // `flags` includes the options that --k0s implies.
     restartTriggers: [digest, { ...flags, dataDir: spec.dataDir }, spec.restartTriggers],
-    checkRecovered: (await check()).ok ? check : undefined,
+    // Beside a member, the server may be ready only thanks to a new membership, which a rollback undoes.
+    checkRecovered: spec.isAttached === true && (await check()).ok ? check : undefined,
     async guardStart (transaction, start) {
       await restoreStateOnRollback(spec.dataDir, transaction)
       await start()
