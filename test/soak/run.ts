@@ -22,7 +22,8 @@ const RECOVERY_MS = 60_000
 export async function runPlan (testbed: Testbed, { memberCount, rounds }: Plan): Promise<void> {
   const [first, ...others] = testbed.hosts as [Machine, ...Machine[]]
   const operator = new Operator(testbed, 'command', 'setUp')
-  await Promise.all(others.slice(0, memberCount - 1).map(async host => operator.join(host, { issuers: [first] })))
+  const options = { issuers: [first], flags: '--timeout=3m' }
+  await Promise.all(others.slice(0, memberCount - 1).map(async host => operator.join(host, options)))
   await until('the first members serve', () => [...testbed.listServing().values()].flat().length === memberCount)
   await COMMANDS.backUp(operator, first)
   for (const { calmMs, faults, commands, isRepaired } of rounds) {

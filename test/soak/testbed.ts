@@ -161,7 +161,7 @@ export class Operator {
       const { code, output } = await issuer.run(`./lockkeeper token create ${tokenFlags} 2> /dev/null`)
       if (code !== 0) continue
       this.testbed.tokens.push(output.trim())
-      await this.run(host, `lockkeeper install member ${flags} ${INSTALLER_TIMEOUT}`, output.trim())
+      await this.run(host, `lockkeeper install member ${INSTALLER_TIMEOUT} ${flags}`, output.trim())
       return
     }
     this.testbed.record(this.#type, this.#name, [], `no host can create a token for ${host.name}`)
