@@ -9,6 +9,7 @@ import { onInterrupt } from '../lib/signals.ts'
 import type { InstallEvent } from '../member/install/context.ts'
 import { executePlan } from '../member/install/plan.ts'
 import type { Planner } from '../member/install/plan.ts'
+import { requireSystemd } from '../member/install/systemd.ts'
 import { confirm } from './confirm.ts'
 import { printErrorEvent } from './output/progress.ts'
 
@@ -36,13 +37,16 @@ export function addInstallerOptions (
 }
 
 /** Plans and applies changes to this host, and prints the progress. A signal or the timeout causes a rollback. */
-export async function runInstaller (flags: InstallerFlags, planner: Planner): Promise<void> {
+export async function runInstaller (
+  flags: InstallerFlags, planner: Planner, { needsSystemd = true } = {}
+): Promise<void> {
   const { dryRun = false, json = false, yes = false, timeout } = flags
   const controller = new AbortController()
   const abort = (code: string, message: string): void => { controller.abort(new LockkeeperError(message, { code })) }
   onInterrupt(signal => { abort('Interrupted', `interrupted by ${signal}`) })
   const timer = setTimeout(() => { abort('Timeout', `timed out after ${formatDuration(timeout)}`) }, timeout)
   try {
+    if (needsSystemd) requireSystemd()
     await executePlan(planner, {
       dryRun,
       signal: controller.signal,

@@ -37,7 +37,7 @@ async function main (): Promise<void> {
       if (flags.dataDir === undefined) return
       dataDir = flags.dataDir
       if (SELF_MANAGED_COMMANDS.includes(command.name())) return
-      if (command.name() === 'serve') {
+      if (command.name() === 'serve' || command.name() === 'run') {
         dropPrivilegesFor(serverFilePath(dataDir))
         return
       }

@@ -17,6 +17,7 @@ const MEMBER_COMMANDS: CommandLoaders = {
 }
 
 const COMMANDS: CommandLoaders = {
+  run: async () => (await import('./commands/run.ts')).runCommand(),
   serve: async () => (await import('./commands/serve.ts')).serveCommand(),
   join: async () => (await import('./commands/join.ts')).joinCommand(),
   leave: async () => (await import('./commands/leave.ts')).leaveCommand(),

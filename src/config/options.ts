@@ -50,6 +50,9 @@ export interface ServeFlags extends ClusterFlags {
   readonly etcdFlags: readonly string[]
 }
 
+/** Flags of `lockkeeper run`. */
+export type RunFlags = ServeFlags & Pick<JoinFlags, 'tokenFile' | 'moveAside'>
+
 /** Flags of `lockkeeper join`. */
 export interface JoinFlags {
   readonly name?: string
@@ -219,6 +222,17 @@ export function joinOptions (): Option[] {
     'the error message that suggests this flag gives the ID', anyText),
     new Option('--check', 'check whether this host can join, without making changes'),
     new Option('--json', 'print progress events as JSON, one per line')
+  ]
+}
+
+/** Returns the options of `lockkeeper run`: those of `serve` and `join` that apply to a standalone node. */
+export function runOptions (): Option[] {
+  const attachedOnly = /^(k0s|etcd-.*|kubeconfig|member-dir|listen|init|name|peer-url)$/
+  return [
+    new Option('--init', 'bootstrap a cluster if this host has no member').conflicts('tokenFile'),
+    ...joinOptions().filter(option => ['name', 'peer-url', 'token-file', 'move-aside'].includes(option.name())),
+    option('--listen <host:port>', 'listen address of the HTTPS API', listenAddress, ':9443'),
+    ...serveOptions().filter(option => !attachedOnly.test(option.name()))
   ]
 }
 

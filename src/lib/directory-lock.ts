@@ -28,3 +28,10 @@ export async function tryLock (name: string): Promise<(() => void) | undefined> 
     throw error
   }
 }
+
+/** Reports whether any process holds the lock of {@link tryLock} on a name. */
+export async function isLocked (name: string): Promise<boolean> {
+  const release = await tryLock(name)
+  release?.()
+  return release === undefined
+}

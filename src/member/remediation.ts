@@ -1,5 +1,6 @@
 /** Instructions for replacing a member whose data can no longer be used. */
 import { quoteShellArg } from '../lib/sanitize.ts'
+import { findPod, formatReplacePod } from './kubernetes/pod.ts'
 
 /** The `--move-aside` argument for data that does not identify its member. */
 export const UNKNOWN_MEMBER_ID = 'unknown'
@@ -14,18 +15,24 @@ export function joinCommandFor (dataDir: string): RejoinCommand {
 
 /** Returns a sentence that explains how to rejoin as a new member. */
 export function rejoinHint (memberId: string | undefined, command: RejoinCommand): string {
-  return `To join as a new member, run ${formatRejoin(memberId, command)} (the old data is renamed, not deleted)`
+  return `To join as a new member, run ${formatRejoin(memberId, command)} (${describeOldData()})`
 }
 
 /** Returns recovery instructions for a member whose data is corrupt. */
 export function rejoinRemediation (memberId: string, command: RejoinCommand): string {
   return 'If the other members have quorum, replace this one: ' +
-    `run ${formatRejoin(memberId, command)} with the same options as before ` +
-    '(the old data is renamed, not deleted). Otherwise restore a backup (docs/backup.md)'
+    `run ${formatRejoin(memberId, command)}${findPod() === undefined ? ' with the same options as before' : ''} ` +
+    `(${describeOldData()}). Otherwise restore a backup (docs/backup.md)`
 }
 
-/** `join` needs the member ID, because a service manager may repeat its options on every start. */
-function formatRejoin (memberId: string | undefined, command: RejoinCommand): string {
+/** Formats the command that rejoins. `join` needs the member ID, because a service manager may repeat its options. */
+export function formatRejoin (memberId: string | undefined, command: RejoinCommand): string {
+  const pod = findPod()
+  if (pod !== undefined) return formatReplacePod(pod)
   const option = command === 'install member' ? '--rejoin' : `--move-aside ${memberId ?? UNKNOWN_MEMBER_ID}`
   return `\`lockkeeper ${command} ${option} --token-file -\``
+}
+
+function describeOldData (): string {
+  return findPod() === undefined ? 'the old data is renamed, not deleted' : 'this deletes its data'
 }

@@ -43,7 +43,7 @@ export interface ClientBundle {
  * @throws PkiError if a file cannot be read or written
  */
 export async function writeClientBundle (directory: string, spec: ClientBundleSpec): Promise<ClientBundle> {
-  const { name, hasCommonName, ttlMs, ca, trustBundle, endpoints } = spec
+  const { name, trustBundle, endpoints } = spec
   const [caFile, env] = [join(directory, 'ca.crt'), join(directory, 'etcdctl.env')]
   const [cert, key] = [join(directory, 'client.crt'), join(directory, 'client.key')]
   const [oldCa = trustBundle, oldCert, oldKey] = await Promise.all([caFile, cert, key].map(readFileIfExists))
@@ -51,8 +51,7 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   if (conflict !== undefined) {
     throw new UsageError(`cannot write to ${directory}: it contains a ${conflict}. Choose another directory`)
   }
-  const subject = hasCommonName ? { commonName: name } : { organization: name }
-  const issued = await issueCertificate(ca, { ...subject, names: [NO_ADDRESS], usages: ['client'], ttlMs })
+  const issued = await issueClientCertificate(spec)
   await writePublic(caFile, trustBundle)
   await writePair({ cert, key }, issued)
   const variables = { ENDPOINTS: endpoints.join(','), CACERT: caFile, CERT: cert, KEY: key }
@@ -61,6 +60,14 @@ export async function writeClientBundle (directory: string, spec: ClientBundleSp
   }).join(''))
   const expiresAt = new Date(readValidity(issued.cert).notAfterMs).toISOString()
   return { name, expiresAt, endpoints, ca: caFile, cert, key, env }
+}
+
+/** Issues a certificate that etcd accepts on its client port, but not on its peer port. */
+export async function issueClientCertificate (
+  { name, hasCommonName, ttlMs, ca }: Omit<ClientBundleSpec, 'trustBundle' | 'endpoints'>
+): Promise<CertifiedKey> {
+  const subject = hasCommonName ? { commonName: name } : { organization: name }
+  return issueCertificate(ca, { ...subject, names: [NO_ADDRESS], usages: ['client'], ttlMs })
 }
 
 function findConflict (

@@ -1,7 +1,6 @@
 /** Protects the server against connection exhaustion by unauthenticated clients. */
 import { readFileSync } from 'node:fs'
-import type { Server } from 'node:http'
-import type { Socket } from 'node:net'
+import type { Server, Socket } from 'node:net'
 
 /** Covers the entire handshake. Node's built-in timeout resets whenever a byte arrives. */
 const HANDSHAKE_TIMEOUT_MS = 10_000

@@ -1,10 +1,15 @@
 /** The `lockkeeper restore` command. */
 import { Command, Option } from 'commander'
+import type { ConfigValues } from '../../config/file.ts'
 import { joinOptions } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
 import { readK0sUnit } from '../../k0s/unit.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { mergeConfig, readServiceConfig } from '../../member/install/service-config.ts'
+import { findPod } from '../../member/kubernetes/pod.ts'
+import { openPodHost } from '../../member/kubernetes/restore.ts'
+import { openSystemdHost } from '../../member/restore/host.ts'
+import type { RestoreHost } from '../../member/restore/host.ts'
 import { planRestore } from '../../member/restore/plan.ts'
 import { notStandalone } from '../../member/restore/source.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
@@ -48,19 +53,25 @@ Examples:
   lockkeeper restore --pki-dir /etc/kubernetes/pki snapshot.db
   age --decrypt --identity key backup.age | lockkeeper restore --yes -
   lockkeeper restore --no-fence --yes backup.tar.gz
+  kubectl exec --stdin etcd-0 -- lockkeeper restore --yes - < backup.tar.gz
 `)
   const getGivenOptions = addServiceOptions(command, joinOptions().filter(({ long }) =>
     long === '--name' || long === '--peer-url'))
   addInstallerOptions(command, '1h', 'do not ask for confirmation')
+  const pod = findPod()
   return command.action(async (file: string | undefined, flags: RestoreFlags) => runInstaller(flags, async context => {
-    const { fromLocalData = false, newCa = false, pkiDir, fence, force = false, dataDir, etcdVersion } = flags
+    const { fromLocalData = false, newCa = false, pkiDir, fence, force = false } = flags
     if ((file === undefined) !== fromLocalData) throw new UsageError('specify either a backup or --from-local-data')
-    const server = await readMemberServerOptions()
-    if (server === undefined || await readK0sUnit() !== undefined) throw notStandalone('this host is part of')
-    // The restored member issues its own certificates.
-    const config = mergeConfig(await readServiceConfig('member'), { ...getGivenOptions(), 'cert-dir': undefined })
-    const options = { ...await parseMemberConfig(config), dataDir, etcdVersion, server }
-    const member = { ...options, token: undefined, init: undefined, rejoin: false, dryRun: false }
-    return planRestore({ file, newCa, pkiDir, isDrill: !fence, isForced: force, member }, context)
-  }))
+    const host = pod === undefined ? await openInstalledHost(flags, getGivenOptions()) : openPodHost(pod)
+    return planRestore({ file, newCa, pkiDir, isDrill: !fence, isForced: force, host }, context)
+  }, { needsSystemd: pod === undefined }))
+}
+
+async function openInstalledHost ({ dataDir, etcdVersion }: RestoreFlags, given: ConfigValues): Promise<RestoreHost> {
+  const server = await readMemberServerOptions()
+  if (server === undefined || await readK0sUnit() !== undefined) throw notStandalone('this host is part of')
+  // The restored member issues its own certificates.
+  const config = mergeConfig(await readServiceConfig('member'), { ...given, 'cert-dir': undefined })
+  const options = { ...await parseMemberConfig(config), dataDir, etcdVersion, server }
+  return openSystemdHost({ ...options, token: undefined, init: undefined, rejoin: false, dryRun: false })
 }

@@ -37,7 +37,10 @@ import { classifyGrpcError } from './errors.ts'
 /** The request and response type of each unary call, keyed by its service and method in etcd's rpc.proto. */
 export interface UnaryCalls {
   'Auth.AuthDisable': [Record<string, never>, unknown]
-  'Auth.UserAdd': [{ name: string, options: { no_password: boolean } }, unknown]
+  'Auth.AuthEnable': [Record<string, never>, unknown]
+  'Auth.Authenticate': [{ name: string, password: string }, unknown]
+  'Auth.UserAdd': [{ name: string, password?: string, options: { no_password: boolean } }, unknown]
+  'Auth.UserChangePassword': [{ name: string, password: string }, unknown]
   'Auth.UserGrantRole': [IAuthUserGrantRoleRequest, unknown]
   'KV.Compact': [ICompactionRequest, ICompactionResponse]
   'KV.Txn': [ITxnRequest, ITxnResponse]

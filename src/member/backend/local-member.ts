@@ -58,7 +58,7 @@ export async function openLocalMember (context: Lifecycle): Promise<ServedMember
   const directories = listDirectories()
   const found = await findHostMember(directories)
   if (found === undefined || (found.dataDir === ownDir && canBootstrapIn(ownDir))) {
-    await bootstrap(context, directories)
+    await bootstrapNode(context, directories)
   } else if (found.dataDir !== ownDir || await isMemberDirLocked(ownDir)) {
     const stopped = watchForChange(found, context.shutdownSignal)
     stopped.catch(() => undefined) // The caller awaits it only once the server has started.
@@ -90,7 +90,15 @@ async function lockServerDir ({ flags: { dataDir }, onClose }: Lifecycle): Promi
   onClose(release)
 }
 
-async function bootstrap ({ flags, logger, startupSignal }: Lifecycle, directories: readonly string[]): Promise<void> {
+/**
+ * Bootstraps a cluster in the server's own member directory, without starting it.
+ * @param directories the candidate member directories
+ * @throws LockkeeperError if the options do not allow that, or there is evidence of an existing cluster
+ */
+export async function bootstrapNode (
+  { flags, logger, startupSignal }: Pick<Lifecycle, 'flags' | 'logger' | 'startupSignal'>,
+  directories: readonly string[]
+): Promise<void> {
   await checkMayBootstrap(flags, directories)
   const dataDir = serverMemberDir(flags.dataDir)
   const peerUrl = flags.peerUrl ?? await chooseFirstPeerUrl(await chooseAdvertiseHost(flags), dataDir)
@@ -208,11 +216,12 @@ async function runMember (
   return { ...found, stopped }
 }
 
-function logMemberEvent (logger: FastifyBaseLogger, event: JoinEvent): void {
+/** Logs a joiner's event. Routine steps are logged at debug level. */
+export function logMemberEvent (logger: FastifyBaseLogger, event: JoinEvent): void {
   if (event.kind === 'warning' || event.kind === 'retrying') {
     logger.warn({ event: 'member-warning', code: event.code }, event.message)
   } else if (event.kind === 'waiting') {
-    logger.warn({ event: 'etcd-not-ready', detail: event.detail }, 'waiting for etcd')
+    logger.warn({ event: 'etcd-not-ready', reason: event.reason, detail: event.detail }, 'waiting for etcd')
   } else {
     const { kind, ...fields } = event
     const level = kind === 'peer-url-changed' || kind === 'client-url-changed' || kind === 'left' ? 'info' : 'debug'

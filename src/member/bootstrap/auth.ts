@@ -26,6 +26,28 @@ export async function provisionMemberUser (url: string, ca: CertifiedKey): Promi
   })
 }
 
+/**
+ * Enables authentication, and sets root's password. Idempotent. A password that works is not set again, because that
+ * would end the clients' sessions.
+ */
+export async function enableAuth (url: string, ca: CertifiedKey, password: string): Promise<EtcdResult<unknown>> {
+  const root = { name: 'root', password }
+  return asRoot(url, ca, async ({ client }) => {
+    const login = await client.unary('Auth.Authenticate', root, CALL_OPTIONS)
+    // etcd cannot give a password to a user that was created without one.
+    if (login.ok || login.failure.message.includes('no password user')) return login
+    let set = await client.unary('Auth.UserAdd', { ...root, options: { no_password: false } }, CALL_OPTIONS)
+    if (!set.ok && set.failure.message === USER_EXISTS_ERROR) {
+      set = await client.unary('Auth.UserChangePassword', root, CALL_OPTIONS)
+    }
+    if (!set.ok) return set
+    const granted = await client.unary('Auth.UserGrantRole', { user: root.name, role: 'root' }, CALL_OPTIONS)
+    if (!granted.ok) return granted
+    const enabled = await client.unary('Auth.AuthEnable', {}, CALL_OPTIONS)
+    return enabled.ok ? client.unary('Auth.Authenticate', root, CALL_OPTIONS) : enabled
+  })
+}
+
 /** Disables authentication, without root's password. Idempotent. */
 export async function disableAuth (url: string, ca: CertifiedKey): Promise<EtcdResult<unknown>> {
   return asRoot(url, ca, async ({ client }) => client.unary('Auth.AuthDisable', {}, CALL_OPTIONS))

@@ -1,5 +1,8 @@
 /** The progress events and the shared context of `install` and `uninstall`. */
 
+/** The name of the lock that `install`, `uninstall` and `restore` hold while they run. */
+export const INSTALLER_LOCK = 'installer'
+
 export type InstallPhase = 'preflight' | 'apply' | 'verify' | 'rollback'
 
 /** A progress event, as printed by `--json`. */

@@ -1,13 +1,12 @@
 /** The flow shared by `install`, `uninstall` and `restore`: preflight, confirm, apply, verify, or roll back. */
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
-import { tryLockDirectory } from '../../lib/directory-lock.ts'
+import { tryLock } from '../../lib/directory-lock.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
-import { UNIT_DIR } from '../../lib/unit-file.ts'
+import { INSTALLER_LOCK } from './context.ts'
 import type { InstallContext } from './context.ts'
 import { acquireRestartLock, assessRestart, readCluster } from './quorum.ts'
 import type { QuorumRisk } from './quorum.ts'
-import { requireSystemd } from './systemd.ts'
 import { runTransaction } from './transaction.ts'
 import type { Step } from './transaction.ts'
 
@@ -36,8 +35,7 @@ export interface ExecuteOptions extends InstallContext {
  * @throws LockkeeperError if a preflight check fails, or after a rollback (see {@link runTransaction})
  */
 export async function executePlan (planner: Planner, options: ExecuteOptions): Promise<void> {
-  requireSystemd()
-  const unlock = await tryLockDirectory(UNIT_DIR)
+  const unlock = await tryLock(INSTALLER_LOCK)
   if (unlock === undefined) {
     throw new LockkeeperError('another install, uninstall or restore is running on this host. Wait for it to finish', {
       code: 'InstallInProgress'

@@ -41,7 +41,7 @@ export function unitFilePath (name: string): string {
 export function requireSystemd (): void {
   if (!existsSync('/run/systemd/system')) {
     throw new UsageError('cannot manage services: this host does not run systemd. ' +
-      'Configure your service manager to run `lockkeeper serve` or `lockkeeper join` instead')
+      'Configure your service manager to run `lockkeeper run` instead')
   }
   if (process.getuid?.() !== 0) throw new UsageError('managing services requires root. Run this command with sudo')
 }

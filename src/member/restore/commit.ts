@@ -6,16 +6,17 @@ import { existsSync } from 'node:fs'
 import { mkdir, readdir, readFile, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
+import { isLocked } from '../../lib/directory-lock.ts'
 import { ignoreNotFound } from '../../lib/errors.ts'
 import { HEX_ID, jsonParser, NUMBER, TEXT } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
-import { UNIT_DIR } from '../../lib/unit-file.ts'
 import { JoinError } from '../errors.ts'
 import { asideSuffix, moveDataAside } from '../etcd/data-dir.ts'
 import { FENCE_RECORD } from '../fencing/records.ts'
 import type { FenceRecord } from '../fencing/records.ts'
+import { INSTALLER_LOCK } from '../install/context.ts'
 import { CLUSTER_CACHE_FILE } from '../state/cluster-cache.ts'
-import { findEtcdDataDir, isMemberDirLocked } from '../state/directory.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
 import { discardLastGood } from '../state/env-file.ts'
 
 const RECORD_FILE = 'restore.json'
@@ -114,9 +115,9 @@ export async function checkRestoreComplete (dataDir: string): Promise<void> {
     'Run the same `lockkeeper restore` command again')
 }
 
-/** Reports whether a restore is unfinished, and its command is still running. `executePlan` holds that lock. */
+/** Reports whether a restore is unfinished, and its command is still running. */
 export async function isRestoreRunning (dataDir: string): Promise<boolean> {
-  return await readRestoreRecord(dataDir) !== undefined && await isMemberDirLocked(UNIT_DIR)
+  return await readRestoreRecord(dataDir) !== undefined && await isLocked(INSTALLER_LOCK)
 }
 
 /** Reports whether a restore was committed, but its files are not all in place. */

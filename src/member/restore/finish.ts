@@ -11,17 +11,14 @@ import { signNotice } from '../fencing/notice.ts'
 import type { FenceRecord } from '../fencing/records.ts'
 import { NO_HISTORY } from '../fencing/rules.ts'
 import type { InstallContext } from '../install/context.ts'
-import { planMemberInstall } from '../install/member.ts'
-import type { MemberRequest } from '../install/member.ts'
 import type { Plan } from '../install/plan.ts'
-import { ensureAbsent } from '../install/steps/files.ts'
 import { applyStep, deferredStep, verifyStep } from '../install/transaction.ts'
 import type { Step, Transaction } from '../install/transaction.ts'
-import { TOKEN_FILE } from '../install/units.ts'
 import { asMemberOwner } from '../state/member-file.ts'
 import { completeRestore, readRestoreRecord, removeRestoreRecord } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
-import { chooseWaitMs, findRivals } from './rules.ts'
+import type { RestoreHost } from './host.ts'
+import { chooseWaitMs, findRivals, REJOIN } from './rules.ts'
 import type { Rival, Survey } from './rules.ts'
 import { readLocalCluster } from './source.ts'
 import type { LocalCluster } from './source.ts'
@@ -29,15 +26,12 @@ import { findUnverifiedMembers, surveyClusters } from './survey.ts'
 import type { KnownCluster } from './survey.ts'
 
 export const RERUN_HINT = 'The data was restored, which cannot be rolled back. Run the same command again to finish'
-const END_DRILL_HINT = 'To end the drill, run `lockkeeper uninstall member --force`.'
-const ADD_NODES_HINT = 'To add nodes, run `lockkeeper token create`, then ' +
-  '`lockkeeper install member --rejoin --token-file -` on each host.'
 
 const POLL_INTERVAL_MS = 1_000
 
 export interface FinishOptions {
   readonly dataDir: string
-  readonly member: MemberRequest
+  readonly host: RestoreHost
   readonly isDrill: boolean
   readonly isForced: boolean
   readonly hasNewCa: boolean
@@ -56,7 +50,7 @@ interface Restored {
 
 /** Plans the steps after the commit. Reachable old members are stopped before the new member serves. */
 export function planFinish (options: FinishOptions): Plan {
-  const { dataDir, member, isDrill } = options
+  const { dataDir, host, isDrill } = options
   let restored: Restored
   let installed: Plan
   const steps: Step[] = [applyStep('move the restored data into place', async transaction => {
@@ -72,15 +66,13 @@ export function planFinish (options: FinishOptions): Plan {
   }
   if (!isDrill) {
     steps.push(applyStep('fence the old members', async ({ onEvent }) => {
-      for (const host of await deliverFences(restored.record.fences)) {
-        onEvent({ kind: 'progress', message: `fenced the member at ${host}` })
+      for (const address of await deliverFences(restored.record.fences)) {
+        onEvent({ kind: 'progress', message: `fenced the member at ${address}` })
       }
     }))
   }
-  // The token is no longer valid, and it would override the member's CA and server list.
-  steps.push(deferredStep('remove the old join token', async () => ensureAbsent(TOKEN_FILE)))
-  steps.push(deferredStep('set up the services', async context => {
-    installed = await planMemberInstall(member, context)
+  steps.push(deferredStep('start the restored member', async () => {
+    installed = await host.planStart(restored.record)
     return installed.steps
   }))
   if (isDrill) {
@@ -96,7 +88,7 @@ export function planFinish (options: FinishOptions): Plan {
     }))
     steps.push(applyStep('back up the restored cluster', async context => backUp(dataDir, context)))
   }
-  const nextSteps = isDrill ? END_DRILL_HINT : ADD_NODES_HINT
+  const nextSteps = isDrill ? `To end the drill, run ${host.endDrillCommand}.` : host.addNodesHint
   return {
     steps,
     summarize: async () => `Restored revision ${restored.record.revision}. ${await installed.summarize()} ${nextSteps}`
@@ -183,8 +175,8 @@ async function yieldTo (rival: Rival, dataDir: string, { local }: Restored, tran
 }
 
 function lost (reason: string, { checkpoint }: Transaction): RefusedError {
-  checkpoint('The restored member was stopped, to prevent a split brain. To join the other cluster, run `lockkeeper ' +
-    'install member --rejoin --token-file -`. To replace it instead, stop its members and restore again with --force')
+  checkpoint('The restored member was stopped, to prevent a split brain. To join the other cluster, run ' +
+    `${REJOIN}. To replace it instead, stop its members and restore again with --force`)
   return new RefusedError(reason, { code: 'ClusterHasQuorum' })
 }
 

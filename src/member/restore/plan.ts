@@ -16,22 +16,10 @@ import { readFreeSpace, WAL_RESERVE_BYTES } from '../etcd/disk.ts'
 import { listenForFormerPeers } from '../etcd/former-peers.ts'
 import { listApiUrls } from '../fencing/fence.ts'
 import type { InstallContext } from '../install/context.ts'
-import { listHostChecks } from '../install/member.ts'
-import type { MemberRequest } from '../install/member.ts'
 import type { Plan } from '../install/plan.ts'
-import { runChecks } from '../install/preflight/checks.ts'
-import { checkMemberServer } from '../install/server.ts'
-import type { ServerRequest } from '../install/server.ts'
-import { ensureDataDir, ensurePrivate, findExistingAncestor, resolveDataDir } from '../install/steps/data-dir.ts'
-import { planEtcdBinary, planEtcdutl } from '../install/steps/etcd-binary.ts'
-import { planProgram } from '../install/steps/program.ts'
-import { ensureStopped } from '../install/steps/service.ts'
-import { runAsServiceUser } from '../install/steps/subcommand.ts'
-import { ensureUser } from '../install/steps/user.ts'
-import { readServiceState } from '../install/systemd.ts'
+import { findExistingAncestor } from '../install/steps/data-dir.ts'
 import { applyStep, verifyStep } from '../install/transaction.ts'
 import type { Step } from '../install/transaction.ts'
-import { isInstalled, SERVICE_USER, SERVICES } from '../install/units.ts'
 import { isLocalPeerUrl } from '../join/address-change.ts'
 import { checkEtcdConfig } from '../join/preflight/etcd-config.ts'
 import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../join/urls.ts'
@@ -40,6 +28,7 @@ import { asMemberOwner } from '../state/member-file.ts'
 import { commitRestore, completeRestore, isHalfApplied, readRestoreRecord, stagingPath } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
 import { planFinish, RERUN_HINT } from './finish.ts'
+import type { RestoreHost, RestoreTools } from './host.ts'
 import { chooseSettings, describeRestore, findBlockers, findQuorumBlockers, listTargets } from './rules.ts'
 import type { RestoreBlocker, Survey } from './rules.ts'
 import { LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster } from './source.ts'
@@ -56,8 +45,7 @@ export interface RestoreRequest {
   readonly pkiDir: string | undefined
   readonly isDrill: boolean
   readonly isForced: boolean
-  /** The services to install afterward. */
-  readonly member: MemberRequest & { readonly server: ServerRequest }
+  readonly host: RestoreHost
 }
 
 /** What preflight has learned. */
@@ -83,17 +71,17 @@ const NO_OLD_CLUSTERS: OldClusters = { clusters: [], unverifiedUrls: [], recorde
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planRestore (request: RestoreRequest, context: InstallContext): Promise<Plan> {
-  const { file, newCa, pkiDir, isDrill, isForced, member } = request
-  const dataDir = await resolveDataDir('member', member.dataDir, SERVICE_USER)
+  const { file, newCa, pkiDir, isDrill, isForced, host } = request
+  const { dataDir } = host
   const backup = file === undefined ? undefined : await openBackup(file, context)
   const id = JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, isForced])
-  await runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)])
+  await host.check()
   const local = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir))
   const unfinished = await asMemberOwner(dataDir, async () => findUnfinished(dataDir, local))
   if (unfinished?.request === id) return planResume({ request, dataDir, local }, backup, unfinished)
-  if (isDrill && await isInstalled('member')) {
+  if (isDrill && await host.hasMember()) {
     throw new UsageError('cannot use --no-fence: this host has a member, and a drill would replace it. Use a spare ' +
-      'host. If that member is from a drill, run `lockkeeper uninstall member --force`', { code: 'DataExists' })
+      `host. If that member is from a drill, run ${host.endDrillCommand}`, { code: 'DataExists' })
   }
   const source = backup ?? await asMemberOwner(dataDir, async () => openLocalData(dataDir, local))
   return planNewRestore({ request, dataDir, source, local }, id, context)
@@ -109,34 +97,29 @@ async function findUnfinished (dataDir: string, local: LocalCluster | undefined)
 
 async function planNewRestore (restore: Restore, id: string, context: InstallContext): Promise<Plan> {
   const { request, dataDir, source, local } = restore
-  const { member, isDrill, isForced } = request
+  const { host, isDrill, isForced } = request
   const pki = await choosePki(restore)
-  const program = await planProgram(SERVICE_USER)
-  const etcd = await planEtcdBinary(member, source.etcdVersion, context)
-  const etcdutl = await planEtcdutl(etcd.sourcePath, context)
+  const tools = await host.planTools(source.etcdVersion, context)
   const identity = await chooseIdentity(restore).finally(releasePreferredPorts)
   await checkDiskSpace(restore)
   // A drill never contacts the original cluster.
   const old = isDrill ? NO_OLD_CLUSTERS : await checkOldClusters(restore, pki, identity, context)
   // A running member holds the ports until it is stopped.
   const checkConfig = async (binary: string): Promise<void> => checkMemberConfig(restore, identity, binary)
-  if ((await readServiceState(SERVICES.member.name)).status === 'stopped') await checkConfig(etcd.sourcePath)
+  if (await host.isStopped()) await checkConfig(tools.etcd.sourcePath)
 
   const hasNewCa = request.newCa || (source.cas.ca !== undefined && source.cas.ca.cert !== pki.etcdCa.cert)
   const choices = { isDrill, isForced, hasNewCa, settings: chooseSettings(source, { hasNewCa, isDrill }) }
   const targets = listTargets(old, hasNewCa ? old.recordedPeerUrls : undefined)
-  const stage = stageStep(program.command, source, {
-    ...choices, dataDir, request: id, format: source.format, identity, pki, etcdFlags: member.etcdFlags, targets,
-    etcdBinary: etcd.path, etcdutl: etcdutl.path
+  const stage = stageStep(tools, source, {
+    ...choices, dataDir, request: id, format: source.format, identity, pki, etcdFlags: host.etcdFlags, targets,
+    etcdBinary: tools.etcd.path, etcdutl: tools.etcdutl
   })
-  const steps = [
-    ...await ensureUser(SERVICE_USER), ...program.steps, ...etcd.steps, ...etcdutl.steps,
-    ...await ensureDataDir('member', dataDir, SERVICE_USER), ...await ensurePrivate(dataDir)
-  ]
+  const steps = [...tools.steps]
   // A backup is staged while the old member still runs. Local data can be copied only once it has stopped.
-  if (source.format === 'local') steps.push(...await stopServices(), stage)
-  else steps.push(stage, ...await stopServices())
-  steps.push(verifyStep('check etcd\'s ports and files', async () => checkConfig(etcd.path)))
+  if (source.format === 'local') steps.push(...await host.planStop(), stage)
+  else steps.push(stage, ...await host.planStop())
+  steps.push(verifyStep('check etcd\'s ports and files', async () => checkConfig(tools.etcd.path)))
   if (!isForced && !isDrill) {
     // The prompt and the staging can take long enough for the old members to return.
     steps.push(verifyStep('check again that no other cluster has quorum', async () => {
@@ -148,7 +131,7 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
     checkpoint(RERUN_HINT)
   }))
   const { clusters: known, snapshotPeerUrls } = old
-  const finish = planFinish({ ...choices, dataDir, member, known, snapshotPeerUrls, isResumed: false })
+  const finish = planFinish({ ...choices, dataDir, host, known, snapshotPeerUrls, isResumed: false })
   const preview = describeRestore({ ...old, source, local }, { ...identity, ...choices })
   return { preview, steps: [...steps, ...finish.steps], summarize: finish.summarize }
 }
@@ -157,7 +140,7 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
 function planResume (
   { request, dataDir, local }: Omit<Restore, 'source'>, backup: RestoreSource | undefined, record: RestoreRecord
 ): Plan {
-  const { member, isDrill, isForced, newCa: hasNewCa } = request
+  const { host, isDrill, isForced, newCa: hasNewCa } = request
   // After `--from-local-data --new-ca`, this is the new CA, and only the old servers' own reports remain.
   const ca = backup?.cas.ca ?? local?.ca
   let known: KnownCluster[] = []
@@ -167,7 +150,7 @@ function planResume (
   const snapshotPeerUrls = backup === undefined ? [] : listSnapshotPeerUrls(backup)
   return {
     preview: [`Finish the interrupted restore of cluster ${record.clusterId}.`],
-    ...planFinish({ dataDir, member, isDrill, isForced, hasNewCa, known, snapshotPeerUrls, isResumed: true })
+    ...planFinish({ dataDir, host, isDrill, isForced, hasNewCa, known, snapshotPeerUrls, isResumed: true })
   }
 }
 
@@ -183,6 +166,9 @@ async function checkOldClusters (
   const known = await listKnownClusters(restore, pki, peerUrl, signal)
   const found = await survey(known, restore)
   const blockers = findBlockers({ ...found, source, local })
+  if (blockers.length === 0 && await request.host.hasServingPeers?.() === true) {
+    blockers.push({ code: 'ClusterHasQuorum', message: 'a pod is ready, so the cluster of this release has quorum' })
+  }
   if (!request.isForced) refuseIfBlocked(blockers)
   for (const blocker of blockers) onEvent({ kind: 'warning', ...blocker })
   const recordedPeerUrls = known.flatMap(({ peerUrls }) => peerUrls)
@@ -249,7 +235,7 @@ function chooseCas ({ source, local }: Restore): GrantedCas {
 
 /** Keeps the local member's name and URLs where possible. */
 async function chooseIdentity (restore: Restore): Promise<MemberIdentity> {
-  const { request: { member: { flags, etcdFlags } }, dataDir, source, local } = restore
+  const { request: { host: { flags, etcdFlags } }, dataDir, source, local } = restore
   const isReusable = local !== undefined && isLocalPeerUrl(local.member, parseExtraFlags(etcdFlags))
   const previous = isReusable ? local.member : undefined
   const peerUrl = flags.peerUrl ?? previous?.peerUrl ?? await choosePeerUrl(source.peerUrls, dataDir)
@@ -262,7 +248,7 @@ async function chooseIdentity (restore: Restore): Promise<MemberIdentity> {
 async function checkMemberConfig (
   { request, dataDir }: Restore, identity: MemberIdentity, etcdBinary: string
 ): Promise<void> {
-  const extraFlags = parseExtraFlags(request.member.etcdFlags)
+  const extraFlags = parseExtraFlags(request.host.etcdFlags)
   const initialCluster = [`${identity.node}=${identity.peerUrl}`]
   const member = { ...identity, phase: 'intended' } as const
   await checkEtcdConfig(etcdBinary, buildMemberConfig({ dataDir, extraFlags }, member, undefined, { initialCluster }))
@@ -284,7 +270,7 @@ async function checkDiskSpace ({ dataDir, source }: Restore): Promise<void> {
     `${directory} has only ${formatSize(freeBytes)} available. Free up disk space`)
 }
 
-function stageStep (program: readonly string[], source: RestoreSource, spec: RestoreSpec): Step {
+function stageStep (tools: RestoreTools, source: RestoreSource, spec: RestoreSpec): Step {
   const { dataDir } = spec
   return applyStep('prepare the restored member', async transaction => {
     // An interrupted restore from another source leaves a member that cannot start, and that staging would corrupt.
@@ -293,15 +279,6 @@ function stageStep (program: readonly string[], source: RestoreSource, spec: Res
       await rm(stagingPath(dataDir), { recursive: true, force: true })
       await rmdir(dirname(stagingPath(dataDir))).catch(() => undefined) // This succeeds only on a new host.
     }))
-    await runAsServiceUser({ program, args: ['stage-restore'], input: spec, file: source.file?.fd }, transaction)
+    await tools.stage(spec, source.file, transaction)
   })
-}
-
-async function stopServices (): Promise<Step[]> {
-  const steps: Step[] = []
-  // etcd comes first, because a rollback restarts the services in the same order.
-  for (const { name } of [SERVICES.member, SERVICES.server, SERVICES.sync]) {
-    steps.push(...ensureStopped(name, await readServiceState(name)))
-  }
-  return steps
 }

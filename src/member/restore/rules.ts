@@ -3,11 +3,12 @@ import { fallbackValue, filterSettings, isEtcdSettingName } from '../../config/s
 import type { Settings } from '../../config/settings.ts'
 import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
 import { describeFence } from '../fencing/fence.ts'
+import { formatRejoin } from '../remediation.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { FenceTarget } from './stage.ts'
 import type { SurveyedCluster } from './survey.ts'
 
-const REJOIN = '`lockkeeper install member --rejoin --token-file -`'
+export const REJOIN = formatRejoin(undefined, 'install member')
 /** The time for a superseded cluster to obey its notice. */
 const FENCE_TIMEOUT_MS = 10_000
 /** The time for a concurrent restore on another host to notice this one, and to yield. */

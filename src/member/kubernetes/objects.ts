@@ -1,0 +1,106 @@
+/** The Kubernetes objects of a release. deploy/helm/lockkeeper/templates/rbac.yaml grants exactly these calls. */
+/* eslint-disable @typescript-eslint/no-unsafe-class-instance-assignment -- The client's models have no methods. */
+import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
+import { connectKubernetes, decodeSecretData } from '../../lib/kubernetes.ts'
+import type { KubernetesCall } from '../../lib/kubernetes.ts'
+import { parseClaim } from './claim.ts'
+import type { Claim } from './claim.ts'
+import { formatKubectl, parseOrdinal } from './pod.ts'
+import type { Pod } from './pod.ts'
+
+const CLAIM_KEY = 'claim.json'
+const [NOT_FOUND, CONFLICT] = [404, 409]
+
+/** The suffixes of the Secrets that the chart creates empty, and that the pods fill. */
+export type SecretName = 'join' | 'client' | 'metrics'
+
+/** An object as it was read. */
+export interface Versioned<Value> {
+  readonly value: Value
+  /** Replaces the value. Returns false if the object has changed since it was read. */
+  readonly write: (value: NonNullable<Value>) => Promise<boolean>
+}
+
+/** Each method rejects with the code `KubernetesUnavailable` if its outcome is unknown. */
+export class ReleaseObjects {
+  readonly #pod: Pod
+  readonly #call: KubernetesCall
+
+  constructor (pod: Pod, call = connectKubernetes()) {
+    this.#pod = pod
+    this.#call = async (run, ignoredStatus) => call(run, ignoredStatus).catch((cause: unknown) => {
+      throw new LockkeeperError(`cannot use the Kubernetes API: ${errorMessage(cause)}. Check that this pod can ` +
+        'reach it, and that the chart\'s Role and Secrets exist', { code: 'KubernetesUnavailable', cause })
+    })
+  }
+
+  /** Reads the claim, whose value is undefined if it does not exist. */
+  async readClaim (): Promise<Versioned<Claim | undefined>> {
+    const { namespace, statefulSet } = this.#pod
+    const name = `${statefulSet}-claim`
+    const stored = await this.#call(async core => core.readNamespacedConfigMap({ namespace, name }), NOT_FOUND)
+    const value = stored && parseClaim(stored.data?.[CLAIM_KEY] ?? '')
+    if (stored !== undefined && value === undefined) {
+      throw new LockkeeperError(`the ConfigMap ${name} is malformed. Run ${this.formatDeleteClaim()}; the members ` +
+        'then recreate it', { code: 'ClaimMalformed' })
+    }
+    const write = async (claim: Claim): Promise<boolean> => {
+      // The volumes own the claim, so it outlives the release exactly as long as they do.
+      const ownerReferences = (await this.listVolumes())
+        .map(({ name, uid }) => ({ apiVersion: 'v1', kind: 'PersistentVolumeClaim', name, uid }))
+      const metadata = stored?.metadata ?? { name, ownerReferences }
+      const body = { metadata, data: { [CLAIM_KEY]: JSON.stringify(claim) } }
+      const written = await this.#call(async core => stored === undefined
+        ? core.createNamespacedConfigMap({ namespace, body })
+        : core.replaceNamespacedConfigMap({ namespace, name, body }), CONFLICT)
+      return written !== undefined
+    }
+    return { value, write }
+  }
+
+  formatDeleteClaim (): string {
+    return formatKubectl(this.#pod, `delete configmap ${this.#pod.statefulSet}-claim`)
+  }
+
+  async readSecret (suffix: SecretName): Promise<Versioned<Readonly<Record<string, string>>>> {
+    const { namespace, statefulSet } = this.#pod
+    const name = `${statefulSet}-${suffix}`
+    const stored = await this.#call(async core => core.readNamespacedSecret({ namespace, name }))
+    const write = async (stringData: Readonly<Record<string, string>>): Promise<boolean> => {
+      const body = { metadata: stored?.metadata ?? {}, stringData }
+      const written = await this.#call(async core => core.replaceNamespacedSecret({ namespace, name, body }), CONFLICT)
+      return written !== undefined
+    }
+    return { value: decodeSecretData(stored?.data), write }
+  }
+
+  /** Returns the numbers of desired and of ready pods. A pod is ready only with quorum. */
+  async countPods (): Promise<{ readonly replicas: number, readonly ready: number }> {
+    const request = { namespace: this.#pod.namespace, name: this.#pod.statefulSet }
+    const stored = await this.#call(async (_, apps) => apps.readNamespacedStatefulSet(request), NOT_FOUND)
+    return { replicas: stored?.spec?.replicas ?? 0, ready: stored?.status?.readyReplicas ?? 0 }
+  }
+
+  /** Lists the PersistentVolumeClaims of the StatefulSet, including those of pods that it no longer has. */
+  async listVolumes (): Promise<Array<{ readonly name: string, readonly uid: string, readonly ordinal: number }>> {
+    const { namespace, statefulSet } = this.#pod
+    const list = await this.#call(async core => core.listNamespacedPersistentVolumeClaim({ namespace }))
+    return (list?.items ?? []).flatMap(({ metadata: { name = '', uid = '' } = {} }) => {
+      const ordinal = parseOrdinal(name, `data-${statefulSet}`)
+      return ordinal === undefined ? [] : { name, uid, ordinal }
+    })
+  }
+
+  /** Creates an Event for this pod, which `kubectl describe` and `kubectl events` show. */
+  async createWarning (reason: string, message: string): Promise<void> {
+    const { namespace, name, uid } = this.#pod
+    const now = new Date()
+    const body = {
+      metadata: { generateName: `${name}.` },
+      involvedObject: { apiVersion: 'v1', kind: 'Pod', namespace, name, uid },
+      source: { component: 'lockkeeper' },
+      type: 'Warning', reason, message, firstTimestamp: now, lastTimestamp: now
+    }
+    await this.#call(async core => core.createNamespacedEvent({ namespace, body }))
+  }
+}

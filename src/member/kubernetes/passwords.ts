@@ -1,0 +1,98 @@
+/**
+ * Serves clients that have a password but no certificate. etcd cannot: its TLS ports share one configuration, which
+ * requires a certificate as soon as it trusts a CA. So this terminates TLS, and forwards to a plain port on loopback.
+ */
+import { once } from 'node:events'
+import { readFile } from 'node:fs/promises'
+import { connect } from 'node:net'
+import { pipeline } from 'node:stream'
+import { createServer } from 'node:tls'
+import type { Server } from 'node:tls'
+import { readClusterConfig } from '../../admission/state/stored-settings.ts'
+import { loadEtcdOptions, withEtcd } from '../../etcd/connect.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
+import { readPair } from '../../pki/files.ts'
+import { limitConnections } from '../../plugins/connections.ts'
+import type { Connections } from '../../plugins/connections.ts'
+import { enableAuth } from '../bootstrap/auth.ts'
+import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
+import { podUrl } from './pod.ts'
+import type { Pod } from './pod.ts'
+
+const [CLIENT_PORT, PASSWORD_PORT, PLAIN_PORT] = [2379, 2479, 2378]
+const PLAIN_URL = `http://127.0.0.1:${PLAIN_PORT}`
+const CHECK_TIMEOUT_MS = 2_000
+
+/** Returns the etcd flags that add the plain port. */
+export function listPasswordFlags (pod: Pod): string[] {
+  return [
+    `--listen-client-urls=https://0.0.0.0:${CLIENT_PORT},${PLAIN_URL}`,
+    `--advertise-client-urls=${podUrl(pod, CLIENT_PORT)}`
+  ]
+}
+
+export class PasswordPort {
+  readonly #dataDir: string
+  readonly #passwordFile: string
+  #connections: Connections | undefined
+  #server: Server | undefined
+  #appliedPassword: string | undefined
+
+  constructor (dataDir: string, passwordFile: string) {
+    this.#dataDir = dataDir
+    this.#passwordFile = passwordFile
+  }
+
+  /**
+   * Keeps the port open only while etcd rejects anonymous clients, and applies a changed password.
+   * @returns false if etcd did not respond
+   * @throws LockkeeperError if authentication cannot be enabled
+   */
+  async reconcile (): Promise<boolean> {
+    const access = await checkAnonymousAccess()
+    if (access === 'unknown') return false
+    if (access === 'denied') await this.#open()
+    else this.close()
+    const password = (await readFile(this.#passwordFile, 'utf8')).trimEnd()
+    const ca = await readPair(memberCaFiles(this.#dataDir))
+    if (ca === undefined || (access === 'denied' && password === this.#appliedPassword)) return true
+    if (password === '') throw new LockkeeperError('the root password is empty', { code: 'PasswordInvalid' })
+    const enabled = await enableAuth(`https://127.0.0.1:${CLIENT_PORT}`, ca, password)
+    if (!enabled.ok) {
+      throw new LockkeeperError(`cannot set the root password: ${enabled.failure.message}`, { code: 'PasswordNotSet' })
+    }
+    this.#appliedPassword = password
+    await this.#open()
+    return true
+  }
+
+  close (): void {
+    this.#server?.close()
+    this.#server = undefined
+    this.#connections?.destroyAll()
+  }
+
+  /** Opens the port, or loads a renewed certificate. */
+  async #open (): Promise<void> {
+    const { cert, key } = memberLeafFiles(this.#dataDir, 'client')
+    const pair = { cert: await readFile(cert), key: await readFile(key) }
+    this.#server?.setSecureContext(pair)
+    if (this.#server !== undefined) return
+    const server = createServer({ ...pair, ALPNProtocols: ['h2', 'http/1.1'], noDelay: true }, client => {
+      const etcd = connect({ host: '127.0.0.1', port: PLAIN_PORT, noDelay: true })
+      pipeline(client, etcd, client, () => undefined) // An error closes both sockets.
+    })
+    this.#connections = limitConnections(server)
+    // A failed accept must not end the process that supervises etcd.
+    server.on('error', () => undefined)
+    await once(server.listen(PASSWORD_PORT), 'listening')
+    this.#server = server
+  }
+}
+
+async function checkAnonymousAccess (): Promise<'allowed' | 'denied' | 'unknown'> {
+  const read = await withEtcd(await loadEtcdOptions({ endpoints: [PLAIN_URL] }), async ({ store }) =>
+    readClusterConfig(store, CHECK_TIMEOUT_MS))
+  if (read.ok) return 'allowed'
+  return read.failure.kind === 'auth' ? 'denied' : 'unknown'
+}

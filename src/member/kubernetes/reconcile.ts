@@ -1,0 +1,128 @@
+/** Keeps the claim, the Secrets and the membership in line with the cluster and the StatefulSet. Every voter does. */
+import { removeMember } from '../../admission/removal.ts'
+import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
+import { primaryPeerUrl } from '../../admission/rules/types.ts'
+import { updateSettings } from '../../admission/state/stored-settings.ts'
+import { startViewCache } from '../../admission/view.ts'
+import { certTtlMs } from '../../config/settings.ts'
+import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
+import type { EtcdConnection } from '../../etcd/connect.ts'
+import { systemClock } from '../../lib/clock.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
+import { urlHost } from '../../lib/net.ts'
+import { renewalCause } from '../../pki/certificates.ts'
+import type { CertifiedKey } from '../../pki/certificates.ts'
+import { issueClientCertificate } from '../../pki/client-bundle.ts'
+import { readPair } from '../../pki/files.ts'
+import { createEtcdTokenStore } from '../../tokens/etcd-store.ts'
+import type { TokenSpec, TokenStore } from '../../tokens/store.ts'
+import { loadMemberOptions } from '../etcd/access.ts'
+import { confirmQuorum } from '../fencing/state.ts'
+import { leaveCluster } from '../join/leave.ts'
+import { memberCaFiles } from '../state/certificates.ts'
+import { readClusterCache } from '../state/cluster-cache.ts'
+import { isActive, readMemberFile } from '../state/member-file.ts'
+import type { ActiveMember } from '../state/member-file.ts'
+import type { PodContext } from './context.ts'
+import { formatReplacePod, isSurplus } from './pod.ts'
+import { listChartSettings } from './volume.ts'
+
+/** Fits into the chart's termination grace period, together with etcd's shutdown. */
+const REMOVAL_TIMEOUT_MS = 40_000
+
+/**
+ * Runs one pass. Changes nothing without quorum, so a stale member cannot misdirect the others.
+ * @param isFirst also stores the chart's settings. Repeating that would undo a rollout in progress.
+ * @returns false if there was no quorum
+ * @throws LockkeeperError if a step failed. The next pass repeats it.
+ */
+export async function reconcile (context: PodContext, isFirst: boolean): Promise<boolean> {
+  const { pod, dataDir, objects, logger } = context
+  const [member, ca] = [await readMemberFile(dataDir), await readPair(memberCaFiles(dataDir))]
+  if (!isActive(member) || ca === undefined) return false
+  const { clusterId } = member
+  const { value: claim, write } = await objects.readClaim()
+  if (claim?.clusterId !== undefined && claim.clusterId !== clusterId) {
+    throw new LockkeeperError(`this volume belongs to cluster ${clusterId}, but the claim names ${claim.clusterId}. ` +
+      `If a restore was interrupted, run it again. To keep this cluster, run ${objects.formatDeleteClaim()}. ` +
+      `To discard this volume's data instead, run ${formatReplacePod(pod)}`, { code: 'ClusterIdMismatch' })
+  }
+  return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
+    if (!await confirmQuorum(etcd.store)) return false
+    if (claim?.clusterId === undefined && !await write({ clusterId })) return false
+    const tokens = createEtcdTokenStore(etcd.store, systemClock, logger, ca.key)
+    try {
+      await publishClientCertificate(context, ca)
+      await publishToken(context, member, tokens, 'join')
+      await publishToken(context, member, tokens, 'metrics')
+    } finally {
+      tokens.close()
+    }
+    await removeSurplusMember(context, etcd)
+    return !isFirst || await storeChartSettings(context, etcd)
+  })
+}
+
+async function publishClientCertificate ({ dataDir, objects }: PodContext, ca: CertifiedKey): Promise<void> {
+  const { value: { 'tls.crt': cert = '', 'tls.key': key = '', 'ca.crt': trusted }, write } =
+    await objects.readSecret('client')
+  const ttlMs = certTtlMs((await readClusterCache(dataDir)).settings)
+  if (trusted === ca.cert && renewalCause({ cert, key }, ca.cert, { names: [], ttlMs }) === undefined) return
+  // With this name, the certificate keeps working if authentication is enabled.
+  const issued = await issueClientCertificate({ name: 'root', hasCommonName: true, ttlMs, ca })
+  await write({ 'ca.crt': ca.cert, 'tls.crt': issued.cert, 'tls.key': issued.key })
+}
+
+/** Replaces the token in a Secret unless it works, and then revokes its predecessors. */
+async function publishToken (
+  { pod, objects }: PodContext, { clusterId, server }: ActiveMember, tokens: TokenStore, secret: 'join' | 'metrics'
+): Promise<void> {
+  const caKeys = secret === 'join'
+  const description = `for the Secret ${pod.statefulSet}-${secret}`
+  const spec: TokenSpec = { role: caKeys ? 'controller' : 'viewer', ttlMs: undefined, caKeys, description }
+  const { value, write } = await objects.readSecret(secret)
+  const known = await tokens.authenticate(value['token'] ?? '')
+  if (known.kind === 'unavailable' || (known.kind === 'known' && known.token.caKeys === caKeys)) return
+  const before = await tokens.list()
+  const created = await tokens.create(spec)
+  if (!created.ok) throw new LockkeeperError(`cannot create a token ${description}: ${created.message}`)
+  const isPublished = await write({ 'token': created.token, 'ca.crt': server?.ca ?? '', clusterId })
+  const predecessors = before.ok ? before.tokens.filter(token => token.description === description) : []
+  for (const { id } of isPublished ? predecessors : [created.info]) await tokens.revoke(id)
+}
+
+async function storeChartSettings (context: PodContext, { store }: EtcdConnection): Promise<boolean> {
+  const { 'etcd-san': serviceNames = '', ...flags } = listChartSettings(context)
+  const { ok } = await updateSettings(store, stored => {
+    const names = new Set([...stored['etcd-san']?.split(',') ?? [], ...serviceNames.split(',')])
+    return { ...stored, ...flags, 'etcd-san': [...names].join(',') }
+  })
+  return ok
+}
+
+/** Removes the member of a pod that was scaled away but could not leave by itself. */
+async function removeSurplusMember ({ pod, objects, logger }: PodContext, etcd: EtcdConnection): Promise<void> {
+  const list = await etcd.membership.readLocal({ timeoutMs: 2_000 })
+  const { replicas } = await objects.countPods()
+  const surplus = (list.ok ? list.value.members : []).find(member => {
+    const name = urlHost(primaryPeerUrl(member)).replace(`.${pod.peerDomain}`, '')
+    return name !== pod.name && isSurplus(pod, name, replicas)
+  })
+  if (surplus === undefined) return
+  const deps = toAdmissionDeps(etcd)
+  const views = startViewCache(deps)
+  const admission = { deps, views, policy: () => DEFAULT_POLICY, replicaId: pod.name }
+  const blocker = await removeMember(admission, surplus.id, 'the StatefulSet was scaled down', 0).finally(views.close)
+  if (blocker === undefined) logger.info({ event: 'scaled-down', node: surplus.name }, 'removed a surplus member')
+}
+
+/**
+ * Removes this pod's member if the StatefulSet was scaled below it. Kubernetes stops all such pods at once, which would
+ * otherwise cost the quorum that their removal needs.
+ */
+export async function leaveIfSurplus ({ pod, dataDir, objects, logger }: PodContext): Promise<void> {
+  if (!isSurplus(pod, pod.name, (await objects.countPods()).replicas)) return
+  const result = await leaveCluster(dataDir, REMOVAL_TIMEOUT_MS)
+  if ('detail' in result) throw new LockkeeperError(result.detail)
+  logger.info({ event: 'scaled-down', node: pod.name }, 'left the cluster')
+}

@@ -1,0 +1,78 @@
+/** Lets `kubectl exec POD -- lockkeeper restore` replace the member that the pod's main process runs. */
+import { createReadStream } from 'node:fs'
+import { mkdir, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { defaultDataDir } from '../../config/options.ts'
+import { isLocked, tryLock } from '../../lib/directory-lock.ts'
+import { UsageError } from '../../lib/errors.ts'
+import { pollUntil } from '../../lib/poll.ts'
+import { parseExtraFlags } from '../etcd/config.ts'
+import { findEtcdutl } from '../etcd/etcdutl.ts'
+import { checkVoter } from '../etcd/local-status.ts'
+import { applyStep, verifyStep } from '../install/transaction.ts'
+import { selectBinary } from '../join/phases/inspect.ts'
+import { PEER_PORT } from '../join/urls.ts'
+import type { RestoreHost, RestoreTools } from '../restore/host.ts'
+import { stageRestore } from '../restore/stage.ts'
+import { serverMemberDir } from '../state/discovery.ts'
+import { ReleaseObjects } from './objects.ts'
+import { podUrl } from './pod.ts'
+import type { Pod } from './pod.ts'
+import { VOLUME_ID_FILE } from './volume.ts'
+
+/** A restore holds this lock for as long as the main process must keep the member stopped. */
+export const HOLD_LOCK = 'hold'
+/** The main process holds this lock while it uses the volume. */
+export const POD_LOCK = 'pod'
+const POLL_INTERVAL_MS = 200
+
+/** Returns this pod as the host of a restore. */
+export function openPodHost (pod: Pod): RestoreHost {
+  const dataDir = serverMemberDir(process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
+  const objects = new ReleaseObjects(pod)
+  let releaseHold: (() => void) | undefined
+  const waitUntil = async (isMet: () => Promise<boolean>, signal: AbortSignal): Promise<void> => {
+    await pollUntil(isMet, { intervalMs: POLL_INTERVAL_MS, signal })
+    signal.throwIfAborted()
+  }
+  return {
+    dataDir,
+    flags: { name: pod.name, peerUrl: podUrl(pod, PEER_PORT) },
+    etcdFlags: [],
+    endDrillCommand: '`helm uninstall`, and delete the release\'s volumes',
+    addNodesHint: 'The other pods rejoin by themselves.',
+    check: async () => { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
+    // The kubelet also sees a cluster that this pod cannot reach, or whose CA it does not have.
+    hasServingPeers: async () => (await objects.countPods()).ready > 0,
+    hasMember: async () => (await objects.readClaim()).value?.clusterId !== undefined,
+    // Even without a member, the joiner may be listening on the peer port.
+    isStopped: async () => false,
+    planTools: findTools,
+    planStop: async () => [applyStep('stop the member', async ({ onRollback, signal }) => {
+      onRollback('start the member', async () => releaseHold?.())
+      await waitUntil(async () => (releaseHold = await tryLock(HOLD_LOCK)) !== undefined, signal)
+      await waitUntil(async () => !await isLocked(POD_LOCK), signal)
+    })],
+    planStart: async ({ clusterId, fences }) => ({
+      steps: [applyStep('record the new cluster in the claim', async ({ signal }) => {
+        const claim = { clusterId, notices: fences.map(({ notice }) => notice) }
+        await waitUntil(async () => objects.readClaim().then(({ write }) => write(claim)).catch(() => false), signal)
+      }), verifyStep('wait until the member serves', async ({ signal }) => {
+        await rm(join(dataDir, VOLUME_ID_FILE), { force: true })
+        releaseHold?.()
+        await waitUntil(async () => (await checkVoter(dataDir, parseExtraFlags([]))).ok, signal)
+      })],
+      summarize: async () => `${pod.name} serves cluster ${clusterId}.`
+    })
+  }
+}
+
+async function findTools (etcdVersion: string | undefined): Promise<RestoreTools> {
+  const { path } = await selectBinary(undefined, etcdVersion)
+  const etcdutl = await findEtcdutl(path)
+  if (etcdutl === undefined) throw new UsageError('cannot restore: the image has no etcdutl', { code: 'EtcdNotFound' })
+  const stage: RestoreTools['stage'] = async (spec, backup, context) => stageRestore(spec, {
+    ...context, openBackup: () => createReadStream('', { fd: backup?.fd, autoClose: false, start: 0 })
+  })
+  return { steps: [], etcd: { path, sourcePath: path }, etcdutl, stage }
+}

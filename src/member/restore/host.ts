@@ -1,0 +1,106 @@
+/** What a restore needs from the system that runs the member, and its implementation for systemd. */
+import type { FileHandle } from 'node:fs/promises'
+import type { JoinFlags } from '../../config/options.ts'
+import type { InstallContext } from '../install/context.ts'
+import { listHostChecks, planMemberInstall } from '../install/member.ts'
+import type { MemberRequest } from '../install/member.ts'
+import type { Plan } from '../install/plan.ts'
+import { runChecks } from '../install/preflight/checks.ts'
+import { checkMemberServer } from '../install/server.ts'
+import type { ServerRequest } from '../install/server.ts'
+import { ensureDataDir, ensurePrivate, resolveDataDir } from '../install/steps/data-dir.ts'
+import { planEtcdBinary, planEtcdutl } from '../install/steps/etcd-binary.ts'
+import type { EtcdBinaryPlan } from '../install/steps/etcd-binary.ts'
+import { ensureAbsent } from '../install/steps/files.ts'
+import { planProgram } from '../install/steps/program.ts'
+import { ensureStopped } from '../install/steps/service.ts'
+import { runAsServiceUser } from '../install/steps/subcommand.ts'
+import { ensureUser } from '../install/steps/user.ts'
+import { readServiceState } from '../install/systemd.ts'
+import { deferredStep } from '../install/transaction.ts'
+import type { Step } from '../install/transaction.ts'
+import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from '../install/units.ts'
+import type { RestoreRecord } from './commit.ts'
+import type { RestoreSpec } from './stage.ts'
+
+export interface RestoreHost {
+  /** The member directory. */
+  readonly dataDir: string
+  readonly flags: Pick<JoinFlags, 'name' | 'peerUrl'>
+  /** The member's own etcd flags. */
+  readonly etcdFlags: readonly string[]
+  /** A command, in backticks. */
+  readonly endDrillCommand: string
+  /** A sentence on how the restored cluster gets more members. */
+  readonly addNodesHint: string
+  /** Throws unless this host can run a member, whatever its data. */
+  check: () => Promise<void>
+  /** Reports whether the system knows that the cluster of this host has quorum. */
+  hasServingPeers?: () => Promise<boolean>
+  hasMember: () => Promise<boolean>
+  isStopped: () => Promise<boolean>
+  /** @param etcdVersion the minor version that wrote the data, if known */
+  planTools: (etcdVersion: string | undefined, context: InstallContext) => Promise<RestoreTools>
+  /** The steps start the member again if they are rolled back. */
+  planStop: () => Promise<Step[]>
+  /** Plans to run the restored member, whose files are in place, and to wait until it serves. */
+  planStart: (record: RestoreRecord) => Promise<Plan>
+}
+
+export interface RestoreTools {
+  /** Put the programs in place. */
+  readonly steps: readonly Step[]
+  readonly etcd: Pick<EtcdBinaryPlan, 'sourcePath' | 'path'>
+  readonly etcdutl: string
+  /** Runs `stageRestore` as the member's user. */
+  stage: (spec: RestoreSpec, backup: FileHandle | undefined, context: InstallContext) => Promise<void>
+}
+
+/** Returns the host on which a restore installs the given services. */
+export async function openSystemdHost (member: MemberRequest & { server: ServerRequest }): Promise<RestoreHost> {
+  const dataDir = await resolveDataDir('member', member.dataDir, SERVICE_USER)
+  return {
+    dataDir,
+    flags: member.flags,
+    etcdFlags: member.etcdFlags,
+    endDrillCommand: '`lockkeeper uninstall member --force`',
+    addNodesHint: 'To add nodes, run `lockkeeper token create`, then ' +
+      '`lockkeeper install member --rejoin --token-file -` on each host.',
+    check: async () =>
+      runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)]),
+    hasMember: async () => isInstalled('member'),
+    isStopped: async () => (await readServiceState(SERVICES.member.name)).status === 'stopped',
+    async planTools (etcdVersion, context) {
+      const program = await planProgram(SERVICE_USER)
+      const etcd = await planEtcdBinary(member, etcdVersion, context)
+      const etcdutl = await planEtcdutl(etcd.sourcePath, context)
+      const steps = [
+        ...await ensureUser(SERVICE_USER), ...program.steps, ...etcd.steps, ...etcdutl.steps,
+        ...await ensureDataDir('member', dataDir, SERVICE_USER), ...await ensurePrivate(dataDir)
+      ]
+      const stage: RestoreTools['stage'] = async (input, backup, stageContext) =>
+        runAsServiceUser({ program: program.command, args: ['stage-restore'], input, file: backup?.fd }, stageContext)
+      return { steps, etcd, etcdutl: etcdutl.path, stage }
+    },
+    async planStop () {
+      const steps: Step[] = []
+      // etcd comes first, because a rollback restarts the services in the same order.
+      for (const { name } of [SERVICES.member, SERVICES.server, SERVICES.sync]) {
+        steps.push(...ensureStopped(name, await readServiceState(name)))
+      }
+      return steps
+    },
+    async planStart () {
+      let installed: Plan
+      const steps = [
+        // The token is no longer valid, and it would override the member's CA and server list.
+        ...await ensureAbsent(TOKEN_FILE),
+        deferredStep('set up the services', async context => {
+          installed = await planMemberInstall(member, context)
+          return installed.steps
+        })
+      ]
+      return { steps, summarize: async () => installed.summarize() }
+    }
+  }
+}

@@ -1,0 +1,124 @@
+/** Checks `lockkeeper run`, and the bootstrap of a pod against an in-memory Kubernetes API. */
+import { existsSync } from 'node:fs'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { AppsV1Api, CoreV1Api } from '@kubernetes/client-node'
+import { pino } from 'pino'
+import t from 'tap'
+import type { RunFlags } from '../../src/config/options.ts'
+import { errorCode } from '../../src/lib/errors.ts'
+import { findFreePort } from '../../src/lib/free-port.ts'
+import type { KubernetesCall } from '../../src/lib/kubernetes.ts'
+import type { PodContext } from '../../src/member/kubernetes/context.ts'
+import { ReleaseObjects } from '../../src/member/kubernetes/objects.ts'
+import { prepareVolume, VOLUME_ID_FILE } from '../../src/member/kubernetes/volume.ts'
+import { readDataIds } from '../../src/member/state/directory.ts'
+import type { Teardown } from '../support/etcd.ts'
+import { freeUrl } from '../support/free-url.ts'
+import { lockkeeper, startCommand, temporaryDirectory } from '../support/server.ts'
+import type { StatusOutput } from '../support/server.ts'
+
+t.test('`run` bootstraps or joins, serves the API, and restarts without --init or a token', async t => {
+  const [first, second] = [await temporaryDirectory(t), await temporaryDirectory(t)]
+  const listFlags = async (name: string, dataDir: string): Promise<string[]> => [
+    'run', `--name=${name}`, `--data-dir=${dataDir}`, `--listen=127.0.0.1:${await findFreePort()}`,
+    `--peer-url=${await freeUrl('https')}`
+  ]
+  const [firstFlags, secondFlags] = [await listFlags('a', first), await listFlags('b', second)]
+  t.match(await lockkeeper(...firstFlags), { code: 2, stderr: 'token is required' }, 'never bootstraps unasked')
+  await startCommand(t, [...firstFlags, '--init']).waitForLog({ event: 'ready' })
+
+  const tokenFile = join(second, 'token')
+  await writeFile(tokenFile, (await lockkeeper('token', 'create', `--data-dir=${first}`)).stdout)
+  const joiner = startCommand(t, [...secondFlags, `--token-file=${tokenFile}`])
+  await joiner.waitForLog({ event: 'ready' })
+  t.equal(await joiner.stop(), 0)
+
+  await startCommand(t, [...secondFlags, '--log-level=debug']).waitForLog({ event: 'member-voter' })
+  const status = JSON.parse((await lockkeeper('status', '--json', `--data-dir=${second}`)).stdout) as StatusOutput
+  t.same(status.members.map(({ name, role }) => `${name} ${role}`).sort(), ['a voter', 'b voter'])
+})
+
+interface ConfigMap {
+  readonly metadata?: { readonly resourceVersion?: string }
+  readonly data?: Record<string, string>
+}
+
+/** The API of a release with two pods. */
+class FakeKubernetes {
+  claim: ConfigMap | undefined
+  mode: 'working' | 'losing responses' | 'down' = 'working'
+  #version = 0
+
+  readonly call: KubernetesCall = async run => {
+    if (this.mode === 'down') throw new Error('connection refused')
+    const write = async ({ body }: { body: ConfigMap }): Promise<ConfigMap | undefined> => {
+      if (body.metadata?.resourceVersion !== this.claim?.metadata?.resourceVersion) return undefined
+      this.claim = { data: body.data ?? {}, metadata: { resourceVersion: String(++this.#version) } }
+      if (this.mode === 'losing responses') throw new Error('connection reset')
+      return this.claim
+    }
+    const core = {
+      readNamespacedConfigMap: async () => this.claim,
+      createNamespacedConfigMap: write,
+      replaceNamespacedConfigMap: write,
+      readNamespacedSecret: async () => ({}),
+      listNamespacedPersistentVolumeClaim: async () => ({ items: [] })
+    }
+    const apps = { readNamespacedStatefulSet: async () => ({ spec: { replicas: 2 } }) }
+    return run(core as unknown as CoreV1Api, apps as unknown as AppsV1Api)
+  }
+
+  /** Returns a pod with an empty volume. */
+  async createPod (t: Teardown, name: string): Promise<PodContext> {
+    const peerDomain = 'etcd-peers.db.svc.test'
+    const pod = { name, uid: '', namespace: 'db', statefulSet: 'etcd', peerDomain, passwordFile: undefined }
+    return {
+      pod,
+      flags: { init: true, etcdFlags: [] } as unknown as RunFlags,
+      dataDir: await temporaryDirectory(t),
+      objects: new ReleaseObjects(pod, this.call),
+      logger: pino({ enabled: false }),
+      report: () => {},
+      signal: new AbortController().signal
+    }
+  }
+}
+
+/** Lets the pods take one step each, in order. Returns what each did: `start`, `retry` or the reason for waiting. */
+async function step (...pods: readonly PodContext[]): Promise<string[]> {
+  const outcomes: string[] = []
+  for (const pod of pods) outcomes.push(await prepareVolume(pod).then(it => it === 'retry' ? it : 'start', errorCode))
+  return outcomes
+}
+
+t.test('one volume is bootstrapped, even if the response to every write is lost', async t => {
+  const api = new FakeKubernetes()
+  const [founder, other] = [await api.createPod(t, 'etcd-1'), await api.createPod(t, 'etcd-0')]
+  api.mode = 'losing responses'
+  t.same(await step(founder, founder), ['KubernetesUnavailable', 'WaitingForPods'])
+  t.same(await step(other, other, founder), ['KubernetesUnavailable', 'WaitingForFounder', 'retry'])
+  t.same(await step(other), ['WaitingForFounder'], 'the claim is open until the founder closes it')
+  t.same(await step(founder, founder, other), ['KubernetesUnavailable', 'start', 'start'])
+  t.match(api.claim?.data?.['claim.json'], (await readDataIds(founder.dataDir))?.clusterId ?? 'a cluster')
+  t.equal(await readDataIds(other.dataDir), undefined)
+
+  api.mode = 'down'
+  t.same(await step(founder, other), ['start', 'KubernetesUnavailable'], 'only a pod without data needs the API')
+})
+
+t.test('a founder that returns after its claim has passed on never serves its own cluster', async t => {
+  const api = new FakeKubernetes()
+  const [founder, other] = [await api.createPod(t, 'etcd-0'), await api.createPod(t, 'etcd-1')]
+  await step(founder, other, founder)
+  t.ok(await readDataIds(founder.dataDir), 'it has bootstrapped')
+  api.mode = 'down'
+  t.same(await step(founder), ['KubernetesUnavailable'], 'and does not start before it has closed the claim')
+
+  api.mode = 'working'
+  const successor = await api.createPod(t, 'etcd-0')
+  t.same(await step(successor, successor, successor), ['retry', 'retry', 'start'])
+  t.same(await step(founder, founder), ['retry', 'start'])
+  t.equal(await readDataIds(founder.dataDir), undefined)
+  t.notOk(existsSync(join(founder.dataDir, VOLUME_ID_FILE)))
+})
