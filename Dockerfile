@@ -1,4 +1,4 @@
-# A minimal image: the Lockkeeper executable, its shared libraries, and an etcd binary for joiners.
+# A minimal image: the Lockkeeper executable, its shared libraries, and etcd with its tools.
 ARG ETCD_TAG=v3.6.14
 ARG NODE_TAG=24-slim
 FROM quay.io/coreos/etcd:${ETCD_TAG} AS etcd
@@ -21,7 +21,7 @@ RUN mkdir -p etc tmp usr/local/bin data/pki \
 FROM scratch
 ENV PATH=/usr/local/bin LOCKKEEPER_DATA_DIR=/var/lib/lockkeeper
 COPY --from=build /image /
-COPY --from=etcd /usr/local/bin/etcd /usr/local/bin/
+COPY --from=etcd /usr/local/bin/etcd /usr/local/bin/etcdctl /usr/local/bin/etcdutl /usr/local/bin/
 COPY --from=build --chown=65532:65532 /image/data /var/lib/lockkeeper
 USER 65532:65532
 VOLUME /var/lib/lockkeeper

@@ -6,7 +6,7 @@ on:
 permissions: { contents: read }
 
 jobs:
-  # The runner image provides Chromium, Go, curl, iproute2 and systemd. `npm run test:long` downloads etcd.
+  # The runner image provides Chromium, Go, curl, helm, kind, iproute2 and systemd. `npm run test:long` downloads etcd.
   long:
     name: ${{ matrix.suite }}
     runs-on: ubuntu-24.04
@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [availability, backup, checker, cleanup, defrag, demo, etcd-client, faults, helpers, metrics, model, page, restore, soak, versions]
+        suite: [availability, backup, checker, cleanup, defrag, demo, etcd-client, faults, helpers, kubernetes, metrics, model, page, restore, soak, versions]
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with: { persist-credentials: false }
@@ -30,6 +30,13 @@ jobs:
       - name: Install nftables
         if: matrix.suite == 'hosts' || matrix.suite == 'restore'
         run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends nftables
+      - name: Start a kind cluster with the image
+        if: matrix.suite == 'kubernetes'
+        run: |
+          docker build --tag lockkeeper:nightly .
+          kind create cluster --kubeconfig "$RUNNER_TEMP/kubeconfig"
+          kind load docker-image lockkeeper:nightly
+          printf 'KUBECONFIG=%s\nKUBERNETES_IMAGE=lockkeeper:nightly\n' "$RUNNER_TEMP/kubeconfig" >> "$GITHUB_ENV"
       # scripts/fetch-etcd.ts looks for a mirror in apt's sources. As a comment, the entry does not affect Ubuntu's apt.
       - name: Provide a Debian mirror for etcd 3.4
         if: matrix.suite == 'versions'

@@ -1,4 +1,4 @@
-# Pushing a tag such as v0.2.0 runs the tests, then publishes the executables, the npm package and the image.
+# Pushing a tag such as v0.2.0 runs the tests, then publishes the executables, the npm package, the image and the chart.
 #
 # Build jobs run dependency code, so they get a read-only token. Publish jobs hold the write permissions, so they never
 # check out, install or build. test/unit/workflows.test.ts enforces this.
@@ -35,6 +35,12 @@ jobs:
           npm run prepack
           npm pkg delete dependencies
           npm pack --ignore-scripts
+      - name: Package the Helm chart, with the published image as its default
+        run: |
+          sed --in-place "s|repository: lockkeeper|repository: ghcr.io/${GITHUB_REPOSITORY,,}|" deploy/helm/lockkeeper/values.yaml
+          helm package deploy/helm/lockkeeper --destination chart
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        with: { name: chart, path: chart/, if-no-files-found: error }
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: release
@@ -104,3 +110,16 @@ jobs:
             docker push "$image:$version-$architecture"
           done
           docker buildx imagetools create --tag "$image:$version" --tag "$image:latest" "$image:$version-amd64" "$image:$version-arm64"
+
+  publish-chart:
+    needs: publish-image
+    runs-on: ubuntu-24.04
+    permissions: { packages: write }
+    steps:
+      - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
+        with: { name: chart, path: artifacts }
+      - name: Publish the Helm chart
+        env: { GH_TOKEN: "${{ github.token }}" }
+        run: |
+          echo "$GH_TOKEN" | helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
+          helm push "artifacts/lockkeeper-${GITHUB_REF_NAME#v}.tgz" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"

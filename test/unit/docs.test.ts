@@ -1,7 +1,9 @@
 import t from 'tap'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { parse } from 'yaml'
 import { PAGES, updateTables } from '../../scripts/docs.ts'
+import { VERSION } from '../../src/lib/version.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
 
@@ -30,4 +32,11 @@ t.test('the documentation refers only to source files that exist', async t => {
   })
   t.ok(paths.length > 0)
   t.same(paths.filter(path => !existsSync(join(ROOT, path))), [])
+})
+
+t.test('the Helm chart has the version and the alerts of this release', async t => {
+  const read = (path: string): string => readFileSync(join(ROOT, 'deploy', path), 'utf8')
+  t.has(parse(read('helm/lockkeeper/Chart.yaml')), { version: VERSION, appVersion: VERSION })
+  // Helm reads no file outside the chart, and npm packs no symbolic link.
+  t.equal(read('helm/lockkeeper/files/alerts.yml'), read('prometheus/alerts.yml'))
 })

@@ -24,6 +24,7 @@ const PUBLISH_ACTION = /^actions\/(download-artifact|setup-node|attest-build-pro
 const PUBLISH_COMMANDS = [
   /^npm publish --ignore-scripts .*\.tgz"$/,
   /^gh release create /,
+  /^helm (registry login|push) /,
   /^docker (login|load|tag|push|buildx imagetools create) /,
   /^(\w+=\S+|echo \S+|for \w+ in [\w ]+|do|done|)$/
 ]

@@ -1,0 +1,120 @@
+# Prometheus alerting rules. See docs/metrics.md for setup instructions.
+groups:
+  - name: lockkeeper
+    rules:
+      - alert: LockkeeperNoQuorum
+        expr: max by (job) (lockkeeper_ready) == 0 or max by (job) (up{job="lockkeeper"}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: etcd has no quorum, or all Lockkeeper servers are down
+          description: Joins are blocked, and without quorum etcd cannot accept writes. Run `lockkeeper status` on a server to see which voters are missing, and start them.
+
+      - alert: LockkeeperServerDown
+        expr: up{job="lockkeeper"} == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Lockkeeper server {{ $labels.instance }} is down
+          description: Any remaining server replicas take over. Check this server's log for the cause.
+
+      - alert: LockkeeperNoFailureTolerance
+        expr: min by (job) (lockkeeper_failure_tolerance) < 1 and max by (job) (sum by (job, instance) (lockkeeper_members{role="voter"})) > 2
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: etcd will lose quorum if one more voter fails
+          description: Start the missing voters. If a voter is permanently lost and the cluster still has quorum, run `lockkeeper member remove ID` and join a replacement.
+
+      - alert: LockkeeperMemberDown
+        expr: max by (job) (lockkeeper_members{role="voter", health="unreachable"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} voters are unreachable"
+          description: "Run `lockkeeper status` to identify them. etcd up to 3.5.29 and 3.6.10 rejects new members while a voter is down."
+
+      - alert: LockkeeperJoinStuck
+        expr: max by (job) ((time() - lockkeeper_join_lock_acquired_timestamp_seconds) and lockkeeper_join_lock_acquired_timestamp_seconds > 0) > 900
+        labels: { severity: warning }
+        annotations:
+          summary: A controller has been joining for {{ $value | humanizeDuration }}
+          description: This join blocks all other joiners. Run `lockkeeper status` to identify the node, then check its log. Slow joins are expected with a large database. A long `lockkeeper defrag` holds the same lock.
+
+      - alert: LockkeeperFrequentEvictions
+        expr: sum by (job) (increase(lockkeeper_join_steps_total{step="evicted"}[1h])) > 2
+        labels: { severity: warning }
+        annotations:
+          summary: Joiners are repeatedly evicted before promotion
+          description: Check the joiner's log. Usually the other members cannot reach its peer port, or its certificate is not signed by the etcd CA.
+
+      - alert: LockkeeperEtcdAlarm
+        expr: max by (job, alarm) (lockkeeper_etcd_alarm) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: etcd alarm {{ $labels.alarm }} is active
+          description: "NOSPACE: the database is full and rejects writes; run `lockkeeper defrag` to make room and clear the alarm. CORRUPT: the members' data is inconsistent; see etcd's documentation on data corruption."
+
+      - alert: LockkeeperPaused
+        expr: max by (job) (lockkeeper_paused) == 1
+        for: 4h
+        labels: { severity: info }
+        annotations:
+          summary: Admission has been paused for four hours
+          description: "New members cannot join. Run `lockkeeper status` to see who paused it and why, and `lockkeeper resume` to resume admission."
+
+      - alert: LockkeeperCertificateExpiringSoon
+        # Short-lived certificates alert only in the last quarter of their lifetime.
+        expr: (lockkeeper_certificate_expiry_timestamp_seconds - time() < 7 * 86400) and (lockkeeper_certificate_expiry_timestamp_seconds - time()) / lockkeeper_certificate_lifetime_seconds < 0.25
+        labels: { severity: critical }
+        annotations:
+          summary: The certificate `{{ $labels.certificate }}` of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+          description: Obtain a new certificate from its issuer. The server picks up the new file without a restart. Certificates issued by Lockkeeper are renewed automatically, months before they expire.
+
+      - alert: LockkeeperMemberCertificateExpiringSoon
+        # Certificates are renewed when a third of their lifetime remains. Every server reports every member.
+        expr: (max by (job, member) (lockkeeper_member_certificate_expiry_timestamp_seconds) - time() < 30 * 86400) and (max by (job, member) (lockkeeper_member_certificate_expiry_timestamp_seconds) - time()) / max by (job, member) (lockkeeper_member_certificate_lifetime_seconds) < 0.25
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The certificate of member {{ $labels.member }} expires in {{ $value | humanizeDuration }}
+          description: After it expires, the other members and clients reject new connections to this member. Run `lockkeeper member sync` on its host to renew the certificate or to see why renewal fails. If another tool issued it, renew it with that tool.
+
+      - alert: LockkeeperSplitBrain
+        expr: max by (job) (lockkeeper_split_brain) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: Two clusters are serving copies of the same data
+          description: A backup was restored while the original cluster was still serving, and clients can write to both. Run `lockkeeper doctor`, and then `lockkeeper fence` on the cluster that you keep.
+
+      - alert: LockkeeperBackupOverdue
+        expr: time() - lockkeeper_backup_due_timestamp_seconds > 1800
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: The scheduled backup on {{ $labels.instance }} is overdue
+          description: Backups are skipped while the disk is short of space or the member has no quorum. Run `lockkeeper doctor` on that host for the reason and the fix.
+
+      - alert: LockkeeperControllerUnprotected
+        expr: max by (job) (lockkeeper_k0s_controllers{state="unprotected"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} k0s controllers are unprotected"
+          description: Joins through these controllers can bypass admission or fail. Run `lockkeeper doctor` to identify them, then `lockkeeper install server --k0s` on each, one at a time.
+
+      - alert: LockkeeperControllerUnverified
+        expr: max by (job) (lockkeeper_k0s_controllers{state="unverified"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: The protection of {{ $value }} k0s controllers cannot be verified
+          description: These controllers are down, have no reachable join API, or run a Lockkeeper server that cannot read k0s's status. Run `lockkeeper doctor` to identify them.
+
+      - alert: LockkeeperAdmissionBypassed
+        # Limited to k0s, because tools such as kubeadm add members themselves.
+        expr: max by (job) (increase(lockkeeper_members_added_externally_total[1h])) > 0 and on (job) lockkeeper_k0s_controllers
+        labels: { severity: warning }
+        annotations:
+          summary: A controller joined without admission in the last hour
+          description: Search the server log for `member-added-externally` to identify it. Run `lockkeeper doctor` to find the controllers that run the built-in k0s join API.

@@ -1,0 +1,37 @@
+{{- if .Values.monitoring.serviceMonitor }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  {{- include "lockkeeper.metadata" (list . "") | nindent 2 }}
+    {{- with .Values.monitoring.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "lockkeeper.selector" . | nindent 6 }}
+  endpoints:
+    - port: metrics
+    - port: api
+      scheme: https
+      authorization:
+        credentials: { name: {{ .Release.Name }}-metrics, key: token }
+      tlsConfig:
+        ca:
+          secret: { name: {{ .Release.Name }}-metrics, key: ca.crt }
+      relabelings:
+        # The alerts treat each job as one cluster.
+        - { targetLabel: job, replacement: lockkeeper/{{ .Release.Namespace }}/{{ .Release.Name }} }
+{{- end }}
+{{- if .Values.monitoring.alerts }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  {{- include "lockkeeper.metadata" (list . "") | nindent 2 }}
+    {{- with .Values.monitoring.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  {{- .Files.Get "files/alerts.yml" | replace `job="lockkeeper"` `job=~"lockkeeper/.+"` | nindent 2 }}
+{{- end }}

@@ -1,0 +1,27 @@
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "lockkeeper.metadata" (list . "") | nindent 2 }}
+spec:
+  selector:
+    {{- include "lockkeeper.selector" . | nindent 4 }}
+  ports:
+    - { name: client, port: 2379 }
+    {{- if .Values.rootPasswordSecret }}
+    - { name: password, port: 2479 }
+    {{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "lockkeeper.metadata" (list . "-peers") | nindent 2 }}
+spec:
+  clusterIP: None
+  # The members must find each other in order to become ready.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "lockkeeper.selector" . | nindent 4 }}
+  ports:
+    - { name: peer, port: 2380 }
+    - { name: metrics, port: 2381 }
+    - { name: api, port: 9443 }

@@ -1,0 +1,110 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "lockkeeper.metadata" (list . "") | nindent 2 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ .Release.Name }}-peers
+  # No pod is ready without a quorum, so they must start together.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      {{- include "lockkeeper.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "lockkeeper.labels" . | nindent 8 }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      annotations: {{ toJson .Values.podAnnotations }}
+    spec:
+      {{- include "lockkeeper.pod" . | nindent 6 }}
+      serviceAccountName: {{ .Release.Name }}
+      # A pod that is scaled away first leaves the cluster.
+      terminationGracePeriodSeconds: 60
+      priorityClassName: {{ .Values.priorityClassName | quote }}
+      affinity: {{ toJson .Values.affinity }}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: {{ .Values.nodeSpread }}
+          maxSkew: 1
+          labelSelector:
+            matchLabels:
+              {{- include "lockkeeper.selector" . | nindent 14 }}
+        - topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          maxSkew: 1
+          labelSelector:
+            matchLabels:
+              {{- include "lockkeeper.selector" . | nindent 14 }}
+      containers:
+        - name: etcd
+          {{- include "lockkeeper.container" . | nindent 10 }}
+          command: [lockkeeper, run]
+          args:
+            {{- if .Values.bootstrap }}
+            - --init
+            {{- end }}
+            - --
+            - --listen-metrics-urls=http://0.0.0.0:2381
+            {{- range $name, $value := .Values.etcdFlags }}
+            - {{ printf "--%s=%v" $name $value | quote }}
+            {{- end }}
+          env:
+            - { name: LOCKKEEPER_DATA_DIR, value: /var/lib/lockkeeper }
+            # A restore buffers a piped backup there.
+            - { name: TMPDIR, value: /var/lib/lockkeeper }
+            - { name: LOCKKEEPER_POD_STATEFUL_SET, value: {{ .Release.Name | quote }} }
+            - { name: LOCKKEEPER_POD_NAMESPACE, value: {{ .Release.Namespace | quote }} }
+            - name: LOCKKEEPER_POD_PEER_DOMAIN
+              value: {{ .Release.Name }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+            - name: LOCKKEEPER_POD_UID
+              valueFrom: { fieldRef: { fieldPath: metadata.uid } }
+            {{- if .Values.rootPasswordSecret }}
+            - { name: LOCKKEEPER_POD_PASSWORD_FILE, value: /etc/lockkeeper/root/password }
+            {{- end }}
+          ports:
+            - { name: client, containerPort: 2379 }
+            - { name: peer, containerPort: 2380 }
+            - { name: metrics, containerPort: 2381 }
+            - { name: api, containerPort: 9443 }
+            {{- if .Values.rootPasswordSecret }}
+            - { name: password, containerPort: 2479 }
+            {{- end }}
+          # There is no liveness probe: a restart never restores quorum, and Lockkeeper restarts an etcd that exits.
+          # Readiness is etcd's own, so that a fault of the join API cannot empty the client Service.
+          readinessProbe:
+            httpGet: { path: /readyz, port: metrics }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/lockkeeper }
+            {{- if .Values.rootPasswordSecret }}
+            - { name: root-password, mountPath: /etc/lockkeeper/root, readOnly: true }
+            {{- end }}
+      {{- if .Values.rootPasswordSecret }}
+      volumes:
+        # Optional, so that a missing Secret cannot keep a member down.
+        - name: root-password
+          secret: { secretName: {{ .Values.rootPasswordSecret | quote }}, optional: true }
+      {{- end }}
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: { requests: { storage: {{ .Values.storage.size }} } }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "lockkeeper.metadata" (list . "") | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "lockkeeper.selector" . | nindent 6 }}

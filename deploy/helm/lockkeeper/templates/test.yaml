@@ -1,0 +1,27 @@
+# `helm test` reads through the client Service, with the client Secret. That takes a quorum.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: {{ .Release.Name }}-test
+  namespace: {{ .Release.Namespace }}
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  {{- include "lockkeeper.pod" . | nindent 2 }}
+  automountServiceAccountToken: false
+  restartPolicy: Never
+  containers:
+    - name: etcdctl
+      {{- include "lockkeeper.container" . | nindent 6 }}
+      command: [etcdctl, endpoint, health]
+      env:
+        - { name: ETCDCTL_ENDPOINTS, value: "https://{{ .Release.Name }}:2379" }
+        - { name: ETCDCTL_CACERT, value: /etc/etcd/ca.crt }
+        - { name: ETCDCTL_CERT, value: /etc/etcd/tls.crt }
+        - { name: ETCDCTL_KEY, value: /etc/etcd/tls.key }
+      volumeMounts:
+        - { name: client, mountPath: /etc/etcd, readOnly: true }
+  volumes:
+    - name: client
+      secret: { secretName: {{ .Release.Name }}-client }

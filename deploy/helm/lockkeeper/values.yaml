@@ -1,0 +1,55 @@
+# docs/kubernetes.md is the guide to this chart.
+
+# The number of voters. Lowering it removes members. 0 stops the cluster, and keeps its members.
+replicas: 3
+
+# Whether the pods may create a cluster if all volumes are empty. Set it to false to start from a backup.
+bootstrap: true
+
+image:
+  repository: lockkeeper
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# These cannot be changed after the installation. A volume holds the database, four backups and a restore's copies.
+storage:
+  size: 16Gi
+  # Default: the cluster's default class.
+  className: ""
+
+# Flags for etcd, such as `quota-backend-bytes: "8589934592"`. Quote large numbers. The quota, the compaction, the
+# timing and the request size are stored in the cluster, so to undo one, set it to its default instead of removing it.
+etcdFlags: {}
+
+# The name of a Secret whose key `password` becomes the password of etcd's root user. This enables etcd's
+# authentication, and opens port 2479 for TLS clients that have a password but no certificate.
+rootPasswordSecret: ""
+
+# Both need the Prometheus Operator. The alerts cover all releases, so enable them in only one.
+monitoring:
+  serviceMonitor: false
+  alerts: false
+  # The labels by which your Prometheus selects these objects.
+  labels: {}
+
+resources:
+  requests: { cpu: 100m, memory: 512Mi }
+
+# `ScheduleAnyway` prefers different nodes and zones. `DoNotSchedule` requires different nodes.
+nodeSpread: ScheduleAnyway
+
+# Set the IDs to null on OpenShift, which assigns its own.
+podSecurityContext:
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+
+clusterDomain: cluster.local
+nodeSelector: {}
+affinity: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}

@@ -1,0 +1,169 @@
+/** Checks the chart's bootstrap, its commands, its options and its recovery procedures on a real kubelet. */
+import { createPrivateKey, X509Certificate } from 'node:crypto'
+import t from 'tap'
+import { buildWorkload } from '../../soak/workload.ts'
+import { until } from '../../support/until.ts'
+import {
+  BLACK_HOLE, BUSYBOX, CHART, ChartRelease, install, listPods, RESTRICTED_CONTAINER, run, StaticRelease
+} from './release.ts'
+import type { Release } from './release.ts'
+
+const DATA_MOUNT = { name: 'data', mountPath: '/data' }
+const PKI = '/var/lib/lockkeeper/member/pki'
+const MEMBER_CERTIFICATE = `--cacert=${PKI}/ca.crt --cert=${PKI}/etcd.crt --key=${PKI}/etcd.key`
+
+/** Kills the founder while it stages its data, and as it commits. node.test.ts covers each write to the claim. */
+const KILL_FOUNDER = `cd /data; mkdir -p killed
+for file in etcd/bootstrap member.json; do
+  until [ -e member/volume-id -a -e member/$file ]; do usleep 2000; done
+  kill -9 $(ps | awk '/lockkeeper ru[n]|bin.etc[d]/ { print $1 }') && touch killed/\${file#*/}
+done; sleep inf`
+
+async function etcdctl (release: Release, pod: string, args: string): Promise<string> {
+  const tls = release instanceof ChartRelease ? `--endpoints=https://localhost:2379 ${MEMBER_CERTIFICATE} ` : ''
+  return (await release.kubectl(`exec ${pod} --container=etcd -- etcdctl ${tls}${args}`)).trim()
+}
+
+async function readSecret (release: Release, name: string): Promise<Record<string, string>> {
+  const json = await release.kubectl(`get secret ${name} --output=jsonpath={.data}`)
+  const data = JSON.parse(json) as Record<string, string>
+  return Object.fromEntries(Object.entries(data).map(([key, value]) => [key, atob(value)]))
+}
+
+async function readVolume (release: Release, claimName: string, file: string): Promise<Buffer> {
+  const container = { name: 'reader', image: BUSYBOX, command: ['sleep', 'inf'], volumeMounts: [DATA_MOUNT] }
+  const spec = { containers: [container], volumes: [{ name: 'data', persistentVolumeClaim: { claimName } }] }
+  await release.kubectl(`run reader --image=${BUSYBOX} --overrides`, [JSON.stringify({ spec })])
+  await release.kubectl('wait pod/reader --for=condition=Ready --timeout=2m')
+  return Buffer.from(await release.kubectl(`exec reader -- base64 /data/${file}`), 'base64')
+}
+
+async function waitForOutage (release: ChartRelease): Promise<void> {
+  // Without quorum, a server can verify only a token that it has cached.
+  await release.waitForReason('etcd-0', 'NoQuorum|TokenStoreUnavailable')
+  await until('no pod is ready', async () =>
+    await release.kubectl('get statefulset/etcd --output=jsonpath={.status.readyReplicas}') === '')
+}
+
+buildWorkload()
+
+t.test('the chart passes helm lint, and its schema rejects bad values', async t => {
+  const options = ['--set=rootPasswordSecret=root,monitoring.serviceMonitor=true,monitoring.alerts=true']
+  for (const flags of [[], options]) await t.resolves(run('helm', ['lint', '--strict', CHART, ...flags]))
+  for (const value of ['replica=5', 'etcdFlags.initial-cluster-state=new', 'etcdFlags.log-level=error']) {
+    await t.rejects(run('helm', ['template', CHART, `--set=${value}`]), /schema/)
+  }
+})
+
+t.test('a founder that is killed during the bootstrap creates one cluster', async t => {
+  const release = new ChartRelease()
+  await release.createNamespace(t)
+  await release.apply({ replicas: 0 })
+  const killer = {
+    name: 'killer', image: BUSYBOX, command: ['sh', '-c', `trap exit TERM; (${KILL_FOUNDER}) & wait`],
+    securityContext: RESTRICTED_CONTAINER, volumeMounts: [DATA_MOUNT]
+  }
+  const spec = { replicas: 3, template: { spec: { shareProcessNamespace: true, containers: [killer] } } }
+  await release.kubectl('patch statefulset/etcd --patch', [JSON.stringify({ spec })])
+  await release.startClients(t)
+  const clusterId = await release.waitUntilWhole()
+  const listKills = async (pod: string): Promise<string> => release.kubectl(`exec ${pod} -c killer -- ls /data/killed`)
+  const kills = await Promise.all(listPods(3).map(listKills))
+  t.same(kills.join('').split('\n').sort(), ['', 'bootstrap', 'member.json'])
+  t.same(release.listClusterIds(), [clusterId])
+  t.match(await release.kubectl('get configmap etcd-claim --output=jsonpath={.data}'), clusterId)
+})
+
+t.test('a running release', async t => {
+  const release = await install(t, new ChartRelease())
+  let backup = Buffer.of()
+
+  await t.test('passes helm test, and runs the commands through kubectl exec', async t => {
+    t.match(await release.helm('test', 'etcd'), 'Succeeded')
+    t.match(JSON.parse(String(await release.lockkeeper('etcd-0', 'status --json'))), { failureTolerance: 1 })
+    t.has(JSON.parse(String(await release.lockkeeper('etcd-1', 'doctor --json'))), { ok: true })
+    await t.resolves(release.lockkeeper('etcd-2', 'defrag'))
+  })
+
+  await t.test('has no CA key in its Secrets, and refills them', async t => {
+    const before = await readSecret(release, 'etcd-client')
+    t.same(Object.keys(before).sort(), ['ca.crt', 'tls.crt', 'tls.key'])
+    t.notOk(new X509Certificate(before['ca.crt']!).checkPrivateKey(createPrivateKey(before['tls.key']!)))
+    await release.kubectl('patch secret etcd-client --patch', ['{"data": {"tls.crt": null}}'])
+    await until('the certificate is reissued', async () => 'tls.crt' in await readSecret(release, 'etcd-client'))
+    t.equal((await readSecret(release, 'etcd-client'))['ca.crt'], before['ca.crt'])
+  })
+
+  await t.test('is restored from the survivor after losing two volumes', async t => {
+    await etcdctl(release, 'etcd-1', 'put k survived')
+    await release.loseVolumes('etcd-0', 'etcd-2')
+    await waitForOutage(release)
+    await release.lockkeeper('etcd-1', 'restore --yes --from-local-data')
+    await release.waitUntilWhole()
+    t.equal(await etcdctl(release, 'etcd-0', 'get k --print-value-only'), 'survived')
+  })
+
+  await t.test('refuses a restore while it has quorum', async t => {
+    await etcdctl(release, 'etcd-0', 'put k backed-up')
+    backup = Buffer.from(await release.lockkeeper('etcd-0', 'backup -'))
+    await etcdctl(release, 'etcd-0', 'put k lost')
+    await t.rejects(release.lockkeeper('etcd-0', 'restore --yes -', backup), /has quorum/)
+  })
+
+  await t.test('refuses a restore or a drill on an empty pod that cannot reach the others', async t => {
+    const hostnames = ['etcd-1', 'etcd-2'].map(pod => `${pod}.${release.peerDomain}`)
+    await release.withPodSpec({ hostAliases: [{ ip: BLACK_HOLE, hostnames }] }, async () => {
+      await release.loseVolumes('etcd-0')
+      await release.waitForReason('etcd-0', 'ServerUnreachable')
+      await t.rejects(release.lockkeeper('etcd-0', 'restore --yes -', backup), /a pod is ready/)
+      await t.rejects(release.lockkeeper('etcd-0', 'restore --yes --no-fence -', backup), /cannot use --no-fence/)
+    })
+    await release.kubectl('delete pod etcd-0')
+    await release.waitUntilWhole()
+  })
+
+  await t.test('is restored from a backup on an empty pod, and the survivor rejoins', async t => {
+    await release.loseVolumes('etcd-0', 'etcd-1')
+    await waitForOutage(release)
+    await release.lockkeeper('etcd-0', 'restore --yes -', backup)
+    await release.waitUntilWhole()
+    t.equal(await etcdctl(release, 'etcd-2', 'get k --print-value-only'), 'backed-up')
+    t.equal(release.listClusterIds().length, 3, 'only the restores created clusters')
+    t.same(release.checkHistory(), [])
+  })
+
+  await t.test('does not start over after losing all volumes, until it is reinstalled', async t => {
+    await release.loseVolumes(...listPods(3))
+    await release.waitForReason('etcd-0', 'PreviousClusterFound')
+    await release.uninstall()
+    await release.apply()
+    await t.resolves(release.kubectl('rollout status statefulset/etcd --timeout=4m'))
+  })
+})
+
+t.test('a snapshot of another chart is restored, and serves clients that have only a password', async t => {
+  const source = new StaticRelease()
+  await source.createNamespace(t)
+  await source.apply({ replicas: 1 })
+  await until('the source serves', async () => etcdctl(source, 'etcd-0', 'put k migrated'))
+  await etcdctl(source, 'etcd-0', 'snapshot save /data/snapshot.db')
+  await source.uninstall()
+  const snapshot = await readVolume(source, 'data-etcd-0', 'snapshot.db')
+
+  const release = new ChartRelease()
+  release.values = { bootstrap: false, rootPasswordSecret: 'root' }
+  await release.createNamespace(t)
+  await release.kubectl('create secret generic root --from-literal=password=correct')
+  await release.apply()
+  await release.waitForReason('etcd-0', 'BootstrapDisabled')
+  await release.lockkeeper('etcd-0', 'restore --yes --new-ca -', snapshot)
+  await release.startClients(t)
+  await release.waitUntilWhole()
+
+  const read = async (flags: string): Promise<string> => release.kubectl('exec etcd-1 -- etcdctl get k ' +
+    '--dial-timeout=30s --command-timeout=30s ' +
+    `--print-value-only --endpoints=https://etcd.${release.namespace}.svc:2479 --cacert=${PKI}/ca.crt${flags}`)
+  t.equal(await until('the password works', async () => read(' --user=root:correct')), 'migrated\n')
+  await t.rejects(read(' --user=root:wrong'), /authentication failed/)
+  await t.rejects(read(''), /user name is empty/)
+})

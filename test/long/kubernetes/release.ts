@@ -1,0 +1,217 @@
+/**
+ * An etcd StatefulSet in its own namespace, with a client on every pod. Requires kubectl, helm, Go, and a cluster with
+ * a default storage class that can run the images KUBERNETES_IMAGE (default: the chart's) and KUBERNETES_BUSYBOX.
+ */
+import { execFile } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
+import { errorMessage } from '../../../src/lib/errors.ts'
+import { VERSION } from '../../../src/lib/version.ts'
+import { findMembers } from '../../soak/history.ts'
+import type { Operation } from '../../soak/history.ts'
+import { checkPendingMembers, checkRevisions } from '../../soak/rules.ts'
+import { checkLinearizability, startClient, WORKLOAD } from '../../soak/workload.ts'
+import type { Teardown } from '../../support/etcd.ts'
+import { REPO_ROOT } from '../../support/executable.ts'
+import { until } from '../../support/until.ts'
+
+export const CHART = join(REPO_ROOT, 'deploy/helm/lockkeeper')
+export const IMAGE = process.env['KUBERNETES_IMAGE'] ?? `lockkeeper:${VERSION}`
+export const BUSYBOX = process.env['KUBERNETES_BUSYBOX'] ?? 'busybox:1'
+/** Reserved for documentation (RFC 5737), so it never responds. */
+export const BLACK_HOLE = '192.0.2.1'
+export const RESTRICTED_CONTAINER = { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } }
+export const ON_DELETE = { type: 'OnDelete', rollingUpdate: null }
+const MAX_REPLICAS = 5
+const POLL_INTERVAL_MS = 2_000
+
+export type Values = Readonly<Record<string, string | number | boolean>>
+
+/** Runs a program, and returns its stdout. */
+export async function run (program: string, args: readonly string[], input?: string | Buffer): Promise<Buffer> {
+  const running = promisify(execFile)(program, args, { encoding: 'buffer', maxBuffer: 1e9 })
+  running.child.stdin?.on('error', () => {}).end(input)
+  return running.then(({ stdout }) => stdout, (error: unknown) => { throw new Error(errorMessage(error)) })
+}
+
+export abstract class Release {
+  readonly namespace = `lockkeeper-${randomBytes(3).toString('hex')}`
+  readonly peerDomain = `etcd-peers.${this.namespace}.svc.cluster.local`
+  readonly operations: Operation[] = []
+  /** How long the cluster may take to become whole. */
+  abstract readonly timeoutMs: number
+
+  /** Installs or upgrades the release. `snapshotCount` is an etcd flag, to force a rollout. */
+  abstract apply (options?: { readonly replicas?: number, readonly snapshotCount?: number }): Promise<void>
+  /** Keeps the volumes. */
+  abstract uninstall (): Promise<void>
+  protected abstract readonly isSecure: boolean
+
+  /** Runs kubectl in the namespace. The first argument is split at spaces. */
+  async kubectl (command: string, args: readonly string[] = [], input?: string | Buffer): Promise<string> {
+    return String(await run('kubectl', [`--namespace=${this.namespace}`, ...command.split(' '), ...args], input))
+  }
+
+  async createNamespace (t: Teardown): Promise<void> {
+    await this.kubectl(`create namespace ${this.namespace}`)
+    t.teardown(async () => this.kubectl(`delete namespace ${this.namespace} --wait=false`))
+    if (!this.isSecure) return
+    await this.kubectl(`label namespace ${this.namespace} pod-security.kubernetes.io/enforce=restricted`)
+  }
+
+  /** Starts the soak test's clients in a pod. They use the client Secret, as it is at that time. */
+  async startClients (t: Teardown): Promise<void> {
+    const items = [['ca.crt', 'ca.crt'], ['tls.crt', 'client.crt'], ['tls.key', 'client.key']]
+      .map(([key, path]) => ({ key, path }))
+    const spec = {
+      terminationGracePeriodSeconds: 0,
+      securityContext: { runAsNonRoot: true, runAsUser: 65532, seccompProfile: { type: 'RuntimeDefault' } },
+      containers: [{
+        name: 'client', image: BUSYBOX, command: ['sleep', 'inf'], securityContext: RESTRICTED_CONTAINER,
+        volumeMounts: [{ name: 'work', mountPath: '/work' }, { name: 'secret', mountPath: '/secret' }]
+      }],
+      volumes: [
+        { name: 'work', emptyDir: {} },
+        { name: 'secret', secret: { secretName: 'etcd-client', items, optional: !this.isSecure } }
+      ]
+    }
+    const pod = { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'client' }, spec }
+    await this.kubectl('create --filename=-', [], JSON.stringify(pod))
+    await this.kubectl('wait pod/client --for=condition=Ready --timeout=3m')
+    const install = 'cat > /work/workload && chmod +x /work/workload && cp -rL /secret /work/certs'
+    await this.kubectl('exec --stdin client -- sh -c', [install], await readFile(WORKLOAD))
+    const command = ['kubectl', `--namespace=${this.namespace}`, 'exec', '--stdin', 'client', '--', '/work/workload']
+    for (const name of listPods(MAX_REPLICAS)) {
+      const options = { name, endpoint: `${name}.${this.peerDomain}:2379`, certDir: this.isSecure ? '/work/certs' : '' }
+      t.teardown(startClient({ ...options, command }, this.operations))
+    }
+  }
+
+  /** Waits until the pods are ready, accept writes and are the only members, all voters. Returns their cluster's ID. */
+  async waitUntilWhole (replicas = 3): Promise<string> {
+    const pods = listPods(replicas)
+    await this.kubectl(`rollout status statefulset/etcd --timeout=${this.timeoutMs}ms`)
+    const firstIndex = this.operations.length
+    return until(`${pods.join(', ')} are the voters, and accept writes`, () => {
+      const writes = this.operations.slice(firstIndex).filter(({ kind }) => kind === 'put')
+      const clusterIds = new Set(pods.map(pod => writes.findLast(({ client }) => client === pod)?.clusterId))
+      const [clusterId] = clusterIds
+      if (clusterId === undefined || clusterIds.size > 1) return false
+      const names = findMembers(this.operations, clusterId).map(({ name, isLearner }) => isLearner ? 'learner' : name)
+      return names.sort().join() === pods.join() && clusterId
+    }, this.timeoutMs)
+  }
+
+  /** Returns the IDs of all clusters that have served a client. */
+  listClusterIds (): string[] {
+    return [...new Set(this.operations.flatMap(({ clusterId }) => clusterId ?? []))]
+  }
+
+  /** Describes the lost writes and the concurrent joins in the clients' history. */
+  checkHistory (): string[] {
+    return [checkLinearizability, checkRevisions, checkPendingMembers].flatMap(check => check(this.operations))
+  }
+
+  /** Deletes pods together with their volumes. */
+  async loseVolumes (...pods: readonly string[]): Promise<void> {
+    await this.kubectl('delete', pods.flatMap(pod => [`pvc/data-${pod}`, `pod/${pod}`]))
+  }
+
+  /** Changes the template of the pods that are created during `action`. */
+  async withPodSpec (spec: object, action: () => Promise<unknown>): Promise<void> {
+    const original = JSON.parse(await this.kubectl('get statefulset/etcd --output=jsonpath={.spec}')) as
+      Record<string, unknown>
+    const patch = { spec: { updateStrategy: ON_DELETE, template: { spec } } }
+    await this.kubectl('patch statefulset/etcd --patch', [JSON.stringify(patch)])
+    await action()
+    const undo = ['template', 'updateStrategy']
+      .map(key => ({ op: 'replace', path: `/spec/${key}`, value: original[key] }))
+    await this.kubectl('patch statefulset/etcd --type=json --patch', [JSON.stringify(undo)])
+  }
+}
+
+export function listPods (replicas: number): string[] {
+  return Array.from({ length: replicas }, (_, ordinal) => `etcd-${ordinal}`)
+}
+
+export class ChartRelease extends Release {
+  readonly timeoutMs = 240_000
+  protected readonly isSecure = true
+  values: Values = {}
+
+  async helm (...args: readonly string[]): Promise<string> {
+    return String(await run('helm', [`--namespace=${this.namespace}`, ...args]))
+  }
+
+  async apply ({ replicas = 3, snapshotCount = 10_000 } = {}): Promise<void> {
+    const [, repository = '', tag = ''] = /^(.*):(.*)$/.exec(IMAGE) ?? []
+    const values = {
+      replicas, 'etcdFlags.snapshot-count': snapshotCount, 'image.repository': repository,
+      // Several releases share a small node.
+      'resources.requests.cpu': '10m', ...this.values
+    }
+    const flags = Object.entries(values).map(([name, value]) => `--set=${name}=${String(value)}`)
+    await this.helm('upgrade', '--install', 'etcd', CHART, `--set-string=image.tag=${tag}`, ...flags)
+  }
+
+  async uninstall (): Promise<void> {
+    await this.helm('uninstall', 'etcd', '--cascade=foreground')
+    await this.kubectl('wait --for=delete statefulset/etcd service/etcd service/etcd-peers --timeout=3m')
+  }
+
+  /** Runs a `lockkeeper` command in a pod, and returns its stdout. */
+  async lockkeeper (pod: string, command: string, input?: Buffer): Promise<Buffer> {
+    const exec = [`--namespace=${this.namespace}`, 'exec', '--stdin', '--container=etcd', pod]
+    return run('kubectl', [...exec, '--', 'lockkeeper', ...command.split(' ')], input)
+  }
+
+  /**
+   * Waits until the current instance of a pod has logged why it waits, and optionally has an Event for it.
+   * @param reason a regular expression
+   */
+  async waitForReason (pod: string, reason: string, { hasEvent = true } = {}): Promise<void> {
+    await until(`${pod} reports ${reason}`, async () => {
+      await sleep(POLL_INTERVAL_MS)
+      const uid = await this.kubectl(`get pod ${pod} --output=jsonpath={.metadata.uid}`)
+      const events = await this.kubectl(`get events --field-selector=involvedObject.uid=${uid}`)
+      const log = await this.kubectl(`logs ${pod} --container=etcd`)
+      const [, logged] = new RegExp(`"event":"pod-waiting","reason":"(${reason})"`).exec(log) ?? []
+      return logged !== undefined && (!hasEvent || events.includes(logged))
+    }, this.timeoutMs)
+  }
+}
+
+export class StaticRelease extends Release {
+  readonly timeoutMs = 60_000
+  protected readonly isSecure = false
+
+  async apply ({ replicas = 3, snapshotCount = 10_000 } = {}): Promise<void> {
+    const variables: Values = {
+      IMAGE,
+      DOMAIN: this.peerDomain,
+      REPLICAS: replicas,
+      MEMBERS: listPods(replicas).map(name => `${name}=http://${name}.${this.peerDomain}:2380`).join(),
+      SNAPSHOT_COUNT: snapshotCount
+    }
+    const template = await readFile(join(import.meta.dirname, 'static.yaml'), 'utf8')
+    const manifest = template.replace(/\$(\w+)/g, (_, name: string) => String(variables[name]))
+    await this.kubectl('apply --filename=-', [], manifest)
+  }
+
+  async uninstall (): Promise<void> {
+    await this.kubectl('delete statefulset/etcd service/etcd-peers --cascade=foreground')
+  }
+}
+
+/** Installs three members, starts the clients, and waits until they can write. */
+export async function install<R extends Release> (t: Teardown, release: R): Promise<R> {
+  await release.createNamespace(t)
+  await release.apply()
+  await release.kubectl('rollout status statefulset/etcd --timeout=4m')
+  await release.startClients(t)
+  await release.waitUntilWhole()
+  return release
+}
