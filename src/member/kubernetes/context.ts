@@ -15,7 +15,9 @@ const ROUTINE_REASONS = [
 ]
 const ROUTINE_WAIT_MS = 20_000
 /** The reasons for which a pod may wait forever if the cluster has lost its quorum. */
-const QUORUM_REASONS = ['WaitingForToken', 'ServerUnreachable', 'NoQuorum', 'NoLeader', 'TokenStoreUnavailable']
+const QUORUM_REASONS = [
+  'WaitingForToken', 'ServerUnreachable', 'NoQuorum', 'NoLeader', 'EtcdUnreachable', 'TokenStoreUnavailable'
+]
 const RECOVERY_HINT = '. If most volumes are lost, see "Recover from lost quorum" in docs/kubernetes.md'
 
 export interface PodContext {

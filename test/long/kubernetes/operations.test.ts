@@ -39,8 +39,8 @@ async function readVolume (release: Release, claimName: string, file: string): P
 }
 
 async function waitForOutage (release: ChartRelease): Promise<void> {
-  // Without quorum, a server can verify only a token that it has cached.
-  await release.waitForReason('etcd-0', 'NoQuorum|TokenStoreUnavailable')
+  // The reason depends on which of the surviving server's calls to etcd fails first.
+  await release.waitForReason('etcd-0', 'NoQuorum|EtcdUnreachable|TokenStoreUnavailable|ServerUnreachable')
   await until('no pod is ready', async () =>
     await release.kubectl('get statefulset/etcd --output=jsonpath={.status.readyReplicas}') === '')
 }
