@@ -10,7 +10,7 @@ import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'
 import type { ClusterAddresses, FenceState } from '../member/fencing/records.ts'
 import { rejoinHint } from '../member/remediation.ts'
 import { findRejoinCommand } from '../member/state/directory.ts'
-import { isAdmitted, readMemberFile } from '../member/state/member-file.ts'
+import { isAdmitted, readMemberFile, readMoveAsideId } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import { errorFinding, unavailableFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
@@ -30,6 +30,13 @@ export async function diagnoseOutage (cluster: DoctorContext): Promise<Finding> 
   }
   return errorFinding('MemberFenced', `${member.node} is fenced: ${describeFence(notice)}.`,
     `${fenceRemediation(dataDir, member, command)}.`)
+}
+
+/** Reports a member directory without an active member, on a host that therefore knows no cluster. */
+export async function diagnoseMissingMember (dataDir: string): Promise<Finding> {
+  const hint = rejoinHint(await readMoveAsideId(dataDir), findRejoinCommand(dataDir))
+  return errorFinding('MemberMissing',
+    `The member in ${dataDir} has not joined yet, has left, or has lost its data.`, `${hint}.`)
 }
 
 /** Another cluster with a copy of this one's data. */

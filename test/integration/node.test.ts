@@ -13,6 +13,7 @@ import type { PodContext } from '../../src/member/kubernetes/context.ts'
 import { ReleaseObjects } from '../../src/member/kubernetes/objects.ts'
 import { prepareVolume, VOLUME_ID_FILE } from '../../src/member/kubernetes/volume.ts'
 import { readDataIds } from '../../src/member/state/directory.ts'
+import { reserveMemberDir } from '../../src/member/state/member-file.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { lockkeeper, startCommand, temporaryDirectory } from '../support/server.ts'
@@ -37,6 +38,14 @@ t.test('`run` bootstraps or joins, serves the API, and restarts without --init o
   await startCommand(t, [...secondFlags, '--log-level=debug']).waitForLog({ event: 'member-voter' })
   const status = JSON.parse((await lockkeeper('status', '--json', `--data-dir=${second}`)).stdout) as StatusOutput
   t.same(status.members.map(({ name, role }) => `${name} ${role}`).sort(), ['a voter', 'b voter'])
+})
+
+t.test('doctor tells a host that has lost its data how to rejoin', async t => {
+  const dataDir = await temporaryDirectory(t)
+  await reserveMemberDir(dataDir)
+  const { code, stdout } = await lockkeeper('doctor', '--json', `--data-dir=${dataDir}`)
+  t.equal(code, 1)
+  t.match(JSON.parse(stdout), { findings: [{ code: 'MemberMissing', remediation: '--token-file -' }] })
 })
 
 interface ConfigMap {

@@ -8,11 +8,12 @@ import { checkCluster } from '../../doctor/cluster-survey.ts'
 import type { Report } from '../../doctor/cluster-survey.ts'
 import { checkHost } from '../../doctor/host-survey.ts'
 import { omitExplainedExit } from '../../doctor/host.ts'
+import { diagnoseMissingMember } from '../../doctor/recovery.ts'
 import { formatProtection } from '../../k0s/protection.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { formatBackupStatus } from '../../member/backup/status.ts'
 import { readLastFailure } from '../../member/install/systemd.ts'
-import { asMemberOwner } from '../../member/state/member-file.ts'
+import { asMemberOwner, isMemberDirReserved } from '../../member/state/member-file.ts'
 import { errorFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
@@ -22,7 +23,7 @@ import { findLocalNode } from '../node.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { printResult } from '../output/result.ts'
-import { dropPrivilegesForNode } from '../state-owner.ts'
+import { dropPrivilegesForNode, listCandidateDirs } from '../state-owner.ts'
 
 const JOURNAL_TIMEOUT_MS = 5_000
 const SEVERITY_WIDTH = 'WARNING  '.length
@@ -64,7 +65,12 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   const timeout = sleep(JOURNAL_TIMEOUT_MS, undefined)
   const serviceFailure = await Promise.race([readLastFailure('etcd').catch(() => undefined), timeout])
   const flags = { ...requested, dataDir: dropPrivilegesForNode(requested.dataDir) }
-  const memberDir = flags.etcdEndpoints === undefined ? (await findLocalNode(flags))?.memberDir : undefined
+  const node = flags.etcdEndpoints === undefined ? await findLocalNode(flags) : undefined
+  const memberDir = node?.memberDir
+  if (node === undefined && flags.etcdEndpoints === undefined) {
+    const reservedDir = listCandidateDirs(flags.dataDir).find(isMemberDirReserved)
+    if (reservedDir !== undefined) return { findings: [await diagnoseMissingMember(reservedDir)] }
+  }
   const runChecks = async (cluster: Cluster): Promise<Report> =>
     checkCluster(cluster, await readConfirmedView(cluster.views))
   if (memberDir === undefined || !existsSync(memberDir)) return withCluster(flags, runChecks)
