@@ -23,10 +23,10 @@ const [CLIENT_PORT, PASSWORD_PORT, PLAIN_PORT] = [2379, 2479, 2378]
 const PLAIN_URL = `http://127.0.0.1:${PLAIN_PORT}`
 const CHECK_TIMEOUT_MS = 2_000
 
-/** Returns the etcd flags that add the plain port. */
-export function listPasswordFlags (pod: Pod): string[] {
+/** Returns the etcd flags for the client ports. Unlike on a host, they are fixed, because the Service names them. */
+export function listClientFlags (pod: Pod): string[] {
   return [
-    `--listen-client-urls=https://0.0.0.0:${CLIENT_PORT},${PLAIN_URL}`,
+    `--listen-client-urls=https://0.0.0.0:${CLIENT_PORT}${pod.passwordFile === undefined ? '' : `,${PLAIN_URL}`}`,
     `--advertise-client-urls=${podUrl(pod, CLIENT_PORT)}`
   ]
 }

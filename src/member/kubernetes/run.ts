@@ -17,7 +17,7 @@ import { serverMemberDir } from '../state/discovery.ts'
 import { createReporter } from './context.ts'
 import type { PodContext } from './context.ts'
 import { ReleaseObjects } from './objects.ts'
-import { listPasswordFlags, PasswordPort } from './passwords.ts'
+import { listClientFlags, PasswordPort } from './passwords.ts'
 import { listPodNames, podUrl } from './pod.ts'
 import { leaveIfSurplus, reconcile } from './reconcile.ts'
 import { HOLD_LOCK, POD_LOCK } from './restore.ts'
@@ -32,7 +32,7 @@ const PASSWORD_RETRY_MS = 500
 /** Runs the pod's node until `signal` aborts. */
 export async function runPod (options: Pick<PodContext, 'pod' | 'flags' | 'logger' | 'signal'>): Promise<void> {
   const { pod, logger, signal } = options
-  const etcdFlags = [...pod.passwordFile === undefined ? [] : listPasswordFlags(pod), ...options.flags.etcdFlags]
+  const etcdFlags = [...listClientFlags(pod), ...options.flags.etcdFlags]
   const flags = { ...options.flags, name: pod.name, peerUrl: podUrl(pod, PEER_PORT), etcdFlags }
   const objects = new ReleaseObjects(pod)
   const report = createReporter(objects, logger)

@@ -97,11 +97,12 @@ export abstract class Release {
     const firstIndex = this.operations.length
     return until(`${pods.join(', ')} are the voters, and accept writes`, () => {
       const writes = this.operations.slice(firstIndex).filter(({ kind }) => kind === 'put')
-      const clusterIds = new Set(pods.map(pod => writes.findLast(({ client }) => client === pod)?.clusterId))
-      const [clusterId] = clusterIds
-      if (clusterId === undefined || clusterIds.size > 1) return false
+      const latest = pods.map(pod => writes.findLast(({ client }) => client === pod))
+      const [clusterId, ...others] = new Set(latest.map(write => write?.clusterId))
+      if (clusterId === undefined || others.length > 0) throw new Error(`the last writes are ${JSON.stringify(latest)}`)
       const names = findMembers(this.operations, clusterId).map(({ name, isLearner }) => isLearner ? 'learner' : name)
-      return names.sort().join() === pods.join() && clusterId
+      if (names.sort().join() !== pods.join()) throw new Error(`the members are ${names.join(', ')}`)
+      return clusterId
     }, this.timeoutMs)
   }
 
