@@ -71,21 +71,22 @@ export abstract class Release {
       securityContext: { runAsNonRoot: true, runAsUser: 65532, seccompProfile: { type: 'RuntimeDefault' } },
       containers: [{
         name: 'client', image: BUSYBOX, command: ['sleep', 'inf'], securityContext: RESTRICTED_CONTAINER,
-        volumeMounts: [{ name: 'work', mountPath: '/work' }, { name: 'secret', mountPath: '/secret' }]
+        volumeMounts: [{ name: 'scratch', mountPath: '/scratch' }, { name: 'secret', mountPath: '/secret' }]
       }],
       volumes: [
-        { name: 'work', emptyDir: {} },
+        { name: 'scratch', emptyDir: {} },
         { name: 'secret', secret: { secretName: 'etcd-client', items, optional: !this.isSecure } }
       ]
     }
     const pod = { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'client' }, spec }
     await this.kubectl('create --filename=-', [], JSON.stringify(pod))
     await this.kubectl('wait pod/client --for=condition=Ready --timeout=3m')
-    const install = 'cat > /work/workload && chmod +x /work/workload && cp -rL /secret /work/certs'
+    const install = 'cat > /scratch/workload && chmod +x /scratch/workload && cp -rL /secret /scratch/certs'
     await this.kubectl('exec --stdin client -- sh -c', [install], await readFile(WORKLOAD))
-    const command = ['kubectl', `--namespace=${this.namespace}`, 'exec', '--stdin', 'client', '--', '/work/workload']
+    const command = `kubectl --namespace=${this.namespace} exec --stdin client -- /scratch/workload`.split(' ')
+    const certDir = this.isSecure ? '/scratch/certs' : ''
     for (const name of listPods(MAX_REPLICAS)) {
-      const options = { name, endpoint: `${name}.${this.peerDomain}:2379`, certDir: this.isSecure ? '/work/certs' : '' }
+      const options = { name, endpoint: `${name}.${this.peerDomain}:2379`, certDir }
       t.teardown(startClient({ ...options, command }, this.operations))
     }
   }
