@@ -16,6 +16,7 @@ import type { RestoreHost, RestoreTools } from '../restore/host.ts'
 import { stageRestore } from '../restore/stage.ts'
 import { serverMemberDir } from '../state/discovery.ts'
 import { ReleaseObjects } from './objects.ts'
+import { listClientFlags } from './passwords.ts'
 import { podUrl } from './pod.ts'
 import type { Pod } from './pod.ts'
 import { VOLUME_ID_FILE } from './volume.ts'
@@ -30,6 +31,7 @@ const POLL_INTERVAL_MS = 200
 export function openPodHost (pod: Pod): RestoreHost {
   const dataDir = serverMemberDir(process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
   const objects = new ReleaseObjects(pod)
+  const etcdFlags = listClientFlags(pod)
   let releaseHold: (() => void) | undefined
   const waitUntil = async (isMet: () => Promise<boolean>, signal: AbortSignal): Promise<void> => {
     await pollUntil(isMet, { intervalMs: POLL_INTERVAL_MS, signal })
@@ -38,7 +40,7 @@ export function openPodHost (pod: Pod): RestoreHost {
   return {
     dataDir,
     flags: { name: pod.name, peerUrl: podUrl(pod, PEER_PORT) },
-    etcdFlags: [],
+    etcdFlags,
     endDrillCommand: '`helm uninstall`, and delete the release\'s volumes',
     addNodesHint: 'The other pods rejoin by themselves.',
     check: async () => { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
@@ -60,7 +62,7 @@ export function openPodHost (pod: Pod): RestoreHost {
       }), verifyStep('wait until the member serves', async ({ signal }) => {
         await rm(join(dataDir, VOLUME_ID_FILE), { force: true })
         releaseHold?.()
-        await waitUntil(async () => (await checkVoter(dataDir, parseExtraFlags([]))).ok, signal)
+        await waitUntil(async () => (await checkVoter(dataDir, parseExtraFlags(etcdFlags))).ok, signal)
       })],
       summarize: async () => `${pod.name} serves cluster ${clusterId}.`
     })

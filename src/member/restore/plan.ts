@@ -24,7 +24,7 @@ import { isLocalPeerUrl } from '../join/address-change.ts'
 import { checkEtcdConfig } from '../join/preflight/etcd-config.ts'
 import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../join/urls.ts'
 import type { GrantedCas } from '../state/certificates.ts'
-import { asMemberOwner } from '../state/member-file.ts'
+import { asMemberOwner, readMemberFile } from '../state/member-file.ts'
 import { commitRestore, completeRestore, isHalfApplied, readRestoreRecord, stagingPath } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
 import { planFinish, RERUN_HINT } from './finish.ts'
@@ -239,8 +239,10 @@ async function chooseIdentity (restore: Restore): Promise<MemberIdentity> {
   const isReusable = local !== undefined && isLocalPeerUrl(local.member, parseExtraFlags(etcdFlags))
   const previous = isReusable ? local.member : undefined
   const peerUrl = flags.peerUrl ?? previous?.peerUrl ?? await choosePeerUrl(source.peerUrls, dataDir)
-  const isSameHost = previous !== undefined && urlHost(previous.peerUrl) === urlHost(peerUrl)
-  const clientUrl = isSameHost ? previous.clientUrl : await chooseClientUrl(peerUrl)
+  // A joiner that still waits for admission has also recorded a client port, and keeps it reserved.
+  const recorded = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
+  const isSameHost = recorded !== undefined && urlHost(recorded.peerUrl) === urlHost(peerUrl)
+  const clientUrl = isSameHost ? recorded.clientUrl : await chooseClientUrl(peerUrl)
   return { node: flags.name ?? previous?.node ?? hostname(), ...toPeerAddress(peerUrl), clientUrl }
 }
 

@@ -119,3 +119,17 @@ t.test('a restore on a new host', async t => {
     await rejoin(spare, [second, third])
   })
 })
+
+t.test('a restore on a host that is waiting to join serves on the standard port', async t => {
+  const machines = await bootCluster(t, { etcdVersion: '3.6.17', spares: 1 })
+  const [first, second, third, spare] = machines as [Machine, Machine, Machine, Machine]
+  const token = await createToken(first)
+  await first.mustRun('lockkeeper backup backup.tgz')
+  await transfer(first, spare, 'backup.tgz')
+  await first.mustRun('lockkeeper pause')
+  await spare.mustRun(`./lockkeeper install member ${token} > log 2>&1 & pid=$!
+    until test -e /var/lib/etcd/member.json || ! kill -0 $pid; do sleep 0.1; done; kill -KILL $pid`)
+  await Promise.all([first, second, third].map(async machine => machine.cutPower()))
+  await spare.mustRun('./lockkeeper restore --yes backup.tgz')
+  t.equal(await readKey(spare), 'saved')
+})

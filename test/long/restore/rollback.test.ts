@@ -1,3 +1,4 @@
+/** Rolls back a rejoin after a restore. Requires root, systemd, iproute2 and Go. */
 import t from 'tap'
 import { buildExecutable } from '../../support/executable.ts'
 import { install, writeDropIn } from '../install/helpers.ts'
