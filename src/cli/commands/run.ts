@@ -2,7 +2,7 @@
 import { Command } from 'commander'
 import { runOptions } from '../../config/options.ts'
 import type { RunFlags } from '../../config/options.ts'
-import { UsageError } from '../../lib/errors.ts'
+import { EXIT, UsageError } from '../../lib/errors.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import type { NodeOptions } from '../../member/backend/node.ts'
 import { findPod } from '../../member/kubernetes/pod.ts'
@@ -32,6 +32,8 @@ Examples:
     await run({ ...flags, etcdFlags }, shutdown.signal).catch((error: unknown) => {
       if (!shutdown.signal.aborted) throw error
     })
+    // etcd has stopped. Calls that still wait for it, or for Kubernetes, must not delay the exit.
+    if (shutdown.signal.aborted) process.exit(EXIT.success)
   })
 }
 

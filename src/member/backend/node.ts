@@ -1,4 +1,5 @@
 /** Runs a whole node in this process: the member, with etcd as a child process, and the join API beside it. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { FastifyBaseLogger } from 'fastify'
 import type { ServeFlags } from '../../config/options.ts'
 import { errorMessage } from '../../lib/errors.ts'
@@ -16,6 +17,7 @@ import { openMemberBackend } from './backend.ts'
 import { bootstrapNode, logMemberEvent } from './local-member.ts'
 
 const SERVER_RETRY_MS = 5_000
+const SERVER_STOP_MS = 1_000
 
 export interface NodeOptions extends Pick<JoinOptions, 'token' | 'moveAside' | 'signal'> {
   readonly flags: ServeFlags
@@ -44,10 +46,11 @@ export async function runNode ({ flags, logger, token, moveAside, signal, onEven
   let server: Promise<RunningServer | undefined> | undefined
   let isNewMember = false
 
-  // The server goes first, because it needs etcd to revoke its leases.
+  // The server goes first, because it needs etcd to revoke its leases. Without a leader, it may still be starting.
   async function stop (): Promise<void> {
     serverStop.abort()
-    await (await server)?.close().catch(() => undefined)
+    const closed = server?.then(async running => running?.close()).catch(() => undefined)
+    await Promise.race([closed, sleep(SERVER_STOP_MS, undefined, { ref: false })])
     memberStop.abort()
   }
   const onAbort = (): void => { void stop() }
