@@ -6,6 +6,7 @@ import { formatSize } from '../lib/size.ts'
 import type { TcpConnection } from '../lib/tcp-table.ts'
 import { MIN_FREE_BYTES, WAL_RESERVE_BYTES } from '../member/etcd/disk.ts'
 import type { FreeSpace } from '../member/etcd/disk.ts'
+import { findPod } from '../member/kubernetes/pod.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
@@ -70,12 +71,13 @@ export function diagnoseNat (
 
 /** Reports the error with which the local etcd last exited, which may span several lines. */
 export function diagnoseExit (error: string, command: MemberCommand): Finding {
+  const restart = command === 'install member'
+    ? 'Fix the cause, then run `systemctl restart etcd`. For the full log, run `journalctl -u etcd`.'
+    : 'Fix the cause, then run `lockkeeper run`, `join` or `serve` again, with the same options.'
   return errorFinding(
     'EtcdExited',
     `etcd is not running on this host. Last error: ${error.replace(/\s+/g, ' ').slice(0, MAX_EXIT_MESSAGE_LENGTH)}`,
-    command === 'install member'
-      ? 'Fix the cause, then run `systemctl restart etcd`. For the full log, run `journalctl -u etcd`.'
-      : 'Fix the cause, then run `lockkeeper join` or `lockkeeper serve` again, with the same options.'
+    findPod() === undefined ? restart : 'Fix the cause; the pod restarts etcd by itself. Its log has the full error.'
   )
 }
 

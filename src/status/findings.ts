@@ -26,7 +26,8 @@ const CONNECT_GRACE_MS = 20_000
 const EVICTION_REPORT_MS = 3_600_000
 
 /** With other options, `serve` might not find the cluster, and bootstrap a new one. */
-export const START_SERVER = 'Run `systemctl start lockkeeper`, or `lockkeeper serve` with its usual options'
+export const START_SERVER = 'Run `systemctl start lockkeeper`, or `lockkeeper serve` with its usual options. ' +
+  'A pod starts its server by itself, and logs why it cannot'
 
 const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
   NOSPACE: 'The database is full, so etcd rejects writes. Run `lockkeeper defrag` to make room and clear the alarm.',
