@@ -1,5 +1,6 @@
 /** Checks the chart's bootstrap, its commands, its options and its recovery procedures on a real kubelet. */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { buildWorkload } from '../../soak/workload.ts'
 import { until } from '../../support/until.ts'
@@ -8,6 +9,7 @@ import {
 } from './release.ts'
 import type { Release } from './release.ts'
 
+const MINUTE_MS = 60_000
 const DATA_MOUNT = { name: 'data', mountPath: '/data' }
 const PKI = '/var/lib/lockkeeper/member/pki'
 const MEMBER_CERTIFICATE = `--cacert=${PKI}/ca.crt --cert=${PKI}/etcd.crt --key=${PKI}/etcd.key`
@@ -94,6 +96,20 @@ t.test('a running release', async t => {
     t.equal((await readSecret(release, 'etcd-client'))['ca.crt'], before['ca.crt'])
   })
 
+  await t.test('removes a member that was scaled away while it was down', async t => {
+    await release.apply({ replicas: 4 })
+    await release.waitUntilWhole(4)
+    const spec = { containers: [{ name: 'etcd', command: ['lockkeeper', '--version'] }] }
+    await release.withPodSpec(spec, async () => {
+      await release.kubectl('delete pod etcd-3')
+      await release.kubectl('scale statefulset/etcd --replicas=3')
+    })
+    await release.apply()
+    await release.waitUntilWhole()
+    t.match(await release.kubectl('logs --selector=app.kubernetes.io/instance=etcd --tail=-1'), 'removed a surplus')
+    await release.kubectl('delete pvc/data-etcd-3')
+  })
+
   await t.test('is restored from the survivor after losing two volumes', async t => {
     await etcdctl(release, 'etcd-1', 'put k survived')
     await release.loseVolumes('etcd-0', 'etcd-2')
@@ -166,4 +182,26 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
   t.equal(await until('the password works', async () => read(' --user=root:correct')), 'migrated\n')
   await t.rejects(read(' --user=root:wrong'), /authentication failed/)
   await t.rejects(read(''), /user name is empty/)
+
+  await t.test('a changed password takes effect without a restart', async t => {
+    await release.kubectl('patch secret root --patch', ['{"stringData": {"password": "changed"}}'])
+    // This makes the kubelet refresh the mounted Secret now, instead of within a minute or two.
+    await release.kubectl('annotate pod', [...listPods(3), 'refresh=now'])
+    await until('the new password works', async () => read(' --user=root:changed'))
+    await t.rejects(read(' --user=root:correct'), /authentication failed/)
+  })
+
+  await t.test('the pods and the client Secret outlive their certificates', async t => {
+    const readExpiry = async (): Promise<number> =>
+      Date.parse(new X509Certificate((await readSecret(release, 'etcd-client'))['tls.crt']!).validTo)
+    await release.lockkeeper('etcd-0', 'settings set cert-ttl 1m')
+    await until('the Secret has a short certificate', async () => await readExpiry() <= Date.now() + MINUTE_MS)
+    const laterMs = await readExpiry() + MINUTE_MS
+    await until('it was renewed twice', async () => {
+      await sleep(2_000)
+      return await readExpiry() > laterMs
+    }, 3 * MINUTE_MS)
+    t.has(JSON.parse(String(await release.lockkeeper('etcd-1', 'doctor --json'))), { ok: true })
+    t.equal(await read(' --user=root:changed'), 'migrated\n')
+  })
 })

@@ -1,6 +1,7 @@
 /**
  * An etcd StatefulSet in its own namespace, with a client on every pod. Requires kubectl, helm, Go, and a cluster with
  * a default storage class that can run the images KUBERNETES_IMAGE (default: the chart's) and KUBERNETES_BUSYBOX.
+ * The rolling upgrade starts from KUBERNETES_OLD_IMAGE, if it is set.
  */
 import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -20,6 +21,7 @@ import { until } from '../../support/until.ts'
 
 export const CHART = join(REPO_ROOT, 'deploy/helm/lockkeeper')
 export const IMAGE = process.env['KUBERNETES_IMAGE'] ?? `lockkeeper:${VERSION}`
+export const OLD_IMAGE = process.env['KUBERNETES_OLD_IMAGE'] ?? IMAGE
 export const BUSYBOX = process.env['KUBERNETES_BUSYBOX'] ?? 'busybox:1'
 /** Reserved for documentation (RFC 5737), so it never responds. */
 export const BLACK_HOLE = '192.0.2.1'
@@ -29,6 +31,13 @@ const MAX_REPLICAS = 5
 const POLL_INTERVAL_MS = 2_000
 
 export type Values = Readonly<Record<string, string | number | boolean>>
+
+interface ApplyOptions {
+  readonly replicas?: number
+  readonly image?: string
+  /** An etcd flag, which forces a rollout even if the image is the same. */
+  readonly snapshotCount?: number
+}
 
 /** Runs a program, and returns its stdout. */
 export async function run (program: string, args: readonly string[], input?: string | Buffer): Promise<Buffer> {
@@ -44,8 +53,8 @@ export abstract class Release {
   /** How long the cluster may take to become whole. */
   abstract readonly timeoutMs: number
 
-  /** Installs or upgrades the release. `snapshotCount` is an etcd flag, to force a rollout. */
-  abstract apply (options?: { readonly replicas?: number, readonly snapshotCount?: number }): Promise<void>
+  /** Installs or upgrades the release. */
+  abstract apply (options?: ApplyOptions): Promise<void>
   /** Keeps the volumes. */
   abstract uninstall (): Promise<void>
   protected abstract readonly isSecure: boolean
@@ -148,8 +157,8 @@ export class ChartRelease extends Release {
     return String(await run('helm', [`--namespace=${this.namespace}`, ...args]))
   }
 
-  async apply ({ replicas = 3, snapshotCount = 10_000 } = {}): Promise<void> {
-    const [, repository = '', tag = ''] = /^(.*):(.*)$/.exec(IMAGE) ?? []
+  async apply ({ replicas = 3, image = IMAGE, snapshotCount = 10_000 }: ApplyOptions = {}): Promise<void> {
+    const [, repository = '', tag = ''] = /^(.*):(.*)$/.exec(image) ?? []
     const values = {
       replicas, 'etcdFlags.snapshot-count': snapshotCount, 'image.repository': repository,
       // Several releases share a small node.
@@ -190,9 +199,9 @@ export class StaticRelease extends Release {
   readonly timeoutMs = 60_000
   protected readonly isSecure = false
 
-  async apply ({ replicas = 3, snapshotCount = 10_000 } = {}): Promise<void> {
+  async apply ({ replicas = 3, image = IMAGE, snapshotCount = 10_000 }: ApplyOptions = {}): Promise<void> {
     const variables: Values = {
-      IMAGE,
+      IMAGE: image,
       DOMAIN: this.peerDomain,
       REPLICAS: replicas,
       MEMBERS: listPods(replicas).map(name => `${name}=http://${name}.${this.peerDomain}:2380`).join(),
@@ -209,9 +218,9 @@ export class StaticRelease extends Release {
 }
 
 /** Installs three members, starts the clients, and waits until they can write. */
-export async function install<R extends Release> (t: Teardown, release: R): Promise<R> {
+export async function install<R extends Release> (t: Teardown, release: R, options?: ApplyOptions): Promise<R> {
   await release.createNamespace(t)
-  await release.apply()
+  await release.apply(options)
   await release.kubectl('rollout status statefulset/etcd --timeout=4m')
   await release.startClients(t)
   await release.waitUntilWhole()

@@ -3,7 +3,7 @@ import t from 'tap'
 import { errorMessage } from '../../../src/lib/errors.ts'
 import { buildWorkload } from '../../soak/workload.ts'
 import { until } from '../../support/until.ts'
-import { BLACK_HOLE, ChartRelease, install, listPods, ON_DELETE, StaticRelease } from './release.ts'
+import { BLACK_HOLE, ChartRelease, install, listPods, OLD_IMAGE, ON_DELETE, StaticRelease } from './release.ts'
 import type { Release } from './release.ts'
 
 const NO_API = { containers: [{ name: 'etcd', env: [{ name: 'KUBERNETES_SERVICE_HOST', value: BLACK_HOLE }] }] }
@@ -19,11 +19,13 @@ async function startEmpty (release: Release, spec: object, reason: string): Prom
   await release.kubectl('delete pod etcd-0')
 }
 
+const BEFORE_UPGRADE = { image: OLD_IMAGE, snapshotCount: 20_000 }
+
 /** Each starts and ends with three pods. */
 const SCENARIOS: Record<string, (release: Release) => Promise<unknown>> = {
+  'rolling upgrade': async release => release.apply(),
   'delete one pod': async release => release.kubectl('delete pod etcd-1'),
   'delete all pods': async release => release.kubectl('delete pod', listPods(3)),
-  'rolling upgrade': async release => release.apply({ snapshotCount: 20_000 }),
   'restart a pod without the Kubernetes API': async release => {
     await release.withPodSpec(NO_API, async () => {
       await release.kubectl('delete pod etcd-0')
@@ -86,7 +88,7 @@ async function measure (release: Release, name: string): Promise<string> {
 buildWorkload()
 
 t.test('the chart keeps one cluster and every acknowledged write, without an operator', async t => {
-  const release = await install(t, new ChartRelease())
+  const release = await install(t, new ChartRelease(), BEFORE_UPGRADE)
   for (const [name, result] of results) {
     await t.test(name, async t => {
       result.chart = 'failed'
@@ -98,9 +100,9 @@ t.test('the chart keeps one cluster and every acknowledged write, without an ope
 })
 
 t.test('the baseline', async t => {
-  let release: Release | undefined
+  let release: Release | undefined = await install(t, new StaticRelease(), BEFORE_UPGRADE)
   for (const [name, result] of results) {
-    const current = release ??= await install(t, new StaticRelease())
+    const current: Release = release ??= await install(t, new StaticRelease())
     result.static = await measure(current, name).catch(async (error: unknown) => {
       t.comment(`${name}: ${errorMessage(error)}\n${await current.kubectl('get pods')}`)
       await current.kubectl('delete statefulset/etcd pod/client --wait=false')
