@@ -150,8 +150,13 @@ t.test('a running release', async t => {
 
   await t.test('does not start over after losing all volumes, until it is reinstalled', async t => {
     await release.loseVolumes(...listPods(3))
+    // A pod that starts before the claim is garbage collected waits for the old members instead.
+    await release.waitForReason('etcd-0', 'PreviousClusterFound|ServerUnreachable')
+    await release.kubectl('wait --for=delete configmap/etcd-claim --timeout=2m')
+    await release.kubectl('delete pod', listPods(3))
     await release.waitForReason('etcd-0', 'PreviousClusterFound')
     await release.uninstall()
+    await release.kubectl('delete pvc --selector=app.kubernetes.io/instance=etcd')
     await release.apply()
     await t.resolves(release.kubectl('rollout status statefulset/etcd --timeout=4m'))
   })
