@@ -25,7 +25,7 @@ export function fileErrorRemediation (error: unknown, dataDir: string, asRoot = 
   if (findByCode('ENOSPC')) return 'Free up disk space'
   // Node reports ENOENT if it cannot create a directory on a read-only file system.
   if (findByCode('EROFS') || findByCode('ENOENT')?.syscall === 'mkdir') {
-    return 'The file system is read-only. Use a different --data-dir'
+    return 'The file system is read-only. Use a different --data-dir or output path'
   }
   const user = droppedUser()
   // Node reports a module in an inaccessible directory as missing.

@@ -8,6 +8,7 @@ import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { describeFence, fenceRemediation, readFence, readKnownPeers } from '../member/fencing/fence.ts'
 import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'
 import type { ClusterAddresses, FenceState } from '../member/fencing/records.ts'
+import { findPod, RECOVERY_HINT } from '../member/kubernetes/pod.ts'
 import { rejoinHint } from '../member/remediation.ts'
 import { findRejoinCommand } from '../member/state/directory.ts'
 import { isAdmitted, readMemberFile, readMoveAsideId } from '../member/state/member-file.ts'
@@ -34,7 +35,9 @@ export async function diagnoseOutage (cluster: DoctorContext): Promise<Finding> 
 
 /** Reports a member directory without an active member, on a host that therefore knows no cluster. */
 export async function diagnoseMissingMember (dataDir: string): Promise<Finding> {
-  const hint = rejoinHint(await readMoveAsideId(dataDir), findRejoinCommand(dataDir))
+  const hint = findPod() === undefined
+    ? rejoinHint(await readMoveAsideId(dataDir), findRejoinCommand(dataDir))
+    : `The pod joins by itself if the cluster has quorum, and its events say why it waits. ${RECOVERY_HINT}`
   return errorFinding('MemberMissing',
     `The member in ${dataDir} has not joined yet, has left, or has lost its data.`, `${hint}.`)
 }

@@ -3,6 +3,7 @@ import type { FastifyBaseLogger } from 'fastify'
 import type { RunFlags } from '../../config/options.ts'
 import { redact } from '../../lib/redact.ts'
 import type { ReleaseObjects } from './objects.ts'
+import { RECOVERY_HINT } from './pod.ts'
 import type { Pod } from './pod.ts'
 
 /** Kubernetes deletes an Event after an hour. */
@@ -18,7 +19,6 @@ const ROUTINE_WAIT_MS = 20_000
 const QUORUM_REASONS = [
   'WaitingForToken', 'ServerUnreachable', 'NoQuorum', 'NoLeader', 'EtcdUnreachable', 'TokenStoreUnavailable'
 ]
-const RECOVERY_HINT = '. If most volumes are lost, see "Recover from lost quorum" in docs/kubernetes.md'
 
 export interface PodContext {
   readonly pod: Pod
@@ -36,7 +36,7 @@ export interface PodContext {
 export function createReporter (objects: ReleaseObjects, logger: FastifyBaseLogger): PodContext['report'] {
   const dueAtMs = new Map<string, number>()
   return (reason, cause) => {
-    const message = QUORUM_REASONS.includes(reason) ? cause + RECOVERY_HINT : cause
+    const message = QUORUM_REASONS.includes(reason) ? `${cause}. ${RECOVERY_HINT}` : cause
     // Ignore countdowns, and everything after the cause, such as an excerpt of etcd's log.
     const key = `${reason} ${message.replace(/\d/g, '').slice(0, MAX_KEY_LENGTH)}`
     const nowMs = performance.now()

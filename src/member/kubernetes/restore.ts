@@ -43,6 +43,7 @@ export function openPodHost (pod: Pod): RestoreHost {
     etcdFlags,
     endDrillCommand: '`helm uninstall`, and delete the release\'s volumes',
     addNodesHint: 'The other pods rejoin by themselves.',
+    fencedDomain: pod.peerDomain,
     check: async () => { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
     // The kubelet also sees a cluster that this pod cannot reach, or whose CA it does not have.
     hasServingPeers: async () => (await objects.countPods()).ready > 0,

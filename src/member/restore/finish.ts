@@ -181,7 +181,7 @@ function lost (reason: string, { checkpoint }: Transaction): RefusedError {
 }
 
 async function warnOfUnfenced (
-  { known, snapshotPeerUrls }: FinishOptions,
+  { known, snapshotPeerUrls, host: { fencedDomain } }: FinishOptions,
   { clusters }: Survey,
   local: LocalCluster,
   fencedHosts: ReadonlySet<string>,
@@ -191,8 +191,10 @@ async function warnOfUnfenced (
   const fenceable = superseded.filter(({ ca }) => ca.key !== undefined).flatMap(({ peerUrls }) => peerUrls)
   const others = [...superseded.flatMap(({ peerUrls }) => peerUrls), ...snapshotPeerUrls]
     .filter(url => !fenceable.includes(url))
+  const isFenced = (host: string): boolean =>
+    fencedHosts.has(host) || (fencedDomain !== undefined && host.endsWith(`.${fencedDomain}`))
   const warn = async (peerUrls: readonly string[], outlook: string): Promise<void> => {
-    const hosts = new Set((await omitOwnUrls(peerUrls, local)).map(urlHost).filter(host => !fencedHosts.has(host)))
+    const hosts = new Set((await omitOwnUrls(peerUrls, local)).map(urlHost).filter(host => !isFenced(host)))
     const message = `the old members on these hosts are not fenced: ${[...hosts].join(', ')}. ${outlook}`
     if (hosts.size > 0) onEvent({ kind: 'warning', code: 'MembersNotFenced', message })
   }

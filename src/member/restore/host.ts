@@ -33,6 +33,8 @@ export interface RestoreHost {
   readonly endDrillCommand: string
   /** A sentence on how the restored cluster gets more members. */
   readonly addNodesHint: string
+  /** The DNS domain of the hosts to which {@link planStart} itself passes the fence notices. */
+  readonly fencedDomain?: string
   /** Throws unless this host can run a member, whatever its data. */
   check: () => Promise<void>
   /** Reports whether the system knows that the cluster of this host has quorum. */

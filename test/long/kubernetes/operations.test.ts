@@ -11,8 +11,6 @@ import type { Release } from './release.ts'
 
 const MINUTE_MS = 60_000
 const DATA_MOUNT = { name: 'data', mountPath: '/data' }
-const PKI = '/var/lib/lockkeeper/member/pki'
-const MEMBER_CERTIFICATE = `--cacert=${PKI}/ca.crt --cert=${PKI}/etcd.crt --key=${PKI}/etcd.key`
 
 /** Kills the founder while it stages its data, and as it commits. node.test.ts covers each write to the claim. */
 const KILL_FOUNDER = `cd /data; mkdir -p killed
@@ -22,8 +20,7 @@ for file in etcd/bootstrap member.json; do
 done; sleep inf`
 
 async function etcdctl (release: Release, pod: string, args: string): Promise<string> {
-  const tls = release instanceof ChartRelease ? `--endpoints=https://localhost:2379 ${MEMBER_CERTIFICATE} ` : ''
-  return (await release.kubectl(`exec ${pod} --container=etcd -- etcdctl ${tls}${args}`)).trim()
+  return (await release.kubectl(`exec ${pod} --container=etcd -- etcdctl ${args}`)).trim()
 }
 
 async function readSecret (release: Release, name: string): Promise<Record<string, string>> {
@@ -114,7 +111,8 @@ t.test('a running release', async t => {
     await etcdctl(release, 'etcd-1', 'put k survived')
     await release.loseVolumes('etcd-0', 'etcd-2')
     await waitForOutage(release)
-    await release.lockkeeper('etcd-1', 'restore --yes --from-local-data')
+    t.match(await release.lockkeeper('etcd-0', 'doctor').then(String, String), 'Recover from lost quorum')
+    t.notMatch(String(await release.lockkeeper('etcd-1', 'restore --yes --json --from-local-data')), 'MembersNotFenced')
     await release.waitUntilWhole()
     t.equal(await etcdctl(release, 'etcd-0', 'get k --print-value-only'), 'survived')
   })
@@ -183,7 +181,7 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
 
   const read = async (flags: string): Promise<string> => release.kubectl('exec etcd-1 -- etcdctl get k ' +
     '--dial-timeout=30s --command-timeout=30s ' +
-    `--print-value-only --endpoints=https://etcd.${release.namespace}.svc:2479 --cacert=${PKI}/ca.crt${flags}`)
+    `--print-value-only --endpoints=https://etcd.${release.namespace}.svc:2479${flags}`)
   t.equal(await until('the password works', async () => read(' --user=root:correct')), 'migrated\n')
   await t.rejects(read(' --user=root:wrong'), /authentication failed/)
   await t.rejects(read(''), /user name is empty/)

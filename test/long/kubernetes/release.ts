@@ -43,7 +43,9 @@ interface ApplyOptions {
 export async function run (program: string, args: readonly string[], input?: string | Buffer): Promise<Buffer> {
   const running = promisify(execFile)(program, args, { encoding: 'buffer', maxBuffer: 1e9 })
   running.child.stdin?.on('error', () => {}).end(input)
-  return running.then(({ stdout }) => stdout, (error: unknown) => { throw new Error(errorMessage(error)) })
+  return running.then(({ stdout }) => stdout, (error: unknown) => {
+    throw new Error(errorMessage(error) + String((error as { stdout?: Buffer }).stdout ?? ''))
+  })
 }
 
 export abstract class Release {

@@ -64,6 +64,10 @@ spec:
             {{- if .Values.rootPasswordSecret }}
             - { name: LOCKKEEPER_POD_PASSWORD_FILE, value: /etc/lockkeeper/root/password }
             {{- end }}
+            # For `kubectl exec POD -- etcdctl`.
+            - { name: ETCDCTL_CACERT, value: /var/lib/lockkeeper/member/pki/ca.crt }
+            - { name: ETCDCTL_CERT, value: /var/lib/lockkeeper/member/pki/etcd.crt }
+            - { name: ETCDCTL_KEY, value: /var/lib/lockkeeper/member/pki/etcd.key }
           ports:
             - { name: client, containerPort: 2379 }
             - { name: peer, containerPort: 2380 }
