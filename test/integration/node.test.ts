@@ -9,11 +9,15 @@ import type { RunFlags } from '../../src/config/options.ts'
 import { errorCode } from '../../src/lib/errors.ts'
 import { findFreePort } from '../../src/lib/free-port.ts'
 import type { KubernetesCall } from '../../src/lib/kubernetes.ts'
+import { signNotice } from '../../src/member/fencing/notice.ts'
+import type { FenceRecord } from '../../src/member/fencing/records.ts'
 import type { PodContext } from '../../src/member/kubernetes/context.ts'
 import { ReleaseObjects } from '../../src/member/kubernetes/objects.ts'
+import { takeClaim } from '../../src/member/kubernetes/restore.ts'
 import { prepareVolume, VOLUME_ID_FILE } from '../../src/member/kubernetes/volume.ts'
 import { readDataIds } from '../../src/member/state/directory.ts'
 import { reserveMemberDir } from '../../src/member/state/member-file.ts'
+import { createClusterPki } from '../../src/pki/cluster-pki.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'
 import { lockkeeper, startCommand, temporaryDirectory } from '../support/server.ts'
@@ -130,4 +134,33 @@ t.test('a founder that returns after its claim has passed on never serves its ow
   t.same(await step(founder, founder), ['retry', 'start'])
   t.equal(await readDataIds(founder.dataDir), undefined)
   t.notOk(existsSync(join(founder.dataDir, VOLUME_ID_FILE)))
+})
+
+t.test('a member does not start while the claim names another cluster', async t => {
+  const api = new FakeKubernetes()
+  const [founder, other] = [await api.createPod(t, 'etcd-0'), await api.createPod(t, 'etcd-1')]
+  t.equal((await step(founder, other, founder, founder)).at(-1), 'start')
+  await (await other.objects.readClaim()).write({ clusterId: 'b' })
+  t.same(await step(founder), ['ClusterIdMismatch'])
+  api.mode = 'down'
+  t.same(await step(founder), ['start'], 'an API that does not respond is no evidence')
+  api.mode = 'working'
+  api.claim = undefined
+  t.same(await step(founder), ['start'], 'deleting the claim keeps this cluster')
+})
+
+t.test('of two concurrent restores, one takes the claim, and later ones keep its notices', async t => {
+  const { objects } = await new FakeKubernetes().createPod(t, 'etcd-0')
+  const { key } = (await createClusterPki(undefined)).etcdCa
+  const restore = async (clusterId: string, claimedId: string): Promise<boolean> => {
+    const statement = { clusterId: claimedId, supersededBy: clusterId, peerUrl: 'https://etcd-0:2380', isForced: false }
+    const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, key)
+    return takeClaim(objects, { clusterId, fences: [{ notice } as FenceRecord] }, claimedId)
+  }
+  await (await objects.readClaim()).write({ clusterId: 'a' })
+  t.ok(await restore('b', 'a'))
+  t.ok(await restore('b', 'a'), 'a lost response does not turn the winner into a loser')
+  await t.rejects(restore('c', 'a'), { code: 'AlreadyRestored' })
+  t.ok(await restore('d', 'b'))
+  t.match((await objects.readClaim()).value, { clusterId: 'd', notices: [{ clusterId: 'a' }, { clusterId: 'b' }] })
 })

@@ -26,7 +26,7 @@ export interface OpenClaim {
 /** From now on, pods can only join. */
 export interface ClosedClaim {
   readonly clusterId: string
-  /** Set by a restore, for the members of the clusters that it supersedes. */
+  /** Added by each restore, for the members of the clusters that it supersedes. */
   readonly notices?: readonly FenceNotice[]
 }
 

@@ -24,8 +24,8 @@ import { readClusterCache } from '../state/cluster-cache.ts'
 import { isActive, readMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import type { PodContext } from './context.ts'
-import { formatReplacePod, isSurplus } from './pod.ts'
-import { listChartSettings } from './volume.ts'
+import { isSurplus } from './pod.ts'
+import { checkClaim, listChartSettings } from './volume.ts'
 
 /** Fits into the chart's termination grace period, together with etcd's shutdown. */
 const REMOVAL_TIMEOUT_MS = 40_000
@@ -37,16 +37,12 @@ const REMOVAL_TIMEOUT_MS = 40_000
  * @throws LockkeeperError if a step failed. The next pass repeats it.
  */
 export async function reconcile (context: PodContext, isFirst: boolean): Promise<boolean> {
-  const { pod, dataDir, objects, logger } = context
+  const { dataDir, objects, logger } = context
   const [member, ca] = [await readMemberFile(dataDir), await readPair(memberCaFiles(dataDir))]
   if (!isActive(member) || ca === undefined) return false
   const { clusterId } = member
   const { value: claim, write } = await objects.readClaim()
-  if (claim?.clusterId !== undefined && claim.clusterId !== clusterId) {
-    throw new LockkeeperError(`this volume belongs to cluster ${clusterId}, but the claim names ${claim.clusterId}. ` +
-      `If a restore was interrupted, run it again. To keep this cluster, run ${objects.formatDeleteClaim()}. ` +
-      `To discard this volume's data instead, run ${formatReplacePod(pod)}`, { code: 'ClusterIdMismatch' })
-  }
+  checkClaim(context, claim, clusterId)
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
     if (!await confirmQuorum(etcd.store)) return false
     if (claim?.clusterId === undefined && !await write({ clusterId })) return false

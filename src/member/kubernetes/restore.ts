@@ -4,7 +4,7 @@ import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { defaultDataDir } from '../../config/options.ts'
 import { isLocked, tryLock } from '../../lib/directory-lock.ts'
-import { UsageError } from '../../lib/errors.ts'
+import { errorCode, RefusedError, UsageError } from '../../lib/errors.ts'
 import { pollUntil } from '../../lib/poll.ts'
 import { parseExtraFlags } from '../etcd/config.ts'
 import { findEtcdutl } from '../etcd/etcdutl.ts'
@@ -12,6 +12,7 @@ import { checkVoter } from '../etcd/local-status.ts'
 import { applyStep, verifyStep } from '../install/transaction.ts'
 import { selectBinary } from '../join/phases/inspect.ts'
 import { PEER_PORT } from '../join/urls.ts'
+import type { RestoreRecord } from '../restore/commit.ts'
 import type { RestoreHost, RestoreTools } from '../restore/host.ts'
 import { stageRestore } from '../restore/stage.ts'
 import { serverMemberDir } from '../state/discovery.ts'
@@ -32,6 +33,7 @@ export function openPodHost (pod: Pod): RestoreHost {
   const dataDir = serverMemberDir(process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
   const objects = new ReleaseObjects(pod)
   const etcdFlags = listClientFlags(pod)
+  let claimedId: string | undefined
   let releaseHold: (() => void) | undefined
   const waitUntil = async (isMet: () => Promise<boolean>, signal: AbortSignal): Promise<void> => {
     await pollUntil(isMet, { intervalMs: POLL_INTERVAL_MS, signal })
@@ -44,10 +46,13 @@ export function openPodHost (pod: Pod): RestoreHost {
     endDrillCommand: '`helm uninstall`, and delete the release\'s volumes',
     addNodesHint: 'The other pods rejoin by themselves.',
     fencedDomain: pod.peerDomain,
-    check: async () => { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
+    async check () {
+      await mkdir(dataDir, { recursive: true, mode: 0o700 })
+      claimedId = (await objects.readClaim()).value?.clusterId
+    },
     // The kubelet also sees a cluster that this pod cannot reach, or whose CA it does not have.
     hasServingPeers: async () => (await objects.countPods()).ready > 0,
-    hasMember: async () => (await objects.readClaim()).value?.clusterId !== undefined,
+    hasMember: async () => claimedId !== undefined,
     // Even without a member, the joiner may be listening on the peer port.
     isStopped: async () => false,
     planTools: findTools,
@@ -56,18 +61,41 @@ export function openPodHost (pod: Pod): RestoreHost {
       await waitUntil(async () => (releaseHold = await tryLock(HOLD_LOCK)) !== undefined, signal)
       await waitUntil(async () => !await isLocked(POD_LOCK), signal)
     })],
-    planStart: async ({ clusterId, fences }) => ({
+    planStart: async record => ({
       steps: [applyStep('record the new cluster in the claim', async ({ signal }) => {
-        const claim = { clusterId, notices: fences.map(({ notice }) => notice) }
-        await waitUntil(async () => objects.readClaim().then(({ write }) => write(claim)).catch(() => false), signal)
+        await waitUntil(async () => takeClaim(objects, record, claimedId).catch(ignoreUnavailable), signal)
       }), verifyStep('wait until the member serves', async ({ signal }) => {
         await rm(join(dataDir, VOLUME_ID_FILE), { force: true })
         releaseHold?.()
         await waitUntil(async () => (await checkVoter(dataDir, parseExtraFlags(etcdFlags))).ok, signal)
       })],
-      summarize: async () => `${pod.name} serves cluster ${clusterId}.`
+      summarize: async () => `${pod.name} serves cluster ${record.clusterId}.`
     })
   }
+}
+
+/**
+ * Makes the claim name the restored cluster. Returns false if the claim changed during the call.
+ * @param claimedId the cluster that the claim named when this command began
+ * @throws RefusedError if another restore has taken the claim since
+ */
+export async function takeClaim (
+  objects: ReleaseObjects, { clusterId, fences }: Pick<RestoreRecord, 'clusterId' | 'fences'>, claimedId?: string
+): Promise<boolean> {
+  const { value: claim, write } = await objects.readClaim()
+  const notices = fences.map(({ notice }) => notice)
+  if (claim?.clusterId === undefined) return write({ clusterId, notices })
+  if (claim.clusterId === clusterId) return true
+  if (claim.clusterId !== claimedId && !notices.some(notice => notice.clusterId === claim.clusterId)) {
+    throw new RefusedError(`another restore has created cluster ${claim.clusterId}`, { code: 'AlreadyRestored' })
+  }
+  // A pod that was down during an earlier restore still needs that one's notice.
+  return write({ clusterId, notices: [...claim.notices ?? [], ...notices] })
+}
+
+function ignoreUnavailable (error: unknown): false {
+  if (errorCode(error) !== 'KubernetesUnavailable') throw error
+  return false
 }
 
 async function findTools (etcdVersion: string | undefined): Promise<RestoreTools> {

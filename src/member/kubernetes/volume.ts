@@ -17,8 +17,9 @@ import { PEER_PORT } from '../join/urls.ts'
 import { findEtcdDataDir, moveEtcdDataAside, readDataIds } from '../state/directory.ts'
 import { isAdmitted, readMemberFile, removeMemberFile } from '../state/member-file.ts'
 import { decideBootstrap } from './claim.ts'
+import type { Claim } from './claim.ts'
 import type { PodContext } from './context.ts'
-import { isSurplus, listServiceNames, podUrl } from './pod.ts'
+import { formatReplacePod, isSurplus, listServiceNames, podUrl } from './pod.ts'
 
 /** Holds the volume's random ID while it takes part in a bootstrap. Data beside it has never been served. */
 export const VOLUME_ID_FILE = 'volume-id'
@@ -38,7 +39,18 @@ export async function prepareVolume (context: PodContext): Promise<PodStart> {
   for (const notice of claim?.clusterId === undefined ? [] : claim.notices ?? []) {
     await receiveNotice(dataDir, notice, NO_HISTORY)
   }
-  return findReplacedMember(context)
+  return findReplacedMember(context, claim)
+}
+
+/**
+ * Checks that the claim, if it is closed, names the member's cluster.
+ * @throws LockkeeperError with the ways to choose between the two
+ */
+export function checkClaim ({ pod, objects }: PodContext, claim: Claim | undefined, clusterId: string): void {
+  if (claim?.clusterId === undefined || claim.clusterId === clusterId) return
+  throw new LockkeeperError(`this volume belongs to cluster ${clusterId}, but the claim names ${claim.clusterId}. ` +
+    `If a restore was interrupted, run it again. To keep this cluster, run ${objects.formatDeleteClaim()}. ` +
+    `To discard this volume's data instead, run ${formatReplacePod(pod)}`, { code: 'ClusterIdMismatch' })
 }
 
 /** Returns the cluster settings that the chart determines. */
@@ -100,10 +112,16 @@ async function closeClaim ({ dataDir, objects }: PodContext): Promise<PodStart> 
 }
 
 /** Selects the member for replacement if it was removed or fenced, and the release has a cluster to join instead. */
-async function findReplacedMember ({ pod, dataDir, objects }: PodContext): Promise<PodStart> {
+async function findReplacedMember (context: PodContext, knownClaim?: Claim): Promise<PodStart> {
+  const { pod, dataDir, objects } = context
   const member = await readMemberFile(dataDir)
+  if (!isAdmitted(member)) return {}
   const notice = await readFence(dataDir, member)
-  if (!isAdmitted(member) || (member.phase !== 'left' && notice === undefined)) return {}
+  if (member.phase !== 'left' && notice === undefined) {
+    // The members of any other cluster would serve behind the same Service.
+    checkClaim(context, knownClaim, member.clusterId)
+    return {}
+  }
   const { replicas, ready } = await objects.countPods()
   if (isSurplus(pod, pod.name, replicas)) {
     throw new LockkeeperError('the StatefulSet no longer includes this pod', { code: 'ScaledDown' })
@@ -115,7 +133,10 @@ async function findReplacedMember ({ pod, dataDir, objects }: PodContext): Promi
   }
   const { value: claim, write } = await objects.readClaim()
   // A restore that has yielded, or an operator's choice between two clusters, leaves the claim naming the loser.
-  if (claim?.clusterId === member.clusterId) await write({ clusterId: notice.supersededBy })
+  if (claim?.clusterId === member.clusterId) {
+    const notices = (claim.notices ?? []).filter(({ clusterId }) => clusterId !== notice.supersededBy)
+    await write({ clusterId: notice.supersededBy, notices })
+  }
   // Only a cluster with quorum publishes its token. Until then, the fence stays easy to undo.
   const { clusterId } = (await objects.readSecret('join')).value
   return clusterId === undefined || clusterId === member.clusterId ? {} : { moveAside: member.memberId }

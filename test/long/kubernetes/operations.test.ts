@@ -146,6 +146,21 @@ t.test('a running release', async t => {
     t.same(release.checkHistory(), [])
   })
 
+  await t.test('pods that were down during two restores rejoin, instead of reviving their cluster', async t => {
+    for (const replicas of [0, 1]) {
+      await release.apply({ replicas })
+      await release.kubectl(`wait --for=delete pod ${listPods(3).slice(replicas).join(' ')} --timeout=2m`)
+    }
+    await release.waitForReason('etcd-0', 'NoLeader')
+    await release.lockkeeper('etcd-0', 'restore --yes --from-local-data')
+    await release.lockkeeper('etcd-0', 'restore --yes --force --from-local-data')
+    const firstIndex = release.operations.length
+    await release.apply()
+    const clusterId = await release.waitUntilWhole()
+    const served = release.operations.slice(firstIndex).flatMap(operation => operation.clusterId ?? [])
+    t.same([...new Set(served)], [clusterId])
+  })
+
   await t.test('does not start over after losing all volumes, until it is reinstalled', async t => {
     await release.loseVolumes(...listPods(3))
     // A pod that starts before the claim is garbage collected waits for the old members instead.
