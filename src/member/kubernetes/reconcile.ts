@@ -47,15 +47,16 @@ export async function reconcile (context: PodContext, isFirst: boolean): Promise
     if (!await confirmQuorum(etcd.store)) return false
     if (claim?.clusterId === undefined && !await write({ clusterId })) return false
     const tokens = createEtcdTokenStore(etcd.store, systemClock, logger, ca.key)
-    try {
-      await publishClientCertificate(context, ca)
-      await publishToken(context, member, tokens, 'join')
-      await publishToken(context, member, tokens, 'metrics')
-    } finally {
-      tokens.close()
-    }
-    await removeSurplusMember(context, etcd)
-    return !isFirst || await storeChartSettings(context, etcd)
+    // The tasks are independent, so one that fails, such as on a deleted Secret, must not block the others.
+    const isStored = !isFirst || storeChartSettings(context, etcd)
+    const tasks = [
+      publishClientCertificate(context, ca), publishToken(context, member, tokens, 'join'),
+      publishToken(context, member, tokens, 'metrics'), removeSurplusMember(context, etcd), Promise.resolve(isStored)
+    ]
+    await Promise.allSettled(tasks)
+    tokens.close()
+    await Promise.all(tasks)
+    return isStored
   })
 }
 

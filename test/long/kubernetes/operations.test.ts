@@ -91,6 +91,11 @@ t.test('a running release', async t => {
     await release.kubectl('patch secret etcd-client --patch', ['{"data": {"tls.crt": null}}'])
     await until('the certificate is reissued', async () => 'tls.crt' in await readSecret(release, 'etcd-client'))
     t.equal((await readSecret(release, 'etcd-client'))['ca.crt'], before['ca.crt'])
+
+    await release.kubectl('delete secret etcd-client')
+    await release.kubectl('patch secret etcd-join --patch', ['{"data": {"token": null}}'])
+    await until('the token is replaced regardless', async () => 'token' in await readSecret(release, 'etcd-join'))
+    await release.apply()
   })
 
   await t.test('removes a member that was scaled away while it was down', async t => {
