@@ -78,7 +78,8 @@ export class PasswordPort {
     const pair = { cert: await readFile(cert), key: await readFile(key) }
     this.#server?.setSecureContext(pair)
     if (this.#server !== undefined) return
-    const server = createServer({ ...pair, ALPNProtocols: ['h2', 'http/1.1'], noDelay: true }, client => {
+    // etcd's plain port treats all HTTP/2 as gRPC. Unlike clients of the JSON gateway, gRPC clients offer only that.
+    const server = createServer({ ...pair, ALPNProtocols: ['http/1.1', 'h2'], noDelay: true }, client => {
       const etcd = connect({ host: '127.0.0.1', port: PLAIN_PORT, noDelay: true })
       pipeline(client, etcd, client, () => undefined) // An error closes both sockets.
     })

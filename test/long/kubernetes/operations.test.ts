@@ -52,6 +52,9 @@ t.test('the chart passes helm lint, and its schema rejects bad values', async t 
   for (const value of ['replica=5', 'etcdFlags.initial-cluster-state=new', 'etcdFlags.log-level=error']) {
     await t.rejects(run('helm', ['template', CHART, `--set=${value}`]), /schema/)
   }
+  for (const flag of ['log-level=debug', 'enable-pprof=true']) {
+    await t.rejects(run('helm', ['template', CHART, `--set=rootPasswordSecret=root,etcdFlags.${flag}`]), /debug pages/)
+  }
 })
 
 t.test('a founder that is killed during the bootstrap creates one cluster', async t => {

@@ -1,3 +1,7 @@
+{{- $flags := .Values.etcdFlags }}
+{{- if and .Values.rootPasswordSecret (or (eq (get $flags "log-level") "debug") (hasKey $flags "enable-pprof")) }}
+{{- fail "rootPasswordSecret conflicts with log-level=debug and enable-pprof: etcd's debug pages would show passwords and data to anyone on port 2479" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
