@@ -95,7 +95,7 @@ export class EtcdExitError extends LockkeeperError {
   override readonly exitCode: number
 
   constructor (exit: EtcdExit, remediation?: string) {
-    super(describeExit(exit) + (remediation === undefined ? '' : `. ${remediation}`), { code: 'EtcdExited' })
+    super(describeExit(exit, remediation), { code: 'EtcdExited' })
     // etcd exits with 0 if it believes that it was removed.
     this.exitCode = exit.signal === null ? Math.max(1, exit.code ?? 1) : 128 + constants.signals[exit.signal]
   }

@@ -94,7 +94,8 @@ async function fence (cluster: Cluster, peerClient: EtcdHttpClient, request: Fen
     ? `Fenced cluster ${clusterId}.`
     : `No member of cluster ${clusterId} responded. Each one stops when this cluster can reach it.`
   process.stdout.write(`${outcome} To add its hosts to this cluster, run \`lockkeeper token create\`, then ` +
-    '`lockkeeper install member --rejoin --token-file -` on each. Without systemd, use `join --move-aside`.\n')
+    '`lockkeeper install member --rejoin --token-file -` on each. Without systemd, use `join --move-aside`. ' +
+    'Pods rejoin by themselves.\n')
 }
 
 /** Returns a forced notice against a cluster that this one knows of, and its addresses. */

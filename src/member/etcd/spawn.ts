@@ -104,16 +104,22 @@ const FATAL_ERROR_HINTS: ReadonlyArray<readonly [RegExp, string]> = [
     'After an upgrade from 3.5, this means that the database lists voters as learners, ' +
     'because etcd up to 3.5.19 did not persist promotions there. ' +
     'To fix this, start the member once with `-- --max-learners=9`, then restart it without that flag'
-  ]
+  ],
+  [/server version is lower than determined cluster version/, 'The data is intact. Go back to the newer etcd']
 ]
 
-/** Describes an exit for the operator: the exit status, then etcd's fatal message or its last lines of output. */
-export function describeExit ({ code, signal, lastLines }: EtcdExit): string {
+/**
+ * Describes an exit for the operator: the exit status, then etcd's fatal message or its last lines of output.
+ * @param fallbackHint a remediation for errors that have no specific one
+ */
+export function describeExit ({ code, signal, lastLines }: EtcdExit, fallbackHint?: string): string {
   const summary = `etcd exited (${signal ?? `exit code ${code ?? '?'}`})`
   const fatalMessage = findFatalMessage(lastLines)
-  if (fatalMessage === undefined) return [`${summary}. Last output:`, ...lastLines.slice(-DISPLAYED_LINES)].join('\n')
-  const hints = FATAL_ERROR_HINTS.filter(([pattern]) => pattern.test(fatalMessage)).map(([, hint]) => hint)
-  return [`${summary}: ${fatalMessage}`, ...hints].join('. ')
+  const description = fatalMessage === undefined
+    ? [`${summary}. Last output:`, ...lastLines.slice(-DISPLAYED_LINES)].join('\n')
+    : `${summary}: ${fatalMessage}`
+  const [, hint = fallbackHint] = FATAL_ERROR_HINTS.find(([pattern]) => pattern.test(fatalMessage ?? '')) ?? []
+  return hint === undefined ? description : `${description}. ${hint}`
 }
 
 /** Returns the first fatal error or panic message in etcd's output, if there is one. */

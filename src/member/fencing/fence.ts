@@ -17,6 +17,7 @@ import { JoinError } from '../errors.ts'
 import { ignoreUnreadableData } from '../etcd/data-file.ts'
 import { killDataDirHolder, readHolderUptimeMs } from '../etcd/holder.ts'
 import { readOtherPeerUrls } from '../etcd/local-member.ts'
+import { findPod } from '../kubernetes/pod.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
 import { memberCaFiles } from '../state/certificates.ts'
@@ -170,7 +171,7 @@ export function describeFence ({ clusterId, supersededBy, peerUrl, issuedAt }: F
 export function fenceRemediation (dataDir: string, { memberId }: MemberFile, command: RejoinCommand): string {
   const option = command === 'install member' ? '' : ` --data-dir ${quoteShellArg(dataDir)}`
   return `If that was a mistake, run \`lockkeeper member unfence${option}\`; the data is intact. ` +
-    rejoinHint(memberId, command)
+    (findPod() === undefined ? rejoinHint(memberId, command) : 'Otherwise the pod rejoins by itself')
 }
 
 /** Returns the error with which a fenced member refuses to run. */

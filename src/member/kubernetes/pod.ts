@@ -2,7 +2,8 @@
 import { hostname } from 'node:os'
 import { formatUrl } from '../../lib/net.ts'
 
-export const RECOVERY_HINT = 'If most volumes are lost, see "Recover from lost quorum" in docs/kubernetes.md'
+export const RECOVERY_HINT = 'If you have lowered `replicas`, raise it again. ' +
+  'If most volumes are lost, see "Recover from lost quorum" in docs/kubernetes.md'
 
 export interface Pod {
   readonly name: string

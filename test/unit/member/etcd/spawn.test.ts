@@ -73,3 +73,10 @@ t.test('describes an exit due to an invalid flag, which etcd logs as a warning',
   t.equal(describeExit({ code: 1, signal: null, lastLines: [line] }),
     'etcd exited (exit code 1): failed to verify flags: invalid value')
 })
+
+t.test('a known error gets its own remediation instead of the advice to rejoin', async t => {
+  const describe = (message: string): string =>
+    describeExit({ code: 2, signal: null, lastLines: [`panic: ${message}`] }, 'Rejoin')
+  t.match(describe('invalid downgrade; server version is lower than determined cluster version'), /newer etcd$/)
+  t.match(describe('something else'), /something else\. Rejoin$/)
+})
