@@ -11,6 +11,7 @@ import { findFreePort } from '../../src/lib/free-port.ts'
 import type { KubernetesCall } from '../../src/lib/kubernetes.ts'
 import { signNotice } from '../../src/member/fencing/notice.ts'
 import type { FenceRecord } from '../../src/member/fencing/records.ts'
+import type { ClosedClaim } from '../../src/member/kubernetes/claim.ts'
 import type { PodContext } from '../../src/member/kubernetes/context.ts'
 import { ReleaseObjects } from '../../src/member/kubernetes/objects.ts'
 import { takeClaim } from '../../src/member/kubernetes/restore.ts'
@@ -162,5 +163,6 @@ t.test('of two concurrent restores, one takes the claim, and later ones keep its
   t.ok(await restore('b', 'a'), 'a lost response does not turn the winner into a loser')
   await t.rejects(restore('c', 'a'), { code: 'AlreadyRestored' })
   t.ok(await restore('d', 'b'))
-  t.match((await objects.readClaim()).value, { clusterId: 'd', notices: [{ clusterId: 'a' }, { clusterId: 'b' }] })
+  const { notices = [] } = (await objects.readClaim()).value as ClosedClaim
+  t.same(notices.map(({ clusterId }) => clusterId), ['a', 'b'])
 })

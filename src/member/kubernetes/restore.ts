@@ -85,12 +85,13 @@ export async function takeClaim (
   const { value: claim, write } = await objects.readClaim()
   const notices = fences.map(({ notice }) => notice)
   if (claim?.clusterId === undefined) return write({ clusterId, notices })
-  if (claim.clusterId === clusterId) return true
-  if (claim.clusterId !== claimedId && !notices.some(notice => notice.clusterId === claim.clusterId)) {
+  // A member that this restore has fenced may already have recorded the new cluster.
+  if (![claimedId, clusterId, ...notices.map(notice => notice.clusterId)].includes(claim.clusterId)) {
     throw new RefusedError(`another restore has created cluster ${claim.clusterId}`, { code: 'AlreadyRestored' })
   }
   // A pod that was down during an earlier restore still needs that one's notice.
-  return write({ clusterId, notices: [...claim.notices ?? [], ...notices] })
+  const earlier = (claim.notices ?? []).filter(({ supersededBy }) => supersededBy !== clusterId)
+  return write({ clusterId, notices: [...earlier, ...notices] })
 }
 
 function ignoreUnavailable (error: unknown): false {
