@@ -5,7 +5,7 @@ import t from 'tap'
 import { buildWorkload } from '../../soak/workload.ts'
 import { until } from '../../support/until.ts'
 import {
-  BLACK_HOLE, BUSYBOX, CHART, ChartRelease, install, listPods, RESTRICTED_CONTAINER, run, StaticRelease
+  BLACK_HOLE, BUSYBOX, CHART, ChartRelease, install, listPods, NO_API, RESTRICTED_CONTAINER, run, StaticRelease
 } from './release.ts'
 import type { Release } from './release.ts'
 
@@ -101,17 +101,16 @@ t.test('a running release', async t => {
     await release.apply()
   })
 
-  await t.test('removes a member that was scaled away while it was down', async t => {
+  await t.test('removes a member that was scaled away but could not leave', async t => {
     await release.apply({ replicas: 4 })
     await release.waitUntilWhole(4)
-    const spec = { containers: [{ name: 'etcd', command: ['lockkeeper', '--version'] }] }
-    await release.withPodSpec(spec, async () => {
+    await release.withPodSpec(NO_API, async () => {
       await release.kubectl('delete pod etcd-3')
-      await release.kubectl('scale statefulset/etcd --replicas=3')
+      await release.apply()
     })
-    await release.apply()
     await release.waitUntilWhole()
-    t.match(await release.kubectl('logs --selector=app.kubernetes.io/instance=etcd --tail=-1'), 'removed a surplus')
+    await t.resolves(until('another pod has logged the removal', async () =>
+      /a surplus member/.test(await release.kubectl('logs --selector=app.kubernetes.io/instance=etcd --tail=-1'))))
     await release.kubectl('delete pvc/data-etcd-3')
   })
 

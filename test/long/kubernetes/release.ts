@@ -27,6 +27,8 @@ export const BUSYBOX = process.env['KUBERNETES_BUSYBOX'] ?? 'busybox:1'
 export const BLACK_HOLE = '192.0.2.1'
 export const RESTRICTED_CONTAINER = { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } }
 export const ON_DELETE = { type: 'OnDelete', rollingUpdate: null }
+export const NO_API =
+  { containers: [{ name: 'etcd', env: [{ name: 'KUBERNETES_SERVICE_HOST', value: BLACK_HOLE }] }] }
 const MAX_REPLICAS = 5
 const POLL_INTERVAL_MS = 2_000
 

@@ -3,10 +3,9 @@ import t from 'tap'
 import { errorMessage } from '../../../src/lib/errors.ts'
 import { buildWorkload } from '../../soak/workload.ts'
 import { until } from '../../support/until.ts'
-import { BLACK_HOLE, ChartRelease, install, listPods, OLD_IMAGE, ON_DELETE, StaticRelease } from './release.ts'
+import { BLACK_HOLE, ChartRelease, install, listPods, NO_API, OLD_IMAGE, ON_DELETE, StaticRelease } from './release.ts'
 import type { Release } from './release.ts'
 
-const NO_API = { containers: [{ name: 'etcd', env: [{ name: 'KUBERNETES_SERVICE_HOST', value: BLACK_HOLE }] }] }
 const NO_DNS = { dnsPolicy: 'None', dnsConfig: { nameservers: [BLACK_HOLE] } }
 
 /** Starts pod 0 with an empty volume and a broken network, and restarts it with a working one once it has given up. */

@@ -126,7 +126,7 @@ t.test('a restore on a host that is waiting to join serves on the standard port'
   const token = await createToken(first)
   await first.mustRun('lockkeeper backup backup.tgz')
   await transfer(first, spare, 'backup.tgz')
-  await first.mustRun('lockkeeper pause')
+  await first.mustRun('lockkeeper pause --yes')
   await spare.mustRun(`./lockkeeper install member ${token} > log 2>&1 & pid=$!
     until test -e /var/lib/etcd/member.json || ! kill -0 $pid; do sleep 0.1; done; kill -KILL $pid`)
   await Promise.all([first, second, third].map(async machine => machine.cutPower()))
