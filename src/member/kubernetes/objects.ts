@@ -45,10 +45,10 @@ export class ReleaseObjects {
         'then recreate it', { code: 'ClaimMalformed' })
     }
     const write = async (claim: Claim): Promise<boolean> => {
-      // The volumes own the claim, so it outlives the release exactly as long as they do.
+      // The current volumes own the claim, so it outlives the release exactly as long as they do.
       const ownerReferences = (await this.listVolumes())
         .map(({ name, uid }) => ({ apiVersion: 'v1', kind: 'PersistentVolumeClaim', name, uid }))
-      const metadata = stored?.metadata ?? { name, ownerReferences }
+      const metadata = { ...stored?.metadata, name, ownerReferences }
       const body = { metadata, data: { [CLAIM_KEY]: JSON.stringify(claim) } }
       const written = await this.#call(async core => stored === undefined
         ? core.createNamespacedConfigMap({ namespace, body })

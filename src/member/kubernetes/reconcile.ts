@@ -45,7 +45,9 @@ export async function reconcile (context: PodContext, isFirst: boolean): Promise
   checkClaim(context, claim, clusterId)
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
     if (!await confirmQuorum(etcd.store)) return false
-    if (claim?.clusterId === undefined && !await write({ clusterId })) return false
+    // A new volume must become an owner. Otherwise the claim would be collected once the first ones are all replaced.
+    const isOpen = claim?.clusterId === undefined
+    if ((isOpen || isFirst) && !await write(isOpen ? { clusterId } : claim)) return false
     const tokens = createEtcdTokenStore(etcd.store, systemClock, logger, ca.key)
     // The tasks are independent, so one that fails, such as on a deleted Secret, must not block the others.
     const isStored = !isFirst || storeChartSettings(context, etcd)

@@ -144,8 +144,11 @@ t.test('a running release', async t => {
   })
 
   await t.test('is restored from a backup on an empty pod, and the survivor rejoins', async t => {
+    const readClaimUid = async (): Promise<string> => release.kubectl('get cm/etcd-claim -o jsonpath={.metadata.uid}')
+    const claimUid = await readClaimUid()
     await release.loseVolumes('etcd-0', 'etcd-1')
     await waitForOutage(release)
+    t.equal(await readClaimUid(), claimUid, 'the claim outlives the last of the first volumes')
     await release.lockkeeper('etcd-0', 'restore --yes -', backup)
     await release.waitUntilWhole()
     t.equal(await etcdctl(release, 'etcd-2', 'get k --print-value-only'), 'backed-up')

@@ -13,10 +13,11 @@ rules:
   - apiGroups: [""]
     resources: [configmaps, events]
     verbs: [create]
+  # Some clusters, such as OpenShift, require `delete` to change an object's owners.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [{{ $name }}-claim]
-    verbs: [get, update]
+    verbs: [get, update, delete]
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [{{ $name }}-client, {{ $name }}-join, {{ $name }}-metrics]
