@@ -20,6 +20,7 @@ import { checkListenAddress } from '../../server/address.ts'
 import { checkServerReady } from '../../server/health.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import { asMemberOwner, isActive, readMemberFile } from '../state/member-file.ts'
+import type { MemberFile } from '../state/member-file.ts'
 import type { InstallContext } from './context.ts'
 import type { Plan } from './plan.ts'
 import { listAccessChecks } from './preflight/access.ts'
@@ -93,12 +94,17 @@ export async function planMemberServer (
 ): Promise<Step[]> {
   const { dataDir: memberDir } = SERVICES.member
   const dataDir = await checkMemberServer(request)
-  const member = await asMemberOwner(memberDir, async () => readMemberFile(memberDir))
+  const readMember = async (): Promise<MemberFile | undefined> =>
+    asMemberOwner(memberDir, async () => readMemberFile(memberDir))
+  const member = await readMember()
   const dataSteps = await ensureDataDir('server', dataDir, SERVICE_USER)
   // The server reads the member's address and CAs only at startup.
   const restartTriggers = [member?.memberId, member?.etcd]
   const forceRestart = hasMoved || dataSteps.length > 0 || !existsSync(serverFilePath(dataDir))
-  const service = await planServerService(request, program, { dataDir, restartTriggers, forceRestart })
+  // The server may be ready only thanks to a new membership. It cannot recover once a rollback has undone that.
+  const checkRecovered = async (): Promise<Result> =>
+    (await readMember())?.memberId === member?.memberId ? checkReady(dataDir) : { ok: true }
+  const service = await planServerService(request, program, { dataDir, restartTriggers, forceRestart, checkRecovered })
   return [
     ...service.stop, ...dataSteps, ...await ensurePrivate(dataDir), ...service.configure, ...service.start,
     verifyServerStep(dataDir)
@@ -156,8 +162,7 @@ async function planServerService (
     searchPath,
     // `flags` includes the options that --k0s implies.
     restartTriggers: [digest, { ...flags, dataDir: spec.dataDir }, spec.restartTriggers],
-    // Beside a member, the server may be ready only thanks to a new membership, which a rollback undoes.
-    checkRecovered: spec.isAttached === true && (await check()).ok ? check : undefined,
+    checkRecovered: (await check()).ok ? spec.checkRecovered ?? check : undefined,
     async guardStart (transaction, start) {
       await restoreStateOnRollback(spec.dataDir, transaction)
       await start()
