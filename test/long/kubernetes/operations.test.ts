@@ -222,7 +222,7 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
   await t.test('the pods and the client Secret outlive their certificates', async t => {
     const readExpiry = async (): Promise<number> =>
       Date.parse(new X509Certificate((await readSecret(release, 'etcd-client'))['tls.crt']!).validTo)
-    await release.lockkeeper('etcd-0', 'settings set cert-ttl 1m')
+    await release.lockkeeper('etcd-0', 'settings set cert-ttl=1m')
     await until('the Secret has a short certificate', async () => await readExpiry() <= Date.now() + MINUTE_MS)
     const laterMs = await readExpiry() + MINUTE_MS
     await until('it was renewed twice', async () => {
