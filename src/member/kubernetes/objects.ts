@@ -48,6 +48,7 @@ export class ReleaseObjects {
       // The current volumes own the claim, so it outlives the release exactly as long as they do.
       const ownerReferences = (await this.listVolumes())
         .map(({ name, uid }) => ({ apiVersion: 'v1', kind: 'PersistentVolumeClaim', name, uid }))
+      // eslint-disable-next-line @typescript-eslint/no-misused-spread -- As above.
       const metadata = { ...stored?.metadata, name, ownerReferences }
       const body = { metadata, data: { [CLAIM_KEY]: JSON.stringify(claim) } }
       const written = await this.#call(async core => stored === undefined
