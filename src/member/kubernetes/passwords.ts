@@ -46,13 +46,13 @@ export class PasswordPort {
   /**
    * Keeps the port open only while etcd rejects anonymous clients, and applies a changed password.
    * @returns false if etcd did not respond
-   * @throws LockkeeperError if authentication cannot be enabled
+   * @throws LockkeeperError if authentication was disabled while the port was open, or cannot be enabled
    */
   async reconcile (): Promise<boolean> {
     const access = await checkAnonymousAccess()
     if (access === 'unknown') return false
     if (access === 'denied') await this.#open()
-    else this.close()
+    else if (this.#server !== undefined) this.#closeExposed()
     const password = (await readFile(this.#passwordFile, 'utf8')).trimEnd()
     const ca = await readPair(memberCaFiles(this.#dataDir))
     if (ca === undefined || (access === 'denied' && password === this.#appliedPassword)) return true
@@ -70,6 +70,13 @@ export class PasswordPort {
     this.#server?.close()
     this.#server = undefined
     this.#connections?.destroyAll()
+  }
+
+  #closeExposed (): never {
+    this.close()
+    throw new LockkeeperError(`authentication was disabled, so port ${PASSWORD_PORT} accepted anonymous clients for ` +
+      'a few seconds. Enabling it again; check `etcdctl user list`. To keep it disabled, first unset ' +
+      '`rootPasswordSecret`', { code: 'AuthDisabled' })
   }
 
   /** Opens the port, or loads a renewed certificate. */

@@ -219,6 +219,13 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
     await t.rejects(read(' --user=root:correct'), /authentication failed/)
   })
 
+  await t.test('authentication is enabled again, with a warning, if someone disables it', async t => {
+    await etcdctl(release, 'etcd-0', 'auth disable')
+    await until('a pod warns', async () => (await release.kubectl('get events')).includes('AuthDisabled'))
+    await until('it is enabled', async () => /Status: true/.test(await etcdctl(release, 'etcd-0', 'auth status')))
+    await t.rejects(read(''), /user name is empty/)
+  })
+
   await t.test('the pods and the client Secret outlive their certificates', async t => {
     const readExpiry = async (): Promise<number> =>
       Date.parse(new X509Certificate((await readSecret(release, 'etcd-client'))['tls.crt']!).validTo)
