@@ -16,6 +16,7 @@ import type { PodContext } from '../../src/member/kubernetes/context.ts'
 import { ReleaseObjects } from '../../src/member/kubernetes/objects.ts'
 import { takeClaim } from '../../src/member/kubernetes/restore.ts'
 import { prepareVolume, VOLUME_ID_FILE } from '../../src/member/kubernetes/volume.ts'
+import { writeRestoreRecord } from '../../src/member/restore/commit.ts'
 import { readDataIds } from '../../src/member/state/directory.ts'
 import { reserveMemberDir } from '../../src/member/state/member-file.ts'
 import { createClusterPki } from '../../src/pki/cluster-pki.ts'
@@ -148,6 +149,21 @@ t.test('a member does not start while the claim names another cluster', async t 
   api.mode = 'working'
   api.claim = undefined
   t.same(await step(founder), ['start'], 'deleting the claim keeps this cluster')
+})
+
+t.test('an unfinished restore serves only while it has the claim', async t => {
+  const api = new FakeKubernetes()
+  const [restored, other] = [await api.createPod(t, 'etcd-0'), await api.createPod(t, 'etcd-1')]
+  await step(restored, other, restored, restored)
+  const { clusterId } = (await readDataIds(restored.dataDir))!
+  await writeRestoreRecord(restored.dataDir, { request: 'backup', clusterId, revision: 1, fences: [] })
+  t.same(await step(restored), ['start'])
+  await (await other.objects.readClaim()).write({ clusterId: 'b' })
+  t.same(await step(restored), ['RestoreIncomplete'])
+  api.claim = undefined
+  t.same(await step(restored), ['RestoreIncomplete'], 'deleting the claim does not start a second cluster')
+  api.mode = 'down'
+  t.same(await step(restored), ['RestoreIncomplete'], 'nor does an outage of the API')
 })
 
 t.test('of two concurrent restores, one takes the claim, and later ones keep its notices', async t => {

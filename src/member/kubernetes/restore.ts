@@ -14,6 +14,7 @@ import { selectBinary } from '../join/phases/inspect.ts'
 import { PEER_PORT } from '../join/urls.ts'
 import type { RestoreRecord } from '../restore/commit.ts'
 import type { RestoreHost, RestoreTools } from '../restore/host.ts'
+import type { Rival } from '../restore/rules.ts'
 import { stageRestore } from '../restore/stage.ts'
 import { serverMemberDir } from '../state/discovery.ts'
 import { ReleaseObjects } from './objects.ts'
@@ -50,8 +51,7 @@ export function openPodHost (pod: Pod): RestoreHost {
       await mkdir(dataDir, { recursive: true, mode: 0o700 })
       claimedId = (await objects.readClaim()).value?.clusterId
     },
-    // The kubelet also sees a cluster that this pod cannot reach, or whose CA it does not have.
-    hasServingPeers: async () => (await objects.countPods()).ready > 0,
+    findServingCluster: async () => findServingCluster(pod, objects),
     hasMember: async () => claimedId !== undefined,
     // Even without a member, the joiner may be listening on the peer port.
     isStopped: async () => false,
@@ -72,6 +72,17 @@ export function openPodHost (pod: Pod): RestoreHost {
       summarize: async () => `${pod.name} serves cluster ${record.clusterId}.`
     })
   }
+}
+
+/**
+ * Returns the cluster of the release if a pod is ready.
+ * @throws RefusedError if the claim does not identify it
+ */
+async function findServingCluster (pod: Pod, objects: ReleaseObjects): Promise<Rival | undefined> {
+  if ((await objects.countPods()).ready === 0) return undefined
+  const clusterId = (await objects.readClaim()).value?.clusterId
+  if (clusterId !== undefined) return { clusterId, url: pod.peerDomain }
+  throw new RefusedError('a pod is ready, but has not recreated the claim yet. Try again', { code: 'ClusterHasQuorum' })
 }
 
 /**

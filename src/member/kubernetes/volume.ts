@@ -14,6 +14,7 @@ import { hasWal } from '../etcd/data-dir.ts'
 import { readFence, receiveNotice } from '../fencing/fence.ts'
 import { NO_HISTORY } from '../fencing/rules.ts'
 import { PEER_PORT } from '../join/urls.ts'
+import { findUnfinishedRestore } from '../restore/source.ts'
 import { findEtcdDataDir, moveEtcdDataAside, readDataIds } from '../state/directory.ts'
 import { isAdmitted, readMemberFile, removeMemberFile } from '../state/member-file.ts'
 import { decideBootstrap } from './claim.ts'
@@ -39,6 +40,12 @@ export async function prepareVolume (context: PodContext): Promise<PodStart> {
   for (const notice of claim?.clusterId === undefined ? [] : claim.notices ?? []) {
     await receiveNotice(dataDir, notice, NO_HISTORY)
   }
+  const restore = await findUnfinishedRestore(dataDir)
+  // Like a bootstrap, a restore creates a cluster that must not serve before it has the claim.
+  if (restore !== undefined && restore.clusterId !== claim?.clusterId) {
+    throw new LockkeeperError('the restore on this pod has not finished. Run the same `lockkeeper restore` command ' +
+      'again. If another cluster is serving by then, this pod joins it', { code: 'RestoreIncomplete' })
+  }
   return findReplacedMember(context, claim)
 }
 
@@ -48,9 +55,10 @@ export async function prepareVolume (context: PodContext): Promise<PodStart> {
  */
 export function checkClaim ({ pod, objects }: PodContext, claim: Claim | undefined, clusterId: string): void {
   if (claim?.clusterId === undefined || claim.clusterId === clusterId) return
-  throw new LockkeeperError(`this volume belongs to cluster ${clusterId}, but the claim names ${claim.clusterId}. ` +
-    `If a restore was interrupted, run it again. To keep this cluster, run ${objects.formatDeleteClaim()}. ` +
-    `To discard this volume's data instead, run ${formatReplacePod(pod)}`, { code: 'ClusterIdMismatch' })
+  throw new LockkeeperError(`the claim names cluster ${claim.clusterId}, but this volume belongs to ${clusterId}. ` +
+    `To discard this volume's data and join ${claim.clusterId}, run ${formatReplacePod(pod)}. ` +
+    `Only if no other pod belongs to that cluster, keep this one with ${objects.formatDeleteClaim()}`,
+  { code: 'ClusterIdMismatch' })
 }
 
 /** Returns the cluster settings that the chart determines. */

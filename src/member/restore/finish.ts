@@ -60,8 +60,10 @@ export function planFinish (options: FinishOptions): Plan {
   // The old cluster may have recovered since the interruption.
   if (options.isResumed && !options.isForced && !isDrill) {
     steps.push(verifyStep('check again that no other cluster has quorum', async transaction => {
-      const [rival] = findRivals(await surveyOthers(options, restored), restored.record.clusterId, false)
-      if (rival !== undefined) await yieldTo(rival, dataDir, restored, transaction)
+      const { clusterId } = restored.record
+      const rival = findRivals(await surveyOthers(options, restored), clusterId, false)[0] ??
+        await host.findServingCluster?.()
+      if (rival !== undefined && rival.clusterId !== clusterId) await yieldTo(rival, dataDir, restored, transaction)
     }))
   }
   if (!isDrill) {

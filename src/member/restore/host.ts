@@ -21,6 +21,7 @@ import { deferredStep } from '../install/transaction.ts'
 import type { Step } from '../install/transaction.ts'
 import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from '../install/units.ts'
 import type { RestoreRecord } from './commit.ts'
+import type { Rival } from './rules.ts'
 import type { RestoreSpec } from './stage.ts'
 
 export interface RestoreHost {
@@ -37,8 +38,8 @@ export interface RestoreHost {
   readonly fencedDomain?: string
   /** Throws unless this host can run a member, whatever its data. */
   check: () => Promise<void>
-  /** Reports whether the system knows that the cluster of this host has quorum. */
-  hasServingPeers?: () => Promise<boolean>
+  /** Returns a cluster that the system knows to have quorum, even one that this host cannot reach or verify. */
+  findServingCluster?: () => Promise<Rival | undefined>
   hasMember: () => Promise<boolean>
   isStopped: () => Promise<boolean>
   /** @param etcdVersion the minor version that wrote the data, if known */

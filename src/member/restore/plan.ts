@@ -25,13 +25,13 @@ import { checkEtcdConfig } from '../join/preflight/etcd-config.ts'
 import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../join/urls.ts'
 import type { GrantedCas } from '../state/certificates.ts'
 import { asMemberOwner, readMemberFile } from '../state/member-file.ts'
-import { commitRestore, completeRestore, isHalfApplied, readRestoreRecord, stagingPath } from './commit.ts'
+import { commitRestore, completeRestore, stagingPath } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
 import { planFinish, RERUN_HINT } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
 import { chooseSettings, describeRestore, findBlockers, findQuorumBlockers, listTargets } from './rules.ts'
 import type { RestoreBlocker, Survey } from './rules.ts'
-import { LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster } from './source.ts'
+import { findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster } from './source.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
 import { findUnverifiedMembers, surveyClusters } from './survey.ts'
@@ -77,22 +77,17 @@ export async function planRestore (request: RestoreRequest, context: InstallCont
   const id = JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, isForced])
   await host.check()
   const local = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir))
-  const unfinished = await asMemberOwner(dataDir, async () => findUnfinished(dataDir, local))
-  if (unfinished?.request === id) return planResume({ request, dataDir, local }, backup, unfinished)
+  const unfinished = await asMemberOwner(dataDir, async () => findUnfinishedRestore(dataDir))
+  if (unfinished?.request === id) {
+    await backup?.file?.close()
+    return planResume({ request, dataDir, local }, backup, unfinished)
+  }
   if (isDrill && await host.hasMember()) {
     throw new UsageError('cannot use --no-fence: this host has a member, and a drill would replace it. Use a spare ' +
       `host. If that member is from a drill, run ${host.endDrillCommand}`, { code: 'DataExists' })
   }
   const source = backup ?? await asMemberOwner(dataDir, async () => openLocalData(dataDir, local))
   return planNewRestore({ request, dataDir, source, local }, id, context)
-}
-
-/** Ignores the record of an interrupted restore if the host has since rejoined, was fenced, or has gained peers. */
-async function findUnfinished (dataDir: string, local: LocalCluster | undefined): Promise<RestoreRecord | undefined> {
-  const record = await readRestoreRecord(dataDir)
-  if (record === undefined || await isHalfApplied(dataDir)) return record
-  const isUnchanged = local?.clusterId === record.clusterId && local.peerUrls.length === 1 && local.notice === undefined
-  return isUnchanged ? record : undefined
 }
 
 async function planNewRestore (restore: Restore, id: string, context: InstallContext): Promise<Plan> {
@@ -124,6 +119,7 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
     // The prompt and the staging can take long enough for the old members to return.
     steps.push(verifyStep('check again that no other cluster has quorum', async () => {
       refuseIfBlocked(findQuorumBlockers(await survey(old.clusters, restore)))
+      refuseIfBlocked(await findHostBlockers(host))
     }))
   }
   steps.push(applyStep('commit to the restore', async ({ checkpoint }) => {
@@ -166,9 +162,7 @@ async function checkOldClusters (
   const known = await listKnownClusters(restore, pki, peerUrl, signal)
   const found = await survey(known, restore)
   const blockers = findBlockers({ ...found, source, local })
-  if (blockers.length === 0 && await request.host.hasServingPeers?.() === true) {
-    blockers.push({ code: 'ClusterHasQuorum', message: 'a pod is ready, so the cluster of this release has quorum' })
-  }
+  if (blockers.length === 0) blockers.push(...await findHostBlockers(request.host))
   if (!request.isForced) refuseIfBlocked(blockers)
   for (const blocker of blockers) onEvent({ kind: 'warning', ...blocker })
   const recordedPeerUrls = known.flatMap(({ peerUrls }) => peerUrls)
@@ -203,6 +197,11 @@ async function survey (known: readonly KnownCluster[], { source, local }: Restor
   const localHost = local === undefined ? undefined : urlHost(local.member.peerUrl)
   const clusters = await surveyClusters(known, localHost)
   return { clusters, unverifiedUrls: await findUnverifiedMembers(listSnapshotPeerUrls(source), clusters) }
+}
+
+async function findHostBlockers (host: RestoreHost): Promise<RestoreBlocker[]> {
+  if (await host.findServingCluster?.() === undefined) return []
+  return [{ code: 'ClusterHasQuorum', message: 'a pod is ready, so the cluster of this release has quorum' }]
 }
 
 /** Reports all blockers together, because --force overrides them together. */

@@ -25,6 +25,8 @@ import { readClusterCache } from '../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { MemberFile } from '../state/member-file.ts'
+import { isHalfApplied, readRestoreRecord } from './commit.ts'
+import type { RestoreRecord } from './commit.ts'
 import { describePath, detectFormat, invalidBackup, openBackupFile } from './formats.ts'
 import type { BackupFormat } from './formats.ts'
 import { withRestoreUrls } from './survey.ts'
@@ -188,6 +190,15 @@ export async function readLocalCluster (dataDir: string): Promise<LocalCluster |
     servers,
     notice: await readFence(dataDir, member)
   }
+}
+
+/** Returns the record of an unfinished restore, unless the host has since rejoined, was fenced, or has gained peers. */
+export async function findUnfinishedRestore (dataDir: string): Promise<RestoreRecord | undefined> {
+  const record = await readRestoreRecord(dataDir)
+  if (record === undefined || await isHalfApplied(dataDir)) return record
+  const local = await readLocalCluster(dataDir)
+  const isUnchanged = local?.clusterId === record.clusterId && local.peerUrls.length === 1 && local.notice === undefined
+  return isUnchanged ? record : undefined
 }
 
 function ignoreDamage (error: unknown): undefined {

@@ -1,4 +1,5 @@
 /** Checks the chart's bootstrap, its commands, its options and its recovery procedures on a real kubelet. */
+import { spawn } from 'node:child_process'
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
@@ -35,6 +36,17 @@ async function readVolume (release: Release, claimName: string, file: string): P
   await release.kubectl(`run reader --image=${BUSYBOX} --overrides`, [JSON.stringify({ spec })])
   await release.kubectl('wait pod/reader --for=condition=Ready --timeout=2m')
   return Buffer.from(await release.kubectl(`exec reader -- base64 /data/${file}`), 'base64')
+}
+
+/** Starts a restore that cannot take the claim, and deletes its pod once the data is in place. */
+async function interruptRestore (release: Release, pod: string, snapshot: Buffer): Promise<void> {
+  const command = `--namespace=${release.namespace} exec --stdin ${pod} -- lockkeeper restore --yes --new-ca -`
+  const { stdin, stderr } = spawn('kubectl', command.split(' '), { stdio: ['pipe', 'ignore', 'pipe'] })
+  stdin.end(snapshot)
+  let progress = ''
+  stderr.on('data', chunk => { progress += String(chunk) })
+  await until('the restore waits for the claim', () => progress.includes('record the new cluster in the claim'))
+  await release.kubectl(`delete pod ${pod}`)
 }
 
 async function waitForOutage (release: ChartRelease): Promise<void> {
@@ -200,9 +212,26 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
   await release.kubectl('create secret generic root --from-literal=password=correct')
   await release.apply()
   await release.waitForReason('etcd-0', 'BootstrapDisabled')
-  await release.lockkeeper('etcd-0', 'restore --yes --new-ca -', snapshot)
+  const restore = async (pod: string): Promise<Buffer> => release.lockkeeper(pod, 'restore --yes --new-ca -', snapshot)
+
+  await t.test('an interrupted restore never serves beside a later one, which has another CA', async t => {
+    // The restore gets as far as the claim, which it may not create.
+    const denyCreate = [{ op: 'replace', path: '/rules/0/resources', value: ['events'] }]
+    await release.kubectl('patch role/etcd --type=json --patch', [JSON.stringify(denyCreate)])
+    await interruptRestore(release, 'etcd-1', snapshot)
+    await release.kubectl('delete role/etcd')
+    await release.apply()
+    await restore('etcd-0')
+    await release.kubectl('wait pod/etcd-0 pod/etcd-2 --for=condition=Ready --timeout=3m')
+    await release.kubectl('delete configmap/etcd-claim pod/etcd-1')
+    await release.waitForReason('etcd-1', 'RestoreIncomplete')
+    await until('the claim is recreated', async () => release.kubectl('get configmap/etcd-claim'))
+    await t.rejects(restore('etcd-1'), /is serving at/)
+  })
+
   await release.startClients(t)
   await release.waitUntilWhole()
+  t.equal(release.listClusterIds().length, 1)
 
   const read = async (flags: string): Promise<string> => release.kubectl('exec etcd-1 -- etcdctl get k ' +
     '--dial-timeout=30s --command-timeout=30s ' +
