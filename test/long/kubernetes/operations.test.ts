@@ -41,10 +41,10 @@ async function readVolume (release: Release, claimName: string, file: string): P
 /** Starts a restore that cannot take the claim, and deletes its pod once the data is in place. */
 async function interruptRestore (release: Release, pod: string, snapshot: Buffer): Promise<void> {
   const command = `--namespace=${release.namespace} exec --stdin ${pod} -- lockkeeper restore --yes --new-ca -`
-  const { stdin, stderr } = spawn('kubectl', command.split(' '), { stdio: ['pipe', 'ignore', 'pipe'] })
+  const { stdin, stdout } = spawn('kubectl', command.split(' '))
   stdin.end(snapshot)
   let progress = ''
-  stderr.on('data', chunk => { progress += String(chunk) })
+  stdout.on('data', chunk => { progress += String(chunk) })
   await until('the restore waits for the claim', () => progress.includes('record the new cluster in the claim'))
   await release.kubectl(`delete pod ${pod}`)
 }
