@@ -162,8 +162,10 @@ t.test('an unfinished restore serves only while it has the claim', async t => {
   t.same(await step(restored), ['RestoreIncomplete'])
   api.claim = undefined
   t.same(await step(restored), ['RestoreIncomplete'], 'deleting the claim does not start a second cluster')
+  await writeFile(join(restored.dataDir, VOLUME_ID_FILE), 'id')
+  t.same(await step(restored), ['RestoreIncomplete'], 'even if the volume was waiting for a bootstrap before')
   api.mode = 'down'
-  t.same(await step(restored), ['RestoreIncomplete'], 'nor does an outage of the API')
+  t.same(await step(restored), ['RestoreIncomplete'], 'an outage of the API does not either')
 })
 
 t.test('of two concurrent restores, one takes the claim, and later ones keep its notices', async t => {

@@ -34,8 +34,6 @@ export type PodStart = { readonly moveAside?: string } | 'retry'
  */
 export async function prepareVolume (context: PodContext): Promise<PodStart> {
   const { dataDir } = context
-  if (!hasWal(findEtcdDataDir(dataDir))) return await awaitCluster(context) ? findReplacedMember(context) : 'retry'
-  if (existsSync(join(dataDir, VOLUME_ID_FILE))) return closeClaim(context)
   const claim = await context.objects.readClaim().then(({ value }) => value, () => undefined)
   for (const notice of claim?.clusterId === undefined ? [] : claim.notices ?? []) {
     await receiveNotice(dataDir, notice, NO_HISTORY)
@@ -46,6 +44,8 @@ export async function prepareVolume (context: PodContext): Promise<PodStart> {
     throw new LockkeeperError('the restore on this pod has not finished. Run the same `lockkeeper restore` command ' +
       'again. If another cluster is serving by then, this pod joins it', { code: 'RestoreIncomplete' })
   }
+  if (!hasWal(findEtcdDataDir(dataDir))) return await awaitCluster(context) ? findReplacedMember(context) : 'retry'
+  if (existsSync(join(dataDir, VOLUME_ID_FILE))) return closeClaim(context)
   return findReplacedMember(context, claim)
 }
 

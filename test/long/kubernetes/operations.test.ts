@@ -221,6 +221,7 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
     await interruptRestore(release, 'etcd-1', snapshot)
     await release.kubectl('delete role/etcd')
     await release.apply()
+    await release.waitForReason('etcd-1', 'RestoreIncomplete')
     await restore('etcd-0')
     await release.kubectl('wait pod/etcd-0 pod/etcd-2 --for=condition=Ready --timeout=3m')
     await release.kubectl('delete configmap/etcd-claim pod/etcd-1')
