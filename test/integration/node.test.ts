@@ -17,6 +17,7 @@ import { ReleaseObjects } from '../../src/member/kubernetes/objects.ts'
 import { takeClaim } from '../../src/member/kubernetes/restore.ts'
 import { prepareVolume, VOLUME_ID_FILE } from '../../src/member/kubernetes/volume.ts'
 import { writeRestoreRecord } from '../../src/member/restore/commit.ts'
+import { mustYield } from '../../src/member/restore/rules.ts'
 import { readDataIds } from '../../src/member/state/directory.ts'
 import { reserveMemberDir } from '../../src/member/state/member-file.ts'
 import { createClusterPki } from '../../src/pki/cluster-pki.ts'
@@ -151,21 +152,34 @@ t.test('a member does not start while the claim names another cluster', async t 
   t.same(await step(founder), ['start'], 'deleting the claim keeps this cluster')
 })
 
-t.test('an unfinished restore serves only while it has the claim', async t => {
+t.test('an unfinished restore serves only once it has the claim', async t => {
   const api = new FakeKubernetes()
   const [restored, other] = [await api.createPod(t, 'etcd-0'), await api.createPod(t, 'etcd-1')]
   await step(restored, other, restored, restored)
   const { clusterId } = (await readDataIds(restored.dataDir))!
   await writeRestoreRecord(restored.dataDir, { request: 'backup', clusterId, revision: 1, fences: [] })
-  t.same(await step(restored), ['start'])
   await (await other.objects.readClaim()).write({ clusterId: 'b' })
   t.same(await step(restored), ['RestoreIncomplete'])
   api.claim = undefined
   t.same(await step(restored), ['RestoreIncomplete'], 'deleting the claim does not start a second cluster')
   await writeFile(join(restored.dataDir, VOLUME_ID_FILE), 'id')
   t.same(await step(restored), ['RestoreIncomplete'], 'even if the volume was waiting for a bootstrap before')
+  await (await other.objects.readClaim()).write({ clusterId })
   api.mode = 'down'
   t.same(await step(restored), ['RestoreIncomplete'], 'an outage of the API does not either')
+  api.mode = 'working'
+  t.same(await step(restored), ['start'])
+  api.mode = 'down'
+  t.same(await step(restored), ['start'], 'once it has had the claim, it starts without the API')
+})
+
+t.test('an interrupted restore yields to a later one, and to a predecessor that has regained quorum', async t => {
+  const record = { request: 'backup', clusterId: 'b', revision: 1, fences: [], predecessorId: 'a' }
+  const listWinners = (hasQuorum: boolean, isForced: boolean): string[] =>
+    ['a', 'b', 'c'].filter(clusterId => mustYield(record, { clusterId, url: '', hasQuorum }, isForced))
+  t.same(listWinners(false, false), ['c'])
+  t.same(listWinners(true, false), ['a', 'c'])
+  t.same(listWinners(true, true), ['c'])
 })
 
 t.test('of two concurrent restores, one takes the claim, and later ones keep its notices', async t => {
@@ -174,7 +188,7 @@ t.test('of two concurrent restores, one takes the claim, and later ones keep its
   const restore = async (clusterId: string, claimedId: string): Promise<boolean> => {
     const statement = { clusterId: claimedId, supersededBy: clusterId, peerUrl: 'https://etcd-0:2380', isForced: false }
     const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, key)
-    return takeClaim(objects, { clusterId, fences: [{ notice } as FenceRecord] }, claimedId)
+    return takeClaim(objects, { request: 'backup', clusterId, revision: 1, fences: [{ notice } as FenceRecord] })
   }
   await (await objects.readClaim()).write({ clusterId: 'a' })
   t.ok(await restore('b', 'a'))

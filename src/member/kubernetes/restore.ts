@@ -14,7 +14,8 @@ import { selectBinary } from '../join/phases/inspect.ts'
 import { PEER_PORT } from '../join/urls.ts'
 import type { RestoreRecord } from '../restore/commit.ts'
 import type { RestoreHost, RestoreTools } from '../restore/host.ts'
-import type { Rival } from '../restore/rules.ts'
+import { canSupersede } from '../restore/rules.ts'
+import type { Claimant } from '../restore/rules.ts'
 import { stageRestore } from '../restore/stage.ts'
 import { serverMemberDir } from '../state/discovery.ts'
 import { ReleaseObjects } from './objects.ts'
@@ -34,7 +35,6 @@ export function openPodHost (pod: Pod): RestoreHost {
   const dataDir = serverMemberDir(process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
   const objects = new ReleaseObjects(pod)
   const etcdFlags = listClientFlags(pod)
-  let claimedId: string | undefined
   let releaseHold: (() => void) | undefined
   const waitUntil = async (isMet: () => Promise<boolean>, signal: AbortSignal): Promise<void> => {
     await pollUntil(isMet, { intervalMs: POLL_INTERVAL_MS, signal })
@@ -45,14 +45,12 @@ export function openPodHost (pod: Pod): RestoreHost {
     flags: { name: pod.name, peerUrl: podUrl(pod, PEER_PORT) },
     etcdFlags,
     endDrillCommand: '`helm uninstall`, and delete the release\'s volumes',
-    addNodesHint: 'The other pods rejoin by themselves.',
+    addNodesHint: 'The other pods rejoin by themselves, or log what keeps them from it.',
+    yieldHint: `This pod joins the other cluster by itself, and keeps its old data in ${dataDir}/etcd/member.aside-*`,
     fencedDomain: pod.peerDomain,
-    async check () {
-      await mkdir(dataDir, { recursive: true, mode: 0o700 })
-      claimedId = (await objects.readClaim()).value?.clusterId
-    },
-    findServingCluster: async () => findServingCluster(pod, objects),
-    hasMember: async () => claimedId !== undefined,
+    async check () { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
+    findClaimant: async () => findClaimant(pod, objects),
+    hasMember: async () => await findClaimant(pod, objects) !== undefined,
     // Even without a member, the joiner may be listening on the peer port.
     isStopped: async () => false,
     planTools: findTools,
@@ -63,7 +61,7 @@ export function openPodHost (pod: Pod): RestoreHost {
     })],
     planStart: async record => ({
       steps: [applyStep('record the new cluster in the claim', async ({ signal }) => {
-        await waitUntil(async () => takeClaim(objects, record, claimedId).catch(ignoreUnavailable), signal)
+        await waitUntil(async () => takeClaim(objects, record).catch(ignoreUnavailable), signal)
       }), verifyStep('wait until the member serves', async ({ signal }) => {
         await rm(join(dataDir, VOLUME_ID_FILE), { force: true })
         releaseHold?.()
@@ -75,29 +73,27 @@ export function openPodHost (pod: Pod): RestoreHost {
 }
 
 /**
- * Returns the cluster of the release if a pod is ready.
- * @throws RefusedError if the claim does not identify it
+ * Returns the cluster that the claim names. It has quorum if a pod is ready.
+ * @throws RefusedError if a pod is ready, but the claim does not identify its cluster
  */
-async function findServingCluster (pod: Pod, objects: ReleaseObjects): Promise<Rival | undefined> {
-  if ((await objects.countPods()).ready === 0) return undefined
+async function findClaimant (pod: Pod, objects: ReleaseObjects): Promise<Claimant | undefined> {
+  const hasQuorum = (await objects.countPods()).ready > 0
   const clusterId = (await objects.readClaim()).value?.clusterId
-  if (clusterId !== undefined) return { clusterId, url: pod.peerDomain }
+  if (clusterId !== undefined) return { clusterId, url: pod.peerDomain, hasQuorum }
+  if (!hasQuorum) return undefined
   throw new RefusedError('a pod is ready, but has not recreated the claim yet. Try again', { code: 'ClusterHasQuorum' })
 }
 
 /**
  * Makes the claim name the restored cluster. Returns false if the claim changed during the call.
- * @param claimedId the cluster that the claim named when this command began
- * @throws RefusedError if another restore has taken the claim since
+ * @throws RefusedError if another restore has taken the claim since this one began
  */
-export async function takeClaim (
-  objects: ReleaseObjects, { clusterId, fences }: Pick<RestoreRecord, 'clusterId' | 'fences'>, claimedId?: string
-): Promise<boolean> {
+export async function takeClaim (objects: ReleaseObjects, record: RestoreRecord): Promise<boolean> {
+  const { clusterId, fences } = record
   const { value: claim, write } = await objects.readClaim()
   const notices = fences.map(({ notice }) => notice)
   if (claim?.clusterId === undefined) return write({ clusterId, notices })
-  // A member that this restore has fenced may already have recorded the new cluster.
-  if (![claimedId, clusterId, ...notices.map(notice => notice.clusterId)].includes(claim.clusterId)) {
+  if (!canSupersede(record, claim.clusterId)) {
     throw new RefusedError(`another restore has created cluster ${claim.clusterId}`, { code: 'AlreadyRestored' })
   }
   // A pod that was down during an earlier restore still needs that one's notice.

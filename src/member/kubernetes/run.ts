@@ -28,6 +28,11 @@ const MAX_RETRY_MS = 4_000
 const [RECONCILE_INTERVAL_MS, RECONCILE_RETRY_MS] = [10_000, 2_000]
 /** The pod is ready as soon as etcd is, so the password port must follow quickly. */
 const PASSWORD_RETRY_MS = 500
+/**
+ * A restore can take the claim just after a member has checked it, because the pod is not ready yet. Later, a wrong
+ * claim is not reason enough to stop a member.
+ */
+const CLAIM_CHECK_MS = 60_000
 
 /** Runs the pod's node until `signal` aborts. */
 export async function runPod (options: Pick<PodContext, 'pod' | 'flags' | 'logger' | 'signal'>): Promise<void> {
@@ -72,7 +77,7 @@ async function runAttempt (podContext: PodContext): Promise<void> {
     if (podSignal.aborted) return
     void repeatEvery(HOLD_POLL_MS, stop.signal, async () => { if (await isLocked(HOLD_LOCK)) stop.abort() })
     const start = await prepareVolume(context)
-    if (start !== 'retry') await runMember(context, start.moveAside)
+    if (start !== 'retry') await runMember(context, start.moveAside, stop)
   } catch (error) {
     if (!stop.signal.aborted) throw error
   } finally {
@@ -82,7 +87,7 @@ async function runAttempt (podContext: PodContext): Promise<void> {
   }
 }
 
-async function runMember (context: PodContext, moveAside: string | undefined): Promise<void> {
+async function runMember (context: PodContext, moveAside: string | undefined, stop: AbortController): Promise<void> {
   const { flags, dataDir, logger, report, signal } = context
   const done = new AbortController()
   let upkeep: Promise<void> | undefined
@@ -96,7 +101,7 @@ async function runMember (context: PodContext, moveAside: string | undefined): P
     if (event.kind === 'warning' || event.kind === 'retrying') report(event.code, event.message)
     if (event.kind === 'waiting') report(event.reason, event.detail)
     if (event.kind === 'voter' || (event.kind === 'started' && isRestart)) {
-      upkeep ??= maintain({ ...context, signal: AbortSignal.any([signal, done.signal]) })
+      upkeep ??= maintain({ ...context, signal: AbortSignal.any([signal, done.signal]) }, stop)
     }
   }
   try {
@@ -107,14 +112,16 @@ async function runMember (context: PodContext, moveAside: string | undefined): P
   }
 }
 
-/** Reconciles until the context's signal aborts. Neither task depends on the other, and neither stops the member. */
-async function maintain (context: PodContext): Promise<void> {
+/** Reconciles until the context's signal aborts. Neither task depends on the other. */
+async function maintain (context: PodContext, stop: AbortController): Promise<void> {
   const { pod: { passwordFile }, dataDir, signal } = context
+  const startedAtMs = performance.now()
   const passwordPort = passwordFile === undefined ? undefined : new PasswordPort(dataDir, passwordFile)
   async function repeat (retryMs: number, task: (isFirst: boolean) => Promise<boolean>): Promise<void> {
     for (let hasSucceeded = false; !signal.aborted;) {
       const isDone: boolean = await task(!hasSucceeded).catch((error: unknown) => {
         reportError(context, error)
+        if (errorCode(error) === 'ClusterIdMismatch' && performance.now() - startedAtMs < CLAIM_CHECK_MS) stop.abort()
         return false
       })
       hasSucceeded ||= isDone

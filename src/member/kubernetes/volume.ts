@@ -14,6 +14,7 @@ import { hasWal } from '../etcd/data-dir.ts'
 import { readFence, receiveNotice } from '../fencing/fence.ts'
 import { NO_HISTORY } from '../fencing/rules.ts'
 import { PEER_PORT } from '../join/urls.ts'
+import { removeRestoreRecord } from '../restore/commit.ts'
 import { findUnfinishedRestore } from '../restore/source.ts'
 import { findEtcdDataDir, moveEtcdDataAside, readDataIds } from '../state/directory.ts'
 import { isAdmitted, readMemberFile, removeMemberFile } from '../state/member-file.ts'
@@ -38,12 +39,7 @@ export async function prepareVolume (context: PodContext): Promise<PodStart> {
   for (const notice of claim?.clusterId === undefined ? [] : claim.notices ?? []) {
     await receiveNotice(dataDir, notice, NO_HISTORY)
   }
-  const restore = await findUnfinishedRestore(dataDir)
-  // Like a bootstrap, a restore creates a cluster that must not serve before it has the claim.
-  if (restore !== undefined && restore.clusterId !== claim?.clusterId) {
-    throw new LockkeeperError('the restore on this pod has not finished. Run the same `lockkeeper restore` command ' +
-      'again. If another cluster is serving by then, this pod joins it', { code: 'RestoreIncomplete' })
-  }
+  await closeRestore(dataDir, claim)
   if (!hasWal(findEtcdDataDir(dataDir))) return await awaitCluster(context) ? findReplacedMember(context) : 'retry'
   if (existsSync(join(dataDir, VOLUME_ID_FILE))) return closeClaim(context)
   return findReplacedMember(context, claim)
@@ -64,6 +60,15 @@ export function checkClaim ({ pod, objects }: PodContext, claim: Claim | undefin
 /** Returns the cluster settings that the chart determines. */
 export function listChartSettings ({ pod, flags }: PodContext): Settings {
   return parseSettings({ ...splitSharedFlags(flags.etcdFlags).shared, 'etcd-san': listServiceNames(pod).join(',') })
+}
+
+/** Like a bootstrap, a restore creates a cluster that must not serve before it has the claim. */
+async function closeRestore (dataDir: string, claim: Claim | undefined): Promise<void> {
+  const restore = await findUnfinishedRestore(dataDir)
+  if (restore === undefined) return
+  if (restore.clusterId === claim?.clusterId) return removeRestoreRecord(dataDir)
+  throw new LockkeeperError('the restore on this pod has not finished. Run the same `lockkeeper restore` command ' +
+    'again. If another cluster has taken over by then, this pod joins it', { code: 'RestoreIncomplete' })
 }
 
 /** Takes one step toward a bootstrap. Returns true if there is a cluster to join instead. */

@@ -33,11 +33,19 @@ export interface RestoreRecord {
   readonly revision: number
   /** One for each superseded cluster whose CA key is available. */
   readonly fences: readonly FenceRecord[]
+  /** The cluster that held the host's claim when the restore began. */
+  readonly predecessorId?: string | undefined
 }
 
 const parseRecord = jsonParser({
   type: 'object',
-  properties: { request: TEXT, clusterId: HEX_ID, revision: NUMBER, fences: { type: 'array', items: FENCE_RECORD } },
+  properties: {
+    request: TEXT,
+    clusterId: HEX_ID,
+    revision: NUMBER,
+    fences: { type: 'array', items: FENCE_RECORD },
+    predecessorId: HEX_ID
+  },
   required: ['request', 'clusterId', 'revision', 'fences']
 })
 

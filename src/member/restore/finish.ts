@@ -18,7 +18,7 @@ import { asMemberOwner } from '../state/member-file.ts'
 import { completeRestore, readRestoreRecord, removeRestoreRecord } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
 import type { RestoreHost } from './host.ts'
-import { chooseWaitMs, findRivals, REJOIN } from './rules.ts'
+import { chooseWaitMs, findRivals, mustYield } from './rules.ts'
 import type { Rival, Survey } from './rules.ts'
 import { readLocalCluster } from './source.ts'
 import type { LocalCluster } from './source.ts'
@@ -57,13 +57,11 @@ export function planFinish (options: FinishOptions): Plan {
     transaction.checkpoint(RERUN_HINT)
     restored = await asMemberOwner(dataDir, async () => moveIntoPlace(dataDir, transaction))
   })]
-  // The old cluster may have recovered since the interruption.
-  if (options.isResumed && !options.isForced && !isDrill) {
+  // Since the interruption, the old cluster may have recovered, or another restore may have replaced it.
+  if (options.isResumed && !isDrill) {
     steps.push(verifyStep('check again that no other cluster has quorum', async transaction => {
-      const { clusterId } = restored.record
-      const rival = findRivals(await surveyOthers(options, restored), clusterId, false)[0] ??
-        await host.findServingCluster?.()
-      if (rival !== undefined && rival.clusterId !== clusterId) await yieldTo(rival, dataDir, restored, transaction)
+      const rival = await findRivalOnResume(options, restored)
+      if (rival !== undefined) await yieldTo(rival, host, restored, transaction)
     }))
   }
   if (!isDrill) {
@@ -126,6 +124,13 @@ async function surveyOthers ({ known, snapshotPeerUrls }: FinishOptions, { local
   return { clusters: clusters.filter(({ clusterId }) => clusterId !== local.clusterId), unverifiedUrls }
 }
 
+async function findRivalOnResume (options: FinishOptions, restored: Restored): Promise<Rival | undefined> {
+  const { host, isForced } = options
+  const claimant = await host.findClaimant?.()
+  if (claimant !== undefined && mustYield(restored.record, claimant, isForced)) return claimant
+  return isForced ? undefined : findRivals(await surveyOthers(options, restored), restored.record.clusterId, false)[0]
+}
+
 async function omitOwnUrls (urls: readonly string[], { member }: LocalCluster): Promise<string[]> {
   const addresses = await Promise.all(urls.map(async url => resolveHost(urlHost(url))))
   const ownHost = urlHost(member.peerUrl)
@@ -138,7 +143,7 @@ async function omitOwnUrls (urls: readonly string[], { member }: LocalCluster): 
  * @throws RefusedError if this member was stopped
  */
 async function ensureSoleCluster (options: FinishOptions, restored: Restored, transaction: Transaction): Promise<void> {
-  const { dataDir, isForced, hasNewCa } = options
+  const { dataDir, host, isForced, hasNewCa } = options
   const { record: { clusterId, fences }, local } = restored
   const fencedIds = fences.map(({ notice }) => notice.clusterId)
   // A host that is being locked out can pose as a verified rival.
@@ -149,17 +154,20 @@ async function ensureSoleCluster (options: FinishOptions, restored: Restored, tr
     const fencedHosts = await deliverFences(fences)
     const survey = await surveyOthers(options, restored)
     const current = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir))
-    if (current?.notice !== undefined) throw lost(describeFence(current.notice), transaction)
+    if (current?.notice !== undefined) throw lost(describeFence(current.notice), host, transaction)
     const [rival] = findRivals(survey, clusterId, isForced)
     if (rival === undefined || ignoresRivals) return warnOfUnfenced(options, survey, local, fencedHosts, transaction)
     const hasTimedOut = performance.now() - startedAtMs >= chooseWaitMs(rival, local.member.peerUrl, fencedIds)
-    if (hasTimedOut || transaction.signal.aborted) return yieldTo(rival, dataDir, restored, transaction)
+    if (hasTimedOut || transaction.signal.aborted) return yieldTo(rival, host, restored, transaction)
     await sleep(POLL_INTERVAL_MS)
   }
 }
 
 /** Fences the restored member, so that it also stays stopped after a reboot. */
-async function yieldTo (rival: Rival, dataDir: string, { local }: Restored, transaction: Transaction): Promise<never> {
+async function yieldTo (
+  rival: Rival, host: RestoreHost, { local }: Restored, transaction: Transaction
+): Promise<never> {
+  const { dataDir } = host
   const { clusterId, ca: { key } } = local
   const rivalName = rival.clusterId === undefined ? 'another cluster' : `cluster ${rival.clusterId}`
   const reason = `${rivalName} is serving at ${rival.url}`
@@ -173,12 +181,11 @@ async function yieldTo (rival: Rival, dataDir: string, { local }: Restored, tran
     await receiveNotice(dataDir, notice, NO_HISTORY)
     await removeRestoreRecord(dataDir)
   })
-  throw lost(reason, transaction)
+  throw lost(reason, host, transaction)
 }
 
-function lost (reason: string, { checkpoint }: Transaction): RefusedError {
-  checkpoint('The restored member was stopped, to prevent a split brain. To join the other cluster, run ' +
-    `${REJOIN}. To replace it instead, stop its members and restore again with --force`)
+function lost (reason: string, { yieldHint }: RestoreHost, { checkpoint }: Transaction): RefusedError {
+  checkpoint(`The restored member was stopped, to prevent a split brain. ${yieldHint}`)
   return new RefusedError(reason, { code: 'ClusterHasQuorum' })
 }
 

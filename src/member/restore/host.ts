@@ -21,7 +21,8 @@ import { deferredStep } from '../install/transaction.ts'
 import type { Step } from '../install/transaction.ts'
 import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from '../install/units.ts'
 import type { RestoreRecord } from './commit.ts'
-import type { Rival } from './rules.ts'
+import { REJOIN } from './rules.ts'
+import type { Claimant } from './rules.ts'
 import type { RestoreSpec } from './stage.ts'
 
 export interface RestoreHost {
@@ -34,12 +35,13 @@ export interface RestoreHost {
   readonly endDrillCommand: string
   /** A sentence on how the restored cluster gets more members. */
   readonly addNodesHint: string
+  /** What to do once the restored member has yielded to another cluster. */
+  readonly yieldHint: string
   /** The DNS domain of the hosts to which {@link planStart} itself passes the fence notices. */
   readonly fencedDomain?: string
   /** Throws unless this host can run a member, whatever its data. */
   check: () => Promise<void>
-  /** Returns a cluster that the system knows to have quorum, even one that this host cannot reach or verify. */
-  findServingCluster?: () => Promise<Rival | undefined>
+  findClaimant?: () => Promise<Claimant | undefined>
   hasMember: () => Promise<boolean>
   isStopped: () => Promise<boolean>
   /** @param etcdVersion the minor version that wrote the data, if known */
@@ -69,6 +71,8 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
     endDrillCommand: '`lockkeeper uninstall member --force`',
     addNodesHint: 'To add nodes, run `lockkeeper token create`, then ' +
       '`lockkeeper install member --rejoin --token-file -` on each host.',
+    yieldHint: `To join the other cluster, run ${REJOIN}. To replace it instead, stop its members and restore again ` +
+      'with --force',
     check: async () =>
       runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)]),
     hasMember: async () => isInstalled('member'),

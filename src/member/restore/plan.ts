@@ -93,6 +93,7 @@ export async function planRestore (request: RestoreRequest, context: InstallCont
 async function planNewRestore (restore: Restore, id: string, context: InstallContext): Promise<Plan> {
   const { request, dataDir, source, local } = restore
   const { host, isDrill, isForced } = request
+  const predecessorId = (await host.findClaimant?.())?.clusterId
   const pki = await choosePki(restore)
   const tools = await host.planTools(source.etcdVersion, context)
   const identity = await chooseIdentity(restore).finally(releasePreferredPorts)
@@ -108,7 +109,7 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
   const targets = listTargets(old, hasNewCa ? old.recordedPeerUrls : undefined)
   const stage = stageStep(tools, source, {
     ...choices, dataDir, request: id, format: source.format, identity, pki, etcdFlags: host.etcdFlags, targets,
-    etcdBinary: tools.etcd.path, etcdutl: tools.etcdutl
+    etcdBinary: tools.etcd.path, etcdutl: tools.etcdutl, predecessorId
   })
   const steps = [...tools.steps]
   // A backup is staged while the old member still runs. Local data can be copied only once it has stopped.
@@ -200,7 +201,7 @@ async function survey (known: readonly KnownCluster[], { source, local }: Restor
 }
 
 async function findHostBlockers (host: RestoreHost): Promise<RestoreBlocker[]> {
-  if (await host.findServingCluster?.() === undefined) return []
+  if ((await host.findClaimant?.())?.hasQuorum !== true) return []
   return [{ code: 'ClusterHasQuorum', message: 'a pod is ready, so the cluster of this release has quorum' }]
 }
 

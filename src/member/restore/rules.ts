@@ -4,6 +4,7 @@ import type { Settings } from '../../config/settings.ts'
 import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
 import { describeFence } from '../fencing/fence.ts'
 import { formatRejoin } from '../remediation.ts'
+import type { RestoreRecord } from './commit.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { FenceTarget } from './stage.ts'
 import type { SurveyedCluster } from './survey.ts'
@@ -129,6 +130,24 @@ export interface Rival {
   /** Undefined if it cannot be verified. */
   readonly clusterId: string | undefined
   readonly url: string
+}
+
+/** The only cluster that may run on a group of hosts, according to the system that manages them. */
+export interface Claimant extends Rival {
+  readonly clusterId: string
+  /** True if the system knows so, even if this host cannot reach or verify the cluster. */
+  readonly hasQuorum: boolean
+}
+
+/** Reports whether a restore may take the claim from a cluster. It may not from a restore that has overtaken it. */
+export function canSupersede ({ clusterId, fences, predecessorId }: RestoreRecord, claimedId: string): boolean {
+  // A member that this restore has fenced may already have recorded the new cluster.
+  return [clusterId, predecessorId, ...fences.map(({ notice }) => notice.clusterId)].includes(claimedId)
+}
+
+/** Reports whether an interrupted restore must yield to the cluster that has the claim now. */
+export function mustYield (record: RestoreRecord, { clusterId, hasQuorum }: Claimant, isForced: boolean): boolean {
+  return !canSupersede(record, clusterId) || (hasQuorum && !isForced && clusterId !== record.clusterId)
 }
 
 /** Lists the clusters that a restored member must not run beside, by URL. With --force, they must be verified. */

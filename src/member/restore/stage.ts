@@ -54,6 +54,7 @@ export interface RestoreSpec {
   readonly dataDir: string
   /** See `RestoreRecord.request`. */
   readonly request: string
+  readonly predecessorId?: string | undefined
   /** `local` is the data of the member in `dataDir`, which must be stopped. */
   readonly format: BackupFormat | 'local'
   readonly identity: MemberIdentity
@@ -80,7 +81,7 @@ export interface StageOptions extends InstallContext {
  * @throws LockkeeperError if the source is damaged, or etcd cannot start on it
  */
 export async function stageRestore (spec: RestoreSpec, options: StageOptions): Promise<void> {
-  const { dataDir, request, format, identity, pki, settings } = spec
+  const { dataDir, request, predecessorId, format, identity, pki, settings } = spec
   const { signal, onEvent } = options
   const stagingDir = stagingPath(dataDir)
   const sourceDir = join(stagingDir, 'source')
@@ -103,7 +104,7 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
   const { ids, fences } = await runTrial(spec, stagingDir, signal)
   await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
   await writeMemberFile(stagingDir, describeFirstMember(dataDir, identity, ids, pki.clusterCa.cert))
-  await writeRestoreRecord(stagingDir, { request, clusterId: ids.clusterId, revision, fences })
+  await writeRestoreRecord(stagingDir, { request, clusterId: ids.clusterId, revision, fences, predecessorId })
 }
 
 /** Starts etcd with the flags of the real start, and replaces Lockkeeper's keys. */

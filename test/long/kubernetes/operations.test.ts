@@ -136,6 +136,18 @@ t.test('a running release', async t => {
     t.equal(await etcdctl(release, 'etcd-0', 'get k --print-value-only'), 'survived')
   })
 
+  await t.test('stops a member that has only just started if the claim goes to another cluster', async t => {
+    const data = await release.kubectl('get configmap/etcd-claim --output=jsonpath={.data}')
+    const setClaim = async (json: string): Promise<string> =>
+      release.kubectl('patch configmap/etcd-claim --patch', [`{"data": ${json}}`])
+    await release.kubectl('delete pod etcd-2')
+    await release.waitUntilWhole()
+    await setClaim(JSON.stringify({ 'claim.json': JSON.stringify({ clusterId: 'abc' }) }))
+    await t.resolves(release.kubectl('wait pod/etcd-2 --for=condition=Ready=false --timeout=1m'))
+    await setClaim(data)
+    await release.waitUntilWhole()
+  })
+
   await t.test('refuses a restore while it has quorum', async t => {
     await etcdctl(release, 'etcd-0', 'put k backed-up')
     backup = Buffer.from(await release.lockkeeper('etcd-0', 'backup -'))
@@ -227,7 +239,7 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
     await release.kubectl('delete configmap/etcd-claim pod/etcd-1')
     await release.waitForReason('etcd-1', 'RestoreIncomplete')
     await until('the claim is recreated', async () => release.kubectl('get configmap/etcd-claim'))
-    await t.rejects(restore('etcd-1'), /is serving at/)
+    await t.rejects(restore('etcd-1'), /joins the other cluster by itself/)
   })
 
   await release.startClients(t)
