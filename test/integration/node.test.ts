@@ -16,7 +16,7 @@ import type { PodContext } from '../../src/member/kubernetes/context.ts'
 import { ReleaseObjects } from '../../src/member/kubernetes/objects.ts'
 import { takeClaim } from '../../src/member/kubernetes/restore.ts'
 import { prepareVolume, VOLUME_ID_FILE } from '../../src/member/kubernetes/volume.ts'
-import { writeRestoreRecord } from '../../src/member/restore/commit.ts'
+import { readRestoreRecord, writeRestoreRecord } from '../../src/member/restore/commit.ts'
 import { mustYield } from '../../src/member/restore/rules.ts'
 import { readDataIds } from '../../src/member/state/directory.ts'
 import { reserveMemberDir } from '../../src/member/state/member-file.ts'
@@ -171,6 +171,7 @@ t.test('an unfinished restore serves only once it has the claim', async t => {
   t.same(await step(restored), ['start'])
   api.mode = 'down'
   t.same(await step(restored), ['start'], 'once it has had the claim, it starts without the API')
+  t.has(await readRestoreRecord(restored.dataDir), { clusterId }, 'a rerun still resumes, instead of restoring again')
 })
 
 t.test('an interrupted restore yields to a later one, and to a predecessor that has regained quorum', async t => {

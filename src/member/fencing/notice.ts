@@ -3,6 +3,9 @@ import { createPrivateKey, sign, verify, X509Certificate } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
 import type { FenceNotice } from '../../api/schemas.ts'
 
+/** The `supersededBy` of a member that has yielded to a cluster that it could not identify. */
+export const UNKNOWN_CLUSTER_ID = '0'
+
 export type FenceStatement = Omit<FenceNotice, 'signature'>
 
 /**

@@ -33,18 +33,21 @@ const REMOVAL_TIMEOUT_MS = 40_000
 /**
  * Runs one pass. Changes nothing without quorum, so a stale member cannot misdirect the others.
  * @param isFirst also stores the chart's settings. Repeating that would undo a rollout in progress.
+ * @param onNoQuorum is called even if the pass then fails
  * @returns false if there was no quorum
  * @throws LockkeeperError if a step failed. The next pass repeats it.
  */
-export async function reconcile (context: PodContext, isFirst: boolean): Promise<boolean> {
+export async function reconcile (context: PodContext, isFirst: boolean, onNoQuorum: () => void): Promise<boolean> {
   const { dataDir, objects, logger } = context
   const [member, ca] = [await readMemberFile(dataDir), await readPair(memberCaFiles(dataDir))]
   if (!isActive(member) || ca === undefined) return false
   const { clusterId } = member
-  const { value: claim, write } = await objects.readClaim()
-  checkClaim(context, claim, clusterId)
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
-    if (!await confirmQuorum(etcd.store)) return false
+    const hasQuorum = await confirmQuorum(etcd.store)
+    if (!hasQuorum) onNoQuorum()
+    const { value: claim, write } = await objects.readClaim()
+    checkClaim(context, claim, clusterId)
+    if (!hasQuorum) return false
     // A new volume must become an owner. Otherwise the claim would be collected once the first ones are all replaced.
     const isOpen = claim?.clusterId === undefined
     if ((isOpen || isFirst) && !await write(isOpen ? { clusterId } : claim)) return false

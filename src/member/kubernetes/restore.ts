@@ -46,7 +46,8 @@ export function openPodHost (pod: Pod): RestoreHost {
     etcdFlags,
     endDrillCommand: '`helm uninstall`, and delete the release\'s volumes',
     addNodesHint: 'The other pods rejoin by themselves, or log what keeps them from it.',
-    yieldHint: `This pod joins the other cluster by itself, and keeps its old data in ${dataDir}/etcd/member.aside-*`,
+    yieldHint: 'If the other cluster belongs to this release, this pod joins it by itself, and keeps its old data in ' +
+      `${dataDir}/etcd/member.aside-*. Otherwise, stop its members and restore again with --force`,
     fencedDomain: pod.peerDomain,
     async check () { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
     findClaimant: async () => findClaimant(pod, objects),
@@ -60,8 +61,9 @@ export function openPodHost (pod: Pod): RestoreHost {
       await waitUntil(async () => !await isLocked(POD_LOCK), signal)
     })],
     planStart: async record => ({
-      steps: [applyStep('record the new cluster in the claim', async ({ signal }) => {
+      steps: [applyStep('record the new cluster in the claim', async ({ checkpoint, signal }) => {
         await waitUntil(async () => takeClaim(objects, record).catch(ignoreUnavailable), signal)
+        checkpoint('This pod starts the restored member by itself; do not repeat the restore')
       }), verifyStep('wait until the member serves', async ({ signal }) => {
         await rm(join(dataDir, VOLUME_ID_FILE), { force: true })
         releaseHold?.()

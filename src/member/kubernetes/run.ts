@@ -29,8 +29,8 @@ const [RECONCILE_INTERVAL_MS, RECONCILE_RETRY_MS] = [10_000, 2_000]
 /** The pod is ready as soon as etcd is, so the password port must follow quickly. */
 const PASSWORD_RETRY_MS = 500
 /**
- * A restore can take the claim just after a member has checked it, because the pod is not ready yet. Later, a wrong
- * claim is not reason enough to stop a member.
+ * A restore can take the claim while a member starts or has no quorum. Once the member has served for this long, a
+ * claim that names another cluster is not reason enough to stop it.
  */
 const CLAIM_CHECK_MS = 60_000
 
@@ -115,13 +115,14 @@ async function runMember (context: PodContext, moveAside: string | undefined, st
 /** Reconciles until the context's signal aborts. Neither task depends on the other. */
 async function maintain (context: PodContext, stop: AbortController): Promise<void> {
   const { pod: { passwordFile }, dataDir, signal } = context
-  const startedAtMs = performance.now()
+  let lastOutageMs = performance.now()
+  const onNoQuorum = (): void => { lastOutageMs = performance.now() }
   const passwordPort = passwordFile === undefined ? undefined : new PasswordPort(dataDir, passwordFile)
   async function repeat (retryMs: number, task: (isFirst: boolean) => Promise<boolean>): Promise<void> {
     for (let hasSucceeded = false; !signal.aborted;) {
       const isDone: boolean = await task(!hasSucceeded).catch((error: unknown) => {
         reportError(context, error)
-        if (errorCode(error) === 'ClusterIdMismatch' && performance.now() - startedAtMs < CLAIM_CHECK_MS) stop.abort()
+        if (errorCode(error) === 'ClusterIdMismatch' && performance.now() - lastOutageMs < CLAIM_CHECK_MS) stop.abort()
         return false
       })
       hasSucceeded ||= isDone
@@ -129,7 +130,7 @@ async function maintain (context: PodContext, stop: AbortController): Promise<vo
     }
   }
   await Promise.all([
-    repeat(RECONCILE_RETRY_MS, async isFirst => reconcile(context, isFirst)),
+    repeat(RECONCILE_RETRY_MS, async isFirst => reconcile(context, isFirst, onNoQuorum)),
     passwordPort && repeat(PASSWORD_RETRY_MS, async () => passwordPort.reconcile())
   ])
   passwordPort?.close()

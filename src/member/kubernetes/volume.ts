@@ -12,9 +12,10 @@ import { createClusterPki } from '../../pki/cluster-pki.ts'
 import { bootstrapCluster, canBootstrapIn, splitSharedFlags } from '../bootstrap/bootstrap.ts'
 import { hasWal } from '../etcd/data-dir.ts'
 import { readFence, receiveNotice } from '../fencing/fence.ts'
+import { UNKNOWN_CLUSTER_ID } from '../fencing/notice.ts'
 import { NO_HISTORY } from '../fencing/rules.ts'
 import { PEER_PORT } from '../join/urls.ts'
-import { removeRestoreRecord } from '../restore/commit.ts'
+import { writeRestoreRecord } from '../restore/commit.ts'
 import { findUnfinishedRestore } from '../restore/source.ts'
 import { findEtcdDataDir, moveEtcdDataAside, readDataIds } from '../state/directory.ts'
 import { isAdmitted, readMemberFile, removeMemberFile } from '../state/member-file.ts'
@@ -39,7 +40,7 @@ export async function prepareVolume (context: PodContext): Promise<PodStart> {
   for (const notice of claim?.clusterId === undefined ? [] : claim.notices ?? []) {
     await receiveNotice(dataDir, notice, NO_HISTORY)
   }
-  await closeRestore(dataDir, claim)
+  await checkRestore(dataDir, claim)
   if (!hasWal(findEtcdDataDir(dataDir))) return await awaitCluster(context) ? findReplacedMember(context) : 'retry'
   if (existsSync(join(dataDir, VOLUME_ID_FILE))) return closeClaim(context)
   return findReplacedMember(context, claim)
@@ -52,8 +53,8 @@ export async function prepareVolume (context: PodContext): Promise<PodStart> {
 export function checkClaim ({ pod, objects }: PodContext, claim: Claim | undefined, clusterId: string): void {
   if (claim?.clusterId === undefined || claim.clusterId === clusterId) return
   throw new LockkeeperError(`the claim names cluster ${claim.clusterId}, but this volume belongs to ${clusterId}. ` +
-    `To discard this volume's data and join ${claim.clusterId}, run ${formatReplacePod(pod)}. ` +
-    `Only if no other pod belongs to that cluster, keep this one with ${objects.formatDeleteClaim()}`,
+    `To keep this volume's data, delete any pods of ${claim.clusterId} with their volumes, and then run ` +
+    `${objects.formatDeleteClaim()}. To discard it and join ${claim.clusterId}, run ${formatReplacePod(pod)}`,
   { code: 'ClusterIdMismatch' })
 }
 
@@ -63,10 +64,10 @@ export function listChartSettings ({ pod, flags }: PodContext): Settings {
 }
 
 /** Like a bootstrap, a restore creates a cluster that must not serve before it has the claim. */
-async function closeRestore (dataDir: string, claim: Claim | undefined): Promise<void> {
+async function checkRestore (dataDir: string, claim: Claim | undefined): Promise<void> {
   const restore = await findUnfinishedRestore(dataDir)
-  if (restore === undefined) return
-  if (restore.clusterId === claim?.clusterId) return removeRestoreRecord(dataDir)
+  if (restore === undefined || restore.hasClaimed === true) return
+  if (restore.clusterId === claim?.clusterId) return writeRestoreRecord(dataDir, { ...restore, hasClaimed: true })
   throw new LockkeeperError('the restore on this pod has not finished. Run the same `lockkeeper restore` command ' +
     'again. If another cluster has taken over by then, this pod joins it', { code: 'RestoreIncomplete' })
 }
@@ -146,7 +147,7 @@ async function findReplacedMember (context: PodContext, knownClaim?: Claim): Pro
   }
   const { value: claim, write } = await objects.readClaim()
   // A restore that has yielded, or an operator's choice between two clusters, leaves the claim naming the loser.
-  if (claim?.clusterId === member.clusterId) {
+  if (claim?.clusterId === member.clusterId && notice.supersededBy !== UNKNOWN_CLUSTER_ID) {
     const notices = (claim.notices ?? []).filter(({ clusterId }) => clusterId !== notice.supersededBy)
     await write({ clusterId: notice.supersededBy, notices })
   }

@@ -8,7 +8,7 @@ import { dirname, join, relative } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import { isLocked } from '../../lib/directory-lock.ts'
 import { ignoreNotFound } from '../../lib/errors.ts'
-import { HEX_ID, jsonParser, NUMBER, TEXT } from '../../lib/json.ts'
+import { BOOLEAN, HEX_ID, jsonParser, NUMBER, TEXT } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { JoinError } from '../errors.ts'
 import { asideSuffix, moveDataAside } from '../etcd/data-dir.ts'
@@ -35,6 +35,8 @@ export interface RestoreRecord {
   readonly fences: readonly FenceRecord[]
   /** The cluster that held the host's claim when the restore began. */
   readonly predecessorId?: string | undefined
+  /** True once the new cluster has held that claim. */
+  readonly hasClaimed?: boolean
 }
 
 const parseRecord = jsonParser({
@@ -44,7 +46,8 @@ const parseRecord = jsonParser({
     clusterId: HEX_ID,
     revision: NUMBER,
     fences: { type: 'array', items: FENCE_RECORD },
-    predecessorId: HEX_ID
+    predecessorId: HEX_ID,
+    hasClaimed: BOOLEAN
   },
   required: ['request', 'clusterId', 'revision', 'fences']
 })

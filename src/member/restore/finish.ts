@@ -7,7 +7,7 @@ import { backUpNow } from '../backup/schedule.ts'
 import { JoinError } from '../errors.ts'
 import { deliverFenceNotice } from '../fencing/client.ts'
 import { describeFence, listApiUrls, receiveNotice } from '../fencing/fence.ts'
-import { signNotice } from '../fencing/notice.ts'
+import { signNotice, UNKNOWN_CLUSTER_ID } from '../fencing/notice.ts'
 import type { FenceRecord } from '../fencing/records.ts'
 import { NO_HISTORY } from '../fencing/rules.ts'
 import type { InstallContext } from '../install/context.ts'
@@ -175,7 +175,8 @@ async function yieldTo (
     throw new JoinError('RestoreIncomplete', `${reason}, but this member cannot be fenced without its CA key. ` +
       'Run `systemctl disable --now etcd`')
   }
-  const statement = { clusterId, supersededBy: rival.clusterId ?? '0', peerUrl: rival.url, isForced: true }
+  const supersededBy = rival.clusterId ?? UNKNOWN_CLUSTER_ID
+  const statement = { clusterId, supersededBy, peerUrl: rival.url, isForced: true }
   const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, key)
   await asMemberOwner(dataDir, async () => {
     await receiveNotice(dataDir, notice, NO_HISTORY)

@@ -136,14 +136,20 @@ t.test('a running release', async t => {
     t.equal(await etcdctl(release, 'etcd-0', 'get k --print-value-only'), 'survived')
   })
 
-  await t.test('stops a member that has only just started if the claim goes to another cluster', async t => {
+  await t.test('stops a member whose claim goes to another cluster, unless it has served for a minute', async t => {
     const data = await release.kubectl('get configmap/etcd-claim --output=jsonpath={.data}')
     const setClaim = async (json: string): Promise<string> =>
       release.kubectl('patch configmap/etcd-claim --patch', [`{"data": ${json}}`])
+    await sleep(MINUTE_MS)
     await release.kubectl('delete pod etcd-2')
     await release.waitUntilWhole()
     await setClaim(JSON.stringify({ 'claim.json': JSON.stringify({ clusterId: 'abc' }) }))
-    await t.resolves(release.kubectl('wait pod/etcd-2 --for=condition=Ready=false --timeout=1m'))
+    await t.resolves(release.kubectl('wait pod/etcd-2 --for=condition=Ready=false --timeout=1m'), 'after a restart')
+    for (const pod of listPods(3)) await release.waitForReason(pod, 'ClusterIdMismatch')
+    t.equal(await etcdctl(release, 'etcd-0', 'put k served'), 'OK')
+    await release.kubectl('delete pod etcd-1')
+    await t.resolves(until('etcd-0 has stopped its member', async () =>
+      /connection refused/.test(await etcdctl(release, 'etcd-0', 'get k').catch(String))), 'after losing quorum')
     await setClaim(data)
     await release.waitUntilWhole()
   })
@@ -239,7 +245,7 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
     await release.kubectl('delete configmap/etcd-claim pod/etcd-1')
     await release.waitForReason('etcd-1', 'RestoreIncomplete')
     await until('the claim is recreated', async () => release.kubectl('get configmap/etcd-claim'))
-    await t.rejects(restore('etcd-1'), /joins the other cluster by itself/)
+    await t.rejects(restore('etcd-1'), /this pod joins it by itself/)
   })
 
   await release.startClients(t)
