@@ -2,20 +2,14 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import t from 'tap'
-import { fetchDebian } from '../../scripts/fetch-etcd.ts'
-import { buildEtcd, VERSIONS_DIR } from '../support/etcd-releases.ts'
+import { buildEtcd } from '../support/etcd-releases.ts'
 
 // Drop tap's variables: a test filter meant for this file would match nothing in the nested run.
 const childEnv = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('TAP')))
 
-const releases = [
-  { name: 'etcd 3.4.23 (Debian bookworm)', fetch: () => fetchDebian(VERSIONS_DIR, 'bookworm') },
-  ...['3.5.16', '3.5.33', '3.6', '3.7'].map(version => ({ name: `etcd ${version}`, fetch: () => buildEtcd(version) }))
-]
-
-for (const { name, fetch } of releases) {
-  t.test(name, async t => {
-    const binary = await fetch()
+for (const version of ['3.4.23', '3.5.16', '3.5.33', '3.6', '3.7']) {
+  t.test(`etcd ${version}`, async t => {
+    const binary = await buildEtcd(version)
     t.comment(binary)
     const tests = ['test/integration/*.test.ts', 'test/long/standalone.test.ts', 'test/long/faults.test.ts']
     const child = spawn('npx', ['tap', '--reporter=tap', '--timeout=3600', '--jobs=1', ...tests], {

@@ -3,10 +3,10 @@ import { execFileSync } from 'node:child_process'
 import { hash } from 'node:crypto'
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { addToCache, withTempDir } from '../../scripts/fetch-etcd.ts'
+import { addToCache, fetchDebian, withTempDir } from '../../scripts/fetch-etcd.ts'
 import { cacheRoot } from '../../src/member/etcd/binary.ts'
 
-export const VERSIONS_DIR = join(cacheRoot(), 'versions')
+const VERSIONS_DIR = join(cacheRoot(), 'versions')
 const TOOLS_VERSION = '3.6.17'
 
 /** `go install` rejects etcd's own main package because its go.mod has `replace` directives. */
@@ -44,6 +44,8 @@ function build (directory: string, source: string, modules: readonly string[], o
 export async function buildEtcd (version: string): Promise<string> {
   const cached = join(VERSIONS_DIR, version, 'etcd')
   if (existsSync(cached)) return cached
+  // The Go module starts at 3.5.
+  if (version === '3.4.23') return await fetchDebian(VERSIONS_DIR, 'bookworm')
   return await withTempDir(async directory => {
     build(directory, ETCD_SOURCE, [`go.etcd.io/etcd/server/v3@v${version}`], 'built')
     return await addToCache(VERSIONS_DIR, join(directory, 'built'))
