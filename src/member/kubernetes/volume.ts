@@ -53,8 +53,8 @@ export async function prepareVolume (context: PodContext): Promise<PodStart> {
 export function checkClaim ({ pod, objects }: PodContext, claim: Claim | undefined, clusterId: string): void {
   if (claim?.clusterId === undefined || claim.clusterId === clusterId) return
   throw new LockkeeperError(`the claim names cluster ${claim.clusterId}, but this volume belongs to ${clusterId}. ` +
-    `To keep this volume's data, delete any pods of ${claim.clusterId} with their volumes, and then run ` +
-    `${objects.formatDeleteClaim()}. To discard it and join ${claim.clusterId}, run ${formatReplacePod(pod)}`,
+    `To join ${claim.clusterId} and lose this volume's data, run ${formatReplacePod(pod)}. ` +
+    `To lose all data of ${claim.clusterId} instead, delete its pods and volumes, then ${objects.formatDeleteClaim()}`,
   { code: 'ClusterIdMismatch' })
 }
 
