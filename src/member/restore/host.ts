@@ -41,6 +41,7 @@ export interface RestoreHost {
   readonly fencedDomain?: string
   /** Throws unless this host can run a member, whatever its data. */
   check: () => Promise<void>
+  /** Returns the cluster that holds the claim, on a system that has one. */
   findClaimant?: () => Promise<Claimant | undefined>
   hasMember: () => Promise<boolean>
   isStopped: () => Promise<boolean>

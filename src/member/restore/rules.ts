@@ -135,7 +135,7 @@ export interface Rival {
 /** The only cluster that may run on a group of hosts, according to the system that manages them. */
 export interface Claimant extends Rival {
   readonly clusterId: string
-  /** True if the system knows so, even if this host cannot reach or verify the cluster. */
+  /** As that system reports it, even if this host cannot reach or verify the cluster. */
   readonly hasQuorum: boolean
 }
 

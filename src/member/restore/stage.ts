@@ -52,7 +52,7 @@ export interface FenceTarget extends ClusterAddresses {
 
 export interface RestoreSpec {
   readonly dataDir: string
-  /** See `RestoreRecord.request`. */
+  /** This and `predecessorId` are copied to the `RestoreRecord`. */
   readonly request: string
   readonly predecessorId?: string | undefined
   /** `local` is the data of the member in `dataDir`, which must be stopped. */
