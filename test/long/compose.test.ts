@@ -1,12 +1,19 @@
 /** Follows the instructions at the top of docker-compose.yml and injects failures. Requires Docker Compose. */
 import { execFile } from 'node:child_process'
+import { createReadStream } from 'node:fs'
+import { join } from 'node:path'
 import { promisify } from 'node:util'
-import t from 'tap'
+import t, { type Test } from 'tap'
+import * as tar from 'tar-stream'
 import type { MembershipStatus } from '../../src/api/schemas.ts'
 import { MEMBERS_PATH, sendRequest } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
 const CONTROLLERS = ['controller1', 'controller2']
+const ETCD_BINARIES = ['usr/local/bin/etcd', 'usr/local/bin/etcdctl', 'usr/local/bin/etcdutl']
+const SHARED_LIBRARY = /^lib(?:64)?\/.+\.so\.\d$/
+/** Excludes etcd, whose size depends on ETCD_TAG. The rest takes 123 MB on x64, so an unstripped Node does not fit. */
+const MAX_SIZE_WITHOUT_ETCD_MB = 130
 
 interface EtcdctlMember {
   readonly name?: string
@@ -38,12 +45,36 @@ async function preferLocalImages (): Promise<void> {
   }
 }
 
+/** Lists the files in an image. Empty files are omitted, because Docker adds some to each container as mount points. */
+async function listImageFiles (t: Test, image: string): Promise<Array<{ name: string, sizeBytes: number }>> {
+  const container = await docker(['create', image])
+  t.teardown(async () => docker(['rm', '--volumes', container]))
+  const archive = join(t.testdir(), 'image.tar')
+  await docker(['export', `--output=${archive}`, container])
+  const files = []
+  for await (const entry of createReadStream(archive).pipe(tar.extract())) {
+    const { name, size } = entry.header
+    if (size > 0) files.push({ name, sizeBytes: size })
+    entry.resume()
+  }
+  return files
+}
+
+t.before(preferLocalImages)
+
+t.test('the image holds only the executable, its libraries and etcd', { timeout: 1_200_000 }, async t => {
+  await compose(['build', 'lockkeeper1'])
+  const files = await listImageFiles(t, 'lockkeeper')
+  const names = files.map(({ name }) => name).filter(name => !SHARED_LIBRARY.test(name)).sort()
+  t.same(names, ['etc/passwd', ...ETCD_BINARIES, 'usr/local/bin/lockkeeper'], 'no shell, sources or build tools')
+  const sizeMb = files.filter(({ name }) => !ETCD_BINARIES.includes(name))
+    .reduce((sum, { sizeBytes }) => sum + sizeBytes, 0) / 1e6
+  t.ok(sizeMb < MAX_SIZE_WITHOUT_ETCD_MB, `the size without etcd is ${Math.round(sizeMb)} MB`)
+})
+
 t.test('grows from three voters to five despite crashes and restarts', { timeout: 1_200_000 }, async t => {
   t.teardown(async () => compose(['down', '--volumes', '--timeout=2']))
-  await preferLocalImages()
   await docker(['compose', 'up', '--detach', '--build', '--wait'])
-  const size = Number(await docker(['image', 'inspect', 'lockkeeper', '--format={{.Size}}']))
-  t.ok(size < 150_000_000, `the image size is ${Math.round(size / 1e6)} MB`)
 
   const token = await execInService('lockkeeper1', 'lockkeeper', 'token', 'create')
   await Promise.all([
