@@ -182,14 +182,30 @@ export const FenceNotice = Type.Object({
   supersededBy: Type.String({ pattern: HEX_ID_PATTERN, description: 'The ID of the cluster to keep, in hex' }),
   peerUrl: Type.String({ description: 'The peer URL of a member of the cluster to keep' }),
   issuedAt: Timestamp,
-  isForced: Type.Boolean({ description: 'Whether the notice also stops a cluster that is serving' }),
   signature: Type.String({ maxLength: 4_096, description: "The base64 signature by the superseded cluster's etcd CA" })
 }, { additionalProperties: false })
 export type FenceNotice = Static<typeof FenceNotice>
 
+export const ServiceRecord = Type.Object({
+  clusterId: Type.String({ pattern: HEX_ID_PATTERN, description: "The ID of the server's cluster, in hex" }),
+  servedAt: Timestamp,
+  isServing: Type.Boolean({ description: 'Whether it still is, which holds even if the clocks disagree' }),
+  signature: Type.String({ description: "The base64 signature by that cluster's etcd CA" })
+}, { description: 'The last time at which the cluster is known to have served. It refutes any earlier notice' })
+export type ServiceRecord = Static<typeof ServiceRecord>
+
+export const FenceOrder = Type.Object({
+  notice: FenceNotice,
+  nonce: Type.String({ maxLength: 64, description: "The nonce from this server's report" }),
+  signature: Type.String({ maxLength: 4_096, description: 'The base64 signature of both, by the same CA' })
+}, { additionalProperties: false })
+export type FenceOrder = Static<typeof FenceOrder>
+
 export const FenceReport = Type.Object({
   servingClusterId: Type.Optional(Type.String({ description: "The ID of the server's cluster, if it has quorum" })),
-  notices: readonlyArray(FenceNotice)
+  notices: readonlyArray(FenceNotice),
+  service: Type.Optional(ServiceRecord),
+  nonce: Type.Optional(Type.String({ description: 'Valid for one order, for at least ten seconds' }))
 })
 export type FenceReport = Static<typeof FenceReport>
 

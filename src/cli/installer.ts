@@ -51,8 +51,8 @@ export async function runInstaller (
       dryRun,
       signal: controller.signal,
       onEvent: event => process.stdout.write(`${formatOutput(event, json, formatEvent, 0)}\n`),
-      async confirm ({ requiresConsent }) {
-        if (requiresConsent || process.stdin.isTTY) await confirm('Continue?', yes, controller.signal)
+      async confirm ({ requiresConsent }, question = 'Continue?') {
+        if (requiresConsent || process.stdin.isTTY) await confirm(question, yes, controller.signal)
         timer.refresh()
       }
     })

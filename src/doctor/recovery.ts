@@ -5,7 +5,8 @@ import type { ClusterView } from '../admission/rules/types.ts'
 import type { FenceNotice } from '../api/schemas.ts'
 import { findRunningClusters } from '../etcd/probe/clusters.ts'
 import type { EtcdHttpClient } from '../etcd/probe/http-client.ts'
-import { describeFence, fenceRemediation, readFence, readKnownPeers } from '../member/fencing/fence.ts'
+import { explainFence, readKnownPeers } from '../member/fencing/fence.ts'
+import { readFence } from '../member/fencing/files.ts'
 import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'
 import type { ClusterAddresses, FenceState } from '../member/fencing/records.ts'
 import { findPod, RECOVERY_HINT } from '../member/kubernetes/pod.ts'
@@ -29,8 +30,8 @@ export async function diagnoseOutage (cluster: DoctorContext): Promise<Finding> 
     return errorFinding('MemberRemoved', `${member.node} left its cluster or was removed from it.`,
       `${rejoinHint(member.memberId, command)}.`)
   }
-  return errorFinding('MemberFenced', `${member.node} is fenced: ${describeFence(notice)}.`,
-    `${fenceRemediation(dataDir, member, command)}.`)
+  const { message, remediation } = await explainFence(dataDir, member, notice, command)
+  return errorFinding('MemberFenced', `${message}.`, `${remediation}.`)
 }
 
 /** Reports a member directory without an active member, on a host that therefore knows no cluster. */
@@ -45,6 +46,8 @@ export async function diagnoseMissingMember (dataDir: string): Promise<Finding> 
 /** Another cluster with a copy of this one's data. */
 export interface Rival extends ClusterAddresses {
   readonly clusterId: string
+  /** The notice between the two clusters, if there is one. */
+  readonly notice?: FenceNotice | undefined
 }
 
 /** Reads the fencing state of the cluster, if it is standalone and the local member responds. */
@@ -91,19 +94,25 @@ export async function findRivals (
   const rivals = new Map<string, Rival>(conflicts.map(conflict => [conflict.clusterId, conflict]))
   const addresses = [...members, ...records, ...conflicts].flatMap(({ peerUrls }) => peerUrls)
   for (const { clusterId, peerUrls } of await findRunningClusters(peerClient, addresses)) {
-    const servers = rivals.get(clusterId)?.servers ?? []
-    if (clusterId !== ownId) rivals.set(clusterId, { clusterId, peerUrls, servers })
+    if (clusterId === ownId) continue
+    const { servers = [], notice } =
+      rivals.get(clusterId) ?? records.find(record => record.notice.clusterId === clusterId) ?? {}
+    rivals.set(clusterId, { clusterId, peerUrls, servers, notice })
   }
   return [...rivals.values()]
 }
 
-function splitBrainFinding ({ node }: DoctorContext, ownId: string, { clusterId, peerUrls }: Rival): Finding {
+function splitBrainFinding ({ node }: DoctorContext, ownId: string, { clusterId, peerUrls, notice }: Rival): Finding {
+  const history = notice === undefined
+    ? 'Each may have writes that the other lacks.'
+    : `Cluster ${notice.supersededBy} was meant to replace ${notice.clusterId} at ${notice.issuedAt}. Both have ` +
+      'served since, so each may have writes that the other lacks.'
   const remediation = node?.standalone === true
     ? `To keep this one, run \`lockkeeper fence ${clusterId}\` on a node with quorum and the CA keys, even if the ` +
-    `other one is gone by now. To keep the other, run \`lockkeeper fence ${ownId}\` there.`
+    `other one is gone by now. To keep the other, run \`lockkeeper fence ${ownId}\` there. Neither deletes data.`
     : 'Decide which cluster to keep. On each host of the other one, stop etcd and join again.'
   return errorFinding('SplitBrain', `Clients can write to two clusters (split brain): this one is ${ownId}, and ` +
-    `${clusterId} was found at ${peerUrls.join(', ')}.`, remediation)
+    `${clusterId} was found at ${peerUrls.join(', ')}. ${history}`, remediation)
 }
 
 async function readLocalState (
@@ -112,5 +121,5 @@ async function readLocalState (
   const dataDir = node?.memberDir
   if (dataDir === undefined) return undefined
   const member = await readMemberFile(dataDir)
-  return isAdmitted(member) ? { dataDir, member, notice: await readFence(dataDir, member) } : undefined
+  return isAdmitted(member) ? { dataDir, member, notice: (await readFence(dataDir, member))?.notice } : undefined
 }

@@ -1,5 +1,6 @@
-/** Polling, repetition and backoff in real time. Code that runs in the simulation uses its injected clock instead. */
+/** Polling, repetition and backoff, by default in real time. */
 import { systemClock } from './clock.ts'
+import type { Clock } from './clock.ts'
 
 const INITIAL_BACKOFF_MS = 1_000
 
@@ -33,11 +34,11 @@ export async function pollUntil (isMet: () => boolean | Promise<boolean>, option
 
 /** Runs `action` now and then after every pause of `intervalMs`, until `signal` aborts or `action` throws. */
 export async function repeatEvery (
-  intervalMs: number, signal: AbortSignal, action: () => Promise<void>
+  intervalMs: number, signal: AbortSignal, action: () => Promise<void>, clock: Clock = systemClock
 ): Promise<void> {
   while (!signal.aborted) {
     await action()
-    await systemClock.sleep(intervalMs, signal)
+    await clock.sleep(intervalMs, signal)
   }
 }
 

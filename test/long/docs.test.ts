@@ -62,7 +62,7 @@ async function runCodeBlocks (page: string, machines: Machines, heading?: string
       const script = commands.replace(/^.* --token-file -$/gm, `echo ${token} | $&`)
         .replace(/\bNAME\b/, rest.at(-1)?.name ?? '')
         .replace('$PASSWORD', 'secret')
-        .replace('lockkeeper restore', '$& --yes') // There is no terminal for the prompt.
+        .replace('lockkeeper restore', '$& --yes --assume-lost') // There is no terminal for the prompt.
       const output = await machine.mustRun(`set -e; ${script}`)
       if (commands.includes('token create')) token = output.trim().split('\n').at(-1) ?? ''
     }))

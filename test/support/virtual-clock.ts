@@ -19,6 +19,12 @@ export async function flushPromises (): Promise<void> {
   await new Promise<void>(resolve => { setImmediate(resolve) })
 }
 
+/** Resolves once no file operation is in flight, including those that earlier ones have led to. */
+export async function flushFileIo (): Promise<void> {
+  do await flushPromises()
+  while (process.getActiveResourcesInfo().some(name => /^(FSReq|CloseReq)/.test(name)))
+}
+
 /**
  * Advances the clock until `operation` settles, and returns its result. The operation must not wait for real I/O:
  * minutes of virtual time would pass meanwhile, depending on the speed of the machine.
@@ -29,8 +35,11 @@ export async function advanceUntilSettled<T> (clock: VirtualClock, operation: Pr
   return operation
 }
 
-/** Creates a virtual clock with a fixed start time. */
-export function createVirtualClock (): VirtualClock {
+/**
+ * Creates a virtual clock with a fixed start time.
+ * @param flush waits for the work that a timer has started. Pass {@link flushFileIo} if that includes file I/O.
+ */
+export function createVirtualClock (flush = flushPromises): VirtualClock {
   let nowMs = 1_000_000
   const timers = new Set<Timer>()
   const after: Clock['after'] = (ms, callback) => {
@@ -45,17 +54,17 @@ export function createVirtualClock (): VirtualClock {
     sleep: createSleep(after),
     async advance (ms) {
       const targetMs = nowMs + ms
-      await flushPromises()
+      await flush()
       for (;;) {
         const [next] = [...timers].sort((a, b) => a.dueAtMs - b.dueAtMs)
         if (next === undefined || next.dueAtMs > targetMs) break
         nowMs = Math.max(nowMs, next.dueAtMs)
         timers.delete(next)
         next.callback()
-        await flushPromises()
+        await flush()
       }
       nowMs = Math.max(nowMs, targetMs)
-      await flushPromises()
+      await flush()
     },
     freeze (ms) { nowMs += ms }
   }

@@ -83,13 +83,13 @@ export const REASONS = {
   FenceRefused: {
     status: 409,
     title: 'The cluster is serving',
-    meaning: 'The server\'s cluster refuses the fence notice, because it is serving clients.',
+    meaning: 'The server\'s cluster refuses the fence notice, because it has served clients since.',
     remediation: 'Run `lockkeeper doctor`, and then `lockkeeper fence` on the cluster that you keep.'
   },
   FenceUndecided: {
     status: 409,
     title: 'The fence notice is undecided',
-    meaning: 'The server\'s member is not serving, but either ignores this notice or may only be in an election.',
+    meaning: 'The server\'s member has no quorum but may not be stopped, or the nonce of an order has lapsed.',
     remediation: 'No action is needed. The notice is sent again.'
   },
   NotFound: {

@@ -13,6 +13,8 @@ import { formatProtection } from '../../k0s/protection.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { formatBackupStatus } from '../../member/backup/status.ts'
 import { readLastFailure } from '../../member/install/systemd.ts'
+import { findPod } from '../../member/kubernetes/pod.ts'
+import { serverMemberDir } from '../../member/state/discovery.ts'
 import { asMemberOwner, isMemberDirReserved } from '../../member/state/member-file.ts'
 import { errorFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
@@ -68,8 +70,11 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   const node = flags.etcdEndpoints === undefined ? await findLocalNode(flags) : undefined
   const memberDir = node?.memberDir
   if (node === undefined && flags.etcdEndpoints === undefined) {
-    const reservedDir = listCandidateDirs(flags.dataDir).find(isMemberDirReserved)
-    if (reservedDir !== undefined) return { findings: [await diagnoseMissingMember(reservedDir)] }
+    // An empty pod reserves nothing until a cluster has agreed to take it.
+    const emptyDir = findPod() === undefined
+      ? listCandidateDirs(flags.dataDir).find(isMemberDirReserved)
+      : serverMemberDir(flags.dataDir)
+    if (emptyDir !== undefined) return { findings: [await diagnoseMissingMember(emptyDir)] }
   }
   const runChecks = async (cluster: Cluster): Promise<Report> =>
     checkCluster(cluster, await readConfirmedView(cluster.views))

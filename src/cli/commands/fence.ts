@@ -12,16 +12,21 @@ import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
 import { sanitize } from '../../lib/sanitize.ts'
-import { deliverFenceNotice, fetchFenceReport } from '../../member/fencing/client.ts'
-import type { NoticeOutcome } from '../../member/fencing/client.ts'
-import { discardStaleFence, dismissNotice, findNotice, isAuthentic, listApiUrls } from '../../member/fencing/fence.ts'
-import { signNotice } from '../../member/fencing/notice.ts'
-import { deleteConflict, putFenceRecord, signRecord } from '../../member/fencing/records.ts'
-import type { FenceRecord } from '../../member/fencing/records.ts'
+import { isAuthentic } from '../../member/fencing/fence.ts'
+import { saveRecords } from '../../member/fencing/files.ts'
+import { listFencedHosts, orderStop, supersede } from '../../member/fencing/orders.ts'
+import type { KeyedCluster, Successor } from '../../member/fencing/orders.ts'
+import { deleteConflict, putFenceRecord } from '../../member/fencing/records.ts'
+import { confirmQuorum } from '../../member/fencing/state.ts'
+import { unfenceHost } from '../../member/fencing/unfence.ts'
+import { chooseCluster } from '../../member/kubernetes/notices.ts'
+import { ReleaseObjects } from '../../member/kubernetes/objects.ts'
+import { findPod } from '../../member/kubernetes/pod.ts'
+import { unfencePods } from '../../member/kubernetes/unfence.ts'
 import { memberCaFiles } from '../../member/state/certificates.ts'
-import { readKnownServers } from '../../member/state/cluster-cache.ts'
 import { findRejoinCommand } from '../../member/state/directory.ts'
-import { readMemberFile } from '../../member/state/member-file.ts'
+import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
+import type { AdmittedMember } from '../../member/state/member-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
@@ -54,8 +59,9 @@ interface FenceRequest {
 export function fenceCommand (): Command {
   const command = new Command('fence')
     .summary('resolve a split brain: keep this cluster, and stop the other one')
-    .description('Run this on a node of the cluster that you keep. Stops the members of the other cluster, even if ' +
-      'it is serving, and keeps them from starting. Their data is not changed. `lockkeeper doctor` shows both IDs.')
+    .description('Run this on a node of the cluster that you keep. Stops the members of the other cluster that it ' +
+      'can reach, even if they are serving, and keeps them from starting. Their data is not changed. ' +
+      '`lockkeeper doctor` shows both IDs.')
     .argument('<cluster-id>', 'the ID of the cluster to stop')
     .option('--ca-key <file>', 'the key of the other cluster\'s etcd CA, if it differs after --new-ca', path)
     .option('-y, --yes', 'skip the confirmation prompt')
@@ -76,40 +82,86 @@ async function readCaKey (file: string): Promise<string> {
   throw new UsageError(`cannot read the CA key ${file}: it does not exist`, { code: 'CaKeysMissing' })
 }
 
+/** The two clusters between which the operator has chosen. */
+interface Choice {
+  readonly dataDir: string
+  readonly member: AdmittedMember
+  readonly target: KeyedCluster
+  readonly successor: Successor
+}
+
 async function fence (cluster: Cluster, peerClient: EtcdHttpClient, request: FenceRequest): Promise<void> {
   const { store } = cluster.deps
   const { clusterId, assumeYes } = request
-  const record = await signFence(cluster, peerClient, request)
-  await confirm(`Stop cluster ${clusterId} (${record.peerUrls.join(', ')})? Its writes are not merged.`, assumeYes)
-  const outcomes = await deliver(record)
-  if (outcomes.has('bad-signature') && !outcomes.has('fenced')) throw otherCaError(clusterId)
-  const stored = await putFenceRecord(store, record)
-  if (!stored.ok) throw new LockkeeperError(`cannot store the fence: ${stored.failure.message}. Run this command again`)
-  await waitUntilStopped(record, peerClient)
+  const choice = await prepareChoice(cluster, peerClient, request)
+  const { target, successor } = choice
+  const question = `Stop cluster ${clusterId} (${target.peerUrls.join(', ')})? Its data is kept, but not merged.`
+  await confirm(question, assumeYes)
+  await requireQuorum(cluster)
+  const pod = findPod()
+  const claimedAtMs = pod && await chooseCluster(new ReleaseObjects(pod), successor.clusterId, async (_claim, atMs) => {
+    return [supersede(target, successor, atMs).notice]
+  })
+  const { runningHosts, fencedHosts } = await retryUntilOk(
+    async () => stopTarget(cluster, peerClient, choice, claimedAtMs ?? Date.now()),
+    { intervalMs: POLL_INTERVAL_MS, timeoutMs: STOP_TIMEOUT_MS }
+  )
+  if (runningHosts.length > 0) {
+    throw new LockkeeperError(`members of cluster ${clusterId} are still running. Stop and disable them on ` +
+      `${runningHosts.join(', ')} (systemd: \`systemctl disable --now etcd\`), and run this again`,
+    { code: 'SplitBrain' })
+  }
   const cleared = await deleteConflict(store, clusterId)
   if (!cleared.ok) {
     throw new LockkeeperError(`cannot clear the alert: ${cleared.failure.message}. Run this command again`)
   }
-  const outcome = outcomes.has('fenced')
-    ? `Fenced cluster ${clusterId}.`
-    : `No member of cluster ${clusterId} responded. Each one stops when this cluster can reach it.`
-  process.stdout.write(`${outcome} To add its hosts to this cluster, run \`lockkeeper token create\`, then ` +
-    '`lockkeeper install member --rejoin --token-file -` on each. Without systemd, use `join --move-aside`. ' +
-    'Pods rejoin by themselves.\n')
+  process.stdout.write(`${describeOutcome(target, fencedHosts)} To add its hosts to this cluster, run ` +
+    '`lockkeeper token create`, then `lockkeeper install member --rejoin --token-file -` on each. Without systemd, ' +
+    'use `join --move-aside`. Pods rejoin by themselves.\n')
 }
 
-/** Returns a forced notice against a cluster that this one knows of, and its addresses. */
-async function signFence (
+/** A cluster that has been fenced in turn, even during the prompt or between two attempts, must not stop another. */
+async function requireQuorum ({ deps }: Cluster): Promise<void> {
+  if (!await confirmQuorum(deps.store)) throw new RefusedError('refusing to fence: this cluster has no quorum')
+}
+
+/** Sends the orders once, and stores their notice. A repeat has a later time, which no member has served beyond. */
+async function stopTarget (
+  cluster: Cluster, peerClient: EtcdHttpClient, { dataDir, member, target, successor }: Choice, atMs: number
+): Promise<{ readonly ok: boolean, readonly runningHosts: string[], readonly fencedHosts: string[] }> {
+  await requireQuorum(cluster)
+  const record = supersede(target, successor, atMs)
+  const deliveries = await orderStop(target, record.notice)
+  const fencedHosts = listFencedHosts(deliveries)
+  const isRejected = deliveries.some(({ outcome }) => outcome === 'bad-signature')
+  if (isRejected && fencedHosts.length === 0) throw otherCaError(target.clusterId)
+  await saveRecords(dataDir, member, [record])
+  const stored = await putFenceRecord(cluster.deps.store, record)
+  if (!stored.ok) throw new LockkeeperError(`cannot store the fence: ${stored.failure.message}. Run this command again`)
+  const clusters = await findRunningClusters(peerClient, target.peerUrls)
+  const running = clusters.find(({ clusterId }) => clusterId === target.clusterId)?.responses ?? []
+  return { ok: running.length === 0, runningHosts: running.map(({ url }) => urlHost(url)), fencedHosts }
+}
+
+function describeOutcome ({ clusterId, peerUrls }: KeyedCluster, fencedHosts: readonly string[]): string {
+  const unconfirmed = [...new Set(peerUrls.map(urlHost))].filter(host => !fencedHosts.includes(host))
+  if (unconfirmed.length === 0) return `Fenced cluster ${clusterId}.`
+  return `Issued a notice against cluster ${clusterId}. These hosts did not confirm it: ${unconfirmed.join(', ')}. ` +
+    'A member there stops when it gets the notice, unless its cluster has served since. Then run this command again.'
+}
+
+/** Looks up a cluster that this one knows of, and the keys with which to fence it. */
+async function prepareChoice (
   cluster: Cluster, peerClient: EtcdHttpClient, { clusterId, caKey }: FenceRequest
-): Promise<FenceRecord> {
+): Promise<Choice> {
   const dataDir = cluster.node?.memberDir
   const member = dataDir === undefined ? undefined : await readMemberFile(dataDir)
-  if (dataDir === undefined || member?.standalone !== true) {
+  if (dataDir === undefined || !isAdmitted(member) || member.standalone !== true) {
     throw new UsageError('cannot fence: run this command on a node of a standalone cluster', { code: 'NotStandalone' })
   }
   const ownKey = await readCaKey(memberCaFiles(dataDir).key)
   const view = await requireView(cluster)
-  if (view.stale) throw new RefusedError('refusing to fence: this cluster has no quorum')
+  await requireQuorum(cluster)
   const ownId = hexId(memberId(view.clusterId))
   if (clusterId === ownId) throw new UsageError(`cannot fence ${ownId}: it is this cluster. Run this on the other one`)
   const state = await readClusterFences(cluster, ownId)
@@ -121,9 +173,8 @@ async function signFence (
   }
   const hasOtherCa = previous !== undefined && !await isAuthentic(dataDir, previous.notice)
   if (hasOtherCa && caKey === undefined) throw otherCaError(clusterId)
-  const statement = { clusterId, supersededBy: ownId, peerUrl: member.peerUrl, isForced: true }
-  const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, caKey ?? ownKey)
-  return signRecord(notice, addresses, ownKey)
+  const target = { clusterId, peerUrls: addresses.peerUrls, servers: addresses.servers, ca: { key: caKey ?? ownKey } }
+  return { dataDir, member, target, successor: { clusterId: ownId, peerUrl: member.peerUrl, caKey: ownKey } }
 }
 
 function otherCaError (clusterId: string): UsageError {
@@ -131,55 +182,32 @@ function otherCaError (clusterId: string): UsageError {
     'pki/ca.key in its backups and member directories', { code: 'CaKeysMissing' })
 }
 
-async function deliver (record: FenceRecord): Promise<ReadonlySet<NoticeOutcome>> {
-  return new Set(await Promise.all(listApiUrls(record).map(async url => deliverFenceNotice(url, record.notice))))
-}
-
-async function waitUntilStopped ({ notice, peerUrls }: FenceRecord, peerClient: EtcdHttpClient): Promise<void> {
-  const { running } = await retryUntilOk(async () => {
-    const clusters = await findRunningClusters(peerClient, peerUrls)
-    const running = clusters.find(({ clusterId }) => clusterId === notice.clusterId)
-    return { ok: running === undefined, running }
-  }, { intervalMs: POLL_INTERVAL_MS, timeoutMs: STOP_TIMEOUT_MS })
-  if (running === undefined) return
-  const hosts = running.responses.map(({ url }) => urlHost(url)).join(', ')
-  throw new LockkeeperError(`members of cluster ${notice.clusterId} are still running. Stop and disable them on ` +
-    `${hosts} (systemd: \`systemctl disable --now etcd\`), and run this again`, { code: 'SplitBrain' })
-}
-
 /** Creates the `member unfence` subcommand. */
 export function unfenceCommand (): Command {
   const command = new Command('unfence')
     .summary('let the local member start again after it was fenced')
     .description('Lifts the fence on this host, and ignores its notice from now on. Run it on every host of the ' +
-      'fenced cluster. Fencing changes no data, so the cluster resumes where it stopped.')
-    .option('--force', 'unfence even if the other cluster is serving, which causes a split brain')
+      'fenced cluster, or in any one of its pods. Fencing changes no data, so the cluster resumes where it stopped.')
+    .option('--force', 'unfence even if the other cluster is serving: a split brain on hosts, and its end in pods')
   return withOptions(command, memberOptions()).action(async (flags: UnfenceFlags) => {
     await unfence(await selectMemberDir(flags), flags.force === true)
   })
 }
 
-async function unfence (dataDir: string, force: boolean): Promise<void> {
+async function unfence (dataDir: string, isForced: boolean): Promise<void> {
   const member = await readMemberFile(dataDir)
-  if (member === undefined) throw new LockkeeperError(`cannot unfence: no member found in ${dataDir}`)
-  const servers = await readKnownServers(dataDir, member)
-  let wasFenced = false
-  // The peers may hold other notices than this member, if several restores have superseded their cluster.
-  for (;;) {
-    const notice = await findNotice(dataDir, member)
-    if (notice === undefined) break
-    const { supersededBy, peerUrl } = notice
-    const reports = await Promise.all(listApiUrls({ peerUrls: [peerUrl], servers }).map(fetchFenceReport))
-    if (!force && reports.some(({ servingClusterId }) => servingClusterId === supersededBy)) {
-      throw new RefusedError(`refusing to unfence: cluster ${supersededBy} is serving, so this would cause a split ` +
-        `brain. First stop and disable its members and servers, such as those on ${urlHost(peerUrl)} (systemd: ` +
-        '`systemctl disable --now etcd lockkeeper`), or use --force', { code: 'ClusterHasQuorum' })
-    }
-    await dismissNotice(dataDir, notice)
-    wasFenced = true
+  if (!isAdmitted(member)) throw new LockkeeperError(`cannot unfence: no member found in ${dataDir}`)
+  const pod = findPod()
+  let wasFenced: boolean
+  let next: string
+  if (pod === undefined) {
+    wasFenced = await unfenceHost(dataDir, member, isForced)
+    const isService = findRejoinCommand(dataDir) === 'install member'
+    next = isService ? 'etcd.service retries every few seconds, unless you stopped it' : 'Start it as usual'
+  } else {
+    const caKey = await readCaKey(memberCaFiles(dataDir).key)
+    wasFenced = await unfencePods(new ReleaseObjects(pod), { dataDir, member, caKey, isForced })
+    next = `Every pod of cluster ${member.clusterId} starts again by itself`
   }
-  await discardStaleFence(dataDir, member)
-  const isService = findRejoinCommand(dataDir) === 'install member'
-  const next = isService ? 'etcd.service retries every few seconds, unless you stopped it' : 'Start it as usual'
   process.stdout.write(`${sanitize(member.node)} ${wasFenced ? `is no longer fenced. ${next}` : 'is not fenced'}.\n`)
 }

@@ -11,6 +11,7 @@ import { openPodHost } from '../../member/kubernetes/restore.ts'
 import { openSystemdHost } from '../../member/restore/host.ts'
 import type { RestoreHost } from '../../member/restore/host.ts'
 import { planRestore } from '../../member/restore/plan.ts'
+import type { RestoreRequest } from '../../member/restore/plan.ts'
 import { notStandalone } from '../../member/restore/source.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
@@ -22,6 +23,7 @@ interface RestoreFlags extends InstallerFlags {
   readonly newCa?: true
   readonly pkiDir?: string
   readonly fence: boolean
+  readonly assumeLost?: true
   readonly force?: true
   readonly dataDir?: string
   readonly etcdVersion?: string
@@ -43,7 +45,8 @@ export function restoreCommand (): Command {
       .argParser(path).conflicts('newCa'))
     .addOption(new Option('--no-fence', 'restore drill: leave the original cluster running, and never contact it')
       .conflicts('fromLocalData'))
-    .option('--force', 'restore even if a safety check fails, and stop the old cluster even if it is serving')
+    .option('--assume-lost', 'declare that the members that do not respond are down, and will stay down')
+    .option('--force', 'restore even if a safety check fails, and stop the reachable members even if they are serving')
     .option('--data-dir <dir>', 'store the data in this directory, and make /var/lib/etcd a symlink to it', path)
     .option('--etcd-version <minor>', 'run the data on this minor version of etcd, such as 3.6', minorVersion)
     .addHelpText('after', `
@@ -51,20 +54,29 @@ Examples:
   lockkeeper restore backup.tar.gz
   lockkeeper restore --from-local-data
   lockkeeper restore --pki-dir /etc/kubernetes/pki snapshot.db
-  age --decrypt --identity key backup.age | lockkeeper restore --yes -
+  age --decrypt --identity key backup.age | lockkeeper restore --yes --assume-lost -
   lockkeeper restore --no-fence --yes backup.tar.gz
   kubectl exec --stdin etcd-0 -- lockkeeper restore --yes - < backup.tar.gz
 `)
   const getGivenOptions = addServiceOptions(command, joinOptions().filter(({ long }) =>
     long === '--name' || long === '--peer-url'))
-  addInstallerOptions(command, '1h', 'do not ask for confirmation')
+  addInstallerOptions(command, '1h', 'do not ask for confirmation; this does not imply --assume-lost')
   const pod = findPod()
   return command.action(async (file: string | undefined, flags: RestoreFlags) => runInstaller(flags, async context => {
     const { fromLocalData = false, newCa = false, pkiDir, fence, force = false } = flags
     if ((file === undefined) !== fromLocalData) throw new UsageError('specify either a backup or --from-local-data')
     const host = pod === undefined ? await openInstalledHost(flags, getGivenOptions()) : openPodHost(pod)
-    return planRestore({ file, newCa, pkiDir, isDrill: !fence, isForced: force, host }, context)
+    const onSilence = chooseOnSilence(flags)
+    return planRestore({ file, newCa, pkiDir, isDrill: !fence, isForced: force, onSilence, host }, context)
   }, { needsSystemd: pod === undefined }))
+}
+
+/** Returns what the options say about silent members. `--yes` says nothing. */
+export function chooseOnSilence (
+  { assumeLost, force, yes }: Pick<RestoreFlags, 'assumeLost' | 'force' | 'yes'>
+): RestoreRequest['onSilence'] {
+  if (assumeLost === true || force === true) return 'assume-lost'
+  return yes !== true && process.stdin.isTTY ? 'prompt' : 'refuse'
 }
 
 async function openInstalledHost ({ dataDir, etcdVersion }: RestoreFlags, given: ConfigValues): Promise<RestoreHost> {

@@ -1,27 +1,21 @@
 /**
  * A client for the fencing routes. It sends no credentials and does not verify the server, which may have a different
- * CA after a restore. A notice is authenticated by its signature instead.
+ * CA after a restore. What counts as evidence is authenticated by its signature instead.
  */
 import { requestUnverified } from '../../api/http.ts'
 import type { HttpResponse } from '../../api/http.ts'
 import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
-import { BOOLEAN, HEX_ID, jsonParser, STRING, TEXT } from '../../lib/json.ts'
+import { HEX_ID, jsonParser, STRING, TEXT } from '../../lib/json.ts'
+import { FENCE_NOTICE, SERVICE_RECORD, signOrder } from './notice.ts'
 
 export const FENCES_PATH = '/v1beta1/fences'
+export const ORDERS_PATH = `${FENCES_PATH}/orders`
 const FETCH_TIMEOUT_MS = 2_000
-/** The server responds only after it has stored the notice and killed etcd. */
-const DELIVERY_TIMEOUT_MS = 5_000
+/** Before it responds, the server checks its quorum, polls its peers, stores the notice and kills etcd. */
+const DELIVERY_TIMEOUT_MS = 8_000
 const MAX_BODY_LENGTH = 64 * 1024
-
-/** The JSON Schema of {@link FenceNotice}, for code that must not load the server's schemas. */
-export const FENCE_NOTICE = {
-  type: 'object',
-  properties: {
-    clusterId: HEX_ID, supersededBy: HEX_ID, peerUrl: TEXT, issuedAt: TEXT, isForced: BOOLEAN, signature: TEXT
-  },
-  required: ['clusterId', 'supersededBy', 'peerUrl', 'issuedAt', 'isForced', 'signature'],
-  additionalProperties: false
-} as const
+/** A nonce can lapse, or be spent through another URL of the same server. */
+const ORDER_ATTEMPTS = 3
 
 /** The reason code with which a server reports each outcome other than `fenced`. */
 export const NOTICE_REASONS = {
@@ -31,24 +25,55 @@ export const NOTICE_REASONS = {
   'bad-signature': 'FenceSignatureInvalid'
 } as const
 
-/** What a member did with a notice. After `undecided`, it is worth sending again. */
+/** What a member did with a notice or an order. After `undecided`, it is worth sending again. */
 export type NoticeOutcome = 'fenced' | keyof typeof NOTICE_REASONS
+
+/** The calls that servers make to each other. */
+export interface FenceClient {
+  readonly fetchReport: typeof fetchFenceReport
+  readonly deliverNotice: typeof deliverFenceNotice
+}
+
+export const httpFenceClient: FenceClient = { fetchReport: fetchFenceReport, deliverNotice: deliverFenceNotice }
 
 const parseReport = jsonParser({
   type: 'object',
-  properties: { servingClusterId: HEX_ID, notices: { type: 'array', items: FENCE_NOTICE } },
+  properties: {
+    servingClusterId: HEX_ID, notices: { type: 'array', items: FENCE_NOTICE }, service: SERVICE_RECORD, nonce: TEXT
+  },
   required: ['notices']
 })
 const parseProblem = jsonParser({ type: 'object', properties: { reason: STRING }, required: ['reason'] })
 
 /** Fetches a server's unverified report. Returns an empty one on any failure. */
 export async function fetchFenceReport (serverUrl: string): Promise<FenceReport> {
-  return parseReport((await send(serverUrl, FETCH_TIMEOUT_MS))?.text ?? '') ?? { notices: [] }
+  const response = await send(serverUrl, FENCES_PATH, FETCH_TIMEOUT_MS)
+  return parseReport(response?.text ?? '') ?? { notices: [] }
 }
 
 /** Delivers a notice to a server, and returns its unverified response. Idempotent, and never rejects. */
 export async function deliverFenceNotice (serverUrl: string, notice: FenceNotice): Promise<NoticeOutcome> {
-  const response = await send(serverUrl, DELIVERY_TIMEOUT_MS, notice)
+  return toOutcome(await send(serverUrl, FENCES_PATH, DELIVERY_TIMEOUT_MS, notice))
+}
+
+/**
+ * Orders a server to stop its member even if it is serving, and returns its unverified response. Only a command may
+ * call this. The order includes the server's nonce, so it cannot be replayed later.
+ * @param caKey the PEM key that signed the notice
+ */
+export async function deliverFenceOrder (
+  serverUrl: string, notice: FenceNotice, caKey: string
+): Promise<NoticeOutcome> {
+  for (let attempt = 0; attempt < ORDER_ATTEMPTS; attempt++) {
+    const { nonce } = await fetchFenceReport(serverUrl)
+    if (nonce === undefined) break
+    const outcome = toOutcome(await send(serverUrl, ORDERS_PATH, DELIVERY_TIMEOUT_MS, signOrder(notice, nonce, caKey)))
+    if (outcome !== 'undecided') return outcome
+  }
+  return 'undecided'
+}
+
+function toOutcome (response: HttpResponse | undefined): NoticeOutcome {
   if (response === undefined) return 'undecided'
   if (response.status === 204) return 'fenced'
   const reason = parseProblem(response.text)?.reason
@@ -58,11 +83,13 @@ export async function deliverFenceNotice (serverUrl: string, notice: FenceNotice
   return outcomes.find(outcome => NOTICE_REASONS[outcome] === reason) ?? 'undecided'
 }
 
-async function send (serverUrl: string, timeoutMs: number, notice?: FenceNotice): Promise<HttpResponse | undefined> {
+async function send (
+  serverUrl: string, path: string, timeoutMs: number, json?: object
+): Promise<HttpResponse | undefined> {
   try {
-    const { unverified } = await requestUnverified(new URL(FENCES_PATH, serverUrl), {
-      method: notice === undefined ? 'GET' : 'POST',
-      json: notice,
+    const { unverified } = await requestUnverified(new URL(path, serverUrl), {
+      method: json === undefined ? 'GET' : 'POST',
+      json,
       signal: AbortSignal.timeout(timeoutMs),
       maxBodyLength: MAX_BODY_LENGTH
     })

@@ -1,146 +1,147 @@
-/**
- * Stops a member whose cluster was superseded. Fencing touches no data, and keeps its state in two files:
- * - `fenced.json` holds the notice that the member obeys, so that it stays stopped even if it later reaches only other
- *   superseded members. deploy/systemd/etcd.service checks for this file too.
- * - `dismissed.json` holds the notices that it ignores, so that it can start even while its peers are down.
- */
-import { rm } from 'node:fs/promises'
-import { join } from 'node:path'
-import { isDeepStrictEqual } from 'node:util'
-import type { FenceNotice } from '../../api/schemas.ts'
-import { jsonParser } from '../../lib/json.ts'
+/** Gathers what a member and its peers know about its cluster, and applies {@link decideFence}. */
+import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
 import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
 import { quoteShellArg } from '../../lib/sanitize.ts'
-import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { JoinError } from '../errors.ts'
 import { ignoreUnreadableData } from '../etcd/data-file.ts'
-import { killDataDirHolder, readHolderUptimeMs } from '../etcd/holder.ts'
 import { readOtherPeerUrls } from '../etcd/local-member.ts'
-import { findPod } from '../kubernetes/pod.ts'
+import { findPod, formatKubectl } from '../kubernetes/pod.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
 import { memberCaFiles } from '../state/certificates.ts'
 import { readClusterCache, readKnownServers } from '../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
-import { discardLastGood } from '../state/env-file.ts'
-import { isAdmitted, readMemberFile } from '../state/member-file.ts'
-import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
-import { FENCE_NOTICE, fetchFenceReport } from './client.ts'
-import type { NoticeOutcome } from './client.ts'
-import { isSignedByCa } from './notice.ts'
-import { DISMISSAL } from './records.ts'
+import { readMemberFile } from '../state/member-file.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
+import { fetchFenceReport } from './client.ts'
+import type { FenceClient } from './client.ts'
+import { fenceMember, liftFence, readFence, readServedAtMs, recordService } from './files.ts'
+import { compareData, describeNotice } from './messages.ts'
+import { isAuthenticServiceRecord, isSignedByCa } from './notice.ts'
 import type { ClusterAddresses } from './records.ts'
-import { decideNotice, isDismissed } from './rules.ts'
-import type { Dismissal, QuorumHistory } from './rules.ts'
+import { decideFence, NEVER } from './rules.ts'
+import type { FenceDecision, Service } from './rules.ts'
 
-export const FENCE_FILE = 'fenced.json'
-const DISMISSED_FILE = 'dismissed.json'
 const DEFAULT_API_PORT = 9443
 
-const parseNotice = jsonParser(FENCE_NOTICE)
-const parseDismissals = jsonParser({ type: 'array', items: DISMISSAL })
-
-/**
- * Returns the notice that fences a member, if any.
- * @throws Error if a file exists but cannot be read
- */
-export async function readFence (dataDir: string, member: MemberFile | undefined): Promise<FenceNotice | undefined> {
-  const notice = await readJsonFile(join(dataDir, FENCE_FILE), parseNotice)
-  if (notice === undefined || notice.clusterId !== member?.clusterId) return undefined
-  return isDismissed(notice, await readDismissed(dataDir)) ? undefined : notice
+/** What other servers have said about a member's cluster, under the signature of its CA. */
+export interface PeerEvidence {
+  /** The notices against the cluster. */
+  readonly notices: readonly FenceNotice[]
+  /** The latest of their service records, in milliseconds since the epoch. */
+  readonly servedAtMs: number
+  readonly isPeerServing: boolean
 }
 
-/** Deletes a stored notice that no longer applies, because etcd.service cannot check that. */
-export async function discardStaleFence (dataDir: string, member: MemberFile): Promise<void> {
-  if (await readFence(dataDir, member) === undefined) await rm(join(dataDir, FENCE_FILE), { force: true })
+export const NO_EVIDENCE: PeerEvidence = { notices: [], servedAtMs: NEVER, isPeerServing: false }
+
+export interface PollOptions {
+  /** More server URLs to query. */
+  readonly extraServers?: readonly string[]
+  /** Called as soon as any server has sent a notice, while others may still be silent. */
+  readonly onNotice?: () => void
+  readonly fetchReport?: FenceClient['fetchReport']
 }
 
-/** Returns the dismissals on this host. */
-export async function readDismissed (dataDir: string): Promise<readonly Dismissal[]> {
-  return await readJsonFile(join(dataDir, DISMISSED_FILE), parseDismissals) ?? []
+/** Returns the PEM etcd CA of the member in a directory. */
+export async function readCaCert (dataDir: string): Promise<string | undefined> {
+  return readFileIfExists(memberCaFiles(dataDir).cert)
 }
 
-/** Makes a member ignore a notice from now on, which lifts its fence if it obeyed that notice. Idempotent. */
-export async function dismissNotice (dataDir: string, notice: FenceNotice): Promise<void> {
-  const { clusterId, supersededBy, isForced, issuedAt } = notice
-  const clusters = { clusterId, supersededBy }
-  await addDismissals(dataDir, [isForced ? { ...clusters, forcedAt: issuedAt } : clusters])
+/** Returns the notices that the etcd CA of the member in a directory has signed. */
+export async function selectAuthentic (dataDir: string, notices: readonly FenceNotice[]): Promise<FenceNotice[]> {
+  const caCert = await readCaCert(dataDir)
+  return notices.filter(notice => caCert !== undefined && isSignedByCa(notice, caCert))
 }
 
-/** Adds to the dismissals on this host. Idempotent. */
-export async function addDismissals (dataDir: string, dismissals: readonly Dismissal[]): Promise<void> {
-  const dismissed = await readDismissed(dataDir)
-  const added = dismissals.filter(entry => !dismissed.some(other => isDeepStrictEqual(entry, other)))
-  if (added.length > 0) await writeStateFile(join(dataDir, DISMISSED_FILE), [...dismissed, ...added])
-}
-
-/** Reports whether the member's etcd CA signed a notice. */
+/** Reports whether the etcd CA of the member in a directory has signed a notice. */
 export async function isAuthentic (dataDir: string, notice: FenceNotice): Promise<boolean> {
-  const caCert = await readFileIfExists(memberCaFiles(dataDir).cert)
-  return caCert !== undefined && isSignedByCa(notice, caCert)
+  return (await selectAuthentic(dataDir, [notice])).length > 0
 }
 
 /**
- * Verifies a notice, and fences the member in a directory if {@link decideNotice} says so. Idempotent. After `refused`,
- * the caller records the conflict in etcd.
- * @throws Error if the notice cannot be stored. etcd is killed regardless.
+ * Queries the servers on the hosts of the current members, and behind the cluster's external URL. Changes nothing.
+ * Takes two seconds if a host is down.
  */
-export async function receiveNotice (
-  dataDir: string, notice: FenceNotice, history: QuorumHistory
-): Promise<NoticeOutcome> {
-  // Read the state file as late as possible, because the host may just have rejoined.
-  const member = await readMemberFile(dataDir)
-  if (member?.standalone !== true || member.clusterId !== notice.clusterId) return 'other-cluster'
-  if (!await isAuthentic(dataDir, notice)) return 'bad-signature'
-  const etcdUptimeMs = await readHolderUptimeMs(findEtcdDataDir(dataDir)) ?? 0
-  const outcome = decideNotice(notice, { ...history, etcdUptimeMs, dismissed: await readDismissed(dataDir) })
-  if (outcome === 'fenced') await fenceMember(dataDir, member, notice)
-  // Best effort: the record in etcd has the same effect.
-  if (outcome === 'refused') await dismissNotice(dataDir, notice).catch(() => undefined)
-  return outcome
-}
-
-async function fenceMember (dataDir: string, member: MemberFile, notice: FenceNotice): Promise<void> {
-  try {
-    const current = await readFence(dataDir, member)
-    // A refusal by the other members lifts an unforced notice, so a forced one replaces it.
-    const isStronger = current === undefined || (notice.isForced && !current.isForced)
-    if (isStronger) await writeStateFile(join(dataDir, FENCE_FILE), notice)
-  } catch (error) {
-    // Even on a full disk, this keeps etcd.service from starting the member by itself.
-    await discardLastGood(dataDir)
-    throw error
-  } finally {
-    await killDataDirHolder(findEtcdDataDir(dataDir))
-  }
-}
-
-/**
- * Looks for an authentic notice against a member that it has not dismissed: on disk, and then on the hosts of the
- * current members and behind the cluster's external URL. Changes nothing.
- * @param extraServers more server URLs to query
- */
-export async function findNotice (
-  dataDir: string, member: MemberFile | undefined, extraServers: readonly string[] = []
-): Promise<FenceNotice | undefined> {
-  if (!isAdmitted(member) || member.standalone !== true) return undefined
-  const stored = await readFence(dataDir, member)
-  if (stored !== undefined) return stored
+export async function pollPeers (
+  dataDir: string, member: AdmittedMember, options: PollOptions = {}
+): Promise<PeerEvidence> {
+  const { extraServers = [], onNotice, fetchReport = fetchFenceReport } = options
+  const caCert = await readCaCert(dataDir)
+  if (member.standalone !== true || caCert === undefined) return NO_EVIDENCE
   const { peerUrls, servers } = await readKnownPeers(dataDir, member)
   const urls = new Set([...listPeerApiUrls(peerUrls, servers), ...extraServers])
   const { settings: { 'external-url': externalUrl } } = await readClusterCache(dataDir)
   if (externalUrl !== undefined) urls.add(externalUrl)
-  const dismissed = await readDismissed(dataDir)
-  // A server that is down must not delay the notice from another.
-  return new Promise((resolve, reject) => {
-    Promise.all([...urls].map(async url => {
-      for (const notice of (await fetchFenceReport(url)).notices) {
-        const isRelevant = notice.clusterId === member.clusterId && !isDismissed(notice, dismissed)
-        if (isRelevant && await isAuthentic(dataDir, notice)) resolve(notice)
-      }
-    })).then(() => { resolve(undefined) }, reject)
+  const responses = await Promise.all([...urls].map(async url => {
+    const evidence = verifyReport(await fetchReport(url), member.clusterId, caCert)
+    if (evidence.notices.length > 0) onNotice?.()
+    return evidence
+  }))
+  return {
+    notices: responses.flatMap(({ notices }) => notices),
+    servedAtMs: Math.max(NEVER, ...responses.map(({ servedAtMs }) => servedAtMs)),
+    isPeerServing: responses.some(({ isPeerServing }) => isPeerServing)
+  }
+}
+
+function verifyReport ({ notices, service }: FenceReport, clusterId: string, caCert: string): PeerEvidence {
+  const hasRecord = service?.clusterId === clusterId && isAuthenticServiceRecord(service, caCert)
+  return {
+    notices: notices.filter(notice => notice.clusterId === clusterId && isSignedByCa(notice, caCert)),
+    servedAtMs: hasRecord ? Date.parse(service.servedAt) : NEVER,
+    isPeerServing: hasRecord && service.isServing
+  }
+}
+
+/** What a process has observed of the local member. */
+export interface Observation {
+  readonly service: Service
+  /** In milliseconds since the epoch. */
+  readonly nowMs: number
+}
+
+/** Returns the observation of a member whose etcd is not running. */
+export function observeStopped (): Observation {
+  return { service: 'not-serving', nowMs: Date.now() }
+}
+
+/** Decides whether a member may run, from its own files and the evidence of its peers. Changes nothing. */
+export async function assessFence (
+  dataDir: string, member: AdmittedMember, evidence: PeerEvidence, observation: Observation
+): Promise<FenceDecision> {
+  return decideFence({
+    ...observation,
+    clusterId: member.clusterId,
+    fence: await readFence(dataDir, member),
+    notices: evidence.notices,
+    isPeerServing: evidence.isPeerServing,
+    servedAtMs: Math.max(evidence.servedAtMs, await readServedAtMs(dataDir, member))
   })
+}
+
+/**
+ * Fences a member or lifts its fence, as {@link assessFence} decides. Idempotent.
+ * @throws Error if a fence cannot be stored. etcd is killed regardless.
+ */
+export async function enforceFence (
+  dataDir: string, member: AdmittedMember, evidence: PeerEvidence, observation: Observation
+): Promise<FenceDecision> {
+  // The host may have rejoined while the evidence was gathered.
+  const current = await readMemberFile(dataDir)
+  if (current?.memberId !== member.memberId || current.clusterId !== member.clusterId) return { kind: 'undecided' }
+  const wasFenced = await readFence(dataDir, member) !== undefined
+  const decision = await assessFence(dataDir, member, evidence, observation)
+  if (decision.kind === 'stop') {
+    await fenceMember(dataDir, member, decision.fence)
+    return decision
+  }
+  // Best effort: the member runs on a full disk too. With the record, it can also start while its peers are down.
+  const servedAtMs = observation.service === 'serving' ? observation.nowMs : NEVER
+  await recordService(dataDir, member, Math.max(servedAtMs, evidence.servedAtMs)).catch(() => undefined)
+  if (wasFenced) await liftFence(dataDir)
+  return decision
 }
 
 /** Returns the peer URLs of the other members and the server URLs, as far as a member's files record them. */
@@ -156,28 +157,40 @@ export function listApiUrls ({ peerUrls, servers }: ClusterAddresses): string[] 
 }
 
 /** Combines each peer's host with the default port and with those of the known servers. */
-function listPeerApiUrls (peerUrls: readonly string[], servers: readonly string[]): string[] {
+export function listPeerApiUrls (peerUrls: readonly string[], servers: readonly string[]): string[] {
   const hosts = peerUrls.filter(url => URL.canParse(url)).map(urlHost)
   const ports = new Set([DEFAULT_API_PORT, ...servers.filter(url => URL.canParse(url)).map(urlPort)])
   return hosts.flatMap(host => [...ports].map(port => formatUrl('https', host, port)))
 }
 
-/** Explains why a member is fenced, without the remediation. */
-export function describeFence ({ clusterId, supersededBy, peerUrl, issuedAt }: FenceNotice): string {
-  return `cluster ${clusterId} was superseded by cluster ${supersededBy} (${peerUrl}) at ${issuedAt}`
+/** Why a member is fenced, and what to do about it. Neither part ends with a period. */
+export interface FenceExplanation {
+  readonly message: string
+  readonly remediation: string
 }
 
-/** Returns the two remedies for a fenced member. */
-export function fenceRemediation (dataDir: string, { memberId }: MemberFile, command: RejoinCommand): string {
+/** Explains a fence. The remedy that keeps the member's data comes first. */
+export async function explainFence (
+  dataDir: string, member: AdmittedMember, notice: FenceNotice, command: RejoinCommand
+): Promise<FenceExplanation> {
+  const comparison = compareData(notice, await readServedAtMs(dataDir, member))
+  const message = `${member.node} is fenced: ${describeNotice(notice)}. ${comparison}`
+  const keep = `Its data is intact. To keep cluster ${notice.clusterId}, run`
+  const pod = findPod()
+  if (pod !== undefined) {
+    const unfence = formatKubectl(pod, `exec ${pod.name} -- lockkeeper member unfence`)
+    const rejoin = `Otherwise this pod joins ${notice.supersededBy} by itself, as soon as that cluster has quorum`
+    return { message, remediation: `${keep} ${unfence}. ${rejoin}` }
+  }
   const option = command === 'install member' ? '' : ` --data-dir ${quoteShellArg(dataDir)}`
-  return `If that was a mistake, run \`lockkeeper member unfence${option}\`; the data is intact. ` +
-    (findPod() === undefined ? rejoinHint(memberId, command) : 'Otherwise the pod rejoins by itself')
+  const rejoin = rejoinHint(member.memberId, command)
+  return { message, remediation: `${keep} \`lockkeeper member unfence${option}\`. ${rejoin}` }
 }
 
 /** Returns the error with which a fenced member refuses to run. */
-export function fencedError (
-  dataDir: string, member: MemberFile, notice: FenceNotice, command: RejoinCommand
-): JoinError {
-  return new JoinError('ClusterSuperseded',
-    `${member.node} is fenced: ${describeFence(notice)}. ${fenceRemediation(dataDir, member, command)}`)
+export async function fencedError (
+  dataDir: string, member: AdmittedMember, notice: FenceNotice, command: RejoinCommand
+): Promise<JoinError> {
+  const { message, remediation } = await explainFence(dataDir, member, notice, command)
+  return new JoinError('ClusterSuperseded', `${message}. ${remediation}`)
 }

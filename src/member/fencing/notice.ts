@@ -1,28 +1,78 @@
-/** Signs and verifies fence notices, which state that one cluster supersedes another, and the records around them. */
+/** Signs and verifies what fencing relies on: notices, service records and orders. */
 import { createPrivateKey, sign, verify, X509Certificate } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
-import type { FenceNotice } from '../../api/schemas.ts'
+import type { FenceNotice, FenceOrder, ServiceRecord } from '../../api/schemas.ts'
+import { BOOLEAN, HEX_ID, TEXT } from '../../lib/json.ts'
+import type { FenceStatement } from './rules.ts'
 
 /** The `supersededBy` of a member that has yielded to a cluster that it could not identify. */
 export const UNKNOWN_CLUSTER_ID = '0'
 
-export type FenceStatement = Omit<FenceNotice, 'signature'>
+const TIMESTAMP = { type: 'string', format: 'date-time', maxLength: 64 } as const
+
+/** The JSON Schema of {@link FenceNotice}, for code that must not load the server's schemas. */
+export const FENCE_NOTICE = {
+  type: 'object',
+  properties: { clusterId: HEX_ID, supersededBy: HEX_ID, peerUrl: TEXT, issuedAt: TIMESTAMP, signature: TEXT },
+  required: ['clusterId', 'supersededBy', 'peerUrl', 'issuedAt', 'signature'],
+  additionalProperties: false
+} as const
+
+/** The JSON Schema of {@link ServiceRecord}. */
+export const SERVICE_RECORD = {
+  type: 'object',
+  properties: { clusterId: HEX_ID, servedAt: TIMESTAMP, isServing: BOOLEAN, signature: TEXT },
+  required: ['clusterId', 'servedAt', 'isServing', 'signature']
+} as const
 
 /**
- * Signs a statement.
+ * Signs a notice.
  * @param caKey the PEM key of the superseded cluster's etcd CA
  */
 export function signNotice (statement: FenceStatement, caKey: string): FenceNotice {
-  return { ...statement, signature: signFields(listFields(statement), caKey) }
+  const { clusterId, supersededBy, peerUrl, issuedAt } = statement
+  return { clusterId, supersededBy, peerUrl, issuedAt, signature: signFields(listNoticeFields(statement), caKey) }
 }
 
 /** Reports whether a notice was signed with the key of the PEM certificate `caCert`. */
 export function isSignedByCa (notice: FenceNotice, caCert: string): boolean {
-  return verifyFields(listFields(notice), notice.signature, caCert)
+  return verifyFields(listNoticeFields(notice), notice.signature, caCert)
 }
 
-function listFields ({ clusterId, supersededBy, peerUrl, issuedAt, isForced }: FenceStatement): SignedFields {
-  return ['lockkeeper fence notice v1', clusterId, supersededBy, peerUrl, issuedAt, isForced]
+function listNoticeFields ({ clusterId, supersededBy, peerUrl, issuedAt }: FenceStatement): SignedFields {
+  return ['lockkeeper fence notice v1', clusterId, supersededBy, peerUrl, issuedAt]
+}
+
+/** Signs a service record with the PEM key of its cluster's etcd CA. */
+export function signServiceRecord (record: Omit<ServiceRecord, 'signature'>, caKey: string): ServiceRecord {
+  return { ...record, signature: signFields(listServiceFields(record), caKey) }
+}
+
+/** Reports whether a service record was signed with the key of the PEM certificate `caCert`. */
+export function isAuthenticServiceRecord (record: ServiceRecord, caCert: string): boolean {
+  return verifyFields(listServiceFields(record), record.signature, caCert)
+}
+
+function listServiceFields ({ clusterId, servedAt, isServing }: Omit<ServiceRecord, 'signature'>): SignedFields {
+  return ['lockkeeper service record v1', clusterId, servedAt, isServing]
+}
+
+/**
+ * Signs an order for one server to stop its member.
+ * @param nonce from that server's report
+ * @param caKey the key that signed the notice
+ */
+export function signOrder (notice: FenceNotice, nonce: string, caKey: string): FenceOrder {
+  return { notice, nonce, signature: signFields(listOrderFields({ notice, nonce }), caKey) }
+}
+
+/** Reports whether an order and its notice were signed with the key of the PEM certificate `caCert`. */
+export function isAuthenticOrder (order: FenceOrder, caCert: string): boolean {
+  return isSignedByCa(order.notice, caCert) && verifyFields(listOrderFields(order), order.signature, caCert)
+}
+
+function listOrderFields ({ notice, nonce }: Omit<FenceOrder, 'signature'>): SignedFields {
+  return ['lockkeeper fence order v1', listNoticeFields(notice), nonce]
 }
 
 /** The context ensures that the signed bytes can never be a certificate, or another statement by the same key. */

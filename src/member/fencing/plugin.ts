@@ -3,21 +3,47 @@ import type { FastifyPluginAsyncTypebox } from '@fastify/type-provider-typebox'
 import type { FastifyPluginAsync } from 'fastify'
 import { Gauge } from 'prom-client'
 import type { Registry } from 'prom-client'
+import { missingVoters } from '../../admission/rules/quorum.ts'
 import { REASONS } from '../../admission/rules/reasons.ts'
-import { ErrorResponse, FenceNotice, FenceReport, NoContent } from '../../api/schemas.ts'
+import { ErrorResponse, FenceNotice, FenceOrder, FenceReport, NoContent } from '../../api/schemas.ts'
+import { findRunningClusters, hasMajority } from '../../etcd/probe/clusters.ts'
+import { systemClock } from '../../lib/clock.ts'
 import { Problem } from '../../plugins/problems.ts'
-import { FENCES_PATH, NOTICE_REASONS } from './client.ts'
+import { readHolderUptimeMs } from '../etcd/holder.ts'
+import { withPeerClient } from '../etcd/peers.ts'
+import { isRestoreRunning } from '../restore/commit.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
+import type { ActiveMember } from '../state/member-file.ts'
+import { FENCES_PATH, httpFenceClient, NOTICE_REASONS, ORDERS_PATH } from './client.ts'
+import type { NoticeOutcome } from './client.ts'
 import { Fencer } from './fencer.ts'
-import type { FencingOptions } from './fencer.ts'
+import type { FencerDeps, FencingOptions } from './fencer.ts'
 
 /** Returns the plugin that runs a {@link Fencer}, and serves its routes and its metric. */
 export function createFencingPlugin (
-  options: Pick<FencingOptions, 'dataDir' | 'member' | 'shutdownSignal'>
+  options: Pick<FencingOptions, 'dataDir' | 'shutdownSignal'> & { readonly member: ActiveMember }
 ): FastifyPluginAsync {
+  const { dataDir, member } = options
   return async app => {
     const { log: logger, admission: { views }, cluster: { store }, metrics } = app
+    const deps: FencerDeps = {
+      ...httpFenceClient,
+      clock: systemClock,
+      store,
+      logger,
+      areAllVotersAlive () {
+        const view = views.latest()
+        return view !== undefined && views.outage() === undefined && missingVoters(view).length === 0
+      },
+      readEtcdUptimeMs: async () => await readHolderUptimeMs(findEtcdDataDir(dataDir)) ?? 0,
+      async hasVerifiedMajority (clusterId, peerUrls) {
+        const found = await withPeerClient(member.etcd, async client => findRunningClusters(client, peerUrls))
+        return found.some(cluster => cluster.clusterId === clusterId && hasMajority(cluster))
+      },
+      isRestoreRunning: async () => isRestoreRunning(dataDir)
+    }
     const conflicts = registerSplitBrainMetric(metrics.registry)
-    const fencer = new Fencer({ ...options, logger, store, views, onConflicts: count => { conflicts.set(count) } })
+    const fencer = new Fencer({ ...options, onConflicts: count => { conflicts.set(count) } }, deps)
     await app.register(fenceRoutes, { fencer })
   }
 }
@@ -32,10 +58,10 @@ export function registerSplitBrainMetric (registry: Registry): Gauge {
 }
 
 export interface FenceRoutesOptions {
-  readonly fencer: Pick<Fencer, 'report' | 'receiveNotice'>
+  readonly fencer: Pick<Fencer, 'report' | 'receiveNotice' | 'receiveOrder'>
 }
 
-/** GET and POST /v1beta1/fences. They take no token, because two clusters share none. Each notice is signed instead. */
+/** The routes under /v1beta1/fences. They take no token, because two clusters share none. Each body is signed. */
 export const fenceRoutes: FastifyPluginAsyncTypebox<FenceRoutesOptions> = async (app, { fencer }) => {
   app.get(FENCES_PATH, {
     config: { roles: 'public', isPolled: true },
@@ -45,14 +71,30 @@ export const fenceRoutes: FastifyPluginAsyncTypebox<FenceRoutesOptions> = async 
   app.post(FENCES_PATH, {
     config: { roles: 'public' },
     schema: {
-      summary: 'Stop this server\'s member, given a notice signed by its cluster\'s CA',
+      summary: 'Stop this server\'s member, unless its cluster has served since a signed notice',
       body: FenceNotice,
       response: { '204': NoContent, '4xx': ErrorResponse }
     }
   }, async (request, reply) => {
-    const outcome = await fencer.receiveNotice(request.body)
-    if (outcome === 'fenced') return reply.status(204).send()
-    const reason = NOTICE_REASONS[outcome]
-    throw new Problem(reason, REASONS[reason].meaning)
+    throwUnlessFenced(await fencer.receiveNotice(request.body))
+    return reply.status(204).send()
   })
+
+  app.post(ORDERS_PATH, {
+    config: { roles: 'public' },
+    schema: {
+      summary: 'Stop this server\'s member even if it is serving, given a signed order with a current nonce',
+      body: FenceOrder,
+      response: { '204': NoContent, '4xx': ErrorResponse }
+    }
+  }, async (request, reply) => {
+    throwUnlessFenced(await fencer.receiveOrder(request.body))
+    return reply.status(204).send()
+  })
+}
+
+function throwUnlessFenced (outcome: NoticeOutcome): void {
+  if (outcome === 'fenced') return
+  const reason = NOTICE_REASONS[outcome]
+  throw new Problem(reason, REASONS[reason].meaning)
 }

@@ -1,23 +1,19 @@
 /**
  * The fencing state in etcd. Any client can write these keys, so a value counts only if the cluster's CA signed it.
  * - `fences/<cluster ID>`: a notice that this cluster publishes, and where to deliver it. Backups include these.
- * - `conflicts/<cluster ID>`: a notice between this cluster and that one, which either of them refused.
- * - `dismissals/<cluster ID>/<time>`: a forced notice against this cluster that an operator has overruled.
+ * - `conflicts/<cluster ID>`: a notice between this cluster and that one, which either of them refused. Only an alert.
  */
 import { ok } from '../../admission/ports.ts'
 import type { EtcdResult, Op, Store } from '../../admission/ports.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
-import { HEX_ID, jsonParser, TEXT, TEXTS } from '../../lib/json.ts'
-import { FENCE_NOTICE } from './client.ts'
-import { isSignedByCa, signFields, verifyFields } from './notice.ts'
+import { jsonParser, TEXT, TEXTS } from '../../lib/json.ts'
+import type { CertifiedKey } from '../../pki/certificates.ts'
+import { FENCE_NOTICE, isSignedByCa, signFields, verifyFields } from './notice.ts'
 import type { SignedFields } from './notice.ts'
-import type { Dismissal } from './rules.ts'
 
 const FENCES_PREFIX = 'fences/'
 const CONFLICTS_PREFIX = 'conflicts/'
-const DISMISSALS_PREFIX = 'dismissals/'
-const DISMISSAL_CONTEXT = 'lockkeeper fence dismissal v1'
-const PREFIXES = [FENCES_PREFIX, CONFLICTS_PREFIX, DISMISSALS_PREFIX]
+const PREFIXES = [FENCES_PREFIX, CONFLICTS_PREFIX]
 const CALL_OPTIONS = { timeoutMs: 2_000 }
 
 /** The addresses of a cluster's nodes. */
@@ -25,6 +21,13 @@ export interface ClusterAddresses {
   readonly peerUrls: readonly string[]
   /** The URLs of the join API. */
   readonly servers: readonly string[]
+}
+
+/** A cluster to fence. */
+export interface FenceTarget extends ClusterAddresses {
+  readonly clusterId: string
+  /** Its etcd CA, in PEM. */
+  readonly ca: CertifiedKey
 }
 
 export interface FenceRecord extends ClusterAddresses {
@@ -42,17 +45,9 @@ export interface Conflict extends ClusterAddresses {
 export interface FenceState {
   readonly records: readonly FenceRecord[]
   readonly conflicts: readonly Conflict[]
-  readonly dismissals: readonly Dismissal[]
 }
 
-export const NO_FENCES: FenceState = { records: [], conflicts: [], dismissals: [] }
-
-/** The JSON Schema of {@link Dismissal}. */
-export const DISMISSAL = {
-  type: 'object',
-  properties: { clusterId: HEX_ID, supersededBy: HEX_ID, forcedAt: TEXT },
-  required: ['clusterId', 'supersededBy']
-} as const
+export const NO_FENCES: FenceState = { records: [], conflicts: [] }
 
 /** The JSON Schema of {@link FenceRecord}. */
 export const FENCE_RECORD = {
@@ -63,9 +58,6 @@ export const FENCE_RECORD = {
 
 const parseRecord = jsonParser(FENCE_RECORD)
 const parseNotice = jsonParser(FENCE_NOTICE)
-const parseDismissal = jsonParser({
-  type: 'object', properties: { dismissal: DISMISSAL, signature: TEXT }, required: ['dismissal', 'signature']
-})
 
 /** Signs a record with the PEM key of the etcd CA of the cluster that will store it. */
 export function signRecord (notice: FenceNotice, { peerUrls, servers }: ClusterAddresses, caKey: string): FenceRecord {
@@ -92,13 +84,6 @@ export async function deleteConflict (store: Store, rivalId: string): Promise<Et
   return write(store, { op: 'delete', key: CONFLICTS_PREFIX + rivalId })
 }
 
-/** Signs and stores a dismissal, so that it also applies to members that join later. Idempotent. */
-export async function putDismissal (store: Store, dismissal: Dismissal, caKey: string): Promise<EtcdResult<unknown>> {
-  const value = JSON.stringify({ dismissal, signature: signFields([DISMISSAL_CONTEXT, dismissal], caKey) })
-  const key = `${DISMISSALS_PREFIX}${dismissal.supersededBy}/${dismissal.forcedAt ?? ''}`
-  return write(store, { op: 'put', key, value })
-}
-
 async function write (store: Store, op: Op): Promise<EtcdResult<unknown>> {
   return store.txn({ compare: [], success: [op] }, CALL_OPTIONS)
 }
@@ -117,7 +102,7 @@ export async function readFenceState (
 ): Promise<EtcdResult<FenceState>> {
   const read = await store.readLocal(PREFIXES.map(prefix => ({ op: 'range', prefix })), CALL_OPTIONS)
   if (!read.ok) return read
-  const [fences = [], refusals = [], overruled = []] = read.value.reads
+  const [fences = [], refusals = []] = read.value.reads
   // The key must match too. Otherwise a client could multiply the deliveries by copying a record.
   const records = fences.flatMap(({ key, value }) => {
     const record = parseRecord(value)
@@ -127,17 +112,13 @@ export async function readFenceState (
     return verifyFields(listFields(record), record.signature, caCert) ? [record] : []
   })
   const conflicts = refusals.flatMap(({ key, value }): Conflict[] => {
-    const [rivalId, notice] = [key.slice(CONFLICTS_PREFIX.length), parseNotice(value)]
+    const rivalId = key.slice(CONFLICTS_PREFIX.length)
+    const notice = parseNotice(value)
     if (notice?.clusterId === clusterId && notice.supersededBy === rivalId && isSignedByCa(notice, caCert)) {
       return [{ clusterId: rivalId, notice, peerUrls: [notice.peerUrl], servers: [] }]
     }
     const record = records.find(record => record.notice.signature === notice?.signature)
     return record?.notice.clusterId === rivalId ? [{ ...record, clusterId: rivalId }] : []
   })
-  const dismissals = overruled.flatMap(({ value }) => {
-    const signed = parseDismissal(value)
-    if (signed?.dismissal.clusterId !== clusterId) return []
-    return verifyFields([DISMISSAL_CONTEXT, signed.dismissal], signed.signature, caCert) ? [signed.dismissal] : []
-  })
-  return ok({ records, conflicts, dismissals })
+  return ok({ records, conflicts })
 }

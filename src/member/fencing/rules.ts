@@ -1,11 +1,21 @@
-/** Decides whether a fence notice stops a member. These functions perform no I/O. */
+/**
+ * Decides whether a notice stops a member. These functions perform no I/O.
+ *
+ * A notice is a fact: "B replaced A at time T". A service record is another: "A was serving at time S". The later of
+ * the two holds. Only an operator's command stops a member regardless, and no command is ever stored for later.
+ */
 import type { FenceNotice } from '../../api/schemas.ts'
 
-/** A restore assumes that the old cluster is dead. A cluster that has served for this long refutes that. */
+/** An old majority that has just booted is not yet serving. That leaves time for a notice to reach it. */
 export const MIN_SERVING_MS = 60_000
+/** The service record of a cluster that is not known to have served. */
+export const NEVER = 0
 const MIN_QUORUM_LOSS_MS = 10_000
 
-/** What a process has observed of the local member's quorum. */
+/** A notice before it is signed. */
+export type FenceStatement = Omit<FenceNotice, 'signature'>
+
+/** What a process has observed of the local member. */
 export interface QuorumHistory {
   /** `lost` means for longer than an election or a restart takes. Until then, a failure is `unknown`. */
   readonly quorum: 'present' | 'lost' | 'unknown'
@@ -13,62 +23,112 @@ export interface QuorumHistory {
   readonly observedForMs: number
   /** The time since quorum was last `lost`, or Infinity if that was never observed. */
   readonly sinceLostMs: number
-}
-
-/** The history of a process that has only just started. */
-export const NO_HISTORY: QuorumHistory = { quorum: 'unknown', observedForMs: 0, sinceLostMs: Infinity }
-
-/** Covers the unforced notices between two clusters. */
-export interface Dismissal extends Pick<FenceNotice, 'clusterId' | 'supersededBy'> {
-  /** Also covers the forced notice that was issued at this time. An operator can still force a new one. */
-  readonly forcedAt?: string
-}
-
-export interface MemberFacts extends QuorumHistory {
   /** 0 if etcd is not running. */
   readonly etcdUptimeMs: number
-  /** The notices that this cluster has refused, or that an operator has overruled on this host. */
-  readonly dismissed: readonly Dismissal[]
 }
 
 /**
- * Decides what a member does with an authentic notice against its cluster. `refused` claims that the cluster is
- * serving, so it requires quorum.
+ * - serving: the cluster has quorum, and has had it for {@link MIN_SERVING_MS}.
+ * - interrupted: it was serving until a moment ago, and may only be in an election.
+ * - not-serving: it has lost quorum, or has only just gained it.
  */
-export function decideNotice (notice: FenceNotice, facts: MemberFacts): 'fenced' | 'refused' | 'undecided' {
-  const { quorum, observedForMs, sinceLostMs, etcdUptimeMs, dismissed } = facts
-  if (!isDismissed(notice, dismissed)) {
-    // An observer that has outlived a restart of etcd knows that the cluster is older than the process.
-    const servingForMs = Math.min(sinceLostMs, Math.max(etcdUptimeMs, observedForMs))
-    if (notice.isForced || quorum === 'lost' || servingForMs < MIN_SERVING_MS) return 'fenced'
-  }
-  return quorum === 'present' ? 'refused' : 'undecided'
+export type Service = 'serving' | 'interrupted' | 'not-serving'
+
+/** Determines whether the local member's cluster is serving. */
+export function assessService ({ quorum, observedForMs, sinceLostMs, etcdUptimeMs }: QuorumHistory): Service {
+  if (quorum === 'lost') return 'not-serving'
+  // Either process can restart without the other, so the older one tells the cluster's age.
+  const runningForMs = Math.max(etcdUptimeMs, observedForMs)
+  if (Math.min(runningForMs, sinceLostMs) < MIN_SERVING_MS) return 'not-serving'
+  return quorum === 'present' ? 'serving' : 'interrupted'
 }
 
-/** Reports whether one of the dismissals covers a notice. */
-export function isDismissed (notice: FenceNotice, dismissed: readonly Dismissal[]): boolean {
-  return dismissed.some(({ clusterId, supersededBy, forcedAt }) => {
-    if (clusterId !== notice.clusterId || supersededBy !== notice.supersededBy) return false
-    return !notice.isForced || forcedAt === notice.issuedAt
-  })
+/** Why a member is stopped. */
+export interface Fence {
+  readonly notice: FenceNotice
+  /** A service record lifts a fence that a `notice` caused. Only an operator lifts one that a `command` caused. */
+  readonly cause: 'notice' | 'command'
+}
+
+export interface FenceFacts {
+  readonly clusterId: string
+  /** The member's current fence. */
+  readonly fence: Fence | undefined
+  /** Authentic notices, against any cluster. */
+  readonly notices: readonly FenceNotice[]
+  /** The latest time at which the cluster is known to have served, from the member's disk or a verified peer. */
+  readonly servedAtMs: number
+  readonly service: Service
+  /** True if a verified peer has just said that it is serving. */
+  readonly isPeerServing: boolean
+  /** By the member's own clock. Like `servedAtMs`, in milliseconds since the epoch. */
+  readonly nowMs: number
+}
+
+export type FenceDecision =
+  /** The member may run. If it is fenced, the fence is lifted. */
+  | { readonly kind: 'run' }
+  /** The member may run for now. Decide again later. */
+  | { readonly kind: 'undecided' }
+  | { readonly kind: 'stop', readonly fence: Fence }
+
+/** Decides whether a member may run, given what it has heard. */
+export function decideFence (facts: FenceFacts): FenceDecision {
+  const { clusterId, fence, notices, servedAtMs, service, isPeerServing, nowMs } = facts
+  const isUnrefuted = (notice: FenceNotice): boolean => issueTimeMs(notice) > servedAtMs
+  if (fence?.cause === 'command') return { kind: 'stop', fence }
+  if (fence !== undefined && isUnrefuted(fence.notice)) return { kind: 'stop', fence }
+  if (service === 'serving') return { kind: 'run' }
+
+  const unrefuted = notices.filter(notice => notice.clusterId === clusterId && isUnrefuted(notice))
+  if (unrefuted.length === 0) return { kind: 'run' }
+  if (service === 'interrupted') return { kind: 'undecided' }
+  // That peer's clock is behind, or else its service record would refute the notice.
+  if (isPeerServing) return { kind: 'undecided' }
+  // No service record can refute a notice from the future. One of the two clocks is wrong.
+  const notice = findLatest(unrefuted.filter(notice => issueTimeMs(notice) <= nowMs))
+  if (notice === undefined) return { kind: 'undecided' }
+  return { kind: 'stop', fence: { notice, cause: 'notice' } }
+}
+
+/** Returns the time of a notice, in milliseconds since the epoch. */
+export function issueTimeMs ({ issuedAt }: FenceStatement): number {
+  return Date.parse(issuedAt)
+}
+
+/** Returns the notice that was issued last. */
+export function findLatest (notices: readonly FenceNotice[]): FenceNotice | undefined {
+  return notices.toSorted((a, b) => issueTimeMs(a) - issueTimeMs(b)).at(-1)
+}
+
+/**
+ * Returns the last time at which a cluster replaced another, or {@link NEVER}. That counts as serving, which is why two
+ * clusters cannot stop each other.
+ */
+export function lastIssueTimeMs (clusterId: string, notices: readonly FenceNotice[]): number {
+  return Math.max(NEVER, ...notices.filter(({ supersededBy }) => supersededBy === clusterId).map(issueTimeMs))
+}
+
+/** Returns the current time, or else the earliest time that follows all of the notices, whatever the clocks say. */
+export function timeAfter (notices: readonly FenceNotice[], nowMs: number): number {
+  return Math.max(nowMs, ...notices.map(notice => issueTimeMs(notice) + 1))
 }
 
 /**
  * Checks whether a notice reveals an earlier restore of a cluster that this one superseded. That happens if the same
- * backup is restored after a second disaster, and the earlier restore must then be fenced too.
+ * backup is restored after a second disaster, and the earlier restore is then superseded too.
  * @param issued the notices that this cluster publishes
  * @returns the statement against the earlier restore, unless there already is one
  */
 export function supersedeEarlierRestore (
   other: FenceNotice, clusterId: string, issued: readonly FenceNotice[]
-): Omit<FenceNotice, 'signature'> | undefined {
+): FenceStatement | undefined {
+  const earlierId = other.supersededBy
+  if (earlierId === clusterId) return undefined
+  if (issued.some(notice => notice.clusterId === earlierId)) return undefined
   const own = issued.find(notice => notice.clusterId === other.clusterId && notice.supersededBy === clusterId)
-  if (own === undefined || other.issuedAt >= own.issuedAt) return undefined
-  const isFenced = issued.some(notice => notice.clusterId === other.supersededBy)
-  if (isFenced || other.supersededBy === clusterId) return undefined
-  // No operator has seen that cluster, so the notice is never forced.
-  const { peerUrl, issuedAt } = own
-  return { clusterId: other.supersededBy, supersededBy: clusterId, peerUrl, issuedAt, isForced: false }
+  if (own === undefined || issueTimeMs(own) <= issueTimeMs(other)) return undefined
+  return { clusterId: earlierId, supersededBy: clusterId, peerUrl: own.peerUrl, issuedAt: own.issuedAt }
 }
 
 /** Returns the time after which a failure can no longer be due to an election, given the member's etcd flags. */

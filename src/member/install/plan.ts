@@ -13,6 +13,8 @@ import type { Step } from './transaction.ts'
 export interface Plan {
   /** Sentences that describe an irreversible outcome. If set, the operator must confirm them. */
   readonly preview?: readonly string[]
+  /** Replaces the usual question after the preview. */
+  readonly question?: string | undefined
   /** The changes that the host still needs, and the checks of their outcome. */
   readonly steps: readonly Step[]
   /** Set if the steps restart the local etcd member. Loads the options for connecting to that member. */
@@ -27,7 +29,7 @@ export type Planner = (context: InstallContext) => Promise<Plan>
 export interface ExecuteOptions extends InstallContext {
   readonly dryRun: boolean
   /** Rejects unless the operator accepts the risk. */
-  readonly confirm: (risk: Pick<QuorumRisk, 'requiresConsent'>) => Promise<void>
+  readonly confirm: (risk: Pick<QuorumRisk, 'requiresConsent'>, question?: string) => Promise<void>
 }
 
 /**
@@ -85,7 +87,7 @@ async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk
     onEvent({ kind: 'done', changed, message: changed ? 'Dry run: no changes were made.' : 'No changes are needed.' })
     return
   }
-  if (preview !== undefined) await confirm({ requiresConsent: true })
+  if (preview !== undefined) await confirm({ requiresConsent: true }, plan.question)
   else if (risk !== undefined) await confirm(risk)
   await runTransaction(steps, { signal, onEvent })
   onEvent({ kind: 'done', changed, message: `${changed ? '' : 'Already up to date. '}${await summarize()}` })

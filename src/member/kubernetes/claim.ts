@@ -1,91 +1,59 @@
 /**
- * The claim, which decides whether a pod without data may bootstrap a cluster. These functions perform no I/O.
- *
- * The first empty pod creates the claim, and names its volume in it. That volume is bootstrapped only after every pod
- * has stated in the claim that its own volume is empty, so a pod that is down or unreachable prevents a bootstrap. The
- * founder closes the claim before it serves a client, and the members of an existing cluster close it too.
+ * The claim: a ConfigMap in which the pods of a release agree on one cluster. rules.ts decides what they write there.
+ * Backup tools and GitOps copy, reset and delete it, so only its signed notices can stop a member.
  */
 import type { FenceNotice } from '../../api/schemas.ts'
-import { HEX_ID, jsonParser, TEXT, TEXTS } from '../../lib/json.ts'
-import { FENCE_NOTICE } from '../fencing/client.ts'
-import { formatKubectl, listPodNames } from './pod.ts'
-import type { Pod } from './pod.ts'
+import { HEX_ID, jsonParser, TEXT } from '../../lib/json.ts'
+import { FENCE_NOTICE } from '../fencing/notice.ts'
 
 export type Claim = OpenClaim | ClosedClaim
 
+/** A pod's statement that its volume has no etcd data. It lapses with the UID, since a new pod may get a new volume. */
+export interface EmptyPod {
+  readonly name: string
+  readonly uid: string
+}
+
 /** No client has been served yet. */
 export interface OpenClaim {
+  readonly state: 'open'
+  /** The pod that may bootstrap the cluster. */
   readonly founder: string
   /** The random ID of the founder's volume. */
   readonly volumeId: string
-  /** The pods that have found their volume empty. */
-  readonly emptyPods: readonly string[]
-  readonly clusterId?: never
+  readonly emptyPods: readonly EmptyPod[]
 }
 
 /** From now on, pods can only join. */
 export interface ClosedClaim {
+  readonly state: 'closed'
   readonly clusterId: string
-  /** Added by each restore, for the members of the clusters that it supersedes. */
-  readonly notices?: readonly FenceNotice[]
+  /** Added by `restore`, `fence` and `member unfence`. */
+  readonly notices: readonly FenceNotice[]
+  readonly emptyPods: readonly EmptyPod[]
 }
 
-/** Parses a claim. Returns undefined if it is malformed. */
-export const parseClaim: (text: string) => Claim | undefined = jsonParser({
-  anyOf: [{
-    type: 'object',
-    properties: { clusterId: HEX_ID, notices: { type: 'array', items: FENCE_NOTICE } },
-    required: ['clusterId']
-  }, {
-    type: 'object',
-    properties: { founder: TEXT, volumeId: TEXT, emptyPods: TEXTS },
-    required: ['founder', 'volumeId', 'emptyPods'],
-    additionalProperties: false
-  }]
+const EMPTY_PODS = {
+  type: 'array', items: { type: 'object', properties: { name: TEXT, uid: TEXT }, required: ['name', 'uid'] }
+} as const
+
+const parseClosed = jsonParser({
+  type: 'object',
+  properties: { clusterId: HEX_ID, notices: { type: 'array', items: FENCE_NOTICE }, emptyPods: EMPTY_PODS },
+  required: ['clusterId']
 })
 
-/** What a pod without data knows while the claim is missing or open. */
-export interface BootstrapFacts {
-  readonly claim: OpenClaim | undefined
-  readonly volumeId: string
-  readonly replicas: number
-  /** False if the chart's `bootstrap` value is. */
-  readonly isAllowed: boolean
-  /** Describes a trace of an earlier cluster, if there is one. */
-  readonly trace: string | undefined
-}
+const parseOpen = jsonParser({
+  type: 'object',
+  properties: { state: { const: 'open' }, founder: TEXT, volumeId: TEXT, emptyPods: EMPTY_PODS },
+  required: ['state', 'founder', 'volumeId', 'emptyPods'],
+  additionalProperties: false
+})
 
-export type BootstrapStep =
-  | { readonly kind: 'bootstrap' }
-  /** Write this claim, and decide again. */
-  | { readonly kind: 'write', readonly claim: OpenClaim }
-  | { readonly kind: 'wait', readonly reason: string, readonly message: string }
-
-/** Decides what a pod without data does next. */
-export function decideBootstrap (pod: Pod, facts: BootstrapFacts): BootstrapStep {
-  const { claim, volumeId, replicas, isAllowed, trace } = facts
-  const wait = (reason: string, message: string): BootstrapStep => ({ kind: 'wait', reason, message })
-  const restore = `restore a backup with ${formatKubectl(pod, `exec -i ${pod.name} -- lockkeeper restore --yes -`)}`
-  if (!isAllowed) {
-    return wait('BootstrapDisabled', `bootstrapping is disabled. Start a pod that has data, or ${restore}`)
-  }
-  if (trace !== undefined) {
-    return wait('PreviousClusterFound', `refusing to bootstrap: ${trace}. Start a pod that has data. If all data is ` +
-      `lost, ${restore}, or uninstall the release and delete its volumes`)
-  }
-  const names = listPodNames(pod, replicas)
-  if (!names.includes(pod.name)) return wait('ScaledDown', 'the StatefulSet no longer includes this pod')
-  const emptyPods = [...new Set([...claim?.emptyPods ?? [], pod.name])]
-  // Taking over from a volume that is gone is safe: if it returns, it cannot close the claim, and so never serves.
-  const isVacant = claim === undefined || !names.includes(claim.founder) ||
-    (claim.founder === pod.name && claim.volumeId !== volumeId)
-  if (isVacant) return { kind: 'write', claim: { founder: pod.name, volumeId, emptyPods } }
-  if (!claim.emptyPods.includes(pod.name)) return { kind: 'write', claim: { ...claim, emptyPods } }
-  const silent = names.filter(name => !emptyPods.includes(name))
-  if (silent.length > 0) {
-    return wait('WaitingForPods', `cannot bootstrap yet: ${silent.join(', ')} may have data from an earlier cluster. ` +
-      'Every pod must start first. If one stays down, check its events')
-  }
-  if (claim.volumeId === volumeId) return { kind: 'bootstrap' }
-  return wait('WaitingForFounder', `${claim.founder} is bootstrapping the cluster. If this persists, check its log`)
+/** Parses a claim. Any claim that names a cluster is closed. Returns undefined if it is malformed. */
+export function parseClaim (text: string): Claim | undefined {
+  const closed = parseClosed(text)
+  if (closed === undefined) return parseOpen(text)
+  const { clusterId, notices = [], emptyPods = [] } = closed
+  return { state: 'closed', clusterId, notices, emptyPods }
 }

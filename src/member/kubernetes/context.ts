@@ -1,7 +1,10 @@
 /** What the parts of a pod share. */
 import type { FastifyBaseLogger } from 'fastify'
 import type { RunFlags } from '../../config/options.ts'
+import type { Clock } from '../../lib/clock.ts'
 import { redact } from '../../lib/redact.ts'
+import type { NodeOptions } from '../backend/node.ts'
+import type { ActiveMember } from '../state/member-file.ts'
 import type { ReleaseObjects } from './objects.ts'
 import { RECOVERY_HINT } from './pod.ts'
 import type { Pod } from './pod.ts'
@@ -20,30 +23,63 @@ const QUORUM_REASONS = [
   'WaitingForToken', 'ServerUnreachable', 'NoQuorum', 'NoLeader', 'EtcdUnreachable', 'TokenStoreUnavailable'
 ]
 
+/** What a pod needs from its container and from etcd. */
+export interface PodDeps {
+  readonly clock: Clock
+  /** See src/lib/directory-lock.ts. */
+  readonly tryLock: (name: string) => Promise<(() => void) | undefined>
+  readonly isLocked: (name: string) => Promise<boolean>
+  readonly runNode: (options: NodeOptions) => Promise<void>
+  /**
+   * Returns the cluster of a verified server that has quorum, and would take this pod.
+   * @throws LockkeeperError that says why there is none
+   */
+  readonly requestOffer: (context: PodContext) => Promise<string>
+  /** False also means no response. */
+  readonly hasQuorum: (member: ActiveMember) => Promise<boolean>
+  /** Runs one pass over the Secrets and the membership. Returns false if it must be repeated soon. */
+  readonly reconcile: (context: PodContext, isFirst: boolean) => Promise<boolean>
+}
+
 export interface PodContext {
   readonly pod: Pod
   readonly flags: RunFlags
   /** The member directory. */
   readonly dataDir: string
   readonly objects: ReleaseObjects
+  readonly deps: PodDeps
   readonly logger: FastifyBaseLogger
   /** Logs why the pod waits, and creates an Event. */
   readonly report: (reason: string, message: string) => void
   readonly signal: AbortSignal
 }
 
+interface Occurrence {
+  readonly firstSeenAtMs: number
+  lastSeenAtMs: number
+  lastReportedAtMs?: number
+}
+
 /** Creates {@link PodContext.report}, which skips what it has reported within the last minutes. */
-export function createReporter (objects: ReleaseObjects, logger: FastifyBaseLogger): PodContext['report'] {
-  const dueAtMs = new Map<string, number>()
+export function createReporter (
+  objects: ReleaseObjects, logger: FastifyBaseLogger, clock: Clock
+): PodContext['report'] {
+  const occurrences = new Map<string, Occurrence>()
   return (reason, cause) => {
     const message = QUORUM_REASONS.includes(reason) ? `${cause}. ${RECOVERY_HINT}` : cause
     // Ignore countdowns, and everything after the cause, such as an excerpt of etcd's log.
     const key = `${reason} ${message.replace(/\d/g, '').slice(0, MAX_KEY_LENGTH)}`
-    const nowMs = performance.now()
-    const isNew = nowMs - (dueAtMs.get(key) ?? -Infinity) > REPEAT_EVENT_MS
-    if (isNew) dueAtMs.set(key, ROUTINE_REASONS.includes(reason) ? nowMs + ROUTINE_WAIT_MS : nowMs)
-    if (nowMs < (dueAtMs.get(key) ?? 0)) return
-    dueAtMs.set(key, nowMs + REPEAT_EVENT_MS)
+    const nowMs = clock.now()
+    const previous = occurrences.get(key)
+    const isOngoing = previous !== undefined && nowMs - previous.lastSeenAtMs <= REPEAT_EVENT_MS
+    const occurrence: Occurrence = isOngoing ? previous : { firstSeenAtMs: nowMs, lastSeenAtMs: nowMs }
+    occurrence.lastSeenAtMs = nowMs
+    occurrences.set(key, occurrence)
+
+    const { firstSeenAtMs, lastReportedAtMs } = occurrence
+    if (ROUTINE_REASONS.includes(reason) && nowMs - firstSeenAtMs < ROUTINE_WAIT_MS) return
+    if (lastReportedAtMs !== undefined && nowMs - lastReportedAtMs < REPEAT_EVENT_MS) return
+    occurrence.lastReportedAtMs = nowMs
     logger.warn({ event: 'pod-waiting', reason }, message)
     // Best effort: the API may be what the pod is waiting for.
     objects.createWarning(reason, redact(message)).catch(() => undefined)

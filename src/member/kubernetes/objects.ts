@@ -7,6 +7,7 @@ import { parseClaim } from './claim.ts'
 import type { Claim } from './claim.ts'
 import { formatKubectl, parseOrdinal } from './pod.ts'
 import type { Pod } from './pod.ts'
+import { listEmptyPods } from './rules.ts'
 
 const CLAIM_KEY = 'claim.json'
 const [NOT_FOUND, CONFLICT] = [404, 409]
@@ -80,6 +81,18 @@ export class ReleaseObjects {
     const request = { namespace: this.#pod.namespace, name: this.#pod.statefulSet }
     const stored = await this.#call(async (_, apps) => apps.readNamespacedStatefulSet(request), NOT_FOUND)
     return { replicas: stored?.spec?.replicas ?? 0, ready: stored?.status?.readyReplicas ?? 0 }
+  }
+
+  /** Returns the names of the pods whose statement in the claim that they are empty has not lapsed. */
+  async listEmptyPods (claim: Claim | undefined): Promise<string[]> {
+    const { namespace, statefulSet } = this.#pod
+    const names = (claim?.emptyPods ?? []).map(({ name }) => name)
+    const podUids = new Map<string, string>()
+    await Promise.all(names.filter(name => parseOrdinal(name, statefulSet) !== undefined).map(async name => {
+      const stored = await this.#call(async core => core.readNamespacedPod({ namespace, name }), NOT_FOUND)
+      if (stored?.metadata?.uid !== undefined) podUids.set(name, stored.metadata.uid)
+    }))
+    return listEmptyPods(claim, podUids)
   }
 
   /** Lists the PersistentVolumeClaims of the StatefulSet, including those of pods that it no longer has. */

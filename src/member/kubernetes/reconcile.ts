@@ -1,4 +1,4 @@
-/** Keeps the claim, the Secrets and the membership in line with the cluster and the StatefulSet. Every voter does. */
+/** Keeps the Secrets and the membership in line with the cluster and the StatefulSet. Every voter does. */
 import { removeMember } from '../../admission/removal.ts'
 import { DEFAULT_POLICY } from '../../admission/rules/policy.ts'
 import { primaryPeerUrl } from '../../admission/rules/types.ts'
@@ -25,7 +25,7 @@ import { isActive, readMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import type { PodContext } from './context.ts'
 import { isSurplus } from './pod.ts'
-import { checkClaim, listChartSettings } from './volume.ts'
+import { listChartSettings } from './volume.ts'
 
 /** Fits into the chart's termination grace period, together with etcd's shutdown. */
 const REMOVAL_TIMEOUT_MS = 40_000
@@ -33,36 +33,43 @@ const REMOVAL_TIMEOUT_MS = 40_000
 /**
  * Runs one pass. Changes nothing without quorum, so a stale member cannot misdirect the others.
  * @param isFirst also stores the chart's settings. Repeating that would undo a rollout in progress.
- * @param onNoQuorum is called even if the pass then fails
  * @returns false if there was no quorum
  * @throws LockkeeperError if a step failed. The next pass repeats it.
  */
-export async function reconcile (context: PodContext, isFirst: boolean, onNoQuorum: () => void): Promise<boolean> {
-  const { dataDir, objects, logger } = context
-  const [member, ca] = [await readMemberFile(dataDir), await readPair(memberCaFiles(dataDir))]
+export async function reconcile (context: PodContext, isFirst: boolean): Promise<boolean> {
+  const { dataDir, logger } = context
+  const member = await readMemberFile(dataDir)
+  const ca = await readPair(memberCaFiles(dataDir))
   if (!isActive(member) || ca === undefined) return false
-  const { clusterId } = member
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
-    const hasQuorum = await confirmQuorum(etcd.store)
-    if (!hasQuorum) onNoQuorum()
-    const { value: claim, write } = await objects.readClaim()
-    checkClaim(context, claim, clusterId)
-    if (!hasQuorum) return false
-    // A new volume must become an owner. Otherwise the claim would be collected once the first ones are all replaced.
-    const isOpen = claim?.clusterId === undefined
-    if ((isOpen || isFirst) && !await write(isOpen ? { clusterId } : claim)) return false
+    if (!await confirmQuorum(etcd.store)) return false
     const tokens = createEtcdTokenStore(etcd.store, systemClock, logger, ca.key)
-    // The tasks are independent, so one that fails, such as on a deleted Secret, must not block the others.
-    const isStored = !isFirst || storeChartSettings(context, etcd)
     const tasks = [
       publishClientCertificate(context, ca), publishToken(context, member, tokens, 'join'),
-      publishToken(context, member, tokens, 'metrics'), removeSurplusMember(context, etcd), Promise.resolve(isStored)
+      publishToken(context, member, tokens, 'metrics'), removeSurplusMember(context, etcd)
     ]
-    await Promise.allSettled(tasks)
-    tokens.close()
-    await Promise.all(tasks)
-    return isStored
+    // The tasks are independent, so one that fails, such as on a deleted Secret, must not block the others.
+    const settled = Promise.allSettled(tasks)
+    try {
+      if (!isFirst) return true
+      return await storeChartSettings(context, etcd) && await adoptClaim(context)
+    } finally {
+      await settled
+      tokens.close()
+      await Promise.all(tasks)
+    }
   })
+}
+
+/** Implements `PodDeps.hasQuorum`. */
+export async function hasQuorum (member: ActiveMember): Promise<boolean> {
+  return withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => confirmQuorum(store))
+}
+
+/** Makes a new volume an owner of the claim, which would otherwise be collected once the first ones are replaced. */
+async function adoptClaim ({ objects }: PodContext): Promise<boolean> {
+  const { value: claim, write } = await objects.readClaim()
+  return claim !== undefined && write(claim)
 }
 
 async function publishClientCertificate ({ dataDir, objects }: PodContext, ca: CertifiedKey): Promise<void> {

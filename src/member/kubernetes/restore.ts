@@ -1,8 +1,9 @@
 /** Lets `kubectl exec POD -- lockkeeper restore` replace the member that the pod's main process runs. */
 import { createReadStream } from 'node:fs'
-import { mkdir, rm } from 'node:fs/promises'
-import { join } from 'node:path'
+import { mkdir } from 'node:fs/promises'
 import { defaultDataDir } from '../../config/options.ts'
+import { systemClock } from '../../lib/clock.ts'
+import type { Clock } from '../../lib/clock.ts'
 import { isLocked, tryLock } from '../../lib/directory-lock.ts'
 import { errorCode, RefusedError, UsageError } from '../../lib/errors.ts'
 import { pollUntil } from '../../lib/poll.ts'
@@ -12,28 +13,28 @@ import { checkVoter } from '../etcd/local-status.ts'
 import { applyStep, verifyStep } from '../install/transaction.ts'
 import { selectBinary } from '../join/phases/inspect.ts'
 import { PEER_PORT } from '../join/urls.ts'
-import type { RestoreRecord } from '../restore/commit.ts'
-import type { RestoreHost, RestoreTools } from '../restore/host.ts'
-import { canSupersede } from '../restore/rules.ts'
-import type { Claimant } from '../restore/rules.ts'
+import type { RestoreClaim, RestoreHost, RestoreTools } from '../restore/host.ts'
+import { canTakeClaim } from '../restore/rules.ts'
 import { stageRestore } from '../restore/stage.ts'
 import { serverMemberDir } from '../state/discovery.ts'
+import { chooseCluster } from './notices.ts'
 import { ReleaseObjects } from './objects.ts'
+import type { SecretName } from './objects.ts'
 import { listClientFlags } from './passwords.ts'
-import { podUrl } from './pod.ts'
+import { HOLD_LOCK, listPodNames, POD_LOCK, podUrl } from './pod.ts'
 import type { Pod } from './pod.ts'
-import { VOLUME_ID_FILE } from './volume.ts'
+import { findSupersedingNotice, listNotices } from './rules.ts'
+import { markClaimed, removeVolumeId } from './volume.ts'
 
-/** A restore holds this lock for as long as the main process must keep the member stopped. */
-export const HOLD_LOCK = 'hold'
-/** The main process holds this lock while it uses the volume. */
-export const POD_LOCK = 'pod'
 const POLL_INTERVAL_MS = 200
+/** A pod tries every server before it reads the claim again. */
+const RESTATE_TIMEOUT_MS = 30_000
+const RESTATE_POLL_MS = 500
 
 /** Returns this pod as the host of a restore. */
 export function openPodHost (pod: Pod): RestoreHost {
   const dataDir = serverMemberDir(process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
-  const objects = new ReleaseObjects(pod)
+  const claim = openClaim(pod, new ReleaseObjects(pod))
   const etcdFlags = listClientFlags(pod)
   let releaseHold: (() => void) | undefined
   const waitUntil = async (isMet: () => Promise<boolean>, signal: AbortSignal): Promise<void> => {
@@ -46,12 +47,14 @@ export function openPodHost (pod: Pod): RestoreHost {
     etcdFlags,
     endDrillCommand: '`helm uninstall`, and delete the release\'s volumes',
     addNodesHint: 'The other pods rejoin by themselves, or log what keeps them from it.',
-    yieldHint: 'If the other cluster belongs to this release, this pod joins it by itself, and keeps its old data in ' +
-      `${dataDir}/etcd/member.aside-*. Otherwise, stop its members and restore again with --force`,
+    yieldHint: 'This pod joins the other cluster by itself, and keeps its data under another name',
     fencedDomain: pod.peerDomain,
     async check () { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
-    findClaimant: async () => findClaimant(pod, objects),
-    hasMember: async () => await findClaimant(pod, objects) !== undefined,
+    claim,
+    async hasMember () {
+      const { claimedId, readyPods } = await claim.read()
+      return claimedId !== undefined || readyPods > 0
+    },
     // Even without a member, the joiner may be listening on the peer port.
     isStopped: async () => false,
     planTools: findTools,
@@ -61,11 +64,9 @@ export function openPodHost (pod: Pod): RestoreHost {
       await waitUntil(async () => !await isLocked(POD_LOCK), signal)
     })],
     planStart: async record => ({
-      steps: [applyStep('record the new cluster in the claim', async ({ checkpoint, signal }) => {
-        await waitUntil(async () => takeClaim(objects, record).catch(ignoreUnavailable), signal)
-        checkpoint('This pod starts the restored member by itself; do not repeat the restore')
-      }), verifyStep('wait until the member serves', async ({ signal }) => {
-        await rm(join(dataDir, VOLUME_ID_FILE), { force: true })
+      steps: [verifyStep('wait until the member serves', async ({ signal }) => {
+        await removeVolumeId(dataDir)
+        await markClaimed(dataDir)
         releaseHold?.()
         await waitUntil(async () => (await checkVoter(dataDir, parseExtraFlags(etcdFlags))).ok, signal)
       })],
@@ -74,38 +75,63 @@ export function openPodHost (pod: Pod): RestoreHost {
   }
 }
 
-/**
- * Returns the cluster that the claim names. It has quorum if a pod is ready.
- * @throws RefusedError if a pod is ready, but the claim does not identify its cluster
- */
-async function findClaimant (pod: Pod, objects: ReleaseObjects): Promise<Claimant | undefined> {
-  const hasQuorum = (await objects.countPods()).ready > 0
-  const clusterId = (await objects.readClaim()).value?.clusterId
-  if (clusterId !== undefined) return { clusterId, url: pod.peerDomain, hasQuorum }
-  if (!hasQuorum) return undefined
-  throw new RefusedError('a pod is ready, but has not recreated the claim yet. Try again', { code: 'ClusterHasQuorum' })
-}
-
-/**
- * Makes the claim name the restored cluster. Returns false if the claim changed during the call.
- * @throws RefusedError if another restore has taken the claim since this one began
- */
-export async function takeClaim (objects: ReleaseObjects, record: RestoreRecord): Promise<boolean> {
-  const { clusterId, fences } = record
-  const { value: claim, write } = await objects.readClaim()
-  const notices = fences.map(({ notice }) => notice)
-  if (claim?.clusterId === undefined) return write({ clusterId, notices })
-  if (!canSupersede(record, claim.clusterId)) {
-    throw new RefusedError(`another restore has created cluster ${claim.clusterId}`, { code: 'AlreadyRestored' })
+/** Returns the claim of a pod's release, as a restore uses it. */
+export function openClaim (pod: Pod, objects: ReleaseObjects, clock = systemClock): RestoreClaim {
+  const confirmed = new Set<string>()
+  const toPeerUrl = (name: string): string => podUrl(pod, PEER_PORT, name)
+  // A Secret is only a hint, so a restore does not depend on it.
+  const readHint = async (secret: SecretName, key: string): Promise<string | undefined> =>
+    objects.readSecret(secret).then(({ value }) => value[key], () => undefined)
+  return {
+    async read () {
+      for (const name of await renewStatements(objects, [pod.name, ...confirmed], clock)) confirmed.add(name)
+      const { replicas, ready } = await objects.countPods()
+      const { value: claim } = await objects.readClaim()
+      const notices = listNotices(claim)
+      return {
+        podUrls: listPodNames(pod, replicas).map(toPeerUrl),
+        emptyUrls: (await objects.listEmptyPods(claim)).filter(name => confirmed.has(name)).map(toPeerUrl),
+        claimedId: claim?.state === 'closed' ? claim.clusterId : undefined,
+        secretId: await readHint('join', 'clusterId'),
+        caCert: await readHint('client', 'ca.crt'),
+        readyPods: ready,
+        notices: notices.filter(notice => findSupersedingNotice(notice.clusterId, notices) === notice)
+      }
+    },
+    async take (record, issue) {
+      return chooseCluster(objects, record.clusterId, async (claim, atMs) => {
+        const claimedId = claim?.state === 'closed' ? claim.clusterId : undefined
+        if (canTakeClaim(record, claimedId)) return issue(atMs)
+        throw new RefusedError(`the claim has gone to cluster ${String(claimedId)} since this restore began. This ` +
+          'pod joins that cluster by itself', { code: 'AlreadyRestored' })
+      }).catch(ignoreUnavailable)
+    }
   }
-  // A pod that was down during an earlier restore still needs that one's notice.
-  const earlier = (claim.notices ?? []).filter(({ supersededBy }) => supersededBy !== clusterId)
-  return write({ clusterId, notices: [...earlier, ...notices] })
 }
 
-function ignoreUnavailable (error: unknown): false {
+/**
+ * Removes the pods' statements that they are empty, and returns the names of those that make them again. A claim that a
+ * tool has put back can have the statement of a pod that has since joined.
+ * @param skipped the pods whose statements need no renewal
+ */
+async function renewStatements (objects: ReleaseObjects, skipped: readonly string[], clock: Clock): Promise<string[]> {
+  const { value: claim, write } = await objects.readClaim()
+  const names = (await objects.listEmptyPods(claim)).filter(name => !skipped.includes(name))
+  if (claim === undefined || names.length === 0) return []
+  const emptyPods = claim.emptyPods.filter(({ name }) => !names.includes(name))
+  if (!await write({ ...claim, emptyPods })) return renewStatements(objects, skipped, clock)
+  const deadlineMs = clock.now() + RESTATE_TIMEOUT_MS
+  for (;;) {
+    const restated = await objects.listEmptyPods((await objects.readClaim()).value)
+    const renewed = names.filter(name => restated.includes(name))
+    if (renewed.length === names.length || clock.now() >= deadlineMs) return renewed
+    await clock.sleep(RESTATE_POLL_MS)
+  }
+}
+
+function ignoreUnavailable (error: unknown): undefined {
   if (errorCode(error) !== 'KubernetesUnavailable') throw error
-  return false
+  return undefined
 }
 
 async function findTools (etcdVersion: string | undefined): Promise<RestoreTools> {

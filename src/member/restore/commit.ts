@@ -8,12 +8,11 @@ import { dirname, join, relative } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
 import { isLocked } from '../../lib/directory-lock.ts'
 import { ignoreNotFound } from '../../lib/errors.ts'
-import { BOOLEAN, HEX_ID, jsonParser, NUMBER, TEXT } from '../../lib/json.ts'
+import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXTS } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { JoinError } from '../errors.ts'
 import { asideSuffix, moveDataAside } from '../etcd/data-dir.ts'
-import { FENCE_RECORD } from '../fencing/records.ts'
-import type { FenceRecord } from '../fencing/records.ts'
+import type { FenceTarget } from '../fencing/records.ts'
 import { INSTALLER_LOCK } from '../install/context.ts'
 import { CLUSTER_CACHE_FILE } from '../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
@@ -31,13 +30,26 @@ export interface RestoreRecord {
   readonly clusterId: string
   /** The last revision in the restored data. */
   readonly revision: number
-  /** One for each superseded cluster whose CA key is available. */
-  readonly fences: readonly FenceRecord[]
+  /** The superseded clusters whose CA key is available. */
+  readonly targets: readonly FenceTarget[]
+  /** The time of the notices against them in the staged data, in milliseconds since the epoch. */
+  readonly issuedAtMs: number
   /** The cluster that held the host's claim when the restore began. */
   readonly predecessorId?: string | undefined
   /** True once the new cluster has held that claim. */
   readonly hasClaimed?: boolean
 }
+
+const FENCE_TARGET = {
+  type: 'object',
+  properties: {
+    clusterId: HEX_ID,
+    ca: { type: 'object', properties: { cert: STRING, key: STRING }, required: ['cert', 'key'] },
+    peerUrls: TEXTS,
+    servers: TEXTS
+  },
+  required: ['clusterId', 'ca', 'peerUrls', 'servers']
+} as const
 
 const parseRecord = jsonParser({
   type: 'object',
@@ -45,11 +57,12 @@ const parseRecord = jsonParser({
     request: TEXT,
     clusterId: HEX_ID,
     revision: NUMBER,
-    fences: { type: 'array', items: FENCE_RECORD },
+    targets: { type: 'array', items: FENCE_TARGET },
+    issuedAtMs: NUMBER,
     predecessorId: HEX_ID,
     hasClaimed: BOOLEAN
   },
-  required: ['request', 'clusterId', 'revision', 'fences']
+  required: ['request', 'clusterId', 'revision', 'targets', 'issuedAtMs']
 })
 
 /** Returns the member directory in which a restore is prepared. It is inside etcd's, which may be a mount point. */

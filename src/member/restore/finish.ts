@@ -1,15 +1,15 @@
 /** The idempotent steps that follow the commit of a restore. They end with one cluster: this one, or another. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { resolveHost } from '../../lib/dns.ts'
-import { errorMessage, RefusedError } from '../../lib/errors.ts'
-import { isLocalAddress, urlHost } from '../../lib/net.ts'
+import type { FenceNotice } from '../../api/schemas.ts'
+import { errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
+import { urlHost } from '../../lib/net.ts'
 import { backUpNow } from '../backup/schedule.ts'
 import { JoinError } from '../errors.ts'
-import { deliverFenceNotice } from '../fencing/client.ts'
-import { describeFence, listApiUrls, receiveNotice } from '../fencing/fence.ts'
+import { fenceMember, saveRecords } from '../fencing/files.ts'
+import { describeNotice } from '../fencing/messages.ts'
 import { signNotice, UNKNOWN_CLUSTER_ID } from '../fencing/notice.ts'
-import type { FenceRecord } from '../fencing/records.ts'
-import { NO_HISTORY } from '../fencing/rules.ts'
+import { listFencedHosts, orderStop, sendNotice, supersede } from '../fencing/orders.ts'
+import type { Successor } from '../fencing/orders.ts'
 import type { InstallContext } from '../install/context.ts'
 import type { Plan } from '../install/plan.ts'
 import { applyStep, deferredStep, verifyStep } from '../install/transaction.ts'
@@ -17,12 +17,12 @@ import type { Step, Transaction } from '../install/transaction.ts'
 import { asMemberOwner } from '../state/member-file.ts'
 import { completeRestore, readRestoreRecord, removeRestoreRecord } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
-import type { RestoreHost } from './host.ts'
-import { chooseWaitMs, findRivals, mustYield } from './rules.ts'
+import type { RestoreClaim, RestoreHost } from './host.ts'
+import { decideFinish, findRivals } from './rules.ts'
 import type { Rival, Survey } from './rules.ts'
 import { readLocalCluster } from './source.ts'
 import type { LocalCluster } from './source.ts'
-import { findUnverifiedMembers, surveyClusters } from './survey.ts'
+import { findUnverifiedMembers, selectOwnUrls, surveyClusters } from './survey.ts'
 import type { KnownCluster } from './survey.ts'
 
 export const RERUN_HINT = 'The data was restored, which cannot be rolled back. Run the same command again to finish'
@@ -46,27 +46,36 @@ export interface FinishOptions {
 interface Restored {
   readonly record: RestoreRecord
   readonly local: LocalCluster
+  readonly successor: Successor
+  /** In a pod, the time of the notices in the claim, in milliseconds since the epoch. */
+  readonly claimedAtMs?: number
 }
 
 /** Plans the steps after the commit. Reachable old members are stopped before the new member serves. */
 export function planFinish (options: FinishOptions): Plan {
   const { dataDir, host, isDrill } = options
+  const { claim } = host
   let restored: Restored
   let installed: Plan
   const steps: Step[] = [applyStep('move the restored data into place', async transaction => {
     transaction.checkpoint(RERUN_HINT)
     restored = await asMemberOwner(dataDir, async () => moveIntoPlace(dataDir, transaction))
   })]
-  // Since the interruption, the old cluster may have recovered, or another restore may have replaced it.
-  if (options.isResumed && !isDrill) {
+  if (claim !== undefined) {
+    steps.push(applyStep('record the new cluster in the claim', async ({ checkpoint, signal }) => {
+      restored = { ...restored, claimedAtMs: await takeClaim(claim, restored, signal) }
+      checkpoint('This pod starts the restored member by itself; do not repeat the restore')
+    }))
+  } else if (options.isResumed && !isDrill && !options.isForced) {
+    // Since the interruption, the old cluster may have recovered, or another restore may have replaced it.
     steps.push(verifyStep('check again that no other cluster has quorum', async transaction => {
-      const rival = await findRivalOnResume(options, restored)
+      const [rival] = findRivals(await surveyOthers(options, restored), restored.record.clusterId, false)
       if (rival !== undefined) await yieldTo(rival, host, restored, transaction)
     }))
   }
   if (!isDrill) {
     steps.push(applyStep('fence the old members', async ({ onEvent }) => {
-      for (const address of await deliverFences(restored.record.fences)) {
+      for (const address of await fenceOldMembers(options, restored)) {
         onEvent({ kind: 'progress', message: `fenced the member at ${address}` })
       }
     }))
@@ -97,8 +106,12 @@ export function planFinish (options: FinishOptions): Plan {
 
 async function moveIntoPlace (dataDir: string, { onEvent }: InstallContext): Promise<Restored> {
   for (const path of await completeRestore(dataDir)) onEvent({ kind: 'progress', message: `kept ${path}` })
-  const [record, local] = [await readRestoreRecord(dataDir), await readLocalCluster(dataDir)]
-  if (record !== undefined && local !== undefined) return { record, local }
+  const record = await readRestoreRecord(dataDir)
+  const local = await readLocalCluster(dataDir)
+  if (record !== undefined && local?.ca.key !== undefined) {
+    const successor = { clusterId: record.clusterId, peerUrl: local.member.peerUrl, caKey: local.ca.key }
+    return { record, local, successor }
+  }
   throw new JoinError('RestoreIncomplete', `the restored files are missing from ${dataDir}`)
 }
 
@@ -107,13 +120,29 @@ async function markFinished (dataDir: string, { checkpoint }: Transaction): Prom
   checkpoint('The restored cluster is running; do not repeat the restore')
 }
 
-/** Sends each notice to the old members' servers once, and returns the hosts that confirmed. */
-async function deliverFences (fences: readonly FenceRecord[]): Promise<ReadonlySet<string>> {
-  const fencedHosts = new Set<string>()
-  await Promise.all(fences.flatMap(record => listApiUrls(record).map(async url => {
-    if (await deliverFenceNotice(url, record.notice) === 'fenced') fencedHosts.add(urlHost(url))
-  })))
-  return fencedHosts
+/** Retries until the outcome is known, because the claim decides whether this restore has happened. */
+async function takeClaim (claim: RestoreClaim, { record, successor }: Restored, signal: AbortSignal): Promise<number> {
+  const issue = (atMs: number): FenceNotice[] => record.targets.map(target => supersede(target, successor, atMs).notice)
+  for (;;) {
+    const claimedAtMs = await claim.take(record, issue)
+    if (claimedAtMs !== undefined) return claimedAtMs
+    await sleep(POLL_INTERVAL_MS)
+    signal.throwIfAborted()
+  }
+}
+
+/** Contacts the old members' servers once, and returns the hosts that confirmed that their member is stopped. */
+async function fenceOldMembers ({ dataDir, isForced }: FinishOptions, restored: Restored): Promise<string[]> {
+  const { record, local, successor, claimedAtMs } = restored
+  // A cluster that is stopped by force has served since the data was staged, which would refute that notice.
+  const atMs = claimedAtMs ?? (isForced ? Date.now() : record.issuedAtMs)
+  const isOrder = isForced || claimedAtMs !== undefined
+  const fences = record.targets.map(target => ({ target, signed: supersede(target, successor, atMs) }))
+  await asMemberOwner(dataDir, async () => saveRecords(dataDir, local.member, fences.map(({ signed }) => signed)))
+  const deliveries = await Promise.all(fences.map(async ({ target, signed: { notice } }) => {
+    return isOrder ? orderStop(target, notice) : sendNotice(target, notice)
+  }))
+  return listFencedHosts(deliveries.flat())
 }
 
 async function surveyOthers ({ known, snapshotPeerUrls }: FinishOptions, { local }: Restored): Promise<Survey> {
@@ -124,17 +153,9 @@ async function surveyOthers ({ known, snapshotPeerUrls }: FinishOptions, { local
   return { clusters: clusters.filter(({ clusterId }) => clusterId !== local.clusterId), unverifiedUrls }
 }
 
-async function findRivalOnResume (options: FinishOptions, restored: Restored): Promise<Rival | undefined> {
-  const { host, isForced } = options
-  const claimant = await host.findClaimant?.()
-  if (claimant !== undefined && mustYield(restored.record, claimant, isForced)) return claimant
-  return isForced ? undefined : findRivals(await surveyOthers(options, restored), restored.record.clusterId, false)[0]
-}
-
 async function omitOwnUrls (urls: readonly string[], { member }: LocalCluster): Promise<string[]> {
-  const addresses = await Promise.all(urls.map(async url => resolveHost(urlHost(url))))
-  const ownHost = urlHost(member.peerUrl)
-  return urls.filter((url, index) => urlHost(url) !== ownHost && addresses[index]?.some(isLocalAddress) !== true)
+  const ownUrls = await selectOwnUrls(urls, member.peerUrl)
+  return urls.filter(url => !ownUrls.includes(url))
 }
 
 /**
@@ -144,45 +165,61 @@ async function omitOwnUrls (urls: readonly string[], { member }: LocalCluster): 
  */
 async function ensureSoleCluster (options: FinishOptions, restored: Restored, transaction: Transaction): Promise<void> {
   const { dataDir, host, isForced, hasNewCa } = options
-  const { record: { clusterId, fences }, local } = restored
-  const fencedIds = fences.map(({ notice }) => notice.clusterId)
-  // A host that is being locked out can pose as a verified rival.
-  const ignoresRivals = isForced && hasNewCa
+  const { record: { clusterId, targets }, local } = restored
+  const facts = {
+    ownPeerUrl: local.member.peerUrl,
+    fencedIds: targets.map(target => target.clusterId),
+    isForced,
+    hasNewCa,
+    hasClaim: host.claim !== undefined
+  }
+  const checkNotFenced = async (): Promise<void> => {
+    const notice = (await asMemberOwner(dataDir, async () => readLocalCluster(dataDir)))?.notice
+    if (notice !== undefined) throw lost(describeNotice(notice), host, transaction)
+  }
   const startedAtMs = performance.now()
   for (;;) {
+    // A cluster that has lost must not stop another.
+    await checkNotFenced()
     // Delivery is idempotent, and a host may have returned since the previous attempt.
-    const fencedHosts = await deliverFences(fences)
+    const fencedHosts = await fenceOldMembers(options, restored)
     const survey = await surveyOthers(options, restored)
-    const current = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir))
-    if (current?.notice !== undefined) throw lost(describeFence(current.notice), host, transaction)
-    const [rival] = findRivals(survey, clusterId, isForced)
-    if (rival === undefined || ignoresRivals) return warnOfUnfenced(options, survey, local, fencedHosts, transaction)
-    const hasTimedOut = performance.now() - startedAtMs >= chooseWaitMs(rival, local.member.peerUrl, fencedIds)
-    if (hasTimedOut || transaction.signal.aborted) return yieldTo(rival, host, restored, transaction)
-    await sleep(POLL_INTERVAL_MS)
+    await checkNotFenced()
+    const waitedMs = transaction.signal.aborted ? Infinity : performance.now() - startedAtMs
+    const decision = decideFinish({ ...facts, rivals: findRivals(survey, clusterId, isForced), waitedMs })
+    switch (decision.kind) {
+      case 'finish':
+        return warnOfUnfenced(options, survey, local, fencedHosts, transaction)
+      case 'yield':
+        return yieldTo(decision.rival, host, restored, transaction)
+      case 'report':
+        await warnOfUnfenced(options, survey, local, fencedHosts, transaction)
+        await markFinished(dataDir, transaction)
+        throw new LockkeeperError(`${describeRival(decision.rival)}, so there are two clusters, and each may get ` +
+          'writes that the other lacks. Stop etcd on its remaining members', { code: 'SplitBrain' })
+      case 'wait':
+        await sleep(POLL_INTERVAL_MS)
+    }
   }
 }
 
 /** Fences the restored member, so that it also stays stopped after a reboot. */
 async function yieldTo (
-  rival: Rival, host: RestoreHost, { local }: Restored, transaction: Transaction
+  rival: Rival, host: RestoreHost, { local, successor }: Restored, transaction: Transaction
 ): Promise<never> {
   const { dataDir } = host
-  const { clusterId, ca: { key } } = local
-  const rivalName = rival.clusterId === undefined ? 'another cluster' : `cluster ${rival.clusterId}`
-  const reason = `${rivalName} is serving at ${rival.url}`
-  if (key === undefined) {
-    throw new JoinError('RestoreIncomplete', `${reason}, but this member cannot be fenced without its CA key. ` +
-      'Run `systemctl disable --now etcd`')
-  }
   const supersededBy = rival.clusterId ?? UNKNOWN_CLUSTER_ID
-  const statement = { clusterId, supersededBy, peerUrl: rival.url, isForced: true }
-  const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, key)
+  const statement = { clusterId: local.clusterId, supersededBy, peerUrl: rival.url, issuedAt: new Date().toISOString() }
+  const notice = signNotice(statement, successor.caKey)
   await asMemberOwner(dataDir, async () => {
-    await receiveNotice(dataDir, notice, NO_HISTORY)
+    await fenceMember(dataDir, local.member, { notice, cause: 'command' })
     await removeRestoreRecord(dataDir)
   })
-  throw lost(reason, host, transaction)
+  throw lost(`${describeRival(rival)}, and may have newer data`, host, transaction)
+}
+
+function describeRival ({ clusterId, url }: Rival): string {
+  return `${clusterId === undefined ? 'another cluster' : `cluster ${clusterId}`} is serving at ${url}`
 }
 
 function lost (reason: string, { yieldHint }: RestoreHost, { checkpoint }: Transaction): RefusedError {
@@ -194,7 +231,7 @@ async function warnOfUnfenced (
   { known, snapshotPeerUrls, host: { fencedDomain } }: FinishOptions,
   { clusters }: Survey,
   local: LocalCluster,
-  fencedHosts: ReadonlySet<string>,
+  fencedHosts: readonly string[],
   { onEvent }: InstallContext
 ): Promise<void> {
   const superseded = clusters.filter(({ clusterId }) => known.some(cluster => cluster.clusterId === clusterId))
@@ -202,14 +239,14 @@ async function warnOfUnfenced (
   const others = [...superseded.flatMap(({ peerUrls }) => peerUrls), ...snapshotPeerUrls]
     .filter(url => !fenceable.includes(url))
   const isFenced = (host: string): boolean =>
-    fencedHosts.has(host) || (fencedDomain !== undefined && host.endsWith(`.${fencedDomain}`))
+    fencedHosts.includes(host) || (fencedDomain !== undefined && host.endsWith(`.${fencedDomain}`))
   const warn = async (peerUrls: readonly string[], outlook: string): Promise<void> => {
     const hosts = new Set((await omitOwnUrls(peerUrls, local)).map(urlHost).filter(host => !isFenced(host)))
     const message = `the old members on these hosts are not fenced: ${[...hosts].join(', ')}. ${outlook}`
     if (hosts.size > 0) onEvent({ kind: 'warning', code: 'MembersNotFenced', message })
   }
-  await warn(fenceable, 'Those that run a server stop when they return and can reach the new cluster. If a ' +
-  'majority serves for a minute first, both clusters report a split brain. Keep the others off until they rejoin')
+  await warn(fenceable, 'Keep etcd stopped there until they rejoin. Those that run a server stop when they can ' +
+  'reach the new cluster, unless a majority of them serves first. That would be a split brain')
   await warn(others, 'They cannot be fenced without their cluster\'s ID and CA key. Keep them from starting')
 }
 

@@ -1,5 +1,6 @@
 /** What a restore needs from the system that runs the member, and its implementation for systemd. */
 import type { FileHandle } from 'node:fs/promises'
+import type { FenceNotice } from '../../api/schemas.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import type { InstallContext } from '../install/context.ts'
 import { listHostChecks, planMemberInstall } from '../install/member.ts'
@@ -22,7 +23,7 @@ import type { Step } from '../install/transaction.ts'
 import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from '../install/units.ts'
 import type { RestoreRecord } from './commit.ts'
 import { REJOIN } from './rules.ts'
-import type { Claimant } from './rules.ts'
+import type { ReleaseFacts } from './rules.ts'
 import type { RestoreSpec } from './stage.ts'
 
 export interface RestoreHost {
@@ -37,12 +38,12 @@ export interface RestoreHost {
   readonly addNodesHint: string
   /** What to do once the restored member has yielded to another cluster. */
   readonly yieldHint: string
-  /** The DNS domain of the hosts to which {@link planStart} itself passes the fence notices. */
+  /** The DNS domain of the hosts that read the fence notices from the {@link claim}. */
   readonly fencedDomain?: string
   /** Throws unless this host can run a member, whatever its data. */
   check: () => Promise<void>
-  /** Returns the cluster that holds the claim, on a system that has one. */
-  findClaimant?: () => Promise<Claimant | undefined>
+  /** Only a pod has one. */
+  readonly claim?: RestoreClaim
   hasMember: () => Promise<boolean>
   isStopped: () => Promise<boolean>
   /** @param etcdVersion the minor version that wrote the data, if known */
@@ -51,6 +52,18 @@ export interface RestoreHost {
   planStop: () => Promise<Step[]>
   /** Plans to run the restored member, whose files are in place, and to wait until it serves. */
   planStart: (record: RestoreRecord) => Promise<Plan>
+}
+
+/** Names the only cluster that may serve in a release. */
+export interface RestoreClaim {
+  /** Also returns the unverified notices in the claim that have not been withdrawn. */
+  read: () => Promise<ReleaseFacts & { readonly notices: readonly FenceNotice[] }>
+  /**
+   * Makes the claim name the restored cluster, and adds the notices that `issue` signs for a given time.
+   * @returns that time in milliseconds since the epoch, or undefined if the outcome is unknown
+   * @throws RefusedError if another restore has taken the claim since this one began
+   */
+  take: (record: RestoreRecord, issue: (atMs: number) => FenceNotice[]) => Promise<number | undefined>
 }
 
 export interface RestoreTools {
@@ -94,7 +107,8 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
       const steps: Step[] = []
       // etcd comes first, because a rollback restarts the services in the same order.
       for (const { name } of [SERVICES.member, SERVICES.server, SERVICES.sync]) {
-        steps.push(...ensureStopped(name, await readServiceState(name)))
+        // The member may have no quorum to return to, so a rollback does not wait for it.
+        steps.push(...ensureStopped(name, await readServiceState(name), { awaitsRecovery: false }))
       }
       return steps
     },

@@ -2,7 +2,7 @@
 import { rm, rmdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { dirname, join } from 'node:path'
-import { RefusedError, UsageError } from '../../lib/errors.ts'
+import { UsageError } from '../../lib/errors.ts'
 import { releasePreferredPorts } from '../../lib/free-port.ts'
 import { formatUrl, isLoopback, urlHost, urlPort } from '../../lib/net.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -25,16 +25,18 @@ import { checkEtcdConfig } from '../join/preflight/etcd-config.ts'
 import { chooseClientUrl, chooseFirstPeerUrl, listCandidatePeerUrls, toPeerAddress } from '../join/urls.ts'
 import type { GrantedCas } from '../state/certificates.ts'
 import { asMemberOwner, readMemberFile } from '../state/member-file.ts'
+import { chooseSettings, describeRestore, listTargets } from './choices.ts'
 import { commitRestore, completeRestore, stagingPath } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
+import { gatherFacts, listSnapshotPeerUrls, requireProceed } from './facts.ts'
+import type { RestoreSubject, SourceCluster } from './facts.ts'
 import { planFinish, RERUN_HINT } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
-import { chooseSettings, describeRestore, findBlockers, findQuorumBlockers, listTargets } from './rules.ts'
-import type { RestoreBlocker, Survey } from './rules.ts'
+import { describeSilence } from './rules.ts'
+import type { RestoreConsent, RestoreFacts } from './rules.ts'
 import { findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster } from './source.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
-import { findUnverifiedMembers, surveyClusters } from './survey.ts'
 import type { KnownCluster } from './survey.ts'
 
 export interface RestoreRequest {
@@ -45,6 +47,8 @@ export interface RestoreRequest {
   readonly pkiDir: string | undefined
   readonly isDrill: boolean
   readonly isForced: boolean
+  /** What to do if silent members could have quorum: take them for lost, name them at the prompt, or refuse. */
+  readonly onSilence: 'assume-lost' | 'prompt' | 'refuse'
   readonly host: RestoreHost
 }
 
@@ -56,15 +60,19 @@ interface Restore {
   readonly local: LocalCluster | undefined
 }
 
-/** What preflight has learned about the clusters that the restore supersedes. */
-interface OldClusters extends Survey {
-  /** The peer URLs that this host knew before the survey, during which members can report others. */
-  readonly recordedPeerUrls: readonly string[]
-  /** The members that a plain snapshot lists. */
-  readonly snapshotPeerUrls: readonly string[]
+/** The outcome of the check of the old clusters. */
+interface Clearance {
+  readonly facts: RestoreFacts
+  /** What the operator has allowed, once the plan is confirmed. */
+  readonly consent: RestoreConsent
+  /** The question with which to confirm the plan, if that declares members lost. */
+  readonly question?: string
 }
 
-const NO_OLD_CLUSTERS: OldClusters = { clusters: [], unverifiedUrls: [], recordedPeerUrls: [], snapshotPeerUrls: [] }
+/** The local data of a resumed restore is already that of the new cluster, and says nothing about the old one. */
+const NO_SOURCE: SourceCluster = {
+  format: 'database', clusterId: undefined, cas: { ca: undefined, clusterCa: undefined }, members: [], peerUrls: []
+}
 
 /**
  * Plans a restore, or the rest of one that was interrupted.
@@ -80,7 +88,7 @@ export async function planRestore (request: RestoreRequest, context: InstallCont
   const unfinished = await asMemberOwner(dataDir, async () => findUnfinishedRestore(dataDir))
   if (unfinished?.request === id) {
     await backup?.file?.close()
-    return planResume({ request, dataDir, local }, backup, unfinished)
+    return planResume(request, backup ?? NO_SOURCE, unfinished, context)
   }
   if (isDrill && await host.hasMember()) {
     throw new UsageError('cannot use --no-fence: this host has a member, and a drill would replace it. Use a spare ' +
@@ -93,89 +101,101 @@ export async function planRestore (request: RestoreRequest, context: InstallCont
 async function planNewRestore (restore: Restore, id: string, context: InstallContext): Promise<Plan> {
   const { request, dataDir, source, local } = restore
   const { host, isDrill, isForced } = request
-  const predecessorId = (await host.findClaimant?.())?.clusterId
   const pki = await choosePki(restore)
   const tools = await host.planTools(source.etcdVersion, context)
   const identity = await chooseIdentity(restore).finally(releasePreferredPorts)
   await checkDiskSpace(restore)
   // A drill never contacts the original cluster.
-  const old = isDrill ? NO_OLD_CLUSTERS : await checkOldClusters(restore, pki, identity, context)
+  const known = isDrill ? [] : await listKnownClusters(restore, pki, identity.peerUrl, context.signal)
+  const subject = { host, source, local, peerUrl: identity.peerUrl }
+  const clearance = await checkOldClusters(request, known, subject, context)
+  const { facts, question } = clearance
   // A running member holds the ports until it is stopped.
   const checkConfig = async (binary: string): Promise<void> => checkMemberConfig(restore, identity, binary)
   if (await host.isStopped()) await checkConfig(tools.etcd.sourcePath)
 
   const hasNewCa = request.newCa || (source.cas.ca !== undefined && source.cas.ca.cert !== pki.etcdCa.cert)
   const choices = { isDrill, isForced, hasNewCa, settings: chooseSettings(source, { hasNewCa, isDrill }) }
-  const targets = listTargets(old, hasNewCa ? old.recordedPeerUrls : undefined)
+  const targets = listTargets(facts, hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined)
   const stage = stageStep(tools, source, {
     ...choices, dataDir, request: id, format: source.format, identity, pki, etcdFlags: host.etcdFlags, targets,
-    etcdBinary: tools.etcd.path, etcdutl: tools.etcdutl, predecessorId
+    etcdBinary: tools.etcd.path, etcdutl: tools.etcdutl, predecessorId: facts.release?.claimedId
   })
   const steps = [...tools.steps]
   // A backup is staged while the old member still runs. Local data can be copied only once it has stopped.
   if (source.format === 'local') steps.push(...await host.planStop(), stage)
   else steps.push(stage, ...await host.planStop())
   steps.push(verifyStep('check etcd\'s ports and files', async () => checkConfig(tools.etcd.path)))
-  if (!isForced && !isDrill) {
-    // The prompt and the staging can take long enough for the old members to return.
-    steps.push(verifyStep('check again that no other cluster has quorum', async () => {
-      refuseIfBlocked(findQuorumBlockers(await survey(old.clusters, restore)))
-      refuseIfBlocked(await findHostBlockers(host))
-    }))
-  }
+  if (!isDrill) steps.push(recheckStep(clearance, subject))
   steps.push(applyStep('commit to the restore', async ({ checkpoint }) => {
     await asMemberOwner(dataDir, async () => commitRestore(dataDir))
     checkpoint(RERUN_HINT)
   }))
-  const { clusters: known, snapshotPeerUrls } = old
-  const finish = planFinish({ ...choices, dataDir, host, known, snapshotPeerUrls, isResumed: false })
-  const preview = describeRestore({ ...old, source, local }, { ...identity, ...choices })
-  return { preview, steps: [...steps, ...finish.steps], summarize: finish.summarize }
+  const snapshotPeerUrls = isDrill ? [] : listSnapshotPeerUrls(source)
+  const finish = planFinish({ ...choices, dataDir, host, known: facts.clusters, snapshotPeerUrls, isResumed: false })
+  const preview = describeRestore({ ...facts, source }, { ...identity, ...choices })
+  return { preview, question, steps: [...steps, ...finish.steps], summarize: finish.summarize }
 }
 
 /** Plans the rest of a restore that was interrupted after its commit. */
-function planResume (
-  { request, dataDir, local }: Omit<Restore, 'source'>, backup: RestoreSource | undefined, record: RestoreRecord
-): Plan {
+async function planResume (
+  request: RestoreRequest, source: SourceCluster, record: RestoreRecord, context: InstallContext
+): Promise<Plan> {
   const { host, isDrill, isForced, newCa: hasNewCa } = request
-  // After `--from-local-data --new-ca`, this is the new CA, and only the old servers' own reports remain.
-  const ca = backup?.cas.ca ?? local?.ca
-  let known: KnownCluster[] = []
-  if (ca !== undefined) {
-    known = record.fences.map(({ notice: { clusterId }, peerUrls, servers }) => ({ clusterId, ca, peerUrls, servers }))
-  }
-  const snapshotPeerUrls = backup === undefined ? [] : listSnapshotPeerUrls(backup)
-  return {
-    preview: [`Finish the interrupted restore of cluster ${record.clusterId}.`],
-    ...planFinish({ dataDir, host, isDrill, isForced, hasNewCa, known, snapshotPeerUrls, isResumed: true })
-  }
+  const { dataDir, flags: { peerUrl } } = host
+  const known = record.targets.map(target => ({ ...target, memberLists: [target.peerUrls] }))
+  const snapshotPeerUrls = listSnapshotPeerUrls(source)
+  const preview = [`Finish the interrupted restore of cluster ${record.clusterId}.`]
+  const finish = planFinish({ dataDir, host, isDrill, isForced, hasNewCa, known, snapshotPeerUrls, isResumed: true })
+  const release = await host.claim?.read()
+  const lacksClaim = release !== undefined && release.claimedId !== record.clusterId
+  if (!lacksClaim || isDrill || peerUrl === undefined) return { preview, ...finish }
+  // In a pod, the restore has had no effect until it has the claim, so it needs its evidence again.
+  const subject = { host, source, local: undefined, peerUrl }
+  const clearance = await checkOldClusters(request, known, subject, context)
+  const steps = [recheckStep(clearance, subject), ...finish.steps]
+  return { preview, question: clearance.question, steps, summarize: finish.summarize }
+}
+
+/** The prompt and the staging can take long enough for the old members to return. */
+function recheckStep ({ facts, consent }: Clearance, subject: RestoreSubject): Step {
+  return verifyStep('check again that no other cluster has quorum', async () => {
+    requireProceed(await gatherFacts(facts.clusters, subject), consent)
+  })
 }
 
 /**
- * Surveys the clusters that the restore would supersede. With --force, the reasons not to restore are only warnings.
- * @throws RefusedError if there is such a reason
+ * Surveys the clusters that the restore would supersede, and warns of whatever the operator has overridden.
+ * @throws RefusedError if the restore may not proceed
  */
 async function checkOldClusters (
-  restore: Restore, pki: ClusterPki, { peerUrl }: MemberIdentity, { signal, onEvent }: InstallContext
-): Promise<OldClusters> {
-  const { request, source, local } = restore
+  { isDrill, isForced, onSilence }: RestoreRequest, known: readonly KnownCluster[], subject: RestoreSubject,
+  { onEvent }: InstallContext
+): Promise<Clearance> {
+  const consent = { isForced, assumedLost: onSilence === 'refuse' ? [] : 'all' } as const
+  if (isDrill) {
+    const { source, local } = subject
+    const nothing = { clusters: [], unverifiedUrls: [], snapshotMembers: [], ownUrls: [], release: undefined }
+    return { facts: { ...nothing, source, local }, consent }
+  }
   onEvent({ kind: 'step', phase: 'preflight', message: 'check whether the old cluster is running' })
-  const known = await listKnownClusters(restore, pki, peerUrl, signal)
-  const found = await survey(known, restore)
-  const blockers = findBlockers({ ...found, source, local })
-  if (blockers.length === 0) blockers.push(...await findHostBlockers(request.host))
-  if (!request.isForced) refuseIfBlocked(blockers)
-  for (const blocker of blockers) onEvent({ kind: 'warning', ...blocker })
-  const recordedPeerUrls = known.flatMap(({ peerUrls }) => peerUrls)
-  return { ...found, recordedPeerUrls, snapshotPeerUrls: listSnapshotPeerUrls(source) }
+  const facts = await gatherFacts(known, subject)
+  const { overridden, silentUrls } = requireProceed(facts, consent)
+  for (const blocker of overridden) onEvent({ kind: 'warning', ...blocker })
+  if (silentUrls.length > 0) onEvent({ kind: 'warning', code: 'MembersSilent', message: describeSilence(silentUrls) })
+  if (onSilence !== 'prompt') return { facts, consent }
+  // The answer covers only the members that the prompt names.
+  const named = { facts, consent: { isForced, assumedLost: silentUrls } }
+  const hosts = [...new Set(silentUrls.map(urlHost))].join(', ')
+  return hosts === '' ? named : { ...named, question: `Are the members on ${hosts} down, and will they stay down?` }
 }
 
 /** Lists the clusters that the restore would supersede, with every address from which they could get the notice. */
 async function listKnownClusters (
   { source, local }: Restore, pki: ClusterPki, peerUrl: string, signal: AbortSignal
 ): Promise<KnownCluster[]> {
-  const { clusterId, peerUrls, servers, cas: { ca = pki.etcdCa } } = source
-  const known: KnownCluster[] = [{ clusterId, ca, peerUrls, servers }]
+  const { clusterId, members, peerUrls, servers, cas: { ca = pki.etcdCa } } = source
+  const known: KnownCluster[] = [{ clusterId, ca, memberLists: [members], peerUrls, servers }]
   if (local === undefined) {
     // Members that joined after the backup may still expect this host, and would poll it for a notice.
     const addresses = await listenForFormerPeers(peerUrl, signal).catch(() => []) // The port may be behind NAT.
@@ -188,29 +208,6 @@ async function listKnownClusters (
     known.push({ clusterId: undefined, ca, peerUrls: [], servers: listApiUrls(local) })
   }
   return known
-}
-
-function listSnapshotPeerUrls ({ clusterId, peerUrls }: RestoreSource): readonly string[] {
-  return clusterId === undefined ? peerUrls : []
-}
-
-async function survey (known: readonly KnownCluster[], { source, local }: Restore): Promise<Survey> {
-  const localHost = local === undefined ? undefined : urlHost(local.member.peerUrl)
-  const clusters = await surveyClusters(known, localHost)
-  return { clusters, unverifiedUrls: await findUnverifiedMembers(listSnapshotPeerUrls(source), clusters) }
-}
-
-async function findHostBlockers (host: RestoreHost): Promise<RestoreBlocker[]> {
-  if ((await host.findClaimant?.())?.hasQuorum !== true) return []
-  return [{ code: 'ClusterHasQuorum', message: 'a pod is ready, so the cluster of this release has quorum' }]
-}
-
-/** Reports all blockers together, because --force overrides them together. */
-function refuseIfBlocked (blockers: readonly RestoreBlocker[]): void {
-  const [first] = blockers
-  if (first === undefined) return
-  const reasons = blockers.map(({ message }) => message).join('.\nAlso, ')
-  throw new RefusedError(`refusing to restore: ${reasons}. To restore anyway, use --force`, { code: first.code })
 }
 
 async function choosePki (restore: Restore): Promise<ClusterPki> {

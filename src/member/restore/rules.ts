@@ -1,12 +1,9 @@
-/** Decides whether a restore is safe, and explains its consequences. These functions perform no I/O. */
-import { fallbackValue, filterSettings, isEtcdSettingName } from '../../config/settings.ts'
-import type { Settings } from '../../config/settings.ts'
-import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
-import { describeFence } from '../fencing/fence.ts'
+/** Decides whether a restore may proceed, and whether it must yield to another cluster. These perform no I/O. */
+import { urlHost } from '../../lib/net.ts'
+import { describeNotice } from '../fencing/messages.ts'
 import { formatRejoin } from '../remediation.ts'
 import type { RestoreRecord } from './commit.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
-import type { FenceTarget } from './stage.ts'
 import type { SurveyedCluster } from './survey.ts'
 
 export const REJOIN = formatRejoin(undefined, 'install member')
@@ -23,26 +20,125 @@ export interface Survey {
   readonly unverifiedUrls: readonly string[]
 }
 
+/** What the Kubernetes API says about the pods of a release. */
+export interface ReleaseFacts {
+  /** The peer URL of every pod of the StatefulSet. */
+  readonly podUrls: readonly string[]
+  /** The peer URLs of the pods that have stated that their volume is empty. */
+  readonly emptyUrls: readonly string[]
+  /** The cluster that the claim names. Like the fields below, it is a hint: enough to refuse, but not to proceed. */
+  readonly claimedId: string | undefined
+  /** The cluster that the join Secret names. */
+  readonly secretId: string | undefined
+  /** The PEM etcd CA in the client Secret. */
+  readonly caCert: string | undefined
+  readonly readyPods: number
+}
+
 export interface RestoreFacts extends Survey {
-  readonly source: Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'description' | 'dataLoss' | 'settings'>
+  readonly source: Pick<RestoreSource, 'format' | 'clusterId' | 'cas'>
   readonly local: Pick<LocalCluster, 'clusterId' | 'ca' | 'peerUrls'> | undefined
+  /** The members that a plain snapshot lists. */
+  readonly snapshotMembers: readonly string[]
+  /** The peer URLs that lead to this host. The restore replaces whatever member is there. */
+  readonly ownUrls: readonly string[]
+  /** Undefined outside Kubernetes. */
+  readonly release: ReleaseFacts | undefined
+}
+
+/** What the operator has allowed. */
+export interface RestoreConsent {
+  /** Overrides the blockers, and implies that all silent members are lost. */
+  readonly isForced: boolean
+  /** The peer URLs of the silent members that the operator has declared lost. */
+  readonly assumedLost: 'all' | readonly string[]
 }
 
 export interface RestoreBlocker {
-  readonly code: 'ClusterHasQuorum' | 'QuorumUnknown' | 'AlreadyRestored' | 'DataForeign' | 'NewerMemberExists'
+  readonly code:
+    | 'ClusterHasQuorum' | 'QuorumUnknown' | 'AlreadyRestored' | 'DataForeign' | 'NewerMemberExists' | 'MembersSilent'
+    | 'CannotFence'
   readonly message: string
 }
 
+export type RestoreDecision =
+  | ({ readonly kind: 'refuse' } & RestoreBlocker)
+  /** `silentUrls` are the members on whose loss the restore relies. */
+  | { readonly kind: 'proceed', readonly overridden: readonly RestoreBlocker[], readonly silentUrls: readonly string[] }
+
+/** Decides whether a restore may proceed. It needs evidence that the old cluster has no quorum, or consent. */
+export function decideRestore (facts: RestoreFacts, { isForced, assumedLost }: RestoreConsent): RestoreDecision {
+  const blockers = findBlockers(facts)
+  const [first] = blockers
+  if (first !== undefined && !isForced) {
+    // They are reported together, because --force overrides them together.
+    const reasons = blockers.map(({ message }) => message).join('.\nAlso, ')
+    return { kind: 'refuse', code: first.code, message: `${reasons}. To restore anyway, use --force` }
+  }
+  const unfenceable = findUnfenceableClaimant(facts)
+  if (unfenceable !== undefined) return { kind: 'refuse', ...unfenceable }
+
+  const silentUrls = findSilentQuorum(facts)
+  const areAllLost = isForced || assumedLost === 'all' || silentUrls.every(url => assumedLost.includes(url))
+  if (areAllLost) return { kind: 'proceed', overridden: blockers, silentUrls }
+  const message = `${describeSilence(silentUrls)}. Start them or repair the network, which loses nothing. If you ` +
+    'have made sure that they are down and will stay down, add --assume-lost'
+  return { kind: 'refuse', code: 'MembersSilent', message }
+}
+
+/** Explains the risk of restoring while these members are silent. */
+export function describeSilence (silentUrls: readonly string[]): string {
+  const hosts = [...new Set(silentUrls.map(urlHost))].join(', ')
+  return `the state of the members on ${hosts} is unknown. They may be cut off, and still be serving newer data`
+}
+
+/**
+ * Returns the members that could form a quorum without this host's knowledge. Half of a list is enough, because the
+ * list may include a learner, or lack the member that joined last.
+ */
+function findSilentQuorum (facts: RestoreFacts): string[] {
+  const { clusters, snapshotMembers, release } = facts
+  const silentUrls = new Set<string>()
+  const check = (clusterId: string | undefined, members: readonly string[]): void => {
+    const silent = members.filter(url => !isAccountedFor(url, clusterId, facts))
+    if (2 * silent.length >= members.length) for (const url of silent) silentUrls.add(url)
+  }
+  for (const { clusterId, memberLists } of clusters) for (const members of memberLists) check(clusterId, members)
+  check(undefined, snapshotMembers)
+  // Whatever the claim says, a cluster may have grown onto every pod since any list was recorded.
+  check(undefined, release?.podUrls ?? [])
+  return [...silentUrls]
+}
+
+/**
+ * Reports whether there is evidence that the member at a peer URL is not part of a cluster's quorum.
+ * @param clusterId undefined if it could be any cluster
+ */
+function isAccountedFor (url: string, clusterId: string | undefined, facts: RestoreFacts): boolean {
+  if (facts.ownUrls.includes(url)) return true
+  if (facts.release?.emptyUrls.includes(url) === true) return true
+  return facts.clusters.some(cluster => {
+    const member = cluster.running.find(member => member.url === url)
+    if (member === undefined) return false
+    const isOfOtherCluster = clusterId !== undefined && cluster.clusterId !== clusterId
+    return isOfOtherCluster || member.isLeaderless
+  })
+}
+
+function findBlockers (facts: RestoreFacts): RestoreBlocker[] {
+  return [...findQuorumBlockers(facts), ...findSuccessors(facts), ...findForeignData(facts), ...findNewerMembers(facts)]
+}
+
 /** Lists the clusters that are working, or may be. Restoring would discard their latest writes. */
-export function findQuorumBlockers ({ clusters, unverifiedUrls }: Survey): RestoreBlocker[] {
+function findQuorumBlockers ({ clusters, unverifiedUrls, release }: RestoreFacts): RestoreBlocker[] {
   const blockers: RestoreBlocker[] = []
   for (const { clusterId, quorum, running } of clusters) {
     if (quorum === 'unknown') {
       const message = `cannot check whether cluster ${clusterId} has quorum, because its CA key is not available here`
       blockers.push({ code: 'QuorumUnknown', message })
-    } else if (quorum !== 'lost') {
-      const message = `cluster ${clusterId} has quorum (running: ${running.map(({ url }) => url).join(', ')}). ` +
-        `To replace a failed member, or to add this host, run ${REJOIN}`
+    } else if (quorum !== 'not-found') {
+      const message = `cluster ${clusterId} has quorum (running: ${running.map(({ url }) => url).join(', ')}), so it ` +
+        `has the newest data. To replace a failed member, or to add this host, run ${REJOIN}`
       blockers.push({ code: 'ClusterHasQuorum', message })
     }
   }
@@ -51,12 +147,11 @@ export function findQuorumBlockers ({ clusters, unverifiedUrls }: Survey): Resto
       'fenced. Stop and disable those members first'
     blockers.push({ code: 'QuorumUnknown', message })
   }
+  if (blockers.length === 0 && release !== undefined && release.readyPods > 0) {
+    const message = 'a pod is ready, so the cluster of this release has quorum, and the newest data'
+    blockers.push({ code: 'ClusterHasQuorum', message })
+  }
   return blockers
-}
-
-/** Lists the reasons not to restore. `--force` overrides all of them. */
-export function findBlockers (facts: RestoreFacts): RestoreBlocker[] {
-  return [...findQuorumBlockers(facts), ...findSuccessors(facts), ...findForeignData(facts), ...findNewerMembers(facts)]
 }
 
 /** Lists the clusters that an earlier restore created, that seem to be down, and that the operator may not know of. */
@@ -66,15 +161,31 @@ function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBloc
     if (notice === undefined) continue
     const successor = clusters.find(({ clusterId }) => clusterId === notice.supersededBy)
     // `findQuorumBlockers` reports a successor that has quorum, or may have.
-    if (successor?.quorum !== 'lost') continue
+    if (successor?.quorum !== 'not-found') continue
     const isSuperseded = successor.notice !== undefined
     const isKnown = successor.clusterId === local?.clusterId || successor.clusterId === source.clusterId
     if (isSuperseded || isKnown) continue
-    const message = `${describeFence(notice)}. That cluster may still be running, or have newer data. ` +
-      `To join it, run ${REJOIN}`
+    const message = `${describeNotice(notice)}, which has any writes since then. To keep those, start that cluster. ` +
+      `If it is gone, \`lockkeeper member unfence\` starts the members of ${notice.clusterId} again, with their data`
     blockers.push({ code: 'AlreadyRestored', message })
   }
   return blockers
+}
+
+/** Only a signed notice stops a pod. Without one, the pods with data could serve behind the same Service for good. */
+function findUnfenceableClaimant ({ release, clusters, ownUrls }: RestoreFacts): RestoreBlocker | undefined {
+  if (release === undefined) return undefined
+  const { caCert, podUrls, emptyUrls } = release
+  const claimedId = release.claimedId ?? release.secretId
+  if (claimedId === undefined) return undefined
+  const ca = clusters.find(({ clusterId }) => clusterId === claimedId)?.ca
+  const canSign = ca?.key !== undefined && (caCert === undefined || caCert === ca.cert)
+  const otherUrls = podUrls.filter(url => !ownUrls.includes(url) && !emptyUrls.includes(url))
+  if (canSign || otherUrls.length === 0) return undefined
+  const message = `this release has cluster ${claimedId}, which cannot be fenced without its data or its backup. ` +
+    `These pods may have that data: ${otherUrls.map(urlHost).join(', ')}. Run this command in one of them. If the ` +
+    'claim is outdated, delete it. Otherwise delete the volumes of those pods, which loses their data'
+  return { code: 'CannotFence', message }
 }
 
 function findForeignData ({ source: { cas: { ca } }, local }: RestoreFacts): RestoreBlocker[] {
@@ -97,8 +208,8 @@ function findNewerMembers (facts: RestoreFacts): RestoreBlocker[] {
   return blockers
 }
 
-/** In a cluster of five, two members can survive without quorum, and one of them may have more of the data. */
-function compareSurvivors (
+/** Compares the survivors. In a cluster of five, two can lack quorum, and one of them may have more of the data. */
+export function compareSurvivors (
   { source, local, clusters }: RestoreFacts
 ): { readonly ownRevision: bigint | undefined, readonly others: SurveyedCluster['running'] } {
   if (source.format !== 'local' || local === undefined) return { ownRevision: undefined, others: [] }
@@ -107,22 +218,13 @@ function compareSurvivors (
   return { ownRevision: own?.revision, others: running.filter(member => member !== own) }
 }
 
-/**
- * Lists the clusters that can be fenced, and the addresses to which the servers will keep sending their notices.
- * @param trustedUrls if set, omits the other peer URLs unless a member responded there. A host that is being locked out
- *   can list any URL.
- */
-export function listTargets ({ clusters }: Survey, trustedUrls?: readonly string[]): FenceTarget[] {
-  return clusters.flatMap(({ clusterId, ca: { key: caKey }, peerUrls: listedUrls, servers, running }) => {
-    if (caKey === undefined) return []
-    const isRunning = (url: string): boolean => running.some(member => member.url === url)
-    const peerUrls = listedUrls.filter(url => trustedUrls === undefined || trustedUrls.includes(url) || isRunning(url))
-    // Any etcd client can register a server URL. Unless it served this cluster, use only its port, on a member's host.
-    const confirmed = servers.filter(isRunning)
-    const ports = new Set(servers.map(urlPort))
-    const onMember = peerUrls.slice(0, 1).flatMap(url => [...ports].map(port => formatUrl('https', urlHost(url), port)))
-    return [{ clusterId, caKey, peerUrls, servers: [...confirmed, ...onMember] }]
-  })
+/** Reports whether a restore may take the claim from a cluster. It may not from a restore that has overtaken it. */
+export function canTakeClaim (
+  { clusterId, targets, predecessorId }: Pick<RestoreRecord, 'clusterId' | 'targets' | 'predecessorId'>,
+  claimedId: string | undefined
+): boolean {
+  if (claimedId === undefined || claimedId === clusterId || claimedId === predecessorId) return true
+  return targets.some(target => target.clusterId === claimedId)
 }
 
 /** Another cluster that serves the same data as a restored member. */
@@ -130,24 +232,6 @@ export interface Rival {
   /** Undefined if it cannot be verified. */
   readonly clusterId: string | undefined
   readonly url: string
-}
-
-/** The only cluster that may run on a group of hosts, according to the system that manages them. */
-export interface Claimant extends Rival {
-  readonly clusterId: string
-  /** As that system reports it, even if this host cannot reach or verify the cluster. */
-  readonly hasQuorum: boolean
-}
-
-/** Reports whether a restore may take the claim from a cluster. It may not from a restore that has overtaken it. */
-export function canSupersede ({ clusterId, fences, predecessorId }: RestoreRecord, claimedId: string): boolean {
-  // A member that this restore has fenced may already have recorded the new cluster.
-  return [clusterId, predecessorId, ...fences.map(({ notice }) => notice.clusterId)].includes(claimedId)
-}
-
-/** Reports whether an interrupted restore must yield to the cluster that has the claim now. */
-export function mustYield (record: RestoreRecord, { clusterId, hasQuorum }: Claimant, isForced: boolean): boolean {
-  return !canSupersede(record, clusterId) || (hasQuorum && !isForced && clusterId !== record.clusterId)
 }
 
 /** Lists the clusters that a restored member must not run beside, by URL. With --force, they must be verified. */
@@ -164,81 +248,40 @@ export function findRivals ({ clusters, unverifiedUrls }: Survey, ownClusterId: 
   return rivals.sort((a, b) => a.url < b.url ? -1 : 1)
 }
 
-/**
- * Returns how long a restored member waits for a rival to stop, before it stops instead. Of two concurrent restores,
- * the one with the lower peer URL waits, and the other yields at once.
- * @param fencedIds the clusters that this restore has sent a notice
- */
-export function chooseWaitMs (rival: Rival, ownPeerUrl: string, fencedIds: readonly string[]): number {
-  if (rival.clusterId !== undefined && fencedIds.includes(rival.clusterId)) return FENCE_TIMEOUT_MS
-  return ownPeerUrl < rival.url ? YIELD_TIMEOUT_MS : 0
-}
-
-/** Returns the settings of the restored cluster. */
-export function chooseSettings (
-  { settings, databaseBytes }: Pick<RestoreSource, 'settings' | 'databaseBytes'>,
-  { hasNewCa, isDrill }: { readonly hasNewCa: boolean, readonly isDrill: boolean }
-): Settings {
-  const kept = new Map(Object.entries(settings))
-  for (const name of kept.keys()) {
-    // The host that is being locked out could write these. Applications may depend on etcd's flags, so those stay.
-    if (hasNewCa && !isEtcdSettingName(name)) kept.delete(name)
-  }
-  // Otherwise the drill's tokens would point to the original cluster.
-  if (isDrill) kept.delete('external-url')
-  // A full database would reject the writes of the restore itself. A negative quota is unlimited.
-  const quotaBytes = Number(kept.get('quota-backend-bytes') ?? fallbackValue('quota-backend-bytes'))
-  if (quotaBytes > 0 && databaseBytes > 0.9 * quotaBytes) kept.set('quota-backend-bytes', String(2 * databaseBytes))
-  return filterSettings(Object.fromEntries(kept))
-}
-
-export interface RestoreChoices {
-  readonly node: string
-  readonly peerUrl: string
-  readonly settings: Settings
-  readonly hasNewCa: boolean
-  readonly isDrill: boolean
+/** What a restore knows once its member is running. */
+export interface FinishFacts {
+  /** From {@link findRivals}. */
+  readonly rivals: readonly Rival[]
+  readonly ownPeerUrl: string
+  /** The clusters that this restore has sent a notice. */
+  readonly fencedIds: readonly string[]
+  /** For how long the restore has waited for its rivals to stop. */
+  readonly waitedMs: number
   readonly isForced: boolean
+  readonly hasNewCa: boolean
+  /** True in a pod. */
+  readonly hasClaim: boolean
 }
 
-/** Describes the restore to the operator, one sentence per line. */
-export function describeRestore (facts: RestoreFacts, choices: RestoreChoices): string[] {
-  const { source, local } = facts
-  const lines = [`Restore ${source.description}.`, source.dataLoss]
-  const { ownRevision, others } = compareSurvivors(facts)
-  for (const { url, revision } of others) {
-    if (revision !== undefined && ownRevision !== undefined) continue
-    lines.push(`The member at ${url} is running too, and may have newer data. The revisions are unknown.`)
-  }
-  lines.push(`Start a new cluster with ${choices.node} at ${choices.peerUrl} as its only member.`)
-  if (local !== undefined) lines.push('Stop the member on this host. Its data is renamed, not deleted.')
-  lines.push(...describeFencing(facts, choices))
-  if (choices.hasNewCa) {
-    lines.push('Use new CAs, and disable etcd\'s authentication. All members and clients need new certificates.')
-  }
-  const kept = formatSettings(choices.settings)
-  const dropped = formatSettings(source.settings).filter(setting => !kept.includes(setting))
-  lines.push(kept.length === 0 ? 'Use the default settings.' : `Use these settings: ${kept.join(' ')}`)
-  if (dropped.length > 0) lines.push(`Discard these settings: ${dropped.join(' ')}`)
-  lines.push('Delete all join tokens. Bump the revision and mark it compacted, so that watching clients resync.')
-  return lines
-}
+export type FinishDecision =
+  | { readonly kind: 'finish' }
+  /** Give the rival time to stop, and decide again. */
+  | { readonly kind: 'wait' }
+  /** Stop the restored member. */
+  | { readonly kind: 'yield', readonly rival: Rival }
+  /** Keep the restored member running, and fail. */
+  | { readonly kind: 'report', readonly rival: Rival }
 
-function describeFencing ({ source, clusters }: RestoreFacts, { isDrill, isForced }: RestoreChoices): string[] {
-  if (isDrill) return ['Do not fence the original cluster. Keep its clients away from this one.']
-  const lines = clusters.map(({ clusterId, ca, peerUrls }) => {
-    const members = peerUrls.join(', ')
-    if (ca.key === undefined) return `Cluster ${clusterId} cannot be fenced without its CA key. First stop: ${members}.`
-    return `Fence cluster ${clusterId}${isForced ? ', even if it is serving' : ' unless it is serving'}: ${members}.`
-  })
-  if (source.clusterId === undefined) {
-    lines.push('A plain snapshot does not identify its cluster, so members that are down now will not be fenced.')
-  } else if (source.format !== 'local') {
-    lines.push('If this backup was restored before, that cluster is fenced only if it uses one of these addresses.')
-  }
-  return lines
-}
-
-function formatSettings (settings: Settings): string[] {
-  return Object.entries(settings).map(([name, value]) => `${name}=${value}`)
+/** Decides how a restore ends. Of two concurrent restores, the one with the lower peer URL outwaits the other. */
+export function decideFinish (facts: FinishFacts): FinishDecision {
+  const { rivals: [rival], ownPeerUrl, fencedIds, waitedMs, isForced, hasNewCa, hasClaim } = facts
+  if (rival === undefined) return { kind: 'finish' }
+  const isFenced = fencedIds.some(id => id === rival.clusterId)
+  const yieldAfterMs = ownPeerUrl < rival.url ? YIELD_TIMEOUT_MS : 0
+  if (waitedMs < (isFenced ? FENCE_TIMEOUT_MS : yieldAfterMs)) return { kind: 'wait' }
+  // Some of the rival's members have been told to stop whatever they served, so yielding could leave no cluster.
+  const hasOrderedStop = hasClaim || (isForced && isFenced)
+  // A host that is being locked out can pose as a verified rival.
+  const isLockOut = isForced && hasNewCa
+  return { kind: hasOrderedStop || isLockOut ? 'report' : 'yield', rival }
 }

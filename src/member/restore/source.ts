@@ -16,7 +16,8 @@ import type { ReadOptions } from '../backup/archive.ts'
 import { EtcdDataError } from '../etcd/data-file.ts'
 import { readDatabaseSize } from '../etcd/database.ts'
 import { readDataVersion, readSnapshotCluster } from '../etcd/local-member.ts'
-import { readFence, readKnownPeers } from '../fencing/fence.ts'
+import { readKnownPeers } from '../fencing/fence.ts'
+import { readFence } from '../fencing/files.ts'
 import type { ClusterAddresses } from '../fencing/records.ts'
 import type { InstallContext } from '../install/context.ts'
 import { clusterPkiPath, memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
@@ -24,7 +25,7 @@ import type { GrantedCas } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
-import type { MemberFile } from '../state/member-file.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
 import { isHalfApplied, readRestoreRecord } from './commit.ts'
 import type { RestoreRecord } from './commit.ts'
 import { describePath, detectFormat, invalidBackup, openBackupFile } from './formats.ts'
@@ -42,6 +43,8 @@ export interface RestoreSource extends ClusterAddresses {
   readonly dataLoss: string
   /** Undefined for a plain snapshot or database, which has no CAs or settings either. */
   readonly clusterId: string | undefined
+  /** The members that the source lists. `peerUrls` may add other places to look. */
+  readonly members: readonly string[]
   readonly cas: GrantedCas
   readonly settings: Settings
   /** The minor version of etcd that wrote the data, if known. */
@@ -54,7 +57,7 @@ export interface RestoreSource extends ClusterAddresses {
 /** A member of a standalone cluster, whose data may be missing or corrupt. */
 export interface LocalCluster extends KnownCluster {
   readonly clusterId: string
-  readonly member: MemberFile
+  readonly member: AdmittedMember
   readonly cas: GrantedCas
 }
 
@@ -83,13 +86,15 @@ async function openArchive (file: FileHandle, options: ReadOptions): Promise<Res
   // The load balancer may be the only address that has not changed since the backup.
   const externalUrl = settings['external-url']
   const age = formatDuration(Math.max(1, Math.round((Date.now() - Date.parse(createdAt)) / 60_000)) * 60_000)
+  const peerUrls = listOrigins(members.flatMap(member => member.peerUrls))
   return {
     format: 'archive',
     id: `${clusterId}@${createdAt}`,
     description: `the backup of cluster ${clusterId} that was taken on ${node} at ${createdAt} (${age} ago)`,
     dataLoss: `All writes after revision ${manifest.revision} are lost.`,
     clusterId,
-    peerUrls: listOrigins(members.flatMap(({ peerUrls }) => peerUrls)),
+    members: peerUrls,
+    peerUrls,
     servers: externalUrl === undefined ? manifest.servers : [externalUrl, ...manifest.servers],
     cas,
     settings,
@@ -120,6 +125,7 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
       ? 'All writes after the snapshot are lost.'
       : 'A copied database has no checksum, and lacks the writes that were only in the WAL.',
     clusterId: undefined,
+    members: listOrigins(peerUrls),
     peerUrls: await withRestoreUrls(listOrigins(peerUrls)),
     servers: [],
     cas: { ca: undefined, clusterCa: undefined },
@@ -155,6 +161,7 @@ export async function openLocalData (dataDir: string, local: LocalCluster | unde
     dataLoss: `Writes that the other members committed are lost if ${node} did not receive them. ` +
       'If it was down or disconnected before they failed, a recent backup may have more.',
     clusterId,
+    members: peerUrls,
     peerUrls,
     servers,
     cas,
@@ -179,16 +186,18 @@ export async function readLocalCluster (dataDir: string): Promise<LocalCluster |
   const ca = { cert, key: (await readPair(caFiles).catch(ignoreDamage))?.key }
   const clusterCa = await openCaFiles(pkiDir, { cluster: clusterCaFiles(pkiDir), etcd: undefined }).readClusterCa()
     .catch(ignoreDamage)
-  const { peerUrls, servers } = await readKnownPeers(dataDir, member)
+  const { peerUrls: otherUrls, servers } = await readKnownPeers(dataDir, member)
+  const peerUrls = listOrigins([member.peerUrl, ...otherUrls])
   return {
     member,
     clusterId: member.clusterId,
     ca,
     cas: { ca, clusterCa },
     leaf: await readPair(memberLeafFiles(dataDir)).catch(ignoreDamage),
-    peerUrls: listOrigins([member.peerUrl, ...peerUrls]),
+    memberLists: [peerUrls],
+    peerUrls,
     servers,
-    notice: await readFence(dataDir, member)
+    notice: (await readFence(dataDir, member))?.notice
   }
 }
 

@@ -27,9 +27,9 @@ import { describeFirstMember, withStagingEtcd } from '../bootstrap/staging.ts'
 import type { MemberIdentity, StagingEtcd, StagingOptions } from '../bootstrap/staging.ts'
 import { restoreSnapshot } from '../etcd/etcdutl.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
-import { signNotice } from '../fencing/notice.ts'
-import { putFenceRecord, readFenceState, signRecord } from '../fencing/records.ts'
-import type { ClusterAddresses, FenceRecord } from '../fencing/records.ts'
+import { supersede } from '../fencing/orders.ts'
+import { putFenceRecord, readFenceState } from '../fencing/records.ts'
+import type { FenceRecord, FenceTarget } from '../fencing/records.ts'
 import type { InstallContext } from '../install/context.ts'
 import { memberLeafFiles, storeCas } from '../state/certificates.ts'
 import { selectSharedFlags, writeClusterCache } from '../state/cluster-cache.ts'
@@ -44,12 +44,6 @@ const CALL_OPTIONS = { timeoutMs: 10_000 }
 /** The trial start has its own ports and certificates. Preflight checks the real ones. */
 const ADDRESS_OR_TLS_FLAG = /^listen-|-file$|-allowed-(cn|hostname)$/
 
-/** A cluster to fence, and the PEM key of its etcd CA. */
-export interface FenceTarget extends ClusterAddresses {
-  readonly clusterId: string
-  readonly caKey: string
-}
-
 export interface RestoreSpec {
   readonly dataDir: string
   /** This and `predecessorId` are copied to the `RestoreRecord`. */
@@ -63,7 +57,6 @@ export interface RestoreSpec {
   /** The member's own etcd flags. */
   readonly etcdFlags: readonly string[]
   readonly targets: readonly FenceTarget[]
-  readonly isForced: boolean
   readonly hasNewCa: boolean
   /** Also removes the fences of earlier restores, through which the restored cluster could reach other hosts. */
   readonly isDrill: boolean
@@ -81,7 +74,7 @@ export interface StageOptions extends InstallContext {
  * @throws LockkeeperError if the source is damaged, or etcd cannot start on it
  */
 export async function stageRestore (spec: RestoreSpec, options: StageOptions): Promise<void> {
-  const { dataDir, request, predecessorId, format, identity, pki, settings } = spec
+  const { dataDir, request, predecessorId, format, identity, pki, settings, targets } = spec
   const { signal, onEvent } = options
   const stagingDir = stagingPath(dataDir)
   const sourceDir = join(stagingDir, 'source')
@@ -101,21 +94,22 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
 
   onEvent({ kind: 'progress', message: 'checking that etcd starts' })
   await issueCertificates(stagingDir, identity, pki)
-  const { ids, fences } = await runTrial(spec, stagingDir, signal)
+  const issuedAtMs = Date.now()
+  const ids = await runTrial(spec, stagingDir, issuedAtMs, signal)
   await writeClusterCache(stagingDir, { settings, servers: [], standalone: true })
   await writeMemberFile(stagingDir, describeFirstMember(dataDir, identity, ids, pki.clusterCa.cert))
-  await writeRestoreRecord(stagingDir, { request, clusterId: ids.clusterId, revision, fences, predecessorId })
+  const { clusterId } = ids
+  await writeRestoreRecord(stagingDir, { request, clusterId, revision, targets, issuedAtMs, predecessorId })
 }
 
 /** Starts etcd with the flags of the real start, and replaces Lockkeeper's keys. */
 async function runTrial (
-  spec: RestoreSpec, stagingDir: string, signal: AbortSignal
-): Promise<{ readonly ids: StagingEtcd['ids'], readonly fences: readonly FenceRecord[] }> {
-  const { identity: { peerUrl }, pki: { etcdCa }, settings, targets, isForced, isDrill } = spec
+  spec: RestoreSpec, stagingDir: string, issuedAtMs: number, signal: AbortSignal
+): Promise<StagingEtcd['ids']> {
+  const { identity: { peerUrl }, pki: { etcdCa }, settings, targets, isDrill } = spec
   const ownFlags = [...parseFlags(spec.etcdFlags)].filter(([name]) => !ADDRESS_OR_TLS_FLAG.test(name))
   const sharedFlags = selectSharedFlags({ standalone: true }, settings, Object.fromEntries(ownFlags))
   const args = formatFlags(new Map([...Object.entries(sharedFlags), ...ownFlags]))
-  const issuedAt = new Date().toISOString()
   // A repeated attempt must not read these again, because the first one may have deleted them.
   let inherited: readonly FenceRecord[] | undefined
   if (isDrill) inherited = []
@@ -135,10 +129,8 @@ async function runTrial (
       const read = await readFenceState(store, ids.clusterId, etcdCa.cert)
       inherited = read.ok ? read.value.records : []
     }
-    const fences = targets.map(target => {
-      const statement = { clusterId: target.clusterId, supersededBy: ids.clusterId, peerUrl, issuedAt, isForced }
-      return signRecord(signNotice(statement, target.caKey), target, etcdCa.key)
-    })
+    const successor = { clusterId: ids.clusterId, peerUrl, caKey: etcdCa.key }
+    const fences = targets.map(target => supersede(target, successor, issuedAtMs))
     const cleared = await deleteOwnKeys(etcd.client)
     if (!cleared.ok) return cleared
     for (const record of [...inherited, ...fences]) {
@@ -146,7 +138,7 @@ async function runTrial (
       if (!stored.ok) return stored
     }
     const updated = await updateSettings(store, () => settings)
-    return updated.ok ? ok({ ids, fences }) : updated
+    return updated.ok ? ok(ids) : updated
   })
 }
 

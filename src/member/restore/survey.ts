@@ -10,7 +10,7 @@ import type { RunningCluster } from '../../etcd/probe/clusters.ts'
 import { createEtcdHttpClient, verifiedPayload } from '../../etcd/probe/http-client.ts'
 import type { EtcdHttpClient } from '../../etcd/probe/http-client.ts'
 import { resolveHost } from '../../lib/dns.ts'
-import { formatUrl, replaceHost, urlHost } from '../../lib/net.ts'
+import { formatUrl, isLocalAddress, replaceHost, urlHost } from '../../lib/net.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import { toEtcdOptions } from '../etcd/access.ts'
@@ -24,6 +24,7 @@ const CALL_OPTIONS = { timeoutMs: 2_000 }
 const MAX_CLUSTERS = 8
 /** Each round follows the addresses that the previous one revealed. */
 const MAX_ROUNDS = 3
+const SILENT_CLIENT_PORT = { revision: undefined, isLeaderless: false, isServing: false }
 
 /** What a backup or a member directory records about a cluster. */
 export interface KnownCluster extends ClusterAddresses {
@@ -33,6 +34,8 @@ export interface KnownCluster extends ClusterAddresses {
   readonly ca: { readonly cert: string, readonly key: string | undefined }
   /** A member's certificate, for use if the CA key is unavailable. */
   readonly leaf?: CertifiedKey | undefined
+  /** The peer URLs of its members, according to each source that lists them. Any of these may be out of date. */
+  readonly memberLists?: ReadonlyArray<readonly string[]>
   /** A notice against this cluster, which names its successor. */
   readonly notice?: FenceNotice | undefined
 }
@@ -45,14 +48,28 @@ export interface SurveyedCluster extends IdentifiedCluster {
   /**
    * - present: verified members have quorum.
    * - reported: only an unverified server says so.
+   * - not-found: the members that responded have none. That says nothing about the silent ones.
    * - unknown: there is no certificate with which to query the members.
    */
-  readonly quorum: 'present' | 'reported' | 'lost' | 'unknown'
-  /**
-   * The members that responded, by peer URL or else by server URL. The revision is unknown for one that has not had
-   * quorum since it started.
-   */
-  readonly running: ReadonlyArray<{ readonly url: string, readonly revision: bigint | undefined }>
+  readonly quorum: 'present' | 'reported' | 'not-found' | 'unknown'
+  readonly memberLists: ReadonlyArray<readonly string[]>
+  readonly running: readonly RunningMember[]
+}
+
+/** A member that has responded. One that has not had quorum since it started serves no client, and reveals little. */
+export interface RunningMember {
+  /** Its peer URL, or else its server's URL. */
+  readonly url: string
+  readonly revision: bigint | undefined
+  /** True only if it has said that it has no leader. A timeout proves nothing. */
+  readonly isLeaderless: boolean
+}
+
+export interface SurveyOptions {
+  /** The host that this machine's member advertises. Behind NAT, that member responds only on loopback. */
+  readonly localHost?: string | undefined
+  /** Unverified notices, in addition to those that the servers publish. */
+  readonly notices?: readonly FenceNotice[] | undefined
 }
 
 /** Returns the URLs to dial for an advertised URL, in order of preference. */
@@ -66,22 +83,21 @@ interface Responses {
 /**
  * Queries the known clusters. The result also includes any other cluster with the same CA that runs on their hosts, or
  * that an authentic notice names as their successor. Changes nothing.
- * @param localHost the host that this machine's member advertises. Behind NAT, that member responds only on loopback.
  */
 export async function surveyClusters (
-  known: readonly KnownCluster[], localHost?: string
+  known: readonly KnownCluster[], { localHost, notices = [] }: SurveyOptions = {}
 ): Promise<readonly SurveyedCluster[]> {
   const listAliases: ListAliases = url => urlHost(url) === localHost ? [replaceHost(url, '127.0.0.1'), url] : [url]
   const cas = new Map<string, KnownCluster['ca']>()
   for (const { ca } of known) if (cas.get(ca.cert)?.key === undefined) cas.set(ca.cert, ca)
   const groups = [...cas.values()].map(async ca => {
-    return surveyCa(ca, known.filter(cluster => cluster.ca.cert === ca.cert), listAliases)
+    return surveyCa(ca, known.filter(cluster => cluster.ca.cert === ca.cert), listAliases, notices)
   })
   return (await Promise.all(groups)).flat()
 }
 
 async function surveyCa (
-  ca: KnownCluster['ca'], known: readonly KnownCluster[], listAliases: ListAliases
+  ca: KnownCluster['ca'], known: readonly KnownCluster[], listAliases: ListAliases, notices: readonly FenceNotice[]
 ): Promise<SurveyedCluster[]> {
   // If a certificate has names, a peer port checks the source address against them. NAT may change that address.
   const leaf = ca.key === undefined
@@ -91,7 +107,8 @@ async function surveyCa (
   for (let round = 1; ; round++) {
     const queried = new Set(clusters.flatMap(listApiUrls))
     const responses = await query(clusters, ca.cert, leaf, listAliases)
-    clusters = mergeClusters([...clusters, ...listDiscovered(clusters, responses).map(more => ({ ...more, ca, leaf }))])
+    const discovered = listDiscovered(clusters, responses, notices).map(more => ({ ...more, ca, leaf }))
+    clusters = mergeClusters([...clusters, ...discovered])
     const isComplete = clusters.flatMap(listApiUrls).every(url => queried.has(url))
     if (isComplete || round === MAX_ROUNDS) {
       return Promise.all(clusters.filter(isIdentified).map(async cluster => assess(cluster, responses, listAliases)))
@@ -125,17 +142,18 @@ async function query (
 
 /** Returns what verified members and authentic notices add to the clusters. An unverified response adds nothing. */
 function listDiscovered (
-  clusters: readonly KnownCluster[], { found, reports }: Responses
+  clusters: readonly KnownCluster[], { found, reports }: Responses, extraNotices: readonly FenceNotice[]
 ): Array<Omit<KnownCluster, 'ca'>> {
   const discovered: Array<Omit<KnownCluster, 'ca'>> =
     found.map(({ clusterId, peerUrls }) => ({ clusterId, peerUrls, servers: [] }))
-  const published = reports.flatMap(({ notices }) => notices)
+  const published = [...extraNotices, ...reports.flatMap(({ notices }) => notices)]
   for (const { clusterId, ca, notice: stored } of clusters) {
     const notices = published.filter(notice => notice.clusterId === clusterId && isSignedByCa(notice, ca.cert))
     if (stored !== undefined) notices.push(stored)
     for (const notice of notices) {
       discovered.push({ clusterId, peerUrls: [], servers: [], notice })
-      discovered.push({ clusterId: notice.supersededBy, peerUrls: [notice.peerUrl], servers: [] })
+      const peerUrls = listOrigins([notice.peerUrl])
+      discovered.push({ clusterId: notice.supersededBy, peerUrls, memberLists: [peerUrls], servers: [] })
     }
   }
   return discovered
@@ -149,6 +167,7 @@ function mergeClusters (entries: readonly KnownCluster[]): KnownCluster[] {
     merged.set(entry.clusterId, {
       ...previous,
       notice: previous.notice ?? entry.notice,
+      memberLists: listDistinct([...previous.memberLists ?? [], ...entry.memberLists ?? []]),
       peerUrls: listOrigins([...previous.peerUrls, ...entry.peerUrls]),
       servers: listOrigins([...previous.servers, ...entry.servers])
     })
@@ -156,11 +175,17 @@ function mergeClusters (entries: readonly KnownCluster[]): KnownCluster[] {
   return [...merged.values()].slice(0, MAX_CLUSTERS)
 }
 
+function listDistinct (lists: ReadonlyArray<readonly string[]>): Array<readonly string[]> {
+  return [...new Map(lists.map(list => [list.join(), list])).values()]
+}
+
 async function assess (
-  cluster: IdentifiedCluster, { found, reports }: Responses, listAliases: ListAliases
+  known: IdentifiedCluster, { found, reports }: Responses, listAliases: ListAliases
 ): Promise<SurveyedCluster> {
-  const { clusterId, ca, leaf } = cluster
+  const { clusterId, ca, leaf } = known
   const responding = found.find(other => other.clusterId === clusterId)
+  const reportedLists = responding?.responses.map(({ members }) => listOrigins(members.flatMap(m => m.peerURLs))) ?? []
+  const cluster = { ...known, memberLists: listDistinct([...known.memberLists ?? [], ...reportedLists]) }
   let running: SurveyedCluster['running'] = []
   if (leaf !== undefined && responding !== undefined) {
     const members = await inspect(responding, ca.cert, leaf, listAliases)
@@ -171,8 +196,8 @@ async function assess (
   const peerHosts = running.map(({ url }) => urlHost(url))
   const servers = reports.filter(({ url, servingClusterId }) =>
     servingClusterId === clusterId && !peerHosts.includes(urlHost(url)))
-  if (servers.length === 0) return { ...cluster, running, quorum: leaf === undefined ? 'unknown' : 'lost' }
-  const reported = servers.map(({ url }) => ({ url, revision: undefined }))
+  if (servers.length === 0) return { ...cluster, running, quorum: leaf === undefined ? 'unknown' : 'not-found' }
+  const reported = servers.map(({ url }) => ({ url, revision: undefined, isLeaderless: false }))
   return { ...cluster, running: [...running, ...reported], quorum: 'reported' }
 }
 
@@ -182,17 +207,26 @@ async function inspect (
   const reads = [{ op: 'get', key: SETTINGS_KEY }] as const
   const running = await Promise.all(cluster.responses.map(async ({ url, members }) => {
     const [endpoint] = listOrigins(members.find(({ peerURLs }) => peerURLs.includes(url))?.clientURLs ?? [])
-    if (endpoint?.startsWith('https:') !== true) return { url, revision: undefined, isServing: false }
+    if (endpoint?.startsWith('https:') !== true) return { ...SILENT_CLIENT_PORT, url }
     const options = toEtcdOptions(listAliases(endpoint), caCert, leaf)
-    const [local, linearizable] = await withEtcd(options, async ({ store }) => Promise.all([
-      store.readLocal(reads, CALL_OPTIONS), store.txn({ compare: [], success: reads }, CALL_OPTIONS)
+    const [local, linearizable, status] = await withEtcd(options, async ({ store, client }) => Promise.all([
+      store.readLocal(reads, CALL_OPTIONS),
+      store.txn({ compare: [], success: reads }, CALL_OPTIONS),
+      client.unary('Maintenance.Status', {}, CALL_OPTIONS)
     ]))
     // A permission error is not an outage.
     const isServing = linearizable.ok || linearizable.failure.kind === 'auth'
-    return { url, revision: local.ok ? local.value.revision : undefined, isServing }
+    const isLeaderless = status.ok && status.value.leader === '0'
+    return { url, revision: local.ok ? local.value.revision : undefined, isLeaderless, isServing }
   }))
   // Either test alone can miss a quorum: this host may reach only one member, or the members may be in an election.
   return { running, hasQuorum: hasMajority(cluster) || running.some(({ isServing }) => isServing) }
+}
+
+/** Returns the URLs that lead to this host, whose member has the peer URL `ownPeerUrl`. */
+export async function selectOwnUrls (urls: readonly string[], ownPeerUrl: string): Promise<string[]> {
+  const addresses = await Promise.all(urls.map(async url => resolveHost(urlHost(url))))
+  return urls.filter((url, index) => urlHost(url) === urlHost(ownPeerUrl) || addresses[index]?.some(isLocalAddress))
 }
 
 /** Adds the URLs at which another restore of a plain snapshot would listen on its members' hosts. */

@@ -7,23 +7,20 @@ import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { hexId } from '../../admission/rules/types.ts'
 import { readClusterConfig, reportFlags } from '../../admission/state/stored-settings.ts'
-import type { FenceNotice } from '../../api/schemas.ts'
 import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
 import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
-import { pollUntil } from '../../lib/poll.ts'
 import { readValidity, renewalTimeMs } from '../../pki/validity.ts'
 import type { Validity } from '../../pki/validity.ts'
 import { backUpIfDue } from '../backup/schedule.ts'
 import { JoinError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
-import { fencedError, findNotice, receiveNotice } from '../fencing/fence.ts'
-import { putConflict } from '../fencing/records.ts'
-import { NO_HISTORY, quorumLossTimeoutMs } from '../fencing/rules.ts'
-import { confirmQuorum, syncFenceState } from '../fencing/state.ts'
+import { checkFence } from '../fencing/check.ts'
+import { fencedError } from '../fencing/fence.ts'
+import { syncFenceState } from '../fencing/state.ts'
 import type { JoinEventListener } from '../join/events.ts'
 import { renewCertificate } from '../join/phases/certificates.ts'
 import { memberLeafFiles } from '../state/certificates.ts'
@@ -45,7 +42,6 @@ const MIN_INTERVAL_MS = 5_000
 const SCHEDULE_POLL_MS = 10_000
 const ETCD_TIMEOUT_MS = 2_000
 const UPDATE_TIMEOUT_MS = 5_000
-const QUORUM_POLL_MS = 500
 
 export interface SyncResult {
   readonly node: string
@@ -68,10 +64,10 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
     throw new JoinError('MemberNotFound', `cannot sync: no active member found in ${dataDir}`)
   }
   // This is how a member without a server learns that it was superseded. A failure must not prevent the renewal.
-  const notice = await enforceFence(dataDir, member).catch(() => undefined)
-  if (notice !== undefined) {
+  const decision = await checkFence(dataDir, member).catch(() => undefined)
+  if (decision?.kind === 'stop') {
     await scheduleSync(dataDir, SYNC_INTERVAL_MS)
-    throw fencedError(dataDir, member, notice, findRejoinCommand(dataDir))
+    throw await fencedError(dataDir, member, decision.fence.notice, findRejoinCommand(dataDir))
   }
   const { cert: certFile } = memberLeafFiles(dataDir)
   const readCertificate = async (): Promise<string> => readFile(certFile, 'utf8').catch(() => '')
@@ -86,24 +82,6 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
   const intervalMs = isReported && renewalError === undefined ? SYNC_INTERVAL_MS : RETRY_INTERVAL_MS
   await scheduleSync(dataDir, Math.min(intervalMs, certificate === undefined ? Infinity : renewalDelayMs(certificate)))
   return { node: member.node, etcdError, renewalError, certificate }
-}
-
-/** Polls for a fence notice, and returns it if the member obeyed. */
-async function enforceFence (dataDir: string, member: ActiveMember): Promise<FenceNotice | undefined> {
-  const notice = await findNotice(dataDir, member)
-  if (notice === undefined) return undefined
-  let outcome = await receiveNotice(dataDir, notice, NO_HISTORY)
-  if (outcome === 'undecided') {
-    outcome = await withEtcd(await loadMemberOptions(member.etcd), async ({ store }) => {
-      const polling = { intervalMs: QUORUM_POLL_MS, timeoutMs: quorumLossTimeoutMs(member.runningFlags) }
-      const hasQuorum = await pollUntil(async () => confirmQuorum(store), polling)
-      const quorum = hasQuorum ? 'present' : 'lost'
-      const decided = await receiveNotice(dataDir, notice, { ...NO_HISTORY, quorum })
-      if (decided === 'refused') await putConflict(store, notice.supersededBy, notice)
-      return decided
-    })
-  }
-  return outcome === 'fenced' ? notice : undefined
 }
 
 interface Exchange {

@@ -1,15 +1,19 @@
 /** Member directories for the fencing and restore tests. */
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { signNotice } from '../../../src/member/fencing/notice.ts'
+import type { FenceNotice, ServiceRecord } from '../../../src/api/schemas.ts'
+import { signNotice, signServiceRecord } from '../../../src/member/fencing/notice.ts'
 import { storeCas } from '../../../src/member/state/certificates.ts'
 import { writeMemberFile } from '../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../src/member/state/member-file.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
+import { replaced } from './notices.ts'
 
 export const [ca, otherCa] = [await createCa('etcd-ca'), await createCa('etcd-ca')]
+/** The time of `notice`, which is in the past on the virtual clock too. */
+export const NOTICE_MS = 500_000
 export const statement = {
-  clusterId: 'a', supersededBy: 'b', peerUrl: 'https://m9:2380', issuedAt: '2026-01-01T00:00:00.000Z', isForced: false
+  clusterId: 'a', supersededBy: 'b', peerUrl: 'https://m9:2380', issuedAt: new Date(NOTICE_MS).toISOString()
 }
 export const notice = signNotice(statement, ca.key)
 export const member: AdmittedMember = {
@@ -35,4 +39,14 @@ export async function writeData (dataDir: string, content: string): Promise<stri
   await mkdir(dirname(path), { recursive: true })
   await writeFile(path, content)
   return path
+}
+
+/** Returns a signed "`supersededBy` replaced `clusterId` at `atMs`". */
+export function signed (clusterId: string, supersededBy: string, atMs: number, { key } = ca): FenceNotice {
+  return signNotice(replaced(clusterId, supersededBy, atMs), key)
+}
+
+/** Returns a signed "`clusterId` served at `atMs`". */
+export function served (clusterId: string, atMs: number, { key } = ca, isServing = false): ServiceRecord {
+  return signServiceRecord({ clusterId, servedAt: new Date(atMs).toISOString(), isServing }, key)
 }

@@ -22,6 +22,11 @@ rules:
     resources: [secrets]
     resourceNames: [{{ $name }}-client, {{ $name }}-join, {{ $name }}-metrics]
     verbs: [get, update]
+  # A pod's statement that it is empty lapses with its UID. The names leave room for `kubectl scale`.
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: [{{ range $ordinal := until 16 }}{{ if $ordinal }}, {{ end }}{{ $name }}-{{ $ordinal }}{{ end }}]
+    verbs: [get]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list]

@@ -6,9 +6,9 @@ import type { JoinToken } from '../../../tokens/join-token.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import { checkVoter } from '../../etcd/local-status.ts'
-import { findNotice } from '../../fencing/fence.ts'
+import { assessFence, observeStopped, pollPeers } from '../../fencing/fence.ts'
 import { throwIfRefused } from '../../join/poll.ts'
-import { asMemberOwner } from '../../state/member-file.ts'
+import { asMemberOwner, isAdmitted } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import type { InstallContext } from '../context.ts'
 import { findDirInUse } from './running.ts'
@@ -34,12 +34,20 @@ export async function checkCanRejoin (
       'If the cluster has lost quorum, see docs/runbooks.md')
   }
   // A superseded member looks healthy for as long as no notice has reached it.
-  if (await asMemberOwner(dataDir, async () => findNotice(dataDir, member, listServers(token))) !== undefined) return
+  if (await asMemberOwner(dataDir, async () => isSuperseded(dataDir, member, token))) return
   for (let attempt = 0; attempt < HEALTH_CHECK_ATTEMPTS && await findDirInUse(dataDir) !== undefined; attempt++) {
     if ((await asMemberOwner(dataDir, async () => checkVoter(dataDir, extraFlags))).ok) {
       throw new MemberUsageError('MemberHealthy', `refusing to rejoin: ${node} is a healthy voter in cluster ` +
-        `${clusterId}. To replace it anyway, run \`lockkeeper uninstall member\` first`)
+        `${clusterId}. If you keep another cluster instead, stop etcd on this host first. ` +
+        'Otherwise, to replace it anyway, run `lockkeeper uninstall member` first')
     }
     await sleep(HEALTH_CHECK_INTERVAL_MS)
   }
+}
+
+/** Reports whether the member is fenced, or a notice would keep it from starting. */
+async function isSuperseded (dataDir: string, member: MemberFile, token: JoinToken): Promise<boolean> {
+  if (!isAdmitted(member)) return false
+  const evidence = await pollPeers(dataDir, member, { extraServers: listServers(token) })
+  return (await assessFence(dataDir, member, evidence, observeStopped())).kind === 'stop'
 }

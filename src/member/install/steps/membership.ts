@@ -6,7 +6,7 @@ import { errorMessage, ignoreNotFound } from '../../../lib/errors.ts'
 import { BACKUP_DIR } from '../../backup/schedule.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import { hasWal } from '../../etcd/data-dir.ts'
-import { FENCE_FILE } from '../../fencing/fence.ts'
+import { FENCING_FILES } from '../../fencing/files.ts'
 import type { JoinEventListener } from '../../join/events.ts'
 import { leaveCluster } from '../../join/leave.ts'
 import { moveMemberAside } from '../../join/phases/inspect.ts'
@@ -23,7 +23,7 @@ import type { Step, Transaction } from '../transaction.ts'
 import { pinDirectory } from './data-dir.ts'
 
 /** The joiner's entries in the member directory, apart from etcd's data. */
-const STATE_ENTRIES = ['member.json', CLUSTER_CACHE_FILE, SCHEDULE_FILE, LAST_GOOD_FILE, FENCE_FILE, 'pki']
+const STATE_ENTRIES = ['member.json', CLUSTER_CACHE_FILE, SCHEDULE_FILE, LAST_GOOD_FILE, ...FENCING_FILES, 'pki']
 /** Allows for other joiners that hold the join lock, and for etcd's five-second pause after a membership change. */
 const LEAVE_TIMEOUT_MS = 30_000
 

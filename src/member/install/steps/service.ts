@@ -106,11 +106,15 @@ export function reloadStep (): Step {
   })
 }
 
-/** Plans to stop a service. */
-export function ensureStopped (name: string, state: ServiceState): Step[] {
+/**
+ * Plans to stop a service. A rollback starts it again.
+ * @param awaitsRecovery whether the rollback also waits until a service that was running is ready
+ */
+export function ensureStopped (name: string, state: ServiceState, { awaitsRecovery = true } = {}): Step[] {
   if (state.status === 'stopped') return []
   return [applyStep(`stop ${name}.service`, async transaction => {
-    restartAfterRollback(name, state, transaction)
+    if (awaitsRecovery) restartAfterRollback(name, state, transaction)
+    else transaction.afterRollback(`start ${name}.service`, async context => restartService(name, context))
     await systemctl('stop', name)
   })]
 }

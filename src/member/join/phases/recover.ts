@@ -10,7 +10,8 @@ import { checkPeerTls } from '../../etcd/peers.ts'
 import { describeExit } from '../../etcd/spawn.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
 import { wasNeverPromoted } from '../../etcd/wal.ts'
-import { fencedError, readFence } from '../../fencing/fence.ts'
+import { fencedError } from '../../fencing/fence.ts'
+import { readFence } from '../../fencing/files.ts'
 import { rejoinHint, rejoinRemediation } from '../../remediation.ts'
 import type { RejoinCommand } from '../../remediation.ts'
 import { findEtcdDataDir, findRejoinCommand, moveEtcdDataAside } from '../../state/directory.ts'
@@ -109,8 +110,8 @@ export async function recoverService (dataDir: string, etcdEnvFile: string, onEv
 /** @param flags the flags that etcd ran with */
 async function diagnoseExit (context: RecoveryContext, member: AdmittedMember, flags: EtcdFlags): Promise<Diagnosis> {
   const { dataDir, rejoinCommand } = context
-  const notice = await readFence(dataDir, member)
-  if (notice !== undefined) throw fencedError(dataDir, member, notice, rejoinCommand)
+  const fence = await readFence(dataDir, member)
+  if (fence !== undefined) throw await fencedError(dataDir, member, fence.notice, rejoinCommand)
   if (member.phase === 'left') return { kind: 'left' }
   // If the last flags that worked need a missing address too, a fallback cannot help.
   const lastGood = await readEnvFile(lastGoodPath(dataDir)) ?? flags

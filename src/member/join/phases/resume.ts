@@ -10,8 +10,9 @@ import { listServers } from '../../../tokens/join-token.ts'
 import { ignoreUnreadableData } from '../../etcd/data-file.ts'
 import { readLocalMember } from '../../etcd/local-member.ts'
 import type { LocalMember } from '../../etcd/local-member.ts'
-import { fencedError, findNotice, receiveNotice } from '../../fencing/fence.ts'
-import { NO_HISTORY } from '../../fencing/rules.ts'
+import { assessFence, enforceFence, fencedError, NO_EVIDENCE, observeStopped, pollPeers } from '../../fencing/fence.ts'
+import type { PeerEvidence } from '../../fencing/fence.ts'
+import { readFence } from '../../fencing/files.ts'
 import { syncFenceState } from '../../fencing/state.ts'
 import { refreshClusterCache } from '../../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
@@ -50,8 +51,8 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
 }
 
 /**
- * Polls the other nodes once: for a fence notice, for their refusal of it, and for the settings. A member that missed a
- * quota increase while it was down would otherwise raise a NOSPACE alarm for the whole cluster.
+ * Polls the other nodes once: for a fence notice, for their service records, and for the settings. A member that missed
+ * a quota increase while it was down would otherwise raise a NOSPACE alarm for the whole cluster.
  * @throws JoinError if the member is fenced
  */
 export async function pollCluster (
@@ -59,20 +60,25 @@ export async function pollCluster (
 ): Promise<void> {
   const timeout = waitUntilIdleFor(POLL_IDLE_MS)
   const refreshed = refreshSettings(dataDir, member, tls ?? {}, stored?.otherClientUrls ?? []).catch(() => undefined)
-  const notice = await Promise.race([findNotice(dataDir, member), timeout])
+  const evidence = await gatherEvidence(dataDir, member, timeout)
   await Promise.race([refreshed, timeout])
-  if (notice === undefined) return
-  // The member stays stopped even if its disk is too full to store the notice.
-  const outcome = await receiveNotice(dataDir, notice, NO_HISTORY).catch(() => 'fenced')
-  // During an adoption there is no state file yet, which yields `other-cluster`. Only a dismissal permits the start.
-  if (outcome !== 'undecided') throw fencedError(dataDir, member, notice, runner.rejoinCommand)
+  const decision = await assessFence(dataDir, member, evidence, observeStopped())
+  // The decision holds even if the disk is too full to store it.
+  await enforceFence(dataDir, member, evidence, observeStopped()).catch(() => undefined)
+  if (decision.kind === 'stop') throw await fencedError(dataDir, member, decision.fence.notice, runner.rejoinCommand)
+}
+
+/** Gives up on silent peers at the timeout, unless there is a notice that one of them might refute. */
+async function gatherEvidence (dataDir: string, member: AdmittedMember, timeout: Promise<void>): Promise<PeerEvidence> {
+  let hasNotice = await readFence(dataDir, member) !== undefined
+  const polled = pollPeers(dataDir, member, { onNotice: () => { hasNotice = true } })
+  return Promise.race([polled, timeout.then(async () => hasNotice ? polled : NO_EVIDENCE)])
 }
 
 /** Counts only the time spent waiting. On a host that is booting, this process's own work would use up a deadline. */
-async function waitUntilIdleFor (idleMs: number): Promise<undefined> {
+async function waitUntilIdleFor (idleMs: number): Promise<void> {
   const start = performance.eventLoopUtilization()
   await pollUntil(() => performance.eventLoopUtilization(start).idle >= idleMs, { intervalMs: IDLE_CHECK_INTERVAL_MS })
-  return undefined
 }
 
 async function refreshSettings (

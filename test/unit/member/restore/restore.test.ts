@@ -1,4 +1,4 @@
-/** The formats, the commit and the safety rules of a restore. test/long/restore runs them with etcd. */
+/** The formats, the survey and the commit of a restore. test/long/restore runs them with etcd. */
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { open, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
@@ -11,28 +11,18 @@ import type { Test } from 'tap'
 import { listOrigins } from '../../../../src/etcd/probe/clusters.ts'
 import { errorMessage } from '../../../../src/lib/errors.ts'
 import { chooseRevision } from '../../../../src/member/etcd/etcdutl.ts'
+import { signNotice } from '../../../../src/member/fencing/notice.ts'
 import {
   checkRestoreComplete, commitRestore, completeRestore, stagingPath, writeRestoreRecord
 } from '../../../../src/member/restore/commit.ts'
 import { detectFormat } from '../../../../src/member/restore/formats.ts'
-import {
-  chooseSettings, chooseWaitMs, describeRestore, findBlockers, findRivals, listTargets
-} from '../../../../src/member/restore/rules.ts'
-import type { RestoreFacts } from '../../../../src/member/restore/rules.ts'
 import { surveyClusters } from '../../../../src/member/restore/survey.ts'
-import type { SurveyedCluster } from '../../../../src/member/restore/survey.ts'
 import { readMemberFile } from '../../../../src/member/state/member-file.ts'
 import { issueCertificate, MEMBER_PROFILE } from '../../../../src/pki/certificates.ts'
 import { localNames } from '../../../../src/pki/leaf.ts'
-import { ca, createMember, notice, otherCa, writeData } from '../fixtures.ts'
+import { ca, createMember, otherCa, statement, writeData } from '../fixtures.ts'
 
 const peerUrls = ['https://m1:2380', 'https://m2:2380']
-const down: SurveyedCluster = { clusterId: 'a', ca, peerUrls, servers: [], running: [], quorum: 'lost' }
-const source: RestoreFacts['source'] = {
-  format: 'local', clusterId: 'a', cas: { ca, clusterCa: undefined }, description: '', dataLoss: '', settings: {}
-}
-const FACTS: RestoreFacts = { source, local: down, clusters: [down], unverifiedUrls: [] }
-const CHOICES = { node: 'm1', peerUrl: '', settings: {}, hasNewCa: false, isDrill: false, isForced: false }
 
 t.test('a file is recognized by its content', async t => {
   const path = join(t.testdir(), 'backup')
@@ -82,6 +72,15 @@ t.test('a member that pads its member list cannot hide the quorum of the others'
   t.same(cluster?.peerUrls.slice(0, 3).sort(), urls.sort())
 })
 
+t.test('the survey finds a successor only through an authentic notice', async t => {
+  const notices = [
+    signNotice({ ...statement, peerUrl: '' }, ca.key), signNotice({ ...statement, supersededBy: 'c' }, otherCa.key)
+  ]
+  const known = { clusterId: 'a', ca, peerUrls: [], servers: [] }
+  const clusters = await surveyClusters([known], { notices })
+  t.same(clusters.map(({ clusterId }) => clusterId), ['a', 'b'])
+})
+
 t.test('a restored revision exceeds those of an earlier restore of the same snapshot', async t => {
   const nowMs = Date.parse('2026-01-01')
   const first = chooseRevision(500, nowMs)
@@ -94,7 +93,8 @@ t.test('committing a staged restore', async t => {
     const dataDir = await createMember(t.testdir())
     await writeData(dataDir, 'old')
     await writeData(await createMember(stagingPath(dataDir), { clusterId: 'b' }, otherCa), 'new')
-    await writeRestoreRecord(stagingPath(dataDir), { request: '', clusterId: 'b', revision: 1, fences: [] })
+    const record = { request: '', clusterId: 'b', revision: 1, targets: [], issuedAtMs: 0 }
+    await writeRestoreRecord(stagingPath(dataDir), record)
     return dataDir
   }
   async function readState (dataDir: string): Promise<object> {
@@ -138,69 +138,4 @@ t.test('committing a staged restore', async t => {
       await t.resolves(checkRestoreComplete(dataDir))
     })
   }
-})
-
-t.test('the safety rules', async t => {
-  const codes = (facts: Partial<RestoreFacts>): string[] => findBlockers({ ...FACTS, ...facts }).map(({ code }) => code)
-  const withRevisions = (...revisions: bigint[]): SurveyedCluster[] =>
-    [{ ...down, running: revisions.map((revision, index) => ({ url: peerUrls[index]!, revision })) }]
-  const [fenced, successor] = [{ ...down, notice }, { ...down, clusterId: 'b' }]
-
-  t.same(codes({}), [])
-  t.same(codes({ clusters: [{ ...down, quorum: 'present' }] }), ['ClusterHasQuorum'])
-  t.same(codes({ clusters: [{ ...down, quorum: 'reported' }] }), ['ClusterHasQuorum'])
-  t.same(codes({ clusters: [{ ...down, quorum: 'unknown' }] }), ['QuorumUnknown'])
-  t.same(codes({ unverifiedUrls: peerUrls }), ['QuorumUnknown'])
-  t.same(codes({ clusters: [fenced, successor] }), ['AlreadyRestored'])
-  t.same(codes({ clusters: [fenced, { ...successor, quorum: 'present' }] }), ['ClusterHasQuorum'])
-  t.same(codes({ local: successor, clusters: [fenced, successor] }), [], 'this host is in the successor')
-  t.same(codes({ local: { ...down, ca: otherCa } }), ['DataForeign'])
-  t.same(codes({ clusters: withRevisions(5n, 6n) }), ['NewerMemberExists'])
-  t.same(codes({ clusters: withRevisions(6n, 6n) }), [])
-  const clusters = [{ ...down, running: [{ url: peerUrls[1]!, revision: 6n }] }]
-  t.match(describeRestore({ ...FACTS, clusters }, CHOICES).join(), 'https://m2:2380 is running too',
-    'a survivor is named if the revisions cannot be compared')
-})
-
-t.test('a restored member yields only to a cluster of which there is evidence', async t => {
-  const running = [{ url: 'https://m2:2380', revision: undefined }]
-  const other = { ...down, clusterId: 'b', running }
-  const find = (...clusters: SurveyedCluster[]): unknown[] =>
-    findRivals({ clusters, unverifiedUrls: [] }, 'c', false).map(({ clusterId }) => clusterId)
-  t.same(find({ ...other, quorum: 'present' }), ['b'])
-  t.same(find({ ...other, quorum: 'present', clusterId: 'c' }), [], 'not to itself')
-  t.same(find(other), [], 'not to a minority')
-  t.same(find({ ...other, quorum: 'reported' }), [], 'not to the claim of an unverified server')
-  t.same(find({ ...down, notice }, { ...other, quorum: 'reported' }), ['b'], 'unless a notice names its cluster')
-  const clusters = [{ ...down, notice }, { ...other, quorum: 'reported' as const }]
-  t.same(findRivals({ clusters, unverifiedUrls: peerUrls }, 'c', true), [], 'with --force, only if verified')
-})
-
-t.test('a notice is not sent to a server URL that a client has planted', async t => {
-  const servers = ['https://planted:8443', 'https://balancer:443']
-  const clusters = [{ ...down, servers, running: [{ url: servers[1]!, revision: undefined }] }]
-  t.same(listTargets({ clusters, unverifiedUrls: [] })[0]?.servers, [servers[1], 'https://m1:8443', 'https://m1:443'])
-  t.same(listTargets(FACTS, peerUrls.slice(1))[0]?.peerUrls, peerUrls.slice(1), 'nor to one from a locked-out host')
-})
-
-t.test('the restored settings', async t => {
-  const etcdSettings = { 'quota-backend-bytes': '10000000' }
-  const settings = { ...etcdSettings, 'external-url': 'https://join', 'max-members': '1' }
-  const choose = (choices: object, databaseBytes = 1_000): unknown =>
-    chooseSettings({ settings, databaseBytes }, { hasNewCa: false, isDrill: false, ...choices })
-  t.same(choose({}), settings)
-  t.same(choose({ hasNewCa: true }), etcdSettings, 'a locked-out host may have planted the others')
-  t.same(choose({ isDrill: true }), { ...etcdSettings, 'max-members': '1' })
-  t.match(choose({}, 10_000_000), { 'quota-backend-bytes': '20000000' }, 'a full database gets room')
-  const plan = describeRestore({ ...FACTS, source: { ...source, settings } }, { ...CHOICES, settings: etcdSettings })
-  t.match(plan.join('\n'), /Use these settings: quota-backend-bytes=10000000\nDiscard.*external-url=.* max-members=1/)
-})
-
-t.test('of two concurrent restores exactly one waits, and a fenced cluster gets time to stop', async t => {
-  const [low, high] = ['https://m1:2380', 'https://m2:2380']
-  t.equal(chooseWaitMs({ clusterId: 'c', url: high }, low, ['a']), 60_000)
-  t.equal(chooseWaitMs({ clusterId: 'b', url: low }, high, ['a']), 0)
-  t.equal(chooseWaitMs({ clusterId: undefined, url: low }, high, ['a']), 0)
-  t.equal(chooseWaitMs({ clusterId: 'a', url: low }, high, ['a']), 10_000)
-  t.equal(chooseWaitMs({ clusterId: 'a', url: high }, low, ['a']), 10_000)
 })

@@ -1,0 +1,125 @@
+/**
+ * The fencing state in a member directory. Each file names its cluster, so it has no effect after a rejoin.
+ * - `fenced.json`: why the member is stopped. deploy/systemd/etcd.service checks for this file too.
+ * - `served.json`: the service record, which is the last time at which the cluster is known to have served.
+ * - `fence-records.json`: the notices that the cluster publishes, and where to deliver them.
+ */
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import type { FenceNotice } from '../../api/schemas.ts'
+import { HEX_ID, jsonParser, NUMBER } from '../../lib/json.ts'
+import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
+import { killDataDirHolder } from '../etcd/holder.ts'
+import type { MemberIds } from '../etcd/wal.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
+import { discardLastGood } from '../state/env-file.ts'
+import type { MemberFile } from '../state/member-file.ts'
+import { FENCE_NOTICE } from './notice.ts'
+import { FENCE_RECORD } from './records.ts'
+import type { FenceRecord } from './records.ts'
+import { issueTimeMs, lastIssueTimeMs, NEVER } from './rules.ts'
+import type { Fence } from './rules.ts'
+
+const FENCE_FILE = 'fenced.json'
+const SERVICE_FILE = 'served.json'
+const RECORDS_FILE = 'fence-records.json'
+/** The files that a rollback must restore together with the member's data. */
+export const FENCING_FILES = [FENCE_FILE, SERVICE_FILE, RECORDS_FILE]
+
+const parseFence = jsonParser({
+  type: 'object',
+  properties: { memberId: HEX_ID, notice: FENCE_NOTICE, cause: { enum: ['notice', 'command'] } },
+  required: ['memberId', 'notice', 'cause']
+})
+const parseService = jsonParser({
+  type: 'object', properties: { clusterId: HEX_ID, servedAtMs: NUMBER }, required: ['clusterId', 'servedAtMs']
+})
+const parseRecords = jsonParser({
+  type: 'object',
+  properties: { clusterId: HEX_ID, records: { type: 'array', items: FENCE_RECORD } },
+  required: ['clusterId', 'records']
+})
+
+/**
+ * Returns a member's fence, if it has one.
+ * @throws Error if the file exists but cannot be read
+ */
+export async function readFence (dataDir: string, member: MemberFile | undefined): Promise<Fence | undefined> {
+  const stored = await readJsonFile(join(dataDir, FENCE_FILE), parseFence)
+  if (stored === undefined || stored.memberId !== member?.memberId) return undefined
+  const { notice, cause } = stored
+  return notice.clusterId === member.clusterId ? { notice, cause } : undefined
+}
+
+/**
+ * Kills a member's etcd, and keeps it from starting. Touches no data. Idempotent.
+ * @throws Error if the fence cannot be stored. etcd is killed regardless.
+ */
+export async function fenceMember (dataDir: string, { memberId }: MemberIds, fence: Fence): Promise<void> {
+  const path = join(dataDir, FENCE_FILE)
+  const content = { memberId, ...fence }
+  try {
+    if (!isDeepStrictEqual(await readJsonFile(path, parseFence), content)) await writeStateFile(path, content)
+  } catch (error) {
+    // Even on a full disk, this keeps etcd.service from starting the member by itself.
+    await discardLastGood(dataDir)
+    throw error
+  } finally {
+    await killDataDirHolder(findEtcdDataDir(dataDir))
+  }
+}
+
+/** Lets a member start again. Idempotent. */
+export async function liftFence (dataDir: string): Promise<void> {
+  await rm(join(dataDir, FENCE_FILE), { force: true })
+}
+
+/** Deletes the fence of an earlier member, because etcd.service cannot check whose it is. */
+export async function discardStaleFence (dataDir: string, member: MemberFile): Promise<void> {
+  if (await readFence(dataDir, member) === undefined) await liftFence(dataDir)
+}
+
+/** Returns the service record, in milliseconds since the epoch, or {@link NEVER}. Issuing a notice counts too. */
+export async function readServedAtMs (dataDir: string, member: MemberIds): Promise<number> {
+  const { clusterId } = member
+  const stored = await readJsonFile(join(dataDir, SERVICE_FILE), parseService)
+  const recordedMs = stored?.clusterId === clusterId ? stored.servedAtMs : NEVER
+  return Math.max(recordedMs, lastIssueTimeMs(clusterId, await readPublishedNotices(dataDir, member)))
+}
+
+/** Advances the service record. It never goes back, even if the clock does. */
+export async function recordService (dataDir: string, member: MemberIds, servedAtMs: number): Promise<void> {
+  if (servedAtMs <= await readServedAtMs(dataDir, member)) return
+  await writeStateFile(join(dataDir, SERVICE_FILE), { clusterId: member.clusterId, servedAtMs })
+}
+
+/** Returns this host's copy of the records that its cluster publishes. */
+export async function readSavedRecords (dataDir: string, { clusterId }: MemberIds): Promise<readonly FenceRecord[]> {
+  const saved = await readJsonFile(join(dataDir, RECORDS_FILE), parseRecords)
+  return saved?.clusterId === clusterId ? saved.records : []
+}
+
+/** Returns the notices in {@link readSavedRecords}. */
+export async function readPublishedNotices (dataDir: string, member: MemberIds): Promise<FenceNotice[]> {
+  return (await readSavedRecords(dataDir, member)).map(({ notice }) => notice)
+}
+
+/** Adds to this host's copy of the records. The server and the sync copy them to etcd. Idempotent. */
+export async function saveRecords (dataDir: string, member: MemberIds, added: readonly FenceRecord[]): Promise<void> {
+  const saved = await readSavedRecords(dataDir, member)
+  const records = selectLatest([...saved, ...added])
+  if (isDeepStrictEqual(records, saved)) return
+  await writeStateFile(join(dataDir, RECORDS_FILE), { clusterId: member.clusterId, records })
+}
+
+/** Keeps the latest record against each cluster. Of two with the same time, keeps the first. */
+export function selectLatest (records: readonly FenceRecord[]): FenceRecord[] {
+  const latest = new Map<string, FenceRecord>()
+  for (const record of records) {
+    const { notice } = record
+    const other = latest.get(notice.clusterId)
+    if (other === undefined || issueTimeMs(notice) > issueTimeMs(other.notice)) latest.set(notice.clusterId, record)
+  }
+  return [...latest.values()]
+}

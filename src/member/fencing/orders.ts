@@ -1,0 +1,56 @@
+/** What a command does to another cluster. Any force lasts only as long as that command. */
+import type { FenceNotice } from '../../api/schemas.ts'
+import { urlHost } from '../../lib/net.ts'
+import { deliverFenceNotice, deliverFenceOrder } from './client.ts'
+import type { NoticeOutcome } from './client.ts'
+import { listApiUrls } from './fence.ts'
+import { signNotice } from './notice.ts'
+import { signRecord } from './records.ts'
+import type { ClusterAddresses, FenceRecord } from './records.ts'
+
+/** A cluster to fence, and the PEM key of its etcd CA. */
+export interface KeyedCluster extends ClusterAddresses {
+  readonly clusterId: string
+  readonly ca: { readonly key: string }
+}
+
+/** The cluster to keep. */
+export interface Successor {
+  readonly clusterId: string
+  /** The peer URL of the member on this host. */
+  readonly peerUrl: string
+  /** The PEM key of its etcd CA. */
+  readonly caKey: string
+}
+
+/** Returns the record with which `successor` supersedes `target` at a time, in milliseconds since the epoch. */
+export function supersede (target: KeyedCluster, successor: Successor, atMs: number): FenceRecord {
+  const { clusterId: supersededBy, peerUrl, caKey } = successor
+  const statement = { clusterId: target.clusterId, supersededBy, peerUrl, issuedAt: new Date(atMs).toISOString() }
+  return signRecord(signNotice(statement, target.ca.key), target, caKey)
+}
+
+/** One server's unverified response. */
+export interface Delivery {
+  readonly host: string
+  readonly outcome: NoticeOutcome
+}
+
+/** Sends a notice to every server of a cluster. Never rejects. */
+export async function sendNotice (target: ClusterAddresses, notice: FenceNotice): Promise<Delivery[]> {
+  return Promise.all(listApiUrls(target).map(async url => {
+    return { host: urlHost(url), outcome: await deliverFenceNotice(url, notice) }
+  }))
+}
+
+/** Orders every server of a cluster to stop its member. Never rejects. */
+export async function orderStop (target: KeyedCluster, notice: FenceNotice): Promise<Delivery[]> {
+  return Promise.all(listApiUrls(target).map(async url => {
+    return { host: urlHost(url), outcome: await deliverFenceOrder(url, notice, target.ca.key) }
+  }))
+}
+
+/** Returns the hosts that have confirmed that their member is stopped. */
+export function listFencedHosts (deliveries: readonly Delivery[]): string[] {
+  return [...new Set(deliveries.filter(({ outcome }) => outcome === 'fenced').map(({ host }) => host))]
+}

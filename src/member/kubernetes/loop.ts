@@ -1,0 +1,133 @@
+/**
+ * The main loop of a pod. It retries every failure itself: a container that exits is restarted after up to five
+ * minutes, and meanwhile allows no `kubectl exec`, with which an operator would diagnose or restore it.
+ */
+import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
+import { backoffMs, repeatEvery } from '../../lib/poll.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
+import type { JoinEvent } from '../join/events.ts'
+import type { PodContext } from './context.ts'
+import { checkClaim } from './notices.ts'
+import { readToken } from './offer.ts'
+import { PasswordPort } from './passwords.ts'
+import { HOLD_LOCK, POD_LOCK } from './pod.ts'
+import { leaveIfSurplus } from './reconcile.ts'
+import { prepareStart } from './start.ts'
+import type { NextAction } from './start.ts'
+
+const HOLD_POLL_MS = 500
+const MAX_RETRY_MS = 4_000
+/** Bounds how long a superseded member keeps serving, if the restore cannot reach it. */
+const CLAIM_INTERVAL_MS = 3_000
+const RECONCILE_INTERVAL_MS = 10_000
+const RECONCILE_RETRY_MS = 2_000
+/** The pod is ready as soon as etcd is, so the password port must follow quickly. */
+const PASSWORD_RETRY_MS = 500
+
+/** Runs the pod's node until the context's signal aborts. */
+export async function runPodLoop (context: PodContext): Promise<void> {
+  const { deps: { clock }, signal } = context
+  let failures = 0
+  while (!signal.aborted) {
+    const outcome = await runAttempt(context).catch((error: unknown) => ({ kind: 'wait', error } as const))
+    if (outcome.kind === 'wait') {
+      reportError(context, outcome.error)
+      await clock.sleep(backoffMs(++failures, MAX_RETRY_MS), signal)
+    } else {
+      failures = 0
+    }
+  }
+}
+
+function reportError ({ report, signal }: PodContext, error: unknown): void {
+  if (!signal.aborted) report(errorCode(error), errorMessage(error))
+}
+
+type Outcome = Extract<NextAction, { kind: 'wait' | 'decide-again' }>
+
+/** Takes one step, or runs the node until it fails, a restore needs the volume, or the pod is stopped. */
+async function runAttempt (podContext: PodContext): Promise<Outcome> {
+  const { deps: { clock, tryLock, isLocked }, logger, signal: podSignal } = podContext
+  // A restore first takes its own lock, and then waits for this one. So one of the two always sees the other.
+  const unlock = await tryLock(POD_LOCK)
+  const stop = new AbortController()
+  const context = { ...podContext, signal: stop.signal }
+  const onPodStop = (): void => {
+    void leaveIfSurplus(context)
+      .catch((error: unknown) => { logger.warn({ event: 'leave-failed' }, errorMessage(error)) })
+      .finally(() => { stop.abort() })
+  }
+  podSignal.addEventListener('abort', onPodStop)
+  try {
+    if (unlock === undefined || await isLocked(HOLD_LOCK)) {
+      const error = new LockkeeperError('`lockkeeper restore` has stopped the member', { code: 'Restoring' })
+      return { kind: 'wait', error }
+    }
+    if (podSignal.aborted) return { kind: 'decide-again' }
+    void repeatEvery(HOLD_POLL_MS, stop.signal, async () => { if (await isLocked(HOLD_LOCK)) stop.abort() }, clock)
+    const action = await prepareStart(context)
+    if (action.kind === 'wait' || action.kind === 'decide-again') return action
+    await runMember(context, action)
+  } catch (error) {
+    if (!stop.signal.aborted) throw error
+  } finally {
+    podSignal.removeEventListener('abort', onPodStop)
+    stop.abort()
+    unlock?.()
+  }
+  return { kind: 'decide-again' }
+}
+
+async function runMember (context: PodContext, action: Exclude<NextAction, Outcome>): Promise<void> {
+  const { flags, deps, logger, report, signal } = context
+  const isRestart = action.kind === 'start'
+  const moveAside = isRestart ? undefined : action.moveAside
+  const done = new AbortController()
+  const running = { ...context, signal: AbortSignal.any([signal, done.signal]) }
+  let claimWatch: Promise<void> | undefined
+  let upkeep: Promise<void> | undefined
+  // A restart must not wait for Kubernetes. If the member turns out to need a token, the next attempt joins.
+  const token = async (): Promise<JoinToken> => {
+    if (isRestart) throw new LockkeeperError('this member has to join again', { code: 'WaitingForToken' })
+    return readToken(context)
+  }
+  const onEvent = (event: JoinEvent): void => {
+    if (event.kind === 'warning' || event.kind === 'retrying') report(event.code, event.message)
+    if (event.kind === 'waiting') report(event.reason, event.detail)
+    if (event.kind === 'started') claimWatch ??= watchClaim(running)
+    if (event.kind === 'voter' || (event.kind === 'started' && isRestart)) upkeep ??= maintain(running)
+  }
+  try {
+    await deps.runNode({ flags, logger, signal, moveAside, onEvent, token })
+  } finally {
+    done.abort()
+    await Promise.all([claimWatch, upkeep])
+  }
+}
+
+async function watchClaim (context: PodContext): Promise<void> {
+  const check = async (): Promise<void> => checkClaim(context).catch((error: unknown) => reportError(context, error))
+  await repeatEvery(CLAIM_INTERVAL_MS, context.signal, check, context.deps.clock)
+}
+
+/** Reconciles until the context's signal aborts. Neither task depends on the other. */
+async function maintain (context: PodContext): Promise<void> {
+  const { pod: { passwordFile }, dataDir, deps, signal } = context
+  const passwordPort = passwordFile === undefined ? undefined : new PasswordPort(dataDir, passwordFile)
+  async function repeat (retryMs: number, task: (isFirst: boolean) => Promise<boolean>): Promise<void> {
+    let hasSucceeded = false
+    while (!signal.aborted) {
+      const isDone: boolean = await task(!hasSucceeded).catch((error: unknown) => {
+        reportError(context, error)
+        return false
+      })
+      hasSucceeded ||= isDone
+      await deps.clock.sleep(isDone ? RECONCILE_INTERVAL_MS : retryMs, signal)
+    }
+  }
+  await Promise.all([
+    repeat(RECONCILE_RETRY_MS, async isFirst => deps.reconcile(context, isFirst)),
+    passwordPort && repeat(PASSWORD_RETRY_MS, async () => passwordPort.reconcile())
+  ])
+  passwordPort?.close()
+}

@@ -1,0 +1,146 @@
+/** Gathers the facts for {@link decidePodStart}, and applies its decision. */
+import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
+import { canBootstrapIn } from '../bootstrap/bootstrap.ts'
+import { explainFence, selectAuthentic } from '../fencing/fence.ts'
+import { readFence } from '../fencing/files.ts'
+import { joinCommandFor } from '../remediation.ts'
+import { isAdmitted, readMemberFile } from '../state/member-file.ts'
+import type { Claim } from './claim.ts'
+import type { PodContext } from './context.ts'
+import { updateFence } from './notices.ts'
+import type { Versioned } from './objects.ts'
+import { formatKubectl, listPodNames } from './pod.ts'
+import { decidePodStart, listNotices } from './rules.ts'
+import type { Release, WaitReason } from './rules.ts'
+import { bootstrapVolume, discardBootstrap, markClaimed, readVolume, removeVolumeId, saveVolumeId } from './volume.ts'
+
+/** What the pod's loop does next. */
+export type NextAction =
+  | { readonly kind: 'start' }
+  /** `moveAside` is the ID of the member that the new one replaces. */
+  | { readonly kind: 'join', readonly moveAside: string | undefined }
+  | { readonly kind: 'decide-again' }
+  | { readonly kind: 'wait', readonly error: unknown }
+
+/** What the pod has found out about its release. */
+interface Inquiry {
+  readonly release?: Release
+  readonly writeClaim?: Versioned<Claim | undefined>['write']
+  /** Why there is no release, or else why there is no offer. */
+  readonly failure?: unknown
+}
+
+/**
+ * Takes one step toward running a member.
+ * @throws Error if the volume or the claim cannot be changed
+ */
+export async function prepareStart (context: PodContext): Promise<NextAction> {
+  const { pod, flags, dataDir, objects } = context
+  const member = await readMemberFile(dataDir)
+  if (isAdmitted(member)) {
+    // A claim that cannot be read is no evidence (I12).
+    const claim = await objects.readClaim().then(({ value }) => value, () => undefined)
+    await updateFence(dataDir, member, claim)
+  }
+  const volume = await readVolume(dataDir)
+  const inquiry = volume.kind === 'member' ? {} : await inquire(context).catch((failure: unknown) => ({ failure }))
+  const { release, writeClaim }: Inquiry = inquiry
+  const step = decidePodStart({ pod, mayBootstrap: flags.init === true, volume, release })
+  switch (step.kind) {
+    case 'start':
+      await removeVolumeId(dataDir)
+      if (volume.kind === 'restored') await markClaimed(dataDir)
+      return step
+    case 'join':
+      await removeVolumeId(dataDir)
+      // The joiner refuses to run a member that has left, even without its data.
+      return { kind: 'join', moveAside: member?.phase === 'left' ? member.memberId : undefined }
+    case 'replace':
+      await removeVolumeId(dataDir)
+      return { kind: 'join', moveAside: member?.memberId }
+    case 'bootstrap':
+      await bootstrapVolume(context)
+      return { kind: 'decide-again' }
+    case 'discard':
+      await discardBootstrap(dataDir)
+      return { kind: 'decide-again' }
+    case 'write':
+      if (volume.kind === 'empty' && step.claim.state === 'open') await saveVolumeId(dataDir, volume.volumeId)
+      await writeClaim?.(step.claim)
+      return { kind: 'decide-again' }
+    case 'wait':
+      return { kind: 'wait', error: await explainWait(context, step.reason, inquiry) }
+  }
+}
+
+async function inquire (context: PodContext): Promise<Inquiry> {
+  const { dataDir, objects, deps } = context
+  let offeredId: string | undefined
+  let failure: unknown
+  try {
+    offeredId = await deps.requestOffer(context)
+  } catch (error) {
+    failure = error
+  }
+  // The claim comes second, because the offer can take long enough for an operator to choose another cluster.
+  const { value: claim, write } = await objects.readClaim()
+  const { replicas } = await objects.countPods()
+  const release = {
+    claim,
+    claimed: await selectAuthentic(dataDir, listNotices(claim)),
+    replicas,
+    emptyPods: await objects.listEmptyPods(claim),
+    trace: claim?.state === 'open' ? await findTrace(context, replicas) : undefined,
+    offeredId
+  }
+  return { release, writeClaim: write, failure }
+}
+
+/** Looks for traces of an earlier cluster that no pod would report. */
+async function findTrace ({ pod, dataDir, objects }: PodContext, replicas: number): Promise<string | undefined> {
+  if (!canBootstrapIn(dataDir)) return 'this volume has belonged to a cluster'
+  const { clusterId } = (await objects.readSecret('join')).value
+  if (clusterId !== undefined) return `the Secret ${pod.statefulSet}-join belongs to cluster ${clusterId}`
+  const retained = (await objects.listVolumes()).find(({ ordinal }) => ordinal >= replicas)
+  return retained && `the volume ${retained.name} has no pod, and may have data`
+}
+
+async function explainWait (context: PodContext, reason: WaitReason, { release, failure }: Inquiry): Promise<unknown> {
+  const { pod } = context
+  const explain = (message: string): LockkeeperError => new LockkeeperError(message, { code: reason })
+  const restore = `restore a backup with ${formatKubectl(pod, `exec -i ${pod.name} -- lockkeeper restore --yes -`)}`
+  switch (reason) {
+    case 'KubernetesUnavailable':
+    case 'WaitingForCluster':
+      return failure ?? explain('the only cluster that would take this pod has been superseded, and is about to stop')
+    case 'ScaledDown':
+      return explain('the StatefulSet no longer includes this pod')
+    case 'RestoreIncomplete':
+      return explain('the restore on this pod has not finished. Run the same `lockkeeper restore` command again. If ' +
+        'another cluster has quorum by then, this pod joins it, and keeps its data under another name')
+    case 'ClusterSuperseded':
+      return explain(await describeFencedPod(context, failure))
+    case 'BootstrapDisabled':
+      return explain(`bootstrapping is disabled. Start a pod that has data, or ${restore}`)
+    case 'PreviousClusterFound':
+      return explain(`refusing to bootstrap: ${release?.trace ?? ''}. Start a pod that has data. If all data is ` +
+        `lost, ${restore}, or uninstall the release and delete its volumes`)
+    case 'WaitingForPods': {
+      const { replicas = 0, emptyPods = [] } = release ?? {}
+      const silent = listPodNames(pod, replicas).filter(name => !emptyPods.includes(name))
+      return explain(`cannot bootstrap yet: ${silent.join(', ')} may have data from an earlier cluster. ` +
+        'Every pod must start first. If one stays down, check its events')
+    }
+    case 'WaitingForFounder':
+      return explain('another pod is bootstrapping the cluster. If this persists, check the logs of the others')
+  }
+}
+
+async function describeFencedPod ({ dataDir }: PodContext, offerFailure: unknown): Promise<string> {
+  const member = await readMemberFile(dataDir)
+  const fence = await readFence(dataDir, member)
+  if (!isAdmitted(member) || fence === undefined) return 'the fence has just been lifted'
+  const { message, remediation } = await explainFence(dataDir, member, fence.notice, joinCommandFor(dataDir))
+  const cause = offerFailure === undefined ? '' : `. It cannot yet: ${errorMessage(offerFailure)}`
+  return `${message}. ${remediation}${cause}`
+}

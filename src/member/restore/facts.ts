@@ -1,0 +1,58 @@
+/** Gathers the facts for {@link decideRestore}, and applies a refusal. */
+import { RefusedError } from '../../lib/errors.ts'
+import { urlHost } from '../../lib/net.ts'
+import type { RestoreHost } from './host.ts'
+import { decideRestore } from './rules.ts'
+import type { RestoreConsent, RestoreDecision, RestoreFacts } from './rules.ts'
+import type { LocalCluster, RestoreSource } from './source.ts'
+import { findUnverifiedMembers, selectOwnUrls, surveyClusters } from './survey.ts'
+import type { KnownCluster } from './survey.ts'
+
+/** What the source of a restore records about its cluster. */
+export type SourceCluster = Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'members' | 'peerUrls'>
+
+export interface RestoreSubject {
+  readonly host: Pick<RestoreHost, 'claim'>
+  readonly source: SourceCluster
+  /** The member that the restore replaces. */
+  readonly local: LocalCluster | undefined
+  /** The peer URL of the restored member. */
+  readonly peerUrl: string
+}
+
+/** Returns the addresses at which the cluster of a plain snapshot may be running. Other sources name their cluster. */
+export function listSnapshotPeerUrls ({ clusterId, peerUrls }: SourceCluster): readonly string[] {
+  return clusterId === undefined ? peerUrls : []
+}
+
+/** Surveys the known clusters and, in a pod, the release. Changes nothing. */
+export async function gatherFacts (
+  known: readonly KnownCluster[], { host, source, local, peerUrl }: RestoreSubject
+): Promise<RestoreFacts> {
+  const release = await host.claim?.read()
+  const localHost = local === undefined ? undefined : urlHost(local.member.peerUrl)
+  const clusters = await surveyClusters(known, { localHost, notices: release?.notices })
+  const snapshotMembers = source.clusterId === undefined ? source.members : []
+  const listed = [...clusters.flatMap(({ memberLists }) => memberLists.flat()), ...snapshotMembers, peerUrl]
+  return {
+    source,
+    local,
+    clusters,
+    unverifiedUrls: await findUnverifiedMembers(listSnapshotPeerUrls(source), clusters),
+    snapshotMembers,
+    ownUrls: await selectOwnUrls([...new Set(listed)], peerUrl),
+    release
+  }
+}
+
+/**
+ * Returns the decision to proceed.
+ * @throws RefusedError otherwise
+ */
+export function requireProceed (
+  facts: RestoreFacts, consent: RestoreConsent
+): Extract<RestoreDecision, { kind: 'proceed' }> {
+  const decision = decideRestore(facts, consent)
+  if (decision.kind === 'proceed') return decision
+  throw new RefusedError(`refusing to restore: ${decision.message}`, { code: decision.code })
+}

@@ -1,0 +1,106 @@
+/** An in-memory Kubernetes API for one release, and pods that use it. */
+import type { AppsV1Api, CoreV1Api } from '@kubernetes/client-node'
+import { pino } from 'pino'
+import type { RunFlags } from '../../src/config/options.ts'
+import { errorCode, LockkeeperError } from '../../src/lib/errors.ts'
+import type { KubernetesCall } from '../../src/lib/kubernetes.ts'
+import type { Claim } from '../../src/member/kubernetes/claim.ts'
+import type { PodContext, PodDeps } from '../../src/member/kubernetes/context.ts'
+import { ReleaseObjects } from '../../src/member/kubernetes/objects.ts'
+import { prepareStart } from '../../src/member/kubernetes/start.ts'
+import { describePod } from './pod.ts'
+import { createVirtualClock } from './virtual-clock.ts'
+
+interface ConfigMap {
+  readonly metadata?: { readonly resourceVersion?: string }
+  readonly data?: Record<string, string>
+}
+
+export class FakeKubernetes {
+  mode: 'working' | 'losing responses' | 'down' = 'working'
+  replicas = 2
+  readyReplicas = 0
+  /** The content of every Secret. */
+  secret: Record<string, string> = {}
+  /** The names of the PersistentVolumeClaims. */
+  volumes: string[] = []
+  /** The reasons of the Events so far. */
+  readonly events: string[] = []
+  /** The cluster that has quorum, and would take any pod. */
+  offeredId: string | undefined
+  #configMap: ConfigMap | undefined
+  #version = 0
+
+  get claim (): Claim | undefined {
+    const text = this.#configMap?.data?.['claim.json']
+    return text === undefined ? undefined : JSON.parse(text) as Claim
+  }
+
+  set claim (claim: Claim | undefined) {
+    const metadata = { resourceVersion: String(++this.#version) }
+    this.#configMap = claim && { metadata, data: { 'claim.json': JSON.stringify(claim) } }
+  }
+
+  readonly #call: KubernetesCall = async run => {
+    if (this.mode === 'down') throw new Error('connection refused')
+    const write = async ({ body }: { body: ConfigMap }): Promise<ConfigMap | undefined> => {
+      if (body.metadata?.resourceVersion !== this.#configMap?.metadata?.resourceVersion) return undefined
+      this.#configMap = { ...body, metadata: { resourceVersion: String(++this.#version) } }
+      if (this.mode === 'losing responses') throw new Error('connection reset')
+      return this.#configMap
+    }
+    const data = Object.fromEntries(Object.entries(this.secret).map(([key, value]) => [key, btoa(value)]))
+    const core = {
+      readNamespacedConfigMap: async () => this.#configMap,
+      createNamespacedConfigMap: write,
+      replaceNamespacedConfigMap: write,
+      readNamespacedSecret: async () => ({ data }),
+      replaceNamespacedSecret: async ({ body }: { body: { stringData: Record<string, string> } }) => {
+        return Object.assign(this.secret, body.stringData)
+      },
+      readNamespacedPod: async ({ name }: { name: string }) => ({ metadata: { uid: describePod(name).uid } }),
+      listNamespacedPersistentVolumeClaim: async () => ({ items: this.volumes.map(name => ({ metadata: { name } })) }),
+      createNamespacedEvent: async ({ body }: { body: { reason: string } }) => this.events.push(body.reason)
+    }
+    const { replicas, readyReplicas } = this
+    const apps = { readNamespacedStatefulSet: async () => ({ spec: { replicas }, status: { readyReplicas } }) }
+    return run(core as unknown as CoreV1Api, apps as unknown as AppsV1Api)
+  }
+
+  /** Returns a pod that runs no etcd. Each of its reports becomes an Event at once. */
+  createPod (name: string, dataDir: string, deps: Partial<PodDeps> = {}): PodContext {
+    const pod = describePod(name)
+    return {
+      pod,
+      flags: { init: true, etcdFlags: [], listen: { port: 9443 } } as unknown as RunFlags,
+      dataDir,
+      objects: new ReleaseObjects(pod, this.#call),
+      deps: {
+        clock: createVirtualClock(),
+        tryLock: async () => () => undefined,
+        isLocked: async () => false,
+        runNode: async () => undefined,
+        requestOffer: async () => {
+          if (this.offeredId === undefined) throw new LockkeeperError('no quorum', { code: 'NoQuorum' })
+          return this.offeredId
+        },
+        hasQuorum: async () => true,
+        reconcile: async () => true,
+        ...deps
+      },
+      logger: pino({ enabled: false }),
+      report: reason => { this.events.push(reason) },
+      signal: new AbortController().signal
+    }
+  }
+}
+
+/** Lets the pods take one step each, in order. Returns the kind of each action, or the reason for waiting. */
+export async function step (...pods: readonly PodContext[]): Promise<string[]> {
+  const outcomes: string[] = []
+  for (const pod of pods) {
+    const action = await prepareStart(pod).catch((error: unknown) => ({ kind: 'wait', error } as const))
+    outcomes.push(action.kind === 'wait' ? errorCode(action.error) : action.kind)
+  }
+  return outcomes
+}

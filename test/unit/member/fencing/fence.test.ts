@@ -1,0 +1,102 @@
+/** How a start, a sync and `member unfence` apply the rules. */
+import t from 'tap'
+import type { Test } from 'tap'
+import type { FenceReport } from '../../../../src/api/schemas.ts'
+import { checkFence } from '../../../../src/member/fencing/check.ts'
+import type { EtcdProbes } from '../../../../src/member/fencing/check.ts'
+import { enforceFence, NO_EVIDENCE, observeStopped, pollPeers } from '../../../../src/member/fencing/fence.ts'
+import { fenceMember, readFence, readServedAtMs } from '../../../../src/member/fencing/files.ts'
+import { NEVER } from '../../../../src/member/fencing/rules.ts'
+import { unfenceHost } from '../../../../src/member/fencing/unfence.ts'
+import type { JoinContext } from '../../../../src/member/join/context.ts'
+import { pollCluster } from '../../../../src/member/join/phases/resume.ts'
+import { serveReport } from '../../../support/fence-server.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
+import { createMember, member, notice, NOTICE_MS, served, signed } from '../fixtures.ts'
+
+const active = { ...member, etcd: { endpoint: member.clientUrl, ca: undefined, cert: undefined, key: undefined } }
+const fence = { notice, cause: 'notice' } as const
+const SERVED_SINCE = { notices: [], service: served('a', NOTICE_MS + 1) }
+
+async function createBeside (t: Test, report: FenceReport): Promise<string> {
+  const dataDir = await createMember(scratchDirectory(t))
+  await serveReport(t, dataDir, report)
+  return dataDir
+}
+
+/** Polls as a starting member does. The timeout for silent peers either never passes, or has passed already. */
+async function start (t: Test, dataDir: string, timeout: 'never' | 'passed' = 'never'): Promise<void> {
+  t.intercept(performance, 'eventLoopUtilization', { value: () => ({ idle: timeout === 'never' ? 0 : Infinity }) })
+  return pollCluster({ dataDir, runner: { rejoinCommand: 'install member' } } as JoinContext, member, {}, undefined)
+}
+
+t.test('a member does not start if a peer has a notice, nor later without that peer', async t => {
+  const dataDir = await createBeside(t, { notices: [notice] })
+  await t.rejects(start(t, dataDir), { code: 'ClusterSuperseded' })
+  t.same(await readFence(dataDir, member), fence)
+})
+
+t.test('a fenced member waits for a slow peer, whose service record lets it start', async t => {
+  const dataDir = await createBeside(t, SERVED_SINCE)
+  await fenceMember(dataDir, member, fence)
+  await start(t, dataDir, 'passed')
+  t.same([await readFence(dataDir, member), await readServedAtMs(dataDir, member)], [undefined, NOTICE_MS + 1])
+})
+
+t.test('a sync fences a member that is not serving, but never one of an attached cluster', async t => {
+  const dataDir = await createBeside(t, { notices: [notice] })
+  t.same(await checkFence(dataDir, { ...active, standalone: false }), { kind: 'run' })
+  t.same(await checkFence(dataDir, active), { kind: 'stop', fence })
+})
+
+function runningForAnHour (hasQuorum: boolean): EtcdProbes {
+  return { readUptimeMs: async () => 3_600_000, awaitQuorum: async () => hasQuorum }
+}
+
+t.test('without a server, a sync records that the cluster is serving, and stops a member without quorum', async t => {
+  const serving = await createBeside(t, { notices: [notice] })
+  t.same(await checkFence(serving, active, runningForAnHour(true)), { kind: 'run' })
+  t.ok(await readServedAtMs(serving, member) > NOTICE_MS)
+  const leaderless = await createBeside(t, { notices: [notice] })
+  t.same(await checkFence(leaderless, active, runningForAnHour(false)), { kind: 'stop', fence })
+})
+
+t.test('beside a server, a sync does not take the uptime of etcd for service', async t => {
+  const dataDir = await createBeside(t, { notices: [], nonce: 'from the local server' })
+  await checkFence(dataDir, { ...active, peerUrl: 'https://127.0.0.1:2380' }, runningForAnHour(true))
+  t.equal(await readServedAtMs(dataDir, member), NEVER)
+})
+
+t.test('a poll reports a notice as soon as it arrives', async t => {
+  let hasNotice = false
+  await pollPeers(await createBeside(t, { notices: [notice] }), member, { onNotice: () => { hasNotice = true } })
+  t.ok(hasNotice)
+})
+
+t.test('a serving member records that, instead of obeying', async t => {
+  const dataDir = await createMember(scratchDirectory(t))
+  await enforceFence(dataDir, member, { ...NO_EVIDENCE, notices: [notice] }, { service: 'serving', nowMs: 7 })
+  t.same([await readFence(dataDir, member), await readServedAtMs(dataDir, member)], [undefined, 7])
+})
+
+t.test('a notice does not stop the member that has since taken over the directory', async t => {
+  const dataDir = await createMember(scratchDirectory(t), { memberId: '2' })
+  t.same(await enforceFence(dataDir, member, { ...NO_EVIDENCE, notices: [notice] }, observeStopped()),
+    { kind: 'undecided' })
+})
+
+t.test('after an unfence, no earlier notice stops the member, even one from the future', async t => {
+  const dataDir = await createBeside(t, { notices: [notice] })
+  await fenceMember(dataDir, member, { notice: signed('a', 'c', 4e12), cause: 'command' })
+  t.ok(await unfenceHost(dataDir, member, true))
+  t.ok(await readServedAtMs(dataDir, member) > 4e12)
+  t.same(await checkFence(dataDir, active), { kind: 'run' })
+  t.notOk(await unfenceHost(dataDir, member, true), 'a repeat does nothing')
+})
+
+t.test('an unfence is refused while the successor is serving', async t => {
+  const dataDir = await createBeside(t, { notices: [], servingClusterId: 'b' })
+  await fenceMember(dataDir, member, { ...fence, notice: { ...notice, peerUrl: 'https://127.0.0.1:2380' } })
+  await t.rejects(unfenceHost(dataDir, member, false), { code: 'ClusterHasQuorum' })
+  t.ok(await readFence(dataDir, member))
+})

@@ -1,0 +1,118 @@
+import t from 'tap'
+import {
+  assessService, decideFence, findLatest, lastIssueTimeMs, NEVER, quorumLossTimeoutMs, supersedeEarlierRestore,
+  timeAfter
+} from '../../../../src/member/fencing/rules.ts'
+import type { Fence, FenceDecision, FenceFacts, QuorumHistory, Service } from '../../../../src/member/fencing/rules.ts'
+import { replaced } from '../notices.ts'
+
+const HOUR_MS = 3_600_000
+
+t.test('a cluster is serving once it has had quorum for a minute', async t => {
+  const steady: QuorumHistory =
+    { quorum: 'present', observedForMs: HOUR_MS, sinceLostMs: Infinity, etcdUptimeMs: HOUR_MS }
+  const cases: Record<string, [Partial<QuorumHistory>, Service]> = {
+    'steady': [{}, 'serving'],
+    'rebooted 59 s ago': [{ observedForMs: 58_000, etcdUptimeMs: 59_999 }, 'not-serving'],
+    'rebooted a minute ago': [{ observedForMs: 58_000, etcdUptimeMs: 60_000 }, 'serving'],
+    'without quorum': [{ quorum: 'lost' }, 'not-serving'],
+    'regained quorum 59 s ago': [{ sinceLostMs: 59_999 }, 'not-serving'],
+    'regained quorum a minute ago': [{ sinceLostMs: 60_000 }, 'serving'],
+    'in an election': [{ quorum: 'unknown' }, 'interrupted'],
+    'in its first election': [{ quorum: 'unknown', observedForMs: 0, etcdUptimeMs: 0 }, 'not-serving'],
+    'restarting beside its server': [{ quorum: 'unknown', etcdUptimeMs: 0 }, 'interrupted'],
+    'just restarted beside its server': [{ etcdUptimeMs: 1_000 }, 'serving'],
+    'beside a new server': [{ observedForMs: 0 }, 'serving'],
+    'not yet seen by a new server': [{ observedForMs: 0, quorum: 'unknown' }, 'interrupted']
+  }
+  for (const [name, [history, expected]] of Object.entries(cases)) {
+    t.equal(assessService({ ...steady, ...history }), expected, name)
+  }
+})
+
+const [notice, later, future] = [replaced('a', 'b', 100), replaced('a', 'c', 200), replaced('a', 'd', 2_000)]
+const byNotice: Fence = { notice, cause: 'notice' }
+const byCommand: Fence = { notice, cause: 'command' }
+const [RUN, UNDECIDED] = [{ kind: 'run' }, { kind: 'undecided' }] as const
+const stop = (fence: Fence): FenceDecision => ({ kind: 'stop', fence })
+
+function testFence (title: string, cases: Record<string, [Partial<FenceFacts>, FenceDecision]>): void {
+  const starting: FenceFacts = {
+    clusterId: 'a', fence: undefined, notices: [notice], servedAtMs: NEVER, service: 'not-serving',
+    isPeerServing: false, nowMs: 1_000
+  }
+  t.test(title, async t => {
+    for (const [name, [facts, expected]] of Object.entries(cases)) {
+      t.strictSame(decideFence({ ...starting, ...facts }), expected, name)
+    }
+  })
+}
+
+testFence('a notice stops a member unless its cluster has served since', {
+  'never served': [{}, stop(byNotice)],
+  'served before': [{ servedAtMs: 99 }, stop(byNotice)],
+  'served at the same time': [{ servedAtMs: 100 }, RUN],
+  'served since': [{ servedAtMs: 101 }, RUN],
+  'serving': [{ service: 'serving' }, RUN],
+  'in an election': [{ service: 'interrupted' }, UNDECIDED],
+  'in an election, and served since': [{ service: 'interrupted', servedAtMs: 101 }, RUN],
+  'a peer with a slow clock is serving': [{ isPeerServing: true, servedAtMs: 99 }, UNDECIDED],
+  'no notice': [{ notices: [] }, RUN],
+  'a notice against another cluster': [{ notices: [replaced('c', 'b', 100)] }, RUN],
+  'the latest of several': [{ notices: [later, notice] }, stop({ notice: later, cause: 'notice' })]
+})
+
+testFence('a notice from the future stops no member until its time', {
+  'early': [{ notices: [future], nowMs: 1_999 }, UNDECIDED],
+  'due': [{ notices: [future], nowMs: 2_000 }, stop({ notice: future, cause: 'notice' })],
+  'beside one that is due': [{ notices: [future, notice] }, stop(byNotice)]
+})
+
+testFence('a service record lifts the fence of a notice, but not that of a command', {
+  'no record, and the notice is no longer sent': [{ fence: byNotice, notices: [] }, stop(byNotice)],
+  'no record, and etcd has not died yet': [{ fence: byNotice, service: 'serving' }, stop(byNotice)],
+  'a record': [{ fence: byNotice, servedAtMs: 101 }, RUN],
+  'a record, and a later notice':
+    [{ fence: byNotice, servedAtMs: 101, notices: [later] }, stop({ notice: later, cause: 'notice' })],
+  'a command': [{ fence: byCommand, servedAtMs: 101, service: 'serving' }, stop(byCommand)],
+  'a command, and a later notice': [{ fence: byCommand, notices: [later] }, stop(byCommand)]
+})
+
+t.test('the latest notice is found in any order', async t => {
+  t.equal(findLatest([notice, future, later]), future)
+  t.equal(findLatest([future, later, notice]), future)
+  t.equal(findLatest([]), undefined)
+})
+
+t.test('a cluster last issued a notice when it last replaced another', async t => {
+  t.equal(lastIssueTimeMs('b', [replaced('x', 'b', 150), notice, later]), 150)
+  t.equal(lastIssueTimeMs('a', [notice, later]), NEVER)
+})
+
+t.test('a new notice follows all others, even if the clock is behind', async t => {
+  t.equal(timeAfter([notice, later], 1_000), 1_000)
+  t.equal(timeAfter([later, notice], 200), 201)
+  t.equal(timeAfter([], 5), 5)
+})
+
+t.test('of two restores of the same cluster, the later one supersedes the earlier one', async t => {
+  const unrelated = replaced('x', 'c', 300)
+  t.strictSame(supersedeEarlierRestore(notice, 'c', [unrelated, later]),
+    { clusterId: 'b', supersededBy: 'c', peerUrl: later.peerUrl, issuedAt: later.issuedAt })
+  const exceptions: Record<string, Parameters<typeof supersedeEarlierRestore>> = {
+    'not the other way around': [later, 'b', [notice]],
+    'not at the same time': [replaced('a', 'b', 200), 'c', [later]],
+    'not itself': [notice, 'b', [replaced('a', 'b', 200)]],
+    'only once': [notice, 'c', [later, replaced('b', 'c', 200)]],
+    'not a restore of another cluster': [replaced('f', 'b', 100), 'c', [later]],
+    'not on behalf of an ancestor': [notice, 'd', [later]]
+  }
+  for (const [name, args] of Object.entries(exceptions)) t.equal(supersedeEarlierRestore(...args), undefined, name)
+})
+
+t.test('quorum counts as lost after four election timeouts, and no sooner than ten seconds', async t => {
+  t.equal(quorumLossTimeoutMs({ 'election-timeout': '5000' }), 20_000)
+  for (const flags of [{ 'election-timeout': '1000' }, { 'election-timeout': 'x' }, {}, undefined]) {
+    t.equal(quorumLossTimeoutMs(flags), 10_000)
+  }
+})

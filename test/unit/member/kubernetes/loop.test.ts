@@ -1,0 +1,273 @@
+/** A pod's steps and its loop, against an in-memory Kubernetes API. test/integration/node.test.ts has the bootstrap. */
+import { once } from 'node:events'
+import { existsSync } from 'node:fs'
+import { mkdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import type { Test } from 'tap'
+import type { FenceNotice } from '../../../../src/api/schemas.ts'
+import type { NodeOptions } from '../../../../src/member/backend/node.ts'
+import { fenceMember, readFence, saveRecords } from '../../../../src/member/fencing/files.ts'
+import { signRecord } from '../../../../src/member/fencing/records.ts'
+import type { Claim } from '../../../../src/member/kubernetes/claim.ts'
+import { createReporter } from '../../../../src/member/kubernetes/context.ts'
+import type { PodContext, PodDeps } from '../../../../src/member/kubernetes/context.ts'
+import { runPodLoop } from '../../../../src/member/kubernetes/loop.ts'
+import { checkClaim } from '../../../../src/member/kubernetes/notices.ts'
+import { requestOffer } from '../../../../src/member/kubernetes/offer.ts'
+import { HOLD_LOCK } from '../../../../src/member/kubernetes/pod.ts'
+import { reconcile } from '../../../../src/member/kubernetes/reconcile.ts'
+import { openClaim } from '../../../../src/member/kubernetes/restore.ts'
+import { prepareStart } from '../../../../src/member/kubernetes/start.ts'
+import { unfencePods } from '../../../../src/member/kubernetes/unfence.ts'
+import { saveVolumeId, VOLUME_ID_FILE } from '../../../../src/member/kubernetes/volume.ts'
+import { readRestoreRecord, stagingPath, writeRestoreRecord } from '../../../../src/member/restore/commit.ts'
+import { FakeKubernetes, step } from '../../../support/fake-kubernetes.ts'
+import { serveReport } from '../../../support/fence-server.ts'
+import { describePod } from '../../../support/pod.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
+import { advanceUntilSettled, createVirtualClock, flushFileIo } from '../../../support/virtual-clock.ts'
+import type { VirtualClock } from '../../../support/virtual-clock.ts'
+import { ca, createMember, member, notice, NOTICE_MS, otherCa, served, signed } from '../fixtures.ts'
+
+const RECORD = { request: 'backup', clusterId: 'a', revision: 1, targets: [], issuedAtMs: 0 }
+const closed = (clusterId: string, ...notices: FenceNotice[]): Claim =>
+  ({ state: 'closed', clusterId, notices, emptyPods: [] })
+
+/** Returns a pod with the data of a member of cluster `a`, whose etcd is not running. */
+async function createPod (
+  t: Test, claim: Claim | undefined, deps: Partial<PodDeps> = {}
+): Promise<{ api: FakeKubernetes, pod: PodContext }> {
+  const etcd = { endpoint: 'http://127.0.0.1:1', ca: undefined, cert: undefined, key: undefined }
+  const dataDir = await createMember(scratchDirectory(t), { etcd })
+  const walDir = join(dataDir, 'etcd', 'member', 'wal')
+  await mkdir(walDir, { recursive: true })
+  await writeFile(join(walDir, '0.wal'), '')
+  const api = new FakeKubernetes()
+  api.claim = claim
+  return { api, pod: api.createPod('etcd-0', dataDir, deps) }
+}
+
+/** Runs the loop until the test ends. Returns each run of the node, which lasts until its signal aborts. */
+async function runLoop (t: Test, pod: PodContext): Promise<{ clock: VirtualClock, runs: NodeOptions[] }> {
+  const [clock, stop] = [createVirtualClock(flushFileIo), new AbortController()]
+  const runs: NodeOptions[] = []
+  const runNode = async (options: NodeOptions): Promise<void> => {
+    runs.push(options)
+    options.onEvent?.({ kind: 'started', pid: 0, dataDir: pod.dataDir })
+    if (!options.signal.aborted) await once(options.signal, 'abort')
+  }
+  const loop = runPodLoop({ ...pod, signal: stop.signal, deps: { ...pod.deps, clock, runNode } })
+  t.teardown(async () => {
+    stop.abort()
+    await loop
+  })
+  await clock.advance(0)
+  return { clock, runs }
+}
+
+t.test('nothing unsigned keeps a member from starting', async t => {
+  const { api, pod } = await createPod(t, closed('b', signed('a', 'b', NOTICE_MS, otherCa)))
+  t.same(await step(pod), ['start'])
+  api.mode = 'down'
+  t.same(await step(pod), ['start'], 'nor does an outage of the API')
+})
+
+t.test('a superseded pod stays stopped if the claim is deleted', async t => {
+  const { api, pod } = await createPod(t, closed('b', notice))
+  t.same(await step(pod), ['ClusterSuperseded'])
+  api.claim = undefined
+  t.same(await step(pod), ['ClusterSuperseded'])
+})
+
+t.test('a superseded pod moves its data aside only for a cluster that is not superseded too', async t => {
+  const { api, pod } = await createPod(t, closed('c', notice, signed('b', 'c', NOTICE_MS + 1)))
+  api.offeredId = 'b'
+  t.same(await step(pod), ['ClusterSuperseded'])
+  api.offeredId = 'c'
+  t.same(await prepareStart(pod), { kind: 'join', moveAside: member.memberId })
+})
+
+t.test('a member that has left waits for an offer', async t => {
+  const { pod } = await createPod(t, closed('a'))
+  await createMember(pod.dataDir, { phase: 'left' })
+  t.same(await step(pod), ['NoQuorum'])
+})
+
+t.test('a peer\'s service record lifts a fence that did not come from the claim', async t => {
+  const { pod } = await createPod(t, closed('a'))
+  await fenceMember(pod.dataDir, member, { notice, cause: 'notice' })
+  await serveReport(t, pod.dataDir, { notices: [], service: served('a', NOTICE_MS + 1) })
+  t.same(await step(pod), ['start'])
+})
+
+t.test('an unfinished restore serves only once it has the claim, and then needs no API', async t => {
+  const { api, pod } = await createPod(t, closed('e'))
+  await writeRestoreRecord(pod.dataDir, RECORD)
+  await saveVolumeId(pod.dataDir, 'from an earlier wait for a bootstrap')
+  t.same(await step(pod), ['RestoreIncomplete'])
+  api.claim = closed('a')
+  t.same(await step(pod), ['start'])
+  api.mode = 'down'
+  t.same(await step(pod), ['start'])
+  t.has(await readRestoreRecord(pod.dataDir), { clusterId: 'a' }, 'a rerun still resumes, instead of restoring again')
+})
+
+t.test('a half-restored volume does not start', async t => {
+  const { pod } = await createPod(t, closed('a'))
+  for (const dir of [pod.dataDir, await createMember(stagingPath(pod.dataDir))]) await writeRestoreRecord(dir, RECORD)
+  t.same(await step(pod), ['RestoreIncomplete'])
+})
+
+t.test('each trace of an earlier cluster prevents a bootstrap', async t => {
+  const api = new FakeKubernetes()
+  const pod = api.createPod('etcd-0', scratchDirectory(t))
+  t.same(await step(pod, pod), ['decide-again', 'WaitingForPods'])
+  t.same(await step({ ...pod, flags: { ...pod.flags, init: undefined as never } }), ['BootstrapDisabled'])
+  api.secret = { clusterId: 'a' }
+  t.same(await step(pod), ['PreviousClusterFound'], 'a Secret')
+  api.secret = {}
+  api.volumes = ['data-etcd-2']
+  t.same(await step(pod), ['PreviousClusterFound'], 'a retained volume')
+  api.volumes = []
+  await createMember(pod.dataDir)
+  t.same(await step(pod), ['PreviousClusterFound'], 'a state file')
+})
+
+t.test('a volume gives up its ID before it joins, so that its data is never taken for a bootstrap', async t => {
+  const api = new FakeKubernetes()
+  const pod = api.createPod('etcd-0', scratchDirectory(t))
+  await saveVolumeId(pod.dataDir, 'v')
+  api.claim = closed('a')
+  api.offeredId = 'a'
+  t.same(await step(pod), ['join'])
+  t.notOk(existsSync(join(pod.dataDir, VOLUME_ID_FILE)))
+})
+
+t.test('a Secret alone is no offer', async t => {
+  const { api, pod } = await createPod(t, closed('b'))
+  api.secret = { clusterId: 'b' }
+  await t.rejects(requestOffer(pod), { code: 'WaitingForToken' })
+})
+
+t.test('a running member reports a stale claim, and stops for a signed notice', async t => {
+  const { api, pod } = await createPod(t, closed('b', signed('a', 'b', NOTICE_MS, otherCa)))
+  const { clock } = await runLoop(t, pod)
+  t.same([api.events, await readFence(pod.dataDir, member)], [['ClusterIdMismatch'], undefined])
+  api.claim = closed('b', notice)
+  await clock.advance(3_000)
+  t.same(await readFence(pod.dataDir, member), { notice, cause: 'command' })
+})
+
+t.test('a restart never joins', async t => {
+  const { api, pod } = await createPod(t, closed('a'))
+  api.secret = { 'token': 'token', 'ca.crt': ca.cert }
+  const { runs: [run] } = await runLoop(t, pod)
+  t.equal(run!.moveAside, undefined)
+  await t.rejects((run!.token as () => Promise<unknown>)(), { code: 'WaitingForToken' })
+})
+
+t.test('the loop runs no node while the pod is fenced, and replaces it once there is an offer', async t => {
+  const { api, pod } = await createPod(t, closed('b', notice))
+  const { clock, runs } = await runLoop(t, pod)
+  t.same([runs, api.events], [[], ['ClusterSuperseded']])
+  api.offeredId = 'b'
+  await clock.advance(1_000)
+  t.has(runs, [{ moveAside: member.memberId }])
+})
+
+t.test('a restore stops the node for as long as it holds its lock', async t => {
+  const locks = new Set<string>()
+  const { pod } = await createPod(t, closed('a'), { isLocked: async name => locks.has(name) })
+  const { clock, runs } = await runLoop(t, pod)
+  locks.add(HOLD_LOCK)
+  await clock.advance(500)
+  t.same(runs.map(({ signal }) => signal.aborted), [true])
+  locks.clear()
+  await clock.advance(1_000)
+  t.same(runs.map(({ signal }) => signal.aborted), [true, false])
+})
+
+t.test('the loop leaves a volume alone that another process has locked', async t => {
+  const { pod } = await createPod(t, closed('a'), { tryLock: async () => undefined })
+  t.same((await runLoop(t, pod)).runs, [])
+})
+
+t.test('only a member with quorum publishes its notices', async t => {
+  let hasQuorum = false
+  const { api, pod } = await createPod(t, closed('e'), { hasQuorum: async () => hasQuorum })
+  const issued = signed('e', 'a', NOTICE_MS)
+  await saveRecords(pod.dataDir, member, [signRecord(issued, { peerUrls: [], servers: [] }, ca.key)])
+  await checkClaim(pod)
+  t.same(api.claim, closed('e'))
+  hasQuorum = true
+  await checkClaim(pod)
+  t.same(api.claim, closed('a', issued))
+})
+
+t.test('a member without quorum writes no Secret', async t => {
+  const { api, pod } = await createPod(t, closed('a'))
+  t.same([await reconcile(pod, false), api.secret], [false, {}])
+})
+
+t.test('an unfence withdraws the notice, even if the older claim is put back', async t => {
+  const { api, pod } = await createPod(t, closed('b', notice))
+  await step(pod)
+  t.ok(await unfencePods(pod.objects, { dataDir: pod.dataDir, member, caKey: ca.key, isForced: false }))
+  t.has(api.claim, { clusterId: 'a', notices: [notice, { clusterId: 'b', supersededBy: 'a' }] })
+  api.claim = closed('b', notice)
+  t.same(await step(pod), ['start'])
+})
+
+t.test('an unfence stops a cluster that has a ready pod only if forced', async t => {
+  const { api, pod: { objects, dataDir } } = await createPod(t, closed('b', notice))
+  const request = { dataDir, member, caKey: ca.key }
+  api.readyReplicas = 1
+  await t.rejects(unfencePods(objects, { ...request, isForced: false }), { code: 'ClusterHasQuorum' })
+  t.same(api.claim, closed('b', notice))
+  t.ok(await unfencePods(objects, { ...request, isForced: true }))
+})
+
+t.test('of two concurrent restores, one takes the claim, and later ones keep its notices', async t => {
+  const { api, pod: { pod, objects } } = await createPod(t, closed('a'))
+  const claim = openClaim(pod, objects)
+  const restore = async (clusterId: string, predecessorId: string): Promise<number | undefined> =>
+    claim.take({ ...RECORD, clusterId, predecessorId }, atMs => [signed(predecessorId, clusterId, atMs)])
+  api.mode = 'losing responses'
+  t.equal(await restore('b', 'a'), undefined)
+  api.mode = 'working'
+  t.ok(await restore('b', 'a'), 'a lost response does not turn the winner into a loser')
+  await t.rejects(restore('c', 'a'), { code: 'AlreadyRestored' })
+  t.ok(await restore('d', 'b'))
+  t.has(api.claim, { clusterId: 'd', notices: [{ clusterId: 'a' }, { clusterId: 'a' }, { clusterId: 'b' }] })
+})
+
+t.test('a restore sees no lapsed statement and no withdrawn notice', async t => {
+  const withdrawal = signed('b', 'a', NOTICE_MS + 1)
+  const emptyPods = [{ name: 'etcd-1', uid: 'former' }]
+  const { api, pod: { pod, objects } } = await createPod(t, { ...closed('a', notice, withdrawal), emptyPods })
+  api.readyReplicas = 1
+  const { claimedId, readyPods, emptyUrls, notices } = await openClaim(pod, objects).read()
+  t.same([claimedId, readyPods, emptyUrls, notices], ['a', 1, [], [withdrawal]])
+})
+
+t.test('a restore counts a pod as empty only if the pod says so again', async t => {
+  const [current, revived] = [describePod('etcd-1'), describePod('etcd-2')].map(({ name, uid }) => ({ name, uid }))
+  const { api, pod: { pod, objects } } = await createPod(t, { ...closed('a'), emptyPods: [current!, revived!] })
+  for (const name of ['etcd-1', 'etcd-2']) api.createPod(name, '')
+  const clock = createVirtualClock()
+  clock.after(5_000, () => { api.claim = { ...api.claim!, emptyPods: [...api.claim!.emptyPods, current!] } })
+  const { emptyUrls } = await advanceUntilSettled(clock, openClaim(pod, objects, clock).read())
+  t.same(emptyUrls, [`https://etcd-1.${pod.peerDomain}:2380`])
+})
+
+t.test('a routine wait is reported once it has lasted, and any wait only every five minutes', async t => {
+  const [api, clock] = [new FakeKubernetes(), createVirtualClock()]
+  const { objects, logger } = api.createPod('etcd-0', '')
+  const report = createReporter(objects, logger, clock)
+  for (const ms of [20_000, 280_000, 0]) {
+    for (const reason of ['Queued', 'ScaledDown']) report(reason, '')
+    await clock.advance(ms)
+  }
+  t.same(api.events, ['ScaledDown', 'Queued', 'ScaledDown'])
+})

@@ -1,0 +1,13 @@
+import t from 'tap'
+import { isSurplus, listServiceNames } from '../../../../src/member/kubernetes/pod.ts'
+import { describePod } from '../../../support/pod.ts'
+
+t.test('only a pod of this StatefulSet beyond a positive replica count is surplus', async t => {
+  const check = (name: string, replicas: number): boolean => isSurplus(describePod('etcd-0'), name, replicas)
+  t.same([check('etcd-3', 3), check('etcd-2', 3), check('etcd-2', 0), check('other-9', 3), check('etcd-x', 1)],
+    [true, false, false, false, false])
+})
+
+t.test('the certificates cover every name of the client Service', async t => {
+  t.same(listServiceNames(describePod('etcd-0')), ['etcd', 'etcd.db', 'etcd.db.svc', 'etcd.db.svc.cluster.test'])
+})

@@ -1,0 +1,239 @@
+/** The steps of a restore, with real files, but with a fake host and a fake network. */
+import t from 'tap'
+import type { Test } from 'tap'
+import { chooseOnSilence } from '../../../../src/cli/commands/restore.ts'
+import * as errors from '../../../../src/lib/errors.ts'
+import * as disk from '../../../../src/member/etcd/disk.ts'
+import { fenceMember, readFence } from '../../../../src/member/fencing/files.ts'
+import * as orders from '../../../../src/member/fencing/orders.ts'
+import type { InstallContext } from '../../../../src/member/install/context.ts'
+import type { Plan } from '../../../../src/member/install/plan.ts'
+import { applyStep, runTransaction } from '../../../../src/member/install/transaction.ts'
+import { readRestoreRecord, stagingPath, writeRestoreRecord } from '../../../../src/member/restore/commit.ts'
+import type { RestoreClaim, RestoreHost, RestoreTools } from '../../../../src/member/restore/host.ts'
+import type { RestoreRequest } from '../../../../src/member/restore/plan.ts'
+import * as source from '../../../../src/member/restore/source.ts'
+import type { SurveyedCluster } from '../../../../src/member/restore/survey.ts'
+import { readMemberFile } from '../../../../src/member/state/member-file.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
+import { ca, createMember, member, signed, writeData } from '../fixtures.ts'
+import { cluster, M1, M2, M3, RELEASE, responding } from './facts.ts'
+
+const CONTEXT: InstallContext = { signal: new AbortController().signal, onEvent: () => undefined }
+const RESTORED = { ...member, clusterId: 'b' }
+const SILENT = cluster({ ca })
+const LEADERLESS = cluster({ ca, running: [responding(M2)] })
+const SERVING = cluster({ ca, running: [responding(M2)], quorum: 'present' })
+/** A concurrent restore, whose peer URL is lower. */
+const RIVAL = cluster({ ca, clusterId: 'c', running: [responding('https://m0:2380')], quorum: 'present' })
+const BACKUP = {
+  format: 'archive', id: 'backup', clusterId: 'a', members: [M1, M2, M3], peerUrls: [M1, M2, M3], servers: [],
+  cas: { ca, clusterCa: {} }, settings: {}, databaseBytes: 0
+}
+
+/** A host with a member of cluster `a`, on which a backup of that cluster is restored as cluster `b`. */
+class Site {
+  /** What the next survey finds. */
+  clusters = [LEADERLESS]
+  /** What has been done to this member and to the others, in order. */
+  readonly actions: string[] = []
+  claim: RestoreClaim | undefined
+  onStart = async (): Promise<unknown> => undefined
+  readonly dataDir: string
+
+  constructor (dataDir: string) {
+    this.dataDir = dataDir
+  }
+
+  async plan (request: Partial<RestoreRequest> = {}): Promise<Plan> {
+    const { dataDir, actions, claim } = this
+    const stage: RestoreTools['stage'] = async ({ request, targets, predecessorId }) => {
+      await writeData(await createMember(stagingPath(dataDir), RESTORED), 'new')
+      const record = { request, targets, predecessorId, clusterId: 'b', revision: 1, issuedAtMs: 0 }
+      await writeRestoreRecord(stagingPath(dataDir), record)
+    }
+    const start = applyStep('start', async () => {
+      actions.push('start')
+      await this.onStart()
+    })
+    const host = {
+      dataDir,
+      claim,
+      flags: { peerUrl: M1 },
+      etcdFlags: [],
+      check: async () => undefined,
+      hasMember: async () => true,
+      isStopped: async () => false,
+      planTools: async () => ({ steps: [], etcd: {}, stage }),
+      planStop: async () => [applyStep('stop', async () => { actions.push('stop') })],
+      planStart: async () => ({ steps: [start] })
+    } as unknown as RestoreHost
+    const defaults = { newCa: false, pkiDir: undefined, isDrill: false, isForced: false, onSilence: 'refuse' } as const
+    return planRestore({ ...defaults, file: 'backup', host, ...request }, CONTEXT)
+  }
+
+  async restore (request: Partial<RestoreRequest> = {}): Promise<void> {
+    await apply(await this.plan(request))
+  }
+
+  /** Makes this host a pod. */
+  useClaim (take: RestoreClaim['take'] = async () => 1): void {
+    this.claim = { read: async () => ({ ...RELEASE, caCert: ca.cert, notices: [] }), take }
+  }
+}
+
+let site: Site
+
+async function createSite (t: Test, ...clusters: SurveyedCluster[]): Promise<void> {
+  site = new Site(await createMember(scratchDirectory(t)))
+  if (clusters.length > 0) site.clusters = clusters
+}
+
+async function apply ({ steps }: Plan): Promise<void> {
+  await runTransaction(steps, CONTEXT)
+}
+
+async function fail (): Promise<never> {
+  throw new Error('interrupted')
+}
+
+/** Records a delivery, unless it repeats an earlier one. */
+const deliver = (action: string) => async (): Promise<never[]> => {
+  if (!site.actions.includes(action)) site.actions.push(action)
+  return []
+}
+
+const { planRestore } = await t.mockImport<typeof import('../../../../src/member/restore/plan.ts')>(
+  '../../../../src/member/restore/plan.ts', {
+    // Every other module is loaded anew, but error classes must keep their identity.
+    '../../../../src/lib/errors.ts': { ...errors },
+    '../../../../src/member/restore/source.ts': { ...source, openBackup: async () => BACKUP },
+    '../../../../src/member/restore/survey.ts': {
+      surveyClusters: async () => site.clusters,
+      findUnverifiedMembers: async () => [],
+      selectOwnUrls: async () => [M1]
+    },
+    '../../../../src/member/fencing/orders.ts':
+      { ...orders, sendNotice: deliver('notice'), orderStop: deliver('order') },
+    '../../../../src/member/join/preflight/etcd-config.ts': { checkEtcdConfig: async () => undefined },
+    '../../../../src/member/etcd/disk.ts': { ...disk, readFreeSpace: async () => ({ freeBytes: Infinity }) },
+    '../../../../src/member/backup/schedule.ts': { backUpNow: async () => undefined },
+    '../../../../src/member/backup/create.ts': {}
+  })
+
+t.test('--yes does not imply --assume-lost', async t => {
+  t.equal(chooseOnSilence({ yes: true }), 'refuse')
+  t.equal(chooseOnSilence({ assumeLost: true }), 'assume-lost')
+  t.equal(chooseOnSilence({ force: true }), 'assume-lost')
+})
+
+t.test('a restore sends a notice, and no order, before its member starts', async t => {
+  await createSite(t)
+  await site.restore()
+  t.same(site.actions, ['stop', 'notice', 'start'])
+  t.equal(await readRestoreRecord(site.dataDir), undefined)
+})
+
+t.test('a serving cluster refuses a restore at preflight', async t => {
+  await createSite(t, SERVING)
+  await t.rejects(site.plan({ onSilence: 'assume-lost' }), { code: 'ClusterHasQuorum' })
+})
+
+t.test('a cluster that returns after preflight refuses it before the commit', async t => {
+  await createSite(t)
+  const plan = await site.plan()
+  site.clusters = [SERVING]
+  await t.rejects(apply(plan), { code: 'ClusterHasQuorum' })
+  t.has(await readMemberFile(site.dataDir), { clusterId: 'a' })
+})
+
+t.test('silent members refuse a restore unless they are declared lost', async t => {
+  await createSite(t, SILENT)
+  await t.rejects(site.plan(), { code: 'MembersSilent' })
+  await t.resolves(site.restore({ onSilence: 'assume-lost' }))
+})
+
+t.test('the prompt names the silent members', async t => {
+  await createSite(t, SILENT)
+  const plan = await site.plan({ onSilence: 'prompt' })
+  t.match(plan.question, 'm2, m3')
+  await t.resolves(apply(plan))
+})
+
+t.test('the prompt does not cover a member that falls silent later', async t => {
+  await createSite(t)
+  const plan = await site.plan({ onSilence: 'prompt' })
+  site.clusters = [SILENT]
+  await t.rejects(apply(plan), { code: 'MembersSilent' })
+})
+
+t.test('a drill never replaces a member', async t => {
+  await createSite(t)
+  await t.rejects(site.plan({ isDrill: true }), { code: 'DataExists' })
+})
+
+t.test('a forced restore sends orders', async t => {
+  await createSite(t, SILENT)
+  await site.restore({ isForced: true })
+  t.same(site.actions, ['stop', 'order', 'start'])
+})
+
+t.test('a restore that yields fences its own member', async t => {
+  await createSite(t)
+  site.onStart = async () => site.clusters.push(RIVAL)
+  await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
+  t.has(await readFence(site.dataDir, RESTORED), { cause: 'command', notice: { supersededBy: 'c' } })
+})
+
+t.test('a restore whose member has been fenced fails', async t => {
+  await createSite(t)
+  site.onStart = async () => fenceMember(site.dataDir, RESTORED, { notice: signed('b', 'c', 1), cause: 'notice' })
+  await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
+})
+
+t.test('a resumed restore does not start beside a cluster that has recovered', async t => {
+  await createSite(t)
+  site.onStart = fail
+  await t.rejects(site.restore())
+  site.clusters = [SERVING]
+  site.actions.length = 0
+  await t.rejects(site.restore(), { code: 'ClusterHasQuorum' })
+  t.same(site.actions, [])
+})
+
+t.test('in a pod, a restore takes the claim from its predecessor, and then sends orders', async t => {
+  await createSite(t)
+  site.useClaim(async ({ predecessorId }) => site.actions.push(`claim from ${String(predecessorId)}`))
+  await site.restore()
+  t.same(site.actions, ['stop', 'claim from a', 'order', 'start'])
+})
+
+t.test('in a pod, a restore reports a rival instead of yielding', async t => {
+  await createSite(t)
+  site.useClaim()
+  site.onStart = async () => site.clusters.push(RIVAL)
+  await t.rejects(site.restore(), { code: 'SplitBrain' })
+  t.equal(await readFence(site.dataDir, RESTORED), undefined)
+})
+
+t.test('in a pod, a resumed restore that lacks the claim needs its evidence again', async t => {
+  await createSite(t)
+  site.useClaim(fail)
+  await t.rejects(site.restore())
+  site.clusters = [SILENT]
+  await t.rejects(site.plan(), { code: 'MembersSilent' })
+})
+
+t.test('in a pod, a resumed restore checks again after the prompt, before it takes the claim', async t => {
+  await createSite(t)
+  site.useClaim(fail)
+  await t.rejects(site.restore())
+  site.useClaim(async () => site.actions.push('claim'))
+  site.clusters = [SILENT]
+  const plan = await site.plan({ onSilence: 'prompt' })
+  site.clusters = [SERVING]
+  // Like the real members, these obey the claim.
+  site.onStart = async () => { site.clusters = [SILENT] }
+  await t.rejects(apply(plan), { code: 'ClusterHasQuorum' })
+  t.notOk(site.actions.includes('claim'))
+})
