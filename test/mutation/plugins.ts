@@ -6,7 +6,7 @@
  */
 import { readdirSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { basename, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { compileFunction } from 'node:vm'
@@ -15,9 +15,9 @@ import fc from 'fast-check'
 import type { runSeed } from '../sim/run.ts'
 import { Test } from './tap.ts'
 
-const UNIT_DIR = 'test/unit/admission'
+const UNIT_DIR = 'test/unit'
 /** The other tests there exercise the code around the rules, and would make each survivor several times slower. */
-const UNIT_TESTS = /^(?:rules\/.*|cleanup|host-proof|state\/queue)\.test\.ts$/
+const UNIT_TESTS = /^(?:admission\/(?:rules\/.*|cleanup|host-proof|state\/queue)|member\/\w+\/rules)\.test\.ts$/
 const MAX_PROPERTY_RUNS = 300
 const DEADLOCK = 'deadlock'
 const SEEDS_PER_MUTANT = Number(process.env['MUTATE_SEEDS'] ?? 20)
@@ -132,7 +132,8 @@ createRunner.inject = [] as const
 
 /** The mutated module's own tests are the most likely to fail, and those of the other rules are the fastest. */
 function rank (testFile: string, { fileName }: MutantRunOptions['activeMutant']): number {
-  return Number(testFile !== `rules/${basename(fileName, '.ts')}.test.ts`) + Number(!testFile.startsWith('rules/'))
+  const isOwn = fileName.endsWith(testFile.replace('.test.ts', '.ts'))
+  return Number(!isOwn) + Number(!testFile.includes('/rules'))
 }
 
 interface MutantRunOptions {

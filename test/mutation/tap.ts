@@ -1,9 +1,9 @@
 /**
- * The part of tap's API that the admission tests use. tap takes seconds to start and runs once per process, whereas
+ * The part of tap's API that the tests of the rules use. tap takes seconds to start and runs once per process, whereas
  * this runs a test file in milliseconds. Comparisons use tap's own library, and a failed assertion throws.
  */
 import assert from 'node:assert/strict'
-import { hasStrict, match, same } from 'tcompare'
+import { hasStrict, match, same, strict } from 'tcompare'
 
 export class Test {
   readonly #subtests: Array<readonly [name: string, body: (t: Test) => unknown]> = []
@@ -17,6 +17,7 @@ export class Test {
   equal (found: unknown, wanted: unknown): void { assert.ok(found === wanted, 'not equal') }
   not (found: unknown, unwanted: unknown): void { assert.ok(found !== unwanted, 'equal') }
   same (found: unknown, wanted: unknown): void { assert.ok(same(found, wanted).match, 'not the same') }
+  strictSame (found: unknown, wanted: unknown): void { assert.ok(strict(found, wanted).match, 'not the same') }
   match (found: unknown, pattern: unknown): void { assert.ok(match(found, pattern).match, 'no match') }
   hasStrict (found: unknown, wanted: unknown): void { assert.ok(hasStrict(found, wanted).match, 'missing fields') }
   notMatch (found: unknown, pattern: unknown): void { assert.ok(!match(found, pattern).match, 'unexpected match') }
