@@ -72,14 +72,14 @@ t.test('a member whose peers were restored from a backup runs, and reports that 
   t.same(joiner.events('error'), [])
 })
 
-t.test('a fence notice stops members that run as child processes', async t => {
+t.test('a fence notice stops child processes whose cluster has not yet served for a minute', async t => {
   const server = await startServer(t)
   const token = await createJoinToken(server)
   const [secondDir, thirdDir] = [await temporaryDirectory(t), await temporaryDirectory(t)]
   await startVoter(t, `--data-dir=${secondDir}`, '--name=m2', token)
   const third = await startVoter(t, `--data-dir=${thirdDir}`, '--name=m3', token)
   const { clusterId = '' } = await readMemberFile(thirdDir) ?? {}
-  const statement = { clusterId, supersededBy: 'b', peerUrl: 'https://m9:2380', isForced: true }
+  const statement = { clusterId, supersededBy: 'b', peerUrl: 'https://m9:2380' }
   const caKey = await readFile(join(thirdDir, 'pki', 'ca.key'), 'utf8')
   const notice = signNotice({ ...statement, issuedAt: new Date().toISOString() }, caKey)
 

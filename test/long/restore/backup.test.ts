@@ -23,7 +23,8 @@ t.test('a restore on a former node', async t => {
 
   await t.test('changes nothing if the cluster has quorum, or the backup is damaged', async t => {
     const before = await describeHost(first)
-    t.match(await first.run('lockkeeper restore --yes --json backup.tgz'), { code: 3, output: '"ClusterHasQuorum"' })
+    t.match(await first.run('lockkeeper restore --assume-lost --yes --json backup.tgz'),
+      { code: 3, output: '"ClusterHasQuorum"' })
     t.match(await first.run('lockkeeper restore --force --json backup.tgz'), { output: '"ConfirmationRequired"' })
     t.match(await first.run('lockkeeper restore --force --dry-run backup.tgz'), { code: 0, output: second.address })
     t.match(await first.run('lockkeeper restore --no-fence --force -y --json backup.tgz'), { output: '"DataExists"' })
@@ -34,7 +35,7 @@ t.test('a restore on a former node', async t => {
 
   await t.test('has the saved data at a higher revision, and makes watchers resync', async t => {
     await Promise.all([second.cutPower(), third.cutPower()])
-    const output = await first.mustRun('lockkeeper restore --yes --json backup.tgz')
+    const output = await first.mustRun('lockkeeper restore --assume-lost --yes --json backup.tgz')
     t.match(output, new RegExp(`"MembersNotFenced".*${second.address}`))
     t.equal(await readKey(first), 'saved')
     const revision = await writeKey(first, 'other', 'x')
@@ -51,7 +52,8 @@ t.test('a restore on a former node', async t => {
     await Promise.all([second.reboot(), third.reboot()])
     for (const machine of [second, third]) t.not((await machine.run('systemctl restart etcd')).code, 0)
     t.match(await second.run('lockkeeper status'), { code: 1, output: 'install member --rejoin --token-file -' })
-    t.match(await second.run('lockkeeper restore --from-local-data --yes --json'), { output: '"AlreadyRestored"' })
+    t.match(await second.run('lockkeeper restore --from-local-data --assume-lost --yes --json'),
+      { output: '"AlreadyRestored"' })
     await first.boot()
     await waitForVoters(first, 1)
   })
@@ -103,7 +105,7 @@ t.test('a restore on a new host', async t => {
 
   await t.test('fences old members that do not know its address, once it can reach them', async t => {
     await Promise.all([first, second, third].map(async machine => machine.cutPower()))
-    await spare.mustRun('./lockkeeper restore --yes backup.tgz')
+    await spare.mustRun('./lockkeeper restore --assume-lost --yes backup.tgz')
     await spare.reboot()
     await waitForVoters(spare, 1)
     await spare.mustRun(`for host in ${second.address} ${third.address}; do ` +
@@ -130,6 +132,6 @@ t.test('a restore on a host that is waiting to join serves on the standard port'
   await spare.mustRun(`./lockkeeper install member ${token} > log 2>&1 & pid=$!
     until test -e /var/lib/etcd/member.json || ! kill -0 $pid; do sleep 0.1; done; kill -KILL $pid`)
   await Promise.all([first, second, third].map(async machine => machine.cutPower()))
-  await spare.mustRun('./lockkeeper restore --yes backup.tgz')
+  await spare.mustRun('./lockkeeper restore --assume-lost --yes backup.tgz')
   t.equal(await readKey(spare), 'saved')
 })

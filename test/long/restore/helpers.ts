@@ -73,6 +73,12 @@ export async function rejoin (node: Machine, machines: readonly Machine[]): Prom
   await waitForVoters(node, 3)
 }
 
+/** Runs a command on a pseudoterminal, and types `answer` if it prompts. */
+export async function runOnTerminal (machine: Machine, command: string, answer: string): ReturnType<Machine['run']> {
+  return machine.run(`: > typescript; { until grep -qE 'y/N|^Script done' typescript; do sleep 0.1; done
+    echo ${answer}; } | script --quiet --return --flush --command '${command}' typescript`)
+}
+
 /** Runs a command until it prints `step`, then kills it. Returns its output. */
 export async function killAtStep (machine: Machine, command: string, step: string): Promise<string> {
   return machine.mustRun(`: > log; ${command} > log 2>&1 & pid=$!

@@ -7,6 +7,7 @@ import type { Machine } from '../../support/machines.ts'
 import { createToken } from './helpers.ts'
 
 const HAS_QUORUM = { code: 3, output: '"ClusterHasQuorum"' }
+const RESTORE = 'lockkeeper restore --assume-lost --yes'
 
 buildExecutable()
 
@@ -21,15 +22,15 @@ t.test('a restore behind NAT finds the working cluster, and proceeds once that i
   await first.moveBehindNat()
   await first.mustRun(`./lockkeeper install member --init --peer-url https://${first.address}:2380`)
   await first.mustRun('lockkeeper backup single.tgz')
-  t.match(await first.run('lockkeeper restore --yes --json single.tgz'), HAS_QUORUM, 'on its own host')
+  t.match(await first.run(`${RESTORE} --json single.tgz`), HAS_QUORUM, 'on its own host')
 
   // Without servers, these members can be found only through their peer ports.
   const token = await createToken(first, '--no-ca-keys')
   await Promise.all(others.map(async machine => machine.mustRun(`./lockkeeper install member ${token}`)))
   await first.mustRun('lockkeeper backup three.tgz && systemctl stop etcd')
-  t.match(await first.run('lockkeeper restore --yes --json three.tgz'), HAS_QUORUM, 'on the other hosts')
+  t.match(await first.run(`${RESTORE} --json three.tgz`), HAS_QUORUM, 'on the other hosts')
 
   await Promise.all(others.map(async machine => machine.cutPower()))
-  t.notMatch(await first.mustRun('lockkeeper restore --yes three.tgz'), new RegExp(`not fenced:.*${first.address}`))
+  t.notMatch(await first.mustRun(`${RESTORE} three.tgz`), new RegExp(`not fenced:.*${first.address}`))
   await t.resolves(first.mustRun('lockkeeper doctor'))
 })

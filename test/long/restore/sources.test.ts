@@ -66,7 +66,7 @@ await t.test('a plain snapshot', async t => {
   await second.mustRun('systemctl stop etcd; cp /var/lib/etcd/etcd/member/snap/db .; systemctl start etcd')
   await transfer(first, spare, 'plain')
   await transfer(second, spare, 'db')
-  const restore = 'lockkeeper restore --yes --json'
+  const restore = 'lockkeeper restore --assume-lost --yes --json'
 
   await t.test('needs CAs, must be intact, and is refused while its cluster may be running', async t => {
     t.match(await spare.run(`./${restore} plain/snapshot.db`), { code: 2, output: '"CaKeysMissing"' })

@@ -1,7 +1,9 @@
 /** Tests how two clusters with the same data become one again. Requires root, systemd, iproute2 and Go. */
 import t from 'tap'
-import type { FenceReport } from '../../../src/api/schemas.ts'
-import { MIN_SERVING_MS } from '../../../src/member/fencing/rules.ts'
+import type { FenceNotice, FenceReport } from '../../../src/api/schemas.ts'
+import { FENCES_PATH, ORDERS_PATH } from '../../../src/member/fencing/client.ts'
+import { signOrder } from '../../../src/member/fencing/notice.ts'
+import { issueTimeMs, MIN_SERVING_MS } from '../../../src/member/fencing/rules.ts'
 import { createCa } from '../../../src/pki/certificates.ts'
 import { buildEtcdTools } from '../../support/etcd-releases.ts'
 import { buildExecutable } from '../../support/executable.ts'
@@ -23,6 +25,44 @@ async function waitUntilEstablished (machine: Machine): Promise<void> {
     Number(await machine.mustRun('ps -C etcd -o etimes=')) * 1_000 > MIN_SERVING_MS)
 }
 
+async function waitUntilServedSince (machine: Machine, notice: FenceNotice): Promise<void> {
+  await until(`${machine.name} has recorded that it served after the notice`, async () => {
+    const { servedAtMs } = JSON.parse(await machine.mustRun('cat /var/lib/etcd/served.json')) as { servedAtMs: number }
+    return servedAtMs > issueTimeMs(notice)
+  }, 3 * MIN_SERVING_MS)
+}
+
+async function fetchReport (machine: Machine): Promise<FenceReport> {
+  return JSON.parse(await machine.mustRun(`curl -fsk https://127.0.0.1:9443${FENCES_PATH}`)) as FenceReport
+}
+
+/** Returns the notice that the machine's server publishes against a cluster. */
+async function fetchNotice (machine: Machine, clusterId: string): Promise<FenceNotice> {
+  return until(`${machine.name} publishes a notice`, async () =>
+    (await fetchReport(machine)).notices.find(notice => notice.clusterId === clusterId))
+}
+
+/** Posts to the machine's server, and returns the response's body, followed by its status. */
+async function post (machine: Machine, path: string, body: object): Promise<string> {
+  return machine.mustRun(`curl -sk -w '%{http_code}' -H content-type:application/json -d '${JSON.stringify(body)}' ` +
+    `https://127.0.0.1:9443${path}`)
+}
+
+async function waitUntilRefuses (machine: Machine, notice: FenceNotice): Promise<void> {
+  await until(`${machine.name} refuses the notice`, async () =>
+    (await post(machine, FENCES_PATH, notice)).includes('"FenceRefused"'))
+}
+
+async function isFenced (machine: Machine): Promise<boolean> {
+  return (await machine.run('test -e /var/lib/etcd/fenced.json')).code === 0
+}
+
+/** Turns all machines off, and then boots them at once. */
+async function cutSitePower (machines: readonly Machine[]): Promise<void> {
+  await Promise.all(machines.map(async machine => machine.cutPower()))
+  await Promise.all(machines.map(async machine => machine.boot()))
+}
+
 async function waitForMetric (machine: Machine, value: number): Promise<void> {
   const token = await createToken(machine, '--role viewer')
   await until(`${machine.name} reports ${value} split brains`, async () => machine.mustRun(
@@ -37,13 +77,15 @@ t.test('a restore that could not reach a serving cluster', async t => {
   const productionId = await readClusterId(first)
   await first.mustRun('lockkeeper backup backup.tgz')
   await transfer(first, spare, 'backup.tgz')
-  const rules = (verb: string): string =>
-    production.map(({ address }) => `ip rule ${verb} prohibit to ${address}`).join('; ')
-  await spare.mustRun(`${rules('add')}; ./lockkeeper restore --yes backup.tgz`)
+  const changePartition = async (verb: 'add' | 'delete'): Promise<void> => {
+    for (const { address } of production) await spare.exec(['ip', 'rule', verb, 'prohibit', 'to', address])
+  }
+  await changePartition('add')
+  t.match(await spare.run('./lockkeeper restore --yes --json backup.tgz'), { code: 3, output: '"MembersSilent"' })
+  await spare.mustRun('./lockkeeper restore --assume-lost --yes backup.tgz')
   const copyId = await readClusterId(spare)
+  const notice = await fetchNotice(spare, productionId)
   await writeKey(first, 'k', 'acknowledged')
-  const deliver = ({ address }: Machine): string =>
-    `curl -sk -d @notice.json -H content-type:application/json https://${address}:9443/v1beta1/fences`
 
   await t.test('is refused, even by a server that has just restarted or is flooded, and both report it', async t => {
     for (const machine of production) await waitUntilEstablished(machine)
@@ -52,10 +94,9 @@ t.test('a restore that could not reach a serving cluster', async t => {
     await until('the first server has had no view for a while', async () =>
       first.mustRun('for i in $(seq 15); do curl -fsk https://127.0.0.1:9443/readyz && exit 1; sleep 1; done'))
     await second.mustRun('systemctl restart lockkeeper')
-    await spare.mustRun(rules('delete'))
-    for (const machine of production) {
-      await until(`${machine.name} has refused`, async () => machine.mustRun('ls /var/lib/etcd/dismissed.json'))
-    }
+    await changePartition('delete')
+    for (const machine of production) await waitUntilRefuses(machine, notice)
+    for (const machine of production) await waitUntilServedSince(machine, notice)
     await first.mustRun(`${ETCDCTL} del --prefix /lockkeeper/queue/`)
     for (const [machine, otherId] of [[third, copyId], [spare, productionId]] as const) {
       await waitForMetric(machine, 1)
@@ -68,12 +109,7 @@ t.test('a restore that could not reach a serving cluster', async t => {
   await t.test('is still refused after a power cut', async t => {
     await Promise.all(production.map(async machine => machine.reboot()))
     await waitForVoters(first, 3)
-    const report = JSON.parse(await spare.mustRun('curl -sk https://127.0.0.1:9443/v1beta1/fences')) as FenceReport
-    await spare.mustRun(`echo '${JSON.stringify(report.notices[0])}' > notice.json`)
-    for (const machine of production) {
-      const refuses = async (): Promise<string> => spare.mustRun(`${deliver(machine)} | grep FenceRefused`)
-      await t.resolves(until(`${machine.name} refuses`, refuses))
-    }
+    for (const machine of production) await t.resolves(waitUntilRefuses(machine, notice))
   })
 
   await t.test('is stopped by one command on the winner', async t => {
@@ -82,13 +118,35 @@ t.test('a restore that could not reach a serving cluster', async t => {
     await second.mustRun(`lockkeeper fence --yes ${copyId}`)
     t.not((await spare.run('pgrep -x etcd')).code, 0)
     await waitForMetric(third, 0)
-    t.match(await spare.mustRun(deliver(first)), 'FenceRefused')
+    t.match(await post(first, FENCES_PATH, notice), 'FenceRefused')
     await t.resolves(first.mustRun('lockkeeper doctor'), 'a replay of the loser\'s notice reopens nothing')
   })
 
+  await t.test('loses to the later of two `fence` commands that reached no host', async t => {
+    await changePartition('add')
+    await spare.mustRun('lockkeeper member unfence')
+    await waitForVoters(spare, 1)
+    t.match(await spare.mustRun(`lockkeeper fence --yes ${productionId}`), new RegExp(`not confirm.*${third.address}`))
+    const earlier = await until('the copy publishes its new notice', async () => {
+      const published = await fetchNotice(spare, productionId)
+      return issueTimeMs(published) > issueTimeMs(notice) && published
+    })
+    await spare.cutPower()
+    await changePartition('delete')
+    t.match(await second.mustRun(`lockkeeper fence --yes ${copyId}`), new RegExp(`not confirm.*${spare.address}`))
+    await cutSitePower(machines)
+    await waitUntilFenced(spare)
+    for (const machine of production) {
+      await waitUntilRefuses(machine, earlier)
+      t.equal(await readKey(machine), 'acknowledged')
+    }
+  })
+
+  let forcedNotice: FenceNotice
   await t.test('a forced restore stops production, which can be undone', async t => {
     await spare.mustRun('lockkeeper restore --force --yes backup.tgz')
     await Promise.all(production.map(waitUntilFenced))
+    forcedNotice = await fetchNotice(third, productionId)
     t.match(await first.run('lockkeeper status'), { output: 'lockkeeper member unfence' })
     t.match(await first.run('lockkeeper member unfence'), { code: 3, output: 'is serving' })
     await spare.mustRun('systemctl disable --now etcd lockkeeper')
@@ -100,6 +158,45 @@ t.test('a restore that could not reach a serving cluster', async t => {
     await until('the third member is back', async () => readKey(third))
     t.match(await third.run('lockkeeper member unfence'), { code: 0, output: 'is not fenced' })
   })
+
+  await t.test('an order cannot be replayed after `member unfence`', async t => {
+    // This is what an eavesdropper would have captured from the forced restore.
+    const caKey = await third.mustRun('cat /var/lib/etcd/pki/ca.key')
+    const fetchNonce = async (): Promise<string> => until('the server responds', async () =>
+      (await fetchReport(third)).nonce)
+    const order = signOrder(forcedNotice, await fetchNonce(), caKey)
+    t.equal(await post(third, ORDERS_PATH, order), '204')
+    await waitUntilFenced(third)
+    await third.mustRun('lockkeeper member unfence')
+
+    for (const machine of [third, first]) t.match(await post(machine, ORDERS_PATH, order), '"FenceUndecided"')
+    await third.mustRun('systemctl restart lockkeeper')
+    t.match(await post(third, ORDERS_PATH, { ...order, nonce: await fetchNonce() }), '"FenceSignatureInvalid"')
+    t.match(await post(third, ORDERS_PATH, order), '"FenceUndecided"', 'by a server that has restarted')
+    await waitUntilRefuses(third, order.notice)
+    for (const machine of production) t.equal(await readKey(machine), 'acknowledged')
+  })
+
+  await t.test('an abandoned forced restore does not stop production after a power cut of the site', async t => {
+    await Promise.all(production.map(async machine => machine.cutPower()))
+    await spare.mustRun('lockkeeper restore --force --yes backup.tgz')
+    const abandoned = await fetchNotice(spare, productionId)
+    await spare.cutPower()
+    await Promise.all(production.map(async machine => machine.boot()))
+    await until('production is back', async () => writeKey(first, 'k', 'latest'))
+    // The other members can learn this from the first.
+    await waitUntilServedSince(first, abandoned)
+
+    await cutSitePower(machines)
+    await waitForVoters(spare, 1)
+    await waitForMetric(spare, 1)
+    for (const machine of production) {
+      await waitUntilRefuses(machine, abandoned)
+      t.equal(await readKey(machine), 'latest')
+      t.notOk(await isFenced(machine))
+    }
+    t.match(await first.run('lockkeeper doctor --json'), { code: 1, output: '"SplitBrain"' })
+  })
 })
 
 t.test('old members without a server that revive their cluster are reported', async t => {
@@ -109,7 +206,7 @@ t.test('old members without a server that revive their cluster are reported', as
   await first.mustRun('lockkeeper backup backup.tgz')
   await transfer(first, spare, 'backup.tgz')
   await Promise.all([first, second, third].map(async machine => machine.cutPower()))
-  await spare.mustRun('./lockkeeper restore --yes backup.tgz')
+  await spare.mustRun('./lockkeeper restore --assume-lost --yes backup.tgz')
   await Promise.all([second, third].map(async machine => machine.boot()))
   await waitForMetric(spare, 1)
   t.match(await spare.run(`lockkeeper fence --yes ${oldId}`), { code: 1, output: 'systemctl disable --now etcd' })
@@ -127,7 +224,8 @@ t.test('the same backup is restored more than once', async t => {
 
   await t.test('on every host at once, which leaves one cluster', async t => {
     await Promise.all(members.map(async machine => machine.mustRun('systemctl stop etcd')))
-    const results = await Promise.all(members.map(async machine => machine.run('lockkeeper restore --yes backup.tgz')))
+    const restore = 'lockkeeper restore --assume-lost --yes backup.tgz'
+    const results = await Promise.all(members.map(async machine => machine.run(restore)))
     t.same(results.map(({ code }) => code).sort(), [0, 3, 3], results.map(({ output }) => output.slice(-300)).join())
     const winner = members[results.findIndex(({ code }) => code === 0)]!
     const losers = members.filter(machine => machine !== winner)
@@ -139,7 +237,7 @@ t.test('the same backup is restored more than once', async t => {
   await t.test('after a second disaster, which fences the first restore too', async t => {
     await writeKey(first, 'k', 'later')
     await Promise.all(members.map(async machine => machine.cutPower()))
-    await spare.mustRun('./lockkeeper restore --yes backup.tgz')
+    await spare.mustRun('./lockkeeper restore --assume-lost --yes backup.tgz')
     await Promise.all(members.map(async machine => machine.boot()))
     await Promise.all(members.map(waitUntilFenced))
     t.equal(await readKey(spare), 'saved')
@@ -161,7 +259,7 @@ t.test('concurrent restores of a snapshot of a cluster without TLS leave one clu
   }
   for (const machine of machines) await machine.mustRun('etcdctl --command-timeout=60s snapshot save old.db')
   await Promise.all(machines.map(async machine => machine.mustRun('systemctl stop old')))
-  const restore = './lockkeeper restore --yes --pki-dir pki old.db'
+  const restore = './lockkeeper restore --assume-lost --yes --pki-dir pki old.db'
   const results = await Promise.all(machines.map(async machine => machine.run(restore)))
   t.same(results.map(({ code }) => code).sort(), [0, 3, 3], results.map(({ output }) => output.slice(-300)).join())
 })

@@ -20,7 +20,7 @@ t.test('--from-local-data keeps writes that are only in the log, and --new-ca lo
   t.not((await second.run('grep -q unflushed /var/lib/etcd/etcd/member/snap/db')).code, 0, 'the database lacks it')
 
   t.match(await second.run('lockkeeper restore --from-local-data --yes --json'), { output: '"CaKeysMissing"' })
-  const output = await second.mustRun('lockkeeper restore --from-local-data --new-ca --yes --json')
+  const output = await second.mustRun('lockkeeper restore --from-local-data --new-ca --assume-lost --yes --json')
   t.match(output, /"MembersNotFenced".*CA key/, 'a member without the old CA key cannot fence')
   await t.rejects(readKey(second), 'the old client certificate no longer works')
   await second.mustRun('rm -r client && lockkeeper cert issue test --out client')
@@ -43,7 +43,7 @@ t.test('--new-ca fences members that have no server, and an old alarm does not b
   await first.mustRun(`${ETCDCTL} compact --physical ${header.revision} && ${ETCDCTL} defrag`)
   t.match(await first.mustRun(`${ETCDCTL} alarm list`), 'NOSPACE')
   await Promise.all([second.cutPower(), third.cutPower()])
-  await first.mustRun('lockkeeper restore --from-local-data --new-ca --yes')
+  await first.mustRun('lockkeeper restore --from-local-data --new-ca --assume-lost --yes')
   await Promise.all([second.boot(), third.boot()])
   await Promise.all([second, third].map(waitUntilFenced))
   await rejoin(first, [second, third])
@@ -52,7 +52,7 @@ t.test('--new-ca fences members that have no server, and an old alarm does not b
 t.test('a restore that is killed at any step can be run again', async t => {
   const [first, second, third] = await bootCluster(t, { etcdVersion: '3.6.17' })
   await Promise.all([second.cutPower(), third.cutPower()])
-  const restore = 'lockkeeper restore --from-local-data --new-ca --yes'
+  const restore = 'lockkeeper restore --from-local-data --new-ca --assume-lost --yes'
   // Each attempt continues from the state that the previous one left behind.
   const steps = [
     'copying the local data', 'checking that etcd starts', 'move the restored data', 'fence the old members',
