@@ -1,17 +1,21 @@
 /** Checks the chart's bootstrap, its commands, its options and its recovery procedures on a real kubelet. */
 import { spawn } from 'node:child_process'
-import { createPrivateKey, X509Certificate } from 'node:crypto'
+import { createPrivateKey, generateKeyPairSync, X509Certificate } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
+import { signNotice } from '../../../src/member/fencing/notice.ts'
+import { MIN_SERVING_MS } from '../../../src/member/fencing/rules.ts'
 import { buildWorkload } from '../../soak/workload.ts'
 import { until } from '../../support/until.ts'
 import {
-  BLACK_HOLE, BUSYBOX, CHART, ChartRelease, install, listPods, NO_API, RESTRICTED_CONTAINER, run, StaticRelease
+  BUSYBOX, CHART, ChartRelease, install, listPods, NO_API, RESTRICTED_CONTAINER, run, StaticRelease
 } from './release.ts'
 import type { Release } from './release.ts'
 
 const MINUTE_MS = 60_000
 const DATA_MOUNT = { name: 'data', mountPath: '/data' }
+const UNSCHEDULABLE = { nodeSelector: { 'kubernetes.io/hostname': 'missing' } }
+const RESTORE_SNAPSHOT = 'restore --yes --json --new-ca --assume-lost -'
 
 /** Kills the founder while it stages its data, and as it commits. node.test.ts covers each write to the claim. */
 const KILL_FOUNDER = `cd /data; mkdir -p killed
@@ -40,7 +44,7 @@ async function readVolume (release: Release, claimName: string, file: string): P
 
 /** Starts a restore that cannot take the claim, and deletes its pod once the data is in place. */
 async function interruptRestore (release: Release, pod: string, snapshot: Buffer): Promise<void> {
-  const command = `--namespace=${release.namespace} exec --stdin ${pod} -- lockkeeper restore --yes --new-ca -`
+  const command = `--namespace=${release.namespace} exec --stdin ${pod} -- lockkeeper ${RESTORE_SNAPSHOT}`
   const { stdin, stdout } = spawn('kubectl', command.split(' '))
   stdin.end(snapshot)
   let progress = ''
@@ -52,8 +56,31 @@ async function interruptRestore (release: Release, pod: string, snapshot: Buffer
 async function waitForOutage (release: ChartRelease): Promise<void> {
   // The reason depends on which of the surviving server's calls to etcd fails first.
   await release.waitForReason('etcd-0', 'NoQuorum|EtcdUnreachable|TokenStoreUnavailable|ServerUnreachable')
+  await waitUntilNoPodIsReady(release)
+}
+
+async function waitUntilNoPodIsReady (release: Release): Promise<void> {
   await until('no pod is ready', async () =>
     await release.kubectl('get statefulset/etcd --output=jsonpath={.status.readyReplicas}') === '')
+}
+
+/** Waits until the pods report that they are fenced, and their members have stopped. */
+async function waitUntilFenced (release: ChartRelease, ...pods: readonly string[]): Promise<void> {
+  for (const pod of pods) {
+    await release.waitForReason(pod, 'ClusterSuperseded')
+    await until(`${pod} has stopped its member`, async () =>
+      /connection refused/.test(await etcdctl(release, pod, 'get k').catch(String)))
+  }
+}
+
+/** Keeps the pods from joining any cluster, and so from renaming their data, until the next `apply`. */
+async function withholdToken (release: Release): Promise<void> {
+  await release.kubectl('delete secret etcd-join')
+}
+
+/** Matches the output of a command with `--json` that has failed with this code. */
+function errorEvent (code: string): RegExp {
+  return new RegExp(`"kind":"error","code":"${code}"`)
 }
 
 buildWorkload()
@@ -126,32 +153,55 @@ t.test('a running release', async t => {
     await release.kubectl('delete pvc/data-etcd-3')
   })
 
-  await t.test('is restored from the survivor after losing two volumes', async t => {
+  await t.test('after losing two volumes', async t => {
+    const restore = async (): Promise<string> =>
+      String(await release.lockkeeper('etcd-1', 'restore --yes --json --from-local-data'))
     await etcdctl(release, 'etcd-1', 'put k survived')
     await release.loseVolumes('etcd-0', 'etcd-2')
     await waitForOutage(release)
+    await release.waitUntilEmpty('etcd-0', 'etcd-2')
     t.match(await release.lockkeeper('etcd-0', 'doctor').then(String, String), 'Recover from lost quorum')
-    t.notMatch(String(await release.lockkeeper('etcd-1', 'restore --yes --json --from-local-data')), 'MembersNotFenced')
-    await release.waitUntilWhole()
-    t.equal(await etcdctl(release, 'etcd-0', 'get k --print-value-only'), 'survived')
+
+    await t.test('refuses a restore while the pods are silent, although their predecessors were empty', async t => {
+      await release.withPodSpec(UNSCHEDULABLE, async () => {
+        await release.kubectl('delete pod etcd-0 etcd-2')
+        await until('the pods exist', async () => release.kubectl('get pod etcd-0 etcd-2'))
+        const claim = await release.readClaim()
+        const refusal = await restore().catch(String)
+        t.match(refusal, errorEvent('MembersSilent'))
+        t.match(refusal, /etcd-0\..*--assume-lost/)
+        t.notMatch(refusal, '--force')
+        t.same(await release.readClaim(), claim)
+      })
+      await release.kubectl('delete pod --ignore-not-found etcd-0 etcd-2')
+    })
+
+    await t.test('is restored from the survivor without a flag, once the pods state that they are empty', async t => {
+      await release.waitUntilEmpty('etcd-0', 'etcd-2')
+      t.notMatch(await restore(), /MembersNotFenced|MembersSilent/)
+      await release.waitUntilWhole()
+      t.equal(await etcdctl(release, 'etcd-0', 'get k --print-value-only'), 'survived')
+    })
   })
 
-  await t.test('stops a member whose claim goes to another cluster, unless it has served for a minute', async t => {
-    const data = await release.kubectl('get configmap/etcd-claim --output=jsonpath={.data}')
-    const setClaim = async (json: string): Promise<string> =>
-      release.kubectl('patch configmap/etcd-claim --patch', [`{"data": ${json}}`])
-    await sleep(MINUTE_MS)
-    await release.kubectl('delete pod etcd-2')
-    await release.waitUntilWhole()
-    await setClaim(JSON.stringify({ 'claim.json': JSON.stringify({ clusterId: 'abc' }) }))
-    await t.resolves(release.kubectl('wait pod/etcd-2 --for=condition=Ready=false --timeout=1m'), 'after a restart')
-    for (const pod of listPods(3)) await release.waitForReason(pod, 'ClusterIdMismatch')
-    t.equal(await etcdctl(release, 'etcd-0', 'put k served'), 'OK')
-    await release.kubectl('delete pod etcd-1')
-    await t.resolves(until('etcd-0 has stopped its member', async () =>
-      /connection refused/.test(await etcdctl(release, 'etcd-0', 'get k').catch(String))), 'after losing quorum')
-    await setClaim(data)
-    await release.waitUntilWhole()
+  await t.test('reports a claim for another cluster that its CA has not signed, and stops no member', async t => {
+    const clusterId = await release.waitUntilWhole()
+    const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+    const forged = signNotice(
+      { clusterId, supersededBy: 'abc', peerUrl: 'https://other:2380', issuedAt: new Date().toISOString() },
+      String(privateKey.export({ type: 'pkcs8', format: 'pem' })))
+    const data = { 'claim.json': JSON.stringify({ clusterId: 'abc', notices: [forged] }) }
+    await release.kubectl('patch configmap/etcd-claim --patch', [JSON.stringify({ data })])
+    for (const restarted of [['etcd-2'], ['etcd-1'], listPods(3)]) {
+      await release.kubectl('delete pod', restarted)
+      for (const pod of listPods(3)) await release.waitForReason(pod, 'ClusterIdMismatch')
+      t.equal(await release.waitUntilWhole(), clusterId, `after restarting ${restarted.join(', ')}`)
+    }
+    t.notMatch(await release.kubectl('get events'), 'ClusterSuperseded')
+    t.match(await release.kubectl('logs etcd-0'), /delete configmap etcd-claim.*delete pvc/, 'the safe remedy is first')
+
+    await release.kubectl('delete configmap/etcd-claim')
+    t.has(await until('the claim is recreated', async () => release.readClaim()), { clusterId })
   })
 
   await t.test('refuses a restore while it has quorum', async t => {
@@ -162,8 +212,7 @@ t.test('a running release', async t => {
   })
 
   await t.test('refuses a restore or a drill on an empty pod that cannot reach the others', async t => {
-    const hostnames = ['etcd-1', 'etcd-2'].map(pod => `${pod}.${release.peerDomain}`)
-    await release.withPodSpec({ hostAliases: [{ ip: BLACK_HOLE, hostnames }] }, async () => {
+    await release.withPodSpec(release.withoutRouteTo('etcd-1', 'etcd-2'), async () => {
       await release.loseVolumes('etcd-0')
       await release.waitForReason('etcd-0', 'ServerUnreachable')
       await t.rejects(release.lockkeeper('etcd-0', 'restore --yes -', backup), /a pod is ready/)
@@ -174,11 +223,11 @@ t.test('a running release', async t => {
   })
 
   await t.test('is restored from a backup on an empty pod, and the survivor rejoins', async t => {
-    const readClaimUid = async (): Promise<string> => release.kubectl('get cm/etcd-claim -o jsonpath={.metadata.uid}')
-    const claimUid = await readClaimUid()
+    const claimUid = await release.readUid('configmap/etcd-claim')
     await release.loseVolumes('etcd-0', 'etcd-1')
     await waitForOutage(release)
-    t.equal(await readClaimUid(), claimUid, 'the claim outlives the last of the first volumes')
+    await release.waitUntilEmpty('etcd-1')
+    t.equal(await release.readUid('configmap/etcd-claim'), claimUid, 'the claim outlives the first volumes')
     await release.lockkeeper('etcd-0', 'restore --yes -', backup)
     await release.waitUntilWhole()
     t.equal(await etcdctl(release, 'etcd-2', 'get k --print-value-only'), 'backed-up')
@@ -192,7 +241,8 @@ t.test('a running release', async t => {
       await release.kubectl(`wait --for=delete pod ${listPods(3).slice(replicas).join(' ')} --timeout=2m`)
     }
     await release.waitForReason('etcd-0', 'NoLeader')
-    await release.lockkeeper('etcd-0', 'restore --yes --from-local-data')
+    await t.rejects(release.lockkeeper('etcd-0', 'restore --yes --json --from-local-data'), errorEvent('MembersSilent'))
+    await release.lockkeeper('etcd-0', 'restore --yes --assume-lost --from-local-data')
     await release.lockkeeper('etcd-0', 'restore --yes --force --from-local-data')
     const firstIndex = release.operations.length
     await release.apply()
@@ -203,16 +253,71 @@ t.test('a running release', async t => {
 
   await t.test('does not start over after losing all volumes, until it is reinstalled', async t => {
     await release.loseVolumes(...listPods(3))
-    // A pod that starts before the claim is garbage collected waits for the old members instead.
+    // A pod that starts before the claim is garbage collected keeps it, and waits for the old members instead.
     await release.waitForReason('etcd-0', 'PreviousClusterFound|ServerUnreachable')
-    await release.kubectl('wait --for=delete configmap/etcd-claim --timeout=2m')
+    await release.waitUntilEmpty(...listPods(3))
+    await release.kubectl('delete configmap/etcd-claim')
     await release.kubectl('delete pod', listPods(3))
-    await release.waitForReason('etcd-0', 'PreviousClusterFound')
+    await release.waitUntilEmpty(...listPods(3))
+    for (const pod of listPods(3)) await release.waitForReason(pod, 'PreviousClusterFound')
+    const claimUid = await release.readUid('configmap/etcd-claim')
     await release.uninstall()
     await release.kubectl('delete pvc --selector=app.kubernetes.io/instance=etcd')
     await release.apply()
     await t.resolves(release.kubectl('rollout status statefulset/etcd --timeout=4m'))
+    t.not(await release.readUid('configmap/etcd-claim'), claimUid, 'the claim was collected with the volumes')
   })
+})
+
+t.test('a cluster that a forced restore has fenced', async t => {
+  const release = await install(t, new ChartRelease())
+  const clusterId = await release.waitUntilWhole()
+  await etcdctl(release, 'etcd-0', 'put k backed-up')
+  const backup = await release.lockkeeper('etcd-0', 'backup -')
+  const readValue = async (pod: string): Promise<string> =>
+    until(`${pod} serves`, async () => etcdctl(release, pod, 'get k --print-value-only'))
+
+  async function supersede (): Promise<void> {
+    await withholdToken(release)
+    await release.lockkeeper('etcd-0', 'restore --yes --force -', backup)
+    await waitUntilFenced(release, 'etcd-1', 'etcd-2')
+  }
+
+  await t.test('stops for the claim alone, and `unfence --force` in one pod stops its successor instead', async t => {
+    await etcdctl(release, 'etcd-1', 'put k latest')
+    await release.withPodSpec(release.withoutRouteTo('etcd-1', 'etcd-2'), async () => {
+      await release.kubectl('delete pod etcd-0')
+      // After this long, a member ignores a notice from anywhere but the claim.
+      await sleep(MIN_SERVING_MS)
+      await supersede()
+      t.equal(await readValue('etcd-0'), 'backed-up')
+      await release.kubectl('wait pod/etcd-0 --for=condition=Ready --timeout=1m')
+      await release.kubectl('wait pod/etcd-1 pod/etcd-2 --for=condition=Ready=false --timeout=1m')
+      await t.rejects(release.lockkeeper('etcd-1', 'member unfence'), /refusing to unfence/)
+
+      await release.lockkeeper('etcd-1', 'member unfence --force')
+      await waitUntilFenced(release, 'etcd-0')
+      t.equal(await readValue('etcd-2'), 'latest')
+    })
+    await release.apply()
+    t.equal(await release.waitUntilWhole(), clusterId)
+    t.equal(await readValue('etcd-0'), 'latest')
+  })
+
+  await t.test('keeps its data if the successor is lost, and returns after `unfence` in one pod', async t => {
+    await etcdctl(release, 'etcd-1', 'put k last-copy')
+    await supersede()
+    await release.loseVolumes('etcd-0')
+    await release.apply()
+    await release.kubectl('delete pod etcd-1 etcd-2')
+    await waitUntilFenced(release, 'etcd-1', 'etcd-2')
+    await waitUntilNoPodIsReady(release)
+    await release.lockkeeper('etcd-2', 'member unfence')
+    t.equal(await release.waitUntilWhole(), clusterId)
+    t.equal(await readValue('etcd-0'), 'last-copy')
+  })
+
+  t.same(release.checkHistory(), [], 'it has lost no write')
 })
 
 t.test('a snapshot of another chart is restored, and serves clients that have only a password', async t => {
@@ -230,22 +335,33 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
   await release.kubectl('create secret generic root --from-literal=password=correct')
   await release.apply()
   await release.waitForReason('etcd-0', 'BootstrapDisabled')
-  const restore = async (pod: string): Promise<Buffer> => release.lockkeeper(pod, 'restore --yes --new-ca -', snapshot)
+
+  await t.test('the members that the snapshot lists must be declared lost', async t => {
+    await release.waitUntilEmpty(...listPods(3))
+    const restoring = release.lockkeeper('etcd-0', 'restore --yes --json --new-ca -', snapshot)
+    await t.rejects(restoring, errorEvent('MembersSilent'))
+  })
 
   await t.test('an interrupted restore never serves beside a later one, which has another CA', async t => {
-    // The restore gets as far as the claim, which it may not create.
-    const denyCreate = [{ op: 'replace', path: '/rules/0/resources', value: ['events'] }]
-    await release.kubectl('patch role/etcd --type=json --patch', [JSON.stringify(denyCreate)])
+    // The restore gets as far as the claim, which it may not change.
+    const denyUpdate = [{ op: 'replace', path: '/rules/1/verbs', value: ['get'] }]
+    await release.kubectl('patch role/etcd --type=json --patch', [JSON.stringify(denyUpdate)])
     await interruptRestore(release, 'etcd-1', snapshot)
     await release.kubectl('delete role/etcd')
     await release.apply()
     await release.waitForReason('etcd-1', 'RestoreIncomplete')
-    await restore('etcd-0')
-    await release.kubectl('wait pod/etcd-0 pod/etcd-2 --for=condition=Ready --timeout=3m')
+    await withholdToken(release)
+    await release.lockkeeper('etcd-0', RESTORE_SNAPSHOT, snapshot)
+    await release.kubectl('wait pod/etcd-0 --for=condition=Ready --timeout=3m')
     await release.kubectl('delete configmap/etcd-claim pod/etcd-1')
     await release.waitForReason('etcd-1', 'RestoreIncomplete')
-    await until('the claim is recreated', async () => release.kubectl('get configmap/etcd-claim'))
-    await t.rejects(restore('etcd-1'), /this pod joins it by itself/)
+    await until('the claim is recreated', async () => (await release.readClaim())?.state === 'closed')
+    await t.rejects(release.lockkeeper('etcd-1', RESTORE_SNAPSHOT, snapshot), errorEvent('ClusterHasQuorum'))
+    await t.rejects(release.lockkeeper('etcd-1', `${RESTORE_SNAPSHOT} --force`, snapshot), errorEvent('CannotFence'))
+    t.match(await etcdctl(release, 'etcd-1', 'get k').catch(String), 'connection refused')
+
+    await release.apply()
+    await t.resolves(release.kubectl('wait pod/etcd-1 --for=condition=Ready --timeout=3m'), 'its pod joins by itself')
   })
 
   await release.startClients(t)

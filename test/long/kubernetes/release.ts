@@ -11,6 +11,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { errorMessage } from '../../../src/lib/errors.ts'
 import { VERSION } from '../../../src/lib/version.ts'
+import { parseClaim } from '../../../src/member/kubernetes/claim.ts'
+import type { Claim } from '../../../src/member/kubernetes/claim.ts'
 import { findMembers } from '../../soak/history.ts'
 import type { Operation } from '../../soak/history.ts'
 import { checkPendingMembers, checkRevisions } from '../../soak/rules.ts'
@@ -135,6 +137,16 @@ export abstract class Release {
     await this.kubectl('delete', pods.flatMap(pod => [`pvc/data-${pod}`, `pod/${pod}`]))
   }
 
+  /** Returns the part of a pod spec with which it cannot connect to these pods. They can still connect to it. */
+  withoutRouteTo (...pods: readonly string[]): object {
+    return { hostAliases: [{ ip: BLACK_HOLE, hostnames: pods.map(pod => `${pod}.${this.peerDomain}`) }] }
+  }
+
+  /** Returns the UID of an object such as `pod/etcd-0`. */
+  async readUid (object: string): Promise<string> {
+    return this.kubectl(`get ${object} --output=jsonpath={.metadata.uid}`)
+  }
+
   /** Changes the template of the pods that are created during `action`. */
   async withPodSpec (spec: object, action: () => Promise<unknown>): Promise<void> {
     const original = JSON.parse(await this.kubectl('get statefulset/etcd --output=jsonpath={.spec}')) as
@@ -183,6 +195,21 @@ export class ChartRelease extends Release {
     return run('kubectl', [...exec, '--', 'lockkeeper', ...command.split(' ')], input)
   }
 
+  /** Rejects if the claim does not exist. */
+  async readClaim (): Promise<Claim | undefined> {
+    return parseClaim(await this.kubectl('get configmap/etcd-claim --output=jsonpath={.data.claim\\.json}'))
+  }
+
+  /** Waits until the current instances of these pods have stated in the claim that their volumes are empty. */
+  async waitUntilEmpty (...pods: readonly string[]): Promise<void> {
+    for (const pod of pods) {
+      await until(`${pod} has stated that it is empty`, async () => {
+        const podUid = await this.readUid(`pod/${pod}`)
+        return (await this.readClaim())?.emptyPods.some(({ uid }) => uid === podUid)
+      }, this.timeoutMs)
+    }
+  }
+
   /**
    * Waits until the current instance of a pod has logged why it waits, and optionally has an Event for it.
    * @param reason a regular expression
@@ -190,7 +217,7 @@ export class ChartRelease extends Release {
   async waitForReason (pod: string, reason: string, { hasEvent = true } = {}): Promise<void> {
     await until(`${pod} reports ${reason}`, async () => {
       await sleep(POLL_INTERVAL_MS)
-      const uid = await this.kubectl(`get pod ${pod} --output=jsonpath={.metadata.uid}`)
+      const uid = await this.readUid(`pod/${pod}`)
       const events = await this.kubectl(`get events --field-selector=involvedObject.uid=${uid}`)
       const log = await this.kubectl(`logs ${pod} --container=etcd`)
       const [, logged] = new RegExp(`"event":"pod-waiting","reason":"(${reason})"`).exec(log) ?? []

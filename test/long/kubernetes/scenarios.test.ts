@@ -45,10 +45,8 @@ const SCENARIOS: Record<string, (release: Release) => Promise<unknown>> = {
     }
     await release.apply()
   },
-  'pod 0 starts empty without its peers': async release => {
-    const hostnames = ['etcd-1', 'etcd-2'].map(pod => `${pod}.${release.peerDomain}`)
-    await startEmpty(release, { hostAliases: [{ ip: BLACK_HOLE, hostnames }] }, 'ServerUnreachable')
-  },
+  'pod 0 starts empty without its peers': async release =>
+    startEmpty(release, release.withoutRouteTo('etcd-1', 'etcd-2'), 'ServerUnreachable'),
   'pod 0 starts empty without DNS': async release => startEmpty(release, NO_DNS, 'ServerUnreachable'),
   'pod 0 starts empty without the Kubernetes API': async release =>
     startEmpty(release, NO_API, 'KubernetesUnavailable'),
