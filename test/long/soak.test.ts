@@ -28,8 +28,8 @@ buildWorkload()
 for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
   t.test(`seed ${seed}`, async t => {
     const plan = createPlan(seed)
-    const testbed = await Testbed.boot(t, plan.hostCount, executable)
-    const { history, hosts } = testbed
+    const testbed = await Testbed.boot(t, plan, executable)
+    const { history, machines } = testbed
     const reportDir = join(REPO_ROOT, 'coverage', 'soak', String(seed))
     // Teardown runs in reverse order, so the hosts' disks still exist.
     t.teardown(() => {
@@ -42,19 +42,19 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
 
     t.same(testbed.violations.map(({ name, detail }) => `${name}: ${detail}`), [], 'no promise is broken')
     t.not(checkLinearizability(falsifyRead(history.operations)).length, 0, 'the checker rejects a falsified read')
-    const secrets = [...testbed.tokens.flatMap(extractTokenSecrets), ...hosts.flatMap(readHostSecrets)]
-    const journals = hosts.map(readJournal).join('\n')
+    const secrets = [...testbed.tokens.flatMap(extractTokenSecrets), ...machines.flatMap(readHostSecrets)]
+    const journals = machines.map(readJournal).join('\n')
     t.match(journals, 'Lockkeeper', 'the hosts have journals')
     t.notOk(secrets.some(secret => journals.includes(secret)), 'the journals contain no secrets')
   })
 }
 
-function writeReport ({ history, hosts }: Testbed, directory: string): void {
+function writeReport ({ history, machines }: Testbed, directory: string): void {
   mkdirSync(directory, { recursive: true })
   writeFileSync(join(directory, 'history.json'), JSON.stringify(history))
   writeFileSync(join(directory, 'timeline.txt'), formatTimeline(history))
-  writeFileSync(join(directory, 'timeline.svg'), drawTimeline(history, hosts.map(({ name }) => name)))
-  for (const host of hosts) writeFileSync(join(directory, `${host.name}.log`), readJournal(host))
+  writeFileSync(join(directory, 'timeline.svg'), drawTimeline(history, machines.map(({ name }) => name)))
+  for (const host of machines) writeFileSync(join(directory, `${host.name}.log`), readJournal(host))
 }
 
 /** Reads the journal from the host's disk. Its timestamps are from the same clock as those of the history. */

@@ -80,11 +80,11 @@ export const COMMANDS = {
   },
 
   async restore (operator, host, random) {
-    await operator.restore(host, random.pick(operator.testbed.backups))
+    await operator.restore(host, random.pick(operator.testbed.backups), chooseConsent(random))
   },
 
-  async restoreLocalData (operator, host) {
-    await operator.run(host, `lockkeeper restore --yes --from-local-data ${INSTALLER_TIMEOUT}`)
+  async restoreLocalData (operator, host, random) {
+    await operator.run(host, `lockkeeper restore --yes --from-local-data ${chooseConsent(random)} ${INSTALLER_TIMEOUT}`)
   },
 
   async forceRestore (operator, host, random) {
@@ -93,6 +93,11 @@ export const COMMANDS = {
 } satisfies Record<string, Command>
 
 export type CommandName = keyof typeof COMMANDS
+
+/** An operator who restores usually takes the silent members for lost, rightly or not. */
+function chooseConsent (random: Random): string {
+  return random.oneIn(4) ? '' : '--assume-lost'
+}
 
 /** Reruns the installer on every member, in turn or all at once. */
 async function reinstallAll (operator: Operator, random: Random, flags = ''): Promise<void> {

@@ -1,11 +1,13 @@
 /** Reads the true state of the hosts: from their disks, their processes and etcd, and never from Lockkeeper. */
 import { lstatSync } from 'node:fs'
+import { readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { readWalMetadata } from '../../src/member/etcd/wal.ts'
 import type { Machine } from '../support/machines.ts'
-import { findMembers, nowMs } from './history.ts'
+import { findMembers, nowMs, overlaps } from './history.ts'
 import type { Member } from './history.ts'
+import { mayIssueNotice } from './rules.ts'
 import { ETCDCTL } from './testbed.ts'
 import type { Testbed } from './testbed.ts'
 
@@ -33,6 +35,21 @@ export async function listReplicas ({ hosts }: Testbed): Promise<Replica[]> {
   const replicas = await Promise.all(hosts.filter(host => isInstalled(host, 'etcd')).map(async host =>
     readWalMetadata(join(host.diskDir, 'var/lib/etcd/etcd/member/wal')).then(ids => ({ host, ...ids }), () => [])))
   return replicas.flat()
+}
+
+/**
+ * Reports whether an operator's command has stopped a member, which then waits for `member unfence`. The fence must
+ * date from a `restore` or a `fence`, or from a command on its host whose rollback may have written it again.
+ */
+export async function isStoppedByCommand ({ history }: Testbed, { name, diskDir }: Machine): Promise<boolean> {
+  const path = join(diskDir, 'var/lib/etcd/fenced.json')
+  const fence = await Promise.all([readFile(path, 'utf8'), stat(path)]).catch(() => undefined)
+  if (fence === undefined) return false
+  const [text, { mtimeMs }] = fence
+  const atMs = mtimeMs - Date.now() + nowMs()
+  const commands = history.events.filter(event => event.type !== 'fault' &&
+    (mayIssueNotice(event) || event.hosts.includes(name)) && overlaps(event, { startMs: atMs, endMs: atMs }))
+  return commands.length > 0 && (JSON.parse(text) as { cause: string }).cause === 'command'
 }
 
 /** Returns the host at a member's peer URL. */

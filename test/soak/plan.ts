@@ -4,6 +4,7 @@ import type { CommandName } from './commands.ts'
 import { FAULTS } from './faults.ts'
 import type { FaultName } from './faults.ts'
 import { Random } from './random.ts'
+import type { SiteEventName } from './site.ts'
 
 const ROUND_COUNT = 6
 /** Longer than the minute after which a cluster refuses a fence notice. */
@@ -35,12 +36,18 @@ export interface PlannedCommand extends Step {
   readonly host: number
 }
 
+export interface PlannedSiteEvent {
+  readonly name: SiteEventName
+  readonly random: Random
+}
+
 /** Faults and commands that overlap. When all have ended, the cluster is checked. */
 export interface Round {
   /** The time for which the cluster is first left alone. */
   readonly calmMs: number
   readonly faults: readonly PlannedFault[]
   readonly commands: readonly PlannedCommand[]
+  readonly siteEvent?: PlannedSiteEvent
   /** If false, the next round inherits the damage. */
   readonly isRepaired: boolean
 }
@@ -49,6 +56,8 @@ export interface Plan {
   readonly hostCount: number
   /** The number of hosts that are members before the first round. */
   readonly memberCount: number
+  /** If true, there is one more host, which only the site events use at first. */
+  readonly hasSpare: boolean
   readonly rounds: readonly Round[]
 }
 
@@ -63,7 +72,19 @@ export function createPlan (seed: number): Plan {
     const isRepaired = index === ROUND_COUNT - 1 || !random.oneIn(4)
     return { calmMs: random.oneIn(4) ? CALM_MS : 0, faults, commands, isRepaired }
   })
-  return { hostCount, memberCount, rounds }
+  const hasSpare = random.oneIn(2)
+  return { hostCount, memberCount, hasSpare, rounds: addSiteEvents(random, rounds, hasSpare) }
+}
+
+/** Inserts the rounds in which a spare is forgotten and boots again, or in which the site loses power. */
+function addSiteEvents (random: Random, rounds: readonly Round[], hasSpare: boolean): readonly Round[] {
+  const plan = (name: SiteEventName): Round =>
+    ({ calmMs: 0, faults: [], commands: [], siteEvent: { name, random: random.fork() }, isRepaired: true })
+  const index = random.between(0, rounds.length)
+  if (!hasSpare) return random.oneIn(2) ? rounds.toSpliced(index, 0, plan('sitePowerCut')) : rounds
+  return rounds
+    .toSpliced(index + random.between(0, 2), 0, plan(random.oneIn(3) ? 'bootSpare' : 'sitePowerCut'))
+    .toSpliced(index, 0, plan('forgetSpare'))
 }
 
 function planFaults (random: Random, hostCount: number): PlannedFault[] {

@@ -17,7 +17,8 @@ const WAIT_MS = 10_000
 interface Remedy {
   /** Matches a finding's remediation. */
   readonly pattern: RegExp
-  /** @param argument the pattern's first group */
+  /** Default: always. `argument` is the pattern's first group, as in `apply`. */
+  readonly isWanted?: (testbed: Testbed, argument: string) => boolean
   readonly apply: (operator: Operator, finding: Finding, argument: string) => Promise<unknown>
 }
 
@@ -26,6 +27,12 @@ const runAsPrinted: Remedy['apply'] = async (operator, { host }, command) => ope
 /** The most urgent first. */
 const REMEDIES: readonly Remedy[] = [
   { pattern: /`(lockkeeper fence \w+)`/, apply: async (it, { host }, command) => it.run(host, `${command} --yes`) },
+  {
+    pattern: /To keep cluster (\w+), run `lockkeeper member unfence`/,
+    // The operator keeps the cluster that serves. A member of any other rejoins.
+    isWanted: (testbed, clusterId) => testbed.listServing().has(clusterId),
+    apply: async (operator, { host }) => unfence(operator, host)
+  },
   { pattern: /`etcdctl (downgrade cancel)`/, apply: async (it, { host }, args) => it.run(host, `${ETCDCTL} ${args}`) },
   { pattern: /`(systemctl start lockkeeper|lockkeeper member sync)`/, apply: runAsPrinted },
   { pattern: /`lockkeeper defrag`/, apply: async (operator, { host }) => defragment(operator, host) },
@@ -76,9 +83,9 @@ function chooseAction (testbed: Testbed, diagnosis: Diagnosis, canTry: (key: str
     return canTry('restore') ? { key: 'restore', run: async () => recoverQuorum(operator) } : undefined
   }
   if (isHealthy(diagnosis) && servingCount >= MIN_MEMBERS) return undefined
-  const actions = REMEDIES.flatMap(({ pattern, apply }) => diagnosis.findings.flatMap((finding): Action[] => {
+  const actions = REMEDIES.flatMap(({ pattern, isWanted, apply }) => diagnosis.findings.flatMap((finding): Action[] => {
     const [text, argument = ''] = pattern.exec(finding.remediation) ?? []
-    if (text === undefined) return []
+    if (text === undefined || isWanted?.(testbed, argument) === false) return []
     return [{ key: `${finding.host.name} ${text}`, run: async () => apply(operator, finding, argument) }]
   }))
   if (isHealthy(diagnosis)) {
@@ -118,6 +125,11 @@ async function startOrRemove (operator: Operator, host: Machine, memberId: strin
   if (replacement !== undefined) await addMember(operator, replacement)
 }
 
+/** "etcd.service retries every few seconds." */
+async function unfence (operator: Operator, host: Machine): Promise<void> {
+  if ((await operator.run(host, 'lockkeeper member unfence')).code === 0) await sleep(WAIT_MS)
+}
+
 /** "Restart these members one at a time." */
 async function reinstallAll (operator: Operator): Promise<void> {
   for (const host of [...operator.testbed.listServing().values()].flat()) {
@@ -136,8 +148,8 @@ async function recoverQuorum (operator: Operator): Promise<void> {
   const { testbed } = operator
   const { hosts, backups } = testbed
   const survivors = (await listReplicas(testbed)).map(({ host }) => host)
-  // A restore is refused if newer data may exist. This operator knows that it is gone.
-  for (const flags of ['', '--force']) {
+  // A restore is refused if members are silent, or if newer data may exist. This operator knows that both are gone.
+  for (const flags of ['--assume-lost', '--force']) {
     for (const host of survivors) {
       const command = `lockkeeper restore --yes --from-local-data ${flags} ${INSTALLER_TIMEOUT}`
       if ((await operator.run(host, command)).code === 0 || countServing(testbed) > 0) return

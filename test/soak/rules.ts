@@ -1,11 +1,13 @@
 /** Judges a finished history. These functions perform no I/O, and each returns a description of every violation. */
 import { findMembers, listSpans, overlaps } from './history.ts'
-import type { Event, History, Member, Operation } from './history.ts'
+import type { Event, History, Member, Operation, Span } from './history.ts'
 
 /** A cluster that has served for a minute must survive a restore. The rest is a margin. */
 const ESTABLISHED_MS = 65_000
 /** How long after a fault or a command its host may still go down because of it. */
 const AFTERMATH_MS = 5_000
+/** A server records every ten seconds that its cluster is serving. The rest is a margin. */
+const RECORDING_MS = 15_000
 
 /** Finds the member lists with more than one member that does not vote yet (I1). */
 export function checkPendingMembers (operations: readonly Operation[]): string[] {
@@ -37,7 +39,7 @@ export function checkRevisions (operations: readonly Operation[]): string[] {
 
 /**
  * Finds the established clusters that stopped for good, although a majority of their voters was left alone and no
- * operator forced it. Their writes since the backup are lost. Expects one cluster to be serving at the end.
+ * command was forcing it. Their writes since the backup are lost. Expects one cluster to be serving at the end.
  */
 export function checkRestores ({ operations, events }: History): string[] {
   const spans = listSpans(operations)
@@ -46,9 +48,9 @@ export function checkRestores ({ operations, events }: History): string[] {
   return superseded.flatMap(({ clusterId, endMs }) => {
     const restore = events.findLast(event => isRestore(event) && event.startMs < endMs)
     if (restore === undefined) return []
-    const period = { startMs: restore.startMs - ESTABLISHED_MS, endMs }
+    const period = { startMs: endMs - ESTABLISHED_MS, endMs }
     const disturbances = events.filter(event => overlaps({ ...event, endMs: event.endMs + AFTERMATH_MS }, period))
-    if (disturbances.some(isForced)) return []
+    if (disturbances.some(event => isForced(event) && event.endMs + AFTERMATH_MS >= endMs)) return []
     const voters = findMembers(operations, clusterId, endMs).filter(({ isLearner }) => !isLearner)
     const undisturbed = voters.filter(({ name }) => !disturbances.some(({ hosts }) => hosts.includes(name)) &&
       spans.some(span => span.host === name && span.clusterId === clusterId && span.startMs <= period.startMs &&
@@ -56,6 +58,33 @@ export function checkRestores ({ operations, events }: History): string[] {
     if (!isMajority(undisturbed, voters)) return []
     return `the restore on ${restore.hosts.join()} stopped cluster ${clusterId}, which had served for over a minute`
   })
+}
+
+/**
+ * Lists the clusters that have served since every notice, each with the hosts that have had time to record that. No
+ * notice may keep such a cluster down.
+ */
+export function listServiceWitnesses ({ operations, events }: History): Map<string, string[]> {
+  const lastNoticeMs = Math.max(...events.filter(mayIssueNotice).map(({ endMs }) => endMs))
+  const witnesses = new Map<string, string[]>()
+  for (const { clusterId, host } of listSpans(operations).filter(span => hasRecorded(span, events, lastNoticeMs))) {
+    witnesses.set(clusterId, [...witnesses.get(clusterId) ?? [], host])
+  }
+  return witnesses
+}
+
+/** Reports whether an established span has a period after `sinceMs` in which its host was left alone to record it. */
+function hasRecorded ({ host, startMs, endMs }: Span, events: readonly Event[], sinceMs: number): boolean {
+  let fromMs = Math.max(sinceMs, startMs + ESTABLISHED_MS)
+  for (const event of events.filter(({ hosts }) => hosts.includes(host)).sort((a, b) => a.startMs - b.startMs)) {
+    if (event.startMs < fromMs + RECORDING_MS) fromMs = Math.max(fromMs, event.endMs)
+  }
+  return fromMs + RECORDING_MS <= endMs
+}
+
+/** Reports whether an event is a `restore` or a `fence`. Even one that fails may leave a notice, or stop a member. */
+export function mayIssueNotice (event: Event): boolean {
+  return isRestore(event) || isForced(event)
 }
 
 function isRestore ({ detail }: Event): boolean {

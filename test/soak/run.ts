@@ -7,10 +7,12 @@ import { COMMANDS } from './commands.ts'
 import { checkDoctor } from './doctor.ts'
 import { FAULTS, repairExecutable } from './faults.ts'
 import { findMembers, nowMs } from './history.ts'
-import { listReplicas, readHashes } from './observe.ts'
+import { isInstalled, isStoppedByCommand, listReplicas, readHashes } from './observe.ts'
+import type { Replica } from './observe.ts'
 import type { Plan, PlannedCommand, PlannedFault } from './plan.ts'
 import { repair } from './repair.ts'
-import { canFormQuorum, checkPendingMembers, checkRestores, checkRevisions } from './rules.ts'
+import { canFormQuorum, checkPendingMembers, checkRestores, checkRevisions, listServiceWitnesses } from './rules.ts'
+import { SITE_EVENTS } from './site.ts'
 import { Operator } from './testbed.ts'
 import type { Testbed } from './testbed.ts'
 import { checkLinearizability } from './workload.ts'
@@ -26,9 +28,10 @@ export async function runPlan (testbed: Testbed, { memberCount, rounds }: Plan):
   await Promise.all(others.slice(0, memberCount - 1).map(async host => operator.join(host, options)))
   await until('the first members serve', () => [...testbed.listServing().values()].flat().length === memberCount)
   await COMMANDS.backUp(operator, first)
-  for (const { calmMs, faults, commands, isRepaired } of rounds) {
+  for (const { calmMs, faults, commands, siteEvent, isRepaired } of rounds) {
     await sleep(calmMs)
     const startMs = nowMs()
+    if (siteEvent !== undefined) await SITE_EVENTS[siteEvent.name](testbed, siteEvent.random)
     await Promise.all([
       ...faults.map(async fault => inject(testbed, fault)),
       ...commands.map(async command => execute(testbed, command))
@@ -39,6 +42,7 @@ export async function runPlan (testbed: Testbed, { memberCount, rounds }: Plan):
       if (await repairExecutable(host)) testbed.record('remedy', 'repair', [host], 'replace the executable')
     }
     const diagnosis = await checkDoctor(testbed)
+    await checkStaleNotices(testbed)
     if (isRepaired && testbed.violations.length === 0 && await repair(testbed, diagnosis)) await checkHashes(testbed)
     if (testbed.violations.length > 0) break
   }
@@ -69,14 +73,37 @@ async function execute (testbed: Testbed, { name, host, delayMs, random }: Plann
  * @param sinceMs the start of the round. Clusters that had stopped by then are not expected back.
  */
 async function checkRecovery (testbed: Testbed, sinceMs: number): Promise<void> {
-  const healedAtMs = nowMs()
+  await checkServing(testbed, 'recovery', servingIds => {
+    // If none serves, only the newest cluster is expected to, because it may have fenced the others.
+    return servingIds.length > 0 ? servingIds : [...testbed.listServing(sinceMs - 1_000).keys()].slice(-1)
+  })
+}
+
+/** Checks the same of a cluster that has served since every notice, even if another one serves in its place. */
+async function checkStaleNotices (testbed: Testbed): Promise<void> {
+  const witnesses = [...listServiceWitnesses(testbed.history)]
+  await checkServing(testbed, 'a stale notice keeps no cluster down', (_servingIds, replicas) => {
+    // Only a server can show its record to the other members.
+    const servers = replicas.filter(({ host }) => isInstalled(host, 'lockkeeper'))
+    return witnesses
+      .filter(([id, names]) => servers.some(({ clusterId, host }) => clusterId === id && names.includes(host.name)))
+      .map(([id]) => id)
+  })
+}
+
+/** Waits until the expected clusters serve on the voters that have their data and may start, if those are a quorum. */
+async function checkServing (
+  testbed: Testbed, rule: string, listExpected: (servingIds: string[], replicas: readonly Replica[]) => string[]
+): Promise<void> {
+  const startMs = nowMs()
   await until('the members that have their data serve', async () => {
     await sleep(1_000)
-    const serving = testbed.listServing(healedAtMs)
-    // If none serves, only the newest cluster is expected to, because it may have fenced the others.
-    const expected = serving.size > 0 ? serving.keys() : [...testbed.listServing(sinceMs - 1_000).keys()].slice(-1)
-    const replicas = await listReplicas(testbed)
-    for (const clusterId of expected) {
+    const serving = testbed.listServing(startMs)
+    const replicas: Replica[] = []
+    for (const replica of await listReplicas(testbed)) {
+      if (!await isStoppedByCommand(testbed, replica.host)) replicas.push(replica)
+    }
+    for (const clusterId of listExpected([...serving.keys()], replicas)) {
       const members = findMembers(testbed.history.operations, clusterId)
       const voters = replicas.filter(it => members.some(({ id, isLearner }) => id === it.memberId && !isLearner))
       const down = voters.filter(({ host }) => serving.get(clusterId)?.includes(host) !== true)
@@ -85,7 +112,7 @@ async function checkRecovery (testbed: Testbed, sinceMs: number): Promise<void> 
     }
     return true
   }, RECOVERY_MS).catch((error: unknown) => {
-    testbed.reportViolation('recovery', errorMessage((error as Error).cause))
+    testbed.reportViolation(rule, errorMessage((error as Error).cause))
   })
 }
 
@@ -99,7 +126,7 @@ function checkHistory (testbed: Testbed): void {
   const { history } = testbed
   const violationsByRule = {
     'durability': [...checkLinearizability(history.operations), ...checkRevisions(history.operations)],
-    'a serving cluster survives a restore': checkRestores(history),
+    'only a command stops a serving cluster': checkRestores(history),
     'one pending member': checkPendingMembers(history.operations)
   }
   for (const [rule, violations] of Object.entries(violationsByRule)) {

@@ -8,6 +8,7 @@ import type { Machine } from '../support/machines.ts'
 import { temporaryDirectory } from '../support/server.ts'
 import { listServing, nowMs } from './history.ts'
 import type { Event, History } from './history.ts'
+import type { Plan } from './plan.ts'
 import { formatEvent } from './timeline.ts'
 import { startClient, WORKLOAD } from './workload.ts'
 
@@ -36,20 +37,26 @@ export class Testbed {
   readonly history: History = { operations: [], events: [] }
   readonly backups: Backup[] = []
   readonly tokens: string[] = []
-  readonly hosts: readonly Machine[]
+  /** The hosts, and the spare if there is one. */
+  readonly machines: readonly Machine[]
+  /** The machines that the operator knows of. A forgotten spare is added when it boots again. */
+  readonly hosts: Machine[]
   /** A directory that outlives every host's disk. */
   readonly directory: string
   /** The source of each program, by its path on a host. */
   readonly #programs: Readonly<Record<string, string>>
 
-  private constructor (hosts: readonly Machine[], directory: string, programs: Readonly<Record<string, string>>) {
-    this.hosts = hosts
+  private constructor (
+    machines: readonly Machine[], hostCount: number, directory: string, programs: Readonly<Record<string, string>>
+  ) {
+    this.machines = machines
+    this.hosts = machines.slice(0, hostCount)
     this.directory = directory
     this.#programs = programs
   }
 
-  /** Boots `hostCount` hosts with the programs, but without a cluster. */
-  static async boot (t: Teardown, hostCount: number, executable: string): Promise<Testbed> {
+  /** Boots the machines of a plan with the programs, but without a cluster. */
+  static async boot (t: Teardown, { hostCount, hasSpare }: Plan, executable: string): Promise<Testbed> {
     const tools = await buildEtcdTools()
     const programs = {
       '/root/lockkeeper': executable,
@@ -59,8 +66,9 @@ export class Testbed {
       '/usr/bin/etcdctl': tools,
       '/usr/bin/etcdutl': tools
     }
-    const testbed = new Testbed(await bootMachines(t, hostCount, DISK_SIZE), await temporaryDirectory(t), programs)
-    for (const host of testbed.hosts) {
+    const machines = await bootMachines(t, hasSpare ? hostCount + 1 : hostCount, DISK_SIZE)
+    const testbed = new Testbed(machines, hostCount, await temporaryDirectory(t), programs)
+    for (const host of machines) {
       // The rule for local addresses has priority 0, and would match before those of a partition.
       await host.exec(['sh', '-c', 'ip rule add pref 20 table local && ip rule delete pref 0'])
     }
@@ -69,13 +77,13 @@ export class Testbed {
 
   /** Bootstraps a cluster on the first host, and starts a client on every host. */
   async bootstrap (t: Teardown): Promise<void> {
-    const [first, ...others] = this.hosts as [Machine, ...Machine[]]
+    const [first, ...others] = this.machines as [Machine, ...Machine[]]
     const certDir = join(this.directory, 'client')
     await this.#copyPrograms(first)
     await first.mustRun(`./lockkeeper install member --init && ${ISSUE_CERTIFICATE}`)
     await cp(join(first.diskDir, 'root/client'), certDir, { recursive: true })
     for (const host of others) await this.provision(host)
-    for (const { name, address, namespace } of this.hosts) {
+    for (const { name, address, namespace } of this.machines) {
       // The client shares only the host's network, so it keeps running through a power cut.
       const command = ['ip', 'netns', 'exec', namespace, WORKLOAD]
       t.teardown(startClient({ name, endpoint: `${address}:2379`, certDir, command }, this.history.operations))

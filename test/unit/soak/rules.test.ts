@@ -1,7 +1,9 @@
 import t from 'tap'
 import type { Event, Member, Operation } from '../../soak/history.ts'
 import { createPlan } from '../../soak/plan.ts'
-import { canFormQuorum, checkPendingMembers, checkRestores, checkRevisions } from '../../soak/rules.ts'
+import {
+  canFormQuorum, checkPendingMembers, checkRestores, checkRevisions, listServiceWitnesses
+} from '../../soak/rules.ts'
 
 const HOSTS = ['a', 'b', 'c']
 const VOTERS = HOSTS.map((name): Member => ({ id: name, name, peerUrl: `https://${name}:2380`, isLearner: false }))
@@ -36,7 +38,7 @@ t.test('a revision may go back only between concurrent calls, or across a restor
   t.equal(checkRevisions([put, call(20, { kind: 'put', revision: 5 })]).length, 1, 'two writes share a revision')
 })
 
-t.test('an unforced restore must not stop an established cluster', async t => {
+t.test('only a command that is still running may stop an established cluster', async t => {
   const restore = event('c', 100, 'lockkeeper restore --yes backup.tgz')
   const check = (events: Event[], old = serve('old', HOSTS, 0, 130)): number => {
     const operations = [call(0, { kind: 'members', members: VOTERS }), ...old, ...serve('new', ['c'], 130, 200)]
@@ -45,10 +47,25 @@ t.test('an unforced restore must not stop an established cluster', async t => {
   t.equal(check([restore]), 1)
   t.equal(check([restore, event('c', 120, 'power cut')]), 1, 'a fault on a minority is no excuse')
   t.equal(check([restore, event('a', 125, 'power cut')]), 0, 'a fault took its majority')
-  t.equal(check([event('c', 100, 'lockkeeper restore --yes --force backup.tgz')]), 0)
+  t.equal(check([event('c', 126, 'lockkeeper restore --yes --force backup.tgz')]), 0)
+  t.equal(check([event('c', 100, 'lockkeeper restore --yes --force backup.tgz')]), 1, 'the force has lapsed')
+  t.equal(check([restore, event('a', 40, 'power cut')]), 1, 'a fault that ended over a minute ago is no excuse')
   t.equal(check([restore, event('c', 128, 'lockkeeper fence old --yes')]), 0)
   t.equal(check([restore], [...serve('old', HOSTS, 0, 50), ...serve('old', HOSTS, 70, 130)]), 0, 'a recent outage')
   t.equal(check([restore], serve('old', HOSTS, 0, 99)), 0, 'it had already stopped')
+})
+
+t.test('a host is a witness once it has had time to record that its cluster served after every notice', async t => {
+  const list = (events: Event[], operations = serve('old', HOSTS, 0, 130)): string[] | undefined =>
+    listServiceWitnesses({ operations, events }).get('old')
+  const restore = event('d', 100, 'lockkeeper restore --yes --force backup.tgz')
+  t.same(list([]), HOSTS)
+  t.same(list([restore]), HOSTS)
+  t.same(list([restore, event('a', 112, 'full disk')]), ['b', 'c'])
+  t.same(list([restore, event('a', 125, 'full disk')]), HOSTS, 'a later fault does not erase the record')
+  t.equal(list([restore, event('d', 120, 'lockkeeper fence old --yes')]), undefined)
+  t.equal(list([restore], serve('old', HOSTS, 0, 110)), undefined, 'it stopped right after the notice')
+  t.equal(list([restore], serve('old', HOSTS, 70, 130)), undefined, 'it has not served for a minute')
 })
 
 t.test('a quorum must not depend on whether a learner was promoted', async t => {
@@ -62,4 +79,15 @@ t.test('a seed determines its plan', async t => {
   const describe = (seed: number): string => JSON.stringify(createPlan(seed))
   t.equal(describe(1), describe(1))
   t.not(describe(1), describe(2))
+})
+
+t.test('many plans forget a spare, and each of those boots it again', async t => {
+  const plans = Array.from({ length: 200 }, (_, seed) => createPlan(seed))
+  const kinds = plans.map(({ hasSpare, rounds }) =>
+    [hasSpare ? 'spare:' : 'no spare:', ...rounds.flatMap(({ siteEvent }) => siteEvent?.name ?? [])].join(' '))
+  const expected = [
+    'no spare:', 'no spare: sitePowerCut', 'spare: forgetSpare bootSpare', 'spare: forgetSpare sitePowerCut'
+  ]
+  t.same([...new Set(kinds)].sort(), expected)
+  for (const kind of expected) t.ok(kinds.filter(other => other === kind).length >= plans.length / 10, kind)
 })
