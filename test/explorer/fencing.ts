@@ -1,0 +1,222 @@
+/** Models the wiring in src/member/fencing/, and the commands `fence`, `member unfence` and `--rejoin`. */
+import type { FenceNotice } from '../../src/api/schemas.ts'
+import { lastIssueTimeMs, MIN_SERVING_MS, timeAfter } from '../../src/member/fencing/rules.ts'
+import type { Fence, QuorumHistory } from '../../src/member/fencing/rules.ts'
+import { closeClaim, listNotices, listRivalIds } from '../../src/member/kubernetes/rules.ts'
+import type { Rules } from './rules.ts'
+import {
+  advanceTime, createMember, findNode, findTruth, hasMember, listPeers, listQuorumIds, listReachable, publish,
+  readClock, signNotice, toName, toUrl, union
+} from './world.ts'
+import type { Member, Node, NodeWithMember, Notice, Step, Target, World } from './world.ts'
+
+export function findMember (world: World, name: string): Member {
+  return findNode(world, name).member!
+}
+
+export function describeNotice ({ clusterId, supersededBy }: FenceNotice): string {
+  return `the notice that ${supersededBy} replaced ${clusterId}`
+}
+
+/** Returns the notices with which a node's server responds to a poll. A fenced one relays the notice that it obeys. */
+export function reportNotices ({ member, command }: NodeWithMember): readonly FenceNotice[] {
+  if (member.stage !== 'member' || command?.phase === 'staged') return []
+  return member.fence === undefined ? member.published : [member.fence.notice]
+}
+
+// What servers do by themselves
+
+/** Lists the steps that the servers can take. */
+export function * listServerSteps (world: World, rules: Rules): Generator<Step> {
+  for (const node of world.nodes.filter(hasMember)) {
+    if (!node.isOn || node.member.stage !== 'member' || node.command?.phase === 'staged') continue
+    if (node.member.fence !== undefined) {
+      yield * enforceFence(world, rules, node, node.member.fence.notice)
+      continue
+    }
+    for (const notice of listHeardNotices(world, node)) {
+      if (notice.clusterId === node.member.clusterId) yield * enforceFence(world, rules, node, notice)
+      else yield * fenceEarlierRestore(rules, node, notice)
+    }
+  }
+}
+
+/** Lists the notices that a server receives, or finds on the hosts of its voters and of its own notices' recipients. */
+function listHeardNotices (world: World, node: NodeWithMember): FenceNotice[] {
+  const { clusterId, voters, published } = node.member
+  const heard = new Map<string, FenceNotice>()
+  for (const other of listReachable(world, node)) {
+    if (other === node) continue
+    const isVoter = voters.includes(other.name)
+    const isRecipient = published.some(({ recipients }) => recipients.includes(other.name))
+    for (const notice of reportNotices(other)) {
+      const isPolled = notice.clusterId === clusterId ? isVoter : isRecipient
+      const isSent = other.member.fence === undefined && (notice as Notice).recipients.includes(node.name)
+      if (isPolled || isSent) heard.set(notice.signature, notice)
+    }
+  }
+  return [...heard.values()]
+}
+
+function observeQuorum ({ hasQuorum, isServing }: Node): QuorumHistory {
+  const sinceLostMs = isServing ? MIN_SERVING_MS : 0
+  return { quorum: hasQuorum ? 'present' : 'lost', sinceLostMs, observedForMs: sinceLostMs, etcdUptimeMs: sinceLostMs }
+}
+
+function readServedAtMs ({ clusterId, servedAtMs, published }: Member): number {
+  return Math.max(servedAtMs, lastIssueTimeMs(clusterId, published))
+}
+
+function * enforceFence (world: World, rules: Rules, node: NodeWithMember, notice: FenceNotice): Generator<Step> {
+  const { name, member, hasQuorum } = node
+  const peers = listPeers(world, node)
+  const servedAtMs = Math.max(...peers.map(peer => readServedAtMs(peer.member)))
+  const decision = rules.decideFence({
+    clusterId: member.clusterId,
+    fence: member.fence,
+    notices: [notice],
+    servedAtMs,
+    service: rules.assessService(observeQuorum(node)),
+    nowMs: readClock(world, node),
+    isPeerServing: peers.some(peer => peer !== node && peer.isServing),
+    hasQuorum,
+    dismissed: peers.filter(peer => peer === node || peer.hasQuorum).flatMap(peer => peer.member.dismissed)
+  })
+  const change = (action: string, changes: Partial<Member>): Step => ({
+    label: `${name} ${action} ${describeNotice(notice)}`,
+    actor: 'server',
+    apply: next => { Object.assign(findMember(next, name), changes) }
+  })
+  const isFenced = member.fence !== undefined
+  if (decision.kind === 'stop' && !isFenced) {
+    yield change('stops for', { fence: decision.fence })
+  } else if (decision.kind === 'run' && isFenced) {
+    yield change('starts again, despite', { fence: undefined, servedAtMs })
+  } else if (decision.kind === 'run' && servedAtMs > readServedAtMs(member)) {
+    yield change('saves a peer\'s service record, on receiving', { servedAtMs })
+  } else if (decision.kind === 'dismiss' && !member.dismissed.some(other => other.signature === notice.signature)) {
+    yield change('refuses', { dismissed: [...member.dismissed, decision.notice] })
+  }
+}
+
+function * fenceEarlierRestore (rules: Rules, node: NodeWithMember, other: FenceNotice): Generator<Step> {
+  const { name, member: { clusterId, published } } = node
+  if (!node.hasQuorum || node.command !== undefined) return
+  const statement = rules.supersedeEarlierRestore(other, clusterId, published)
+  if (statement === undefined) return
+  const own = published.find(notice => notice.clusterId === other.clusterId)!
+  const recipients = union([toName(other.peerUrl)], own.recipients)
+  const notice = signNotice({ ...statement, recipients, isForced: false })
+  yield {
+    label: `${name} learns of an earlier restore, and publishes ${describeNotice(notice)}`,
+    actor: 'server',
+    apply: next => { publish(findMember(next, name), [notice]) }
+  }
+}
+
+// What commands have in common
+
+/** Returns the notices with which the cluster on a node supersedes others now. That counts as serving. */
+export function issueNotices (world: World, node: Node, targets: readonly Target[], isForced: boolean): Notice[] {
+  const { clusterId: supersededBy, fence } = node.member!
+  advanceTime(world)
+  Object.assign(findTruth(world, supersededBy), { anyServedAtMs: world.nowMs, majorityServedAtMs: world.nowMs })
+  const earlier = [...listNotices(world.claim)]
+  if (fence !== undefined) earlier.push(fence.notice)
+  const issuedAt = new Date(timeAfter(earlier, readClock(world, node))).toISOString()
+  return targets.map(({ clusterId, peerUrls }) => {
+    const recipients = union(peerUrls.map(toName))
+    return signNotice({ clusterId, supersededBy, peerUrl: toUrl(node.name), issuedAt, recipients, isForced })
+  })
+}
+
+/** Makes the claim name a cluster. Pods that are still empty say so again. */
+export function chooseCluster (world: World, clusterId: string, notices: readonly Notice[]): void {
+  world.claim = { ...closeClaim(world.claim, clusterId, notices), emptyPods: [] }
+}
+
+/** Stops the members that a command can reach now. */
+export function sendOrders (world: World, rules: Rules, from: Node, notices: readonly Notice[]): void {
+  if (rules.storesForce) return
+  for (const { name, member } of listReachable(world, from)) {
+    const notice = notices.find(({ clusterId }) => clusterId === member.clusterId)
+    if (notice?.recipients.includes(name) === true) fenceByCommand(member, notice)
+  }
+}
+
+export function fenceByCommand (member: Member, notice: FenceNotice): void {
+  member.fence = { notice, cause: 'command' }
+}
+
+/** Makes a node a voter of the cluster that has quorum on another. Any data that it had is set aside. */
+export function joinCluster (world: World, name: string, serverName: string): void {
+  const server = findMember(world, serverName)
+  server.voters = union(server.voters, [name])
+  Object.assign(findNode(world, name), { member: createMember(server), command: undefined, isRunning: true })
+}
+
+// Commands
+
+function locateCluster ({ nodes }: World, clusterId: string): Target {
+  const members = nodes.filter(hasMember).filter(({ member }) => member.clusterId === clusterId)
+  return { clusterId, peerUrls: union(...members.map(({ member }) => member.voters)).map(toUrl) }
+}
+
+/** Lists the `fence` commands that would succeed. They run on the first member of each cluster that can. */
+export function * listFenceCommands (world: World, rules: Rules): Generator<Step> {
+  const candidates = world.nodes.filter(hasMember).filter(node => node.hasQuorum && node.reachesApi)
+  for (const ownId of listQuorumIds(candidates)) {
+    const { name } = candidates.find(({ member }) => member.clusterId === ownId)!
+    for (const { clusterId } of world.truths) {
+      const target = locateCluster(world, clusterId)
+      if (clusterId === ownId || target.peerUrls.length === 0) continue
+      yield {
+        label: `\`fence ${clusterId}\` on ${name}, to keep ${ownId}`,
+        apply (next) {
+          const node = findNode(next, name)
+          const notices = issueNotices(next, node, [target], rules.storesForce)
+          publish(findMember(next, name), notices)
+          if (next.platform === 'pods') chooseCluster(next, ownId, notices)
+          sendOrders(next, rules, node, notices)
+        }
+      }
+    }
+  }
+}
+
+/** Lists the `member unfence` commands. They have --force where they need it. */
+export function * listUnfenceCommands (world: World, nodes: readonly Node[] = world.nodes): Generator<Step> {
+  const unfence = world.platform === 'hosts' ? unfenceHost : unfencePod
+  for (const { name, member: { fence }, isOn, reachesApi } of nodes.filter(hasMember)) {
+    if (fence === undefined || !isOn || !reachesApi) continue
+    yield { label: `\`member unfence\` on ${name}`, apply: next => { unfence(next, findNode(next, name), fence) } }
+  }
+}
+
+function unfenceHost (world: World, node: Node, { notice }: Fence): void {
+  const member = node.member!
+  member.servedAtMs = Math.max(member.servedAtMs, timeAfter([notice], readClock(world, node)))
+  member.fence = undefined
+  findTruth(world, member.clusterId).anyServedAtMs = world.nowMs
+}
+
+function unfencePod (world: World, node: Node, { notice }: Fence): void {
+  const { clusterId } = node.member!
+  const rivalIds = listRivalIds(clusterId, [...listNotices(world.claim), notice])
+  if (rivalIds.length === 0) return
+  const peerUrls = world.nodes.map(({ name }) => toUrl(name))
+  const notices = issueNotices(world, node, rivalIds.map(rivalId => ({ clusterId: rivalId, peerUrls })), false)
+  chooseCluster(world, clusterId, notices)
+}
+
+/** Lists the ways in which an operator can add a host that runs no member to a cluster with quorum. */
+export function * listRejoinCommands (world: World): Generator<Step> {
+  for (const node of world.nodes) {
+    if (node.isRunning || node.command !== undefined) continue
+    const servers = listReachable(world, node).filter(server => server.hasQuorum)
+    for (const clusterId of listQuorumIds(servers)) {
+      const server = servers.find(({ member }) => member.clusterId === clusterId)!
+      yield { label: `${node.name} rejoins ${clusterId}`, apply: next => { joinCluster(next, node.name, server.name) } }
+    }
+  }
+}

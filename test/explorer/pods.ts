@@ -1,0 +1,179 @@
+/** Models the loop of a pod in src/member/kubernetes/. A step reads and writes the claim at once: compare-and-swap. */
+import type { Fence } from '../../src/member/fencing/rules.ts'
+import type { Claim } from '../../src/member/kubernetes/claim.ts'
+import type { Pod } from '../../src/member/kubernetes/pod.ts'
+import { listEmptyPods, listNotices } from '../../src/member/kubernetes/rules.ts'
+import type { NoticeFacts, Release, Volume } from '../../src/member/kubernetes/rules.ts'
+import { describeNotice, findMember, joinCluster } from './fencing.ts'
+import type { Rules } from './rules.ts'
+import {
+  addCluster, createMember, findNode, hasMember, listReachable, nextClusterId, publish, takeStep
+} from './world.ts'
+import type { Member, Node, NodeWithMember, Notice, Step, World } from './world.ts'
+
+/** Instead of giving a new pod or volume a new ID, the model replaces the ID of the old one wherever it is stored. */
+const CURRENT_UID = 'current'
+const FORMER_ID = 'former'
+
+function toPod ({ name }: Node): Pod {
+  return { name, uid: CURRENT_UID, namespace: 'default', statefulSet: 'pod', peerDomain: '', passwordFile: undefined }
+}
+
+function toVolumeId (name: string): string {
+  return `volume of ${name}`
+}
+
+/** Gives a pod a new UID. */
+export function renewPodUid (world: World, name: string): void {
+  editClaims(world, claim => {
+    return { ...claim, emptyPods: claim.emptyPods.map(pod => pod.name === name ? { name, uid: FORMER_ID } : pod) }
+  })
+}
+
+/** Gives a pod's volume a new ID. */
+export function renewVolumeId (world: World, name: string): void {
+  editClaims(world, claim => {
+    const namesVolume = claim.state === 'open' && claim.volumeId === toVolumeId(name)
+    return namesVolume ? { ...claim, volumeId: FORMER_ID } : claim
+  })
+}
+
+function editClaims (world: World, edit: (claim: Claim) => Claim): void {
+  world.claim &&= edit(world.claim)
+  world.claimCopy &&= edit(world.claimCopy)
+}
+
+/** Returns the names of the pods that the claim lists as empty, under their current UID. */
+function listStatedEmpty ({ claim, nodes }: World): string[] {
+  return listEmptyPods(claim, new Map(nodes.map(({ name }) => [name, CURRENT_UID])))
+}
+
+/** Returns the names of the pods that state again that they are empty, after a restore has removed their statements. */
+export function listRestatedEmpty (world: World, rules: Rules): string[] {
+  const withdrawn = { ...world, claim: world.claim && { ...world.claim, emptyPods: [] } }
+  return listStatedEmpty(world).filter(name => {
+    const node = findNode(world, name)
+    const step = node.isOn ? findStartStep(withdrawn, rules, node) : undefined
+    return step !== undefined && listStatedEmpty(takeStep(withdrawn, step)).includes(name)
+  })
+}
+
+/** Lists the steps that the pods can take. */
+export function * listPodSteps (world: World, rules: Rules): Generator<Step> {
+  for (const node of world.nodes) {
+    if (!node.isOn || node.command?.phase === 'staged') continue
+    const step = hasMember(node) && node.isRunning
+      ? findRunningStep(world, rules, node)
+      : findClaimFenceStep(world, rules, node) ?? findStartStep(world, rules, node)
+    if (step !== undefined) yield step
+  }
+}
+
+function podStep ({ name }: Node, action: string, apply: (next: World, node: Node) => void): Step {
+  return { label: `${name} ${action}`, actor: 'pod', apply: next => { apply(next, findNode(next, name)) } }
+}
+
+function writeClaim (node: Node, claim: Claim): Step {
+  const state = claim.state === 'open' ? `open for ${claim.founder}` : `closed for ${claim.clusterId}`
+  const emptyPods = claim.emptyPods.map(({ name }) => name).join(', ') || 'none'
+  return podStep(node, `writes the claim (${state}; empty pods: ${emptyPods})`, next => { next.claim = claim })
+}
+
+function obeyClaim (node: Node, fence: Fence): Step {
+  const action = `reads ${describeNotice(fence.notice)} in the claim, and is fenced`
+  return podStep(node, action, next => { findMember(next, node.name).fence = fence })
+}
+
+function readNoticeFacts ({ claim }: World, { clusterId, fence, published }: Member): NoticeFacts {
+  return { clusterId, fence, published, claimed: listNotices(claim) }
+}
+
+function findRunningStep (world: World, rules: Rules, node: NodeWithMember): Step | undefined {
+  const { name: podName, member, hasQuorum, isServing } = node
+  if (!node.reachesApi) return undefined
+  const facts = { ...readNoticeFacts(world, member), podName, claim: world.claim, hasQuorum, isServing }
+  const decision = rules.decideRunningPod(facts)
+  if (decision.kind === 'stop') return obeyClaim(node, decision.fence)
+  if (decision.kind === 'write') return writeClaim(node, decision.claim)
+  if (decision.kind === 'restart') return podStep(node, 'stops its member', (_, pod) => { pod.isRunning = false })
+  if (decision.kind === 'mismatch' || !hasQuorum || world.secretId === member.clusterId) return undefined
+  return podStep(node, `publishes the join token of ${member.clusterId}`, next => { next.secretId = member.clusterId })
+}
+
+function findClaimFenceStep (world: World, rules: Rules, node: Node): Step | undefined {
+  if (!hasMember(node) || !node.reachesApi) return undefined
+  const decision = rules.decideClaimFence(readNoticeFacts(world, node.member))
+  if (decision.kind === 'keep') return undefined
+  if (decision.kind === 'stop') return obeyClaim(node, decision.fence)
+  return podStep(node, `reads ${describeNotice(decision.notice)} in the claim, and lifts its fence`, next => {
+    const member = findMember(next, node.name)
+    member.fence = undefined
+    publish(member, [decision.notice as Notice])
+  })
+}
+
+function readVolume ({ name, member }: Node): Volume {
+  const volumeId = toVolumeId(name)
+  if (member === undefined) return { kind: 'empty', volumeId }
+  const { stage, clusterId, fence } = member
+  if (stage === 'bootstrapped') return { kind: 'bootstrapped', volumeId, clusterId }
+  if (fence !== undefined) return { kind: 'fenced', clusterId }
+  return stage === 'restored' ? { kind: 'restored', clusterId } : { kind: 'member' }
+}
+
+function readRelease (world: World, offeredId: string | undefined): Release {
+  const { claim, nodes, secretId } = world
+  return {
+    claim,
+    claimed: listNotices(claim),
+    replicas: nodes.length,
+    emptyPods: listStatedEmpty(world),
+    trace: secretId === undefined ? undefined : 'the join Secret is filled',
+    offeredId
+  }
+}
+
+function findStartStep (world: World, rules: Rules, node: Node): Step | undefined {
+  const { name } = node
+  const { secretId } = world
+  const server = listReachable(world, node).find(({ hasQuorum, member }) => hasQuorum && member.clusterId === secretId)
+  const decision = rules.decidePodStart({
+    pod: toPod(node),
+    mayBootstrap: true,
+    volume: readVolume(node),
+    release: node.reachesApi ? readRelease(world, server?.member.clusterId) : undefined,
+    clusterId: node.member?.clusterId,
+    secretId
+  })
+  switch (decision.kind) {
+    case 'wait':
+      return undefined
+    case 'write':
+      return writeClaim(node, decision.claim)
+    case 'start':
+      return podStep(node, `starts its member of ${node.member!.clusterId}`, (next, pod) => {
+        findMember(next, name).stage = 'member'
+        pod.isRunning = true
+      })
+    case 'bootstrap':
+      return podStep(node, `bootstraps ${nextClusterId(world)}`, (next, pod) => {
+        pod.member = createMember({ clusterId: addCluster(next), voters: [name], published: [] }, 'bootstrapped')
+      })
+    case 'join':
+      return podStep(node, `joins ${secretId!}`, next => { joinCluster(next, name, server!.name) })
+    case 'replace':
+      if (server === undefined) return setDataAside(node)
+      return podStep(node, `sets its data aside, and joins ${secretId!}`, next => {
+        joinCluster(next, name, server.name)
+      })
+    case 'discard':
+      return setDataAside(node)
+  }
+}
+
+function setDataAside (node: Node): Step {
+  return podStep(node, `sets its data of ${node.member!.clusterId} aside`, (_, pod) => {
+    pod.member = undefined
+    pod.command = undefined
+  })
+}

@@ -1,0 +1,61 @@
+/** Shows that a promise can fail, for those that former-rules.test.ts does not break. */
+import t from 'tap'
+import { explore } from './explore.ts'
+import type { Scope } from './explore.ts'
+import { A_REMEDY_WORKS, NO_SECOND_BOOTSTRAP, ONE_RESTORE_WINS, SUPERSEDED_STOPS, UNFENCE_WORKS } from './promises.ts'
+import type { Guarantee } from './promises.ts'
+import { PRODUCTION_RULES } from './rules.ts'
+import type { Rules } from './rules.ts'
+import { HOSTS, PODS } from './scopes.ts'
+
+type Bug = Omit<Scope, 'promises'> & { readonly rules: Partial<Rules>, readonly breaks: Guarantee }
+
+const FENCED_PODS = {
+  start: PODS,
+  prelude: ['every disk is snapshotted', '`restore --force` on pod-0 creates B from a backup of A'],
+  budget: { rollBack: 1 }
+}
+
+const NEVER_LIFT: Partial<Rules> = {
+  decideClaimFence: facts => facts.fence === undefined ? PRODUCTION_RULES.decideClaimFence(facts) : { kind: 'keep' }
+}
+
+const BUGS: readonly Bug[] = [{
+  name: 'members ignore notices',
+  rules: { decideFence: () => ({ kind: 'run' }) },
+  start: HOSTS,
+  prelude: ['host-0 loses power', 'host-1 loses power'],
+  budget: { restore: 1 },
+  breaks: SUPERSEDED_STOPS
+}, {
+  name: 'a restore never yields, and an earlier one is never superseded',
+  rules: { decideFinish: () => ({ kind: 'finish' }), supersedeEarlierRestore: () => undefined },
+  start: HOSTS,
+  prelude: ['host-1 loses its disk', 'host-2 loses its disk'],
+  budget: { restore: 2, race: 1 },
+  breaks: ONE_RESTORE_WINS
+}, {
+  name: 'an empty pod always bootstraps',
+  rules: { decidePodStart: ({ volume }) => ({ kind: volume.kind === 'empty' ? 'bootstrap' : 'start' }) },
+  start: PODS,
+  budget: { loseDisk: 1 },
+  breaks: NO_SECOND_BOOTSTRAP
+}, {
+  name: 'the claim never lifts a fence',
+  rules: NEVER_LIFT,
+  ...FENCED_PODS,
+  breaks: UNFENCE_WORKS
+}, {
+  name: 'a restore never gets the claim',
+  rules: { canTakeClaim: () => false },
+  start: PODS,
+  budget: { loseDisk: 2, race: 1 },
+  breaks: A_REMEDY_WORKS
+}]
+
+for (const { rules, breaks, ...bug } of BUGS) {
+  t.test(`a promise breaks if ${bug.name}`, async t => {
+    const { broken } = explore({ ...bug, promises: [breaks] }, { ...PRODUCTION_RULES, ...rules }, breaks)
+    t.ok(broken.has(breaks.text), breaks.text)
+  })
+}

@@ -1,0 +1,184 @@
+/** The promises of recovery. They read what is true in the model, not what the nodes believe. */
+import { issueTimeMs } from '../../src/member/fencing/rules.ts'
+import { settle } from './events.ts'
+import { listUnfenceCommands } from './fencing.ts'
+import { listRerunCommands, listRestoreCommands, RESTORE_MODES } from './restore.ts'
+import type { Rules } from './rules.ts'
+import {
+  findNode, findTruth, hasMember, isMajority, listPeers, listQuorumIds, listReachable, takeStep
+} from './world.ts'
+import type { NodeWithMember, Step, World } from './world.ts'
+
+export interface Guarantee {
+  readonly text: string
+  /** Checked for every step. */
+  readonly holdsAcross?: (before: World, step: Step, after: World) => boolean
+  /** Checked whenever the software has nothing left to do. */
+  readonly holdsWhenSettled?: (world: World, rules: Rules) => boolean
+}
+
+function isAllUp ({ nodes }: World): boolean {
+  return nodes.every(({ isOn, isIsolated, reachesApi }) => isOn && !isIsolated && reachesApi)
+}
+
+function hasAnyQuorum ({ nodes }: World): boolean {
+  return nodes.some(node => node.hasQuorum)
+}
+
+// Hosts and pods
+
+/** A cluster is serving if a member has had quorum for a minute. Exempt: a signed notice in the claim. */
+export const ONLY_COMMANDS_STOP: Guarantee = {
+  text: 'only a command stops a cluster that is serving',
+  holdsAcross (before, step, after) {
+    if (step.actor !== 'server') return true
+    const quorumIds = listQuorumIds(after.nodes)
+    return listQuorumIds(before.nodes.filter(node => node.isServing)).every(id => quorumIds.includes(id))
+  }
+}
+
+/**
+ * Exempt: a member that a command stopped; service that only a minority had seen for a full minute; and, once a disk
+ * has been lost or rolled back, service that no reachable disk records any more.
+ */
+export const NOT_KEPT_DOWN: Guarantee = {
+  text: 'a cluster that has served since a notice is not kept down by it',
+  holdsWhenSettled (world) {
+    const isKeptDown = ({ member: { clusterId, fence } }: NodeWithMember): boolean =>
+      fence?.cause === 'notice' && issueTimeMs(fence.notice) <= findTruth(world, clusterId).majorityServedAtMs
+    return world.nodes.filter(hasMember).filter(isKeptDown).every(node => {
+      const peers = listPeers(world, node)
+      const noticeMs = issueTimeMs(node.member.fence!.notice)
+      const isRecorded = peers.some(({ member }) => member.servedAtMs >= noticeMs)
+      if (world.hasLostData && !isRecorded) return true
+      const wouldHaveQuorum = isMajority(peers.filter(peer => peer.isRunning || isKeptDown(peer)))
+      return !wouldHaveQuorum || peers.some(peer => peer.hasQuorum)
+    })
+  }
+}
+
+/** Two clusters meet if a member with quorum reaches one of the other, at an address that its notice lists. */
+export const SUPERSEDED_STOPS: Guarantee = {
+  text: 'a cluster that has not served since a notice stops when it meets its successor',
+  holdsWhenSettled (world) {
+    for (const successor of world.nodes.filter(hasMember).filter(node => node.hasQuorum)) {
+      for (const { name, hasQuorum, member: { clusterId } } of listReachable(world, successor)) {
+        const notice = successor.member.published.find(notice => notice.clusterId === clusterId)
+        if (!hasQuorum || notice?.recipients.includes(name) !== true) continue
+        if (findTruth(world, clusterId).anyServedAtMs < issueTimeMs(notice)) return false
+      }
+    }
+    return true
+  }
+}
+
+/** On hosts, the old clusters are those that the restore supersedes. In pods, they are all clusters. */
+export const RESTORE_NEEDS_EVIDENCE: Guarantee = {
+  text: 'a restore without --assume-lost or --force never proceeds while the old cluster has quorum',
+  holdsAcross (before, { supersedesOnEvidence = [] }) {
+    if (supersedesOnEvidence.length === 0) return true
+    if (before.platform === 'pods') return !hasAnyQuorum(before)
+    return !listQuorumIds(before.nodes).some(id => supersedesOnEvidence.includes(id))
+  }
+}
+
+// Hosts
+
+/** Exempt: a disk has been lost or rolled back. */
+export const A_CLUSTER_SERVES: Guarantee = {
+  text: 'with every host up and linked, a cluster serves',
+  holdsWhenSettled: world => !isAllUp(world) || world.hasLostData || hasAnyQuorum(world)
+}
+
+/** For scopes in which the hosts stay linked, and the original cluster stays down. */
+export const ONE_RESTORE_WINS: Guarantee = {
+  text: 'concurrent restores on linked hosts leave exactly one cluster',
+  holdsWhenSettled: world => world.truths.length === 1 || listQuorumIds(world.nodes).length === 1
+}
+
+// Pods
+
+/** Exempt: pods that cannot read the claim. */
+export const ONE_SERVICE: Guarantee = {
+  text: 'one Service leads to one cluster',
+  holdsWhenSettled: world => listQuorumIds(world.nodes.filter(node => node.reachesApi)).length <= 1
+}
+
+/** A fence always holds a signed notice. */
+export const NOTHING_UNSIGNED_STOPS: Guarantee = {
+  text: 'nothing unsigned stops a member that has data',
+  holdsWhenSettled: world => world.nodes.filter(hasMember).every(({ isOn, isRunning, member }) =>
+    isRunning || !isOn || member.fence !== undefined || member.stage !== 'member')
+}
+
+/** Exempt: a bootstrap that has never served. */
+export const LAST_COPY_STAYS: Guarantee = {
+  text: 'a pod sets its data aside only while another cluster with quorum takes it',
+  holdsAcross (before, step, after) {
+    if (step.actor === undefined) return true
+    return before.nodes.filter(hasMember).every(({ name, member }) => {
+      const newId = findNode(after, name).member?.clusterId
+      if (newId === member.clusterId || member.stage === 'bootstrapped') return true
+      return newId !== undefined && listQuorumIds(before.nodes).includes(newId)
+    })
+  }
+}
+
+/** Exempt: the data of a bootstrap that has never served. */
+export const NO_SECOND_BOOTSTRAP: Guarantee = {
+  text: 'no pod bootstraps while a volume has data',
+  holdsAcross (before, step, after) {
+    const isBootstrap = step.actor === 'pod' && after.truths.length > before.truths.length
+    return !isBootstrap || before.nodes.filter(hasMember).every(({ member }) => member.stage === 'bootstrapped')
+  }
+}
+
+/**
+ * If the fenced pods are a minority, `member unfence` has to precede the restore. Exempt: no volume or backup has data,
+ * but the claim or the Secret says that there has been a cluster.
+ */
+export const A_REMEDY_WORKS: Guarantee = {
+  text: 'with every pod up, a cluster serves, at the latest after `member unfence` or a restore without --force',
+  holdsWhenSettled (world, rules) {
+    if (!isAllUp(world) || hasAnyQuorum(world)) return true
+    const hasData = world.backup !== undefined || world.nodes.some(hasMember)
+    const hasTrace = world.claim?.state === 'closed' || world.secretId !== undefined
+    if (!hasData && hasTrace) return true
+    if (canRestore(world, rules)) return true
+    return [...listUnfenceCommands(world)].some(unfence => {
+      const unfenced = settle(takeStep(world, unfence), rules)
+      return unfenced !== undefined && (hasAnyQuorum(unfenced) || canRestore(unfenced, rules))
+    })
+  }
+}
+
+function canRestore (world: World, rules: Rules): boolean {
+  const modes = RESTORE_MODES.filter(mode => mode !== 'restore --force')
+  const restores = [
+    ...listRerunCommands(world, rules, modes),
+    ...world.nodes.flatMap(node => [...listRestoreCommands(world, rules, node, modes)])
+  ]
+  return restores.some(restore => leadsToQuorum(world, rules, restore))
+}
+
+export const UNFENCE_WORKS: Guarantee = {
+  text: 'with every pod up and no cluster serving, `member unfence` in any pod of a majority starts its cluster',
+  holdsWhenSettled (world, rules) {
+    if (!isAllUp(world) || hasAnyQuorum(world)) return true
+    const candidates = world.nodes.filter(hasMember).filter(node => isMajority(listPeers(world, node)))
+    return [...listUnfenceCommands(world, candidates)].every(remedy => leadsToQuorum(world, rules, remedy))
+  }
+}
+
+function leadsToQuorum (world: World, rules: Rules, remedy: Step): boolean {
+  const settled = settle(takeStep(world, remedy), rules)
+  return settled !== undefined && hasAnyQuorum(settled)
+}
+
+const FENCING = [ONLY_COMMANDS_STOP, NOT_KEPT_DOWN, SUPERSEDED_STOPS, RESTORE_NEEDS_EVIDENCE]
+
+export const HOST_PROMISES = [...FENCING, A_CLUSTER_SERVES]
+
+export const POD_PROMISES = [
+  ...FENCING, ONE_SERVICE, NOTHING_UNSIGNED_STOPS, LAST_COPY_STAYS, NO_SECOND_BOOTSTRAP, A_REMEDY_WORKS, UNFENCE_WORKS
+]

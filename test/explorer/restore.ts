@@ -1,0 +1,209 @@
+/** Models `lockkeeper restore` in three steps: it stages a cluster, starts it, and checks that it is the only one. */
+import type { ReleaseFacts, RestoreConsent, RestoreFacts, Rival } from '../../src/member/restore/rules.ts'
+import { chooseCluster, fenceByCommand, findMember, issueNotices, sendOrders } from './fencing.ts'
+import { listRestatedEmpty } from './pods.ts'
+import type { Rules } from './rules.ts'
+import { CA, surveyClusters } from './survey.ts'
+import {
+  addCluster, advanceTime, createMember, findNode, hasMember, nextClusterId, publish, readClock, signNotice, toUrl
+} from './world.ts'
+import type { Data, Node, NodeWithMember, Step, Target, World } from './world.ts'
+
+export type RestoreMode = 'restore' | 'restore --assume-lost' | 'restore --force'
+
+/** In order of consent. */
+export const RESTORE_MODES: readonly RestoreMode[] = ['restore', 'restore --assume-lost', 'restore --force']
+
+const CONSENTS: Record<RestoreMode, RestoreConsent> = {
+  'restore': { isForced: false, assumedLost: [] },
+  'restore --assume-lost': { isForced: false, assumedLost: 'all' },
+  'restore --force': { isForced: true, assumedLost: [] }
+}
+
+const CAS = { ca: CA, clusterCa: { ...CA, saKey: '', saPub: '' } }
+
+function toTarget ({ clusterId, voters }: Data): Target {
+  return { clusterId, peerUrls: voters.map(toUrl) }
+}
+
+function readClaimedId ({ claim }: World): string | undefined {
+  return claim?.state === 'closed' ? claim.clusterId : undefined
+}
+
+/** Kubernetes counts a pod as ready only while it hears from the pod's node. */
+function readRelease (world: World, rules: Rules): ReleaseFacts {
+  return {
+    podUrls: world.nodes.map(({ name }) => toUrl(name)),
+    emptyUrls: listRestatedEmpty(world, rules).map(toUrl),
+    claimedId: readClaimedId(world),
+    secretId: world.secretId,
+    caCert: CA.cert,
+    readyPods: world.nodes.filter(({ hasQuorum, reachesApi }) => hasQuorum && reachesApi).length
+  }
+}
+
+function gatherFacts (world: World, rules: Rules, node: Node, source: Data, known: readonly Target[]): RestoreFacts {
+  const { name, member } = node
+  const format = source === member ? 'local' : 'archive'
+  return {
+    clusters: surveyClusters(world, node, known),
+    unverifiedUrls: [],
+    source: { format, clusterId: source.clusterId, cas: CAS },
+    local: member && { ...toTarget(member), ca: CA },
+    snapshotMembers: [],
+    ownUrls: [toUrl(name)],
+    release: world.platform === 'pods' ? readRelease(world, rules) : undefined
+  }
+}
+
+/** Lists the restores on a node that would proceed. */
+export function * listRestoreCommands (
+  world: World, rules: Rules, node: Node, modes: readonly RestoreMode[]
+): Generator<Step> {
+  const { name, member } = node
+  if (!node.isOn || !node.reachesApi || node.command !== undefined) return
+  const local = member?.stage === 'member' ? member : undefined
+  for (const source of [world.backup, local]) {
+    if (source === undefined) continue
+    const known = [source, member].filter(data => data !== undefined).map(toTarget)
+    const facts = gatherFacts(world, rules, node, source, known)
+    const targets = facts.clusters.map(({ clusterId, peerUrls }) => ({ clusterId, peerUrls }))
+    const origin = source === local ? 'its own data' : `a backup of ${source.clusterId}`
+    for (const mode of modes) {
+      const consent = CONSENTS[mode]
+      if (rules.decideRestore(facts, consent).kind === 'refuse') continue
+      yield {
+        label: `\`${mode}\` on ${name} creates ${nextClusterId(world)} from ${origin}`,
+        supersedesOnEvidence: mode === 'restore' ? targets.map(({ clusterId }) => clusterId) : [],
+        apply: next => { stage(next, rules, findNode(next, name), { source, targets, isForced: consent.isForced }) }
+      }
+    }
+  }
+}
+
+interface Plan {
+  readonly source: Data
+  readonly targets: readonly Target[]
+  readonly isForced: boolean
+}
+
+/** A host issues its notices now. A pod does when it takes the claim. */
+function stage (world: World, rules: Rules, node: Node, { source, targets, isForced }: Plan): void {
+  const data = { clusterId: addCluster(world), voters: [node.name], published: source.published }
+  node.member = createMember(data, world.platform === 'pods' ? 'restored' : 'member')
+  node.member.record = { targets, predecessorId: readClaimedId(world) }
+  node.command = { phase: 'staged', isForced }
+  if (world.platform === 'pods') return
+  publish(node.member, issueNotices(world, node, targets, isForced && rules.storesForce))
+}
+
+/** Lists the reruns of a restore that was interrupted in a pod before it had the claim. */
+export function * listRerunCommands (world: World, rules: Rules, modes: readonly RestoreMode[]): Generator<Step> {
+  for (const node of world.nodes.filter(hasMember)) {
+    const { name, member } = node
+    if (member.stage !== 'restored' || !node.isOn || !node.reachesApi || node.command !== undefined) continue
+    const facts = gatherFacts(world, rules, node, member, member.record!.targets)
+    for (const mode of modes) {
+      const consent = CONSENTS[mode]
+      if (rules.decideRestore(facts, consent).kind === 'refuse') continue
+      yield {
+        label: `\`${mode}\` runs again on ${name}`,
+        supersedesOnEvidence: mode === 'restore' ? facts.clusters.map(({ clusterId }) => clusterId) : [],
+        apply: next => { findNode(next, name).command = { phase: 'staged', isForced: consent.isForced } }
+      }
+    }
+  }
+}
+
+/** Lists the steps that the running restores can take, if they have waited this long for their rivals. */
+export function * listRestoreSteps (world: World, rules: Rules, waitedMs: number): Generator<Step> {
+  for (const node of world.nodes.filter(hasMember)) {
+    if (node.command === undefined) continue
+    if (node.command.phase === 'started') yield * finish(world, rules, node, waitedMs)
+    else if (world.platform === 'hosts') yield startOnHost(rules, node)
+    else if (node.reachesApi) yield takeClaim(world, rules, node)
+  }
+}
+
+function commandStep ({ name }: Node, action: string, apply: (next: World, node: Node) => void): Step {
+  const label = `the restore on ${name} ${action}`
+  return { label, actor: 'command', apply: next => { apply(next, findNode(next, name)) } }
+}
+
+function startOnHost (rules: Rules, restored: NodeWithMember): Step {
+  const { clusterId, record } = restored.member
+  const { isForced } = restored.command!
+  const action = isForced ? `stops the members that it reaches, and starts ${clusterId}` : `starts ${clusterId}`
+  return commandStep(restored, action, (next, node) => {
+    node.command = { phase: 'started', isForced }
+    if (!isForced || rules.storesForce) return
+    // The old cluster may have served since the data was staged.
+    const notices = issueNotices(next, node, record!.targets, false)
+    publish(findMember(next, node.name), notices)
+    sendOrders(next, rules, node, notices)
+  })
+}
+
+function takeClaim (world: World, rules: Rules, restored: NodeWithMember): Step {
+  const { clusterId } = restored.member
+  const { targets, predecessorId } = restored.member.record!
+  const { isForced } = restored.command!
+  const record = { clusterId, predecessorId, targets: targets.map(target => ({ ...target, ca: CA, servers: [] })) }
+  if (!rules.canTakeClaim(record, readClaimedId(world))) {
+    return commandStep(restored, 'fails, because the claim has moved on', (_, node) => { node.command = undefined })
+  }
+  return commandStep(restored, `takes the claim for ${clusterId}, and stops the pods that it reaches`, (next, node) => {
+    const notices = issueNotices(next, node, targets, isForced && rules.storesForce)
+    publish(findMember(next, node.name), notices)
+    chooseCluster(next, clusterId, notices)
+    findMember(next, node.name).stage = 'member'
+    sendOrders(next, rules, node, notices)
+    node.command = { phase: 'started', isForced }
+  })
+}
+
+function * finish (world: World, rules: Rules, restored: NodeWithMember, waitedMs: number): Generator<Step> {
+  const { name, member: { clusterId, fence, record } } = restored
+  const { isForced } = restored.command!
+  if (fence !== undefined) yield commandStep(restored, 'fails, because its member is fenced', endRestore)
+  if (!restored.isRunning) return
+
+  const { targets } = record!
+  const clusters = surveyClusters(world, restored, targets).filter(cluster => cluster.clusterId !== clusterId)
+  const decision = rules.decideFinish({
+    rivals: rules.findRivals({ clusters, unverifiedUrls: [] }, clusterId, isForced),
+    ownPeerUrl: toUrl(name),
+    fencedIds: targets.map(target => target.clusterId),
+    waitedMs,
+    isForced,
+    hasNewCa: false,
+    hasClaim: world.platform === 'pods'
+  })
+  if (decision.kind === 'finish') {
+    yield commandStep(restored, 'succeeds', endRestore)
+  } else if (decision.kind === 'report') {
+    yield commandStep(restored, `fails, and reports ${decision.rival.clusterId!}`, endRestore)
+  } else if (decision.kind === 'yield') {
+    const { rival } = decision
+    yield commandStep(restored, `yields to ${rival.clusterId!}`, (next, node) => { yieldTo(next, rules, node, rival) })
+  }
+}
+
+function endRestore (world: World, node: Node): void {
+  findMember(world, node.name).record = undefined
+  node.command = undefined
+}
+
+function yieldTo (world: World, rules: Rules, node: Node, rival: Rival): void {
+  const member = findMember(world, node.name)
+  advanceTime(world)
+  fenceByCommand(member, signNotice({
+    clusterId: member.clusterId,
+    supersededBy: rival.clusterId!,
+    peerUrl: rival.url,
+    issuedAt: new Date(readClock(world, node)).toISOString(),
+    recipients: [],
+    isForced: rules.storesForce
+  }))
+  endRestore(world, node)
+}

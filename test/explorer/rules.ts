@@ -1,0 +1,72 @@
+/** The decisions that the explorer takes as a parameter. */
+import type { FenceNotice } from '../../src/api/schemas.ts'
+import { assessService, decideFence, supersedeEarlierRestore } from '../../src/member/fencing/rules.ts'
+import type { FenceDecision, FenceFacts } from '../../src/member/fencing/rules.ts'
+import { decideClaimFence, decidePodStart, decideRunningPod } from '../../src/member/kubernetes/rules.ts'
+import type { PodStart, PodStartFacts, RunningPodFacts, RunningPodStep } from '../../src/member/kubernetes/rules.ts'
+import { canTakeClaim, decideFinish, decideRestore, findRivals } from '../../src/member/restore/rules.ts'
+
+/** The facts and decisions that only the former rules had. */
+interface Former {
+  readonly fenceFacts: { readonly dismissed: readonly FenceNotice[], readonly hasQuorum: boolean }
+  readonly fenceDecision: { readonly kind: 'dismiss', readonly notice: FenceNotice }
+  readonly startFacts: { readonly clusterId: string | undefined, readonly secretId: string | undefined }
+  readonly runningFacts: { readonly isServing: boolean }
+  readonly runningStep: { readonly kind: 'restart' | 'mismatch' }
+}
+
+export interface Rules {
+  /** True if --force and `fence` mark their notices, instead of sending orders. */
+  readonly storesForce: boolean
+  readonly assessService: typeof assessService
+  readonly decideFence: (facts: FenceFacts & Former['fenceFacts']) => FenceDecision | Former['fenceDecision']
+  readonly supersedeEarlierRestore: typeof supersedeEarlierRestore
+  readonly decideRestore: typeof decideRestore
+  readonly canTakeClaim: typeof canTakeClaim
+  readonly findRivals: typeof findRivals
+  readonly decideFinish: typeof decideFinish
+  readonly decideClaimFence: typeof decideClaimFence
+  readonly decidePodStart: (facts: PodStartFacts & Former['startFacts']) => PodStart
+  readonly decideRunningPod: (facts: RunningPodFacts & Former['runningFacts']) => RunningPodStep | Former['runningStep']
+}
+
+export const PRODUCTION_RULES: Rules = {
+  storesForce: false,
+  assessService,
+  decideFence,
+  supersedeEarlierRestore,
+  decideRestore,
+  canTakeClaim,
+  findRivals,
+  decideFinish,
+  decideClaimFence,
+  decidePodStart,
+  decideRunningPod
+}
+
+/** Returns the same rules, which also add each of their decisions to a set, as in `decideRestore: MembersSilent`. */
+export function recordDecisions (rules: Rules, decisions: Set<string>): Rules {
+  function record<D extends { kind: string, code?: string, reason?: string }> (rule: string, decision: D): D {
+    decisions.add(`${rule}: ${decision.code ?? decision.reason ?? decision.kind}`)
+    return decision
+  }
+  return {
+    ...rules,
+    decideFence: facts => record('decideFence', rules.decideFence(facts)),
+    decideRestore: (facts, consent) => record('decideRestore', rules.decideRestore(facts, consent)),
+    decideFinish: facts => record('decideFinish', rules.decideFinish(facts)),
+    decideClaimFence: facts => record('decideClaimFence', rules.decideClaimFence(facts)),
+    decidePodStart: facts => record('decidePodStart', rules.decidePodStart(facts)),
+    decideRunningPod: facts => record('decideRunningPod', rules.decideRunningPod(facts)),
+    canTakeClaim (restore, claimedId) {
+      const canTake = rules.canTakeClaim(restore, claimedId)
+      decisions.add(`canTakeClaim: ${canTake}`)
+      return canTake
+    },
+    supersedeEarlierRestore (other, clusterId, issued) {
+      const statement = rules.supersedeEarlierRestore(other, clusterId, issued)
+      if (statement !== undefined) decisions.add('supersedeEarlierRestore: supersede')
+      return statement
+    }
+  }
+}

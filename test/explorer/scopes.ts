@@ -1,0 +1,136 @@
+/** The parts of the state space that the tests explore. Their product is far too large. */
+import { closeClaim } from '../../src/member/kubernetes/rules.ts'
+import { MINUTE } from './events.ts'
+import type { Scope } from './explore.ts'
+import { HOST_PROMISES, ONE_RESTORE_WINS, ONLY_COMMANDS_STOP, POD_PROMISES } from './promises.ts'
+import { addCluster, createMember, createWorld, findNode, takeStep } from './world.ts'
+import type { World } from './world.ts'
+
+const VOTER_HOSTS = ['host-0', 'host-1', 'host-2']
+const POD_NAMES = ['pod-0', 'pod-1', 'pod-2']
+
+/** Returns a world in which cluster A has been serving on the voters, and has a backup. */
+function withServingCluster (empty: World, voters: readonly string[]): World {
+  const started = takeStep(empty, {
+    apply (world) {
+      const data = { clusterId: addCluster(world), voters, published: [] }
+      for (const name of voters) Object.assign(findNode(world, name), { member: createMember(data), isRunning: true })
+      world.backup = data
+      if (world.platform === 'hosts') return
+      world.claim = closeClaim(undefined, data.clusterId, [])
+      world.secretId = data.clusterId
+    }
+  })
+  return takeStep(started, MINUTE)
+}
+
+export const HOSTS = withServingCluster(createWorld('hosts', [...VOTER_HOSTS, 'spare']), VOTER_HOSTS)
+export const EMPTY_PODS = createWorld('pods', POD_NAMES)
+export const PODS = withServingCluster(EMPTY_PODS, POD_NAMES)
+
+const ON_HOSTS = { start: HOSTS, promises: HOST_PROMISES }
+const IN_PODS = { start: PODS, promises: POD_PROMISES }
+/** One voter stands for all three. */
+const VOTER_OR_SPARE = { restoreOn: ['host-0', 'spare'], groups: [['host-0'], ['spare'], ['host-0', 'spare']] }
+const FIRST_POD = { restoreOn: ['pod-0'], groups: [['pod-0'], ['pod-1', 'pod-2']] }
+
+export const HOST_SCOPES: readonly Scope[] = [{
+  name: 'one restore, with any number of outages',
+  ...ON_HOSTS,
+  ...VOTER_OR_SPARE,
+  groups: [['host-0', 'spare']],
+  budget: { restore: 1, powerOff: Infinity, partition: Infinity }
+}, {
+  name: 'one restore, with races',
+  ...ON_HOSTS,
+  ...VOTER_OR_SPARE,
+  budget: { restore: 1, powerOff: 1, partition: 1, powerCut: 1, interrupt: 1, race: 2 }
+}, {
+  name: 'two restores',
+  ...ON_HOSTS,
+  ...VOTER_OR_SPARE,
+  budget: { restore: 2, partition: 1, powerCut: 1, rejoin: 1 }
+}, {
+  name: 'concurrent restores',
+  start: HOSTS,
+  promises: [...HOST_PROMISES, ONE_RESTORE_WINS],
+  prelude: ['host-1 loses its disk', 'host-2 loses its disk'],
+  restoreOn: ['host-0', 'host-1', 'spare'],
+  budget: { restore: 2, race: 1 }
+}, {
+  name: 'fence and unfence',
+  ...ON_HOSTS,
+  ...VOTER_OR_SPARE,
+  budget: { restore: 1, partition: 1, fence: 2, unfence: 2, powerCut: 1 }
+}, {
+  name: 'lost and rolled-back disks',
+  ...ON_HOSTS,
+  ...VOTER_OR_SPARE,
+  groups: [['host-0']],
+  prelude: ['every disk is snapshotted'],
+  budget: { restore: 1, partition: 1, loseDisk: 1, rollBack: 1, rejoin: 1 }
+}, {
+  name: 'a wrong clock',
+  start: HOSTS,
+  promises: [ONLY_COMMANDS_STOP],
+  ...VOTER_OR_SPARE,
+  budget: { restore: 1, partition: 1, wrongClock: 1, restart: 1 }
+}]
+
+export const POD_SCOPES: readonly Scope[] = [{
+  name: 'bootstrap',
+  start: EMPTY_PODS,
+  promises: POD_PROMISES,
+  budget: { loseDisk: 1, restart: 1, resetClaim: 1, race: 2 }
+}, {
+  name: 'bootstrap, with a copied claim',
+  start: EMPTY_PODS,
+  promises: POD_PROMISES,
+  budget: { loseDisk: 1, copyClaim: 1, resetClaim: 1, deleteSecret: 1, race: 2 }
+}, {
+  name: 'one restore, with outages',
+  ...IN_PODS,
+  ...FIRST_POD,
+  budget: { restore: 1, partition: 1, apiOutage: 1, powerCut: 1, race: 1 }
+}, {
+  name: 'two restores, interrupted or concurrent',
+  ...IN_PODS,
+  restoreOn: ['pod-0', 'pod-1'],
+  prelude: ['a partition cuts off pod-0'],
+  budget: { restore: 2, interrupt: 1, rerun: 1, race: 1 }
+}, {
+  name: 'fence and unfence',
+  ...IN_PODS,
+  ...FIRST_POD,
+  budget: { restore: 1, partition: 1, apiOutage: 1, fence: 1, unfence: 2 }
+}, {
+  name: 'a stale or deleted claim',
+  ...IN_PODS,
+  ...FIRST_POD,
+  budget: { restore: 1, partition: 1, apiOutage: 1, copyClaim: 1, resetClaim: 1, restart: 1 }
+}, {
+  name: 'lost and rolled-back volumes',
+  ...IN_PODS,
+  ...FIRST_POD,
+  prelude: ['every disk is snapshotted'],
+  budget: { restore: 2, loseDisk: 2, rollBack: 1, unfence: 1 }
+}, {
+  name: 'a wrong clock',
+  start: PODS,
+  promises: [ONLY_COMMANDS_STOP],
+  ...FIRST_POD,
+  budget: { restore: 1, partition: 1, wrongClock: 1, unfence: 1 }
+}, {
+  name: 'a copied statement that a pod is empty',
+  ...IN_PODS,
+  ...FIRST_POD,
+  restoreModes: ['restore'],
+  prelude: ['a partition cuts off pod-1 and pod-2', 'pod-1 loses its disk', 'a tool copies the claim'],
+  budget: { restore: 1, partition: 1, apiOutage: 1, resetClaim: 1 }
+}, {
+  name: 'a backup of a restored cluster',
+  ...IN_PODS,
+  ...FIRST_POD,
+  prelude: ['`restore --force` on pod-0 creates B from a backup of A', 'pod-0 takes a backup'],
+  budget: { restore: 1, powerOff: 1, loseDisk: 2, resetClaim: 1 }
+}]

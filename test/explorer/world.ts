@@ -1,0 +1,329 @@
+/**
+ * The state of the model. Steps change a copy of it, so arrays and notices are shared, and never changed in place.
+ *
+ * Time is a rank: it advances only when a command issues notices, because the rules only compare times with those.
+ */
+import type { FenceNotice } from '../../src/api/schemas.ts'
+import { NEVER } from '../../src/member/fencing/rules.ts'
+import type { Fence } from '../../src/member/fencing/rules.ts'
+import type { Claim } from '../../src/member/kubernetes/claim.ts'
+
+const START_MS = 10_000
+/** Leaves room for the millisecond that `timeAfter` adds. */
+const TICK_MS = 10
+/** Longer than any history. */
+export const SKEW_MS = 1_000
+
+/** A notice, with what its publisher stores beside it. */
+export interface Notice extends FenceNotice {
+  /** The nodes to which servers send it. */
+  readonly recipients: readonly string[]
+  /** Always false, except under the former rules. */
+  readonly isForced: boolean
+}
+
+/** What etcd replicates, and a backup contains. */
+export interface Data {
+  readonly clusterId: string
+  voters: readonly string[]
+  published: readonly Notice[]
+}
+
+/** A cluster that a restore supersedes. */
+export interface Target {
+  readonly clusterId: string
+  readonly peerUrls: readonly string[]
+}
+
+export interface RestoreRecord {
+  readonly targets: readonly Target[]
+  readonly predecessorId: string | undefined
+}
+
+/** What is on a disk. */
+export interface Member extends Data {
+  /** In a pod, a new cluster is `bootstrapped` or `restored` until it first starts. */
+  stage: 'member' | 'bootstrapped' | 'restored'
+  fence: Fence | undefined
+  servedAtMs: number
+  /** Kept until the restore has finished. */
+  record: RestoreRecord | undefined
+  /** Always empty, except under the former rules. */
+  dismissed: readonly FenceNotice[]
+}
+
+/** A `restore` command in progress. */
+export interface Command {
+  readonly phase: 'staged' | 'started'
+  readonly isForced: boolean
+}
+
+/** A host or a pod. */
+export interface Node {
+  readonly name: string
+  isOn: boolean
+  /** The isolated nodes reach each other, but not the rest. */
+  isIsolated: boolean
+  reachesApi: boolean
+  skewMs: number
+  member: Member | undefined
+  /** The disk at the time of the snapshot. */
+  snapshot: Readonly<Member> | undefined
+  command: Command | undefined
+  isRunning: boolean
+  hasQuorum: boolean
+  /** True if it has had quorum for the last minute. */
+  isServing: boolean
+}
+
+/** What has really happened to a cluster. Only the promises read it. */
+export interface Truth {
+  readonly clusterId: string
+  /** The last time that any member served, issued a notice or was unfenced. */
+  anyServedAtMs: number
+  /** The last time that a majority served, or issued a notice. */
+  majorityServedAtMs: number
+}
+
+export interface World {
+  readonly platform: 'hosts' | 'pods'
+  readonly nodes: readonly Node[]
+  nowMs: number
+  backup: Readonly<Data> | undefined
+  claim: Claim | undefined
+  /** An earlier version of the claim, which a tool may put back. */
+  claimCopy: Claim | undefined
+  /** The cluster whose token is in the join Secret. */
+  secretId: string | undefined
+  /** One for each cluster that was ever created. */
+  truths: readonly Truth[]
+  /** True once a disk has been lost or rolled back. */
+  hasLostData: boolean
+}
+
+/** Something that can happen next. */
+export interface Step {
+  readonly label: string
+  /** Who takes a step that needs no operator. */
+  readonly actor?: 'server' | 'pod' | 'command'
+  /** Set if the step starts a restore that has neither --assume-lost nor --force. */
+  readonly supersedesOnEvidence?: readonly string[]
+  readonly apply: (next: World) => void
+}
+
+export type NodeWithMember = Node & { member: Member }
+
+// Construction
+
+/** Returns nodes that are up and have empty disks. */
+export function createWorld (platform: World['platform'], names: readonly string[]): World {
+  const nodes = names.map(name => ({
+    name,
+    isOn: true,
+    isIsolated: false,
+    reachesApi: true,
+    skewMs: 0,
+    member: undefined,
+    snapshot: undefined,
+    command: undefined,
+    isRunning: false,
+    hasQuorum: false,
+    isServing: false
+  }))
+  return {
+    platform,
+    nodes,
+    nowMs: START_MS,
+    backup: undefined,
+    claim: undefined,
+    claimCopy: undefined,
+    secretId: undefined,
+    truths: [],
+    hasLostData: false
+  }
+}
+
+/** Returns a member that has not served yet. */
+export function createMember ({ clusterId, voters, published }: Data, stage: Member['stage'] = 'member'): Member {
+  return { clusterId, voters, published, stage, fence: undefined, servedAtMs: NEVER, record: undefined, dismissed: [] }
+}
+
+/** Returns the ID of the next cluster: A, B, C and so on. */
+export function nextClusterId ({ truths }: World): string {
+  return String.fromCharCode('A'.charCodeAt(0) + truths.length)
+}
+
+/** Registers a new cluster, and returns its ID. */
+export function addCluster (world: World): string {
+  const clusterId = nextClusterId(world)
+  world.truths = [...world.truths, { clusterId, anyServedAtMs: NEVER, majorityServedAtMs: NEVER }]
+  return clusterId
+}
+
+/** Returns a notice. All clusters share one CA, so every notice is authentic, and the signature only identifies it. */
+export function signNotice (unsigned: Omit<Notice, 'signature'>): Notice {
+  const { clusterId, supersededBy, peerUrl, issuedAt, recipients, isForced } = unsigned
+  const signature = [clusterId, supersededBy, Date.parse(issuedAt), peerUrl, ...recipients, isForced].join(' ')
+  return { clusterId, supersededBy, peerUrl, issuedAt, recipients, isForced, signature }
+}
+
+// Queries
+
+export function findNode ({ nodes }: World, name: string): Node {
+  return nodes.find(node => node.name === name)!
+}
+
+export function findTruth ({ truths }: World, clusterId: string): Truth {
+  return truths.find(truth => truth.clusterId === clusterId)!
+}
+
+export function hasMember (node: Node): node is NodeWithMember {
+  return node.member !== undefined
+}
+
+export function areLinked (a: Node, b: Node): boolean {
+  return a.isOn && b.isOn && a.isIsolated === b.isIsolated
+}
+
+/** Lists the nodes with data that a node can reach, including itself. */
+export function listReachable ({ nodes }: World, from: Node): NodeWithMember[] {
+  return nodes.filter(hasMember).filter(node => areLinked(from, node))
+}
+
+/** Lists the members of a node's cluster that it can reach, including its own. */
+export function listPeers (world: World, from: NodeWithMember): NodeWithMember[] {
+  const { clusterId } = from.member
+  const isPeer = (node: Node): node is NodeWithMember => node.member?.clusterId === clusterId && areLinked(from, node)
+  return world.nodes.filter(isPeer)
+}
+
+export function isMajority (nodes: readonly NodeWithMember[]): boolean {
+  const voterCount = Math.max(0, ...nodes.map(({ member }) => member.voters.length))
+  return 2 * nodes.length > voterCount
+}
+
+/** Lists the clusters that have quorum on any of the nodes. */
+export function listQuorumIds (nodes: readonly Node[]): string[] {
+  return union(nodes.filter(hasMember).filter(node => node.hasQuorum).map(({ member }) => member.clusterId))
+}
+
+export function readClock (world: World, node: Node): number {
+  return world.nowMs + node.skewMs
+}
+
+/** Returns the sorted values, without duplicates. */
+export function union (...lists: ReadonlyArray<readonly string[]>): string[] {
+  const values = new Set<string>()
+  for (const list of lists) for (const value of list) values.add(value)
+  return [...values].sort()
+}
+
+/** A node's name stands for its peer URL. */
+export function toUrl (name: string): string {
+  return `https://${name}`
+}
+
+export function toName (url: string): string {
+  return url.slice('https://'.length)
+}
+
+// Changes
+
+export function advanceTime (world: World): void {
+  world.nowMs += TICK_MS
+}
+
+/** Adds notices to a member's data. etcd holds one for each superseded cluster. */
+export function publish (data: Data, notices: readonly Notice[]): void {
+  for (const notice of notices) {
+    const current = data.published.find(({ clusterId }) => clusterId === notice.clusterId)
+    if (current !== undefined && current.issuedAt >= notice.issuedAt) continue
+    const others = data.published.filter(other => other !== current)
+    data.published = [...others, notice].sort((a, b) => a.clusterId.localeCompare(b.clusterId))
+  }
+}
+
+/** Returns the world after a step, and after what etcd does at once in response. */
+export function takeStep (world: World, step: Pick<Step, 'apply'>): World {
+  const next = {
+    ...world,
+    nodes: world.nodes.map(node => ({ ...node, member: node.member && { ...node.member } })),
+    truths: world.truths.map(truth => ({ ...truth }))
+  }
+  step.apply(next)
+  for (const node of next.nodes) updateProcess(next, node)
+  for (const node of next.nodes) updateQuorum(next, node)
+  return next
+}
+
+/** A host starts its member whenever it may. A pod does so in a step of its own. */
+function updateProcess ({ platform }: World, node: Node): void {
+  const mayRun = node.isOn && hasMember(node) && node.member.fence === undefined && node.command?.phase !== 'staged'
+  if (!mayRun) node.isRunning = false
+  else if (platform === 'hosts') node.isRunning = true
+}
+
+/** A member with quorum catches up with its peers. One that is serving also advances its service record. */
+function updateQuorum (world: World, node: Node): void {
+  const peers = hasMember(node) && node.isRunning ? listPeers(world, node).filter(peer => peer.isRunning) : []
+  node.hasQuorum = isMajority(peers)
+  node.isServing &&= node.hasQuorum
+  if (!hasMember(node) || !node.hasQuorum) return
+
+  const { member } = node
+  for (const { member: peer } of peers) {
+    if (peer.voters.length > member.voters.length) member.voters = peer.voters
+    publish(member, peer.published)
+  }
+  if (!node.isServing) return
+  member.servedAtMs = Math.max(member.servedAtMs, readClock(world, node))
+  const truth = findTruth(world, member.clusterId)
+  truth.anyServedAtMs = world.nowMs
+  if (isMajority(peers.filter(peer => peer.isServing))) truth.majorityServedAtMs = world.nowMs
+}
+
+// Identity
+
+/** Returns a string that is the same for equal worlds. This takes a fraction of the time and space of JSON. */
+export function toKey (world: World): string {
+  const { nodes, nowMs, backup, claim, claimCopy, secretId, truths, hasLostData } = world
+  return [
+    nodes.map(nodeKey).join('\n'),
+    nowMs,
+    backup && dataKey(backup),
+    claim && claimKey(claim),
+    claimCopy && claimKey(claimCopy),
+    secretId,
+    truths.map(truth => `${truth.anyServedAtMs} ${truth.majorityServedAtMs}`).join(),
+    hasLostData
+  ].join('|')
+}
+
+function nodeKey (node: Node): string {
+  const { isOn, isIsolated, reachesApi, isRunning, isServing, skewMs, member, snapshot, command } = node
+  const flags = `${Number(isOn)}${Number(isIsolated)}${Number(reachesApi)}${Number(isRunning)}${Number(isServing)}`
+  const commandKey = command === undefined ? '' : `${command.phase} ${command.isForced}`
+  return `${flags};${skewMs};${memberKey(member)};${memberKey(snapshot)};${commandKey}`
+}
+
+function memberKey (member: Member | undefined): string {
+  if (member === undefined) return ''
+  const { stage, fence, servedAtMs, record, dismissed } = member
+  const fenceKey = fence === undefined ? '' : `${fence.cause} ${fence.notice.signature}`
+  const recordKey = record === undefined ? '' : JSON.stringify(record)
+  return `${dataKey(member)}/${stage}/${fenceKey}/${servedAtMs}/${recordKey}/${noticesKey(dismissed)}`
+}
+
+function dataKey ({ clusterId, voters, published }: Data): string {
+  return `${clusterId}/${voters.join()}/${noticesKey(published)}`
+}
+
+function claimKey (claim: Claim): string {
+  const statements = claim.emptyPods.map(({ name, uid }) => `${name} ${uid}`).sort().join()
+  if (claim.state === 'open') return `${claim.founder}/${claim.volumeId}/${statements}`
+  return `${claim.clusterId}/${noticesKey(claim.notices)}/${statements}`
+}
+
+function noticesKey (notices: readonly FenceNotice[]): string {
+  return notices.map(({ signature }) => signature).join()
+}
