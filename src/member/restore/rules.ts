@@ -172,7 +172,7 @@ function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBloc
   return blockers
 }
 
-/** Only a signed notice stops a pod. Without one, the pods with data could serve behind the same Service for good. */
+/** Only a signed notice stops a pod. Without one, the pods with data could keep serving behind the same Service. */
 function findUnfenceableClaimant ({ release, clusters, ownUrls }: RestoreFacts): RestoreBlocker | undefined {
   if (release === undefined) return undefined
   const { caCert, podUrls, emptyUrls } = release
