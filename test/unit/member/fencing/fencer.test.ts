@@ -74,7 +74,7 @@ class Server {
   }
 
   /** Lets time pass, in which each periodic task runs at most once. */
-  async skip (ms: number): Promise<void> {
+  async jump (ms: number): Promise<void> {
     this.clock.freeze(ms)
     await this.clock.advance(0)
   }
@@ -104,13 +104,13 @@ t.test('only a notice that its own CA signed for its own cluster fences a member
 t.test('a serving member refuses a notice, and reports the conflict', async t => {
   const server = await Server.start(t, SERVING)
   t.equal(await server.fencer.receiveNotice(notice), 'refused')
-  await server.skip(2_000)
+  await server.jump(2_000)
   t.same([await server.readCause(), server.conflicts], [undefined, 1])
 })
 
 t.test('the service record survives a reboot', async t => {
   const server = await Server.start(t, SERVING)
-  await server.skip(10_000)
+  await server.jump(10_000)
   await server.restart()
   t.equal(await server.fencer.receiveNotice(notice), 'refused')
 })
@@ -118,7 +118,7 @@ t.test('the service record survives a reboot', async t => {
 t.test('a member that has lost quorum obeys only the notices that follow its last service', async t => {
   const server = await Server.start(t, SERVING)
   server.store.injectFaults(() => NO_QUORUM)
-  await server.skip(4_000)
+  await server.jump(4_000)
   const recent = signed('a', 'b', server.clock.now())
   t.equal(await server.fencer.receiveNotice(recent), 'undecided', 'it may be in an election')
   await server.clock.advance(10_000)
@@ -149,10 +149,10 @@ t.test('a member does not stop while a peer is serving, even if that peer\'s clo
 t.test('a member that misses a voter polls for an authentic notice', async t => {
   const server = await Server.start(t, { areAllVotersAlive: () => false })
   server.peerReport = { notices: [signed('a', 'b', NOTICE_MS, otherCa)] }
-  await server.skip(2_000)
+  await server.jump(2_000)
   t.equal(await server.readCause(), undefined)
   server.peerReport = { notices: [notice] }
-  await server.skip(2_000)
+  await server.jump(2_000)
   t.equal(await server.readCause(), 'notice')
 })
 
@@ -210,14 +210,14 @@ t.test('a notice is repeated soon only until the host has responded', async t =>
   server.peerOutcome = 'fenced'
   await server.clock.advance(6_000)
   t.same(server.delivered, [issued, issued])
-  await server.skip(60_000)
+  await server.jump(60_000)
   t.equal(server.delivered.length, 3)
 })
 
 t.test('a fenced cluster delivers nothing', async t => {
   const server = await Server.start(t, {}, [issued])
   await fenceMember(server.dataDir, member, { notice, cause: 'command' })
-  await server.skip(2_000)
+  await server.jump(2_000)
   t.equal(server.delivered.length, 1)
 })
 
@@ -230,9 +230,9 @@ t.test('a refused delivery is a conflict', async t => {
 
 t.test('a superseded majority is a conflict at the second check', async t => {
   const server = await Server.start(t, { hasVerifiedMajority: async () => true }, [issued])
-  await server.skip(60_000)
+  await server.jump(60_000)
   t.same(server.listKeys(), ['fences/e'])
-  await server.skip(60_000)
+  await server.jump(60_000)
   t.same(server.listKeys(), ['fences/e', 'conflicts/e'])
 })
 

@@ -9,7 +9,7 @@ import type { FenceNotice } from '../../../../src/api/schemas.ts'
 import type { NodeOptions } from '../../../../src/member/backend/node.ts'
 import { fenceMember, readFence, saveRecords } from '../../../../src/member/fencing/files.ts'
 import { signRecord } from '../../../../src/member/fencing/records.ts'
-import type { Claim } from '../../../../src/member/kubernetes/claim.ts'
+import type { Claim, EmptyPod } from '../../../../src/member/kubernetes/claim.ts'
 import { createReporter } from '../../../../src/member/kubernetes/context.ts'
 import type { PodContext, PodDeps } from '../../../../src/member/kubernetes/context.ts'
 import { runPodLoop } from '../../../../src/member/kubernetes/loop.ts'
@@ -252,11 +252,15 @@ t.test('a restore sees no lapsed statement and no withdrawn notice', async t => 
 })
 
 t.test('a restore counts a pod as empty only if the pod says so again', async t => {
-  const [current, revived] = [describePod('etcd-1'), describePod('etcd-2')].map(({ name, uid }) => ({ name, uid }))
-  const { api, pod: { pod, objects } } = await createPod(t, { ...closed('a'), emptyPods: [current!, revived!] })
-  for (const name of ['etcd-1', 'etcd-2']) api.createPod(name, '')
+  const state = (name: string): EmptyPod => ({ name, uid: describePod(name).uid })
+  const emptyPods = [state('etcd-1'), state('etcd-2')]
+  const { api, pod: { pod, objects } } = await createPod(t, { ...closed('a'), emptyPods })
+  for (const name of ['etcd-1', 'etcd-2', 'etcd-3']) api.createPod(name, '')
   const clock = createVirtualClock()
-  clock.after(5_000, () => { api.claim = { ...api.claim!, emptyPods: [...api.claim!.emptyPods, current!] } })
+  // The statement of etcd-3 was not asked for, so it may come from a claim that was put back.
+  clock.after(5_000, () => {
+    api.claim = { ...closed('a'), emptyPods: [...api.claim!.emptyPods, state('etcd-1'), state('etcd-3')] }
+  })
   const { emptyUrls } = await advanceUntilSettled(clock, openClaim(pod, objects, clock).read())
   t.same(emptyUrls, [`https://etcd-1.${pod.peerDomain}:2380`])
 })

@@ -19,6 +19,11 @@ import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, member, signed, writeData } from '../fixtures.ts'
 import { cluster, M1, M2, M3, RELEASE, responding } from './facts.ts'
 
+type Planner = typeof import('../../../../src/member/restore/plan.ts')
+
+/** Loaded by the first test that needs it. */
+let planner: Planner | undefined
+
 const CONTEXT: InstallContext = { signal: new AbortController().signal, onEvent: () => undefined }
 const RESTORED = { ...member, clusterId: 'b' }
 const SILENT = cluster({ ca })
@@ -69,7 +74,7 @@ class Site {
       planStart: async () => ({ steps: [start] })
     } as unknown as RestoreHost
     const defaults = { newCa: false, pkiDir: undefined, isDrill: false, isForced: false, onSilence: 'refuse' } as const
-    return planRestore({ ...defaults, file: 'backup', host, ...request }, CONTEXT)
+    return planner!.planRestore({ ...defaults, file: 'backup', host, ...request }, CONTEXT)
   }
 
   async restore (request: Partial<RestoreRequest> = {}): Promise<void> {
@@ -85,6 +90,7 @@ class Site {
 let site: Site
 
 async function createSite (t: Test, ...clusters: SurveyedCluster[]): Promise<void> {
+  planner ??= await loadPlanner(t)
   site = new Site(await createMember(scratchDirectory(t)))
   if (clusters.length > 0) site.clusters = clusters
 }
@@ -103,9 +109,10 @@ const deliver = (action: string) => async (): Promise<never[]> => {
   return []
 }
 
-const { planRestore } = await t.mockImport<typeof import('../../../../src/member/restore/plan.ts')>(
-  '../../../../src/member/restore/plan.ts', {
-    // Every other module is loaded anew, but error classes must keep their identity.
+/** Takes a subtest, because a mock on the root test would end the process that the unit test files share. */
+async function loadPlanner (t: Test): Promise<Planner> {
+  return t.mockImport<Planner>('../../../../src/member/restore/plan.ts', {
+    // Every other module is loaded again, but error classes must keep their identity.
     '../../../../src/lib/errors.ts': { ...errors },
     '../../../../src/member/restore/source.ts': { ...source, openBackup: async () => BACKUP },
     '../../../../src/member/restore/survey.ts': {
@@ -120,6 +127,7 @@ const { planRestore } = await t.mockImport<typeof import('../../../../src/member
     '../../../../src/member/backup/schedule.ts': { backUpNow: async () => undefined },
     '../../../../src/member/backup/create.ts': {}
   })
+}
 
 t.test('--yes does not imply --assume-lost', async t => {
   t.equal(chooseOnSilence({ yes: true }), 'refuse')
