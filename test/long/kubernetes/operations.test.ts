@@ -346,6 +346,9 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
     // The restore gets as far as the claim, which it may not change.
     const denyUpdate = [{ op: 'replace', path: '/rules/1/verbs', value: ['get'] }]
     await release.kubectl('patch role/etcd --type=json --patch', [JSON.stringify(denyUpdate)])
+    // Otherwise preflight would already fail, because it has the pods renew their statements.
+    const data = { 'claim.json': JSON.stringify({ ...await release.readClaim(), emptyPods: [] }) }
+    await release.kubectl('patch configmap/etcd-claim --patch', [JSON.stringify({ data })])
     await interruptRestore(release, 'etcd-1', snapshot)
     await release.kubectl('delete role/etcd')
     await release.apply()
