@@ -16,7 +16,8 @@ const CURRENT_UID = 'current'
 const FORMER_ID = 'former'
 
 function toPod ({ name }: Node): Pod {
-  return { name, uid: CURRENT_UID, namespace: 'default', statefulSet: 'pod', peerDomain: '', passwordFile: undefined }
+  const release = { namespace: 'default', statefulSet: 'pod', peerDomain: '' }
+  return { ...release, name, uid: CURRENT_UID, mayBootstrap: true, passwordFile: undefined }
 }
 
 function toVolumeId (name: string): string {
@@ -139,7 +140,6 @@ function findStartStep (world: World, rules: Rules, node: Node): Step | undefine
   const server = listReachable(world, node).find(({ hasQuorum, member }) => hasQuorum && member.clusterId === secretId)
   const decision = rules.decidePodStart({
     pod: toPod(node),
-    mayBootstrap: true,
     volume: readVolume(node),
     release: node.reachesApi ? readRelease(world, server?.member.clusterId) : undefined,
     clusterId: node.member?.clusterId,

@@ -72,7 +72,7 @@ export class FakeKubernetes {
     const pod = describePod(name)
     return {
       pod,
-      flags: { init: true, etcdFlags: [], listen: { port: 9443 } } as unknown as RunFlags,
+      flags: { etcdFlags: [], listen: { port: 9443 } } as unknown as RunFlags,
       dataDir,
       objects: new ReleaseObjects(pod, this.#call),
       deps: {

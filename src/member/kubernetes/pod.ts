@@ -18,6 +18,8 @@ export interface Pod {
   readonly statefulSet: string
   /** The DNS name of the headless Service. */
   readonly peerDomain: string
+  /** The chart's `bootstrap` value. If false, the pods only ever join or restore. */
+  readonly mayBootstrap: boolean
   /** The file with the password of etcd's root user, if clients may connect without a certificate. */
   readonly passwordFile: string | undefined
 }
@@ -32,6 +34,7 @@ export function findPod (env = process.env): Pod | undefined {
     namespace: env['LOCKKEEPER_POD_NAMESPACE'] ?? '',
     statefulSet,
     peerDomain: env['LOCKKEEPER_POD_PEER_DOMAIN'] ?? '',
+    mayBootstrap: env['LOCKKEEPER_POD_BOOTSTRAP'] === 'true',
     passwordFile: env['LOCKKEEPER_POD_PASSWORD_FILE']
   }
 }

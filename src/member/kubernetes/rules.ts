@@ -163,8 +163,6 @@ export interface Release {
 
 export interface PodStartFacts {
   readonly pod: Pod
-  /** False if the chart's `bootstrap` value is. */
-  readonly mayBootstrap: boolean
   readonly volume: Volume
   /** Undefined if the Kubernetes API is unavailable. */
   readonly release: Release | undefined
@@ -189,7 +187,7 @@ export type PodStart =
   | { readonly kind: 'wait', readonly reason: WaitReason }
 
 /** Decides what a pod does next, while it runs no member. */
-export function decidePodStart ({ pod, mayBootstrap, volume, release }: PodStartFacts): PodStart {
+export function decidePodStart ({ pod, volume, release }: PodStartFacts): PodStart {
   // A member that has its data needs nothing from Kubernetes (I12).
   if (volume.kind === 'member') return { kind: 'start' }
   if (volume.kind === 'half-restored') return wait('RestoreIncomplete')
@@ -198,7 +196,7 @@ export function decidePodStart ({ pod, mayBootstrap, volume, release }: PodStart
   if (volume.kind === 'restored' && namesCluster(release.claim, volume.clusterId)) return { kind: 'start' }
   if (isSurplus(pod, pod.name, release.replicas)) return wait('ScaledDown')
   switch (volume.kind) {
-    case 'empty': return decideEmpty(pod, volume.volumeId, release, mayBootstrap)
+    case 'empty': return decideEmpty(pod, volume.volumeId, release)
     case 'restored': return replaceOrWait(release, volume.clusterId, 'RestoreIncomplete')
     case 'fenced': return replaceOrWait(release, volume.clusterId, 'ClusterSuperseded')
     case 'left': return replaceOrWait(release, undefined, 'WaitingForCluster')
@@ -235,7 +233,7 @@ function openClaim ({ name, uid }: Pod, volumeId: string): OpenClaim {
   return { state: 'open', founder: name, volumeId, emptyPods: [{ name, uid }] }
 }
 
-function decideEmpty (pod: Pod, volumeId: string, release: Release, mayBootstrap: boolean): PodStart {
+function decideEmpty (pod: Pod, volumeId: string, release: Release): PodStart {
   const { claim, emptyPods, offeredId } = release
   if (claim === undefined) return { kind: 'write', claim: openClaim(pod, volumeId) }
   if (claim.state === 'closed' && offeredId !== undefined) {
@@ -245,7 +243,7 @@ function decideEmpty (pod: Pod, volumeId: string, release: Release, mayBootstrap
   }
   if (!emptyPods.includes(pod.name)) return { kind: 'write', claim: withStatement(claim, pod) }
   if (claim.state === 'closed') return wait('WaitingForCluster')
-  if (!mayBootstrap) return wait('BootstrapDisabled')
+  if (!pod.mayBootstrap) return wait('BootstrapDisabled')
   return decideBootstrap(pod, volumeId, claim, release)
 }
 

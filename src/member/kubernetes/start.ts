@@ -35,7 +35,7 @@ interface Inquiry {
  * @throws Error if the volume or the claim cannot be changed
  */
 export async function prepareStart (context: PodContext): Promise<NextAction> {
-  const { pod, flags, dataDir, objects } = context
+  const { pod, dataDir, objects } = context
   const member = await readMemberFile(dataDir)
   if (isAdmitted(member)) {
     // A claim that cannot be read is no evidence (I12).
@@ -45,7 +45,7 @@ export async function prepareStart (context: PodContext): Promise<NextAction> {
   const volume = await readVolume(dataDir)
   const inquiry = volume.kind === 'member' ? {} : await inquire(context).catch((failure: unknown) => ({ failure }))
   const { release, writeClaim }: Inquiry = inquiry
-  const step = decidePodStart({ pod, mayBootstrap: flags.init === true, volume, release })
+  const step = decidePodStart({ pod, volume, release })
   switch (step.kind) {
     case 'start':
       await removeVolumeId(dataDir)

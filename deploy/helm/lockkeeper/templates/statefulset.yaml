@@ -47,9 +47,6 @@ spec:
           {{- include "lockkeeper.container" . | nindent 10 }}
           command: [lockkeeper, run]
           args:
-            {{- if .Values.bootstrap }}
-            - --init
-            {{- end }}
             - --
             - --listen-metrics-urls=http://0.0.0.0:2381
             {{- range $name, $value := .Values.etcdFlags }}
@@ -61,6 +58,7 @@ spec:
             - { name: TMPDIR, value: /var/lib/lockkeeper }
             - { name: LOCKKEEPER_POD_STATEFUL_SET, value: {{ .Release.Name | quote }} }
             - { name: LOCKKEEPER_POD_NAMESPACE, value: {{ .Release.Namespace | quote }} }
+            - { name: LOCKKEEPER_POD_BOOTSTRAP, value: {{ .Values.bootstrap | quote }} }
             - name: LOCKKEEPER_POD_PEER_DOMAIN
               value: {{ .Release.Name }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
             - name: LOCKKEEPER_POD_UID

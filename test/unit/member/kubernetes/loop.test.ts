@@ -123,7 +123,7 @@ t.test('each trace of an earlier cluster prevents a bootstrap', async t => {
   const api = new FakeKubernetes()
   const pod = api.createPod('etcd-0', scratchDirectory(t))
   t.same(await step(pod, pod), ['decide-again', 'WaitingForPods'])
-  t.same(await step({ ...pod, flags: { ...pod.flags, init: undefined as never } }), ['BootstrapDisabled'])
+  t.same(await step({ ...pod, pod: { ...pod.pod, mayBootstrap: false } }), ['BootstrapDisabled'])
   api.secret = { clusterId: 'a' }
   t.same(await step(pod), ['PreviousClusterFound'], 'a Secret')
   api.secret = {}

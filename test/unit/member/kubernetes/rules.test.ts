@@ -145,7 +145,7 @@ function testStart (
   t.test(title, async t => {
     for (const [name, [changes, expected]] of Object.entries(cases)) {
       const release = changes === 'no API' ? undefined : { ...RELEASE, ...changes }
-      t.strictSame(decidePodStart({ pod: describePod('etcd-1'), mayBootstrap, volume, release }), expected, name)
+      t.strictSame(decidePodStart({ pod: { ...describePod('etcd-1'), mayBootstrap }, volume, release }), expected, name)
     }
   })
 }
@@ -251,7 +251,7 @@ t.test('in any order of steps, no pod bootstraps while another has not run', asy
     return steps.every(({ pod, volumeId, isClaimLost }) => {
       if (isClaimLost) claim = undefined
       const release = { ...RELEASE, claim, emptyPods: listEmptyPods(claim, podUids) }
-      const decision = decidePodStart({ pod, mayBootstrap: true, volume: { kind: 'empty', volumeId }, release })
+      const decision = decidePodStart({ pod, volume: { kind: 'empty', volumeId }, release })
       if (decision.kind === 'write') claim = decision.claim
       return decision.kind === 'write' || decision.kind === 'wait'
     })
