@@ -5,7 +5,7 @@ export const FINDING_CODES = [
   'EtcdUnavailable', 'NoQuorum', 'AlarmActive', 'QuotaAlmostFull', 'SplitBrain', 'MemberDown', 'ForeignMember',
   'PeerUrlUnreachable', 'PeersDisconnected', 'RoleMismatch', 'DuplicateMemberName', 'ClockSkew', 'CertificateExpiring',
   'SingleVoter', 'EvenVoterCount', 'TooManyVoters', 'MixedEtcdVersions', 'DowngradeInProgress',
-  'EtcdVersionUnsupported', 'EtcdVersionDefect', 'MemberMissing',
+  'EtcdVersionUnsupported', 'EtcdVersionDefect', 'MemberMissing', 'ForeignData',
   'SettingDrift', 'SettingOverridden', 'AdmissionPaused', 'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck',
   'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable', 'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected',
   'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored', 'AddressUnconfirmed'

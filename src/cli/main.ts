@@ -3,6 +3,7 @@
 import { defaultDataDir } from '../config/options.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { redactStream } from '../lib/redact.ts'
+import { findPod } from '../member/kubernetes/pod.ts'
 import { serverFilePath } from '../server/server-file.ts'
 import { applyConfigFile } from './config-file.ts'
 import { fileErrorRemediation } from './errors.ts'
@@ -15,6 +16,8 @@ import { dropPrivilegesForNode } from './state-owner.ts'
 const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'unfence', 'issue', 'backup', 'fence', 'doctor']
 /** These commands report errors and progress on stdout. Others print data there, such as a new token. */
 const REPORTING_COMMANDS = ['join', 'install', 'uninstall', 'restore', 'doctor']
+/** Any other command would use the credentials and addresses on a pod's volume, even if it is a copy. */
+const COMMANDS_FOR_ANY_VOLUME = ['run', 'restore', 'doctor']
 
 async function main (): Promise<void> {
   // Treat empty variables as unset, so that `LOCKKEEPER_X: ${X:-}` works in a Compose file.
@@ -29,6 +32,10 @@ async function main (): Promise<void> {
       if (REPORTING_COMMANDS.includes(command.name())) redactStream(process.stdout)
     })
     .hook('preAction', async (_program, command) => {
+      const pod = findPod()
+      if (pod !== undefined && !COMMANDS_FOR_ANY_VOLUME.includes(command.name())) {
+        await (await import('../member/kubernetes/other-data.ts')).requireOwnVolume(pod)
+      }
       // The installer needs root throughout, and resolves the service's options itself.
       if (command.parent?.name() === 'install' || command.name() === 'restore') return
       await applyConfigFile(command, loadProgram)

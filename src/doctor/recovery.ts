@@ -9,7 +9,9 @@ import { explainFence, readKnownPeers } from '../member/fencing/fence.ts'
 import { readFence } from '../member/fencing/files.ts'
 import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'
 import type { ClusterAddresses, FenceState } from '../member/fencing/records.ts'
+import { explainOtherData } from '../member/kubernetes/other-data.ts'
 import { findPod, RECOVERY_HINT } from '../member/kubernetes/pod.ts'
+import type { Pod } from '../member/kubernetes/pod.ts'
 import { rejoinHint } from '../member/remediation.ts'
 import { findRejoinCommand } from '../member/state/directory.ts'
 import { isAdmitted, readMemberFile, readMoveAsideId } from '../member/state/member-file.ts'
@@ -41,6 +43,12 @@ export async function diagnoseMissingMember (dataDir: string): Promise<Finding> 
     : `The pod joins by itself if the cluster has quorum, and its events say why it waits. ${RECOVERY_HINT}`
   return errorFinding('MemberMissing',
     `The member in ${dataDir} has not joined yet, has left, or has lost its data.`, `${hint}.`)
+}
+
+/** Reports a pod that runs no member, because the data on its volume is not its own. */
+export async function diagnoseVolume (pod: Pod, dataDir: string): Promise<Finding | undefined> {
+  const found = await explainOtherData(pod, dataDir)
+  return found && errorFinding('ForeignData', `${found.message}.`, `${found.remediation}.`)
 }
 
 /** Another cluster with a copy of this one's data. */

@@ -5,6 +5,7 @@ import { listPodSteps, renewPodUid, renewVolumeId } from './pods.ts'
 import { listRerunCommands, listRestoreCommands, listRestoreSteps, RESTORE_MODES } from './restore.ts'
 import type { RestoreMode } from './restore.ts'
 import type { Rules } from './rules.ts'
+import { copyOriginal, mount, ORIGINAL_ID, readContents } from './volumes.ts'
 import { findNode, hasMember, SKEW_MS, takeStep } from './world.ts'
 import type { Node, Step, World } from './world.ts'
 
@@ -73,6 +74,12 @@ export const EVENTS = {
     apply: next => { for (const node of next.nodes) node.snapshot = node.member && { ...node.member } }
   }],
   rollBack: listRollbacks,
+  copyVolumes: listCopies,
+  swapVolumes: listSwaps,
+  inheritVolumes: world => forEachOrAll(world, 'gets the volume of another chart', (next, node) => {
+    replaceDisk(next, node, undefined)
+    node.hasForeignData = true
+  }),
   backUp: world => forEachNode(world, node => node.hasQuorum, 'takes a backup', (next, { member }) => {
     const { clusterId, voters, published } = member!
     next.backup = { clusterId, voters, published }
@@ -124,6 +131,11 @@ function forEachNode (
   })
 }
 
+function forEachOrAll (world: World, action: string, apply: (next: World, node: Node) => void): Step[] {
+  const applyToAll = (next: World): void => { for (const node of next.nodes) apply(next, node) }
+  return [{ label: `every pod ${action}`, apply: applyToAll }, ...forEachNode(world, () => true, action, apply)]
+}
+
 function listGroups ({ nodes }: World, { groups }: Choices): ReadonlyArray<readonly string[]> {
   return groups ?? nodes.map(({ name }) => [name])
 }
@@ -147,6 +159,8 @@ function replaceDisk (world: World, node: Node, contents: Node['snapshot']): voi
   restart(world, node)
   renewVolumeId(world, node.name)
   node.member = contents && { ...contents }
+  node.misplaced = undefined
+  node.hasForeignData = false
   world.hasLostData = true
 }
 
@@ -159,6 +173,41 @@ function listRollbacks (world: World): Step[] {
     apply: next => { for (const node of next.nodes) rollBack(next, node) }
   }
   return [all, ...steps]
+}
+
+function listCopies (world: World): Step[] {
+  const copy = (voterCount: number) => (next: World, node: Node): void => {
+    replaceDisk(next, node, undefined)
+    mount(node, copyOriginal(node.name, voterCount))
+  }
+  const wholeNamespace: Step = {
+    label: 'another namespace is copied, with its volumes, its claim and its Secrets',
+    apply (next) {
+      for (const node of next.nodes) copy(3)(next, node)
+      next.claim = closeClaim(undefined, ORIGINAL_ID, [])
+      next.secretId = ORIGINAL_ID
+    }
+  }
+  return [
+    wholeNamespace,
+    ...forEachOrAll(world, 'gets a copy of a volume from another namespace', copy(3)),
+    ...forEachOrAll(world, 'gets a copy of a one-member cluster', copy(1))
+  ]
+}
+
+function listSwaps ({ nodes }: World): Step[] {
+  const pairs = nodes.flatMap((first, index) => nodes.slice(index + 1).map(second => [first, second] as const))
+  return pairs.map(([first, second]) => ({
+    label: `${first.name} and ${second.name} are bound to each other's volumes`,
+    apply (next) {
+      for (const [{ name }, former] of [[first, second], [second, first]] as const) {
+        const node = findNode(next, name)
+        replaceDisk(next, node, undefined)
+        mount(node, readContents(former))
+        node.hasForeignData = former.hasForeignData
+      }
+    }
+  }))
 }
 
 function listClaimResets ({ claimCopy, nodes }: World): Step[] {

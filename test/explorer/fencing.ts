@@ -132,7 +132,7 @@ export function issueNotices (world: World, node: Node, targets: readonly Target
 
 /** Makes the claim name a cluster. Pods that are still empty say so again. */
 export function chooseCluster (world: World, clusterId: string, notices: readonly Notice[]): void {
-  world.claim = { ...closeClaim(world.claim, clusterId, notices), emptyPods: [] }
+  world.claim = { ...closeClaim(world.claim, clusterId, notices), idlePods: [] }
 }
 
 /** Stops the members that a command can reach now. */

@@ -1,24 +1,17 @@
 /** Models the loop of a pod in src/member/kubernetes/. A step reads and writes the claim at once: compare-and-swap. */
 import type { Fence } from '../../src/member/fencing/rules.ts'
-import type { Claim } from '../../src/member/kubernetes/claim.ts'
-import type { Pod } from '../../src/member/kubernetes/pod.ts'
-import { listEmptyPods, listNotices } from '../../src/member/kubernetes/rules.ts'
+import type { Claim, IdlePod } from '../../src/member/kubernetes/claim.ts'
+import { listIdlePods, listNotices } from '../../src/member/kubernetes/rules.ts'
 import type { NoticeFacts, Release, Volume } from '../../src/member/kubernetes/rules.ts'
 import { describeNotice, findMember, joinCluster } from './fencing.ts'
 import type { Rules } from './rules.ts'
+import { CURRENT_UID, toPod } from './volumes.ts'
 import {
   addCluster, createMember, findNode, hasMember, listReachable, nextClusterId, publish, takeStep
 } from './world.ts'
 import type { Member, Node, NodeWithMember, Notice, Step, World } from './world.ts'
 
-/** Instead of giving a new pod or volume a new ID, the model replaces the ID of the old one wherever it is stored. */
-const CURRENT_UID = 'current'
 const FORMER_ID = 'former'
-
-function toPod ({ name }: Node): Pod {
-  const release = { namespace: 'default', statefulSet: 'pod', peerDomain: '' }
-  return { ...release, name, uid: CURRENT_UID, mayBootstrap: true, passwordFile: undefined }
-}
 
 function toVolumeId (name: string): string {
   return `volume of ${name}`
@@ -27,7 +20,7 @@ function toVolumeId (name: string): string {
 /** Gives a pod a new UID. */
 export function renewPodUid (world: World, name: string): void {
   editClaims(world, claim => {
-    return { ...claim, emptyPods: claim.emptyPods.map(pod => pod.name === name ? { name, uid: FORMER_ID } : pod) }
+    return { ...claim, idlePods: claim.idlePods.map(pod => pod.name === name ? { ...pod, uid: FORMER_ID } : pod) }
   })
 }
 
@@ -44,18 +37,18 @@ function editClaims (world: World, edit: (claim: Claim) => Claim): void {
   world.claimCopy &&= edit(world.claimCopy)
 }
 
-/** Returns the names of the pods that the claim lists as empty, under their current UID. */
-function listStatedEmpty ({ claim, nodes }: World): string[] {
-  return listEmptyPods(claim, new Map(nodes.map(({ name }) => [name, CURRENT_UID])))
+/** Returns the statements in the claim that the pods made under their current UID. */
+function listStatements ({ claim, nodes }: World): IdlePod[] {
+  return listIdlePods(claim, new Map(nodes.map(({ name }) => [name, CURRENT_UID])))
 }
 
-/** Returns the names of the pods that state again that they are empty, after a restore has removed their statements. */
-export function listRestatedEmpty (world: World, rules: Rules): string[] {
-  const withdrawn = { ...world, claim: world.claim && { ...world.claim, emptyPods: [] } }
-  return listStatedEmpty(world).filter(name => {
+/** Returns the names of the pods that state again that they are idle, after a restore has removed their statements. */
+export function listRestatedIdle (world: World, rules: Rules): string[] {
+  const withdrawn = { ...world, claim: world.claim && { ...world.claim, idlePods: [] } }
+  return listStatements(world).map(({ name }) => name).filter(name => {
     const node = findNode(world, name)
     const step = node.isOn ? findStartStep(withdrawn, rules, node) : undefined
-    return step !== undefined && listStatedEmpty(takeStep(withdrawn, step)).includes(name)
+    return step !== undefined && listStatements(takeStep(withdrawn, step)).some(pod => pod.name === name)
   })
 }
 
@@ -76,8 +69,8 @@ function podStep ({ name }: Node, action: string, apply: (next: World, node: Nod
 
 function writeClaim (node: Node, claim: Claim): Step {
   const state = claim.state === 'open' ? `open for ${claim.founder}` : `closed for ${claim.clusterId}`
-  const emptyPods = claim.emptyPods.map(({ name }) => name).join(', ') || 'none'
-  return podStep(node, `writes the claim (${state}; empty pods: ${emptyPods})`, next => { next.claim = claim })
+  const idlePods = claim.idlePods.map(({ name }) => name).join(', ') || 'none'
+  return podStep(node, `writes the claim (${state}; idle pods: ${idlePods})`, next => { next.claim = claim })
 }
 
 function obeyClaim (node: Node, fence: Fence): Step {
@@ -113,9 +106,15 @@ function findClaimFenceStep (world: World, rules: Rules, node: Node): Step | und
   })
 }
 
-function readVolume ({ name, member }: Node): Volume {
+function readVolume (rules: Rules, node: Node): Volume {
+  const { name, member, misplaced, hasForeignData } = node
+  if (misplaced !== undefined) {
+    const { peerUrl, member: { clusterId, voters } } = misplaced
+    const isOwn = rules.isOwnMember(toPod(node), { peerUrl, hasPeers: voters.length > 1 })
+    return isOwn ? { kind: 'member' } : { kind: 'misplaced', clusterId }
+  }
   const volumeId = toVolumeId(name)
-  if (member === undefined) return { kind: 'empty', volumeId }
+  if (member === undefined) return hasForeignData ? { kind: 'foreign' } : { kind: 'empty', volumeId }
   const { stage, clusterId, fence } = member
   if (stage === 'bootstrapped') return { kind: 'bootstrapped', volumeId, clusterId }
   if (fence !== undefined) return { kind: 'fenced', clusterId }
@@ -128,7 +127,7 @@ function readRelease (world: World, offeredId: string | undefined): Release {
     claim,
     claimed: listNotices(claim),
     replicas: nodes.length,
-    emptyPods: listStatedEmpty(world),
+    idlePods: listStatements(world),
     trace: secretId === undefined ? undefined : 'the join Secret is filled',
     offeredId
   }
@@ -140,7 +139,7 @@ function findStartStep (world: World, rules: Rules, node: Node): Step | undefine
   const server = listReachable(world, node).find(({ hasQuorum, member }) => hasQuorum && member.clusterId === secretId)
   const decision = rules.decidePodStart({
     pod: toPod(node),
-    volume: readVolume(node),
+    volume: readVolume(rules, node),
     release: node.reachesApi ? readRelease(world, server?.member.clusterId) : undefined,
     clusterId: node.member?.clusterId,
     secretId
@@ -151,6 +150,7 @@ function findStartStep (world: World, rules: Rules, node: Node): Step | undefine
     case 'write':
       return writeClaim(node, decision.claim)
     case 'start':
+      if (node.misplaced !== undefined) return startMisplaced(node)
       return podStep(node, `starts its member of ${node.member!.clusterId}`, (next, pod) => {
         findMember(next, name).stage = 'member'
         pod.isRunning = true
@@ -168,7 +168,18 @@ function findStartStep (world: World, rules: Rules, node: Node): Step | undefine
       })
     case 'discard':
       return setDataAside(node)
+    case 'set-aside':
+      return podStep(node, 'sets the member of another pod aside', (_, pod) => {
+        pod.misplaced = undefined
+        pod.hasForeignData = true
+      })
   }
+}
+
+/** What that does to the original is not modeled, since it must never happen. */
+function startMisplaced (node: Node): Step {
+  const step = podStep(node, `starts the member of ${node.misplaced!.peerUrl}`, () => undefined)
+  return { ...step, actsAsOriginal: true }
 }
 
 function setDataAside (node: Node): Step {

@@ -1,12 +1,16 @@
 /** Shows that a promise can fail, for those that former-rules.test.ts does not break. */
 import t from 'tap'
+import type { Volume } from '../../src/member/kubernetes/rules.ts'
 import { explore } from './explore.ts'
 import type { Scope } from './explore.ts'
-import { A_REMEDY_WORKS, NO_SECOND_BOOTSTRAP, ONE_RESTORE_WINS, SUPERSEDED_STOPS, UNFENCE_WORKS } from './promises.ts'
+import {
+  A_REMEDY_WORKS, COPY_NEVER_PASSES, IDLE_PODS_JOIN, MISPLACED_DATA_STAYS, NO_SECOND_BOOTSTRAP, ONE_RESTORE_WINS,
+  SUPERSEDED_STOPS, UNFENCE_WORKS
+} from './promises.ts'
 import type { Guarantee } from './promises.ts'
 import { PRODUCTION_RULES } from './rules.ts'
 import type { Rules } from './rules.ts'
-import { HOSTS, PODS } from './scopes.ts'
+import { EMPTY_PODS, HOSTS, PODS } from './scopes.ts'
 
 type Bug = Omit<Scope, 'promises'> & { readonly rules: Partial<Rules>, readonly breaks: Guarantee }
 
@@ -18,6 +22,12 @@ const FENCED_PODS = {
 
 const NEVER_LIFT: Partial<Rules> = {
   decideClaimFence: facts => facts.fence === undefined ? PRODUCTION_RULES.decideClaimFence(facts) : { kind: 'keep' }
+}
+
+/** Returns rules under which a pod with this kind of volume decides differently. */
+function onVolume (kind: Volume['kind'], decide: Rules['decidePodStart']): Partial<Rules> {
+  const { decidePodStart } = PRODUCTION_RULES
+  return { decidePodStart: facts => facts.volume.kind === kind ? decide(facts) : decidePodStart(facts) }
 }
 
 const BUGS: readonly Bug[] = [{
@@ -51,6 +61,39 @@ const BUGS: readonly Bug[] = [{
   start: PODS,
   budget: { loseDisk: 2, race: 1 },
   breaks: A_REMEDY_WORKS
+}, {
+  name: 'a pod runs whatever member is on its volume',
+  rules: { isOwnMember: () => true },
+  start: PODS,
+  budget: { swapVolumes: 1 },
+  breaks: COPY_NEVER_PASSES
+}, {
+  name: 'the restore of a copy supersedes the original',
+  rules: { isCopyFromOtherRelease: () => false },
+  start: EMPTY_PODS,
+  budget: { copyVolumes: 1, restore: 1, race: 1 },
+  breaks: COPY_NEVER_PASSES
+}, {
+  name: 'the data of another chart counts as an empty volume',
+  rules: onVolume('foreign', facts => {
+    const volume = { kind: 'empty', volumeId: `volume of ${facts.pod.name}` } as const
+    return PRODUCTION_RULES.decidePodStart({ ...facts, volume })
+  }),
+  start: EMPTY_PODS,
+  budget: { inheritVolumes: 1, race: 1 },
+  breaks: NO_SECOND_BOOTSTRAP
+}, {
+  name: 'a pod sets the member of another pod aside at once',
+  rules: onVolume('misplaced', () => ({ kind: 'set-aside' })),
+  start: PODS,
+  budget: { swapVolumes: 1 },
+  breaks: MISPLACED_DATA_STAYS
+}, {
+  name: 'a pod with a copy never joins',
+  rules: onVolume('misplaced', () => ({ kind: 'wait', reason: 'VolumeOfAnotherPod' })),
+  start: PODS,
+  budget: { copyVolumes: 1 },
+  breaks: IDLE_PODS_JOIN
 }]
 
 for (const { rules, breaks, ...bug } of BUGS) {

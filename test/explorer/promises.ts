@@ -7,7 +7,7 @@ import type { Rules } from './rules.ts'
 import {
   findNode, findTruth, hasMember, isMajority, listPeers, listQuorumIds, listReachable, takeStep
 } from './world.ts'
-import type { NodeWithMember, Step, World } from './world.ts'
+import type { Node, NodeWithMember, Step, World } from './world.ts'
 
 export interface Guarantee {
   readonly text: string
@@ -23,6 +23,10 @@ function isAllUp ({ nodes }: World): boolean {
 
 function hasAnyQuorum ({ nodes }: World): boolean {
   return nodes.some(node => node.hasQuorum)
+}
+
+function hasOtherData ({ misplaced, hasForeignData }: Node): boolean {
+  return misplaced !== undefined || hasForeignData
 }
 
 // Hosts and pods
@@ -75,8 +79,8 @@ export const SUPERSEDED_STOPS: Guarantee = {
 /** On hosts, the old clusters are those that the restore supersedes. In pods, they are all clusters. */
 export const RESTORE_NEEDS_EVIDENCE: Guarantee = {
   text: 'a restore without --assume-lost or --force never proceeds while the old cluster has quorum',
-  holdsAcross (before, { supersedesOnEvidence = [] }) {
-    if (supersedesOnEvidence.length === 0) return true
+  holdsAcross (before, { supersedesOnEvidence }) {
+    if (supersedesOnEvidence === undefined) return true
     if (before.platform === 'pods') return !hasAnyQuorum(before)
     return !listQuorumIds(before.nodes).some(id => supersedesOnEvidence.includes(id))
   }
@@ -124,12 +128,41 @@ export const LAST_COPY_STAYS: Guarantee = {
   }
 }
 
+export const COPY_NEVER_PASSES: Guarantee = {
+  text: 'a pod never runs the member of another pod, and never supersedes the cluster that its volume was copied from',
+  holdsAcross: (_, step) => step.actsAsOriginal !== true
+}
+
+export const MISPLACED_DATA_STAYS: Guarantee = {
+  text: 'a pod sets the member of another pod aside only while another cluster has quorum',
+  holdsAcross (before, step, after) {
+    if (step.actor === undefined) return true
+    return before.nodes.every(({ name, misplaced }) => {
+      if (misplaced === undefined || findNode(after, name).misplaced !== undefined) return true
+      return listQuorumIds(before.nodes).some(id => id !== misplaced.member.clusterId)
+    })
+  }
+}
+
+/** Exempt: a pod with a misplaced member of the cluster that serves, which waits for its own volume. */
+export const IDLE_PODS_JOIN: Guarantee = {
+  text: 'once a cluster serves, the pods with other data join it',
+  holdsWhenSettled (world) {
+    const [servingId] = listQuorumIds(world.nodes)
+    if (!isAllUp(world) || servingId === undefined) return true
+    const isWaiting = (node: Node): boolean => hasOtherData(node) && !hasMember(node)
+    return world.nodes.filter(isWaiting).every(({ misplaced }) => misplaced?.member.clusterId === servingId)
+  }
+}
+
 /** Exempt: the data of a bootstrap that has never served. */
 export const NO_SECOND_BOOTSTRAP: Guarantee = {
   text: 'no pod bootstraps while a volume has data',
   holdsAcross (before, step, after) {
     const isBootstrap = step.actor === 'pod' && after.truths.length > before.truths.length
-    return !isBootstrap || before.nodes.filter(hasMember).every(({ member }) => member.stage === 'bootstrapped')
+    if (!isBootstrap) return true
+    if (before.nodes.some(hasOtherData)) return false
+    return before.nodes.filter(hasMember).every(({ member }) => member.stage === 'bootstrapped')
   }
 }
 
@@ -141,7 +174,7 @@ export const A_REMEDY_WORKS: Guarantee = {
   text: 'with every pod up, a cluster serves, at the latest after `member unfence` or a restore without --force',
   holdsWhenSettled (world, rules) {
     if (!isAllUp(world) || hasAnyQuorum(world)) return true
-    const hasData = world.backup !== undefined || world.nodes.some(hasMember)
+    const hasData = world.backup !== undefined || world.nodes.some(node => hasMember(node) || hasOtherData(node))
     const hasTrace = world.claim?.state === 'closed' || world.secretId !== undefined
     if (!hasData && hasTrace) return true
     if (canRestore(world, rules)) return true
@@ -180,5 +213,6 @@ const FENCING = [ONLY_COMMANDS_STOP, NOT_KEPT_DOWN, SUPERSEDED_STOPS, RESTORE_NE
 export const HOST_PROMISES = [...FENCING, A_CLUSTER_SERVES]
 
 export const POD_PROMISES = [
-  ...FENCING, ONE_SERVICE, NOTHING_UNSIGNED_STOPS, LAST_COPY_STAYS, NO_SECOND_BOOTSTRAP, A_REMEDY_WORKS, UNFENCE_WORKS
+  ...FENCING, ONE_SERVICE, NOTHING_UNSIGNED_STOPS, LAST_COPY_STAYS, NO_SECOND_BOOTSTRAP, A_REMEDY_WORKS, UNFENCE_WORKS,
+  COPY_NEVER_PASSES, MISPLACED_DATA_STAYS, IDLE_PODS_JOIN
 ]

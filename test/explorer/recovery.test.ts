@@ -14,7 +14,8 @@ const EXPECTED_DECISIONS = {
   decideRunningPod: ['continue', 'stop', 'write', 'report'],
   decidePodStart: [
     'start', 'join', 'replace', 'bootstrap', 'discard', 'write', 'KubernetesUnavailable', 'RestoreIncomplete',
-    'ClusterSuperseded', 'WaitingForCluster', 'PreviousClusterFound', 'WaitingForPods', 'WaitingForFounder'
+    'ClusterSuperseded', 'WaitingForCluster', 'PreviousClusterFound', 'WaitingForPods', 'WaitingForFounder',
+    'set-aside', 'VolumeOfAnotherPod', 'ForeignDataFound', 'OtherVolumeNotEmpty'
   ]
 }
 

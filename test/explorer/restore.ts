@@ -1,9 +1,10 @@
 /** Models `lockkeeper restore` in three steps: it stages a cluster, starts it, and checks that it is the only one. */
 import type { ReleaseFacts, RestoreConsent, RestoreFacts, Rival } from '../../src/member/restore/rules.ts'
 import { chooseCluster, fenceByCommand, findMember, issueNotices, sendOrders } from './fencing.ts'
-import { listRestatedEmpty } from './pods.ts'
+import { listRestatedIdle } from './pods.ts'
 import type { Rules } from './rules.ts'
 import { CA, surveyClusters } from './survey.ts'
+import { ORIGINAL_ID, PEER_DOMAIN } from './volumes.ts'
 import {
   addCluster, advanceTime, createMember, findNode, hasMember, nextClusterId, publish, readClock, signNotice, toUrl
 } from './world.ts'
@@ -34,7 +35,7 @@ function readClaimedId ({ claim }: World): string | undefined {
 function readRelease (world: World, rules: Rules): ReleaseFacts {
   return {
     podUrls: world.nodes.map(({ name }) => toUrl(name)),
-    emptyUrls: listRestatedEmpty(world, rules).map(toUrl),
+    idleUrls: listRestatedIdle(world, rules).map(toUrl),
     claimedId: readClaimedId(world),
     secretId: world.secretId,
     caCert: CA.cert,
@@ -42,16 +43,43 @@ function readRelease (world: World, rules: Rules): ReleaseFacts {
   }
 }
 
-function gatherFacts (world: World, rules: Rules, node: Node, source: Data, known: readonly Target[]): RestoreFacts {
-  const { name, member } = node
-  const format = source === member ? 'local' : 'archive'
+/** What a restore starts from. */
+interface Source {
+  readonly description: string
+  readonly format: 'archive' | 'local'
+  /** Undefined if its cluster is not superseded. */
+  readonly data: Data | undefined
+  /** The members that the data of another etcd lists. */
+  readonly foreignMembers?: readonly string[]
+}
+
+/** Returns the member that a restore replaces and supersedes. */
+function readLocal (rules: Rules, { member, misplaced }: Node): Data | undefined {
+  if (misplaced === undefined) return member
+  return rules.isCopyFromOtherRelease(misplaced.peerUrl, PEER_DOMAIN) ? undefined : misplaced.member
+}
+
+function * listSources ({ backup }: World, rules: Rules, node: Node): Generator<Source> {
+  const { member, misplaced, hasForeignData } = node
+  if (backup !== undefined) yield { description: `a backup of ${backup.clusterId}`, format: 'archive', data: backup }
+  if (member?.stage === 'member') {
+    yield { description: 'its own data', format: 'local', data: member }
+  } else if (misplaced !== undefined) {
+    yield { description: `the data of ${misplaced.peerUrl}`, format: 'local', data: readLocal(rules, node) }
+  } else if (member === undefined && hasForeignData) {
+    yield { description: 'the data of another etcd', format: 'local', data: undefined, foreignMembers: [toUrl('old')] }
+  }
+}
+
+function gatherFacts (world: World, rules: Rules, node: Node, source: Source, known: readonly Target[]): RestoreFacts {
+  const local = readLocal(rules, node)
   return {
     clusters: surveyClusters(world, node, known),
     unverifiedUrls: [],
-    source: { format, clusterId: source.clusterId, cas: CAS },
-    local: member && { ...toTarget(member), ca: CA },
-    snapshotMembers: [],
-    ownUrls: [toUrl(name)],
+    source: { format: source.format, clusterId: source.data?.clusterId, cas: CAS },
+    local: local && { ...toTarget(local), ca: CA },
+    snapshotMembers: source.foreignMembers ?? [],
+    ownUrls: [toUrl(node.name)],
     release: world.platform === 'pods' ? readRelease(world, rules) : undefined
   }
 }
@@ -60,36 +88,36 @@ function gatherFacts (world: World, rules: Rules, node: Node, source: Data, know
 export function * listRestoreCommands (
   world: World, rules: Rules, node: Node, modes: readonly RestoreMode[]
 ): Generator<Step> {
-  const { name, member } = node
+  const { name } = node
   if (!node.isOn || !node.reachesApi || node.command !== undefined) return
-  const local = member?.stage === 'member' ? member : undefined
-  for (const source of [world.backup, local]) {
-    if (source === undefined) continue
-    const known = [source, member].filter(data => data !== undefined).map(toTarget)
+  for (const source of listSources(world, rules, node)) {
+    const known = [source.data, readLocal(rules, node)].filter(data => data !== undefined).map(toTarget)
     const facts = gatherFacts(world, rules, node, source, known)
     const targets = facts.clusters.map(({ clusterId, peerUrls }) => ({ clusterId, peerUrls }))
-    const origin = source === local ? 'its own data' : `a backup of ${source.clusterId}`
+    const published = source.data?.published ?? []
     for (const mode of modes) {
       const consent = CONSENTS[mode]
       if (rules.decideRestore(facts, consent).kind === 'refuse') continue
       yield {
-        label: `\`${mode}\` on ${name} creates ${nextClusterId(world)} from ${origin}`,
-        supersedesOnEvidence: mode === 'restore' ? targets.map(({ clusterId }) => clusterId) : [],
-        apply: next => { stage(next, rules, findNode(next, name), { source, targets, isForced: consent.isForced }) }
+        label: `\`${mode}\` on ${name} creates ${nextClusterId(world)} from ${source.description}`,
+        ...mode === 'restore' && { supersedesOnEvidence: targets.map(({ clusterId }) => clusterId) },
+        actsAsOriginal: targets.some(({ clusterId }) => clusterId === ORIGINAL_ID),
+        apply: next => { stage(next, rules, findNode(next, name), { published, targets, isForced: consent.isForced }) }
       }
     }
   }
 }
 
 interface Plan {
-  readonly source: Data
+  readonly published: Data['published']
   readonly targets: readonly Target[]
   readonly isForced: boolean
 }
 
 /** A host issues its notices now. A pod does when it takes the claim. */
-function stage (world: World, rules: Rules, node: Node, { source, targets, isForced }: Plan): void {
-  const data = { clusterId: addCluster(world), voters: [node.name], published: source.published }
+function stage (world: World, rules: Rules, node: Node, { published, targets, isForced }: Plan): void {
+  const data = { clusterId: addCluster(world), voters: [node.name], published }
+  node.misplaced = undefined
   node.member = createMember(data, world.platform === 'pods' ? 'restored' : 'member')
   node.member.record = { targets, predecessorId: readClaimedId(world) }
   node.command = { phase: 'staged', isForced }
@@ -102,13 +130,14 @@ export function * listRerunCommands (world: World, rules: Rules, modes: readonly
   for (const node of world.nodes.filter(hasMember)) {
     const { name, member } = node
     if (member.stage !== 'restored' || !node.isOn || !node.reachesApi || node.command !== undefined) continue
-    const facts = gatherFacts(world, rules, node, member, member.record!.targets)
+    const source = { description: 'its own data', format: 'local', data: member } as const
+    const facts = gatherFacts(world, rules, node, source, member.record!.targets)
     for (const mode of modes) {
       const consent = CONSENTS[mode]
       if (rules.decideRestore(facts, consent).kind === 'refuse') continue
       yield {
         label: `\`${mode}\` runs again on ${name}`,
-        supersedesOnEvidence: mode === 'restore' ? facts.clusters.map(({ clusterId }) => clusterId) : [],
+        ...mode === 'restore' && { supersedesOnEvidence: facts.clusters.map(({ clusterId }) => clusterId) },
         apply: next => { findNode(next, name).command = { phase: 'staged', isForced: consent.isForced } }
       }
     }

@@ -2,9 +2,11 @@
 import type { FenceNotice } from '../../src/api/schemas.ts'
 import { assessService, decideFence, supersedeEarlierRestore } from '../../src/member/fencing/rules.ts'
 import type { FenceDecision, FenceFacts } from '../../src/member/fencing/rules.ts'
-import { decideClaimFence, decidePodStart, decideRunningPod } from '../../src/member/kubernetes/rules.ts'
+import { decideClaimFence, decidePodStart, decideRunningPod, isOwnMember } from '../../src/member/kubernetes/rules.ts'
 import type { PodStart, PodStartFacts, RunningPodFacts, RunningPodStep } from '../../src/member/kubernetes/rules.ts'
-import { canTakeClaim, decideFinish, decideRestore, findRivals } from '../../src/member/restore/rules.ts'
+import {
+  canTakeClaim, decideFinish, decideRestore, findRivals, isCopyFromOtherRelease
+} from '../../src/member/restore/rules.ts'
 
 /** The facts and decisions that only the former rules had. */
 interface Former {
@@ -25,6 +27,8 @@ export interface Rules {
   readonly canTakeClaim: typeof canTakeClaim
   readonly findRivals: typeof findRivals
   readonly decideFinish: typeof decideFinish
+  readonly isCopyFromOtherRelease: typeof isCopyFromOtherRelease
+  readonly isOwnMember: typeof isOwnMember
   readonly decideClaimFence: typeof decideClaimFence
   readonly decidePodStart: (facts: PodStartFacts & Former['startFacts']) => PodStart
   readonly decideRunningPod: (facts: RunningPodFacts & Former['runningFacts']) => RunningPodStep | Former['runningStep']
@@ -39,6 +43,8 @@ export const PRODUCTION_RULES: Rules = {
   canTakeClaim,
   findRivals,
   decideFinish,
+  isCopyFromOtherRelease,
+  isOwnMember,
   decideClaimFence,
   decidePodStart,
   decideRunningPod

@@ -133,4 +133,28 @@ export const POD_SCOPES: readonly Scope[] = [{
   ...FIRST_POD,
   prelude: ['`restore --force` on pod-0 creates B from a backup of A', 'pod-0 takes a backup'],
   budget: { restore: 1, powerOff: 1, loseDisk: 2, resetClaim: 1 }
+}, {
+  name: 'a new release on copied volumes',
+  start: EMPTY_PODS,
+  promises: POD_PROMISES,
+  ...FIRST_POD,
+  budget: { copyVolumes: 1, restore: 1, race: 1 }
+}, {
+  name: 'a new release on the volumes of another chart',
+  start: EMPTY_PODS,
+  promises: POD_PROMISES,
+  ...FIRST_POD,
+  budget: { inheritVolumes: 1, loseDisk: 1, restore: 1, race: 1 }
+}, {
+  name: 'two imports, interrupted or concurrent',
+  start: EMPTY_PODS,
+  promises: POD_PROMISES,
+  restoreOn: ['pod-0', 'pod-1'],
+  prelude: ['another namespace is copied, with its volumes, its claim and its Secrets'],
+  budget: { restore: 2, interrupt: 1, rerun: 1, loseDisk: 1, race: 1 }
+}, {
+  name: 'copies and swapped volumes in a running release',
+  ...IN_PODS,
+  ...FIRST_POD,
+  budget: { copyVolumes: 1, swapVolumes: 2, restore: 1 }
 }]

@@ -33,7 +33,7 @@ export function surveyClusters (world: World, from: Node, known: readonly Target
   if (from.member?.fence !== undefined) addNotice(from.member.fence.notice)
   const claimed = listNotices(world.claim)
   for (const notice of claimed) {
-    if (findSupersedingNotice(notice.clusterId, claimed) === notice) addNotice(notice)
+    if (clusters.has(notice.clusterId) && findSupersedingNotice(notice.clusterId, claimed) === notice) addNotice(notice)
   }
 
   const reachable = listReachable(world, from)

@@ -52,6 +52,12 @@ export interface Member extends Data {
   dismissed: readonly FenceNotice[]
 }
 
+/** The member of another pod, on this pod's volume. It never changes there. */
+export interface Misplaced {
+  readonly peerUrl: string
+  readonly member: Readonly<Member>
+}
+
 /** A `restore` command in progress. */
 export interface Command {
   readonly phase: 'staged' | 'started'
@@ -67,6 +73,10 @@ export interface Node {
   reachesApi: boolean
   skewMs: number
   member: Member | undefined
+  /** Set only if there is no `member`. */
+  misplaced: Misplaced | undefined
+  /** True if the volume also has the data of another etcd. */
+  hasForeignData: boolean
   /** The disk at the time of the snapshot. */
   snapshot: Readonly<Member> | undefined
   command: Command | undefined
@@ -108,6 +118,8 @@ export interface Step {
   readonly actor?: 'server' | 'pod' | 'command'
   /** Set if the step starts a restore that has neither --assume-lost nor --force. */
   readonly supersedesOnEvidence?: readonly string[]
+  /** True if the step runs the member of another pod, or supersedes the cluster in another namespace. */
+  readonly actsAsOriginal?: boolean
   readonly apply: (next: World) => void
 }
 
@@ -124,6 +136,8 @@ export function createWorld (platform: World['platform'], names: readonly string
     reachesApi: true,
     skewMs: 0,
     member: undefined,
+    misplaced: undefined,
+    hasForeignData: false,
     snapshot: undefined,
     command: undefined,
     isRunning: false,
@@ -303,7 +317,8 @@ function nodeKey (node: Node): string {
   const { isOn, isIsolated, reachesApi, isRunning, isServing, skewMs, member, snapshot, command } = node
   const flags = `${Number(isOn)}${Number(isIsolated)}${Number(reachesApi)}${Number(isRunning)}${Number(isServing)}`
   const commandKey = command === undefined ? '' : `${command.phase} ${command.isForced}`
-  return `${flags};${skewMs};${memberKey(member)};${memberKey(snapshot)};${commandKey}`
+  const otherKey = `${node.misplaced?.peerUrl ?? ''} ${memberKey(node.misplaced?.member)} ${node.hasForeignData}`
+  return `${flags};${skewMs};${memberKey(member)};${memberKey(snapshot)};${commandKey};${otherKey}`
 }
 
 function memberKey (member: Member | undefined): string {
@@ -319,7 +334,7 @@ function dataKey ({ clusterId, voters, published }: Data): string {
 }
 
 function claimKey (claim: Claim): string {
-  const statements = claim.emptyPods.map(({ name, uid }) => `${name} ${uid}`).sort().join()
+  const statements = claim.idlePods.map(({ name, uid, isEmpty }) => `${name} ${uid} ${isEmpty}`).sort().join()
   if (claim.state === 'open') return `${claim.founder}/${claim.volumeId}/${statements}`
   return `${claim.clusterId}/${noticesKey(claim.notices)}/${statements}`
 }

@@ -8,6 +8,7 @@ import type { Claim } from '../../src/member/kubernetes/claim.ts'
 import type { PodContext, PodDeps } from '../../src/member/kubernetes/context.ts'
 import { ReleaseObjects } from '../../src/member/kubernetes/objects.ts'
 import { prepareStart } from '../../src/member/kubernetes/start.ts'
+import { serverMemberDir } from '../../src/member/state/discovery.ts'
 import { describePod } from './pod.ts'
 import { createVirtualClock } from './virtual-clock.ts'
 
@@ -68,12 +69,12 @@ export class FakeKubernetes {
   }
 
   /** Returns a pod that runs no etcd. Each of its reports becomes an Event at once. */
-  createPod (name: string, dataDir: string, deps: Partial<PodDeps> = {}): PodContext {
+  createPod (name: string, volumeDir: string, deps: Partial<PodDeps> = {}): PodContext {
     const pod = describePod(name)
     return {
       pod,
       flags: { etcdFlags: [], listen: { port: 9443 } } as unknown as RunFlags,
-      dataDir,
+      dataDir: serverMemberDir(volumeDir),
       objects: new ReleaseObjects(pod, this.#call),
       deps: {
         clock: createVirtualClock(),

@@ -8,7 +8,7 @@ import { checkCluster } from '../../doctor/cluster-survey.ts'
 import type { Report } from '../../doctor/cluster-survey.ts'
 import { checkHost } from '../../doctor/host-survey.ts'
 import { omitExplainedExit } from '../../doctor/host.ts'
-import { diagnoseMissingMember } from '../../doctor/recovery.ts'
+import { diagnoseMissingMember, diagnoseVolume } from '../../doctor/recovery.ts'
 import { formatProtection } from '../../k0s/protection.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { formatBackupStatus } from '../../member/backup/status.ts'
@@ -67,11 +67,14 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   const timeout = sleep(JOURNAL_TIMEOUT_MS, undefined)
   const serviceFailure = await Promise.race([readLastFailure('etcd').catch(() => undefined), timeout])
   const flags = { ...requested, dataDir: dropPrivilegesForNode(requested.dataDir) }
+  const pod = flags.etcdEndpoints === undefined ? findPod() : undefined
+  const volumeFinding = pod && await diagnoseVolume(pod, serverMemberDir(flags.dataDir))
+  if (volumeFinding !== undefined) return { findings: [volumeFinding] }
   const node = flags.etcdEndpoints === undefined ? await findLocalNode(flags) : undefined
   const memberDir = node?.memberDir
   if (node === undefined && flags.etcdEndpoints === undefined) {
     // An empty pod reserves nothing until a cluster has agreed to take it.
-    const emptyDir = findPod() === undefined
+    const emptyDir = pod === undefined
       ? listCandidateDirs(flags.dataDir).find(isMemberDirReserved)
       : serverMemberDir(flags.dataDir)
     if (emptyDir !== undefined) return { findings: [await diagnoseMissingMember(emptyDir)] }

@@ -39,7 +39,8 @@ export function restoreCommand (): Command {
       'renamed, not deleted. If the command is interrupted, run it again. On k0s, use `k0s restore` instead.')
     .argument('[file]', 'a file from `lockkeeper backup` or `etcdctl snapshot save`, a copy of etcd\'s db file, ' +
     'or - for stdin')
-    .option('--from-local-data', 'use the data of the member on this host, after quorum is permanently lost')
+    .option('--from-local-data', 'use the data of the member on this host, after quorum is permanently lost; in a ' +
+    'pod, also a copied volume, or the data of another etcd chart')
     .option('--new-ca', 'replace the CAs, which locks out all existing members and clients')
     .addOption(new Option('--pki-dir <dir>', 'use the CAs in this directory, for a snapshot that includes none')
       .argParser(path).conflicts('newCa'))

@@ -19,6 +19,11 @@ import type { ActiveMember, MemberFile } from '../state/member-file.ts'
 const CALL_TIMEOUT_MS = 1_000
 const POLL_INTERVAL_MS = 50
 const PERMANENT_FAILURES: readonly FailureKind[] = ['invalid', 'no-space', 'corrupt', 'auth']
+/**
+ * etcd dials the peers that its data lists, even with --force-new-cluster, and over plain HTTP they would accept it as
+ * their member. It sends all but loopback connections through this proxy, which does not exist.
+ */
+const NO_NETWORK = { HTTP_PROXY: 'http://127.0.0.1:0', HTTPS_PROXY: 'http://127.0.0.1:0' }
 
 export type MemberIdentity = Pick<MemberFile, 'node' | 'peerUrl' | 'isBehindNat' | 'clientUrl'>
 
@@ -60,7 +65,7 @@ export async function withStagingEtcd<T> (
     `--listen-peer-urls=${await privateUrl()}`,
     `--initial-cluster=${name}=${peerUrl}`
   ]
-  const child = await spawnEtcd({ binary, args, pidFile, onLine: () => undefined })
+  const child = await spawnEtcd({ binary, args, pidFile, env: NO_NETWORK, onLine: () => undefined })
   const running = new AbortController()
   void child.exited.then(exit => { running.abort(new LockkeeperError(describeExit(exit), { code: 'EtcdExited' })) })
   const signal = AbortSignal.any([options.signal, running.signal])

@@ -33,6 +33,8 @@ export interface SpawnEtcdOptions {
   readonly args: readonly string[]
   /** The file in which to record the PIDs of etcd and its parent. */
   readonly pidFile: string
+  /** Variables to add to those that etcd inherits. */
+  readonly env?: Readonly<Record<string, string>>
   /** Receives each line of etcd's stdout and stderr. */
   readonly onLine: (line: string) => void
 }
@@ -57,8 +59,9 @@ const INHERITED_VARIABLES: ReadonlySet<string> = new Set([
  * Starts etcd in a new session, so that Ctrl-C reaches only the parent, which then stops etcd.
  * @throws Error if the process cannot be spawned
  */
-export async function spawnEtcd ({ binary, args, pidFile, onLine }: SpawnEtcdOptions): Promise<EtcdProcess> {
-  const env = etcdEnvironment()
+export async function spawnEtcd (options: SpawnEtcdOptions): Promise<EtcdProcess> {
+  const { binary, args, pidFile, onLine } = options
+  const env = { ...etcdEnvironment(), ...options.env }
   const hasSetpriv = spawnSync('setpriv', ['--version'], { env, stdio: 'ignore' }).status === 0
   const [file, ...argv] = hasSetpriv ? ['setpriv', '--pdeathsig', 'TERM', '--', binary, ...args] : [binary, ...args]
   // Prefer tmpfs: etcd must be able to report that its disk is full.

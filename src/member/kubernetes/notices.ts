@@ -94,7 +94,7 @@ export async function chooseCluster (
     const { value: claim, write } = await objects.readClaim()
     const atMs = timeAfter(listNotices(claim), Date.now())
     const closed = closeClaim(claim, clusterId, await issue(claim, atMs))
-    // A restore has filled an empty volume. Pods that are still empty say so again.
-    if (await write({ ...closed, emptyPods: [] })) return atMs
+    // A restore has given an idle pod a member. Pods that are still idle say so again.
+    if (await write({ ...closed, idlePods: [] })) return atMs
   }
 }

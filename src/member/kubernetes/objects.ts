@@ -4,10 +4,10 @@ import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { connectKubernetes, decodeSecretData } from '../../lib/kubernetes.ts'
 import type { KubernetesCall } from '../../lib/kubernetes.ts'
 import { parseClaim } from './claim.ts'
-import type { Claim } from './claim.ts'
+import type { Claim, IdlePod } from './claim.ts'
 import { formatKubectl, parseOrdinal } from './pod.ts'
 import type { Pod } from './pod.ts'
-import { listEmptyPods } from './rules.ts'
+import { listIdlePods } from './rules.ts'
 
 const CLAIM_KEY = 'claim.json'
 const [NOT_FOUND, CONFLICT] = [404, 409]
@@ -83,16 +83,16 @@ export class ReleaseObjects {
     return { replicas: stored?.spec?.replicas ?? 0, ready: stored?.status?.readyReplicas ?? 0 }
   }
 
-  /** Returns the names of the pods whose statement in the claim that they are empty has not lapsed. */
-  async listEmptyPods (claim: Claim | undefined): Promise<string[]> {
+  /** Returns the statements in the claim that have not lapsed. */
+  async listIdlePods (claim: Claim | undefined): Promise<IdlePod[]> {
     const { namespace, statefulSet } = this.#pod
-    const names = (claim?.emptyPods ?? []).map(({ name }) => name)
+    const names = (claim?.idlePods ?? []).map(({ name }) => name)
     const podUids = new Map<string, string>()
     await Promise.all(names.filter(name => parseOrdinal(name, statefulSet) !== undefined).map(async name => {
       const stored = await this.#call(async core => core.readNamespacedPod({ namespace, name }), NOT_FOUND)
       if (stored?.metadata?.uid !== undefined) podUids.set(name, stored.metadata.uid)
     }))
-    return listEmptyPods(claim, podUids)
+    return listIdlePods(claim, podUids)
   }
 
   /** Lists the PersistentVolumeClaims of the StatefulSet, including those of pods that it no longer has. */

@@ -7,6 +7,7 @@ import { PEER_PORT } from '../join/urls.ts'
 import { readMemberFile } from '../state/member-file.ts'
 import type { PodContext } from './context.ts'
 import { listPodNames, podUrl } from './pod.ts'
+import { findOtherOwner } from './volume.ts'
 
 /** Allows for trying several servers. */
 const OFFER_TIMEOUT_MS = 20_000
@@ -32,7 +33,8 @@ export async function readToken ({ pod, flags, objects }: PodContext): Promise<J
 export async function requestOffer (context: PodContext): Promise<string> {
   const { pod, dataDir, signal } = context
   const token = await readToken(context)
-  const member = await readMemberFile(dataDir)
+  // The credentials of another pod's member must never be used.
+  const member = await findOtherOwner(pod, dataDir) === undefined ? await readMemberFile(dataDir) : undefined
   const peerAddress = podUrl(pod, PEER_PORT)
   const request = { node: pod.name, peerAddress, dataLost: member?.memberId, memberSecret: member?.secret }
   const response = await postDryRun(token, request, AbortSignal.any([signal, AbortSignal.timeout(OFFER_TIMEOUT_MS)]))

@@ -25,7 +25,7 @@ import { isActive, readMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import type { PodContext } from './context.ts'
 import { isSurplus } from './pod.ts'
-import { listChartSettings } from './volume.ts'
+import { findOtherOwner, listChartSettings } from './volume.ts'
 
 /** Fits into the chart's termination grace period, together with etcd's shutdown. */
 const REMOVAL_TIMEOUT_MS = 40_000
@@ -131,6 +131,7 @@ async function removeSurplusMember ({ pod, objects, logger }: PodContext, etcd: 
  */
 export async function leaveIfSurplus ({ pod, dataDir, objects, logger }: PodContext): Promise<void> {
   if (!isSurplus(pod, pod.name, (await objects.countPods()).replicas)) return
+  if (await findOtherOwner(pod, dataDir) !== undefined) return
   const result = await leaveCluster(dataDir, REMOVAL_TIMEOUT_MS)
   if ('detail' in result) throw new LockkeeperError(result.detail)
   logger.info({ event: 'scaled-down', node: pod.name }, 'left the cluster')

@@ -1,7 +1,7 @@
 /** Lets `kubectl exec POD -- lockkeeper restore` replace the member that the pod's main process runs. */
 import { createReadStream } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
-import { defaultDataDir } from '../../config/options.ts'
+import { dirname } from 'node:path'
 import { systemClock } from '../../lib/clock.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { isLocked, tryLock } from '../../lib/directory-lock.ts'
@@ -16,7 +16,9 @@ import { PEER_PORT } from '../join/urls.ts'
 import type { RestoreClaim, RestoreHost, RestoreTools } from '../restore/host.ts'
 import { canTakeClaim } from '../restore/rules.ts'
 import { stageRestore } from '../restore/stage.ts'
-import { serverMemberDir } from '../state/discovery.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
+import { findForeignEtcdDirs } from '../state/foreign-data.ts'
+import type { Claim } from './claim.ts'
 import { chooseCluster } from './notices.ts'
 import { ReleaseObjects } from './objects.ts'
 import type { SecretName } from './objects.ts'
@@ -24,7 +26,7 @@ import { listClientFlags } from './passwords.ts'
 import { HOLD_LOCK, listPodNames, POD_LOCK, podUrl } from './pod.ts'
 import type { Pod } from './pod.ts'
 import { findSupersedingNotice, listNotices } from './rules.ts'
-import { markClaimed, removeVolumeId } from './volume.ts'
+import { findOtherOwner, markClaimed, podMemberDir, removeVolumeId } from './volume.ts'
 
 const POLL_INTERVAL_MS = 200
 /** A pod tries every server before it reads the claim again. */
@@ -33,7 +35,7 @@ const RESTATE_POLL_MS = 500
 
 /** Returns this pod as the host of a restore. */
 export function openPodHost (pod: Pod): RestoreHost {
-  const dataDir = serverMemberDir(process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
+  const dataDir = podMemberDir()
   const claim = openClaim(pod, new ReleaseObjects(pod))
   const etcdFlags = listClientFlags(pod)
   let releaseHold: (() => void) | undefined
@@ -48,9 +50,14 @@ export function openPodHost (pod: Pod): RestoreHost {
     endDrillCommand: '`helm uninstall`, and delete the release\'s volumes',
     addNodesHint: 'The other pods rejoin by themselves, or log what keeps them from it.',
     yieldHint: 'This pod joins the other cluster by itself, and keeps its data under another name',
-    fencedDomain: pod.peerDomain,
+    peerDomain: pod.peerDomain,
     async check () { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
     claim,
+    async listForeignData () {
+      // Without its state file, the data of another pod is no different from that of another chart.
+      const isMisplaced = await findOtherOwner(pod, dataDir) !== undefined
+      return isMisplaced ? [findEtcdDataDir(dataDir)] : findForeignEtcdDirs(dirname(dataDir))
+    },
     async hasMember () {
       const { claimedId, readyPods } = await claim.read()
       return claimedId !== undefined || readyPods > 0
@@ -90,7 +97,7 @@ export function openClaim (pod: Pod, objects: ReleaseObjects, clock = systemCloc
       const notices = listNotices(claim)
       return {
         podUrls: listPodNames(pod, replicas).map(toPeerUrl),
-        emptyUrls: (await objects.listEmptyPods(claim)).filter(name => confirmed.has(name)).map(toPeerUrl),
+        idleUrls: (await listIdleNames(objects, claim)).filter(name => confirmed.has(name)).map(toPeerUrl),
         claimedId: claim?.state === 'closed' ? claim.clusterId : undefined,
         secretId: await readHint('join', 'clusterId'),
         caCert: await readHint('client', 'ca.crt'),
@@ -110,23 +117,27 @@ export function openClaim (pod: Pod, objects: ReleaseObjects, clock = systemCloc
 }
 
 /**
- * Removes the pods' statements that they are empty, and returns the names of those that make them again. A claim that a
+ * Removes the pods' statements that they are idle, and returns the names of those that make them again. A claim that a
  * tool has put back can have the statement of a pod that has since joined.
  * @param skipped the pods whose statements need no renewal
  */
 async function renewStatements (objects: ReleaseObjects, skipped: readonly string[], clock: Clock): Promise<string[]> {
   const { value: claim, write } = await objects.readClaim()
-  const names = (await objects.listEmptyPods(claim)).filter(name => !skipped.includes(name))
+  const names = (await listIdleNames(objects, claim)).filter(name => !skipped.includes(name))
   if (claim === undefined || names.length === 0) return []
-  const emptyPods = claim.emptyPods.filter(({ name }) => !names.includes(name))
-  if (!await write({ ...claim, emptyPods })) return renewStatements(objects, skipped, clock)
+  const idlePods = claim.idlePods.filter(({ name }) => !names.includes(name))
+  if (!await write({ ...claim, idlePods })) return renewStatements(objects, skipped, clock)
   const deadlineMs = clock.now() + RESTATE_TIMEOUT_MS
   for (;;) {
-    const restated = await objects.listEmptyPods((await objects.readClaim()).value)
+    const restated = await listIdleNames(objects, (await objects.readClaim()).value)
     const renewed = names.filter(name => restated.includes(name))
     if (renewed.length === names.length || clock.now() >= deadlineMs) return renewed
     await clock.sleep(RESTATE_POLL_MS)
   }
+}
+
+async function listIdleNames (objects: ReleaseObjects, claim: Claim | undefined): Promise<string[]> {
+  return (await objects.listIdlePods(claim)).map(({ name }) => name)
 }
 
 function ignoreUnavailable (error: unknown): undefined {

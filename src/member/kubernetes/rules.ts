@@ -5,11 +5,15 @@
  * whatever it has served. Only a later notice in its cluster's favor withdraws it.
  */
 import type { FenceNotice } from '../../api/schemas.ts'
+import { urlHost } from '../../lib/net.ts'
 import { findLatest, issueTimeMs, lastIssueTimeMs } from '../fencing/rules.ts'
 import type { Fence } from '../fencing/rules.ts'
-import type { Claim, ClosedClaim, OpenClaim } from './claim.ts'
+import type { Claim, ClosedClaim, IdlePod, OpenClaim } from './claim.ts'
 import { isSurplus, listPodNames } from './pod.ts'
 import type { Pod } from './pod.ts'
+
+/** The ID in the claim of a founder whose volume is not empty, and so never bootstraps. */
+const NO_VOLUME_ID = 'none'
 
 // Notices
 
@@ -34,7 +38,7 @@ export function listNotices (claim: Claim | undefined): readonly FenceNotice[] {
 /** Returns the claim, closed for a cluster and with more notices. A pod that was down still needs the earlier ones. */
 export function closeClaim (claim: Claim | undefined, clusterId: string, added: readonly FenceNotice[]): ClosedClaim {
   const notices = [...listNotices(claim), ...listUnpublished(added, claim)]
-  return { state: 'closed', clusterId, notices, emptyPods: claim?.emptyPods ?? [] }
+  return { state: 'closed', clusterId, notices, idlePods: claim?.idlePods ?? [] }
 }
 
 function listUnpublished (notices: readonly FenceNotice[], claim: Claim | undefined): FenceNotice[] {
@@ -102,40 +106,63 @@ export function decideRunningPod (facts: RunningPodFacts): RunningPodStep {
   if (namesPredecessor || lacksNotices) {
     return { kind: 'write', claim: closeClaim(claim, namesPredecessor ? clusterId : claim.clusterId, published) }
   }
-  if (isListedAsEmpty(claim, podName)) return { kind: 'write', claim: withoutStatement(claim, podName) }
+  if (hasStatement(claim, podName)) return { kind: 'write', claim: withoutStatement(claim, podName) }
   return claim.clusterId === clusterId ? { kind: 'continue' } : { kind: 'report', claimedId: claim.clusterId }
 }
 
-// Empty pods
+// Idle pods
 
 /**
- * Returns the names of the pods whose volumes are empty now.
+ * Returns the statements that have not lapsed.
  * @param podUids the UID of each pod that exists, by name
  */
-export function listEmptyPods (claim: Claim | undefined, podUids: ReadonlyMap<string, string>): string[] {
-  return claim?.emptyPods.filter(({ name, uid }) => podUids.get(name) === uid).map(({ name }) => name) ?? []
+export function listIdlePods (claim: Claim | undefined, podUids: ReadonlyMap<string, string>): IdlePod[] {
+  return claim?.idlePods.filter(({ name, uid }) => podUids.get(name) === uid) ?? []
 }
 
-function isListedAsEmpty ({ emptyPods }: Claim, podName: string): boolean {
-  return emptyPods.some(({ name }) => name === podName)
+function hasStatement ({ idlePods }: Claim, podName: string): boolean {
+  return idlePods.some(({ name }) => name === podName)
 }
 
 function withoutStatement<C extends Claim> (claim: C, podName: string): C {
-  return { ...claim, emptyPods: claim.emptyPods.filter(({ name }) => name !== podName) }
+  return { ...claim, idlePods: claim.idlePods.filter(({ name }) => name !== podName) }
 }
 
-function withStatement<C extends Claim> (claim: C, { name, uid }: Pod): C {
-  return { ...claim, emptyPods: [...withoutStatement(claim, name).emptyPods, { name, uid }] }
+function withStatement<C extends Claim> (claim: C, statement: IdlePod): C {
+  return { ...claim, idlePods: [...withoutStatement(claim, statement.name).idlePods, statement] }
 }
 
 // A starting pod
+
+/** The member whose files are on a volume. */
+export interface VolumeOwner {
+  readonly peerUrl: string
+  /** False only if it is known to have none. */
+  readonly hasPeers: boolean
+}
+
+/**
+ * Reports whether a pod may run the member on its volume. Any other member may be a copy of one that is running, and
+ * would take its place (I15). So a member never moves to another pod, release or namespace.
+ */
+export function isOwnMember ({ name, peerDomain }: Pod, { peerUrl, hasPeers }: VolumeOwner): boolean {
+  const host = urlHost(peerUrl)
+  if (host === `${name}.${peerDomain.toLowerCase()}`) return true
+  // With a wrong `clusterDomain`, no pod can join the founder. Correcting that value must not stop it.
+  const [service, namespace] = peerDomain.split('.')
+  return !hasPeers && host.startsWith([name, service, namespace, 'svc.'].join('.'))
+}
 
 /** What a pod finds on its volume, after it has applied {@link decideClaimFence}. */
 export type Volume =
   /** A member with its data. */
   | { readonly kind: 'member' }
-  /** No etcd data. `volumeId` is random. */
+  /** No etcd data, and nothing but Lockkeeper's files. `volumeId` is random. */
   | { readonly kind: 'empty', readonly volumeId: string }
+  /** No member, but other files, such as the data of another chart. */
+  | { readonly kind: 'foreign' }
+  /** The member of another pod; see {@link isOwnMember}. The ID is undefined if it has no data, or has left. */
+  | { readonly kind: 'misplaced', readonly clusterId: string | undefined }
   /** A cluster that this volume has bootstrapped, and that has never served. The ID is undefined if unreadable. */
   | { readonly kind: 'bootstrapped', readonly volumeId: string, readonly clusterId: string | undefined }
   /** A cluster that a restore has created, and that has never had the claim. */
@@ -146,6 +173,9 @@ export type Volume =
   /** A member that has left its cluster, or was removed from it. */
   | { readonly kind: 'left' }
 
+type VolumeOfKind<Kind> = Extract<Volume, { kind: Kind }>
+type IdleVolume = VolumeOfKind<'empty' | 'foreign' | 'misplaced'>
+
 /** What the Kubernetes API and the other pods say. */
 export interface Release {
   /** Undefined if it does not exist. */
@@ -153,8 +183,8 @@ export interface Release {
   /** The notices in the claim that this volume's CA signed. */
   readonly claimed: readonly FenceNotice[]
   readonly replicas: number
-  /** From {@link listEmptyPods}. */
-  readonly emptyPods: readonly string[]
+  /** From {@link listIdlePods}. */
+  readonly idlePods: readonly IdlePod[]
   /** Describes a trace of an earlier cluster, if there is one. It is only a hint, but enough not to bootstrap. */
   readonly trace: string | undefined
   /** The cluster of a verified server that has quorum, and has just agreed to take this pod. */
@@ -171,6 +201,7 @@ export interface PodStartFacts {
 export type WaitReason =
   | 'KubernetesUnavailable' | 'ScaledDown' | 'RestoreIncomplete' | 'ClusterSuperseded' | 'WaitingForCluster'
   | 'BootstrapDisabled' | 'PreviousClusterFound' | 'WaitingForPods' | 'WaitingForFounder'
+  | 'VolumeOfAnotherPod' | 'ForeignDataFound' | 'OtherVolumeNotEmpty'
 
 export type PodStart =
   /** Run the member that is on the volume. */
@@ -182,6 +213,8 @@ export type PodStart =
   | { readonly kind: 'bootstrap' }
   /** Rename the data of a bootstrap that has lost the claim, and decide again. */
   | { readonly kind: 'discard' }
+  /** Rename the whole member directory of another pod, and decide again. */
+  | { readonly kind: 'set-aside' }
   /** Write this claim, and decide again. */
   | { readonly kind: 'write', readonly claim: Claim }
   | { readonly kind: 'wait', readonly reason: WaitReason }
@@ -196,7 +229,9 @@ export function decidePodStart ({ pod, volume, release }: PodStartFacts): PodSta
   if (volume.kind === 'restored' && namesCluster(release.claim, volume.clusterId)) return { kind: 'start' }
   if (isSurplus(pod, pod.name, release.replicas)) return wait('ScaledDown')
   switch (volume.kind) {
-    case 'empty': return decideEmpty(pod, volume.volumeId, release)
+    case 'empty':
+    case 'foreign': return decideWithoutMember(pod, volume, release)
+    case 'misplaced': return decideMisplaced(pod, volume, release)
     case 'restored': return replaceOrWait(release, volume.clusterId, 'RestoreIncomplete')
     case 'fenced': return replaceOrWait(release, volume.clusterId, 'ClusterSuperseded')
     case 'left': return replaceOrWait(release, undefined, 'WaitingForCluster')
@@ -212,16 +247,19 @@ function namesCluster (claim: Claim | undefined, clusterId: string): boolean {
 }
 
 /** Until another cluster has agreed to take the pod, its data may be the last copy. */
-function replaceOrWait ({ offeredId, claimed }: Release, ownId: string | undefined, reason: WaitReason): PodStart {
-  if (offeredId === undefined || offeredId === ownId) return wait(reason)
-  // That cluster stops as soon as it can read the claim.
-  if (findSupersedingNotice(offeredId, claimed) !== undefined) return wait(reason)
-  return { kind: 'replace' }
+function isTakenByOtherCluster ({ offeredId, claimed }: Release, ownId: string | undefined): boolean {
+  if (offeredId === undefined || offeredId === ownId) return false
+  // A superseded cluster stops as soon as it can read the claim.
+  return findSupersedingNotice(offeredId, claimed) === undefined
+}
+
+function replaceOrWait (release: Release, ownId: string | undefined, reason: WaitReason): PodStart {
+  return isTakenByOtherCluster(release, ownId) ? { kind: 'replace' } : wait(reason)
 }
 
 /** The founder closes the claim before it serves a client. */
 function decideBootstrapped (
-  { volumeId, clusterId }: Extract<Volume, { kind: 'bootstrapped' }>, claim: Claim | undefined
+  { volumeId, clusterId }: VolumeOfKind<'bootstrapped'>, claim: Claim | undefined
 ): PodStart {
   if (clusterId === undefined) return { kind: 'discard' }
   if (namesCluster(claim, clusterId)) return { kind: 'start' }
@@ -229,26 +267,52 @@ function decideBootstrapped (
   return isFounder ? { kind: 'write', claim: closeClaim(undefined, clusterId, []) } : { kind: 'discard' }
 }
 
-function openClaim ({ name, uid }: Pod, volumeId: string): OpenClaim {
-  return { state: 'open', founder: name, volumeId, emptyPods: [{ name, uid }] }
+function toStatement ({ name, uid }: Pod, volume: IdleVolume): IdlePod {
+  return { name, uid, isEmpty: volume.kind === 'empty' }
 }
 
-function decideEmpty (pod: Pod, volumeId: string, release: Release): PodStart {
-  const { claim, emptyPods, offeredId } = release
-  if (claim === undefined) return { kind: 'write', claim: openClaim(pod, volumeId) }
-  if (claim.state === 'closed' && offeredId !== undefined) {
+function openClaim (pod: Pod, volume: IdleVolume): OpenClaim {
+  const volumeId = volume.kind === 'empty' ? volume.volumeId : NO_VOLUME_ID
+  return { state: 'open', founder: pod.name, volumeId, idlePods: [toStatement(pod, volume)] }
+}
+
+function isStated (pod: Pod, volume: IdleVolume, { idlePods }: Release): boolean {
+  const { isEmpty } = toStatement(pod, volume)
+  return idlePods.some(other => other.name === pod.name && other.isEmpty === isEmpty)
+}
+
+function writeStatement (pod: Pod, volume: IdleVolume, claim: Claim | undefined): PodStart {
+  if (claim === undefined) return { kind: 'write', claim: openClaim(pod, volume) }
+  return { kind: 'write', claim: withStatement(claim, toStatement(pod, volume)) }
+}
+
+/** The pod waits until an operator has made a new cluster, of this data or of any other. */
+function decideMisplaced (pod: Pod, volume: VolumeOfKind<'misplaced'>, release: Release): PodStart {
+  if (isTakenByOtherCluster(release, volume.clusterId)) return { kind: 'set-aside' }
+  if (!isStated(pod, volume, release)) return writeStatement(pod, volume, release.claim)
+  return wait('VolumeOfAnotherPod')
+}
+
+/** Foreign files forbid only a bootstrap. A join leaves them as they are. */
+function decideWithoutMember (pod: Pod, volume: VolumeOfKind<'empty' | 'foreign'>, release: Release): PodStart {
+  const { claim, offeredId } = release
+  if (claim?.state === 'closed' && offeredId !== undefined) {
     // A restore relies on the statement, so it must be gone before the pod can get any data.
-    if (isListedAsEmpty(claim, pod.name)) return { kind: 'write', claim: withoutStatement(claim, pod.name) }
+    if (hasStatement(claim, pod.name)) return { kind: 'write', claim: withoutStatement(claim, pod.name) }
     return { kind: 'join' }
   }
-  if (!emptyPods.includes(pod.name)) return { kind: 'write', claim: withStatement(claim, pod) }
+  if (claim === undefined || !isStated(pod, volume, release)) return writeStatement(pod, volume, claim)
   if (claim.state === 'closed') return wait('WaitingForCluster')
+  if (volume.kind === 'foreign') return wait('ForeignDataFound')
   if (!pod.mayBootstrap) return wait('BootstrapDisabled')
-  return decideBootstrap(pod, volumeId, claim, release)
+  return decideBootstrap(pod, volume, claim, release)
 }
 
 /** Only the volume that the claim names is bootstrapped, and only while every pod is empty. */
-function decideBootstrap (pod: Pod, volumeId: string, claim: OpenClaim, release: Release): PodStart {
+function decideBootstrap (pod: Pod, volume: VolumeOfKind<'empty'>, claim: OpenClaim, release: Release): PodStart {
+  const { volumeId } = volume
+  const { idlePods } = release
+  if (idlePods.some(({ isEmpty }) => !isEmpty)) return wait('OtherVolumeNotEmpty')
   if (release.trace !== undefined) return wait('PreviousClusterFound')
   const podNames = listPodNames(pod, release.replicas)
   if (!podNames.includes(pod.name)) return wait('ScaledDown')
@@ -256,7 +320,12 @@ function decideBootstrap (pod: Pod, volumeId: string, claim: OpenClaim, release:
   const isFounderGone = !podNames.includes(claim.founder)
   const isVolumeGone = claim.founder === pod.name && claim.volumeId !== volumeId
   // The claim may be a copy from before the pods had data, so a new founder needs new statements.
-  if (isFounderGone || isVolumeGone) return { kind: 'write', claim: openClaim(pod, volumeId) }
-  if (podNames.some(name => !release.emptyPods.includes(name))) return wait('WaitingForPods')
+  if (isFounderGone || isVolumeGone) return { kind: 'write', claim: openClaim(pod, volume) }
+  if (listSilentPods(podNames, idlePods).length > 0) return wait('WaitingForPods')
   return claim.volumeId === volumeId ? { kind: 'bootstrap' } : wait('WaitingForFounder')
+}
+
+/** Returns the names of the pods that have made no statement. */
+export function listSilentPods (podNames: readonly string[], idlePods: readonly IdlePod[]): string[] {
+  return podNames.filter(podName => !idlePods.some(({ name }) => name === podName))
 }

@@ -9,10 +9,15 @@ import type { Claim } from './claim.ts'
 import type { PodContext } from './context.ts'
 import { updateFence } from './notices.ts'
 import type { Versioned } from './objects.ts'
+import { explainForeignData, explainMisplacedMember } from './other-data.ts'
+import type { Explanation } from './other-data.ts'
 import { formatKubectl, listPodNames } from './pod.ts'
-import { decidePodStart, listNotices } from './rules.ts'
+import { decidePodStart, listNotices, listSilentPods } from './rules.ts'
 import type { Release, WaitReason } from './rules.ts'
-import { bootstrapVolume, discardBootstrap, markClaimed, readVolume, removeVolumeId, saveVolumeId } from './volume.ts'
+import {
+  bootstrapVolume, discardBootstrap, findOtherOwner, markClaimed, readVolume, removeVolumeId, saveVolumeId,
+  setMemberDirAside
+} from './volume.ts'
 
 /** What the pod's loop does next. */
 export type NextAction =
@@ -37,12 +42,13 @@ interface Inquiry {
 export async function prepareStart (context: PodContext): Promise<NextAction> {
   const { pod, dataDir, objects } = context
   const member = await readMemberFile(dataDir)
-  if (isAdmitted(member)) {
+  // The member of another pod contacts nobody, not even to ask about its fence.
+  if (isAdmitted(member) && await findOtherOwner(pod, dataDir) === undefined) {
     // A claim that cannot be read is no evidence (I12).
     const claim = await objects.readClaim().then(({ value }) => value, () => undefined)
     await updateFence(dataDir, member, claim)
   }
-  const volume = await readVolume(dataDir)
+  const volume = await readVolume(pod, dataDir)
   const inquiry = volume.kind === 'member' ? {} : await inquire(context).catch((failure: unknown) => ({ failure }))
   const { release, writeClaim }: Inquiry = inquiry
   const step = decidePodStart({ pod, volume, release })
@@ -63,6 +69,9 @@ export async function prepareStart (context: PodContext): Promise<NextAction> {
       return { kind: 'decide-again' }
     case 'discard':
       await discardBootstrap(dataDir)
+      return { kind: 'decide-again' }
+    case 'set-aside':
+      await setMemberDirAside(context)
       return { kind: 'decide-again' }
     case 'write':
       if (volume.kind === 'empty' && step.claim.state === 'open') await saveVolumeId(dataDir, volume.volumeId)
@@ -89,7 +98,7 @@ async function inquire (context: PodContext): Promise<Inquiry> {
     claim,
     claimed: await selectAuthentic(dataDir, listNotices(claim)),
     replicas,
-    emptyPods: await objects.listEmptyPods(claim),
+    idlePods: await objects.listIdlePods(claim),
     trace: claim?.state === 'open' ? await findTrace(context, replicas) : undefined,
     offeredId
   }
@@ -106,7 +115,8 @@ async function findTrace ({ pod, dataDir, objects }: PodContext, replicas: numbe
 }
 
 async function explainWait (context: PodContext, reason: WaitReason, { release, failure }: Inquiry): Promise<unknown> {
-  const { pod } = context
+  const { pod, dataDir } = context
+  const { replicas = 0, idlePods = [] } = release ?? {}
   const explain = (message: string): LockkeeperError => new LockkeeperError(message, { code: reason })
   const restore = `restore a backup with ${formatKubectl(pod, `exec -i ${pod.name} -- lockkeeper restore --yes -`)}`
   switch (reason) {
@@ -126,14 +136,27 @@ async function explainWait (context: PodContext, reason: WaitReason, { release, 
       return explain(`refusing to bootstrap: ${release?.trace ?? ''}. Start a pod that has data. If all data is ` +
         `lost, ${restore}, or uninstall the release and delete its volumes`)
     case 'WaitingForPods': {
-      const { replicas = 0, emptyPods = [] } = release ?? {}
-      const silent = listPodNames(pod, replicas).filter(name => !emptyPods.includes(name))
+      const silent = listSilentPods(listPodNames(pod, replicas), idlePods)
       return explain(`cannot bootstrap yet: ${silent.join(', ')} may have data from an earlier cluster. ` +
         'Every pod must start first. If one stays down, check its events')
     }
     case 'WaitingForFounder':
       return explain('another pod is bootstrapping the cluster. If this persists, check the logs of the others')
+    case 'VolumeOfAnotherPod':
+      return explain(formatExplanation(await explainMisplacedMember(pod, dataDir)))
+    case 'ForeignDataFound':
+      return explain(`refusing to bootstrap: ${formatExplanation(await explainForeignData(pod, dataDir))}`)
+    case 'OtherVolumeNotEmpty': {
+      const names = idlePods.filter(({ isEmpty }) => !isEmpty).map(({ name }) => name)
+      return explain(`refusing to bootstrap: there is data on the volume of ${names.join(', ')}. ` +
+        `To see what it is, and how to use it, run ${formatKubectl(pod, `events --for pod/${names[0] ?? ''}`)}`)
+    }
   }
+}
+
+function formatExplanation (explanation: Explanation | undefined): string {
+  if (explanation === undefined) return 'the volume has just changed'
+  return `${explanation.message}. ${explanation.remediation}`
 }
 
 async function describeFencedPod ({ dataDir }: PodContext, offerFailure: unknown): Promise<string> {

@@ -1,34 +1,53 @@
 /** Reads and changes what is on a pod's volume. */
 import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdir, rm } from 'node:fs/promises'
-import { join } from 'node:path'
+import { mkdir, rename, rm } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import writeFileAtomic from 'write-file-atomic'
+import { defaultDataDir } from '../../config/options.ts'
 import { parseSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { createClusterPki } from '../../pki/cluster-pki.ts'
 import { bootstrapCluster, canBootstrapIn, splitSharedFlags } from '../bootstrap/bootstrap.ts'
-import { hasWal } from '../etcd/data-dir.ts'
+import { asideSuffix, hasWal } from '../etcd/data-dir.ts'
+import { ignoreUnreadableData } from '../etcd/data-file.ts'
+import { readLocalMember } from '../etcd/local-member.ts'
 import { readFence } from '../fencing/files.ts'
 import { PEER_PORT } from '../join/urls.ts'
 import { isHalfApplied, writeRestoreRecord } from '../restore/commit.ts'
 import { findUnfinishedRestore } from '../restore/source.ts'
 import { findEtcdDataDir, moveEtcdDataAside, readDataIds } from '../state/directory.ts'
+import { serverMemberDir } from '../state/discovery.ts'
+import { listForeignEntries } from '../state/foreign-data.ts'
 import { readMemberFile, removeMemberFile } from '../state/member-file.ts'
 import type { PodContext } from './context.ts'
 import { listServiceNames, podUrl } from './pod.ts'
-import type { Volume } from './rules.ts'
+import type { Pod } from './pod.ts'
+import { isOwnMember } from './rules.ts'
+import type { Volume, VolumeOwner } from './rules.ts'
 
 /** Holds the volume's random ID while it takes part in a bootstrap. Data beside it has never been served. */
 export const VOLUME_ID_FILE = 'volume-id'
 
-/** Classifies the content of a member directory. Changes nothing. */
-export async function readVolume (dataDir: string): Promise<Volume> {
+/** Returns the member directory of the pod in which a command runs under `kubectl exec`. */
+export function podMemberDir (): string {
+  return serverMemberDir(process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
+}
+
+/** Classifies the content of a pod's volume, given the member directory on it. Changes nothing. */
+export async function readVolume (pod: Pod, dataDir: string): Promise<Volume> {
   if (await isHalfApplied(dataDir)) return { kind: 'half-restored' }
-  const volumeId = await readStateFile(join(dataDir, VOLUME_ID_FILE))
-  if (!hasWal(findEtcdDataDir(dataDir))) return { kind: 'empty', volumeId: volumeId ?? randomUUID() }
   const member = await readMemberFile(dataDir)
+  if (await findOtherOwner(pod, dataDir) !== undefined) {
+    const ids = member?.phase === 'left' ? undefined : await readDataIds(dataDir)
+    return { kind: 'misplaced', clusterId: ids?.clusterId }
+  }
+  const volumeId = await readStateFile(join(dataDir, VOLUME_ID_FILE))
+  if (!hasWal(findEtcdDataDir(dataDir))) {
+    const hasForeignFiles = (await listForeignEntries(dirname(dataDir))).length > 0
+    return hasForeignFiles ? { kind: 'foreign' } : { kind: 'empty', volumeId: volumeId ?? randomUUID() }
+  }
   if (member?.phase === 'left') return { kind: 'left' }
   const fence = await readFence(dataDir, member)
   if (fence !== undefined) return { kind: 'fenced', clusterId: fence.notice.clusterId }
@@ -36,6 +55,26 @@ export async function readVolume (dataDir: string): Promise<Volume> {
   if (restore !== undefined && restore.hasClaimed !== true) return { kind: 'restored', clusterId: restore.clusterId }
   if (volumeId === undefined) return { kind: 'member' }
   return { kind: 'bootstrapped', volumeId, clusterId: (await readDataIds(dataDir))?.clusterId }
+}
+
+/** Returns the member whose files are in a directory, if it belongs to another pod. */
+export async function findOtherOwner (pod: Pod, dataDir: string): Promise<VolumeOwner | undefined> {
+  const etcdDir = findEtcdDataDir(dataDir)
+  const member = await readMemberFile(dataDir)
+  const stored = await readLocalMember(etcdDir).catch(ignoreUnreadableData)
+  // Any etcd client can change the peer URL in the data, so the state file decides if both have the same member.
+  const hasOtherData = stored !== undefined && stored.id !== member?.memberId
+  const peerUrl = hasOtherData ? stored.peerUrls[0] : member?.peerUrl
+  if (peerUrl === undefined) return undefined
+  const owner = { peerUrl, hasPeers: hasWal(etcdDir) && stored?.otherPeerUrls.length !== 0 }
+  return isOwnMember(pod, owner) ? undefined : owner
+}
+
+/** Renames the member directory of another pod, so that none of its credentials or addresses are used again. */
+export async function setMemberDirAside ({ dataDir, logger }: PodContext): Promise<void> {
+  const path = dataDir + asideSuffix()
+  await rename(dataDir, path)
+  logger.warn({ event: 'data-moved-aside', path }, 'another cluster takes this pod; renamed the other pod\'s member')
 }
 
 /** Stores the ID of an empty volume, before a claim names it. */

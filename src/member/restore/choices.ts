@@ -52,7 +52,9 @@ export interface RestoreChoices {
   readonly isForced: boolean
 }
 
-type DescribedFacts = RestoreFacts & { readonly source: Pick<RestoreSource, 'description' | 'dataLoss' | 'settings'> }
+type DescribedFacts = RestoreFacts & {
+  readonly source: Pick<RestoreSource, 'description' | 'dataLoss' | 'settings' | 'isCopy'>
+}
 
 /** Describes the restore to the operator, one sentence per line. */
 export function describeRestore (facts: DescribedFacts, choices: RestoreChoices): string[] {
@@ -78,7 +80,7 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
 }
 
 function describeFencing (
-  { source, clusters, release }: RestoreFacts, { isDrill, isForced }: RestoreChoices
+  { source, clusters, release }: DescribedFacts, { isDrill, isForced }: RestoreChoices
 ): string[] {
   if (isDrill) return ['Do not fence the original cluster. Keep its clients away from this one.']
   const lines = clusters.map(({ clusterId, ca, peerUrls }) => {
@@ -87,8 +89,10 @@ function describeFencing (
     const condition = isForced || release !== undefined ? ', even if it is serving' : ' unless it is serving'
     return `Fence cluster ${clusterId}${condition}: ${members}.`
   })
-  if (source.clusterId === undefined) {
-    lines.push('A plain snapshot does not identify its cluster, so members that are down now will not be fenced.')
+  if (source.isCopy === true) {
+    lines.push('Do not contact or fence the original cluster.')
+  } else if (source.clusterId === undefined) {
+    lines.push('This data does not identify its cluster, so members that are down now will not be fenced.')
   } else if (source.format !== 'local') {
     lines.push('If this backup was restored before, that cluster is fenced only if it uses one of these addresses.')
   }

@@ -228,7 +228,7 @@ function lost (reason: string, { yieldHint }: RestoreHost, { checkpoint }: Trans
 }
 
 async function warnOfUnfenced (
-  { known, snapshotPeerUrls, host: { fencedDomain } }: FinishOptions,
+  { known, snapshotPeerUrls, host: { peerDomain } }: FinishOptions,
   { clusters }: Survey,
   local: LocalCluster,
   fencedHosts: readonly string[],
@@ -239,7 +239,7 @@ async function warnOfUnfenced (
   const others = [...superseded.flatMap(({ peerUrls }) => peerUrls), ...snapshotPeerUrls]
     .filter(url => !fenceable.includes(url))
   const isFenced = (host: string): boolean =>
-    fencedHosts.includes(host) || (fencedDomain !== undefined && host.endsWith(`.${fencedDomain}`))
+    fencedHosts.includes(host) || (peerDomain !== undefined && host.endsWith(`.${peerDomain}`))
   const warn = async (peerUrls: readonly string[], outlook: string): Promise<void> => {
     const hosts = new Set((await omitOwnUrls(peerUrls, local)).map(urlHost).filter(host => !isFenced(host)))
     const message = `the old members on these hosts are not fenced: ${[...hosts].join(', ')}. ${outlook}`

@@ -38,12 +38,14 @@ export interface RestoreHost {
   readonly addNodesHint: string
   /** What to do once the restored member has yielded to another cluster. */
   readonly yieldHint: string
-  /** The DNS domain of the hosts that read the fence notices from the {@link claim}. */
-  readonly fencedDomain?: string
+  /** In a pod, the DNS domain of the release's pods. They read the fence notices from the {@link claim}. */
+  readonly peerDomain?: string
   /** Throws unless this host can run a member, whatever its data. */
   check: () => Promise<void>
   /** Only a pod has one. */
   readonly claim?: RestoreClaim
+  /** Lists the data directories of another etcd that `--from-local-data` imports if this host has no member. */
+  listForeignData: () => Promise<string[]>
   hasMember: () => Promise<boolean>
   isStopped: () => Promise<boolean>
   /** @param etcdVersion the minor version that wrote the data, if known */
@@ -89,6 +91,7 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
       'with --force',
     check: async () =>
       runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)]),
+    listForeignData: async () => [],
     hasMember: async () => isInstalled('member'),
     isStopped: async () => (await readServiceState(SERVICES.member.name)).status === 'stopped',
     async planTools (etcdVersion, context) {

@@ -32,9 +32,11 @@ import { gatherFacts, listSnapshotPeerUrls, requireProceed } from './facts.ts'
 import type { RestoreSubject, SourceCluster } from './facts.ts'
 import { planFinish, RERUN_HINT } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
-import { describeSilence } from './rules.ts'
+import { describeSilence, isCopyFromOtherRelease } from './rules.ts'
 import type { RestoreConsent, RestoreFacts } from './rules.ts'
-import { findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openLocalData, readLocalCluster } from './source.ts'
+import {
+  findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openCopy, openForeignData, openLocalData, readLocalCluster
+} from './source.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
 import type { KnownCluster } from './survey.ts'
@@ -84,9 +86,9 @@ export async function planRestore (request: RestoreRequest, context: InstallCont
   const backup = file === undefined ? undefined : await openBackup(file, context)
   const id = JSON.stringify([backup?.id ?? LOCAL_DATA_ID, newCa, pkiDir, isDrill, isForced])
   await host.check()
-  const local = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir))
+  const { local, copy } = await asMemberOwner(dataDir, async () => readStoredMember(host))
   const unfinished = await asMemberOwner(dataDir, async () => findUnfinishedRestore(dataDir))
-  if (unfinished?.request === id) {
+  if (unfinished?.request === id && unfinished.clusterId !== copy?.clusterId) {
     await backup?.file?.close()
     return planResume(request, backup ?? NO_SOURCE, unfinished, context)
   }
@@ -94,8 +96,29 @@ export async function planRestore (request: RestoreRequest, context: InstallCont
     throw new UsageError('cannot use --no-fence: this host has a member, and a drill would replace it. Use a spare ' +
       `host. If that member is from a drill, run ${host.endDrillCommand}`, { code: 'DataExists' })
   }
-  const source = backup ?? await asMemberOwner(dataDir, async () => openLocalData(dataDir, local))
+  const source = backup ?? await asMemberOwner(dataDir, async () => openLocalSource(host, { local, copy }))
   return planNewRestore({ request, dataDir, source, local }, id, context)
+}
+
+/** The member whose files are on this host. At most one field is set. */
+interface StoredMember {
+  readonly local?: LocalCluster | undefined
+  /** A member of another release, whose cluster the restore leaves alone. */
+  readonly copy?: LocalCluster | undefined
+}
+
+async function readStoredMember ({ dataDir, peerDomain }: RestoreHost): Promise<StoredMember> {
+  const stored = await readLocalCluster(dataDir)
+  const isCopy = stored !== undefined && isCopyFromOtherRelease(stored.member.peerUrl, peerDomain)
+  return isCopy ? { copy: stored } : { local: stored }
+}
+
+/** A member that has lost its data never falls back to another etcd's, which is from before the migration. */
+async function openLocalSource (host: RestoreHost, { local, copy }: StoredMember): Promise<RestoreSource> {
+  if (copy !== undefined) return openCopy(host.dataDir, copy)
+  const [foreignDir, ...otherDirs] = local === undefined ? await host.listForeignData() : []
+  if (foreignDir === undefined) return openLocalData(host.dataDir, local)
+  return openForeignData([foreignDir, ...otherDirs], host.peerDomain)
 }
 
 async function planNewRestore (restore: Restore, id: string, context: InstallContext): Promise<Plan> {
@@ -118,7 +141,8 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
   const choices = { isDrill, isForced, hasNewCa, settings: chooseSettings(source, { hasNewCa, isDrill }) }
   const targets = listTargets(facts, hasNewCa ? known.flatMap(({ peerUrls }) => peerUrls) : undefined)
   const stage = stageStep(tools, source, {
-    ...choices, dataDir, request: id, format: source.format, identity, pki, etcdFlags: host.etcdFlags, targets,
+    ...choices, dataDir, request: id, format: source.format, sourceDir: source.etcdDir, identity, pki, targets,
+    isIndependent: isDrill || source.isCopy === true, etcdFlags: host.etcdFlags,
     etcdBinary: tools.etcd.path, etcdutl: tools.etcdutl, predecessorId: facts.release?.claimedId
   })
   const steps = [...tools.steps]
@@ -216,7 +240,7 @@ async function choosePki (restore: Restore): Promise<ClusterPki> {
   const { ca, clusterCa } = chooseCas(restore)
   if (ca?.key !== undefined && clusterCa !== undefined) return { etcdCa: { cert: ca.cert, key: ca.key }, clusterCa }
   const cause = source.cas.ca === undefined
-    ? 'an etcd snapshot does not include the CAs'
+    ? 'etcd\'s own data does not include the CAs'
     : 'the data is from a node without the CA keys'
   throw new UsageError(`cannot restore: ${cause}. To keep the clients' certificates, pass the CAs with --pki-dir, or ` +
     'restore on a node that has the keys. Otherwise add --new-ca', { code: 'CaKeysMissing' })

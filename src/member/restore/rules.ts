@@ -1,6 +1,7 @@
 /** Decides whether a restore may proceed, and whether it must yield to another cluster. These perform no I/O. */
 import { urlHost } from '../../lib/net.ts'
 import { describeNotice } from '../fencing/messages.ts'
+import { isInRelease } from '../kubernetes/pod.ts'
 import { formatRejoin } from '../remediation.ts'
 import type { RestoreRecord } from './commit.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
@@ -24,8 +25,8 @@ export interface Survey {
 export interface ReleaseFacts {
   /** The peer URL of every pod of the StatefulSet. */
   readonly podUrls: readonly string[]
-  /** The peer URLs of the pods that have stated that their volume is empty. */
-  readonly emptyUrls: readonly string[]
+  /** The peer URLs of the pods that have stated that they have no member to run. */
+  readonly idleUrls: readonly string[]
   /** The cluster that the claim names. Like the fields below, it is a hint: enough to refuse, but not to proceed. */
   readonly claimedId: string | undefined
   /** The cluster that the join Secret names. */
@@ -65,6 +66,15 @@ export type RestoreDecision =
   | ({ readonly kind: 'refuse' } & RestoreBlocker)
   /** `silentUrls` are the members on whose loss the restore relies. */
   | { readonly kind: 'proceed', readonly overridden: readonly RestoreBlocker[], readonly silentUrls: readonly string[] }
+
+/**
+ * Reports whether the member on a pod's volume is a copy from another release. The original may be serving, and is not
+ * this restore's to replace, so the restore neither contacts it nor signs a notice against it (I15).
+ * @param peerDomain undefined outside Kubernetes
+ */
+export function isCopyFromOtherRelease (peerUrl: string, peerDomain: string | undefined): boolean {
+  return peerDomain !== undefined && !isInRelease(peerDomain, peerUrl)
+}
 
 /** Decides whether a restore may proceed. It needs evidence that the old cluster has no quorum, or consent. */
 export function decideRestore (facts: RestoreFacts, { isForced, assumedLost }: RestoreConsent): RestoreDecision {
@@ -116,7 +126,7 @@ function findSilentQuorum (facts: RestoreFacts): string[] {
  */
 function isAccountedFor (url: string, clusterId: string | undefined, facts: RestoreFacts): boolean {
   if (facts.ownUrls.includes(url)) return true
-  if (facts.release?.emptyUrls.includes(url) === true) return true
+  if (facts.release?.idleUrls.includes(url) === true) return true
   return facts.clusters.some(cluster => {
     const member = cluster.running.find(member => member.url === url)
     if (member === undefined) return false
@@ -175,12 +185,12 @@ function findSuccessors ({ source, local, clusters }: RestoreFacts): RestoreBloc
 /** Only a signed notice stops a pod. Without one, the pods with data could keep serving behind the same Service. */
 function findUnfenceableClaimant ({ release, clusters, ownUrls }: RestoreFacts): RestoreBlocker | undefined {
   if (release === undefined) return undefined
-  const { caCert, podUrls, emptyUrls } = release
+  const { caCert, podUrls, idleUrls } = release
   const claimedId = release.claimedId ?? release.secretId
   if (claimedId === undefined) return undefined
   const ca = clusters.find(({ clusterId }) => clusterId === claimedId)?.ca
   const canSign = ca?.key !== undefined && (caCert === undefined || caCert === ca.cert)
-  const otherUrls = podUrls.filter(url => !ownUrls.includes(url) && !emptyUrls.includes(url))
+  const otherUrls = podUrls.filter(url => !ownUrls.includes(url) && !idleUrls.includes(url))
   if (canSign || otherUrls.length === 0) return undefined
   const message = `this release has cluster ${claimedId}, which cannot be fenced without its data or its backup. ` +
     `These pods may have that data: ${otherUrls.map(urlHost).join(', ')}. Run this command in one of them. If the ` +

@@ -1,7 +1,7 @@
 /** Reads what a restore starts from: the backup or the local data, and the member that it will replace. */
 import { stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
-import { join } from 'node:path'
+import { filterSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { formatDuration } from '../../lib/duration.ts'
@@ -15,15 +15,17 @@ import { readArchive, readSnapshot } from '../backup/archive.ts'
 import type { ReadOptions } from '../backup/archive.ts'
 import { EtcdDataError } from '../etcd/data-file.ts'
 import { readDatabaseSize } from '../etcd/database.ts'
-import { readDataVersion, readSnapshotCluster } from '../etcd/local-member.ts'
+import { databasePath, readDataVersion, readSnapshotCluster } from '../etcd/local-member.ts'
 import { readKnownPeers } from '../fencing/fence.ts'
 import { readFence } from '../fencing/files.ts'
 import type { ClusterAddresses } from '../fencing/records.ts'
 import type { InstallContext } from '../install/context.ts'
+import { isInRelease } from '../kubernetes/pod.ts'
 import { clusterPkiPath, memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import type { GrantedCas } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
+import { describeRecency } from '../state/foreign-data.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { isHalfApplied, readRestoreRecord } from './commit.ts'
@@ -41,7 +43,7 @@ export interface RestoreSource extends ClusterAddresses {
   readonly description: string
   /** A sentence on the data that the restored cluster will lack. */
   readonly dataLoss: string
-  /** Undefined for a plain snapshot or database, which has no CAs or settings either. */
+  /** Undefined if that cluster is not fenced: a plain snapshot, the data of another etcd, or a copy. */
   readonly clusterId: string | undefined
   /** The members that the source lists. `peerUrls` may add other places to look. */
   readonly members: readonly string[]
@@ -52,6 +54,10 @@ export interface RestoreSource extends ClusterAddresses {
   readonly databaseBytes: number
   /** The verified backup. It stays open, so that it cannot be replaced before it is restored. */
   readonly file: FileHandle | undefined
+  /** The etcd data directory, if the format is `local`. */
+  readonly etcdDir?: string
+  /** True if the original cluster keeps running, and the restored one must have nothing to do with it. */
+  readonly isCopy?: boolean
 }
 
 /** A member of a standalone cluster, whose data may be missing or corrupt. */
@@ -110,10 +116,6 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
   const digest = await readSnapshot(stream, size, format === 'snapshot', options)
   // The file may have no name.
   const path = `/proc/self/fd/${file.fd}`
-  const describeDamage = (cause: unknown): never => {
-    if (!(cause instanceof EtcdDataError)) throw cause
-    throw invalidBackup('the database is damaged or truncated. Use another backup', cause)
-  }
   const databaseBytes = await readDatabaseSize(path).catch(describeDamage)
   if (databaseBytes > size) throw invalidBackup('the snapshot is truncated. Use another backup')
   const { peerUrls, version } = await readSnapshotCluster(path).catch(describeDamage)
@@ -142,12 +144,7 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
  */
 export async function openLocalData (dataDir: string, local: LocalCluster | undefined): Promise<RestoreSource> {
   const etcdDir = findEtcdDataDir(dataDir)
-  const databasePath = join(etcdDir, 'member', 'snap', 'db')
-  const database = await stat(databasePath).catch(ignoreNotFound)
-  if (database === undefined) {
-    throw new UsageError(`cannot restore from local data: ${etcdDir} has no database. ` +
-      'Run this command on a surviving node, or restore a backup', { code: 'MemberNotFound' })
-  }
+  const data = await inspectEtcdDir(etcdDir)
   if (local === undefined) {
     throw new UsageError(`cannot restore from local data: member.json or pki/ca.crt is missing from ${dataDir}. ` +
       '`systemctl restart --no-block etcd` recreates the former; copy the latter from another node or a backup',
@@ -155,8 +152,7 @@ export async function openLocalData (dataDir: string, local: LocalCluster | unde
   }
   const { member: { node }, clusterId, peerUrls, servers, cas } = local
   return {
-    format: 'local',
-    id: LOCAL_DATA_ID,
+    ...data,
     description: `the data of ${node}, a member of cluster ${clusterId}`,
     dataLoss: `Writes that the other members committed are lost if ${node} did not receive them. ` +
       'If it was down or disconnected before they failed, a recent backup may have more.',
@@ -165,11 +161,82 @@ export async function openLocalData (dataDir: string, local: LocalCluster | unde
     peerUrls,
     servers,
     cas,
-    settings: (await readClusterCache(dataDir)).settings,
+    settings: (await readClusterCache(dataDir)).settings
+  }
+}
+
+/**
+ * Describes a copy of another release's member as a source. It has the original's CAs, but not its ID or addresses.
+ * @throws UsageError if it has no data
+ */
+export async function openCopy (dataDir: string, copy: LocalCluster): Promise<RestoreSource> {
+  const original = await openLocalData(dataDir, copy)
+  const isAddress = (name: string): boolean => name === 'external-url' || name === 'etcd-san'
+  const settings = Object.entries(original.settings).filter(([name]) => !isAddress(name))
+  return {
+    ...original,
+    description: `a copy of ${original.description}`,
+    dataLoss: 'It lacks the writes that this member had not received when it was copied.',
+    isCopy: true,
+    clusterId: undefined,
+    members: [],
+    peerUrls: [],
+    servers: [],
+    settings: filterSettings(Object.fromEntries(settings))
+  }
+}
+
+/**
+ * Describes the data directory of another etcd as a source. Like a plain snapshot, it has no CAs or settings.
+ * @param peerDomain in a pod, that of the release. Its pods speak for themselves, even if the data lists their names.
+ * @throws UsageError if there are several directories, or the database is damaged
+ */
+export async function openForeignData (
+  etcdDirs: readonly [string, ...string[]], peerDomain: string | undefined
+): Promise<RestoreSource> {
+  const [etcdDir, ...otherDirs] = etcdDirs
+  if (otherDirs.length > 0) {
+    throw new UsageError(`cannot choose between these data directories: ${etcdDirs.join(', ')}. ` +
+      'Restore the file member/snap/db of one of them', { code: 'DataUnidentified' })
+  }
+  const data = await inspectEtcdDir(etcdDir)
+  const { peerUrls } = await readSnapshotCluster(databasePath(etcdDir)).catch(describeDamage)
+  const members = listOrigins(peerUrls).filter(url => peerDomain === undefined || !isInRelease(peerDomain, url))
+  return {
+    ...data,
+    description: `the etcd data in ${etcdDir} (${await describeRecency(etcdDir) ?? 'of unknown age'})`,
+    dataLoss: 'Those files stay as they are. Writes that only the other members had received are not imported.',
+    clusterId: undefined,
+    members,
+    peerUrls: await withRestoreUrls(members),
+    servers: [],
+    cas: { ca: undefined, clusterCa: undefined },
+    settings: {}
+  }
+}
+
+type EtcdDirSource = Pick<RestoreSource, 'format' | 'id' | 'etcdDir' | 'etcdVersion' | 'databaseBytes' | 'file'>
+
+async function inspectEtcdDir (etcdDir: string): Promise<EtcdDirSource> {
+  const path = databasePath(etcdDir)
+  const database = await stat(path).catch(ignoreNotFound)
+  if (database === undefined) {
+    throw new UsageError(`cannot restore from local data: ${etcdDir} has no database. ` +
+      'Run this command on a surviving node, or restore a backup', { code: 'MemberNotFound' })
+  }
+  return {
+    format: 'local',
+    id: LOCAL_DATA_ID,
+    etcdDir,
     etcdVersion: await readDataVersion(etcdDir).catch(ignoreDamage),
-    databaseBytes: await readDatabaseSize(databasePath).catch(ignoreDamage) ?? database.size,
+    databaseBytes: await readDatabaseSize(path).catch(ignoreDamage) ?? database.size,
     file: undefined
   }
+}
+
+function describeDamage (cause: unknown): never {
+  if (!(cause instanceof EtcdDataError)) throw cause
+  throw invalidBackup('the database is damaged or truncated. Use another backup', cause)
 }
 
 /**

@@ -2,7 +2,7 @@
  * Builds a complete member directory from a backup or from the local data, without touching the existing member.
  * The restored etcd runs once on private ports, so data that cannot start is rejected before anything is replaced.
  */
-import { createWriteStream } from 'node:fs'
+import { createWriteStream, existsSync } from 'node:fs'
 import { cp, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
@@ -49,8 +49,9 @@ export interface RestoreSpec {
   /** This and `predecessorId` are copied to the `RestoreRecord`. */
   readonly request: string
   readonly predecessorId?: string | undefined
-  /** `local` is the data of the member in `dataDir`, which must be stopped. */
   readonly format: BackupFormat | 'local'
+  /** If the format is `local`, the data directory of an etcd that is stopped. Defaults to that in `dataDir`. */
+  readonly sourceDir?: string | undefined
   readonly identity: MemberIdentity
   readonly pki: ClusterPki
   readonly settings: Settings
@@ -59,7 +60,7 @@ export interface RestoreSpec {
   readonly targets: readonly FenceTarget[]
   readonly hasNewCa: boolean
   /** Also removes the fences of earlier restores, through which the restored cluster could reach other hosts. */
-  readonly isDrill: boolean
+  readonly isIndependent: boolean
   readonly etcdBinary: string
   readonly etcdutl: string
 }
@@ -106,13 +107,13 @@ export async function stageRestore (spec: RestoreSpec, options: StageOptions): P
 async function runTrial (
   spec: RestoreSpec, stagingDir: string, issuedAtMs: number, signal: AbortSignal
 ): Promise<StagingEtcd['ids']> {
-  const { identity: { peerUrl }, pki: { etcdCa }, settings, targets, isDrill } = spec
+  const { identity: { peerUrl }, pki: { etcdCa }, settings, targets, isIndependent } = spec
   const ownFlags = [...parseFlags(spec.etcdFlags)].filter(([name]) => !ADDRESS_OR_TLS_FLAG.test(name))
   const sharedFlags = selectSharedFlags({ standalone: true }, settings, Object.fromEntries(ownFlags))
   const args = formatFlags(new Map([...Object.entries(sharedFlags), ...ownFlags]))
   // A repeated attempt must not read these again, because the first one may have deleted them.
   let inherited: readonly FenceRecord[] | undefined
-  if (isDrill) inherited = []
+  if (isIndependent) inherited = []
   return withStagingEtcd(stagingOptions(spec, stagingDir, signal, args), async etcd => {
     const { store, ids } = etcd
     if (spec.hasNewCa) {
@@ -162,11 +163,15 @@ async function extractSnapshot (format: BackupFormat, directory: string, options
  */
 async function copyLocalData (spec: RestoreSpec, directory: string, options: StageOptions): Promise<string> {
   const { signal, onEvent } = options
-  const [original, copy] = [join(findEtcdDataDir(spec.dataDir), 'member'), join(directory, 'etcd', 'member')]
+  const original = join(spec.sourceDir ?? findEtcdDataDir(spec.dataDir), 'member')
+  const copy = join(directory, 'etcd', 'member')
   const database = join('snap', 'db')
   onEvent({ kind: 'progress', message: 'copying the local data' })
-  await cp(original, copy, { recursive: true, dereference: true })
-  // The copy still lists the old members. With a throwaway CA, it cannot talk to any that are running.
+  // If another etcd had the whole volume, its `member` directory is ours too, and contains the copy.
+  for (const name of ['snap', 'wal'].filter(name => existsSync(join(original, name)))) {
+    await cp(join(original, name), join(copy, name), { recursive: true, dereference: true })
+  }
+  // The copy still lists the old members, and must never pass for one of them.
   await issueCertificates(directory, spec.identity, { etcdCa: await createCa('lockkeeper-restore') })
   try {
     const staging = stagingOptions(spec, directory, signal, ['--force-new-cluster', '--quota-backend-bytes=-1'])

@@ -1,22 +1,24 @@
 /** A pod's steps and its loop, against an in-memory Kubernetes API. test/integration/node.test.ts has the bootstrap. */
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { mkdir, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
 import type { FenceNotice } from '../../../../src/api/schemas.ts'
+import { errorMessage } from '../../../../src/lib/errors.ts'
 import type { NodeOptions } from '../../../../src/member/backend/node.ts'
 import { fenceMember, readFence, saveRecords } from '../../../../src/member/fencing/files.ts'
 import { signRecord } from '../../../../src/member/fencing/records.ts'
-import type { Claim, EmptyPod } from '../../../../src/member/kubernetes/claim.ts'
+import type { Claim, IdlePod } from '../../../../src/member/kubernetes/claim.ts'
 import { createReporter } from '../../../../src/member/kubernetes/context.ts'
 import type { PodContext, PodDeps } from '../../../../src/member/kubernetes/context.ts'
 import { runPodLoop } from '../../../../src/member/kubernetes/loop.ts'
 import { checkClaim } from '../../../../src/member/kubernetes/notices.ts'
 import { requestOffer } from '../../../../src/member/kubernetes/offer.ts'
+import { explainOtherData } from '../../../../src/member/kubernetes/other-data.ts'
 import { HOLD_LOCK } from '../../../../src/member/kubernetes/pod.ts'
-import { reconcile } from '../../../../src/member/kubernetes/reconcile.ts'
+import { leaveIfSurplus, reconcile } from '../../../../src/member/kubernetes/reconcile.ts'
 import { openClaim } from '../../../../src/member/kubernetes/restore.ts'
 import { prepareStart } from '../../../../src/member/kubernetes/start.ts'
 import { unfencePods } from '../../../../src/member/kubernetes/unfence.ts'
@@ -31,21 +33,26 @@ import type { VirtualClock } from '../../../support/virtual-clock.ts'
 import { ca, createMember, member, notice, NOTICE_MS, otherCa, served, signed } from '../fixtures.ts'
 
 const RECORD = { request: 'backup', clusterId: 'a', revision: 1, targets: [], issuedAtMs: 0 }
+const OWN = {
+  peerUrl: 'https://etcd-0.etcd-peers.db.svc.cluster.test:2380',
+  etcd: { endpoint: 'http://127.0.0.1:1', ca: undefined, cert: undefined, key: undefined }
+}
+const COPY = { ...OWN, peerUrl: 'https://etcd-0.etcd-peers.production.svc.cluster.test:2380', secret: 'secret' }
 const closed = (clusterId: string, ...notices: FenceNotice[]): Claim =>
-  ({ state: 'closed', clusterId, notices, emptyPods: [] })
+  ({ state: 'closed', clusterId, notices, idlePods: [] })
 
 /** Returns a pod with the data of a member of cluster `a`, whose etcd is not running. */
 async function createPod (
   t: Test, claim: Claim | undefined, deps: Partial<PodDeps> = {}
 ): Promise<{ api: FakeKubernetes, pod: PodContext }> {
-  const etcd = { endpoint: 'http://127.0.0.1:1', ca: undefined, cert: undefined, key: undefined }
-  const dataDir = await createMember(scratchDirectory(t), { etcd })
-  const walDir = join(dataDir, 'etcd', 'member', 'wal')
-  await mkdir(walDir, { recursive: true })
-  await writeFile(join(walDir, '0.wal'), '')
   const api = new FakeKubernetes()
   api.claim = claim
-  return { api, pod: api.createPod('etcd-0', dataDir, deps) }
+  const pod = api.createPod('etcd-0', scratchDirectory(t), deps)
+  await createMember(pod.dataDir, OWN)
+  const walDir = join(pod.dataDir, 'etcd', 'member', 'wal')
+  await mkdir(walDir, { recursive: true })
+  await writeFile(join(walDir, '0.wal'), '')
+  return { api, pod }
 }
 
 /** Runs the loop until the test ends. Returns each run of the node, which lasts until its signal aborts. */
@@ -90,7 +97,7 @@ t.test('a superseded pod moves its data aside only for a cluster that is not sup
 
 t.test('a member that has left waits for an offer', async t => {
   const { pod } = await createPod(t, closed('a'))
-  await createMember(pod.dataDir, { phase: 'left' })
+  await createMember(pod.dataDir, { ...OWN, phase: 'left' })
   t.same(await step(pod), ['NoQuorum'])
 })
 
@@ -130,7 +137,7 @@ t.test('each trace of an earlier cluster prevents a bootstrap', async t => {
   api.volumes = ['data-etcd-2']
   t.same(await step(pod), ['PreviousClusterFound'], 'a retained volume')
   api.volumes = []
-  await createMember(pod.dataDir)
+  await createMember(pod.dataDir, OWN)
   t.same(await step(pod), ['PreviousClusterFound'], 'a state file')
 })
 
@@ -142,6 +149,61 @@ t.test('a volume gives up its ID before it joins, so that its data is never take
   api.offeredId = 'a'
   t.same(await step(pod), ['join'])
   t.notOk(existsSync(join(pod.dataDir, VOLUME_ID_FILE)))
+})
+
+t.test('anything on a volume but our own files and those of the file system forbids a bootstrap', async t => {
+  const outcomes = {
+    'lost+found': 'WaitingForPods',
+    'member/pki': 'WaitingForPods',
+    'pgdata': 'ForeignDataFound',
+    '.hidden': 'ForeignDataFound',
+    'member/snap': 'ForeignDataFound',
+    'member/wal': 'ForeignDataFound'
+  }
+  for (const [path, expected] of Object.entries(outcomes)) {
+    const volume = scratchDirectory(t)
+    await mkdir(join(volume, path), { recursive: true })
+    const pod = new FakeKubernetes().createPod('etcd-0', volume)
+    t.same(await step(pod, pod), ['decide-again', expected], path)
+  }
+})
+
+t.test('a copy waits, and says how to make a cluster of it', async t => {
+  const { pod } = await createPod(t, closed('a'))
+  await createMember(pod.dataDir, COPY)
+  t.same(await step(pod, pod), ['decide-again', 'VolumeOfAnotherPod'])
+  const action = await prepareStart(pod)
+  const command = 'kubectl --namespace db exec etcd-0 -- lockkeeper restore --yes --from-local-data --new-ca'
+  t.match(action.kind === 'wait' && errorMessage(action.error), command)
+})
+
+t.test('the remedy for the volume of another pod in the release is to bind it again', async t => {
+  const { pod: { pod, dataDir } } = await createPod(t, closed('a'))
+  t.equal(await explainOtherData(pod, dataDir), undefined)
+  await createMember(dataDir, { peerUrl: OWN.peerUrl.replace('etcd-0', 'etcd-1') })
+  t.match(await explainOtherData(pod, dataDir), { message: 'belongs to etcd-1.', remediation: /^Bind each volume/ })
+})
+
+t.test('a copy neither polls the original\'s peers nor leaves its cluster', async t => {
+  const { api, pod } = await createPod(t, closed('a'))
+  await createMember(pod.dataDir, COPY)
+  await fenceMember(pod.dataDir, member, { notice, cause: 'notice' })
+  await serveReport(t, pod.dataDir, { notices: [], service: served('a', NOTICE_MS + 1) })
+  await step(pod)
+  t.ok(await readFence(pod.dataDir, member))
+  api.replicas = 1
+  await t.resolves(leaveIfSurplus({ ...pod, pod: describePod('etcd-2') }))
+})
+
+t.test('a copy joins another cluster without any file of the original, and keeps those', async t => {
+  const { api, pod } = await createPod(t, closed('b'))
+  await createMember(pod.dataDir, COPY)
+  api.offeredId = 'b'
+  t.same(await step(pod), ['decide-again'])
+  t.same(await prepareStart(pod), { kind: 'join', moveAside: undefined })
+  t.notOk(existsSync(join(pod.dataDir, 'member.json')))
+  const paths = readdirSync(dirname(pod.dataDir), { recursive: true, encoding: 'utf8' })
+  t.match(paths.filter(path => path.endsWith('.wal')), [/^member\.aside-/])
 })
 
 t.test('a Secret alone is no offer', async t => {
@@ -244,25 +306,25 @@ t.test('of two concurrent restores, one takes the claim, and later ones keep its
 
 t.test('a restore sees no lapsed statement and no withdrawn notice', async t => {
   const withdrawal = signed('b', 'a', NOTICE_MS + 1)
-  const emptyPods = [{ name: 'etcd-1', uid: 'former' }]
-  const { api, pod: { pod, objects } } = await createPod(t, { ...closed('a', notice, withdrawal), emptyPods })
+  const idlePods = [{ name: 'etcd-1', uid: 'former', isEmpty: true }]
+  const { api, pod: { pod, objects } } = await createPod(t, { ...closed('a', notice, withdrawal), idlePods })
   api.readyReplicas = 1
-  const { claimedId, readyPods, emptyUrls, notices } = await openClaim(pod, objects).read()
-  t.same([claimedId, readyPods, emptyUrls, notices], ['a', 1, [], [withdrawal]])
+  const { claimedId, readyPods, idleUrls, notices } = await openClaim(pod, objects).read()
+  t.same([claimedId, readyPods, idleUrls, notices], ['a', 1, [], [withdrawal]])
 })
 
-t.test('a restore counts a pod as empty only if the pod says so again', async t => {
-  const state = (name: string): EmptyPod => ({ name, uid: describePod(name).uid })
-  const emptyPods = [state('etcd-1'), state('etcd-2')]
-  const { api, pod: { pod, objects } } = await createPod(t, { ...closed('a'), emptyPods })
+t.test('a restore counts a pod as idle only if the pod says so again', async t => {
+  const state = (name: string): IdlePod => ({ name, uid: describePod(name).uid, isEmpty: true })
+  const idlePods = [state('etcd-1'), state('etcd-2')]
+  const { api, pod: { pod, objects } } = await createPod(t, { ...closed('a'), idlePods })
   for (const name of ['etcd-1', 'etcd-2', 'etcd-3']) api.createPod(name, '')
   const clock = createVirtualClock()
   // The statement of etcd-3 was not asked for, so it may come from a claim that was put back.
   clock.after(5_000, () => {
-    api.claim = { ...closed('a'), emptyPods: [...api.claim!.emptyPods, state('etcd-1'), state('etcd-3')] }
+    api.claim = { ...closed('a'), idlePods: [...api.claim!.idlePods, state('etcd-1'), state('etcd-3')] }
   })
-  const { emptyUrls } = await advanceUntilSettled(clock, openClaim(pod, objects, clock).read())
-  t.same(emptyUrls, [`https://etcd-1.${pod.peerDomain}:2380`])
+  const { idleUrls } = await advanceUntilSettled(clock, openClaim(pod, objects, clock).read())
+  t.same(idleUrls, [`https://etcd-1.${pod.peerDomain}:2380`])
 })
 
 t.test('a routine wait is reported once it has lasted, and any wait only every five minutes', async t => {

@@ -2,10 +2,10 @@ import fc from 'fast-check'
 import t from 'tap'
 import type { FenceNotice } from '../../../../src/api/schemas.ts'
 import type { Fence } from '../../../../src/member/fencing/rules.ts'
-import type { Claim, ClosedClaim, EmptyPod, OpenClaim } from '../../../../src/member/kubernetes/claim.ts'
+import type { Claim, ClosedClaim, IdlePod, OpenClaim } from '../../../../src/member/kubernetes/claim.ts'
 import {
-  closeClaim, decideClaimFence, decidePodStart, decideRunningPod, findSupersedingNotice, listEmptyPods, listNotices,
-  listRivalIds
+  closeClaim, decideClaimFence, decidePodStart, decideRunningPod, findSupersedingNotice, isOwnMember, listIdlePods,
+  listNotices, listRivalIds
 } from '../../../../src/member/kubernetes/rules.ts'
 import type {
   ClaimFenceDecision, NoticeFacts, PodStart, Release, RunningPodFacts, RunningPodStep, Volume, WaitReason
@@ -14,10 +14,11 @@ import { describePod } from '../../../support/pod.ts'
 import { replaced } from '../notices.ts'
 
 const PODS = ['etcd-0', 'etcd-1', 'etcd-2']
-const statements = (...names: string[]): EmptyPod[] => names.map(name => ({ name, uid: describePod(name).uid }))
-const OPEN: OpenClaim = { state: 'open', founder: 'etcd-1', volumeId: 'v', emptyPods: statements(...PODS) }
-const closed = (clusterId: string, notices: FenceNotice[] = [], emptyPods: readonly EmptyPod[] = []): ClosedClaim =>
-  ({ state: 'closed', clusterId, notices, emptyPods })
+const statements = (...names: string[]): IdlePod[] =>
+  names.map(name => ({ name, uid: `uid-${name}`, isEmpty: true }))
+const OPEN: OpenClaim = { state: 'open', founder: 'etcd-1', volumeId: 'v', idlePods: statements(...PODS) }
+const closed = (clusterId: string, notices: FenceNotice[] = [], idlePods: readonly IdlePod[] = []): ClosedClaim =>
+  ({ state: 'closed', clusterId, notices, idlePods })
 const write = <C extends Claim>(claim: C): { kind: 'write', claim: C } => ({ kind: 'write', claim })
 
 /** A restore replaces `a` with `b`, an operator returns to `a`, and another restore replaces it with `c`. */
@@ -53,7 +54,7 @@ t.test('only a closed claim has notices', async t => {
 t.test('closing a claim keeps its notices and statements, and adds each notice once', async t => {
   const similar = [replaced('c', 'b', 100), replaced('a', 'c', 100), replaced('a', 'b', 101)]
   t.strictSame(closeClaim(undefined, 'b', [restore]), closed('b', [restore]))
-  t.strictSame(closeClaim(OPEN, 'a', []), closed('a', [], OPEN.emptyPods))
+  t.strictSame(closeClaim(OPEN, 'a', []), closed('a', [], OPEN.idlePods))
   t.strictSame(closeClaim(closed('a', [restore, withdrawal]), 'b', [{ ...restore, signature: 'again' }, ...similar]),
     closed('b', [restore, withdrawal, ...similar]))
 })
@@ -125,14 +126,14 @@ testRunning('a running pod withdraws its statement that it is empty', {
 
 t.test('a statement lapses with the UID of its pod', async t => {
   const podUids = new Map([['etcd-0', describePod('etcd-0').uid], ['etcd-1', 'recreated']])
-  t.strictSame(listEmptyPods(OPEN, podUids), ['etcd-0'])
-  t.strictSame(listEmptyPods(undefined, podUids), [])
+  t.strictSame(listIdlePods(OPEN, podUids), statements('etcd-0'))
+  t.strictSame(listIdlePods(undefined, podUids), [])
 })
 
 // A starting pod
 
 const RELEASE: Release =
-  { claim: OPEN, claimed: [], replicas: 3, emptyPods: PODS, trace: undefined, offeredId: undefined }
+  { claim: OPEN, claimed: [], replicas: 3, idlePods: OPEN.idlePods, trace: undefined, offeredId: undefined }
 const EMPTY: Volume = { kind: 'empty', volumeId: 'v' }
 const [START, JOIN, REPLACE, DISCARD] =
   [{ kind: 'start' }, { kind: 'join' }, { kind: 'replace' }, { kind: 'discard' }] as const
@@ -200,13 +201,13 @@ testStart('an unreadable bootstrap is discarded', { kind: 'bootstrapped', volume
 })
 
 testStart('an empty pod states that it is empty', EMPTY, {
-  'in a new claim': [{ claim: undefined }, write({ ...OPEN, emptyPods: statements('etcd-1') })],
+  'in a new claim': [{ claim: undefined }, write({ ...OPEN, idlePods: statements('etcd-1') })],
   'in an open claim': [
-    { claim: { ...OPEN, emptyPods: statements('etcd-0') }, emptyPods: ['etcd-0'] },
-    write({ ...OPEN, emptyPods: statements('etcd-0', 'etcd-1') })
+    { claim: { ...OPEN, idlePods: statements('etcd-0') }, idlePods: statements('etcd-0') },
+    write({ ...OPEN, idlePods: statements('etcd-0', 'etcd-1') })
   ],
   'in place of a lapsed statement': [
-    { claim: closed('a', [], [{ name: 'etcd-1', uid: 'former' }]), emptyPods: [] },
+    { claim: closed('a', [], [{ name: 'etcd-1', uid: 'former', isEmpty: true }]), idlePods: [] },
     write(closed('a', [], statements('etcd-1')))
   ],
   'only once': [{ claim: closed('a', [], statements('etcd-1')) }, wait('WaitingForCluster')],
@@ -216,13 +217,13 @@ testStart('an empty pod states that it is empty', EMPTY, {
 testStart('an empty pod withdraws its statement before it joins', EMPTY, {
   'listed': [{ claim: closed('a', [], statements('etcd-1')), offeredId: 'a' }, write(closed('a'))],
   'not listed': [{ claim: closed('a', [], statements('etcd-0')), offeredId: 'a' }, JOIN],
-  'the claim is still open': [{ offeredId: 'a', emptyPods: ['etcd-1'] }, wait('WaitingForPods')]
+  'the claim is still open': [{ offeredId: 'a', idlePods: statements('etcd-1') }, wait('WaitingForPods')]
 })
 
 testStart('the volume in the claim bootstraps once every pod is known to be empty', EMPTY, {
   'all are empty': [{}, { kind: 'bootstrap' }],
   'another founder': [{ claim: { ...OPEN, founder: 'etcd-0', volumeId: 'other' } }, wait('WaitingForFounder')],
-  'a pod is silent': [{ emptyPods: ['etcd-1', 'etcd-2'] }, wait('WaitingForPods')],
+  'a pod is silent': [{ idlePods: statements('etcd-1', 'etcd-2') }, wait('WaitingForPods')],
   'scaled up': [{ replicas: 5 }, wait('WaitingForPods')],
   'scaled to zero': [{ replicas: 0 }, wait('ScaledDown')],
   'a trace of a cluster': [{ trace: 'a Secret' }, wait('PreviousClusterFound')],
@@ -234,11 +235,69 @@ testStart('the operator can forbid a bootstrap', EMPTY, {
   'it still joins': [{ claim: closed('a'), offeredId: 'a' }, JOIN]
 }, false)
 
-const TAKEN_OVER = { ...OPEN, emptyPods: statements('etcd-1') }
+const TAKEN_OVER = { ...OPEN, idlePods: statements('etcd-1') }
 
 testStart('an open claim passes on, without its statements, if its volume or its pod is gone', EMPTY, {
   'its volume': [{ claim: { ...OPEN, volumeId: 'lost' } }, write(TAKEN_OVER)],
   'its pod': [{ claim: { ...OPEN, founder: 'etcd-3', volumeId: 'other' } }, write(TAKEN_OVER)]
+})
+
+const NOT_EMPTY: IdlePod = { name: 'etcd-1', uid: 'uid-etcd-1', isEmpty: false }
+const STATED = { claim: { ...OPEN, idlePods: [NOT_EMPTY] }, idlePods: [NOT_EMPTY] }
+const STATEMENT_CASES: Record<string, [Partial<Release> | 'no API', PodStart]> = {
+  'it opens a claim that no volume can use': [
+    { claim: undefined, idlePods: [] }, write({ ...OPEN, volumeId: 'none', idlePods: [NOT_EMPTY] })
+  ],
+  'it corrects its statement': [{}, write({ ...OPEN, idlePods: [...statements('etcd-0', 'etcd-2'), NOT_EMPTY] })],
+  'the statement of another pod is not its own': [
+    { claim: closed('b'), idlePods: [{ ...NOT_EMPTY, name: 'etcd-0' }] }, write(closed('b', [], [NOT_EMPTY]))
+  ],
+  'scaled down': [{ claim: closed('b'), offeredId: 'b', replicas: 1 }, wait('ScaledDown')],
+  'without the API': ['no API', wait('KubernetesUnavailable')]
+}
+
+testStart('foreign files forbid a bootstrap, but not a join', { kind: 'foreign' }, {
+  ...STATEMENT_CASES,
+  'an open claim': [STATED, wait('ForeignDataFound')],
+  'a closed claim': [{ ...STATED, claim: closed('b', [], [NOT_EMPTY]) }, wait('WaitingForCluster')],
+  'an offer, while it is listed': [{ claim: closed('b', [], [NOT_EMPTY]), offeredId: 'b' }, write(closed('b'))],
+  'an offer': [{ claim: closed('b'), offeredId: 'b' }, JOIN]
+})
+
+testStart('a misplaced member stays until another cluster takes the pod', { kind: 'misplaced', clusterId: 'a' }, {
+  ...STATEMENT_CASES,
+  'an open claim': [STATED, wait('VolumeOfAnotherPod')],
+  'a copy of its claim': [{ ...STATED, claim: closed('a') }, wait('VolumeOfAnotherPod')],
+  'an offer from its own cluster': [{ ...STATED, offeredId: 'a' }, wait('VolumeOfAnotherPod')],
+  'an offer from a superseded cluster':
+    [{ ...STATED, offeredId: 'b', claimed: [withdrawal] }, wait('VolumeOfAnotherPod')],
+  'an offer': [{ ...STATED, offeredId: 'b' }, { kind: 'set-aside' }]
+})
+
+testStart('an empty pod does not bootstrap beside a volume with other data', EMPTY, {
+  'all pods are idle': [
+    { idlePods: [...statements('etcd-0', 'etcd-1'), { ...NOT_EMPTY, name: 'etcd-2' }] }, wait('OtherVolumeNotEmpty')
+  ],
+  'its own files were removed': [STATED, write({ ...OPEN, idlePods: statements('etcd-1') })]
+})
+
+t.test('a pod runs only the member that has its name, release and namespace', async t => {
+  const cases: Record<string, [host: string, withPeers: boolean, alone: boolean]> = {
+    'its own': ['etcd-1.etcd-peers.db.svc.cluster.test', true, true],
+    'another cluster domain': ['etcd-1.etcd-peers.db.svc.cluster.local', false, true],
+    'another pod': ['etcd-10.etcd-peers.db.svc.cluster.test', false, false],
+    'another release': ['etcd-1.other-peers.db.svc.cluster.test', false, false],
+    'another namespace': ['etcd-1.etcd-peers.db2.svc.cluster.test', false, false],
+    'a name outside Kubernetes': ['etcd-1.etcd-peers.db.example.com', false, false],
+    'a host': ['10.0.0.1', false, false]
+  }
+  for (const [name, [host, ...expected]] of Object.entries(cases)) {
+    const isOwn = (hasPeers: boolean): boolean =>
+      isOwnMember(describePod('etcd-1'), { peerUrl: `https://${host}:2380`, hasPeers })
+    t.same([isOwn(true), isOwn(false)], expected, name)
+  }
+  const pod = { ...describePod('etcd-1'), peerDomain: 'etcd-peers.db.svc.Cluster.Test' }
+  t.ok(isOwnMember(pod, { peerUrl: `https://etcd-1.${pod.peerDomain}:2380`, hasPeers: true }), 'in any case')
 })
 
 t.test('in any order of steps, no pod bootstraps while another has not run', async t => {
@@ -250,7 +309,7 @@ t.test('in any order of steps, no pod bootstraps while another has not run', asy
     let claim: Claim | undefined
     return steps.every(({ pod, volumeId, isClaimLost }) => {
       if (isClaimLost) claim = undefined
-      const release = { ...RELEASE, claim, emptyPods: listEmptyPods(claim, podUids) }
+      const release = { ...RELEASE, claim, idlePods: listIdlePods(claim, podUids) }
       const decision = decidePodStart({ pod, volume: { kind: 'empty', volumeId }, release })
       if (decision.kind === 'write') claim = decision.claim
       return decision.kind === 'write' || decision.kind === 'wait'

@@ -31,5 +31,5 @@ export const FACTS: RestoreFacts = {
 
 /** Three pods, whose claim names cluster `a`. */
 export const RELEASE = {
-  podUrls: [M1, M2, M3], emptyUrls: [], claimedId: 'a', secretId: undefined, caCert: CA.cert, readyPods: 0
+  podUrls: [M1, M2, M3], idleUrls: [], claimedId: 'a', secretId: undefined, caCert: CA.cert, readyPods: 0
 } as const

@@ -13,7 +13,9 @@ import { readRestoreRecord, stagingPath, writeRestoreRecord } from '../../../../
 import type { RestoreClaim, RestoreHost, RestoreTools } from '../../../../src/member/restore/host.ts'
 import type { RestoreRequest } from '../../../../src/member/restore/plan.ts'
 import * as source from '../../../../src/member/restore/source.ts'
-import type { SurveyedCluster } from '../../../../src/member/restore/survey.ts'
+import type { RestoreSpec } from '../../../../src/member/restore/stage.ts'
+import type { KnownCluster, SurveyedCluster } from '../../../../src/member/restore/survey.ts'
+import { writeClusterCache } from '../../../../src/member/state/cluster-cache.ts'
 import { readMemberFile } from '../../../../src/member/state/member-file.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, member, signed, writeData } from '../fixtures.ts'
@@ -43,6 +45,10 @@ class Site {
   /** What has been done to this member and to the others, in order. */
   readonly actions: string[] = []
   claim: RestoreClaim | undefined
+  peerDomain: string | undefined
+  /** The clusters that the last survey was given, and what the last restore staged. */
+  surveyed: readonly KnownCluster[] = []
+  staged: RestoreSpec | undefined
   onStart = async (): Promise<unknown> => undefined
   readonly dataDir: string
 
@@ -51,8 +57,10 @@ class Site {
   }
 
   async plan (request: Partial<RestoreRequest> = {}): Promise<Plan> {
-    const { dataDir, actions, claim } = this
-    const stage: RestoreTools['stage'] = async ({ request, targets, predecessorId }) => {
+    const { dataDir, actions, claim, peerDomain } = this
+    const stage: RestoreTools['stage'] = async spec => {
+      const { request, targets, predecessorId } = spec
+      this.staged = spec
       await writeData(await createMember(stagingPath(dataDir), RESTORED), 'new')
       const record = { request, targets, predecessorId, clusterId: 'b', revision: 1, issuedAtMs: 0 }
       await writeRestoreRecord(stagingPath(dataDir), record)
@@ -64,6 +72,7 @@ class Site {
     const host = {
       dataDir,
       claim,
+      peerDomain,
       flags: { peerUrl: M1 },
       etcdFlags: [],
       check: async () => undefined,
@@ -116,7 +125,10 @@ async function loadPlanner (t: Test): Promise<Planner> {
     '../../../../src/lib/errors.ts': { ...errors },
     '../../../../src/member/restore/source.ts': { ...source, openBackup: async () => BACKUP },
     '../../../../src/member/restore/survey.ts': {
-      surveyClusters: async () => site.clusters,
+      async surveyClusters (known: readonly KnownCluster[]) {
+        site.surveyed = known
+        return site.clusters
+      },
       findUnverifiedMembers: async () => [],
       selectOwnUrls: async () => [M1]
     },
@@ -214,6 +226,21 @@ t.test('in a pod, a restore takes the claim from its predecessor, and then sends
   site.useClaim(async ({ predecessorId }) => site.actions.push(`claim from ${String(predecessorId)}`))
   await site.restore()
   t.same(site.actions, ['stop', 'claim from a', 'order', 'start'])
+})
+
+t.test('in a pod, the restore of a copy keeps neither the ID nor any address of the original', async t => {
+  await createSite(t)
+  site.useClaim()
+  site.peerDomain = 'staging'
+  await writeData(site.dataDir, 'copy')
+  const settings = { 'external-url': 'https://production', 'etcd-san': 'production', 'max-members': '3' }
+  await writeClusterCache(site.dataDir, { settings, servers: ['https://production'] })
+  const plan = await site.plan({ file: undefined, isForced: true, newCa: true })
+  t.same(site.surveyed.flatMap(({ clusterId = [], peerUrls, servers }) => [clusterId, peerUrls, servers].flat()), [])
+  t.match(plan.preview?.join('\n'), 'Do not contact or fence the original')
+  await apply(plan)
+  t.has(site.staged, { isIndependent: true })
+  t.notMatch(JSON.stringify(site.staged?.settings), 'production')
 })
 
 t.test('in a pod, a restore reports a rival instead of yielding', async t => {

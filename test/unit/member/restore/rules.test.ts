@@ -1,6 +1,6 @@
 import t from 'tap'
 import {
-  canTakeClaim, compareSurvivors, decideFinish, decideRestore, describeSilence, findRivals
+  canTakeClaim, compareSurvivors, decideFinish, decideRestore, describeSilence, findRivals, isCopyFromOtherRelease
 } from '../../../../src/member/restore/rules.ts'
 import type {
   FinishDecision, FinishFacts, ReleaseFacts, RestoreBlocker, RestoreConsent, RestoreDecision, RestoreFacts, Rival
@@ -45,6 +45,12 @@ testBlockers('a cluster that has quorum, or may have, blocks a restore', {
   'no ready pod': [inPod({})],
   'a ready pod': [inPod({ readyPods: 1 }), 'ClusterHasQuorum'],
   'both, reported once': [{ ...inPod({ readyPods: 1 }), ...old({ quorum: 'present' }) }, 'ClusterHasQuorum']
+})
+
+t.test('only in a pod is a member with an address outside the release a copy', async t => {
+  const peerUrl = 'https://etcd-0.etcd-peers.db.svc.cluster.test:2380'
+  const domains = ['etcd-peers.db.svc.cluster.test', 'etcd-peers.staging.svc.cluster.test', 'peers.db.svc.cluster.test']
+  t.same([undefined, ...domains].map(domain => isCopyFromOtherRelease(peerUrl, domain)), [false, false, true, true])
 })
 
 const superseded = cluster({ notice: replaced('a', 'b', 100) })
@@ -113,7 +119,7 @@ t.test('a restore relies on the silent members if they could have quorum', async
     'even if the claim was deleted': [{ ...alone, ...inPod({ claimedId: undefined }) }, [M2, M3]],
     'a pod responds, but may have a leader':
       [{ ...old({ peerUrls: [M1], running: [responding(M2, { isLeaderless: false })] }), ...inPod({}) }, [M2, M3]],
-    'a pod has stated that it is empty': [inPod({ emptyUrls: [M2] }), []]
+    'a pod has stated that it is empty': [inPod({ idleUrls: [M2] }), []]
   }
   for (const [name, [facts, silentUrls]] of Object.entries(cases)) {
     t.strictSame(decide(facts, ASSUME_LOST), { kind: 'proceed', overridden: [], silentUrls }, name)
@@ -143,8 +149,8 @@ t.test('not even --force replaces a claimed cluster that cannot be fenced', asyn
     'it is unknown': [inPod({ claimedId: 'c' }), 'CannotFence'],
     'only the Secret still names it': [inPod({ claimedId: undefined, secretId: 'c' }), 'CannotFence'],
     'the claim outranks the Secret': [inPod({ secretId: 'c' }), 'proceed'],
-    'one other pod may have its data': [inPod({ claimedId: 'c', emptyUrls: [M2] }), 'CannotFence'],
-    'the other pods are empty': [inPod({ claimedId: 'c', emptyUrls: [M2, M3] }), 'proceed']
+    'one other pod may have its data': [inPod({ claimedId: 'c', idleUrls: [M2] }), 'CannotFence'],
+    'the other pods are empty': [inPod({ claimedId: 'c', idleUrls: [M2, M3] }), 'proceed']
   }
   for (const [name, [facts, expected]] of Object.entries(cases)) t.equal(toCode(decide(facts, FORCE)), expected, name)
 })

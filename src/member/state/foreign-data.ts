@@ -1,0 +1,69 @@
+/** Finds the files in a server's data directory that Lockkeeper did not write, such as those of another etcd chart. */
+import { readdir, stat } from 'node:fs/promises'
+import { basename, join } from 'node:path'
+import { hasWal } from '../etcd/data-dir.ts'
+import { EtcdDataError, ignoreUnreadableData } from '../etcd/data-file.ts'
+import { readBucket } from '../etcd/database.ts'
+import { databasePath } from '../etcd/local-member.ts'
+import { ignoreInaccessible, serverMemberDir } from './discovery.ts'
+
+/** A file system creates these by itself. NetApp shows `.snapshot` in every volume. */
+const FILE_SYSTEM_ENTRIES = ['lost+found', '.snapshot']
+/** An etcd whose data directory is the whole volume has these in `member`, which is our member directory too. */
+const ETCD_MEMBER_ENTRIES = ['snap', 'wal']
+/** Bounds the search of a volume that holds something else entirely. */
+const MAX_SEARCHED_DIRS = 200
+
+/**
+ * Lists the paths, relative to a volume, of everything on it but the member directory's own files.
+ * @throws Error if the volume or its member directory cannot be read, because it may then hide anything
+ */
+export async function listForeignEntries (serverDir: string): Promise<string[]> {
+  const memberDir = serverMemberDir(serverDir)
+  const memberName = basename(memberDir)
+  const names = await readdir(serverDir)
+  const inMemberDir = names.includes(memberName) ? await readdir(memberDir) : []
+  const isForeign = (name: string): boolean =>
+    name !== memberName && !FILE_SYSTEM_ENTRIES.includes(name) && !name.startsWith('.lock-')
+  return [
+    ...names.filter(isForeign),
+    ...inMemberDir.filter(name => ETCD_MEMBER_ENTRIES.includes(name)).map(name => join(memberName, name))
+  ].sort()
+}
+
+/** Lists the readable etcd data directories on a volume, outside the member directory. Follows no symlink. */
+export async function findForeignEtcdDirs (serverDir: string): Promise<string[]> {
+  const found: string[] = []
+  const directories = [serverDir]
+  // Iterating over an array also visits what is added to it.
+  for (const directory of directories) {
+    if (isEtcdDir(directory)) found.push(directory)
+    const entries = await readdir(directory, { withFileTypes: true }).catch(ignoreInaccessible) ?? []
+    for (const entry of entries) {
+      const isSearched = entry.isDirectory() && entry.name !== 'member' && !FILE_SYSTEM_ENTRIES.includes(entry.name)
+      if (isSearched && directories.length < MAX_SEARCHED_DIRS) directories.push(join(directory, entry.name))
+    }
+  }
+  return found
+}
+
+function isEtcdDir (directory: string): boolean {
+  try {
+    return hasWal(directory)
+  } catch (error) {
+    if (error instanceof EtcdDataError) return false
+    throw error
+  }
+}
+
+/**
+ * Describes how recent the data in a directory is, so that an operator can choose between the members of a cluster.
+ * Returns undefined if its database is unreadable.
+ */
+export async function describeRecency (etcdDir: string): Promise<string | undefined> {
+  const path = databasePath(etcdDir)
+  const meta = await readBucket(path, 'meta').catch(ignoreUnreadableData)
+  const index = meta?.get('consistent_index')
+  if (index?.length !== BigUint64Array.BYTES_PER_ELEMENT) return undefined
+  return `Raft index ${index.readBigUInt64BE()}, last modified ${(await stat(path)).mtime.toISOString()}`
+}

@@ -1,0 +1,45 @@
+/** Models volumes that do not hold a pod's own member: copies, volumes bound to the wrong pod, and another chart's. */
+import type { Pod } from '../../src/member/kubernetes/pod.ts'
+import { createMember } from './world.ts'
+import type { Misplaced, Node } from './world.ts'
+
+/** Instead of giving a new pod or volume a new ID, the model replaces the ID of the old one wherever it is stored. */
+export const CURRENT_UID = 'current'
+/** The cluster in another namespace from which the copies come. It keeps serving, and is not part of the world. */
+export const ORIGINAL_ID = 'P'
+
+const NAMESPACE = 'staging'
+const ORIGINAL_NAMESPACE = 'production'
+export const PEER_DOMAIN = toPeerDomain(NAMESPACE)
+
+function toPeerDomain (namespace: string): string {
+  return `peers.${namespace}.svc.cluster.local`
+}
+
+function toPeerUrl (name: string, namespace = NAMESPACE): string {
+  return `https://${name}.${toPeerDomain(namespace)}`
+}
+
+export function toPod ({ name }: Node): Pod {
+  const release = { namespace: NAMESPACE, statefulSet: 'pod', peerDomain: PEER_DOMAIN }
+  return { ...release, name, uid: CURRENT_UID, mayBootstrap: true, passwordFile: undefined }
+}
+
+/** Returns a copy of the member that a pod of the same name runs in the other namespace. */
+export function copyOriginal (name: string, voterCount: number): Misplaced {
+  const voters = Array.from({ length: voterCount }, (_, ordinal) => `original-${ordinal}`)
+  const member = createMember({ clusterId: ORIGINAL_ID, voters, published: [] })
+  return { peerUrl: toPeerUrl(name, ORIGINAL_NAMESPACE), member }
+}
+
+/** Returns the member on a pod's volume, whichever pod it belongs to. */
+export function readContents ({ name, member, misplaced }: Node): Misplaced | undefined {
+  return member === undefined ? misplaced : { peerUrl: toPeerUrl(name), member }
+}
+
+/** Puts a member on a pod's volume. */
+export function mount (node: Node, contents: Misplaced | undefined): void {
+  const isOwn = contents?.peerUrl === toPeerUrl(node.name)
+  node.member = isOwn ? { ...contents.member } : undefined
+  node.misplaced = isOwn ? undefined : contents
+}

@@ -1,0 +1,103 @@
+/** Checks what a pod does with real etcd data that is not its own. The Kubernetes suite imports such data. */
+import { once } from 'node:events'
+import { cp, mkdir } from 'node:fs/promises'
+import { createServer } from 'node:net'
+import type { AddressInfo } from 'node:net'
+import { dirname, join } from 'node:path'
+import t from 'tap'
+import type { Test } from 'tap'
+import { ok } from '../../src/admission/ports.ts'
+import { errorMessage } from '../../src/lib/errors.ts'
+import { withStagingEtcd } from '../../src/member/bootstrap/staging.ts'
+import { readLocalMember } from '../../src/member/etcd/local-member.ts'
+import type { PodContext } from '../../src/member/kubernetes/context.ts'
+import { prepareStart } from '../../src/member/kubernetes/start.ts'
+import { openForeignData } from '../../src/member/restore/source.ts'
+import { memberLeafFiles, storeCas } from '../../src/member/state/certificates.ts'
+import { writeMemberFile } from '../../src/member/state/member-file.ts'
+import { createCa, MEMBER_PROFILE } from '../../src/pki/certificates.ts'
+import { ensureLeaf } from '../../src/pki/leaf.ts'
+import { findTestEtcd, startCluster } from '../support/etcd.ts'
+import { FakeKubernetes, step } from '../support/fake-kubernetes.ts'
+import { createRawClient } from '../support/raw-client.ts'
+import { temporaryDirectory } from '../support/server.ts'
+
+// Linux connects 0.0.0.0 to loopback, but etcd treats it like the address of another host.
+const peer = createServer(socket => socket.destroy()).listen(0, '127.0.0.1')
+t.teardown(() => peer.close())
+await once(peer, 'listening')
+const PEER_URL = `http://0.0.0.0:${(peer.address() as AddressInfo).port}`
+
+const { first } = await startCluster(t)
+await createRawClient(t, first.clientUrl).addLearner(PEER_URL)
+await once(peer, 'connection')
+await first.stop()
+
+/** Returns a pod that has stated that it is idle, and whose volume has the other etcd's data at this path. */
+async function createPod (t: Test, path: string): Promise<PodContext> {
+  const volume = await temporaryDirectory(t)
+  await cp(first.dataDir, join(volume, path), { recursive: true })
+  const api = new FakeKubernetes()
+  api.replicas = 1
+  const pod = api.createPod('etcd-0', volume)
+  await step(pod)
+  return pod
+}
+
+async function explain (pod: PodContext): Promise<string> {
+  const action = await prepareStart(pod)
+  return action.kind === 'wait' ? errorMessage(action.error) : action.kind
+}
+
+t.test('a pod says where it found the data of another etcd, how recent that is, and how to import it', async t => {
+  for (const path of ['.', 'data', 'server/db/etcd']) {
+    const pod = await createPod(t, path)
+    const message = await explain(pod)
+    t.match(message, `the data of another etcd, in ${join(dirname(pod.dataDir), path)}.`)
+    t.match(message, /exec etcd-0 -- lockkeeper restore --yes --from-local-data .*Raft index [1-9]/)
+  }
+})
+
+t.test('a restore does not choose between two data directories', async t => {
+  await t.rejects(openForeignData([first.dataDir, first.dataDir], undefined), { code: 'DataUnidentified' })
+})
+
+t.test('the members that imported data lists must be accounted for, unless they are pods of this release', async t => {
+  t.same([...(await openForeignData([first.dataDir], 'peers.test')).members].sort(), [PEER_URL, first.peerUrl].sort())
+  t.same((await openForeignData([first.dataDir], '0.0.0')).members, [first.peerUrl])
+})
+
+t.test('etcd\'s data names its owner, unless the state file is of the same member', async t => {
+  const pod = await createPod(t, 'member/etcd')
+  t.same(await step(pod), ['VolumeOfAnotherPod'], 'without a state file')
+  const { id, clusterId } = (await readLocalMember(first.dataDir))!
+  const peerUrl = `https://etcd-0.${pod.pod.peerDomain}:2380`
+  const member = { node: 'etcd-0', peerUrl, clientUrl: peerUrl, phase: 'joined', clusterId } as const
+  await writeMemberFile(pod.dataDir, { ...member, memberId: '1' })
+  t.same(await step(pod), ['VolumeOfAnotherPod'], 'with that of another member')
+  await writeMemberFile(pod.dataDir, { ...member, memberId: id })
+  t.same(await step(pod), ['start'], 'after `etcdctl member update`')
+})
+
+t.test('the etcd that replays a copy connects to none of its former peers', async t => {
+  const directory = await temporaryDirectory(t)
+  const etcdDir = join(directory, 'etcd')
+  await mkdir(etcdDir)
+  await cp(first.dataDir, etcdDir, { recursive: true })
+  const ca = await createCa('throwaway')
+  await storeCas(directory, { ca, clusterCa: undefined })
+  await ensureLeaf(memberLeafFiles(directory), ca, { ...MEMBER_PROFILE, names: ['127.0.0.1'] })
+  let connections = 0
+  peer.on('connection', () => { connections++ })
+  await withStagingEtcd({
+    binary: await findTestEtcd(),
+    etcdDir,
+    pidFile: join(directory, 'etcd.pid'),
+    certsFrom: directory,
+    identity: { node: 'copy', peerUrl: 'https://127.0.0.1:1', clientUrl: 'https://127.0.0.1:2' },
+    args: ['--force-new-cluster'],
+    timeoutMs: 60_000,
+    signal: new AbortController().signal
+  }, async () => ok(undefined))
+  t.equal(connections, 0)
+})
