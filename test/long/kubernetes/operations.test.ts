@@ -8,7 +8,7 @@ import { MIN_SERVING_MS } from '../../../src/member/fencing/rules.ts'
 import { buildWorkload } from '../../soak/workload.ts'
 import { until } from '../../support/until.ts'
 import {
-  BUSYBOX, CHART, ChartRelease, install, listPods, NO_API, RESTRICTED_CONTAINER, run, StaticRelease
+  BUSYBOX, CHART, ChartRelease, etcdctl, install, listPods, NO_API, RESTRICTED_CONTAINER, run, StaticRelease
 } from './release.ts'
 import type { Release } from './release.ts'
 
@@ -18,15 +18,12 @@ const UNSCHEDULABLE = { nodeSelector: { 'kubernetes.io/hostname': 'missing' } }
 const RESTORE_SNAPSHOT = 'restore --yes --json --new-ca --assume-lost -'
 
 /** Kills the founder while it stages its data, and as it commits. node.test.ts covers each write to the claim. */
-const KILL_FOUNDER = `cd /data; mkdir -p killed
+const KILL_FOUNDER = `cd /data
 for file in etcd/bootstrap member.json; do
   until [ -e member/volume-id -a -e member/$file ]; do usleep 2000; done
-  kill -9 $(ps | awk '/lockkeeper ru[n]|bin.etc[d]/ { print $1 }') && touch killed/\${file#*/}
+  kill -9 $(ps | awk '/lockkeeper ru[n]|bin.etc[d]/ { print $1 }') && mkdir -p member/killed &&
+    touch member/killed/\${file#*/}
 done; sleep inf`
-
-async function etcdctl (release: Release, pod: string, args: string): Promise<string> {
-  return (await release.kubectl(`exec ${pod} --container=etcd -- etcdctl ${args}`)).trim()
-}
 
 async function readSecret (release: Release, name: string): Promise<Record<string, string>> {
   const json = await release.kubectl(`get secret ${name} --output=jsonpath={.data}`)
@@ -108,7 +105,8 @@ t.test('a founder that is killed during the bootstrap creates one cluster', asyn
   await release.kubectl('patch statefulset/etcd --patch', [JSON.stringify({ spec })])
   await release.startClients(t)
   const clusterId = await release.waitUntilWhole()
-  const listKills = async (pod: string): Promise<string> => release.kubectl(`exec ${pod} -c killer -- ls /data/killed`)
+  const listKills = async (pod: string): Promise<string> =>
+    release.kubectl(`exec ${pod} -c killer -- sh -c`, ['mkdir -p /data/member/killed; ls /data/member/killed'])
   const kills = await Promise.all(listPods(3).map(listKills))
   t.same(kills.join('').split('\n').sort(), ['', 'bootstrap', 'member.json'])
   t.same(release.listClusterIds(), [clusterId])
@@ -159,7 +157,7 @@ t.test('a running release', async t => {
     await etcdctl(release, 'etcd-1', 'put k survived')
     await release.loseVolumes('etcd-0', 'etcd-2')
     await waitForOutage(release)
-    await release.waitUntilEmpty('etcd-0', 'etcd-2')
+    await release.waitUntilIdle('etcd-0', 'etcd-2')
     t.match(await release.lockkeeper('etcd-0', 'doctor').then(String, String), 'Recover from lost quorum')
 
     await t.test('refuses a restore while the pods are silent, although their predecessors were empty', async t => {
@@ -177,7 +175,7 @@ t.test('a running release', async t => {
     })
 
     await t.test('is restored from the survivor without a flag, once the pods state that they are empty', async t => {
-      await release.waitUntilEmpty('etcd-0', 'etcd-2')
+      await release.waitUntilIdle('etcd-0', 'etcd-2')
       t.notMatch(await restore(), /MembersNotFenced|MembersSilent/)
       await release.waitUntilWhole()
       t.equal(await etcdctl(release, 'etcd-0', 'get k --print-value-only'), 'survived')
@@ -226,7 +224,7 @@ t.test('a running release', async t => {
     const claimUid = await release.readUid('configmap/etcd-claim')
     await release.loseVolumes('etcd-0', 'etcd-1')
     await waitForOutage(release)
-    await release.waitUntilEmpty('etcd-1')
+    await release.waitUntilIdle('etcd-1')
     t.equal(await release.readUid('configmap/etcd-claim'), claimUid, 'the claim outlives the first volumes')
     await release.lockkeeper('etcd-0', 'restore --yes -', backup)
     await release.waitUntilWhole()
@@ -255,10 +253,10 @@ t.test('a running release', async t => {
     await release.loseVolumes(...listPods(3))
     // A pod that starts before the claim is garbage collected keeps it, and waits for the old members instead.
     await release.waitForReason('etcd-0', 'PreviousClusterFound|ServerUnreachable')
-    await release.waitUntilEmpty(...listPods(3))
+    await release.waitUntilIdle(...listPods(3))
     await release.kubectl('delete configmap/etcd-claim')
     await release.kubectl('delete pod', listPods(3))
-    await release.waitUntilEmpty(...listPods(3))
+    await release.waitUntilIdle(...listPods(3))
     for (const pod of listPods(3)) await release.waitForReason(pod, 'PreviousClusterFound')
     const claimUid = await release.readUid('configmap/etcd-claim')
     await release.uninstall()
@@ -337,7 +335,7 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
   await release.waitForReason('etcd-0', 'BootstrapDisabled')
 
   await t.test('the members that the snapshot lists must be declared lost', async t => {
-    await release.waitUntilEmpty(...listPods(3))
+    await release.waitUntilIdle(...listPods(3))
     const restoring = release.lockkeeper('etcd-0', 'restore --yes --json --new-ca -', snapshot)
     await t.rejects(restoring, errorEvent('MembersSilent'))
   })
@@ -347,7 +345,7 @@ t.test('a snapshot of another chart is restored, and serves clients that have on
     const denyUpdate = [{ op: 'replace', path: '/rules/1/verbs', value: ['get'] }]
     await release.kubectl('patch role/etcd --type=json --patch', [JSON.stringify(denyUpdate)])
     // Otherwise preflight would already fail, because it has the pods renew their statements.
-    const data = { 'claim.json': JSON.stringify({ ...await release.readClaim(), emptyPods: [] }) }
+    const data = { 'claim.json': JSON.stringify({ ...await release.readClaim(), idlePods: [] }) }
     await release.kubectl('patch configmap/etcd-claim --patch', [JSON.stringify({ data })])
     await interruptRestore(release, 'etcd-1', snapshot)
     await release.kubectl('delete role/etcd')

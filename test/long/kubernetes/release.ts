@@ -53,11 +53,16 @@ export async function run (program: string, args: readonly string[], input?: str
 }
 
 export abstract class Release {
-  readonly namespace = `lockkeeper-${randomBytes(3).toString('hex')}`
-  readonly peerDomain = `etcd-peers.${this.namespace}.svc.cluster.local`
+  readonly namespace: string
+  readonly peerDomain: string
   readonly operations: Operation[] = []
   /** How long the cluster may take to become whole. */
   abstract readonly timeoutMs: number
+
+  constructor (namespace = `lockkeeper-${randomBytes(3).toString('hex')}`) {
+    this.namespace = namespace
+    this.peerDomain = `etcd-peers.${namespace}.svc.cluster.local`
+  }
 
   /** Installs or upgrades the release. */
   abstract apply (options?: ApplyOptions): Promise<void>
@@ -160,6 +165,11 @@ export abstract class Release {
   }
 }
 
+/** Runs etcdctl in a pod, and returns its stdout. */
+export async function etcdctl (release: Release, pod: string, args: string): Promise<string> {
+  return (await release.kubectl(`exec ${pod} --container=etcd -- etcdctl ${args}`)).trim()
+}
+
 export function listPods (replicas: number): string[] {
   return Array.from({ length: replicas }, (_, ordinal) => `etcd-${ordinal}`)
 }
@@ -200,12 +210,12 @@ export class ChartRelease extends Release {
     return parseClaim(await this.kubectl('get configmap/etcd-claim --output=jsonpath={.data.claim\\.json}'))
   }
 
-  /** Waits until the current instances of these pods have stated in the claim that their volumes are empty. */
-  async waitUntilEmpty (...pods: readonly string[]): Promise<void> {
+  /** Waits until the current instances of these pods have stated in the claim that they have no member. */
+  async waitUntilIdle (...pods: readonly string[]): Promise<void> {
     for (const pod of pods) {
-      await until(`${pod} has stated that it is empty`, async () => {
+      await until(`${pod} has stated that it is idle`, async () => {
         const podUid = await this.readUid(`pod/${pod}`)
-        return (await this.readClaim())?.emptyPods.some(({ uid }) => uid === podUid)
+        return (await this.readClaim())?.idlePods.some(({ uid }) => uid === podUid)
       }, this.timeoutMs)
     }
   }
