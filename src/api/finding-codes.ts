@@ -8,7 +8,7 @@ export const FINDING_CODES = [
   'EtcdVersionUnsupported', 'EtcdVersionDefect', 'MemberMissing', 'ForeignData',
   'SettingDrift', 'SettingOverridden', 'AdmissionPaused', 'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck',
   'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable', 'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected',
-  'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored', 'AddressUnconfirmed'
+  'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored', 'AddressUnconfirmed', 'HostUnrecognized'
 ] as const
 
 export type FindingCode = typeof FINDING_CODES[number]

@@ -6,12 +6,14 @@ import { resolveHost } from '../lib/dns.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { readStateFile } from '../lib/state-file.ts'
 import { readTcpConnections } from '../lib/tcp-table.ts'
+import { describeUnrecognized, isUnrecognized } from '../member/certificates/addresses.ts'
 import { readFreeSpace } from '../member/etcd/disk.ts'
 import { hasFallenBack } from '../member/install/fallback.ts'
 import type { ServiceFailure } from '../member/install/systemd.ts'
 import { etcdExitPath, findRejoinCommand } from '../member/state/directory.ts'
 import { describeFallback, lastGoodPath, readEnvFile } from '../member/state/env-file.ts'
-import { readMemberFile } from '../member/state/member-file.ts'
+import { isActive, readMemberFile } from '../member/state/member-file.ts'
+import { errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import {
   diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseFailedSettings, diagnoseIgnoredConfig, diagnoseNat,
@@ -35,6 +37,10 @@ export async function checkHost (memberDir: string, failure: ServiceFailure | un
   const isBound = member !== undefined && member.isBehindNat !== true && listenUrls?.includes(member.peerUrl) !== false
   const findings = diagnoseDisk(etcdDir, await readFreeSpace(etcdDir))
   if (isBound) findings.push(...diagnoseAddress(member.peerUrl, command))
+  if (isActive(member) && await isUnrecognized(memberDir, member)) {
+    const { message, remediation } = describeUnrecognized(memberDir, member)
+    findings.push(errorFinding('HostUnrecognized', `${message}.`, `${remediation}.`))
+  }
   if (member?.isBehindNat === true && exitError === undefined) {
     findings.push(...diagnoseNat(member.peerUrl, await readTcpConnections(), command))
   }

@@ -2,12 +2,14 @@
  * Tests joins between hosts with separate hostnames, addresses and firewalls.
  * Requires root, iproute2, nftables and Python.
  */
-import { cp } from 'node:fs/promises'
+import { cp, readdir, readFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import t from 'tap'
+import { subjectAltNames } from '../../src/pki/certificates.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { createHosts } from '../support/hosts.ts'
 import type { Host } from '../support/hosts.ts'
-import type { Command, StatusOutput } from '../support/server.ts'
+import type { Command, Joiner, StatusOutput } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
 interface Testbed {
@@ -179,6 +181,87 @@ t.test('a member waits for its address until an operator moves it, and a clone c
   t.equal(await clone.exited, 2)
   t.same(await readVoterSummary(first), { voters: 3, failureTolerance: 1 })
 })
+
+async function publishNames (hosts: readonly Host[], addresses: Readonly<Record<string, string>>): Promise<void> {
+  await Promise.all(hosts.map(async host => host.setHostsEntries(addresses)))
+}
+
+async function joinByName (host: Host, token: string): Promise<Joiner> {
+  const joiner = host.startJoiner(['--peer-url', `https://${host.name}:2380`, token])
+  await joiner.waitForEvent('voter')
+  return joiner
+}
+
+async function readPeerNames ({ varLibDir }: Host): Promise<string[]> {
+  const file = (await readdir(varLibDir, { recursive: true })).find(path => path.endsWith('pki/etcd.crt')) ?? ''
+  return subjectAltNames(await readFile(join(varLibDir, file), 'utf8'))
+}
+
+for (const tokenOptions of [[], ['--no-ca-keys']]) {
+  const keys = tokenOptions.length === 0 ? 'with the CA keys' : 'without the CA keys'
+
+  t.test(`a clone of a named member never takes its place, and can become a new member, ${keys}`, async t => {
+    const { hosts, token: cloneToken } = await createTestbed(t, 4)
+    const [first, second, third, fourth] = hosts as [Host, Host, Host, Host]
+    const addresses = Object.fromEntries(hosts.map(({ name, address }) => [name, address]))
+    await publishNames(hosts, addresses)
+    const token = await first.mustRun('token', 'create', ...tokenOptions)
+    await joinByName(second, token)
+    await (await joinByName(third, token)).stop()
+    const originalIds = (await readHostStatus(first)).members.map(({ id }) => id)
+
+    // The worst case: the original is down, and the clone resolves the member's name to itself.
+    await cp(third.varLibDir, fourth.varLibDir, { recursive: true })
+    await fourth.setHostsEntries({ ...addresses, 'host-3': fourth.address })
+    const clone = fourth.startJoiner(['--name', 'host-3'])
+    const warning = await clone.waitForEvent('warning', { code: 'CertificateRenewalFailed' })
+    t.match(warning.message, 'copy of host-3')
+    t.same(await readPeerNames(fourth), await readPeerNames(third))
+    const doctor = fourth.start(['doctor', '--json'])
+    await doctor.exited
+    t.match(JSON.parse(doctor.stdout()), { findings: { length: 1, 0: { code: 'HostUnrecognized' } } })
+    t.equal(await fourth.start(['leave', '--timeout', '3s']).exited, 1)
+    t.same(clone.events('voter'), [])
+    await clone.stop()
+
+    const [, dataDir = '', id = ''] = /--data-dir (\S+) --move-aside (\w+)/.exec(warning.message) ?? []
+    const rejoin = ['--data-dir', dataDir, '--move-aside', id, cloneToken]
+    const impostor = fourth.startJoiner([...rejoin, '--name', 'host-3', '--peer-url', 'https://host-3:2380'])
+    t.has(await impostor.waitForEvent('requesting'), { dataLost: undefined }, 'does not report the original as lost')
+    await impostor.waitForEvent('waiting')
+    await impostor.stop('SIGINT')
+
+    await fourth.setHostsEntries(addresses)
+    await third.startJoiner().waitForEvent('voter')
+    await fourth.startJoiner([...rejoin, '--name', 'host-4', '--peer-url', 'https://host-4:2380']).waitForEvent('voter')
+    const ids = (await readHostStatus(first)).members.map(({ id }) => id)
+    t.same([ids.length, originalIds.filter(original => !ids.includes(original))], [4, []])
+  })
+
+  t.test(`named members recover from new addresses and new source addresses, all at once, ${keys}`, async t => {
+    const { hosts } = await createTestbed(t, 3)
+    const [first, ...named] = hosts as [Host, Host, Host]
+    await publishNames(hosts, Object.fromEntries(hosts.map(({ name, address }) => [name, address])))
+    const token = await first.mustRun('token', 'create', ...tokenOptions)
+    const joiners = await Promise.all(named.map(async host => joinByName(host, token)))
+    await Promise.all(joiners.map(async joiner => joiner.stop()))
+
+    // Each host connects from its first address, but its name is going to resolve to the second.
+    for (const [index, host] of named.entries()) {
+      await host.changeAddress(`10.98.0.4${index}`)
+      await host.addAddress(`10.98.0.5${index}/24`)
+    }
+    const restarted = named.map(host => host.startJoiner())
+    await Promise.all(restarted.map(async joiner => joiner.waitForEvent('warning')))
+    await publishNames(hosts, { 'host-2': '10.98.0.50', 'host-3': '10.98.0.51' })
+    await Promise.all(restarted.map(async joiner => joiner.waitForEvent('voter')))
+    for (const [index, host] of named.entries()) {
+      await until(`${host.name} has its source address`, async () =>
+        (await readPeerNames(host)).includes(`10.98.0.4${index}`))
+    }
+    t.same(await readVoterSummary(first), { voters: 3, failureTolerance: 1 })
+  })
+}
 
 t.test('fails if port 2380 is in use, rather than choosing a port that firewalls may block', async t => {
   const { hosts, token } = await createTestbed(t, 2)

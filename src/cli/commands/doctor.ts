@@ -88,5 +88,7 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
     return { findings: [errorFinding('CheckIncomplete', message, `${remediation}.`)] }
   })
   const hostFindings = await asMemberOwner(memberDir, async () => checkHost(memberDir, serviceFailure))
+  // A host that the others reject sees a cluster without quorum. The remedies for that would harm a healthy one.
+  if (hostFindings.some(({ code }) => code === 'HostUnrecognized')) return { findings: hostFindings }
   return { ...report, findings: omitExplainedExit([...hostFindings, ...report.findings]) }
 }

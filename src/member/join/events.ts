@@ -29,7 +29,7 @@ export interface SnapshotEvent {
 export type WarningCode =
   | 'AddressNotLocal' // The peer URL works only behind NAT.
   | 'BackupFailed' // A scheduled backup failed or was skipped. The next sync tries again.
-  | 'CertificateRenewalFailed' // The member keeps using its current certificate.
+  | 'CertificateRenewalFailed' // The member keeps its current certificate, or the names in it.
   | 'OptionIgnored' // The existing member cannot use --name, --peer-url or a setting.
   | 'SettingsUnknown' // Some of the other members' etcd flags could not be read.
 

@@ -5,6 +5,9 @@ import { memberIdFromHex } from '../../admission/rules/types.ts'
 import type { Refusal, Wait } from '../../admission/rules/types.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
+import { isLoopback, urlHost } from '../../lib/net.ts'
+import { describeUnrecognized, isUnrecognized } from '../certificates/addresses.ts'
+import { MemberUsageError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import { isAdmitted, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { MemberFile } from '../state/member-file.ts'
@@ -23,6 +26,7 @@ export type LeaveResult =
 /**
  * Removes the member in `dataDir`, provided that the remaining voters keep quorum. Its etcd and its joiner then exit.
  * The local etcd must be running, because the other members may serve clients only on loopback.
+ * @throws MemberUsageError if this host may be a copy, and the request would remove the original
  */
 export async function leaveCluster (dataDir: string, timeoutMs: number): Promise<LeaveResult> {
   const member = await readMemberFile(dataDir)
@@ -30,6 +34,11 @@ export async function leaveCluster (dataDir: string, timeoutMs: number): Promise
   if (!isAdmitted(member) || member.etcd === undefined) return { kind: 'not-found' }
   const memberId = memberIdFromHex(member.memberId)
   if (memberId === undefined) return { kind: 'not-found' }
+  // A copy's own etcd has no quorum, and so cannot remove anything. Any other endpoint leads to the original.
+  if (!isLoopback(urlHost(member.etcd.endpoint)) && await isUnrecognized(dataDir, member)) {
+    const { message, remediation } = describeUnrecognized(dataDir, member)
+    throw new MemberUsageError('DataCloned', `refusing to leave. ${message}. ${remediation}`)
+  }
   const tls = member.etcd
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
     const deps = toAdmissionDeps(etcd)

@@ -9,7 +9,7 @@ import type { CertificateRequestBody } from '../../../api/schemas.ts'
 import { certTtlMs, listEtcdSans } from '../../../config/settings.ts'
 import type { MemberTls } from '../../../etcd/flags.ts'
 import { errorMessage } from '../../../lib/errors.ts'
-import { urlHost } from '../../../lib/net.ts'
+import { isLoopback, urlHost } from '../../../lib/net.ts'
 import type { Result } from '../../../lib/result.ts'
 import { chainsTo } from '../../../pki/authority.ts'
 import {
@@ -20,6 +20,10 @@ import { PkiError, readFileIfExists, readPair, writePair, writePublic } from '..
 import type { KeyPairPaths } from '../../../pki/files.ts'
 import { ensureLeaf, findReusableKey, localNames } from '../../../pki/leaf.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
+import {
+  assessAddresses, assessAddressesLocally, describeUnrecognized, readCertifiedNames
+} from '../../certificates/addresses.ts'
+import type { AddressDecision } from '../../certificates/rules.ts'
 import { JoinError } from '../../errors.ts'
 import { rejoinHint } from '../../remediation.ts'
 import { findCertificates, memberCaFiles, memberLeafFiles } from '../../state/certificates.ts'
@@ -80,20 +84,51 @@ export async function ensureCertificates (
 export async function renewCertificate (
   dataDir: string, member: AdmittedMember, trigger: Trigger
 ): Promise<RenewalFailure | undefined> {
+  const { names, decision } = await choosePeerNames(dataDir, member, trigger)
+  const isUrgent = decision.kind === 'add' && decision.isUrgent
   // If the peer certificate cannot be renewed, a second attempt would only wait for the same server.
-  return await renewLeaf(dataDir, member, trigger, 'peer') ?? renewLeaf(dataDir, member, trigger, 'client')
+  const failure = await renewLeaf(dataDir, member, trigger, { port: 'peer', names, isUrgent }) ??
+    await renewLeaf(dataDir, member, trigger, { port: 'client', names: localNames([]), isUrgent: false })
+  if (decision.kind !== 'unrecognized') return failure
+  const { message, remediation } = describeUnrecognized(dataDir, member)
+  const refusal = `refusing to add this host's address to the peer certificate. ${message}. ${remediation}`
+  if (failure === undefined) return { message: refusal, isUsable: true }
+  return { ...failure, message: `${failure.message}\n${refusal}` }
+}
+
+/**
+ * Chooses the peer certificate's secondary names. Peers check a connection's source address against them, so they are
+ * all of this host's, unless the host may be a copy. A renewal then keeps the names that the certificate has.
+ */
+async function choosePeerNames (
+  dataDir: string, member: AdmittedMember, trigger: Trigger
+): Promise<{ readonly names: readonly string[], readonly decision: AddressDecision }> {
+  const local = localNames([])
+  const kept = [...local.filter(isLoopback), ...await readCertifiedNames(memberLeafFiles(dataDir).cert)]
+  const hasNewName = local.some(name => !kept.includes(name))
+  const shouldProbe = hasNewName && trigger !== 'startup'
+  const decision = shouldProbe ? await assessAddresses(dataDir, member) : assessAddressesLocally(member)
+  // Without a new name, a renewal can only drop addresses that this host no longer has.
+  return { names: decision.kind === 'add' || !hasNewName ? local : kept, decision }
+}
+
+interface Leaf {
+  readonly port: EtcdPort
+  /** The secondary names, which a server may omit by policy. */
+  readonly names: readonly string[]
+  /** Whether a peer rejects this member for lack of one of those names. */
+  readonly isUrgent: boolean
 }
 
 async function renewLeaf (
-  dataDir: string, member: AdmittedMember, trigger: Trigger, port: EtcdPort
+  dataDir: string, member: AdmittedMember, trigger: Trigger, { port, names, isUrgent }: Leaf
 ): Promise<RenewalFailure | undefined> {
   const [caFiles, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir, port)]
   const { settings, servers } = await readClusterCache(dataDir)
   const peerHost = urlHost(member.peerUrl)
   const primaryNames = [peerHost]
   if (port === 'client') primaryNames.push(...listEtcdSans(settings))
-  // Include every local address, because peers check a connection's source address against the certificate.
-  const request = { ...PROFILES[port], names: localNames(primaryNames), ttlMs: certTtlMs(settings) }
+  const request = { ...PROFILES[port], names: [...new Set([...names, ...primaryNames])], ttlMs: certTtlMs(settings) }
   const caCert = await readFileIfExists(caFiles.cert)
   // A server may override the lifetime, so only an explicit cluster setting shortens a certificate that it signed.
   const hasCaKey = caCert !== undefined && existsSync(caFiles.key)
@@ -101,7 +136,7 @@ async function renewLeaf (
   const renewal = await assessRenewal(leafFiles, caCert, primaryNames, expected)
   if (renewal === undefined) return undefined
   if (!hasCaKey && renewal.urgency !== 'required' && trigger === 'startup') return undefined
-  if (!hasCaKey && renewal.urgency === 'optional' && trigger === 'periodic') return undefined
+  if (!hasCaKey && renewal.urgency === 'optional' && trigger === 'periodic' && !isUrgent) return undefined
 
   let result: Result
   try {

@@ -1,4 +1,5 @@
 /** The inspect phase: reads the member directory, decides how to proceed, and selects an etcd binary. */
+import { isUnrecognized } from '../../certificates/addresses.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
 import { findEtcd } from '../../etcd/binary.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
@@ -9,7 +10,7 @@ import { rejoinHint } from '../../remediation.ts'
 import { checkRestoreComplete } from '../../restore/commit.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
 import {
-  readMemberFile, readMoveAsideId, removeMemberFile, withoutMembership, writeMemberFile
+  isAdmitted, readMemberFile, readMoveAsideId, removeMemberFile, withoutMembership, writeMemberFile
 } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import { isLocalPeerUrl } from '../address-change.ts'
@@ -97,7 +98,8 @@ export async function moveMemberAside (
 ): Promise<void> {
   const { dataDir, extraFlags } = context
   const member = await readMemberFile(dataDir)
-  const isLocal = member === undefined || isLocalPeerUrl(member, extraFlags)
+  const mayBeCopy = isAdmitted(member) && await isUnrecognized(dataDir, member)
+  const isLocal = member === undefined || (isLocalPeerUrl(member, extraFlags) && !mayBeCopy)
   if (member !== undefined && isLocal && await isListening(toLocalPeerUrl(member))) {
     throw new MemberUsageError('MemberRunning',
       `cannot apply --move-aside: a process is listening at ${member.peerUrl}. Stop etcd first`)

@@ -1,0 +1,107 @@
+/** Gathers the facts for `decideAddresses`, and explains its refusal. */
+import { readFile } from 'node:fs/promises'
+import { isIP } from 'node:net'
+import { withEtcd } from '../../etcd/connect.ts'
+import { probeSourceCheck } from '../../etcd/probe/source-check.ts'
+import { resolveHost } from '../../lib/dns.ts'
+import { hostAddresses, isLocalAddress, isLoopback, urlHost } from '../../lib/net.ts'
+import { subjectAltNames } from '../../pki/certificates.ts'
+import { readFileIfExists } from '../../pki/files.ts'
+import type { ClientCredentials } from '../../pki/tls.ts'
+import { loadMemberOptions } from '../etcd/access.ts'
+import { ignoreUnreadableData } from '../etcd/data-file.ts'
+import { readOtherPeerUrls } from '../etcd/local-member.ts'
+import { confirmQuorum } from '../fencing/state.ts'
+import { findPod } from '../kubernetes/pod.ts'
+import { formatRejoin } from '../remediation.ts'
+import { findEtcdDataDir, findRejoinCommand } from '../state/directory.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
+import { decideAddresses } from './rules.ts'
+import type { AddressDecision, AddressFacts, PeerResponse } from './rules.ts'
+
+/** Allows for the peer's DNS lookups. */
+const PROBE_TIMEOUT_MS = 3_000
+const MAX_SOURCE_ADDRESSES = 8
+
+/** Decides without the network, so that a start waits for neither DNS nor peers. */
+export function assessAddressesLocally (member: AdmittedMember): AddressDecision {
+  return decideAddresses(readLocalFacts(member))
+}
+
+/** Decides after querying the local etcd and the peers, which takes a few seconds if one of them is silent. */
+export async function assessAddresses (dataDir: string, member: AdmittedMember): Promise<AddressDecision> {
+  const [hasQuorum, peers] = await Promise.all([hasLocalQuorum(member), probePeers(dataDir, member)])
+  return decideAddresses({ ...readLocalFacts(member), hasQuorum, peers })
+}
+
+/** Reports whether the other members refuse to take this host for the member, as they do if it is a copy. */
+export async function isUnrecognized (dataDir: string, member: AdmittedMember): Promise<boolean> {
+  if (assessAddressesLocally(member).kind === 'add') return false
+  return (await assessAddresses(dataDir, member)).kind === 'unrecognized'
+}
+
+/** Explains that the other members reject this host. The remediation has no effect on the original member. */
+export function describeUnrecognized (
+  dataDir: string, { node, memberId, peerUrl }: AdmittedMember
+): { readonly message: string, readonly remediation: string } {
+  const rejoin = formatRejoin(memberId, findRejoinCommand(dataDir))
+  return {
+    message: `This host may be a copy of ${node}: the other members reject its address, and do not find it at ` +
+      peerUrl,
+    remediation: `If it is a copy, shut it down, or make it a new member: run ${rejoin} with its own --name and ` +
+      `--peer-url. If it is the only ${node}, make that URL lead here from the other hosts; the member then recovers ` +
+      'by itself'
+  }
+}
+
+/** Returns the names in a certificate file, or none if it is missing or corrupt, which its renewal reports. */
+export async function readCertifiedNames (certFile: string): Promise<string[]> {
+  return readFile(certFile, 'utf8').then(subjectAltNames).catch(() => [])
+}
+
+function readLocalFacts ({ phase, peerUrl }: AdmittedMember): AddressFacts {
+  return {
+    isNewMember: phase === 'admitted',
+    isPod: findPod() !== undefined,
+    hasPeerAddress: isOwnAddress(urlHost(peerUrl)),
+    hasQuorum: false,
+    peers: []
+  }
+}
+
+/** Unlike `isLocalAddress`, does not assume that a name is local. */
+function isOwnAddress (host: string): boolean {
+  return isLoopback(host) || (isIP(host) !== 0 && isLocalAddress(host))
+}
+
+async function hasLocalQuorum ({ etcd }: AdmittedMember): Promise<boolean> {
+  // On a copy, any other endpoint leads to the original.
+  if (etcd === undefined || !isOwnAddress(urlHost(etcd.endpoint))) return false
+  try {
+    return await withEtcd(await loadMemberOptions(etcd), async ({ store }) => confirmQuorum(store))
+  } catch {
+    return false // The certificate is unreadable, which its renewal reports.
+  }
+}
+
+async function probePeers (dataDir: string, { memberId, peerUrl, etcd }: AdmittedMember): Promise<PeerResponse[]> {
+  const peerUrls = await readOtherPeerUrls(findEtcdDataDir(dataDir), memberId).catch(ignoreUnreadableData) ?? []
+  const [ca, cert, key] = await Promise.all([etcd?.ca, etcd?.cert, etcd?.key].map(async path => {
+    return path === undefined ? undefined : readFileIfExists(path).catch(() => undefined)
+  }))
+  if (cert === undefined || key === undefined) return []
+  return Promise.all(peerUrls.flat().map(async url => probePeer(url, { ca, cert, key }, urlHost(peerUrl))))
+}
+
+/** @param ownHost the host of this member's peer URL */
+async function probePeer (url: string, credentials: ClientCredentials, ownHost: string): Promise<PeerResponse> {
+  const check = await probeSourceCheck(url, credentials, PROBE_TIMEOUT_MS)
+  if (check !== 'rejected') return check
+  // The local resolver only suggests an address to try. The peer's resolver decides.
+  const resolved = (await resolveHost(ownHost)).filter(address => isLocalAddress(address) && !isLoopback(address))
+  const sources = [...new Set([...resolved, ...hostAddresses()])].slice(0, MAX_SOURCE_ADDRESSES)
+  const checks = await Promise.all(sources.map(async source => {
+    return probeSourceCheck(url, credentials, PROBE_TIMEOUT_MS, source)
+  }))
+  return checks.includes('accepted') ? 'accepted-other-address' : 'rejected'
+}

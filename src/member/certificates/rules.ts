@@ -1,0 +1,47 @@
+/**
+ * Decides whether a member may add this host's names and addresses to its peer certificate.
+ *
+ * etcd accepts a peer only from an address that its certificate names. That is all that tells a member from a clone of
+ * its machine, which has the same data, keys and secret. So a certificate grows only on evidence that the peer URL
+ * leads to this host. This host's resolver is no evidence: Debian, cloud-init and Docker all resolve a machine's own
+ * name to the machine itself, on a clone too.
+ */
+
+/**
+ * How another member responds to the current certificate.
+ * - accepted: it accepts the address that etcd connects from.
+ * - accepted-other-address: it rejects that address, but accepts another address of this host.
+ * - rejected: it rejects that address, and no other is known to work.
+ * - unknown: there was no verified response.
+ */
+export type PeerResponse = 'accepted' | 'accepted-other-address' | 'rejected' | 'unknown'
+
+export interface AddressFacts {
+  /** The server has just admitted this host, and etcd has yet to start. */
+  readonly isNewMember: boolean
+  /** A StatefulSet runs at most one pod under each name. */
+  readonly isPod: boolean
+  /** The peer URL has an IP address, and this host has that address. */
+  readonly hasPeerAddress: boolean
+  /** The etcd on this host has quorum. If its connections are rejected, the peers reach it at its peer URL. */
+  readonly hasQuorum: boolean
+  readonly peers: readonly PeerResponse[]
+}
+
+export type AddressDecision =
+  /** `isUrgent` is set if a peer rejects the member's connections until then. */
+  | { readonly kind: 'add', readonly isUrgent: boolean }
+  /** Keep the current names, because nothing is known yet. */
+  | { readonly kind: 'wait' }
+  /** Keep the current names, because the peers do not take this host for the member. It may be a copy. */
+  | { readonly kind: 'unrecognized' }
+
+/** Decides whether to add this host's addresses. No outcome keeps etcd from starting, or a certificate from renewal. */
+export function decideAddresses (facts: AddressFacts): AddressDecision {
+  const { isNewMember, isPod, hasPeerAddress, hasQuorum, peers } = facts
+  const isAccepted = peers.includes('accepted') || peers.includes('accepted-other-address')
+  const isRejected = peers.includes('rejected') || peers.includes('accepted-other-address')
+  const isMemberHost = isNewMember || isPod || hasPeerAddress || hasQuorum || isAccepted
+  if (isMemberHost) return { kind: 'add', isUrgent: isRejected }
+  return isRejected ? { kind: 'unrecognized' } : { kind: 'wait' }
+}
