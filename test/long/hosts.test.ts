@@ -207,11 +207,16 @@ for (const tokenOptions of [[], ['--no-ca-keys']]) {
     await publishNames(hosts, addresses)
     const token = await first.mustRun('token', 'create', ...tokenOptions)
     await joinByName(second, token)
-    await (await joinByName(third, token)).stop()
+    const original = await joinByName(third, token)
     const originalIds = (await readHostStatus(first)).members.map(({ id }) => id)
 
-    // The worst case: the original is down, and the clone resolves the member's name to itself.
     await cp(third.varLibDir, fourth.varLibDir, { recursive: true })
+    const refused = fourth.startJoiner(['--name', 'host-3'])
+    t.has(await refused.waitForEvent('error'), { code: 'DataCloned' }, 'does not start beside the original')
+    await refused.exited
+
+    // The worst case: the original is down, and the clone resolves the member's name to itself.
+    await original.stop()
     await fourth.setHostsEntries({ ...addresses, 'host-3': fourth.address })
     const clone = fourth.startJoiner(['--name', 'host-3'])
     const warning = await clone.waitForEvent('warning', { code: 'CertificateRenewalFailed' })
@@ -262,6 +267,19 @@ for (const tokenOptions of [[], ['--no-ca-keys']]) {
     t.same(await readVoterSummary(first), { voters: 3, failureTolerance: 1 })
   })
 }
+
+t.test('a member that can connect only from a new address adds it, because its peers reach it', async t => {
+  const { hosts, token } = await createTestbed(t, 2)
+  const [, second] = hosts as [Host, Host]
+  await publishNames(hosts, { 'host-2': second.address })
+  await (await joinByName(second, token)).stop()
+  // As behind a proxy, the address of the peer URL only receives connections.
+  await second.addAddress('10.98.0.42/24')
+  await second.exec(['ip', 'route', 'replace', '10.98.0.0/24', 'dev', 'eth0', 'src', '10.98.0.42'])
+  await second.exec(['ip', 'rule', 'add', 'from', second.address, 'ipproto', 'tcp', 'dport', '2380', 'prohibit'])
+  await second.startJoiner().waitForEvent('voter')
+  await t.resolves(until('it has the address', async () => (await readPeerNames(second)).includes('10.98.0.42')))
+})
 
 t.test('fails if port 2380 is in use, rather than choosing a port that firewalls may block', async t => {
   const { hosts, token } = await createTestbed(t, 2)

@@ -14,6 +14,7 @@ import { readOtherPeerUrls } from '../etcd/local-member.ts'
 import { confirmQuorum } from '../fencing/state.ts'
 import { findPod } from '../kubernetes/pod.ts'
 import { formatRejoin } from '../remediation.ts'
+import type { RejoinCommand } from '../remediation.ts'
 import { findEtcdDataDir, findRejoinCommand } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { decideAddresses } from './rules.ts'
@@ -44,14 +45,18 @@ export async function isUnrecognized (dataDir: string, member: AdmittedMember): 
 export function describeUnrecognized (
   dataDir: string, { node, memberId, peerUrl }: AdmittedMember
 ): { readonly message: string, readonly remediation: string } {
-  const rejoin = formatRejoin(memberId, findRejoinCommand(dataDir))
   return {
     message: `This host may be a copy of ${node}: the other members reject its address, and do not find it at ` +
       peerUrl,
-    remediation: `If it is a copy, shut it down, or make it a new member: run ${rejoin} with its own --name and ` +
-      `--peer-url. If it is the only ${node}, make that URL lead here from the other hosts; the member then recovers ` +
-      'by itself'
+    remediation: `If it is a copy, ${copyRemediation(memberId, findRejoinCommand(dataDir))}. ` +
+      `If it is the only ${node}, make that URL lead here from the other hosts; the member then recovers by itself`
   }
+}
+
+/** Returns what to do with a host that has a copy of a member. */
+export function copyRemediation (memberId: string, command: RejoinCommand): string {
+  return 'shut it down, or make it a new member: give it its own host name, also in /etc/hosts, and run ' +
+    `${formatRejoin(memberId, command)} with its own --name and --peer-url`
 }
 
 /** Returns the names in a certificate file, or none if it is missing or corrupt, which its renewal reports. */

@@ -1,5 +1,5 @@
 /**
- * Decides whether a member may add this host's names and addresses to its peer certificate.
+ * Decides whether this host is its member's own, and so may add its names and addresses to the peer certificate.
  *
  * etcd accepts a peer only from an address that its certificate names. That is all that tells a member from a clone of
  * its machine, which has the same data, keys and secret. So a certificate grows only on evidence that the peer URL
@@ -44,4 +44,20 @@ export function decideAddresses (facts: AddressFacts): AddressDecision {
   const isMemberHost = isNewMember || isPod || hasPeerAddress || hasQuorum || isAccepted
   if (isMemberHost) return { kind: 'add', isUrgent: isRejected }
   return isRejected ? { kind: 'unrecognized' } : { kind: 'wait' }
+}
+
+export interface StartFacts {
+  /** The ID of the member whose data this host has. */
+  readonly memberId: string
+  /** The IDs of the verified members that respond on the host of its peer URL. */
+  readonly respondingIds: readonly string[]
+  /** Whether an etcd is running on this host's data, and so may be what responded. */
+  readonly isRunningHere: boolean
+}
+
+export type StartDecision = { readonly kind: 'start' } | { readonly kind: 'copy' }
+
+/** Decides whether the data is a copy. The only proof of that is the same member, running now, somewhere else. */
+export function decideStart ({ memberId, respondingIds, isRunningHere }: StartFacts): StartDecision {
+  return respondingIds.includes(memberId) && !isRunningHere ? { kind: 'copy' } : { kind: 'start' }
 }

@@ -8,12 +8,17 @@ import { loadEtcdOptions, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdFlags, PortTls } from '../../etcd/flags.ts'
 import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
 import { findBindError, isLocalAddress, isLoopback, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
+import { localNames } from '../../pki/leaf.ts'
+import { assessAddressesLocally, copyRemediation, readCertifiedNames } from '../certificates/addresses.ts'
+import { decideStart } from '../certificates/rules.ts'
 import { MemberUsageError } from '../errors.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
+import { readHolderUptimeMs } from '../etcd/holder.ts'
 import type { LocalMember } from '../etcd/local-member.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import type { JoinContext } from './context.ts'
 import { toPeerAddress } from './urls.ts'
@@ -64,6 +69,32 @@ export function findMoveBlocker (
   if (new URL(url).protocol !== new URL(current).protocol) return `its scheme differs from that of ${current}`
   const changesScope = isLoopback(urlHost(url)) !== isLoopback(urlHost(current))
   return changesScope && stored.otherPeerUrls.length > 0 ? 'the other members could not reach it' : undefined
+}
+
+/**
+ * Checks that the member is not running on another host. The peers would reject a copy anyway, but its etcd would
+ * redial them forever, and would keep its host from finishing its boot.
+ * @throws MemberUsageError if the data is a copy
+ */
+export async function checkNotRunningElsewhere (
+  { dataDir, runner }: JoinContext, member: AdmittedMember, stored: LocalMember
+): Promise<void> {
+  const { etcd: tls, peerUrl } = member
+  if (tls?.cert === undefined || assessAddressesLocally(member).kind === 'add') return
+  // An ordinary restart must not wait for DNS.
+  const certified = await readCertifiedNames(tls.cert)
+  if (localNames([]).every(name => isLoopback(name) || certified.includes(name))) return
+
+  const endpoints = stored.clientUrls.filter(url => {
+    return url.startsWith('https:') && URL.canParse(url) && urlHost(url) === urlHost(peerUrl)
+  })
+  // An unreadable certificate is no evidence, and is replaced before the start.
+  const respondingIds = await fetchMemberIds(endpoints, tls).catch(() => [])
+  const isRunningHere = await readHolderUptimeMs(findEtcdDataDir(dataDir)) !== undefined
+  if (decideStart({ memberId: stored.id, respondingIds, isRunningHere }).kind === 'start') return
+  await runner.forbidStart()
+  throw new MemberUsageError('DataCloned', `refusing to start: ${stored.name} is already running at ${peerUrl}, and ` +
+    `this host is a copy. Either ${copyRemediation(stored.id, runner.rejoinCommand)}`)
 }
 
 /**

@@ -1,6 +1,7 @@
 /**
  * The resume phase, which replaces the preflight and request phases if the member has data and a state file. Such a
- * member needs no permission to start: only a fence notice stops it, and everything else here is best effort.
+ * member needs no permission to start: only a fence notice or proof that it is a copy stops it, and everything else
+ * here is best effort.
  */
 import { loadEtcdOptions, withEtcd } from '../../../etcd/connect.ts'
 import type { PortTls } from '../../../etcd/flags.ts'
@@ -17,7 +18,7 @@ import { syncFenceState } from '../../fencing/state.ts'
 import { refreshClusterCache } from '../../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
-import { reconcileAddress } from '../address-change.ts'
+import { checkNotRunningElsewhere, reconcileAddress } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 
 /** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
@@ -29,7 +30,7 @@ const SETTINGS_TIMEOUT_MS = 3_000
  * Returns the member's state, with the peer URL that an operator last chose. If a token is available, its servers and
  * CA replace the stored ones, so that an operator can point the member to servers that have moved.
  * @throws JoinError if the member is fenced
- * @throws MemberUsageError if `--peer-url` would move a copy of a running member
+ * @throws MemberUsageError if the data is a copy of a running member
  */
 export async function resumeMember (context: JoinContext, previous: AdmittedMember): Promise<AdmittedMember> {
   const { dataDir, name, onEvent } = context
@@ -46,6 +47,7 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
   if (stored !== undefined && member.phase === 'joined') {
     member = { ...member, memberId: stored.id, clusterId: stored.clusterId }
   }
+  if (stored !== undefined) await checkNotRunningElsewhere(context, member, stored)
   await pollCluster(context, member, member.etcd, stored)
   return stored === undefined ? member : reconcileAddress(context, member, stored)
 }

@@ -32,6 +32,9 @@ export function createChildProcessRunner (
       return { ...member, clientUrl }
     },
 
+    // Only the joiner starts a child process.
+    forbidStart: async () => undefined,
+
     async start ({ config, binary }) {
       // Create the client first, so that an unreadable certificate cannot leave etcd running unsupervised.
       const client = await createPeerClient(config.peerTls)

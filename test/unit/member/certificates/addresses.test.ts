@@ -1,6 +1,6 @@
 /** Tests how renewal, `--move-aside` and `leave` treat a host whose addresses are not in the member's certificate. */
 import { once } from 'node:events'
-import { readFile, rm } from 'node:fs/promises'
+import { readdir, readFile, rm } from 'node:fs/promises'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
@@ -12,6 +12,7 @@ import * as localMember from '../../../../src/member/etcd/local-member.ts'
 import type * as Leave from '../../../../src/member/join/leave.ts'
 import type * as Certificates from '../../../../src/member/join/phases/certificates.ts'
 import type * as Inspect from '../../../../src/member/join/phases/inspect.ts'
+import { selectRunner } from '../../../../src/member/join/runners/select.ts'
 import * as pods from '../../../../src/member/kubernetes/pod.ts'
 import { memberCaFiles, memberLeafFiles, storeCas } from '../../../../src/member/state/certificates.ts'
 import { readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
@@ -22,6 +23,7 @@ import {
 import { parseCsr } from '../../../../src/pki/csr.ts'
 import { writePair } from '../../../../src/pki/files.ts'
 import { localNames } from '../../../../src/pki/leaf.ts'
+import { REPO_ROOT } from '../../../support/executable.ts'
 
 const DAY_MS = 24 * 3_600_000
 const SRC = '../../../../src/member'
@@ -150,4 +152,11 @@ t.test('a host whose addresses are not in the certificate', async t => {
     const { dataDir } = await setUp(t, [rejecting])
     await t.rejects(leaveCluster(dataDir, 0), { code: 'DataCloned' })
   })
+})
+
+t.test('a refused start leaves the file that keeps etcd.service from falling back', async t => {
+  const runtimeDir = t.testdir()
+  await selectRunner({ onEvent: () => undefined, etcdEnvFile: `${runtimeDir}/etcd.env` }, runtimeDir).forbidStart()
+  const [name = 'missing'] = await readdir(runtimeDir)
+  t.match(await readFile(`${REPO_ROOT}/deploy/systemd/etcd.service`, 'utf8'), `test ! -e /run/etcd/${name} &&`)
 })

@@ -1,6 +1,6 @@
 import t from 'tap'
-import { decideAddresses } from '../../../../src/member/certificates/rules.ts'
-import type { AddressDecision, AddressFacts } from '../../../../src/member/certificates/rules.ts'
+import { decideAddresses, decideStart } from '../../../../src/member/certificates/rules.ts'
+import type { AddressDecision, AddressFacts, StartFacts } from '../../../../src/member/certificates/rules.ts'
 
 const NO_EVIDENCE: AddressFacts =
   { isNewMember: false, isPod: false, hasPeerAddress: false, hasQuorum: false, peers: [] }
@@ -26,5 +26,17 @@ t.test('a member adds an address only on evidence that its peer URL leads to thi
   }
   for (const [name, [facts, expected]] of Object.entries(cases)) {
     t.strictSame(decideAddresses({ ...NO_EVIDENCE, ...facts }), expected, name)
+  }
+})
+
+t.test('only the same member, running elsewhere, proves that the data is a copy', async t => {
+  const cases: Record<string, [Omit<StartFacts, 'memberId'>, 'start' | 'copy']> = {
+    'no response': [{ respondingIds: [], isRunningHere: false }, 'start'],
+    'another member has the old address': [{ respondingIds: ['b'], isRunningHere: false }, 'start'],
+    'its own etcd responds': [{ respondingIds: ['a'], isRunningHere: true }, 'start'],
+    'the original responds': [{ respondingIds: ['a'], isRunningHere: false }, 'copy']
+  }
+  for (const [name, [facts, kind]] of Object.entries(cases)) {
+    t.strictSame(decideStart({ memberId: 'a', ...facts }), { kind }, name)
   }
 })
