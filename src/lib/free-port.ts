@@ -4,9 +4,14 @@
  * A port must stay free until the process binds it, so asking the kernel for one, as `get-port` does, is not enough.
  * Ports are chosen below the kernel's ephemeral range, so that outgoing connections cannot take them, and are locked,
  * so that other Lockkeeper processes cannot.
+ *
+ * A port is locked by binding the UDP port of the same number on loopback. Unlike a lock file, that has the scope of
+ * the port itself: all users in one network namespace. Any of them can take it, as they can take the TCP port.
  */
 import { hash, randomInt } from 'node:crypto'
-import { tryLock } from './directory-lock.ts'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { hasErrorCode } from './errors.ts'
 import { findBindError } from './net.ts'
 
 const FIRST_PORT = 12_000
@@ -15,6 +20,9 @@ const MAX_ATTEMPTS = 10_000
 const DERIVED_PORT_COUNT = 1_000
 /** A long-running process unlocks its oldest ports, so that it does not exhaust the range or its file descriptors. */
 const MAX_ALLOCATIONS = 500
+/** The two kinds of lock are separate, because a process may pass its allocated port to another that prefers it. */
+const ALLOCATION_ADDRESS = '127.0.0.2'
+const RESERVATION_ADDRESS = '127.0.0.3'
 
 /** Unlocks each port that {@link findFreePort} has allocated, oldest first. */
 const allocations: Array<() => void> = []
@@ -25,8 +33,7 @@ const reservations = new Map<number, () => void>()
 export async function findFreePort (): Promise<number> {
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const port = randomInt(FIRST_PORT, END_PORT)
-    // This is not the lock of `preferPort`, because the caller may pass the port to another process that prefers it.
-    const unlock = await tryLock(`allocated-port/${port}`)
+    const unlock = await tryLockPort(ALLOCATION_ADDRESS, port)
     if (unlock === undefined) continue
     allocations.push(unlock)
     if (allocations.length > MAX_ALLOCATIONS) allocations.shift()?.()
@@ -59,9 +66,21 @@ export function releasePreferredPorts (): void {
 
 async function tryReserve (port: number): Promise<boolean> {
   if (reservations.has(port)) return true
-  const unlock = await tryLock(`port/${port}`)
+  const unlock = await tryLockPort(RESERVATION_ADDRESS, port)
   if (unlock !== undefined) reservations.set(port, unlock)
   return unlock !== undefined
+}
+
+async function tryLockPort (address: string, port: number): Promise<(() => void) | undefined> {
+  const socket = createSocket('udp4').unref()
+  try {
+    await once(socket.bind(port, address), 'listening')
+    return () => { socket.close() }
+  } catch (error) {
+    socket.close()
+    // Any other failure, such as a host without IPv4, is no evidence that the port is taken.
+    return hasErrorCode(error, 'EADDRINUSE') ? undefined : () => undefined
+  }
 }
 
 async function isFree (port: number): Promise<boolean> {

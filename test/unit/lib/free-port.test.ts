@@ -1,17 +1,19 @@
 import t from 'tap'
+import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { createServer } from 'node:net'
-import { tryLock } from '../../../src/lib/directory-lock.ts'
 import { findFreePort, preferPort } from '../../../src/lib/free-port.ts'
 
 t.test('allocates each port once, below the ephemeral range, and keeps it locked', async t => {
   const ports = await Promise.all(Array.from({ length: 400 }, findFreePort))
   t.equal(new Set(ports).size, ports.length)
   t.ok(Math.max(...ports) < 32_768)
-  t.equal(await tryLock(`allocated-port/${ports[0]!}`), undefined)
+  const rival = createSocket('udp4')
+  t.teardown(() => { rival.close() })
+  await t.rejects(once(rival.bind(ports[0], '127.0.0.2'), 'listening'), { code: 'EADDRINUSE' })
 })
 
 t.test('reserves a preferred port for one process, and falls back while the port is in use', async t => {

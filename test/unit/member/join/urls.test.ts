@@ -1,11 +1,11 @@
-import { createServer } from 'node:net'
+import { createSocket } from 'node:dgram'
 import t from 'tap'
 import { chooseFirstPeerUrl, fallbackPeerPort } from '../../../../src/member/join/urls.ts'
 
 t.test('the first member on loopback falls back to the port that its directory determines', async t => {
   // Reserve the port as another Lockkeeper process would, because binding it could break a concurrent test.
   // If this fails, such a process has the reservation, which serves this test equally well.
-  const reservation = createServer().listen('\0lockkeeper/port/2380')
+  const reservation = createSocket('udp4').bind(2380, '127.0.0.3')
   await new Promise(resolve => { reservation.on('listening', resolve).on('error', resolve) })
   t.teardown(() => { reservation.close() })
 
