@@ -6,6 +6,7 @@ import { formatDuration } from '../lib/duration.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import { formatOutput } from '../lib/sanitize.ts'
 import { onInterrupt } from '../lib/signals.ts'
+import { HOST_LOCK_DIR } from '../member/install/context.ts'
 import type { InstallEvent } from '../member/install/context.ts'
 import { executePlan } from '../member/install/plan.ts'
 import type { Planner } from '../member/install/plan.ts'
@@ -38,7 +39,7 @@ export function addInstallerOptions (
 
 /** Plans and applies changes to this host, and prints the progress. A signal or the timeout causes a rollback. */
 export async function runInstaller (
-  flags: InstallerFlags, planner: Planner, { needsSystemd = true } = {}
+  flags: InstallerFlags, planner: Planner, { needsSystemd = true, lockDir = HOST_LOCK_DIR } = {}
 ): Promise<void> {
   const { dryRun = false, json = false, yes = false, timeout } = flags
   const controller = new AbortController()
@@ -49,6 +50,7 @@ export async function runInstaller (
     if (needsSystemd) requireSystemd()
     await executePlan(planner, {
       dryRun,
+      lockDir,
       signal: controller.signal,
       onEvent: event => process.stdout.write(`${formatOutput(event, json, formatEvent, 0)}\n`),
       async confirm ({ requiresConsent }, question = 'Continue?') {

@@ -3,8 +3,9 @@
  * Requires root, iproute2, nftables and Python.
  */
 import { cp, readdir, readFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import t from 'tap'
+import { isLockFile } from '../../src/lib/directory-lock.ts'
 import { subjectAltNames } from '../../src/pki/certificates.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { createHosts } from '../support/hosts.ts'
@@ -65,6 +66,11 @@ function startWriteLoad (host: Host): { readonly stop: () => Promise<readonly st
       return tokenIds
     }
   }
+}
+
+/** Copies a host's state. Node cannot copy the socket files of locks. */
+async function cloneDisk (original: Host, clone: Host): Promise<void> {
+  await cp(original.varLibDir, clone.varLibDir, { recursive: true, filter: path => !isLockFile(basename(path)) })
 }
 
 t.test('three hosts join concurrently, and status reports on every member', async t => {
@@ -175,7 +181,7 @@ t.test('a member waits for its address until an operator moves it, and a clone c
   ])
   await waitForPeerUrl(first, 'https://10.98.0.42:2380')
 
-  await cp(third.varLibDir, fourth.varLibDir, { recursive: true })
+  await cloneDisk(third, fourth)
   const clone = fourth.startJoiner(['--name', 'host-3', '--peer-url', `https://${fourth.address}:2380`])
   t.match(await clone.waitForEvent('error'), { code: 'DataCloned', message: /host-3.*https:\/\/10\.98\.0\.13:2380/ })
   t.equal(await clone.exited, 2)
@@ -210,7 +216,7 @@ for (const tokenOptions of [[], ['--no-ca-keys']]) {
     const original = await joinByName(third, token)
     const originalIds = (await readHostStatus(first)).members.map(({ id }) => id)
 
-    await cp(third.varLibDir, fourth.varLibDir, { recursive: true })
+    await cloneDisk(third, fourth)
     const refused = fourth.startJoiner(['--name', 'host-3'])
     t.has(await refused.waitForEvent('error'), { code: 'DataCloned' }, 'does not start beside the original')
     await refused.exited

@@ -8,6 +8,7 @@ import { UsageError } from '../../lib/errors.ts'
 import { mergeConfig, readServiceConfig } from '../../member/install/service-config.ts'
 import { findPod } from '../../member/kubernetes/pod.ts'
 import { openPodHost } from '../../member/kubernetes/restore.ts'
+import { podVolumeDir } from '../../member/kubernetes/volume.ts'
 import { openSystemdHost } from '../../member/restore/host.ts'
 import type { RestoreHost } from '../../member/restore/host.ts'
 import { planRestore } from '../../member/restore/plan.ts'
@@ -69,7 +70,7 @@ Examples:
     const host = pod === undefined ? await openInstalledHost(flags, getGivenOptions()) : openPodHost(pod)
     const onSilence = chooseOnSilence(flags)
     return planRestore({ file, newCa, pkiDir, isDrill: !fence, isForced: force, onSilence, host }, context)
-  }, { needsSystemd: pod === undefined }))
+  }, pod === undefined ? {} : { needsSystemd: false, lockDir: podVolumeDir() }))
 }
 
 /** Returns what the options say about silent members. `--yes` says nothing. */

@@ -1,7 +1,7 @@
 /** The flow shared by `install`, `uninstall` and `restore`: preflight, confirm, apply, verify, or roll back. */
 import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdOptions } from '../../etcd/connect.ts'
-import { tryLock } from '../../lib/directory-lock.ts'
+import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { INSTALLER_LOCK } from './context.ts'
 import type { InstallContext } from './context.ts'
@@ -28,6 +28,8 @@ export type Planner = (context: InstallContext) => Promise<Plan>
 
 export interface ExecuteOptions extends InstallContext {
   readonly dryRun: boolean
+  /** The directory of {@link INSTALLER_LOCK}. */
+  readonly lockDir: string
   /** Rejects unless the operator accepts the risk. */
   readonly confirm: (risk: Pick<QuorumRisk, 'requiresConsent'>, question?: string) => Promise<void>
 }
@@ -37,7 +39,7 @@ export interface ExecuteOptions extends InstallContext {
  * @throws LockkeeperError if a preflight check fails, or after a rollback (see {@link runTransaction})
  */
 export async function executePlan (planner: Planner, options: ExecuteOptions): Promise<void> {
-  const unlock = await tryLock(INSTALLER_LOCK)
+  const unlock = await tryLockDirectory(options.lockDir, INSTALLER_LOCK)
   if (unlock === undefined) {
     throw new LockkeeperError('another install, uninstall or restore is running on this host. Wait for it to finish', {
       code: 'InstallInProgress'

@@ -26,7 +26,7 @@ import { listClientFlags } from './passwords.ts'
 import { HOLD_LOCK, listPodNames, POD_LOCK, podUrl } from './pod.ts'
 import type { Pod } from './pod.ts'
 import { findSupersedingNotice, listNotices } from './rules.ts'
-import { findOtherOwner, markClaimed, podMemberDir, removeVolumeId } from './volume.ts'
+import { findOtherOwner, markClaimed, podMemberDir, podVolumeDir, removeVolumeId } from './volume.ts'
 
 const POLL_INTERVAL_MS = 200
 /** A pod tries every server before it reads the claim again. */
@@ -35,6 +35,7 @@ const RESTATE_POLL_MS = 500
 
 /** Returns this pod as the host of a restore. */
 export function openPodHost (pod: Pod): RestoreHost {
+  const volumeDir = podVolumeDir()
   const dataDir = podMemberDir()
   const claim = openClaim(pod, new ReleaseObjects(pod))
   const etcdFlags = listClientFlags(pod)
@@ -67,8 +68,8 @@ export function openPodHost (pod: Pod): RestoreHost {
     planTools: findTools,
     planStop: async () => [applyStep('stop the member', async ({ onRollback, signal }) => {
       onRollback('start the member', async () => releaseHold?.())
-      await waitUntil(async () => (releaseHold = await tryLock(HOLD_LOCK)) !== undefined, signal)
-      await waitUntil(async () => !await isLocked(POD_LOCK), signal)
+      await waitUntil(async () => (releaseHold = await tryLock(volumeDir, HOLD_LOCK)) !== undefined, signal)
+      await waitUntil(async () => !await isLocked(volumeDir, POD_LOCK), signal)
     })],
     planStart: async record => ({
       steps: [verifyStep('wait until the member serves', async ({ signal }) => {

@@ -1,6 +1,6 @@
 /** Runs `lockkeeper run` as the main process of a pod. */
 import { systemClock } from '../../lib/clock.ts'
-import { isLocked, tryLock } from '../../lib/directory-lock.ts'
+import { isLocked, tryLockDirectory } from '../../lib/directory-lock.ts'
 import { runNode } from '../backend/node.ts'
 import { PEER_PORT } from '../join/urls.ts'
 import { serverMemberDir } from '../state/discovery.ts'
@@ -13,13 +13,20 @@ import { listClientFlags } from './passwords.ts'
 import { podUrl } from './pod.ts'
 import { hasQuorum, reconcile } from './reconcile.ts'
 
-const deps: PodDeps = { clock: systemClock, tryLock, isLocked, runNode, requestOffer, hasQuorum, reconcile }
-
 /** Runs the pod's node until `signal` aborts. */
 export async function runPod (options: Pick<PodContext, 'pod' | 'flags' | 'logger' | 'signal'>): Promise<void> {
   const { pod, logger } = options
   const etcdFlags = [...listClientFlags(pod), ...options.flags.etcdFlags]
   const flags = { ...options.flags, name: pod.name, peerUrl: podUrl(pod, PEER_PORT), etcdFlags }
+  const deps: PodDeps = {
+    clock: systemClock,
+    tryLock: async name => tryLockDirectory(flags.dataDir, name),
+    isLocked: async name => isLocked(flags.dataDir, name),
+    runNode,
+    requestOffer,
+    hasQuorum,
+    reconcile
+  }
   const objects = new ReleaseObjects(pod)
   const report = createReporter(objects, logger, deps.clock)
   await runPodLoop({ ...options, flags, objects, deps, report, dataDir: serverMemberDir(flags.dataDir) })

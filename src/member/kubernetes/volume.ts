@@ -30,9 +30,14 @@ import type { Volume, VolumeOwner } from './rules.ts'
 /** Holds the volume's random ID while it takes part in a bootstrap. Data beside it has never been served. */
 export const VOLUME_ID_FILE = 'volume-id'
 
-/** Returns the member directory of the pod in which a command runs under `kubectl exec`. */
+/** Returns the mount point of the volume of the pod in which a command runs under `kubectl exec`. */
+export function podVolumeDir (): string {
+  return process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env)
+}
+
+/** Returns the member directory on {@link podVolumeDir}. */
 export function podMemberDir (): string {
-  return serverMemberDir(process.env['LOCKKEEPER_DATA_DIR'] ?? defaultDataDir(process.env))
+  return serverMemberDir(podVolumeDir())
 }
 
 /** Classifies the content of a pod's volume, given the member directory on it. Changes nothing. */

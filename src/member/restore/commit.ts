@@ -13,7 +13,7 @@ import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { JoinError } from '../errors.ts'
 import { asideSuffix, moveDataAside } from '../etcd/data-dir.ts'
 import type { FenceTarget } from '../fencing/records.ts'
-import { INSTALLER_LOCK } from '../install/context.ts'
+import { HOST_LOCK_DIR, INSTALLER_LOCK } from '../install/context.ts'
 import { CLUSTER_CACHE_FILE } from '../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { discardLastGood } from '../state/env-file.ts'
@@ -141,7 +141,9 @@ export async function checkRestoreComplete (dataDir: string): Promise<void> {
 
 /** Reports whether a restore is unfinished, and its command is still running. */
 export async function isRestoreRunning (dataDir: string): Promise<boolean> {
-  return await readRestoreRecord(dataDir) !== undefined && await isLocked(INSTALLER_LOCK)
+  if (await readRestoreRecord(dataDir) === undefined) return false
+  const podVolume = dirname(dataDir)
+  return await isLocked(HOST_LOCK_DIR, INSTALLER_LOCK) || await isLocked(podVolume, INSTALLER_LOCK)
 }
 
 /** Reports whether a restore was committed, but its files are not all in place. */

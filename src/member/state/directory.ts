@@ -3,7 +3,7 @@ import { existsSync, realpathSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
-import { tryLockDirectory } from '../../lib/directory-lock.ts'
+import { isLocked, tryLockDirectory } from '../../lib/directory-lock.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { JoinError } from '../errors.ts'
 import { hasWal, moveDataAside } from '../etcd/data-dir.ts'
@@ -99,7 +99,5 @@ export async function lockMemberDir ({ name, dataDir, membersDir }: MemberDirOpt
 
 /** Reports whether a running joiner has locked a directory. */
 export async function isMemberDirLocked (directory: string): Promise<boolean> {
-  const release = await tryLockDirectory(directory)
-  release?.()
-  return release === undefined
+  return isLocked(directory)
 }

@@ -1,6 +1,7 @@
 /** Finds the files in a server's data directory that Lockkeeper did not write, such as those of another etcd chart. */
 import { readdir, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
+import { isLockFile } from '../../lib/directory-lock.ts'
 import { hasWal } from '../etcd/data-dir.ts'
 import { EtcdDataError, ignoreUnreadableData } from '../etcd/data-file.ts'
 import { readBucket } from '../etcd/database.ts'
@@ -24,7 +25,7 @@ export async function listForeignEntries (serverDir: string): Promise<string[]> 
   const names = await readdir(serverDir)
   const inMemberDir = names.includes(memberName) ? await readdir(memberDir) : []
   const isForeign = (name: string): boolean =>
-    name !== memberName && !FILE_SYSTEM_ENTRIES.includes(name) && !name.startsWith('.lock-')
+    name !== memberName && !FILE_SYSTEM_ENTRIES.includes(name) && !isLockFile(name)
   return [
     ...names.filter(isForeign),
     ...inMemberDir.filter(name => ETCD_MEMBER_ENTRIES.includes(name)).map(name => join(memberName, name))

@@ -5,6 +5,7 @@
 import { existsSync, realpathSync } from 'node:fs'
 import { chmod, readdir, readlink, rename, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
+import { isLockFile } from '../../../lib/directory-lock.ts'
 import { ignoreNotFound, UsageError } from '../../../lib/errors.ts'
 import { findPathOwner } from '../../../lib/path-owner.ts'
 import { asideSuffix } from '../../etcd/data-dir.ts'
@@ -135,9 +136,10 @@ export function findExistingAncestor (path: string): string {
   return existsSync(path) ? path : findExistingAncestor(dirname(path))
 }
 
-/** Lists a directory, treating a missing one and the root of a new file system as empty. */
+/** Lists a directory without its locks, treating a missing one and the root of a new file system as empty. */
 export async function listEntries (directory: string): Promise<string[]> {
-  return (await readdir(directory).catch(ignoreNotFound) ?? []).filter(name => name !== 'lost+found')
+  const names = await readdir(directory).catch(ignoreNotFound) ?? []
+  return names.filter(name => name !== 'lost+found' && !isLockFile(name))
 }
 
 /** Like realpath(3), but accepts missing components. A dangling symlink is an error: its disk may not be mounted. */

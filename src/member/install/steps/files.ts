@@ -1,6 +1,9 @@
 /** Reversible changes to files. The `ensure` functions return no steps if the host is already in the desired state. */
-import { chown, link, lstat, mkdir, readFile, rename, rm, rmdir, stat, symlink, writeFile } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import {
+  chown, link, lstat, mkdir, readdir, readFile, rename, rm, rmdir, stat, symlink, unlink, writeFile
+} from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { isLockFile } from '../../../lib/directory-lock.ts'
 import { ignoreNotFound } from '../../../lib/errors.ts'
 import { applyStep } from '../transaction.ts'
 import type { Step, Transaction } from '../transaction.ts'
@@ -54,7 +57,14 @@ export async function createDirectories (path: string, transaction: Transaction)
   if (await stat(path).catch(ignoreNotFound) !== undefined) return
   await createDirectories(dirname(path), transaction)
   await mkdir(path, { mode: 0o755 })
-  transaction.onRollback(`remove ${path}`, async () => rmdir(path).catch(ignoreNotFound))
+  transaction.onRollback(`remove ${path}`, async () => removeEmptyDirectory(path).catch(ignoreNotFound))
+}
+
+/** Removes a directory that contains at most the locks of a service that was killed. */
+async function removeEmptyDirectory (path: string): Promise<void> {
+  const names = await readdir(path)
+  if (names.every(isLockFile)) for (const name of names) await unlink(join(path, name))
+  await rmdir(path)
 }
 
 /** Reports whether a directory entry exists, even if it is a dangling symlink. */

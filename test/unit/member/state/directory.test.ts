@@ -7,7 +7,6 @@ import type { MemberDirLock, MemberDirOptions } from '../../../../src/member/sta
 import { listLocalMembers } from '../../../../src/member/state/discovery.ts'
 import { writeMemberFile } from '../../../../src/member/state/member-file.ts'
 
-/** The lock must be released on teardown, because a later test directory may reuse the inode. */
 async function lockUntilTeardown (t: Test, options: MemberDirOptions): Promise<MemberDirLock> {
   const lock = await lockMemberDir(options)
   t.teardown(lock.release)
