@@ -46,7 +46,9 @@ export async function startAdmission (
   logOutages(context)
   views.onRefresh(() => {
     const view = views.latest()
-    if (view !== undefined) registration.warnOnCaMismatch(view)
+    if (view === undefined) return
+    registration.warnOnCaMismatch(view)
+    void registration.restoreIfDeleted(view)
   })
   const reconciler = startReconciler(context)
   const cleanup = startCleanup(context)

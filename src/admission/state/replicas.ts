@@ -17,6 +17,8 @@ const CALL_TIMEOUT_MS = 2_000
 export interface Registration {
   /** Logs one warning for each replica that serves the same address with a different CA. */
   warnOnCaMismatch: (view: ClusterView) => void
+  /** Registers the replica again if `view` lacks it. An etcd client can delete the key without ending its lease. */
+  restoreIfDeleted: (view: ClusterView) => Promise<void>
   /** Stores the report in the registration, unless `view` shows that it is already there. */
   publishReport: (report: ReplicaReport, view: ClusterView | undefined) => Promise<void>
   /** Deregisters the replica. */
@@ -57,6 +59,12 @@ export function registerReplica (deps: AdmissionDeps, local: ReplicaInfo): Regis
         const fields = { replica: id, address, remoteCa: caFingerprint, localCa: local.caFingerprint }
         deps.logger.warn(fields, 'another server replica has a different CA; use the same --pki-dir on all replicas')
       }
+    },
+    async restoreIfDeleted (view) {
+      if (leaseId === undefined || view.stale || view.replicas.some(({ id }) => id === local.id)) return
+      const put = { op: 'put', key, value: JSON.stringify(local), leaseId } as const
+      // The view may predate the registration. If this write fails, the next view prompts another.
+      await deps.store.txn({ compare: [{ key, createRevision: 0n }], success: [put] }, { timeoutMs: CALL_TIMEOUT_MS })
     },
     async publishReport (report, view) {
       if (leaseId === undefined || view?.stale !== false) return
