@@ -7,6 +7,7 @@ import { startReconciler } from './reconciler.ts'
 import { cancelJoins, removeMember } from './removal.ts'
 import type { Gatekeeper } from './responses.ts'
 import type { Policy } from './rules/policy.ts'
+import type { SavedSettings } from './rules/settings.ts'
 import type { MemberId, Pause, Refusal, ReplicaInfo, ReplicaReport, Wait } from './rules/types.ts'
 import { setPause } from './state/pause.ts'
 import { createQueue } from './state/queue.ts'
@@ -38,9 +39,9 @@ export interface AdmissionService {
  * @param replica identifies this server to the other replicas. Its ID must be different on every start.
  */
 export async function startAdmission (
-  deps: AdmissionDeps, policy: () => Policy, replica: ReplicaInfo
+  deps: AdmissionDeps, policy: () => Policy, replica: ReplicaInfo, savedSettings: readonly SavedSettings[] = []
 ): Promise<AdmissionService> {
-  const views = startViewCache(deps)
+  const views = startViewCache(deps, savedSettings)
   const context: AdmissionContext = { deps, views, policy, replicaId: replica.id }
   const registration = registerReplica(deps, replica)
   logOutages(context)

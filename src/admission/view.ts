@@ -8,8 +8,10 @@ import type { MemberObserver } from './observer.ts'
 import type { AdmissionDeps, MemberList } from './ports.ts'
 import type { ViewSource } from './responses.ts'
 import { missingVoters } from './rules/quorum.ts'
+import { selectCopy } from './rules/settings.ts'
+import type { SavedSettings } from './rules/settings.ts'
 import { MIN_PROBE_TIMEOUT_MS } from './rules/timing.ts'
-import { ALARMS, isPending, mustWait } from './rules/types.ts'
+import { ALARMS, hexId, isPending, memberId, mustWait } from './rules/types.ts'
 import type { Alarm, ClusterView, MemberId, ObservedMember, Wait } from './rules/types.ts'
 import { createDecoder } from './state/codec.ts'
 import { LOCK_KEY } from './state/join-lock.ts'
@@ -58,10 +60,13 @@ interface RefreshResult {
 /** The most urgent change that the watch has reported since the last refresh started. */
 type UnreadChange = 'lock' | 'other' | undefined
 
-/** Starts polling etcd in the background and returns the cache. */
-export function startViewCache (deps: AdmissionDeps): ViewCache {
+/**
+ * Starts polling etcd in the background and returns the cache.
+ * @param savedSettings this node's copies of the settings, in case etcd has lost them
+ */
+export function startViewCache (deps: AdmissionDeps, savedSettings: readonly SavedSettings[] = []): ViewCache {
   const { clock, store } = deps
-  const readView = createViewReader(deps)
+  const readView = createViewReader(deps, savedSettings)
   const closed = new AbortController()
   const listeners: Array<() => void> = []
   let waiters: Array<(view: ClusterView | undefined) => void> = []
@@ -143,11 +148,12 @@ function nextPollDelayMs ({ view, outage }: RefreshResult, unreadChange: UnreadC
 type ViewReader = (options: { probeAll: boolean, signal: AbortSignal }) => Promise<RefreshResult>
 
 /** Creates a reader that tries a linearizable read, and falls back to one endpoint's local member list. */
-function createViewReader (deps: AdmissionDeps): ViewReader {
+function createViewReader (deps: AdmissionDeps, savedSettings: readonly SavedSettings[]): ViewReader {
   const { clock, logger, membership } = deps
   const decode = createDecoder(logger)
   const observer = createMemberObserver(deps)
   let state = EMPTY_STATE
+  let knownSettings = savedSettings
   let lastRevision = 0n
   let readTimeoutMs = READ_TIMEOUT_MS
 
@@ -167,7 +173,10 @@ function createViewReader (deps: AdmissionDeps): ViewReader {
       // A lower revision means that etcd was restored from a backup. Drop the cached records and reload them next time.
       const isRestored = reply.revision < lastRevision
       lastRevision = isRestored ? 0n : reply.revision
-      state = decodeState(reply, list.members, isRestored ? new Map() : state.records, decode)
+      const clusterId = hexId(memberId(list.clusterId))
+      const records = isRestored ? EMPTY_STATE.records : state.records
+      state = decodeState(reply, list.members, { records, settings: selectCopy(knownSettings, clusterId) }, decode)
+      if (state.settingsSource.kind === 'stored') knownSettings = [{ clusterId, ...state.settingsSource.version }]
       const observed = await observeMembers(list, probeAll)
       const view = buildView({ readAtMs, stale: false, clusterId: list.clusterId, ...observed, ...state })
       return { view, outage: undefined }

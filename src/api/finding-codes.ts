@@ -5,7 +5,7 @@ export const FINDING_CODES = [
   'EtcdUnavailable', 'NoQuorum', 'AlarmActive', 'QuotaAlmostFull', 'SplitBrain', 'MemberDown', 'ForeignMember',
   'PeerUrlUnreachable', 'PeersDisconnected', 'RoleMismatch', 'DuplicateMemberName', 'ClockSkew', 'CertificateExpiring',
   'SingleVoter', 'EvenVoterCount', 'TooManyVoters', 'MixedEtcdVersions', 'DowngradeInProgress',
-  'EtcdVersionUnsupported', 'EtcdVersionDefect', 'MemberMissing', 'ForeignData',
+  'EtcdVersionUnsupported', 'EtcdVersionDefect', 'MemberMissing', 'ForeignData', 'SettingsLost',
   'SettingDrift', 'SettingOverridden', 'AdmissionPaused', 'AdmissionBlocked', 'LearnerSlow', 'LearnerStuck',
   'JoinerUnreachable', 'JoinerEvicted', 'JoinApiUnreachable', 'IssuerUnusable', 'CaMismatch', 'ControllerUnprotected',
   'ControllerUnverified', 'SettingsFailed', 'ConfigIgnored', 'AddressUnconfirmed', 'HostUnrecognized'

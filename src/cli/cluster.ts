@@ -70,7 +70,7 @@ export async function withClusterAccess<T> (
 /** Runs `action` like {@link withClusterAccess}, and also provides a view cache and the admission policy. */
 export async function withCluster<T> (flags: ClusterFlags, action: (cluster: Cluster) => Promise<T>): Promise<T> {
   return await withClusterAccess(flags, async access => {
-    const views = startViewCache(access.deps)
+    const views = startViewCache(access.deps, access.node?.savedSettings)
     const { standalone = false, overrides } = access.node ?? {}
     const policy = (): Policy =>
       toPolicy({ ...resolveSettings(views.latest()?.settings ?? {}, standalone), ...overrides })

@@ -3,13 +3,15 @@ import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { SavedSettings } from '../admission/rules/settings.ts'
 import type { ClusterFlags } from '../config/options.ts'
 import { findMemberCas } from '../member/state/certificates.ts'
-import { readClusterCache } from '../member/state/cluster-cache.ts'
+import { readClusterCache, readSavedSettings } from '../member/state/cluster-cache.ts'
 import { findHostMember, serverMemberDir } from '../member/state/discovery.ts'
 import { isMemberDirReserved } from '../member/state/member-file.ts'
 import { readServerFile } from '../server/server-file.ts'
 import type { ServerFile } from '../server/server-file.ts'
+import { readSettingsFile } from '../server/settings-file.ts'
 import { listCandidateDirs } from './state-owner.ts'
 
 /** A server's first start normally takes a few seconds. */
@@ -20,6 +22,8 @@ export interface LocalNode
   extends Pick<ServerFile, 'etcd' | 'peer' | 'caKeyFile' | 'etcdCaFile' | 'overrides' | 'memberDir' | 'standalone'> {
   /** Undefined if this host has a member but no server. */
   readonly server: ServerFile | undefined
+  /** This host's copy of the cluster settings. */
+  readonly savedSettings: readonly SavedSettings[]
   /** The server URLs that this host knows without etcd. */
   readonly serverUrls: readonly string[]
   /** The URL of the local server, or else of the server through which the member joined. */
@@ -34,7 +38,10 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
   // The member that a former server used may have rejoined without the CA keys.
   if (server !== undefined && (server.memberDir === undefined || existsSync(server.caFile))) {
     const readServerCa = async (): Promise<string> => readFile(server.caFile, 'utf8')
-    return { ...server, server, serverUrls: [server.url], configuredUrl: server.url, readServerCa }
+    const savedSettings = server.memberDir === undefined
+      ? await readSettingsFile(flags.dataDir)
+      : await readSavedSettings(server.memberDir)
+    return { ...server, server, savedSettings, serverUrls: [server.url], configuredUrl: server.url, readServerCa }
   }
   const found = flags.etcdEndpoints === undefined ? await findHostMember(listCandidateDirs(flags.dataDir)) : undefined
   if (found === undefined) return undefined
@@ -48,6 +55,7 @@ export async function findLocalNode (flags: ClusterFlags): Promise<LocalNode | u
     memberDir: dataDir,
     standalone,
     server: undefined,
+    savedSettings: await readSavedSettings(dataDir),
     serverUrls: [...(await readClusterCache(dataDir)).servers, ...known?.urls ?? []],
     configuredUrl: known?.urls[0],
     readServerCa: async () => known?.ca

@@ -63,7 +63,8 @@ async function findServers (flags: ClusterFlags, node: LocalNode | undefined): R
   }
   // Best effort: tokens stored in Kubernetes can be created without access to etcd, and then list only this server.
   const { read, etcdCa } = await withClusterAccess(flags, async ({ deps, credentials }) => {
-    return { read: await readClusterConfig(deps.store, READ_TIMEOUT_MS), etcdCa: credentials.ca?.toString() }
+    const [copy] = node.savedSettings
+    return { read: await readClusterConfig(deps.store, READ_TIMEOUT_MS, copy), etcdCa: credentials.ca?.toString() }
   }).catch(() => ({ read: undefined, etcdCa: undefined }))
   const { settings = {}, replicas = [] } = read?.ok === true ? read.value : {}
   const externalUrl = flags.externalUrl ?? node.overrides['external-url'] ??

@@ -29,7 +29,7 @@ import { diagnoseCluster, diagnoseDowngrade, diagnoseFlags, diagnoseMembers, dia
 import type { MemberFacts } from './cluster.ts'
 import type { DoctorContext } from './context.ts'
 import { readDrift } from './drift-survey.ts'
-import { diagnoseDrift, diagnoseOverrides } from './drift.ts'
+import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides } from './drift.ts'
 import { checkReachability } from './host-survey.ts'
 import { diagnoseDisk } from './host.ts'
 import { diagnoseOutage, diagnoseSplitBrain } from './recovery.ts'
@@ -72,6 +72,7 @@ export async function checkCluster (cluster: DoctorContext, view: ClusterView | 
       ...await checkIssuer(cluster, view),
       ...diagnoseMembers(members),
       ...diagnoseDowngrade(members),
+      ...view?.stale === false ? diagnoseLostSettings(view.settingsSource, cluster.node?.standalone === true) : [],
       ...diagnoseDrift(drift),
       ...diagnoseOverrides(filterSettings(view?.settings ?? {}), server?.overrides ?? {}),
       ...backupFindings,

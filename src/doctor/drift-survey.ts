@@ -8,7 +8,7 @@ import { createEtcdHttpClient } from '../etcd/probe/http-client.ts'
 import { fetchSettings } from '../etcd/probe/member-settings.ts'
 import { readLocalSettings } from '../member/etcd/processes.ts'
 import type { DoctorContext } from './context.ts'
-import { findDrift } from './drift.ts'
+import { diagnoseLostSettings, findDrift } from './drift.ts'
 import type { Drift } from './drift.ts'
 
 const REQUEST_TIMEOUT_MS = 2_000
@@ -18,6 +18,9 @@ const REQUEST_TIMEOUT_MS = 2_000
  * client ports, and from local processes. This may change the effective user, so it must not overlap with file reads.
  */
 export async function readDrift ({ deps, credentials, node }: DoctorContext, view: ClusterView): Promise<Drift[]> {
+  const isStandalone = node?.standalone === true
+  // The members may be running with newer settings than this host knows, and must not be restarted out of them.
+  if (diagnoseLostSettings(view.settingsSource, isStandalone).length > 0) return []
   const reports = await readFlagReports(deps.store)
   const local = await readLocalSettings(view)
   const client = createEtcdHttpClient(credentials)
@@ -30,7 +33,6 @@ export async function readDrift ({ deps, credentials, node }: DoctorContext, vie
       const flags = pickEtcdSettings({ ...reported, ...local.get(member.id)?.settings, ...exposed?.flags })
       return { name: displayName(view, member), flags }
     }))
-    const isStandalone = node?.standalone === true
     return findDrift(resolveSettings(view.settings, isStandalone), isStandalone, members)
   } finally {
     client.close()

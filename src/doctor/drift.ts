@@ -1,4 +1,5 @@
 /** Detects members whose etcd flags differ from the cluster settings, or from each other. */
+import type { SettingsDecision } from '../admission/rules/types.ts'
 import { ETCD_SETTING_NAMES, fallbackValue, SETTING_NAMES } from '../config/settings.ts'
 import type { EtcdSettingName, Settings } from '../config/settings.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
@@ -50,6 +51,18 @@ export function diagnoseDrift (drift: readonly Drift[]): Finding[] {
       : errorFinding('SettingDrift',
           `The cluster setting ${setting} is ${expected}, but is not in effect on ${members}.`, restart)
   })
+}
+
+/** Reports that etcd has lost the settings. A standalone cluster stores them from the start, even if they are empty. */
+export function diagnoseLostSettings ({ kind }: SettingsDecision, isStandalone: boolean): Finding[] {
+  const cause = 'An etcd client has deleted or damaged the cluster settings'
+  if (kind === 'lost') {
+    return [warningFinding('SettingsLost', `${cause}. This host's copy stays in force.`,
+      'A running server writes them back once etcd accepts writes. On a member, so does `lockkeeper member sync`.')]
+  }
+  if (kind === 'stored' || !isStandalone) return []
+  return [errorFinding('SettingsLost', `${cause}, and this host has no copy.`,
+    'Run `lockkeeper member sync` on another node. If none has a copy, use `lockkeeper settings set` or `unset`.')]
 }
 
 /** Reports options of the local server that hide a cluster setting. */

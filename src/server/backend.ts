@@ -1,5 +1,6 @@
 /** The cluster behind a server. */
 import type { FastifyPluginAsync } from 'fastify'
+import type { SavedSettings } from '../admission/rules/settings.ts'
 import type { EtcdAccess } from '../config/etcd-access.ts'
 import { settingsFromFlags } from '../config/options.ts'
 import { resolveSettings } from '../config/settings.ts'
@@ -9,11 +10,14 @@ import type { Lifecycle } from './context.ts'
 import { createLiveSettings } from './live-settings.ts'
 import type { LiveSettings } from './live-settings.ts'
 import type { K0sAttachment } from './server-file.ts'
+import { readSettingsFile } from './settings-file.ts'
 
 export interface Backend {
   readonly access: EtcdAccess
   readonly pki: ServerPki
   readonly settings: LiveSettings
+  /** This host's copy of the settings, as of the server's start. */
+  readonly savedSettings: readonly SavedSettings[]
   /** True if Lockkeeper bootstrapped the cluster. */
   readonly isStandalone: boolean
   /** The routes, metrics and background work that this kind of cluster adds to the server. */
@@ -38,5 +42,6 @@ export interface BackendMember {
 export async function openAttachedBackend ({ flags, logger }: Lifecycle, access: EtcdAccess): Promise<Backend> {
   const pki = await loadServerPki(flags.dataDir, flags.pkiDir, access.ca)
   const settings = createLiveSettings({}, settingsFromFlags(flags), stored => resolveSettings(stored, false), logger)
-  return { access, pki, settings, isStandalone: false, plugins: [] }
+  const savedSettings = await readSettingsFile(flags.dataDir)
+  return { access, pki, settings, savedSettings, isStandalone: false, plugins: [] }
 }

@@ -35,6 +35,8 @@ import { watchExternalMembers } from './external-members.ts'
 import { trackRoster } from './roster.ts'
 import { writeServerFile } from './server-file.ts'
 import type { ServerFile } from './server-file.ts'
+import { trackSettings } from './settings-file.ts'
+import { repairLostSettings } from './settings-repair.ts'
 
 /** Must fit within the two-second shutdown timeout. Leases that are not revoked in time simply expire. */
 const ADMISSION_CLOSE_TIMEOUT_MS = 500
@@ -156,19 +158,22 @@ async function startComponents (
 /** Starts the admission service. Its `close` is idempotent, and has a timeout. */
 async function openAdmission (
   context: StartupContext,
-  { pki, settings }: Backend,
+  { pki, settings, savedSettings, member }: Backend,
   { connection, checkIssuer }: ServerEtcd,
   replica: Pick<ReplicaInfo, 'address' | 'caFingerprint'>
 ): Promise<AdmissionService> {
-  const { logger, metrics, onClose } = context
+  const { flags, logger, metrics, onClose } = context
   const deps = { ...connection, clock: systemClock, resolveHost, logger: createAdmissionLogger(logger, metrics) }
-  const admission = await startAdmission(deps, settings.policy, { ...replica, id: randomUUID(), version: VERSION })
+  const identity = { ...replica, id: randomUUID(), version: VERSION }
+  const admission = await startAdmission(deps, settings.policy, identity, savedSettings)
   let closed: Promise<void> | undefined
   const close = async (): Promise<void> => {
     await (closed ??= Promise.race([admission.close(), systemClock.sleep(ADMISSION_CLOSE_TIMEOUT_MS)]))
   }
   onClose(close)
   settings.follow(admission.views)
+  repairLostSettings(admission.views, connection.store, logger)
+  if (member === undefined) trackSettings(flags.dataDir, admission.views, logger)
   watchExternalMembers(context, admission.views)
   const issuerError = pki.etcdCa && await checkIssuer(pki.etcdCa, admission.views.latest())
   if (issuerError !== undefined) logger.error({ event: 'issuer-check-failed' }, issuerError)

@@ -92,6 +92,7 @@ export function view (members: readonly ObservedMember[], overrides: Partial<Clu
     records: new Map(),
     replicas: [],
     settings: {},
+    settingsSource: { kind: 'unset' },
     ...overrides
   }
 }

@@ -259,6 +259,20 @@ export interface ReplicaInfo extends ReplicaReport {
 /** Cluster settings by name, as stored in etcd. The values are not validated; see src/config/settings.ts. */
 export type StoredSettings = Readonly<Record<string, string>>
 
+export interface SettingsVersion {
+  readonly settings: StoredSettings
+  /** The etcd revision at which an operator stored these settings, or 0 if it is unknown. */
+  readonly revision: number
+}
+
+/** The settings that are in force. See `decideSettings`. */
+export type SettingsDecision =
+  /** Neither etcd nor this node has any. */
+  | { readonly kind: 'unset', readonly version?: undefined }
+  | { readonly kind: 'stored', readonly version: SettingsVersion }
+  /** This node's copy is in force, and should be written back. */
+  | { readonly kind: 'lost', readonly version: SettingsVersion }
+
 /** A snapshot of the cluster state. Every verdict and plan is computed from a single view. */
 export interface ClusterView {
   /** When the read started, on this replica's monotonic clock. */
@@ -289,7 +303,9 @@ export interface ClusterView {
   /** Oldest first. */
   readonly records: ReadonlyMap<MemberId, JoinRecord>
   readonly replicas: readonly ReplicaInfo[]
+  /** The settings in force, which outlive their key in etcd. */
   readonly settings: StoredSettings
+  readonly settingsSource: SettingsDecision
 }
 
 /** The part of a view that identifies the members and the servers. */

@@ -1,10 +1,9 @@
 /** Builds and decodes the transaction that reads all admission state at a single revision. */
 import type { ReadOp, TxnReply } from '../ports.ts'
-import type { ClusterView, LockValue, Member, Pause } from '../rules/types.ts'
+import type { ClusterView, LockValue, Member, Pause, SettingsVersion } from '../rules/types.ts'
 import { CLEANUPS_PREFIX } from './cleanup.ts'
 import {
-  parseCleanup, parseJoiner, parseLockValue, parsePause, parseReplacement, parseReplica, parseStoredSettings,
-  parseSuccessor
+  parseCleanup, parseJoiner, parseLockValue, parsePause, parseReplacement, parseReplica, parseSuccessor
 } from './codec.ts'
 import type { Decoder } from './codec.ts'
 import { LOCK_KEY, PENDING_OWNER_KEY } from './join-lock.ts'
@@ -13,13 +12,13 @@ import { PAUSE_KEY } from './pause.ts'
 import { decodeQueueEntry, QUEUE_PREFIX } from './queue.ts'
 import { decodeRecord, mergeRecords, RECORDS_PREFIX, sortByModRevision } from './records.ts'
 import { REPLICAS_PREFIX } from './replicas.ts'
-import { SETTINGS_KEY } from './stored-settings.ts'
+import { decodeSettings, resolveRecord, SETTINGS_READS } from './stored-settings.ts'
 
 /** The part of the view that is stored under Lockkeeper's prefix. */
 export type StoredState = Pick<
   ClusterView,
   | 'lock' | 'pendingOwner' | 'queue' | 'unreachable' | 'replacements' | 'cleanups' | 'successors' | 'pause'
-  | 'replicas' | 'settings' | 'records'
+  | 'replicas' | 'settings' | 'settingsSource' | 'records'
 >
 
 export const EMPTY_STATE: StoredState = {
@@ -33,6 +32,7 @@ export const EMPTY_STATE: StoredState = {
   pause: undefined,
   replicas: [],
   settings: {},
+  settingsSource: { kind: 'unset' },
   records: new Map()
 }
 
@@ -52,21 +52,25 @@ export function buildStateReads (lastRevision: bigint): ReadOp[] {
     { op: 'range', prefix: SUCCESSORS_PREFIX },
     { op: 'get', key: PAUSE_KEY },
     { op: 'range', prefix: REPLICAS_PREFIX },
-    { op: 'get', key: SETTINGS_KEY },
+    ...SETTINGS_READS,
     { op: 'range', prefix: RECORDS_PREFIX, ...lastRevision > 0n ? { minModRevision: lastRevision + 1n } : {} }
   ]
 }
 
-/** Decodes the reply to `buildStateReads`, merging the changed join records with `cachedRecords`. */
+/** Decodes the reply to `buildStateReads`, and merges it with the cached join records and settings. */
 export function decodeState (
-  { reads }: TxnReply, members: readonly Member[], cachedRecords: StoredState['records'], decode: Decoder
+  { reads }: TxnReply,
+  members: readonly Member[],
+  cached: { readonly records: StoredState['records'], readonly settings: SettingsVersion | undefined },
+  decode: Decoder
 ): StoredState {
   const [
     lock = [], pendingOwner = [], queue = [], unreachable = [], replacements = [], cleanups = [], successors = [],
-    pause = [], replicas = [], settings = [], records = []
+    pause = [], replicas = [], settings = [], settingsOrigin = [], records = []
   ] = reads
   const [lockValue = MALFORMED_LOCK] = decode(lock, ({ value }) => parseLockValue(value))
   const [pauseValue = MALFORMED_PAUSE] = decode(pause, ({ value }) => parsePause(value))
+  const [settingsRecord] = decode(settings, () => decodeSettings([settings, settingsOrigin]))
   return {
     lock: lock[0] && { value: lockValue, createRevision: lock[0].createRevision },
     pendingOwner: decode(pendingOwner, ({ value }) => parseJoiner(value))[0],
@@ -77,7 +81,7 @@ export function decodeState (
     successors: decode(successors, ({ value }) => parseSuccessor(value)?.memberId),
     pause: pause[0] && pauseValue,
     replicas: decode(replicas, ({ value }) => parseReplica(value)),
-    settings: decode(settings, ({ value }) => parseStoredSettings(value))[0] ?? {},
-    records: mergeRecords(cachedRecords, decode(sortByModRevision(records), decodeRecord), members)
+    ...resolveRecord(settingsRecord, cached.settings),
+    records: mergeRecords(cached.records, decode(sortByModRevision(records), decodeRecord), members)
   }
 }

@@ -1,12 +1,18 @@
 /** The keys for the cluster settings, and for each member's report of the etcd flags that it is running with. */
 import { isDeepStrictEqual } from 'node:util'
 import { fail, isOutcomeUnknown, ok } from '../ports.ts'
-import type { EtcdResult, Op, Store } from '../ports.ts'
-import type { ClusterView, StoredSettings } from '../rules/types.ts'
+import type { EtcdResult, KeyValue, Op, Store, TxnReply } from '../ports.ts'
+import { decideSettings } from '../rules/settings.ts'
+import type { SettingsRecord } from '../rules/settings.ts'
+import type { ClusterView, SettingsVersion, StoredSettings } from '../rules/types.ts'
 import { parseReplica, parseStoredSettings } from './codec.ts'
 import { REPLICAS_PREFIX } from './replicas.ts'
 
 export const SETTINGS_KEY = 'settings'
+/** Holds the original revision of settings that were written back. It applies only to the write that it was part of. */
+const ORIGIN_KEY = 'settings-origin'
+/** The reads for {@link decodeSettings}. */
+export const SETTINGS_READS = [{ op: 'get', key: SETTINGS_KEY }, { op: 'get', key: ORIGIN_KEY }] as const
 /** Followed by the hexadecimal member ID. */
 const REPORTS_PREFIX = 'member-flags/'
 
@@ -14,16 +20,44 @@ const CALL_OPTIONS = { timeoutMs: 3_000 }
 const MAX_UPDATE_ATTEMPTS = 5
 
 /** What a node needs to know about its cluster in order to start etcd and to find a server. */
-export type ClusterConfig = Pick<ClusterView, 'settings' | 'replicas'>
+export type ClusterConfig = Pick<ClusterView, 'settings' | 'settingsSource' | 'replicas'>
 
-/** Reads the settings and the running servers from one member's local state, which needs no quorum. */
-export async function readClusterConfig (store: Store, timeoutMs: number): Promise<EtcdResult<ClusterConfig>> {
-  const reads = [{ op: 'get', key: SETTINGS_KEY }, { op: 'range', prefix: REPLICAS_PREFIX }] as const
+/** Decodes the reply to {@link SETTINGS_READS}. Returns undefined if the settings are missing or malformed. */
+export function decodeSettings (reads: TxnReply['reads']): SettingsRecord | undefined {
+  const [pair, origin] = reads.map(pairs => pairs[0])
+  const settings = pair && parseStoredSettings(pair.value)
+  if (pair === undefined || settings === undefined) return undefined
+  const originalRevision = origin?.modRevision === pair.modRevision ? parseOrigin(origin) : undefined
+  const isRepaired = originalRevision !== undefined
+  return { settings, revision: originalRevision ?? Number(pair.modRevision), isRepaired }
+}
+
+/** Rejects a revision from the future, which no later copy could outrank. */
+function parseOrigin ({ value, modRevision }: KeyValue): number | undefined {
+  return /^\d{1,16}$/.test(value) && BigInt(value) < modRevision ? Number(value) : undefined
+}
+
+/** Returns the settings that are in force, given etcd's record and this node's copy. */
+export function resolveRecord (
+  record: SettingsRecord | undefined, copy: SettingsVersion | undefined
+): Pick<ClusterView, 'settings' | 'settingsSource'> {
+  const settingsSource = decideSettings(record, copy)
+  return { settings: settingsSource.version?.settings ?? {}, settingsSource }
+}
+
+/**
+ * Reads the settings and the running servers from one member's local state, which needs no quorum.
+ * @param copy this node's copy of the settings
+ */
+export async function readClusterConfig (
+  store: Store, timeoutMs: number, copy?: SettingsVersion
+): Promise<EtcdResult<ClusterConfig>> {
+  const reads = [{ op: 'range', prefix: REPLICAS_PREFIX }, ...SETTINGS_READS] as const
   const read = await store.readLocal(reads, { timeoutMs })
   if (!read.ok) return read
-  const [[settings] = [], replicas = []] = read.value.reads
+  const [replicas = [], ...settings] = read.value.reads
   return ok({
-    settings: (settings && parseStoredSettings(settings.value)) ?? {},
+    ...resolveRecord(decodeSettings(settings), copy),
     replicas: replicas.flatMap(({ value }) => parseReplica(value) ?? [])
   })
 }
@@ -31,24 +65,25 @@ export async function readClusterConfig (store: Store, timeoutMs: number): Promi
 /**
  * Updates the settings with compare-and-swap. Retries after a conflict or a lost response.
  * @param update must be idempotent, because it may be applied to its own result
+ * @param copy this node's copy of the settings, to which the update applies if etcd has lost them
  * @returns the settings before and after the update
  */
 export async function updateSettings (
-  store: Store, update: (current: StoredSettings) => StoredSettings
+  store: Store, update: (current: StoredSettings) => StoredSettings, copy?: SettingsVersion
 ): Promise<EtcdResult<{ readonly before: StoredSettings, readonly after: StoredSettings }>> {
   const key = SETTINGS_KEY
   let before: StoredSettings | undefined
   let result = fail('overloaded', `${MAX_UPDATE_ATTEMPTS} conflicting updates in a row`)
   for (let attempt = 0; attempt < MAX_UPDATE_ATTEMPTS; attempt++) {
-    const read = await store.txn({ compare: [], success: [{ op: 'get', key }] }, CALL_OPTIONS)
+    const read = await store.txn({ compare: [], success: SETTINGS_READS }, CALL_OPTIONS)
     // If an earlier write is unconfirmed, its failure tells the caller that the outcome is unknown.
     if (!read.ok) return isOutcomeUnknown(result.failure) ? result : read
     const [pair] = read.value.reads[0] ?? []
-    // A malformed record counts as empty, and is always overwritten.
-    const current = parseStoredSettings(pair?.value ?? '{}')
-    const after = update(current ?? {})
-    before ??= current ?? {}
-    if (isDeepStrictEqual(after, current)) return ok({ before, after })
+    const { settings: current, settingsSource } = resolveRecord(decodeSettings(read.value.reads), copy)
+    const after = update(current)
+    before ??= current
+    // Empty settings are stored too, so that their loss can be detected.
+    if (settingsSource.kind !== 'unset' && isDeepStrictEqual(after, current)) return ok({ before, after })
     const written = await store.txn({
       compare: [{ key, modRevision: pair?.modRevision ?? 0n }],
       success: [{ op: 'put', key, value: JSON.stringify(after) }]
@@ -58,6 +93,26 @@ export async function updateSettings (
     if (!written.ok) result = written
   }
   return result
+}
+
+/**
+ * Writes a node's copy of the settings back, if etcd has lost them. The record keeps its original revision, so a newer
+ * copy on another node replaces it, even if this write is applied late.
+ * @returns whether this call wrote the settings
+ */
+export async function repairSettings (store: Store, copy: SettingsVersion): Promise<EtcdResult<boolean>> {
+  const read = await store.txn({ compare: [], success: SETTINGS_READS }, CALL_OPTIONS)
+  if (!read.ok) return read
+  if (decideSettings(decodeSettings(read.value.reads), copy).kind !== 'lost') return ok(false)
+  const [pair] = read.value.reads[0] ?? []
+  const written = await store.txn({
+    compare: [{ key: SETTINGS_KEY, modRevision: pair?.modRevision ?? 0n }],
+    success: [
+      { op: 'put', key: SETTINGS_KEY, value: JSON.stringify(copy.settings) },
+      { op: 'put', key: ORIGIN_KEY, value: String(copy.revision) }
+    ]
+  }, CALL_OPTIONS)
+  return written.ok ? ok(written.value.succeeded) : written
 }
 
 /** Returns the reported etcd flags by hexadecimal member ID. Needs no quorum. */

@@ -76,7 +76,8 @@ async function backUp (path: string, givenFlags: ClusterFlags, options: BackupOp
   const withSource = async (write: (source: BackupSource) => Promise<SourceState>): Promise<SourceState> =>
     withOwnerOf(findStateFile(flags.dataDir), async () => {
       await rejectK0s(flags)
-      return withClusterAccess(flags, async access => write({ ...access, memberDir: access.node?.memberDir }))
+      return withClusterAccess(flags, async ({ node, ...access }) =>
+        write({ ...access, memberDir: node?.memberDir, savedSettings: node?.savedSettings }))
     })
   let sizeBytes = 0
   // Node never closes process.stdout, so a pipeline could not wait for it to finish.

@@ -10,7 +10,7 @@ import {
 } from '../../config/settings.ts'
 import type { SettingName, Settings } from '../../config/settings.ts'
 import { readDrift } from '../../doctor/drift-survey.ts'
-import { formatDriftingMembers } from '../../doctor/drift.ts'
+import { diagnoseLostSettings, formatDriftingMembers } from '../../doctor/drift.ts'
 import type { Drift } from '../../doctor/drift.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
@@ -104,7 +104,7 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
     // Keep the settings that only a newer version of Lockkeeper knows.
     const unknown = Object.fromEntries(Object.entries(stored).filter(([name]) => !isKnown(name)))
     return Buffer.byteLength(JSON.stringify(unknown)) > MAX_UNKNOWN_BYTES ? updated : { ...unknown, ...updated }
-  })
+  }, view.settingsSource.version)
   if (!result.ok) {
     const { failure } = result
     const hint = isOutcomeUnknown(failure) ? '. Check `lockkeeper settings show`, or repeat this command' : ''
@@ -154,6 +154,9 @@ async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {
   const view = await requireView(cluster)
   if (view.stale) throw new LockkeeperError('cannot read the settings: etcd has no quorum')
   const { standalone = false, overrides = {} } = cluster.node ?? {}
+  for (const { message, remediation } of diagnoseLostSettings(view.settingsSource, standalone)) {
+    process.stderr.write(`warning: ${message} ${remediation}\n`)
+  }
   const effective = resolveSettings((await createUrlFilter(cluster))(view.settings), standalone)
   const accepted = filterSettings(view.settings)
   const drift = await readDrift(cluster, view)

@@ -15,7 +15,7 @@ import { registerBackupMetrics } from '../backup/metrics.ts'
 import { readBackupStatus } from '../backup/schedule.ts'
 import { createFencingPlugin } from '../fencing/plugin.ts'
 import { findMemberCas } from '../state/certificates.ts'
-import { readClusterCache } from '../state/cluster-cache.ts'
+import { readClusterCache, readSavedSettings } from '../state/cluster-cache.ts'
 import { requestSync } from '../sync/sync.ts'
 import { openLocalMember } from './local-member.ts'
 
@@ -47,5 +47,7 @@ export async function openMemberBackend (lifecycle: Lifecycle): Promise<Backend>
   }]
   if (isStandalone) plugins.push(createFencingPlugin({ dataDir, member, shutdownSignal }))
   const access = { endpoints: [endpoint], ...files }
-  return { access, pki, settings, isStandalone, plugins, member: { dataDir, peerUrl, clientUrl, stopped } }
+  const savedSettings = await readSavedSettings(dataDir)
+  const served = { dataDir, peerUrl, clientUrl, stopped }
+  return { access, pki, settings, savedSettings, isStandalone, plugins, member: served }
 }

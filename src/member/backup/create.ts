@@ -6,9 +6,10 @@ import { hostname } from 'node:os'
 import { dirname } from 'node:path'
 import { Writable } from 'node:stream'
 import type { EtcdResult } from '../../admission/ports.ts'
+import { selectCopy } from '../../admission/rules/settings.ts'
+import type { SavedSettings } from '../../admission/rules/settings.ts'
 import { hexId, memberId } from '../../admission/rules/types.ts'
-import { parseStoredSettings } from '../../admission/state/codec.ts'
-import { SETTINGS_KEY } from '../../admission/state/stored-settings.ts'
+import { decodeSettings, resolveRecord, SETTINGS_READS } from '../../admission/state/stored-settings.ts'
 import { filterSettings } from '../../config/settings.ts'
 import type { Endpoint } from '../../etcd/client/endpoint.ts'
 import { withSnapshot } from '../../etcd/client/snapshot.ts'
@@ -34,6 +35,8 @@ const FLUSH_BYTES = 8 * 1024 ** 2
 export interface BackupSource extends EtcdOptions {
   /** Provides the CAs and the server list, if its member belongs to the same cluster as the endpoint. */
   readonly memberDir: string | undefined
+  /** This host's copies of the settings, in case etcd has lost them. */
+  readonly savedSettings?: readonly SavedSettings[] | undefined
 }
 
 /** A member and its cluster, as observed just before the snapshot. */
@@ -87,7 +90,7 @@ export async function streamBackup (
   for (const url of source.endpoints) {
     try {
       return await withEtcd({ ...source, endpoints: [url] }, async etcd => {
-        const state = await readState(etcd, source.memberDir, options.signal)
+        const state = await readState(etcd, source, options.signal)
         await options.beforeSnapshot?.(state)
         await streamArchive(destination, etcd.client.preferred(), state, options)
         return state
@@ -160,7 +163,7 @@ async function protectMemberDisk (file: FileHandle, memberDir: string): Promise<
 }
 
 async function readState (
-  etcd: EtcdConnection, memberDir: string | undefined, signal: AbortSignal
+  etcd: EtcdConnection, { memberDir, savedSettings = [] }: BackupSource, signal: AbortSignal
 ): Promise<SourceState> {
   const endpoint = etcd.client.preferred()
   const options = { timeoutMs: CALL_TIMEOUT_MS, signal }
@@ -170,11 +173,10 @@ async function readState (
     throw new LockkeeperError(message, { code: 'EtcdUnreachable' })
   }
   const { header, version, dbSize, errors } = unwrap(await endpoint.unary('Maintenance.Status', {}, options))
-  const reads = [{ op: 'get', key: SETTINGS_KEY }] as const
   // After a linearizable read, the member has applied every write that was acknowledged before the backup began.
-  const barrier = await etcd.store.txn({ compare: [], success: reads }, options)
+  const barrier = await etcd.store.txn({ compare: [], success: SETTINGS_READS }, options)
   const { members } = unwrap(await etcd.membership.readLocal(options))
-  const [[stored] = []] = unwrap(await etcd.store.readLocal(reads, options)).reads
+  const record = decodeSettings(unwrap(await etcd.store.readLocal(SETTINGS_READS, options)).reads)
   const clusterId = hexId(memberId(header.cluster_id))
   const { cas, ...local } = await readMemberDir(memberDir, clusterId)
   const manifest = {
@@ -184,7 +186,7 @@ async function readState (
     revision: String(barrier.ok ? barrier.value.revision : header.revision),
     etcdVersion: version,
     members: members.map(({ name, peerUrls }) => ({ name, peerUrls })),
-    settings: filterSettings(parseStoredSettings(stored?.value ?? '') ?? {}),
+    settings: filterSettings(resolveRecord(record, selectCopy(savedSettings, clusterId)).settings),
     ...local
   }
   const hasCorruptAlarm = errors.some(error => error.includes('CORRUPT'))

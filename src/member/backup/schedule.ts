@@ -12,7 +12,7 @@ import { formatSize } from '../../lib/size.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import { readFreeSpace, WAL_RESERVE_BYTES } from '../etcd/disk.ts'
-import { readClusterCache } from '../state/cluster-cache.ts'
+import { readClusterCache, readSavedSettings } from '../state/cluster-cache.ts'
 import { isActive, memberFilePath, readMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import type { SourceState } from './create.ts'
@@ -146,7 +146,8 @@ async function takeBackup (dataDir: string, member: ActiveMember, signal: AbortS
     await prune(state) // Lowering backup-keep must free up space even if this backup is skipped.
     await requireSpace(directory, state, member)
   }
-  const source = { ...await loadMemberOptions(member.etcd), memberDir: dataDir }
+  const savedSettings = await readSavedSettings(dataDir)
+  const source = { ...await loadMemberOptions(member.etcd), memberDir: dataDir, savedSettings }
   await prune(await withAtomicFile(path, async file => writeBackup(file, source, { signal, beforeSnapshot })))
   return path
 }

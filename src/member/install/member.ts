@@ -183,7 +183,7 @@ async function planEtcdService (
 ): Promise<ServicePlan> {
   const { dataDir, extraFlags, existing: { state, stored, willMoveAside }, program, etcd } = host
   const pendingFlags = stored !== undefined && isActive(state)
-    ? await asMemberOwner(dataDir, async () => listPendingFlags(state, extraFlags))
+    ? await asMemberOwner(dataDir, async () => listPendingFlags(dataDir, state, extraFlags))
     : []
   if (pendingFlags.length > 0) {
     onEvent({ kind: 'progress', message: `etcd must restart to apply: ${pendingFlags.join(', ')}` })

@@ -141,7 +141,7 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
     // Enable the service before editing k0s, so that the host has a join API even after a power failure in between.
     ...service.configure
   ]
-  if (k0sPlan === undefined) steps.push(...await importLocalSettings(view, etcd))
+  if (k0sPlan === undefined) steps.push(...await importLocalSettings(view, etcd, dataDir))
   else steps.push(...k0sPlan.steps, k0sPlan.verify)
   steps.push(...service.start, verifyServerStep(dataDir))
   return {

@@ -20,7 +20,7 @@ import { loadMemberOptions } from '../etcd/access.ts'
 import { confirmQuorum } from '../fencing/state.ts'
 import { leaveCluster } from '../join/leave.ts'
 import { memberCaFiles } from '../state/certificates.ts'
-import { readClusterCache } from '../state/cluster-cache.ts'
+import { readClusterCache, readSavedSettings } from '../state/cluster-cache.ts'
 import { isActive, readMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import type { PodContext } from './context.ts'
@@ -102,10 +102,11 @@ async function publishToken (
 
 async function storeChartSettings (context: PodContext, { store }: EtcdConnection): Promise<boolean> {
   const { 'etcd-san': serviceNames = '', ...flags } = listChartSettings(context)
+  const [copy] = await readSavedSettings(context.dataDir)
   const { ok } = await updateSettings(store, stored => {
     const names = new Set([...stored['etcd-san']?.split(',') ?? [], ...serviceNames.split(',')])
     return { ...stored, ...flags, 'etcd-san': [...names].join(',') }
-  })
+  }, copy)
   return ok
 }
 

@@ -6,17 +6,21 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { EtcdResult } from '../../admission/ports.ts'
+import { selectCopy } from '../../admission/rules/settings.ts'
+import type { SavedSettings } from '../../admission/rules/settings.ts'
+import type { SettingsVersion } from '../../admission/rules/types.ts'
 import { readClusterConfig } from '../../admission/state/stored-settings.ts'
 import type { ClusterConfig } from '../../admission/state/stored-settings.ts'
 import { filterSettings, hasTimingConflict, pickEtcdSettings, resolveSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
-import { BOOLEAN, jsonParser, STRINGS } from '../../lib/json.ts'
+import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRINGS } from '../../lib/json.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { MAX_FALLBACK_SERVERS } from '../../tokens/join-token.ts'
 import { listRegisteredUrls } from '../../tokens/servers.ts'
 import { lastGoodPath, readEnvFile } from './env-file.ts'
+import { readMemberFile } from './member-file.ts'
 import type { MemberFile } from './member-file.ts'
 
 export const CLUSTER_CACHE_FILE = 'cluster.json'
@@ -24,6 +28,8 @@ export const CLUSTER_CACHE_FILE = 'cluster.json'
 export interface ClusterCache {
   /** The settings as stored in etcd, without defaults. */
   readonly settings: Settings
+  /** Where and when the settings were stored. Unknown until the member first reads them from etcd. */
+  readonly origin?: Pick<SavedSettings, 'clusterId' | 'revision'> | undefined
   /** The servers that were running at the last update, followed by those that were known before. */
   readonly servers: readonly string[]
   /** A copy of the state file's field, for use if that file is lost. */
@@ -32,7 +38,14 @@ export interface ClusterCache {
 
 const parseCache = jsonParser({
   type: 'object',
-  properties: { settings: { type: 'object' }, servers: STRINGS, standalone: BOOLEAN },
+  properties: {
+    settings: { type: 'object' },
+    origin: {
+      type: 'object', properties: { clusterId: HEX_ID, revision: NUMBER }, required: ['clusterId', 'revision']
+    },
+    servers: STRINGS,
+    standalone: BOOLEAN
+  },
   required: ['settings', 'servers']
 })
 
@@ -42,10 +55,25 @@ const parseCache = jsonParser({
  */
 export async function readClusterCache (dataDir: string): Promise<ClusterCache> {
   const cache = await readJsonFile(join(dataDir, CLUSTER_CACHE_FILE), parseCache)
-  const { settings, servers, standalone } = cache ?? await recoverCache(dataDir)
+  const { settings, origin, servers, standalone } = cache ?? await recoverCache(dataDir)
   // The URLs come from etcd, where any client can write them, so an invalid one must not invalidate the settings.
   const validServers = servers.filter(isServerUrl).slice(0, MAX_FALLBACK_SERVERS)
-  return { settings: filterSettings({ ...settings }), servers: validServers, standalone }
+  return { settings: filterSettings({ ...settings }), origin, servers: validServers, standalone }
+}
+
+/** Returns a member's copy of the settings, or none if it is missing or unreadable. */
+export async function readSavedSettings (dataDir: string): Promise<SavedSettings[]> {
+  const cache = await readJsonFile(join(dataDir, CLUSTER_CACHE_FILE), parseCache).catch(() => undefined)
+  if (cache === undefined) return []
+  const { clusterId, revision = 0 } = { ...await readMemberFile(dataDir).catch(() => undefined), ...cache.origin }
+  return clusterId === undefined ? [] : [{ clusterId, revision, settings: filterSettings({ ...cache.settings }) }]
+}
+
+/** Like {@link readSavedSettings}, but ignores a copy from a cluster to which the member no longer belongs. */
+export async function readSettingsCopy (
+  dataDir: string, { clusterId = '' }: Pick<MemberFile, 'clusterId'>
+): Promise<SettingsVersion | undefined> {
+  return selectCopy(await readSavedSettings(dataDir), clusterId)
 }
 
 async function recoverCache (dataDir: string): Promise<ClusterCache> {
@@ -69,21 +97,26 @@ export async function writeClusterCache (dataDir: string, cache: ClusterCache): 
 }
 
 /**
- * Updates the cache from etcd. Needs no quorum.
+ * Updates the cache from etcd. Needs no quorum. Keeps the cached settings if etcd has lost them.
  * @throws Error if the file cannot be written, or etcd's CA cannot be read
  */
 export async function refreshClusterCache (
-  dataDir: string, { server, standalone, etcd }: MemberFile, { store }: EtcdConnection, timeoutMs: number
+  dataDir: string, member: MemberFile, { store }: EtcdConnection, timeoutMs: number
 ): Promise<EtcdResult<ClusterConfig>> {
-  const read = await readClusterConfig(store, timeoutMs)
+  const { server, standalone, etcd, clusterId } = member
+  const read = await readClusterConfig(store, timeoutMs, await readSettingsCopy(dataDir, member))
   if (!read.ok) return read
   const etcdCa = etcd?.ca === undefined ? undefined : await readFile(etcd.ca, 'utf8')
   const running = server === undefined ? [] : listRegisteredUrls(read.value.replicas, server.ca, etcdCa)
   // Keep the servers that are down, because they may be the first to return after an outage.
-  const { servers: previous } = await readClusterCache(dataDir)
-  const servers = [...new Set([...running, ...previous])]
+  const previous = await readClusterCache(dataDir)
+  const servers = [...new Set([...running, ...previous.servers])]
+  const { version } = read.value.settingsSource
+  // A standalone cluster always stores settings. If the cache is lost too, the last flags that worked are all it has.
+  const fallback = standalone === true ? previous.settings : {}
   await writeClusterCache(dataDir, {
-    settings: filterSettings(read.value.settings),
+    settings: filterSettings(version?.settings ?? fallback),
+    origin: version === undefined || clusterId === undefined ? undefined : { clusterId, revision: version.revision },
     servers: servers.slice(0, MAX_FALLBACK_SERVERS),
     standalone
   })

@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs'
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { hexId } from '../../admission/rules/types.ts'
-import { readClusterConfig, reportFlags } from '../../admission/state/stored-settings.ts'
+import { readClusterConfig, repairSettings, reportFlags } from '../../admission/state/stored-settings.ts'
 import { completeEtcdSettings, ETCD_SETTING_NAMES, pickEtcdSettings } from '../../config/settings.ts'
 import { withEtcd } from '../../etcd/connect.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
@@ -24,7 +24,7 @@ import { syncFenceState } from '../fencing/state.ts'
 import type { JoinEventListener } from '../join/events.ts'
 import { renewCertificate } from '../join/phases/certificates.ts'
 import { memberLeafFiles } from '../state/certificates.ts'
-import { refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
+import { readSettingsCopy, refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
 import { findRejoinCommand } from '../state/directory.ts'
 import { isActive, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
@@ -103,6 +103,9 @@ async function exchange (dataDir: string, member: ActiveMember, etcd: EtcdConnec
   const refreshed = await refreshClusterCache(dataDir, member, etcd, ETCD_TIMEOUT_MS)
   if (!refreshed.ok) return { etcdError: refreshed.failure.message }
   await syncFenceState(dataDir, member, etcd.store)
+  const { settingsSource } = refreshed.value
+  // A failure needs no handling here: the copy stays in force, `doctor` reports the loss, and the next sync retries.
+  if (settingsSource.kind === 'lost') await repairSettings(etcd.store, settingsSource.version)
   const { memberId, peerUrl, previousPeerUrl, runningFlags = {} } = member
   const list = await etcd.membership.readLocal({ timeoutMs: ETCD_TIMEOUT_MS })
   const members = list.ok ? list.value.members : []
@@ -182,12 +185,16 @@ async function readDelayMs (dataDir: string): Promise<number> {
 }
 
 /** Lists the etcd flags that would change if the member restarted now. Empty if the local etcd does not respond. */
-export async function listPendingFlags (member: ActiveMember, { values }: ExtraFlags): Promise<string[]> {
+export async function listPendingFlags (
+  dataDir: string, member: ActiveMember, { values }: ExtraFlags
+): Promise<string[]> {
   const { runningFlags } = member
+  const copy = await readSettingsCopy(dataDir, member)
   const read = await loadMemberOptions(member.etcd)
-    .then(async options => withEtcd(options, async ({ store }) => readClusterConfig(store, ETCD_TIMEOUT_MS)))
+    .then(async options => withEtcd(options, async ({ store }) => readClusterConfig(store, ETCD_TIMEOUT_MS, copy)))
     .catch(() => undefined) // The certificate is unreadable. A restart reissues it and fetches the settings.
   if (read?.ok !== true || runningFlags === undefined) return []
+  if (member.standalone === true && read.value.settingsSource.kind === 'unset') return []
   const overrides = Object.fromEntries(values)
   const flags = { ...selectSharedFlags(member, read.value.settings, overrides), ...overrides }
   const desired = completeEtcdSettings(pickEtcdSettings(flags))

@@ -1,5 +1,6 @@
-/** Tests how often the view cache reads from etcd. */
+/** Tests how often the view cache reads from etcd, and what it remembers. */
 import t from 'tap'
+import { updateSettings } from '../../../src/admission/state/stored-settings.ts'
 import { startViewCache } from '../../../src/admission/view.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import { createFakeCluster, insertLearner } from '../../support/fake-cluster.ts'
@@ -33,4 +34,15 @@ t.test('polls a new learner every 20 ms, and backs off to 250 ms if it does not 
   t.equal(await countRefreshes(200), 10)
   await countRefreshes(10_000)
   t.equal(await countRefreshes(10_000), 40)
+})
+
+t.test('keeps the settings in force after their key is deleted, but not those of another cluster', async t => {
+  const cluster = createFakeCluster([voter('m1')])
+  const views = startViewCache(cluster, [{ clusterId: 'dead', revision: 99, settings: { 'max-members': '9' } }])
+  t.teardown(views.close)
+  t.strictSame((await views.refresh())?.settings, {})
+  await updateSettings(cluster.store, () => ({ 'max-members': '3' }))
+  await views.refresh()
+  await cluster.store.txn({ compare: [], success: [{ op: 'delete', key: 'settings' }] }, { timeoutMs: 1_000 })
+  t.has(await views.refresh(), { settings: { 'max-members': '3' }, settingsSource: { kind: 'lost' } })
 })

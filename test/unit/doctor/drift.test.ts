@@ -1,5 +1,5 @@
 import t from 'tap'
-import { diagnoseDrift, diagnoseOverrides, findDrift } from '../../../src/doctor/drift.ts'
+import { diagnoseDrift, diagnoseLostSettings, diagnoseOverrides, findDrift } from '../../../src/doctor/drift.ts'
 
 const withQuotas = (...quotas: string[]): Parameters<typeof findDrift>[2] =>
   quotas.map((quota, index) => ({ name: `m${index + 1}`, flags: { 'quota-backend-bytes': quota } }))
@@ -23,4 +23,12 @@ t.test('warns about a server option only if it contradicts a cluster setting', a
   const findings = diagnoseOverrides({ 'max-members': '5', 'lock-ttl': '3s' },
     { 'max-members': '9', 'lock-ttl': '3s', 'start-timeout': '3m' })
   t.same(findings.map(({ message }) => /--[\w-]+/.exec(message)?.[0]), ['--max-members'])
+})
+
+t.test('reports lost settings, but not an attached cluster that has never had any', async t => {
+  const version = { settings: {}, revision: 1 }
+  t.match(diagnoseLostSettings({ kind: 'lost', version }, false), [{ code: 'SettingsLost', severity: 'warning' }])
+  t.match(diagnoseLostSettings({ kind: 'unset' }, true), [{ code: 'SettingsLost', severity: 'error' }])
+  t.same(diagnoseLostSettings({ kind: 'unset' }, false), [])
+  t.same(diagnoseLostSettings({ kind: 'stored', version }, true), [])
 })

@@ -1,8 +1,32 @@
 import t from 'tap'
-import { readFlagReports, reportFlags, updateSettings } from '../../../../src/admission/state/stored-settings.ts'
+import type { Store } from '../../../../src/admission/ports.ts'
+import type { SettingsVersion } from '../../../../src/admission/rules/types.ts'
+import {
+  readClusterConfig, readFlagReports, repairSettings, reportFlags, updateSettings
+} from '../../../../src/admission/state/stored-settings.ts'
 import { createMemoryStore } from '../../../support/memory-store.ts'
 
 const LOST = { kind: 'ambiguous', message: 'deadline exceeded' } as const
+
+async function write (store: Store, key: string, value?: string): Promise<void> {
+  const op = value === undefined ? { op: 'delete', key } as const : { op: 'put', key, value } as const
+  await store.txn({ compare: [], success: [op] }, { timeoutMs: 1_000 })
+}
+
+async function readStored (store: Store): Promise<SettingsVersion | undefined> {
+  const read = await readClusterConfig(store, 1_000)
+  return read.ok ? read.value.settingsSource.version : undefined
+}
+
+/** Stores two versions of the settings, and deletes the key. */
+async function loseSettings (store: Store): Promise<{ older: SettingsVersion, newer: SettingsVersion }> {
+  await updateSettings(store, () => ({ a: 'older' }))
+  const older = (await readStored(store))!
+  await updateSettings(store, () => ({ a: 'newer' }))
+  const newer = (await readStored(store))!
+  await write(store, 'settings')
+  return { older, newer }
+}
 
 t.test('concurrent updates of different settings are both kept', async t => {
   const store = createMemoryStore()
@@ -24,6 +48,44 @@ t.test('an update reports an unknown outcome if etcd becomes unreachable after t
     return failure && { failure }
   })
   t.same(await updateSettings(store, () => ({ a: '1' })), { ok: false, failure: LOST })
+})
+
+t.test('empty settings are stored, so that they differ from lost ones', async t => {
+  const store = createMemoryStore()
+  await updateSettings(store, () => ({}))
+  t.strictSame((await readStored(store))?.settings, {})
+})
+
+t.test('an update after the loss keeps the other settings', async t => {
+  const store = createMemoryStore()
+  const { newer } = await loseSettings(store)
+  await updateSettings(store, current => ({ ...current, b: '1' }), newer)
+  t.same((await readStored(store))?.settings, { a: 'newer', b: '1' })
+})
+
+t.test('the newest copy prevails, in whichever order the nodes write theirs back', async t => {
+  for (const order of [['older', 'newer', 'older'], ['newer', 'older']] as const) {
+    const store = createMemoryStore()
+    const copies = await loseSettings(store)
+    for (const name of order) await repairSettings(store, copies[name])
+    t.same(await readStored(store), copies.newer, order.join(', '))
+  }
+})
+
+t.test('a repair replaces a malformed record, but never one that an operator has written since', async t => {
+  const store = createMemoryStore()
+  const { older, newer } = await loseSettings(store)
+  await write(store, 'settings', 'garbage')
+  t.same(await repairSettings(store, older), { ok: true, value: true })
+  await Promise.all([repairSettings(store, newer), write(store, 'settings', '{}')])
+  t.same(await repairSettings(store, newer), { ok: true, value: false })
+  t.strictSame((await readStored(store))?.settings, {})
+})
+
+t.test('a copy with a revision from the future does not outrank later copies', async t => {
+  const store = createMemoryStore()
+  await repairSettings(store, { settings: { a: '1' }, revision: 1_000 })
+  t.has(await readStored(store), { revision: Number(store.keys()[0]!.modRevision) })
 })
 
 t.test('a member rewrites its report only if it has changed, and deletes those of former members', async t => {
