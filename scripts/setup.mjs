@@ -28,8 +28,7 @@ if (!existsSync('node_modules/.bin/lockkeeper')) symlinkSync('../../dist/lockkee
 const { ETCD_BINARY_VARIABLE, findEtcd } = await import('../src/member/etcd/binary.ts')
 const found = await findEtcd()
 const event = process.env['npm_lifecycle_event']
-const usesExistingEtcd = event === 'prestart' && (process.env['LOCKKEEPER_ETCD_ENDPOINTS'] ?? '') !== ''
-if (!found.ok && !usesExistingEtcd && event !== 'preexecutable' && event !== 'prebundle') {
+if (!found.ok && event !== 'preexecutable' && event !== 'prebundle') {
   // Never substitute a download for an explicitly configured binary.
   const isConfigured = (process.env[ETCD_BINARY_VARIABLE] ?? '') !== ''
   const { fetchEtcd } = await import('./fetch-etcd.ts')

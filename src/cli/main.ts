@@ -14,6 +14,8 @@ import { dropPrivilegesForNode } from './state-owner.ts'
 
 /** These commands drop privileges themselves, because they select a member directory or first need root. */
 const SELF_MANAGED_COMMANDS = ['join', 'leave', 'sync', 'unfence', 'issue', 'backup', 'fence', 'doctor']
+/** These commands create the state in --data-dir, instead of looking for existing state. */
+const NODE_COMMANDS = ['init', 'run', 'serve']
 /** These commands report errors and progress on stdout. Others print data there, such as a new token. */
 const REPORTING_COMMANDS = ['join', 'install', 'uninstall', 'restore', 'doctor']
 /** Any other command would use the credentials and addresses on a pod's volume, even if it is a copy. */
@@ -44,7 +46,7 @@ async function main (): Promise<void> {
       if (flags.dataDir === undefined) return
       dataDir = flags.dataDir
       if (SELF_MANAGED_COMMANDS.includes(command.name())) return
-      if (command.name() === 'serve' || command.name() === 'run') {
+      if (NODE_COMMANDS.includes(command.name())) {
         dropPrivilegesFor(serverFilePath(dataDir))
         return
       }

@@ -16,7 +16,7 @@ interface MemberSelector {
 
 /**
  * Returns the directory of an existing member, and drops root privileges to its owner. Without options, selects the
- * only joiner on this host. If there are no joiners, selects the member of etcd.service or of `lockkeeper serve`.
+ * only joiner on this host. If there are no joiners, selects the member of etcd.service or of `lockkeeper run`.
  * @throws MemberUsageError if this host has several joiners and none is selected
  */
 export async function selectMemberDir ({ name, dataDir }: MemberSelector): Promise<string> {

@@ -1,4 +1,4 @@
-/** Reads what `join`, `serve` and `install member` take besides options: the join token and the etcd flags. */
+/** Reads what the commands for a member take besides options: the join token and the etcd flags. */
 import { Command } from 'commander'
 import type { JoinFlags } from '../config/options.ts'
 import { readOptionFile } from '../etcd/client/credentials.ts'
@@ -17,13 +17,18 @@ export interface Operands {
  * @throws MemberUsageError if more than one argument precedes `--`
  */
 export function parseOperands (command: Command): Operands {
-  const separatorIndex = process.argv.indexOf('--')
-  const etcdFlags = separatorIndex === -1 ? [] : process.argv.slice(separatorIndex + 1)
+  const etcdFlags = listTrailingArgs()
   const [tokenArgument, ...excess] = command.args.slice(0, command.args.length - etcdFlags.length)
   if (excess.length > 0) {
     throw new MemberUsageError('MultipleTokens', 'too many arguments: expected one token. Put etcd flags after --')
   }
   return { tokenArgument, etcdFlags: [...command.opts<JoinFlags>().etcdFlags ?? [], ...etcdFlags] }
+}
+
+/** Returns the arguments that follow `--`. */
+export function listTrailingArgs (): string[] {
+  const separatorIndex = process.argv.indexOf('--')
+  return separatorIndex === -1 ? [] : process.argv.slice(separatorIndex + 1)
 }
 
 /**

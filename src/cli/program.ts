@@ -17,6 +17,7 @@ const MEMBER_COMMANDS: CommandLoaders = {
 }
 
 const COMMANDS: CommandLoaders = {
+  init: async () => (await import('./commands/init.ts')).initCommand(),
   run: async () => (await import('./commands/run.ts')).runCommand(),
   serve: async () => (await import('./commands/serve.ts')).serveCommand(),
   join: async () => (await import('./commands/join.ts')).joinCommand(),
@@ -38,14 +39,39 @@ const COMMANDS: CommandLoaders = {
   defrag: async () => (await import('./commands/defrag.ts')).defragCommand()
 }
 
+/** The headings in the help. Commands that are not listed here come last. */
+const HELP_GROUPS: Readonly<Record<string, readonly string[]>> = {
+  'Set up a node in the foreground:': ['init', 'run', 'serve', 'join', 'leave'],
+  'Set up a node with systemd:': ['install', 'uninstall']
+}
+const OTHER_COMMANDS_HEADING = 'Operate a cluster:'
+
+const COMMAND_GUIDE = `
+Which command do I need?
+  To try Lockkeeper on this machine     run --dev
+  To create a new cluster               init (once, on one node), then run
+  To add a node, with its own join API  run --token-file -
+  To add only an etcd member            join --token-file -
+  To add only the join API to an etcd   serve --etcd-endpoints URLS, or --k0s
+
+With systemd, \`install member\` and \`install server\` set these up as services.
+`
+
 /** Creates the program with the command that `args` select. If they select none, it has all commands. */
 export async function loadProgram (args: readonly string[] = []): Promise<Command> {
   const program = new Command('lockkeeper')
     .description('Admits controllers to an etcd cluster one at a time.')
     .version(VERSION)
     .configureHelp({ showGlobalOptions: true })
+    .commandsGroup(OTHER_COMMANDS_HEADING)
+    .helpCommand(true)
+    .addHelpText('after', COMMAND_GUIDE)
   if (args[0] === '--version' || args[0] === '-V') return program
-  return addCommands(program, COMMANDS, args)
+  await addCommands(program, COMMANDS, args)
+  for (const [heading, names] of Object.entries(HELP_GROUPS)) {
+    for (const command of program.commands.filter(each => names.includes(each.name()))) command.helpGroup(heading)
+  }
+  return program
 }
 
 function memberCommand (): Command {

@@ -13,8 +13,7 @@ import { applyConfig } from './config-file.ts'
 
 /** Options that the unit files already set, that the installer redefines, or that make no sense for a service. */
 const EXCLUDED_OPTIONS = [
-  'data-dir', 'log-format', 'timeout', 'etcd-env-file', 'check', 'json', 'init', 'member-dir', 'etcd-binary',
-  'move-aside'
+  'data-dir', 'log-format', 'timeout', 'etcd-env-file', 'check', 'json', 'member-dir', 'etcd-binary', 'move-aside'
 ]
 
 /**

@@ -43,15 +43,21 @@ export interface ServeFlags extends ClusterFlags {
   readonly etcdPeerCert?: string
   readonly etcdPeerKey?: string
   readonly memberDir?: string
-  readonly init?: true
-  /** The remaining fields apply to the member that the server bootstraps and runs. */
-  readonly name?: string
-  readonly peerUrl?: string
+}
+
+/** Flags of a node that runs its own member. */
+export interface NodeFlags extends ServeFlags, Pick<JoinFlags, 'name' | 'peerUrl'> {
   readonly etcdFlags: readonly string[]
 }
 
+/** Flags of `lockkeeper init`, besides the cluster settings. */
+export type InitFlags =
+  Pick<NodeFlags, 'dataDir' | 'listen' | 'name' | 'peerUrl' | 'pkiDir' | 'externalUrl' | 'etcdFlags'>
+
 /** Flags of `lockkeeper run`. */
-export type RunFlags = ServeFlags & Pick<JoinFlags, 'tokenFile' | 'moveAside'>
+export interface RunFlags extends NodeFlags, Pick<JoinFlags, 'tokenFile' | 'moveAside'> {
+  readonly dev?: true
+}
 
 /** Flags of `lockkeeper join`. */
 export interface JoinFlags {
@@ -74,10 +80,13 @@ export interface JoinFlags {
 
 type Environment = Readonly<Record<string, string | undefined>>
 
+/** The default of --listen with `run --dev`. */
+export const DEV_LISTEN = '127.0.0.1:9443'
+const NODE_LISTEN = ':9443'
+
 const HOUR_MS = 3_600_000
 const EXISTING_CLUSTER_HEADING = 'Options for an existing etcd cluster:'
-const SETTINGS_HEADING = 'Cluster settings (stored in etcd at bootstrap; afterwards, overrides for this server):'
-const MEMBER_HEADING = 'Options for a standalone cluster:'
+const SETTINGS_HEADING = 'Cluster settings (overrides for this server; see also `lockkeeper settings`):'
 
 /** Returns the --config option. */
 export function configOption (): Option {
@@ -137,14 +146,7 @@ export function serveOptions (): Option[] {
       option('--etcd-peer-cert <file>', 'client certificate for etcd peer ports (default: --etcd-cert)', path),
       option('--etcd-peer-key <file>', 'private key for --etcd-peer-cert', path)
     ]),
-    ...helpGroup(MEMBER_HEADING, [
-      new Option('--init', 'bootstrap a cluster if this host has no member; implied if --listen is on loopback')
-        .conflicts(['etcdEndpoints', 'k0s', 'memberDir']),
-      option('--name <name>', 'name of the first member (default: the host name, or "lockkeeper" on loopback)',
-        anyText),
-      option('--peer-url <url>', 'peer URL of the first member (default: derived from --listen)', peerUrl),
-      option('--member-dir <dir>', 'serve the member in this directory, and never bootstrap (default: detected)', path)
-    ]),
+    option('--member-dir <dir>', 'serve the member in this directory (default: detected)', path),
     ...helpGroup(SETTINGS_HEADING, [externalUrl, ...Object.values(settings)])
   ]
 }
@@ -225,13 +227,26 @@ export function joinOptions (): Option[] {
   ]
 }
 
+/** Returns the options of `lockkeeper init`. `run` has them all, so one environment or config file serves both. */
+export function initOptions (): Option[] {
+  return [
+    dataDirOption(),
+    option('--listen <host:port>', 'address on which `run` will serve the HTTPS API', listenAddress, NODE_LISTEN),
+    option('--name <name>', 'name of the first member (default: the host name, or "lockkeeper" on loopback)', anyText),
+    option('--peer-url <url>', 'peer URL of the first member (default: the address of --listen, or of this host)',
+      peerUrl),
+    option('--pki-dir <dir>', 'directory with existing CAs to use (default: generate them)', path),
+    ...helpGroup('Cluster settings (stored in etcd; see also `lockkeeper settings`):', Object.values(settingOptions()))
+  ]
+}
+
 /** Returns the options of `lockkeeper run`: those of `serve` and `join` that apply to a standalone node. */
 export function runOptions (): Option[] {
-  const attachedOnly = /^(k0s|etcd-.*|kubeconfig|member-dir|listen|init|name|peer-url)$/
+  const attachedOnly = /^(k0s|etcd-.*|kubeconfig|member-dir|listen)$/
   return [
-    new Option('--init', 'bootstrap a cluster if this host has no member').conflicts('tokenFile'),
+    new Option('--dev', `for development: stay on loopback (${DEV_LISTEN}), and create a cluster if there is none`),
     ...joinOptions().filter(option => ['name', 'peer-url', 'token-file', 'move-aside'].includes(option.name())),
-    option('--listen <host:port>', 'listen address of the HTTPS API', listenAddress, ':9443'),
+    option('--listen <host:port>', 'listen address of the HTTPS API', listenAddress, NODE_LISTEN),
     ...serveOptions().filter(option => !attachedOnly.test(option.name()))
   ]
 }

@@ -73,7 +73,7 @@ export function diagnoseNat (
 export function diagnoseExit (error: string, command: MemberCommand): Finding {
   const restart = command === 'install member'
     ? 'Fix the cause, then run `systemctl restart etcd`. For the full log, run `journalctl -u etcd`.'
-    : 'Fix the cause, then run `lockkeeper run`, `join` or `serve` again, with the same options.'
+    : 'Fix the cause, then run `lockkeeper run` or `join` again, with the same options.'
   return errorFinding(
     'EtcdExited',
     `etcd is not running on this host. Last error: ${error.replace(/\s+/g, ' ').slice(0, MAX_EXIT_MESSAGE_LENGTH)}`,

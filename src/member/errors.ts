@@ -28,7 +28,6 @@ export type MemberUsageCode =
   | 'MemberRunning' // An etcd is running on data that would be moved aside or adopted.
   | 'MemberHealthy' // --rejoin was used on a voter whose cluster is working.
   | 'MemberAmbiguous' // `leave` found several members on this host.
-  | 'InitRequired' // `serve` found no member, and may not bootstrap a cluster without --init.
   | 'DataExists' // --check was run on a data directory that already holds a member.
   | 'DataUnidentified' // The etcd data does not identify its member.
   | 'DataForeign' // The etcd data belongs to a different cluster than the token.

@@ -31,11 +31,8 @@ export interface BackendMember {
   readonly dataDir: string
   readonly peerUrl: string
   readonly clientUrl: string
-  /**
-   * Settles when the server must stop. If this process runs the member, resolves once it has left the cluster, and
-   * rejects if it fails. Otherwise rejects if the member has changed in a way that requires the server to restart.
-   */
-  readonly stopped: Promise<void>
+  /** Rejects if the member has changed in a way that requires the server to restart. Resolves at shutdown. */
+  readonly changed: Promise<void>
 }
 
 /** Returns the backend for an etcd that another tool runs (`--etcd-endpoints`). */

@@ -52,14 +52,14 @@ export interface RunningServer {
   readonly etcdEndpoints: readonly string[]
   /** Set if etcd was unavailable at startup. */
   readonly etcdFinding: Finding | undefined
-  /** See `BackendMember.stopped`. Undefined with --etcd-endpoints. */
-  readonly memberStopped: Promise<void> | undefined
-  /** Responds to held requests and revokes the server's leases within two seconds. Then stops its member, if any. */
+  /** See `BackendMember.changed`. Undefined with --etcd-endpoints. */
+  readonly memberChanged: Promise<void> | undefined
+  /** Responds to held requests and revokes the server's leases within two seconds. */
   close: () => Promise<void>
 }
 
 export interface ServerOptions extends Pick<Lifecycle, 'flags' | 'logger' | 'startupSignal'> {
-  /** Opens the cluster to serve. This may start an etcd member. */
+  /** Opens the cluster to serve. */
   readonly openBackend: (lifecycle: Lifecycle) => Promise<Backend>
 }
 
@@ -76,7 +76,6 @@ export async function startServer (options: ServerOptions): Promise<RunningServe
   const metrics = createMetrics()
   onClose(metrics.close)
   try {
-    // Check the port first, so that a conflict does not leave a new cluster behind.
     const bindAddress = await checkListenAddress(flags)
     const lifecycle = { flags, logger, startupSignal, shutdownSignal: shutdown.signal, onClose }
     const backend = await openBackend(lifecycle)
@@ -151,7 +150,7 @@ async function startComponents (
     hasEtcdCaKey: pki.etcdCa !== undefined,
     etcdEndpoints: member === undefined ? access.endpoints : [member.clientUrl],
     etcdFinding: outage && unavailableFinding(outage),
-    memberStopped: member?.stopped
+    memberChanged: member?.changed
   }
 }
 

@@ -25,9 +25,9 @@ const CONNECT_GRACE_MS = 20_000
 /** How long an eviction continues to be reported. */
 const EVICTION_REPORT_MS = 3_600_000
 
-/** With other options, `serve` might not find the cluster, and bootstrap a new one. */
-export const START_SERVER = 'Run `systemctl start lockkeeper`, or `lockkeeper serve` with its usual options. ' +
-  'A pod starts its server by itself, and logs why it cannot'
+/** With other options, the server might not find the cluster. */
+export const START_SERVER = 'Run `systemctl start lockkeeper`, or `lockkeeper run` or `serve` with its usual ' +
+  'options. A pod starts its server by itself, and logs why it cannot'
 
 const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
   NOSPACE: 'The database is full, so etcd rejects writes. Run `lockkeeper defrag` to make room and clear the alarm.',

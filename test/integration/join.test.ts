@@ -73,7 +73,7 @@ t.test('joins the existing cluster after a failed start left a database but no W
   t.has(await joiner.waitForEvent('voter'), { node: 'm2', members: 2 })
 })
 
-t.test('a server that lost its disk refuses to bootstrap when a former peer contacts it', async t => {
+t.test('a node that lost its disk refuses to bootstrap when a former peer contacts it', async t => {
   const server = await startServer(t)
   await startVoter(t, `--data-dir=${await temporaryDirectory(t)}`, '--name=m2', await createJoinToken(server))
   const peerUrl = await readFirstPeerUrl(server)
@@ -82,6 +82,6 @@ t.test('a server that lost its disk refuses to bootstrap when a former peer cont
 
   // A real host would reuse the standard peer port. The test's port is random, so it must be given again.
   const flags = [`--data-dir=${server.dataDir}`, '--listen=127.0.0.1:0', `--peer-url=${peerUrl}`]
-  const result = await lockkeeper('serve', ...flags)
-  t.match(result, { code: 1, stderr: `--name lockkeeper --peer-url ${peerUrl} --token-file -` })
+  const result = await lockkeeper('run', '--dev', ...flags)
+  t.match(result, { code: 3, stderr: `--name lockkeeper --peer-url ${peerUrl} --token-file -` })
 })

@@ -1,8 +1,9 @@
-/** Checks `lockkeeper run`, and the bootstrap of a pod against an in-memory Kubernetes API. */
+/** Checks `lockkeeper init` and `run`, and the bootstrap of a pod against an in-memory Kubernetes API. */
 import { existsSync } from 'node:fs'
-import { writeFile } from 'node:fs/promises'
+import { readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import type { InitOutput } from '../../src/cli/commands/init.ts'
 import { findFreePort } from '../../src/lib/free-port.ts'
 import { VOLUME_ID_FILE } from '../../src/member/kubernetes/volume.ts'
 import { readDataIds } from '../../src/member/state/directory.ts'
@@ -12,15 +13,23 @@ import { freeUrl } from '../support/free-url.ts'
 import { lockkeeper, startCommand, temporaryDirectory } from '../support/server.ts'
 import type { StatusOutput } from '../support/server.ts'
 
-t.test('`run` bootstraps or joins, serves the API, and restarts without --init or a token', async t => {
+t.test('only `init` creates a cluster; `run` starts or joins it, and restarts without a token', async t => {
   const [first, second] = [await temporaryDirectory(t), await temporaryDirectory(t)]
   const listFlags = async (name: string, dataDir: string): Promise<string[]> => [
-    'run', `--name=${name}`, `--data-dir=${dataDir}`, `--listen=127.0.0.1:${await findFreePort()}`,
+    `--name=${name}`, `--data-dir=${dataDir}`, `--listen=127.0.0.1:${await findFreePort()}`,
     `--peer-url=${await freeUrl('https')}`
   ]
-  const [firstFlags, secondFlags] = [await listFlags('a', first), await listFlags('b', second)]
-  t.match(await lockkeeper(...firstFlags), { code: 2, stderr: 'token is required' }, 'never bootstraps unasked')
-  await startCommand(t, [...firstFlags, '--init']).waitForLog({ event: 'ready' })
+  const [firstFlags, secondFlags] = [await listFlags('a', first), ['run', ...await listFlags('b', second)]]
+  const init = await lockkeeper('init', '--json', ...firstFlags, '--max-members=5', '--', '--metrics=extensive')
+  const { created, clusterId, runCommand } = JSON.parse(init.stdout) as InitOutput
+  t.ok(created)
+  t.match(runCommand, / run --data-dir \S+ --listen 127\.0\.0\.1:\d+ -- --metrics=extensive$/)
+  const node = startCommand(t, runCommand.slice(runCommand.indexOf(' run ') + 1).split(' '))
+  await node.waitFor('the next command', () => /token create .*\| .* join/.exec(node.stdout())?.[0])
+
+  const rerun = await lockkeeper('init', '--json', ...firstFlags, '--max-members=3')
+  t.match(rerun, { code: 0, stderr: 'settings set max-members=3' })
+  t.has(JSON.parse(rerun.stdout), { created: false, clusterId })
 
   const tokenFile = join(second, 'token')
   await writeFile(tokenFile, (await lockkeeper('token', 'create', `--data-dir=${first}`)).stdout)
@@ -31,6 +40,20 @@ t.test('`run` bootstraps or joins, serves the API, and restarts without --init o
   await startCommand(t, [...secondFlags, '--log-level=debug']).waitForLog({ event: 'member-voter' })
   const status = JSON.parse((await lockkeeper('status', '--json', `--data-dir=${second}`)).stdout) as StatusOutput
   t.same(status.members.map(({ name, role }) => `${name} ${role}`).sort(), ['a voter', 'b voter'])
+  t.equal(status.admission.policy.maxMembers, 5)
+
+  await node.stop()
+  await rm(join(first, 'member'), { recursive: true })
+  t.match(await lockkeeper('init', ...firstFlags), { code: 3, stderr: `run --data-dir ${first} --token-file -` })
+})
+
+t.test('`run` and `serve` leave an empty node empty, and say what to do', async t => {
+  const dataDir = await temporaryDirectory(t)
+  const flags = [`--data-dir=${dataDir}`, '--listen=127.0.0.1:0']
+  t.match(await lockkeeper('serve', ...flags), { code: 2, stderr: /--etcd-endpoints.*`lockkeeper init`/ })
+  t.same(await readdir(dataDir), [])
+  t.match(await lockkeeper('run', ...flags), { code: 2, stderr: /--token-file -.*`lockkeeper init`/ })
+  t.equal(await readDataIds(join(dataDir, 'member')), undefined)
 })
 
 t.test('doctor tells a host that has lost its data how to rejoin', async t => {

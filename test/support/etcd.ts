@@ -103,7 +103,7 @@ export interface TestCluster {
 const PEER_TIMEOUT_LOG =
   /cannot fetch cluster info from peer urls|could not retrieve cluster information from the given URLs/
 
-/** Returns the path of the etcd binary that `lockkeeper serve` would use. */
+/** Returns the path of the etcd binary that `lockkeeper run` would use. */
 export async function findTestEtcd (): Promise<string> {
   const result = await findEtcd()
   if (!result.ok) throw new Error(result.message)

@@ -220,6 +220,8 @@ export async function sendRequest (
 }
 
 export interface ServerOptions {
+  /** Default: `serve` if `flags` select an existing etcd or member, and otherwise `run --dev`. */
+  readonly command?: 'serve' | 'run' | 'run --dev'
   /** Default: a temporary directory. */
   readonly dataDir?: string
   /** Default: a free port. */
@@ -234,14 +236,18 @@ export interface TestServer extends Command {
   request: (method: string, path: string, token?: string, body?: object) => Promise<HttpResponse>
 }
 
-/** Starts `lockkeeper serve` and waits until it is ready. */
+/** Starts a server, by default with a new one-member cluster, and waits until it is ready. */
 export async function startServer (t: Teardown, options: ServerOptions = {}): Promise<TestServer> {
   const dataDir = options.dataDir ?? await temporaryDirectory(t)
   const port = options.port ?? await findFreePort()
+  const { flags = [] } = options
+  const isAttached = flags.some(flag => /^--(etcd-endpoints|member-dir)=/.test(flag))
+  const command = options.command ?? (isAttached ? 'serve' : 'run --dev')
   // The first member prefers port 2380. A concurrent test could bind it while this server is down and prevent its
   // restart, so use a random port.
-  const peerFlags = options.dataDir === undefined ? [`--peer-url=${await freeUrl('https')}`] : []
-  const args = ['serve', `--listen=127.0.0.1:${port}`, `--data-dir=${dataDir}`, ...peerFlags, ...options.flags ?? []]
+  const isNewCluster = command === 'run --dev' && options.dataDir === undefined
+  const peerFlags = isNewCluster ? [`--peer-url=${await freeUrl('https')}`] : []
+  const args = [...command.split(' '), `--listen=127.0.0.1:${port}`, `--data-dir=${dataDir}`, ...peerFlags, ...flags]
   const server: TestServer = {
     ...startCommand(t, args),
     dataDir,
@@ -254,7 +260,7 @@ export async function startServer (t: Teardown, options: ServerOptions = {}): Pr
   return server
 }
 
-/** Returns the peer URL of the member that the server bootstrapped. */
+/** Returns the peer URL of the member that `run --dev` bootstrapped. */
 export async function readFirstPeerUrl ({ dataDir }: TestServer): Promise<string> {
   return (JSON.parse(await readFile(join(dataDir, 'member', 'member.json'), 'utf8')) as { peerUrl: string }).peerUrl
 }

@@ -76,8 +76,7 @@ Examples:
   lockkeeper install server --k0s --dry-run
   lockkeeper install server --etcd-endpoints http://127.0.0.1:2379
 `)
-  // These options apply only to a member that `serve` bootstraps.
-  const options = serveOptions().filter(option => !['name', 'peer-url'].includes(option.name()))
+  const options = serveOptions()
   const listen = options.find(option => option.name() === 'listen')
   listen?.default(listen.defaultValue, SERVICE_LISTEN)
   const getGivenOptions = addServiceOptions(command, options)
@@ -91,7 +90,7 @@ async function parseServeFlags (config: ServiceConfig): Promise<ServeFlags> {
   const service = await parseServiceOptions('server', config)
   await applyK0sDefaults(service)
   setOptionIfUnset(service, 'listen', SERVICE_LISTEN, 'env')
-  return { ...service.opts<ServeFlags>(), etcdFlags: [] }
+  return service.opts<ServeFlags>()
 }
 
 /** Returns a member's config, and its options as the service will parse them. */

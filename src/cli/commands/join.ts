@@ -19,7 +19,7 @@ import { createProgressPrinter, printErrorEvent } from '../output/progress.ts'
 /** Creates the `join` command. */
 export function joinCommand (): Command {
   const command = new Command('join')
-    .summary('join this host to an existing etcd cluster')
+    .summary('join an existing cluster, and run only an etcd member')
     .description('Requests a membership from the join server, waits to be admitted, and runs etcd as a member of the ' +
       'existing cluster. This command never bootstraps a cluster. ' +
       'Run it again to restart the member; a restart needs neither a token nor the server.')

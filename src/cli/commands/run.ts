@@ -1,35 +1,50 @@
 /** The `lockkeeper run` command. */
 import { Command } from 'commander'
-import { runOptions } from '../../config/options.ts'
+import { DEV_LISTEN, runOptions } from '../../config/options.ts'
 import type { RunFlags } from '../../config/options.ts'
 import { EXIT, UsageError } from '../../lib/errors.ts'
+import type { Logger } from '../../lib/logger.ts'
 import { onInterrupt } from '../../lib/signals.ts'
-import type { NodeOptions } from '../../member/backend/node.ts'
+import { findExposedAddress } from '../../member/bootstrap/dev.ts'
+import { MemberUsageError } from '../../member/errors.ts'
+import { hasWal } from '../../member/etcd/data-dir.ts'
 import { findPod } from '../../member/kubernetes/pod.ts'
+import { joinCommandFor } from '../../member/remediation.ts'
+import { findEtcdDataDir } from '../../member/state/directory.ts'
+import { readTrustedMember, serverMemberDir } from '../../member/state/discovery.ts'
+import { checkListenAddress } from '../../server/address.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
+import { setOptionIfUnset } from '../config-file.ts'
 import { parseOperands, readToken } from '../operands.ts'
 import { withOptions } from '../options.ts'
+import { buildBanner } from '../output/banner.ts'
+
+/** The banner should describe a working cluster, but a restarted member may be waiting for peers that are down. */
+const LEADER_TIMEOUT_MS = 10_000
 
 /** Creates the `run` command. */
 export function runCommand (): Command {
   const command = new Command('run')
-    .summary('run a whole node in the foreground: an etcd member and the join API')
-    .description('Runs a node of a standalone cluster without systemd. The first start needs --init to bootstrap a ' +
-      'cluster, or a token to join one; later starts need neither. Runs etcd as a child process, serves the join ' +
-      'API if the token granted the CA keys, renews certificates and takes the scheduled backups.')
+    .summary('run a whole node: an etcd member and the join API')
+    .description('Runs a node of a standalone cluster without systemd. The first start needs a token to join a ' +
+      'cluster, unless `lockkeeper init` has created one here; later starts need none. Runs etcd as a child process, ' +
+      'serves the join API if the node has the CA keys, renews certificates and takes the scheduled backups. ' +
+      'Never creates a cluster, except on loopback with --dev.')
     .usage('[options] [-- etcd flags]')
     .allowExcessArguments()
     .addHelpText('after', `
 Examples:
-  lockkeeper run --init
-  lockkeeper run --token-file - --peer-url https://node-2.example.com:2380
   lockkeeper run
+  lockkeeper run --token-file - --peer-url https://node-2.example.com:2380
+  lockkeeper run --dev
 `)
-  return withOptions(command, runOptions()).action(async (flags: Omit<RunFlags, 'etcdFlags'>) => {
+  return withOptions(command, runOptions()).action(async () => {
     const { tokenArgument, etcdFlags } = parseOperands(command)
     if (tokenArgument !== undefined) throw new UsageError('`run` takes no arguments. Use --token-file for the token')
+    if (command.opts<RunFlags>().dev === true) setOptionIfUnset(command, 'listen', DEV_LISTEN, 'implied')
     const shutdown = new AbortController()
     onInterrupt(() => { shutdown.abort() })
-    await run({ ...flags, etcdFlags }, shutdown.signal).catch((error: unknown) => {
+    await run({ ...command.opts<RunFlags>(), etcdFlags }, shutdown.signal).catch((error: unknown) => {
       if (!shutdown.signal.aborted) throw error
     })
     // etcd has stopped. Calls that still wait for it, or for Kubernetes, must not delay the exit.
@@ -41,11 +56,66 @@ async function run (flags: RunFlags, signal: AbortSignal): Promise<void> {
   // Import lazily, so that the help and usage errors appear without first loading Fastify.
   const { createLogger } = await import('../../lib/logger.ts')
   const logger = createLogger(flags.logLevel, flags.logFormat)
+  if (flags.dev === true) await prepareDevNode(flags, logger, signal)
   const pod = findPod()
   if (pod !== undefined) return (await import('../../member/kubernetes/run.ts')).runPod({ pod, flags, logger, signal })
 
-  const { runNode, bootstrapUnlessMember } = await import('../../member/backend/node.ts')
-  if (flags.init === true) await bootstrapUnlessMember({ flags, logger, startupSignal: signal })
-  const token: NodeOptions['token'] = async () => readToken(undefined, flags.tokenFile, signal)
-  await runNode({ flags, logger, signal, token, moveAside: flags.moveAside })
+  const { runNode } = await import('../../member/backend/node.ts')
+  // etcd's log is useful in a service's journal, but on a terminal it would bury the banner.
+  const isInteractive = flags.dev === true || process.stderr.isTTY
+  const etcdLogger = logger.child({ from: 'etcd' })
+  await runNode({
+    flags,
+    logger,
+    signal,
+    token: async () => readNodeToken(flags, signal),
+    moveAside: flags.moveAside,
+    leaderTimeoutMs: LEADER_TIMEOUT_MS,
+    onEtcdLine: isInteractive ? line => { etcdLogger.debug(line) } : undefined,
+    onServerStarted: async server => { process.stdout.write(await buildBanner(server, flags, 'run')) }
+  })
+}
+
+async function readNodeToken (flags: RunFlags, signal: AbortSignal): Promise<JoinToken> {
+  const memberDir = serverMemberDir(flags.dataDir)
+  if (hasToken(flags) || hasWal(findEtcdDataDir(memberDir))) return readToken(undefined, flags.tokenFile, signal)
+  throw new MemberUsageError('TokenMissing', `cannot run this node: ${memberDir} has no etcd data, and no token was ` +
+    'given. To join a cluster, or to rejoin it after losing the disk, run `lockkeeper token create` on another node ' +
+    'and pass the token with `--token-file -`. Only for the first node of a new cluster, run `lockkeeper init` once, ' +
+    'with the same --data-dir')
+}
+
+function hasToken ({ tokenFile }: RunFlags): boolean {
+  return (tokenFile ?? process.env['LOCKKEEPER_TOKEN']) !== undefined
+}
+
+/** Bootstraps a cluster on loopback, unless the node already has its member. */
+async function prepareDevNode (flags: RunFlags, logger: Logger, signal: AbortSignal): Promise<void> {
+  const blocker = await findDevBlocker(flags)
+  if (blocker !== undefined) throw new UsageError(`cannot use --dev: ${blocker}`)
+  // Without --dev, the server would keep retrying while the member runs.
+  await checkListenAddress(flags)
+  const { initNode } = await import('../../member/bootstrap/init.ts')
+  await initNode({
+    flags,
+    joinCommand: joinCommandFor(serverMemberDir(flags.dataDir)),
+    signal,
+    onPreflight ({ name, peerUrl }) {
+      logger.info({ event: 'bootstrapping', node: name, peerUrl }, 'preparing to bootstrap a cluster')
+    }
+  })
+}
+
+async function findDevBlocker (flags: RunFlags): Promise<string | undefined> {
+  if (findPod() !== undefined) return 'this is a pod of the Helm chart, whose pods create their cluster by themselves'
+  if (hasToken(flags)) return 'it creates a cluster, and a token joins one. Omit --dev, or the token (LOCKKEEPER_TOKEN)'
+  if (process.env['LOCKKEEPER_ETCD_ENDPOINTS'] !== undefined) {
+    return 'it runs its own etcd, but LOCKKEEPER_ETCD_ENDPOINTS is set. To serve that cluster, run `lockkeeper serve`'
+  }
+  const { listen, peerUrl, etcdFlags } = flags
+  const member = await readTrustedMember(serverMemberDir(flags.dataDir))
+  const exposed = findExposedAddress({ listenHost: listen.host, peerUrl, memberPeerUrl: member?.peerUrl, etcdFlags })
+  if (exposed === undefined) return undefined
+  return `it is limited to loopback addresses such as 127.0.0.1, but ${exposed}. For a node that other hosts can ` +
+    'reach, omit --dev, and run `lockkeeper init` first if there is no cluster yet'
 }

@@ -20,12 +20,12 @@ import { requestSync } from '../sync/sync.ts'
 import { openLocalMember } from './local-member.ts'
 
 /**
- * Returns the backend for the member on this host. See {@link openLocalMember} for how it is found or started.
+ * Returns the backend for the member on this host. See {@link openLocalMember} for how it is found.
  * @throws LockkeeperError with the code `CaKeysMissing` if a standalone member does not have the CA keys
  */
 export async function openMemberBackend (lifecycle: Lifecycle): Promise<Backend> {
   const { flags, logger, shutdownSignal } = lifecycle
-  const { dataDir, member, stopped } = await openLocalMember(lifecycle)
+  const { dataDir, member, changed } = await openLocalMember(lifecycle)
   const { etcd: { endpoint, ...files }, standalone: isStandalone = false, peerUrl, clientUrl } = member
   const cas = isStandalone || flags.pkiDir === undefined ? findMemberCas(dataDir) : undefined
   // A generated CA would split the servers into two groups, whose tokens do not work with each other.
@@ -48,6 +48,6 @@ export async function openMemberBackend (lifecycle: Lifecycle): Promise<Backend>
   if (isStandalone) plugins.push(createFencingPlugin({ dataDir, member, shutdownSignal }))
   const access = { endpoints: [endpoint], ...files }
   const savedSettings = await readSavedSettings(dataDir)
-  const served = { dataDir, peerUrl, clientUrl, stopped }
+  const served = { dataDir, peerUrl, clientUrl, changed }
   return { access, pki, settings, savedSettings, isStandalone, plugins, member: served }
 }

@@ -12,27 +12,21 @@ import { updateSettings } from '../../admission/state/stored-settings.ts'
 import { certTtlMs, isEtcdSettingName } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { parseFlags } from '../../etcd/flags.ts'
-import { LockkeeperError } from '../../lib/errors.ts'
-import { formatUrl, isLoopback, urlHost } from '../../lib/net.ts'
+import { RefusedError } from '../../lib/errors.ts'
+import { urlHost } from '../../lib/net.ts'
 import { MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
 import { ensureLeaf, localNames } from '../../pki/leaf.ts'
 import type { EtcdBinary } from '../etcd/binary.ts'
-import { buildMemberConfig } from '../etcd/config.ts'
-import type { ExtraFlags } from '../etcd/config.ts'
 import { hasWal, moveDataAside } from '../etcd/data-dir.ts'
-import { listenForFormerPeers } from '../etcd/former-peers.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
 import type { MemberIds } from '../etcd/wal.ts'
 import { selectBinary } from '../join/phases/inspect.ts'
-import { checkEtcdConfig } from '../join/preflight/etcd-config.ts'
-import { chooseClientUrl, fallbackPeerPort, toPeerAddress } from '../join/urls.ts'
-import type { RejoinCommand } from '../remediation.ts'
+import { chooseClientUrl, toPeerAddress } from '../join/urls.ts'
 import { memberLeafFiles, storeCas } from '../state/certificates.ts'
-import { selectSharedFlags, writeClusterCache } from '../state/cluster-cache.ts'
+import { writeClusterCache } from '../state/cluster-cache.ts'
 import { etcdPidPath, findEtcdDataDir, lockMemberDir } from '../state/directory.ts'
 import { isMemberDirReserved, removeMemberFile, writeMemberFile } from '../state/member-file.ts'
-import type { MemberFile } from '../state/member-file.ts'
 import { provisionMemberUser } from './auth.ts'
 import { describeFirstMember, withStagingEtcd } from './staging.ts'
 import type { MemberIdentity } from './staging.ts'
@@ -50,9 +44,7 @@ export interface BootstrapSpec {
 }
 
 /** Bootstrapping could create a second cluster. */
-export class BootstrapRefusedError extends LockkeeperError {
-  override readonly name = 'BootstrapRefusedError'
-
+export class BootstrapRefusedError extends RefusedError {
   constructor (code: string, message: string) {
     super(`refusing to bootstrap: ${message}`, { code })
   }
@@ -72,7 +64,8 @@ export function canBootstrapIn (dataDir: string): boolean {
   return !hasWal(findEtcdDataDir(dataDir)) && (!isMemberDirReserved(dataDir) || hasWal(stagingPath(dataDir)))
 }
 
-async function createIdentity (node: string, peerUrl: string): Promise<MemberIdentity> {
+/** Chooses the client URL that goes with a first member's name and peer URL. */
+export async function createIdentity (node: string, peerUrl: string): Promise<MemberIdentity> {
   return { node, ...toPeerAddress(peerUrl), clientUrl: await chooseClientUrl(peerUrl) }
 }
 
@@ -82,46 +75,8 @@ function stagingPath (dataDir: string): string {
 }
 
 /**
- * Checks that the first member can start, and that no existing cluster expects this host. Changes nothing.
- * @throws MemberUsageError if etcd could not start
- * @throws BootstrapRefusedError if members of an existing cluster connect to the peer port
- */
-export async function checkCanBootstrap (
-  { dataDir, name, peerUrl, settings, etcdBinary }: Omit<BootstrapSpec, 'pki'>,
-  extraFlags: ExtraFlags,
-  rejoinCommand: RejoinCommand,
-  signal: AbortSignal
-): Promise<void> {
-  const member: MemberFile = { ...await createIdentity(name, peerUrl), phase: 'intended' }
-  const sharedFlags = selectSharedFlags({ standalone: true }, settings)
-  const initialCluster = [`${name}=${peerUrl}`]
-  const config = buildMemberConfig({ dataDir, extraFlags }, member, undefined, { sharedFlags, initialCluster })
-  await checkEtcdConfig((await selectBinary(etcdBinary)).path, config)
-  const [listenUrl = peerUrl] = config.listenPeerUrls
-  const fallbackUrl = formatUrl('https', urlHost(peerUrl), fallbackPeerPort(dataDir))
-  // A lost member may have used the fallback port even if the standard port is available now.
-  const hasFallback = isLoopback(urlHost(peerUrl)) && new URL(listenUrl).port !== new URL(fallbackUrl).port
-  const [peersAtFallback, peers] = await Promise.all([
-    hasFallback ? listenForFormerPeers(fallbackUrl, signal).catch(() => []) : [], // Another program may have the port.
-    listenForFormerPeers(listenUrl, signal)
-  ])
-  signal.throwIfAborted()
-  if (peersAtFallback.length > 0) throw existingClusterError(name, fallbackUrl, peersAtFallback, rejoinCommand)
-  if (peers.length > 0) throw existingClusterError(name, peerUrl, peers, rejoinCommand)
-}
-
-function existingClusterError (
-  name: string, formerUrl: string, formerPeers: readonly string[], rejoinCommand: RejoinCommand
-): BootstrapRefusedError {
-  return new BootstrapRefusedError('ExistingCluster', 'this host has no etcd data, but an existing cluster ' +
-    `(members at ${formerPeers.join(', ')}) expects it as a member. To rejoin, run \`lockkeeper token create\` on ` +
-    `another node, and then \`lockkeeper ${rejoinCommand} --name ${name} --peer-url ${formerUrl} --token-file -\` ` +
-    'here. If you no longer need that cluster, stop its members first')
-}
-
-/**
- * Creates a new cluster whose only member is stopped. Call {@link checkCanBootstrap} first. If this function fails or
- * is killed, it can be run again: no client has seen the cluster, so the next attempt starts over.
+ * Creates a new cluster whose only member is stopped. The caller has decided that it may (see rules.ts). If this fails
+ * or is killed, it can be run again: no client has seen the cluster, so the next attempt starts over.
  * @throws BootstrapRefusedError if the directory already has a member
  * @throws LockkeeperError if etcd fails to start
  */

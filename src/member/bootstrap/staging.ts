@@ -7,7 +7,7 @@ import type { EtcdConnection } from '../../etcd/connect.ts'
 import { buildMemberArgs } from '../../etcd/flags.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { findFreePort } from '../../lib/free-port.ts'
-import { formatUrl } from '../../lib/net.ts'
+import { formatUrl, replaceHost } from '../../lib/net.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
 import { JoinError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
@@ -108,12 +108,14 @@ async function retryUntilReady<T> (
 export function describeFirstMember (
   dataDir: string, identity: MemberIdentity, ids: MemberIds, serverCa: string
 ): ActiveMember {
+  // The joiner records the same endpoint, so a server that starts before the member does not see it change.
+  const endpoint = replaceHost(identity.clientUrl, '127.0.0.1')
   return {
     ...identity,
     ...ids,
     phase: 'joined',
     standalone: true,
     server: { urls: [], ca: serverCa },
-    etcd: { endpoint: identity.clientUrl, ca: memberCaFiles(dataDir).cert, ...memberLeafFiles(dataDir) }
+    etcd: { endpoint, ca: memberCaFiles(dataDir).cert, ...memberLeafFiles(dataDir) }
   }
 }

@@ -95,7 +95,7 @@ async function * findCandidates (
  * Returns the per-user directory that holds downloaded binaries as `<version>/etcd`.
  *
  * Only the setup script's default version belongs here. The test matrix uses `../versions`, so that running it does not
- * change which etcd `serve` starts.
+ * change which etcd `npm start` runs.
  */
 export function etcdCacheDir (env: Environment = process.env): string {
   return join(cacheRoot(env), 'etcd')

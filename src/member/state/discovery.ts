@@ -15,7 +15,7 @@ export interface HostMember {
   readonly member: ActiveMember
 }
 
-/** Returns the directory of the member that `lockkeeper serve` bootstraps and runs. */
+/** Returns the directory of the member that `lockkeeper init` creates and `lockkeeper run` runs. */
 export function serverMemberDir (serverDir: string): string {
   return join(serverDir, 'member')
 }

@@ -175,7 +175,7 @@ export async function removeMemberFile (dataDir: string): Promise<void> {
   await rm(memberFilePath(dataDir), { force: true })
 }
 
-/** Creates a placeholder state file if there is none, so that a server on this host does not bootstrap a cluster. */
+/** Creates a placeholder state file if there is none, so that this host does not bootstrap a cluster. */
 export async function reserveMemberDir (dataDir: string): Promise<void> {
   await writeFile(memberFilePath(dataDir), '{}\n', { flag: 'wx', mode: 0o600 }).catch((error: unknown) => {
     if (!hasErrorCode(error, 'EEXIST')) throw error

@@ -1,8 +1,10 @@
 import { Command, CommanderError } from 'commander'
+import type { Option } from 'commander'
 import t from 'tap'
 import { DEFAULT_POLICY } from '../../../src/admission/rules/policy.ts'
 import {
-  configOption, defaultDataDir, joinOptions, membersDir, removalTimeoutOption, serveOptions, settingsFromFlags
+  configOption, defaultDataDir, initOptions, joinOptions, membersDir, removalTimeoutOption, runOptions, serveOptions,
+  settingsFromFlags
 } from '../../../src/config/options.ts'
 import { toPolicy } from '../../../src/config/settings.ts'
 
@@ -67,8 +69,6 @@ const SERVE_CASES: Readonly<Record<string, OptionCase>> = {
   'stall-timeout': { text: '24h', value: '24h', invalid: ['0'] },
   'catch-up-timeout': { text: '2h', value: '2h', invalid: ['0'] },
   'cert-ttl': { text: '60s', value: '60s', invalid: ['59s', '1y'] },
-  'name': { text: 'm1', value: 'm1' },
-  'peer-url': { text: 'https://10.0.0.1:2380', value: 'https://10.0.0.1:2380', invalid: ['10.0.0.1'] },
   'member-dir': PATH_CASE
 }
 
@@ -114,6 +114,13 @@ for (const [command, createOptions, cases] of COMMANDS) {
     }
   })
 }
+
+t.test('`run` has every option of `init`, with the same variable and default', async t => {
+  const describe = (option: Option): unknown[] => [option.flags, option.envVar, option.defaultValue]
+  for (const option of initOptions()) {
+    t.same(runOptions().filter(({ long }) => long === option.long).map(describe), [describe(option)], option.flags)
+  }
+})
 
 t.test('every environment variable has the LOCKKEEPER_ prefix and maps to a single flag', async t => {
   const flagByVariable = new Map<string, string>()

@@ -1,6 +1,6 @@
 /**
  * Locates and prepares a service's data directory. A custom directory is linked from the default path, so that other
- * commands, and the server's guard against bootstrapping next to an existing member, find it without options.
+ * commands, and the guard against bootstrapping next to an existing member, find it without options.
  */
 import { existsSync, realpathSync } from 'node:fs'
 import { chmod, readdir, readlink, rename, stat } from 'node:fs/promises'

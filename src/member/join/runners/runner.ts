@@ -9,7 +9,7 @@ import type { AdmittedMember } from '../../state/member-file.ts'
 export interface Runner {
   /** The command that error messages recommend for rejoining. */
   readonly rejoinCommand: RejoinCommand
-  /** Ensures that a server on this host does not bootstrap a cluster while the member is joining. Idempotent. */
+  /** Ensures that this host does not bootstrap a cluster while the member is joining. Idempotent. */
   reserveDirectory: () => Promise<void>
   /** Reports whether the member's existing etcd data must be moved aside instead of being reused. */
   shouldDiscardData: (member: AdmittedMember) => Promise<boolean>

@@ -1,9 +1,9 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { checkMayBootstrap } from '../../../../src/member/backend/local-member.ts'
+import { prepareBootstrap } from '../../../../src/member/bootstrap/preflight.ts'
+import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
 import { lockMemberDir } from '../../../../src/member/state/directory.ts'
-import { findHostMember, listMemberDirs } from '../../../../src/member/state/discovery.ts'
 import {
   memberFilePath, reserveMemberDir, withoutMembership, writeMemberFile
 } from '../../../../src/member/state/member-file.ts'
@@ -30,74 +30,77 @@ const server = {
   standalone: false
 }
 
-async function check (dataDir: string, flags: Partial<Parameters<typeof checkMayBootstrap>[0]> = {}): Promise<void> {
-  return checkMayBootstrap({ dataDir, listen: { host: '127.0.0.1', port: 9443 }, ...flags }, listMemberDirs(dataDir))
+/** Runs the checks of a node's files, and stops before those that need etcd and the network. */
+async function check (serverDir: string): Promise<'bootstrap' | 'keep'> {
+  const allowed = new Error('the files allow a bootstrap')
+  const request = {
+    memberDir: join(serverDir, 'member'),
+    serverDir,
+    joinCommand: 'run',
+    extraFlags: parseExtraFlags([]),
+    chooseMember: async () => Promise.reject(allowed),
+    signal: new AbortController().signal
+  }
+  return prepareBootstrap(request).then(() => 'keep', (error: unknown) => {
+    if (error !== allowed) throw error
+    return 'bootstrap'
+  })
 }
+
+const refusal = (message: RegExp): object => ({ code: 'PreviousClusterFound', message })
 
 async function createWal (memberDir: string): Promise<void> {
   await mkdir(join(memberDir, 'etcd', 'member', 'wal'), { recursive: true })
   await writeFile(join(memberDir, 'etcd', 'member', 'wal', '0.wal'), '')
 }
 
-t.test('finds a member in the server\'s, the default or the systemd data directory', async t => {
-  for (const memberDir of ['lockkeeper/member', 'lockkeeper/members/m2', 'etcd']) {
-    const root = await temporaryDirectory(t)
-    await writeMemberFile(join(root, memberDir), { ...member, phase: 'started' })
-    t.match(await findHostMember(listMemberDirs(join(root, 'lockkeeper'))), { dataDir: join(root, memberDir) })
-  }
+t.test('bootstraps an empty node, keeps its own member, and refuses once that has lost its data', async t => {
+  const dataDir = await temporaryDirectory(t)
+  t.equal(await check(dataDir), 'bootstrap')
+  await writeMemberFile(join(dataDir, 'member'), member)
+  await t.rejects(check(dataDir), refusal(/has lost its data.*--token-file -/))
+  await createWal(join(dataDir, 'member'))
+  t.equal(await check(dataDir), 'keep')
 })
 
-t.test('prefers a member that has rejoined to one that has lost its data', async t => {
+t.test('refuses to bootstrap beside a joiner\'s member, and says how to start that', async t => {
   const dataDir = await temporaryDirectory(t)
-  const rejoinedDir = join(dataDir, 'members', 'm2')
-  for (const memberDir of [join(dataDir, 'member'), rejoinedDir]) await writeMemberFile(memberDir, member)
-  await createWal(rejoinedDir)
-  t.equal((await findHostMember(listMemberDirs(dataDir)))?.dataDir, rejoinedDir)
-})
-
-t.test('bootstraps by itself only on loopback, and never for a service', async t => {
-  const dataDir = await temporaryDirectory(t)
-  await t.resolves(check(dataDir))
-  for (const host of [undefined, '10.0.0.1']) {
-    await t.rejects(check(dataDir, { listen: { host, port: 9443 } }), { code: 'InitRequired' })
-    await t.resolves(check(dataDir, { listen: { host, port: 9443 }, init: true }))
-  }
-  await t.rejects(check(dataDir, { memberDir: join(dataDir, 'etcd'), init: true }), { code: 'MemberNotFound' })
+  await writeMemberFile(join(dataDir, 'members', 'm2'), member)
+  await createWal(join(dataDir, 'members', 'm2'))
+  await t.rejects(check(dataDir), refusal(/`lockkeeper join --data-dir \S+m2`/))
 })
 
 t.test('refuses to bootstrap over etcd data whose state file is lost', async t => {
   const dataDir = await temporaryDirectory(t)
   await createWal(join(dataDir, 'member'))
-  await t.rejects(check(dataDir), { code: 'DataExists' })
+  await t.rejects(check(dataDir), refusal(/no usable member\.json/))
 })
 
 t.test('refuses to bootstrap if a local member has left its cluster', async t => {
   const dataDir = await temporaryDirectory(t)
   await writeMemberFile(join(dataDir, 'members', 'm2'), { ...member, phase: 'left' })
-  await t.rejects(check(dataDir), {
-    code: 'LocalMemberLeft',
-    message: /m2 .*--data-dir \S+m2 --move-aside abc --token-file -/
-  })
+  await t.rejects(check(dataDir), refusal(/m2 left .*--data-dir \S+m2 --move-aside abc --token-file -/))
 })
 
 t.test('refuses to bootstrap while a local member is joining', async t => {
   const dataDir = await temporaryDirectory(t)
   const memberDir = join(dataDir, 'members', 'm2')
-  await writeMemberFile(memberDir, { ...member, phase: 'admitted' })
-  await t.rejects(check(dataDir), { code: 'LocalMemberJoining' }, 'the member was admitted')
-  await writeMemberFile(memberDir, withoutMembership(member))
-  await t.resolves(check(dataDir), 'an abandoned join attempt is ignored')
   const { release } = await lockMemberDir({ dataDir: memberDir })
-  await t.rejects(check(dataDir), { code: 'LocalMemberJoining' }, 'a joiner is running')
+  await t.rejects(check(dataDir), refusal(/another process/), 'a joiner is running')
   release()
+  t.equal(await check(dataDir), 'bootstrap', 'it stopped before its first request')
+  await writeMemberFile(memberDir, withoutMembership(member))
+  await t.rejects(check(dataDir), refusal(/not finished joining/), 'its response may have been lost')
+  await writeMemberFile(memberDir, { ...member, phase: 'admitted' })
+  await t.rejects(check(dataDir), refusal(/not finished joining/), 'the member was admitted')
 })
 
-t.test('treats a systemd member as joining as soon as its directory is reserved', async t => {
+t.test('counts the systemd member\'s directory as soon as it is reserved', async t => {
   const root = await temporaryDirectory(t)
-  await mkdir(join(root, 'etcd'))
-  await t.resolves(check(join(root, 'lockkeeper')), 'an empty directory is ignored')
+  await createWal(join(root, 'etcd'))
+  await t.resolves(check(join(root, 'lockkeeper')), 'another program\'s directory is ignored')
   await reserveMemberDir(join(root, 'etcd'))
-  await t.rejects(check(join(root, 'lockkeeper')), { code: 'LocalMemberJoining' })
+  await t.rejects(check(join(root, 'lockkeeper')), refusal(/etcd has etcd data/))
 })
 
 t.test('refuses to bootstrap if the members directory cannot be read', async t => {
@@ -121,11 +124,10 @@ t.test('ignores regular files in place of member directories', async t => {
   await t.resolves(check(join(root, 'lockkeeper')))
 })
 
-t.test('refuses to bootstrap after losing the member directory, even with --init', async t => {
+t.test('refuses to bootstrap after losing the member directory', async t => {
   const dataDir = await temporaryDirectory(t)
   await writeServerFile(dataDir, { ...server, memberDir: join(dataDir, 'member') })
-  await t.rejects(check(dataDir, { init: true }),
-    { code: 'PreviousClusterFound', message: /`lockkeeper join --data-dir \S+\/member --token-file -`/ })
+  await t.rejects(check(dataDir), refusal(/`lockkeeper run --token-file -`/))
 })
 
 t.test('refuses to bootstrap after serving an external cluster, and lists its endpoints', async t => {

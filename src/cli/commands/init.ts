@@ -1,0 +1,106 @@
+/** The `lockkeeper init` command. */
+import { Command } from 'commander'
+import { initOptions } from '../../config/options.ts'
+import type { InitFlags } from '../../config/options.ts'
+import { LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { commandName } from '../../lib/program.ts'
+import { quoteShellArg, sanitize } from '../../lib/sanitize.ts'
+import { onInterrupt } from '../../lib/signals.ts'
+import { splitSharedFlags } from '../../member/bootstrap/bootstrap.ts'
+import { initNode } from '../../member/bootstrap/init.ts'
+import { findPod } from '../../member/kubernetes/pod.ts'
+import { serverMemberDir } from '../../member/state/discovery.ts'
+import { readMemberFile } from '../../member/state/member-file.ts'
+import { listTrailingArgs, parseOperands } from '../operands.ts'
+import { jsonOption, withOptions } from '../options.ts'
+import type { JsonFlag } from '../options.ts'
+import { printResult } from '../output/result.ts'
+
+/** What `init --json` prints. */
+export interface InitOutput {
+  /** False if the node already had its member. */
+  readonly created: boolean
+  readonly clusterId: string | undefined
+  readonly node: string
+  readonly peerUrl: string
+  readonly memberDir: string
+  /** The command line that starts the node. */
+  readonly runCommand: string
+}
+
+/** Creates the `init` command. */
+export function initCommand (): Command {
+  const command = new Command('init')
+    .summary('create a new cluster with this node as its first member, and exit')
+    .description('Creates the CAs, the settings and the first member\'s data of a new cluster, and exits. ' +
+      '`lockkeeper run` then starts the node. Changes nothing if this node already has its member. ' +
+      'Run it once, on one node. Never put it in a command that is repeated, such as an entrypoint: ' +
+      'after a lost disk, that would create a second cluster.')
+    .usage('[options] [-- etcd flags]')
+    .allowExcessArguments()
+    .addHelpText('after', `
+The environment and the --config file of \`lockkeeper run\` also work here.
+
+Examples:
+  lockkeeper init
+  lockkeeper init --peer-url https://node-1.example.com:2380 --max-members 5 -- --quota-backend-bytes=8589934592
+`)
+  return withOptions(command, [jsonOption(), ...initOptions()]).action(async (flags: InitFlags & JsonFlag) => {
+    const { tokenArgument, etcdFlags } = parseOperands(command)
+    if (tokenArgument !== undefined) throw new UsageError('`init` takes no arguments. Put etcd flags after --')
+    if (findPod() !== undefined) {
+      throw new UsageError('cannot run `init` in a pod of the Helm chart: the pods create their cluster by ' +
+        'themselves. If they have not, their events say why')
+    }
+    const created = await init({ ...flags, etcdFlags })
+    printResult({ created, ...await describeMember(flags), runCommand: formatRunCommand(command) }, flags, formatText)
+  })
+}
+
+/** Returns false if the node already had its member. */
+async function init (flags: InitFlags): Promise<boolean> {
+  const report = (message: string): void => { process.stderr.write(`${sanitize(message)}\n`) }
+  const interrupt = new AbortController()
+  onInterrupt(() => { interrupt.abort() })
+  const result = await initNode({
+    flags,
+    joinCommand: `run --data-dir ${quoteShellArg(flags.dataDir)}`,
+    signal: interrupt.signal,
+    onPreflight: ({ peerUrl }) => { report(`checking that no existing cluster expects this host at ${peerUrl}…`) }
+  }).catch((cause: unknown) => {
+    if (!interrupt.signal.aborted) throw cause
+    throw new LockkeeperError('interrupted before the cluster was created', { code: 'Interrupted', cause })
+  })
+  if (result.kind === 'kept' && result.warning !== undefined) report(`warning: ${result.warning}`)
+  return result.kind === 'created'
+}
+
+async function describeMember ({ dataDir }: InitFlags): Promise<Omit<InitOutput, 'created' | 'runCommand'>> {
+  const memberDir = serverMemberDir(dataDir)
+  const member = await readMemberFile(memberDir)
+  if (member === undefined) throw new LockkeeperError(`the member in ${memberDir} was deleted while \`init\` ran`)
+  return { clusterId: member.clusterId, node: member.node, peerUrl: member.peerUrl, memberDir }
+}
+
+/** Repeats the arguments that `run` needs too. The member's directory and etcd hold the others. */
+function formatRunCommand (command: Command): string {
+  const { config, dataDir, listen } = command.opts<InitFlags & { config?: string }>()
+  const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli'
+  const host = listen.host?.includes(':') === true ? `[${listen.host}]` : listen.host ?? ''
+  const { local: etcdFlags } = splitSharedFlags(listTrailingArgs())
+  const args = [
+    ...isGiven('config') ? ['--config', config ?? ''] : [],
+    ...isGiven('dataDir') ? ['--data-dir', dataDir] : [],
+    ...isGiven('listen') ? ['--listen', `${host}:${listen.port}`] : [],
+    ...etcdFlags.length > 0 ? ['--', ...etcdFlags] : []
+  ]
+  return [commandName(), 'run', ...args.map(quoteShellArg)].join(' ')
+}
+
+function formatText ({ created, node, peerUrl, memberDir, runCommand }: InitOutput): string {
+  const member = `${node} (${peerUrl}), in ${memberDir}`
+  const outcome = created
+    ? `Created a cluster. Its first member is ${member}.`
+    : `Nothing was changed. This node already has the member ${member}.`
+  return `${outcome}\n\nTo start the node, now and after every restart, run:\n\n  ${runCommand}`
+}

@@ -1,0 +1,67 @@
+/** Gathers the facts for `decideBootstrap`. Changes nothing. */
+import { existsSync } from 'node:fs'
+import { formatUrl, isLoopback, urlHost } from '../../lib/net.ts'
+import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
+import type { MemberConfig } from '../etcd/config.ts'
+import { hasWal } from '../etcd/data-dir.ts'
+import { listenForFormerPeers } from '../etcd/former-peers.ts'
+import { fallbackPeerPort } from '../join/urls.ts'
+import { findEtcdDataDir, isMemberDirLocked } from '../state/directory.ts'
+import { ignoreInaccessible, listMemberDirs, serviceMemberDir } from '../state/discovery.ts'
+import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../state/member-file.ts'
+import { canBootstrapIn } from './bootstrap.ts'
+import type { Evidence } from './rules.ts'
+
+/**
+ * Lists the traces of a cluster in this host's files, starting with those in `memberDir`.
+ * @param memberDir the directory for the first member
+ * @param serverDir the server's data directory
+ * @throws Error if a directory is unreadable, because it may hide a member
+ */
+export async function gatherEvidence (memberDir: string, serverDir: string): Promise<Evidence[]> {
+  // Without our state file, the directory beside the server's belongs to another program, and may be unreadable.
+  const isOurs = (dir: string): boolean => dir !== serviceMemberDir(serverDir) || isMemberDirReserved(dir)
+  const found: Array<Evidence | undefined> = []
+  for (const dir of new Set([memberDir, ...listMemberDirs(serverDir).filter(isOurs)])) {
+    found.push(await asMemberOwner(dir, async () => inspectMemberDir(dir)))
+  }
+  found.push(await asServerOwner(serverDir, async () => inspectServerDir(serverDir)))
+  return found.filter(evidence => evidence !== undefined)
+}
+
+async function inspectMemberDir (dir: string): Promise<Evidence | undefined> {
+  if (canBootstrapIn(dir)) {
+    const isLocked = await isMemberDirLocked(dir).catch(ignoreInaccessible)
+    return isLocked === true ? { kind: 'locked', dir } : undefined
+  }
+  const member = await readMemberFile(dir)
+  if (member?.phase === 'left') return { kind: 'member-left', dir, node: member.node, memberId: member.memberId }
+  if (!hasWal(findEtcdDataDir(dir))) return { kind: 'state-without-data', dir }
+  return { kind: member === undefined ? 'data-without-state' : 'member', dir }
+}
+
+/** Only `server.json` counts. Certificates do not, because a failed first start also leaves them behind. */
+async function inspectServerDir (dir: string): Promise<Evidence | undefined> {
+  const server = await readServerFile(dir)
+  if (server?.memberDir !== undefined) return { kind: 'served-member', dir, memberDir: server.memberDir }
+  if (!existsSync(serverFilePath(dir))) return undefined
+  return { kind: 'served-etcd', dir, endpoints: server?.etcd.endpoints ?? [] }
+}
+
+/** Listens for members that expect this host where the first member would listen. Takes a few seconds. */
+export async function findFormerPeers (
+  memberDir: string, { name: node, peerUrl, listenPeerUrls }: MemberConfig, signal: AbortSignal
+): Promise<Evidence[]> {
+  const [listenUrl = peerUrl] = listenPeerUrls
+  const fallbackUrl = formatUrl('https', urlHost(peerUrl), fallbackPeerPort(memberDir))
+  // A lost member may have used the fallback port even if the standard port is available now.
+  const hasFallback = isLoopback(urlHost(peerUrl)) && new URL(listenUrl).port !== new URL(fallbackUrl).port
+  const [peersAtFallback, peers] = await Promise.all([
+    hasFallback ? listenForFormerPeers(fallbackUrl, signal).catch(() => []) : [], // Another program may have the port.
+    listenForFormerPeers(listenUrl, signal)
+  ])
+  signal.throwIfAborted()
+  return [{ peerUrl: fallbackUrl, addresses: peersAtFallback }, { peerUrl, addresses: peers }]
+    .filter(({ addresses }) => addresses.length > 0)
+    .map(dialed => ({ kind: 'former-peers', node, ...dialed }))
+}

@@ -1,0 +1,59 @@
+/** Creates the cluster for a node that `lockkeeper run` runs. */
+import { hostname } from 'node:os'
+import { settingsFromFlags } from '../../config/options.ts'
+import type { InitFlags } from '../../config/options.ts'
+import { parseSettings } from '../../config/settings.ts'
+import { isLoopback, urlHost } from '../../lib/net.ts'
+import { createClusterPki } from '../../pki/cluster-pki.ts'
+import { checkListenAddress, chooseAdvertiseHost } from '../../server/address.ts'
+import { parseExtraFlags } from '../etcd/config.ts'
+import { chooseFirstPeerUrl } from '../join/urls.ts'
+import { readClusterCache } from '../state/cluster-cache.ts'
+import { readTrustedMember, serverMemberDir } from '../state/discovery.ts'
+import { bootstrapCluster, splitSharedFlags } from './bootstrap.ts'
+import { describeIgnoredSettings } from './messages.ts'
+import { prepareBootstrap } from './preflight.ts'
+import type { BootstrapRequest, FirstMember } from './preflight.ts'
+
+/** On loopback, the host name is left for the joiners, which all run on this host too. */
+const LOOPBACK_MEMBER_NAME = 'lockkeeper'
+
+export interface InitOptions extends Pick<BootstrapRequest, 'joinCommand' | 'signal'> {
+  readonly flags: InitFlags
+  /** Called before the checks that take a few seconds. */
+  readonly onPreflight: (member: FirstMember) => void
+}
+
+export type InitResult =
+  | { readonly kind: 'created' }
+  /** `warning` is set if the cluster does not have the given settings. */
+  | { readonly kind: 'kept', readonly warning: string | undefined }
+
+/**
+ * Bootstraps a cluster in the node's member directory, unless that already has a member. Does not start the member.
+ * @throws BootstrapRefusedError if there is evidence of another cluster
+ */
+export async function initNode ({ flags, joinCommand, signal, onPreflight }: InitOptions): Promise<InitResult> {
+  const memberDir = serverMemberDir(flags.dataDir)
+  await readTrustedMember(memberDir) // Root must not take over another user's member.
+  const settings = parseSettings({ ...splitSharedFlags(flags.etcdFlags).shared, ...settingsFromFlags(flags) })
+  const extraFlags = parseExtraFlags(flags.etcdFlags)
+
+  async function chooseMember (): Promise<FirstMember> {
+    // The peer URL is derived from --listen, so a mistake in it must not leave a cluster behind.
+    await checkListenAddress(flags)
+    const peerUrl = flags.peerUrl ?? await chooseFirstPeerUrl(await chooseAdvertiseHost(flags), memberDir)
+    const name = flags.name ?? (isLoopback(urlHost(peerUrl)) ? LOOPBACK_MEMBER_NAME : hostname())
+    const member = { dataDir: memberDir, name, peerUrl, settings }
+    onPreflight(member)
+    return member
+  }
+
+  const request = { memberDir, serverDir: flags.dataDir, joinCommand, extraFlags, chooseMember, signal }
+  const first = await prepareBootstrap(request)
+  if (first === undefined) {
+    return { kind: 'kept', warning: describeIgnoredSettings(settings, (await readClusterCache(memberDir)).settings) }
+  }
+  await bootstrapCluster({ ...first, pki: await createClusterPki(flags.pkiDir) }, signal)
+  return { kind: 'created' }
+}

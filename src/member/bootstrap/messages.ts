@@ -1,0 +1,107 @@
+/** Words the outcomes of a request to bootstrap. */
+import type { Settings } from '../../config/settings.ts'
+import { rejoinHint } from '../remediation.ts'
+import { findRejoinCommand } from '../state/directory.ts'
+import type { BootstrapRefusal, Evidence } from './rules.ts'
+
+interface Explanation {
+  readonly finding: string
+  /** How to return to the existing cluster, as a sentence. */
+  readonly remediation: string
+  /** The step that removes this evidence. */
+  readonly removal: string
+}
+
+/**
+ * Explains a refusal: all that was found, how to return to the cluster, and how to start over.
+ * @param joinCommand the `lockkeeper` subcommand that joins this host, if it is given a token
+ */
+export function describeRefusal ({ evidence }: BootstrapRefusal, joinCommand: string): string {
+  const explanations = evidence.map(item => explain(item, joinCommand))
+  const findings = explanations.map(({ finding }) => finding).join('; ')
+  const removals = explanations.map(({ removal }) => removal).join(', and ')
+  return `${findings}. ${explain(evidence[0], joinCommand).remediation}. ` +
+    `To bootstrap a new cluster instead, ${removals}. Do this only if the old cluster is permanently gone`
+}
+
+function explain (evidence: Evidence, joinCommand: string): Explanation {
+  const rejoin = (command: string): string =>
+    `To rejoin, run \`lockkeeper token create\` on another node, and then \`lockkeeper ${command} --token-file -\` here`
+  switch (evidence.kind) {
+    case 'member':
+      return {
+        finding: `this host already has a member in ${evidence.dir}`,
+        remediation: `To start it, run \`lockkeeper ${findRejoinCommand(evidence.dir)}\``,
+        removal: `move ${evidence.dir} aside`
+      }
+    case 'member-left':
+      return {
+        finding: `member ${evidence.node} left an existing cluster`,
+        remediation: rejoinHint(evidence.memberId, findRejoinCommand(evidence.dir)),
+        removal: `move ${evidence.dir} aside`
+      }
+    case 'state-without-data':
+      return {
+        finding: `the member in ${evidence.dir} has lost its data, or has not finished joining`,
+        remediation: rejoin(findRejoinCommand(evidence.dir)),
+        removal: `move ${evidence.dir} aside`
+      }
+    case 'data-without-state':
+      return {
+        finding: `${evidence.dir} has etcd data, but no usable member.json`,
+        remediation: `Restore that file, or run \`lockkeeper ${findRejoinCommand(evidence.dir)}\` to recover it`,
+        removal: `move ${evidence.dir} aside`
+      }
+    case 'locked':
+      return {
+        finding: `another process is creating a member in ${evidence.dir}`,
+        remediation: 'Wait for it to finish',
+        removal: 'stop that process'
+      }
+    case 'served-member':
+      return {
+        finding: `a server on this host has served the member in ${evidence.memberDir}`,
+        remediation: rejoin(joinCommand),
+        removal: `move everything out of ${evidence.dir}`
+      }
+    case 'served-etcd':
+      return {
+        finding: `this host has served an existing cluster at ${evidence.endpoints.join(', ') || 'an unknown address'}`,
+        remediation: 'To serve it again, run `lockkeeper serve` with --etcd-endpoints and the other original options',
+        removal: `move everything out of ${evidence.dir}`
+      }
+    case 'package-data':
+      return {
+        finding: `${evidence.dir} has the data of a member that the etcd package ran`,
+        remediation: 'To keep that member, see docs/existing-etcd.md',
+        removal: `move ${evidence.dir} aside`
+      }
+    case 'service-installed':
+      return {
+        finding: 'etcd.service is already installed',
+        remediation: `${rejoin(joinCommand)}, with --data-dir if the data was moved`,
+        removal: 'run `lockkeeper uninstall member --force`'
+      }
+    case 'service-token':
+      return {
+        finding: `${evidence.path} holds the token of an earlier join`,
+        remediation: rejoin(joinCommand),
+        removal: `move ${evidence.path} aside`
+      }
+    case 'former-peers':
+      return {
+        finding: `an existing cluster (members at ${evidence.addresses.join(', ')}) expects this host as a member`,
+        remediation: rejoin(`${joinCommand} --name ${evidence.node} --peer-url ${evidence.peerUrl}`),
+        removal: 'stop those members'
+      }
+  }
+}
+
+/** Returns a warning if an existing cluster's settings differ from those that were given for a new one. */
+export function describeIgnoredSettings (given: Settings, current: Settings): string | undefined {
+  const currentValues = new Map(Object.entries(current))
+  const ignored = Object.entries(given).filter(([name, value]) => currentValues.get(name) !== value)
+  if (ignored.length === 0) return undefined
+  const assignments = ignored.map(([name, value]) => `${name}=${value}`).join(' ')
+  return `the cluster keeps its settings. To change them, run \`lockkeeper settings set ${assignments}\``
+}

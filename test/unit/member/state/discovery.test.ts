@@ -1,0 +1,35 @@
+import { mkdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import { findHostMember, listMemberDirs } from '../../../../src/member/state/discovery.ts'
+import { writeMemberFile } from '../../../../src/member/state/member-file.ts'
+import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
+import { temporaryDirectory } from '../../../support/server.ts'
+
+const member: AdmittedMember = {
+  node: 'm2',
+  peerUrl: 'https://10.0.0.2:2380',
+  clientUrl: 'https://127.0.0.1:2379',
+  phase: 'joined',
+  memberId: 'abc',
+  clusterId: 'c',
+  etcd: { endpoint: 'https://127.0.0.1:2379', ca: undefined, cert: undefined, key: undefined }
+}
+
+t.test('finds a member in the server\'s, the default or the systemd data directory', async t => {
+  for (const memberDir of ['lockkeeper/member', 'lockkeeper/members/m2', 'etcd']) {
+    const root = await temporaryDirectory(t)
+    await writeMemberFile(join(root, memberDir), { ...member, phase: 'started' })
+    t.match(await findHostMember(listMemberDirs(join(root, 'lockkeeper'))), { dataDir: join(root, memberDir) })
+  }
+})
+
+t.test('prefers a member that has rejoined to one that has lost its data', async t => {
+  const dataDir = await temporaryDirectory(t)
+  const rejoinedDir = join(dataDir, 'members', 'm2')
+  for (const memberDir of [join(dataDir, 'member'), rejoinedDir]) await writeMemberFile(memberDir, member)
+  const walDir = join(rejoinedDir, 'etcd', 'member', 'wal')
+  await mkdir(walDir, { recursive: true })
+  await writeFile(join(walDir, '0.wal'), '')
+  t.equal((await findHostMember(listMemberDirs(dataDir)))?.dataDir, rejoinedDir)
+})
