@@ -17,7 +17,7 @@ export const idle: Benchmark<Record<'process', string> & Record<keyof ProcessUsa
     const [joiner] = await Promise.all(['node-1', 'node-2'].map(async node =>
       startVoter(scope, token, `--name=${node}`, `--data-dir=${await temporaryDirectory(scope)}`)))
     await sleep(SETTLE_MS)
-    const processes = { 'lockkeeper serve': server, 'lockkeeper join': joiner! }
+    const processes = { 'lockkeeper run': server, 'lockkeeper join': joiner! }
     return Promise.all(Object.entries(processes).map(async ([name, { pid }]) => {
       const readUsage = await measureUsage(pid)
       await sleep(DURATION_MS)

@@ -116,7 +116,7 @@ await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
     t.same([backups.newest, warnings], [undefined, []])
   })
 
-  await t.test('`serve` takes the scheduled backup, which doctor and the metrics show', async t => {
+  await t.test('`run` takes the scheduled backup, which doctor and the metrics show', async t => {
     await utimes(join(memberDir, 'member.json'), 0, 0)
     await rm(join(memberDir, 'next-sync'))
     const { path, createdAt } = await until('there is a backup', async () => (await doctor()).backups.newest)

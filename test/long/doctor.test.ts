@@ -83,14 +83,14 @@ t.test('quotes etcd\'s fatal error, even without certificates, until etcd has ru
   await third.mustRun('systemctl start etcd')
 })
 
-t.test('reports how the etcd of `lockkeeper serve` ended, until it runs again', async t => {
-  const serve = 'systemd-run --collect --unit=serve /root/lockkeeper serve --listen=127.0.0.1:9443 --init'
-  await spare.mustRun(serve)
+t.test('reports how the etcd of `lockkeeper run` ended, until it runs again', async t => {
+  const run = 'systemd-run --collect --unit=node /root/lockkeeper run --dev'
+  await spare.mustRun(run)
   await until('the server is ready', async () => spare.mustRun('./lockkeeper health'))
   await spare.mustRun('kill -KILL $(cut -d" " -f1 /var/lib/lockkeeper/member/etcd.pid)')
   t.match(await waitForError(spare, 'EtcdExited'), { message: 'SIGKILL' })
-  await spare.run('systemctl stop serve')
-  await spare.mustRun(serve)
+  await spare.run('systemctl stop node')
+  await spare.mustRun(run)
   await until('the server is ready again', async () => spare.mustRun('./lockkeeper health'))
   t.notOk((await diagnose(spare)).some(({ code }) => code === 'EtcdExited'))
 })

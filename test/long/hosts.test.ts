@@ -19,8 +19,9 @@ interface Testbed {
   readonly token: string
 }
 
-async function serve (host: Host, listenAddress = ':9443'): Promise<Command> {
-  const server = host.start(['serve', '--init', '--listen', listenAddress])
+async function startFirstNode (host: Host, ...flags: readonly string[]): Promise<Command> {
+  await host.mustRun('init', ...flags)
+  const server = host.start(['run', ...flags])
   await server.waitForLog({ event: 'ready' })
   return server
 }
@@ -29,7 +30,7 @@ async function serve (host: Host, listenAddress = ':9443'): Promise<Command> {
 async function createTestbed (t: Teardown, count: number): Promise<Testbed> {
   const hosts = await createHosts(t, count)
   const [first] = hosts as [Host]
-  const server = await serve(first)
+  const server = await startFirstNode(first)
   return { hosts, server, token: await first.mustRun('token', 'create') }
 }
 
@@ -290,7 +291,7 @@ t.test('a member that can connect only from a new address adds it, because its p
 t.test('fails if port 2380 is in use, rather than choosing a port that firewalls may block', async t => {
   const { hosts, token } = await createTestbed(t, 2)
   const [first, second] = hosts as [Host, Host]
-  await serve(second)
+  await startFirstNode(second)
   const joiner = second.startJoiner([token])
   t.match(await joiner.waitForEvent('error'), { code: 'PortInUse', message: 'port 2380' })
   t.equal(await joiner.exited, 2)
@@ -314,7 +315,7 @@ t.test('IPv6 hosts join by address and by hostname', async t => {
     await host.addAddress(`fd98::1${index + 1}/64`)
     await host.setHostsEntries({ 'host-3.': 'fd98::13' })
   }
-  await serve(first, '[fd98::11]:9443')
+  await startFirstNode(first, '--listen=[fd98::11]:9443')
   const token = await first.mustRun('token', 'create')
   const joiner = second.startJoiner([token])
   await joiner.waitForEvent('voter')
@@ -330,7 +331,7 @@ t.test('an IPv6 host advertises its stable address, although it connects from a 
   await second.addAddress('fd98::12/64', 'mngtmpaddr')
   await until('the temporary address is preferred', async () =>
     !(await second.exec(['ip', 'route', 'get', 'fd98::11'])).includes('src fd98::12 '))
-  await serve(first, '[fd98::11]:9443')
+  await startFirstNode(first, '--listen=[fd98::11]:9443')
   const joiner = second.startJoiner([await first.mustRun('token', 'create')])
   await joiner.waitForEvent('voter')
   t.has(joiner.events('requesting'), [{ peerUrl: 'https://[fd98::12]:2380' }])
@@ -341,7 +342,7 @@ t.test('hosts behind 1:1 NAT need only --peer-url, and their local commands work
   const [first, second, third] = hosts as [Host, Host, Host]
   for (const host of hosts) await host.moveBehindNat()
   const peerUrlOf = ({ address }: Host): string => `--peer-url=https://${address}:2380`
-  await first.start(['serve', '--init', '--listen=:9443', peerUrlOf(first)]).waitForLog({ event: 'ready' })
+  await startFirstNode(first, peerUrlOf(first))
   const token = await first.mustRun('token', 'create')
   t.match(await first.mustRun('doctor', '--json'), 'AddressUnconfirmed', 'nothing has shown that the address works')
 
@@ -366,7 +367,7 @@ t.test('hosts behind 1:1 NAT need only --peer-url, and their local commands work
 t.test('a distant host joins if the election timeout allows it, and otherwise reports its latency', async t => {
   const hosts = await createHosts(t, 4)
   const [first, second, third, fourth] = hosts as [Host, Host, Host, Host]
-  const server = await serve(first)
+  const server = await startFirstNode(first)
   const token = await first.mustRun('token', 'create')
   await Promise.all([third.addLatency(400), fourth.addLatency(900)])
   const members = [second, third].map(host => host.startJoiner([token]))

@@ -13,7 +13,9 @@ import { until } from '../support/until.ts'
 
 t.test('--listen :PORT listens on all addresses', async t => {
   const port = await findFreePort()
-  const server = await startServer(t, { port, flags: [`--listen=:${port}`, '--init'] })
+  const { dataDir, stop } = await startServer(t)
+  await stop()
+  const server = await startServer(t, { command: 'run', dataDir, port, flags: [`--listen=:${port}`] })
   // A server bound only to 127.0.0.1 would refuse this connection.
   const connection = connect(port, '127.0.0.2')
   await once(connection, 'connect')

@@ -126,9 +126,9 @@ t.test('on an installed cluster', async t => {
     t.match(await server.run(`lockkeeper join --check ${options}`), { code: 0 })
   })
 
-  await t.test('serve does not write through a symlinked directory', async t => {
+  await t.test('init does not write through a symlinked directory', async t => {
     await server.mustRun('mkdir /srv/state /etc/victim; ln -s /etc/victim /srv/state/member; chown 4242 /srv/state')
-    const { output } = await server.run('timeout 20 lockkeeper serve --data-dir=/srv/state --listen=127.0.0.1:0')
+    const { output } = await server.run('timeout 20 lockkeeper init --data-dir=/srv/state --listen=127.0.0.1:0')
     t.match(output, /EACCES.*as user 4242/)
     t.equal(await server.mustRun('ls /etc/victim'), '')
   })

@@ -24,7 +24,8 @@ interface Testbed {
 /** Creates three hosts, of which the first two are voters. */
 async function createTestbed (t: Teardown): Promise<Testbed> {
   const [first, second, third] = await createHosts(t, 3) as [Host, Host, Host]
-  const server = first.start(['serve', '--init', '--listen', ':9443'])
+  await first.mustRun('init')
+  const server = first.start(['run'])
   await server.waitForLog({ event: 'ready' })
   const token = await first.mustRun('token', 'create', '--no-ca-keys')
   const bearer = await first.mustRun('token', 'create', '--with-ca-keys', '--format', 'bearer')

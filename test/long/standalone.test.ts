@@ -28,7 +28,7 @@ const [, third] = await Promise.all([
   startVoter(t, `--data-dir=${secondMemberDir}`, '--name=m2', await createJoinToken(first)),
   startVoter(t, `--data-dir=${thirdDir}`, '--name=m3', await createJoinToken(first, '--no-ca-keys'))
 ])
-const second = await startServer(t, { dataDir: secondDir, port: await findFreePort() })
+const second = await startServer(t, { command: 'serve', dataDir: secondDir, port: await findFreePort() })
 
 const onSecond = async (...args: string[]): Promise<CommandResult> => lockkeeper(...args, `--data-dir=${secondDir}`)
 const onThird = async (...args: string[]): Promise<CommandResult> => lockkeeper(...args, `--data-dir=${thirdDir}`)

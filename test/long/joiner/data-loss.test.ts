@@ -82,7 +82,7 @@ t.test('a corrupt database is reported once etcd has rejected it, and the sugges
   t.notOk((await waitForHealthyVoters(server, viewerToken, 3)).some(({ id }) => id === oldId))
 })
 
-t.test('serve does not modify a corrupt database, and the suggested recovery works', async t => {
+t.test('a node does not modify a corrupt database, and the suggested recovery works', async t => {
   const server = await startServer(t)
   const { dataDir } = server
   const standbyDir = await addVotersWithCaKeys(t, server)
@@ -91,14 +91,14 @@ t.test('serve does not modify a corrupt database, and the suggested recovery wor
   await zeroRootPage(database)
 
   const before = await readFile(database)
-  const result = await lockkeeper('serve', `--data-dir=${dataDir}`, '--listen=127.0.0.1:0')
+  const result = await lockkeeper('run', `--data-dir=${dataDir}`, '--listen=127.0.0.1:0')
   t.match(result, { code: 1, stderr: `${database}: page` })
   t.ok(before.equals(await readFile(database)))
 
   const [, options = ''] = /join (--data-dir \S+ --move-aside \w+) --token-file -`/.exec(result.stderr) ?? []
-  const standby = await startServer(t, { dataDir: standbyDir })
+  const standby = await startServer(t, { command: 'serve', dataDir: standbyDir })
   await startVoter(t, ...options.split(' '), await createJoinToken(standby, '--node=lockkeeper'))
-  const restarted = await startServer(t, { dataDir })
+  const restarted = await startServer(t, { command: 'serve', dataDir })
   await waitForHealthyVoters(restarted, await createViewerToken(restarted), 3)
 })
 
@@ -132,7 +132,7 @@ t.test('the bootstrap host rejoins through a standby server after losing its dis
   const peerUrl = await readFirstPeerUrl(server)
   await server.stop()
 
-  const standby = await startServer(t, { dataDir: standbyDir })
+  const standby = await startServer(t, { command: 'serve', dataDir: standbyDir })
   // A token bound to the node replaces the lost voter immediately, without waiting for --replace-after.
   const token = await createJoinToken(standby, '--node=lockkeeper')
   const dataDirFlag = `--data-dir=${await temporaryDirectory(t)}`
@@ -142,7 +142,7 @@ t.test('the bootstrap host rejoins through a standby server after losing its dis
   t.same(voters.map(({ name }) => name).sort(), ['lockkeeper', 'm2', 'm3'])
 })
 
-t.test('a server that lost its disk refuses to bootstrap when a former peer dials its fallback port', async t => {
+t.test('a node that lost its disk refuses to bootstrap when a former peer dials its fallback port', async t => {
   const dataDir = await temporaryDirectory(t)
   const peerUrl = `https://127.0.0.1:${fallbackPeerPort(serverMemberDir(dataDir))}`
   const server = await startServer(t, { dataDir, flags: [`--peer-url=${peerUrl}`] })
@@ -151,6 +151,6 @@ t.test('a server that lost its disk refuses to bootstrap when a former peer dial
   await rm(dataDir, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
 
   const flags = [`--data-dir=${dataDir}`, '--listen=127.0.0.1:0', `--peer-url=${await freeUrl('https')}`]
-  const result = await lockkeeper('serve', ...flags)
-  t.match(result, { code: 1, stderr: `--name lockkeeper --peer-url ${peerUrl} --token-file -` })
+  const result = await lockkeeper('init', ...flags)
+  t.match(result, { code: 3, stderr: `--name lockkeeper --peer-url ${peerUrl} --token-file -` })
 })

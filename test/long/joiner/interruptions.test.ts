@@ -111,12 +111,12 @@ t.test('six concurrent joiners become voters despite a server crash', async t =>
   await t.resolves(startVoter(t, dataDirFlag), 'a voter restarts while the server is down')
 })
 
-t.test('serve exits cleanly on SIGTERM during a stalled bootstrap, and bootstraps on the next start', async t => {
+t.test('--dev exits cleanly on SIGTERM during a stalled bootstrap, and bootstraps on the next start', async t => {
   const dataDir = await temporaryDirectory(t)
   const hangingEtcd = join(dataDir, 'hanging-etcd')
   const script = '#!/bin/sh\ncase "$*" in *--version*) echo "etcd Version: 3.5.16" ;; *) exec sleep 600 ;; esac\n'
   await writeFile(hangingEtcd, script, { mode: 0o755 })
-  const args = ['serve', '--listen=127.0.0.1:0', `--data-dir=${dataDir}`]
+  const args = ['run', '--dev', '--listen=127.0.0.1:0', `--data-dir=${dataDir}`]
   const server = startCommand(t, args, { LOCKKEEPER_ETCD_BINARY: hangingEtcd })
   await until('etcd has been spawned', () => existsSync(join(dataDir, 'member', 'etcd.pid')))
   t.equal(await server.stop(), 0)

@@ -35,16 +35,17 @@ t.test('join without --json warns that stopping one of two voters breaks quorum'
   t.match(joiner.stdout(), /loses quorum/)
 })
 
-t.test('a server bootstrapped on loopback moves to a routable --peer-url and admits joiners', async t => {
+t.test('a --dev node moves to a routable --peer-url without --dev, and admits joiners', async t => {
   const original = await startServer(t)
   await original.stop()
   const routableUrl = formatUrl('https', hostAddresses()[0]!, await findFreePort())
   const flags = [`--listen=:${original.port}`, `--peer-url=${routableUrl}`]
-  const options = { dataDir: original.dataDir, port: original.port, flags }
+  const options = { command: 'run', dataDir: original.dataDir, port: original.port, flags } as const
   const stateFile = join(original.dataDir, 'member', 'member.json')
   const oldState = await readFile(stateFile, 'utf8')
   const moved = await startServer(t, options)
   await moved.stop()
+  t.match(await lockkeeper('run', '--dev', `--data-dir=${original.dataDir}`), { code: 2, stderr: routableUrl })
   // Simulate a crash after the peer URL was updated in etcd but before the state file was written.
   await writeFile(stateFile, oldState)
 
