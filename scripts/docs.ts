@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Option } from 'commander'
 import { REASONS } from '../src/admission/rules/reasons.ts'
-import { joinOptions, serveOptions } from '../src/config/options.ts'
+import { initOptions, joinOptions, serveOptions, settingOptions } from '../src/config/options.ts'
 import { registerProtectionMetric } from '../src/k0s/monitor.ts'
 import { registerBackupMetrics } from '../src/member/backup/metrics.ts'
 import { registerSplitBrainMetric } from '../src/member/fencing/plugin.ts'
@@ -26,6 +26,7 @@ const reasonRows = Object.entries(REASONS)
 
 const tables: Readonly<Record<string, () => string>> = {
   'reasons': () => formatTable(['Status', 'Reason', 'Meaning', 'Remediation'], reasonRows),
+  'init options': () => formatOptions(initOptions().filter(option => !(option.name() in settingOptions()))),
   'serve options': () => formatOptions(serveOptions()),
   'join options': () => formatOptions(joinOptions()),
   'metrics': () => formatTable(['Metric', 'Type', 'Description'], metricRows)
