@@ -1,5 +1,6 @@
 /** Gathers the facts for `decideBootstrap`. Changes nothing. */
 import { existsSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { formatUrl, isLoopback, urlHost } from '../../lib/net.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import type { MemberConfig } from '../etcd/config.ts'
@@ -8,9 +9,10 @@ import { listenForFormerPeers } from '../etcd/former-peers.ts'
 import { fallbackPeerPort } from '../join/urls.ts'
 import { findEtcdDataDir, isMemberDirLocked } from '../state/directory.ts'
 import { ignoreInaccessible, listMemberDirs, serviceMemberDir } from '../state/discovery.ts'
+import { findForeignEtcdDirs } from '../state/foreign-data.ts'
 import { asMemberOwner, isMemberDirReserved, readMemberFile } from '../state/member-file.ts'
 import { canBootstrapIn } from './bootstrap.ts'
-import type { Evidence } from './rules.ts'
+import type { HostEvidence } from './rules.ts'
 
 /**
  * Lists the traces of a cluster in this host's files, starting with those in `memberDir`.
@@ -18,18 +20,26 @@ import type { Evidence } from './rules.ts'
  * @param serverDir the server's data directory
  * @throws Error if a directory is unreadable, because it may hide a member
  */
-export async function gatherEvidence (memberDir: string, serverDir: string): Promise<Evidence[]> {
+export async function gatherEvidence (memberDir: string, serverDir: string): Promise<HostEvidence[]> {
   // Without our state file, the directory beside the server's belongs to another program, and may be unreadable.
   const isOurs = (dir: string): boolean => dir !== serviceMemberDir(serverDir) || isMemberDirReserved(dir)
-  const found: Array<Evidence | undefined> = []
+  const found: Array<HostEvidence | undefined> = []
   for (const dir of new Set([memberDir, ...listMemberDirs(serverDir).filter(isOurs)])) {
     found.push(await asMemberOwner(dir, async () => inspectMemberDir(dir)))
   }
   found.push(await asServerOwner(serverDir, async () => inspectServerDir(serverDir)))
+  found.push(...await asServerOwner(serverDir, async () => findForeignData(serverDir)))
   return found.filter(evidence => evidence !== undefined)
 }
 
-async function inspectMemberDir (dir: string): Promise<Evidence | undefined> {
+async function findForeignData (serverDir: string): Promise<HostEvidence[]> {
+  const memberDirs = listMemberDirs(serverDir)
+  const isOurs = (dir: string): boolean => memberDirs.includes(dirname(dir))
+  const etcdDirs = existsSync(serverDir) ? await findForeignEtcdDirs(serverDir) : []
+  return etcdDirs.filter(dir => !isOurs(dir)).map(dir => ({ kind: 'foreign-data', dir }))
+}
+
+async function inspectMemberDir (dir: string): Promise<HostEvidence | undefined> {
   if (canBootstrapIn(dir)) {
     const isLocked = await isMemberDirLocked(dir).catch(ignoreInaccessible)
     return isLocked === true ? { kind: 'locked', dir } : undefined
@@ -41,7 +51,7 @@ async function inspectMemberDir (dir: string): Promise<Evidence | undefined> {
 }
 
 /** Only `server.json` counts. Certificates do not, because a failed first start also leaves them behind. */
-async function inspectServerDir (dir: string): Promise<Evidence | undefined> {
+async function inspectServerDir (dir: string): Promise<HostEvidence | undefined> {
   const server = await readServerFile(dir)
   if (server?.memberDir !== undefined) return { kind: 'served-member', dir, memberDir: server.memberDir }
   if (!existsSync(serverFilePath(dir))) return undefined
@@ -51,7 +61,7 @@ async function inspectServerDir (dir: string): Promise<Evidence | undefined> {
 /** Listens for members that expect this host where the first member would listen. Takes a few seconds. */
 export async function findFormerPeers (
   memberDir: string, { name: node, peerUrl, listenPeerUrls }: MemberConfig, signal: AbortSignal
-): Promise<Evidence[]> {
+): Promise<HostEvidence[]> {
   const [listenUrl = peerUrl] = listenPeerUrls
   const fallbackUrl = formatUrl('https', urlHost(peerUrl), fallbackPeerPort(memberDir))
   // A lost member may have used the fallback port even if the standard port is available now.

@@ -2,7 +2,7 @@
 import type { Settings } from '../../config/settings.ts'
 import { rejoinHint } from '../remediation.ts'
 import { findRejoinCommand } from '../state/directory.ts'
-import type { BootstrapRefusal, Evidence } from './rules.ts'
+import type { BootstrapRefusal, HostEvidence, MemberDirEvidence } from './rules.ts'
 
 interface Explanation {
   readonly finding: string
@@ -12,11 +12,17 @@ interface Explanation {
   readonly removal: string
 }
 
+/** Returns the error code of a refusal. `ExistingCluster` means that the cluster is known to be running. */
+export function refusalCode ({ evidence }: BootstrapRefusal<HostEvidence>): string {
+  if (evidence.some(({ kind }) => kind === 'former-peers')) return 'ExistingCluster'
+  return evidence.some(({ kind }) => kind === 'foreign-data') ? 'ForeignDataFound' : 'PreviousClusterFound'
+}
+
 /**
  * Explains a refusal: all that was found, how to return to the cluster, and how to start over.
  * @param joinCommand the `lockkeeper` subcommand that joins this host, if it is given a token
  */
-export function describeRefusal ({ evidence }: BootstrapRefusal, joinCommand: string): string {
+export function describeRefusal ({ evidence }: BootstrapRefusal<HostEvidence>, joinCommand: string): string {
   const explanations = evidence.map(item => explain(item, joinCommand))
   const findings = explanations.map(({ finding }) => finding).join('; ')
   const removals = explanations.map(({ removal }) => removal).join(', and ')
@@ -24,9 +30,13 @@ export function describeRefusal ({ evidence }: BootstrapRefusal, joinCommand: st
     `To bootstrap a new cluster instead, ${removals}. Do this only if the old cluster is permanently gone`
 }
 
-function explain (evidence: Evidence, joinCommand: string): Explanation {
-  const rejoin = (command: string): string =>
-    `To rejoin, run \`lockkeeper token create\` on another node, and then \`lockkeeper ${command} --token-file -\` here`
+function rejoin (command: string): string {
+  return 'To rejoin, run `lockkeeper token create` on another node, and then ' +
+    `\`lockkeeper ${command} --token-file -\` here`
+}
+
+/** Explains what was found in a member directory. */
+function explainMemberDir (evidence: MemberDirEvidence): Explanation {
   switch (evidence.kind) {
     case 'member':
       return {
@@ -58,6 +68,11 @@ function explain (evidence: Evidence, joinCommand: string): Explanation {
         remediation: 'Wait for it to finish',
         removal: 'stop that process'
       }
+  }
+}
+
+function explain (evidence: HostEvidence, joinCommand: string): Explanation {
+  switch (evidence.kind) {
     case 'served-member':
       return {
         finding: `a server on this host has served the member in ${evidence.memberDir}`,
@@ -69,6 +84,12 @@ function explain (evidence: Evidence, joinCommand: string): Explanation {
         finding: `this host has served an existing cluster at ${evidence.endpoints.join(', ') || 'an unknown address'}`,
         remediation: 'To serve it again, run `lockkeeper serve` with --etcd-endpoints and the other original options',
         removal: `move everything out of ${evidence.dir}`
+      }
+    case 'foreign-data':
+      return {
+        finding: `${evidence.dir} has the data of an etcd that Lockkeeper did not run`,
+        remediation: 'To keep it, start that etcd again, and attach to it with `lockkeeper serve --etcd-endpoints`',
+        removal: 'use another --data-dir'
       }
     case 'package-data':
       return {
@@ -94,6 +115,8 @@ function explain (evidence: Evidence, joinCommand: string): Explanation {
         remediation: rejoin(`${joinCommand} --name ${evidence.node} --peer-url ${evidence.peerUrl}`),
         removal: 'stop those members'
       }
+    default:
+      return explainMemberDir(evidence)
   }
 }
 

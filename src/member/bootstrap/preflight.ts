@@ -8,9 +8,9 @@ import type { MemberFile } from '../state/member-file.ts'
 import { BootstrapRefusedError, createIdentity } from './bootstrap.ts'
 import type { BootstrapSpec } from './bootstrap.ts'
 import { findFormerPeers, gatherEvidence } from './evidence.ts'
-import { describeRefusal } from './messages.ts'
+import { describeRefusal, refusalCode } from './messages.ts'
 import { decideBootstrap } from './rules.ts'
-import type { Evidence } from './rules.ts'
+import type { HostEvidence } from './rules.ts'
 
 export type FirstMember = Omit<BootstrapSpec, 'pki'>
 
@@ -19,7 +19,7 @@ export interface BootstrapRequest {
   readonly memberDir: string
   readonly serverDir: string
   /** What the caller has found outside those directories. */
-  readonly otherEvidence?: readonly Evidence[]
+  readonly otherEvidence?: readonly HostEvidence[]
   /** The `lockkeeper` subcommand that would join this host to an existing cluster. */
   readonly joinCommand: string
   readonly extraFlags: ExtraFlags
@@ -49,10 +49,10 @@ export async function prepareBootstrap (request: BootstrapRequest): Promise<Firs
   return await shouldBootstrap(request, formerPeers) ? first : undefined
 }
 
-async function shouldBootstrap (request: BootstrapRequest, formerPeers: readonly Evidence[]): Promise<boolean> {
+async function shouldBootstrap (request: BootstrapRequest, formerPeers: readonly HostEvidence[]): Promise<boolean> {
   const { memberDir, serverDir, otherEvidence = [], joinCommand } = request
   const evidence = [...await gatherEvidence(memberDir, serverDir), ...otherEvidence, ...formerPeers]
   const decision = decideBootstrap({ memberDir, evidence })
   if (decision.kind !== 'refuse') return decision.kind === 'bootstrap'
-  throw new BootstrapRefusedError(decision.reason, describeRefusal(decision, joinCommand))
+  throw new BootstrapRefusedError(refusalCode(decision), describeRefusal(decision, joinCommand))
 }

@@ -1,10 +1,10 @@
 /**
- * Decides whether a host may bootstrap a cluster, for every command that can. An empty disk does not show that there is
- * no cluster, so any trace of one forbids a bootstrap (I7).
+ * Decides whether a host or a pod may bootstrap a cluster, for every command that can. An empty disk does not show that
+ * there is no cluster, so any trace of one forbids a bootstrap (I7).
  */
 
-/** A sign that a cluster already exists. `dir` is the directory in which it was found. */
-export type Evidence =
+/** A sign in the member directory `dir` that a cluster already exists. */
+export type MemberDirEvidence =
   /** A state file and etcd's data, of a member that has not left. */
   | { readonly kind: 'member', readonly dir: string }
   | { readonly kind: 'member-left', readonly dir: string, readonly node: string, readonly memberId: string }
@@ -13,10 +13,16 @@ export type Evidence =
   | { readonly kind: 'data-without-state', readonly dir: string }
   /** A running process has locked a member directory that is still empty. */
   | { readonly kind: 'locked', readonly dir: string }
+
+/** A sign on a host that a cluster already exists. `dir` is the directory in which it was found. */
+export type HostEvidence =
+  | MemberDirEvidence
   /** A server has run here, for the member in `memberDir`. Its state file outlives the member's directory. */
   | { readonly kind: 'served-member', readonly dir: string, readonly memberDir: string }
   /** A server has run here, for the etcd at `endpoints`. They are empty if its state file is malformed. */
   | { readonly kind: 'served-etcd', readonly dir: string, readonly endpoints: readonly string[] }
+  /** The data of an etcd that Lockkeeper did not run, as on a volume that another image has used. */
+  | { readonly kind: 'foreign-data', readonly dir: string }
   /** The data of a distribution's etcd package. */
   | { readonly kind: 'package-data', readonly dir: string }
   | { readonly kind: 'service-installed' }
@@ -30,31 +36,39 @@ export type Evidence =
     readonly addresses: readonly string[]
   }
 
-export interface BootstrapFacts {
-  /** The directory for the first member. */
-  readonly memberDir: string
-  readonly evidence: readonly Evidence[]
+/** A sign in a release of the Helm chart that a cluster already exists. */
+export type ReleaseEvidence =
+  /** This pod's volume has files that are not Lockkeeper's. */
+  | { readonly kind: 'foreign-files' }
+  /** Another pod has stated that its volume is not empty. */
+  | { readonly kind: 'other-volume' }
+  /** A Kubernetes object, or another pod, shows that the release has had a cluster. */
+  | { readonly kind: 'release-trace' }
+
+export type Evidence = HostEvidence | ReleaseEvidence
+
+export interface BootstrapFacts<Found extends Evidence> {
+  /** The directory for the first member. A pod has none to keep: if it has a member, it starts that instead. */
+  readonly memberDir?: string
+  readonly evidence: readonly Found[]
 }
 
-export type BootstrapDecision =
+export type BootstrapDecision<Found extends Evidence = Evidence> =
   | { readonly kind: 'bootstrap' }
   /** The directory already has its member, so that repeating the command changes nothing. */
   | { readonly kind: 'keep' }
-  | BootstrapRefusal
+  | BootstrapRefusal<Found>
 
-export interface BootstrapRefusal {
+export interface BootstrapRefusal<Found extends Evidence> {
   readonly kind: 'refuse'
-  /** `ExistingCluster` if the cluster is known to be running. */
-  readonly reason: 'ExistingCluster' | 'PreviousClusterFound'
-  readonly evidence: readonly [Evidence, ...Evidence[]]
+  readonly evidence: readonly [Found, ...Found[]]
 }
 
-/** Decides what a command does that was asked to create a cluster. */
-export function decideBootstrap ({ memberDir, evidence }: BootstrapFacts): BootstrapDecision {
+/** Decides what a command or a pod does that was asked to create a cluster. */
+export function decideBootstrap<Found extends Evidence> (facts: BootstrapFacts<Found>): BootstrapDecision<Found> {
+  const { memberDir, evidence } = facts
   const [first, ...rest] = evidence
   if (first === undefined) return { kind: 'bootstrap' }
-  const hasOwnMember = evidence.some(item => item.kind === 'member' && item.dir === memberDir)
-  if (hasOwnMember) return { kind: 'keep' }
-  const isRunning = evidence.some(({ kind }) => kind === 'former-peers')
-  return { kind: 'refuse', reason: isRunning ? 'ExistingCluster' : 'PreviousClusterFound', evidence: [first, ...rest] }
+  const hasOwnMember = evidence.some((item: Evidence) => item.kind === 'member' && item.dir === memberDir)
+  return hasOwnMember ? { kind: 'keep' } : { kind: 'refuse', evidence: [first, ...rest] }
 }

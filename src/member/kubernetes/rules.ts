@@ -6,6 +6,8 @@
  */
 import type { FenceNotice } from '../../api/schemas.ts'
 import { urlHost } from '../../lib/net.ts'
+import { decideBootstrap } from '../bootstrap/rules.ts'
+import type { ReleaseEvidence } from '../bootstrap/rules.ts'
 import { findLatest, issueTimeMs, lastIssueTimeMs } from '../fencing/rules.ts'
 import type { Fence } from '../fencing/rules.ts'
 import type { Claim, ClosedClaim, IdlePod, OpenClaim } from './claim.ts'
@@ -271,9 +273,12 @@ function toStatement ({ name, uid }: Pod, volume: IdleVolume): IdlePod {
   return { name, uid, isEmpty: volume.kind === 'empty' }
 }
 
+function toVolumeId (volume: IdleVolume): string {
+  return volume.kind === 'empty' ? volume.volumeId : NO_VOLUME_ID
+}
+
 function openClaim (pod: Pod, volume: IdleVolume): OpenClaim {
-  const volumeId = volume.kind === 'empty' ? volume.volumeId : NO_VOLUME_ID
-  return { state: 'open', founder: pod.name, volumeId, idlePods: [toStatement(pod, volume)] }
+  return { state: 'open', founder: pod.name, volumeId: toVolumeId(volume), idlePods: [toStatement(pod, volume)] }
 }
 
 function isStated (pod: Pod, volume: IdleVolume, { idlePods }: Release): boolean {
@@ -303,17 +308,31 @@ function decideWithoutMember (pod: Pod, volume: VolumeOfKind<'empty' | 'foreign'
   }
   if (claim === undefined || !isStated(pod, volume, release)) return writeStatement(pod, volume, claim)
   if (claim.state === 'closed') return wait('WaitingForCluster')
-  if (volume.kind === 'foreign') return wait('ForeignDataFound')
-  if (!pod.mayBootstrap) return wait('BootstrapDisabled')
-  return decideBootstrap(pod, volume, claim, release)
+  if (volume.kind === 'empty' && !pod.mayBootstrap) return wait('BootstrapDisabled')
+  const decision = decideBootstrap({ evidence: listEvidence(volume, release) })
+  if (decision.kind === 'refuse') return wait(REFUSAL_REASONS[decision.evidence[0].kind])
+  return electFounder(pod, volume, claim, release)
 }
 
-/** Only the volume that the claim names is bootstrapped, and only while every pod is empty. */
-function decideBootstrap (pod: Pod, volume: VolumeOfKind<'empty'>, claim: OpenClaim, release: Release): PodStart {
-  const { volumeId } = volume
+const REFUSAL_REASONS: Readonly<Record<ReleaseEvidence['kind'], WaitReason>> = {
+  'foreign-files': 'ForeignDataFound',
+  'other-volume': 'OtherVolumeNotEmpty',
+  'release-trace': 'PreviousClusterFound'
+}
+
+/** Lists the signs of an existing cluster, starting with the nearest. */
+function listEvidence (volume: IdleVolume, { idlePods, trace }: Release): ReleaseEvidence[] {
+  const evidence: ReleaseEvidence[] = []
+  if (volume.kind === 'foreign') evidence.push({ kind: 'foreign-files' })
+  if (idlePods.some(({ isEmpty }) => !isEmpty)) evidence.push({ kind: 'other-volume' })
+  if (trace !== undefined) evidence.push({ kind: 'release-trace' })
+  return evidence
+}
+
+/** Only the volume that the claim names is bootstrapped, and only once every pod has stated that it is empty. */
+function electFounder (pod: Pod, volume: IdleVolume, claim: OpenClaim, release: Release): PodStart {
   const { idlePods } = release
-  if (idlePods.some(({ isEmpty }) => !isEmpty)) return wait('OtherVolumeNotEmpty')
-  if (release.trace !== undefined) return wait('PreviousClusterFound')
+  const volumeId = toVolumeId(volume)
   const podNames = listPodNames(pod, release.replicas)
   if (!podNames.includes(pod.name)) return wait('ScaledDown')
   // Taking over from a volume that is gone is safe: if it returns, it cannot close the claim, and so never serves.

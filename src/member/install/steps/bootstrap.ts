@@ -11,7 +11,7 @@ import type { BootstrapSpec } from '../../bootstrap/bootstrap.ts'
 import { describeIgnoredSettings } from '../../bootstrap/messages.ts'
 import { prepareBootstrap } from '../../bootstrap/preflight.ts'
 import type { FirstMember } from '../../bootstrap/preflight.ts'
-import type { Evidence } from '../../bootstrap/rules.ts'
+import type { HostEvidence } from '../../bootstrap/rules.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import { chooseFirstPeerUrl } from '../../join/urls.ts'
 import { readClusterCache } from '../../state/cluster-cache.ts'
@@ -79,8 +79,9 @@ async function planSteps (options: BootstrapOptions, context: InstallContext): P
 }
 
 /** Lists the traces of a cluster that only a host with systemd can have. */
-async function gatherServiceEvidence ({ dataDir, existing: { packageDir } }: BootstrapOptions): Promise<Evidence[]> {
-  const evidence: Evidence[] = []
+async function gatherServiceEvidence ({ dataDir, existing }: BootstrapOptions): Promise<HostEvidence[]> {
+  const { packageDir } = existing
+  const evidence: HostEvidence[] = []
   if (packageDir !== undefined) evidence.push({ kind: 'package-data', dir: join(dataDir, packageDir) })
   if (await isInstalled('member')) evidence.push({ kind: 'service-installed' })
   if (await entryExists(TOKEN_FILE)) evidence.push({ kind: 'service-token', path: TOKEN_FILE })

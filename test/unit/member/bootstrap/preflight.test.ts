@@ -47,7 +47,7 @@ async function check (serverDir: string): Promise<'bootstrap' | 'keep'> {
   })
 }
 
-const refusal = (message: RegExp): object => ({ code: 'PreviousClusterFound', message })
+const refusal = (message: RegExp): { code: string, message: RegExp } => ({ code: 'PreviousClusterFound', message })
 
 async function createWal (memberDir: string): Promise<void> {
   await mkdir(join(memberDir, 'etcd', 'member', 'wal'), { recursive: true })
@@ -74,6 +74,15 @@ t.test('refuses to bootstrap over etcd data whose state file is lost', async t =
   const dataDir = await temporaryDirectory(t)
   await createWal(join(dataDir, 'member'))
   await t.rejects(check(dataDir), refusal(/no usable member\.json/))
+})
+
+t.test('refuses to bootstrap beside the data of another etcd, wherever in the directory that is', async t => {
+  for (const etcdDir of ['.', 'data', 'bitnami/etcd/data']) {
+    const dataDir = await temporaryDirectory(t)
+    await mkdir(join(dataDir, etcdDir, 'member', 'wal'), { recursive: true })
+    await writeFile(join(dataDir, etcdDir, 'member', 'wal', '0.wal'), '')
+    await t.rejects(check(dataDir), { code: 'ForeignDataFound', message: `${join(dataDir, etcdDir)} has the data` })
+  }
 })
 
 t.test('refuses to bootstrap if a local member has left its cluster', async t => {

@@ -14,6 +14,10 @@ const EXAMPLES: { readonly [Kind in Evidence['kind']]: Evidence & { kind: Kind }
   'locked': { kind: 'locked', dir: memberDir },
   'served-member': { kind: 'served-member', dir: '/node', memberDir },
   'served-etcd': { kind: 'served-etcd', dir: '/node', endpoints: [] },
+  'foreign-data': { kind: 'foreign-data', dir: '/node/data' },
+  'foreign-files': { kind: 'foreign-files' },
+  'other-volume': { kind: 'other-volume' },
+  'release-trace': { kind: 'release-trace' },
   'package-data': { kind: 'package-data', dir: `${memberDir}/default` },
   'service-installed': { kind: 'service-installed' },
   'service-token': { kind: 'service-token', path: '/etc/token' },
@@ -31,11 +35,11 @@ const CASES: Readonly<Record<string, readonly [Evidence[], BootstrapDecision]>> 
   ],
   'refuses beside a member in another directory': [
     [otherMember],
-    { kind: 'refuse', reason: 'PreviousClusterFound', evidence: [otherMember] }
+    { kind: 'refuse', evidence: [otherMember] }
   ],
   'refuses if former peers expect this host, and reports all evidence in order': [
     [traces.locked, formerPeers],
-    { kind: 'refuse', reason: 'ExistingCluster', evidence: [traces.locked, formerPeers] }
+    { kind: 'refuse', evidence: [traces.locked, formerPeers] }
   ]
 }
 
@@ -48,6 +52,10 @@ for (const [name, [evidence, expected]] of Object.entries(CASES)) {
 for (const trace of Object.values(traces)) {
   t.test(`refuses on the evidence ${trace.kind} alone`, async t => {
     const evidence = [trace]
-    t.strictSame(decideBootstrap({ memberDir, evidence }), { kind: 'refuse', reason: 'PreviousClusterFound', evidence })
+    t.strictSame(decideBootstrap({ memberDir, evidence }), { kind: 'refuse', evidence })
   })
 }
+
+t.test('keeps no member for a caller without a member directory', async t => {
+  t.strictSame(decideBootstrap({ evidence: [ownMember] }), { kind: 'refuse', evidence: [ownMember] })
+})
