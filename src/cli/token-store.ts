@@ -70,7 +70,10 @@ async function findServers (flags: ClusterFlags, node: LocalNode | undefined): R
   const externalUrl = flags.externalUrl ?? node.overrides['external-url'] ??
     resolveSettings(omitUnsafeUrl(settings, ca, etcdCa), node.standalone)['external-url']
   const urls = listServerUrls({ externalUrl, localUrls: node.serverUrls, ca, etcdCa, replicas })
-  if (urls.length === 0) throw new LockkeeperError('cannot determine the server URL: no server is running. Start one')
+  if (urls.length === 0) {
+    throw new LockkeeperError('cannot determine the server URL: no server is running. Start one. After ' +
+      '`lockkeeper init`, that is `lockkeeper run`')
+  }
   return { urls, ca }
 }
 

@@ -44,7 +44,8 @@ t.test('only `init` creates a cluster; `run` starts or joins it, and restarts wi
 
   await node.stop()
   await rm(join(first, 'member'), { recursive: true })
-  t.match(await lockkeeper('init', ...firstFlags), { code: 3, stderr: `run --data-dir ${first} --token-file -` })
+  const rejoinCommand = new RegExp(`run --data-dir ${first} --listen \\S+ --token-file -`)
+  t.match(await lockkeeper('init', ...firstFlags), { code: 3, stderr: rejoinCommand })
 })
 
 t.test('`run` and `serve` leave an empty node empty, and say what to do', async t => {

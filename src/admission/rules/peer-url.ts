@@ -76,8 +76,8 @@ export function validatePeerUrlForCluster (url: string, clusterPeerUrls: readonl
     // etcd would add the member, but the member would fail to start (tested on 3.5.30 and 3.6.17).
     return 'the members of this cluster use loopback addresses, ' +
       `so a joiner at ${joiner.host} cannot reach them. ` +
-      'If Lockkeeper manages etcd, remove all members but the first, and restart its server with ' +
-      '`--listen :9443 --peer-url https://HOST:2380` added. ' +
+      'If Lockkeeper manages etcd, remove all members but the first, and restart that node without --dev, as ' +
+      '`lockkeeper run --peer-url https://HOST:2380`. ' +
       'Otherwise, set `--listen-peer-urls` on each member to its host\'s address, ' +
       `then run \`etcdctl member update ID --peer-urls=${joiner.scheme}://HOST:2380\``
   }

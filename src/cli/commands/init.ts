@@ -52,19 +52,19 @@ Examples:
       throw new UsageError('cannot run `init` in a pod of the Helm chart: the pods create their cluster by ' +
         'themselves. If they have not, their events say why')
     }
-    const created = await init({ ...flags, etcdFlags })
+    const created = await init({ ...flags, etcdFlags }, ['run', ...listRunOptions(command)].join(' '))
     printResult({ created, ...await describeMember(flags), runCommand: formatRunCommand(command) }, flags, formatText)
   })
 }
 
 /** Returns false if the node already had its member. */
-async function init (flags: InitFlags): Promise<boolean> {
+async function init (flags: InitFlags, joinCommand: string): Promise<boolean> {
   const report = (message: string): void => { process.stderr.write(`${sanitize(message)}\n`) }
   const interrupt = new AbortController()
   onInterrupt(() => { interrupt.abort() })
   const result = await initNode({
     flags,
-    joinCommand: `run --data-dir ${quoteShellArg(flags.dataDir)}`,
+    joinCommand,
     signal: interrupt.signal,
     onPreflight: ({ peerUrl }) => { report(`checking that no existing cluster expects this host at ${peerUrl}…`) }
   }).catch((cause: unknown) => {
@@ -82,19 +82,22 @@ async function describeMember ({ dataDir }: InitFlags): Promise<Omit<InitOutput,
   return { clusterId: member.clusterId, node: member.node, peerUrl: member.peerUrl, memberDir }
 }
 
-/** Repeats the arguments that `run` needs too. The member's directory and etcd hold the others. */
 function formatRunCommand (command: Command): string {
+  const { local: etcdFlags } = splitSharedFlags(listTrailingArgs())
+  const trailingArgs = etcdFlags.length > 0 ? ['--', ...etcdFlags.map(quoteShellArg)] : []
+  return [commandName(), 'run', ...listRunOptions(command), ...trailingArgs].join(' ')
+}
+
+/** Repeats the options that `run` needs too, quoted for a shell. The member's directory and etcd hold the others. */
+function listRunOptions (command: Command): string[] {
   const { config, dataDir, listen } = command.opts<InitFlags & { config?: string }>()
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli'
   const host = listen.host?.includes(':') === true ? `[${listen.host}]` : listen.host ?? ''
-  const { local: etcdFlags } = splitSharedFlags(listTrailingArgs())
-  const args = [
+  return [
     ...isGiven('config') ? ['--config', config ?? ''] : [],
     ...isGiven('dataDir') ? ['--data-dir', dataDir] : [],
-    ...isGiven('listen') ? ['--listen', `${host}:${listen.port}`] : [],
-    ...etcdFlags.length > 0 ? ['--', ...etcdFlags] : []
-  ]
-  return [commandName(), 'run', ...args.map(quoteShellArg)].join(' ')
+    ...isGiven('listen') ? ['--listen', `${host}:${listen.port}`] : []
+  ].map(quoteShellArg)
 }
 
 function formatText ({ created, node, peerUrl, memberDir, runCommand }: InitOutput): string {

@@ -53,7 +53,8 @@ async function buildJoinInstructions (
   const source = created?.ok === true
     ? `this token, which expires in one hour:\n\n  ${created.token}`
     : `a token from:\n\n  ${tokenCommand}`
-  return `To add members, run \`lockkeeper join --token-file -\` on each host, and paste ${source}\n\n${networkHint}`
+  const joinCommand = `lockkeeper ${command === 'run' ? 'run' : 'join'} --token-file -`
+  return `To add members, run \`${joinCommand}\` on each host, and paste ${source}\n\n${networkHint}`
 }
 
 /**

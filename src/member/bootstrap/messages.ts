@@ -112,7 +112,8 @@ function explain (evidence: HostEvidence, joinCommand: string): Explanation {
     case 'former-peers':
       return {
         finding: `an existing cluster (members at ${evidence.addresses.join(', ')}) expects this host as a member`,
-        remediation: rejoin(`${joinCommand} --name ${evidence.node} --peer-url ${evidence.peerUrl}`),
+        remediation: `${rejoin(`${joinCommand} --name ${evidence.node} --peer-url ${evidence.peerUrl}`)}. ` +
+          'If its member had another name, use that',
         removal: 'stop those members'
       }
     default:

@@ -68,7 +68,8 @@ export function findMoveBlocker (
   }
   if (new URL(url).protocol !== new URL(current).protocol) return `its scheme differs from that of ${current}`
   const changesScope = isLoopback(urlHost(url)) !== isLoopback(urlHost(current))
-  return changesScope && stored.otherPeerUrls.length > 0 ? 'the other members could not reach it' : undefined
+  if (!changesScope || stored.otherPeerUrls.length === 0) return undefined
+  return 'the other members could not reach it (to move to or from loopback, first remove them with `lockkeeper leave`)'
 }
 
 /**

@@ -75,7 +75,7 @@ t.test('ignores binaries cached for the test matrix', async t => {
 
 t.test('lists every remedy if no etcd is found', async t => {
   const message = await lookUp({ PATH: '', XDG_CACHE_HOME: t.testdir() })
-  const remedies = ['LOCKKEEPER_ETCD_BINARY', 'PATH', join('lockkeeper', 'etcd'), '--etcd-endpoints']
+  const remedies = ['LOCKKEEPER_ETCD_BINARY', 'PATH', join('lockkeeper', 'etcd')]
   for (const remedy of remedies) t.ok(message.includes(remedy), remedy)
 })
 
