@@ -11,12 +11,14 @@
 import { hash, randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
+import { createServer } from 'node:net'
+import type { AddressInfo } from 'node:net'
 import { hasErrorCode } from './errors.ts'
 import { findBindError } from './net.ts'
 
 const FIRST_PORT = 12_000
 const END_PORT = 32_000
-const MAX_ATTEMPTS = 10_000
+const MAX_ATTEMPTS = 1_000
 const DERIVED_PORT_COUNT = 1_000
 /** A long-running process unlocks its oldest ports, so that it does not exhaust the range or its file descriptors. */
 const MAX_ALLOCATIONS = 500
@@ -29,7 +31,10 @@ const allocations: Array<() => void> = []
 /** Unlocks each port that {@link preferPort} has reserved. */
 const reservations = new Map<number, () => void>()
 
-/** Returns a free port that is not allocated to any other caller, in this process or another. */
+/**
+ * Returns a free port that is not allocated to any other caller, in this process or another. If a local user has taken
+ * the whole range, returns a port from the kernel instead.
+ */
 export async function findFreePort (): Promise<number> {
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     const port = randomInt(FIRST_PORT, END_PORT)
@@ -39,7 +44,15 @@ export async function findFreePort (): Promise<number> {
     if (allocations.length > MAX_ALLOCATIONS) allocations.shift()?.()
     if (await isFree(port)) return port
   }
-  throw new Error(`cannot find a free port between ${FIRST_PORT} and ${END_PORT}`)
+  return findEphemeralPort()
+}
+
+async function findEphemeralPort (): Promise<number> {
+  const server = createServer().listen(0)
+  await once(server, 'listening')
+  const { port } = server.address() as AddressInfo
+  await once(server.close(), 'close')
+  return port
 }
 
 /** Derives a port from a key, outside the range of {@link findFreePort}. The port is not necessarily free. */

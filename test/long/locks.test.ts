@@ -110,3 +110,19 @@ t.test('a full disk does not stop the caller, who takes the lock once there is s
   rmSync(join(directory, 'last-inode'))
   t.ok(await pollUntil(async () => isLocked(directory), { intervalMs: 50, timeoutMs: 10_000 }))
 })
+
+t.test('a free port is found even if a local user has locked them all', async t => {
+  const source = JSON.stringify(join(import.meta.dirname, '../../src/lib/free-port.ts'))
+  // One process may not be allowed enough file descriptors for the whole range.
+  const script = `
+    import { execFileSync } from 'node:child_process'
+    import { createSocket } from 'node:dgram'
+    import { once } from 'node:events'
+    import { findFreePort } from ${source}
+    const first = Number(process.argv[1])
+    for (let i = 0; i < 10000; i++) await once(createSocket('udp4').unref().bind(first + i), 'listening')
+    if (first === 12000) execFileSync(process.execPath, [...process.execArgv, '22000'], { stdio: 'inherit' })
+    else console.log(await findFreePort())`
+  const node = [process.execPath, '--import=tsx', '--input-type=module', '--eval', script, '12000']
+  t.ok(Number(execFileSync('unshare', ['--net', ...node], { encoding: 'utf8' })) >= 32_000)
+})
