@@ -1,5 +1,5 @@
 /** Tests the limits of `lockkeeper init` and `run --dev`, and `serve` beside a member that `init` created. */
-import { readdir, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { findFreePort } from '../../src/lib/free-port.ts'
@@ -70,4 +70,15 @@ t.test('an interrupted `init` fails, and can be repeated', async t => {
   await until('etcd has been spawned', async () => (await readdir(join(dataDir, 'member'))).includes('etcd.pid'))
   t.equal(await init.stop(), 1)
   t.match(await lockkeeper(...args), { code: 0, stdout: 'Created a cluster' })
+})
+
+t.test('refuses beside the data of an etcd package, which --dev on loopback ignores', async t => {
+  const varLib = await temporaryDirectory(t)
+  const dataDir = join(varLib, 'lockkeeper')
+  await mkdir(join(varLib, 'etcd/default/member/wal'), { recursive: true })
+  await writeFile(join(varLib, 'etcd/default/member/wal/0.wal'), '')
+  const init = startCommand(t, ['init', `--data-dir=${dataDir}`, '--listen=127.0.0.1:0'])
+  t.equal(await init.exited, 3)
+  t.match(init.output(), join(varLib, 'etcd/default'))
+  await t.resolves(startServer(t, { dataDir }))
 })

@@ -7,6 +7,7 @@ import { commandName } from '../../lib/program.ts'
 import { quoteShellArg, sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { splitSharedFlags } from '../../member/bootstrap/bootstrap.ts'
+import { findNeighboringData } from '../../member/bootstrap/evidence.ts'
 import { initNode } from '../../member/bootstrap/init.ts'
 import { findPod } from '../../member/kubernetes/pod.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
@@ -23,6 +24,7 @@ export interface InitOutput {
   readonly clusterId: string | undefined
   readonly node: string
   readonly peerUrl: string
+  readonly clientUrl: string
   readonly memberDir: string
   /** The command line that starts the node. */
   readonly runCommand: string
@@ -64,6 +66,7 @@ async function init (flags: InitFlags, joinCommand: string): Promise<boolean> {
   onInterrupt(() => { interrupt.abort() })
   const result = await initNode({
     flags,
+    otherEvidence: await findNeighboringData(flags.dataDir),
     joinCommand,
     signal: interrupt.signal,
     onPreflight: ({ peerUrl }) => { report(`checking that no existing cluster expects this host at ${peerUrl}…`) }
@@ -79,7 +82,8 @@ async function describeMember ({ dataDir }: InitFlags): Promise<Omit<InitOutput,
   const memberDir = serverMemberDir(dataDir)
   const member = await readMemberFile(memberDir)
   if (member === undefined) throw new LockkeeperError(`the member in ${memberDir} was deleted while \`init\` ran`)
-  return { clusterId: member.clusterId, node: member.node, peerUrl: member.peerUrl, memberDir }
+  const { clusterId, node, peerUrl, clientUrl } = member
+  return { clusterId, node, peerUrl, clientUrl, memberDir }
 }
 
 function formatRunCommand (command: Command): string {
@@ -100,10 +104,11 @@ function listRunOptions (command: Command): string[] {
   ].map(quoteShellArg)
 }
 
-function formatText ({ created, node, peerUrl, memberDir, runCommand }: InitOutput): string {
+function formatText ({ created, node, peerUrl, clientUrl, memberDir, runCommand }: InitOutput): string {
   const member = `${node} (${peerUrl}), in ${memberDir}`
   const outcome = created
     ? `Created a cluster. Its first member is ${member}.`
     : `Nothing was changed. This node already has the member ${member}.`
-  return `${outcome}\n\nTo start the node, now and after every restart, run:\n\n  ${runCommand}`
+  return `${outcome}\nIts client URL is ${clientUrl}.\n\n` +
+    `To start the node, now and after every restart, run:\n\n  ${runCommand}`
 }

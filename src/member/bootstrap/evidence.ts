@@ -39,6 +39,16 @@ async function findForeignData (serverDir: string): Promise<HostEvidence[]> {
   return etcdDirs.filter(dir => !isOurs(dir)).map(dir => ({ kind: 'foreign-data', dir }))
 }
 
+/**
+ * Lists the data of another program in etcd's usual directory, such as /var/lib/etcd. The new member would take that
+ * etcd's ports, and with them its clients.
+ */
+export async function findNeighboringData (serverDir: string): Promise<HostEvidence[]> {
+  const dir = serviceMemberDir(serverDir)
+  if (!existsSync(dir) || isMemberDirReserved(dir)) return []
+  return (await findForeignEtcdDirs(dir)).map(etcdDir => ({ kind: 'foreign-data', dir: etcdDir }))
+}
+
 async function inspectMemberDir (dir: string): Promise<HostEvidence | undefined> {
   if (canBootstrapIn(dir)) {
     const isLocked = await isMemberDirLocked(dir).catch(ignoreInaccessible)

@@ -18,7 +18,7 @@ import type { BootstrapRequest, FirstMember } from './preflight.ts'
 /** On loopback, the host name is left for the joiners, which all run on this host too. */
 const LOOPBACK_MEMBER_NAME = 'lockkeeper'
 
-export interface InitOptions extends Pick<BootstrapRequest, 'joinCommand' | 'signal'> {
+export interface InitOptions extends Pick<BootstrapRequest, 'otherEvidence' | 'joinCommand' | 'signal'> {
   readonly flags: InitFlags
   /** Called before the checks that take a few seconds. */
   readonly onPreflight: (member: FirstMember) => void
@@ -33,7 +33,8 @@ export type InitResult =
  * Bootstraps a cluster in the node's member directory, unless that already has a member. Does not start the member.
  * @throws BootstrapRefusedError if there is evidence of another cluster
  */
-export async function initNode ({ flags, joinCommand, signal, onPreflight }: InitOptions): Promise<InitResult> {
+export async function initNode (options: InitOptions): Promise<InitResult> {
+  const { flags, signal, onPreflight } = options
   const memberDir = serverMemberDir(flags.dataDir)
   await readTrustedMember(memberDir) // Root must not take over another user's member.
   const settings = parseSettings({ ...splitSharedFlags(flags.etcdFlags).shared, ...settingsFromFlags(flags) })
@@ -49,8 +50,7 @@ export async function initNode ({ flags, joinCommand, signal, onPreflight }: Ini
     return member
   }
 
-  const request = { memberDir, serverDir: flags.dataDir, joinCommand, extraFlags, chooseMember, signal }
-  const first = await prepareBootstrap(request)
+  const first = await prepareBootstrap({ ...options, memberDir, serverDir: flags.dataDir, extraFlags, chooseMember })
   if (first === undefined) {
     return { kind: 'kept', warning: describeIgnoredSettings(settings, (await readClusterCache(memberDir)).settings) }
   }

@@ -89,7 +89,7 @@ function explain (evidence: HostEvidence, joinCommand: string): Explanation {
       return {
         finding: `${evidence.dir} has the data of an etcd that Lockkeeper did not run`,
         remediation: 'To keep it, start that etcd again, and attach to it with `lockkeeper serve --etcd-endpoints`',
-        removal: 'use another --data-dir'
+        removal: `move ${evidence.dir} to an unrelated directory`
       }
     case 'package-data':
       return {

@@ -32,7 +32,8 @@ export function serviceMemberDir (serverDir: string): string {
  */
 export function listMemberDirs (serverDir: string): string[] {
   const membersDir = join(serverDir, 'members')
-  const names = existsSync(membersDir) ? readdirSync(membersDir) : []
+  const entries = existsSync(membersDir) ? readdirSync(membersDir, { withFileTypes: true }) : []
+  const names = entries.filter(entry => !entry.isFile()).map(({ name }) => name)
   return [serverMemberDir(serverDir), ...names.map(name => join(membersDir, name)), serviceMemberDir(serverDir)]
 }
 
