@@ -36,11 +36,19 @@ export function findReusableKey (existing: CertifiedKey | undefined, caCert: str
 
 /** Returns the subject alternative names for this host: its host name, its addresses and `configured`. */
 export function localNames (configured: readonly string[]): string[] {
+  return localPeerNames([hostname().toLowerCase(), ...configured])
+}
+
+/**
+ * Like {@link localNames}, but without the host name. etcd accepts a peer from any address to which a name in its
+ * certificate resolves, and dynamic DNS gives a host name to a clone of the machine.
+ */
+export function localPeerNames (configured: readonly string[]): string[] {
   const addresses = Object.values(networkInterfaces()).flatMap(list => list ?? [])
     // Link-local addresses need a zone, which a certificate cannot hold.
     .filter(({ address }) => !address.toLowerCase().startsWith('fe80:'))
     .map(({ address }) => address)
-  const names = ['localhost', '127.0.0.1', '::1', hostname().toLowerCase(), ...addresses, ...configured]
+  const names = ['localhost', '127.0.0.1', '::1', ...addresses, ...configured]
   return [...new Set(names.filter(isValidSan))]
 }
 

@@ -184,7 +184,7 @@ t.test('a member waits for its address until an operator moves it, and a clone c
 
   await cloneDisk(third, fourth)
   const clone = fourth.startJoiner(['--name', 'host-3', '--peer-url', `https://${fourth.address}:2380`])
-  t.match(await clone.waitForEvent('error'), { code: 'DataCloned', message: /host-3.*https:\/\/10\.98\.0\.13:2380/ })
+  t.match(await clone.waitForEvent('error'), { code: 'DataCloned', message: /host-3.*https:\/\/10\.98\.0\.13:2379/ })
   t.equal(await clone.exited, 2)
   t.same(await readVoterSummary(first), { voters: 3, failureTolerance: 1 })
 })
@@ -218,10 +218,6 @@ for (const tokenOptions of [[], ['--no-ca-keys']]) {
     const originalIds = (await readHostStatus(first)).members.map(({ id }) => id)
 
     await cloneDisk(third, fourth)
-    const refused = fourth.startJoiner(['--name', 'host-3'])
-    t.has(await refused.waitForEvent('error'), { code: 'DataCloned' }, 'does not start beside the original')
-    await refused.exited
-
     // The worst case: the original is down, and the clone resolves the member's name to itself.
     await original.stop()
     await fourth.setHostsEntries({ ...addresses, 'host-3': fourth.address })
@@ -274,6 +270,61 @@ for (const tokenOptions of [[], ['--no-ca-keys']]) {
     t.same(await readVoterSummary(first), { voters: 3, failureTolerance: 1 })
   })
 }
+
+/** Starts the copy of host-3's member, and returns the error that stops it. */
+async function startCopy (host: Host): Promise<unknown> {
+  const copy = host.startJoiner(['--name', 'host-3'])
+  const error = await Promise.race([copy.waitForEvent('error'), copy.waitForEvent('started')])
+  await copy.stop()
+  return error
+}
+
+t.test('a clone that resolves the member\'s name to itself finds the original at its certified address', async t => {
+  const { hosts, token } = await createTestbed(t, 4)
+  const [, second, third, fourth] = hosts as [Host, Host, Host, Host]
+  await publishNames(hosts, { 'host-2': second.address, 'host-3': third.address })
+  await joinByName(second, token)
+  await joinByName(third, token)
+  await cloneDisk(third, fourth)
+  await fourth.setHostsEntries({ 'host-2': second.address, 'host-3': '127.0.1.1' })
+  t.match(await startCopy(fourth), { code: 'DataCloned', message: `running at https://${third.address}:2379` })
+})
+
+for (const isNamed of [true, false]) {
+  const kind = isNamed ? 'a name' : 'an address'
+
+  t.test(`the machine from which a member was moved never takes it back, if its peer URL has ${kind}`, async t => {
+    const { hosts, token } = await createTestbed(t, 4)
+    const [first, second, third, fourth] = hosts as [Host, Host, Host, Host]
+    await publishNames(hosts, { 'host-3': third.address })
+    await second.startJoiner([token]).waitForEvent('voter')
+    const before = isNamed ? await joinByName(third, token) : third.startJoiner([token])
+    await before.waitForEvent('voter')
+    await before.stop()
+
+    await cloneDisk(third, fourth)
+    await publishNames(hosts, { 'host-3': fourth.address })
+    const peerUrl = `https://${isNamed ? 'host-3' : fourth.address}:2380`
+    const moved = fourth.startJoiner(['--name', 'host-3', '--peer-url', peerUrl])
+    await moved.waitForEvent('voter')
+    await waitForPeerUrl(first, peerUrl)
+    t.has(await startCopy(third), { code: 'DataCloned' }, 'while the member runs')
+
+    await moved.stop()
+    t.has(await startCopy(third), { code: 'DataCloned' }, 'while the member is down')
+    t.equal(await third.start(['leave']).exited, 2, 'nor can it remove the member')
+    await fourth.startJoiner(['--name', 'host-3']).waitForEvent('voter')
+    t.same(await readVoterSummary(first), { voters: 3, failureTolerance: 1 })
+  })
+}
+
+t.test('a peer certificate lacks the host name, which dynamic DNS may give to a clone', async t => {
+  const { hosts, token } = await createTestbed(t, 2)
+  const [, second] = hosts as [Host, Host]
+  await publishNames(hosts, { 'etcd-2.test': second.address, 'host-2': second.address })
+  await second.startJoiner(['--peer-url', 'https://etcd-2.test:2380', token]).waitForEvent('voter')
+  t.same((await readPeerNames(second)).sort(), ['127.0.0.1', '::1', 'etcd-2.test', 'localhost', second.address].sort())
+})
 
 t.test('a member that can connect only from a new address adds it, because its peers reach it', async t => {
   const { hosts, token } = await createTestbed(t, 2)

@@ -16,7 +16,7 @@ import { RefusedError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
 import { MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
-import { ensureLeaf, localNames } from '../../pki/leaf.ts'
+import { ensureLeaf, localPeerNames } from '../../pki/leaf.ts'
 import type { EtcdBinary } from '../etcd/binary.ts'
 import { hasWal, moveDataAside } from '../etcd/data-dir.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
@@ -92,7 +92,7 @@ export async function bootstrapCluster (spec: BootstrapSpec, signal: AbortSignal
     await mkdir(stagingDir, { recursive: true, mode: 0o700 })
 
     await storeCas(dataDir, { ca: pki.etcdCa, clusterCa: pki.clusterCa })
-    const profile = { ...MEMBER_PROFILE, names: localNames([urlHost(peerUrl)]), ttlMs: certTtlMs(settings) }
+    const profile = { ...MEMBER_PROFILE, names: localPeerNames([urlHost(peerUrl)]), ttlMs: certTtlMs(settings) }
     await ensureLeaf(memberLeafFiles(dataDir), pki.etcdCa, profile)
     const binary = await selectBinary(spec.etcdBinary)
     const identity = await createIdentity(spec.name, peerUrl)

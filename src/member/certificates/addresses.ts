@@ -37,24 +37,32 @@ export async function assessAddresses (dataDir: string, member: AdmittedMember):
 
 /** Reports whether the other members refuse to take this host for the member, as they do if it is a copy. */
 export async function isUnrecognized (dataDir: string, member: AdmittedMember): Promise<boolean> {
-  if (assessAddressesLocally(member).kind === 'add') return false
-  return (await assessAddresses(dataDir, member)).kind === 'unrecognized'
+  const local = assessAddressesLocally(member)
+  const { kind } = local.kind === 'wait' ? await assessAddresses(dataDir, member) : local
+  return kind === 'unrecognized'
 }
 
-/** Explains that the other members reject this host. The remediation has no effect on the original member. */
+/** Explains that this host is, or may be, a copy. The remediation has no effect on the original member. */
 export function describeUnrecognized (
-  dataDir: string, { node, memberId, peerUrl }: AdmittedMember
+  dataDir: string, { node, memberId, peerUrl, originalUrl }: AdmittedMember
 ): { readonly message: string, readonly remediation: string } {
+  const remedy = copyRemediation(memberId, findRejoinCommand(dataDir))
+  if (originalUrl !== undefined) {
+    return {
+      message: `This host has a copy of ${node}, which was found running at ${originalUrl}`,
+      remediation: `Either ${remedy}`
+    }
+  }
   return {
     message: `This host may be a copy of ${node}: the other members reject its address, and do not find it at ` +
       peerUrl,
-    remediation: `If it is a copy, ${copyRemediation(memberId, findRejoinCommand(dataDir))}. ` +
+    remediation: `If it is a copy, ${remedy}. ` +
       `If it is the only ${node}, make that URL lead here from the other hosts; the member then recovers by itself`
   }
 }
 
 /** Returns what to do with a host that has a copy of a member. */
-export function copyRemediation (memberId: string, command: RejoinCommand): string {
+function copyRemediation (memberId: string, command: RejoinCommand): string {
   return 'shut it down, or make it a new member: give it its own host name, also in /etc/hosts, and run ' +
     `${formatRejoin(memberId, command)} with its own --name and --peer-url`
 }
@@ -64,8 +72,9 @@ export async function readCertifiedNames (certFile: string): Promise<string[]> {
   return readFile(certFile, 'utf8').then(subjectAltNames).catch(() => [])
 }
 
-function readLocalFacts ({ phase, peerUrl }: AdmittedMember): AddressFacts {
+function readLocalFacts ({ phase, peerUrl, originalUrl }: AdmittedMember): AddressFacts {
   return {
+    isKnownCopy: originalUrl !== undefined,
     isNewMember: phase === 'admitted',
     isPod: findPod() !== undefined,
     hasPeerAddress: isOwnAddress(urlHost(peerUrl)),

@@ -1,5 +1,5 @@
 /**
- * Decides whether this host is its member's own, and so may add its names and addresses to the peer certificate.
+ * Decides whether this host is its member's own, and so may add its addresses to the peer certificate.
  *
  * etcd accepts a peer only from an address that its certificate names. That is all that tells a member from a clone of
  * its machine, which has the same data, keys and secret. So a certificate grows only on evidence that the peer URL
@@ -17,6 +17,8 @@
 export type PeerResponse = 'accepted' | 'accepted-other-address' | 'rejected' | 'unknown'
 
 export interface AddressFacts {
+  /** An earlier start found the member running on another host. See {@link decideStart}. */
+  readonly isKnownCopy: boolean
   /** The server has just admitted this host, and etcd has yet to start. */
   readonly isNewMember: boolean
   /** A StatefulSet runs at most one pod under each name. */
@@ -38,7 +40,8 @@ export type AddressDecision =
 
 /** Decides whether to add this host's addresses. No outcome keeps etcd from starting, or a certificate from renewal. */
 export function decideAddresses (facts: AddressFacts): AddressDecision {
-  const { isNewMember, isPod, hasPeerAddress, hasQuorum, peers } = facts
+  const { isKnownCopy, isNewMember, isPod, hasPeerAddress, hasQuorum, peers } = facts
+  if (isKnownCopy) return { kind: 'unrecognized' }
   const isAccepted = peers.includes('accepted') || peers.includes('accepted-other-address')
   const isRejected = peers.includes('rejected') || peers.includes('accepted-other-address')
   const isMemberHost = isNewMember || isPod || hasPeerAddress || hasQuorum || isAccepted
@@ -46,18 +49,37 @@ export function decideAddresses (facts: AddressFacts): AddressDecision {
   return isRejected ? { kind: 'unrecognized' } : { kind: 'wait' }
 }
 
-export interface StartFacts {
-  /** The ID of the member whose data this host has. */
+/** A verified etcd that responded at the client URL `url`. The IDs are hexadecimal. */
+export interface RunningMember {
+  readonly url: string
   readonly memberId: string
-  /** The IDs of the verified members that respond on the host of its peer URL. */
-  readonly respondingIds: readonly string[]
+  readonly clusterId: string
+}
+
+export interface StartFacts {
+  /** The IDs in this host's data. */
+  readonly memberId: string
+  readonly clusterId: string
+  /** Where an earlier start found the member running. */
+  readonly originalUrl: string | undefined
+  /** The members that respond on other hosts on which this one may be. */
+  readonly responders: readonly RunningMember[]
   /** Whether an etcd is running on this host's data, and so may be what responded. */
   readonly isRunningHere: boolean
 }
 
-export type StartDecision = { readonly kind: 'start' } | { readonly kind: 'copy' }
+export type StartDecision = { readonly kind: 'start' } | { readonly kind: 'copy', readonly originalUrl: string }
 
-/** Decides whether the data is a copy. The only proof of that is the same member, running now, somewhere else. */
-export function decideStart ({ memberId, respondingIds, isRunningHere }: StartFacts): StartDecision {
-  return respondingIds.includes(memberId) && !isRunningHere ? { kind: 'copy' } : { kind: 'start' }
+/**
+ * Decides whether the data is a copy. The only proof of that is the same member, running somewhere else.
+ *
+ * That proof does not age. The original has since voted and acknowledged entries that this data lacks, so the copy must
+ * not take its place when it is down either.
+ */
+export function decideStart (facts: StartFacts): StartDecision {
+  const { memberId, clusterId, originalUrl, responders, isRunningHere } = facts
+  if (originalUrl !== undefined) return { kind: 'copy', originalUrl }
+  const original = responders.find(other => other.memberId === memberId && other.clusterId === clusterId)
+  if (original === undefined || isRunningHere) return { kind: 'start' }
+  return { kind: 'copy', originalUrl: original.url }
 }

@@ -87,7 +87,7 @@ export async function planMemberUninstall (force: boolean, timeoutMs: number, wi
   return { steps, summarize: async () => outcomes.join(' ') }
 }
 
-/** Returns the name of the local member, or undefined if it has never started, has already left or is fenced. */
+/** Returns the name of the local member, or undefined if it has never started, has left, is fenced or is a copy. */
 async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
   const member = await readMemberFile(dataDir)
   // The service creates the file when it first starts, so a missing file does not prove that it never joined.
@@ -97,6 +97,7 @@ async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
     { code: 'DataUnidentified' })
   }
   if (await readFence(dataDir, member) !== undefined) return undefined
+  if (member?.originalUrl !== undefined) return undefined
   return member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
 }
 

@@ -3,22 +3,16 @@
  * when an operator sets `--peer-url`: etcd starts at the new URL, and the next sync publishes that to the cluster.
  */
 import { normalizePeerUrl } from '../../admission/rules/peer-url.ts'
-import { hexId, memberId } from '../../admission/rules/types.ts'
-import { loadEtcdOptions, withEtcd } from '../../etcd/connect.ts'
 import type { EtcdFlags, PortTls } from '../../etcd/flags.ts'
 import { fetchPeerMembers } from '../../etcd/probe/http-client.ts'
 import { findBindError, isLocalAddress, isLoopback, replaceHost, urlHost, urlPort } from '../../lib/net.ts'
-import { localNames } from '../../pki/leaf.ts'
-import { assessAddressesLocally, copyRemediation, readCertifiedNames } from '../certificates/addresses.ts'
-import { decideStart } from '../certificates/rules.ts'
+import { fetchRunningMembers } from '../certificates/copies.ts'
 import { MemberUsageError } from '../errors.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
-import { readHolderUptimeMs } from '../etcd/holder.ts'
 import type { LocalMember } from '../etcd/local-member.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
-import { findEtcdDataDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import type { JoinContext } from './context.ts'
 import { toPeerAddress } from './urls.ts'
@@ -73,32 +67,6 @@ export function findMoveBlocker (
 }
 
 /**
- * Checks that the member is not running on another host. The peers would reject a copy anyway, but its etcd would
- * redial them forever, and would keep its host from finishing its boot.
- * @throws MemberUsageError if the data is a copy
- */
-export async function checkNotRunningElsewhere (
-  { dataDir, runner }: JoinContext, member: AdmittedMember, stored: LocalMember
-): Promise<void> {
-  const { etcd: tls, peerUrl } = member
-  if (tls?.cert === undefined || assessAddressesLocally(member).kind === 'add') return
-  // An ordinary restart must not wait for DNS.
-  const certified = await readCertifiedNames(tls.cert)
-  if (localNames([]).every(name => isLoopback(name) || certified.includes(name))) return
-
-  const endpoints = stored.clientUrls.filter(url => {
-    return url.startsWith('https:') && URL.canParse(url) && urlHost(url) === urlHost(peerUrl)
-  })
-  // An unreadable certificate is no evidence, and is replaced before the start.
-  const respondingIds = await fetchMemberIds(endpoints, tls).catch(() => [])
-  const isRunningHere = await readHolderUptimeMs(findEtcdDataDir(dataDir)) !== undefined
-  if (decideStart({ memberId: stored.id, respondingIds, isRunningHere }).kind === 'start') return
-  await runner.forbidStart()
-  throw new MemberUsageError('DataCloned', `refusing to start: ${stored.name} is already running at ${peerUrl}, and ` +
-    `this host is a copy. Either ${copyRemediation(stored.id, runner.rejoinCommand)}`)
-}
-
-/**
  * Returns the member at the peer URL that the operator chose: `--peer-url`, or else the one in etcd's data.
  * @throws MemberUsageError if the data is a copy of a member that is still running at the old URL
  */
@@ -150,24 +118,14 @@ function withPeerUrl (member: AdmittedMember, peerUrl: string): AdmittedMember {
 
 /** Reports whether the member that owns the local data is still running at its registered address. */
 async function isRunningAtOldAddress (stored: LocalMember, tls: PortTls): Promise<boolean> {
-  const [memberIds, reports] = await Promise.all([
-    fetchMemberIds(stored.clientUrls.filter(url => !isLoopback(urlHost(url))), tls),
+  const [responders, reports] = await Promise.all([
+    fetchRunningMembers(stored.clientUrls.filter(url => !isLoopback(urlHost(url))), tls),
     withPeerClient(tls, async client => {
       return Promise.all(stored.peerUrls.map(async url => fetchPeerMembers(client, url, PROBE_TIMEOUT_MS)))
     })
   ])
   // The old address may now belong to a different member, but only the client port reveals the member ID.
-  if (memberIds.length > 0) return memberIds.includes(stored.id)
+  if (responders.length > 0) return responders.some(({ memberId }) => memberId === stored.id)
   // If that port does not respond, assume that any member of the same cluster at the address is the original.
   return reports.some(report => report?.clusterId === stored.clusterId)
-}
-
-/** Returns the hexadecimal IDs of the members that respond at the given client URLs. */
-async function fetchMemberIds (endpoints: readonly string[], { ca, cert, key }: PortTls): Promise<string[]> {
-  if (endpoints.length === 0) return []
-  const options = { timeoutMs: PROBE_TIMEOUT_MS }
-  const statuses = await withEtcd(await loadEtcdOptions({ endpoints, ca, cert, key }), async ({ client }) => {
-    return Promise.all(client.endpoints.map(async endpoint => endpoint.unary('Maintenance.Status', {}, options)))
-  })
-  return statuses.filter(status => status.ok).map(({ value }) => hexId(memberId(value.header.member_id)))
 }

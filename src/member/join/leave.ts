@@ -35,7 +35,8 @@ export async function leaveCluster (dataDir: string, timeoutMs: number): Promise
   const memberId = memberIdFromHex(member.memberId)
   if (memberId === undefined) return { kind: 'not-found' }
   // A copy's own etcd has no quorum, and so cannot remove anything. Any other endpoint leads to the original.
-  if (!isLoopback(urlHost(member.etcd.endpoint)) && await isUnrecognized(dataDir, member)) {
+  const mayReachOriginal = !isLoopback(urlHost(member.etcd.endpoint))
+  if ((mayReachOriginal || member.originalUrl !== undefined) && await isUnrecognized(dataDir, member)) {
     const { message, remediation } = describeUnrecognized(dataDir, member)
     throw new MemberUsageError('DataCloned', `refusing to leave. ${message}. ${remediation}`)
   }

@@ -20,7 +20,7 @@ import { reportPercent } from '../../lib/progress.ts'
 import { createCa, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import type { ClusterPki } from '../../pki/cluster-pki.ts'
-import { ensureLeaf, localNames } from '../../pki/leaf.ts'
+import { ensureLeaf, localPeerNames } from '../../pki/leaf.ts'
 import { readArchive } from '../backup/archive.ts'
 import { disableAuth, provisionMemberUser } from '../bootstrap/auth.ts'
 import { describeFirstMember, withStagingEtcd } from '../bootstrap/staging.ts'
@@ -193,7 +193,8 @@ async function issueCertificates (
   directory: string, { peerUrl }: MemberIdentity, { etcdCa, clusterCa }: Partial<ClusterPki> & { etcdCa: CertifiedKey }
 ): Promise<void> {
   await storeCas(directory, { ca: etcdCa, clusterCa })
-  await ensureLeaf(memberLeafFiles(directory), etcdCa, { ...MEMBER_PROFILE, names: localNames([urlHost(peerUrl)]) })
+  const names = localPeerNames([urlHost(peerUrl)])
+  await ensureLeaf(memberLeafFiles(directory), etcdCa, { ...MEMBER_PROFILE, names })
 }
 
 function stagingOptions (

@@ -51,6 +51,8 @@ interface MemberFields {
   readonly isBehindNat?: boolean | undefined
   /** Set until a move is published: the URL that the cluster still lists. */
   readonly previousPeerUrl?: string | undefined
+  /** Set if this data is a copy, which never starts: the client URL at which the member was found running. */
+  readonly originalUrl?: string | undefined
   readonly clientUrl: string
   /** The size of the cluster's database when this member joined. Used only to display progress. */
   readonly databaseBytes?: number | undefined
@@ -84,6 +86,7 @@ const parseJson = jsonParser({
     peerUrl: TEXT,
     isBehindNat: BOOLEAN,
     previousPeerUrl: TEXT,
+    originalUrl: TEXT,
     clientUrl: TEXT,
     phase: { enum: ['intended', 'admitted', 'started', 'joined', 'left'] },
     memberId: HEX_ID,
@@ -156,14 +159,14 @@ export async function readMoveAsideId (dataDir: string): Promise<string> {
 }
 
 /**
- * Writes the state file atomically. Only an active member keeps its etcd configuration.
+ * Writes the state file atomically. Only a member that may start keeps its etcd configuration.
  * @throws LockkeeperError if the file could not be read back, because the member's identity would be lost
  */
 export async function writeMemberFile (dataDir: string, member: MemberFile): Promise<void> {
   const path = memberFilePath(dataDir)
   const parsed = parseMemberFile(JSON.stringify(member))
   if (parsed === undefined) throw new LockkeeperError(`cannot write ${path}: a name, an ID, a URL or a path is invalid`)
-  if (!isActive(member)) await discardLastGood(dataDir)
+  if (!isActive(member) || member.originalUrl !== undefined) await discardLastGood(dataDir)
   // Skip redundant writes, so that a member can restart on a full disk.
   if (isDeepStrictEqual(await readJsonFile(path, parseMemberFile), parsed)) return
   await mkdir(dataDir, { recursive: true, mode: 0o700 })

@@ -18,7 +18,7 @@ import {
 import type { EtcdPort, LeafRequest } from '../../../pki/certificates.ts'
 import { PkiError, readFileIfExists, readPair, writePair, writePublic } from '../../../pki/files.ts'
 import type { KeyPairPaths } from '../../../pki/files.ts'
-import { ensureLeaf, findReusableKey, localNames } from '../../../pki/leaf.ts'
+import { ensureLeaf, findReusableKey, localNames, localPeerNames } from '../../../pki/leaf.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
 import {
   assessAddresses, assessAddressesLocally, describeUnrecognized, readCertifiedNames
@@ -98,12 +98,12 @@ export async function renewCertificate (
 
 /**
  * Chooses the peer certificate's secondary names. Peers check a connection's source address against them, so they are
- * all of this host's, unless the host may be a copy. A renewal then keeps the names that the certificate has.
+ * all of this host's addresses, unless the host may be a copy. A renewal then keeps the certificate's names.
  */
 async function choosePeerNames (
   dataDir: string, member: AdmittedMember, trigger: Trigger
 ): Promise<{ readonly names: readonly string[], readonly decision: AddressDecision }> {
-  const local = localNames([])
+  const local = localPeerNames([])
   const kept = [...local.filter(isLoopback), ...await readCertifiedNames(memberLeafFiles(dataDir).cert)]
   const hasNewName = local.some(name => !kept.includes(name))
   const shouldProbe = hasNewName && trigger !== 'startup'

@@ -8,6 +8,9 @@ import type { PortTls } from '../../../etcd/flags.ts'
 import { isLoopback, urlHost } from '../../../lib/net.ts'
 import { pollUntil } from '../../../lib/poll.ts'
 import { listServers } from '../../../tokens/join-token.ts'
+import { describeUnrecognized } from '../../certificates/addresses.ts'
+import { assessStart } from '../../certificates/copies.ts'
+import { MemberUsageError } from '../../errors.ts'
 import { ignoreUnreadableData } from '../../etcd/data-file.ts'
 import { readLocalMember } from '../../etcd/local-member.ts'
 import type { LocalMember } from '../../etcd/local-member.ts'
@@ -17,8 +20,9 @@ import { readFence } from '../../fencing/files.ts'
 import { syncFenceState } from '../../fencing/state.ts'
 import { refreshClusterCache } from '../../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
+import { writeMemberFile } from '../../state/member-file.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
-import { checkNotRunningElsewhere, reconcileAddress } from '../address-change.ts'
+import { reconcileAddress } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 
 /** The delay that peers add to a start if they are down. The server and the sync repeat both polls after the start. */
@@ -44,12 +48,30 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
   const server = token === undefined ? previous.server : { urls: listServers(token), ca: token.ca }
   let member: AdmittedMember = { ...previous, server }
   // The data outranks the state file, for example after an operator has replaced it with `etcdutl snapshot restore`.
-  if (stored !== undefined && member.phase === 'joined') {
-    member = { ...member, memberId: stored.id, clusterId: stored.clusterId }
-  }
-  if (stored !== undefined) await checkNotRunningElsewhere(context, member, stored)
-  await pollCluster(context, member, member.etcd, stored)
+  if (stored !== undefined && member.phase === 'joined') member = withIds(member, stored)
+  await Promise.all([checkNotCopy(dataDir, member, stored), pollCluster(context, member, member.etcd, stored)])
   return stored === undefined ? member : reconcileAddress(context, member, stored)
+}
+
+/** What the state file says about a copy applies only to the data that it was recorded for. */
+function withIds (member: AdmittedMember, { id: memberId, clusterId }: LocalMember): AdmittedMember {
+  const isSameMember = memberId === member.memberId && clusterId === member.clusterId
+  return isSameMember ? member : { ...member, memberId, clusterId, originalUrl: undefined }
+}
+
+/**
+ * Checks that the member is not running on another host, and records it if it is. The peers reject most copies, but
+ * not the machine from which a member was moved, because its certificate still has its address.
+ * @throws MemberUsageError if the data is a copy
+ */
+async function checkNotCopy (dataDir: string, member: AdmittedMember, stored: LocalMember | undefined): Promise<void> {
+  const decision = await assessStart(dataDir, member, stored, waitUntilIdleFor(POLL_IDLE_MS))
+  if (decision.kind === 'start') return
+  const copy = { ...member, originalUrl: decision.originalUrl }
+  // The decision holds even if the disk is too full to store it.
+  await writeMemberFile(dataDir, copy).catch(() => undefined)
+  const { message, remediation } = describeUnrecognized(dataDir, copy)
+  throw new MemberUsageError('DataCloned', `refusing to start. ${message}. ${remediation}`)
 }
 
 /**

@@ -32,9 +32,6 @@ export function createChildProcessRunner (
       return { ...member, clientUrl }
     },
 
-    // Only the joiner starts a child process.
-    forbidStart: async () => undefined,
-
     async start ({ config, binary }) {
       // Create the client first, so that an unreadable certificate cannot leave etcd running unsupervised.
       const client = await createPeerClient(config.peerTls)

@@ -15,8 +15,6 @@ export interface Runner {
   shouldDiscardData: (member: AdmittedMember) => Promise<boolean>
   /** Returns the member's state with any runner-specific changes that must be persisted before etcd starts. */
   prepareState: (member: AdmittedMember) => Promise<AdmittedMember>
-  /** Keeps a service manager from falling back to the last configuration that worked, for this start only. */
-  forbidStart: () => Promise<void>
   /** Starts etcd, which the caller must supervise. Returns undefined if a service manager will do both. */
   start: (prepared: PreparedMember) => Promise<RunningEtcd | undefined>
 }

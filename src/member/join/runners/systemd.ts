@@ -2,7 +2,6 @@
  * Writes etcd's configuration to an environment file for systemd or another service manager. The joiner exits before
  * etcd starts. If etcd exits by itself, the service manager runs `lockkeeper member recover`.
  */
-import { writeFile } from 'node:fs/promises'
 import { renderFlags } from '../../etcd/config.ts'
 import { ignoreUnreadableData } from '../../etcd/data-file.ts'
 import { hasParticipated } from '../../etcd/local-member.ts'
@@ -30,9 +29,6 @@ export function createSystemdRunner (dataDir: string, onEvent: JoinEventListener
 
     // Keep the client URL even if its port is in use, because the listener may be this member's etcd.
     prepareState: async member => member,
-
-    // deploy/systemd/etcd.service checks for this file.
-    forbidStart: async () => writeFile(`${etcdEnvFile}.refused`, ''),
 
     async start ({ member, config, binary }) {
       await writeEnvFile(etcdEnvFile, binary.path, renderFlags(config))

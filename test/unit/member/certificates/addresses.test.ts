@@ -1,6 +1,7 @@
 /** Tests how renewal, `--move-aside` and `leave` treat a host whose addresses are not in the member's certificate. */
 import { once } from 'node:events'
-import { readdir, readFile, rm } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { readFile, rm, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
@@ -12,9 +13,9 @@ import * as localMember from '../../../../src/member/etcd/local-member.ts'
 import type * as Leave from '../../../../src/member/join/leave.ts'
 import type * as Certificates from '../../../../src/member/join/phases/certificates.ts'
 import type * as Inspect from '../../../../src/member/join/phases/inspect.ts'
-import { selectRunner } from '../../../../src/member/join/runners/select.ts'
 import * as pods from '../../../../src/member/kubernetes/pod.ts'
 import { memberCaFiles, memberLeafFiles, storeCas } from '../../../../src/member/state/certificates.ts'
+import { lastGoodPath } from '../../../../src/member/state/env-file.ts'
 import { readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import {
@@ -22,8 +23,7 @@ import {
 } from '../../../../src/pki/certificates.ts'
 import { parseCsr } from '../../../../src/pki/csr.ts'
 import { writePair } from '../../../../src/pki/files.ts'
-import { localNames } from '../../../../src/pki/leaf.ts'
-import { REPO_ROOT } from '../../../support/executable.ts'
+import { localPeerNames } from '../../../../src/pki/leaf.ts'
 
 const DAY_MS = 24 * 3_600_000
 const SRC = '../../../../src/member'
@@ -76,7 +76,7 @@ t.test('a host whose addresses are not in the certificate', async t => {
   const { moveMemberAside } = await t.mockImport<typeof Inspect>(`${SRC}/join/phases/inspect.ts`, mocks)
   const { leaveCluster } = await t.mockImport<typeof Leave>(`${SRC}/join/leave.ts`, mocks)
   const [accepting, rejecting] = [await listen(t, () => true), await listen(t, () => false)]
-  const allNames = localNames([PEER_HOST])
+  const allNames = localPeerNames([PEER_HOST])
 
   async function setUp (t: Test, peers: string[], { hasCaKey = true, ageDays = 0 } = {}) {
     peerUrls = peers
@@ -154,9 +154,15 @@ t.test('a host whose addresses are not in the certificate', async t => {
   })
 })
 
-t.test('a refused start leaves the file that keeps etcd.service from falling back', async t => {
-  const runtimeDir = t.testdir()
-  await selectRunner({ onEvent: () => undefined, etcdEnvFile: `${runtimeDir}/etcd.env` }, runtimeDir).forbidStart()
-  const [name = 'missing'] = await readdir(runtimeDir)
-  t.match(await readFile(`${REPO_ROOT}/deploy/systemd/etcd.service`, 'utf8'), `test ! -e /run/etcd/${name} &&`)
+t.test('a known copy loses the configuration with which etcd.service would start it anyway', async t => {
+  const dataDir = t.testdir()
+  const url = `https://${PEER_HOST}:2379`
+  const etcd = { endpoint: url, ca: undefined, cert: undefined, key: undefined }
+  const member: AdmittedMember =
+    { node: 'm3', peerUrl: url, clientUrl: url, phase: 'joined', memberId: '3', clusterId: 'c', etcd }
+  await writeFile(lastGoodPath(dataDir), '')
+  await writeMemberFile(dataDir, member)
+  t.ok(existsSync(lastGoodPath(dataDir)))
+  await writeMemberFile(dataDir, { ...member, originalUrl: url })
+  t.notOk(existsSync(lastGoodPath(dataDir)))
 })

@@ -1,9 +1,11 @@
 import t from 'tap'
 import { decideAddresses, decideStart } from '../../../../src/member/certificates/rules.ts'
-import type { AddressDecision, AddressFacts, StartFacts } from '../../../../src/member/certificates/rules.ts'
+import type {
+  AddressDecision, AddressFacts, StartDecision, StartFacts
+} from '../../../../src/member/certificates/rules.ts'
 
 const NO_EVIDENCE: AddressFacts =
-  { isNewMember: false, isPod: false, hasPeerAddress: false, hasQuorum: false, peers: [] }
+  { isKnownCopy: false, isNewMember: false, isPod: false, hasPeerAddress: false, hasQuorum: false, peers: [] }
 const ADD: AddressDecision = { kind: 'add', isUrgent: false }
 const ADD_NOW: AddressDecision = { kind: 'add', isUrgent: true }
 
@@ -22,6 +24,9 @@ t.test('a member adds an address only on evidence that its peer URL leads to thi
     'a start, which asks no peer': [{}, { kind: 'wait' }],
     'a host that reaches no peer': [{ peers: ['unknown', 'unknown'] }, { kind: 'wait' }],
     'a clone, or a name that has yet to move': [{ peers: ['rejected', 'rejected'] }, { kind: 'unrecognized' }],
+    'the machine from which the member was moved': [
+      { isKnownCopy: true, hasPeerAddress: true, peers: ['accepted'] }, { kind: 'unrecognized' }
+    ],
     'a clone, with one peer down': [{ peers: ['unknown', 'rejected'] }, { kind: 'unrecognized' }]
   }
   for (const [name, [facts, expected]] of Object.entries(cases)) {
@@ -30,13 +35,21 @@ t.test('a member adds an address only on evidence that its peer URL leads to thi
 })
 
 t.test('only the same member, running elsewhere, proves that the data is a copy', async t => {
-  const cases: Record<string, [Omit<StartFacts, 'memberId'>, 'start' | 'copy']> = {
-    'no response': [{ respondingIds: [], isRunningHere: false }, 'start'],
-    'another member has the old address': [{ respondingIds: ['b'], isRunningHere: false }, 'start'],
-    'its own etcd responds': [{ respondingIds: ['a'], isRunningHere: true }, 'start'],
-    'the original responds': [{ respondingIds: ['a'], isRunningHere: false }, 'copy']
+  const ids = { memberId: 'a', clusterId: 'c' }
+  const original = { ...ids, url: 'https://10.0.0.4:2379' }
+  const otherMember = { ...ids, memberId: 'b', url: 'https://10.0.0.3:2379' }
+  const start: StartDecision = { kind: 'start' }
+  const copy: StartDecision = { kind: 'copy', originalUrl: original.url }
+  const cases: Record<string, [Partial<StartFacts>, StartDecision]> = {
+    'no response': [{}, start],
+    'another member has the old address': [{ responders: [otherMember] }, start],
+    'another cluster has a member with the same ID': [{ responders: [{ ...original, clusterId: 'd' }] }, start],
+    'its own etcd responds': [{ responders: [original], isRunningHere: true }, start],
+    'the original responds': [{ responders: [otherMember, original] }, copy],
+    'the original is down, but responded at an earlier start': [{ originalUrl: original.url }, copy]
   }
-  for (const [name, [facts, kind]] of Object.entries(cases)) {
-    t.strictSame(decideStart({ memberId: 'a', ...facts }), { kind }, name)
+  for (const [name, [facts, expected]] of Object.entries(cases)) {
+    const decision = decideStart({ ...ids, originalUrl: undefined, responders: [], isRunningHere: false, ...facts })
+    t.strictSame(decision, expected, name)
   }
 })
