@@ -318,6 +318,26 @@ for (const isNamed of [true, false]) {
   })
 }
 
+t.test('a member that has met an older copy of itself starts once that is gone', async t => {
+  const [old, moved] = await createHosts(t, 2) as [Host, Host]
+  await publishNames([old], { 'etcd.test': old.address })
+  await (await startFirstNode(old, '--peer-url=https://etcd.test:2380')).stop()
+  await cloneDisk(old, moved)
+  await publishNames([moved], { 'etcd.test': moved.address })
+  const serving = moved.start(['run'])
+  await serving.waitForLog({ event: 'ready' })
+  for (let count = 0; count < 20; count++) await moved.mustRun('settings', 'set', `max-members=${3 + count % 2}`)
+  await serving.stop()
+
+  const impostor = old.start(['run'])
+  await impostor.waitForLog({ event: 'ready' })
+  await publishNames([moved], { 'etcd.test': old.address })
+  t.equal(await moved.start(['run']).exited, 2, 'two never run at once')
+  await impostor.stop()
+  await publishNames([moved], { 'etcd.test': moved.address })
+  await t.resolves(moved.start(['run']).waitForLog({ event: 'ready' }))
+})
+
 t.test('a peer certificate lacks the host name, which dynamic DNS may give to a clone', async t => {
   const { hosts, token } = await createTestbed(t, 2)
   const [, second] = hosts as [Host, Host]

@@ -44,13 +44,15 @@ export async function isUnrecognized (dataDir: string, member: AdmittedMember): 
 
 /** Explains that this host is, or may be, a copy. The remediation has no effect on the original member. */
 export function describeUnrecognized (
-  dataDir: string, { node, memberId, peerUrl, originalUrl }: AdmittedMember
+  dataDir: string, { node, memberId, peerUrl, original }: AdmittedMember
 ): { readonly message: string, readonly remediation: string } {
   const remedy = copyRemediation(memberId, findRejoinCommand(dataDir))
-  if (originalUrl !== undefined) {
+  if (original !== undefined) {
     return {
-      message: `This host has a copy of ${node}, which was found running at ${originalUrl}`,
-      remediation: `Either ${remedy}`
+      message: `This host has a copy of ${node}, which was found running at ${original.url}`,
+      remediation: `Either ${remedy}. If the other host is the copy, shut that down: this member then starts, unless ` +
+        'its data is older. If the original is permanently gone and the cluster has no quorum, restore ' +
+        '(docs/backup.md)'
     }
   }
   return {
@@ -72,9 +74,9 @@ export async function readCertifiedNames (certFile: string): Promise<string[]> {
   return readFile(certFile, 'utf8').then(subjectAltNames).catch(() => [])
 }
 
-function readLocalFacts ({ phase, peerUrl, originalUrl }: AdmittedMember): AddressFacts {
+function readLocalFacts ({ phase, peerUrl, original }: AdmittedMember): AddressFacts {
   return {
-    isKnownCopy: originalUrl !== undefined,
+    isKnownCopy: original !== undefined,
     isNewMember: phase === 'admitted',
     isPod: findPod() !== undefined,
     hasPeerAddress: isOwnAddress(urlHost(peerUrl)),

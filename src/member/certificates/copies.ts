@@ -9,6 +9,7 @@ import { resolvesElsewhere } from '../../lib/dns.ts'
 import { isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
 import { localPeerNames } from '../../pki/leaf.ts'
 import { readHolderUptimeMs } from '../etcd/holder.ts'
+import { readAppliedIndex } from '../etcd/local-member.ts'
 import type { LocalMember } from '../etcd/local-member.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
 import { findPod } from '../kubernetes/pod.ts'
@@ -29,13 +30,16 @@ const MAX_PROBED_URLS = 16
 export async function assessStart (
   dataDir: string, member: AdmittedMember, stored: LocalMember | undefined, timeout: Promise<void>
 ): Promise<StartDecision> {
-  const isRunning = async (): Promise<boolean> => await readHolderUptimeMs(findEtcdDataDir(dataDir)) !== undefined
+  const etcdDir = findEtcdDataDir(dataDir)
+  const isRunning = async (): Promise<boolean> => await readHolderUptimeMs(etcdDir) !== undefined
   // An unreadable certificate is no evidence, and is replaced before the start.
   const urls = stored === undefined ? [] : await listOtherPlaces(member, stored, timeout).catch(() => [])
   const wasRunning = urls.length > 0 && await isRunning()
   const responders = await fetchRunningMembers(urls, member.etcd ?? {}).catch(() => [])
   const isRunningHere = wasRunning || (responders.length > 0 && await isRunning())
-  return decideStart({ ...member, originalUrl: member.originalUrl, responders, isRunningHere })
+  const { memberId, clusterId, original } = member
+  const appliedIndex = original === undefined ? 0 : Number(await readAppliedIndex(etcdDir) ?? 0)
+  return decideStart({ memberId, clusterId, appliedIndex, original, responders, isRunningHere })
 }
 
 /** Lists the client URLs on other hosts at which the member may be running. For most starts, there is none. */
@@ -92,8 +96,9 @@ export async function fetchRunningMembers (
     const responders = await Promise.all(client.endpoints.map(async endpoint => {
       const status = await endpoint.unary('Maintenance.Status', {}, { timeoutMs: PROBE_TIMEOUT_MS })
       if (!status.ok) return []
-      const { member_id: id, cluster_id: clusterId } = status.value.header
-      return [{ url: endpoint.url, memberId: hexId(memberId(id)), clusterId: hexId(memberId(clusterId)) }]
+      const { header, raftIndex } = status.value
+      const ids = { memberId: hexId(memberId(header.member_id)), clusterId: hexId(memberId(header.cluster_id)) }
+      return [{ ...ids, url: endpoint.url, raftIndex: Number(raftIndex) }]
     }))
     return responders.flat()
   })

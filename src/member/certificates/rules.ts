@@ -49,9 +49,15 @@ export function decideAddresses (facts: AddressFacts): AddressDecision {
   return isRejected ? { kind: 'unrecognized' } : { kind: 'wait' }
 }
 
-/** A verified etcd that responded at the client URL `url`. The IDs are hexadecimal. */
-export interface RunningMember {
+/** Where a member was found running, and how far its log was committed. */
+export interface Sighting {
+  /** A client URL. */
   readonly url: string
+  readonly raftIndex: number
+}
+
+/** A verified etcd that has just responded. The IDs are hexadecimal. */
+export interface RunningMember extends Sighting {
   readonly memberId: string
   readonly clusterId: string
 }
@@ -60,26 +66,30 @@ export interface StartFacts {
   /** The IDs in this host's data. */
   readonly memberId: string
   readonly clusterId: string
-  /** Where an earlier start found the member running. */
-  readonly originalUrl: string | undefined
+  /** The last Raft index that this host's data has applied, or 0 if that is unknown. */
+  readonly appliedIndex: number
+  /** What an earlier start found. */
+  readonly original: Sighting | undefined
   /** The members that respond on other hosts on which this one may be. */
   readonly responders: readonly RunningMember[]
   /** Whether an etcd is running on this host's data, and so may be what responded. */
   readonly isRunningHere: boolean
 }
 
-export type StartDecision = { readonly kind: 'start' } | { readonly kind: 'copy', readonly originalUrl: string }
+export type StartDecision = { readonly kind: 'start' } | { readonly kind: 'copy', readonly original: Sighting }
 
 /**
  * Decides whether the data is a copy. The only proof of that is the same member, running somewhere else.
  *
- * That proof does not age. The original has since voted and acknowledged entries that this data lacks, so the copy must
- * not take its place when it is down either.
+ * Once that member is down, the proof holds only if this data lacks entries that it had acknowledged. If not, the other
+ * host was the copy, or what responded was this host's own etcd.
  */
 export function decideStart (facts: StartFacts): StartDecision {
-  const { memberId, clusterId, originalUrl, responders, isRunningHere } = facts
-  if (originalUrl !== undefined) return { kind: 'copy', originalUrl }
-  const original = responders.find(other => other.memberId === memberId && other.clusterId === clusterId)
-  if (original === undefined || isRunningHere) return { kind: 'start' }
-  return { kind: 'copy', originalUrl: original.url }
+  const { memberId, clusterId, appliedIndex, original, responders, isRunningHere } = facts
+  const running = responders.find(other => other.memberId === memberId && other.clusterId === clusterId)
+  if (running !== undefined && !isRunningHere) {
+    return { kind: 'copy', original: { url: running.url, raftIndex: running.raftIndex } }
+  }
+  const isBehind = original !== undefined && appliedIndex < original.raftIndex
+  return isBehind ? { kind: 'copy', original } : { kind: 'start' }
 }

@@ -11,7 +11,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { jsonParser, STRING, STRINGS } from '../../lib/json.ts'
 import { hasWal } from './data-dir.ts'
-import { EtcdDataError, listNewestFirst, parseFile } from './data-file.ts'
+import { EtcdDataError, ignoreUnreadableData, listNewestFirst, parseFile } from './data-file.ts'
 import { readBucket } from './database.ts'
 import { readWalMetadata, wasNeverPromoted } from './wal.ts'
 
@@ -206,4 +206,11 @@ function parseVersion (cluster: ReadonlyMap<string, Buffer>): string | undefined
 /** Returns the path of the database in an etcd data directory. */
 export function databasePath (etcdDir: string): string {
   return join(etcdDir, 'member', 'snap', 'db')
+}
+
+/** Returns the last Raft index that is in a data directory's database, or undefined if that is unreadable. */
+export async function readAppliedIndex (etcdDir: string): Promise<bigint | undefined> {
+  const meta = await readBucket(databasePath(etcdDir), 'meta').catch(ignoreUnreadableData)
+  const index = meta?.get('consistent_index')
+  return index?.length === BigUint64Array.BYTES_PER_ELEMENT ? index.readBigUInt64BE() : undefined
 }

@@ -97,7 +97,7 @@ async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
     { code: 'DataUnidentified' })
   }
   if (await readFence(dataDir, member) !== undefined) return undefined
-  if (member?.originalUrl !== undefined) return undefined
+  if (member?.original !== undefined) return undefined
   return member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
 }
 

@@ -36,7 +36,7 @@ export async function leaveCluster (dataDir: string, timeoutMs: number): Promise
   if (memberId === undefined) return { kind: 'not-found' }
   // A copy's own etcd has no quorum, and so cannot remove anything. Any other endpoint leads to the original.
   const mayReachOriginal = !isLoopback(urlHost(member.etcd.endpoint))
-  if ((mayReachOriginal || member.originalUrl !== undefined) && await isUnrecognized(dataDir, member)) {
+  if ((mayReachOriginal || member.original !== undefined) && await isUnrecognized(dataDir, member)) {
     const { message, remediation } = describeUnrecognized(dataDir, member)
     throw new MemberUsageError('DataCloned', `refusing to leave. ${message}. ${remediation}`)
   }

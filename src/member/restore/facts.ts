@@ -41,8 +41,15 @@ export async function gatherFacts (
     unverifiedUrls: await findUnverifiedMembers(listSnapshotPeerUrls(source), clusters),
     snapshotMembers,
     ownUrls: await selectOwnUrls([...new Set(listed)], peerUrl),
+    original: await probeOriginal(local?.member.original?.url),
     release
   }
+}
+
+async function probeOriginal (url: string | undefined): Promise<RestoreFacts['original']> {
+  if (url === undefined) return undefined
+  const responding = await findUnverifiedMembers([url], [])
+  return { url, isResponding: responding.length > 0 }
 }
 
 /**

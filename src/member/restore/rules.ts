@@ -43,6 +43,8 @@ export interface RestoreFacts extends Survey {
   readonly snapshotMembers: readonly string[]
   /** The peer URLs that lead to this host. The restore replaces whatever member is there. */
   readonly ownUrls: readonly string[]
+  /** Set if the member on this host is a copy. Its peer URL may lead here, but the original is at this client URL. */
+  readonly original?: { readonly url: string, readonly isResponding: boolean } | undefined
   /** Undefined outside Kubernetes. */
   readonly release: ReleaseFacts | undefined
 }
@@ -58,7 +60,7 @@ export interface RestoreConsent {
 export interface RestoreBlocker {
   readonly code:
     | 'ClusterHasQuorum' | 'QuorumUnknown' | 'AlreadyRestored' | 'DataForeign' | 'NewerMemberExists' | 'MembersSilent'
-    | 'CannotFence'
+    | 'CannotFence' | 'DataCloned'
   readonly message: string
 }
 
@@ -107,8 +109,9 @@ export function describeSilence (silentUrls: readonly string[]): string {
  * list may include a learner, or lack the member that joined last.
  */
 function findSilentQuorum (facts: RestoreFacts): string[] {
-  const { clusters, snapshotMembers, release } = facts
+  const { clusters, snapshotMembers, original, release } = facts
   const silentUrls = new Set<string>()
+  if (original?.isResponding === false) silentUrls.add(original.url)
   const check = (clusterId: string | undefined, members: readonly string[]): void => {
     const silent = members.filter(url => !isAccountedFor(url, clusterId, facts))
     if (2 * silent.length >= members.length) for (const url of silent) silentUrls.add(url)
@@ -136,7 +139,15 @@ function isAccountedFor (url: string, clusterId: string | undefined, facts: Rest
 }
 
 function findBlockers (facts: RestoreFacts): RestoreBlocker[] {
-  return [...findQuorumBlockers(facts), ...findSuccessors(facts), ...findForeignData(facts), ...findNewerMembers(facts)]
+  const finders = [findQuorumBlockers, findOriginal, findSuccessors, findForeignData, findNewerMembers]
+  return finders.flatMap(find => find(facts))
+}
+
+function findOriginal ({ original }: RestoreFacts): RestoreBlocker[] {
+  if (original?.isResponding !== true) return []
+  const message = `this host has a copy of the member that is running at ${original.url}, and the restore would stop ` +
+    'that member. If its cluster needs a restore, run this command on that host'
+  return [{ code: 'DataCloned', message }]
 }
 
 /** Lists the clusters that are working, or may be. Restoring would discard their latest writes. */

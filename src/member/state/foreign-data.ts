@@ -3,9 +3,8 @@ import { readdir, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { isLockFile } from '../../lib/directory-lock.ts'
 import { hasWal } from '../etcd/data-dir.ts'
-import { EtcdDataError, ignoreUnreadableData } from '../etcd/data-file.ts'
-import { readBucket } from '../etcd/database.ts'
-import { databasePath } from '../etcd/local-member.ts'
+import { EtcdDataError } from '../etcd/data-file.ts'
+import { databasePath, readAppliedIndex } from '../etcd/local-member.ts'
 import { ignoreInaccessible, serverMemberDir } from './discovery.ts'
 
 /** A file system creates these by itself. NetApp shows `.snapshot` in every volume. */
@@ -62,9 +61,7 @@ function isEtcdDir (directory: string): boolean {
  * Returns undefined if its database is unreadable.
  */
 export async function describeRecency (etcdDir: string): Promise<string | undefined> {
-  const path = databasePath(etcdDir)
-  const meta = await readBucket(path, 'meta').catch(ignoreUnreadableData)
-  const index = meta?.get('consistent_index')
-  if (index?.length !== BigUint64Array.BYTES_PER_ELEMENT) return undefined
-  return `Raft index ${index.readBigUInt64BE()}, last modified ${(await stat(path)).mtime.toISOString()}`
+  const index = await readAppliedIndex(etcdDir)
+  if (index === undefined) return undefined
+  return `Raft index ${index}, last modified ${(await stat(databasePath(etcdDir))).mtime.toISOString()}`
 }

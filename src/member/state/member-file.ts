@@ -10,6 +10,7 @@ import { withOwnerOf } from '../../lib/privileges.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { formatMemberToken } from '../../tokens/member-secret.ts'
+import type { Sighting } from '../certificates/rules.ts'
 import type { MemberIds } from '../etcd/wal.ts'
 import { UNKNOWN_MEMBER_ID } from '../remediation.ts'
 import { readDataIds } from './directory.ts'
@@ -51,8 +52,8 @@ interface MemberFields {
   readonly isBehindNat?: boolean | undefined
   /** Set until a move is published: the URL that the cluster still lists. */
   readonly previousPeerUrl?: string | undefined
-  /** Set if this data is a copy, which never starts: the client URL at which the member was found running. */
-  readonly originalUrl?: string | undefined
+  /** Set if the last start was refused, because the member was running on another host. */
+  readonly original?: Sighting | undefined
   readonly clientUrl: string
   /** The size of the cluster's database when this member joined. Used only to display progress. */
   readonly databaseBytes?: number | undefined
@@ -86,7 +87,7 @@ const parseJson = jsonParser({
     peerUrl: TEXT,
     isBehindNat: BOOLEAN,
     previousPeerUrl: TEXT,
-    originalUrl: TEXT,
+    original: { type: 'object', properties: { url: TEXT, raftIndex: NUMBER }, required: ['url', 'raftIndex'] },
     clientUrl: TEXT,
     phase: { enum: ['intended', 'admitted', 'started', 'joined', 'left'] },
     memberId: HEX_ID,
@@ -166,7 +167,7 @@ export async function writeMemberFile (dataDir: string, member: MemberFile): Pro
   const path = memberFilePath(dataDir)
   const parsed = parseMemberFile(JSON.stringify(member))
   if (parsed === undefined) throw new LockkeeperError(`cannot write ${path}: a name, an ID, a URL or a path is invalid`)
-  if (!isActive(member) || member.originalUrl !== undefined) await discardLastGood(dataDir)
+  if (!isActive(member) || member.original !== undefined) await discardLastGood(dataDir)
   // Skip redundant writes, so that a member can restart on a full disk.
   if (isDeepStrictEqual(await readJsonFile(path, parseMemberFile), parsed)) return
   await mkdir(dataDir, { recursive: true, mode: 0o700 })

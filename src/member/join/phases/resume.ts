@@ -50,13 +50,14 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
   // The data outranks the state file, for example after an operator has replaced it with `etcdutl snapshot restore`.
   if (stored !== undefined && member.phase === 'joined') member = withIds(member, stored)
   await Promise.all([checkNotCopy(dataDir, member, stored), pollCluster(context, member, member.etcd, stored)])
+  member = { ...member, original: undefined }
   return stored === undefined ? member : reconcileAddress(context, member, stored)
 }
 
 /** What the state file says about a copy applies only to the data that it was recorded for. */
 function withIds (member: AdmittedMember, { id: memberId, clusterId }: LocalMember): AdmittedMember {
   const isSameMember = memberId === member.memberId && clusterId === member.clusterId
-  return isSameMember ? member : { ...member, memberId, clusterId, originalUrl: undefined }
+  return isSameMember ? member : { ...member, memberId, clusterId, original: undefined }
 }
 
 /**
@@ -67,7 +68,7 @@ function withIds (member: AdmittedMember, { id: memberId, clusterId }: LocalMemb
 async function checkNotCopy (dataDir: string, member: AdmittedMember, stored: LocalMember | undefined): Promise<void> {
   const decision = await assessStart(dataDir, member, stored, waitUntilIdleFor(POLL_IDLE_MS))
   if (decision.kind === 'start') return
-  const copy = { ...member, originalUrl: decision.originalUrl }
+  const copy = { ...member, original: decision.original }
   // The decision holds even if the disk is too full to store it.
   await writeMemberFile(dataDir, copy).catch(() => undefined)
   const { message, remediation } = describeUnrecognized(dataDir, copy)

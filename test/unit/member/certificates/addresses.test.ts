@@ -163,6 +163,6 @@ t.test('a known copy loses the configuration with which etcd.service would start
   await writeFile(lastGoodPath(dataDir), '')
   await writeMemberFile(dataDir, member)
   t.ok(existsSync(lastGoodPath(dataDir)))
-  await writeMemberFile(dataDir, { ...member, originalUrl: url })
+  await writeMemberFile(dataDir, { ...member, original: { url, raftIndex: 1 } })
   t.notOk(existsSync(lastGoodPath(dataDir)))
 })

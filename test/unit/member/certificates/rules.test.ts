@@ -36,20 +36,24 @@ t.test('a member adds an address only on evidence that its peer URL leads to thi
 
 t.test('only the same member, running elsewhere, proves that the data is a copy', async t => {
   const ids = { memberId: 'a', clusterId: 'c' }
-  const original = { ...ids, url: 'https://10.0.0.4:2379' }
-  const otherMember = { ...ids, memberId: 'b', url: 'https://10.0.0.3:2379' }
+  const sighting = { url: 'https://10.0.0.4:2379', raftIndex: 50 }
+  const original = { ...ids, ...sighting }
+  const otherMember = { ...original, memberId: 'b', url: 'https://10.0.0.3:2379' }
   const start: StartDecision = { kind: 'start' }
-  const copy: StartDecision = { kind: 'copy', originalUrl: original.url }
+  const copy: StartDecision = { kind: 'copy', original: sighting }
   const cases: Record<string, [Partial<StartFacts>, StartDecision]> = {
     'no response': [{}, start],
     'another member has the old address': [{ responders: [otherMember] }, start],
     'another cluster has a member with the same ID': [{ responders: [{ ...original, clusterId: 'd' }] }, start],
     'its own etcd responds': [{ responders: [original], isRunningHere: true }, start],
     'the original responds': [{ responders: [otherMember, original] }, copy],
-    'the original is down, but responded at an earlier start': [{ originalUrl: original.url }, copy]
+    'the same member responds, with older data': [{ responders: [original], appliedIndex: 60 }, copy],
+    'the original has advanced since': [{ responders: [original], original: { ...sighting, raftIndex: 45 } }, copy],
+    'the original is down, but was ahead at an earlier start': [{ original: sighting, appliedIndex: 49 }, copy],
+    'the other host is down, and was not ahead': [{ original: sighting, appliedIndex: 50 }, start]
   }
+  const ordinary = { ...ids, appliedIndex: 40, original: undefined, responders: [], isRunningHere: false }
   for (const [name, [facts, expected]] of Object.entries(cases)) {
-    const decision = decideStart({ ...ids, originalUrl: undefined, responders: [], isRunningHere: false, ...facts })
-    t.strictSame(decision, expected, name)
+    t.strictSame(decideStart({ ...ordinary, ...facts }), expected, name)
   }
 })

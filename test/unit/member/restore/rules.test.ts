@@ -218,3 +218,15 @@ t.test('a restore ends with one cluster, or reports that it could not', async t 
     t.strictSame(decideFinish({ ...facts, ...changes }), expected, name)
   }
 })
+
+t.test('a restore on a copy needs evidence about the original, even if the peer URL leads to the copy', async t => {
+  const url = 'https://10.0.0.9:2379'
+  const running = { original: { url, isResponding: true } }
+  t.equal(toCode(decide(running, ASSUME_LOST)), 'DataCloned')
+  t.has(decide(running, FORCE), { kind: 'proceed', silentUrls: [] })
+
+  const silent = { original: { url, isResponding: false } }
+  const { silentUrls: others } = { silentUrls: [], ...decide({}, ASSUME_LOST) }
+  t.equal(toCode(decide(silent, { isForced: false, assumedLost: others })), 'MembersSilent')
+  t.equal(toCode(decide(silent, ASSUME_LOST)), 'proceed')
+})
