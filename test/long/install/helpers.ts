@@ -72,12 +72,14 @@ END`)
 /**
  * Describes everything that the installer may change: files with their owners, modes and checksums, accounts, and
  * services. The files within etcd's `member` directory are omitted, because a running etcd rewrites them. So are the
- * time of the next sync and the order of the cached server list, which change whenever the member syncs.
+ * locks, and what changes whenever the member syncs: the times of the next sync and of its last service, and the order
+ * of the cached server list.
  */
 export async function snapshotHost (machine: Machine): Promise<string> {
   return machine.mustRun(`
     find /etc/systemd/system /etc/lockkeeper /usr/local/bin /var/lib/etcd* /var/lib/lockkeeper* /srv \\
-      -path '*/member/*/*' -prune -o -printf '%p %y %U:%G %m %l\\n' -type f ! -name next-sync \\
+      -path '*/member/*/*' -prune -o -name '.lock-*' -o -printf '%p %y %U:%G %m %l\\n' \\
+      -type f ! -name next-sync ! -name served.json \\
       \\( -name cluster.json -exec sed 's/,$//' {} \\; -o -exec cksum {} + \\) 2> /dev/null | sort
     cksum /etc/passwd /etc/group
     systemctl show --property=Id,LoadState,ActiveState,UnitFileState,NeedDaemonReload ${SERVICES} k0scontroller`)
