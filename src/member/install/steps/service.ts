@@ -122,6 +122,8 @@ export function ensureStopped (name: string, state: ServiceState, { awaitsRecove
 /** Starts or restarts a service, and returns once the previous process has exited. */
 export async function restartService (name: string, context: InstallContext): Promise<void> {
   const previous = await readServiceState(name)
+  // An operator's failed attempts count toward systemd's start limit. This fails for a unit that is not loaded.
+  await systemctl('reset-failed', name).catch(() => undefined)
   // A single job, unlike a stop followed by a start, completes even if this process is killed.
   await systemctl('restart', '--no-block', name)
   await waitUntil(async () => {
