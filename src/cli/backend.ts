@@ -1,7 +1,7 @@
 /** Selects the cluster that `lockkeeper serve` serves: attached, k0s, or that of the member on this host. */
 import { parseEtcdAccess } from '../config/etcd-access.ts'
 import { attachToK0s } from '../k0s/monitor.ts'
-import { openMemberBackend } from '../member/backend/backend.ts'
+import { openMemberBackend } from '../member/node/backend.ts'
 import { openAttachedBackend } from '../server/backend.ts'
 import type { Backend } from '../server/backend.ts'
 import type { Lifecycle } from '../server/context.ts'

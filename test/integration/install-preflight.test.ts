@@ -1,7 +1,7 @@
 /** Tests the installer's preflight checks that need an etcd binary. */
 import t from 'tap'
-import type { InstallEvent } from '../../src/member/install/context.ts'
-import { checkCanJoin } from '../../src/member/install/preflight/join.ts'
+import type { InstallEvent } from '../../src/member/plan/context.ts'
+import { checkCanJoin } from '../../src/member/systemd/preflight/join.ts'
 import { createCa } from '../../src/pki/certificates.ts'
 import { findTestEtcd } from '../support/etcd.ts'
 import { freeUrl } from '../support/free-url.ts'

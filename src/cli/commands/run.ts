@@ -7,11 +7,11 @@ import type { Logger } from '../../lib/logger.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { findExposedAddress } from '../../member/bootstrap/dev.ts'
 import { MemberUsageError } from '../../member/errors.ts'
-import { hasWal } from '../../member/etcd/data-dir.ts'
 import { findPod } from '../../member/kubernetes/pod.ts'
 import { joinCommandFor } from '../../member/remediation.ts'
 import { findEtcdDataDir } from '../../member/state/directory.ts'
 import { readTrustedMember, serverMemberDir } from '../../member/state/discovery.ts'
+import { hasWal } from '../../member/storage/data-dir.ts'
 import { checkListenAddress } from '../../server/address.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { setOptionIfUnset } from '../config-file.ts'
@@ -60,7 +60,7 @@ async function run (flags: RunFlags, signal: AbortSignal): Promise<void> {
   const pod = findPod()
   if (pod !== undefined) return (await import('../../member/kubernetes/run.ts')).runPod({ pod, flags, logger, signal })
 
-  const { runNode } = await import('../../member/backend/node.ts')
+  const { runNode } = await import('../../member/node/node.ts')
   // etcd's log is useful in a service's journal, but on a terminal it would bury the banner.
   const isInteractive = flags.dev === true || process.stderr.isTTY
   const etcdLogger = logger.child({ from: 'etcd' })

@@ -1,7 +1,7 @@
 /** The `lockkeeper uninstall` command. */
 import { Command } from 'commander'
-import { planK0sUninstall, planMemberUninstall, planServerUninstall } from '../../member/install/uninstall.ts'
-import { isInstalled } from '../../member/install/units.ts'
+import { planK0sUninstall, planMemberUninstall, planServerUninstall } from '../../member/systemd/uninstall.ts'
+import { isInstalled } from '../../member/systemd/units.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { hasAttachedServer, readServerFlags } from '../service-options.ts'

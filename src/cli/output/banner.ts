@@ -6,7 +6,7 @@ import { formatUrl, hostAddresses, isLoopback, urlHost } from '../../lib/net.ts'
 import { commandName } from '../../lib/program.ts'
 import { quoteShellArg, sanitize } from '../../lib/sanitize.ts'
 import { VERSION } from '../../lib/version.ts'
-import { PEER_PORT } from '../../member/join/urls.ts'
+import { PEER_PORT } from '../../member/etcd/urls.ts'
 import type { RunningServer } from '../../server/start.ts'
 
 type ServerCommand = 'serve' | 'run'

@@ -2,8 +2,8 @@
 import { createLogUpdate } from 'log-update'
 import { errorCode, errorMessage } from '../../lib/errors.ts'
 import { formatOutput, sanitizeLines } from '../../lib/sanitize.ts'
-import type { JoinErrorEvent, JoinEvent, JoinEventListener, WaitingEvent } from '../../member/join/events.ts'
-import { formatSnapshotProgress } from '../../member/join/snapshot-progress.ts'
+import { formatSnapshotProgress } from '../../member/etcd/snapshot-progress.ts'
+import type { JoinErrorEvent, JoinEvent, JoinEventListener, WaitingEvent } from '../../member/events.ts'
 
 type EventKind = JoinEvent['kind']
 

@@ -19,11 +19,11 @@ import { errorMessage, hasErrorCode, LockkeeperError } from '../../lib/errors.ts
 import { openCaFiles } from '../../pki/ca-files.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { clusterCaFiles } from '../../pki/layout.ts'
-import { MIN_FREE_BYTES, readFreeSpace } from '../etcd/disk.ts'
 import { clusterPkiPath, findMemberCas, memberCaFiles } from '../state/certificates.ts'
 import type { GrantedCas } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import { readMemberFile } from '../state/member-file.ts'
+import { MIN_FREE_BYTES, readFreeSpace } from '../storage/disk.ts'
 import { readArchive, writeArchive } from './archive.ts'
 import type { BackupManifest } from './archive.ts'
 

@@ -12,9 +12,9 @@ import { retryUntilOk } from '../../lib/poll.ts'
 import { JoinError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import { describeExit, spawnEtcd } from '../etcd/spawn.ts'
-import type { MemberIds } from '../etcd/wal.ts'
 import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import type { ActiveMember, MemberFile } from '../state/member-file.ts'
+import type { MemberIds } from '../storage/wal.ts'
 
 const CALL_TIMEOUT_MS = 1_000
 const POLL_INTERVAL_MS = 50

@@ -7,17 +7,17 @@ import type { EtcdHttpClient, PeerMembers } from '../../etcd/probe/http-client.t
 import { parseMetrics } from '../../etcd/probe/metrics.ts'
 import type { Result } from '../../lib/result.ts'
 import { JoinError } from '../errors.ts'
-import { formatSnapshotProgress, readSnapshotProgress } from '../join/snapshot-progress.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
+import { ignoreUnreadableData } from '../storage/data-file.ts'
+import { readWalMetadata } from '../storage/wal.ts'
 import { buildMemberConfig, toLocalUrls } from './config.ts'
 import type { ExtraFlags, MemberConfig } from './config.ts'
-import { ignoreUnreadableData } from './data-file.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from './peers.ts'
 import type { PeerUrlLists } from './peers.ts'
-import { readWalMetadata } from './wal.ts'
+import { formatSnapshotProgress, readSnapshotProgress } from './snapshot-progress.ts'
 
 /** The cluster as the local etcd reports it. */
 export interface LocalStatus {

@@ -9,14 +9,14 @@ import { findBindError, isLocalAddress, isLoopback, replaceHost, urlHost, urlPor
 import { fetchRunningMembers } from '../certificates/copies.ts'
 import { MemberUsageError } from '../errors.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
-import type { LocalMember } from '../etcd/local-member.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
+import { toPeerAddress } from '../etcd/urls.ts'
+import type { PeerAddress } from '../etcd/urls.ts'
 import { rejoinHint } from '../remediation.ts'
 import type { RejoinCommand } from '../remediation.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
+import type { LocalMember } from '../storage/local-member.ts'
 import type { JoinContext } from './context.ts'
-import { toPeerAddress } from './urls.ts'
-import type { PeerAddress } from './urls.ts'
 
 /** Reports whether a peer URL may lead to this host. Behind NAT, or with `--listen-peer-urls`, any URL may. */
 export function isLocalPeerUrl ({ peerUrl, isBehindNat }: PeerAddress, extraFlags: ExtraFlags): boolean {

@@ -3,9 +3,9 @@
  * ignored, and no decision bootstraps a cluster.
  */
 import { findFatalMessage } from '../etcd/spawn.ts'
+import type { ExitCause } from '../events.ts'
 import { isAdmitted } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile, MemberPhase } from '../state/member-file.ts'
-import type { ExitCause } from './events.ts'
 
 export type NextStep =
   | { readonly kind: 'start', readonly member: AdmittedMember }

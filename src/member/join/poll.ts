@@ -5,7 +5,7 @@ import type { ApiResponse } from '../../api/client.ts'
 import { errorMessage, RefusedError } from '../../lib/errors.ts'
 import { backoffMs } from '../../lib/poll.ts'
 import { JoinError } from '../errors.ts'
-import type { JoinEventListener, WaitingEvent } from './events.ts'
+import type { JoinEventListener, WaitingEvent } from '../events.ts'
 
 /** Load balancers close idle connections after 30 to 60 seconds by default. */
 const LONG_POLL_SECONDS = 25

@@ -2,10 +2,10 @@
 import type { PortTls } from '../../etcd/flags.ts'
 import { unverifiedPayload, verifiedPayload } from '../../etcd/probe/http-client.ts'
 import { formatVersion, MIN_ETCD_VERSION } from '../../etcd/version.ts'
-import { ignoreUnreadableData } from '../etcd/data-file.ts'
-import { isMarkedRemoved, readOtherPeerUrls } from '../etcd/local-member.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
 import { findEtcdDataDir, readDataIds } from '../state/directory.ts'
+import { ignoreUnreadableData } from '../storage/data-file.ts'
+import { isMarkedRemoved, readOtherPeerUrls } from '../storage/local-member.ts'
 
 /**
  * - verified: the member's own database records the removal, or a verified peer confirms it.

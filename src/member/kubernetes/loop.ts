@@ -5,7 +5,7 @@
 import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { backoffMs, repeatEvery } from '../../lib/poll.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
-import type { JoinEvent } from '../join/events.ts'
+import type { JoinEvent } from '../events.ts'
 import type { PodContext } from './context.ts'
 import { checkClaim } from './notices.ts'
 import { readToken } from './offer.ts'

@@ -1,8 +1,8 @@
 /** Runs `lockkeeper run` as the main process of a pod. */
 import { systemClock } from '../../lib/clock.ts'
 import { isLocked, tryLockDirectory } from '../../lib/directory-lock.ts'
-import { runNode } from '../backend/node.ts'
-import { PEER_PORT } from '../join/urls.ts'
+import { PEER_PORT } from '../etcd/urls.ts'
+import { runNode } from '../node/node.ts'
 import { serverMemberDir } from '../state/discovery.ts'
 import { createReporter } from './context.ts'
 import type { PodContext, PodDeps } from './context.ts'

@@ -8,7 +8,7 @@ import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { constants, gunzipSync } from 'node:zlib'
 import { errorMessage, UsageError } from '../../lib/errors.ts'
-import { readAt } from '../etcd/data-file.ts'
+import { readAt } from '../storage/data-file.ts'
 
 /**
  * - archive: from `lockkeeper backup`.

@@ -14,11 +14,11 @@ import { formatUrl, isLocalAddress, replaceHost, urlHost } from '../../lib/net.t
 import { issueCertificate, MEMBER_PROFILE } from '../../pki/certificates.ts'
 import type { CertifiedKey } from '../../pki/certificates.ts'
 import { toEtcdOptions } from '../etcd/access.ts'
+import { PEER_PORT } from '../etcd/urls.ts'
 import { fetchFenceReport } from '../fencing/client.ts'
 import { listApiUrls } from '../fencing/fence.ts'
 import { isSignedByCa } from '../fencing/notice.ts'
 import type { ClusterAddresses } from '../fencing/records.ts'
-import { PEER_PORT } from '../join/urls.ts'
 
 const CALL_OPTIONS = { timeoutMs: 2_000 }
 const MAX_CLUSTERS = 8

@@ -2,9 +2,9 @@
 import { readdir, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { isLockFile } from '../../lib/directory-lock.ts'
-import { hasWal } from '../etcd/data-dir.ts'
-import { EtcdDataError } from '../etcd/data-file.ts'
-import { databasePath, readAppliedIndex } from '../etcd/local-member.ts'
+import { hasWal } from '../storage/data-dir.ts'
+import { EtcdDataError } from '../storage/data-file.ts'
+import { databasePath, readAppliedIndex } from '../storage/local-member.ts'
 import { ignoreInaccessible, serverMemberDir } from './discovery.ts'
 
 /** A file system creates these by itself. NetApp shows `.snapshot` in every volume. */

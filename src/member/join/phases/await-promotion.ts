@@ -3,11 +3,11 @@ import { systemClock } from '../../../lib/clock.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import { describeAlarm, describeNoLeader, fetchAlarm, fetchLocalStatus, hasLeader } from '../../etcd/local-status.ts'
 import type { LocalStatus } from '../../etcd/local-status.ts'
+import { readSnapshotProgress } from '../../etcd/snapshot-progress.ts'
+import type { WaitingEvent } from '../../events.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import type { JoinContext } from '../context.ts'
-import type { WaitingEvent } from '../events.ts'
 import type { PreparedMember, Runner, RunningEtcd } from '../runners/runner.ts'
-import { readSnapshotProgress } from '../snapshot-progress.ts'
 
 const POLL_INTERVAL_MS = 100
 const REPORT_INTERVAL_MS = 1_000

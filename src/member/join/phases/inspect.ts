@@ -3,9 +3,7 @@ import { isUnrecognized } from '../../certificates/addresses.ts'
 import { JoinError, MemberUsageError } from '../../errors.ts'
 import { findEtcd } from '../../etcd/binary.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
-import { hasWal } from '../../etcd/data-dir.ts'
-import { ignoreUnreadableData } from '../../etcd/data-file.ts'
-import { readDataVersion, verifyData } from '../../etcd/local-member.ts'
+import { isListening, toLocalPeerUrl } from '../../etcd/urls.ts'
 import { rejoinHint } from '../../remediation.ts'
 import { checkRestoreComplete } from '../../restore/commit.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
@@ -13,11 +11,13 @@ import {
   isAdmitted, readMemberFile, readMoveAsideId, removeMemberFile, withoutMembership, writeMemberFile
 } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
+import { hasWal } from '../../storage/data-dir.ts'
+import { ignoreUnreadableData } from '../../storage/data-file.ts'
+import { readDataVersion, verifyData } from '../../storage/local-member.ts'
 import { isLocalPeerUrl } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 import { decideNextStep } from '../decide.ts'
 import type { NextStep } from '../decide.ts'
-import { isListening, toLocalPeerUrl } from '../urls.ts'
 
 export type LocalState = Exclude<NextStep, { kind: 'refuse' }> & {
   /** The state file of the previous run or attempt. */

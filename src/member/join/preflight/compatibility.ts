@@ -8,8 +8,8 @@ import type { EtcdVersion } from '../../../etcd/version.ts'
 import { CLOCK_SKEW_MS } from '../../../pki/validity.ts'
 import { JoinError } from '../../errors.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
+import type { JoinEvent } from '../../events.ts'
 import { selectSharedFlags } from '../../state/cluster-cache.ts'
-import type { JoinEvent } from '../events.ts'
 
 const DEFAULT_QUOTA_BYTES = Number(fallbackValue('quota-backend-bytes'))
 

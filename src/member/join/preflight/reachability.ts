@@ -5,7 +5,7 @@ import { serveChallenge } from '../../../etcd/probe/challenge.ts'
 import { hasErrorCode } from '../../../lib/errors.ts'
 import { listServers } from '../../../tokens/join-token.ts'
 import type { JoinToken } from '../../../tokens/join-token.ts'
-import { listCandidatePeerUrls } from '../urls.ts'
+import { listCandidatePeerUrls } from '../../etcd/urls.ts'
 
 /** Allows for slow DNS servers, and for Node resolving only two names at a time. */
 export const REACHABILITY_TIMEOUT_MS = 5_000

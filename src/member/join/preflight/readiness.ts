@@ -12,8 +12,8 @@ import { formatSize } from '../../../lib/size.ts'
 import { JoinError } from '../../errors.ts'
 import type { TransientCode } from '../../errors.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
-import { MIN_FREE_BYTES, readFreeSpace } from '../../etcd/disk.ts'
 import { checkPeerTls, withPeerClient } from '../../etcd/peers.ts'
+import { MIN_FREE_BYTES, readFreeSpace } from '../../storage/disk.ts'
 import { REACHABILITY_TIMEOUT_MS } from './reachability.ts'
 
 /** A problem that an operator can fix while the joiner waits, such as a firewall rule or a DNS record. */

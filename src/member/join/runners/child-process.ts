@@ -4,10 +4,10 @@ import { renderArgs } from '../../etcd/config.ts'
 import { createPeerClient } from '../../etcd/peers.ts'
 import { describeExit, spawnEtcd } from '../../etcd/spawn.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
+import { chooseClientUrl } from '../../etcd/urls.ts'
+import type { JoinEventListener } from '../../events.ts'
 import { joinCommandFor } from '../../remediation.ts'
 import { etcdExitPath, etcdPidPath } from '../../state/directory.ts'
-import type { JoinEventListener } from '../events.ts'
-import { chooseClientUrl } from '../urls.ts'
 import type { Runner } from './runner.ts'
 
 /** Creates a runner that spawns etcd and passes each line of its log to `onLine`. */

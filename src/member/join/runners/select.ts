@@ -1,4 +1,4 @@
-import type { JoinEventListener } from '../events.ts'
+import type { JoinEventListener } from '../../events.ts'
 import { createChildProcessRunner } from './child-process.ts'
 import type { Runner } from './runner.ts'
 import { createSystemdRunner } from './systemd.ts'

@@ -3,13 +3,13 @@
  * etcd starts. If etcd exits by itself, the service manager runs `lockkeeper member recover`.
  */
 import { renderFlags } from '../../etcd/config.ts'
-import { ignoreUnreadableData } from '../../etcd/data-file.ts'
-import { hasParticipated } from '../../etcd/local-member.ts'
+import { isListening, toLocalPeerUrl } from '../../etcd/urls.ts'
+import type { JoinEventListener } from '../../events.ts'
 import { findEtcdDataDir, findRejoinCommand } from '../../state/directory.ts'
 import { writeEnvFile } from '../../state/env-file.ts'
 import { reserveMemberDir } from '../../state/member-file.ts'
-import type { JoinEventListener } from '../events.ts'
-import { isListening, toLocalPeerUrl } from '../urls.ts'
+import { ignoreUnreadableData } from '../../storage/data-file.ts'
+import { hasParticipated } from '../../storage/local-member.ts'
 import type { Runner } from './runner.ts'
 
 /** Creates a runner that writes `etcdEnvFile` instead of starting etcd. */

@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import { Writable } from 'node:stream'
 import t from 'tap'
 import { createProgressPrinter } from '../../../../src/cli/output/progress.ts'
-import type { JoinEvent } from '../../../../src/member/join/events.ts'
-import { readSnapshotProgress } from '../../../../src/member/join/snapshot-progress.ts'
+import { readSnapshotProgress } from '../../../../src/member/etcd/snapshot-progress.ts'
+import type { JoinEvent } from '../../../../src/member/events.ts'
 
 function waiting (position: number): JoinEvent {
   const detail = 'JoinInProgress: b is joining'

@@ -1,11 +1,11 @@
 import t from 'tap'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
-import type { LocalMember } from '../../../../src/member/etcd/local-member.ts'
+import type { JoinEvent } from '../../../../src/member/events.ts'
 import { findMissingAddress, reconcileAddress } from '../../../../src/member/join/address-change.ts'
 import type { JoinContext } from '../../../../src/member/join/context.ts'
-import type { JoinEvent } from '../../../../src/member/join/events.ts'
 import { selectRunner } from '../../../../src/member/join/runners/select.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
+import type { LocalMember } from '../../../../src/member/storage/local-member.ts'
 
 /** A documentation address, which no host has. */
 const MISSING = 'https://203.0.113.1:2380'

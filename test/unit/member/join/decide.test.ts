@@ -1,7 +1,7 @@
 import t from 'tap'
+import type { ExitCause } from '../../../../src/member/events.ts'
 import { decideNextStep, findExitCause, planRecovery } from '../../../../src/member/join/decide.ts'
 import type { NextStep, RecoveryPlan } from '../../../../src/member/join/decide.ts'
-import type { ExitCause } from '../../../../src/member/join/events.ts'
 import type { MemberFile, MemberPhase } from '../../../../src/member/state/member-file.ts'
 
 const MEMBER = { node: 'm2', peerUrl: 'https://m2:2380', clientUrl: 'https://127.0.0.1:2379' }

@@ -1,19 +1,19 @@
 import t from 'tap'
-import * as systemd from '../../../../src/member/install/systemd.ts'
-import { applyStep, runTransaction } from '../../../../src/member/install/transaction.ts'
-import * as wait from '../../../../src/member/install/wait.ts'
+import * as systemd from '../../../../src/member/systemd/systemctl.ts'
+import { applyStep, runTransaction } from '../../../../src/member/plan/transaction.ts'
 import type { RestoreHost } from '../../../../src/member/restore/host.ts'
+import * as wait from '../../../../src/member/systemd/wait.ts'
 
 t.test('a rollback on systemd restarts the services, and does not wait for quorum', async t => {
   const calls: string[] = []
   const { openSystemdHost } = await t.mockImport<{ openSystemdHost: (member: object) => Promise<RestoreHost> }>(
     '../../../../src/member/restore/host.ts', {
-      '../../../../src/member/install/member.ts': { listHostChecks: fail, planMemberInstall: fail },
-      '../../../../src/member/install/server.ts': { checkMemberServer: fail },
-      '../../../../src/member/install/steps/data-dir.ts':
+      '../../../../src/member/systemd/member.ts': { listHostChecks: fail, planMemberInstall: fail },
+      '../../../../src/member/systemd/server.ts': { checkMemberServer: fail },
+      '../../../../src/member/systemd/steps/data-dir.ts':
         { resolveDataDir: async () => '', ensureDataDir: fail, ensurePrivate: fail },
-      '../../../../src/member/install/wait.ts': { ...wait, waitUntil: async () => undefined, waitForService: fail },
-      '../../../../src/member/install/systemd.ts': {
+      '../../../../src/member/systemd/wait.ts': { ...wait, waitUntil: async () => undefined, waitForService: fail },
+      '../../../../src/member/systemd/systemctl.ts': {
         ...systemd,
         readServiceState: async () => ({ status: 'running' }),
         systemctl: async (...args: string[]) => calls.push(args.join(' '))

@@ -2,17 +2,13 @@
 import t from 'tap'
 import type { Test } from 'tap'
 import { chooseOnSilence } from '../../../../src/cli/commands/restore.ts'
-import * as errors from '../../../../src/lib/errors.ts'
-import * as disk from '../../../../src/member/etcd/disk.ts'
 import { fenceMember, readFence } from '../../../../src/member/fencing/files.ts'
-import * as orders from '../../../../src/member/fencing/orders.ts'
-import type { InstallContext } from '../../../../src/member/install/context.ts'
-import type { Plan } from '../../../../src/member/install/plan.ts'
-import { applyStep, runTransaction } from '../../../../src/member/install/transaction.ts'
+import type { InstallContext } from '../../../../src/member/plan/context.ts'
+import type { Plan } from '../../../../src/member/plan/plan.ts'
+import { applyStep, runTransaction } from '../../../../src/member/plan/transaction.ts'
 import { readRestoreRecord, stagingPath, writeRestoreRecord } from '../../../../src/member/restore/commit.ts'
 import type { RestoreClaim, RestoreHost, RestoreTools } from '../../../../src/member/restore/host.ts'
 import type { RestoreRequest } from '../../../../src/member/restore/plan.ts'
-import * as source from '../../../../src/member/restore/source.ts'
 import type { RestoreSpec } from '../../../../src/member/restore/stage.ts'
 import type { KnownCluster, SurveyedCluster } from '../../../../src/member/restore/survey.ts'
 import { writeClusterCache } from '../../../../src/member/state/cluster-cache.ts'
@@ -20,6 +16,10 @@ import { readMemberFile } from '../../../../src/member/state/member-file.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, member, signed, writeData } from '../fixtures.ts'
 import { cluster, M1, M2, M3, RELEASE, responding } from './facts.ts'
+import * as errors from '../../../../src/lib/errors.ts'
+import * as disk from '../../../../src/member/storage/disk.ts'
+import * as orders from '../../../../src/member/fencing/orders.ts'
+import * as source from '../../../../src/member/restore/source.ts'
 
 type Planner = typeof import('../../../../src/member/restore/plan.ts')
 
@@ -134,8 +134,8 @@ async function loadPlanner (t: Test): Promise<Planner> {
     },
     '../../../../src/member/fencing/orders.ts':
       { ...orders, sendNotice: deliver('notice'), orderStop: deliver('order') },
-    '../../../../src/member/join/preflight/etcd-config.ts': { checkEtcdConfig: async () => undefined },
-    '../../../../src/member/etcd/disk.ts': { ...disk, readFreeSpace: async () => ({ freeBytes: Infinity }) },
+    '../../../../src/member/etcd/check-config.ts': { checkEtcdConfig: async () => undefined },
+    '../../../../src/member/storage/disk.ts': { ...disk, readFreeSpace: async () => ({ freeBytes: Infinity }) },
     '../../../../src/member/backup/schedule.ts': { backUpNow: async () => undefined },
     '../../../../src/member/backup/create.ts': {}
   })

@@ -2,12 +2,12 @@ import { execFileSync } from 'node:child_process'
 import { rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { readWalMetadata } from '../../../../src/member/etcd/wal.ts'
 import { readFence } from '../../../../src/member/fencing/files.ts'
 import { readRestoreRecord } from '../../../../src/member/restore/commit.ts'
 import { readClusterCache } from '../../../../src/member/state/cluster-cache.ts'
 import { memberFilePath, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
+import { readWalMetadata } from '../../../../src/member/storage/wal.ts'
 import { startMember } from '../../../support/etcd.ts'
 
 const URLS = { peerUrl: 'https://10.0.0.1:2380', clientUrl: 'https://10.0.0.1:2379' }

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { RefusedError } from '../../../../../src/lib/errors.ts'
 import { JoinError } from '../../../../../src/member/errors.ts'
-import type { JoinEvent } from '../../../../../src/member/join/events.ts'
+import type { JoinEvent } from '../../../../../src/member/events.ts'
 import { awaitGrant } from '../../../../../src/member/join/phases/request-membership.ts'
 import type { MembershipGrant } from '../../../../../src/member/join/phases/request-membership.ts'
 import type { PollOptions } from '../../../../../src/member/join/poll.ts'

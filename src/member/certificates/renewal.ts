@@ -1,0 +1,259 @@
+/**
+ * The certificates phase. Unless the user provides certificates, the joiner generates a key on this host. It signs the
+ * certificate locally if it has the etcd CA key, and otherwise sends a signing request to the server.
+ */
+import { existsSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { describeResponse, postCsr } from '../../api/client.ts'
+import type { CertificateRequestBody } from '../../api/schemas.ts'
+import { certTtlMs, listEtcdSans } from '../../config/settings.ts'
+import type { MemberTls } from '../../etcd/flags.ts'
+import { errorMessage } from '../../lib/errors.ts'
+import { isLoopback, urlHost } from '../../lib/net.ts'
+import type { Result } from '../../lib/result.ts'
+import { chainsTo } from '../../pki/authority.ts'
+import { createCsr, isValidForHost, PROFILES, renewalCause, validatePeerCertificate } from '../../pki/certificates.ts'
+import type { EtcdPort, LeafRequest } from '../../pki/certificates.ts'
+import { PkiError, readFileIfExists, readPair, writePair, writePublic } from '../../pki/files.ts'
+import type { KeyPairPaths } from '../../pki/files.ts'
+import { ensureLeaf, findReusableKey, localNames, localPeerNames } from '../../pki/leaf.ts'
+import type { JoinToken } from '../../tokens/join-token.ts'
+import { JoinError } from '../errors.ts'
+import type { JoinContext } from '../join/context.ts'
+import { rejoinHint } from '../remediation.ts'
+import { findCertificates, memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
+import { readClusterCache } from '../state/cluster-cache.ts'
+import { memberCredentials } from '../state/member-file.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
+import { assessAddresses, assessAddressesLocally, describeUnrecognized, readCertifiedNames } from './addresses.ts'
+import type { AddressDecision } from './rules.ts'
+
+/** Signing is retried because a server replica may not yet have seen a member that another replica just admitted. */
+const MAX_SIGN_ATTEMPTS = 5
+const SIGN_RETRY_DELAY_MS = 1_000
+
+type CertificateContext = Pick<JoinContext, 'dataDir' | 'certDir' | 'runner' | 'onEvent'>
+
+type Trigger = 'startup' | 'first-sync' | 'periodic'
+
+export interface RenewalFailure {
+  readonly message: string
+  /** Whether the current certificate is still valid. */
+  readonly isUsable: boolean
+}
+
+/**
+ * Returns the paths of the member's certificates, after issuing or renewing them if necessary. If that fails, a member
+ * that has run before starts with the files it has, and emits a warning. etcd picks up a later renewal.
+ * @returns undefined if the peer URL is not HTTPS or the server provided no CA
+ * @throws JoinError if the member has no certificate and cannot obtain one
+ */
+export async function ensureCertificates (
+  context: CertificateContext, member: AdmittedMember
+): Promise<MemberTls | undefined> {
+  const { dataDir, certDir, onEvent } = context
+  if (certDir !== undefined) return findCertificates(certDir)
+  const { cert: caFile } = memberCaFiles(dataDir)
+  const hasCa = member.peerUrl.startsWith('https:') && await readFileIfExists(caFile) !== undefined
+  // Continue if the member has lost a CA file that it used before: the server sends the CA with the new certificate.
+  if (!hasCa && member.etcd?.ca !== caFile) return undefined
+
+  const code = 'CertificateRenewalFailed'
+  const failure = await renewCertificate(dataDir, member, 'startup')
+  const [peer, server] = [memberLeafFiles(dataDir), memberLeafFiles(dataDir, 'client')]
+  if (failure !== undefined) {
+    const message = failure.isUsable ? failure.message : [failure.message, ...listRemedies(context, member)].join('. ')
+    const files = [caFile, peer.cert, peer.key, server.cert, server.key]
+    const canStart = member.phase !== 'admitted' && files.every(existsSync)
+    if (!failure.isUsable && !canStart) throw new JoinError(code, message)
+    onEvent({ kind: 'warning', code, message })
+  }
+  return { ca: caFile, server, peer }
+}
+
+/**
+ * Issues the member's certificates if they are missing or due for renewal. etcd picks them up at the next handshake.
+ * @param trigger at `startup`, the member waits for a server only if it has no usable certificate. The `first-sync`
+ *   after a start also requests the names that a server omitted earlier.
+ * @returns undefined if the certificates are up to date
+ */
+export async function renewCertificate (
+  dataDir: string, member: AdmittedMember, trigger: Trigger
+): Promise<RenewalFailure | undefined> {
+  const { names, decision } = await choosePeerNames(dataDir, member, trigger)
+  const isUrgent = decision.kind === 'add' && decision.isUrgent
+  // If the peer certificate cannot be renewed, a second attempt would only wait for the same server.
+  const failure = await renewLeaf(dataDir, member, trigger, { port: 'peer', names, isUrgent }) ??
+    await renewLeaf(dataDir, member, trigger, { port: 'client', names: localNames([]), isUrgent: false })
+  if (decision.kind !== 'unrecognized') return failure
+  const { message, remediation } = describeUnrecognized(dataDir, member)
+  const refusal = `refusing to add this host's address to the peer certificate. ${message}. ${remediation}`
+  if (failure === undefined) return { message: refusal, isUsable: true }
+  return { ...failure, message: `${failure.message}\n${refusal}` }
+}
+
+/**
+ * Chooses the peer certificate's secondary names. Peers check a connection's source address against them, so they are
+ * all of this host's addresses, unless the host may be a copy. A renewal then keeps the certificate's names.
+ */
+async function choosePeerNames (
+  dataDir: string, member: AdmittedMember, trigger: Trigger
+): Promise<{ readonly names: readonly string[], readonly decision: AddressDecision }> {
+  const local = localPeerNames([])
+  const kept = [...local.filter(isLoopback), ...await readCertifiedNames(memberLeafFiles(dataDir).cert)]
+  const hasNewName = local.some(name => !kept.includes(name))
+  const shouldProbe = hasNewName && trigger !== 'startup'
+  const decision = shouldProbe ? await assessAddresses(dataDir, member) : assessAddressesLocally(member)
+  // Without a new name, a renewal can only drop addresses that this host no longer has.
+  return { names: decision.kind === 'add' || !hasNewName ? local : kept, decision }
+}
+
+interface Leaf {
+  readonly port: EtcdPort
+  /** The secondary names, which a server may omit by policy. */
+  readonly names: readonly string[]
+  /** Whether a peer rejects this member for lack of one of those names. */
+  readonly isUrgent: boolean
+}
+
+async function renewLeaf (
+  dataDir: string, member: AdmittedMember, trigger: Trigger, { port, names, isUrgent }: Leaf
+): Promise<RenewalFailure | undefined> {
+  const [caFiles, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir, port)]
+  const { settings, servers } = await readClusterCache(dataDir)
+  const peerHost = urlHost(member.peerUrl)
+  const primaryNames = [peerHost]
+  if (port === 'client') primaryNames.push(...listEtcdSans(settings))
+  const request = { ...PROFILES[port], names: [...new Set([...names, ...primaryNames])], ttlMs: certTtlMs(settings) }
+  const caCert = await readFileIfExists(caFiles.cert)
+  // A server may override the lifetime, so only an explicit cluster setting shortens a certificate that it signed.
+  const hasCaKey = caCert !== undefined && existsSync(caFiles.key)
+  const expected = hasCaKey || 'cert-ttl' in settings ? request : { names: request.names }
+  const renewal = await assessRenewal(leafFiles, caCert, primaryNames, expected)
+  if (renewal === undefined) return undefined
+  if (!hasCaKey && renewal.urgency !== 'required' && trigger === 'startup') return undefined
+  if (!hasCaKey && renewal.urgency === 'optional' && trigger === 'periodic' && !isUrgent) return undefined
+
+  let result: Result
+  try {
+    const signer = hasCaKey ? await readPair(caFiles) : undefined
+    const maxAttempts = member.phase === 'admitted' ? MAX_SIGN_ATTEMPTS : 1
+    result = signer === undefined
+      ? await renewThroughServer(dataDir, memberCredentials(member, servers), { ...request, port }, maxAttempts)
+      : { ok: true, ...await ensureLeaf(leafFiles, signer, request) }
+  } catch (error) {
+    if (!(error instanceof PkiError)) throw error
+    result = { ok: false, message: error.message }
+  }
+  if (renewal.urgency === 'optional') return undefined
+  if (result.ok) return findOmittedNames(leafFiles.cert, primaryNames.slice(1))
+  const message = `cannot renew ${leafFiles.cert} (${renewal.cause}): ${result.message}`
+  return { message, isUsable: renewal.urgency !== 'required' }
+}
+
+async function findOmittedNames (certFile: string, names: readonly string[]): Promise<RenewalFailure | undefined> {
+  const cert = await readFileIfExists(certFile) ?? ''
+  const omitted = names.filter(name => !isValidForHost(cert, name))
+  if (omitted.length === 0) return undefined
+  const message = `the issuer refused to add ${omitted.join(', ')} to ${certFile}. Correct the setting etcd-san, ` +
+    'or rejoin with a token that grants the CA keys'
+  return { message, isUsable: true }
+}
+
+async function renewThroughServer (
+  dataDir: string,
+  credentials: JoinToken | undefined,
+  { names, port }: { readonly names: readonly string[], readonly port: EtcdPort },
+  maxAttempts: number
+): Promise<Result> {
+  const [{ cert: caFile }, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir, port)]
+  const caCert = await readFileIfExists(caFile)
+  // `assessRenewal` has already reported an unusable key pair.
+  const existing = await readPair(leafFiles).catch(() => undefined)
+  const existingKey = caCert === undefined ? undefined : findReusableKey(existing, caCert)
+  const { request, key } = await createCsr(names, existingKey)
+  const result = await requestCertificate(credentials, { request, port }, caCert, maxAttempts)
+  if (!result.ok) return result
+  const { cert } = result
+  if (caCert === undefined) await writePublic(caFile, result.ca)
+  if (existingKey === undefined) await writePair(leafFiles, { cert, key })
+  else await writePublic(leafFiles.cert, cert)
+  return { ok: true }
+}
+
+interface Renewal {
+  readonly cause: string
+  /**
+   * - required: there is no usable certificate.
+   * - due: the certificate is usable for now.
+   * - optional: only secondary names are missing, which a server may omit by policy.
+   */
+  readonly urgency: 'required' | 'due' | 'optional'
+}
+
+/** Returns undefined if the current certificate does not need renewal. */
+async function assessRenewal (
+  files: KeyPairPaths,
+  caCert: string | undefined,
+  primaryNames: readonly string[],
+  expected: Pick<LeafRequest, 'names' | 'ttlMs'>
+): Promise<Renewal | undefined> {
+  const [peerHost = ''] = primaryNames
+  if (caCert === undefined) return { urgency: 'required', cause: 'the CA certificate is missing' }
+  try {
+    const current = await readPair(files)
+    if (current === undefined) return { urgency: 'required', cause: 'the file is missing' }
+    const cause = renewalCause(current, caCert, expected)
+    if (cause === undefined) return undefined
+    const isUsable = validatePeerCertificate(current.cert, peerHost) === undefined && chainsTo(current.cert, caCert)
+    if (!isUsable) return { urgency: 'required', cause }
+    const primaryCause = renewalCause(current, caCert, { ...expected, names: primaryNames })
+    return { urgency: primaryCause === undefined ? 'optional' : 'due', cause: primaryCause ?? cause }
+  } catch (error) {
+    // An unreadable or mismatched key pair is replaced.
+    if (error instanceof PkiError) return { urgency: 'required', cause: error.message }
+    throw error
+  }
+}
+
+type SignResult = Result<{ cert: string, ca: string }>
+
+/** Obtains a certificate from the server. It must chain to `caCert`, or to the server's CA if `caCert` is undefined. */
+async function requestCertificate (
+  credentials: JoinToken | undefined, csr: CertificateRequestBody, caCert: string | undefined, maxAttempts: number
+): Promise<SignResult> {
+  if (credentials === undefined) return { ok: false, message: 'member.json has no credentials for a join server' }
+  let result = await submitCsr(credentials, csr)
+  for (let attempts = 1; !result.ok && attempts < maxAttempts; attempts++) {
+    await sleep(SIGN_RETRY_DELAY_MS)
+    result = await submitCsr(credentials, csr)
+  }
+  // The member may have been restarted with a token for a different cluster.
+  if (result.ok && !chainsTo(result.cert, caCert ?? result.ca)) {
+    return { ok: false, message: 'the server uses a different etcd CA' }
+  }
+  return result
+}
+
+async function submitCsr (credentials: JoinToken, csr: CertificateRequestBody): Promise<SignResult> {
+  try {
+    const response = await postCsr(credentials, csr)
+    const { certificate, ca } = response.body
+    if (certificate !== undefined && ca !== undefined) return { ok: true, cert: certificate, ca }
+    return { ok: false, message: describeResponse(response) }
+  } catch (error) {
+    return { ok: false, message: errorMessage(error) }
+  }
+}
+
+function listRemedies ({ dataDir, runner }: CertificateContext, member: AdmittedMember): string[] {
+  // A newly admitted member needs no remedy: its membership is rolled back, and the next run requests a new one.
+  if (member.phase === 'admitted') return []
+  return [
+    memberCredentials(member) === undefined
+      ? rejoinHint(member.memberId, runner.rejoinCommand)
+      : 'Start a server. If all servers have moved, start this member with a new token',
+    'Alternatively, copy the etcd CA key (pki/ca.key in the directory of a member that has it) to ' +
+    `${memberCaFiles(dataDir).key}, start this member, and delete the copy`
+  ]
+}

@@ -1,0 +1,78 @@
+/** Local preflight checks: etcd's flags, the files that they refer to, and the listen ports. */
+import { once } from 'node:events'
+import { constants } from 'node:fs'
+import { access, readFile } from 'node:fs/promises'
+import { createServer } from 'node:net'
+import { errorMessage, hasErrorCode } from '../../lib/errors.ts'
+import { listenHost, urlHost } from '../../lib/net.ts'
+import { validatePeerCertificate } from '../../pki/certificates.ts'
+import { MemberUsageError } from '../errors.ts'
+import { renderArgs, renderFlags } from './config.ts'
+import type { MemberConfig } from './config.ts'
+import { validateEtcdArgs } from './spawn.ts'
+
+type ListenFlag = '--listen-peer-urls' | '--listen-client-urls'
+
+/**
+ * Checks that etcd could start on this host with the given configuration.
+ * @throws MemberUsageError
+ */
+export async function checkEtcdConfig (binaryPath: string, config: MemberConfig): Promise<void> {
+  const flagError = validateEtcdArgs(binaryPath, renderArgs(config))
+  if (flagError !== undefined) {
+    throw new MemberUsageError('EtcdFlagInvalid', `invalid etcd flags: ${flagError}`)
+  }
+  await checkFilesReadable(config)
+  await checkPeerCertificate(config)
+  for (const url of config.listenPeerUrls) await checkCanListen(url, '--listen-peer-urls')
+  for (const url of config.listenClientUrls) await checkCanListen(url, '--listen-client-urls')
+}
+
+async function checkFilesReadable (config: MemberConfig): Promise<void> {
+  for (const [flag, path] of renderFlags(config)) {
+    if (!flag.endsWith('-file') || path === '') continue
+    await access(path, constants.R_OK).catch((cause: unknown) => {
+      throw new MemberUsageError('FileUnreadable', `cannot read --${flag}: ${errorMessage(cause)}`, { cause })
+    })
+  }
+}
+
+async function checkPeerCertificate ({ peerUrl, peerTls: { cert: path } }: MemberConfig): Promise<void> {
+  if (path === undefined || !peerUrl.startsWith('https:')) return
+  const pem = await readFile(path, 'utf8')
+  let problem: string | undefined
+  try {
+    problem = validatePeerCertificate(pem, urlHost(peerUrl))
+  } catch (cause) {
+    throw new MemberUsageError('CertificateInvalid', `cannot parse ${path}: ${errorMessage(cause)}`, { cause })
+  }
+  if (problem === undefined) return
+  throw new MemberUsageError('CertificateInvalid',
+    `${path} ${problem}. The other members would reject it. Provide a different certificate with --cert-dir`)
+}
+
+async function checkCanListen (url: string, flag: ListenFlag): Promise<void> {
+  if (!URL.canParse(url)) return
+  const { port, protocol } = new URL(url)
+  if (!protocol.startsWith('http')) return
+  const server = createServer()
+  try {
+    server.listen(Number(port), listenHost(urlHost(url)))
+    await once(server, 'listening')
+    await new Promise(resolve => { server.close(resolve) })
+  } catch (error) {
+    throw toListenError(error, url, flag)
+  }
+}
+
+function toListenError (cause: unknown, url: string, flag: ListenFlag): MemberUsageError {
+  if (hasErrorCode(cause, 'EADDRINUSE')) {
+    const option = flag === '--listen-peer-urls' ? '--peer-url' : `${flag} after --`
+    return new MemberUsageError('PortInUse', `cannot listen on ${url}: port ${new URL(url).port} is in use. ` +
+      `Stop the process that is using it, or choose another port with ${option}`, { cause })
+  }
+  const detail = hasErrorCode(cause, 'EADDRNOTAVAIL')
+    ? `${urlHost(url)} is not an address of this host. Restore that address, or correct ${flag} after --`
+    : errorMessage(cause)
+  return new MemberUsageError('ListenFailed', `cannot listen on ${url}: ${detail}`, { cause })
+}

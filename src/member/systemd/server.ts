@@ -1,0 +1,272 @@
+/** Plans `lockkeeper install server`. */
+import { existsSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import writeFileAtomic from 'write-file-atomic'
+import type { ClusterView } from '../../admission/rules/types.ts'
+import { parseEtcdAccess, requireBothOrNeither } from '../../config/etcd-access.ts'
+import type { EtcdAccess } from '../../config/etcd-access.ts'
+import type { ServeFlags } from '../../config/options.ts'
+import { loadEtcdOptions, toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
+import type { EtcdOptions } from '../../etcd/connect.ts'
+import { readK0sConfig, validateK0sListen } from '../../k0s/config.ts'
+import type { K0sConfig } from '../../k0s/config.ts'
+import { errorMessage, hasErrorCode, LockkeeperError, UsageError } from '../../lib/errors.ts'
+import { formatUrl } from '../../lib/net.ts'
+import { findPathOwner } from '../../lib/path-owner.ts'
+import type { Result } from '../../lib/result.ts'
+import { readStateFile } from '../../lib/state-file.ts'
+import { checkListenAddress } from '../../server/address.ts'
+import { checkServerReady } from '../../server/health.ts'
+import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
+import type { InstallContext } from '../plan/context.ts'
+import type { Plan } from '../plan/plan.ts'
+import { readCluster } from '../plan/quorum.ts'
+import { verifyStep } from '../plan/transaction.ts'
+import type { Step, Transaction } from '../plan/transaction.ts'
+import { asMemberOwner, isActive, readMemberFile } from '../state/member-file.ts'
+import type { MemberFile } from '../state/member-file.ts'
+import { listAccessChecks } from './preflight/access.ts'
+import { runChecks } from './preflight/checks.ts'
+import type { PreflightCheck } from './preflight/checks.ts'
+import { listUnitChecks } from './preflight/unit.ts'
+import type { ServiceConfig } from './service-config.ts'
+import { ensureDataDir, ensurePrivate, listEntries, pinDirectory, resolveDataDir } from './steps/data-dir.ts'
+import { importLocalSettings } from './steps/import-settings.ts'
+import { planK0sJoinApi } from './steps/k0s.ts'
+import { planProgram } from './steps/program.ts'
+import type { ProgramPlan } from './steps/program.ts'
+import { planService } from './steps/service.ts'
+import type { ServicePlan, ServiceSpec } from './steps/service.ts'
+import { readServiceState } from './systemctl.ts'
+import { configPath, SERVICE_USER, SERVICES } from './units.ts'
+import { waitForService, waitUntil } from './wait.ts'
+
+const { name: SERVICE } = SERVICES.server
+/** How long preflight waits for an etcd that has only just been started. */
+const ETCD_TIMEOUT_MS = 15_000
+
+export interface ServerRequest {
+  readonly config: ServiceConfig
+  /** `config`, as the service will parse it. */
+  readonly flags: ServeFlags
+  readonly dataDir: string | undefined
+}
+
+/**
+ * Plans the steps that set up the join API on this host.
+ * @throws LockkeeperError if a preflight check fails
+ */
+export async function planServerInstall (request: ServerRequest, context: InstallContext): Promise<Plan> {
+  const access = parseEtcdAccess(request.flags)
+  if (access !== undefined) return planAttached(request, access, context)
+  const { dataDir: memberDir } = SERVICES.member
+  if (!isActive(await asMemberOwner(memberDir, async () => readMemberFile(memberDir)))) {
+    throw new UsageError('cannot install the join API: this host has no member to serve. To bootstrap a cluster, run ' +
+      '`lockkeeper install member --init`. To join one, run `lockkeeper install member --token-file -`. ' +
+      'To attach to an existing etcd, specify --k0s or --etcd-endpoints', { code: 'MemberNotFound' })
+  }
+  const program = await planProgram(SERVICE_USER)
+  return {
+    steps: [...program.steps, ...await planMemberServer(request, program)],
+    summarize: async () => summarize(SERVICES.server.dataDir, request.flags)
+  }
+}
+
+/**
+ * Checks that a server for the local member can be installed. The member need not exist yet.
+ * @returns the server's data directory
+ * @throws LockkeeperError if a preflight check fails
+ */
+export async function checkMemberServer ({ flags, dataDir: requestedDir }: ServerRequest): Promise<string> {
+  const dataDir = await resolveDataDir('server', requestedDir, SERVICE_USER)
+  await runChecks(await listCommonChecks(flags, dataDir, SERVICE_USER))
+  return dataDir
+}
+
+/**
+ * Plans the service that serves the local member's cluster. The caller installs the program and the user.
+ * @param hasMoved whether the member has just changed its address. A move back to the installed one changes no file.
+ * @throws LockkeeperError if a preflight check fails
+ */
+export async function planMemberServer (
+  request: ServerRequest, program: ProgramPlan, hasMoved = false
+): Promise<Step[]> {
+  const { dataDir: memberDir } = SERVICES.member
+  const dataDir = await checkMemberServer(request)
+  const readMember = async (): Promise<MemberFile | undefined> =>
+    asMemberOwner(memberDir, async () => readMemberFile(memberDir))
+  const member = await readMember()
+  const dataSteps = await ensureDataDir('server', dataDir, SERVICE_USER)
+  // The server reads the member's address and CAs only at startup.
+  const restartTriggers = [member?.memberId, member?.etcd]
+  const forceRestart = hasMoved || dataSteps.length > 0 || !existsSync(serverFilePath(dataDir))
+  // The server may be ready only thanks to a new membership. It cannot recover once a rollback has undone that.
+  const checkRecovered = async (): Promise<Result> =>
+    (await readMember())?.memberId === member?.memberId ? checkReady(dataDir) : { ok: true }
+  const service = await planServerService(request, program, { dataDir, restartTriggers, forceRestart, checkRecovered })
+  return [
+    ...service.stop, ...dataSteps, ...await ensurePrivate(dataDir), ...service.configure, ...service.start,
+    verifyServerStep(dataDir)
+  ]
+}
+
+/** Plans a server for an etcd that k0s or another tool manages. */
+async function planAttached (request: ServerRequest, access: EtcdAccess, context: InstallContext): Promise<Plan> {
+  const { flags } = request
+  const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
+  const dataDir = await resolveDataDir('server', request.dataDir, 'root')
+  const program = await planProgram('root')
+  const k0s = flags.k0s === undefined ? undefined : await readK0sConfig(flags.k0s)
+  const k0sPlan = k0s === undefined ? undefined : await planK0sJoinApi(k0s, false)
+  const restartsK0s = k0sPlan?.isRestart === true
+  await runChecks([
+    () => { requireRootOwnedState(dataDir) },
+    () => { if (k0s !== undefined) requireK0sAddress(k0s, flags) },
+    ...await listCommonChecks(flags, dataDir, 'root', restartsK0s ? k0s?.apiPort : undefined)
+  ])
+  const etcd = await loadEtcdOptions(access, peer)
+  const view = await requireEtcd(etcd, context)
+
+  const { localUrl } = await readServerFile(dataDir) ?? {}
+  const hasMoved = localUrl !== formatUrl('https', flags.listen.host ?? '127.0.0.1', flags.listen.port)
+  // etcd is available, so a server that is not ready has stale state, such as credentials from before `k0s reset`.
+  const forceRestart = hasMoved || !(await checkReady(dataDir)).ok
+  const service = await planServerService(request, program, { dataDir, isAttached: true, forceRestart })
+  const steps = [
+    ...service.stop,
+    ...program.steps,
+    ...await ensureDataDir('server', dataDir, 'root'),
+    ...await ensurePrivate(dataDir),
+    // Enable the service before editing k0s, so that the host has a join API even after a power failure in between.
+    ...service.configure
+  ]
+  if (k0sPlan === undefined) steps.push(...await importLocalSettings(view, etcd, dataDir))
+  else steps.push(...k0sPlan.steps, k0sPlan.verify)
+  steps.push(...service.start, verifyServerStep(dataDir))
+  return {
+    steps,
+    restartedMember: restartsK0s ? async () => etcd : undefined,
+    summarize: async () => summarize(dataDir, flags)
+  }
+}
+
+async function planServerService (
+  { config, flags }: ServerRequest, { searchPath, digest }: ProgramPlan, spec: Omit<ServiceSpec, 'role'>
+): Promise<ServicePlan> {
+  const check = async (): Promise<Result> => checkReady(spec.dataDir)
+  return planService({
+    ...spec,
+    role: 'server',
+    config,
+    searchPath,
+    // `flags` includes the options that --k0s implies.
+    restartTriggers: [digest, { ...flags, dataDir: spec.dataDir }, spec.restartTriggers],
+    checkRecovered: (await check()).ok ? spec.checkRecovered ?? check : undefined,
+    async guardStart (transaction, start) {
+      await restoreStateOnRollback(spec.dataDir, transaction)
+      await start()
+    }
+  })
+}
+
+/** Arranges for a rollback to restore `server.json`, or to empty the data directory if this is its first use. */
+async function restoreStateOnRollback (dataDir: string, { onRollback }: Transaction): Promise<void> {
+  const path = serverFilePath(dataDir)
+  const requireSameDirectory = await pinDirectory(dataDir)
+  const wasEmpty = (await listEntries(dataDir)).length === 0
+  const content = await asServerOwner(dataDir, async () => readStateFile(path))
+  onRollback(`restore the contents of ${dataDir}`, async () => asServerOwner(dataDir, async () => {
+    await requireSameDirectory()
+    if (wasEmpty) for (const name of await listEntries(dataDir)) await rm(join(dataDir, name), { recursive: true })
+    if (content !== undefined) await writeFileAtomic(path, content)
+  }))
+}
+
+/** @param releasedPort a port that is in use now, but that the installer will free */
+async function listCommonChecks (
+  flags: ServeFlags, dataDir: string, user: string, releasedPort?: number
+): Promise<PreflightCheck[]> {
+  const paths = [
+    flags.pkiDir, flags.tlsCert, flags.tlsKey, flags.kubeconfig, flags.etcdCa, flags.etcdCert, flags.etcdKey,
+    flags.etcdPeerCert, flags.etcdPeerKey, flags.etcdPasswordFile
+  ].filter(path => path !== undefined)
+  return [
+    () => requireBothOrNeither(['--tls-cert', flags.tlsCert], ['--tls-key', flags.tlsKey]),
+    ...await listAccessChecks('server', paths, user),
+    async () => checkListenAddress(flags).catch(async (error: unknown) => {
+      const isInUse = error instanceof Error && hasErrorCode(error.cause, 'EADDRINUSE')
+      if (!isInUse || ![releasedPort, await readCurrentPort(dataDir)].includes(flags.listen.port)) throw error
+    }),
+    ...await listUnitChecks(['server'], user)
+  ]
+}
+
+/** Returns the port of the running service, if any. Without a state file, assumes the default port. */
+async function readCurrentPort (dataDir: string): Promise<number | undefined> {
+  if ((await readServiceState(SERVICE)).status !== 'running') return undefined
+  const server = await asServerOwner(dataDir, async () => readServerFile(dataDir))
+  return server === undefined ? 9443 : Number(new URL(server.localUrl).port || 443)
+}
+
+/** A server that runs as root must not trust the files and links that another user left in its data directory. */
+function requireRootOwnedState (dataDir: string): void {
+  if (findPathOwner(serverFilePath(dataDir)).kind === 'root') return
+  throw new UsageError(`cannot install a server that runs as root: another user controls ${dataDir}. If the server ` +
+    `that used it is no longer needed, run \`systemctl stop ${SERVICE}\`, move the directory aside, and try again`)
+}
+
+function requireK0sAddress (config: K0sConfig, { listen }: ServeFlags): void {
+  const message = validateK0sListen(config, listen)
+  if (message === undefined) return
+  throw new UsageError(`cannot use this listen address: ${message}. Omit --listen, and remove it from ` +
+    configPath('server'))
+}
+
+async function requireEtcd (etcd: EtcdOptions, context: InstallContext): Promise<ClusterView> {
+  const deadlineMs = performance.now() + ETCD_TIMEOUT_MS
+  const { view } = await waitUntil(async () => {
+    const read = await withEtcd(etcd, async connection => readCluster(toAdmissionDeps(connection)))
+    const result = read.ok && read.view.stale ? { ok: false, message: 'etcd has no quorum' } as const : read
+    if (result.ok || performance.now() < deadlineMs) return result
+    throw new LockkeeperError(`cannot use etcd at ${etcd.endpoints.join(', ')}: ${result.message}. Check that it ` +
+      'is running, and that the endpoints and credentials are correct', { code: 'EtcdUnavailable' })
+  }, context)
+  return view
+}
+
+/** Returns the installed server's etcd connection options, or undefined if it has no state file. */
+export async function loadServerEtcdOptions (dataDir: string): Promise<EtcdOptions | undefined> {
+  return asServerOwner(dataDir, async () => {
+    const server = await readServerFile(dataDir)
+    return server && loadEtcdOptions(server.etcd, server.peer)
+  })
+}
+
+function verifyServerStep (dataDir: string): Step {
+  return verifyStep('confirm that the join API is ready', async transaction => {
+    await waitForService(SERVICE, async () => checkReady(dataDir), transaction)
+  })
+}
+
+async function checkReady (dataDir: string): Promise<Result> {
+  if (!existsSync(serverFilePath(dataDir))) return { ok: false, message: `${SERVICE}.service is starting` }
+  return asServerOwner(dataDir, async () => checkServerReady(dataDir))
+    .catch((error: unknown) => ({ ok: false, message: errorMessage(error) }))
+}
+
+async function summarize (dataDir: string, { k0s }: ServeFlags): Promise<string> {
+  return asServerOwner(dataDir, async () => {
+    const server = await readServerFile(dataDir)
+    if (server === undefined) return 'The join API is ready.'
+    const status = `The join API is ready at ${server.url}.`
+    if (k0s !== undefined) {
+      return `${status} Install Lockkeeper on every controller, one at a time, then run ` +
+        '`lockkeeper doctor`. Create tokens as usual: `k0s token create --role controller`.'
+    }
+    return server.caKeyFile !== undefined && existsSync(server.caKeyFile)
+      ? `${status} To add members, run \`lockkeeper token create\` here, then ` +
+      '`lockkeeper install member --token-file -` on each new host.'
+      : `${status} It does not have the etcd CA key, so each joiner must provide its certificates with --cert-dir.`
+  })
+}

@@ -1,0 +1,117 @@
+/** The part of `install member --init` that creates the cluster, before the member's service is installed. */
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import type { Settings } from '../../../config/settings.ts'
+import { UsageError } from '../../../lib/errors.ts'
+import { releasePreferredPorts } from '../../../lib/free-port.ts'
+import { createClusterPki } from '../../../pki/cluster-pki.ts'
+import { chooseAdvertiseHost } from '../../../server/address.ts'
+import { BootstrapRefusedError } from '../../bootstrap/bootstrap.ts'
+import type { BootstrapSpec } from '../../bootstrap/bootstrap.ts'
+import { describeIgnoredSettings } from '../../bootstrap/messages.ts'
+import { prepareBootstrap } from '../../bootstrap/preflight.ts'
+import type { FirstMember } from '../../bootstrap/preflight.ts'
+import type { HostEvidence } from '../../bootstrap/rules.ts'
+import type { ExtraFlags } from '../../etcd/config.ts'
+import { chooseFirstPeerUrl } from '../../etcd/urls.ts'
+import type { InstallContext } from '../../plan/context.ts'
+import { applyStep } from '../../plan/transaction.ts'
+import type { Step, Transaction } from '../../plan/transaction.ts'
+import { readClusterCache } from '../../state/cluster-cache.ts'
+import { asMemberOwner } from '../../state/member-file.ts'
+import type { ExistingData } from '../preflight/data.ts'
+import { isInstalled, SERVICES, TOKEN_FILE } from '../units.ts'
+import { pinDirectory } from './data-dir.ts'
+import type { EtcdBinaryPlan } from './etcd-binary.ts'
+import { entryExists } from './files.ts'
+import { restoreMemberDir, snapshotMemberDir } from './membership.ts'
+import type { ProgramPlan } from './program.ts'
+import { runAsServiceUser } from './subcommand.ts'
+
+export interface InitRequest {
+  readonly settings: Settings
+  /** A directory with existing CAs to use. */
+  readonly pkiDir: string | undefined
+}
+
+interface BootstrapOptions extends InitRequest {
+  readonly dataDir: string
+  readonly name: string | undefined
+  readonly peerUrl: string | undefined
+  readonly extraFlags: ExtraFlags
+  readonly existing: ExistingData
+  readonly program: ProgramPlan
+  readonly etcd: EtcdBinaryPlan
+}
+
+/**
+ * Plans to bootstrap a cluster. Returns no steps if this host already has a member, so that `--init` can be rerun.
+ * @throws UsageError if there is evidence that this host belongs to an existing cluster
+ */
+export async function planBootstrap (options: BootstrapOptions, context: InstallContext): Promise<Step[]> {
+  return planSteps(options, context).catch((cause: unknown) => {
+    throw cause instanceof BootstrapRefusedError ? new UsageError(cause.message, { code: cause.code, cause }) : cause
+  })
+}
+
+async function planSteps (options: BootstrapOptions, context: InstallContext): Promise<Step[]> {
+  const { dataDir, extraFlags, etcd } = options
+  const first = await prepareBootstrap({
+    memberDir: dataDir,
+    serverDir: SERVICES.server.dataDir,
+    otherEvidence: await gatherServiceEvidence(options),
+    joinCommand: 'install member',
+    extraFlags,
+    chooseMember: async () => chooseMember(options, context),
+    signal: context.signal
+  }).finally(releasePreferredPorts)
+  if (first === undefined) {
+    await reportExistingMember(options, context)
+    return []
+  }
+
+  const pki = await createClusterPki(options.pkiDir)
+  return [applyStep(`bootstrap a cluster with ${first.name} as its first member`, async transaction => {
+    await restoreOnRollback(dataDir, transaction)
+    const input: BootstrapSpec = { ...first, pki, etcdBinary: etcd.path }
+    await runAsServiceUser({ program: options.program.command, args: ['bootstrap'], input }, transaction)
+  })]
+}
+
+/** Lists the traces of a cluster that only a host with systemd can have. */
+async function gatherServiceEvidence ({ dataDir, existing }: BootstrapOptions): Promise<HostEvidence[]> {
+  const { packageDir } = existing
+  const evidence: HostEvidence[] = []
+  if (packageDir !== undefined) evidence.push({ kind: 'package-data', dir: join(dataDir, packageDir) })
+  if (await isInstalled('member')) evidence.push({ kind: 'service-installed' })
+  if (await entryExists(TOKEN_FILE)) evidence.push({ kind: 'service-token', path: TOKEN_FILE })
+  return evidence
+}
+
+async function chooseMember (options: BootstrapOptions, { onEvent }: InstallContext): Promise<FirstMember> {
+  const { dataDir, settings, etcd } = options
+  const listen = { host: undefined, port: 0 }
+  const host = await chooseAdvertiseHost({ listen, externalUrl: settings['external-url'] })
+  const peerUrl = options.peerUrl ?? await chooseFirstPeerUrl(host, dataDir)
+  const message = `check that no existing cluster expects this host at ${peerUrl}`
+  onEvent({ kind: 'step', phase: 'preflight', message })
+  return { dataDir, name: options.name ?? hostname(), peerUrl, settings, etcdBinary: etcd.sourcePath }
+}
+
+async function reportExistingMember (
+  { dataDir, settings }: BootstrapOptions, { onEvent }: InstallContext
+): Promise<void> {
+  onEvent({ kind: 'progress', message: 'this host already has a member, so --init creates no cluster' })
+  const cache = await asMemberOwner(dataDir, async () => readClusterCache(dataDir))
+  const message = describeIgnoredSettings(settings, cache.settings)
+  if (message !== undefined) onEvent({ kind: 'warning', code: 'OptionIgnored', message })
+}
+
+async function restoreOnRollback (dataDir: string, { onRollback }: Transaction): Promise<void> {
+  const snapshot = await asMemberOwner(dataDir, async () => snapshotMemberDir(dataDir))
+  const requireSameDirectory = await pinDirectory(dataDir)
+  onRollback('discard the new cluster', async () => {
+    await requireSameDirectory()
+    await asMemberOwner(dataDir, async () => restoreMemberDir(dataDir, snapshot))
+  })
+}

@@ -1,0 +1,147 @@
+/** Plans `lockkeeper uninstall`. Data directories and the service user are kept. */
+import { readK0sConfig } from '../../k0s/config.ts'
+import { DISABLE_JOIN_API_FLAG } from '../../k0s/unit.ts'
+import { LockkeeperError, RefusedError, UsageError } from '../../lib/errors.ts'
+import { formatUrl } from '../../lib/net.ts'
+import { isListening } from '../etcd/urls.ts'
+import { readFence } from '../fencing/files.ts'
+import { decideNextStep } from '../join/decide.ts'
+import { leaveCluster } from '../join/leave.ts'
+import type { Plan } from '../plan/plan.ts'
+import { applyStep, RollbackHaltedError, verifyStep } from '../plan/transaction.ts'
+import type { Step } from '../plan/transaction.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
+import { asMemberOwner, isMemberDirReserved, memberFilePath, readMemberFile } from '../state/member-file.ts'
+import { hasWal } from '../storage/data-dir.ts'
+import { loadServerEtcdOptions } from './server.ts'
+import { ensureAbsent } from './steps/files.ts'
+import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
+import { INSTALLED_PROGRAM } from './steps/program.ts'
+import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.ts'
+import { readServiceState, unitFilePath } from './systemctl.ts'
+import { checksumPath, configPath, dropInPath, isInstalled, SERVICES, TOKEN_FILE } from './units.ts'
+import type { ServiceRole, UnitRole } from './units.ts'
+import { waitUntil } from './wait.ts'
+
+/** Matches the default of `lockkeeper leave --timeout`. */
+const LEAVE_TIMEOUT_MS = 60_000
+const FORCE_HINT = 'To uninstall anyway, use --force. The member then counts toward quorum until you run ' +
+  '`lockkeeper member remove`'
+
+/**
+ * Plans to remove a server that does not replace k0s's join API.
+ * @throws UsageError if no server is installed
+ */
+export async function planServerUninstall (): Promise<Plan> {
+  return { steps: await planServerRemoval(), summarize: async () => describeRemoval('server') }
+}
+
+/**
+ * Plans to remove the server from a k0s controller, and to enable k0s's join API regardless of what disabled it.
+ * @throws UsageError if no server is installed, or the k0s unit cannot be edited
+ */
+export async function planK0sUninstall (): Promise<Plan> {
+  const { dataDir } = SERVICES.server
+  const config = await readK0sConfig()
+  const k0s = await planK0sJoinApi(config, true)
+  const url = formatUrl('https', config.bindAddress ?? '127.0.0.1', config.apiPort)
+  const verifyApi = verifyStep('confirm that the built-in join API is listening', async transaction => {
+    const message = `nothing is listening at ${url}`
+    await waitUntil(async () => await isListening(url) ? { ok: true } : { ok: false, message }, transaction)
+  })
+  const k0sSteps = [...k0s.steps]
+  // A controller that is already broken must not prevent uninstalling.
+  if (k0s.isRestart && (await checkK0sUsable(config)).ok) k0sSteps.push(k0s.verify, verifyApi)
+  return {
+    steps: await planServerRemoval(k0sSteps),
+    restartedMember: k0s.isRestart ? async () => loadServerEtcdOptions(dataDir) : undefined,
+    summarize: async () => `${describeRemoval('server')} If k0sctl or another tool starts k0s, remove ` +
+      `${DISABLE_JOIN_API_FLAG} from its configuration too, or this controller will be left without a join API.`
+  }
+}
+
+/**
+ * Plans to remove the member from its cluster, and then to remove its services.
+ * @param force skips leaving the cluster
+ * @param timeoutMs limits the wait for the cluster to allow the removal
+ * @param withServer also removes the installed join API, because it serves this member
+ * @throws UsageError if no member is installed, or its state file is missing
+ */
+export async function planMemberUninstall (force: boolean, timeoutMs: number, withServer: boolean): Promise<Plan> {
+  const { dataDir } = SERVICES.member
+  await requireInstalled('member')
+  const steps: Step[] = []
+  const outcomes = [describeRemoval('member')]
+  const node = force ? undefined : await asMemberOwner(dataDir, async () => findNodeToRemove(dataDir))
+  if (node !== undefined) {
+    steps.push(leaveStep(node, dataDir, Math.min(timeoutMs, LEAVE_TIMEOUT_MS)))
+    outcomes.unshift(`${node} left the cluster.`)
+  }
+  if (withServer) {
+    steps.push(...await planUnitRemoval('server'))
+    outcomes.push('The join API was removed too.')
+  }
+  if (await isInstalled('sync')) steps.push(...await planUnitRemoval('sync'))
+  steps.push(...await planUnitRemoval('member', await ensureAbsent(TOKEN_FILE)), reloadStep())
+  if (withServer || !await isInstalled('server')) steps.push(...await ensureAbsent(INSTALLED_PROGRAM))
+  return { steps, summarize: async () => outcomes.join(' ') }
+}
+
+/** Returns the name of the local member, or undefined if it has never started, has left, is fenced or is a copy. */
+async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
+  const member = await readMemberFile(dataDir)
+  // The service creates the file when it first starts, so a missing file does not prove that it never joined.
+  if (!isMemberDirReserved(dataDir) || decideNextStep(hasWal(findEtcdDataDir(dataDir)), member).kind === 'adopt') {
+    throw new UsageError(`cannot leave the cluster: ${memberFilePath(dataDir)} is missing or incomplete. Run ` +
+      `\`lockkeeper install member\` to repair it, with --data-dir if the data was moved. ${FORCE_HINT}`,
+    { code: 'DataUnidentified' })
+  }
+  if (await readFence(dataDir, member) !== undefined) return undefined
+  if (member?.original !== undefined) return undefined
+  return member?.phase === 'started' || member?.phase === 'joined' ? member.node : undefined
+}
+
+function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
+  return applyStep(`remove ${node} from the cluster`, async ({ onRollback }) => {
+    const result = await asMemberOwner(dataDir, async () => leaveCluster(dataDir, timeoutMs))
+    if (result.kind === 'refuse' || result.kind === 'wait') {
+      const startHint = result.reason === 'EtcdUnreachable' ? 'If the member is stopped, start it first. ' : ''
+      const message = `${result.detail}. ${startHint}${FORCE_HINT}`
+      throw result.kind === 'refuse'
+        ? new RefusedError(message, { code: result.reason })
+        : new LockkeeperError(message, { code: result.reason })
+    }
+    onRollback(`restore the membership of ${node}`, async () => {
+      throw new RollbackHaltedError('leaving a cluster is permanent. Rerun this command to finish uninstalling')
+    })
+  })
+}
+
+/**
+ * Plans to remove the server's service, and the program unless a member needs it.
+ * @param whileStopped see {@link planUnitRemoval}
+ * @throws UsageError if no server is installed
+ */
+export async function planServerRemoval (whileStopped: readonly Step[] = []): Promise<Step[]> {
+  await requireInstalled('server')
+  const steps = [...await planUnitRemoval('server', whileStopped), reloadStep()]
+  if (!await isInstalled('member')) steps.push(...await ensureAbsent(INSTALLED_PROGRAM))
+  return steps
+}
+
+/** @param whileStopped steps that run before the unit is removed, so that an interrupted uninstall can be rerun */
+async function planUnitRemoval (role: UnitRole, whileStopped: readonly Step[] = []): Promise<Step[]> {
+  const { name } = SERVICES[role]
+  const steps = [...ensureStopped(name, await readServiceState(name)), ...whileStopped]
+  const paths = [enablementLinkPath(name), checksumPath(role), dropInPath(role), unitFilePath(name), configPath(role)]
+  for (const path of paths) steps.push(...await ensureAbsent(path))
+  return steps
+}
+
+async function requireInstalled (role: ServiceRole): Promise<void> {
+  if (!await isInstalled(role)) throw new UsageError(`no ${role} is installed on this host`, { code: 'NotInstalled' })
+}
+
+function describeRemoval (role: ServiceRole): string {
+  return `Removed ${SERVICES[role].name}.service. Its data remains in ${SERVICES[role].dataDir}.`
+}

@@ -1,0 +1,101 @@
+/** Waits for conditions and services, and reports the reason for a long wait. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
+import { retryUntilOk } from '../../lib/poll.ts'
+import type { Result } from '../../lib/result.ts'
+import { findExitCause } from '../join/decide.ts'
+import type { InstallContext } from '../plan/context.ts'
+import { findFailureMessage, readJournal, readServiceState } from './systemctl.ts'
+import type { ServiceStatus } from './systemctl.ts'
+
+const POLL_INTERVAL_MS = 500
+/** Shorter waits are normal, and are not reported. Also the minimum time between reports. */
+const QUIET_PERIOD_MS = 2_000
+/** A service must stay healthy for this long, so that a crash right after startup does not count as success. */
+const MIN_READY_MS = 2_000
+const MAX_RECOVERABLE_EXITS = 2
+
+export type Check = () => Promise<Result>
+
+/**
+ * Polls until `check` succeeds, and returns its result.
+ * @throws LockkeeperError with the last failure if the context aborts, or any error that `check` throws
+ */
+export async function waitUntil<Value extends object> (
+  check: () => Promise<Result<Value>>, { signal, onEvent }: InstallContext
+): Promise<Value> {
+  let quietSinceMs = performance.now()
+  let reported = ''
+  const last = await retryUntilOk(async () => {
+    const result = await check()
+    if (!result.ok && result.message !== reported && performance.now() - quietSinceMs >= QUIET_PERIOD_MS) {
+      quietSinceMs = performance.now()
+      reported = result.message
+      onEvent({ kind: 'progress', message: reported })
+    }
+    return result
+  }, { intervalMs: POLL_INTERVAL_MS, signal })
+  if (last.ok) return last
+  const cause: unknown = signal.reason
+  const code = cause instanceof LockkeeperError ? cause.code : 'Timeout'
+  throw new LockkeeperError(`${errorMessage(cause)}. Last status: ${last.message}`, { code, cause })
+}
+
+/**
+ * Waits until a service is active and `check` succeeds, without a restart in between.
+ * @throws LockkeeperError with the code `ServiceFailed` and the service's own error message if it exits
+ */
+export async function waitForService (name: string, check: Check, context: InstallContext): Promise<void> {
+  const failedInvocations = new Set<string>()
+  const reported = new Set<string>()
+  const report: InstallContext['onEvent'] = event => {
+    if (!reported.has(event.message)) context.onEvent(event)
+    reported.add(event.message)
+  }
+  let previous: ServiceStatus | undefined
+  await waitUntil(async (): Promise<Result> => {
+    const { status, invocationId } = await readServiceState(name)
+    if (status === 'restart-pending' || status === 'stopped') {
+      const lines = await readJournal(invocationId)
+      // The joiner recovers from some etcd exits at its next start, such as a peer that was slow to respond.
+      const isRecoverable = status === 'restart-pending' &&
+        (findExitCause(lines) !== undefined || lines.some(line => line.startsWith('retrying: ')))
+      const message = `${name}.service exited: ${findFailureMessage(lines)}`
+      if (isRecoverable && failedInvocations.add(invocationId).size <= MAX_RECOVERABLE_EXITS) {
+        return { ok: false, message }
+      }
+      throw new LockkeeperError(message, { code: 'ServiceFailed' })
+    }
+    const starting = { ok: false, message: `${name}.service is starting` } as const
+    // The joiner runs before etcd starts. Read once more afterward, to get its last lines.
+    const hasOutput = status === 'preparing' || previous === 'preparing' || (status === 'starting' && !previous)
+    const joinerStatus = hasOutput ? await relayJournal(invocationId, report) : undefined
+    previous = status
+    if (status === 'preparing') return { ok: false, message: joinerStatus ?? starting.message }
+    const result = await check()
+    if (!result.ok) return result
+    if (status !== 'running') return starting
+    await sleep(MIN_READY_MS)
+    const later = await readServiceState(name)
+    return later.status === 'running' && later.invocationId === invocationId ? check() : starting
+  }, { ...context, onEvent: report })
+}
+
+/** Reports a service's messages for the operator, and returns the latest one. */
+async function relayJournal (invocationId: string, onEvent: InstallContext['onEvent']): Promise<string | undefined> {
+  // Skip log records (JSON, or timestamped text from etcd 3.4 and k0s) and systemd's own messages.
+  const lines = (await readJournal(invocationId)).filter(line => !/^([{[\d]|raft\d|time=|Start(ing|ed) )/.test(line))
+  for (const message of lines) onEvent({ kind: 'progress', message })
+  return lines.at(-1)
+}
+
+/** Waits until a service that reports no readiness is running. */
+export async function waitUntilRunning (name: string, context: InstallContext): Promise<void> {
+  await waitUntil(async () => {
+    const { status, invocationId } = await readServiceState(name)
+    if (status === 'running') return { ok: true }
+    if (status === 'preparing' || status === 'starting') return { ok: false, message: `${name}.service is starting` }
+    const message = `${name}.service exited: ${findFailureMessage(await readJournal(invocationId))}`
+    throw new LockkeeperError(message, { code: 'ServiceFailed' })
+  }, context)
+}

@@ -1,0 +1,93 @@
+import { once } from 'node:events'
+import { mkdir, rm } from 'node:fs/promises'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { json } from 'node:stream/consumers'
+import t from 'tap'
+import type { Test } from 'tap'
+import { ensureCertificates, renewCertificate } from '../../../../src/member/certificates/renewal.ts'
+import type { JoinEvent } from '../../../../src/member/events.ts'
+import { selectRunner } from '../../../../src/member/join/runners/select.ts'
+import { memberLeafFiles, storeCas } from '../../../../src/member/state/certificates.ts'
+import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
+import { createCa, issueCertificate, signCertificate } from '../../../../src/pki/certificates.ts'
+import { parseCsr } from '../../../../src/pki/csr.ts'
+import { readPair, writePair } from '../../../../src/pki/files.ts'
+import { localNames } from '../../../../src/pki/leaf.ts'
+
+const DAY_MS = 24 * 3_600_000
+const HOST = '127.0.0.1'
+const ca = await createCa('etcd-ca', new Date(Date.now() - 500 * DAY_MS))
+const profile = { commonName: HOST, names: localNames([HOST]), usages: ['server', 'client'] } as const
+
+/** Sets up a signing server and a member whose certificate is `ageDays` old. */
+async function setUp (t: Test, ageDays: number) {
+  const server = createServer(await issueCertificate(ca, profile), (request, response) => {
+    void json(request).then(async body => {
+      const csr = await parseCsr((body as { request: string }).request)
+      const certificate = csr.ok && await signCertificate(ca, csr.publicKey, profile)
+      response.end(JSON.stringify({ certificate, ca: ca.cert }))
+    })
+  }).listen(0, HOST)
+  await once(server, 'listening')
+  t.teardown(() => server.close())
+
+  const dataDir = t.testdir()
+  const pkiDir = join(dataDir, 'pki')
+  const files = { cert: join(pkiDir, 'etcd.crt'), key: join(pkiDir, 'etcd.key') }
+  await storeCas(dataDir, { ca: { cert: ca.cert, key: undefined }, clusterCa: undefined })
+  const issued = await issueCertificate(ca, profile, new Date(Date.now() - ageDays * DAY_MS))
+  for (const pair of [files, memberLeafFiles(dataDir, 'client')]) await writePair(pair, issued)
+  const member: AdmittedMember = {
+    node: 'a',
+    peerUrl: `https://${HOST}:2380`,
+    clientUrl: `https://${HOST}:2379`,
+    phase: 'joined',
+    memberId: 'a',
+    clusterId: 'c',
+    secret: 'secret',
+    server: { urls: [`https://${HOST}:${(server.address() as AddressInfo).port}`], ca: ca.cert },
+    etcd: { endpoint: '', ca: join(pkiDir, 'ca.crt'), ...files }
+  }
+  const events: JoinEvent[] = []
+  const onEvent = (event: JoinEvent): void => { events.push(event) }
+  const context = { dataDir, onEvent, runner: selectRunner({ onEvent }, dataDir) }
+  return { server, pkiDir, files, member, events, context }
+}
+
+t.test('replaces lost certificates through the server', async t => {
+  const { pkiDir, files, member, context } = await setUp(t, 0)
+  await rm(pkiDir, { recursive: true })
+  t.match(await ensureCertificates(context, member), { ca: join(pkiDir, 'ca.crt'), peer: files })
+  t.ok(await readPair(files))
+})
+
+t.test('leaves the renewal of a valid certificate to the sync, so that a start waits for no server', async t => {
+  const { server, files, member, events, context } = await setUp(t, 300)
+  const before = await readPair(files)
+  t.ok(await ensureCertificates(context, member))
+  t.same([await readPair(files), events], [before, []])
+  server.close()
+  t.match(await renewCertificate(context.dataDir, member, 'periodic'), { message: /etcd\.crt .*expires.*ECONNREFUSED/ })
+})
+
+t.test('a member starts with an expired certificate, and explains how to replace it without a server', async t => {
+  const { member, events, context } = await setUp(t, 400)
+  const withoutSecret = { ...member, secret: undefined }
+  t.ok(await ensureCertificates(context, withoutSecret))
+  t.match(events, [{ code: 'CertificateRenewalFailed', message: /--move-aside a .*CA key.*pki\/ca\.key/ }])
+  await storeCas(context.dataDir, { ca, clusterCa: undefined })
+  await ensureCertificates(context, withoutSecret)
+  t.equal(events.length, 1, 'signs locally once the CA key is copied')
+})
+
+t.test('reports an unreadable key as a read error, not as missing', async t => {
+  const { files, member, context } = await setUp(t, 0)
+  // Root ignores file modes, so provoke EISDIR instead of EACCES.
+  await rm(files.key)
+  await mkdir(files.key)
+  t.match(await renewCertificate(context.dataDir, { ...member, secret: undefined }, 'startup'), {
+    message: /etcd\.key.*EISDIR/
+  })
+})
