@@ -25,7 +25,8 @@ await bundle()
 // For `npx lockkeeper`: npm links the commands of the dependencies, but not the project's own.
 if (!existsSync('node_modules/.bin/lockkeeper')) symlinkSync('../../dist/lockkeeper.js', 'node_modules/.bin/lockkeeper')
 
-const { ETCD_BINARY_VARIABLE, findEtcd } = await import('../src/member/etcd/binary.ts')
+const { findEtcd } = await import('../src/member/etcd/binary.ts')
+const { ETCD_BINARY_VARIABLE } = await import('../src/member/state/env-file.ts')
 const found = await findEtcd()
 const event = process.env['npm_lifecycle_event']
 if (!found.ok && event !== 'preexecutable' && event !== 'prebundle') {

@@ -5,10 +5,7 @@
  * Unreadable etcd data yields `DataCorrupt` or `DataUnavailable`, other usage errors yield `InvalidUsage`, and
  * unclassified errors yield `Failed`.
  */
-import { constants } from 'node:os'
 import { LockkeeperError, UsageError } from '../lib/errors.ts'
-import { describeExit } from './etcd/spawn.ts'
-import type { EtcdExit } from './etcd/spawn.ts'
 
 /** The options are invalid, or conflict with the state of this host. The CLI exits with status 2. */
 export type MemberUsageCode =
@@ -84,18 +81,5 @@ export class JoinError extends LockkeeperError {
 
   constructor (code: JoinErrorCode, message: string, options?: ErrorOptions) {
     super(message, { ...options, code })
-  }
-}
-
-/** etcd exited unexpectedly. The code is `EtcdExited`, and the CLI exits with `exitCode`. */
-export class EtcdExitError extends LockkeeperError {
-  override readonly name = 'EtcdExitError'
-  /** etcd's exit code, or 128 plus the signal number, as in a shell. */
-  override readonly exitCode: number
-
-  constructor (exit: EtcdExit, remediation?: string) {
-    super(describeExit(exit, remediation), { code: 'EtcdExited' })
-    // etcd exits with 0 if it believes that it was removed.
-    this.exitCode = exit.signal === null ? Math.max(1, exit.code ?? 1) : 128 + constants.signals[exit.signal]
   }
 }

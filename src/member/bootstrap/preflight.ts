@@ -1,8 +1,8 @@
 /** The checks that precede a bootstrap on a host. They change nothing. */
+import { selectBinary } from '../etcd/binary.ts'
 import { checkEtcdConfig } from '../etcd/check-config.ts'
 import { buildMemberConfig } from '../etcd/config.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
-import { selectBinary } from '../join/phases/inspect.ts'
 import { selectSharedFlags } from '../state/cluster-cache.ts'
 import type { MemberFile } from '../state/member-file.ts'
 import { BootstrapRefusedError, createIdentity } from './bootstrap.ts'

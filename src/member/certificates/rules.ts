@@ -6,6 +6,7 @@
  * leads to this host. This host's resolver is no evidence: Debian, cloud-init and Docker all resolve a machine's own
  * name to the machine itself, on a clone too.
  */
+import type { Sighting } from '../state/member-file.ts'
 
 /**
  * How another member responds to the current certificate.
@@ -47,13 +48,6 @@ export function decideAddresses (facts: AddressFacts): AddressDecision {
   const isMemberHost = isNewMember || isPod || hasPeerAddress || hasQuorum || isAccepted
   if (isMemberHost) return { kind: 'add', isUrgent: isRejected }
   return isRejected ? { kind: 'unrecognized' } : { kind: 'wait' }
-}
-
-/** Where a member was found running, and how far its log was committed. */
-export interface Sighting {
-  /** A client URL. */
-  readonly url: string
-  readonly raftIndex: number
 }
 
 /** A verified etcd that has just responded. The IDs are hexadecimal. */

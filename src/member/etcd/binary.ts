@@ -8,13 +8,12 @@ import {
   compareVersions, formatMinorVersion, formatVersion, MIN_ETCD_VERSION, parseVersion, parseVersionOutput
 } from '../../etcd/version.ts'
 import type { EtcdVersion } from '../../etcd/version.ts'
+import { JoinError } from '../errors.ts'
+import { ETCD_BINARY_VARIABLE } from '../state/env-file.ts'
 import { etcdEnvironment } from './spawn.ts'
 
 /** `etcd --version` normally returns within milliseconds. A timeout indicates the wrong binary or a hung disk. */
 const VERSION_TIMEOUT_MS = 5000
-
-/** The environment variable that selects the etcd binary. It overrides PATH and the cache. */
-export const ETCD_BINARY_VARIABLE = 'LOCKKEEPER_ETCD_BINARY'
 
 export interface EtcdBinary {
   /** An absolute path. */
@@ -158,4 +157,14 @@ export function readBinaryVersion (path: string): Promise<EtcdVersion | undefine
       resolve(error === null ? parseVersionOutput(stdout) : undefined)
     })
   })
+}
+
+/**
+ * Finds an etcd binary, preferably of the minor version `dataVersion`. Only etcd judges whether it fits the data.
+ * @throws JoinError with the code `EtcdNotFound`
+ */
+export async function selectBinary (path: string | undefined, dataVersion?: string): Promise<EtcdBinary> {
+  const result = await findEtcd({ path, preferredVersion: dataVersion })
+  if (!result.ok) throw new JoinError('EtcdNotFound', result.message)
+  return result.etcd
 }

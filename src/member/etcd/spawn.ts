@@ -5,8 +5,9 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { constants, tmpdir } from 'node:os'
 import { dirname } from 'node:path'
+import { LockkeeperError } from '../../lib/errors.ts'
 import { pollUntil } from '../../lib/poll.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { followSpool, openSpool } from './log-spool.ts'
@@ -219,5 +220,18 @@ function sendSignal (pid: number, signal: NodeJS.Signals): void {
     process.kill(pid, signal)
   } catch {
     // The process has exited (ESRCH) or belongs to another user (EPERM). The caller polls for its exit either way.
+  }
+}
+
+/** etcd exited unexpectedly. The code is `EtcdExited`, and the CLI exits with `exitCode`. */
+export class EtcdExitError extends LockkeeperError {
+  override readonly name = 'EtcdExitError'
+  /** etcd's exit code, or 128 plus the signal number, as in a shell. */
+  override readonly exitCode: number
+
+  constructor (exit: EtcdExit, remediation?: string) {
+    super(describeExit(exit, remediation), { code: 'EtcdExited' })
+    // etcd exits with 0 if it believes that it was removed.
+    this.exitCode = exit.signal === null ? Math.max(1, exit.code ?? 1) : 128 + constants.signals[exit.signal]
   }
 }

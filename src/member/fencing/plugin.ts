@@ -10,7 +10,6 @@ import { findRunningClusters, hasMajority } from '../../etcd/probe/clusters.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { Problem } from '../../plugins/problems.ts'
 import { withPeerClient } from '../etcd/peers.ts'
-import { isRestoreRunning } from '../restore/commit.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
@@ -18,6 +17,7 @@ import { FENCES_PATH, httpFenceClient, NOTICE_REASONS, ORDERS_PATH } from './cli
 import type { NoticeOutcome } from './client.ts'
 import { Fencer } from './fencer.ts'
 import type { FencerDeps, FencingOptions } from './fencer.ts'
+import { isRestoreRunning } from './restore-record.ts'
 
 /** Returns the plugin that runs a {@link Fencer}, and serves its routes and its metric. */
 export function createFencingPlugin (

@@ -1,10 +1,5 @@
 /** The progress events and the shared context of `install` and `uninstall`. */
 
-/** The name of the lock that `install`, `uninstall` and `restore` hold while they run. */
-export const INSTALLER_LOCK = 'installer'
-/** Holds that lock on a host. Only root can write to it, and the services can read it. A pod uses its volume. */
-export const HOST_LOCK_DIR = '/run'
-
 export type InstallPhase = 'preflight' | 'apply' | 'verify' | 'rollback'
 
 /** A progress event, as printed by `--json`. */

@@ -9,8 +9,8 @@ import type { HeldLease } from '../../admission/state/lease.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { hostAddresses } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
-import { waitUntil } from '../systemd/wait.ts'
 import type { InstallContext } from './context.ts'
+import { waitUntil } from './wait.ts'
 
 const RESTART_LOCK_KEY = 'restart-lock'
 /** The holder cannot renew its lease while its etcd is down, so the TTL must outlast a restart. */

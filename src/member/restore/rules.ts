@@ -1,9 +1,9 @@
 /** Decides whether a restore may proceed, and whether it must yield to another cluster. These perform no I/O. */
 import { urlHost } from '../../lib/net.ts'
 import { describeNotice } from '../fencing/messages.ts'
+import type { RestoreRecord } from '../fencing/restore-record.ts'
 import { isInRelease } from '../kubernetes/pod.ts'
 import { formatRejoin } from '../remediation.ts'
-import type { RestoreRecord } from './commit.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { SurveyedCluster } from './survey.ts'
 

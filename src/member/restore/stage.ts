@@ -30,12 +30,12 @@ import { stopOrphan } from '../etcd/spawn.ts'
 import { supersede } from '../fencing/orders.ts'
 import { putFenceRecord, readFenceState } from '../fencing/records.ts'
 import type { FenceRecord, FenceTarget } from '../fencing/records.ts'
+import { stagingPath, writeRestoreRecord } from '../fencing/restore-record.ts'
 import type { InstallContext } from '../plan/context.ts'
 import { memberLeafFiles, storeCas } from '../state/certificates.ts'
 import { selectSharedFlags, writeClusterCache } from '../state/cluster-cache.ts'
 import { etcdPidPath, findEtcdDataDir } from '../state/directory.ts'
 import { writeMemberFile } from '../state/member-file.ts'
-import { stagingPath, writeRestoreRecord } from './commit.ts'
 import type { BackupFormat } from './formats.ts'
 
 /** etcd indexes all keys before it serves, which takes minutes for a large database on a slow disk. */

@@ -18,6 +18,11 @@ import { discardLastGood } from './env-file.ts'
 /** The member directory of deploy/systemd/etcd.service. */
 const SERVICE_DIR = '/var/lib/etcd'
 
+/** The name of the lock that `install`, `uninstall` and `restore` hold while they run. */
+export const INSTALLER_LOCK = 'installer'
+/** Holds that lock on a host. Only root can write to it, and the services can read it. A pod uses its volume. */
+export const HOST_LOCK_DIR = '/run'
+
 export interface MemberDirOptions {
   /** The member name. Defaults to the host name. */
   readonly name?: string | undefined

@@ -9,7 +9,9 @@ import { parseFlags } from '../../etcd/flags.ts'
 import type { EtcdFlags } from '../../etcd/flags.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { readStateFile } from '../../lib/state-file.ts'
-import { ETCD_BINARY_VARIABLE } from '../etcd/binary.ts'
+
+/** The environment variable that selects the etcd binary. It overrides PATH and the cache. */
+export const ETCD_BINARY_VARIABLE = 'LOCKKEEPER_ETCD_BINARY'
 
 export const LAST_GOOD_FILE = 'etcd.env'
 

@@ -10,7 +10,6 @@ import { withOwnerOf } from '../../lib/privileges.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { formatMemberToken } from '../../tokens/member-secret.ts'
-import type { Sighting } from '../certificates/rules.ts'
 import { UNKNOWN_MEMBER_ID } from '../remediation.ts'
 import type { MemberIds } from '../storage/wal.ts'
 import { readDataIds } from './directory.ts'
@@ -41,6 +40,13 @@ export interface AdmittedMember extends MemberFields, MemberIds {
 
 /** A member that has started and has not left its cluster. */
 export type ActiveMember = AdmittedMember & Required<Pick<MemberFields, 'etcd'>>
+
+/** Where a member was found running, and how far its log was committed. */
+export interface Sighting {
+  /** A client URL. */
+  readonly url: string
+  readonly raftIndex: number
+}
 
 interface MemberFields {
   readonly node: string

@@ -1,5 +1,7 @@
 /** The disk space that etcd needs. */
+import { existsSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
+import { dirname } from 'node:path'
 
 /** etcd preallocates two WAL segments (wal.SegmentSizeBytes) soon after it starts, and exits if they do not fit. */
 export const MIN_FREE_BYTES = 2 * 64 * 1024 ** 2
@@ -16,4 +18,9 @@ export interface FreeSpace {
 export async function readFreeSpace (directory: string): Promise<FreeSpace> {
   const { bavail, bsize, files, ffree } = await statfs(directory)
   return { freeBytes: bavail * bsize, freeInodes: files === 0 ? Infinity : ffree }
+}
+
+/** Returns the closest directory that exists, starting with `path` itself. */
+export function findExistingAncestor (path: string): string {
+  return existsSync(path) ? path : findExistingAncestor(dirname(path))
 }

@@ -24,6 +24,7 @@ import type { Plan } from '../plan/plan.ts'
 import { readCluster } from '../plan/quorum.ts'
 import { verifyStep } from '../plan/transaction.ts'
 import type { Step, Transaction } from '../plan/transaction.ts'
+import { waitUntil } from '../plan/wait.ts'
 import { asMemberOwner, isActive, readMemberFile } from '../state/member-file.ts'
 import type { MemberFile } from '../state/member-file.ts'
 import { listAccessChecks } from './preflight/access.ts'
@@ -40,7 +41,7 @@ import { planService } from './steps/service.ts'
 import type { ServicePlan, ServiceSpec } from './steps/service.ts'
 import { readServiceState } from './systemctl.ts'
 import { configPath, SERVICE_USER, SERVICES } from './units.ts'
-import { waitForService, waitUntil } from './wait.ts'
+import { waitForService } from './wait.ts'
 
 const { name: SERVICE } = SERVICES.server
 /** How long preflight waits for an etcd that has only just been started. */

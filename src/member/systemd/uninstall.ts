@@ -10,6 +10,7 @@ import { leaveCluster } from '../join/leave.ts'
 import type { Plan } from '../plan/plan.ts'
 import { applyStep, RollbackHaltedError, verifyStep } from '../plan/transaction.ts'
 import type { Step } from '../plan/transaction.ts'
+import { waitUntil } from '../plan/wait.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { asMemberOwner, isMemberDirReserved, memberFilePath, readMemberFile } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
@@ -21,7 +22,6 @@ import { enablementLinkPath, ensureStopped, reloadStep } from './steps/service.t
 import { readServiceState, unitFilePath } from './systemctl.ts'
 import { checksumPath, configPath, dropInPath, isInstalled, SERVICES, TOKEN_FILE } from './units.ts'
 import type { ServiceRole, UnitRole } from './units.ts'
-import { waitUntil } from './wait.ts'
 
 /** Matches the default of `lockkeeper leave --timeout`. */
 const LEAVE_TIMEOUT_MS = 60_000

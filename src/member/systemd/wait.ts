@@ -1,45 +1,18 @@
-/** Waits for conditions and services, and reports the reason for a long wait. */
+/** Waits for a service, and relays what it logs for the operator. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
-import { retryUntilOk } from '../../lib/poll.ts'
+import { LockkeeperError } from '../../lib/errors.ts'
 import type { Result } from '../../lib/result.ts'
 import { findExitCause } from '../join/decide.ts'
 import type { InstallContext } from '../plan/context.ts'
+import { waitUntil } from '../plan/wait.ts'
 import { findFailureMessage, readJournal, readServiceState } from './systemctl.ts'
 import type { ServiceStatus } from './systemctl.ts'
 
-const POLL_INTERVAL_MS = 500
-/** Shorter waits are normal, and are not reported. Also the minimum time between reports. */
-const QUIET_PERIOD_MS = 2_000
 /** A service must stay healthy for this long, so that a crash right after startup does not count as success. */
 const MIN_READY_MS = 2_000
 const MAX_RECOVERABLE_EXITS = 2
 
 export type Check = () => Promise<Result>
-
-/**
- * Polls until `check` succeeds, and returns its result.
- * @throws LockkeeperError with the last failure if the context aborts, or any error that `check` throws
- */
-export async function waitUntil<Value extends object> (
-  check: () => Promise<Result<Value>>, { signal, onEvent }: InstallContext
-): Promise<Value> {
-  let quietSinceMs = performance.now()
-  let reported = ''
-  const last = await retryUntilOk(async () => {
-    const result = await check()
-    if (!result.ok && result.message !== reported && performance.now() - quietSinceMs >= QUIET_PERIOD_MS) {
-      quietSinceMs = performance.now()
-      reported = result.message
-      onEvent({ kind: 'progress', message: reported })
-    }
-    return result
-  }, { intervalMs: POLL_INTERVAL_MS, signal })
-  if (last.ok) return last
-  const cause: unknown = signal.reason
-  const code = cause instanceof LockkeeperError ? cause.code : 'Timeout'
-  throw new LockkeeperError(`${errorMessage(cause)}. Last status: ${last.message}`, { code, cause })
-}
 
 /**
  * Waits until a service is active and `check` succeeds, without a restart in between.

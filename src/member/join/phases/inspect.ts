@@ -1,11 +1,11 @@
 /** The inspect phase: reads the member directory, decides how to proceed, and selects an etcd binary. */
 import { isUnrecognized } from '../../certificates/addresses.ts'
-import { JoinError, MemberUsageError } from '../../errors.ts'
-import { findEtcd } from '../../etcd/binary.ts'
+import { MemberUsageError } from '../../errors.ts'
+import { selectBinary } from '../../etcd/binary.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import { isListening, toLocalPeerUrl } from '../../etcd/urls.ts'
+import { checkRestoreComplete } from '../../fencing/restore-record.ts'
 import { rejoinHint } from '../../remediation.ts'
-import { checkRestoreComplete } from '../../restore/commit.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
 import {
   isAdmitted, readMemberFile, readMoveAsideId, removeMemberFile, withoutMembership, writeMemberFile
@@ -65,16 +65,6 @@ export async function inspectEmptyMemberDir ({ dataDir, etcdBinary }: JoinContex
       'To check a new member, use a different --name or --data-dir')
   }
   return { ...step, previous, binary: await selectBinary(etcdBinary) }
-}
-
-/**
- * Finds an etcd binary, preferably of the minor version `dataVersion`. Only etcd judges whether it fits the data.
- * @throws JoinError with the code `EtcdNotFound`
- */
-export async function selectBinary (path: string | undefined, dataVersion?: string): Promise<EtcdBinary> {
-  const result = await findEtcd({ path, preferredVersion: dataVersion })
-  if (!result.ok) throw new JoinError('EtcdNotFound', result.message)
-  return result.etcd
 }
 
 /**

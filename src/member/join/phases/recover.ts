@@ -1,10 +1,10 @@
 /** The recover phase: finds out why etcd exited by itself, and prepares the member directory for the next start. */
 import type { EtcdFlags } from '../../../etcd/flags.ts'
 import { pollUntil } from '../../../lib/poll.ts'
-import { EtcdExitError, JoinError, MemberUsageError } from '../../errors.ts'
+import { JoinError, MemberUsageError } from '../../errors.ts'
 import { renderFlags } from '../../etcd/config.ts'
 import { checkPeerTls } from '../../etcd/peers.ts'
-import { describeExit } from '../../etcd/spawn.ts'
+import { describeExit, EtcdExitError } from '../../etcd/spawn.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
 import type { ExitCause, JoinEventListener } from '../../events.ts'
 import { fencedError } from '../../fencing/fence.ts'

@@ -11,6 +11,7 @@ import { findPathOwner } from '../../../lib/path-owner.ts'
 import { applyStep, RollbackHaltedError } from '../../plan/transaction.ts'
 import type { Step } from '../../plan/transaction.ts'
 import { asideSuffix } from '../../storage/data-dir.ts'
+import { findExistingAncestor } from '../../storage/disk.ts'
 import { isHiddenFromServices, requireAccess } from '../preflight/access.ts'
 import { findPackageMember, PACKAGE_DATA_DIRS } from '../preflight/data.ts'
 import { readInstalledPath } from '../service-config.ts'
@@ -129,11 +130,6 @@ export async function pinDirectory (path: string): Promise<() => Promise<void>> 
     throw new RollbackHaltedError(`${path} was mounted or replaced during the install, so its contents were kept. ` +
       'Rerun this command')
   }
-}
-
-/** Returns the closest directory that exists, starting with `path` itself. */
-export function findExistingAncestor (path: string): string {
-  return existsSync(path) ? path : findExistingAncestor(dirname(path))
 }
 
 /** Lists a directory without its locks, treating a missing one and the root of a new file system as empty. */

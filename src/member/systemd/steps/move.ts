@@ -5,10 +5,10 @@ import { readTcpConnections } from '../../../lib/tcp-table.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import { verifyStep } from '../../plan/transaction.ts'
 import type { Step } from '../../plan/transaction.ts'
+import { waitUntil } from '../../plan/wait.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
 import { asMemberOwner } from '../../state/member-file.ts'
 import { readLocalMember } from '../../storage/local-member.ts'
-import { waitUntil } from '../wait.ts'
 
 /** Peers redial several times per second once they have learned the new URL. */
 const CONNECT_TIMEOUT_MS = 20_000

@@ -12,9 +12,8 @@ import { listOrigins } from '../../../../src/etcd/probe/clusters.ts'
 import { errorMessage } from '../../../../src/lib/errors.ts'
 import { chooseRevision } from '../../../../src/member/etcd/etcdutl.ts'
 import { signNotice } from '../../../../src/member/fencing/notice.ts'
-import {
-  checkRestoreComplete, commitRestore, completeRestore, stagingPath, writeRestoreRecord
-} from '../../../../src/member/restore/commit.ts'
+import { checkRestoreComplete, stagingPath, writeRestoreRecord } from '../../../../src/member/fencing/restore-record.ts'
+import { commitRestore, completeRestore } from '../../../../src/member/restore/commit.ts'
 import { detectFormat } from '../../../../src/member/restore/formats.ts'
 import { surveyClusters } from '../../../../src/member/restore/survey.ts'
 import { readMemberFile } from '../../../../src/member/state/member-file.ts'

@@ -1,0 +1,106 @@
+/**
+ * `restore.json`, the record of a restore that has not finished. A member must not start while the files of two
+ * clusters are mixed, and a server leaves the choice between two clusters to a restore that is still running.
+ */
+import { rm } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { isLocked } from '../../lib/directory-lock.ts'
+import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXTS } from '../../lib/json.ts'
+import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
+import { JoinError } from '../errors.ts'
+import { HOST_LOCK_DIR, INSTALLER_LOCK } from '../state/directory.ts'
+import type { FenceTarget } from './records.ts'
+
+const RECORD_FILE = 'restore.json'
+
+/** Describes a restore from the time that its data is staged until its outcome has been verified. */
+export interface RestoreRecord {
+  /** Identifies the source and the options, so that a rerun resumes only the same restore. */
+  readonly request: string
+  /** The hexadecimal ID of the new cluster. */
+  readonly clusterId: string
+  /** The last revision in the restored data. */
+  readonly revision: number
+  /** The superseded clusters whose CA key is available. */
+  readonly targets: readonly FenceTarget[]
+  /** The time of the notices against them in the staged data, in milliseconds since the epoch. */
+  readonly issuedAtMs: number
+  /** The cluster that held the host's claim when the restore began. */
+  readonly predecessorId?: string | undefined
+  /** True once the new cluster has held that claim. */
+  readonly hasClaimed?: boolean
+}
+
+const FENCE_TARGET = {
+  type: 'object',
+  properties: {
+    clusterId: HEX_ID,
+    ca: { type: 'object', properties: { cert: STRING, key: STRING }, required: ['cert', 'key'] },
+    peerUrls: TEXTS,
+    servers: TEXTS
+  },
+  required: ['clusterId', 'ca', 'peerUrls', 'servers']
+} as const
+
+const parseRecord = jsonParser({
+  type: 'object',
+  properties: {
+    request: TEXT,
+    clusterId: HEX_ID,
+    revision: NUMBER,
+    targets: { type: 'array', items: FENCE_TARGET },
+    issuedAtMs: NUMBER,
+    predecessorId: HEX_ID,
+    hasClaimed: BOOLEAN
+  },
+  required: ['request', 'clusterId', 'revision', 'targets', 'issuedAtMs']
+})
+
+/** Returns the member directory in which a restore is prepared. It is inside etcd's, which may be a mount point. */
+export function stagingPath (dataDir: string): string {
+  return join(dataDir, 'etcd', 'restore')
+}
+
+/**
+ * Reads the record of an unfinished restore from a member directory or a staging directory.
+ * @throws JoinError if it is malformed, because the files may then come from two different clusters
+ */
+export async function readRestoreRecord (directory: string): Promise<RestoreRecord | undefined> {
+  const path = join(directory, RECORD_FILE)
+  return readJsonFile(path, parseRecord, () => {
+    throw new JoinError('RestoreIncomplete', `cannot read ${path}: it is malformed. Delete it, and restore again`)
+  })
+}
+
+/** Writes the record atomically. In a staging directory, it marks the contents as complete. */
+export async function writeRestoreRecord (directory: string, record: RestoreRecord): Promise<void> {
+  await writeStateFile(join(directory, RECORD_FILE), record)
+}
+
+/** Marks a restore as finished. */
+export async function removeRestoreRecord (directory: string): Promise<void> {
+  await rm(join(directory, RECORD_FILE), { force: true })
+}
+
+/**
+ * Checks that a member's files do not come from two different clusters.
+ * @throws JoinError with the code `RestoreIncomplete`
+ */
+export async function checkRestoreComplete (dataDir: string): Promise<void> {
+  if (!await isHalfApplied(dataDir)) return
+  throw new JoinError('RestoreIncomplete', `cannot start the member in ${dataDir}: a restore was interrupted. ` +
+    'Run the same `lockkeeper restore` command again')
+}
+
+/** Reports whether a restore is unfinished, and its command is still running. */
+export async function isRestoreRunning (dataDir: string): Promise<boolean> {
+  if (await readRestoreRecord(dataDir) === undefined) return false
+  const podVolume = dirname(dataDir)
+  return await isLocked(HOST_LOCK_DIR, INSTALLER_LOCK) || await isLocked(podVolume, INSTALLER_LOCK)
+}
+
+/** Reports whether a restore was committed, but its files are not all in place. */
+export async function isHalfApplied (dataDir: string): Promise<boolean> {
+  const committed = await readRestoreRecord(dataDir)
+  return committed !== undefined && committed.clusterId === (await readRestoreRecord(stagingPath(dataDir)))?.clusterId
+}
