@@ -6,7 +6,7 @@ import { formatDuration } from '../lib/duration.ts'
 import { LockkeeperError } from '../lib/errors.ts'
 import { formatOutput } from '../lib/sanitize.ts'
 import { onInterrupt } from '../lib/signals.ts'
-import type { InstallEvent } from '../member/plan/context.ts'
+import type { PlanEvent } from '../member/plan/context.ts'
 import { executePlan } from '../member/plan/plan.ts'
 import type { Planner } from '../member/plan/plan.ts'
 import { HOST_LOCK_DIR } from '../member/state/directory.ts'
@@ -66,7 +66,7 @@ export async function runInstaller (
   }
 }
 
-function formatEvent (event: InstallEvent): string {
+function formatEvent (event: PlanEvent): string {
   switch (event.kind) {
     case 'step': return `[${event.phase}] ${event.message}`
     case 'preview': return `[plan] ${event.message}`

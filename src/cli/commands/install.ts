@@ -11,7 +11,7 @@ import { parseFlags } from '../../etcd/flags.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { bootstrapCluster, splitSharedFlags } from '../../member/bootstrap/bootstrap.ts'
 import type { BootstrapSpec } from '../../member/bootstrap/bootstrap.ts'
-import type { InstallContext } from '../../member/plan/context.ts'
+import type { PlanContext } from '../../member/plan/context.ts'
 import { stageRestore } from '../../member/restore/stage.ts'
 import type { RestoreSpec } from '../../member/restore/stage.ts'
 import { planMemberInstall } from '../../member/systemd/member.ts'
@@ -196,7 +196,7 @@ function stageRestoreCommand (): Command {
 
 /** Merges the given options into those of the installed service, and reports the result. */
 async function chooseConfig (
-  role: ServiceRole, given: ConfigValues, etcdFlags: readonly string[], flags: InstallFlags, { onEvent }: InstallContext
+  role: ServiceRole, given: ConfigValues, etcdFlags: readonly string[], flags: InstallFlags, { onEvent }: PlanContext
 ): Promise<ServiceConfig> {
   const hasStray = etcdFlags.some((arg, index) => !arg.startsWith('-') && !/^-[^=]+$/.test(etcdFlags[index - 1] ?? ''))
   if (hasStray) throw new UsageError('invalid etcd flags: expected --NAME=VALUE', { code: 'EtcdFlagInvalid' })

@@ -1,11 +1,11 @@
-/** The progress events and the shared context of `install` and `uninstall`. */
+/** The progress events and the shared context of `install`, `uninstall` and `restore`. */
 
-export type InstallPhase = 'preflight' | 'apply' | 'verify' | 'rollback'
+export type PlanPhase = 'preflight' | 'apply' | 'verify' | 'rollback'
 
 /** A progress event, as printed by `--json`. */
-export type InstallEvent =
+export type PlanEvent =
   /** A step is starting. */
-  | { readonly kind: 'step', readonly phase: InstallPhase, readonly message: string }
+  | { readonly kind: 'step', readonly phase: PlanPhase, readonly message: string }
   /** One consequence of a restore, printed before the confirmation. */
   | { readonly kind: 'preview', readonly message: string }
   /** A change that `--dry-run` skipped. */
@@ -16,8 +16,8 @@ export type InstallEvent =
   /** The command succeeded. With `--dry-run`, `changed` reports whether it would change anything. */
   | { readonly kind: 'done', readonly changed: boolean, readonly message: string }
 
-export interface InstallContext {
+export interface PlanContext {
   /** Aborts on timeout or interruption. The reason is a LockkeeperError. */
   readonly signal: AbortSignal
-  readonly onEvent: (event: InstallEvent) => void
+  readonly onEvent: (event: PlanEvent) => void
 }

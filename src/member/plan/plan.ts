@@ -4,7 +4,7 @@ import type { EtcdOptions } from '../../etcd/connect.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { INSTALLER_LOCK } from '../state/directory.ts'
-import type { InstallContext } from './context.ts'
+import type { PlanContext } from './context.ts'
 import { acquireRestartLock, assessRestart, readCluster } from './quorum.ts'
 import type { QuorumRisk } from './quorum.ts'
 import { runTransaction } from './transaction.ts'
@@ -24,9 +24,9 @@ export interface Plan {
 }
 
 /** Runs the preflight checks and compares the host with the desired state, without changing anything. */
-export type Planner = (context: InstallContext) => Promise<Plan>
+export type Planner = (context: PlanContext) => Promise<Plan>
 
-export interface ExecuteOptions extends InstallContext {
+export interface ExecuteOptions extends PlanContext {
   readonly dryRun: boolean
   /** The directory of {@link INSTALLER_LOCK}. */
   readonly lockDir: string

@@ -9,7 +9,7 @@ import type { HeldLease } from '../../admission/state/lease.ts'
 import { startViewCache } from '../../admission/view.ts'
 import { hostAddresses } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
-import type { InstallContext } from './context.ts'
+import type { PlanContext } from './context.ts'
 import { waitUntil } from './wait.ts'
 
 const RESTART_LOCK_KEY = 'restart-lock'
@@ -51,7 +51,7 @@ export async function readCluster (deps: AdmissionDeps): Promise<Result<{ view: 
 }
 
 /** Waits for the cluster-wide restart lock, so that installs that run in parallel restart one member at a time. */
-export async function acquireRestartLock (deps: AdmissionDeps, context: InstallContext): Promise<RestartLock> {
+export async function acquireRestartLock (deps: AdmissionDeps, context: PlanContext): Promise<RestartLock> {
   const holder = `${hostname()} (${hostAddresses().join(', ')})`
   await clearStaleLock(deps, holder)
   let hasWaited = false

@@ -1,11 +1,11 @@
 /** Applies a list of steps to the host, and undoes them in reverse order if one fails. */
 import { errorCode, errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
-import type { InstallContext } from './context.ts'
+import type { PlanContext } from './context.ts'
 
 /** Limits each rollback action, independently of --timeout. A k0s restart can take two minutes. */
 const ROLLBACK_TIMEOUT_MS = 180_000
 
-type Action = (context: InstallContext) => Promise<unknown>
+type Action = (context: PlanContext) => Promise<unknown>
 
 export interface Step {
   /** `apply` steps change the host. `verify` steps only observe it. */
@@ -15,7 +15,7 @@ export interface Step {
   readonly run: (transaction: Transaction) => Promise<void>
 }
 
-export interface Transaction extends InstallContext {
+export interface Transaction extends PlanContext {
   /** Registers an action that undoes a change. Actions run in reverse order. */
   readonly onRollback: (description: string, undo: Action) => void
   /** Registers an action that needs the restored files, such as a restart. Actions run in registration order. */
@@ -47,7 +47,7 @@ export function verifyStep (description: string, run: Step['run']): Step {
 }
 
 /** Creates a step that plans its changes only when it runs, because they depend on the outcome of earlier steps. */
-export function deferredStep (description: string, plan: (context: InstallContext) => Promise<readonly Step[]>): Step {
+export function deferredStep (description: string, plan: (context: PlanContext) => Promise<readonly Step[]>): Step {
   return applyStep(description, async transaction => {
     for (const step of await plan(transaction)) await runStep(step, transaction)
   })
@@ -63,7 +63,7 @@ async function runStep ({ phase, description, run }: Step, transaction: Transact
  * Runs the steps in order. If one fails or the context aborts, rolls back the changes made so far.
  * @throws LockkeeperError with the code of the original failure, or `RollbackIncomplete` if any change remains
  */
-export async function runTransaction (steps: readonly Step[], context: InstallContext): Promise<void> {
+export async function runTransaction (steps: readonly Step[], context: PlanContext): Promise<void> {
   const rollbackActions: RollbackAction[] = []
   const cleanups: Array<() => Promise<void>> = []
   let kept: { readonly outcome: string, readonly cleanupCount: number } | undefined
@@ -103,7 +103,7 @@ async function cleanUp (cleanups: ReadonlyArray<() => Promise<void>>): Promise<v
 }
 
 /** Runs every action, even if an earlier one fails, and returns the error messages. */
-async function rollBack (actions: readonly RollbackAction[], { onEvent }: InstallContext): Promise<string[]> {
+async function rollBack (actions: readonly RollbackAction[], { onEvent }: PlanContext): Promise<string[]> {
   const failures: string[] = []
   for (const { description, action } of actions) {
     onEvent({ kind: 'step', phase: 'rollback', message: description })

@@ -2,7 +2,7 @@
 import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
 import type { Result } from '../../lib/result.ts'
-import type { InstallContext } from './context.ts'
+import type { PlanContext } from './context.ts'
 
 const POLL_INTERVAL_MS = 500
 /** Shorter waits are normal, and are not reported. Also the minimum time between reports. */
@@ -13,7 +13,7 @@ const QUIET_PERIOD_MS = 2_000
  * @throws LockkeeperError with the last failure if the context aborts, or any error that `check` throws
  */
 export async function waitUntil<Value extends object> (
-  check: () => Promise<Result<Value>>, { signal, onEvent }: InstallContext
+  check: () => Promise<Result<Value>>, { signal, onEvent }: PlanContext
 ): Promise<Value> {
   let quietSinceMs = performance.now()
   let reported = ''

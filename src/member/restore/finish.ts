@@ -12,7 +12,7 @@ import { listFencedHosts, orderStop, sendNotice, supersede } from '../fencing/or
 import type { Successor } from '../fencing/orders.ts'
 import { readRestoreRecord, removeRestoreRecord } from '../fencing/restore-record.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
-import type { InstallContext } from '../plan/context.ts'
+import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
 import { applyStep, deferredStep, verifyStep } from '../plan/transaction.ts'
 import type { Step, Transaction } from '../plan/transaction.ts'
@@ -105,7 +105,7 @@ export function planFinish (options: FinishOptions): Plan {
   }
 }
 
-async function moveIntoPlace (dataDir: string, { onEvent }: InstallContext): Promise<Restored> {
+async function moveIntoPlace (dataDir: string, { onEvent }: PlanContext): Promise<Restored> {
   for (const path of await completeRestore(dataDir)) onEvent({ kind: 'progress', message: `kept ${path}` })
   const record = await readRestoreRecord(dataDir)
   const local = await readLocalCluster(dataDir)
@@ -233,7 +233,7 @@ async function warnOfUnfenced (
   { clusters }: Survey,
   local: LocalCluster,
   fencedHosts: readonly string[],
-  { onEvent }: InstallContext
+  { onEvent }: PlanContext
 ): Promise<void> {
   const superseded = clusters.filter(({ clusterId }) => known.some(cluster => cluster.clusterId === clusterId))
   const fenceable = superseded.filter(({ ca }) => ca.key !== undefined).flatMap(({ peerUrls }) => peerUrls)
@@ -252,7 +252,7 @@ async function warnOfUnfenced (
 }
 
 /** The earlier backups name the old cluster, so restoring one of those would not reliably fence this one. */
-async function backUp (dataDir: string, { signal, onEvent }: InstallContext): Promise<void> {
+async function backUp (dataDir: string, { signal, onEvent }: PlanContext): Promise<void> {
   await import('../backup/create.ts') // The service's user may not be allowed to load this module.
   await asMemberOwner(dataDir, async () => backUpNow(dataDir, signal)).then(
     path => { onEvent({ kind: 'progress', message: `saved ${path ?? 'a backup'}; copy it to another host` }) },

@@ -3,7 +3,7 @@ import type { FileHandle } from 'node:fs/promises'
 import type { FenceNotice } from '../../api/schemas.ts'
 import type { JoinFlags } from '../../config/options.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
-import type { InstallContext } from '../plan/context.ts'
+import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { Step } from '../plan/transaction.ts'
 import type { EtcdBinaryPlan } from '../systemd/steps/etcd-binary.ts'
@@ -33,7 +33,7 @@ export interface RestoreHost {
   hasMember: () => Promise<boolean>
   isStopped: () => Promise<boolean>
   /** @param etcdVersion the minor version that wrote the data, if known */
-  planTools: (etcdVersion: string | undefined, context: InstallContext) => Promise<RestoreTools>
+  planTools: (etcdVersion: string | undefined, context: PlanContext) => Promise<RestoreTools>
   /** The steps start the member again if they are rolled back. */
   planStop: () => Promise<Step[]>
   /** Plans to run the restored member, whose files are in place, and to wait until it serves. */
@@ -58,5 +58,5 @@ export interface RestoreTools {
   readonly etcd: Pick<EtcdBinaryPlan, 'sourcePath' | 'path'>
   readonly etcdutl: string
   /** Runs `stageRestore` as the member's user. */
-  stage: (spec: RestoreSpec, backup: FileHandle | undefined, context: InstallContext) => Promise<void>
+  stage: (spec: RestoreSpec, backup: FileHandle | undefined, context: PlanContext) => Promise<void>
 }

@@ -19,7 +19,7 @@ import { listApiUrls } from '../fencing/fence.ts'
 import { stagingPath } from '../fencing/restore-record.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
 import { isLocalPeerUrl } from '../join/address-change.ts'
-import type { InstallContext } from '../plan/context.ts'
+import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
 import { applyStep, verifyStep } from '../plan/transaction.ts'
 import type { Step } from '../plan/transaction.ts'
@@ -80,7 +80,7 @@ const NO_SOURCE: SourceCluster = {
  * Plans a restore, or the rest of one that was interrupted.
  * @throws LockkeeperError if a preflight check fails
  */
-export async function planRestore (request: RestoreRequest, context: InstallContext): Promise<Plan> {
+export async function planRestore (request: RestoreRequest, context: PlanContext): Promise<Plan> {
   const { file, newCa, pkiDir, isDrill, isForced, host } = request
   const { dataDir } = host
   const backup = file === undefined ? undefined : await openBackup(file, context)
@@ -121,7 +121,7 @@ async function openLocalSource (host: RestoreHost, { local, copy }: StoredMember
   return openForeignData([foreignDir, ...otherDirs], host.peerDomain)
 }
 
-async function planNewRestore (restore: Restore, id: string, context: InstallContext): Promise<Plan> {
+async function planNewRestore (restore: Restore, id: string, context: PlanContext): Promise<Plan> {
   const { request, dataDir, source, local } = restore
   const { host, isDrill, isForced } = request
   const pki = await choosePki(restore)
@@ -163,7 +163,7 @@ async function planNewRestore (restore: Restore, id: string, context: InstallCon
 
 /** Plans the rest of a restore that was interrupted after its commit. */
 async function planResume (
-  request: RestoreRequest, source: SourceCluster, record: RestoreRecord, context: InstallContext
+  request: RestoreRequest, source: SourceCluster, record: RestoreRecord, context: PlanContext
 ): Promise<Plan> {
   const { host, isDrill, isForced, newCa: hasNewCa } = request
   const { dataDir, flags: { peerUrl } } = host
@@ -194,7 +194,7 @@ function recheckStep ({ facts, consent }: Clearance, subject: RestoreSubject): S
  */
 async function checkOldClusters (
   { isDrill, isForced, onSilence }: RestoreRequest, known: readonly KnownCluster[], subject: RestoreSubject,
-  { onEvent }: InstallContext
+  { onEvent }: PlanContext
 ): Promise<Clearance> {
   const consent = { isForced, assumedLost: onSilence === 'refuse' ? [] : 'all' } as const
   if (isDrill) {

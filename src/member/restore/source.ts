@@ -19,7 +19,7 @@ import type { ClusterAddresses } from '../fencing/records.ts'
 import { isHalfApplied, readRestoreRecord } from '../fencing/restore-record.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
 import { isInRelease } from '../kubernetes/pod.ts'
-import type { InstallContext } from '../plan/context.ts'
+import type { PlanContext } from '../plan/context.ts'
 import { clusterPkiPath, memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import type { GrantedCas } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
@@ -74,7 +74,7 @@ export const LOCAL_DATA_ID = 'local data'
  * @param path a file, or `-` for stdin
  * @throws UsageError if it is unreadable, damaged, in an unknown format, or an archive of an attached cluster
  */
-export async function openBackup (path: string, { signal, onEvent }: InstallContext): Promise<RestoreSource> {
+export async function openBackup (path: string, { signal, onEvent }: PlanContext): Promise<RestoreSource> {
   onEvent({ kind: 'step', phase: 'preflight', message: `verify ${describePath(path)}` })
   const file = await openBackupFile(path, signal)
   const format = await detectFormat(file)

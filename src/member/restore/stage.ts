@@ -31,7 +31,7 @@ import { supersede } from '../fencing/orders.ts'
 import { putFenceRecord, readFenceState } from '../fencing/records.ts'
 import type { FenceRecord, FenceTarget } from '../fencing/records.ts'
 import { stagingPath, writeRestoreRecord } from '../fencing/restore-record.ts'
-import type { InstallContext } from '../plan/context.ts'
+import type { PlanContext } from '../plan/context.ts'
 import { memberLeafFiles, storeCas } from '../state/certificates.ts'
 import { selectSharedFlags, writeClusterCache } from '../state/cluster-cache.ts'
 import { etcdPidPath, findEtcdDataDir } from '../state/directory.ts'
@@ -65,7 +65,7 @@ export interface RestoreSpec {
   readonly etcdutl: string
 }
 
-export interface StageOptions extends InstallContext {
+export interface StageOptions extends PlanContext {
   readonly openBackup: () => Readable
 }
 

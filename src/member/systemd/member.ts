@@ -13,7 +13,7 @@ import { parseExtraFlags } from '../etcd/config.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import { checkVoter } from '../etcd/local-status.ts'
 import { isLocalPeerUrl } from '../join/address-change.ts'
-import type { InstallContext } from '../plan/context.ts'
+import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
 import { applyStep, deferredStep, verifyStep } from '../plan/transaction.ts'
 import type { Step } from '../plan/transaction.ts'
@@ -88,7 +88,7 @@ interface Host {
  * Plans the steps that make this host a voter: in a new cluster, the token's cluster, or that of its existing data.
  * @throws LockkeeperError if a preflight check fails
  */
-export async function planMemberInstall (given: MemberRequest, context: InstallContext): Promise<Plan> {
+export async function planMemberInstall (given: MemberRequest, context: PlanContext): Promise<Plan> {
   const dataDir = await resolveDataDir('member', given.dataDir, SERVICE_USER)
   const request = given.rejoin ? await prepareRejoin(given, dataDir, context) : given
   const program = await planProgram(SERVICE_USER)
@@ -102,7 +102,7 @@ export async function planMemberInstall (given: MemberRequest, context: InstallC
 
 /** Turns --rejoin into --move-aside with the member's ID. */
 async function prepareRejoin (
-  request: MemberRequest, dataDir: string, context: InstallContext
+  request: MemberRequest, dataDir: string, context: PlanContext
 ): Promise<MemberRequest> {
   const { token, etcdFlags } = request
   if (token === undefined) {
@@ -117,7 +117,7 @@ async function prepareRejoin (
   return { ...request, rejoin: member !== undefined, moveAside }
 }
 
-async function planSteps (request: MemberRequest, host: Host, context: InstallContext): Promise<Plan> {
+async function planSteps (request: MemberRequest, host: Host, context: PlanContext): Promise<Plan> {
   const { flags: { name, peerUrl }, token, init } = request
   const { dataDir, extraFlags, existing, program, etcd } = host
   const bootstrapSteps = init === undefined ? [] : await planBootstrap({ ...init, ...host, name, peerUrl }, context)
@@ -179,7 +179,7 @@ async function loadMemberEtcdOptions ({ dataDir, existing: { state } }: Host): P
 
 /** Plans etcd.service. A new Lockkeeper version needs no restart, because it runs there only while etcd starts. */
 async function planEtcdService (
-  config: ServiceConfig, host: Host, hasNewDataDir: boolean, { onEvent }: InstallContext
+  config: ServiceConfig, host: Host, hasNewDataDir: boolean, { onEvent }: PlanContext
 ): Promise<ServicePlan> {
   const { dataDir, extraFlags, existing: { state, stored, willMoveAside }, program, etcd } = host
   const pendingFlags = stored !== undefined && isActive(state)
@@ -239,7 +239,7 @@ async function summarize (dataDir: string, isNewCluster: boolean): Promise<strin
 
 /** Runs the checks that need no etcd binary, so that they fail before one is downloaded. */
 async function checkHost (
-  request: MemberRequest, dataDir: string, existing: ExistingData, context: InstallContext
+  request: MemberRequest, dataDir: string, existing: ExistingData, context: PlanContext
 ): Promise<void> {
   const { flags: { name, peerUrl, certDir }, etcdFlags, token, init, server, rejoin } = request
   const extraFlags = parseExtraFlags(etcdFlags)
@@ -276,7 +276,7 @@ export async function listHostChecks (
 
 /** Checks that a new member can join the token's cluster, and then run the join API if it will have to. */
 async function checkCluster (
-  request: MemberRequest, { isEmpty }: ExistingData, etcdBinary: string, context: InstallContext
+  request: MemberRequest, { isEmpty }: ExistingData, etcdBinary: string, context: PlanContext
 ): Promise<void> {
   const { flags: { name, peerUrl, certDir }, etcdFlags, token, server, dryRun } = request
   // An installed service may be in the middle of joining, in which case it holds the peer port.

@@ -19,7 +19,7 @@ import { readStateFile } from '../../lib/state-file.ts'
 import { checkListenAddress } from '../../server/address.ts'
 import { checkServerReady } from '../../server/health.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
-import type { InstallContext } from '../plan/context.ts'
+import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
 import { readCluster } from '../plan/quorum.ts'
 import { verifyStep } from '../plan/transaction.ts'
@@ -58,7 +58,7 @@ export interface ServerRequest {
  * Plans the steps that set up the join API on this host.
  * @throws LockkeeperError if a preflight check fails
  */
-export async function planServerInstall (request: ServerRequest, context: InstallContext): Promise<Plan> {
+export async function planServerInstall (request: ServerRequest, context: PlanContext): Promise<Plan> {
   const access = parseEtcdAccess(request.flags)
   if (access !== undefined) return planAttached(request, access, context)
   const { dataDir: memberDir } = SERVICES.member
@@ -113,7 +113,7 @@ export async function planMemberServer (
 }
 
 /** Plans a server for an etcd that k0s or another tool manages. */
-async function planAttached (request: ServerRequest, access: EtcdAccess, context: InstallContext): Promise<Plan> {
+async function planAttached (request: ServerRequest, access: EtcdAccess, context: PlanContext): Promise<Plan> {
   const { flags } = request
   const peer = requireBothOrNeither(['--etcd-peer-cert', flags.etcdPeerCert], ['--etcd-peer-key', flags.etcdPeerKey])
   const dataDir = await resolveDataDir('server', request.dataDir, 'root')
@@ -224,7 +224,7 @@ function requireK0sAddress (config: K0sConfig, { listen }: ServeFlags): void {
     configPath('server'))
 }
 
-async function requireEtcd (etcd: EtcdOptions, context: InstallContext): Promise<ClusterView> {
+async function requireEtcd (etcd: EtcdOptions, context: PlanContext): Promise<ClusterView> {
   const deadlineMs = performance.now() + ETCD_TIMEOUT_MS
   const { view } = await waitUntil(async () => {
     const read = await withEtcd(etcd, async connection => readCluster(toAdmissionDeps(connection)))

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { LockkeeperError } from '../../lib/errors.ts'
 import type { Result } from '../../lib/result.ts'
 import { findExitCause } from '../join/decide.ts'
-import type { InstallContext } from '../plan/context.ts'
+import type { PlanContext } from '../plan/context.ts'
 import { waitUntil } from '../plan/wait.ts'
 import { findFailureMessage, readJournal, readServiceState } from './systemctl.ts'
 import type { ServiceStatus } from './systemctl.ts'
@@ -18,10 +18,10 @@ export type Check = () => Promise<Result>
  * Waits until a service is active and `check` succeeds, without a restart in between.
  * @throws LockkeeperError with the code `ServiceFailed` and the service's own error message if it exits
  */
-export async function waitForService (name: string, check: Check, context: InstallContext): Promise<void> {
+export async function waitForService (name: string, check: Check, context: PlanContext): Promise<void> {
   const failedInvocations = new Set<string>()
   const reported = new Set<string>()
-  const report: InstallContext['onEvent'] = event => {
+  const report: PlanContext['onEvent'] = event => {
     if (!reported.has(event.message)) context.onEvent(event)
     reported.add(event.message)
   }
@@ -55,7 +55,7 @@ export async function waitForService (name: string, check: Check, context: Insta
 }
 
 /** Reports a service's messages for the operator, and returns the latest one. */
-async function relayJournal (invocationId: string, onEvent: InstallContext['onEvent']): Promise<string | undefined> {
+async function relayJournal (invocationId: string, onEvent: PlanContext['onEvent']): Promise<string | undefined> {
   // Skip log records (JSON, or timestamped text from etcd 3.4 and k0s) and systemd's own messages.
   const lines = (await readJournal(invocationId)).filter(line => !/^([{[\d]|raft\d|time=|Start(ing|ed) )/.test(line))
   for (const message of lines) onEvent({ kind: 'progress', message })
@@ -63,7 +63,7 @@ async function relayJournal (invocationId: string, onEvent: InstallContext['onEv
 }
 
 /** Waits until a service that reports no readiness is running. */
-export async function waitUntilRunning (name: string, context: InstallContext): Promise<void> {
+export async function waitUntilRunning (name: string, context: PlanContext): Promise<void> {
   await waitUntil(async () => {
     const { status, invocationId } = await readServiceState(name)
     if (status === 'running') return { ok: true }

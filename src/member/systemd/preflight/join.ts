@@ -14,7 +14,7 @@ import { findMoveBlocker } from '../../join/address-change.ts'
 import type { JoinContext, JoinOptions } from '../../join/context.ts'
 import { joinCluster } from '../../join/join.ts'
 import { checkHasPeerCertificate, checkIdentity, describeCluster } from '../../join/phases/adopt.ts'
-import type { InstallContext } from '../../plan/context.ts'
+import type { PlanContext } from '../../plan/context.ts'
 import { rejoinHint } from '../../remediation.ts'
 import { memberCaFiles } from '../../state/certificates.ts'
 import type { ExistingData } from './data.ts'
@@ -34,7 +34,7 @@ const TRANSIENT_CODES: readonly JoinErrorCode[] = [
 export async function checkCanJoin (
   options: Pick<JoinOptions, 'token' | 'name' | 'peerUrl' | 'certDir' | 'etcdFlags' | 'etcdBinary'>,
   canWait: boolean,
-  { signal, onEvent }: InstallContext
+  { signal, onEvent }: PlanContext
 ): Promise<boolean> {
   const dataDir = await mkdtemp(join(tmpdir(), 'lockkeeper-check-'))
   let canServe = false
@@ -65,7 +65,7 @@ export async function checkCanJoin (
  * @throws MemberUsageError
  */
 export async function checkSameCluster (
-  { state, stored, moveAsideId }: ExistingData, token: JoinToken, { signal }: InstallContext
+  { state, stored, moveAsideId }: ExistingData, token: JoinToken, { signal }: PlanContext
 ): Promise<void> {
   if (stored === undefined) return
   const request = { node: stored.name, peerAddress: stored.peerUrls[0] ?? '' }

@@ -8,7 +8,7 @@ import type { ExtraFlags } from '../../etcd/config.ts'
 import { checkVoter } from '../../etcd/local-status.ts'
 import { assessFence, observeStopped, pollPeers } from '../../fencing/fence.ts'
 import { throwIfRefused } from '../../join/poll.ts'
-import type { InstallContext } from '../../plan/context.ts'
+import type { PlanContext } from '../../plan/context.ts'
 import { asMemberOwner, isAdmitted } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
 import { findDirInUse } from './running.ts'
@@ -23,7 +23,7 @@ const HEALTH_CHECK_INTERVAL_MS = 1_000
  * @throws LockkeeperError if the token is refused, or its cluster is unavailable
  */
 export async function checkCanRejoin (
-  dataDir: string, member: MemberFile, extraFlags: ExtraFlags, token: JoinToken, { signal }: InstallContext
+  dataDir: string, member: MemberFile, extraFlags: ExtraFlags, token: JoinToken, { signal }: PlanContext
 ): Promise<void> {
   // Without quorum there is no cluster to rejoin, and this member's data may be needed to restore one.
   const { node, peerUrl: peerAddress, memberId: dataLost, secret: memberSecret, clusterId = 'unknown' } = member

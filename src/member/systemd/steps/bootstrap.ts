@@ -14,7 +14,7 @@ import type { FirstMember } from '../../bootstrap/preflight.ts'
 import type { HostEvidence } from '../../bootstrap/rules.ts'
 import type { ExtraFlags } from '../../etcd/config.ts'
 import { chooseFirstPeerUrl } from '../../etcd/urls.ts'
-import type { InstallContext } from '../../plan/context.ts'
+import type { PlanContext } from '../../plan/context.ts'
 import { applyStep } from '../../plan/transaction.ts'
 import type { Step, Transaction } from '../../plan/transaction.ts'
 import { readClusterCache } from '../../state/cluster-cache.ts'
@@ -48,13 +48,13 @@ interface BootstrapOptions extends InitRequest {
  * Plans to bootstrap a cluster. Returns no steps if this host already has a member, so that `--init` can be rerun.
  * @throws UsageError if there is evidence that this host belongs to an existing cluster
  */
-export async function planBootstrap (options: BootstrapOptions, context: InstallContext): Promise<Step[]> {
+export async function planBootstrap (options: BootstrapOptions, context: PlanContext): Promise<Step[]> {
   return planSteps(options, context).catch((cause: unknown) => {
     throw cause instanceof BootstrapRefusedError ? new UsageError(cause.message, { code: cause.code, cause }) : cause
   })
 }
 
-async function planSteps (options: BootstrapOptions, context: InstallContext): Promise<Step[]> {
+async function planSteps (options: BootstrapOptions, context: PlanContext): Promise<Step[]> {
   const { dataDir, extraFlags, etcd } = options
   const first = await prepareBootstrap({
     memberDir: dataDir,
@@ -88,7 +88,7 @@ async function gatherServiceEvidence ({ dataDir, existing }: BootstrapOptions): 
   return evidence
 }
 
-async function chooseMember (options: BootstrapOptions, { onEvent }: InstallContext): Promise<FirstMember> {
+async function chooseMember (options: BootstrapOptions, { onEvent }: PlanContext): Promise<FirstMember> {
   const { dataDir, settings, etcd } = options
   const listen = { host: undefined, port: 0 }
   const host = await chooseAdvertiseHost({ listen, externalUrl: settings['external-url'] })
@@ -99,7 +99,7 @@ async function chooseMember (options: BootstrapOptions, { onEvent }: InstallCont
 }
 
 async function reportExistingMember (
-  { dataDir, settings }: BootstrapOptions, { onEvent }: InstallContext
+  { dataDir, settings }: BootstrapOptions, { onEvent }: PlanContext
 ): Promise<void> {
   onEvent({ kind: 'progress', message: 'this host already has a member, so --init creates no cluster' })
   const cache = await asMemberOwner(dataDir, async () => readClusterCache(dataDir))

@@ -9,7 +9,7 @@ import type { EtcdBinary, FindEtcdResult } from '../../etcd/binary.ts'
 import { downloadRelease, ETCD_MIRROR_VARIABLE, ETCD_TOOLS, PINNED_RELEASE } from '../../etcd/download.ts'
 import { findEtcdutl } from '../../etcd/etcdutl.ts'
 import { validateEtcdArgs } from '../../etcd/spawn.ts'
-import type { InstallContext } from '../../plan/context.ts'
+import type { PlanContext } from '../../plan/context.ts'
 import type { Step } from '../../plan/transaction.ts'
 import { ETCD_BINARY_VARIABLE } from '../../state/env-file.ts'
 import { findAccessError } from '../preflight/access.ts'
@@ -45,7 +45,7 @@ export interface EtcdBinaryPlan {
 export async function planEtcdBinary (
   { etcdVersion: requestedVersion, etcdFlags }: EtcdBinaryRequest,
   dataVersion: string | undefined,
-  context: InstallContext
+  context: PlanContext
 ): Promise<EtcdBinaryPlan> {
   const currentPath = await readInstalledPath('member', 'etcd-binary')
   if (requestedVersion !== undefined) requireSupportedUpgrade(dataVersion, requestedVersion)
@@ -82,7 +82,7 @@ export async function planEtcdBinary (
  * @throws UsageError if there is none, and the download fails
  */
 export async function planEtcdutl (
-  etcdPath: string, context: InstallContext
+  etcdPath: string, context: PlanContext
 ): Promise<Pick<EtcdBinaryPlan, 'steps' | 'path'>> {
   const remedy = `A restore needs etcdutl 3.5.10 or newer. ${RELEASE_HINT}, or set ${ETCD_MIRROR_VARIABLE}`
   const sourcePath = await findEtcdutl(etcdPath) ?? await download('etcdutl', remedy, context)
@@ -109,7 +109,7 @@ async function chooseVersion (
 }
 
 async function obtainEtcd (
-  wanted: string | undefined, currentPath: string | undefined, context: InstallContext
+  wanted: string | undefined, currentPath: string | undefined, context: PlanContext
 ): Promise<EtcdBinary> {
   const find = async (): Promise<FindEtcdResult> => findEtcd({ preferredVersion: wanted, preferredPath: currentPath })
   const found = await find()
@@ -135,7 +135,7 @@ async function obtainEtcd (
 }
 
 /** Downloads the pinned release into the cache, and returns the path of one of its programs. */
-async function download (program: string, remedy: string, { signal, onEvent }: InstallContext): Promise<string> {
+async function download (program: string, remedy: string, { signal, onEvent }: PlanContext): Promise<string> {
   onEvent({ kind: 'step', phase: 'preflight', message: `download ${program} ${PINNED_RELEASE.version}` })
   try {
     return join(dirname(await downloadRelease(etcdCacheDir(), signal)), program)

@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { errorMessage } from '../../../lib/errors.ts'
 import { UNIT_DIR } from '../../../lib/unit-file.ts'
-import type { InstallContext } from '../../plan/context.ts'
+import type { PlanContext } from '../../plan/context.ts'
 import { applyStep, RollbackHaltedError } from '../../plan/transaction.ts'
 import type { Step, Transaction } from '../../plan/transaction.ts'
 import { waitUntil } from '../../plan/wait.ts'
@@ -121,7 +121,7 @@ export function ensureStopped (name: string, state: ServiceState, { awaitsRecove
 }
 
 /** Starts or restarts a service, and returns once the previous process has exited. */
-export async function restartService (name: string, context: InstallContext): Promise<void> {
+export async function restartService (name: string, context: PlanContext): Promise<void> {
   const previous = await readServiceState(name)
   // An operator's failed attempts count toward systemd's start limit. This fails for a unit that is not loaded.
   await systemctl('reset-failed', name).catch(() => undefined)

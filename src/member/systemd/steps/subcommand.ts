@@ -7,7 +7,7 @@ import { text } from 'node:stream/consumers'
 import { ERROR_PREFIX, LockkeeperError } from '../../../lib/errors.ts'
 import { jsonParser, STRING } from '../../../lib/json.ts'
 import { etcdEnvironment } from '../../etcd/spawn.ts'
-import type { InstallContext } from '../../plan/context.ts'
+import type { PlanContext } from '../../plan/context.ts'
 import { SERVICE_USER } from '../units.ts'
 import { requireUser } from './user.ts'
 
@@ -31,7 +31,7 @@ export interface Subcommand {
  * @throws LockkeeperError with the subcommand's error message
  */
 export async function runAsServiceUser (
-  { program: [command = '', ...programArgs], args, input, file }: Subcommand, { signal, onEvent }: InstallContext
+  { program: [command = '', ...programArgs], args, input, file }: Subcommand, { signal, onEvent }: PlanContext
 ): Promise<void> {
   const { uid, gid } = await requireUser(SERVICE_USER)
   const child = spawn(command, [...programArgs, 'install', ...args], {
@@ -54,7 +54,7 @@ export async function runAsServiceUser (
 }
 
 /** Reads the input in a subcommand. Its signal aborts on SIGTERM, or when the installer has exited. */
-export async function receiveInput (): Promise<InstallContext & { readonly input: unknown }> {
+export async function receiveInput (): Promise<PlanContext & { readonly input: unknown }> {
   const interrupted = new AbortController()
   const abort = (): void => { interrupted.abort() }
   process.on('SIGTERM', abort)

@@ -4,7 +4,7 @@ import type { Test } from 'tap'
 import { chooseOnSilence } from '../../../../src/cli/commands/restore.ts'
 import { fenceMember, readFence } from '../../../../src/member/fencing/files.ts'
 import { readRestoreRecord, stagingPath, writeRestoreRecord } from '../../../../src/member/fencing/restore-record.ts'
-import type { InstallContext } from '../../../../src/member/plan/context.ts'
+import type { PlanContext } from '../../../../src/member/plan/context.ts'
 import type { Plan } from '../../../../src/member/plan/plan.ts'
 import { applyStep, runTransaction } from '../../../../src/member/plan/transaction.ts'
 import type { RestoreClaim, RestoreHost, RestoreTools } from '../../../../src/member/restore/host.ts'
@@ -26,7 +26,7 @@ type Planner = typeof import('../../../../src/member/restore/plan.ts')
 /** Loaded by the first test that needs it. */
 let planner: Planner | undefined
 
-const CONTEXT: InstallContext = { signal: new AbortController().signal, onEvent: () => undefined }
+const CONTEXT: PlanContext = { signal: new AbortController().signal, onEvent: () => undefined }
 const RESTORED = { ...member, clusterId: 'b' }
 const SILENT = cluster({ ca })
 const LEADERLESS = cluster({ ca, running: [responding(M2)] })
