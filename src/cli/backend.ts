@@ -5,13 +5,14 @@ import { openMemberBackend } from '../member/node/backend.ts'
 import { openAttachedBackend } from '../server/backend.ts'
 import type { Backend } from '../server/backend.ts'
 import type { Lifecycle } from '../server/context.ts'
+import { choosePlatform } from './platform.ts'
 
 /** Opens the backend that the server's options describe. */
 export async function openBackend (lifecycle: Lifecycle): Promise<Backend> {
   const { flags } = lifecycle
   const access = parseEtcdAccess(flags)
   const backend = access === undefined
-    ? await openMemberBackend(lifecycle)
+    ? await openMemberBackend(lifecycle, choosePlatform)
     : await openAttachedBackend(lifecycle, access)
   return flags.k0s === undefined ? backend : attachToK0s(backend, flags.k0s, flags.listen)
 }

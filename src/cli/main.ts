@@ -3,7 +3,6 @@
 import { defaultDataDir } from '../config/options.ts'
 import { dropPrivilegesFor } from '../lib/privileges.ts'
 import { redactStream } from '../lib/redact.ts'
-import { findPod } from '../member/kubernetes/pod.ts'
 import { serverFilePath } from '../server/server-file.ts'
 import { applyConfigFile } from './config-file.ts'
 import { fileErrorRemediation } from './errors.ts'
@@ -27,6 +26,7 @@ async function main (): Promise<void> {
     if (name.startsWith('LOCKKEEPER_') && value === '') Reflect.deleteProperty(process.env, name)
   }
 
+  const { currentPod } = await import('./current-pod.ts')
   let dataDir = defaultDataDir(process.env)
   const program = await loadProgram(process.argv.slice(2))
   program
@@ -34,9 +34,8 @@ async function main (): Promise<void> {
       if (REPORTING_COMMANDS.includes(command.name())) redactStream(process.stdout)
     })
     .hook('preAction', async (_program, command) => {
-      const pod = findPod()
-      if (pod !== undefined && !COMMANDS_FOR_ANY_VOLUME.includes(command.name())) {
-        await (await import('../member/kubernetes/other-data.ts')).requireOwnVolume(pod)
+      if (currentPod !== undefined && !COMMANDS_FOR_ANY_VOLUME.includes(command.name())) {
+        await (await import('../member/kubernetes/other-data.ts')).requireOwnVolume(currentPod)
       }
       // The installer needs root throughout, and resolves the service's options itself.
       if (command.parent?.name() === 'install' || command.name() === 'restore') return

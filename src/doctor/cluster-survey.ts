@@ -16,11 +16,12 @@ import { readBackupStatus } from '../member/backup/schedule.ts'
 import { diagnoseBackups } from '../member/backup/status.ts'
 import type { BackupStatus } from '../member/backup/status.ts'
 import { inspectEtcdProcesses } from '../member/etcd/processes.ts'
+import type { Platform } from '../member/platform.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
 import { PkiError, readPair } from '../pki/files.ts'
 import { readValidity } from '../pki/validity.ts'
 import type { ServerFile } from '../server/server-file.ts'
-import { diagnoseCertificate, errorFinding, START_SERVER, warningFinding } from '../status/findings.ts'
+import { diagnoseCertificate, errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import { createIssuerCheck } from '../status/issuer.ts'
 import { probeApi } from './api-probe.ts'
@@ -43,11 +44,21 @@ export interface Report {
   readonly backups?: BackupStatus | undefined
 }
 
+/** How this host runs its member and its server. */
+export interface LocalServices {
+  /** Undefined if it has no member. */
+  readonly platform: Platform | undefined
+  /** The remedy that starts the server. */
+  readonly startServer: string
+}
+
 /**
  * Runs the checks of the cluster, the local server and the local etcd processes.
  * @param view undefined if etcd is unavailable
  */
-export async function checkCluster (cluster: DoctorContext, view: ClusterView | undefined): Promise<Report> {
+export async function checkCluster (
+  cluster: DoctorContext, view: ClusterView | undefined, { platform, startServer }: LocalServices
+): Promise<Report> {
   const { policy, server, credentials, peerCredentials } = cluster
   const clientHttp = createEtcdHttpClient(credentials)
   const peerHttp = createEtcdHttpClient(peerCredentials)
@@ -60,20 +71,22 @@ export async function checkCluster (cluster: DoctorContext, view: ClusterView | 
     // These checks change the effective user, so they must not overlap with the file reads above.
     const processFindings = await checkLocalProcesses(cluster)
     const drift = view === undefined || view.stale ? [] : await readDrift(cluster, view)
-    const { backups, findings: backupFindings } = await checkBackups(cluster)
-    const findings = view === undefined ? [await diagnoseOutage(cluster)] : diagnoseCluster(view, policy())
+    const { backups, findings: backupFindings } = await checkBackups(platform)
+    const findings = view === undefined ? [await diagnoseOutage(cluster, platform)] : diagnoseCluster(view, policy())
     if (view !== undefined) findings.unshift(...await checkReachability(view))
     findings.push(...await diagnoseSplitBrain(cluster, view, peerHttp), ...diagnoseProtection(protection, view))
     // An unprotected local controller has a more specific finding.
     const isExplained = protection?.controllers[0]?.state === 'unprotected'
-    if (server !== undefined && api?.ok === false && !isExplained) findings.push(apiFinding(server, api.message))
+    if (server !== undefined && api?.ok === false && !isExplained) {
+      findings.push(apiFinding(server, api.message, startServer))
+    }
     findings.push(
       ...checkLocalCertificates(api, credentials),
       ...await checkIssuer(cluster, view),
       ...diagnoseMembers(members),
       ...diagnoseDowngrade(members),
       ...view?.stale === false ? diagnoseLostSettings(view.settingsSource, cluster.node?.standalone === true) : [],
-      ...diagnoseDrift(drift),
+      ...diagnoseDrift(drift, platform?.remedies),
       ...diagnoseOverrides(filterSettings(view?.settings ?? {}), server?.overrides ?? {}),
       ...backupFindings,
       ...processFindings
@@ -86,11 +99,11 @@ export async function checkCluster (cluster: DoctorContext, view: ClusterView | 
   }
 }
 
-async function checkBackups ({ node }: DoctorContext): Promise<Report> {
-  if (node?.memberDir === undefined) return { findings: [] }
+async function checkBackups (platform: Platform | undefined): Promise<Report> {
+  if (platform === undefined) return { findings: [] }
   try {
-    const backups = await readBackupStatus(node.memberDir)
-    return { backups, findings: diagnoseBackups(backups, node.memberDir, Date.now()) }
+    const backups = await readBackupStatus(platform.dataDir)
+    return { backups, findings: diagnoseBackups(backups, platform, Date.now()) }
   } catch (error) {
     const message = `Cannot check the scheduled backups: ${errorMessage(error)}.`
     const finding = warningFinding('CheckIncomplete', message, 'Give the member\'s user access to them.')
@@ -98,9 +111,10 @@ async function checkBackups ({ node }: DoctorContext): Promise<Report> {
   }
 }
 
-function apiFinding ({ url, k0s }: ServerFile, cause: string): Finding {
+function apiFinding ({ url, k0s }: ServerFile, cause: string, startServer: string): Finding {
   const remediation = k0s === undefined
-    ? `${START_SERVER}. If the server is already running, check its certificate, \`--external-url\`, and the network.`
+    ? `To start the server, ${startServer}. ` +
+    'If it is already running, check its certificate, `--external-url`, and the network.'
     : 'Tokens point to this URL. Check spec.api.externalAddress and spec.api.address in the k0s configuration, ' +
       'and that every controller behind that address runs Lockkeeper.'
   return errorFinding('JoinApiUnreachable', `Cannot connect to the join API at ${url}: ${cause}.`, remediation)

@@ -2,6 +2,7 @@
 import type { SettingsDecision } from '../admission/rules/types.ts'
 import { ETCD_SETTING_NAMES, fallbackValue, SETTING_NAMES } from '../config/settings.ts'
 import type { EtcdSettingName, Settings } from '../config/settings.ts'
+import type { Remedies } from '../member/remedies.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 
@@ -38,9 +39,12 @@ export function formatDriftingMembers ({ members }: Drift): string {
   return members.map(({ name, value }) => `${name} (${value})`).join(', ')
 }
 
-/** Converts drift into findings. */
-export function diagnoseDrift (drift: readonly Drift[]): Finding[] {
-  const restart = 'Restart these members one at a time. If `lockkeeper install member` installed them, rerun it. ' +
+/**
+ * Converts drift into findings.
+ * @param remedies undefined if this host has no member
+ */
+export function diagnoseDrift (drift: readonly Drift[], remedies?: Remedies): Finding[] {
+  const restart = `${restartHint(remedies)} ` +
     'If the difference remains, or another tool runs the member, correct the flag in its configuration.'
   return drift.map(entry => {
     const { setting, expected } = entry
@@ -76,4 +80,11 @@ export function diagnoseOverrides (settings: Settings, overrides: Settings): Fin
       'Remove the option from the server, so that all servers behave alike.'
     )
   })
+}
+
+/** Returns a sentence on how to apply changed etcd flags, with its period. */
+export function restartHint (remedies: Remedies | undefined): string {
+  return remedies === undefined
+    ? 'Restart the members one at a time.'
+    : `Restart the members: ${remedies.restartMembers}.`
 }

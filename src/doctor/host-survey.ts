@@ -4,15 +4,12 @@ import { isStarted } from '../admission/rules/types.ts'
 import type { ClusterView } from '../admission/rules/types.ts'
 import { resolveHost } from '../lib/dns.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
-import { readStateFile } from '../lib/state-file.ts'
 import { readTcpConnections } from '../lib/tcp-table.ts'
 import { describeUnrecognized, isUnrecognized } from '../member/certificates/addresses.ts'
-import { etcdExitPath, findRejoinCommand } from '../member/state/directory.ts'
+import type { Platform } from '../member/platform.ts'
 import { describeFallback, lastGoodPath, readEnvFile } from '../member/state/env-file.ts'
 import { isActive, readMemberFile } from '../member/state/member-file.ts'
 import { readFreeSpace } from '../member/storage/disk.ts'
-import { hasFallenBack } from '../member/systemd/fallback.ts'
-import type { ServiceFailure } from '../member/systemd/systemctl.ts'
 import { errorFinding } from '../status/findings.ts'
 import type { Finding } from '../status/findings.ts'
 import {
@@ -20,33 +17,28 @@ import {
   diagnoseReachability
 } from './host.ts'
 
-/**
- * Checks the disk, the address and the last exit of the local member.
- * @param failure the last failure of etcd.service
- */
-export async function checkHost (memberDir: string, failure: ServiceFailure | undefined): Promise<Finding[]> {
-  const command = findRejoinCommand(memberDir)
+/** Checks the disk, the address and the last start of the local member. */
+export async function checkHost (platform: Platform): Promise<Finding[]> {
+  const { dataDir: memberDir, remedies } = platform
   const member = await readMemberFile(memberDir)
-  // In a crash loop, the process that systemd listed has usually exited by now.
-  const serviceError = failure === undefined || existsSync(`/proc/${failure.pid}`) ? undefined : failure.message
-  const exitError = command === 'install member' ? serviceError : await readStateFile(etcdExitPath(memberDir))
+  const { exitError, isConfigIgnored } = await platform.readLastStart()
   // etcd's directory may be a mount point.
   const etcdDir = existsSync(`${memberDir}/etcd`) ? `${memberDir}/etcd` : memberDir
   // Behind NAT, etcd does not listen at the peer URL.
   const listenUrls = (await readEnvFile(lastGoodPath(memberDir)).catch(() => undefined))?.get('listen-peer-urls')
   const isBound = member !== undefined && member.isBehindNat !== true && listenUrls?.includes(member.peerUrl) !== false
   const findings = diagnoseDisk(etcdDir, await readFreeSpace(etcdDir))
-  if (isBound) findings.push(...diagnoseAddress(member.peerUrl, command))
-  if (isActive(member) && await isUnrecognized(memberDir, member)) {
-    const { message, remediation } = describeUnrecognized(memberDir, member)
+  if (isBound) findings.push(...diagnoseAddress(member.peerUrl, remedies))
+  if (isActive(member) && await isUnrecognized(platform, member)) {
+    const { message, remediation } = describeUnrecognized(platform, member)
     findings.push(errorFinding('HostUnrecognized', `${message}.`, `${remediation}.`))
   }
   if (member?.isBehindNat === true && exitError === undefined) {
-    findings.push(...diagnoseNat(member.peerUrl, await readTcpConnections(), command))
+    findings.push(...diagnoseNat(member.peerUrl, await readTcpConnections(), remedies))
   }
-  if (exitError !== undefined) findings.push(diagnoseExit(exitError, command))
+  if (exitError !== undefined) findings.push(diagnoseExit(exitError, remedies))
   if (member?.failedFlags !== undefined) findings.push(diagnoseFailedSettings(describeFallback(member.failedFlags)))
-  if (command === 'install member' && await hasFallenBack()) findings.push(diagnoseIgnoredConfig())
+  if (isConfigIgnored) findings.push(diagnoseIgnoredConfig(remedies))
   return findings
 }
 

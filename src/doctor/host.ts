@@ -4,7 +4,7 @@ import type { ObservedMember } from '../admission/rules/types.ts'
 import { isLocalAddress, urlHost, urlPort } from '../lib/net.ts'
 import { formatSize } from '../lib/size.ts'
 import type { TcpConnection } from '../lib/tcp-table.ts'
-import { findPod } from '../member/kubernetes/pod.ts'
+import type { Remedies } from '../member/remedies.ts'
 import { MIN_FREE_BYTES, WAL_RESERVE_BYTES } from '../member/storage/disk.ts'
 import type { FreeSpace } from '../member/storage/disk.ts'
 import { errorFinding, warningFinding } from '../status/findings.ts'
@@ -14,9 +14,6 @@ import type { Finding } from '../status/findings.ts'
 const MIN_FREE_INODES = 16
 const LOW_FREE_INODES = 1_000
 const MAX_EXIT_MESSAGE_LENGTH = 600
-
-/** The subcommand that manages the local member. */
-type MemberCommand = `join --data-dir ${string}` | 'install member'
 
 /** A member with the resolved host and the port of its peer URL. */
 export interface PeerEndpoint {
@@ -46,38 +43,35 @@ export function diagnoseDisk (directory: string, { freeBytes, freeInodes }: Free
 }
 
 /** Reports a peer URL whose IP address this host does not have. */
-export function diagnoseAddress (peerUrl: string, command: MemberCommand): Finding[] {
+export function diagnoseAddress (peerUrl: string, remedies: Remedies): Finding[] {
   if (isLocalAddress(urlHost(peerUrl))) return []
   return [errorFinding(
     'AddressMissing',
     `The member's peer URL is ${peerUrl}, but no active interface of this host has that address.`,
     'Restore the address; etcd then starts by itself. ' +
-    `To move the member to another address, run \`lockkeeper ${command} --peer-url URL\`.`
+    `To move the member to another address, ${remedies.move}.`
   )]
 }
 
 /** Reports a peer URL behind NAT at which no other host is connected, because only that shows that it works. */
 export function diagnoseNat (
-  peerUrl: string, connections: readonly TcpConnection[], command: MemberCommand
+  peerUrl: string, connections: readonly TcpConnection[], remedies: Remedies
 ): Finding[] {
   const inbound = connections.filter(({ localPort }) => localPort === urlPort(peerUrl))
   if (inbound.some(({ remoteAddress }) => !isLocalAddress(remoteAddress))) return []
   return [warningFinding(
     'AddressUnconfirmed',
     `This host does not have the address in its peer URL ${peerUrl}, and no other member is connected to it.`,
-    `Unless NAT forwards that address here, move the member with \`lockkeeper ${command} --peer-url URL\`.`
+    `Unless NAT forwards that address here, move the member: ${remedies.move}.`
   )]
 }
 
 /** Reports the error with which the local etcd last exited, which may span several lines. */
-export function diagnoseExit (error: string, command: MemberCommand): Finding {
-  const restart = command === 'install member'
-    ? 'Fix the cause, then run `systemctl restart etcd`. For the full log, run `journalctl -u etcd`.'
-    : 'Fix the cause, then run `lockkeeper run` or `join` again, with the same options.'
+export function diagnoseExit (error: string, remedies: Remedies): Finding {
   return errorFinding(
     'EtcdExited',
     `etcd is not running on this host. Last error: ${error.replace(/\s+/g, ' ').slice(0, MAX_EXIT_MESSAGE_LENGTH)}`,
-    findPod() === undefined ? restart : 'Fix the cause; the pod restarts etcd by itself. Its log has the full error.'
+    `Fix the cause, then ${remedies.restart}. For the full error, ${remedies.readLog}.`
   )
 }
 
@@ -94,9 +88,9 @@ export function diagnoseFailedSettings (description: string): Finding {
 }
 
 /** Reports that etcd.service started etcd without the joiner. */
-export function diagnoseIgnoredConfig (): Finding {
+export function diagnoseIgnoredConfig (remedies: Remedies): Finding {
   return warningFinding('ConfigIgnored', 'Lockkeeper failed when etcd last started, so etcd runs with its previous ' +
-    'configuration.', 'Find the error with `journalctl -u etcd`, fix it, and run `lockkeeper install member`.')
+    'configuration.', `To find the error, ${remedies.readLog}. Fix it, and ${remedies.start}.`)
 }
 
 /**

@@ -10,10 +10,9 @@ import { readFence } from '../member/fencing/files.ts'
 import { NO_FENCES, readFenceState } from '../member/fencing/records.ts'
 import type { ClusterAddresses, FenceState } from '../member/fencing/records.ts'
 import { explainOtherData } from '../member/kubernetes/other-data.ts'
-import { findPod, RECOVERY_HINT } from '../member/kubernetes/pod.ts'
 import type { Pod } from '../member/kubernetes/pod.ts'
-import { rejoinHint } from '../member/remediation.ts'
-import { findRejoinCommand } from '../member/state/directory.ts'
+import type { Platform } from '../member/platform.ts'
+import { rejoinHint } from '../member/remedies.ts'
 import { isAdmitted, readMemberFile, readMoveAsideId } from '../member/state/member-file.ts'
 import type { AdmittedMember } from '../member/state/member-file.ts'
 import { errorFinding, unavailableFinding } from '../status/findings.ts'
@@ -21,26 +20,22 @@ import type { Finding } from '../status/findings.ts'
 import type { DoctorContext } from './context.ts'
 
 /** Explains why etcd is unavailable. A member that was fenced or removed is down on purpose. */
-export async function diagnoseOutage (cluster: DoctorContext): Promise<Finding> {
+export async function diagnoseOutage (cluster: DoctorContext, platform: Platform | undefined): Promise<Finding> {
   const local = await readLocalState(cluster)
-  if (local === undefined || (local.notice === undefined && local.member.phase !== 'left')) {
-    return unavailableFinding(describeOutage(cluster.views))
-  }
-  const { dataDir, member, notice } = local
-  const command = findRejoinCommand(dataDir)
+  const isDownOnPurpose = local !== undefined && (local.notice !== undefined || local.member.phase === 'left')
+  if (platform === undefined || !isDownOnPurpose) return unavailableFinding(describeOutage(cluster.views))
+  const { member, notice } = local
   if (notice === undefined) {
     return errorFinding('MemberRemoved', `${member.node} left its cluster or was removed from it.`,
-      `${rejoinHint(member.memberId, command)}.`)
+      `${rejoinHint(member.memberId, platform.remedies)}.`)
   }
-  const { message, remediation } = await explainFence(dataDir, member, notice, command)
+  const { message, remediation } = await explainFence(platform, member, notice)
   return errorFinding('MemberFenced', `${message}.`, `${remediation}.`)
 }
 
 /** Reports a member directory without an active member, on a host that therefore knows no cluster. */
-export async function diagnoseMissingMember (dataDir: string): Promise<Finding> {
-  const hint = findPod() === undefined
-    ? rejoinHint(await readMoveAsideId(dataDir), findRejoinCommand(dataDir))
-    : `The pod joins by itself if the cluster has quorum, and its events say why it waits. ${RECOVERY_HINT}`
+export async function diagnoseMissingMember ({ dataDir, remedies }: Platform): Promise<Finding> {
+  const hint = rejoinHint(await readMoveAsideId(dataDir), remedies)
   return errorFinding('MemberMissing',
     `The member in ${dataDir} has not joined yet, has left, or has lost its data.`, `${hint}.`)
 }

@@ -135,3 +135,8 @@ function stripBrackets (host: string): string {
 export function unmapIPv4 (address: string): string {
   return address.replace(/^::ffff:(?=\d+\.)/, '')
 }
+
+/** Reports whether the host of a URL is a name below a DNS domain. */
+export function isInDomain (domain: string, url: string): boolean {
+  return urlHost(url).endsWith(`.${domain.toLowerCase()}`)
+}

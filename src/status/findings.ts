@@ -25,10 +25,6 @@ const CONNECT_GRACE_MS = 20_000
 /** How long an eviction continues to be reported. */
 const EVICTION_REPORT_MS = 3_600_000
 
-/** With other options, the server might not find the cluster. */
-export const START_SERVER = 'Run `systemctl start lockkeeper`, or `lockkeeper run` or `serve` with its usual ' +
-  'options. A pod starts its server by itself, and logs why it cannot'
-
 const ALARM_REMEDIATIONS: Readonly<Record<Alarm, string>> = {
   NOSPACE: 'The database is full, so etcd rejects writes. Run `lockkeeper defrag` to make room and clear the alarm.',
   CORRUPT: 'The data is inconsistent between members. Follow the etcd documentation on data corruption.'
@@ -188,7 +184,8 @@ function diagnosePendingLearners (view: ClusterView, policy: Policy, nowMs: numb
     if (cause === undefined || !needsAttention(view, learner, nowMs)) return []
     const message = `${displayName(view, learner)} was admitted but is not a voter yet: ${cause}.`
     if (view.lock === undefined && view.replicas.length === 0) {
-      return errorFinding('LearnerStuck', message, `The join needs a server, but none is running. ${START_SERVER}.`)
+      return errorFinding('LearnerStuck', message,
+        'The join needs a server, but none is running. Start one; `lockkeeper doctor` on its node says how.')
     }
     return pendingLearnerFinding(view, learner, message, policy)
   })

@@ -62,7 +62,7 @@ t.test('doctor tells a host that has lost its data how to rejoin', async t => {
   await reserveMemberDir(dataDir)
   const { code, stdout } = await lockkeeper('doctor', '--json', `--data-dir=${dataDir}`)
   t.equal(code, 1)
-  t.match(JSON.parse(stdout), { findings: [{ code: 'MemberMissing', remediation: '--token-file -' }] })
+  t.match(JSON.parse(stdout), { findings: [{ code: 'MemberMissing', remediation: '`lockkeeper run --data-dir' }] })
 })
 
 t.test('one volume is bootstrapped, even if the response to every write is lost', async t => {

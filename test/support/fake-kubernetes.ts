@@ -7,6 +7,7 @@ import type { KubernetesCall } from '../../src/lib/kubernetes.ts'
 import type { Claim } from '../../src/member/kubernetes/claim.ts'
 import type { PodContext, PodDeps } from '../../src/member/kubernetes/context.ts'
 import { ReleaseObjects } from '../../src/member/kubernetes/objects.ts'
+import { podPlatform } from '../../src/member/kubernetes/platform.ts'
 import { prepareStart } from '../../src/member/kubernetes/start.ts'
 import { serverMemberDir } from '../../src/member/state/discovery.ts'
 import { describePod } from './pod.ts'
@@ -73,6 +74,7 @@ export class FakeKubernetes {
     const pod = describePod(name)
     return {
       pod,
+      platform: podPlatform(serverMemberDir(volumeDir), pod),
       flags: { etcdFlags: [], listen: { port: 9443 } } as unknown as RunFlags,
       dataDir: serverMemberDir(volumeDir),
       objects: new ReleaseObjects(pod, this.#call),

@@ -12,7 +12,6 @@ import { diagnoseMissingMember, diagnoseVolume } from '../../doctor/recovery.ts'
 import { formatProtection } from '../../k0s/protection.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { formatBackupStatus } from '../../member/backup/status.ts'
-import { findPod } from '../../member/kubernetes/pod.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { asMemberOwner, isMemberDirReserved } from '../../member/state/member-file.ts'
 import { readLastFailure } from '../../member/systemd/systemctl.ts'
@@ -20,11 +19,13 @@ import { errorFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
 import { readConfirmedView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
+import { currentPod } from '../current-pod.ts'
 import { describeError, fileErrorRemediation } from '../errors.ts'
 import { findLocalNode } from '../node.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { printResult } from '../output/result.ts'
+import { choosePlatform, chooseServerStart } from '../platform.ts'
 import { dropPrivilegesForNode, listCandidateDirs } from '../state-owner.ts'
 
 const JOURNAL_TIMEOUT_MS = 5_000
@@ -67,7 +68,7 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
   const timeout = sleep(JOURNAL_TIMEOUT_MS, undefined)
   const serviceFailure = await Promise.race([readLastFailure('etcd').catch(() => undefined), timeout])
   const flags = { ...requested, dataDir: dropPrivilegesForNode(requested.dataDir) }
-  const pod = flags.etcdEndpoints === undefined ? findPod() : undefined
+  const pod = flags.etcdEndpoints === undefined ? currentPod : undefined
   const volumeFinding = pod && await diagnoseVolume(pod, serverMemberDir(flags.dataDir))
   if (volumeFinding !== undefined) return { findings: [volumeFinding] }
   const node = flags.etcdEndpoints === undefined ? await findLocalNode(flags) : undefined
@@ -77,17 +78,20 @@ async function diagnose (requested: ClusterFlags): Promise<Report> {
     const emptyDir = pod === undefined
       ? listCandidateDirs(flags.dataDir).find(isMemberDirReserved)
       : serverMemberDir(flags.dataDir)
-    if (emptyDir !== undefined) return { findings: [await diagnoseMissingMember(emptyDir)] }
+    if (emptyDir !== undefined) return { findings: [await diagnoseMissingMember(choosePlatform(emptyDir))] }
   }
+  const platform = memberDir === undefined ? undefined : choosePlatform(memberDir, serviceFailure)
+  const services = { platform, startServer: await chooseServerStart(platform) }
   const runChecks = async (cluster: Cluster): Promise<Report> =>
-    checkCluster(cluster, await readConfirmedView(cluster.views))
-  if (memberDir === undefined || !existsSync(memberDir)) return withCluster(flags, runChecks)
+    checkCluster(cluster, await readConfirmedView(cluster.views), services)
+  if (platform === undefined || !existsSync(platform.dataDir)) return withCluster(flags, runChecks)
   const report = await withCluster(flags, runChecks).catch((error: unknown): Report => {
-    const remediation = fileErrorRemediation(error, memberDir) ?? 'If a certificate is missing or corrupt, restore it'
+    const remediation = fileErrorRemediation(error, platform.dataDir) ??
+      'If a certificate is missing or corrupt, restore it'
     const message = `Cannot check the cluster: ${describeError(error).message}.`
     return { findings: [errorFinding('CheckIncomplete', message, `${remediation}.`)] }
   })
-  const hostFindings = await asMemberOwner(memberDir, async () => checkHost(memberDir, serviceFailure))
+  const hostFindings = await asMemberOwner(platform.dataDir, async () => checkHost(platform))
   // A host that the others reject sees a cluster without quorum. The remedies for that would harm a healthy one.
   if (hostFindings.some(({ code }) => code === 'HostUnrecognized')) return { findings: hostFindings }
   return { ...report, findings: omitExplainedExit([...hostFindings, ...report.findings]) }

@@ -1,6 +1,7 @@
 /** The commands with which an operator chooses between two clusters: `lockkeeper fence` and `member unfence`. */
 import { Command } from 'commander'
 import { hexId, memberId } from '../../admission/rules/types.ts'
+import { FenceNotice } from '../../api/schemas.ts'
 import { clusterOptions, memberOptions } from '../../config/options.ts'
 import type { ClusterFlags, JoinFlags } from '../../config/options.ts'
 import { path } from '../../config/parse.ts'
@@ -18,21 +19,15 @@ import { listFencedHosts, orderStop, supersede } from '../../member/fencing/orde
 import type { KeyedCluster, Successor } from '../../member/fencing/orders.ts'
 import { deleteConflict, putFenceRecord } from '../../member/fencing/records.ts'
 import { confirmQuorum } from '../../member/fencing/state.ts'
-import { unfenceHost } from '../../member/fencing/unfence.ts'
-import { chooseCluster } from '../../member/kubernetes/notices.ts'
-import { ReleaseObjects } from '../../member/kubernetes/objects.ts'
-import { findPod } from '../../member/kubernetes/pod.ts'
-import { unfencePods } from '../../member/kubernetes/unfence.ts'
-import { memberCaFiles } from '../../member/state/certificates.ts'
-import { findRejoinCommand } from '../../member/state/directory.ts'
+import { memberCaFiles, readCaKey } from '../../member/state/certificates.ts'
 import { isAdmitted, readMemberFile } from '../../member/state/member-file.ts'
 import type { AdmittedMember } from '../../member/state/member-file.ts'
-import { readFileIfExists } from '../../pki/files.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
 import { confirm } from '../confirm.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
+import { choosePlatform } from '../platform.ts'
 import { dropPrivilegesForNode } from '../state-owner.ts'
 
 /** Members whose server this host cannot reach get the notice from their peers within a few seconds. */
@@ -76,12 +71,6 @@ export function fenceCommand (): Command {
   })
 }
 
-async function readCaKey (file: string): Promise<string> {
-  const key = await readFileIfExists(file)
-  if (key !== undefined) return key
-  throw new UsageError(`cannot read the CA key ${file}: it does not exist`, { code: 'CaKeysMissing' })
-}
-
 /** The two clusters between which the operator has chosen. */
 interface Choice {
   readonly dataDir: string
@@ -98,26 +87,24 @@ async function fence (cluster: Cluster, peerClient: EtcdHttpClient, request: Fen
   const question = `Stop cluster ${clusterId} (${target.peerUrls.join(', ')})? Its data is kept, but not merged.`
   await confirm(question, assumeYes)
   await requireQuorum(cluster)
-  const pod = findPod()
-  const claimedAtMs = pod && await chooseCluster(new ReleaseObjects(pod), successor.clusterId, async (_claim, atMs) => {
-    return [supersede(target, successor, atMs).notice]
-  })
+  const platform = choosePlatform(choice.dataDir)
+  const issue = (atMs: number): FenceNotice => supersede(target, successor, atMs).notice
+  const claimedAtMs = await platform.recordChoice(successor.clusterId, issue)
   const { runningHosts, fencedHosts } = await retryUntilOk(
     async () => stopTarget(cluster, peerClient, choice, claimedAtMs ?? Date.now()),
     { intervalMs: POLL_INTERVAL_MS, timeoutMs: STOP_TIMEOUT_MS }
   )
   if (runningHosts.length > 0) {
-    throw new LockkeeperError(`members of cluster ${clusterId} are still running. Stop and disable them on ` +
-      `${runningHosts.join(', ')} (systemd: \`systemctl disable --now etcd\`), and run this again`,
+    throw new LockkeeperError(`members of cluster ${clusterId} are still running. Stop them on ` +
+      `${runningHosts.join(', ')}: ${platform.remedies.stopNodes}. Then run this again`,
     { code: 'SplitBrain' })
   }
   const cleared = await deleteConflict(store, clusterId)
   if (!cleared.ok) {
     throw new LockkeeperError(`cannot clear the alert: ${cleared.failure.message}. Run this command again`)
   }
-  process.stdout.write(`${describeOutcome(target, fencedHosts)} To add its hosts to this cluster, run ` +
-    '`lockkeeper token create`, then `lockkeeper install member --rejoin --token-file -` on each. Without systemd, ' +
-    'use `join --move-aside`. Pods rejoin by themselves.\n')
+  process.stdout.write(`${describeOutcome(target, fencedHosts)} To add its nodes to this cluster, ` +
+    `${platform.remedies.addFencedNodes}.\n`)
 }
 
 /** A cluster that has been fenced in turn, even during the prompt or between two attempts, must not stop another. */
@@ -197,17 +184,7 @@ export function unfenceCommand (): Command {
 async function unfence (dataDir: string, isForced: boolean): Promise<void> {
   const member = await readMemberFile(dataDir)
   if (!isAdmitted(member)) throw new LockkeeperError(`cannot unfence: no member found in ${dataDir}`)
-  const pod = findPod()
-  let wasFenced: boolean
-  let next: string
-  if (pod === undefined) {
-    wasFenced = await unfenceHost(dataDir, member, isForced)
-    const isService = findRejoinCommand(dataDir) === 'install member'
-    next = isService ? 'etcd.service retries every few seconds, unless you stopped it' : 'Start it as usual'
-  } else {
-    const caKey = await readCaKey(memberCaFiles(dataDir).key)
-    wasFenced = await unfencePods(new ReleaseObjects(pod), { dataDir, member, caKey, isForced })
-    next = `Every pod of cluster ${member.clusterId} starts again by itself`
-  }
-  process.stdout.write(`${sanitize(member.node)} ${wasFenced ? `is no longer fenced. ${next}` : 'is not fenced'}.\n`)
+  const { wasFenced, nextStep } = await choosePlatform(dataDir).unfence(member, isForced)
+  const outcome = wasFenced ? `is no longer fenced. ${nextStep}` : 'is not fenced'
+  process.stdout.write(`${sanitize(member.node)} ${outcome}.\n`)
 }

@@ -9,13 +9,16 @@ import { onInterrupt } from '../../lib/signals.ts'
 import { splitSharedFlags } from '../../member/bootstrap/bootstrap.ts'
 import { findNeighboringData } from '../../member/bootstrap/evidence.ts'
 import { initNode } from '../../member/bootstrap/init.ts'
-import { findPod } from '../../member/kubernetes/pod.ts'
+import { processPlatform } from '../../member/process/platform.ts'
+import type { Remedies } from '../../member/remedies.ts'
 import { serverMemberDir } from '../../member/state/discovery.ts'
 import { readMemberFile } from '../../member/state/member-file.ts'
+import { currentPod } from '../current-pod.ts'
 import { listTrailingArgs, parseOperands } from '../operands.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { printResult } from '../output/result.ts'
+import { remediesFor } from '../platform.ts'
 
 /** What `init --json` prints. */
 export interface InitOutput {
@@ -50,24 +53,26 @@ Examples:
   return withOptions(command, [jsonOption(), ...initOptions()]).action(async (flags: InitFlags & JsonFlag) => {
     const { tokenArgument, etcdFlags } = parseOperands(command)
     if (tokenArgument !== undefined) throw new UsageError('`init` takes no arguments. Put etcd flags after --')
-    if (findPod() !== undefined) {
+    if (currentPod !== undefined) {
       throw new UsageError('cannot run `init` in a pod of the Helm chart: the pods create their cluster by ' +
         'themselves. If they have not, their events say why')
     }
-    const created = await init({ ...flags, etcdFlags }, ['run', ...listRunOptions(command)].join(' '))
+    const { remedies } = processPlatform(serverMemberDir(flags.dataDir), 'run', listRunOptions(command))
+    const created = await init({ ...flags, etcdFlags }, remedies)
     printResult({ created, ...await describeMember(flags), runCommand: formatRunCommand(command) }, flags, formatText)
   })
 }
 
 /** Returns false if the node already had its member. */
-async function init (flags: InitFlags, joinCommand: string): Promise<boolean> {
+async function init (flags: InitFlags, remedies: Remedies): Promise<boolean> {
   const report = (message: string): void => { process.stderr.write(`${sanitize(message)}\n`) }
   const interrupt = new AbortController()
   onInterrupt(() => { interrupt.abort() })
   const result = await initNode({
     flags,
     otherEvidence: await findNeighboringData(flags.dataDir),
-    joinCommand,
+    remedies,
+    remediesFor,
     signal: interrupt.signal,
     onPreflight: ({ peerUrl }) => { report(`checking that no existing cluster expects this host at ${peerUrl}…`) }
   }).catch((cause: unknown) => {

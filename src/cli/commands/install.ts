@@ -28,6 +28,7 @@ import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { applyK0sDefaults } from '../k0s.ts'
 import { parseOperands, readToken } from '../operands.ts'
+import { remediesFor } from '../platform.ts'
 import { addServiceOptions, hasAttachedServer, parseServiceOptions } from '../service-options.ts'
 
 const COMMON_HELP = 'If a step fails, the installer rolls back its changes. Rerun this command to upgrade, ' +
@@ -163,7 +164,7 @@ async function parseInit (
   }
   if (hasToken) throw new UsageError('cannot use --init with a token: --init creates a cluster, and a token joins one')
   const { shared, local } = splitSharedFlags(etcdFlags)
-  return { init: { settings: parseSettings({ ...shared, ...settings }), pkiDir }, etcdFlags: local }
+  return { init: { settings: parseSettings({ ...shared, ...settings }), pkiDir, remediesFor }, etcdFlags: local }
 }
 
 /** Returns the options for the join API beside the member: those of the installed one, or else the defaults. */

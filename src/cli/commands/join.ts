@@ -15,6 +15,7 @@ import { parseOperands, readToken } from '../operands.ts'
 import type { Operands } from '../operands.ts'
 import { withOptions } from '../options.ts'
 import { createProgressPrinter, printErrorEvent } from '../output/progress.ts'
+import { chooseJoinPlatform } from '../platform.ts'
 
 /** Creates the `join` command. */
 export function joinCommand (): Command {
@@ -63,6 +64,7 @@ async function runJoiner (flags: JoinFlags, operands: Operands, onEvent: JoinEve
       peerUrl: flags.peerUrl,
       dataDir: flags.dataDir,
       membersDir: parentDir,
+      platformFor: dataDir => chooseJoinPlatform(dataDir, flags.etcdEnvFile !== undefined),
       token,
       etcdFlags: operands.etcdFlags,
       etcdBinary: flags.etcdBinary,

@@ -8,6 +8,7 @@ import type { JoinErrorCode } from '../../member/errors.ts'
 import { leaveCluster } from '../../member/join/leave.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
+import { choosePlatform } from '../platform.ts'
 
 type LeaveFlags = Pick<JoinFlags, 'name' | 'dataDir' | 'timeout'>
 
@@ -29,7 +30,7 @@ export function leaveCommand (): Command {
  */
 async function leave (flags: LeaveFlags): Promise<void> {
   const dataDir = await selectMemberDir(flags)
-  const result = await leaveCluster(dataDir, flags.timeout)
+  const result = await leaveCluster(choosePlatform(dataDir), flags.timeout)
   switch (result.kind) {
     case 'left': {
       const outcome = result.alreadyLeft ? 'already left the cluster' : 'left the cluster'

@@ -3,6 +3,7 @@ import { Command } from 'commander'
 import { path } from '../../config/parse.ts'
 import { recoverService } from '../../member/join/phases/recover.ts'
 import { createProgressPrinter } from '../output/progress.ts'
+import { chooseJoinPlatform } from '../platform.ts'
 
 /** Creates the `recover` subcommand, which etcd.service runs after etcd has exited by itself. */
 export function recoverCommand (): Command {
@@ -15,6 +16,6 @@ export function recoverCommand (): Command {
     .requiredOption('--etcd-env-file <file>', 'the environment file that etcd was started from', path)
     .action(async ({ dataDir, etcdEnvFile }: { readonly dataDir: string, readonly etcdEnvFile: string }) => {
       const progress = createProgressPrinter(process.stdout, false)
-      await recoverService(dataDir, etcdEnvFile, progress.onEvent).finally(progress.close)
+      await recoverService(chooseJoinPlatform(dataDir, true), etcdEnvFile, progress.onEvent).finally(progress.close)
     })
 }

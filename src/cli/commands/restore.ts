@@ -5,7 +5,6 @@ import { joinOptions } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
 import { readK0sUnit } from '../../k0s/unit.ts'
 import { UsageError } from '../../lib/errors.ts'
-import { findPod } from '../../member/kubernetes/pod.ts'
 import { openPodHost } from '../../member/kubernetes/restore.ts'
 import { podVolumeDir } from '../../member/kubernetes/volume.ts'
 import type { RestoreHost } from '../../member/restore/host.ts'
@@ -14,6 +13,7 @@ import type { RestoreRequest } from '../../member/restore/plan.ts'
 import { notStandalone } from '../../member/restore/source.ts'
 import { openSystemdHost } from '../../member/systemd/restore.ts'
 import { mergeConfig, readServiceConfig } from '../../member/systemd/service-config.ts'
+import { currentPod } from '../current-pod.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
 import { addServiceOptions } from '../service-options.ts'
@@ -63,7 +63,7 @@ Examples:
   const getGivenOptions = addServiceOptions(command, joinOptions().filter(({ long }) =>
     long === '--name' || long === '--peer-url'))
   addInstallerOptions(command, '1h', 'do not ask for confirmation; this does not imply --assume-lost')
-  const pod = findPod()
+  const pod = currentPod
   return command.action(async (file: string | undefined, flags: RestoreFlags) => runInstaller(flags, async context => {
     const { fromLocalData = false, newCa = false, pkiDir, fence, force = false } = flags
     if ((file === undefined) !== fromLocalData) throw new UsageError('specify either a backup or --from-local-data')

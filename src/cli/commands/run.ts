@@ -1,23 +1,24 @@
 /** The `lockkeeper run` command. */
 import { Command } from 'commander'
+import type { FastifyBaseLogger } from 'fastify'
 import { DEV_LISTEN, runOptions } from '../../config/options.ts'
 import type { RunFlags } from '../../config/options.ts'
 import { EXIT, UsageError } from '../../lib/errors.ts'
-import type { Logger } from '../../lib/logger.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { findExposedAddress } from '../../member/bootstrap/dev.ts'
 import { MemberUsageError } from '../../member/errors.ts'
-import { findPod } from '../../member/kubernetes/pod.ts'
-import { joinCommandFor } from '../../member/remediation.ts'
+import { processPlatform } from '../../member/process/platform.ts'
 import { findEtcdDataDir } from '../../member/state/directory.ts'
 import { readTrustedMember, serverMemberDir } from '../../member/state/discovery.ts'
 import { hasWal } from '../../member/storage/data-dir.ts'
 import { checkListenAddress } from '../../server/address.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { setOptionIfUnset } from '../config-file.ts'
+import { currentPod } from '../current-pod.ts'
 import { parseOperands, readToken } from '../operands.ts'
 import { withOptions } from '../options.ts'
 import { buildBanner } from '../output/banner.ts'
+import { remediesFor } from '../platform.ts'
 
 /** The banner should describe a working cluster, but a restarted member may be waiting for peers that are down. */
 const LEADER_TIMEOUT_MS = 10_000
@@ -57,14 +58,18 @@ async function run (flags: RunFlags, signal: AbortSignal): Promise<void> {
   const { createLogger } = await import('../../lib/logger.ts')
   const logger = createLogger(flags.logLevel, flags.logFormat)
   if (flags.dev === true) await prepareDevNode(flags, logger, signal)
-  const pod = findPod()
-  if (pod !== undefined) return (await import('../../member/kubernetes/run.ts')).runPod({ pod, flags, logger, signal })
+  if (currentPod === undefined) return runProcess(flags, logger, signal)
+  const { runPod } = await import('../../member/kubernetes/run.ts')
+  await runPod({ pod: currentPod, flags, logger, signal })
+}
 
+async function runProcess (flags: RunFlags, logger: FastifyBaseLogger, signal: AbortSignal): Promise<void> {
   const { runNode } = await import('../../member/node/node.ts')
   // etcd's log is useful in a service's journal, but on a terminal it would bury the banner.
   const isInteractive = flags.dev === true || process.stderr.isTTY
   const etcdLogger = logger.child({ from: 'etcd' })
   await runNode({
+    platform: processPlatform(serverMemberDir(flags.dataDir), 'run'),
     flags,
     logger,
     signal,
@@ -90,7 +95,7 @@ function hasToken ({ tokenFile }: RunFlags): boolean {
 }
 
 /** Bootstraps a cluster on loopback, unless the node already has its member. */
-async function prepareDevNode (flags: RunFlags, logger: Logger, signal: AbortSignal): Promise<void> {
+async function prepareDevNode (flags: RunFlags, logger: FastifyBaseLogger, signal: AbortSignal): Promise<void> {
   const blocker = await findDevBlocker(flags)
   if (blocker !== undefined) throw new UsageError(`cannot use --dev: ${blocker}`)
   // Without --dev, the server would keep retrying while the member runs.
@@ -98,7 +103,8 @@ async function prepareDevNode (flags: RunFlags, logger: Logger, signal: AbortSig
   const { initNode } = await import('../../member/bootstrap/init.ts')
   await initNode({
     flags,
-    joinCommand: joinCommandFor(serverMemberDir(flags.dataDir)),
+    remedies: processPlatform(serverMemberDir(flags.dataDir), 'run').remedies,
+    remediesFor,
     signal,
     onPreflight ({ name, peerUrl }) {
       logger.info({ event: 'bootstrapping', node: name, peerUrl }, 'preparing to bootstrap a cluster')
@@ -107,7 +113,7 @@ async function prepareDevNode (flags: RunFlags, logger: Logger, signal: AbortSig
 }
 
 async function findDevBlocker (flags: RunFlags): Promise<string | undefined> {
-  if (findPod() !== undefined) return 'this is a pod of the Helm chart, whose pods create their cluster by themselves'
+  if (currentPod !== undefined) return 'this is a pod of the Helm chart, whose pods create their cluster by themselves'
   if (hasToken(flags)) return 'it creates a cluster, and a token joins one. Omit --dev, or the token (LOCKKEEPER_TOKEN)'
   if (process.env['LOCKKEEPER_ETCD_ENDPOINTS'] !== undefined) {
     return 'it runs its own etcd, but LOCKKEEPER_ETCD_ENDPOINTS is set. To serve that cluster, run `lockkeeper serve`'

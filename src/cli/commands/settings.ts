@@ -9,9 +9,9 @@ import {
   fallbackValue, filterSettings, isEtcdSettingName, parseSettings, requireSettingName, resolveSettings, SETTING_NAMES
 } from '../../config/settings.ts'
 import type { SettingName, Settings } from '../../config/settings.ts'
-import { readDrift } from '../../doctor/drift-survey.ts'
-import { diagnoseLostSettings, formatDriftingMembers } from '../../doctor/drift.ts'
+import { diagnoseLostSettings, formatDriftingMembers, restartHint } from '../../doctor/drift.ts'
 import type { Drift } from '../../doctor/drift.ts'
+import { readDrift } from '../../doctor/drift-survey.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { formatOutput } from '../../lib/sanitize.ts'
 import { formatSize } from '../../lib/size.ts'
@@ -19,13 +19,14 @@ import { syncMember } from '../../member/sync/sync.ts'
 import { omitUnsafeUrl } from '../../tokens/servers.ts'
 import { requireView, withCluster } from '../cluster.ts'
 import type { Cluster } from '../cluster.ts'
+import type { LocalNode } from '../node.ts'
 import { jsonOption, withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatColumns } from '../output/columns.ts'
 import { printResult } from '../output/result.ts'
+import { choosePlatform, remediesFor } from '../platform.ts'
 
-const RESTART_HINT = 'etcd flags take effect when a member restarts. Restart the members one at a time. ' +
-  'If `lockkeeper install member` installed them, rerun it on each host.'
+const RESTART_NOTE = 'etcd flags take effect when a member restarts.'
 const ATTACHED_HINT = 'This applies only to members that Lockkeeper manages, once you restart them, one at a time. ' +
   'Configure the others in the tool that runs them (k0s: spec.storage.etcd.extraArgs).'
 const SAN_HINT = 'Each member that Lockkeeper manages adds new names to its certificate within five minutes, ' +
@@ -50,11 +51,11 @@ export function settingsCommand (): Command {
   const show = new Command('show').summary('show the cluster settings, and the members that do not use them yet')
     .addOption(jsonOption())
     .action(async (flags: ClusterFlags & JsonFlag) => withCluster(flags, async cluster => {
-      printResult(await reportSettings(cluster), flags, formatSettings)
+      printResult(await reportSettings(cluster), flags, settings => formatSettings(settings, cluster.node))
     }))
 
   const set = new Command('set').summary('change cluster settings')
-    .description(`Changes settings for all nodes. Admission settings take effect immediately. ${RESTART_HINT}`)
+    .description(`Changes settings for all nodes. Admission settings take effect immediately. ${RESTART_NOTE}`)
     .argument('<name=value...>', `the settings to change: ${SETTING_NAMES.join(', ')}`)
     .addHelpText('after', `
 Examples:
@@ -114,13 +115,13 @@ async function change (cluster: Cluster, update: (current: Settings) => StoredSe
   const { before, after } = result.value
   const changed = SETTING_NAMES.filter(name => before[name] !== after[name])
   const lines = changed.map(name => `${name}: ${before[name] ?? 'default'} -> ${after[name] ?? 'default'}`)
-  if (changed.some(isEtcdSettingName)) lines.push(node?.standalone === true ? RESTART_HINT : ATTACHED_HINT)
+  if (changed.some(isEtcdSettingName)) lines.push(node?.standalone === true ? describeRestart(node) : ATTACHED_HINT)
   if (changed.includes('etcd-san')) lines.push(SAN_HINT)
   process.stdout.write(`${formatOutput(lines, false, text => text.join('\n') || 'No changes are needed.')}\n`)
 
   if (node?.memberDir === undefined) return
   // Best effort: a cluster's only member has no peer to fetch the settings from if it restarts before its next sync.
-  await syncMember(node.memberDir).catch(() => undefined)
+  await syncMember(choosePlatform(node.memberDir)).catch(() => undefined)
 }
 
 /** Returns a function that drops a stored external URL if the servers ignore it. */
@@ -176,7 +177,7 @@ async function reportSettings (cluster: Cluster): Promise<SettingReport[]> {
   })
 }
 
-function formatSettings (settings: readonly SettingReport[]): string {
+function formatSettings (settings: readonly SettingReport[], node: LocalNode | undefined): string {
   const rows = settings.map(({ name, value, source, drift }) =>
     [name, value ?? '-', source, drift === null ? '' : formatDriftingMembers(drift)])
   const paragraphs = [formatColumns([['SETTING', 'VALUE', 'SOURCE', 'DIFFERS ON'], ...rows])]
@@ -185,6 +186,11 @@ function formatSettings (settings: readonly SettingReport[]): string {
     const value = JSON.stringify(ignored)
     paragraphs.push(`The stored value ${value} is ignored. To clear it, run \`lockkeeper settings unset ${name}\`.`)
   }
-  if (settings.some(({ drift }) => drift !== null)) paragraphs.push(RESTART_HINT)
+  if (settings.some(({ drift }) => drift !== null)) paragraphs.push(describeRestart(node))
   return paragraphs.join('\n\n')
+}
+
+function describeRestart (node: LocalNode | undefined): string {
+  const remedies = node?.memberDir === undefined ? undefined : remediesFor(node.memberDir)
+  return `${RESTART_NOTE} ${restartHint(remedies)}`
 }

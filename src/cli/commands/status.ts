@@ -20,6 +20,7 @@ import type { Cluster } from '../cluster.ts'
 import { withOptions } from '../options.ts'
 import type { JsonFlag } from '../options.ts'
 import { formatMemberTable } from '../output/members.ts'
+import { choosePlatform } from '../platform.ts'
 import { withTokens } from '../token-store.ts'
 
 const WATCH_INTERVAL_MS = 500
@@ -48,12 +49,13 @@ export function statusCommand (): Command {
 }
 
 async function printStatus (cluster: Cluster, flags: StatusFlags): Promise<void> {
-  const { views, policy, server } = cluster
+  const { views, policy, server, node } = cluster
+  const platform = node?.memberDir === undefined ? undefined : choosePlatform(node.memberDir)
   const isJson = flags.json === true
   const render = async (view: ClusterView | undefined): Promise<string> => {
     if (view === undefined) {
       if (isJson) return JSON.stringify({ members: [], stale: true })
-      return formatOutput(await diagnoseOutage(cluster), false, formatFinding)
+      return formatOutput(await diagnoseOutage(cluster, platform), false, formatFinding)
     }
     const protection = await readProtection(server, view)
     const admission = reportAdmission(view, policy(), protection && reportProtection(protection, view))

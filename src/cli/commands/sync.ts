@@ -7,9 +7,11 @@ import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { onInterrupt } from '../../lib/signals.ts'
 import { backUpIfDue } from '../../member/backup/schedule.ts'
+import type { Platform } from '../../member/platform.ts'
 import { syncMember, syncPeriodically } from '../../member/sync/sync.ts'
 import { selectMemberDir } from '../member-dir.ts'
 import { withOptions } from '../options.ts'
+import { choosePlatform } from '../platform.ts'
 
 interface SyncFlags extends Pick<JoinFlags, 'name' | 'dataDir'> {
   readonly backup?: true
@@ -25,10 +27,10 @@ export function syncCommand (): Command {
     .option('--backup', 'also take the scheduled local backup if it is due')
     .option('-q, --quiet', 'report only a failed renewal or backup')
   return withOptions(command, memberOptions()).action(async (flags: SyncFlags) => {
-    const dataDir = await selectMemberDir(flags)
-    const { node, etcdError, renewalError, certificate } = await syncMember(dataDir)
+    const platform = choosePlatform(await selectMemberDir(flags))
+    const { node, etcdError, renewalError, certificate } = await syncMember(platform)
     // A failed renewal does not prevent the backup, and a failed backup does not hide a failed renewal.
-    const backupError = flags.backup && await backUp(dataDir, flags).then(() => undefined, errorMessage)
+    const backupError = flags.backup && await backUp(platform, flags).then(() => undefined, errorMessage)
     const errors = [renewalError, backupError].filter(error => error !== undefined)
     if (errors.length > 0) throw new LockkeeperError(errors.join('\n'))
     if (flags.quiet === true) return
@@ -40,14 +42,14 @@ export function syncCommand (): Command {
   })
 }
 
-async function backUp (dataDir: string, { quiet }: SyncFlags): Promise<void> {
+async function backUp (platform: Platform, { quiet }: SyncFlags): Promise<void> {
   const done = new AbortController()
   onInterrupt(() => { done.abort() }, { once: true })
   let syncing: Promise<void> | undefined
   try {
     // lockkeeper-sync.service waits for this command, so the command must keep renewing during a long backup.
-    const path = await backUpIfDue(dataDir, done.signal, () => {
-      syncing = syncPeriodically(dataDir, () => undefined, done.signal)
+    const path = await backUpIfDue(platform.dataDir, done.signal, () => {
+      syncing = syncPeriodically(platform, () => undefined, done.signal)
     })
     if (path !== undefined && quiet !== true) process.stdout.write(`Saved the backup ${sanitize(path)}.\n`)
   } finally {

@@ -3,6 +3,7 @@ import { formatDuration } from '../../lib/duration.ts'
 import { quoteShellArg } from '../../lib/sanitize.ts'
 import { warningFinding } from '../../status/findings.ts'
 import type { Finding } from '../../status/findings.ts'
+import type { Platform } from '../platform.ts'
 
 /** Allows for the wait until the next sync, and for the backup itself. */
 const OVERDUE_GRACE_MS = 30 * 60_000
@@ -29,10 +30,12 @@ export function formatBackupStatus ({ newest }: BackupStatus, nowMs: number): st
 }
 
 /** Reports a scheduled backup that failed, was skipped or is overdue. */
-export function diagnoseBackups (status: BackupStatus | undefined, memberDir: string, nowMs: number): Finding[] {
+export function diagnoseBackups (
+  status: BackupStatus | undefined, { dataDir, remedies }: Platform, nowMs: number
+): Finding[] {
   if (status === undefined) return []
   const { dueAt, lastError } = status
-  const retry = `run \`lockkeeper member sync --backup --data-dir ${quoteShellArg(memberDir)}\``
+  const retry = `run \`lockkeeper member sync --backup --data-dir ${quoteShellArg(dataDir)}\``
   if (lastError !== undefined) {
     const message = `The last scheduled backup was not taken: ${lastError}.`
     return [warningFinding('BackupFailed', message, `To retry now, ${retry}.`)]
@@ -41,7 +44,7 @@ export function diagnoseBackups (status: BackupStatus | undefined, memberDir: st
   return [warningFinding(
     'BackupOverdue',
     `The scheduled backup is overdue by ${formatAge(dueAt, nowMs)}.`,
-    `To take it now, or to see why it fails, ${retry}. Under systemd, check that lockkeeper-sync.service is running.`
+    `To take it now, or to see why it fails, ${retry}. To see why it was missed, ${remedies.checkSync}.`
   )]
 }
 

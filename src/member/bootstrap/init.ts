@@ -12,13 +12,14 @@ import { readClusterCache } from '../state/cluster-cache.ts'
 import { readTrustedMember, serverMemberDir } from '../state/discovery.ts'
 import { bootstrapCluster, splitSharedFlags } from './bootstrap.ts'
 import { describeIgnoredSettings } from './messages.ts'
+import type { BootstrapRemedies } from './messages.ts'
 import { prepareBootstrap } from './preflight.ts'
 import type { BootstrapRequest, FirstMember } from './preflight.ts'
 
 /** On loopback, the host name is left for the joiners, which all run on this host too. */
 const LOOPBACK_MEMBER_NAME = 'lockkeeper'
 
-export interface InitOptions extends Pick<BootstrapRequest, 'otherEvidence' | 'joinCommand' | 'signal'> {
+export interface InitOptions extends Pick<BootstrapRequest, 'otherEvidence' | 'signal'>, BootstrapRemedies {
   readonly flags: InitFlags
   /** Called before the checks that take a few seconds. */
   readonly onPreflight: (member: FirstMember) => void

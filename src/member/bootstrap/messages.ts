@@ -1,7 +1,7 @@
 /** Words the outcomes of a request to bootstrap. */
 import type { Settings } from '../../config/settings.ts'
-import { rejoinHint } from '../remediation.ts'
-import { findRejoinCommand } from '../state/directory.ts'
+import { rejoinHint } from '../remedies.ts'
+import type { Remedies } from '../remedies.ts'
 import type { BootstrapRefusal, HostEvidence, MemberDirEvidence } from './rules.ts'
 
 interface Explanation {
@@ -18,48 +18,52 @@ export function refusalCode ({ evidence }: BootstrapRefusal<HostEvidence>): stri
   return evidence.some(({ kind }) => kind === 'foreign-data') ? 'ForeignDataFound' : 'PreviousClusterFound'
 }
 
-/**
- * Explains a refusal: all that was found, how to return to the cluster, and how to start over.
- * @param joinCommand the `lockkeeper` subcommand that joins this host, if it is given a token
- */
-export function describeRefusal ({ evidence }: BootstrapRefusal<HostEvidence>, joinCommand: string): string {
-  const explanations = evidence.map(item => explain(item, joinCommand))
+/** Words the remedies in a refusal. */
+export interface BootstrapRemedies {
+  /** For the member that was to be created. */
+  readonly remedies: Remedies
+  /** For a member that was found, which may belong to another platform. */
+  readonly remediesFor: (memberDir: string) => Remedies
+}
+
+/** Explains a refusal: all that was found, how to return to the cluster, and how to start over. */
+export function describeRefusal ({ evidence }: BootstrapRefusal<HostEvidence>, wording: BootstrapRemedies): string {
+  const explanations = evidence.map(item => explain(item, wording))
   const findings = explanations.map(({ finding }) => finding).join('; ')
   const removals = explanations.map(({ removal }) => removal).join(', and ')
-  return `${findings}. ${explain(evidence[0], joinCommand).remediation}. ` +
+  return `${findings}. ${explain(evidence[0], wording).remediation}. ` +
     `To bootstrap a new cluster instead, ${removals}. Do this only if the old cluster is permanently gone`
 }
 
-function rejoin (command: string): string {
-  return 'To rejoin, run `lockkeeper token create` on another node, and then ' +
-    `\`lockkeeper ${command} --token-file -\` here`
+function rejoin (remedies: Remedies, options?: string): string {
+  return `To rejoin, run \`lockkeeper token create\` on another node. Then, on this one, ${remedies.join(options)}`
 }
 
 /** Explains what was found in a member directory. */
-function explainMemberDir (evidence: MemberDirEvidence): Explanation {
+function explainMemberDir (evidence: MemberDirEvidence, remedies: Remedies): Explanation {
   switch (evidence.kind) {
     case 'member':
       return {
         finding: `this host already has a member in ${evidence.dir}`,
-        remediation: `To start it, run \`lockkeeper ${findRejoinCommand(evidence.dir)}\``,
+        remediation: `To start it, ${remedies.start}`,
         removal: `move ${evidence.dir} aside`
       }
     case 'member-left':
       return {
         finding: `member ${evidence.node} left an existing cluster`,
-        remediation: rejoinHint(evidence.memberId, findRejoinCommand(evidence.dir)),
+        remediation: rejoinHint(evidence.memberId, remedies),
         removal: `move ${evidence.dir} aside`
       }
     case 'state-without-data':
       return {
         finding: `the member in ${evidence.dir} has lost its data, or has not finished joining`,
-        remediation: rejoin(findRejoinCommand(evidence.dir)),
+        remediation: rejoin(remedies),
         removal: `move ${evidence.dir} aside`
       }
     case 'data-without-state':
       return {
         finding: `${evidence.dir} has etcd data, but no usable member.json`,
-        remediation: `Restore that file, or run \`lockkeeper ${findRejoinCommand(evidence.dir)}\` to recover it`,
+        remediation: `Restore that file. To recover it from the data instead, ${remedies.start}`,
         removal: `move ${evidence.dir} aside`
       }
     case 'locked':
@@ -71,12 +75,12 @@ function explainMemberDir (evidence: MemberDirEvidence): Explanation {
   }
 }
 
-function explain (evidence: HostEvidence, joinCommand: string): Explanation {
+function explain (evidence: HostEvidence, { remedies, remediesFor }: BootstrapRemedies): Explanation {
   switch (evidence.kind) {
     case 'served-member':
       return {
         finding: `a server on this host has served the member in ${evidence.memberDir}`,
-        remediation: rejoin(joinCommand),
+        remediation: rejoin(remedies),
         removal: `move everything out of ${evidence.dir}`
       }
     case 'served-etcd':
@@ -100,24 +104,24 @@ function explain (evidence: HostEvidence, joinCommand: string): Explanation {
     case 'service-installed':
       return {
         finding: 'etcd.service is already installed',
-        remediation: `${rejoin(joinCommand)}, with --data-dir if the data was moved`,
-        removal: 'run `lockkeeper uninstall member --force`'
+        remediation: `${rejoin(remedies)}, with --data-dir if the data was moved`,
+        removal: evidence.removal
       }
     case 'service-token':
       return {
         finding: `${evidence.path} holds the token of an earlier join`,
-        remediation: rejoin(joinCommand),
+        remediation: rejoin(remedies),
         removal: `move ${evidence.path} aside`
       }
     case 'former-peers':
       return {
         finding: `an existing cluster (members at ${evidence.addresses.join(', ')}) expects this host as a member`,
-        remediation: `${rejoin(`${joinCommand} --name ${evidence.node} --peer-url ${evidence.peerUrl}`)}. ` +
+        remediation: `${rejoin(remedies, `--name ${evidence.node} --peer-url ${evidence.peerUrl}`)}. ` +
           'If its member had another name, use that',
         removal: 'stop those members'
       }
     default:
-      return explainMemberDir(evidence)
+      return explainMemberDir(evidence, remediesFor(evidence.dir))
   }
 }
 

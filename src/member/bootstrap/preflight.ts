@@ -9,19 +9,18 @@ import { BootstrapRefusedError, createIdentity } from './bootstrap.ts'
 import type { BootstrapSpec } from './bootstrap.ts'
 import { findFormerPeers, gatherEvidence } from './evidence.ts'
 import { describeRefusal, refusalCode } from './messages.ts'
+import type { BootstrapRemedies } from './messages.ts'
 import { decideBootstrap } from './rules.ts'
 import type { HostEvidence } from './rules.ts'
 
 export type FirstMember = Omit<BootstrapSpec, 'pki'>
 
-export interface BootstrapRequest {
+export interface BootstrapRequest extends BootstrapRemedies {
   /** The directory for the first member. */
   readonly memberDir: string
   readonly serverDir: string
   /** What the caller has found outside those directories. */
   readonly otherEvidence?: readonly HostEvidence[]
-  /** The `lockkeeper` subcommand that would join this host to an existing cluster. */
-  readonly joinCommand: string
   readonly extraFlags: ExtraFlags
   /** Called only if the files allow a bootstrap, because the ports may otherwise be in use. */
   readonly chooseMember: () => Promise<FirstMember>
@@ -50,9 +49,9 @@ export async function prepareBootstrap (request: BootstrapRequest): Promise<Firs
 }
 
 async function shouldBootstrap (request: BootstrapRequest, formerPeers: readonly HostEvidence[]): Promise<boolean> {
-  const { memberDir, serverDir, otherEvidence = [], joinCommand } = request
+  const { memberDir, serverDir, otherEvidence = [] } = request
   const evidence = [...await gatherEvidence(memberDir, serverDir), ...otherEvidence, ...formerPeers]
   const decision = decideBootstrap({ memberDir, evidence })
   if (decision.kind !== 'refuse') return decision.kind === 'bootstrap'
-  throw new BootstrapRefusedError(refusalCode(decision), describeRefusal(decision, joinCommand))
+  throw new BootstrapRefusedError(refusalCode(decision), describeRefusal(decision, request))
 }

@@ -10,10 +10,9 @@ import { readFileIfExists } from '../../pki/files.ts'
 import type { ClientCredentials } from '../../pki/tls.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import { confirmQuorum } from '../fencing/state.ts'
-import { findPod } from '../kubernetes/pod.ts'
-import { formatRejoin } from '../remediation.ts'
-import type { RejoinCommand } from '../remediation.ts'
-import { findEtcdDataDir, findRejoinCommand } from '../state/directory.ts'
+import type { Platform } from '../platform.ts'
+import type { Remedies } from '../remedies.ts'
+import { findEtcdDataDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
 import { readOtherPeerUrls } from '../storage/local-member.ts'
@@ -25,28 +24,28 @@ const PROBE_TIMEOUT_MS = 3_000
 const MAX_SOURCE_ADDRESSES = 8
 
 /** Decides without the network, so that a start waits for neither DNS nor peers. */
-export function assessAddressesLocally (member: AdmittedMember): AddressDecision {
-  return decideAddresses(readLocalFacts(member))
+export function assessAddressesLocally (platform: Platform, member: AdmittedMember): AddressDecision {
+  return decideAddresses(readLocalFacts(platform, member))
 }
 
 /** Decides after querying the local etcd and the peers, which takes a few seconds if one of them is silent. */
-export async function assessAddresses (dataDir: string, member: AdmittedMember): Promise<AddressDecision> {
-  const [hasQuorum, peers] = await Promise.all([hasLocalQuorum(member), probePeers(dataDir, member)])
-  return decideAddresses({ ...readLocalFacts(member), hasQuorum, peers })
+export async function assessAddresses (platform: Platform, member: AdmittedMember): Promise<AddressDecision> {
+  const [hasQuorum, peers] = await Promise.all([hasLocalQuorum(member), probePeers(platform.dataDir, member)])
+  return decideAddresses({ ...readLocalFacts(platform, member), hasQuorum, peers })
 }
 
 /** Reports whether the other members refuse to take this host for the member, as they do if it is a copy. */
-export async function isUnrecognized (dataDir: string, member: AdmittedMember): Promise<boolean> {
-  const local = assessAddressesLocally(member)
-  const { kind } = local.kind === 'wait' ? await assessAddresses(dataDir, member) : local
+export async function isUnrecognized (platform: Platform, member: AdmittedMember): Promise<boolean> {
+  const local = assessAddressesLocally(platform, member)
+  const { kind } = local.kind === 'wait' ? await assessAddresses(platform, member) : local
   return kind === 'unrecognized'
 }
 
 /** Explains that this host is, or may be, a copy. The remediation has no effect on the original member. */
 export function describeUnrecognized (
-  dataDir: string, { node, memberId, peerUrl, original }: AdmittedMember
+  { remedies }: Platform, { node, memberId, peerUrl, original }: AdmittedMember
 ): { readonly message: string, readonly remediation: string } {
-  const remedy = copyRemediation(memberId, findRejoinCommand(dataDir))
+  const remedy = copyRemediation(memberId, remedies)
   if (original !== undefined) {
     return {
       message: `This host has a copy of ${node}, which was found running at ${original.url}`,
@@ -64,9 +63,9 @@ export function describeUnrecognized (
 }
 
 /** Returns what to do with a host that has a copy of a member. */
-function copyRemediation (memberId: string, command: RejoinCommand): string {
-  return 'shut it down, or make it a new member: give it its own host name, also in /etc/hosts, and run ' +
-    `${formatRejoin(memberId, command)} with its own --name and --peer-url`
+function copyRemediation (memberId: string, remedies: Remedies): string {
+  return 'shut it down, or make it a new member: give it its own host name, also in /etc/hosts, and ' +
+    `${remedies.replace(memberId)}, with its own --name and --peer-url`
 }
 
 /** Returns the names in a certificate file, or none if it is missing or corrupt, which its renewal reports. */
@@ -74,11 +73,11 @@ export async function readCertifiedNames (certFile: string): Promise<string[]> {
   return readFile(certFile, 'utf8').then(subjectAltNames).catch(() => [])
 }
 
-function readLocalFacts ({ phase, peerUrl, original }: AdmittedMember): AddressFacts {
+function readLocalFacts (platform: Platform, { phase, peerUrl, original }: AdmittedMember): AddressFacts {
   return {
     isKnownCopy: original !== undefined,
     isNewMember: phase === 'admitted',
-    isPod: findPod() !== undefined,
+    hasStableIdentity: platform.hasStableIdentity,
     hasPeerAddress: isOwnAddress(urlHost(peerUrl)),
     hasQuorum: false,
     peers: []

@@ -9,7 +9,7 @@ import { resolvesElsewhere } from '../../lib/dns.ts'
 import { isLoopback, replaceHost, urlHost } from '../../lib/net.ts'
 import { localPeerNames } from '../../pki/leaf.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
-import { findPod } from '../kubernetes/pod.ts'
+import type { Platform } from '../platform.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { readHolderUptimeMs } from '../storage/holder.ts'
@@ -28,12 +28,14 @@ const MAX_PROBED_URLS = 16
  * @param timeout ends the wait for DNS and the peers. Probing another host takes up to one second more.
  */
 export async function assessStart (
-  dataDir: string, member: AdmittedMember, stored: LocalMember | undefined, timeout: Promise<void>
+  { dataDir, hasStableIdentity }: Platform, member: AdmittedMember, stored: LocalMember | undefined,
+  timeout: Promise<void>
 ): Promise<StartDecision> {
   const etcdDir = findEtcdDataDir(dataDir)
   const isRunning = async (): Promise<boolean> => await readHolderUptimeMs(etcdDir) !== undefined
+  const mayRunElsewhere = stored !== undefined && !hasStableIdentity
   // An unreadable certificate is no evidence, and is replaced before the start.
-  const urls = stored === undefined ? [] : await listOtherPlaces(member, stored, timeout).catch(() => [])
+  const urls = mayRunElsewhere ? await listOtherPlaces(member, stored, timeout).catch(() => []) : []
   const wasRunning = urls.length > 0 && await isRunning()
   const responders = await fetchRunningMembers(urls, member.etcd ?? {}).catch(() => [])
   const isRunningHere = wasRunning || (responders.length > 0 && await isRunning())
@@ -46,8 +48,7 @@ export async function assessStart (
 async function listOtherPlaces (
   { etcd: tls, peerUrl }: AdmittedMember, stored: LocalMember, timeout: Promise<void>
 ): Promise<string[]> {
-  // A StatefulSet runs at most one pod under each name.
-  if (tls?.cert === undefined || isLoopback(urlHost(peerUrl)) || findPod() !== undefined) return []
+  if (tls?.cert === undefined || isLoopback(urlHost(peerUrl))) return []
   const ownUrls = selectHostUrls(stored.clientUrls, stored.peerUrls)
   const formerUrls = await listAtCertifiedAddresses(ownUrls, tls.cert)
   const lists = await withPeerClient(tls, async client => {

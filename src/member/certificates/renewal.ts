@@ -1,6 +1,6 @@
 /**
- * The certificates phase. Unless the user provides certificates, the joiner generates a key on this host. It signs the
- * certificate locally if it has the etcd CA key, and otherwise sends a signing request to the server.
+ * Issues and renews a member's certificates, unless the operator provides them. The key is generated on this host. A
+ * member that has the etcd CA key signs the certificate itself, and any other sends a signing request to a server.
  */
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -19,8 +19,9 @@ import type { KeyPairPaths } from '../../pki/files.ts'
 import { ensureLeaf, findReusableKey, localNames, localPeerNames } from '../../pki/leaf.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { JoinError } from '../errors.ts'
-import type { JoinContext } from '../join/context.ts'
-import { rejoinHint } from '../remediation.ts'
+import type { JoinEventListener } from '../events.ts'
+import type { Platform } from '../platform.ts'
+import { replaceHint } from '../remedies.ts'
 import { findCertificates, memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import { readClusterCache } from '../state/cluster-cache.ts'
 import { memberCredentials } from '../state/member-file.ts'
@@ -32,7 +33,12 @@ import type { AddressDecision } from './rules.ts'
 const MAX_SIGN_ATTEMPTS = 5
 const SIGN_RETRY_DELAY_MS = 1_000
 
-type CertificateContext = Pick<JoinContext, 'dataDir' | 'certDir' | 'runner' | 'onEvent'>
+interface CertificateContext {
+  readonly platform: Platform
+  /** A directory with certificates that the operator provides. */
+  readonly certDir?: string | undefined
+  readonly onEvent: JoinEventListener
+}
 
 type Trigger = 'startup' | 'first-sync' | 'periodic'
 
@@ -51,7 +57,8 @@ export interface RenewalFailure {
 export async function ensureCertificates (
   context: CertificateContext, member: AdmittedMember
 ): Promise<MemberTls | undefined> {
-  const { dataDir, certDir, onEvent } = context
+  const { platform, certDir, onEvent } = context
+  const { dataDir } = platform
   if (certDir !== undefined) return findCertificates(certDir)
   const { cert: caFile } = memberCaFiles(dataDir)
   const hasCa = member.peerUrl.startsWith('https:') && await readFileIfExists(caFile) !== undefined
@@ -59,10 +66,11 @@ export async function ensureCertificates (
   if (!hasCa && member.etcd?.ca !== caFile) return undefined
 
   const code = 'CertificateRenewalFailed'
-  const failure = await renewCertificate(dataDir, member, 'startup')
+  const failure = await renewCertificate(platform, member, 'startup')
   const [peer, server] = [memberLeafFiles(dataDir), memberLeafFiles(dataDir, 'client')]
   if (failure !== undefined) {
-    const message = failure.isUsable ? failure.message : [failure.message, ...listRemedies(context, member)].join('. ')
+    const remedies = failure.isUsable ? [] : listRemedies(platform, member)
+    const message = [failure.message, ...remedies].join('. ')
     const files = [caFile, peer.cert, peer.key, server.cert, server.key]
     const canStart = member.phase !== 'admitted' && files.every(existsSync)
     if (!failure.isUsable && !canStart) throw new JoinError(code, message)
@@ -78,15 +86,16 @@ export async function ensureCertificates (
  * @returns undefined if the certificates are up to date
  */
 export async function renewCertificate (
-  dataDir: string, member: AdmittedMember, trigger: Trigger
+  platform: Platform, member: AdmittedMember, trigger: Trigger
 ): Promise<RenewalFailure | undefined> {
-  const { names, decision } = await choosePeerNames(dataDir, member, trigger)
+  const { dataDir } = platform
+  const { names, decision } = await choosePeerNames(platform, member, trigger)
   const isUrgent = decision.kind === 'add' && decision.isUrgent
   // If the peer certificate cannot be renewed, a second attempt would only wait for the same server.
   const failure = await renewLeaf(dataDir, member, trigger, { port: 'peer', names, isUrgent }) ??
     await renewLeaf(dataDir, member, trigger, { port: 'client', names: localNames([]), isUrgent: false })
   if (decision.kind !== 'unrecognized') return failure
-  const { message, remediation } = describeUnrecognized(dataDir, member)
+  const { message, remediation } = describeUnrecognized(platform, member)
   const refusal = `refusing to add this host's address to the peer certificate. ${message}. ${remediation}`
   if (failure === undefined) return { message: refusal, isUsable: true }
   return { ...failure, message: `${failure.message}\n${refusal}` }
@@ -97,13 +106,13 @@ export async function renewCertificate (
  * all of this host's addresses, unless the host may be a copy. A renewal then keeps the certificate's names.
  */
 async function choosePeerNames (
-  dataDir: string, member: AdmittedMember, trigger: Trigger
+  platform: Platform, member: AdmittedMember, trigger: Trigger
 ): Promise<{ readonly names: readonly string[], readonly decision: AddressDecision }> {
   const local = localPeerNames([])
-  const kept = [...local.filter(isLoopback), ...await readCertifiedNames(memberLeafFiles(dataDir).cert)]
+  const kept = [...local.filter(isLoopback), ...await readCertifiedNames(memberLeafFiles(platform.dataDir).cert)]
   const hasNewName = local.some(name => !kept.includes(name))
   const shouldProbe = hasNewName && trigger !== 'startup'
-  const decision = shouldProbe ? await assessAddresses(dataDir, member) : assessAddressesLocally(member)
+  const decision = shouldProbe ? await assessAddresses(platform, member) : assessAddressesLocally(platform, member)
   // Without a new name, a renewal can only drop addresses that this host no longer has.
   return { names: decision.kind === 'add' || !hasNewName ? local : kept, decision }
 }
@@ -246,12 +255,12 @@ async function submitCsr (credentials: JoinToken, csr: CertificateRequestBody): 
   }
 }
 
-function listRemedies ({ dataDir, runner }: CertificateContext, member: AdmittedMember): string[] {
+function listRemedies ({ dataDir, remedies }: Platform, member: AdmittedMember): string[] {
   // A newly admitted member needs no remedy: its membership is rolled back, and the next run requests a new one.
   if (member.phase === 'admitted') return []
   return [
     memberCredentials(member) === undefined
-      ? rejoinHint(member.memberId, runner.rejoinCommand)
+      ? replaceHint(member.memberId, remedies)
       : 'Start a server. If all servers have moved, start this member with a new token',
     'Alternatively, copy the etcd CA key (pki/ca.key in the directory of a member that has it) to ' +
     `${memberCaFiles(dataDir).key}, start this member, and delete the copy`

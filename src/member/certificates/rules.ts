@@ -22,8 +22,8 @@ export interface AddressFacts {
   readonly isKnownCopy: boolean
   /** The server has just admitted this host, and etcd has yet to start. */
   readonly isNewMember: boolean
-  /** A StatefulSet runs at most one pod under each name. */
-  readonly isPod: boolean
+  /** The platform runs at most one process under the member's name, as a StatefulSet does. */
+  readonly hasStableIdentity: boolean
   /** The peer URL has an IP address, and this host has that address. */
   readonly hasPeerAddress: boolean
   /** The etcd on this host has quorum. If its connections are rejected, the peers reach it at its peer URL. */
@@ -41,11 +41,11 @@ export type AddressDecision =
 
 /** Decides whether to add this host's addresses. No outcome keeps etcd from starting, or a certificate from renewal. */
 export function decideAddresses (facts: AddressFacts): AddressDecision {
-  const { isKnownCopy, isNewMember, isPod, hasPeerAddress, hasQuorum, peers } = facts
+  const { isKnownCopy, isNewMember, hasStableIdentity, hasPeerAddress, hasQuorum, peers } = facts
   if (isKnownCopy) return { kind: 'unrecognized' }
   const isAccepted = peers.includes('accepted') || peers.includes('accepted-other-address')
   const isRejected = peers.includes('rejected') || peers.includes('accepted-other-address')
-  const isMemberHost = isNewMember || isPod || hasPeerAddress || hasQuorum || isAccepted
+  const isMemberHost = isNewMember || hasStableIdentity || hasPeerAddress || hasQuorum || isAccepted
   if (isMemberHost) return { kind: 'add', isUrgent: isRejected }
   return isRejected ? { kind: 'unrecognized' } : { kind: 'wait' }
 }

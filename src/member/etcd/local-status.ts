@@ -7,8 +7,9 @@ import type { EtcdHttpClient, PeerMembers } from '../../etcd/probe/http-client.t
 import { parseMetrics } from '../../etcd/probe/metrics.ts'
 import type { Result } from '../../lib/result.ts'
 import { JoinError } from '../errors.ts'
-import { rejoinHint } from '../remediation.ts'
-import type { RejoinCommand } from '../remediation.ts'
+import type { Platform } from '../platform.ts'
+import { replaceHint } from '../remedies.ts'
+import type { Remedies } from '../remedies.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { ignoreUnreadableData } from '../storage/data-file.ts'
@@ -27,10 +28,10 @@ export interface LocalStatus {
 }
 
 /**
- * Checks once that the member in `dataDir` is running as a voter and has a leader.
+ * Checks once that the local member is running as a voter and has a leader.
  * @throws JoinError if etcd is not in the cluster that admitted the member
  */
-export async function checkVoter (dataDir: string, extraFlags: ExtraFlags): Promise<Result> {
+export async function checkVoter ({ dataDir, remedies }: Platform, extraFlags: ExtraFlags): Promise<Result> {
   const member = await readMemberFile(dataDir)
   if (!isAdmitted(member) || member.etcd === undefined) {
     return { ok: false, message: `no member has started from ${dataDir}` }
@@ -41,7 +42,7 @@ export async function checkVoter (dataDir: string, extraFlags: ExtraFlags): Prom
     if (status === undefined) return { ok: false, message: `etcd is not responding at ${member.peerUrl}` }
     if (!status.isVoter) return { ok: false, message: await describeLearner(client, member, config) }
     if (await hasLeader(client, config)) return { ok: true }
-    return { ok: false, message: await describeNoLeader(client, member, status, 'install member') }
+    return { ok: false, message: await describeNoLeader(client, member, status, remedies) }
   })
 }
 
@@ -115,7 +116,7 @@ export function describeAlarm (alarm: Alarm): string {
 
 /** Explains why a voter has no leader. */
 export async function describeNoLeader (
-  client: EtcdHttpClient, member: AdmittedMember, { otherVoters }: LocalStatus, command: RejoinCommand
+  client: EtcdHttpClient, member: AdmittedMember, { otherVoters }: LocalStatus, remedies: Remedies
 ): Promise<string> {
   const { memberId, clusterId } = member
   const urls = otherVoters.flat()
@@ -125,5 +126,5 @@ export async function describeNoLeader (
     `check the other voters: ${urls.join(', ')}`
   if (foreignId === undefined) return message
   return `${message}. At least one now belongs to cluster ${foreignId}, possibly after a restore. ` +
-    rejoinHint(memberId, command)
+    replaceHint(memberId, remedies)
 }

@@ -1,12 +1,10 @@
 /** Gathers what a member and its peers know about its cluster, and applies {@link decideFence}. */
 import type { FenceNotice, FenceReport } from '../../api/schemas.ts'
 import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
-import { quoteShellArg } from '../../lib/sanitize.ts'
 import { readFileIfExists } from '../../pki/files.ts'
 import { JoinError } from '../errors.ts'
-import { findPod, formatKubectl } from '../kubernetes/pod.ts'
-import { rejoinHint } from '../remediation.ts'
-import type { RejoinCommand } from '../remediation.ts'
+import type { Platform } from '../platform.ts'
+import { rejoinHint } from '../remedies.ts'
 import { memberCaFiles } from '../state/certificates.ts'
 import { readClusterCache, readKnownServers } from '../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
@@ -171,26 +169,18 @@ export interface FenceExplanation {
 
 /** Explains a fence. The remedy that keeps the member's data comes first. */
 export async function explainFence (
-  dataDir: string, member: AdmittedMember, notice: FenceNotice, command: RejoinCommand
+  { dataDir, remedies }: Platform, member: AdmittedMember, notice: FenceNotice
 ): Promise<FenceExplanation> {
   const comparison = compareData(notice, await readServedAtMs(dataDir, member))
   const message = `${member.node} is fenced: ${describeNotice(notice)}. ${comparison}`
-  const keep = `Its data is intact. To keep cluster ${notice.clusterId}, run`
-  const pod = findPod()
-  if (pod !== undefined) {
-    const unfence = formatKubectl(pod, `exec ${pod.name} -- lockkeeper member unfence`)
-    const rejoin = `Otherwise this pod joins ${notice.supersededBy} by itself, as soon as that cluster has quorum`
-    return { message, remediation: `${keep} ${unfence}. ${rejoin}` }
-  }
-  const option = command === 'install member' ? '' : ` --data-dir ${quoteShellArg(dataDir)}`
-  const rejoin = rejoinHint(member.memberId, command)
-  return { message, remediation: `${keep} \`lockkeeper member unfence${option}\`. ${rejoin}` }
+  const keep = `Its data is intact. To keep cluster ${notice.clusterId}, ${remedies.unfence}`
+  return { message, remediation: `${keep}. ${rejoinHint(member.memberId, remedies)}` }
 }
 
 /** Returns the error with which a fenced member refuses to run. */
 export async function fencedError (
-  dataDir: string, member: AdmittedMember, notice: FenceNotice, command: RejoinCommand
+  platform: Platform, member: AdmittedMember, notice: FenceNotice
 ): Promise<JoinError> {
-  const { message, remediation } = await explainFence(dataDir, member, notice, command)
+  const { message, remediation } = await explainFence(platform, member, notice)
   return new JoinError('ClusterSuperseded', `${message}. ${remediation}`)
 }

@@ -2,6 +2,8 @@
 import type { FenceNotice } from '../../api/schemas.ts'
 import { RefusedError } from '../../lib/errors.ts'
 import { urlHost } from '../../lib/net.ts'
+import type { Platform } from '../platform.ts'
+import type { Remedies } from '../remedies.ts'
 import { readKnownServers } from '../state/cluster-cache.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import { fetchFenceReport } from './client.ts'
@@ -14,7 +16,9 @@ import { issueTimeMs, timeAfter } from './rules.ts'
  * @returns false if the member was not fenced, and no notice would have stopped it
  * @throws RefusedError if a cluster that superseded it is serving, unless `isForced`
  */
-export async function unfenceHost (dataDir: string, member: AdmittedMember, isForced: boolean): Promise<boolean> {
+export async function unfenceHost (
+  { dataDir, remedies }: Pick<Platform, 'dataDir' | 'remedies'>, member: AdmittedMember, isForced: boolean
+): Promise<boolean> {
   const fence = await readFence(dataDir, member)
   // The peers may hold other notices than this member, if several restores have superseded their cluster.
   const evidence = await pollPeers(dataDir, member)
@@ -22,20 +26,22 @@ export async function unfenceHost (dataDir: string, member: AdmittedMember, isFo
   const notices = evidence.notices.filter(notice => issueTimeMs(notice) > servedAtMs)
   if (fence !== undefined) notices.push(fence.notice)
   if (notices.length === 0) return false
-  if (!isForced) await checkSuccessorsDown(notices, await readKnownServers(dataDir, member))
+  if (!isForced) await checkSuccessorsDown(notices, await readKnownServers(dataDir, member), remedies)
   await recordService(dataDir, member, timeAfter(notices, Date.now()))
   await liftFence(dataDir)
   return true
 }
 
 /** An unverified report is enough here, because a refusal changes nothing. */
-async function checkSuccessorsDown (notices: readonly FenceNotice[], servers: readonly string[]): Promise<void> {
+async function checkSuccessorsDown (
+  notices: readonly FenceNotice[], servers: readonly string[], remedies: Remedies
+): Promise<void> {
   const urls = listApiUrls({ peerUrls: notices.map(({ peerUrl }) => peerUrl), servers })
   const servingIds = (await Promise.all(urls.map(fetchFenceReport))).map(({ servingClusterId }) => servingClusterId)
   const notice = notices.find(({ supersededBy }) => servingIds.includes(supersededBy))
   if (notice === undefined) return
   throw new RefusedError(`refusing to unfence: cluster ${notice.supersededBy} is serving, and has the writes since ` +
-    `${notice.issuedAt}. To avoid a split brain, first stop and disable its members and servers, such as those on ` +
-    `${urlHost(notice.peerUrl)} (systemd: \`systemctl disable --now etcd lockkeeper\`). To run both, use --force`,
+    `${notice.issuedAt}. To avoid a split brain, first stop its nodes, such as those on ` +
+    `${urlHost(notice.peerUrl)}: ${remedies.stopNodes}. To run both, use --force`,
   { code: 'ClusterHasQuorum' })
 }

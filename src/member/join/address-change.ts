@@ -12,8 +12,8 @@ import type { ExtraFlags } from '../etcd/config.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../etcd/peers.ts'
 import { toPeerAddress } from '../etcd/urls.ts'
 import type { PeerAddress } from '../etcd/urls.ts'
-import { rejoinHint } from '../remediation.ts'
-import type { RejoinCommand } from '../remediation.ts'
+import { replaceHint } from '../remedies.ts'
+import type { Remedies } from '../remedies.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import type { LocalMember } from '../storage/local-member.ts'
 import type { JoinContext } from './context.ts'
@@ -45,9 +45,9 @@ function listListenUrls (flags: EtcdFlags): string[] {
 }
 
 /** Explains that the member is waiting for its address, and how to move it instead. */
-export function describeMissingAddress (address: string, command: RejoinCommand): string {
+export function describeMissingAddress (address: string, remedies: Remedies): string {
   return `this host does not have the member's address ${address}. etcd starts as soon as the address is back. ` +
-    `If it has changed permanently, move the member with \`lockkeeper ${command} --peer-url URL\``
+    `If it has changed permanently, move the member: ${remedies.move}`
 }
 
 /** Explains why a member cannot move to a peer URL. Returns undefined if it can. */
@@ -84,7 +84,7 @@ export async function reconcileAddress (
   if (await isRunningAtOldAddress(stored, member.etcd ?? {})) {
     throw new MemberUsageError('DataCloned', `cannot move ${stored.name}: it is already running at ` +
       `${stored.peerUrls.join(', ')}, and the data on this host is a copy. ` +
-      rejoinHint(stored.id, context.runner.rejoinCommand))
+      replaceHint(stored.id, context.platform.remedies))
   }
   context.onEvent({ kind: 'peer-url-changed', node: member.node, from: registeredUrl, to: peerUrl })
   return { ...withPeerUrl(member, peerUrl), previousPeerUrl: registeredUrl }

@@ -1,12 +1,15 @@
 /** The options of a join, and the values that its phases share. */
 import type { JoinToken } from '../../tokens/join-token.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
+import type { Platform } from '../platform.ts'
 import type { MemberDirOptions } from '../state/directory.ts'
 import type { AdmittedMember } from '../state/member-file.ts'
 import type { Runner } from './runners/runner.ts'
 import type { RunnerOptions } from './runners/select.ts'
 
 export interface JoinOptions extends MemberDirOptions, RunnerOptions {
+  /** Returns the platform, once the member directory is known. */
+  readonly platformFor: (dataDir: string) => Platform
   /** Provides the join token. It may reject if there is none: restarting a member does not require a token. */
   readonly token: () => Promise<JoinToken>
   /** Defaults to an address of this host that the server can reach. */
@@ -35,6 +38,7 @@ export interface JoinContext extends Pick<
   /** The member name to use if neither `name` nor the state file provides one. */
   readonly defaultName: string
   readonly extraFlags: ExtraFlags
+  readonly platform: Platform
   readonly runner: Runner
 }
 

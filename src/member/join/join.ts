@@ -8,7 +8,7 @@ import { ensureCertificates } from '../certificates/renewal.ts'
 import { MemberUsageError } from '../errors.ts'
 import { findUnsafeVariable, parseExtraFlags } from '../etcd/config.ts'
 import { stopOrphan } from '../etcd/spawn.ts'
-import { rejoinRemediation } from '../remediation.ts'
+import { corruptDataHint } from '../remedies.ts'
 import { etcdPidPath, findEtcdDataDir, lockMemberDir, moveEtcdDataAside } from '../state/directory.ts'
 import { readMemberFile, readMoveAsideId, removeMemberFile } from '../state/member-file.ts'
 import { EtcdDataError, withRemediation } from '../storage/data-file.ts'
@@ -38,8 +38,9 @@ export async function joinCluster (options: JoinOptions): Promise<void> {
   const extraFlags = parseExtraFlags(etcdFlags)
   if (options.etcdEnvFile !== undefined) checkServiceEnvironment()
   const { dataDir, node, release } = await lockMemberDir(options)
+  const platform = options.platformFor(dataDir)
   const runner = selectRunner(options, dataDir)
-  const context: JoinContext = { ...options, dataDir, defaultName: node, extraFlags, runner }
+  const context: JoinContext = { ...options, dataDir, defaultName: node, extraFlags, platform, runner }
   try {
     if (checkOnly) await runPreflightOnce(context, await inspectEmptyMemberDir(context))
     else await runMember(context, timeoutMs)
@@ -85,7 +86,7 @@ async function obtainMembership (context: JoinContext, local: LocalState, deadli
 
 /** Repeats the phases until no retry is needed, and cleans up after an incomplete join. */
 async function runMember (context: JoinContext, timeoutMs: number): Promise<void> {
-  const { dataDir, runner } = context
+  const { dataDir, platform, runner } = context
   try {
     await runner.reserveDirectory()
     await stopOrphan(etcdPidPath(dataDir), findEtcdDataDir(dataDir))
@@ -94,7 +95,7 @@ async function runMember (context: JoinContext, timeoutMs: number): Promise<void
     while (await runPhases(context, budget) === 'retry') continue
   } catch (error) {
     if (error instanceof EtcdDataError) {
-      throw withRemediation(error, rejoinRemediation(await readMoveAsideId(dataDir), runner.rejoinCommand))
+      throw withRemediation(error, corruptDataHint(await readMoveAsideId(dataDir), platform.remedies))
     }
     if (error instanceof RefusedError) await discardIntent(dataDir)
     // Removing the state file also removes the reservation. A failure to restore it must not mask the original error.

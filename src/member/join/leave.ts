@@ -9,6 +9,7 @@ import { isLoopback, urlHost } from '../../lib/net.ts'
 import { describeUnrecognized, isUnrecognized } from '../certificates/addresses.ts'
 import { MemberUsageError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
+import type { Platform } from '../platform.ts'
 import { isAdmitted, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { MemberFile } from '../state/member-file.ts'
 import { findRemovalEvidence } from './removal.ts'
@@ -24,11 +25,12 @@ export type LeaveResult =
   | Refusal
 
 /**
- * Removes the member in `dataDir`, provided that the remaining voters keep quorum. Its etcd and its joiner then exit.
+ * Removes the local member, provided that the remaining voters keep quorum. Its etcd and its joiner then exit.
  * The local etcd must be running, because the other members may serve clients only on loopback.
  * @throws MemberUsageError if this host may be a copy, and the request would remove the original
  */
-export async function leaveCluster (dataDir: string, timeoutMs: number): Promise<LeaveResult> {
+export async function leaveCluster (platform: Platform, timeoutMs: number): Promise<LeaveResult> {
+  const { dataDir } = platform
   const member = await readMemberFile(dataDir)
   if (member?.phase === 'left') return { kind: 'left', member, alreadyLeft: true }
   if (!isAdmitted(member) || member.etcd === undefined) return { kind: 'not-found' }
@@ -36,8 +38,8 @@ export async function leaveCluster (dataDir: string, timeoutMs: number): Promise
   if (memberId === undefined) return { kind: 'not-found' }
   // A copy's own etcd has no quorum, and so cannot remove anything. Any other endpoint leads to the original.
   const mayReachOriginal = !isLoopback(urlHost(member.etcd.endpoint))
-  if ((mayReachOriginal || member.original !== undefined) && await isUnrecognized(dataDir, member)) {
-    const { message, remediation } = describeUnrecognized(dataDir, member)
+  if ((mayReachOriginal || member.original !== undefined) && await isUnrecognized(platform, member)) {
+    const { message, remediation } = describeUnrecognized(platform, member)
     throw new MemberUsageError('DataCloned', `refusing to leave. ${message}. ${remediation}`)
   }
   const tls = member.etcd

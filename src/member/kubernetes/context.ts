@@ -4,6 +4,7 @@ import type { RunFlags } from '../../config/options.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { redact } from '../../lib/redact.ts'
 import type { NodeOptions } from '../node/node.ts'
+import type { Platform } from '../platform.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import type { ReleaseObjects } from './objects.ts'
 import { RECOVERY_HINT } from './pod.ts'
@@ -43,6 +44,7 @@ export interface PodDeps {
 
 export interface PodContext {
   readonly pod: Pod
+  readonly platform: Platform
   readonly flags: RunFlags
   /** The member directory. */
   readonly dataDir: string

@@ -79,7 +79,7 @@ async function runAttempt (podContext: PodContext): Promise<Outcome> {
 }
 
 async function runMember (context: PodContext, action: Exclude<NextAction, Outcome>): Promise<void> {
-  const { flags, deps, logger, report, signal } = context
+  const { platform, flags, deps, logger, report, signal } = context
   const isRestart = action.kind === 'start'
   const moveAside = isRestart ? undefined : action.moveAside
   const done = new AbortController()
@@ -98,7 +98,7 @@ async function runMember (context: PodContext, action: Exclude<NextAction, Outco
     if (event.kind === 'voter' || (event.kind === 'started' && isRestart)) upkeep ??= maintain(running)
   }
   try {
-    await deps.runNode({ flags, logger, signal, moveAside, onEvent, token })
+    await deps.runNode({ platform, flags, logger, signal, moveAside, onEvent, token })
   } finally {
     done.abort()
     await Promise.all([claimWatch, upkeep])

@@ -1,13 +1,13 @@
 /** Explains why a pod waits whose volume has data that is not its own, and what an operator can do with that data. */
 import { dirname } from 'node:path'
 import { RefusedError } from '../../lib/errors.ts'
-import { urlHost } from '../../lib/net.ts'
+import { isInDomain, urlHost } from '../../lib/net.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { describeRecency, findForeignEtcdDirs, listForeignEntries } from '../state/foreign-data.ts'
 import { isMemberDirReserved } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
-import { formatKubectl, formatReplacePod, isInRelease } from './pod.ts'
+import { formatKubectl, formatReplacePod } from './pod.ts'
 import type { Pod } from './pod.ts'
 import { findOtherOwner, podMemberDir } from './volume.ts'
 
@@ -26,7 +26,7 @@ export async function explainMisplacedMember (pod: Pod, dataDir: string): Promis
   const etcdDir = findEtcdDataDir(dataDir)
   if (!hasWal(etcdDir)) return { message, remediation: `It has no etcd data. Run ${formatReplacePod(pod)}` }
   const choice = await describeChoice(etcdDir)
-  if (isInRelease(pod.peerDomain, owner.peerUrl)) {
+  if (isInDomain(pod.peerDomain, owner.peerUrl)) {
     const remediation = 'Bind each volume to its own pod again, which loses nothing. Or make a new cluster of this ' +
       `data with ${formatRestore(pod, '')}. ${choice}. If the cluster has quorum without it, ` +
       `${formatReplacePod(pod)} replaces this member, and deletes its data`

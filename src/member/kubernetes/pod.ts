@@ -1,6 +1,6 @@
 /** The identity of a pod of the Helm chart. It is in the environment, which commands under `kubectl exec` share. */
 import { hostname } from 'node:os'
-import { formatUrl, urlHost } from '../../lib/net.ts'
+import { formatUrl } from '../../lib/net.ts'
 
 export const RECOVERY_HINT = 'If you have lowered `replicas`, raise it again. ' +
   'If most volumes are lost, see "Recover from lost quorum" in docs/kubernetes.md'
@@ -58,11 +58,6 @@ export function isSurplus ({ statefulSet }: Pod, name: string, replicas: number)
 /** Returns the URL of a port of this pod, or of the named one. It follows the pod to a new IP address. */
 export function podUrl (pod: Pod, port: number, name = pod.name): string {
   return formatUrl('https', `${name}.${pod.peerDomain}`, port)
-}
-
-/** Reports whether a URL leads to a pod of the release with this headless Service. */
-export function isInRelease (peerDomain: string, url: string): boolean {
-  return urlHost(url).endsWith(`.${peerDomain.toLowerCase()}`)
 }
 
 /** Returns the names under which clients reach the client Service. */

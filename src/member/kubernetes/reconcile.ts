@@ -130,10 +130,10 @@ async function removeSurplusMember ({ pod, objects, logger }: PodContext, etcd: 
  * Removes this pod's member if the StatefulSet was scaled below it. Kubernetes stops all such pods at once, which would
  * otherwise cost the quorum that their removal needs.
  */
-export async function leaveIfSurplus ({ pod, dataDir, objects, logger }: PodContext): Promise<void> {
+export async function leaveIfSurplus ({ pod, platform, dataDir, objects, logger }: PodContext): Promise<void> {
   if (!isSurplus(pod, pod.name, (await objects.countPods()).replicas)) return
   if (await findOtherOwner(pod, dataDir) !== undefined) return
-  const result = await leaveCluster(dataDir, REMOVAL_TIMEOUT_MS)
+  const result = await leaveCluster(platform, REMOVAL_TIMEOUT_MS)
   if ('detail' in result) throw new LockkeeperError(result.detail)
   logger.info({ event: 'scaled-down', node: pod.name }, 'left the cluster')
 }

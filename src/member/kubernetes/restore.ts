@@ -23,6 +23,7 @@ import { chooseCluster } from './notices.ts'
 import { ReleaseObjects } from './objects.ts'
 import type { SecretName } from './objects.ts'
 import { listClientFlags } from './passwords.ts'
+import { podPlatform } from './platform.ts'
 import { HOLD_LOCK, listPodNames, POD_LOCK, podUrl } from './pod.ts'
 import type { Pod } from './pod.ts'
 import { findSupersedingNotice, listNotices } from './rules.ts'
@@ -37,6 +38,7 @@ const RESTATE_POLL_MS = 500
 export function openPodHost (pod: Pod): RestoreHost {
   const volumeDir = podVolumeDir()
   const dataDir = podMemberDir()
+  const platform = podPlatform(dataDir, pod)
   const claim = openClaim(pod, new ReleaseObjects(pod))
   const etcdFlags = listClientFlags(pod)
   let releaseHold: (() => void) | undefined
@@ -76,7 +78,7 @@ export function openPodHost (pod: Pod): RestoreHost {
         await removeVolumeId(dataDir)
         await markClaimed(dataDir)
         releaseHold?.()
-        await waitUntil(async () => (await checkVoter(dataDir, parseExtraFlags(etcdFlags))).ok, signal)
+        await waitUntil(async () => (await checkVoter(platform, parseExtraFlags(etcdFlags))).ok, signal)
       })],
       summarize: async () => `${pod.name} serves cluster ${record.clusterId}.`
     })

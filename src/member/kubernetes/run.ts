@@ -10,6 +10,7 @@ import { runPodLoop } from './loop.ts'
 import { ReleaseObjects } from './objects.ts'
 import { requestOffer } from './offer.ts'
 import { listClientFlags } from './passwords.ts'
+import { podPlatform } from './platform.ts'
 import { podUrl } from './pod.ts'
 import { hasQuorum, reconcile } from './reconcile.ts'
 
@@ -29,5 +30,6 @@ export async function runPod (options: Pick<PodContext, 'pod' | 'flags' | 'logge
   }
   const objects = new ReleaseObjects(pod)
   const report = createReporter(objects, logger, deps.clock)
-  await runPodLoop({ ...options, flags, objects, deps, report, dataDir: serverMemberDir(flags.dataDir) })
+  const dataDir = serverMemberDir(flags.dataDir)
+  await runPodLoop({ ...options, platform: podPlatform(dataDir, pod), flags, objects, deps, report, dataDir })
 }

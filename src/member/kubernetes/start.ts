@@ -3,7 +3,6 @@ import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { canBootstrapIn } from '../bootstrap/bootstrap.ts'
 import { explainFence, selectAuthentic } from '../fencing/fence.ts'
 import { readFence } from '../fencing/files.ts'
-import { joinCommandFor } from '../remediation.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { Claim } from './claim.ts'
 import type { PodContext } from './context.ts'
@@ -159,11 +158,11 @@ function formatExplanation (explanation: Explanation | undefined): string {
   return `${explanation.message}. ${explanation.remediation}`
 }
 
-async function describeFencedPod ({ dataDir }: PodContext, offerFailure: unknown): Promise<string> {
+async function describeFencedPod ({ platform, dataDir }: PodContext, offerFailure: unknown): Promise<string> {
   const member = await readMemberFile(dataDir)
   const fence = await readFence(dataDir, member)
   if (!isAdmitted(member) || fence === undefined) return 'the fence has just been lifted'
-  const { message, remediation } = await explainFence(dataDir, member, fence.notice, joinCommandFor(dataDir))
+  const { message, remediation } = await explainFence(platform, member, fence.notice)
   const cause = offerFailure === undefined ? '' : `. It cannot yet: ${errorMessage(offerFailure)}`
   return `${message}. ${remediation}${cause}`
 }

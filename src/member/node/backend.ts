@@ -14,6 +14,7 @@ import { omitUnsafeUrl } from '../../tokens/servers.ts'
 import { registerBackupMetrics } from '../backup/metrics.ts'
 import { readBackupStatus } from '../backup/schedule.ts'
 import { createFencingPlugin } from '../fencing/plugin.ts'
+import type { Platform } from '../platform.ts'
 import { findMemberCas } from '../state/certificates.ts'
 import { readClusterCache, readSavedSettings } from '../state/cluster-cache.ts'
 import { requestSync } from '../sync/sync.ts'
@@ -23,9 +24,11 @@ import { openLocalMember } from './local-member.ts'
  * Returns the backend for the member on this host. See {@link openLocalMember} for how it is found.
  * @throws LockkeeperError with the code `CaKeysMissing` if a standalone member does not have the CA keys
  */
-export async function openMemberBackend (lifecycle: Lifecycle): Promise<Backend> {
+export async function openMemberBackend (
+  lifecycle: Lifecycle, platformFor: (dataDir: string) => Platform
+): Promise<Backend> {
   const { flags, logger, shutdownSignal } = lifecycle
-  const { dataDir, member, changed } = await openLocalMember(lifecycle)
+  const { dataDir, member, changed } = await openLocalMember(lifecycle, platformFor)
   const { etcd: { endpoint, ...files }, standalone: isStandalone = false, peerUrl, clientUrl } = member
   const cas = isStandalone || flags.pkiDir === undefined ? findMemberCas(dataDir) : undefined
   // A generated CA would split the servers into two groups, whose tokens do not work with each other.

@@ -6,8 +6,8 @@ import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { repeatEvery } from '../../lib/poll.ts'
 import type { BackendMember } from '../../server/backend.ts'
 import type { Lifecycle } from '../../server/context.ts'
-import { rejoinHint } from '../remediation.ts'
-import { findRejoinCommand } from '../state/directory.ts'
+import type { Platform } from '../platform.ts'
+import { rejoinHint } from '../remedies.ts'
 import { findHostMember, ignoreInaccessible, listMemberDirs, readTrustedMember } from '../state/discovery.ts'
 import type { HostMember } from '../state/discovery.ts'
 import { isActive, readMoveAsideId } from '../state/member-file.ts'
@@ -19,25 +19,28 @@ const CHANGE_POLL_INTERVAL_MS = 5_000
  * Returns the member to serve, which need not be running.
  * @throws LockkeeperError with the code `MemberNotFound` if this host has none
  */
-export async function openLocalMember (context: Lifecycle): Promise<HostMember & Pick<BackendMember, 'changed'>> {
+export async function openLocalMember (
+  context: Lifecycle, platformFor: (dataDir: string) => Platform
+): Promise<HostMember & Pick<BackendMember, 'changed'>> {
   const { dataDir, memberDir } = context.flags
   // Reject another user's member first. Commands run as that user, and fail if root has created the server's directory.
   const found = await findHostMember(memberDir === undefined ? listMemberDirs(dataDir) : [memberDir])
-  if (found === undefined) throw await memberNotFoundError(memberDir)
+  if (found === undefined) throw await memberNotFoundError(memberDir === undefined ? undefined : platformFor(memberDir))
   await lockServerDir(context)
   const changed = watchForChange(found, context.shutdownSignal)
   changed.catch(() => undefined) // The caller awaits it only once the server has started.
   return { ...found, changed }
 }
 
-async function memberNotFoundError (memberDir: string | undefined): Promise<LockkeeperError> {
+async function memberNotFoundError (platform: Platform | undefined): Promise<LockkeeperError> {
   const options = { code: 'MemberNotFound' }
-  if (memberDir === undefined) {
+  if (platform === undefined) {
     return new UsageError('cannot serve: this host has no member, and `serve` runs only the join API. For an ' +
       'existing etcd, specify --etcd-endpoints or --k0s. To run a member as well, use `lockkeeper run`: with a token ' +
       'to join a cluster, or after `lockkeeper init` to create one', options)
   }
-  const hint = rejoinHint(await readMoveAsideId(memberDir).catch(ignoreInaccessible), findRejoinCommand(memberDir))
+  const { dataDir: memberDir, remedies } = platform
+  const hint = rejoinHint(await readMoveAsideId(memberDir).catch(ignoreInaccessible), remedies)
   return new LockkeeperError(`cannot serve the member in ${memberDir}: it has not joined a cluster yet, or has left ` +
     `it. ${hint}. To attach to an existing etcd, specify --etcd-endpoints`, options)
 }

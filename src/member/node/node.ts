@@ -5,19 +5,22 @@ import type { NodeFlags, ServeFlags } from '../../config/options.ts'
 import { systemClock } from '../../lib/clock.ts'
 import { errorMessage } from '../../lib/errors.ts'
 import { retryUntilOk } from '../../lib/poll.ts'
+import type { Backend } from '../../server/backend.ts'
+import type { Lifecycle } from '../../server/context.ts'
 import { startServer } from '../../server/start.ts'
 import type { RunningServer } from '../../server/start.ts'
 import type { JoinEvent } from '../events.ts'
 import type { JoinOptions } from '../join/context.ts'
 import { joinCluster } from '../join/join.ts'
+import type { Platform } from '../platform.ts'
 import { findMemberCas } from '../state/certificates.ts'
-import { serverMemberDir } from '../state/discovery.ts'
 import { openMemberBackend } from './backend.ts'
 
 const SERVER_RETRY_MS = 5_000
 const SERVER_STOP_MS = 1_000
 
 export interface NodeOptions extends Pick<JoinOptions, 'token' | 'moveAside' | 'signal'> {
+  readonly platform: Platform
   readonly flags: NodeFlags
   readonly logger: FastifyBaseLogger
   /** How long the server of an existing member waits for a leader before it starts anyway. Defaults to 0. */
@@ -34,9 +37,9 @@ export interface NodeOptions extends Pick<JoinOptions, 'token' | 'moveAside' | '
  * @throws LockkeeperError in the same cases as {@link joinCluster}. A failing server never stops the member.
  */
 export async function runNode (options: NodeOptions): Promise<void> {
-  const { flags, logger, token, moveAside, signal, leaderTimeoutMs = 0, onEvent } = options
+  const { platform, flags, logger, token, moveAside, signal, leaderTimeoutMs = 0, onEvent } = options
   const { name, peerUrl, etcdFlags } = flags
-  const dataDir = serverMemberDir(flags.dataDir)
+  const { dataDir } = platform
   const [serverStop, memberStop] = [new AbortController(), new AbortController()]
   let server: Promise<RunningServer | undefined> | undefined
   let isNewMember = false
@@ -59,6 +62,7 @@ export async function runNode (options: NodeOptions): Promise<void> {
   try {
     await joinCluster({
       dataDir, name, peerUrl, etcdFlags, token, moveAside,
+      platformFor: () => platform,
       signal: memberStop.signal,
       onEtcdLine: options.onEtcdLine ?? (line => process.stderr.write(`${line}\n`)),
       onEvent (event) {
@@ -79,11 +83,12 @@ export async function runNode (options: NodeOptions): Promise<void> {
 
 /** Starts the server, and retries until it runs or `signal` aborts. */
 async function keepStartingServer (
-  flags: ServeFlags, { logger, onServerStarted }: NodeOptions, signal: AbortSignal
+  flags: ServeFlags, { platform, logger, onServerStarted }: NodeOptions, signal: AbortSignal
 ): Promise<RunningServer | undefined> {
+  const openBackend = async (lifecycle: Lifecycle): Promise<Backend> => openMemberBackend(lifecycle, () => platform)
   const { server } = await retryUntilOk(async () => {
     try {
-      const server = await startServer({ flags, logger, startupSignal: signal, openBackend: openMemberBackend })
+      const server = await startServer({ flags, logger, startupSignal: signal, openBackend })
       return { ok: true, server }
     } catch (error) {
       if (!signal.aborted) logger.error({ event: 'server-failed' }, `cannot start the server: ${errorMessage(error)}`)

@@ -6,7 +6,6 @@ import type { RestoreRecord } from '../fencing/restore-record.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { Step } from '../plan/transaction.ts'
-import type { EtcdBinaryPlan } from '../systemd/steps/etcd-binary.ts'
 import type { ReleaseFacts } from './rules.ts'
 import type { RestoreSpec } from './stage.ts'
 
@@ -55,7 +54,7 @@ export interface RestoreClaim {
 export interface RestoreTools {
   /** Put the programs in place. */
   readonly steps: readonly Step[]
-  readonly etcd: Pick<EtcdBinaryPlan, 'sourcePath' | 'path'>
+  readonly etcd: { readonly sourcePath: string, readonly path: string }
   readonly etcdutl: string
   /** Runs `stageRestore` as the member's user. */
   stage: (spec: RestoreSpec, backup: FileHandle | undefined, context: PlanContext) => Promise<void>

@@ -1,13 +1,11 @@
 /** Decides whether a restore may proceed, and whether it must yield to another cluster. These perform no I/O. */
-import { urlHost } from '../../lib/net.ts'
+import { isInDomain, urlHost } from '../../lib/net.ts'
 import { describeNotice } from '../fencing/messages.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
-import { isInRelease } from '../kubernetes/pod.ts'
-import { formatRejoin } from '../remediation.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { SurveyedCluster } from './survey.ts'
 
-export const REJOIN = formatRejoin(undefined, 'install member')
+export const REJOIN = '`lockkeeper install member --rejoin --token-file -`'
 /** The time for a superseded cluster to obey its notice. */
 const FENCE_TIMEOUT_MS = 10_000
 /** The time for a concurrent restore on another host to notice this one, and to yield. */
@@ -75,7 +73,7 @@ export type RestoreDecision =
  * @param peerDomain undefined outside Kubernetes
  */
 export function isCopyFromOtherRelease (peerUrl: string, peerDomain: string | undefined): boolean {
-  return peerDomain !== undefined && !isInRelease(peerDomain, peerUrl)
+  return peerDomain !== undefined && !isInDomain(peerDomain, peerUrl)
 }
 
 /** Decides whether a restore may proceed. It needs evidence that the old cluster has no quorum, or consent. */

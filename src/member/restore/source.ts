@@ -6,6 +6,7 @@ import type { Settings } from '../../config/settings.ts'
 import { listOrigins } from '../../etcd/probe/clusters.ts'
 import { formatDuration } from '../../lib/duration.ts'
 import { ignoreNotFound, UsageError } from '../../lib/errors.ts'
+import { isInDomain } from '../../lib/net.ts'
 import { reportPercent } from '../../lib/progress.ts'
 import { formatSize } from '../../lib/size.ts'
 import { openCaFiles } from '../../pki/ca-files.ts'
@@ -18,7 +19,6 @@ import { readFence } from '../fencing/files.ts'
 import type { ClusterAddresses } from '../fencing/records.ts'
 import { isHalfApplied, readRestoreRecord } from '../fencing/restore-record.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
-import { isInRelease } from '../kubernetes/pod.ts'
 import type { PlanContext } from '../plan/context.ts'
 import { clusterPkiPath, memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import type { GrantedCas } from '../state/certificates.ts'
@@ -201,7 +201,7 @@ export async function openForeignData (
   }
   const data = await inspectEtcdDir(etcdDir)
   const { peerUrls } = await readSnapshotCluster(databasePath(etcdDir)).catch(describeDamage)
-  const members = listOrigins(peerUrls).filter(url => peerDomain === undefined || !isInRelease(peerDomain, url))
+  const members = listOrigins(peerUrls).filter(url => peerDomain === undefined || !isInDomain(peerDomain, url))
   return {
     ...data,
     description: `the etcd data in ${etcdDir} (${await describeRecency(etcdDir) ?? 'of unknown age'})`,

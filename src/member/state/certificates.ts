@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { MemberTls } from '../../etcd/flags.ts'
+import { UsageError } from '../../lib/errors.ts'
 import { writeClusterCa } from '../../pki/ca-files.ts'
 import type { ClusterCa } from '../../pki/ca-files.ts'
 import type { EtcdPort } from '../../pki/certificates.ts'
@@ -66,4 +67,14 @@ export async function storeCas (
 export function findMemberCas (dataDir: string): MemberCas | undefined {
   const etcdCa = memberCaFiles(dataDir)
   return existsSync(etcdCa.key) ? { etcdCa, clusterPkiDir: clusterPkiPath(dataDir) } : undefined
+}
+
+/**
+ * Reads the PEM key of an etcd CA.
+ * @throws UsageError with the code `CaKeysMissing` if the file does not exist
+ */
+export async function readCaKey (file: string): Promise<string> {
+  const key = await readFileIfExists(file)
+  if (key !== undefined) return key
+  throw new UsageError(`cannot read the CA key ${file}: it does not exist`, { code: 'CaKeysMissing' })
 }

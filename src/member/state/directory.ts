@@ -1,5 +1,4 @@
 /** Selects and locks the member directory, which holds the state file, the certificates and etcd's data. */
-import { existsSync, realpathSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
@@ -7,16 +6,11 @@ import { isLocked, tryLockDirectory } from '../../lib/directory-lock.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { JoinError } from '../errors.ts'
 import type { JoinEventListener } from '../events.ts'
-import { joinCommandFor } from '../remediation.ts'
-import type { RejoinCommand } from '../remediation.ts'
 import { hasWal, moveDataAside } from '../storage/data-dir.ts'
 import { EtcdDataError } from '../storage/data-file.ts'
 import { readWalMetadata } from '../storage/wal.ts'
 import type { MemberIds } from '../storage/wal.ts'
 import { discardLastGood } from './env-file.ts'
-
-/** The member directory of deploy/systemd/etcd.service. */
-const SERVICE_DIR = '/var/lib/etcd'
 
 /** The name of the lock that `install`, `uninstall` and `restore` hold while they run. */
 export const INSTALLER_LOCK = 'installer'
@@ -63,13 +57,6 @@ export async function readDataIds (dataDir: string): Promise<MemberIds | undefin
     if (error instanceof EtcdDataError) return undefined
     throw error
   }
-}
-
-/** Returns the command with which to replace the member in a directory. The installer requires systemd. */
-export function findRejoinCommand (dataDir: string): RejoinCommand {
-  const isService = ['/run/systemd/system', SERVICE_DIR, dataDir].every(path => existsSync(path)) &&
-    realpathSync(SERVICE_DIR) === realpathSync(dataDir)
-  return isService ? 'install member' : joinCommandFor(dataDir)
 }
 
 /** Renames etcd's data, if there is any, and emits `data-moved-aside`. Also discards the data's configuration. */

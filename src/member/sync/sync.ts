@@ -23,9 +23,9 @@ import type { JoinEventListener } from '../events.ts'
 import { checkFence } from '../fencing/check.ts'
 import { fencedError } from '../fencing/fence.ts'
 import { syncFenceState } from '../fencing/state.ts'
+import type { Platform } from '../platform.ts'
 import { memberLeafFiles } from '../state/certificates.ts'
 import { readSettingsCopy, refreshClusterCache, selectSharedFlags } from '../state/cluster-cache.ts'
-import { findRejoinCommand } from '../state/directory.ts'
 import { isActive, readMemberFile, writeMemberFile } from '../state/member-file.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 
@@ -57,7 +57,8 @@ export interface SyncResult {
  * Syncs a member once, and schedules the next sync. Safe to run concurrently with the joiner and with other syncs.
  * @throws JoinError if the directory has no member, or its member has left the cluster or is fenced
  */
-export async function syncMember (dataDir: string): Promise<SyncResult> {
+export async function syncMember (platform: Platform): Promise<SyncResult> {
+  const { dataDir } = platform
   const member = await readMemberFile(dataDir)
   if (!isActive(member)) {
     await scheduleSync(dataDir, SYNC_INTERVAL_MS)
@@ -67,7 +68,7 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
   const decision = await checkFence(dataDir, member).catch(() => undefined)
   if (decision?.kind === 'stop') {
     await scheduleSync(dataDir, SYNC_INTERVAL_MS)
-    throw await fencedError(dataDir, member, decision.fence.notice, findRejoinCommand(dataDir))
+    throw await fencedError(platform, member, decision.fence.notice)
   }
   const { cert: certFile } = memberLeafFiles(dataDir)
   const readCertificate = async (): Promise<string> => readFile(certFile, 'utf8').catch(() => '')
@@ -75,7 +76,7 @@ export async function syncMember (dataDir: string): Promise<SyncResult> {
   const exchanged = await tryExchange(dataDir, member)
   const isManaged = member.etcd.cert === certFile || existsSync(certFile)
   const trigger = existsSync(join(dataDir, SCHEDULE_FILE)) ? 'periodic' : 'first-sync'
-  const renewalError = isManaged ? (await renewCertificate(dataDir, member, trigger))?.message : undefined
+  const renewalError = isManaged ? (await renewCertificate(platform, member, trigger))?.message : undefined
   const shouldRetry = exchanged.etcdError !== undefined && await readCertificate() !== previousCertificate
   const { etcdError, isReported = false } = shouldRetry ? await tryExchange(dataDir, member) : exchanged
   const certificate = isManaged ? await readEarliestValidity(dataDir) : undefined
@@ -160,11 +161,12 @@ export async function requestSync (dataDir: string): Promise<void> {
  * renewals and backups as warnings.
  */
 export async function syncPeriodically (
-  dataDir: string, onEvent: JoinEventListener, signal: AbortSignal
+  platform: Platform, onEvent: JoinEventListener, signal: AbortSignal
 ): Promise<void> {
+  const { dataDir } = platform
   const isStopped = (): boolean => signal.aborted
   while (!isStopped()) {
-    const message = await syncMember(dataDir).then(({ renewalError }) => renewalError, errorMessage)
+    const message = await syncMember(platform).then(({ renewalError }) => renewalError, errorMessage)
     if (isStopped()) return
     if (message !== undefined) onEvent({ kind: 'warning', code: 'CertificateRenewalFailed', message })
     // Not awaited, because a large backup must not delay the next renewal.

@@ -23,6 +23,7 @@ import { asMemberOwner, isActive, isAdmitted, readMemberFile, readMoveAsideId } 
 import { hasWal } from '../storage/data-dir.ts'
 import { listPendingFlags, syncMember } from '../sync/sync.ts'
 import { hasFallenBack, requireNoFallback } from './fallback.ts'
+import { systemdPlatform } from './platform.ts'
 import { listAccessChecks } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
 import type { PreflightCheck } from './preflight/checks.ts'
@@ -161,7 +162,7 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
 function verifyVoterStep ({ dataDir, extraFlags }: Host): Step {
   const check = async (): Promise<Result> => {
     await requireNoFallback()
-    return asMemberOwner(dataDir, async () => checkVoter(dataDir, extraFlags))
+    return asMemberOwner(dataDir, async () => checkVoter(systemdPlatform(dataDir), extraFlags))
   }
   return verifyStep('confirm that the member is a voter', async context => waitForService(SERVICE, check, context))
 }
@@ -199,7 +200,7 @@ async function planEtcdService (
     forceStop: willMoveAside,
     async guardStart (transaction, start) {
       // The joiner's own poll for the settings is brief, and may miss them.
-      if (pendingFlags.length > 0) await asMemberOwner(dataDir, async () => syncMember(dataDir))
+      if (pendingFlags.length > 0) await asMemberOwner(dataDir, async () => syncMember(systemdPlatform(dataDir)))
       await guardMemberStart(dataDir, transaction, start)
     }
   })

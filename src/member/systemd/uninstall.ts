@@ -14,6 +14,7 @@ import { waitUntil } from '../plan/wait.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { asMemberOwner, isMemberDirReserved, memberFilePath, readMemberFile } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
+import { systemdPlatform } from './platform.ts'
 import { loadServerEtcdOptions } from './server.ts'
 import { ensureAbsent } from './steps/files.ts'
 import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
@@ -103,7 +104,7 @@ async function findNodeToRemove (dataDir: string): Promise<string | undefined> {
 
 function leaveStep (node: string, dataDir: string, timeoutMs: number): Step {
   return applyStep(`remove ${node} from the cluster`, async ({ onRollback }) => {
-    const result = await asMemberOwner(dataDir, async () => leaveCluster(dataDir, timeoutMs))
+    const result = await asMemberOwner(dataDir, async () => leaveCluster(systemdPlatform(dataDir), timeoutMs))
     if (result.kind === 'refuse' || result.kind === 'wait') {
       const startHint = result.reason === 'EtcdUnreachable' ? 'If the member is stopped, start it first. ' : ''
       const message = `${result.detail}. ${startHint}${FORCE_HINT}`

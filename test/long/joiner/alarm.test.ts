@@ -6,6 +6,7 @@ import { formatMinorVersion } from '../../../src/etcd/version.ts'
 import { findEtcd } from '../../../src/member/etcd/binary.ts'
 import { parseExtraFlags } from '../../../src/member/etcd/config.ts'
 import { checkVoter } from '../../../src/member/etcd/local-status.ts'
+import { processPlatform } from '../../../src/member/process/platform.ts'
 import { findTestEtcd, startCluster } from '../../support/etcd.ts'
 import { createRawClient } from '../../support/raw-client.ts'
 import { asJoiner, createJoinToken, startCommand, startServer, temporaryDirectory } from '../../support/server.ts'
@@ -37,7 +38,8 @@ t.test('a learner reports the alarm that blocks its promotion, and is promoted a
 
   const message = /learner cannot be promoted.*NOSPACE.*`lockkeeper defrag`/
   t.match(await joiner.waitForEvent('waiting', { reason: 'Alarm' }), { detail: message })
-  t.match(await checkVoter(dataDir, parseExtraFlags([])), { ok: false, message }, 'so does the installer')
+  const platform = processPlatform(dataDir, 'join')
+  t.match(await checkVoter(platform, parseExtraFlags([])), { ok: false, message }, 'so does the installer')
 
   await maintenance.alarm({ ...alarm, action: 'Deactivate' })
   await joiner.waitForEvent('voter')

@@ -8,6 +8,7 @@ import { Etcd3 } from 'etcd3'
 import t from 'tap'
 import { parseExtraFlags } from '../../../src/member/etcd/config.ts'
 import { checkVoter } from '../../../src/member/etcd/local-status.ts'
+import { processPlatform } from '../../../src/member/process/platform.ts'
 import { startCluster } from '../../support/etcd.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import { freeUrl } from '../../support/free-url.ts'
@@ -53,7 +54,7 @@ t.test('reports the bytes and percentage of a snapshot while it arrives', async 
 
   await joiner.waitForEvent('receiving-snapshot')
   const [installerCheck, status] = await Promise.all([
-    checkVoter(dataDir, parseExtraFlags(etcdFlags)),
+    checkVoter(processPlatform(dataDir, 'join'), parseExtraFlags(etcdFlags)),
     readStatus(server)
   ])
   t.match(installerCheck, { ok: false, message: /receiving a snapshot: .+B of about [\d.]+ MB \(\d+%\)/ })

@@ -7,6 +7,7 @@ import {
   diagnoseAddress, diagnoseDisk, diagnoseExit, diagnoseReachability, omitExplainedExit
 } from '../../../src/doctor/host.ts'
 import type { TcpConnection } from '../../../src/lib/tcp-table.ts'
+import { SYSTEMD_REMEDIES } from '../../../src/member/systemd/platform.ts'
 import { errorFinding } from '../../../src/status/findings.ts'
 import { REPO_ROOT } from '../../support/executable.ts'
 import { voter } from '../../support/views.ts'
@@ -30,13 +31,13 @@ t.test('low disk space is a warning, and an error once etcd cannot create its ne
 })
 
 t.test('a missing address names the command that moves the member', async t => {
-  t.same(diagnoseAddress('https://127.0.0.1:2380', 'install member'), [])
-  t.match(diagnoseAddress('https://203.0.113.77:2380', 'install member'),
+  t.same(diagnoseAddress('https://127.0.0.1:2380', SYSTEMD_REMEDIES), [])
+  t.match(diagnoseAddress('https://203.0.113.77:2380', SYSTEMD_REMEDIES),
     [{ code: 'AddressMissing', remediation: '`lockkeeper install member --peer-url URL`' }])
 })
 
 t.test('etcd\'s last error is reported on one line of bounded length', async t => {
-  const { message } = diagnoseExit(`first\nsecond ${'x'.repeat(10_000)}`, 'install member')
+  const { message } = diagnoseExit(`first\nsecond ${'x'.repeat(10_000)}`, SYSTEMD_REMEDIES)
   t.match(message, 'first second')
   t.ok(message.length < 1_000)
 })
@@ -65,7 +66,7 @@ t.test('the reference lists exactly the codes of all findings', async t => {
 })
 
 t.test('a fenced or removed member is not advised to restart etcd', async t => {
-  const exit = diagnoseExit('killed', 'install member')
+  const exit = diagnoseExit('killed', SYSTEMD_REMEDIES)
   for (const code of ['MemberFenced', 'MemberRemoved'] as const) {
     t.same(omitExplainedExit([exit, errorFinding(code, '', '')]).map(finding => finding.code), [code])
   }

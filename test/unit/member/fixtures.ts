@@ -3,6 +3,8 @@ import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { FenceNotice, ServiceRecord } from '../../../src/api/schemas.ts'
 import { signNotice, signServiceRecord } from '../../../src/member/fencing/notice.ts'
+import type { Platform } from '../../../src/member/platform.ts'
+import { processPlatform } from '../../../src/member/process/platform.ts'
 import { storeCas } from '../../../src/member/state/certificates.ts'
 import { writeMemberFile } from '../../../src/member/state/member-file.ts'
 import type { AdmittedMember } from '../../../src/member/state/member-file.ts'
@@ -49,4 +51,9 @@ export function signed (clusterId: string, supersededBy: string, atMs: number, {
 /** Returns a signed "`clusterId` served at `atMs`". */
 export function served (clusterId: string, atMs: number, { key } = ca, isServing = false): ServiceRecord {
   return signServiceRecord({ clusterId, servedAt: new Date(atMs).toISOString(), isServing }, key)
+}
+
+/** Returns the platform of a member that `lockkeeper join` runs. */
+export function joinPlatform (dataDir: string): Platform {
+  return processPlatform(dataDir, 'join')
 }

@@ -16,7 +16,7 @@ import { checkEtcdConfig } from '../../etcd/check-config.ts'
 import { buildMemberConfig } from '../../etcd/config.ts'
 import { PROBE_TIMEOUT_MS, withPeerClient } from '../../etcd/peers.ts'
 import { chooseClientUrl, toPeerAddress } from '../../etcd/urls.ts'
-import { rejoinHint } from '../../remediation.ts'
+import { replaceHint } from '../../remedies.ts'
 import { readClusterCache, writeClusterCache } from '../../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
 import { readMoveAsideId } from '../../state/member-file.ts'
@@ -33,12 +33,12 @@ import { pollCluster } from './resume.ts'
  * @throws MemberUsageError if the data does not identify its member, or cannot be used safely
  */
 export async function adoptMember (context: JoinContext, binary: EtcdBinary): Promise<AdmittedMember> {
-  const { dataDir, runner } = context
+  const { dataDir, platform } = context
   const stored = await readLocalMember(findEtcdDataDir(dataDir))
   const peerUrl = stored?.peerUrls[0]
   if (stored === undefined || peerUrl === undefined) {
     throw new MemberUsageError('DataUnidentified', `cannot adopt the etcd data in ${dataDir}: it does not identify ` +
-      `its member. ${rejoinHint(await readMoveAsideId(dataDir), runner.rejoinCommand)}`)
+      `its member. ${replaceHint(await readMoveAsideId(dataDir), platform.remedies)}`)
   }
   checkIdentity(context, stored)
   const cluster = await describeCluster(context, { node: stored.name, peerAddress: peerUrl })
@@ -62,7 +62,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   context.onEvent({ kind: 'adopted', node: stored.name, memberId: stored.id, peerUrl })
   const standalone = cluster.standalone ?? (await readClusterCache(dataDir)).standalone
   const tls = { ...config.peerTls, ca: config.clientTls.ca }
-  await pollCluster(context, { ...member, standalone }, tls, stored)
+  await pollCluster(platform, { ...member, standalone }, tls, stored)
   const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(tls, stored)
   return inherit(context, member, { ...cluster, etcd }, standalone)
 }
@@ -118,8 +118,8 @@ export function checkHasPeerCertificate ({ name, peerUrls: [peerUrl] }: LocalMem
     'Set --cert-dir to the directory with its certificates, such as /etc/kubernetes/pki/etcd')
 }
 
-function checkCluster ({ dataDir, runner }: JoinContext, stored: LocalMember, expectedId: string | undefined): void {
-  const hint = rejoinHint(stored.id, runner.rejoinCommand)
+function checkCluster ({ dataDir, platform }: JoinContext, stored: LocalMember, expectedId: string | undefined): void {
+  const hint = replaceHint(stored.id, platform.remedies)
   if (expectedId !== undefined && expectedId !== stored.clusterId) {
     throw new MemberUsageError('DataForeign', `cannot adopt the etcd data in ${dataDir}: ${stored.name} belongs to ` +
       `cluster ${stored.clusterId}, but the token is for cluster ${expectedId}. ${hint}`)

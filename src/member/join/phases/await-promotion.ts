@@ -5,9 +5,10 @@ import { describeAlarm, describeNoLeader, fetchAlarm, fetchLocalStatus, hasLeade
 import type { LocalStatus } from '../../etcd/local-status.ts'
 import { readSnapshotProgress } from '../../etcd/snapshot-progress.ts'
 import type { WaitingEvent } from '../../events.ts'
+import type { Remedies } from '../../remedies.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 import type { JoinContext } from '../context.ts'
-import type { PreparedMember, Runner, RunningEtcd } from '../runners/runner.ts'
+import type { PreparedMember, RunningEtcd } from '../runners/runner.ts'
 
 const POLL_INTERVAL_MS = 100
 const REPORT_INTERVAL_MS = 1_000
@@ -22,7 +23,7 @@ const LEADER_GRACE_MS = 10_000
  * @throws JoinError if etcd is in the wrong cluster. The caller must then stop it.
  */
 export async function awaitPromotion (
-  { runner, onEvent }: JoinContext,
+  { platform, onEvent }: JoinContext,
   prepared: PreparedMember,
   etcd: RunningEtcd,
   onPromoted: () => Promise<void>
@@ -50,7 +51,7 @@ export async function awaitPromotion (
     if (progress !== undefined) onEvent(progress)
     if (isVoter && (performance.now() - startedAtMs < LEADER_GRACE_MS || reportedReason === 'NoLeader')) continue
     const waiting = isVoter
-      ? await explainVoterWait(etcd, member, status, runner)
+      ? await explainVoterWait(etcd, member, status, platform.remedies)
       : await explainLearnerWait(etcd, config)
     if (waiting === undefined || waiting.reason === reportedReason) continue
     reportedReason = waiting.reason
@@ -60,9 +61,9 @@ export async function awaitPromotion (
 }
 
 async function explainVoterWait (
-  { client }: RunningEtcd, member: AdmittedMember, status: LocalStatus, { rejoinCommand }: Runner
+  { client }: RunningEtcd, member: AdmittedMember, status: LocalStatus, remedies: Remedies
 ): Promise<WaitingEvent> {
-  return { kind: 'waiting', reason: 'NoLeader', detail: await describeNoLeader(client, member, status, rejoinCommand) }
+  return { kind: 'waiting', reason: 'NoLeader', detail: await describeNoLeader(client, member, status, remedies) }
 }
 
 async function explainLearnerWait ({ client }: RunningEtcd, config: MemberConfig): Promise<WaitingEvent | undefined> {

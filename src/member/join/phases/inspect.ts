@@ -5,7 +5,7 @@ import { selectBinary } from '../../etcd/binary.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import { isListening, toLocalPeerUrl } from '../../etcd/urls.ts'
 import { checkRestoreComplete } from '../../fencing/restore-record.ts'
-import { rejoinHint } from '../../remediation.ts'
+import { rejoinHint } from '../../remedies.ts'
 import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
 import {
   isAdmitted, readMemberFile, readMoveAsideId, removeMemberFile, withoutMembership, writeMemberFile
@@ -35,14 +35,14 @@ export type EmptyLocalState = Extract<LocalState, { kind: 'request' }>
  * @throws JoinError if a restore was interrupted
  */
 export async function inspectMemberDir (context: JoinContext): Promise<LocalState> {
-  const { dataDir, runner } = context
+  const { dataDir, platform, runner } = context
   await checkRestoreComplete(dataDir)
   const previous = await readMemberFile(dataDir)
   const etcdDataDir = findEtcdDataDir(dataDir)
   const step = decideNextStep(hasWal(etcdDataDir), previous)
   if (step.kind === 'refuse') {
     throw new MemberUsageError('MemberRemoved', `cannot start the member in ${dataDir}: ${step.message}. ` +
-      rejoinHint(await readMoveAsideId(dataDir), runner.rejoinCommand))
+      rejoinHint(await readMoveAsideId(dataDir), platform.remedies))
   }
   if (step.kind === 'adopt') await verifyData(etcdDataDir)
   if (step.kind === 'start' && await runner.shouldDiscardData(step.member)) {
@@ -84,11 +84,11 @@ export async function applyMoveAside (context: JoinContext): Promise<void> {
  * @throws MemberUsageError if the member is still running
  */
 export async function moveMemberAside (
-  context: Pick<JoinContext, 'dataDir' | 'extraFlags' | 'onEvent'>
+  context: Pick<JoinContext, 'dataDir' | 'platform' | 'extraFlags' | 'onEvent'>
 ): Promise<void> {
   const { dataDir, extraFlags } = context
   const member = await readMemberFile(dataDir)
-  const mayBeCopy = isAdmitted(member) && await isUnrecognized(dataDir, member)
+  const mayBeCopy = isAdmitted(member) && await isUnrecognized(context.platform, member)
   const isLocal = member === undefined || (isLocalPeerUrl(member, extraFlags) && !mayBeCopy)
   if (member !== undefined && isLocal && await isListening(toLocalPeerUrl(member))) {
     throw new MemberUsageError('MemberRunning',

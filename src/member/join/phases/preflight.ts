@@ -119,7 +119,7 @@ async function prepareCandidate (context: JoinContext, local: EmptyLocalState): 
     if (dataLost === undefined) throw cause
     throw new MemberUsageError('TokenMissing', `the etcd data of ${previous?.node ?? ''} is missing from ` +
       `${context.dataDir}, and rejoining requires a token: ${errorMessage(cause)}. Restore the data, or create a ` +
-      `token on another node and run \`lockkeeper ${context.runner.rejoinCommand} --token-file -\``, { cause })
+      `token on another node and ${context.platform.remedies.join()}`, { cause })
   })
   const identity = await chooseIdentity(context, previous, token)
   const { node, peerUrl } = identity

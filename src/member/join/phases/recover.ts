@@ -9,9 +9,9 @@ import type { EtcdExit } from '../../etcd/spawn.ts'
 import type { ExitCause, JoinEventListener } from '../../events.ts'
 import { fencedError } from '../../fencing/fence.ts'
 import { readFence } from '../../fencing/files.ts'
-import { rejoinHint, rejoinRemediation } from '../../remediation.ts'
-import type { RejoinCommand } from '../../remediation.ts'
-import { findEtcdDataDir, findRejoinCommand, moveEtcdDataAside } from '../../state/directory.ts'
+import type { Platform } from '../../platform.ts'
+import { corruptDataHint, rejoinHint, replaceHint } from '../../remedies.ts'
+import { findEtcdDataDir, moveEtcdDataAside } from '../../state/directory.ts'
 import { describeFallback, diffFlags, lastGoodPath, readEnvFile } from '../../state/env-file.ts'
 import {
   isAdmitted, readMemberFile, readMoveAsideId, withoutMembership, writeMemberFile
@@ -31,11 +31,7 @@ import type { PreparedMember } from '../runners/runner.ts'
 
 const ADDRESS_POLL_INTERVAL_MS = 500
 
-interface RecoveryContext {
-  readonly dataDir: string
-  readonly rejoinCommand: RejoinCommand
-  readonly onEvent: JoinEventListener
-}
+type RecoveryContext = Pick<JoinContext, 'dataDir' | 'platform' | 'onEvent'>
 
 /** The reason for an exit, as far as it can be established without etcd's log. */
 type Diagnosis =
@@ -55,12 +51,12 @@ type Diagnosis =
 export async function recoverFromExit (
   context: JoinContext, prepared: PreparedMember, exit: EtcdExit, budget: RetryBudget
 ): Promise<'done' | 'retry'> {
-  const { dataDir, signal, onEvent, runner: { rejoinCommand } } = context
+  const { dataDir, signal, onEvent } = context
   // A promotion or `lockkeeper leave` may have changed the phase while etcd was running.
   const current = await readMemberFile(dataDir)
   const member = isAdmitted(current) ? current : prepared.member
   const flags = renderFlags(prepared.config)
-  const diagnosis = await diagnoseExit({ dataDir, rejoinCommand, onEvent }, member, flags)
+  const diagnosis = await diagnoseExit(context, member, flags)
   if (diagnosis.kind === 'left') {
     onEvent({ kind: 'left', node: member.node })
     return 'done'
@@ -86,15 +82,17 @@ export async function recoverFromExit (
  * @param etcdEnvFile the file that etcd was started from
  * @throws LockkeeperError that explains the exit, if the next start is going to fail too
  */
-export async function recoverService (dataDir: string, etcdEnvFile: string, onEvent: JoinEventListener): Promise<void> {
-  const rejoinCommand = findRejoinCommand(dataDir)
+export async function recoverService (
+  platform: Platform, etcdEnvFile: string, onEvent: JoinEventListener
+): Promise<void> {
+  const { dataDir, remedies } = platform
   const [member, flags] = await Promise.all([readMemberFile(dataDir), readEnvFile(etcdEnvFile)])
   if (!isAdmitted(member) || flags === undefined) return
-  const diagnosis = await diagnoseExit({ dataDir, rejoinCommand, onEvent }, member, flags)
+  const diagnosis = await diagnoseExit({ dataDir, platform, onEvent }, member, flags)
   switch (diagnosis.kind) {
     case 'left':
       throw new MemberUsageError('MemberRemoved',
-        `${member.node} left its cluster or was removed from it. ${rejoinHint(member.memberId, rejoinCommand)}`)
+        `${member.node} left its cluster or was removed from it. ${rejoinHint(member.memberId, remedies)}`)
     case 'address-missing':
       throw new JoinError('AddressMissing', diagnosis.message)
     case 'repaired':
@@ -102,22 +100,22 @@ export async function recoverService (dataDir: string, etcdEnvFile: string, onEv
       return
     case 'unknown':
       await verifyData(findEtcdDataDir(dataDir)).catch(async (error: unknown) => {
-        throw withRemediation(error, rejoinRemediation(await readMoveAsideId(dataDir), rejoinCommand))
+        throw withRemediation(error, corruptDataHint(await readMoveAsideId(dataDir), remedies))
       })
   }
 }
 
 /** @param flags the flags that etcd ran with */
 async function diagnoseExit (context: RecoveryContext, member: AdmittedMember, flags: EtcdFlags): Promise<Diagnosis> {
-  const { dataDir, rejoinCommand } = context
+  const { dataDir, platform } = context
   const fence = await readFence(dataDir, member)
-  if (fence !== undefined) throw await fencedError(dataDir, member, fence.notice, rejoinCommand)
+  if (fence !== undefined) throw await fencedError(platform, member, fence.notice)
   if (member.phase === 'left') return { kind: 'left' }
   // If the last flags that worked need a missing address too, a fallback cannot help.
   const lastGood = await readEnvFile(lastGoodPath(dataDir)) ?? flags
   const address = await findMissingAddress(flags)
   if (address !== undefined && await findMissingAddress(lastGood) !== undefined) {
-    return { kind: 'address-missing', message: describeMissingAddress(address, rejoinCommand) }
+    return { kind: 'address-missing', message: describeMissingAddress(address, platform.remedies) }
   }
   const removal = await recordRemoval(context, member, flags)
   if (removal !== undefined) return removal
@@ -156,7 +154,7 @@ async function recoverFromLog (
   if (cause === undefined) {
     await verifyData(config.etcdDataDir)
     const hint = 'If this happens on every start, the data may be corrupt, or the member may have been removed. ' +
-      rejoinHint(member.memberId, context.runner.rejoinCommand)
+      replaceHint(member.memberId, context.platform.remedies)
     throw new EtcdExitError(exit, hasWal(config.etcdDataDir) ? hint : undefined)
   }
   const plan = planRecovery(cause, member.phase)
@@ -167,7 +165,7 @@ async function recoverFromLog (
 }
 
 async function applyRecoveryPlan (
-  context: Omit<RecoveryContext, 'rejoinCommand'>, member: AdmittedMember, { moveDataAside, phase }: RecoveryPlan
+  context: RecoveryContext, member: AdmittedMember, { moveDataAside, phase }: RecoveryPlan
 ): Promise<void> {
   // Move the data first. Otherwise a crash in between would leave data that the next run tries to adopt.
   if (moveDataAside) await moveEtcdDataAside(context)

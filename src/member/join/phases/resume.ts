@@ -15,6 +15,7 @@ import { assessFence, enforceFence, fencedError, NO_EVIDENCE, observeStopped, po
 import type { PeerEvidence } from '../../fencing/fence.ts'
 import { readFence } from '../../fencing/files.ts'
 import { syncFenceState } from '../../fencing/state.ts'
+import type { Platform } from '../../platform.ts'
 import { refreshClusterCache } from '../../state/cluster-cache.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
 import { writeMemberFile } from '../../state/member-file.ts'
@@ -49,7 +50,9 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
   let member: AdmittedMember = { ...previous, server }
   // The data outranks the state file, for example after an operator has replaced it with `etcdutl snapshot restore`.
   if (stored !== undefined && member.phase === 'joined') member = withIds(member, stored)
-  await Promise.all([checkNotCopy(dataDir, member, stored), pollCluster(context, member, member.etcd, stored)])
+  await Promise.all([
+    checkNotCopy(context.platform, member, stored), pollCluster(context.platform, member, member.etcd, stored)
+  ])
   member = { ...member, original: undefined }
   return stored === undefined ? member : reconcileAddress(context, member, stored)
 }
@@ -65,13 +68,15 @@ function withIds (member: AdmittedMember, { id: memberId, clusterId }: LocalMemb
  * not the machine from which a member was moved, because its certificate still has its address.
  * @throws MemberUsageError if the data is a copy
  */
-async function checkNotCopy (dataDir: string, member: AdmittedMember, stored: LocalMember | undefined): Promise<void> {
-  const decision = await assessStart(dataDir, member, stored, waitUntilIdleFor(POLL_IDLE_MS))
+async function checkNotCopy (
+  platform: Platform, member: AdmittedMember, stored: LocalMember | undefined
+): Promise<void> {
+  const decision = await assessStart(platform, member, stored, waitUntilIdleFor(POLL_IDLE_MS))
   if (decision.kind === 'start') return
   const copy = { ...member, original: decision.original }
   // The decision holds even if the disk is too full to store it.
-  await writeMemberFile(dataDir, copy).catch(() => undefined)
-  const { message, remediation } = describeUnrecognized(dataDir, copy)
+  await writeMemberFile(platform.dataDir, copy).catch(() => undefined)
+  const { message, remediation } = describeUnrecognized(platform, copy)
   throw new MemberUsageError('DataCloned', `refusing to start. ${message}. ${remediation}`)
 }
 
@@ -81,8 +86,9 @@ async function checkNotCopy (dataDir: string, member: AdmittedMember, stored: Lo
  * @throws JoinError if the member is fenced
  */
 export async function pollCluster (
-  { dataDir, runner }: JoinContext, member: AdmittedMember, tls: PortTls | undefined, stored: LocalMember | undefined
+  platform: Platform, member: AdmittedMember, tls: PortTls | undefined, stored: LocalMember | undefined
 ): Promise<void> {
+  const { dataDir } = platform
   const timeout = waitUntilIdleFor(POLL_IDLE_MS)
   const refreshed = refreshSettings(dataDir, member, tls ?? {}, stored?.otherClientUrls ?? []).catch(() => undefined)
   const evidence = await gatherEvidence(dataDir, member, timeout)
@@ -90,7 +96,7 @@ export async function pollCluster (
   const decision = await assessFence(dataDir, member, evidence, observeStopped())
   // The decision holds even if the disk is too full to store it.
   await enforceFence(dataDir, member, evidence, observeStopped()).catch(() => undefined)
-  if (decision.kind === 'stop') throw await fencedError(dataDir, member, decision.fence.notice, runner.rejoinCommand)
+  if (decision.kind === 'stop') throw await fencedError(platform, member, decision.fence.notice)
 }
 
 /** Gives up on silent peers at the timeout, unless there is a notice that one of them might refute. */

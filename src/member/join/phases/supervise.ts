@@ -42,7 +42,7 @@ export async function superviseEtcd (
   }
 
   const exited = new AbortController()
-  void syncPeriodically(dataDir, context.onEvent, exited.signal)
+  void syncPeriodically(context.platform, context.onEvent, exited.signal)
   signal.addEventListener('abort', onAbort, { once: true })
   if (signal.aborted) onAbort()
   try {
@@ -50,7 +50,7 @@ export async function superviseEtcd (
       // Both are best effort. Only a voter can publish its flags and its peer URL, and the periodic sync repeats that.
       const { binary, config } = prepared
       await writeEnvFile(lastGoodPath(dataDir), binary.path, renderFlags(config)).catch(() => undefined)
-      await syncMember(dataDir).catch(() => undefined)
+      await syncMember(context.platform).catch(() => undefined)
     }
     await etcd.exited
   } catch (error) {
@@ -73,7 +73,7 @@ export async function superviseEtcd (
 async function rollBackRunningMember (context: JoinContext, member: AdmittedMember): Promise<boolean> {
   return rollBackMembership(context, member, async () => {
     // An error must not prevent shutdown. It is reported as `rollback-failed`.
-    const result = await leaveCluster(context.dataDir, LEAVE_TIMEOUT_MS).catch(() => undefined)
+    const result = await leaveCluster(context.platform, LEAVE_TIMEOUT_MS).catch(() => undefined)
     return result?.kind === 'left'
   })
 }

@@ -6,7 +6,6 @@ import { describeExit, spawnEtcd } from '../../etcd/spawn.ts'
 import type { EtcdExit } from '../../etcd/spawn.ts'
 import { chooseClientUrl } from '../../etcd/urls.ts'
 import type { JoinEventListener } from '../../events.ts'
-import { joinCommandFor } from '../../remediation.ts'
 import { etcdExitPath, etcdPidPath } from '../../state/directory.ts'
 import type { Runner } from './runner.ts'
 
@@ -15,8 +14,6 @@ export function createChildProcessRunner (
   dataDir: string, onEvent: JoinEventListener, onLine: (line: string) => void = () => undefined
 ): Runner {
   return {
-    rejoinCommand: joinCommandFor(dataDir),
-
     // The directory lock is sufficient, because the joiner holds it for as long as etcd runs.
     reserveDirectory: async () => undefined,
 

@@ -3,12 +3,9 @@ import type { EtcdHttpClient } from '../../../etcd/probe/http-client.ts'
 import type { EtcdBinary } from '../../etcd/binary.ts'
 import type { MemberConfig } from '../../etcd/config.ts'
 import type { EtcdProcess } from '../../etcd/spawn.ts'
-import type { RejoinCommand } from '../../remediation.ts'
 import type { AdmittedMember } from '../../state/member-file.ts'
 
 export interface Runner {
-  /** The command that error messages recommend for rejoining. */
-  readonly rejoinCommand: RejoinCommand
   /** Ensures that this host does not bootstrap a cluster while the member is joining. Idempotent. */
   reserveDirectory: () => Promise<void>
   /** Reports whether the member's existing etcd data must be moved aside instead of being reused. */

@@ -1,7 +1,7 @@
 import type { JoinEventListener } from '../../events.ts'
 import { createChildProcessRunner } from './child-process.ts'
+import { createEnvFileRunner } from './env-file.ts'
 import type { Runner } from './runner.ts'
-import { createSystemdRunner } from './systemd.ts'
 
 export interface RunnerOptions {
   /** If set, etcd's configuration is written to this file as ETCD_* variables, and a service manager starts etcd. */
@@ -11,9 +11,9 @@ export interface RunnerOptions {
   readonly onEvent: JoinEventListener
 }
 
-/** Returns the systemd runner if an environment file is configured, and the child process runner otherwise. */
+/** Returns the runner that writes the environment file if one is configured, or else the one that spawns etcd. */
 export function selectRunner ({ etcdEnvFile, onEtcdLine, onEvent }: RunnerOptions, dataDir: string): Runner {
   return etcdEnvFile === undefined
     ? createChildProcessRunner(dataDir, onEvent, onEtcdLine)
-    : createSystemdRunner(dataDir, onEvent, etcdEnvFile)
+    : createEnvFileRunner(dataDir, onEvent, etcdEnvFile)
 }

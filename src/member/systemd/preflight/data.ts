@@ -4,7 +4,7 @@ import { hasErrorCode, UsageError } from '../../../lib/errors.ts'
 import { isLoopback, urlHost } from '../../../lib/net.ts'
 import { withOwnerOf } from '../../../lib/privileges.ts'
 import { MemberUsageError } from '../../errors.ts'
-import { rejoinHint, rejoinRemediation } from '../../remediation.ts'
+import { corruptDataHint, rejoinHint } from '../../remedies.ts'
 import { findEtcdDataDir } from '../../state/directory.ts'
 import { asMemberOwner, readMemberFile, readMoveAsideId } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
@@ -12,6 +12,7 @@ import { hasWal } from '../../storage/data-dir.ts'
 import { withRemediation } from '../../storage/data-file.ts'
 import { readDataVersion, readLocalMember, verifyData } from '../../storage/local-member.ts'
 import type { LocalMember } from '../../storage/local-member.ts'
+import { SYSTEMD_REMEDIES } from '../platform.ts'
 import { entryExists } from '../steps/files.ts'
 
 /** The subdirectories of /var/lib/etcd in which the Debian and Fedora packages store etcd's data. */
@@ -46,7 +47,7 @@ export async function inspectMemberData (dataDir: string, moveAside: string | un
     }
     if (state?.phase === 'left') {
       throw new MemberUsageError('MemberRemoved', `cannot use the data in ${dataDir}: ${state.node} left its cluster ` +
-        `or was removed from it. ${rejoinHint(moveAsideId, 'install member')}`)
+        `or was removed from it. ${rejoinHint(moveAsideId, SYSTEMD_REMEDIES)}`)
     }
     try {
       const hasOwnData = state !== undefined || hasWal(dataDir) || await entryExists(join(dataDir, 'etcd'))
@@ -62,7 +63,7 @@ export async function inspectMemberData (dataDir: string, moveAside: string | un
         const message = `${error.message}. Give that file the same owner as ${dataDir}`
         throw new UsageError(message, { code: 'FileUnreadable', cause: error })
       }
-      throw withRemediation(error, rejoinRemediation(moveAsideId, 'install member'))
+      throw withRemediation(error, corruptDataHint(moveAsideId, SYSTEMD_REMEDIES))
     }
   })
 }

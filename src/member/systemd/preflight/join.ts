@@ -15,8 +15,9 @@ import type { JoinContext, JoinOptions } from '../../join/context.ts'
 import { joinCluster } from '../../join/join.ts'
 import { checkHasPeerCertificate, checkIdentity, describeCluster } from '../../join/phases/adopt.ts'
 import type { PlanContext } from '../../plan/context.ts'
-import { rejoinHint } from '../../remediation.ts'
+import { rejoinHint } from '../../remedies.ts'
 import { memberCaFiles } from '../../state/certificates.ts'
+import { SYSTEMD_REMEDIES, systemdPlatform } from '../platform.ts'
 import type { ExistingData } from './data.ts'
 
 /** Conditions that the service waits out. Hosts that are provisioned in parallel may start before their server. */
@@ -44,7 +45,9 @@ export async function checkCanJoin (
     if (event.kind === 'warning' && !canWait) onEvent(event)
   }
   try {
-    await joinCluster({ ...options, dataDir, checkOnly: true, signal, onEvent: onJoinEvent })
+    await joinCluster({
+      ...options, dataDir, platformFor: systemdPlatform, checkOnly: true, signal, onEvent: onJoinEvent
+    })
   } catch (error) {
     signal.throwIfAborted()
     // The scratch directory may be on another disk. The service checks the real one.
@@ -77,7 +80,7 @@ export async function checkSameCluster (
   throw new MemberUsageError('DataForeign', `this host has the data of ${stored.name}, a member of cluster ` +
     `${stored.clusterId}, but the token is for ${tokenCluster}. To keep the member, omit the token. ` +
     'Otherwise remove it from that cluster first, for example with `lockkeeper uninstall member`. ' +
-    rejoinHint(moveAsideId, 'install member'))
+    rejoinHint(moveAsideId, SYSTEMD_REMEDIES))
 }
 
 /**

@@ -11,6 +11,7 @@ import { throwIfRefused } from '../../join/poll.ts'
 import type { PlanContext } from '../../plan/context.ts'
 import { asMemberOwner, isAdmitted } from '../../state/member-file.ts'
 import type { MemberFile } from '../../state/member-file.ts'
+import { systemdPlatform } from '../platform.ts'
 import { findDirInUse } from './running.ts'
 
 /** One probe can time out on a busy host, or fall into an election. */
@@ -36,7 +37,7 @@ export async function checkCanRejoin (
   // A superseded member looks healthy for as long as no notice has reached it.
   if (await asMemberOwner(dataDir, async () => isSuperseded(dataDir, member, token))) return
   for (let attempt = 0; attempt < HEALTH_CHECK_ATTEMPTS && await findDirInUse(dataDir) !== undefined; attempt++) {
-    if ((await asMemberOwner(dataDir, async () => checkVoter(dataDir, extraFlags))).ok) {
+    if ((await asMemberOwner(dataDir, async () => checkVoter(systemdPlatform(dataDir), extraFlags))).ok) {
       throw new MemberUsageError('MemberHealthy', `refusing to rejoin: ${node} is a healthy voter in cluster ` +
         `${clusterId}. If you keep another cluster instead, stop etcd on this host first. ` +
         'Otherwise, to replace it anyway, run `lockkeeper uninstall member` first')

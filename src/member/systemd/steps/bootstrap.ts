@@ -9,6 +9,7 @@ import { chooseAdvertiseHost } from '../../../server/address.ts'
 import { BootstrapRefusedError } from '../../bootstrap/bootstrap.ts'
 import type { BootstrapSpec } from '../../bootstrap/bootstrap.ts'
 import { describeIgnoredSettings } from '../../bootstrap/messages.ts'
+import type { BootstrapRemedies } from '../../bootstrap/messages.ts'
 import { prepareBootstrap } from '../../bootstrap/preflight.ts'
 import type { FirstMember } from '../../bootstrap/preflight.ts'
 import type { HostEvidence } from '../../bootstrap/rules.ts'
@@ -19,6 +20,7 @@ import { applyStep } from '../../plan/transaction.ts'
 import type { Step, Transaction } from '../../plan/transaction.ts'
 import { readClusterCache } from '../../state/cluster-cache.ts'
 import { asMemberOwner } from '../../state/member-file.ts'
+import { SYSTEMD_REMEDIES } from '../platform.ts'
 import type { ExistingData } from '../preflight/data.ts'
 import { isInstalled, SERVICES, TOKEN_FILE } from '../units.ts'
 import { pinDirectory } from './data-dir.ts'
@@ -28,7 +30,9 @@ import { restoreMemberDir, snapshotMemberDir } from './membership.ts'
 import type { ProgramPlan } from './program.ts'
 import { runAsServiceUser } from './subcommand.ts'
 
-export interface InitRequest {
+const UNINSTALL = 'run `lockkeeper uninstall member --force`'
+
+export interface InitRequest extends Pick<BootstrapRemedies, 'remediesFor'> {
   readonly settings: Settings
   /** A directory with existing CAs to use. */
   readonly pkiDir: string | undefined
@@ -60,7 +64,8 @@ async function planSteps (options: BootstrapOptions, context: PlanContext): Prom
     memberDir: dataDir,
     serverDir: SERVICES.server.dataDir,
     otherEvidence: await gatherServiceEvidence(options),
-    joinCommand: 'install member',
+    remedies: SYSTEMD_REMEDIES,
+    remediesFor: options.remediesFor,
     extraFlags,
     chooseMember: async () => chooseMember(options, context),
     signal: context.signal
@@ -83,7 +88,7 @@ async function gatherServiceEvidence ({ dataDir, existing }: BootstrapOptions): 
   const { packageDir } = existing
   const evidence: HostEvidence[] = []
   if (packageDir !== undefined) evidence.push({ kind: 'package-data', dir: join(dataDir, packageDir) })
-  if (await isInstalled('member')) evidence.push({ kind: 'service-installed' })
+  if (await isInstalled('member')) evidence.push({ kind: 'service-installed', removal: UNINSTALL })
   if (await entryExists(TOKEN_FILE)) evidence.push({ kind: 'service-token', path: TOKEN_FILE })
   return evidence
 }

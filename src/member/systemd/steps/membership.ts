@@ -20,6 +20,7 @@ import { asMemberOwner, memberCredentials, readMemberFile } from '../../state/me
 import type { MemberFile } from '../../state/member-file.ts'
 import { hasWal } from '../../storage/data-dir.ts'
 import { SCHEDULE_FILE } from '../../sync/sync.ts'
+import { systemdPlatform } from '../platform.ts'
 import { pinDirectory } from './data-dir.ts'
 
 /** The joiner's entries in the member directory, apart from etcd's data. */
@@ -43,7 +44,8 @@ export function moveAsideStep (dataDir: string, extraFlags: ExtraFlags): Step {
       if (event.kind === 'data-moved-aside') transaction.onEvent({ kind: 'progress', message: `kept ${event.path}` })
     }
     await guardMemberStart(dataDir, transaction, async () => {
-      await asMemberOwner(dataDir, async () => moveMemberAside({ dataDir, extraFlags, onEvent }))
+      const platform = systemdPlatform(dataDir)
+      await asMemberOwner(dataDir, async () => moveMemberAside({ dataDir, platform, extraFlags, onEvent }))
     })
   })
 }
@@ -90,7 +92,7 @@ async function removeMembership (dataDir: string, settledIds: Set<string | undef
   // The server removes only pending members. A voter must leave through its own etcd.
   if (!await requestRemoval(credentials, member.memberId) && !await isRemoved(dataDir, member)) {
     if (!hasWal(findEtcdDataDir(dataDir))) return false
-    const result = await leaveCluster(dataDir, LEAVE_TIMEOUT_MS)
+    const result = await leaveCluster(systemdPlatform(dataDir), LEAVE_TIMEOUT_MS)
     if (result.kind === 'not-found') throw new Error(`the server did not confirm the removal`)
     if (result.kind !== 'left' && !await isRemoved(dataDir, member)) throw new Error(result.detail)
   }

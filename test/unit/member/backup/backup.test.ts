@@ -14,6 +14,7 @@ import { readArchive, writeArchive } from '../../../../src/member/backup/archive
 import type { Backup, ReadOptions } from '../../../../src/member/backup/archive.ts'
 import { backUpIfDue, readBackupStatus, selectExpired } from '../../../../src/member/backup/schedule.ts'
 import { diagnoseBackups } from '../../../../src/member/backup/status.ts'
+import { joinPlatform } from '../fixtures.ts'
 
 const DATABASE = randomBytes(600 * 1024)
 const SNAPSHOT = Buffer.concat([DATABASE, createHash('sha256').update(DATABASE).digest()])
@@ -193,9 +194,9 @@ t.test('the next backup is due an interval after this cluster\'s newest, ignorin
 
 t.test('a member without backups is overdue only once it is no longer new', async t => {
   const dataDir = t.testdir(memberDirFiles([]))
-  t.same(diagnoseBackups(await readBackupStatus(dataDir), dataDir, Date.now()), [])
+  t.same(diagnoseBackups(await readBackupStatus(dataDir), joinPlatform(dataDir), Date.now()), [])
   utimesSync(join(dataDir, 'member.json'), 0, Date.now() / 1_000 - 3_600)
-  t.match(diagnoseBackups(await readBackupStatus(dataDir), dataDir, Date.now()),
+  t.match(diagnoseBackups(await readBackupStatus(dataDir), joinPlatform(dataDir), Date.now()),
     [{ severity: 'warning', remediation: `--backup --data-dir ${dataDir}\`` }])
 })
 

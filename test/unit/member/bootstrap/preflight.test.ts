@@ -1,9 +1,12 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
+import { remediesFor } from '../../../../src/cli/platform.ts'
 import { prepareBootstrap } from '../../../../src/member/bootstrap/preflight.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
+import { processPlatform } from '../../../../src/member/process/platform.ts'
 import { lockMemberDir } from '../../../../src/member/state/directory.ts'
+import { serverMemberDir } from '../../../../src/member/state/discovery.ts'
 import {
   memberFilePath, reserveMemberDir, withoutMembership, writeMemberFile
 } from '../../../../src/member/state/member-file.ts'
@@ -36,7 +39,8 @@ async function check (serverDir: string): Promise<'bootstrap' | 'keep'> {
   const request = {
     memberDir: join(serverDir, 'member'),
     serverDir,
-    joinCommand: 'run',
+    remedies: processPlatform(serverMemberDir(serverDir), 'run', []).remedies,
+    remediesFor,
     extraFlags: parseExtraFlags([]),
     chooseMember: async () => Promise.reject(allowed),
     signal: new AbortController().signal

@@ -9,6 +9,7 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { probeSourceCheck } from '../../../../src/etcd/probe/source-check.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
+import { podPlatform } from '../../../../src/member/kubernetes/platform.ts'
 import { memberCaFiles, memberLeafFiles, storeCas } from '../../../../src/member/state/certificates.ts'
 import { lastGoodPath } from '../../../../src/member/state/env-file.ts'
 import { readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
@@ -19,11 +20,12 @@ import {
 import { parseCsr } from '../../../../src/pki/csr.ts'
 import { writePair } from '../../../../src/pki/files.ts'
 import { localPeerNames } from '../../../../src/pki/leaf.ts'
+import { describePod } from '../../../support/pod.ts'
+import { joinPlatform } from '../fixtures.ts'
 import * as localMember from '../../../../src/member/storage/local-member.ts'
 import type * as Leave from '../../../../src/member/join/leave.ts'
 import type * as Certificates from '../../../../src/member/certificates/renewal.ts'
 import type * as Inspect from '../../../../src/member/join/phases/inspect.ts'
-import * as pods from '../../../../src/member/kubernetes/pod.ts'
 
 const DAY_MS = 24 * 3_600_000
 const SRC = '../../../../src/member'
@@ -67,12 +69,10 @@ t.test('only a verified peer accepts or rejects a source address', async t => {
 
 t.test('a host whose addresses are not in the certificate', async t => {
   let peerUrls: string[] = []
-  let pod: object | undefined
   const mocks = {
-    [`${SRC}/etcd/local-member.ts`]: { ...localMember, readOtherPeerUrls: async () => [peerUrls] },
-    [`${SRC}/kubernetes/pod.ts`]: { ...pods, findPod: () => pod }
+    [`${SRC}/storage/local-member.ts`]: { ...localMember, readOtherPeerUrls: async () => [peerUrls] }
   }
-  const { renewCertificate } = await t.mockImport<typeof Certificates>(`${SRC}/join/phases/certificates.ts`, mocks)
+  const { renewCertificate } = await t.mockImport<typeof Certificates>(`${SRC}/certificates/renewal.ts`, mocks)
   const { moveMemberAside } = await t.mockImport<typeof Inspect>(`${SRC}/join/phases/inspect.ts`, mocks)
   const { leaveCluster } = await t.mockImport<typeof Leave>(`${SRC}/join/leave.ts`, mocks)
   const [accepting, rejecting] = [await listen(t, () => true), await listen(t, () => false)]
@@ -105,13 +105,14 @@ t.test('a host whose addresses are not in the certificate', async t => {
     const signer = hasCaKey ? 'with the CA key' : 'through a server'
     await t.test(`adds nothing if a peer rejects it, and reports that it may be a copy, ${signer}`, async t => {
       const { dataDir, member, readNames } = await setUp(t, [rejecting], { hasCaKey })
-      t.match(await renewCertificate(dataDir, member, 'first-sync'), { message: /copy of m3.*--move-aside 3/ })
+      const failure = await renewCertificate(joinPlatform(dataDir), member, 'first-sync')
+      t.match(failure, { message: /copy of m3.*--move-aside 3/ })
       t.same(await readNames(), ORIGINAL_NAMES)
     })
 
     await t.test(`renews an expired certificate with the names that it has, ${signer}`, async t => {
       const { dataDir, member, readCert, readNames } = await setUp(t, [], { hasCaKey, ageDays: 400 })
-      t.equal(await renewCertificate(dataDir, member, 'startup'), undefined)
+      t.equal(await renewCertificate(joinPlatform(dataDir), member, 'startup'), undefined)
       t.equal(validatePeerCertificate(await readCert(), PEER_HOST), undefined)
       t.same(await readNames(), ORIGINAL_NAMES)
     })
@@ -119,28 +120,28 @@ t.test('a host whose addresses are not in the certificate', async t => {
     await t.test(`replaces a missing certificate with one for the peer URL alone, ${signer}`, async t => {
       const { dataDir, files, member, readNames } = await setUp(t, [accepting], { hasCaKey })
       await rm(files.cert)
-      await renewCertificate(dataDir, member, 'startup')
+      await renewCertificate(joinPlatform(dataDir), member, 'startup')
       t.same(await readNames(), [...LOOPBACK, PEER_HOST])
     })
 
     await t.test(`adds them at any sync once a peer accepts it, if another rejects it, ${signer}`, async t => {
       const { dataDir, member, readNames } = await setUp(t, [accepting, rejecting], { hasCaKey })
-      t.equal(await renewCertificate(dataDir, member, 'periodic'), undefined)
+      t.equal(await renewCertificate(joinPlatform(dataDir), member, 'periodic'), undefined)
       t.same(await readNames(), allNames)
     })
   }
 
   await t.test('adds them at startup in a pod', async t => {
     const { dataDir, member, readNames } = await setUp(t, [rejecting])
-    pod = {}
-    t.teardown(() => { pod = undefined })
-    await renewCertificate(dataDir, member, 'startup')
+    await renewCertificate(podPlatform(dataDir, describePod('m3')), member, 'startup')
     t.same(await readNames(), allNames)
   })
 
   await t.test('forgets the member and its secret on --move-aside only if a peer rejects it', async t => {
     const { dataDir } = await setUp(t, [])
-    const context = { dataDir, extraFlags: parseExtraFlags([]), onEvent: () => undefined }
+    const context = {
+      dataDir, platform: joinPlatform(dataDir), extraFlags: parseExtraFlags([]), onEvent: () => undefined
+    }
     await moveMemberAside(context)
     t.has(await readMemberFile(dataDir), { memberId: '3', secret: 'secret' })
     peerUrls = [rejecting]
@@ -150,7 +151,7 @@ t.test('a host whose addresses are not in the certificate', async t => {
 
   await t.test('does not leave through the original\'s etcd', async t => {
     const { dataDir } = await setUp(t, [rejecting])
-    await t.rejects(leaveCluster(dataDir, 0), { code: 'DataCloned' })
+    await t.rejects(leaveCluster(joinPlatform(dataDir), 0), { code: 'DataCloned' })
   })
 })
 

@@ -8,13 +8,13 @@ import t from 'tap'
 import type { Test } from 'tap'
 import { ensureCertificates, renewCertificate } from '../../../../src/member/certificates/renewal.ts'
 import type { JoinEvent } from '../../../../src/member/events.ts'
-import { selectRunner } from '../../../../src/member/join/runners/select.ts'
 import { memberLeafFiles, storeCas } from '../../../../src/member/state/certificates.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import { createCa, issueCertificate, signCertificate } from '../../../../src/pki/certificates.ts'
 import { parseCsr } from '../../../../src/pki/csr.ts'
 import { readPair, writePair } from '../../../../src/pki/files.ts'
 import { localNames } from '../../../../src/pki/leaf.ts'
+import { joinPlatform } from '../fixtures.ts'
 
 const DAY_MS = 24 * 3_600_000
 const HOST = '127.0.0.1'
@@ -52,7 +52,7 @@ async function setUp (t: Test, ageDays: number) {
   }
   const events: JoinEvent[] = []
   const onEvent = (event: JoinEvent): void => { events.push(event) }
-  const context = { dataDir, onEvent, runner: selectRunner({ onEvent }, dataDir) }
+  const context = { dataDir, onEvent, platform: joinPlatform(dataDir) }
   return { server, pkiDir, files, member, events, context }
 }
 
@@ -69,7 +69,8 @@ t.test('leaves the renewal of a valid certificate to the sync, so that a start w
   t.ok(await ensureCertificates(context, member))
   t.same([await readPair(files), events], [before, []])
   server.close()
-  t.match(await renewCertificate(context.dataDir, member, 'periodic'), { message: /etcd\.crt .*expires.*ECONNREFUSED/ })
+  const failure = await renewCertificate(context.platform, member, 'periodic')
+  t.match(failure, { message: /etcd\.crt .*expires.*ECONNREFUSED/ })
 })
 
 t.test('a member starts with an expired certificate, and explains how to replace it without a server', async t => {
@@ -87,7 +88,7 @@ t.test('reports an unreadable key as a read error, not as missing', async t => {
   // Root ignores file modes, so provoke EISDIR instead of EACCES.
   await rm(files.key)
   await mkdir(files.key)
-  t.match(await renewCertificate(context.dataDir, { ...member, secret: undefined }, 'startup'), {
+  t.match(await renewCertificate(context.platform, { ...member, secret: undefined }, 'startup'), {
     message: /etcd\.key.*EISDIR/
   })
 })

@@ -4,15 +4,16 @@ import type {
   AddressDecision, AddressFacts, StartDecision, StartFacts
 } from '../../../../src/member/certificates/rules.ts'
 
-const NO_EVIDENCE: AddressFacts =
-  { isKnownCopy: false, isNewMember: false, isPod: false, hasPeerAddress: false, hasQuorum: false, peers: [] }
+const NO_EVIDENCE: AddressFacts = {
+  isKnownCopy: false, isNewMember: false, hasStableIdentity: false, hasPeerAddress: false, hasQuorum: false, peers: []
+}
 const ADD: AddressDecision = { kind: 'add', isUrgent: false }
 const ADD_NOW: AddressDecision = { kind: 'add', isUrgent: true }
 
 t.test('a member adds an address only on evidence that its peer URL leads to this host', async t => {
   const cases: Record<string, [Partial<AddressFacts>, AddressDecision]> = {
     'a new member': [{ isNewMember: true }, ADD],
-    'a pod, before DNS has its address': [{ isPod: true }, ADD],
+    'a pod, before DNS has its address': [{ hasStableIdentity: true }, ADD],
     'a host that has the address of its peer URL': [{ hasPeerAddress: true }, ADD],
     'such a host, with a new source address': [{ hasPeerAddress: true, peers: ['rejected'] }, ADD_NOW],
     'a name that has moved here': [{ peers: ['accepted', 'accepted'] }, ADD],

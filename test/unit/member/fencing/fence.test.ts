@@ -8,11 +8,10 @@ import { enforceFence, NO_EVIDENCE, observeStopped, pollPeers } from '../../../.
 import { fenceMember, readFence, readServedAtMs } from '../../../../src/member/fencing/files.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { unfenceHost } from '../../../../src/member/fencing/unfence.ts'
-import type { JoinContext } from '../../../../src/member/join/context.ts'
 import { pollCluster } from '../../../../src/member/join/phases/resume.ts'
 import { serveReport } from '../../../support/fence-server.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
-import { createMember, member, notice, NOTICE_MS, served, signed } from '../fixtures.ts'
+import { createMember, joinPlatform, member, notice, NOTICE_MS, served, signed } from '../fixtures.ts'
 
 const active = { ...member, etcd: { endpoint: member.clientUrl, ca: undefined, cert: undefined, key: undefined } }
 const fence = { notice, cause: 'notice' } as const
@@ -27,7 +26,7 @@ async function createBeside (t: Test, report: FenceReport): Promise<string> {
 /** Polls as a starting member does. The timeout for silent peers either never passes, or has passed already. */
 async function start (t: Test, dataDir: string, timeout: 'never' | 'passed' = 'never'): Promise<void> {
   t.intercept(performance, 'eventLoopUtilization', { value: () => ({ idle: timeout === 'never' ? 0 : Infinity }) })
-  return pollCluster({ dataDir, runner: { rejoinCommand: 'install member' } } as JoinContext, member, {}, undefined)
+  return pollCluster(joinPlatform(dataDir), member, {}, undefined)
 }
 
 t.test('a member does not start if a peer has a notice, nor later without that peer', async t => {
@@ -88,15 +87,15 @@ t.test('a notice does not stop the member that has since taken over the director
 t.test('after an unfence, no earlier notice stops the member, even one from the future', async t => {
   const dataDir = await createBeside(t, { notices: [notice] })
   await fenceMember(dataDir, member, { notice: signed('a', 'c', 4e12), cause: 'command' })
-  t.ok(await unfenceHost(dataDir, member, true))
+  t.ok(await unfenceHost(joinPlatform(dataDir), member, true))
   t.ok(await readServedAtMs(dataDir, member) > 4e12)
   t.same(await checkFence(dataDir, active), { kind: 'run' })
-  t.notOk(await unfenceHost(dataDir, member, true), 'a repeat does nothing')
+  t.notOk(await unfenceHost(joinPlatform(dataDir), member, true), 'a repeat does nothing')
 })
 
 t.test('an unfence is refused while the successor is serving', async t => {
   const dataDir = await createBeside(t, { notices: [], servingClusterId: 'b' })
   await fenceMember(dataDir, member, { ...fence, notice: { ...notice, peerUrl: 'https://127.0.0.1:2380' } })
-  await t.rejects(unfenceHost(dataDir, member, false), { code: 'ClusterHasQuorum' })
+  await t.rejects(unfenceHost(joinPlatform(dataDir), member, false), { code: 'ClusterHasQuorum' })
   t.ok(await readFence(dataDir, member))
 })

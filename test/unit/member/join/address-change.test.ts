@@ -6,6 +6,7 @@ import type { JoinContext } from '../../../../src/member/join/context.ts'
 import { selectRunner } from '../../../../src/member/join/runners/select.ts'
 import type { AdmittedMember } from '../../../../src/member/state/member-file.ts'
 import type { LocalMember } from '../../../../src/member/storage/local-member.ts'
+import { joinPlatform } from '../fixtures.ts'
 
 /** A documentation address, which no host has. */
 const MISSING = 'https://203.0.113.1:2380'
@@ -22,6 +23,7 @@ async function reconcile (registered: string, state: Partial<AdmittedMember>, op
     peerUrl: option,
     token: async () => Promise.reject(new Error('no token')),
     extraFlags: parseExtraFlags([]),
+    platform: joinPlatform(''),
     runner: selectRunner({ onEvent }, ''),
     signal: new AbortController().signal,
     onEvent

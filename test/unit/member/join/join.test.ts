@@ -12,6 +12,7 @@ import { joinCluster } from '../../../../src/member/join/join.ts'
 import { isMemberDirReserved, readMemberFile, writeMemberFile } from '../../../../src/member/state/member-file.ts'
 import { startStubServer } from '../../../support/joiner.ts'
 import type { StubResponse } from '../../../support/joiner.ts'
+import { joinPlatform } from '../fixtures.ts'
 
 const peerUrl = `http://127.0.0.1:${await findFreePort()}`
 const GRANT = { memberId: 'ab', clusterId: 'cd', initialCluster: ['m1=http://m1:2380', `m2=${peerUrl}`] }
@@ -31,6 +32,7 @@ async function setUp (t: Test, responses: ReadonlyArray<StubResponse | 'abort'>)
     dataDir,
     etcdEnvFile,
     token: async () => token,
+    platformFor: joinPlatform,
     signal: controller.signal,
     onEvent: event => { events.push(event) }
   }

@@ -7,12 +7,13 @@ import * as wait from '../../../../src/member/systemd/wait.ts'
 t.test('a rollback on systemd restarts the services, and does not wait for quorum', async t => {
   const calls: string[] = []
   const { openSystemdHost } = await t.mockImport<{ openSystemdHost: (member: object) => Promise<RestoreHost> }>(
-    '../../../../src/member/restore/host.ts', {
+    '../../../../src/member/systemd/restore.ts', {
       '../../../../src/member/systemd/member.ts': { listHostChecks: fail, planMemberInstall: fail },
       '../../../../src/member/systemd/server.ts': { checkMemberServer: fail },
       '../../../../src/member/systemd/steps/data-dir.ts':
         { resolveDataDir: async () => '', ensureDataDir: fail, ensurePrivate: fail },
-      '../../../../src/member/systemd/wait.ts': { ...wait, waitUntil: async () => undefined, waitForService: fail },
+      '../../../../src/member/plan/wait.ts': { waitUntil: async () => undefined },
+      '../../../../src/member/systemd/wait.ts': { ...wait, waitForService: fail },
       '../../../../src/member/systemd/systemctl.ts': {
         ...systemd,
         readServiceState: async () => ({ status: 'running' }),

@@ -2,7 +2,7 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import type { Test } from 'tap'
-import { findRejoinCommand, lockMemberDir } from '../../../../src/member/state/directory.ts'
+import { lockMemberDir } from '../../../../src/member/state/directory.ts'
 import type { MemberDirLock, MemberDirOptions } from '../../../../src/member/state/directory.ts'
 import { listLocalMembers } from '../../../../src/member/state/discovery.ts'
 import { writeMemberFile } from '../../../../src/member/state/member-file.ts'
@@ -35,10 +35,6 @@ t.test('lists only members that have a state file and have not left', async t =>
   await writeMemberFile(join(membersDir, 'b'), { ...member, phase: 'left' })
   t.same(await listLocalMembers(membersDir), ['a'])
   t.same(await listLocalMembers(join(membersDir, 'missing')), [])
-})
-
-t.test('the rejoin command selects the member\'s directory, and is safe to paste', async t => {
-  t.equal(findRejoinCommand('/srv/my etcd'), 'join --data-dir \'/srv/my etcd\'')
 })
 
 t.test('does not mistake an unreadable state file for a missing one', async t => {

@@ -17,6 +17,7 @@ import type { AdmittedMember } from '../../../../../src/member/state/member-file
 import { startMember } from '../../../../support/etcd.ts'
 import { freeUrl } from '../../../../support/free-url.ts'
 import { createRawClient } from '../../../../support/raw-client.ts'
+import { joinPlatform } from '../../fixtures.ts'
 
 const QUOTA = 'quota-backend-bytes'
 const BINARY = { path: '/usr/bin/etcd', version: MIN_ETCD_VERSION, source: 'path' } as const
@@ -33,6 +34,7 @@ async function setUp (t: Test, settings: Settings) {
       defaultName: 'm1',
       token: async () => Promise.reject(new Error('no token')),
       extraFlags: parseExtraFlags(args),
+      platform: joinPlatform(dataDir),
       runner: selectRunner({ etcdEnvFile, onEvent }, dataDir),
       signal: new AbortController().signal,
       onEvent
@@ -47,7 +49,8 @@ async function setUp (t: Test, settings: Settings) {
   await store(settings)
   const lastGood = await start()
   await writeEnvFile(lastGoodPath(dataDir), BINARY.path, lastGood)
-  return { dataDir, lastGood, store, start, fail: async () => recoverService(dataDir, etcdEnvFile, onEvent) }
+  const fail = async (): Promise<void> => recoverService(joinPlatform(dataDir), etcdEnvFile, onEvent)
+  return { dataDir, lastGood, store, start, fail }
 }
 
 t.test('after a failure with new flags, starts once with the last ones that worked', async t => {

@@ -5,7 +5,7 @@
 import { renderFlags } from '../../etcd/config.ts'
 import { isListening, toLocalPeerUrl } from '../../etcd/urls.ts'
 import type { JoinEventListener } from '../../events.ts'
-import { findEtcdDataDir, findRejoinCommand } from '../../state/directory.ts'
+import { findEtcdDataDir } from '../../state/directory.ts'
 import { writeEnvFile } from '../../state/env-file.ts'
 import { reserveMemberDir } from '../../state/member-file.ts'
 import { ignoreUnreadableData } from '../../storage/data-file.ts'
@@ -13,10 +13,8 @@ import { hasParticipated } from '../../storage/local-member.ts'
 import type { Runner } from './runner.ts'
 
 /** Creates a runner that writes `etcdEnvFile` instead of starting etcd. */
-export function createSystemdRunner (dataDir: string, onEvent: JoinEventListener, etcdEnvFile: string): Runner {
+export function createEnvFileRunner (dataDir: string, onEvent: JoinEventListener, etcdEnvFile: string): Runner {
   return {
-    rejoinCommand: findRejoinCommand(dataDir),
-
     reserveDirectory: async () => reserveMemberDir(dataDir),
 
     // A member that created a WAL but never participated may have been evicted since, and its etcd would then hang

@@ -1,0 +1,47 @@
+/** Chooses the platform of the member that a command applies to. No other module asks where it runs. */
+import { basename, dirname } from 'node:path'
+import { podPlatform } from '../member/kubernetes/platform.ts'
+import type { Platform } from '../member/platform.ts'
+import { processPlatform, START_SERVE } from '../member/process/platform.ts'
+import type { Remedies } from '../member/remedies.ts'
+import { serverMemberDir } from '../member/state/discovery.ts'
+import { isServiceDir, SYSTEMD_REMEDIES, systemdPlatform } from '../member/systemd/platform.ts'
+import type { ServiceFailure } from '../member/systemd/systemctl.ts'
+import { isInstalled } from '../member/systemd/units.ts'
+import { currentPod } from './current-pod.ts'
+
+/**
+ * Returns the platform that runs the member in a directory, for a command that does not run the member itself.
+ * @param lastFailure that of etcd.service, if the command has read it
+ */
+export function choosePlatform (dataDir: string, lastFailure?: ServiceFailure): Platform {
+  if (currentPod !== undefined) return podPlatform(dataDir, currentPod)
+  if (isServiceDir(dataDir)) return systemdPlatform(dataDir, lastFailure)
+  return processPlatform(dataDir, isNodeMemberDir(dataDir) ? 'run' : 'join')
+}
+
+/** Returns the remedies for the member in a directory. */
+export function remediesFor (dataDir: string): Remedies {
+  return choosePlatform(dataDir).remedies
+}
+
+/**
+ * Returns the platform on which `lockkeeper join` runs.
+ * @param isService true if it only prepares the start of etcd, as it does for etcd.service
+ */
+export function chooseJoinPlatform (dataDir: string, isService: boolean): Platform {
+  return isService && isServiceDir(dataDir) ? systemdPlatform(dataDir) : processPlatform(dataDir, 'join')
+}
+
+/** Returns the remedy that starts the local server. That of an attached cluster has no member, and so no platform. */
+export async function chooseServerStart (platform: Platform | undefined): Promise<string> {
+  if (platform !== undefined) return platform.remedies.startServer
+  const isService = await isInstalled('server').catch(() => false)
+  return isService ? SYSTEMD_REMEDIES.startServer : START_SERVE
+}
+
+/** `run` keeps its member in `member`. A joiner of that name is in `members/member`. */
+function isNodeMemberDir (dataDir: string): boolean {
+  const parentDir = dirname(dataDir)
+  return dataDir === serverMemberDir(parentDir) && basename(parentDir) !== 'members'
+}
