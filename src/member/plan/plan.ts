@@ -1,14 +1,22 @@
 /** The flow shared by `install`, `uninstall` and `restore`: preflight, confirm, apply, verify, or roll back. */
-import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
-import type { EtcdOptions } from '../../etcd/connect.ts'
 import { tryLockDirectory } from '../../lib/directory-lock.ts'
 import { LockkeeperError } from '../../lib/errors.ts'
 import { INSTALLER_LOCK } from '../state/directory.ts'
 import type { PlanContext } from './context.ts'
-import { acquireRestartLock, assessRestart, readCluster } from './quorum.ts'
-import type { QuorumRisk } from './quorum.ts'
 import { runTransaction } from './transaction.ts'
 import type { Step } from './transaction.ts'
+
+export interface QuorumRisk {
+  readonly message: string
+  /** False if the outage is brief and unavoidable, so that an unattended run may proceed after the warning. */
+  readonly requiresConsent: boolean
+  /** Set if the restart could take down a healthy cluster, which not even `--yes` permits. */
+  readonly isRefused?: true
+}
+
+/** Assesses the risk of a plan that restarts a member, and calls `apply` while no other host may restart its own. */
+export type RestartGuard =
+  (apply: (risk: QuorumRisk | undefined) => Promise<void>, options: ExecuteOptions) => Promise<void>
 
 export interface Plan {
   /** Sentences that describe an irreversible outcome. If set, the operator must confirm them. */
@@ -17,8 +25,8 @@ export interface Plan {
   readonly question?: string | undefined
   /** The changes that the host still needs, and the checks of their outcome. */
   readonly steps: readonly Step[]
-  /** Set if the steps restart the local etcd member. Loads the options for connecting to that member. */
-  readonly restartedMember?: (() => Promise<EtcdOptions | undefined>) | undefined
+  /** Set if the steps restart the local etcd member. */
+  readonly restartGuard?: RestartGuard | undefined
   /** Describes the outcome, after all steps have succeeded. */
   readonly summarize: () => Promise<string>
 }
@@ -50,30 +58,12 @@ export async function executePlan (planner: Planner, options: ExecuteOptions): P
   try {
     options.onEvent({ kind: 'step', phase: 'preflight', message: 'check this host' })
     const plan = await planner(options)
-    if (plan.restartedMember === undefined) await applyPlan(plan, options)
-    else await applyWithRestart(plan, options)
+    if (plan.restartGuard === undefined) await applyPlan(plan, options)
+    else await plan.restartGuard(async risk => applyPlan(plan, options, risk), options)
   } finally {
     process.umask(umask)
     unlock()
   }
-}
-
-async function applyWithRestart (plan: Plan, options: ExecuteOptions): Promise<void> {
-  options.onEvent({ kind: 'step', phase: 'preflight', message: 'check that the cluster can tolerate a restart' })
-  const etcd = await plan.restartedMember?.().catch(() => undefined)
-  if (etcd === undefined) {
-    const risk = assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' })
-    return applyPlan(plan, options, risk)
-  }
-  return withEtcd(etcd, async connection => {
-    const deps = toAdmissionDeps(connection)
-    const lock = options.dryRun ? {} : await acquireRestartLock(deps, options)
-    try {
-      await applyPlan(plan, options, assessRestart(await readCluster(deps), lock))
-    } finally {
-      await lock.lease?.release()
-    }
-  })
 }
 
 async function applyPlan (plan: Plan, options: ExecuteOptions, risk?: QuorumRisk): Promise<void> {

@@ -33,6 +33,7 @@ import { checkAdoptable, checkCanJoin, checkSameCluster, checkSameIdentity } fro
 import { checkCanRejoin } from './preflight/rejoin.ts'
 import { requireDataNotInUse } from './preflight/running.ts'
 import { listUnitChecks } from './preflight/unit.ts'
+import { guardRestart } from './quorum.ts'
 import { checkMemberServer, planMemberServer } from './server.ts'
 import type { ServerRequest } from './server.ts'
 import { mergeConfig } from './service-config.ts'
@@ -156,7 +157,7 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   if (!service.isRestart) return plan
   // No peer can connect to a member that has lost its address, so quorum does not depend on it.
   if (isMove && existing.state !== undefined && !isLocalPeerUrl(existing.state, extraFlags)) return plan
-  return { ...plan, restartedMember: async () => loadMemberEtcdOptions(host) }
+  return { ...plan, restartGuard: guardRestart(async () => loadMemberEtcdOptions(host)) }
 }
 
 function verifyVoterStep ({ dataDir, extraFlags }: Host): Step {

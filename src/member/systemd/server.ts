@@ -21,7 +21,6 @@ import { checkServerReady } from '../../server/health.ts'
 import { asServerOwner, readServerFile, serverFilePath } from '../../server/server-file.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
-import { readCluster } from '../plan/quorum.ts'
 import { verifyStep } from '../plan/transaction.ts'
 import type { Step, Transaction } from '../plan/transaction.ts'
 import { waitUntil } from '../plan/wait.ts'
@@ -31,6 +30,7 @@ import { listAccessChecks } from './preflight/access.ts'
 import { runChecks } from './preflight/checks.ts'
 import type { PreflightCheck } from './preflight/checks.ts'
 import { listUnitChecks } from './preflight/unit.ts'
+import { guardRestart, readCluster } from './quorum.ts'
 import type { ServiceConfig } from './service-config.ts'
 import { ensureDataDir, ensurePrivate, listEntries, pinDirectory, resolveDataDir } from './steps/data-dir.ts'
 import { importLocalSettings } from './steps/import-settings.ts'
@@ -147,7 +147,7 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
   steps.push(...service.start, verifyServerStep(dataDir))
   return {
     steps,
-    restartedMember: restartsK0s ? async () => etcd : undefined,
+    restartGuard: restartsK0s ? guardRestart(async () => etcd) : undefined,
     summarize: async () => summarize(dataDir, flags)
   }
 }

@@ -15,6 +15,7 @@ import { findEtcdDataDir } from '../state/directory.ts'
 import { asMemberOwner, isMemberDirReserved, memberFilePath, readMemberFile } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
 import { systemdPlatform } from './platform.ts'
+import { guardRestart } from './quorum.ts'
 import { loadServerEtcdOptions } from './server.ts'
 import { ensureAbsent } from './steps/files.ts'
 import { checkK0sUsable, planK0sJoinApi } from './steps/k0s.ts'
@@ -55,7 +56,7 @@ export async function planK0sUninstall (): Promise<Plan> {
   if (k0s.isRestart && (await checkK0sUsable(config)).ok) k0sSteps.push(k0s.verify, verifyApi)
   return {
     steps: await planServerRemoval(k0sSteps),
-    restartedMember: k0s.isRestart ? async () => loadServerEtcdOptions(dataDir) : undefined,
+    restartGuard: k0s.isRestart ? guardRestart(async () => loadServerEtcdOptions(dataDir)) : undefined,
     summarize: async () => `${describeRemoval('server')} If k0sctl or another tool starts k0s, remove ` +
       `${DISABLE_JOIN_API_FLAG} from its configuration too, or this controller will be left without a join API.`
   }

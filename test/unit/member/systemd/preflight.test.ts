@@ -3,10 +3,10 @@ import type { FailureKind } from '../../../../src/admission/ports.ts'
 import type { MemberId, ObservedMember } from '../../../../src/admission/rules/types.ts'
 import { UsageError } from '../../../../src/lib/errors.ts'
 import { parseExtraFlags } from '../../../../src/member/etcd/config.ts'
-import { assessRestart } from '../../../../src/member/plan/quorum.ts'
 import { runChecks } from '../../../../src/member/systemd/preflight/checks.ts'
 import { checkAdoptable, checkSameIdentity } from '../../../../src/member/systemd/preflight/join.ts'
 import { checkDropIn } from '../../../../src/member/systemd/preflight/unit.ts'
+import { assessRestart } from '../../../../src/member/systemd/quorum.ts'
 import { dead, learner, view, voter } from '../../../support/views.ts'
 
 const check = async (text: string): Promise<void> => checkDropIn('member', { path: 'old.conf', text }, 'lockkeeper')

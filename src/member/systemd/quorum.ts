@@ -7,10 +7,13 @@ import type { ClusterView } from '../../admission/rules/types.ts'
 import { createLeasedKey } from '../../admission/state/lease.ts'
 import type { HeldLease } from '../../admission/state/lease.ts'
 import { startViewCache } from '../../admission/view.ts'
+import { toAdmissionDeps, withEtcd } from '../../etcd/connect.ts'
+import type { EtcdOptions } from '../../etcd/connect.ts'
 import { hostAddresses } from '../../lib/net.ts'
 import type { Result } from '../../lib/result.ts'
-import type { PlanContext } from './context.ts'
-import { waitUntil } from './wait.ts'
+import type { PlanContext } from '../plan/context.ts'
+import type { QuorumRisk, RestartGuard } from '../plan/plan.ts'
+import { waitUntil } from '../plan/wait.ts'
 
 const RESTART_LOCK_KEY = 'restart-lock'
 /** The holder cannot renew its lease while its etcd is down, so the TTL must outlast a restart. */
@@ -20,14 +23,6 @@ const MAX_OUTAGE_MS = 20_000
 const LASTING_FAILURES: readonly FailureKind[] = ['auth', 'no-space', 'corrupt', 'learner-endpoint']
 const CALL_OPTIONS = { timeoutMs: 2_000 }
 const ACTION = 'this command restarts the local etcd member'
-
-export interface QuorumRisk {
-  readonly message: string
-  /** False if the outage is brief and unavoidable, so that an unattended run may proceed after the warning. */
-  readonly requiresConsent: boolean
-  /** Set if the restart could take down a healthy cluster, which not even `--yes` permits. */
-  readonly isRefused?: true
-}
 
 /** The outcome of waiting for the restart lock. Empty in a dry run. */
 interface RestartLock {
@@ -116,4 +111,27 @@ function refuse (problem: string): QuorumRisk {
   const message = `${ACTION}, but ${problem}. To continue anyway, make sure that the cluster can tolerate it, stop ` +
     'the member (`systemctl stop etcd`, or `k0s stop`), and run this command again'
   return { message, requiresConsent: true, isRefused: true }
+}
+
+/**
+ * Returns the guard for a plan that restarts the local member.
+ * @param loadOptions loads the options for connecting to that member
+ */
+export function guardRestart (loadOptions: () => Promise<EtcdOptions | undefined>): RestartGuard {
+  return async (apply, options) => {
+    options.onEvent({ kind: 'step', phase: 'preflight', message: 'check that the cluster can tolerate a restart' })
+    const etcd = await loadOptions().catch(() => undefined)
+    if (etcd === undefined) {
+      return apply(assessRestart({ ok: false, message: 'the state file or the certificates are unreadable' }))
+    }
+    return withEtcd(etcd, async connection => {
+      const deps = toAdmissionDeps(connection)
+      const lock = options.dryRun ? {} : await acquireRestartLock(deps, options)
+      try {
+        await apply(assessRestart(await readCluster(deps), lock))
+      } finally {
+        await lock.lease?.release()
+      }
+    })
+  }
 }
