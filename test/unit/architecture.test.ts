@@ -10,8 +10,15 @@ const SERVER_LAYERS = [
   'src/lib/', 'src/pki/', 'src/admission/', 'src/config/', 'src/etcd/', 'src/tokens/', 'src/api/', 'src/status/',
   'src/plugins/', 'routes/', 'src/app.ts', 'src/server/'
 ]
+/** The parts of `member/`, in the same sense. */
+const MEMBER_LAYERS = [
+  'errors.ts', 'events.ts', 'remedies.ts', 'storage/', 'state/', 'platform.ts', 'etcd/',
+  'fencing/', 'certificates/', 'backup/', 'sync/', 'bootstrap/', 'join/', 'node/',
+  'plan/', 'restore/',
+  'systemd/', 'process/', 'kubernetes/'
+].map(part => `src/member/${part}`)
 /** These come last, so the server can be read without them. */
-const LAYERS = [...SERVER_LAYERS, 'src/k0s/', 'src/member/', 'src/defrag/', 'src/doctor/', 'src/cli/']
+const LAYERS = [...SERVER_LAYERS, 'src/k0s/', ...MEMBER_LAYERS, 'src/defrag/', 'src/doctor/', 'src/cli/']
 
 const files = ['src', 'routes']
   .flatMap(dir => readdirSync(join(ROOT, dir), { recursive: true, encoding: 'utf8' }).map(name => join(dir, name)))
@@ -52,4 +59,28 @@ t.test('there are no import cycles', async t => {
   }
   for (const file of files) visit(file, [])
   t.same(cycles, [])
+})
+
+/** Returns a file's code without its comments. */
+function readCode (file: string): string {
+  return readFileSync(join(ROOT, file), 'utf8').replace(/\/\*\*.*?\*\/|(?:^| )\/\/ [^\n]*/gms, '')
+}
+
+function listFilesMatching (pattern: RegExp, allowedPrefixes: readonly string[]): string[] {
+  const checked = files.filter(file => !allowedPrefixes.some(prefix => file.startsWith(prefix)))
+  return checked.filter(file => pattern.test(readCode(file))).sort()
+}
+
+t.test('only the CLI asks where it runs, and only once', async t => {
+  t.same(listFilesMatching(/\bfindPod\(/, []), ['src/cli/current-pod.ts'])
+  t.same(listFilesMatching(/\bisServiceDir\(/, []), ['src/cli/platform.ts'])
+})
+
+t.test('only a platform names its own commands', async t => {
+  // Help texts describe all platforms, and k0s always runs beside systemd.
+  const anywhere = ['src/cli/commands/', 'src/cli/program.ts']
+  const systemd = [...anywhere, 'src/member/systemd/', 'src/k0s/']
+  t.same(listFilesMatching(/systemctl |journalctl |install member/, systemd), [])
+  t.same(listFilesMatching(/kubectl |helm /, [...anywhere, 'src/member/kubernetes/']), [])
+  t.same(listFilesMatching(/lockkeeper (join|run) --(data-dir|move-aside|token-file)/, anywhere), [])
 })
