@@ -27,7 +27,7 @@ import { podPlatform } from './platform.ts'
 import { HOLD_LOCK, listPodNames, POD_LOCK, podUrl } from './pod.ts'
 import type { Pod } from './pod.ts'
 import { findSupersedingNotice, listNotices } from './rules.ts'
-import { findOtherOwner, markClaimed, podMemberDir, podVolumeDir, removeVolumeId } from './volume.ts'
+import { findOtherOwner, forgetServer, markClaimed, podMemberDir, podVolumeDir, removeVolumeId } from './volume.ts'
 
 const POLL_INTERVAL_MS = 200
 /** A pod tries every server before it reads the claim again. */
@@ -75,6 +75,7 @@ export function openPodHost (pod: Pod): RestoreHost {
     })],
     planStart: async record => ({
       steps: [verifyStep('wait until the member serves', async ({ signal }) => {
+        await forgetServer(dataDir)
         await removeVolumeId(dataDir)
         await markClaimed(dataDir)
         releaseHold?.()

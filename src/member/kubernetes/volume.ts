@@ -9,6 +9,7 @@ import { parseSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { createClusterPki } from '../../pki/cluster-pki.ts'
+import { serverFilePath } from '../../server/server-file.ts'
 import { bootstrapCluster, canBootstrapIn, splitSharedFlags } from '../bootstrap/bootstrap.ts'
 import { PEER_PORT } from '../etcd/urls.ts'
 import { readFence } from '../fencing/files.ts'
@@ -77,9 +78,18 @@ export async function findOtherOwner (pod: Pod, dataDir: string): Promise<Volume
 
 /** Renames the member directory of another pod, so that none of its credentials or addresses are used again. */
 export async function setMemberDirAside ({ dataDir, logger }: PodContext): Promise<void> {
+  await forgetServer(dataDir)
   const path = dataDir + asideSuffix()
   await rename(dataDir, path)
   logger.warn({ event: 'data-moved-aside', path }, 'another cluster takes this pod; renamed the other pod\'s member')
+}
+
+/**
+ * Deletes the record of the last server that ran on the volume, whose URL may be that of another pod. Commands then
+ * wait for this pod's server, which writes a new one.
+ */
+export async function forgetServer (dataDir: string): Promise<void> {
+  await rm(serverFilePath(dirname(dataDir)), { force: true })
 }
 
 /** Stores the ID of an empty volume, before a claim names it. */

@@ -24,6 +24,7 @@ import { prepareStart } from '../../../../src/member/kubernetes/start.ts'
 import { unfencePods } from '../../../../src/member/kubernetes/unfence.ts'
 import { saveVolumeId, VOLUME_ID_FILE } from '../../../../src/member/kubernetes/volume.ts'
 import type { NodeOptions } from '../../../../src/member/node/node.ts'
+import { serverFilePath } from '../../../../src/server/server-file.ts'
 import { FakeKubernetes, step } from '../../../support/fake-kubernetes.ts'
 import { serveReport } from '../../../support/fence-server.ts'
 import { describePod } from '../../../support/pod.ts'
@@ -198,8 +199,11 @@ t.test('a copy neither polls the original\'s peers nor leaves its cluster', asyn
 t.test('a copy joins another cluster without any file of the original, and keeps those', async t => {
   const { api, pod } = await createPod(t, closed('b'))
   await createMember(pod.dataDir, COPY)
+  const serverFile = serverFilePath(dirname(pod.dataDir))
+  await writeFile(serverFile, '{}')
   api.offeredId = 'b'
   t.same(await step(pod), ['decide-again'])
+  t.notOk(existsSync(serverFile), 'commands would find the original\'s URL there')
   t.same(await prepareStart(pod), { kind: 'join', moveAside: undefined })
   t.notOk(existsSync(join(pod.dataDir, 'member.json')))
   const paths = readdirSync(dirname(pod.dataDir), { recursive: true, encoding: 'utf8' })
