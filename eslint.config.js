@@ -37,6 +37,19 @@ export default tseslint.config(
     rules: { 'max-lines-per-function': ['error', { max: 60, skipBlankLines: true, skipComments: true }] }
   },
   {
+    // One idea per statement.
+    files: ['src/**/*.ts', 'routes/**/*.ts'],
+    rules: {
+      'no-restricted-syntax': ['error', {
+        selector: 'VariableDeclarator[id.type="ArrayPattern"] > ArrayExpression.init:not(:has(> SpreadElement))',
+        message: 'Declare each variable in its own statement.'
+      }, {
+        selector: 'ArrayExpression[elements.length>1] > AwaitExpression',
+        message: 'This looks concurrent, but is not. Await it in its own statement, or use Promise.all().'
+      }]
+    }
+  },
+  {
     // Regular expressions run on untrusted input and block the event loop, so they must match in linear time.
     files: ['src/**/*.ts', 'routes/**/*.ts'],
     plugins: { regexp },

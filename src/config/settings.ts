@@ -21,11 +21,13 @@ const HOUR_MS = 3_600_000
 /** Keeps the stored record far below the smallest max-request-bytes. */
 const MAX_VALUE_LENGTH = 1_024
 /** A shorter timeout can expire during every fsync. A longer one makes elections outlast Lockkeeper's own timeouts. */
-const [MIN_ELECTION_MS, MAX_ELECTION_MS] = [500, 10_000]
+const MIN_ELECTION_MS = 500
+const MAX_ELECTION_MS = 10_000
 /** etcd refuses to start if the election timeout is shorter. */
 const MIN_HEARTBEATS_PER_ELECTION = 5
 /** etcd maps the whole quota into memory at startup, and panics if it does not fit into the address space. */
-const [MIN_QUOTA_BYTES, MAX_QUOTA_BYTES] = [1_000_000, 128 * 1024 ** 3]
+const MIN_QUOTA_BYTES = 1_000_000
+const MAX_QUOTA_BYTES = 128 * 1024 ** 3
 /** The largest request size that etcd recommends. */
 const MAX_REQUEST_BYTES = 10 * 1024 ** 2
 /** Thirty days. A larger number without a unit was probably meant as a number of revisions. */

@@ -72,7 +72,8 @@ export function diagnoseLostSettings ({ kind }: SettingsDecision, isStandalone: 
 /** Reports options of the local server that hide a cluster setting. */
 export function diagnoseOverrides (settings: Settings, overrides: Settings): Finding[] {
   return SETTING_NAMES.flatMap(name => {
-    const [override, value] = [overrides[name], settings[name]]
+    const override = overrides[name]
+    const value = settings[name]
     if (override === undefined || value === undefined || override === value) return []
     return warningFinding(
       'SettingOverridden',

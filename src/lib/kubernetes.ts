@@ -31,7 +31,8 @@ export function connectKubernetes (kubeconfig?: string): KubernetesCall {
       if (cluster === null) throw new LockkeeperError(`${source} has no current cluster`)
       // Even after privileges are dropped, a plugin would inherit root's environment and could inject input into
       // root's terminal (TIOCSTI).
-      const [owner, user] = [droppedUser(), config.getCurrentUser()]
+      const owner = droppedUser()
+      const user = config.getCurrentUser()
       if (owner !== undefined && (user?.exec !== undefined || user?.authProvider !== undefined)) {
         throw new LockkeeperError(`cannot run the credential plugin in ${source} from a root session: ` +
           `user ${owner.name} controls ${owner.path}. Use a kubeconfig with a certificate or a token`)

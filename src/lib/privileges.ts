@@ -71,7 +71,8 @@ export async function withOwnerOf<T> (stateFile: string, work: () => Promise<T>)
  */
 export async function withIdentity<T> (identity: UserIdentity, work: () => Promise<T>): Promise<T> {
   if (!isRoot() || identity.uid === 0) return work()
-  const [gid, groups] = [posix.getegid(), posix.getgroups()]
+  const gid = posix.getegid()
+  const groups = posix.getgroups()
   try {
     posix.setgroups(identity.groups)
     posix.setegid(identity.gid)
@@ -118,7 +119,8 @@ function lookUpAccount (uid: number): Omit<StateOwner, 'path'> {
   } finally {
     posix.seteuid(0)
   }
-  const [gid, groups] = [posix.getegid(), posix.getgroups()]
+  const gid = posix.getegid()
+  const groups = posix.getgroups()
   try {
     // getgroups() includes the effective group.
     posix.setegid(account.gid)

@@ -25,7 +25,8 @@ export function parseTcpTable (text: string): TcpConnection[] {
     if (state !== ESTABLISHED || Math.max(parseInt(retransmits, 16), Number(probes)) > MAX_RETRIES) return []
     const bytes = Buffer.from(remote.slice(0, -5), 'hex').swap32()
     const address = bytes.length === 4 ? bytes.join('.') : bytes.toString('hex').replace(/.{4}(?!$)/g, '$&:')
-    const [localPort, remotePort] = [parseInt(local.slice(-4), 16), parseInt(remote.slice(-4), 16)]
+    const localPort = parseInt(local.slice(-4), 16)
+    const remotePort = parseInt(remote.slice(-4), 16)
     return { localPort, remoteAddress: normalizeHost(address), remotePort }
   })
 }

@@ -61,6 +61,7 @@ export const PROFILES = { peer: MEMBER_PROFILE, client: CLIENT_PORT_PROFILE } as
 export async function createCa (commonName: string, now: Date = new Date()): Promise<CertifiedKey> {
   const keys = await generateKeys()
   const { keyCertSign, cRLSign, digitalSignature } = x509.KeyUsageFlags
+  const keyIdentifier = await x509.SubjectKeyIdentifierExtension.create(keys.publicKey)
   const cert = await x509.X509CertificateGenerator.createSelfSigned({
     name: [{ CN: [commonName] }],
     keys,
@@ -70,7 +71,7 @@ export async function createCa (commonName: string, now: Date = new Date()): Pro
     extensions: [
       new x509.BasicConstraintsExtension(true, undefined, true),
       new x509.KeyUsagesExtension(keyCertSign | cRLSign | digitalSignature, true),
-      await x509.SubjectKeyIdentifierExtension.create(keys.publicKey)
+      keyIdentifier
     ]
   })
   return { cert: certificateToPem(cert), key: privateKeyToPem(keys.privateKey) }

@@ -44,8 +44,10 @@ export interface ClientBundle {
  */
 export async function writeClientBundle (directory: string, spec: ClientBundleSpec): Promise<ClientBundle> {
   const { name, trustBundle, endpoints } = spec
-  const [caFile, env] = [join(directory, 'ca.crt'), join(directory, 'etcdctl.env')]
-  const [cert, key] = [join(directory, 'client.crt'), join(directory, 'client.key')]
+  const caFile = join(directory, 'ca.crt')
+  const env = join(directory, 'etcdctl.env')
+  const cert = join(directory, 'client.crt')
+  const key = join(directory, 'client.key')
   const [oldCa = trustBundle, oldCert, oldKey] = await Promise.all([caFile, cert, key].map(readFileIfExists))
   const conflict = oldCa === trustBundle ? findConflict(oldCert, oldKey, spec) : 'ca.crt from a different CA'
   if (conflict !== undefined) {

@@ -48,6 +48,7 @@ export function secretMatches (secret: string, hash: string): boolean {
 
 /** Compares two strings in constant time to prevent timing attacks. */
 export function constantTimeEqual (expected: string, actual: string): boolean {
-  const [a, b] = [Buffer.from(expected), Buffer.from(actual)]
+  const a = Buffer.from(expected)
+  const b = Buffer.from(actual)
   return a.length === b.length && timingSafeEqual(a, b)
 }

@@ -157,7 +157,8 @@ function ageMs (timestamp: string | undefined, observedMs: number, nowMs: number
 
 /** Returns undefined for a malformed record, and for a negative duration, which a clock adjustment produces. */
 function timeBetweenMs (from: string | undefined, to: string | undefined): number | undefined {
-  const [fromMs, toMs] = [parseTimestamp(from), parseTimestamp(to)]
+  const fromMs = parseTimestamp(from)
+  const toMs = parseTimestamp(to)
   if (fromMs === undefined || toMs === undefined || toMs < fromMs) return undefined
   return toMs - fromMs
 }

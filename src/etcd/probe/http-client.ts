@@ -188,7 +188,8 @@ async function inspectServer (socket: Socket, url: URL, credentials: PeerCredent
     return { isVerified: false, cert: undefined, tlsError: undefined, hasUnknownCa: false }
   }
   const { raw: cert, valid_from: validFrom, valid_to: validTo } = socket.getPeerCertificate()
-  const [notBeforeMs, notAfterMs] = [Date.parse(validFrom), Date.parse(validTo)]
+  const notBeforeMs = Date.parse(validFrom)
+  const notAfterMs = Date.parse(validTo)
   const validity = Number.isNaN(notBeforeMs + notAfterMs) ? undefined : { notBeforeMs, notAfterMs }
   if (await isTrustedServer(socket, urlHost(url), credentials)) return { isVerified: true, validity }
   const defect = describeDefect(String(socket.authorizationError), url.hostname)

@@ -242,7 +242,10 @@ function parseManifest (text: string | undefined): BackupManifest {
 function toCas (texts: ReadonlyMap<string, string>): GrantedCas {
   const read = (field: keyof typeof CA_ENTRIES): string | undefined => texts.get(CA_ENTRIES[field])
   const etcdCert = read('etcdCert')
-  const [cert, key, saKey, saPub] = [read('cert'), read('key'), read('saKey'), read('saPub')]
+  const cert = read('cert')
+  const key = read('key')
+  const saKey = read('saKey')
+  const saPub = read('saPub')
   const isComplete = cert !== undefined && key !== undefined && saKey !== undefined && saPub !== undefined
   return {
     ca: etcdCert === undefined ? undefined : { cert: etcdCert, key: read('etcdKey') },

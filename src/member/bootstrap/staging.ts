@@ -57,7 +57,8 @@ export async function withStagingEtcd<T> (
   const { binary, etcdDir, pidFile, certsFrom, identity: { node: name, peerUrl, clientUrl }, timeoutMs } = options
   const privateUrl = async (): Promise<string> => formatUrl('https', '127.0.0.1', await findFreePort())
   const endpoint = await privateUrl()
-  const [{ cert: ca }, leaf] = [memberCaFiles(certsFrom), memberLeafFiles(certsFrom)]
+  const { cert: ca } = memberCaFiles(certsFrom)
+  const leaf = memberLeafFiles(certsFrom)
   const args = [
     ...buildMemberArgs({ name, dataDir: etcdDir, peerUrl, clientUrl, tls: { ca, server: leaf, peer: leaf } }),
     ...options.args,

@@ -67,7 +67,8 @@ export async function ensureCertificates (
 
   const code = 'CertificateRenewalFailed'
   const failure = await renewCertificate(platform, member, 'startup')
-  const [peer, server] = [memberLeafFiles(dataDir), memberLeafFiles(dataDir, 'client')]
+  const peer = memberLeafFiles(dataDir)
+  const server = memberLeafFiles(dataDir, 'client')
   if (failure !== undefined) {
     const remedies = failure.isUsable ? [] : listRemedies(platform, member)
     const message = [failure.message, ...remedies].join('. ')
@@ -128,7 +129,8 @@ interface Leaf {
 async function renewLeaf (
   dataDir: string, member: AdmittedMember, trigger: Trigger, { port, names, isUrgent }: Leaf
 ): Promise<RenewalFailure | undefined> {
-  const [caFiles, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir, port)]
+  const caFiles = memberCaFiles(dataDir)
+  const leafFiles = memberLeafFiles(dataDir, port)
   const { settings, servers } = await readClusterCache(dataDir)
   const peerHost = urlHost(member.peerUrl)
   const primaryNames = [peerHost]
@@ -175,7 +177,8 @@ async function renewThroughServer (
   { names, port }: { readonly names: readonly string[], readonly port: EtcdPort },
   maxAttempts: number
 ): Promise<Result> {
-  const [{ cert: caFile }, leafFiles] = [memberCaFiles(dataDir), memberLeafFiles(dataDir, port)]
+  const { cert: caFile } = memberCaFiles(dataDir)
+  const leafFiles = memberLeafFiles(dataDir, port)
   const caCert = await readFileIfExists(caFile)
   // `assessRenewal` has already reported an unusable key pair.
   const existing = await readPair(leafFiles).catch(() => undefined)

@@ -10,7 +10,8 @@ import type { Pod } from './pod.ts'
 import { listIdlePods } from './rules.ts'
 
 const CLAIM_KEY = 'claim.json'
-const [NOT_FOUND, CONFLICT] = [404, 409]
+const NOT_FOUND = 404
+const CONFLICT = 409
 
 /** The suffixes of the Secrets that the chart creates empty, and that the pods fill. */
 export type SecretName = 'join' | 'client' | 'metrics'

@@ -19,7 +19,9 @@ import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
 import { podUrl } from './pod.ts'
 import type { Pod } from './pod.ts'
 
-const [CLIENT_PORT, PASSWORD_PORT, PLAIN_PORT] = [2379, 2479, 2378]
+const CLIENT_PORT = 2379
+const PASSWORD_PORT = 2479
+const PLAIN_PORT = 2378
 const PLAIN_URL = `http://127.0.0.1:${PLAIN_PORT}`
 const CHECK_TIMEOUT_MS = 2_000
 

@@ -40,7 +40,8 @@ export async function runNode (options: NodeOptions): Promise<void> {
   const { platform, flags, logger, token, moveAside, signal, leaderTimeoutMs = 0, onEvent } = options
   const { name, peerUrl, etcdFlags } = flags
   const { dataDir } = platform
-  const [serverStop, memberStop] = [new AbortController(), new AbortController()]
+  const serverStop = new AbortController()
+  const memberStop = new AbortController()
   let server: Promise<RunningServer | undefined> | undefined
   let isNewMember = false
 

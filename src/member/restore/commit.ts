@@ -38,7 +38,8 @@ export async function commitRestore (dataDir: string): Promise<void> {
 export async function completeRestore (dataDir: string): Promise<string[]> {
   if (!await isHalfApplied(dataDir)) return []
   const stagingDir = stagingPath(dataDir)
-  const [stagedData, previousState] = [join(stagingDir, 'etcd', 'member'), join(stagingDir, PREVIOUS_STATE)]
+  const stagedData = join(stagingDir, 'etcd', 'member')
+  const previousState = join(stagingDir, PREVIOUS_STATE)
   const asidePaths: string[] = []
   if (existsSync(stagedData)) {
     const asidePath = await moveDataAside(findEtcdDataDir(dataDir))

@@ -247,7 +247,8 @@ export async function readLocalCluster (dataDir: string): Promise<LocalCluster |
   const member = await readMemberFile(dataDir)
   if (!isAdmitted(member)) return undefined
   if (member.standalone !== true) throw notStandalone(`the member in ${dataDir} belongs to`)
-  const [caFiles, pkiDir] = [memberCaFiles(dataDir), clusterPkiPath(dataDir)]
+  const caFiles = memberCaFiles(dataDir)
+  const pkiDir = clusterPkiPath(dataDir)
   const cert = await readFileIfExists(caFiles.cert)
   if (cert === undefined) return undefined
   const ca = { cert, key: (await readPair(caFiles).catch(ignoreDamage))?.key }

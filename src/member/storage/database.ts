@@ -119,7 +119,9 @@ function fnv1a (bytes: Buffer): bigint {
 /** Collects all keys and values of the tree below a page. */
 async function collectItems (page: Buffer, readPage: PageReader, items = new Map<string, Buffer>()): Promise<Items> {
   if (page.length < PAGE_HEADER_BYTES) throw new FormatError('inline page is truncated')
-  const [id, type, count] = [page.readBigUInt64LE(0), page.readUInt16LE(8), page.readUInt16LE(10)]
+  const id = page.readBigUInt64LE(0)
+  const type = page.readUInt16LE(8)
+  const count = page.readUInt16LE(10)
   const label = id === 0n ? 'inline page' : `page ${id}`
   const elementsEnd = PAGE_HEADER_BYTES + count * ELEMENT_BYTES
   const isBranch = type === BRANCH_PAGE && count > 0

@@ -60,7 +60,8 @@ function validateFields (type: protobuf.Type, encoded: Buffer): void {
   for (let count = 0; reader.pos < reader.len; count++) {
     if (count === MAX_FIELDS) throw new FormatError('too many fields')
     const tag = reader.uint32()
-    const [fieldNumber, wireType] = [tag >>> 3, tag & 7]
+    const fieldNumber = tag >>> 3
+    const wireType = tag & 7
     if (fieldNumber === 0 || !isValidWireType(wireType, type.fieldsById[fieldNumber])) {
       throw new FormatError('unexpected field tag')
     }

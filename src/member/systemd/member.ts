@@ -110,8 +110,8 @@ async function prepareRejoin (
   if (token === undefined) {
     throw new MemberUsageError('TokenMissing', '--rejoin requires a token. Run `lockkeeper token create` on a node')
   }
-  const [member, hasData] = await asMemberOwner(dataDir, async () =>
-    [await readMemberFile(dataDir), hasWal(findEtcdDataDir(dataDir))] as const)
+  const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
+  const hasData = await asMemberOwner(dataDir, async () => hasWal(findEtcdDataDir(dataDir)))
   if (member === undefined && !hasData) return request
   if (member !== undefined) await checkCanRejoin(dataDir, member, parseExtraFlags(etcdFlags), token, context)
   const moveAside = await asMemberOwner(dataDir, async () => readMoveAsideId(dataDir))

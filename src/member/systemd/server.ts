@@ -195,12 +195,24 @@ async function listCommonChecks (
   return [
     () => requireBothOrNeither(['--tls-cert', flags.tlsCert], ['--tls-key', flags.tlsKey]),
     ...await listAccessChecks('server', paths, user),
-    async () => checkListenAddress(flags).catch(async (error: unknown) => {
-      const isInUse = error instanceof Error && hasErrorCode(error.cause, 'EADDRINUSE')
-      if (!isInUse || ![releasedPort, await readCurrentPort(dataDir)].includes(flags.listen.port)) throw error
-    }),
+    async () => checkCanListen(flags, dataDir, releasedPort),
     ...await listUnitChecks(['server'], user)
   ]
+}
+
+/** Checks the listen address. Its port may be in use by a process that the installer will stop. */
+async function checkCanListen (
+  flags: Pick<ServeFlags, 'listen' | 'k0s'>, dataDir: string, releasedPort: number | undefined
+): Promise<void> {
+  try {
+    await checkListenAddress(flags)
+  } catch (error) {
+    const isInUse = error instanceof Error && hasErrorCode(error.cause, 'EADDRINUSE')
+    if (!isInUse) throw error
+    const { port } = flags.listen
+    const willBeFree = port === releasedPort || port === await readCurrentPort(dataDir)
+    if (!willBeFree) throw error
+  }
 }
 
 /** Returns the port of the running service, if any. Without a state file, assumes the default port. */

@@ -93,7 +93,8 @@ function checkQuota ({ values }: ExtraFlags, { 'quota-backend-bytes': clusterByt
 }
 
 function checkTiming ({ values }: ExtraFlags, cluster: Settings, flag: EtcdSettingName): void {
-  const [override, clusterMs] = [values.get(flag), cluster[flag]]
+  const override = values.get(flag)
+  const clusterMs = cluster[flag]
   if (override === undefined || clusterMs === undefined || Number(override) === Number(clusterMs)) return
   throw new JoinError('SettingMismatch', `cannot use --${flag}=${override}: the other members use ${clusterMs}, ` +
     'so members would disagree on whether the leader is alive. Omit the flag')

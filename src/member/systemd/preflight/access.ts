@@ -38,7 +38,8 @@ export async function listAccessChecks (
 export async function findAccessError (path: string, user: string): Promise<string | undefined> {
   const account = await findUser(user)
   try {
-    if ([path, await realpath(path)].some(isHiddenFromServices)) {
+    const target = await realpath(path)
+    if (isHiddenFromServices(path) || isHiddenFromServices(target)) {
       return `cannot use ${path}: systemd hides home and temporary directories from the service. Move it under /etc`
     }
     await withIdentity(account ?? UNPRIVILEGED, async () => {
