@@ -3,7 +3,6 @@
  * after every refresh of the shared view.
  */
 import { admit } from './admit.ts'
-import { recordClaim } from './claim.ts'
 import { offerSuccessor } from './cleanup.ts'
 import type { AdmissionContext, RequestContext } from './context.ts'
 import { dryRun, findPersistentBlocker } from './dry-run.ts'
@@ -11,6 +10,7 @@ import { evaluateLatest, triggersEviction } from './evaluate.ts'
 import { REQUEST_CANCELED, verdictToBlocker } from './failures.ts'
 import { identifyJoiner } from './host-proof.ts'
 import type { Reconciler } from './reconciler.ts'
+import { recordOwner } from './record-owner.ts'
 import { buildJoinResult, describeOutage, omitReleasedLock } from './responses.ts'
 import type { Gatekeeper, HoldOptions, JoinResult, Outcome } from './responses.ts'
 import { mustWait } from './rules/types.ts'
@@ -240,8 +240,8 @@ async function resume (context: AdmissionContext, joiner: HeldRequest, cached?: 
   if (view === undefined) return describeOutage(views)
   const verdict = joiner.evaluate(view)
   if (verdict.kind !== 'resume') return verdictToBlocker(verdict)
-  // The claim cannot be recorded without quorum. Proceed anyway, since starting this member may restore quorum.
-  const blocker = view.stale ? undefined : await recordClaim(context, view, verdict.member, joiner)
+  // The owner cannot be recorded without quorum. Proceed anyway, since starting this member may restore quorum.
+  const blocker = view.stale ? undefined : await recordOwner(context, view, verdict.member, joiner)
   if (blocker !== undefined) return blocker
   joiner.waiter.dequeue(view)
   return { kind: 'member', view, id: verdict.member }

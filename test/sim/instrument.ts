@@ -8,7 +8,7 @@ const ts = createRequire(import.meta.url)('typescript') as typeof TypeScript
 
 /** The return types of decision functions: verdicts, reconciler steps, evidence, blockers and selected members. */
 export const DECISION_TYPES = [
-  /^\w*Verdict\b/, /^Wait\b/, /^Refusal\b/, /^ReconcileStep\b/, /^Claim\b/, /^HostProof\b/,
+  /^\w*Verdict\b/, /^Wait\b/, /^Refusal\b/, /^ReconcileStep\b/, /^Ownership\b/, /^HostProof\b/,
   /^string \| undefined\b/, /^ObservedMember \| undefined\b/, /^MemberId \| undefined\b/
 ]
 /** The names of functions that evaluate rules only to produce a message, a status report or a wait estimate. */

@@ -10,10 +10,10 @@ import type { ClusterView, HostProof, JoinerIdentity, JoinRequest, ObservedMembe
  * - same-token: the name and token match those the member was added with. This is all that k0s can offer.
  * - none: there is no evidence.
  */
-export type Claim = 'secret' | 'bound-token' | 'same-token' | 'none'
+export type Ownership = 'secret' | 'bound-token' | 'same-token' | 'none'
 
 /** Returns the strongest evidence that the joiner owns `member`, which must have the requested peer URL. */
-export function evaluateClaim (view: ClusterView, member: ObservedMember, request: JoinRequest): Claim {
+export function evaluateOwnership (view: ClusterView, member: ObservedMember, request: JoinRequest): Ownership {
   const { node, token, secretHash } = request
   const owner = findOwner(view, member)
   if (secretHash !== undefined && secretHash === owner?.secretHash) return 'secret'
@@ -33,7 +33,7 @@ function matchesByTokenAlone (owner: Owner, { token, secretHash }: JoinRequest):
 
 /**
  * Returns the host proof that the server should try to verify, or undefined if the joiner is not eligible for one.
- * A host proof is not a {@link Claim}: it only shortens the wait for a dead member, and never grants its membership.
+ * A host proof is not {@link Ownership}: it only shortens the wait for a dead member, and never grants its membership.
  */
 export function selectHostProof (view: ClusterView, request: JoinRequest): HostProof | undefined {
   const { node, peerUrl, token, challenge, secretHash } = request
@@ -45,7 +45,7 @@ export function selectHostProof (view: ClusterView, request: JoinRequest): HostP
   return isK0s ? { kind: 'source-address', member: member.id } : undefined
 }
 
-/** Returns a member's owner, or undefined if the member was added externally and is unclaimed. */
+/** Returns a member's owner, or undefined if the member was added externally and has no owner yet. */
 export function findOwner (view: ClusterView, member: ObservedMember): Owner | undefined {
   const record = view.records.get(member.id)
   if (record !== undefined) return record.origin === 'request' || record.secretHash !== undefined ? record : undefined

@@ -8,8 +8,8 @@
  * unstarted member. Otherwise the server could be used as a port scanner.
  */
 import { formatDuration } from '../../lib/duration.ts'
-import { evaluateClaim, findOwner, isTokenExhausted } from './ownership.ts'
-import type { Claim } from './ownership.ts'
+import { evaluateOwnership, findOwner, isTokenExhausted } from './ownership.ts'
+import type { Ownership } from './ownership.ts'
 import { normalizePeerUrl, validatePeerAddresses, validatePeerUrlForCluster } from './peer-url.ts'
 import type { Policy } from './policy.ts'
 import {
@@ -52,7 +52,7 @@ export interface VerdictContext {
 /** The member that already has the requested peer URL, and the joiner's relationship to it. */
 interface ExistingMembership {
   readonly member: ObservedMember
-  readonly claim: Claim
+  readonly ownership: Ownership
   /** Whether the request comes from the member's verified owner and reports its data as lost. */
   readonly isDataLost: boolean
   /** False if the member is about to be removed. */
@@ -122,17 +122,17 @@ function findExistingMembership (
 ): ExistingMembership | undefined {
   const member = view.members.find(({ normalizedPeerUrls }) => normalizedPeerUrls.includes(request.peerUrl))
   if (member === undefined) return undefined
-  const claim = evaluateClaim(view, member, request)
-  const isVerifiedOwner = claim === 'secret' || claim === 'bound-token'
+  const ownership = evaluateOwnership(view, member, request)
+  const isVerifiedOwner = ownership === 'secret' || ownership === 'bound-token'
   const isDataLost = isVerifiedOwner && request.dataLost === member.id
-  if (isDataLost) return { member, claim, isDataLost, isResumable: false, replaceAfterMs: 0, isVerified: true }
+  if (isDataLost) return { member, ownership, isDataLost, isResumable: false, replaceAfterMs: 0, isVerified: true }
 
-  const isOwner = isVerifiedOwner || (claim === 'same-token' && isPending(member))
+  const isOwner = isVerifiedOwner || (ownership === 'same-token' && isPending(member))
   const hostProof = request.hostProof?.member === member.id ? request.hostProof : undefined
   const hostDelayMs = hostProof === undefined ? Infinity : HOST_REPLACE_AFTER_MS[hostProof.kind]
   return {
     member,
-    claim,
+    ownership,
     isDataLost,
     isResumable: !isMarkedForRemoval(view, member),
     replaceAfterMs: isOwner ? OWNER_REPLACE_AFTER_MS : Math.min(hostDelayMs, policy.replaceAfterMs),
@@ -153,7 +153,7 @@ function checkTokenUses (
   view: ClusterView, { token }: JoinRequest, existing?: ExistingMembership
 ): Refusal | undefined {
   if (token === undefined || view.stale || !isTokenExhausted(view, token)) return undefined
-  if (existing?.claim === 'secret' && findOwner(view, existing.member)?.tokenId === token.id) return undefined
+  if (existing?.ownership === 'secret' && findOwner(view, existing.member)?.tokenId === token.id) return undefined
   return refuse('TokenExhausted', `token ${token.id} has reached its use limit. Create a new token`)
 }
 
@@ -167,7 +167,7 @@ function checkSameScheme (request: JoinRequest, { member }: ExistingMembership):
 
 /** Row 1: resumes an unstarted member, unless it belongs to another joiner. */
 function checkUnstartedMember (
-  view: ClusterView, request: JoinRequest, { member, claim, isResumable }: ExistingMembership
+  view: ClusterView, request: JoinRequest, { member, ownership, isResumable }: ExistingMembership
 ): Verdict | undefined {
   if (isStarted(member) || !isResumable) return undefined
   const owner = findOwner(view, member)
@@ -176,7 +176,7 @@ function checkUnstartedMember (
     return mustWait('JoinInProgress', `${formatRequestedUrl(request)} belongs to ${owner.node}, which is joining. ` +
       `Use a different peer URL, or run ${formatRemoveCommand(member)} if that join was abandoned`)
   }
-  if (owner !== undefined && claim === 'none') {
+  if (owner !== undefined && ownership === 'none') {
     return mustWait('JoinInProgress', `${owner.node} is already joining. If that was an earlier attempt from this ` +
       `host, use the same token and data directory, or run ${formatRemoveCommand(member)}`)
   }
@@ -186,10 +186,10 @@ function checkUnstartedMember (
 
 /** Row 2: resumes a live learner that belongs to the joiner. */
 function checkRunningLearner (
-  view: ClusterView, { node }: JoinRequest, { member, claim, isResumable }: ExistingMembership
+  view: ClusterView, { node }: JoinRequest, { member, ownership, isResumable }: ExistingMembership
 ): Verdict | undefined {
   const isRunningLearner = member.isLearner && member.alive && !view.stale
-  const isOwner = member.name === node && claim !== 'none'
+  const isOwner = member.name === node && ownership !== 'none'
   return isRunningLearner && isOwner && isResumable ? { kind: 'resume', member: member.id } : undefined
 }
 

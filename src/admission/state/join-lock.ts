@@ -13,7 +13,7 @@ import type { HeldLease } from './lease.ts'
 export const LOCK_KEY = 'lock'
 /**
  * Identifies the joiner that is being admitted. MemberAdd and the write of the join record are not atomic, so a crash
- * between them would leave an unowned member that any joiner could claim. This key is written together with the lock,
+ * between them would leave an unowned member that any joiner could take. This key is written together with the lock,
  * but has no lease and therefore survives the crash.
  */
 export const PENDING_OWNER_KEY = 'pending-owner'

@@ -51,7 +51,7 @@ export function mergeRecords (
 
 /**
  * Updates a record with compare-and-swap, retrying on conflict. The join lock alone would not prevent lost updates,
- * because claims and eviction requests are written without it.
+ * because owners and eviction requests are written without it.
  *
  * @param update maps the current record, if any, to the new one, or returns undefined to skip the write
  * @param guard the join lock's guard, if the update depends on the lock

@@ -53,7 +53,7 @@ export async function awaitPreflight (
   const { dataDir, extraFlags, signal, onEvent } = context
   const candidate = await prepareCandidate(context, local)
   const { token, member, params, config } = candidate
-  // Persist the secret before the server sees it, so that a restarted joiner can claim the same membership.
+  // Persist the secret before the server sees it, so that a restarted joiner can resume the same membership.
   await writeMemberFile(dataDir, member)
   const { node, peerUrl } = member
   onEvent({ kind: 'requesting', server: token.server, node, peerUrl, dataLost: local.dataLost })

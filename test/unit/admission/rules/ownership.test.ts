@@ -1,6 +1,6 @@
 import t from 'tap'
 import {
-  evaluateClaim, findOwner, isTokenExhausted, selectHostProof, summarizeFailedJoins
+  evaluateOwnership, findOwner, isTokenExhausted, selectHostProof, summarizeFailedJoins
 } from '../../../../src/admission/rules/ownership.ts'
 import type { JoinRecord, JoinRequest } from '../../../../src/admission/rules/types.ts'
 import { fakePeerUrl, learner, records, request, unstarted, view, voter } from '../../../support/views.ts'
@@ -9,22 +9,22 @@ const [m1, n] = [voter('m1'), voter('n')]
 const token = { id: 't', node: undefined, uses: undefined }
 const owned = (record: Partial<JoinRecord>, member = n) => view([m1, member], { records: records({ n: record }) })
 
-t.test('a claim needs the secret, or the member\'s name and a usable token', async t => {
-  const claim = (record: Partial<JoinRecord>, overrides: Partial<JoinRequest>, member = n): string =>
-    evaluateClaim(owned(record, member), member, request('n', overrides))
+t.test('ownership needs the secret, or the member\'s name and a usable token', async t => {
+  const ownership = (record: Partial<JoinRecord>, overrides: Partial<JoinRequest>, member = n): string =>
+    evaluateOwnership(owned(record, member), member, request('n', overrides))
   const boundToOther = { node: 'other', token: { ...token, node: 'other' } }
-  t.equal(claim({ secretHash: 's' }, { secretHash: 's' }), 'secret')
-  t.equal(claim({ tokenId: 't' }, { token }), 'same-token')
-  t.equal(claim({}, {}), 'same-token', 'tokens are disabled')
-  t.equal(claim({ tokenId: 't' }, {}), 'none')
-  t.equal(claim({ tokenId: 't', secretHash: 's' }, { token }), 'none', 'the joiner omits the secret')
-  t.equal(claim({ origin: 'adopted' }, {}), 'none', 'the member has no owner')
-  t.equal(claim({ origin: 'adopted' }, { secretHash: 's' }), 'none', 'the member has no secret')
-  t.equal(claim({}, { token: { ...token, node: 'n' } }), 'bound-token')
-  t.equal(claim({ tokenId: 't' }, { token: { ...token, node: 'n', uses: 1 } }), 'none', 'the token is exhausted')
-  t.equal(claim({}, boundToOther), 'none', 'the member has another name')
-  t.equal(claim({}, boundToOther, unstarted('n')), 'none', 'the member was added for another name')
-  t.equal(claim({ origin: 'adopted' }, boundToOther, unstarted('n')), 'bound-token', 'the member has no name yet')
+  t.equal(ownership({ secretHash: 's' }, { secretHash: 's' }), 'secret')
+  t.equal(ownership({ tokenId: 't' }, { token }), 'same-token')
+  t.equal(ownership({}, {}), 'same-token', 'tokens are disabled')
+  t.equal(ownership({ tokenId: 't' }, {}), 'none')
+  t.equal(ownership({ tokenId: 't', secretHash: 's' }, { token }), 'none', 'the joiner omits the secret')
+  t.equal(ownership({ origin: 'adopted' }, {}), 'none', 'the member has no owner')
+  t.equal(ownership({ origin: 'adopted' }, { secretHash: 's' }), 'none', 'the member has no secret')
+  t.equal(ownership({}, { token: { ...token, node: 'n' } }), 'bound-token')
+  t.equal(ownership({ tokenId: 't' }, { token: { ...token, node: 'n', uses: 1 } }), 'none', 'the token is exhausted')
+  t.equal(ownership({}, boundToOther), 'none', 'the member has another name')
+  t.equal(ownership({}, boundToOther, unstarted('n')), 'none', 'the member was added for another name')
+  t.equal(ownership({ origin: 'adopted' }, boundToOther, unstarted('n')), 'bound-token', 'the member has no name yet')
 })
 
 t.test('a host proof needs the member\'s name and URL, and a node with a secret must answer a challenge', async t => {

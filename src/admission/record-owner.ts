@@ -13,7 +13,7 @@ import { createAdoptedRecord, updateRecord } from './state/records.ts'
  * its secret along with its disk. An ordinary retry changes nothing.
  * @returns undefined on success
  */
-export async function recordClaim (
+export async function recordOwner (
   { deps, views }: AdmissionContext, view: ClusterView, id: MemberId, { request, redeemToken }: RequestContext
 ): Promise<Wait | Refusal | undefined> {
   const { node, peerAddress, secretHash, token } = request
