@@ -274,7 +274,6 @@ export function backupPolicy (settings: Settings): { readonly intervalMs: number
 /** Returns the admission policy that the settings describe. */
 export function toPolicy (settings: Settings): Policy {
   return {
-    ...DEFAULT_POLICY,
     maxMembers: readValue(settings, 'max-members'),
     peerCidr: readValue(settings, 'peer-cidr'),
     startTimeoutMs: readValue(settings, 'start-timeout'),
@@ -283,7 +282,10 @@ export function toPolicy (settings: Settings): Policy {
     minVoters: readValue(settings, 'min-voters'),
     lockTtlMs: readValue(settings, 'lock-ttl'),
     stallTimeoutMs: readValue(settings, 'stall-timeout'),
-    catchUpTimeoutMs: readValue(settings, 'catch-up-timeout')
+    catchUpTimeoutMs: readValue(settings, 'catch-up-timeout'),
+    // These are not settings.
+    maxQueueLength: DEFAULT_POLICY.maxQueueLength,
+    queueTtlMs: DEFAULT_POLICY.queueTtlMs
   }
 }
 
