@@ -33,6 +33,7 @@ jobs:
           sha256sum --check --ignore-missing SHA256SUMS
           tar --extract --gzip --file "$name.tar.gz"
           echo "LOCKKEEPER_ETCD_BINARY=$RUNNER_TEMP/$name/etcd" >> "$GITHUB_ENV"
+      - run: shellcheck deploy/systemd/*.sh
       - run: .ci/run
 
   # Suites that are slow, or need root, systemd or Docker. nightly.yml runs the other suites.

@@ -31,7 +31,7 @@ import type { ActiveMember } from '../state/member-file.ts'
 
 /**
  * Holds the time of the next sync, in seconds since the epoch. Any process may renew the certificate, so the schedule
- * must be shared. deploy/systemd/lockkeeper-sync.service reads this file too.
+ * must be shared. deploy/systemd/sync-loop.sh reads this file too.
  */
 export const SCHEDULE_FILE = 'next-sync'
 

@@ -1,4 +1,4 @@
-/** The systemd units. scripts/bundle.ts evaluates this module at build time to embed them in the bundle. */
+/** The files in deploy/systemd/. scripts/bundle.ts evaluates this module at build time to embed them. */
 import { readFileSync } from 'node:fs'
 
 const read = (name: string): string => readFileSync(new URL(`../../../deploy/systemd/${name}`, import.meta.url), 'utf8')
@@ -6,4 +6,5 @@ const read = (name: string): string => readFileSync(new URL(`../../../deploy/sys
 export const SERVER_UNIT = read('lockkeeper.service')
 export const MEMBER_UNIT = read('etcd.service')
 export const SYNC_UNIT = read('lockkeeper-sync.service')
+export const SYNC_SCRIPT = read('sync-loop.sh')
 export const ATTACHED_DROP_IN = read('attached.conf')

@@ -133,8 +133,9 @@ export async function planServerRemoval (whileStopped: readonly Step[] = []): Pr
 
 /** @param whileStopped steps that run before the unit is removed, so that an interrupted uninstall can be rerun */
 async function planUnitRemoval (role: UnitRole, whileStopped: readonly Step[] = []): Promise<Step[]> {
-  const { name } = SERVICES[role]
+  const { name, script } = SERVICES[role]
   const steps = [...ensureStopped(name, await readServiceState(name)), ...whileStopped]
+  if (script !== undefined) steps.push(...await ensureAbsent(script.path))
   const paths = [enablementLinkPath(name), checksumPath(role), dropInPath(role), unitFilePath(name), configPath(role)]
   for (const path of paths) steps.push(...await ensureAbsent(path))
   return steps

@@ -3,7 +3,7 @@
  * A drop-in holds the few settings that only systemd can apply.
  */
 import { quotePath, readUnitFile, UNIT_DIR } from '../../lib/unit-file.ts'
-import { ATTACHED_DROP_IN, MEMBER_UNIT, SERVER_UNIT, SYNC_UNIT } from './assets.ts'
+import { ATTACHED_DROP_IN, MEMBER_UNIT, SERVER_UNIT, SYNC_SCRIPT, SYNC_UNIT } from './assets.ts'
 import { unitFilePath } from './systemctl.ts'
 
 export type ServiceRole = 'server' | 'member'
@@ -13,11 +13,15 @@ export type UnitRole = ServiceRole | 'sync'
 export const SERVICE_USER = 'lockkeeper'
 export const CONFIG_DIR = '/etc/lockkeeper'
 export const TOKEN_FILE = `${CONFIG_DIR}/token`
+/** Holds the scripts that the units run. */
+export const SCRIPT_DIR = '/usr/local/lib/lockkeeper'
 
 interface Service {
   /** The unit name, without the `.service` suffix. */
   readonly name: string
   readonly unit: string
+  /** A script that the unit runs. etcd.service has none, so that no damaged file can keep etcd from starting. */
+  readonly script?: { readonly path: string, readonly text: string }
   /** The path at which all commands find the data. It is a symlink if the data is stored elsewhere. */
   readonly dataDir: string
 }
@@ -25,7 +29,12 @@ interface Service {
 export const SERVICES: Readonly<Record<UnitRole, Service>> = {
   server: { name: 'lockkeeper', unit: SERVER_UNIT, dataDir: '/var/lib/lockkeeper' },
   member: { name: 'etcd', unit: MEMBER_UNIT, dataDir: '/var/lib/etcd' },
-  sync: { name: 'lockkeeper-sync', unit: SYNC_UNIT, dataDir: '/var/lib/etcd' }
+  sync: {
+    name: 'lockkeeper-sync',
+    unit: SYNC_UNIT,
+    script: { path: `${SCRIPT_DIR}/sync-loop.sh`, text: SYNC_SCRIPT },
+    dataDir: '/var/lib/etcd'
+  }
 }
 
 /** Returns the path of the file that a service's unit passes to --config. */

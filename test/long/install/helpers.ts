@@ -77,7 +77,8 @@ END`)
  */
 export async function snapshotHost (machine: Machine): Promise<string> {
   return machine.mustRun(`
-    find /etc/systemd/system /etc/lockkeeper /usr/local/bin /var/lib/etcd* /var/lib/lockkeeper* /srv \\
+    find /etc/systemd/system /etc/lockkeeper /usr/local/bin /usr/local/lib/lockkeeper \\
+      /var/lib/etcd* /var/lib/lockkeeper* /srv \\
       -path '*/member/*/*' -prune -o -name '.lock-*' -o -printf '%p %y %U:%G %m %l\\n' \\
       -type f ! -name next-sync ! -name served.json \\
       \\( -name cluster.json -exec sed 's/,$//' {} \\; -o -exec cksum {} + \\) 2> /dev/null | sort

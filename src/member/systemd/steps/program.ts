@@ -8,14 +8,13 @@ import { SELF_COMMAND } from '../../../lib/program.ts'
 import { quoteShellArg } from '../../../lib/sanitize.ts'
 import type { Step } from '../../plan/transaction.ts'
 import { findAccessError, requireAccess } from '../preflight/access.ts'
+import { SCRIPT_DIR } from '../units.ts'
 import { ensureFile } from './files.ts'
 
 export const BIN_DIR = '/usr/local/bin'
 const INSTALLED_BINARY = `${BIN_DIR}/lockkeeper`
-/** Holds a script that runs an npm installation. npm may own the name in {@link BIN_DIR}. */
-const LAUNCHER_DIR = '/usr/local/lib/lockkeeper'
-/** The file through which the units run Lockkeeper. */
-export const INSTALLED_PROGRAM = isSea() ? INSTALLED_BINARY : `${LAUNCHER_DIR}/lockkeeper`
+/** The file through which the units run Lockkeeper. npm may own the name in {@link BIN_DIR}, so it gets a script. */
+export const INSTALLED_PROGRAM = isSea() ? INSTALLED_BINARY : `${SCRIPT_DIR}/lockkeeper`
 
 export interface ProgramPlan {
   readonly steps: readonly Step[]
@@ -45,6 +44,6 @@ export async function planProgram (user: string): Promise<ProgramPlan> {
       'Use the standalone executable instead (`npm run executable`)')
   }
   const launcher = `#!/bin/sh\nexec ${SELF_COMMAND.map(quoteShellArg).join(' ')} "$@"\n`
-  const searchPath = `${LAUNCHER_DIR}:/usr/local/sbin:${BIN_DIR}:/usr/sbin:/usr/bin:/sbin:/bin`
+  const searchPath = `${SCRIPT_DIR}:/usr/local/sbin:${BIN_DIR}:/usr/sbin:/usr/bin:/sbin:/bin`
   return { steps: await ensureFile(INSTALLED_PROGRAM, launcher, 0o755), command: SELF_COMMAND, searchPath, digest }
 }

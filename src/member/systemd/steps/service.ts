@@ -67,16 +67,18 @@ async function planFiles (
   spec: ServiceSpec, needsReload: boolean
 ): Promise<{ readonly steps: readonly Step[], readonly checksumVariable: string, readonly hasDrifted: boolean }> {
   const { role, dataDir, restartTriggers } = spec
-  const { name, unit, dataDir: defaultDir } = SERVICES[role]
+  const { name, unit, script, dataDir: defaultDir } = SERVICES[role]
   const config = spec.config && mergeConfig(spec.config, { 'data-dir': dataDir === defaultDir ? undefined : dataDir })
   const dropIn = formatDropIn(spec)
-  const checksum = createHash('sha256').update(JSON.stringify([unit, dropIn, config, restartTriggers])).digest('hex')
+  const inputs = JSON.stringify({ unit, script, dropIn, config, restartTriggers })
+  const checksum = createHash('sha256').update(inputs).digest('hex')
   const checksumVariable = `LOCKKEEPER_CHECKSUM=${checksum.slice(0, 16)}`
 
   const dropInSteps = dropIn === undefined
     ? await ensureAbsent(dropInPath(role))
     : await ensureFile(dropInPath(role), dropIn, 0o644)
-  const unitSteps = [...dropInSteps, ...await ensureFile(unitFilePath(name), unit, 0o644)]
+  const scriptSteps = script === undefined ? [] : await ensureFile(script.path, script.text, 0o755)
+  const unitSteps = [...scriptSteps, ...dropInSteps, ...await ensureFile(unitFilePath(name), unit, 0o644)]
   const systemdSteps = [...unitSteps, ...await ensureEnabled(name)]
   const steps: Step[] = []
   if (config !== undefined) steps.push(...await ensureFile(configPath(role), formatConfig(config), 0o644))
