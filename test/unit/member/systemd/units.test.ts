@@ -41,7 +41,7 @@ t.test('never makes systemd open a file in a state directory as root', async t =
     // A command without a prefix such as `+` runs as the service user. Only root can replace a state directory itself.
     const allowed = /^(#|Environment=|Exec(Start|Stop)(Pre|Post)?=-?\/|ReadWritePaths=-\/var\/lib\/etcd$)/
     // This command only searches the output of systemctl for the path.
-    const isQuery = (line: string): boolean => line.startsWith('ExecCondition=+/bin/sh -c \'case "$$(systemctl show')
+    const isQuery = (line: string): boolean => /^ExecCondition=\+\/bin\/sh -c ' +case "\$\$\(systemctl show/.test(line)
     t.same(lines.filter(line => !allowed.test(line) && !isQuery(line)), [], role)
   }
 })
