@@ -4,6 +4,19 @@ import { Compile } from 'typebox/schema'
 import type { XSchema } from 'typebox/schema'
 
 /**
+ * The type of the documents that match a JSON Schema. It is deeply read-only, and an optional field may be undefined,
+ * because `JSON.stringify` omits it.
+ */
+export type FromSchema<Schema extends XSchema & object> = Immutable<Static<Schema>>
+
+type Immutable<T> =
+  T extends ReadonlyArray<infer Item> ? ReadonlyArray<Immutable<Item>> :
+    T extends object ? { readonly [Key in keyof T]: Immutable<T[Key]> | UndefinedIfOptional<T[Key]> } :
+      T
+
+type UndefinedIfOptional<Value> = undefined extends Value ? undefined : never
+
+/**
  * Compiles a parser for JSON documents that match a JSON Schema.
  * @returns a function that never throws, and returns undefined for invalid JSON or a schema mismatch
  */

@@ -4,69 +4,62 @@
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { EtcdAccess } from '../config/etcd-access.ts'
-import type { Settings } from '../config/settings.ts'
 import { hasErrorCode, UsageError } from '../lib/errors.ts'
 import { BOOLEAN, jsonParser, NUMBER, TEXT, TEXT_MAP, TEXTS } from '../lib/json.ts'
+import type { FromSchema } from '../lib/json.ts'
 import { droppedUser, withOwnerOf } from '../lib/privileges.ts'
 import { readJsonFile, writeStateFile } from '../lib/state-file.ts'
-import type { KeyPairPaths } from '../pki/files.ts'
 
 /** The settings that a server with --k0s started with, which surveys compare with k0s's current configuration. */
-export interface K0sAttachment {
-  readonly dataDir: string
-  readonly apiPort: number
-  readonly listen: { readonly host?: string | undefined, readonly port: number }
-}
-
-export interface ServerFile {
-  /** The URL advertised to joiners. */
-  readonly url: string
-  /** The URL for local clients, which bypasses any load balancer. */
-  readonly localUrl: string
-  /** Path to the CA certificate that verifies the API. */
-  readonly caFile: string
-  /** Path to a CA key that tokens can grant access to. */
-  readonly caKeyFile?: string | undefined
-  /** Path to the CA certificate that signs member certificates, if any. Its key is `caKeyFile`. */
-  readonly etcdCaFile?: string | undefined
-  readonly etcd: EtcdAccess
-  /** The key pair for peer ports, if it differs from the key pair for client ports. */
-  readonly peer?: KeyPairPaths | undefined
-  /** The cluster settings that this server's options override. */
-  readonly overrides: Settings
-  /** Set if the server uses the member in this directory instead of --etcd-endpoints. */
-  readonly memberDir?: string | undefined
-  /** True if Lockkeeper bootstrapped the cluster. */
-  readonly standalone: boolean
-  /** Set if tokens are stored in Kubernetes rather than in etcd. */
-  readonly kubeconfig?: string | undefined
-  /** Set if the server runs with --k0s. */
-  readonly k0s?: K0sAttachment | undefined
-}
-
-const parseServerFile = jsonParser({
+const K0S_ATTACHMENT = {
   type: 'object',
   properties: {
-    url: TEXT,
-    localUrl: TEXT,
-    caFile: TEXT,
-    caKeyFile: TEXT,
-    etcdCaFile: TEXT,
-    etcd: { type: 'object', properties: { endpoints: TEXTS }, additionalProperties: TEXT, required: ['endpoints'] },
-    peer: TEXT_MAP,
-    overrides: TEXT_MAP,
-    memberDir: TEXT,
-    standalone: BOOLEAN,
-    kubeconfig: TEXT,
-    k0s: {
-      type: 'object',
-      properties: { dataDir: TEXT, apiPort: NUMBER, listen: { properties: { host: TEXT, port: NUMBER } } },
-      required: ['dataDir', 'apiPort', 'listen']
-    }
+    dataDir: TEXT,
+    apiPort: NUMBER,
+    listen: { type: 'object', properties: { host: TEXT, port: NUMBER }, required: ['port'] }
   },
-  required: ['url', 'caFile', 'etcd']
-})
+  required: ['dataDir', 'apiPort', 'listen']
+} as const
+
+const SERVER_FILE = {
+  type: 'object',
+  properties: {
+    /** The URL advertised to joiners. */
+    url: TEXT,
+    /** The URL for local clients, which bypasses any load balancer. */
+    localUrl: TEXT,
+    /** Path to the CA certificate that verifies the API. */
+    caFile: TEXT,
+    /** Path to a CA key that tokens can grant access to. */
+    caKeyFile: TEXT,
+    /** Path to the CA certificate that signs member certificates, if any. Its key is `caKeyFile`. */
+    etcdCaFile: TEXT,
+    /** The server's `EtcdAccess`. */
+    etcd: {
+      type: 'object',
+      properties: { endpoints: TEXTS, ca: TEXT, cert: TEXT, key: TEXT, username: TEXT, passwordFile: TEXT },
+      required: ['endpoints']
+    },
+    /** Paths to the key pair for peer ports, if it differs from the key pair for client ports. */
+    peer: { type: 'object', properties: { cert: TEXT, key: TEXT }, required: ['cert', 'key'] },
+    /** The cluster settings that this server's options override. */
+    overrides: TEXT_MAP,
+    /** Set if the server uses the member in this directory instead of --etcd-endpoints. */
+    memberDir: TEXT,
+    /** True if Lockkeeper bootstrapped the cluster. */
+    standalone: BOOLEAN,
+    /** Set if tokens are stored in Kubernetes rather than in etcd. */
+    kubeconfig: TEXT,
+    /** Set if the server runs with --k0s. */
+    k0s: K0S_ATTACHMENT
+  },
+  required: ['url', 'localUrl', 'caFile', 'etcd', 'overrides', 'standalone']
+} as const
+
+const parseServerFile = jsonParser(SERVER_FILE)
+
+export type K0sAttachment = FromSchema<typeof K0S_ATTACHMENT>
+export type ServerFile = FromSchema<typeof SERVER_FILE>
 
 /** Returns the path of `server.json` in a data directory. */
 export function serverFilePath (dataDir: string): string {
@@ -92,7 +85,7 @@ export async function writeServerFile (dataDir: string, file: ServerFile): Promi
 export async function readServerFile (dataDir: string): Promise<ServerFile | undefined> {
   const path = serverFilePath(dataDir)
   try {
-    return await readJsonFile(path, parseServerFile) as ServerFile | undefined
+    return await readJsonFile(path, parseServerFile)
   } catch (cause) {
     if (!hasErrorCode(cause, 'EACCES') || droppedUser() !== undefined) throw cause
     const message = `cannot read ${path}: permission denied. Run this command as root or as the server's user`

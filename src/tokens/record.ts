@@ -2,49 +2,41 @@
 import { createHash, createHmac } from 'node:crypto'
 import type { KeyValue } from '../admission/ports.ts'
 import { FLAT_OBJECT, jsonParser, NUMBER, STRING, STRINGS } from '../lib/json.ts'
-import type { Redeemer, Role, TokenInfo } from './store.ts'
+import type { FromSchema } from '../lib/json.ts'
+import type { Redeemer, TokenInfo } from './store.ts'
 import { constantTimeEqual } from './token.ts'
 
 export const TOKENS_PREFIX = 'tokens/'
 
-/** The value of `tokens/<id>`, as JSON. */
-export interface TokenRecord {
-  readonly id: string
-  /** The hexadecimal SHA-256 hash of the secret. */
-  readonly hash: string
-  readonly role: Role
-  readonly node?: string | undefined
-  readonly uses?: number | undefined
-  /** Entitles the token to the CA keys; see {@link computeSeal}. */
-  readonly caKeySeal?: string | undefined
-  /** Hashes of the joiners that have used the token. */
-  readonly usedBy: readonly string[]
-  readonly createdAt: string
-  readonly expiresAt?: string | undefined
-  readonly description?: string | undefined
-}
-
-/** A token record with the metadata of its etcd key. */
-export interface StoredToken extends KeyValue {
-  readonly record: TokenRecord
-}
-
-const parseTokenRecord: (text: string) => TokenRecord | undefined = jsonParser({
-  ...FLAT_OBJECT,
+const TOKEN_RECORD = {
+  type: 'object',
   properties: {
     id: { ...STRING, pattern: '^[a-z0-9]{6}$' },
+    /** The hexadecimal SHA-256 hash of the secret. */
     hash: STRING,
     role: { enum: ['controller', 'viewer', 'admin'] },
     node: STRING,
     uses: NUMBER,
+    /** Entitles the token to the CA keys; see {@link computeSeal}. */
     caKeySeal: STRING,
+    /** Hashes of the joiners that have used the token. */
     usedBy: STRINGS,
     createdAt: STRING,
     expiresAt: { ...STRING, maxLength: 40, format: 'date-time' },
     description: STRING
   },
   required: ['id', 'hash', 'role', 'usedBy', 'createdAt']
-})
+} as const
+
+/** The value of `tokens/<id>`, as JSON. */
+export type TokenRecord = FromSchema<typeof TOKEN_RECORD>
+
+/** A token record with the metadata of its etcd key. */
+export interface StoredToken extends KeyValue {
+  readonly record: TokenRecord
+}
+
+const parseTokenRecord: (text: string) => TokenRecord | undefined = jsonParser({ ...FLAT_OBJECT, ...TOKEN_RECORD })
 
 /** Decodes a token. Returns undefined if it is malformed, or stored under a key that revocation would not delete. */
 export function decodeToken (pair: KeyValue): StoredToken | undefined {

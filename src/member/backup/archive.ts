@@ -14,26 +14,39 @@ import { filterSettings } from '../../config/settings.ts'
 import type { Settings } from '../../config/settings.ts'
 import { errorMessage, UsageError } from '../../lib/errors.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, STRINGS, UINT64 } from '../../lib/json.ts'
+import type { FromSchema } from '../../lib/json.ts'
 import type { GrantedCas } from '../state/certificates.ts'
 
-export interface BackupManifest {
-  /** RFC 3339. */
-  readonly createdAt: string
-  readonly node: string
-  /** Hexadecimal, as in member.json. */
-  readonly clusterId: string
-  /** Decimal. At most the snapshot's revision, because it is read just before the snapshot. */
-  readonly revision: string
-  /** Such as `3.6.17`. */
-  readonly etcdVersion: string
-  readonly standalone: boolean
-  readonly members: ReadonlyArray<{ readonly name: string, readonly peerUrls: readonly string[] }>
-  /** The URLs of the join API. */
-  readonly servers: readonly string[]
-  /** As stored in etcd, without defaults. */
+const BACKUP_MANIFEST = {
+  type: 'object',
+  properties: {
+    createdAt: { type: 'string', format: 'date-time' },
+    node: STRING,
+    clusterId: HEX_ID,
+    /** At most the snapshot's revision, because it is read just before the snapshot. */
+    revision: UINT64,
+    /** Such as `3.6.17`. */
+    etcdVersion: STRING,
+    standalone: BOOLEAN,
+    members: {
+      type: 'array',
+      items: { type: 'object', properties: { name: STRING, peerUrls: STRINGS }, required: ['name', 'peerUrls'] }
+    },
+    /** The URLs of the join API. */
+    servers: STRINGS,
+    /** As stored in etcd, without defaults. Invalid ones are dropped when they are read. */
+    settings: { type: 'object' },
+    /** The size of `snapshot.db`, including its checksum. */
+    snapshotBytes: NUMBER
+  },
+  required: [
+    'createdAt', 'node', 'clusterId', 'revision', 'etcdVersion', 'standalone', 'members', 'servers', 'settings',
+    'snapshotBytes'
+  ]
+} as const
+
+export interface BackupManifest extends FromSchema<typeof BACKUP_MANIFEST> {
   readonly settings: Settings
-  /** The size of `snapshot.db`, including its checksum. */
-  readonly snapshotBytes: number
 }
 
 export interface Backup {
@@ -68,28 +81,7 @@ const CHECKSUM_BYTES = 32
 const ZLIB_CHUNK_BYTES = 64 * 1024
 
 const parseVersion = jsonParser({ type: 'object', properties: { formatVersion: NUMBER }, required: ['formatVersion'] })
-const parseFields = jsonParser({
-  type: 'object',
-  properties: {
-    createdAt: { type: 'string', format: 'date-time' },
-    node: STRING,
-    clusterId: HEX_ID,
-    revision: UINT64,
-    etcdVersion: STRING,
-    standalone: BOOLEAN,
-    members: {
-      type: 'array',
-      items: { type: 'object', properties: { name: STRING, peerUrls: STRINGS }, required: ['name', 'peerUrls'] }
-    },
-    servers: STRINGS,
-    settings: { type: 'object' },
-    snapshotBytes: NUMBER
-  },
-  required: [
-    'createdAt', 'node', 'clusterId', 'revision', 'etcdVersion', 'standalone', 'members', 'servers', 'settings',
-    'snapshotBytes'
-  ]
-})
+const parseFields = jsonParser(BACKUP_MANIFEST)
 
 /**
  * Streams an archive to `destination`, and ends it. Memory use does not depend on the size of the snapshot.

@@ -6,8 +6,8 @@
 import { ok } from '../../admission/ports.ts'
 import type { EtcdResult, Op, Store } from '../../admission/ports.ts'
 import type { FenceNotice } from '../../api/schemas.ts'
-import { jsonParser, TEXT, TEXTS } from '../../lib/json.ts'
-import type { CertifiedKey } from '../../pki/certificates.ts'
+import { HEX_ID, jsonParser, STRING, TEXT, TEXTS } from '../../lib/json.ts'
+import type { FromSchema } from '../../lib/json.ts'
 import { FENCE_NOTICE, isSignedByCa, signFields, verifyFields } from './notice.ts'
 import type { SignedFields } from './notice.ts'
 
@@ -23,18 +23,35 @@ export interface ClusterAddresses {
   readonly servers: readonly string[]
 }
 
-/** A cluster to fence. */
-export interface FenceTarget extends ClusterAddresses {
-  readonly clusterId: string
-  /** Its etcd CA, in PEM. */
-  readonly ca: CertifiedKey
-}
+export const FENCE_TARGET = {
+  type: 'object',
+  properties: {
+    clusterId: HEX_ID,
+    /** Its etcd CA, in PEM. */
+    ca: { type: 'object', properties: { cert: STRING, key: STRING }, required: ['cert', 'key'] },
+    peerUrls: TEXTS,
+    servers: TEXTS
+  },
+  required: ['clusterId', 'ca', 'peerUrls', 'servers']
+} as const
 
-export interface FenceRecord extends ClusterAddresses {
-  readonly notice: FenceNotice
-  /** By the CA of the cluster that stores the record. After `--new-ca`, that is not the CA that signed the notice. */
-  readonly signature: string
-}
+/** A cluster to fence, with its {@link ClusterAddresses}. */
+export type FenceTarget = FromSchema<typeof FENCE_TARGET>
+
+export const FENCE_RECORD = {
+  type: 'object',
+  properties: {
+    notice: FENCE_NOTICE,
+    peerUrls: TEXTS,
+    servers: TEXTS,
+    /** By the CA of the cluster that stores the record. After `--new-ca`, another CA has signed the notice. */
+    signature: TEXT
+  },
+  required: ['notice', 'peerUrls', 'servers', 'signature']
+} as const
+
+/** A notice that a cluster publishes, with the {@link ClusterAddresses} to which it is delivered. */
+export type FenceRecord = FromSchema<typeof FENCE_RECORD>
 
 /** Another cluster that was serving at the same time as this one: a split brain, until an operator resolves it. */
 export interface Conflict extends ClusterAddresses {
@@ -48,13 +65,6 @@ export interface FenceState {
 }
 
 export const NO_FENCES: FenceState = { records: [], conflicts: [] }
-
-/** The JSON Schema of {@link FenceRecord}. */
-export const FENCE_RECORD = {
-  type: 'object',
-  properties: { notice: FENCE_NOTICE, peerUrls: TEXTS, servers: TEXTS, signature: TEXT },
-  required: ['notice', 'peerUrls', 'servers', 'signature']
-} as const
 
 const parseRecord = jsonParser(FENCE_RECORD)
 const parseNotice = jsonParser(FENCE_NOTICE)

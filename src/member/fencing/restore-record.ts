@@ -5,56 +5,40 @@
 import { rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { isLocked } from '../../lib/directory-lock.ts'
-import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXTS } from '../../lib/json.ts'
+import { BOOLEAN, HEX_ID, jsonParser, NUMBER, TEXT } from '../../lib/json.ts'
+import type { FromSchema } from '../../lib/json.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { JoinError } from '../errors.ts'
 import { HOST_LOCK_DIR, INSTALLER_LOCK } from '../state/directory.ts'
-import type { FenceTarget } from './records.ts'
+import { FENCE_TARGET } from './records.ts'
 
 const RECORD_FILE = 'restore.json'
 
-/** Describes a restore from the time that its data is staged until its outcome has been verified. */
-export interface RestoreRecord {
-  /** Identifies the source and the options, so that a rerun resumes only the same restore. */
-  readonly request: string
-  /** The hexadecimal ID of the new cluster. */
-  readonly clusterId: string
-  /** The last revision in the restored data. */
-  readonly revision: number
-  /** The superseded clusters whose CA key is available. */
-  readonly targets: readonly FenceTarget[]
-  /** The time of the notices against them in the staged data, in milliseconds since the epoch. */
-  readonly issuedAtMs: number
-  /** The cluster that held the host's claim when the restore began. */
-  readonly predecessorId?: string | undefined
-  /** True once the new cluster has held that claim. */
-  readonly hasClaimed?: boolean
-}
-
-const FENCE_TARGET = {
+const RESTORE_RECORD = {
   type: 'object',
   properties: {
-    clusterId: HEX_ID,
-    ca: { type: 'object', properties: { cert: STRING, key: STRING }, required: ['cert', 'key'] },
-    peerUrls: TEXTS,
-    servers: TEXTS
-  },
-  required: ['clusterId', 'ca', 'peerUrls', 'servers']
-} as const
-
-const parseRecord = jsonParser({
-  type: 'object',
-  properties: {
+    /** Identifies the source and the options, so that a rerun resumes only the same restore. */
     request: TEXT,
+    /** The ID of the new cluster. */
     clusterId: HEX_ID,
+    /** The last revision in the restored data. */
     revision: NUMBER,
+    /** The superseded clusters whose CA key is available. */
     targets: { type: 'array', items: FENCE_TARGET },
+    /** The time of the notices against them in the staged data, in milliseconds since the epoch. */
     issuedAtMs: NUMBER,
+    /** The cluster that held the host's claim when the restore began. */
     predecessorId: HEX_ID,
+    /** True once the new cluster has held that claim. */
     hasClaimed: BOOLEAN
   },
   required: ['request', 'clusterId', 'revision', 'targets', 'issuedAtMs']
-})
+} as const
+
+const parseRecord = jsonParser(RESTORE_RECORD)
+
+/** Describes a restore from the time that its data is staged until its outcome has been verified. */
+export type RestoreRecord = FromSchema<typeof RESTORE_RECORD>
 
 /** Returns the member directory in which a restore is prepared. It is inside etcd's, which may be a mount point. */
 export function stagingPath (dataDir: string): string {

@@ -15,6 +15,7 @@ import { filterSettings, hasTimingConflict, pickEtcdSettings, resolveSettings } 
 import type { Settings } from '../../config/settings.ts'
 import type { EtcdConnection } from '../../etcd/connect.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRINGS } from '../../lib/json.ts'
+import type { FromSchema } from '../../lib/json.ts'
 import { sanitize } from '../../lib/sanitize.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import { MAX_FALLBACK_SERVERS } from '../../tokens/join-token.ts'
@@ -25,29 +26,28 @@ import type { MemberFile } from './member-file.ts'
 
 export const CLUSTER_CACHE_FILE = 'cluster.json'
 
-export interface ClusterCache {
-  /** The settings as stored in etcd, without defaults. */
-  readonly settings: Settings
-  /** Where and when the settings were stored. Unknown until the member first reads them from etcd. */
-  readonly origin?: Pick<SavedSettings, 'clusterId' | 'revision'> | undefined
-  /** The servers that were running at the last update, followed by those that were known before. */
-  readonly servers: readonly string[]
-  /** A copy of the state file's field, for use if that file is lost. */
-  readonly standalone?: boolean | undefined
-}
-
-const parseCache = jsonParser({
+const CLUSTER_CACHE = {
   type: 'object',
   properties: {
+    /** The settings as stored in etcd, without defaults. Invalid ones are dropped when they are read. */
     settings: { type: 'object' },
+    /** Where and when the settings were stored. Unknown until the member first reads them from etcd. */
     origin: {
       type: 'object', properties: { clusterId: HEX_ID, revision: NUMBER }, required: ['clusterId', 'revision']
     },
+    /** The servers that were running at the last update, followed by those that were known before. */
     servers: STRINGS,
+    /** A copy of the state file's field, for use if that file is lost. */
     standalone: BOOLEAN
   },
   required: ['settings', 'servers']
-})
+} as const
+
+const parseCache = jsonParser(CLUSTER_CACHE)
+
+export interface ClusterCache extends FromSchema<typeof CLUSTER_CACHE> {
+  readonly settings: Settings
+}
 
 /**
  * Reads the cache. If it is missing or malformed, returns only the etcd settings that last worked.

@@ -3,113 +3,103 @@ import { existsSync } from 'node:fs'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import type { Settings } from '../../config/settings.ts'
 import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { BOOLEAN, HEX_ID, jsonParser, NUMBER, STRING, TEXT, TEXT_MAP, TEXTS } from '../../lib/json.ts'
+import type { FromSchema } from '../../lib/json.ts'
 import { withOwnerOf } from '../../lib/privileges.ts'
 import { readJsonFile, writeStateFile } from '../../lib/state-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { formatMemberToken } from '../../tokens/member-secret.ts'
 import { UNKNOWN_MEMBER_ID } from '../remedies.ts'
-import type { MemberIds } from '../storage/wal.ts'
 import { readDataIds } from './directory.ts'
 import { discardLastGood } from './env-file.ts'
 
-/**
- * A member's lifecycle phase.
- * - intended: a membership is being requested, or is about to be.
- * - admitted: the server added the member, but etcd has not started.
- * - started: etcd may have participated in Raft, so from this phase on, missing data means data loss.
- * - joined: the member became a voter.
- * - left: the member was deliberately removed from the cluster.
- */
-export type MemberPhase = MemberFile['phase']
+/** Where a member was found running, and how far its log was committed. */
+const SIGHTING = {
+  type: 'object',
+  properties: {
+    /** A client URL. */
+    url: TEXT,
+    raftIndex: NUMBER
+  },
+  required: ['url', 'raftIndex']
+} as const
+
+const MEMBER_FILE = {
+  type: 'object',
+  properties: {
+    /**
+     * - intended: a membership is being requested, or is about to be.
+     * - admitted: the server added the member, but etcd has not started.
+     * - started: etcd may have participated in Raft, so from this phase on, missing data means data loss.
+     * - joined: the member became a voter.
+     * - left: the member was deliberately removed from the cluster.
+     */
+    phase: { enum: ['intended', 'admitted', 'started', 'joined', 'left'] },
+    memberId: HEX_ID,
+    clusterId: HEX_ID,
+    node: TEXT,
+    peerUrl: TEXT,
+    /**
+     * Set if the operator chose a peer URL whose address this host did not have. This is decided only once, because an
+     * address that is missing at a later start may just be late.
+     */
+    isBehindNat: BOOLEAN,
+    /** Set until a move is published: the URL that the cluster still lists. */
+    previousPeerUrl: TEXT,
+    /** Set if the last start was refused, because the member was running on another host. */
+    original: SIGHTING,
+    clientUrl: TEXT,
+    /** The size of the cluster's database when this member joined. Used only to display progress. */
+    databaseBytes: NUMBER,
+    /** True if Lockkeeper bootstrapped the cluster. */
+    standalone: BOOLEAN,
+    /** In an attached cluster, the etcd flags that were read from another member when this one joined. */
+    inheritedFlags: TEXT_MAP,
+    /** The values with which etcd last started, for the flags that must match on all members. */
+    runningFlags: TEXT_MAP,
+    /** Set if etcd failed to start: the flags that differed from the last ones that worked. */
+    failedFlags: TEXT_MAP,
+    /** True if etcd has since been started with the last flags that worked. */
+    hasFallenBack: BOOLEAN,
+    /** Authenticates the member to the join server. See src/tokens/member-secret.ts. */
+    secret: TEXT,
+    /** The server URLs and the PEM CA certificate from the member's token. */
+    server: { type: 'object', properties: { urls: TEXTS, ca: STRING }, required: ['urls', 'ca'] },
+    /** The endpoint, on loopback if possible, and PEM file paths for local clients. Set before etcd first starts. */
+    etcd: { type: 'object', properties: { endpoint: TEXT, ca: TEXT, cert: TEXT, key: TEXT }, required: ['endpoint'] }
+  },
+  required: ['phase', 'node', 'peerUrl', 'clientUrl']
+} as const
+
+const parseJson = jsonParser(MEMBER_FILE)
+
+export type Sighting = FromSchema<typeof SIGHTING>
+
+/** The file as it is on disk, where an admitted member may lack its IDs. */
+type StoredMember = FromSchema<typeof MEMBER_FILE>
+
+export type MemberPhase = StoredMember['phase']
 
 export type MemberFile = IntendedMember | AdmittedMember
 
-interface IntendedMember extends MemberFields {
+interface IntendedMember extends StoredMember {
   readonly phase: 'intended'
   readonly memberId?: never
   readonly clusterId?: never
 }
 
 /** A member in any phase from its admission on. */
-export interface AdmittedMember extends MemberFields, MemberIds {
-  readonly phase: 'admitted' | 'started' | 'joined' | 'left'
+export interface AdmittedMember extends StoredMember {
+  readonly phase: Exclude<MemberPhase, 'intended'>
+  readonly memberId: string
+  readonly clusterId: string
 }
 
 /** A member that has started and has not left its cluster. */
-export type ActiveMember = AdmittedMember & Required<Pick<MemberFields, 'etcd'>>
-
-/** Where a member was found running, and how far its log was committed. */
-export interface Sighting {
-  /** A client URL. */
-  readonly url: string
-  readonly raftIndex: number
+export interface ActiveMember extends AdmittedMember {
+  readonly etcd: NonNullable<StoredMember['etcd']>
 }
-
-interface MemberFields {
-  readonly node: string
-  readonly peerUrl: string
-  /**
-   * Set if the operator chose a peer URL whose address this host did not have. This is decided only once, because an
-   * address that is missing at a later start may just be late.
-   */
-  readonly isBehindNat?: boolean | undefined
-  /** Set until a move is published: the URL that the cluster still lists. */
-  readonly previousPeerUrl?: string | undefined
-  /** Set if the last start was refused, because the member was running on another host. */
-  readonly original?: Sighting | undefined
-  readonly clientUrl: string
-  /** The size of the cluster's database when this member joined. Used only to display progress. */
-  readonly databaseBytes?: number | undefined
-  /** True if Lockkeeper bootstrapped the cluster. */
-  readonly standalone?: boolean | undefined
-  /** In an attached cluster, the etcd flags that were read from another member when this one joined. */
-  readonly inheritedFlags?: Settings | undefined
-  /** The values with which etcd last started, for the flags that must match on all members. */
-  readonly runningFlags?: Settings | undefined
-  /** Set if etcd failed to start: the flags that differed from the last ones that worked. */
-  readonly failedFlags?: Readonly<Record<string, string>> | undefined
-  /** True if etcd has since been started with the last flags that worked. */
-  readonly hasFallenBack?: boolean | undefined
-  /** Authenticates the member to the join server. See src/tokens/member-secret.ts. */
-  readonly secret?: string | undefined
-  /** The server URLs and the PEM CA certificate from the member's token. */
-  readonly server?: { readonly urls: readonly string[], readonly ca: string } | undefined
-  /** The endpoint, on loopback if possible, and PEM file paths for local clients. Set before etcd first starts. */
-  readonly etcd?: {
-    readonly endpoint: string
-    readonly ca: string | undefined
-    readonly cert: string | undefined
-    readonly key: string | undefined
-  }
-}
-
-const parseJson = jsonParser({
-  type: 'object',
-  properties: {
-    node: TEXT,
-    peerUrl: TEXT,
-    isBehindNat: BOOLEAN,
-    previousPeerUrl: TEXT,
-    original: { type: 'object', properties: { url: TEXT, raftIndex: NUMBER }, required: ['url', 'raftIndex'] },
-    clientUrl: TEXT,
-    phase: { enum: ['intended', 'admitted', 'started', 'joined', 'left'] },
-    memberId: HEX_ID,
-    clusterId: HEX_ID,
-    databaseBytes: NUMBER,
-    standalone: BOOLEAN,
-    inheritedFlags: TEXT_MAP,
-    runningFlags: TEXT_MAP,
-    failedFlags: TEXT_MAP,
-    hasFallenBack: BOOLEAN,
-    secret: TEXT,
-    server: { type: 'object', properties: { urls: TEXTS, ca: STRING }, required: ['urls', 'ca'] },
-    etcd: { type: 'object', properties: { endpoint: TEXT, ca: TEXT, cert: TEXT, key: TEXT }, required: ['endpoint'] }
-  },
-  required: ['node', 'peerUrl', 'clientUrl', 'phase']
-})
 
 /** Reports whether a member has been admitted, even if it has left since. */
 export function isAdmitted (member: MemberFile | undefined): member is AdmittedMember {
@@ -144,10 +134,8 @@ export async function readMemberFile (dataDir: string): Promise<MemberFile | und
   return isComplete(repaired) ? repaired : undefined
 }
 
-type StoredMember = MemberFields & Partial<MemberIds> & { readonly phase: MemberPhase }
-
 function parseMemberFile (text: string): StoredMember | undefined {
-  const member = parseJson(text) as StoredMember | undefined
+  const member = parseJson(text)
   return member !== undefined && URL.canParse(member.peerUrl) && URL.canParse(member.clientUrl) ? member : undefined
 }
 
