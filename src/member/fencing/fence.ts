@@ -68,15 +68,24 @@ export async function pollPeers (
   const { extraServers = [], onNotice, fetchReport = fetchFenceReport } = options
   const caCert = await readCaCert(dataDir)
   if (member.standalone !== true || caCert === undefined) return NO_EVIDENCE
-  const { peerUrls, servers } = await readKnownPeers(dataDir, member)
-  const urls = new Set([...listPeerApiUrls(peerUrls, servers), ...extraServers])
-  const { settings: { 'external-url': externalUrl } } = await readClusterCache(dataDir)
-  if (externalUrl !== undefined) urls.add(externalUrl)
+  const urls = new Set([...await listServersToPoll(dataDir, member), ...extraServers])
   const responses = await Promise.all([...urls].map(async url => {
     const evidence = verifyReport(await fetchReport(url), member.clusterId, caCert)
     if (evidence.notices.length > 0) onNotice?.()
     return evidence
   }))
+  return mergeEvidence(responses)
+}
+
+async function listServersToPoll (dataDir: string, member: AdmittedMember): Promise<string[]> {
+  const { peerUrls, servers } = await readKnownPeers(dataDir, member)
+  const urls = listPeerApiUrls(peerUrls, servers)
+  const { settings } = await readClusterCache(dataDir)
+  const externalUrl = settings['external-url']
+  return externalUrl === undefined ? urls : [...urls, externalUrl]
+}
+
+function mergeEvidence (responses: readonly PeerEvidence[]): PeerEvidence {
   return {
     notices: responses.flatMap(({ notices }) => notices),
     servedAtMs: Math.max(NEVER, ...responses.map(({ servedAtMs }) => servedAtMs)),
@@ -128,7 +137,9 @@ export async function enforceFence (
 ): Promise<FenceDecision> {
   // The host may have rejoined while the evidence was gathered.
   const current = await readMemberFile(dataDir)
-  if (current?.memberId !== member.memberId || current.clusterId !== member.clusterId) return { kind: 'undecided' }
+  const isSameMember = current?.memberId === member.memberId && current.clusterId === member.clusterId
+  if (!isSameMember) return { kind: 'undecided' }
+
   const wasFenced = await readFence(dataDir, member) !== undefined
   const decision = await assessFence(dataDir, member, evidence, observation)
   if (decision.kind === 'stop') {

@@ -1,0 +1,166 @@
+/** A server's part in fencing the clusters that its own has superseded, and in reporting a split brain. */
+import type { FastifyBaseLogger } from 'fastify'
+import type { Store } from '../../admission/ports.ts'
+import type { FenceNotice } from '../../api/schemas.ts'
+import type { Clock } from '../../lib/clock.ts'
+import { readFileIfExists } from '../../pki/files.ts'
+import { memberCaFiles } from '../state/certificates.ts'
+import type { AdmittedMember } from '../state/member-file.ts'
+import type { FenceClient } from './client.ts'
+import { isAuthentic, listApiUrls } from './fence.ts'
+import { readSavedRecords } from './files.ts'
+import { signNotice } from './notice.ts'
+import { isFenceKey, NO_FENCES, putConflict, putFenceRecord, signRecord } from './records.ts'
+import type { FenceRecord, FenceState } from './records.ts'
+import { issueTimeMs, supersedeEarlierRestore } from './rules.ts'
+import { syncFenceState } from './state.ts'
+
+/** Applies to hosts that have responded, and to those that are still down a week after the restore. */
+const SLOW_INTERVAL_MS = 60_000
+const RECENT_MS = 7 * 24 * 3_600_000
+
+/** What {@link Predecessors} needs from its host and the network. */
+export interface PredecessorDeps extends FenceClient {
+  readonly clock: Clock
+  readonly store: Store
+  readonly logger: FastifyBaseLogger
+  /** Reports whether a majority of a cluster's members respond at these peer URLs, and are verified. */
+  readonly hasVerifiedMajority: (clusterId: string, peerUrls: readonly string[]) => Promise<boolean>
+  readonly isRestoreRunning: () => Promise<boolean>
+}
+
+export interface PredecessorOptions {
+  /** The directory of the local standalone member. */
+  readonly dataDir: string
+  readonly member: AdmittedMember
+  /** Receives the number of unresolved conflicts with other clusters. */
+  readonly onConflicts: (count: number) => void
+  /** Reports whether the local member is fenced, or has moved to another cluster. It must then stop no other. */
+  readonly hasLost: () => Promise<boolean>
+}
+
+/** The clusters that the local one has superseded. */
+export class Predecessors {
+  readonly #options: PredecessorOptions
+  readonly #deps: PredecessorDeps
+  #state: FenceState = NO_FENCES
+  #isStateStale = true
+  /** The time of the next attempt, by notice and server. */
+  readonly #nextDeliveryAtMs = new Map<string, number>()
+  /** The clusters that were serving at the previous check. */
+  #servingIds = new Set<string>()
+
+  constructor (options: PredecessorOptions, deps: PredecessorDeps) {
+    this.#options = options
+    this.#deps = deps
+    deps.store.onChange(event => {
+      const mayHaveChanged = event.kind !== 'keys' || event.keys.some(isFenceKey)
+      if (mayHaveChanged) this.#isStateStale = true
+    })
+  }
+
+  /** The notices that the local cluster publishes. */
+  get notices (): FenceNotice[] {
+    return this.#state.records.map(({ notice }) => notice)
+  }
+
+  /** Delivers the notices that are due. That never ends, because an operator can undo a fence. */
+  async deliverNotices (): Promise<void> {
+    await this.#refreshState()
+    const { records } = this.#state
+    if (records.length === 0) return
+    if (await this.#options.hasLost()) return
+    const deliveries = records.flatMap(record => listApiUrls(record).map(url => ({ url, notice: record.notice })))
+    await Promise.all(deliveries.map(async ({ url, notice }) => this.#deliver(notice, url)))
+  }
+
+  /**
+   * Records a conflict with each cluster that is still serving, because members without a server cannot refuse a
+   * notice. It takes two checks in a row: a single one could catch members that are about to obey.
+   */
+  async recordSurvivors (): Promise<void> {
+    const previousIds = this.#servingIds
+    this.#servingIds = new Set()
+    for (const { notice, peerUrls } of this.#state.records) {
+      const { clusterId } = notice
+      if (!await this.#deps.hasVerifiedMajority(clusterId, peerUrls)) continue
+      if (await this.#options.hasLost()) continue
+      this.#servingIds.add(clusterId)
+      if (previousIds.has(clusterId)) await this.recordConflict(clusterId, notice)
+    }
+  }
+
+  /** Raises an alert, on which no decision depends. Best effort: the conflict is detected again within a minute. */
+  async recordConflict (rivalId: string, notice: FenceNotice): Promise<void> {
+    const { logger, store, hasVerifiedMajority } = this.#deps
+    const isKnown = this.#state.conflicts.some(({ clusterId }) => clusterId === rivalId)
+    if (isKnown) return
+    // Any host can replay the notice of a cluster that an operator has since fenced.
+    const record = this.#findRecord(rivalId)
+    const isOverruled = record !== undefined && notice.supersededBy === rivalId
+    if (isOverruled && !await hasVerifiedMajority(rivalId, record.peerUrls)) return
+
+    logger.error({ event: 'split-brain', clusterId: rivalId },
+      `split brain: this cluster and cluster ${rivalId} are both serving. Run \`lockkeeper doctor\``)
+    const stored = await putConflict(store, rivalId, notice)
+    if (!stored.ok) logger.error({ event: 'fencing-failed' }, `cannot record a split brain: ${stored.failure.message}`)
+  }
+
+  /** Publishes a notice against the cluster that issued `other`, if that was an earlier restore of a predecessor. */
+  async fenceEarlierRestore (other: FenceNotice): Promise<void> {
+    const { dataDir, member, hasLost } = this.#options
+    const { store, logger, isRestoreRunning } = this.#deps
+    const statement = supersedeEarlierRestore(other, member.clusterId, this.notices)
+    if (statement === undefined) return
+    if (!await isAuthentic(dataDir, other)) return
+    if (await hasLost()) return
+    const caKey = await readFileIfExists(memberCaFiles(dataDir).key)
+    if (caKey === undefined) return
+    // A running restore yields to the other one instead. See src/member/restore/finish.ts.
+    if (await isRestoreRunning()) return
+
+    // The earlier restore has probably reused the hosts of the original cluster.
+    const { peerUrls = [], servers = [] } = this.#findRecord(other.clusterId) ?? {}
+    const addresses = { peerUrls: [...new Set([other.peerUrl, ...peerUrls])], servers }
+    logger.warn({ event: 'earlier-restore-found', clusterId: statement.clusterId }, 'fencing an earlier restore')
+    await putFenceRecord(store, signRecord(signNotice(statement, caKey), addresses, caKey))
+  }
+
+  #findRecord (clusterId: string): FenceRecord | undefined {
+    return this.#state.records.find(({ notice }) => notice.clusterId === clusterId)
+  }
+
+  /** Reads the records and conflicts from etcd if they may have changed. Without etcd, uses this host's copy. */
+  async #refreshState (): Promise<void> {
+    if (!this.#isStateStale) return
+    const { dataDir, member, onConflicts } = this.#options
+    // Clear the flag first, so that a change during the read sets it again.
+    this.#isStateStale = false
+    const state = await syncFenceState(dataDir, member, this.#deps.store).catch(() => undefined)
+    if (state === undefined) {
+      this.#isStateStale = true
+      this.#state = { ...this.#state, records: await readSavedRecords(dataDir, member) }
+    } else {
+      this.#state = state
+    }
+    onConflicts(this.#state.conflicts.length)
+  }
+
+  async #deliver (notice: FenceNotice, server: string): Promise<void> {
+    const { clock, deliverNotice, fetchReport } = this.#deps
+    const key = `${notice.signature} ${server}`
+    const dueAtMs = this.#nextDeliveryAtMs.get(key) ?? 0
+    if (clock.now() < dueAtMs) return
+
+    const outcome = await deliverNotice(server, notice)
+    const isRecent = Date.parse(clock.date()) - issueTimeMs(notice) < RECENT_MS
+    const isUrgent = outcome === 'undecided' && isRecent
+    if (!isUrgent) this.#nextDeliveryAtMs.set(key, clock.now() + SLOW_INTERVAL_MS)
+
+    if (outcome === 'refused') await this.recordConflict(notice.clusterId, notice)
+    if (outcome === 'other-cluster') {
+      const report = await fetchReport(server)
+      for (const other of report.notices) await this.fenceEarlierRestore(other)
+    }
+  }
+}
