@@ -27,10 +27,21 @@ const CHECK_TIMEOUT_MS = 2_000
 
 /** Returns the etcd flags for the client ports. Unlike on a host, they are fixed, because the Service names them. */
 export function listClientFlags (pod: Pod): string[] {
-  return [
-    `--listen-client-urls=https://0.0.0.0:${CLIENT_PORT}${pod.passwordFile === undefined ? '' : `,${PLAIN_URL}`}`,
-    `--advertise-client-urls=${podUrl(pod, CLIENT_PORT)}`
-  ]
+  const listenUrls = [`https://0.0.0.0:${CLIENT_PORT}`]
+  if (pod.passwordFile !== undefined) listenUrls.push(PLAIN_URL)
+  return [`--listen-client-urls=${listenUrls.join(',')}`, `--advertise-client-urls=${podUrl(pod, CLIENT_PORT)}`]
+}
+
+/** How etcd's plain port treats a client without credentials. `unknown` means that etcd did not respond. */
+type AnonymousAccess = 'allowed' | 'denied' | 'unknown'
+
+/** Decides the next step for the password port, which may be open only while etcd rejects anonymous clients. */
+export function decidePasswordPort (
+  { access, isOpen }: { readonly access: AnonymousAccess, readonly isOpen: boolean }
+): 'wait' | 'open' | 'close' | 'enable-auth' {
+  if (access === 'unknown') return 'wait'
+  if (access === 'denied') return 'open'
+  return isOpen ? 'close' : 'enable-auth'
 }
 
 export class PasswordPort {
@@ -52,20 +63,22 @@ export class PasswordPort {
    */
   async reconcile (): Promise<boolean> {
     const access = await checkAnonymousAccess()
-    if (access === 'unknown') return false
-    if (access === 'denied') await this.#open()
-    else if (this.#server !== undefined) this.#closeExposed()
-    const password = (await readFile(this.#passwordFile, 'utf8')).trimEnd()
-    const ca = await readPair(memberCaFiles(this.#dataDir))
-    if (ca === undefined || (access === 'denied' && password === this.#appliedPassword)) return true
-    if (password === '') throw new LockkeeperError('the root password is empty', { code: 'PasswordInvalid' })
-    const enabled = await enableAuth(`https://127.0.0.1:${CLIENT_PORT}`, ca, password)
-    if (!enabled.ok) {
-      throw new LockkeeperError(`cannot set the root password: ${enabled.failure.message}`, { code: 'PasswordNotSet' })
+    switch (decidePasswordPort({ access, isOpen: this.#server !== undefined })) {
+      case 'wait':
+        return false
+      case 'open':
+        await this.#open()
+        await this.#applyPassword({ isAuthEnabled: true })
+        return true
+      case 'enable-auth':
+        await this.#applyPassword({ isAuthEnabled: false })
+        return true
+      case 'close':
+        this.close()
+        throw new LockkeeperError(`authentication was disabled, so port ${PASSWORD_PORT} accepted anonymous clients ` +
+          'for a few seconds. Enabling it again; check `etcdctl user list`. To keep it disabled, first unset ' +
+          '`rootPasswordSecret`', { code: 'AuthDisabled' })
     }
-    this.#appliedPassword = password
-    await this.#open()
-    return true
   }
 
   close (): void {
@@ -74,19 +87,29 @@ export class PasswordPort {
     this.#connections?.destroyAll()
   }
 
-  #closeExposed (): never {
-    this.close()
-    throw new LockkeeperError(`authentication was disabled, so port ${PASSWORD_PORT} accepted anonymous clients for ` +
-      'a few seconds. Enabling it again; check `etcdctl user list`. To keep it disabled, first unset ' +
-      '`rootPasswordSecret`', { code: 'AuthDisabled' })
+  /** Sets the root password, enables authentication and opens the port, unless all that is already done. */
+  async #applyPassword ({ isAuthEnabled }: { readonly isAuthEnabled: boolean }): Promise<void> {
+    const password = (await readFile(this.#passwordFile, 'utf8')).trimEnd()
+    const ca = await readPair(memberCaFiles(this.#dataDir))
+    if (ca === undefined) return
+    if (isAuthEnabled && password === this.#appliedPassword) return
+    if (password === '') throw new LockkeeperError('the root password is empty', { code: 'PasswordInvalid' })
+    const enabled = await enableAuth(`https://127.0.0.1:${CLIENT_PORT}`, ca, password)
+    if (!enabled.ok) {
+      throw new LockkeeperError(`cannot set the root password: ${enabled.failure.message}`, { code: 'PasswordNotSet' })
+    }
+    this.#appliedPassword = password
+    await this.#open()
   }
 
   /** Opens the port, or loads a renewed certificate. */
   async #open (): Promise<void> {
     const { cert, key } = memberLeafFiles(this.#dataDir, 'client')
     const pair = { cert: await readFile(cert), key: await readFile(key) }
-    this.#server?.setSecureContext(pair)
-    if (this.#server !== undefined) return
+    if (this.#server !== undefined) {
+      this.#server.setSecureContext(pair)
+      return
+    }
     // etcd's plain port treats all HTTP/2 as gRPC. Unlike clients of the JSON gateway, gRPC clients offer only that.
     const server = createServer({ ...pair, ALPNProtocols: ['http/1.1', 'h2'], noDelay: true }, client => {
       const etcd = connect({ host: '127.0.0.1', port: PLAIN_PORT, noDelay: true })
@@ -100,7 +123,7 @@ export class PasswordPort {
   }
 }
 
-async function checkAnonymousAccess (): Promise<'allowed' | 'denied' | 'unknown'> {
+async function checkAnonymousAccess (): Promise<AnonymousAccess> {
   const read = await withEtcd(await loadEtcdOptions({ endpoints: [PLAIN_URL] }), async ({ store }) =>
     readClusterConfig(store, CHECK_TIMEOUT_MS))
   if (read.ok) return 'allowed'

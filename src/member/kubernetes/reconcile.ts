@@ -33,7 +33,7 @@ const REMOVAL_TIMEOUT_MS = 40_000
 /**
  * Runs one pass. Changes nothing without quorum, so a stale member cannot misdirect the others.
  * @param isFirst also stores the chart's settings. Repeating that would undo a rollout in progress.
- * @returns false if there was no quorum
+ * @returns false if there was no quorum, or the first pass must be repeated
  * @throws LockkeeperError if a step failed. The next pass repeats it.
  */
 export async function reconcile (context: PodContext, isFirst: boolean): Promise<boolean> {
@@ -44,21 +44,34 @@ export async function reconcile (context: PodContext, isFirst: boolean): Promise
   return withEtcd(await loadMemberOptions(member.etcd), async etcd => {
     if (!await confirmQuorum(etcd.store)) return false
     const tokens = createEtcdTokenStore(etcd.store, systemClock, logger, ca.key)
-    const tasks = [
-      publishClientCertificate(context, ca), publishToken(context, member, tokens, 'join'),
-      publishToken(context, member, tokens, 'metrics'), removeSurplusMember(context, etcd)
-    ]
-    // The tasks are independent, so one that fails, such as on a deleted Secret, must not block the others.
-    const settled = Promise.allSettled(tasks)
+    const firstPass = isFirst ? runFirstPass(context, etcd) : Promise.resolve(true)
     try {
-      if (!isFirst) return true
-      return await storeChartSettings(context, etcd) && await adoptClaim(context)
+      await awaitIndependent([
+        publishClientCertificate(context, ca),
+        publishToken(context, member, tokens, 'join'),
+        publishToken(context, member, tokens, 'metrics'),
+        removeSurplusMember(context, etcd),
+        firstPass
+      ])
     } finally {
-      await settled
       tokens.close()
-      await Promise.all(tasks)
     }
+    return firstPass
   })
+}
+
+/** Waits for every task, so that one that fails, such as on a deleted Secret, does not cut the others short. */
+async function awaitIndependent (tasks: ReadonlyArray<Promise<unknown>>): Promise<void> {
+  for (const result of await Promise.allSettled(tasks)) {
+    if (result.status === 'rejected') throw result.reason
+  }
+}
+
+/** Does what is needed once per start of the pod. Returns false if it must be repeated. */
+async function runFirstPass (context: PodContext, etcd: EtcdConnection): Promise<boolean> {
+  const isStored = await storeChartSettings(context, etcd)
+  if (!isStored) return false
+  return adoptClaim(context)
 }
 
 /** Implements `PodDeps.hasQuorum`. */
@@ -69,14 +82,16 @@ export async function hasQuorum (member: ActiveMember): Promise<boolean> {
 /** Makes a new volume an owner of the claim, which would otherwise be collected once the first ones are replaced. */
 async function adoptClaim ({ objects }: PodContext): Promise<boolean> {
   const { value: claim, write } = await objects.readClaim()
-  return claim !== undefined && write(claim)
+  if (claim === undefined) return false
+  return write(claim)
 }
 
 async function publishClientCertificate ({ dataDir, objects }: PodContext, ca: CertifiedKey): Promise<void> {
-  const { value: { 'tls.crt': cert = '', 'tls.key': key = '', 'ca.crt': trusted }, write } =
-    await objects.readSecret('client')
+  const { value, write } = await objects.readSecret('client')
+  const published = { cert: value['tls.crt'] ?? '', key: value['tls.key'] ?? '' }
   const ttlMs = certTtlMs((await readClusterCache(dataDir)).settings)
-  if (trusted === ca.cert && renewalCause({ cert, key }, ca.cert, { names: [], ttlMs }) === undefined) return
+  const isCurrent = value['ca.crt'] === ca.cert && renewalCause(published, ca.cert, { names: [], ttlMs }) === undefined
+  if (isCurrent) return
   // With this name, the certificate keeps working if authentication is enabled.
   const issued = await issueClientCertificate({ name: 'root', hasCommonName: true, ttlMs, ca })
   await write({ 'ca.crt': ca.cert, 'tls.crt': issued.cert, 'tls.key': issued.key })
@@ -91,13 +106,21 @@ async function publishToken (
   const spec: TokenSpec = { role: caKeys ? 'controller' : 'viewer', ttlMs: undefined, caKeys, description }
   const { value, write } = await objects.readSecret(secret)
   const known = await tokens.authenticate(value['token'] ?? '')
-  if (known.kind === 'unavailable' || (known.kind === 'known' && known.token.caKeys === caKeys)) return
+  if (known.kind === 'unavailable') return
+  const isUsable = known.kind === 'known' && known.token.caKeys === caKeys
+  if (isUsable) return
+
   const before = await tokens.list()
   const created = await tokens.create(spec)
   if (!created.ok) throw new LockkeeperError(`cannot create a token ${description}: ${created.message}`)
   const isPublished = await write({ 'token': created.token, 'ca.crt': server?.ca ?? '', clusterId })
+  if (!isPublished) {
+    // Another pod has changed the Secret first.
+    await tokens.revoke(created.info.id)
+    return
+  }
   const predecessors = before.ok ? before.tokens.filter(token => token.description === description) : []
-  for (const { id } of isPublished ? predecessors : [created.info]) await tokens.revoke(id)
+  for (const { id } of predecessors) await tokens.revoke(id)
 }
 
 async function storeChartSettings (context: PodContext, { store }: EtcdConnection): Promise<boolean> {
@@ -114,7 +137,8 @@ async function storeChartSettings (context: PodContext, { store }: EtcdConnectio
 async function removeSurplusMember ({ pod, objects, logger }: PodContext, etcd: EtcdConnection): Promise<void> {
   const list = await etcd.membership.readLocal({ timeoutMs: 2_000 })
   const { replicas } = await objects.countPods()
-  const surplus = (list.ok ? list.value.members : []).find(member => {
+  if (!list.ok) return
+  const surplus = list.value.members.find(member => {
     const name = urlHost(primaryPeerUrl(member)).replace(`.${pod.peerDomain}`, '')
     return name !== pod.name && isSurplus(pod, name, replicas)
   })

@@ -4,6 +4,7 @@ import { canBootstrapIn } from '../bootstrap/bootstrap.ts'
 import { explainFence, selectAuthentic } from '../fencing/fence.ts'
 import { readFence } from '../fencing/files.ts'
 import { isAdmitted, readMemberFile } from '../state/member-file.ts'
+import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import type { Claim } from './claim.ts'
 import type { PodContext } from './context.ts'
 import { updateFence } from './notices.ts'
@@ -12,7 +13,7 @@ import { explainForeignData, explainMisplacedMember } from './other-data.ts'
 import type { Explanation } from './other-data.ts'
 import { formatKubectl, listPodNames } from './pod.ts'
 import { decidePodStart, listNotices, listSilentPods } from './rules.ts'
-import type { Release, WaitReason } from './rules.ts'
+import type { PodStart, Release, Volume, WaitReason } from './rules.ts'
 import {
   bootstrapVolume, discardBootstrap, findOtherOwner, markClaimed, readVolume, removeVolumeId, saveVolumeId,
   setMemberDirAside
@@ -34,23 +35,40 @@ interface Inquiry {
   readonly failure?: unknown
 }
 
+/** What the pod knew when it decided. */
+interface Findings {
+  readonly member: MemberFile | undefined
+  readonly volume: Volume
+  readonly inquiry: Inquiry
+}
+
 /**
  * Takes one step toward running a member.
  * @throws Error if the volume or the claim cannot be changed
  */
 export async function prepareStart (context: PodContext): Promise<NextAction> {
-  const { pod, dataDir, objects } = context
+  const { pod, dataDir } = context
   const member = await readMemberFile(dataDir)
-  // The member of another pod contacts nobody, not even to ask about its fence.
-  if (isAdmitted(member) && await findOtherOwner(pod, dataDir) === undefined) {
-    // A claim that cannot be read is no evidence (I12).
-    const claim = await objects.readClaim().then(({ value }) => value, () => undefined)
-    await updateFence(dataDir, member, claim)
-  }
+  if (isAdmitted(member)) await refreshFence(context, member)
   const volume = await readVolume(pod, dataDir)
-  const inquiry = volume.kind === 'member' ? {} : await inquire(context).catch((failure: unknown) => ({ failure }))
-  const { release, writeClaim }: Inquiry = inquiry
-  const step = decidePodStart({ pod, volume, release })
+  // A member that may run needs neither the Kubernetes API nor another pod (I12).
+  const inquiry: Inquiry = volume.kind === 'member' ? {} : await inquire(context)
+  const step = decidePodStart({ pod, volume, release: inquiry.release })
+  return applyDecision(context, step, { member, volume, inquiry })
+}
+
+/** Fences the member or lifts its fence, according to the claim and its peers. */
+async function refreshFence ({ pod, dataDir, objects }: PodContext, member: AdmittedMember): Promise<void> {
+  // The member of another pod makes no requests, not even about its fence.
+  if (await findOtherOwner(pod, dataDir) !== undefined) return
+  // A claim that cannot be read is no evidence (I12).
+  const claim = await objects.readClaim().catch(() => undefined)
+  await updateFence(dataDir, member, claim?.value)
+}
+
+async function applyDecision (context: PodContext, step: PodStart, findings: Findings): Promise<NextAction> {
+  const { dataDir } = context
+  const { member, volume, inquiry } = findings
   switch (step.kind) {
     case 'start':
       await removeVolumeId(dataDir)
@@ -74,26 +92,38 @@ export async function prepareStart (context: PodContext): Promise<NextAction> {
       return { kind: 'decide-again' }
     case 'write':
       if (volume.kind === 'empty' && step.claim.state === 'open') await saveVolumeId(dataDir, volume.volumeId)
-      await writeClaim?.(step.claim)
+      await inquiry.writeClaim?.(step.claim)
       return { kind: 'decide-again' }
     case 'wait':
       return { kind: 'wait', error: await explainWait(context, step.reason, inquiry) }
   }
 }
 
+/** Requests an offer from the other pods, and reads the release's objects. Changes nothing, and never throws. */
 async function inquire (context: PodContext): Promise<Inquiry> {
-  const { dataDir, objects, deps } = context
   let offeredId: string | undefined
-  let failure: unknown
+  let offerFailure: unknown
   try {
-    offeredId = await deps.requestOffer(context)
+    offeredId = await context.deps.requestOffer(context)
   } catch (error) {
-    failure = error
+    offerFailure = error
   }
-  // The claim comes second, because the offer can take long enough for an operator to choose another cluster.
-  const { value: claim, write } = await objects.readClaim()
+  try {
+    // The claim comes second, because the offer can take long enough for an operator to choose another cluster.
+    const { value: claim, write } = await context.objects.readClaim()
+    const release = await readRelease(context, claim, offeredId)
+    return { release, writeClaim: write, failure: offerFailure }
+  } catch (error) {
+    return { failure: error }
+  }
+}
+
+async function readRelease (
+  context: PodContext, claim: Claim | undefined, offeredId: string | undefined
+): Promise<Release> {
+  const { dataDir, objects } = context
   const { replicas } = await objects.countPods()
-  const release = {
+  return {
     claim,
     claimed: await selectAuthentic(dataDir, listNotices(claim)),
     replicas,
@@ -101,7 +131,6 @@ async function inquire (context: PodContext): Promise<Inquiry> {
     trace: claim?.state === 'open' ? await findTrace(context, replicas) : undefined,
     offeredId
   }
-  return { release, writeClaim: write, failure }
 }
 
 /** Looks for traces of an earlier cluster that no pod would report. */
