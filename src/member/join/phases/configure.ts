@@ -30,41 +30,66 @@ import type { PreparedMember } from '../runners/runner.ts'
 export async function configureMember (
   context: JoinContext, membership: Membership, tls: MemberTls | undefined, binary: EtcdBinary
 ): Promise<PreparedMember> {
-  const { dataDir, extraFlags, runner } = context
+  const { dataDir, runner } = context
   const state = await runner.prepareState(membership.member)
-  const { settings } = await readClusterCache(dataDir)
-  const requested = selectSharedFlags(state, settings, Object.fromEntries(extraFlags.values))
-  const sharedFlags = await keepSufficientQuota(context, state, requested)
+  const sharedFlags = await chooseSharedFlags(context, state)
   const desired = buildMemberConfig(context, state, tls, { sharedFlags, initialCluster: membership.initialCluster })
   const lastGood = await findFallback(dataDir, state, desired)
   const config = lastGood === undefined ? desired : buildFallbackConfig(dataDir, state, lastGood)
+  warnIfBehindNat(context, state)
 
-  const advertisedUrl = config.advertiseClientUrls[0] ?? state.clientUrl
-  const endpoint = await findLoopbackEndpoint(config) ?? advertisedUrl
-  if (state.isBehindNat === true && !existsSync(lastGoodPath(dataDir))) {
-    const message = `this host does not have the address in ${state.peerUrl}, so etcd listens on all interfaces. ` +
-      'Unless NAT forwards that address to this host, correct --peer-url'
-    context.onEvent({ kind: 'warning', code: 'AddressNotLocal', message })
-  }
-  let member: AdmittedMember = {
-    ...state,
-    phase: state.phase === 'joined' ? 'joined' : 'started',
-    runningFlags: selectSettings(renderFlags(config)),
-    failedFlags: lastGood === undefined ? undefined : state.failedFlags,
-    hasFallenBack: lastGood === undefined ? undefined : true,
-    etcd: { endpoint, ca: config.clientTls.ca, cert: config.peerTls.cert, key: config.peerTls.key }
-  }
-  // A fallback undoes a move.
-  if (config.peerUrl !== state.peerUrl) {
-    member = { ...member, ...toPeerAddress(config.peerUrl), clientUrl: advertisedUrl }
-  }
-  await writeMemberFile(dataDir, member).catch((error: unknown) => {
-    // etcd preallocates its files, so an existing member may run on a full disk.
-    if (!isActive(state) || !hasErrorCode(error, 'ENOSPC', 'EDQUOT')) throw error
-  })
+  const member = await toStartingMember(state, config, { isFallback: lastGood !== undefined })
+  await saveStartingMember(dataDir, member, { hasStartedBefore: isActive(state) })
   await discardStaleFence(dataDir, member)
   await requestSync(dataDir) // The certificate may have been reissued, or may be waiting for a server.
   return { member, config, binary }
+}
+
+/** Returns the etcd flags that the member takes from its copy of the cluster settings. */
+async function chooseSharedFlags (context: JoinContext, state: AdmittedMember): Promise<Settings> {
+  const { settings } = await readClusterCache(context.dataDir)
+  const requested = selectSharedFlags(state, settings, Object.fromEntries(context.extraFlags.values))
+  return keepSufficientQuota(context, state, requested)
+}
+
+/** Warns until etcd has started once. */
+function warnIfBehindNat ({ dataDir, onEvent }: JoinContext, { isBehindNat, peerUrl }: AdmittedMember): void {
+  if (isBehindNat !== true || existsSync(lastGoodPath(dataDir))) return
+  const message = `this host does not have the address in ${peerUrl}, so etcd listens on all interfaces. ` +
+    'Unless NAT forwards that address to this host, correct --peer-url'
+  onEvent({ kind: 'warning', code: 'AddressNotLocal', message })
+}
+
+/** Returns the state of a member whose etcd is about to start with `config`. */
+async function toStartingMember (
+  state: AdmittedMember, config: MemberConfig, { isFallback }: { readonly isFallback: boolean }
+): Promise<AdmittedMember> {
+  const advertisedUrl = config.advertiseClientUrls[0] ?? state.clientUrl
+  const endpoint = await findLoopbackEndpoint(config) ?? advertisedUrl
+  const member: AdmittedMember = {
+    ...state,
+    phase: state.phase === 'joined' ? 'joined' : 'started',
+    runningFlags: selectSettings(renderFlags(config)),
+    failedFlags: isFallback ? state.failedFlags : undefined,
+    hasFallenBack: isFallback ? true : undefined,
+    etcd: { endpoint, ca: config.clientTls.ca, cert: config.peerTls.cert, key: config.peerTls.key }
+  }
+  if (config.peerUrl === state.peerUrl) return member
+  // A fallback undoes a move.
+  return { ...member, ...toPeerAddress(config.peerUrl), clientUrl: advertisedUrl }
+}
+
+async function saveStartingMember (
+  dataDir: string, member: AdmittedMember, { hasStartedBefore }: { readonly hasStartedBefore: boolean }
+): Promise<void> {
+  try {
+    await writeMemberFile(dataDir, member)
+  } catch (error) {
+    // etcd preallocates its files, so an existing member may run on a full disk.
+    const isDiskFull = hasErrorCode(error, 'ENOSPC', 'EDQUOT')
+    if (isDiskFull && hasStartedBefore) return
+    throw error
+  }
 }
 
 /** Returns etcd's client URL on loopback, if it has one and its certificate is valid there. */
@@ -93,8 +118,10 @@ async function keepSufficientQuota (
   const path = databasePath(findEtcdDataDir(dataDir))
   const sizeBytes = await readDatabaseSize(path).catch(ignoreUnreadableData) ?? databaseBytes
   // A negative quota is unlimited.
-  const isLower = quotaBytes > 0 && (Number(previous) < 0 || quotaBytes < Number(previous))
-  if (!isLower || quotaBytes > sizeBytes) return flags
+  const previousBytes = Number(previous) < 0 ? Infinity : Number(previous)
+  const isLowered = quotaBytes > 0 && quotaBytes < previousBytes
+  const isSufficient = quotaBytes > sizeBytes
+  if (!isLowered || isSufficient) return flags
   const message = `ignoring ${name}=${quotaBytes}, which the database exceeds. Change it with \`lockkeeper settings\``
   onEvent({ kind: 'warning', code: 'OptionIgnored', message })
   return { ...flags, [name]: previous }
@@ -109,10 +136,12 @@ async function findFallback (
 ): Promise<EtcdFlags | undefined> {
   if (failedFlags === undefined || hasFallenBack === true) return undefined
   const lastGood = await readEnvFile(lastGoodPath(dataDir))
+  if (lastGood === undefined) return undefined
   // After `etcdctl member update`, the peers no longer dial the old URL.
-  const isRegistered = lastGood?.get('initial-advertise-peer-urls') === (previousPeerUrl ?? peerUrl)
-  if (lastGood === undefined || !isRegistered) return undefined
-  return isDeepStrictEqual(diffFlags(lastGood, renderFlags(desired)), failedFlags) ? lastGood : undefined
+  const isRegistered = lastGood.get('initial-advertise-peer-urls') === (previousPeerUrl ?? peerUrl)
+  if (!isRegistered) return undefined
+  const isSameChange = isDeepStrictEqual(diffFlags(lastGood, renderFlags(desired)), failedFlags)
+  return isSameChange ? lastGood : undefined
 }
 
 function buildFallbackConfig (dataDir: string, member: AdmittedMember, lastGood: EtcdFlags): MemberConfig {
