@@ -1,5 +1,5 @@
 /**
- * The limits of `run --dev`. That command line bootstraps again whenever it finds the node empty, which is harmless
+ * The limits of `run --dev`. That command line bootstraps again whenever it finds the node empty, which is safe
  * only as long as no other host can reach the cluster.
  */
 import { isIP } from 'node:net'

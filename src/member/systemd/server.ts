@@ -103,11 +103,17 @@ export async function planMemberServer (
   const restartTriggers = [member?.memberId, member?.etcd]
   const forceRestart = hasMoved || dataSteps.length > 0 || !existsSync(serverFilePath(dataDir))
   // The server may be ready only thanks to a new membership. It cannot recover once a rollback has undone that.
-  const checkRecovered = async (): Promise<Result> =>
-    (await readMember())?.memberId === member?.memberId ? checkReady(dataDir) : { ok: true }
+  async function checkRecovered (): Promise<Result> {
+    const current = await readMember()
+    return current?.memberId === member?.memberId ? checkReady(dataDir) : { ok: true }
+  }
   const service = await planServerService(request, program, { dataDir, restartTriggers, forceRestart, checkRecovered })
   return [
-    ...service.stop, ...dataSteps, ...await ensurePrivate(dataDir), ...service.configure, ...service.start,
+    ...service.stop,
+    ...dataSteps,
+    ...await ensurePrivate(dataDir),
+    ...service.configure,
+    ...service.start,
     verifyServerStep(dataDir)
   ]
 }
@@ -121,18 +127,11 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
   const k0s = flags.k0s === undefined ? undefined : await readK0sConfig(flags.k0s)
   const k0sPlan = k0s === undefined ? undefined : await planK0sJoinApi(k0s, false)
   const restartsK0s = k0sPlan?.isRestart === true
-  await runChecks([
-    () => { requireRootOwnedState(dataDir) },
-    () => { if (k0s !== undefined) requireK0sAddress(k0s, flags) },
-    ...await listCommonChecks(flags, dataDir, 'root', restartsK0s ? k0s?.apiPort : undefined)
-  ])
+  await checkAttachedServer(flags, dataDir, k0s, restartsK0s)
   const etcd = await loadEtcdOptions(access, peer)
   const view = await requireEtcd(etcd, context)
 
-  const { localUrl } = await readServerFile(dataDir) ?? {}
-  const hasMoved = localUrl !== formatUrl('https', flags.listen.host ?? '127.0.0.1', flags.listen.port)
-  // etcd is available, so a server that is not ready has stale state, such as credentials from before `k0s reset`.
-  const forceRestart = hasMoved || !(await checkReady(dataDir)).ok
+  const forceRestart = await isAttachedServerStale(dataDir, flags)
   const service = await planServerService(request, program, { dataDir, isAttached: true, forceRestart })
   const steps = [
     ...service.stop,
@@ -152,10 +151,32 @@ async function planAttached (request: ServerRequest, access: EtcdAccess, context
   }
 }
 
+async function checkAttachedServer (
+  flags: ServeFlags, dataDir: string, k0s: K0sConfig | undefined, restartsK0s: boolean
+): Promise<void> {
+  const checks: PreflightCheck[] = [() => { requireRootOwnedState(dataDir) }]
+  if (k0s !== undefined) checks.push(() => { requireK0sAddress(k0s, flags) })
+  const releasedPort = restartsK0s ? k0s?.apiPort : undefined
+  checks.push(...await listCommonChecks(flags, dataDir, 'root', releasedPort))
+  await runChecks(checks)
+}
+
+/** Reports whether an attached server needs a restart even if its files are current. etcd must be available. */
+async function isAttachedServerStale (dataDir: string, { listen }: Pick<ServeFlags, 'listen'>): Promise<boolean> {
+  const server = await readServerFile(dataDir)
+  const hasMoved = server?.localUrl !== formatUrl('https', listen.host ?? '127.0.0.1', listen.port)
+  if (hasMoved) return true
+  // A server that is not ready has stale state, such as credentials from before `k0s reset`.
+  const readiness = await checkReady(dataDir)
+  return !readiness.ok
+}
+
 async function planServerService (
   { config, flags }: ServerRequest, { searchPath, digest }: ProgramPlan, spec: Omit<ServiceSpec, 'role'>
 ): Promise<ServicePlan> {
   const check = async (): Promise<Result> => checkReady(spec.dataDir)
+  // A rollback waits only for a server that is ready now.
+  const { ok: isReadyNow } = await check()
   return planService({
     ...spec,
     role: 'server',
@@ -163,7 +184,7 @@ async function planServerService (
     searchPath,
     // `flags` includes the options that --k0s implies.
     restartTriggers: [digest, { ...flags, dataDir: spec.dataDir }, spec.restartTriggers],
-    checkRecovered: (await check()).ok ? spec.checkRecovered ?? check : undefined,
+    checkRecovered: isReadyNow ? spec.checkRecovered ?? check : undefined,
     async guardStart (transaction, start) {
       await restoreStateOnRollback(spec.dataDir, transaction)
       await start()
@@ -179,9 +200,13 @@ async function restoreStateOnRollback (dataDir: string, { onRollback }: Transact
   const content = await asServerOwner(dataDir, async () => readStateFile(path))
   onRollback(`restore the contents of ${dataDir}`, async () => asServerOwner(dataDir, async () => {
     await requireSameDirectory()
-    if (wasEmpty) for (const name of await listEntries(dataDir)) await rm(join(dataDir, name), { recursive: true })
+    if (wasEmpty) await removeEntries(dataDir)
     if (content !== undefined) await writeFileAtomic(path, content)
   }))
+}
+
+async function removeEntries (directory: string): Promise<void> {
+  for (const name of await listEntries(directory)) await rm(join(directory, name), { recursive: true })
 }
 
 /** @param releasedPort a port that is in use now, but that the installer will free */
@@ -229,7 +254,7 @@ function requireRootOwnedState (dataDir: string): void {
     `that used it is no longer needed, run \`systemctl stop ${SERVICE}\`, move the directory aside, and try again`)
 }
 
-function requireK0sAddress (config: K0sConfig, { listen }: ServeFlags): void {
+function requireK0sAddress (config: K0sConfig, { listen }: Pick<ServeFlags, 'listen'>): void {
   const message = validateK0sListen(config, listen)
   if (message === undefined) return
   throw new UsageError(`cannot use this listen address: ${message}. Omit --listen, and remove it from ` +
@@ -268,7 +293,7 @@ async function checkReady (dataDir: string): Promise<Result> {
     .catch((error: unknown) => ({ ok: false, message: errorMessage(error) }))
 }
 
-async function summarize (dataDir: string, { k0s }: ServeFlags): Promise<string> {
+async function summarize (dataDir: string, { k0s }: Pick<ServeFlags, 'k0s'>): Promise<string> {
   return asServerOwner(dataDir, async () => {
     const server = await readServerFile(dataDir)
     if (server === undefined) return 'The join API is ready.'
