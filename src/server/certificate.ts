@@ -75,15 +75,18 @@ export function watchApiCertificate (
 }
 
 /** Returns the server's CA if it issued the API certificate, and otherwise the API certificate itself. */
-export function chooseTrustAnchor ({ cert }: CertifiedKey, { tlsCert }: ServeFlags, pki: ServerPki): TrustAnchor {
+export function chooseTrustAnchor (
+  { cert }: CertifiedKey, { tlsCert }: Pick<ServeFlags, 'tlsCert'>, pki: ServerPki
+): TrustAnchor {
   return tlsCert === undefined || isIssuedBy(cert, pki.serverCa.cert)
     ? { file: pki.serverCaFile, pem: pki.serverCa.cert }
     : { file: tlsCert, pem: cert }
 }
 
 /** Returns a warning for each reason that joiners would reject the API certificate. */
-export function certificateWarnings ({ cert }: CertifiedKey, flags: ServeFlags, { serverCa }: ServerPki): string[] {
-  const { externalUrl, k0s } = flags
+export function certificateWarnings (
+  { cert }: CertifiedKey, { externalUrl, k0s }: Pick<ServeFlags, 'externalUrl' | 'k0s'>, { serverCa }: ServerPki
+): string[] {
   const warnings: string[] = []
   const host = externalUrl === undefined ? undefined : urlHost(externalUrl)
   if (host !== undefined && !isValidForHost(cert, host)) {

@@ -11,6 +11,7 @@ import { parseFlags } from '../../etcd/flags.ts'
 import { UsageError } from '../../lib/errors.ts'
 import { bootstrapCluster, splitSharedFlags } from '../../member/bootstrap/bootstrap.ts'
 import type { BootstrapSpec } from '../../member/bootstrap/bootstrap.ts'
+import { parseExtraFlags } from '../../member/etcd/config.ts'
 import type { PlanContext } from '../../member/plan/context.ts'
 import { stageRestore } from '../../member/restore/stage.ts'
 import type { RestoreSpec } from '../../member/restore/stage.ts'
@@ -97,9 +98,10 @@ async function parseServeFlags (config: ServiceConfig): Promise<ServeFlags> {
 /** Returns a member's config, and its options as the service will parse them. */
 export async function parseMemberConfig (
   config: ServiceConfig
-): Promise<Pick<MemberRequest, 'config' | 'flags' | 'etcdFlags'>> {
+): Promise<Pick<MemberRequest, 'config' | 'flags' | 'etcdFlags' | 'extraFlags'>> {
   const flags = (await parseServiceOptions('member', config)).opts<JoinFlags>()
-  return { config, flags, etcdFlags: flags.etcdFlags ?? [] }
+  const etcdFlags = flags.etcdFlags ?? []
+  return { config, flags, etcdFlags, extraFlags: parseExtraFlags(etcdFlags) }
 }
 
 function installMemberCommand (): Command {

@@ -1,6 +1,6 @@
 /** What the parts of a pod share. */
 import type { FastifyBaseLogger } from 'fastify'
-import type { RunFlags } from '../../config/options.ts'
+import type { NodeFlags } from '../../config/options.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { redact } from '../../lib/redact.ts'
 import type { NodeOptions } from '../node/node.ts'
@@ -45,7 +45,7 @@ export interface PodDeps {
 export interface PodContext {
   readonly pod: Pod
   readonly platform: Platform
-  readonly flags: RunFlags
+  readonly flags: NodeFlags
   /** The member directory. */
   readonly dataDir: string
   readonly objects: ReleaseObjects

@@ -9,7 +9,6 @@ import type { Result } from '../../lib/result.ts'
 import { asServerOwner, readServerFile } from '../../server/server-file.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import { MemberUsageError } from '../errors.ts'
-import { parseExtraFlags } from '../etcd/config.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import { checkVoter } from '../etcd/local-status.ts'
 import { isLocalPeerUrl } from '../join/address-change.ts'
@@ -62,7 +61,9 @@ const DEBIAN_PURGE_SCRIPT = '/var/lib/dpkg/info/etcd-server.postrm'
 export interface MemberRequest extends EtcdBinaryRequest {
   readonly config: ServiceConfig
   /** `config`, as the service will parse it. */
-  readonly flags: JoinFlags
+  readonly flags: Pick<JoinFlags, 'name' | 'peerUrl' | 'certDir'>
+  /** `etcdFlags`, parsed. */
+  readonly extraFlags: ExtraFlags
   readonly dataDir: string | undefined
   /** Replaces the installed token. */
   readonly token: JoinToken | undefined
@@ -98,22 +99,21 @@ export async function planMemberInstall (given: MemberRequest, context: PlanCont
   await checkHost(request, dataDir, existing, context)
   const etcd = await planEtcdBinary(request, existing.dataVersion, context)
   await checkCluster(request, existing, etcd.sourcePath, context)
-  const extraFlags = parseExtraFlags(request.etcdFlags)
-  return planSteps(request, { dataDir, extraFlags, existing, program, etcd }, context)
+  return planSteps(request, { dataDir, extraFlags: request.extraFlags, existing, program, etcd }, context)
 }
 
 /** Turns --rejoin into --move-aside with the member's ID. */
 async function prepareRejoin (
   request: MemberRequest, dataDir: string, context: PlanContext
 ): Promise<MemberRequest> {
-  const { token, etcdFlags } = request
+  const { token, extraFlags } = request
   if (token === undefined) {
     throw new MemberUsageError('TokenMissing', '--rejoin requires a token. Run `lockkeeper token create` on a node')
   }
   const member = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
   const hasData = await asMemberOwner(dataDir, async () => hasWal(findEtcdDataDir(dataDir)))
   if (member === undefined && !hasData) return request
-  if (member !== undefined) await checkCanRejoin(dataDir, member, parseExtraFlags(etcdFlags), token, context)
+  if (member !== undefined) await checkCanRejoin(dataDir, member, extraFlags, token, context)
   const moveAside = await asMemberOwner(dataDir, async () => readMoveAsideId(dataDir))
   // Without a state file the member's health is unknown, so it must be stopped, as for --move-aside.
   return { ...request, rejoin: member !== undefined, moveAside }
@@ -243,8 +243,7 @@ async function summarize (dataDir: string, isNewCluster: boolean): Promise<strin
 async function checkHost (
   request: MemberRequest, dataDir: string, existing: ExistingData, context: PlanContext
 ): Promise<void> {
-  const { flags: { name, peerUrl, certDir }, etcdFlags, token, init, server, rejoin } = request
-  const extraFlags = parseExtraFlags(etcdFlags)
+  const { flags: { name, peerUrl, certDir }, extraFlags, token, init, server, rejoin } = request
   const checkData = async (): Promise<void> => {
     if (token !== undefined) await checkSameCluster(existing, token, context)
     else if (init === undefined) await requireDataOrToken(existing)
@@ -264,10 +263,10 @@ async function checkHost (
 
 /** Returns the checks that the member's services can be installed and started, regardless of their data. */
 export async function listHostChecks (
-  dataDir: string, { flags, etcdFlags }: MemberRequest, requireStopped = false
+  dataDir: string, { flags, extraFlags }: MemberRequest, requireStopped = false
 ): Promise<PreflightCheck[]> {
   // The service will own the files in its data directory.
-  const outsideFiles = listFiles(flags.certDir, parseExtraFlags(etcdFlags))
+  const outsideFiles = listFiles(flags.certDir, extraFlags)
     .filter(path => ![dataDir, SERVICES.member.dataDir].some(dir => path.startsWith(`${dir}/`)))
   return [
     ...await listAccessChecks('member', outsideFiles, SERVICE_USER),
