@@ -144,20 +144,30 @@ async function planSteps (request: MemberRequest, host: Host, context: PlanConte
   if (existing.willMoveAside) steps.push(moveAsideStep(dataDir, extraFlags))
   steps.push(...service.start, verifyVoterStep(host))
   if (isMove) steps.push(verifyMoveStep(dataDir, peerUrl, extraFlags))
-  steps.push(...sync.start, verifyStep('confirm that certificate renewal is running', async transaction => {
-    await waitUntilRunning(SERVICES.sync.name, transaction)
-  }))
+  steps.push(...sync.start, verifySyncStep())
 
   const planServer = async (): Promise<Step[]> => planServerIfWanted(request.server, host, isMove)
   // Starting the service may change the member's identity and its CAs.
   if (service.start.length > 0) steps.push(deferredStep('set up the join API if this node has the CA keys', planServer))
   else steps.push(...await planServer())
 
-  const plan = { steps, summarize: async () => summarize(dataDir, bootstrapSteps.length > 0) }
-  if (!service.isRestart) return plan
-  // No peer can connect to a member that has lost its address, so quorum does not depend on it.
-  if (isMove && existing.state !== undefined && !isLocalPeerUrl(existing.state, extraFlags)) return plan
-  return { ...plan, restartGuard: guardRestart(async () => loadMemberEtcdOptions(host)) }
+  const affectsQuorum = service.isRestart && !(isMove && hasLostAddress(host))
+  return {
+    steps,
+    restartGuard: affectsQuorum ? guardRestart(async () => loadMemberEtcdOptions(host)) : undefined,
+    summarize: async () => summarize(dataDir, bootstrapSteps.length > 0)
+  }
+}
+
+/** No peer can connect to a member that has lost its address, so quorum does not depend on it. */
+function hasLostAddress ({ existing: { state }, extraFlags }: Host): boolean {
+  return state !== undefined && !isLocalPeerUrl(state, extraFlags)
+}
+
+function verifySyncStep (): Step {
+  return verifyStep('confirm that certificate renewal is running', async transaction => {
+    await waitUntilRunning(SERVICES.sync.name, transaction)
+  })
 }
 
 function verifyVoterStep ({ dataDir, extraFlags }: Host): Step {
@@ -191,13 +201,14 @@ async function planEtcdService (
     onEvent({ kind: 'progress', message: `etcd must restart to apply: ${pendingFlags.join(', ')}` })
   }
   const isOnFallback = state?.failedFlags !== undefined || await hasFallenBack()
+  // A missing state file is recreated only when the service starts.
+  const lacksStateFile = state === undefined
   return planService({
     role: 'member',
     dataDir,
     config: mergeConfig(config, { 'etcd-binary': etcd.path }),
     searchPath: program.searchPath,
-    // A missing state file is recreated only when the service starts.
-    forceRestart: hasNewDataDir || etcd.needsRestart || state === undefined || pendingFlags.length > 0 || isOnFallback,
+    forceRestart: hasNewDataDir || etcd.needsRestart || lacksStateFile || pendingFlags.length > 0 || isOnFallback,
     forceStop: willMoveAside,
     async guardStart (transaction, start) {
       // The joiner's own poll for the settings is brief, and may miss them.
@@ -214,7 +225,8 @@ async function planServerIfWanted (
   if (server === undefined) return []
   const hasServer = await isInstalled('server')
   const isWanted = await asMemberOwner(dataDir, async () => {
-    if ((await readMemberFile(dataDir))?.standalone !== true) return hasServer
+    const member = await readMemberFile(dataDir)
+    if (member?.standalone !== true) return hasServer
     return findMemberCas(dataDir) !== undefined || server.flags.pkiDir !== undefined
   })
   if (isWanted) return planMemberServer(server, program, hasMoved)
@@ -243,22 +255,33 @@ async function summarize (dataDir: string, isNewCluster: boolean): Promise<strin
 async function checkHost (
   request: MemberRequest, dataDir: string, existing: ExistingData, context: PlanContext
 ): Promise<void> {
-  const { flags: { name, peerUrl, certDir }, extraFlags, token, init, server, rejoin } = request
-  const checkData = async (): Promise<void> => {
-    if (token !== undefined) await checkSameCluster(existing, token, context)
-    else if (init === undefined) await requireDataOrToken(existing)
-    checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
-    if (init === undefined) checkAdoptable(dataDir, existing, listFiles(certDir, extraFlags).length > 0)
-  }
+  const { init, server, rejoin } = request
   // --rejoin has already established that the cluster does not depend on a running member.
   const requireStopped = existing.willMoveAside && !rejoin
-  const checks = [checkData, ...await listHostChecks(dataDir, request, requireStopped)]
+  const checks: PreflightCheck[] = [
+    async () => checkData(request, dataDir, existing, context),
+    ...await listHostChecks(dataDir, request, requireStopped)
+  ]
   if (init !== undefined && server !== undefined) checks.push(async () => checkMemberServer(server))
   await runChecks(checks)
   if (existing.state === undefined && await entryExists(DEBIAN_PURGE_SCRIPT)) {
     const message = `do not purge the etcd-server package: that stops etcd and deletes ${SERVICES.member.dataDir}`
     context.onEvent({ kind: 'warning', code: 'PackageOwnsDataDir', message })
   }
+}
+
+/** Checks that the options fit the data that is already on this host. */
+async function checkData (
+  request: MemberRequest, dataDir: string, existing: ExistingData, context: PlanContext
+): Promise<void> {
+  const { flags: { name, peerUrl, certDir }, extraFlags, token, init } = request
+  const isBootstrap = init !== undefined
+  if (token !== undefined) await checkSameCluster(existing, token, context)
+  else if (!isBootstrap) await requireDataOrToken(existing)
+  checkSameIdentity({ dataDir, name, peerUrl, extraFlags }, existing)
+  if (isBootstrap) return
+  const hasCertificates = listFiles(certDir, extraFlags).length > 0
+  checkAdoptable(dataDir, existing, hasCertificates)
 }
 
 /** Returns the checks that the member's services can be installed and started, regardless of their data. */
@@ -280,8 +303,9 @@ async function checkCluster (
   request: MemberRequest, { isEmpty }: ExistingData, etcdBinary: string, context: PlanContext
 ): Promise<void> {
   const { flags: { name, peerUrl, certDir }, etcdFlags, token, server, dryRun } = request
+  if (token === undefined || !isEmpty) return
   // An installed service may be in the middle of joining, in which case it holds the peer port.
-  if (token === undefined || !isEmpty || await isInstalled('member')) return
+  if (await isInstalled('member')) return
   const options = { token: async () => token, name, peerUrl, certDir, etcdFlags, etcdBinary }
   const willServe = await checkCanJoin(options, !dryRun, context)
   if (willServe && server !== undefined) await checkMemberServer(server)
