@@ -1,11 +1,14 @@
 /** What the parts of a pod share. */
 import type { FastifyBaseLogger } from 'fastify'
+import type { ReasonCode } from '../../admission/rules/reasons.ts'
 import type { NodeFlags } from '../../config/options.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { redact } from '../../lib/redact.ts'
+import type { TransientCode } from '../errors.ts'
 import type { NodeOptions } from '../node/node.ts'
 import type { Platform } from '../platform.ts'
 import type { ActiveMember } from '../state/member-file.ts'
+import type { PodErrorCode } from './errors.ts'
 import type { ReleaseObjects } from './objects.ts'
 import { RECOVERY_HINT } from './pod.ts'
 import type { Pod } from './pod.ts'
@@ -13,16 +16,20 @@ import type { Pod } from './pod.ts'
 /** Kubernetes deletes an Event after an hour. */
 const REPEAT_EVENT_MS = 5 * 60_000
 const MAX_KEY_LENGTH = 60
+
+/** The pod's own reasons, the server's and the joiner's. A newer server may send others, which are reported too. */
+type KnownReason = PodErrorCode | ReasonCode | TransientCode | 'NoLeader'
+
 /** A healthy cluster has these waits too, so they are reported only once they have lasted. */
-const ROUTINE_REASONS = [
+const ROUTINE_REASONS: ReadonlySet<string> = new Set<KnownReason>([
   'WaitingForPods', 'WaitingForFounder', 'WaitingForToken', 'ServerUnreachable', 'JoinerUnreachable', 'JoinInProgress',
   'Queued', 'Stabilizing', 'ReplacementDelayed', 'Restoring', 'Unauthorized'
-]
+])
 const ROUTINE_WAIT_MS = 20_000
 /** The reasons for which a pod may wait forever if the cluster has lost its quorum. */
-const QUORUM_REASONS = [
+const QUORUM_REASONS: ReadonlySet<string> = new Set<KnownReason>([
   'WaitingForToken', 'ServerUnreachable', 'NoQuorum', 'NoLeader', 'EtcdUnreachable', 'TokenStoreUnavailable'
-]
+])
 
 /** What a pod needs from its container and from etcd. */
 export interface PodDeps {
@@ -68,7 +75,7 @@ export function createReporter (
 ): PodContext['report'] {
   const occurrences = new Map<string, Occurrence>()
   return (reason, cause) => {
-    const message = QUORUM_REASONS.includes(reason) ? `${cause}. ${RECOVERY_HINT}` : cause
+    const message = QUORUM_REASONS.has(reason) ? `${cause}. ${RECOVERY_HINT}` : cause
     // Ignore countdowns, and everything after the cause, such as an excerpt of etcd's log.
     const key = `${reason} ${message.replace(/\d/g, '').slice(0, MAX_KEY_LENGTH)}`
     const nowMs = clock.now()
@@ -79,7 +86,7 @@ export function createReporter (
     occurrences.set(key, occurrence)
 
     const { firstSeenAtMs, lastReportedAtMs } = occurrence
-    if (ROUTINE_REASONS.includes(reason) && nowMs - firstSeenAtMs < ROUTINE_WAIT_MS) return
+    if (ROUTINE_REASONS.has(reason) && nowMs - firstSeenAtMs < ROUTINE_WAIT_MS) return
     if (lastReportedAtMs !== undefined && nowMs - lastReportedAtMs < REPEAT_EVENT_MS) return
     occurrence.lastReportedAtMs = nowMs
     logger.warn({ event: 'pod-waiting', reason }, message)

@@ -1,10 +1,11 @@
 /** The Kubernetes objects of a release. deploy/helm/lockkeeper/templates/rbac.yaml grants exactly these calls. */
 /* eslint-disable @typescript-eslint/no-unsafe-class-instance-assignment -- The client's models have no methods. */
-import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
+import { errorMessage } from '../../lib/errors.ts'
 import { connectKubernetes, decodeSecretData } from '../../lib/kubernetes.ts'
 import type { KubernetesCall } from '../../lib/kubernetes.ts'
 import { parseClaim } from './claim.ts'
 import type { Claim, IdlePod } from './claim.ts'
+import { PodError } from './errors.ts'
 import { formatKubectl, parseOrdinal } from './pod.ts'
 import type { Pod } from './pod.ts'
 import { listIdlePods } from './rules.ts'
@@ -31,8 +32,8 @@ export class ReleaseObjects {
   constructor (pod: Pod, call = connectKubernetes()) {
     this.#pod = pod
     this.#call = async (run, ignoredStatus) => call(run, ignoredStatus).catch((cause: unknown) => {
-      throw new LockkeeperError(`cannot use the Kubernetes API: ${errorMessage(cause)}. Check that this pod can ` +
-        'reach it, and that the chart\'s Role and Secrets exist', { code: 'KubernetesUnavailable', cause })
+      throw new PodError('KubernetesUnavailable', `cannot use the Kubernetes API: ${errorMessage(cause)}. ` +
+        'Check that this pod can reach it, and that the chart\'s Role and Secrets exist', { cause })
     })
   }
 
@@ -43,8 +44,8 @@ export class ReleaseObjects {
     const stored = await this.#call(async core => core.readNamespacedConfigMap({ namespace, name }), NOT_FOUND)
     const value = stored && parseClaim(stored.data?.[CLAIM_KEY] ?? '')
     if (stored !== undefined && value === undefined) {
-      throw new LockkeeperError(`the ConfigMap ${name} is malformed. Run ${this.formatDeleteClaim()}; the members ` +
-        'then recreate it', { code: 'ClaimMalformed' })
+      throw new PodError('ClaimMalformed', `the ConfigMap ${name} is malformed. Run ${this.formatDeleteClaim()}; ` +
+        'the members then recreate it')
     }
     const write = async (claim: Claim): Promise<boolean> => {
       // The current volumes own the claim, so it outlives the release exactly as long as they do.

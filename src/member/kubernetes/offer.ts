@@ -6,6 +6,7 @@ import { toJoinToken } from '../../tokens/servers.ts'
 import { PEER_PORT } from '../etcd/urls.ts'
 import { readMemberFile } from '../state/member-file.ts'
 import type { PodContext } from './context.ts'
+import { PodError } from './errors.ts'
 import { listPodNames, podUrl } from './pod.ts'
 import { findOtherOwner } from './volume.ts'
 
@@ -14,12 +15,12 @@ const OFFER_TIMEOUT_MS = 20_000
 
 /**
  * Reads the token that the members publish. It lists every other pod as a server.
- * @throws LockkeeperError with the code `WaitingForToken` if there is none
+ * @throws PodError with the code `WaitingForToken` if there is none
  */
 export async function readToken ({ pod, flags, objects }: PodContext): Promise<JoinToken> {
   const { token, 'ca.crt': ca } = (await objects.readSecret('join')).value
   if (token === undefined || ca === undefined) {
-    throw new LockkeeperError('no member has published a join token yet', { code: 'WaitingForToken' })
+    throw new PodError('WaitingForToken', 'no member has published a join token yet')
   }
   const others = listPodNames(pod, (await objects.countPods()).replicas).filter(name => name !== pod.name)
   const urls = (others.length > 0 ? others : [pod.name]).map(name => podUrl(pod, flags.listen.port, name))

@@ -10,12 +10,12 @@ import { createServer } from 'node:tls'
 import type { Server } from 'node:tls'
 import { readClusterConfig } from '../../admission/state/stored-settings.ts'
 import { loadEtcdOptions, withEtcd } from '../../etcd/connect.ts'
-import { LockkeeperError } from '../../lib/errors.ts'
 import { readPair } from '../../pki/files.ts'
 import { limitConnections } from '../../plugins/connections.ts'
 import type { Connections } from '../../plugins/connections.ts'
 import { enableAuth } from '../bootstrap/auth.ts'
 import { memberCaFiles, memberLeafFiles } from '../state/certificates.ts'
+import { PodError } from './errors.ts'
 import { podUrl } from './pod.ts'
 import type { Pod } from './pod.ts'
 
@@ -59,7 +59,7 @@ export class PasswordPort {
   /**
    * Keeps the port open only while etcd rejects anonymous clients, and applies a changed password.
    * @returns false if etcd did not respond
-   * @throws LockkeeperError if authentication was disabled while the port was open, or cannot be enabled
+   * @throws PodError if authentication was disabled while the port was open, or cannot be enabled
    */
   async reconcile (): Promise<boolean> {
     const access = await checkAnonymousAccess()
@@ -75,9 +75,9 @@ export class PasswordPort {
         return true
       case 'close':
         this.close()
-        throw new LockkeeperError(`authentication was disabled, so port ${PASSWORD_PORT} accepted anonymous clients ` +
-          'for a few seconds. Enabling it again; check `etcdctl user list`. To keep it disabled, first unset ' +
-          '`rootPasswordSecret`', { code: 'AuthDisabled' })
+        throw new PodError('AuthDisabled', `authentication was disabled, so port ${PASSWORD_PORT} accepted ` +
+          'anonymous clients for a few seconds. Enabling it again; check `etcdctl user list`. To keep it disabled, ' +
+          'first unset `rootPasswordSecret`')
     }
   }
 
@@ -93,10 +93,10 @@ export class PasswordPort {
     const ca = await readPair(memberCaFiles(this.#dataDir))
     if (ca === undefined) return
     if (isAuthEnabled && password === this.#appliedPassword) return
-    if (password === '') throw new LockkeeperError('the root password is empty', { code: 'PasswordInvalid' })
+    if (password === '') throw new PodError('PasswordInvalid', 'the root password is empty')
     const enabled = await enableAuth(`https://127.0.0.1:${CLIENT_PORT}`, ca, password)
     if (!enabled.ok) {
-      throw new LockkeeperError(`cannot set the root password: ${enabled.failure.message}`, { code: 'PasswordNotSet' })
+      throw new PodError('PasswordNotSet', `cannot set the root password: ${enabled.failure.message}`)
     }
     this.#appliedPassword = password
     await this.#open()

@@ -1,5 +1,5 @@
 /** Gathers the facts for {@link decidePodStart}, and applies its decision. */
-import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
+import { errorMessage } from '../../lib/errors.ts'
 import { canBootstrapIn } from '../bootstrap/bootstrap.ts'
 import { explainFence, selectAuthentic } from '../fencing/fence.ts'
 import { readFence } from '../fencing/files.ts'
@@ -7,6 +7,7 @@ import { isAdmitted, readMemberFile } from '../state/member-file.ts'
 import type { AdmittedMember, MemberFile } from '../state/member-file.ts'
 import type { Claim } from './claim.ts'
 import type { PodContext } from './context.ts'
+import { PodError } from './errors.ts'
 import { updateFence } from './notices.ts'
 import type { Versioned } from './objects.ts'
 import { explainForeignData, explainMisplacedMember } from './other-data.ts'
@@ -145,7 +146,7 @@ async function findTrace ({ pod, dataDir, objects }: PodContext, replicas: numbe
 async function explainWait (context: PodContext, reason: WaitReason, { release, failure }: Inquiry): Promise<unknown> {
   const { pod, dataDir } = context
   const { replicas = 0, idlePods = [] } = release ?? {}
-  const explain = (message: string): LockkeeperError => new LockkeeperError(message, { code: reason })
+  const explain = (message: string): PodError => new PodError(reason, message)
   const restore = `restore a backup with ${formatKubectl(pod, `exec -i ${pod.name} -- lockkeeper restore --yes -`)}`
   switch (reason) {
     case 'KubernetesUnavailable':

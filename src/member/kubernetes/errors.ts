@@ -1,0 +1,22 @@
+/** Why a pod waits, or needs attention. These are the reasons of its Events, so they are stable. */
+import { LockkeeperError } from '../../lib/errors.ts'
+import type { WaitReason } from './rules.ts'
+
+export type PodErrorCode =
+  | WaitReason // From `decidePodStart`.
+  | 'WaitingForToken' // No member has published a join token yet.
+  | 'Restoring' // `lockkeeper restore` has stopped the member.
+  | 'ClaimMalformed' // The claim cannot be parsed.
+  | 'PasswordInvalid' // The root password is empty.
+  | 'PasswordNotSet' // etcd did not accept the root password.
+  | 'AuthDisabled' // Authentication was disabled while the password port was open.
+
+/** A failure that the pod reports, and then retries. */
+export class PodError extends LockkeeperError {
+  override readonly name = 'PodError'
+  declare readonly code: PodErrorCode
+
+  constructor (code: PodErrorCode, message: string, options?: ErrorOptions) {
+    super(message, { ...options, code })
+  }
+}
