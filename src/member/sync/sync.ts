@@ -70,61 +70,93 @@ export async function syncMember (platform: Platform): Promise<SyncResult> {
     await scheduleSync(dataDir, SYNC_INTERVAL_MS)
     throw await fencedError(platform, member, decision.fence.notice)
   }
-  const { cert: certFile } = memberLeafFiles(dataDir)
-  const readCertificate = async (): Promise<string> => readFile(certFile, 'utf8').catch(() => '')
-  const previousCertificate = await readCertificate()
-  const exchanged = await tryExchange(dataDir, member)
-  const isManaged = member.etcd.cert === certFile || existsSync(certFile)
-  const trigger = existsSync(join(dataDir, SCHEDULE_FILE)) ? 'periodic' : 'first-sync'
-  const renewalError = isManaged ? (await renewCertificate(platform, member, trigger))?.message : undefined
-  const shouldRetry = exchanged.etcdError !== undefined && await readCertificate() !== previousCertificate
-  const { etcdError, isReported = false } = shouldRetry ? await tryExchange(dataDir, member) : exchanged
-  const certificate = isManaged ? await readEarliestValidity(dataDir) : undefined
-  const intervalMs = isReported && renewalError === undefined ? SYNC_INTERVAL_MS : RETRY_INTERVAL_MS
-  await scheduleSync(dataDir, Math.min(intervalMs, certificate === undefined ? Infinity : renewalDelayMs(certificate)))
-  return { node: member.node, etcdError, renewalError, certificate }
+
+  const previousCertificate = await readPeerCertificate(dataDir)
+  let exchange = await syncWithEtcd(dataDir, member)
+  const { certificate, renewalError } = await renewIfManaged(platform, member)
+  // etcd may have rejected the previous certificate.
+  const shouldRetry = exchange.etcdError !== undefined && await readPeerCertificate(dataDir) !== previousCertificate
+  if (shouldRetry) exchange = await syncWithEtcd(dataDir, member)
+
+  const isComplete = exchange.isPublished && renewalError === undefined
+  await scheduleSync(dataDir, nextSyncDelayMs(isComplete, certificate))
+  return { node: member.node, etcdError: exchange.etcdError, renewalError, certificate }
 }
 
+/** Returns an empty string if the certificate is missing or unreadable. */
+async function readPeerCertificate (dataDir: string): Promise<string> {
+  return readFile(memberLeafFiles(dataDir).cert, 'utf8').catch(() => '')
+}
+
+/** Renews the member's certificates if Lockkeeper manages them, and they are due. */
+async function renewIfManaged (
+  platform: Platform, member: ActiveMember
+): Promise<Pick<SyncResult, 'certificate' | 'renewalError'>> {
+  const { dataDir } = platform
+  const { cert: certFile } = memberLeafFiles(dataDir)
+  const isManaged = member.etcd.cert === certFile || existsSync(certFile)
+  if (!isManaged) return { certificate: undefined, renewalError: undefined }
+  const trigger = existsSync(join(dataDir, SCHEDULE_FILE)) ? 'periodic' : 'first-sync'
+  const failure = await renewCertificate(platform, member, trigger)
+  return { certificate: await readEarliestValidity(dataDir), renewalError: failure?.message }
+}
+
+/** The outcome of {@link syncWithEtcd}. */
 interface Exchange {
   readonly etcdError?: string
-  readonly isReported?: boolean
+  /** Whether the cluster now has the member's peer URL and flags. */
+  readonly isPublished: boolean
 }
 
-/** A problem with etcd or with the cache must not prevent the renewal, which may be what repairs it. */
-async function tryExchange (dataDir: string, member: ActiveMember): Promise<Exchange> {
+/**
+ * Updates the member's copies of the cluster's state, and then publishes its own. Never throws: a problem with etcd or
+ * with the cache must not prevent the renewal, which may be what repairs it.
+ */
+async function syncWithEtcd (dataDir: string, member: ActiveMember): Promise<Exchange> {
   try {
-    return await withEtcd(await loadMemberOptions(member.etcd), async etcd => exchange(dataDir, member, etcd))
+    return await withEtcd(await loadMemberOptions(member.etcd), async (etcd): Promise<Exchange> => {
+      const refreshed = await refreshClusterCache(dataDir, member, etcd, ETCD_TIMEOUT_MS)
+      if (!refreshed.ok) return { etcdError: refreshed.failure.message, isPublished: false }
+      await syncFenceState(dataDir, member, etcd.store)
+      const { settingsSource } = refreshed.value
+      // If this fails, the copy stays in force, `doctor` reports the loss, and the next sync retries.
+      if (settingsSource.kind === 'lost') await repairSettings(etcd.store, settingsSource.version)
+      return { isPublished: await publishMember(dataDir, member, etcd) }
+    })
   } catch (error) {
-    return { etcdError: errorMessage(error) }
+    return { etcdError: errorMessage(error), isPublished: false }
   }
 }
 
-/** Updates the cache, and then publishes the member's state, which requires it to be a voter with quorum. */
-async function exchange (dataDir: string, member: ActiveMember, etcd: EtcdConnection): Promise<Exchange> {
-  const refreshed = await refreshClusterCache(dataDir, member, etcd, ETCD_TIMEOUT_MS)
-  if (!refreshed.ok) return { etcdError: refreshed.failure.message }
-  await syncFenceState(dataDir, member, etcd.store)
-  const { settingsSource } = refreshed.value
-  // A failure needs no handling here: the copy stays in force, `doctor` reports the loss, and the next sync retries.
-  if (settingsSource.kind === 'lost') await repairSettings(etcd.store, settingsSource.version)
+/** Publishes the member's new peer URL, if any, and its flags. Returns false unless it is a voter with quorum. */
+async function publishMember (dataDir: string, member: ActiveMember, etcd: EtcdConnection): Promise<boolean> {
   const { memberId, peerUrl, previousPeerUrl, runningFlags = {} } = member
   const list = await etcd.membership.readLocal({ timeoutMs: ETCD_TIMEOUT_MS })
-  const members = list.ok ? list.value.members : []
+  if (!list.ok) return false
+  const { members } = list.value
   const self = members.find(({ id }) => hexId(id) === memberId)
   // Before etcd 3.5.31 and 3.6.12, updating a learner's peer URL corrupts its role (etcd #21694).
-  if (self === undefined || self.isLearner) return {}
+  if (self === undefined || self.isLearner) return false
+
   // Only the URL from before a move is replaced. Any other was set by an operator.
-  if (previousPeerUrl !== undefined && self.peerUrls.includes(previousPeerUrl)) {
+  const isMovePending = previousPeerUrl !== undefined && self.peerUrls.includes(previousPeerUrl)
+  if (isMovePending) {
     const request = { ID: self.id, peerURLs: [peerUrl] }
     const updated = await etcd.client.unary('Cluster.MemberUpdate', request, { timeoutMs: UPDATE_TIMEOUT_MS })
-    if (!updated.ok) return {}
+    if (!updated.ok) return false
   }
-  // Forget a published move, so that it cannot undo a later `etcdctl member update`. `leave` may have changed the file.
+  await forgetMove(dataDir, peerUrl)
+
+  const reported = await reportFlags(etcd.store, memberId, runningFlags, members.map(({ id }) => hexId(id)))
+  return reported.ok
+}
+
+/** Forgets a published move, so that it cannot undo a later `etcdctl member update`. */
+async function forgetMove (dataDir: string, publishedUrl: string): Promise<void> {
+  // `leave` may have changed the file since this sync read it.
   const current = await readMemberFile(dataDir)
-  if (current?.previousPeerUrl !== undefined && current.peerUrl === peerUrl) {
-    await writeMemberFile(dataDir, { ...current, previousPeerUrl: undefined })
-  }
-  return { isReported: (await reportFlags(etcd.store, memberId, runningFlags, members.map(({ id }) => hexId(id)))).ok }
+  if (current?.previousPeerUrl === undefined || current.peerUrl !== publishedUrl) return
+  await writeMemberFile(dataDir, { ...current, previousPeerUrl: undefined })
 }
 
 /** Returns the validity of the member's certificate that expires first. */
@@ -136,6 +168,11 @@ async function readEarliestValidity (dataDir: string): Promise<Validity | undefi
   } catch {
     return undefined // The renewal has already reported the missing or unreadable file.
   }
+}
+
+function nextSyncDelayMs (isComplete: boolean, certificate: Validity | undefined): number {
+  const intervalMs = isComplete ? SYNC_INTERVAL_MS : RETRY_INTERVAL_MS
+  return certificate === undefined ? intervalMs : Math.min(intervalMs, renewalDelayMs(certificate))
 }
 
 /** Returns the time until the certificate is due. After that, allows for several attempts before it expires. */
@@ -173,9 +210,17 @@ export async function syncPeriodically (
     backUpIfDue(dataDir, signal).catch((error: unknown) => {
       if (!isStopped()) onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) })
     })
-    for (let delayMs = MIN_INTERVAL_MS; delayMs > 0 && !isStopped(); delayMs = await readDelayMs(dataDir)) {
-      await systemClock.sleep(Math.min(delayMs, SCHEDULE_POLL_MS), signal)
-    }
+    await systemClock.sleep(MIN_INTERVAL_MS, signal)
+    await waitUntilDue(dataDir, signal)
+  }
+}
+
+/** Sleeps in short steps, because another process may change the schedule. */
+async function waitUntilDue (dataDir: string, signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) {
+    const delayMs = await readDelayMs(dataDir)
+    if (delayMs <= 0) return
+    await systemClock.sleep(Math.min(delayMs, SCHEDULE_POLL_MS), signal)
   }
 }
 
@@ -196,7 +241,9 @@ export async function listPendingFlags (
     .then(async options => withEtcd(options, async ({ store }) => readClusterConfig(store, ETCD_TIMEOUT_MS, copy)))
     .catch(() => undefined) // The certificate is unreadable. A restart reissues it and fetches the settings.
   if (read?.ok !== true || runningFlags === undefined) return []
-  if (member.standalone === true && read.value.settingsSource.kind === 'unset') return []
+  // A standalone cluster always stores its settings, so their absence is a loss, not a change.
+  const areSettingsLost = member.standalone === true && read.value.settingsSource.kind === 'unset'
+  if (areSettingsLost) return []
   const overrides = Object.fromEntries(values)
   const flags = { ...selectSharedFlags(member, read.value.settings, overrides), ...overrides }
   const desired = completeEtcdSettings(pickEtcdSettings(flags))
