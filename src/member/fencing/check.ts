@@ -33,7 +33,9 @@ const ETCD_PROBES: EtcdProbes = {
  * Polls the peers, and then fences the member, lifts its fence or advances its service record.
  * @throws Error if a fence cannot be stored, or the member's certificate cannot be read
  */
-export async function checkFence (dataDir: string, member: ActiveMember, probes = ETCD_PROBES): Promise<FenceDecision> {
+export async function pollAndEnforceFence (
+  dataDir: string, member: ActiveMember, probes = ETCD_PROBES
+): Promise<FenceDecision> {
   if (member.standalone !== true) return { kind: 'run' }
   const evidence = await pollPeers(dataDir, member)
   // Only a notice makes it worth telling an election from an outage.

@@ -15,7 +15,7 @@ import { EtcdDataError, withRemediation } from '../storage/data-file.ts'
 import type { JoinContext, JoinOptions, Membership } from './context.ts'
 import { adoptMember } from './phases/adopt.ts'
 import { configureMember } from './phases/configure.ts'
-import { applyMoveAside, inspectEmptyMemberDir, inspectMemberDir } from './phases/inspect.ts'
+import { applyMoveAside, inspectEmptyMemberDir, prepareMemberDir } from './phases/inspect.ts'
 import type { LocalState } from './phases/inspect.ts'
 import { awaitPreflight, runPreflightOnce } from './phases/preflight.ts'
 import { recoverFromExit } from './phases/recover.ts'
@@ -43,7 +43,7 @@ export async function joinCluster (options: JoinOptions): Promise<void> {
   const context: JoinContext = { ...options, dataDir, defaultName: node, extraFlags, platform, runner }
   try {
     if (checkOnly) await runPreflightOnce(context, await inspectEmptyMemberDir(context))
-    else await runMember(context, timeoutMs)
+    else await runUntilDone(context, timeoutMs)
   } finally {
     release()
     // Best effort: rmdir succeeds only if the join left the directory empty.
@@ -60,7 +60,7 @@ function checkServiceEnvironment (): void {
 
 /** Runs one attempt. Every attempt starts from the state on disk, so a retry behaves like a restart after a crash. */
 async function runPhases (context: JoinContext, budget: RetryBudget): Promise<'done' | 'retry'> {
-  const local = await inspectMemberDir(context)
+  const local = await prepareMemberDir(context)
   const membership = await obtainMembership(context, local, budget.deadlineMs)
   const tls = await ensureCertificates(context, membership.member)
   const prepared = await configureMember(context, membership, tls, local.binary)
@@ -85,7 +85,7 @@ async function obtainMembership (context: JoinContext, local: LocalState, deadli
 }
 
 /** Repeats the phases until no retry is needed, and cleans up after an incomplete join. */
-async function runMember (context: JoinContext, timeoutMs: number): Promise<void> {
+async function runUntilDone (context: JoinContext, timeoutMs: number): Promise<void> {
   const { dataDir, platform, runner } = context
   try {
     await runner.reserveDirectory()

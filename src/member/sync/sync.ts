@@ -20,7 +20,7 @@ import { JoinError } from '../errors.ts'
 import { loadMemberOptions } from '../etcd/access.ts'
 import type { ExtraFlags } from '../etcd/config.ts'
 import type { JoinEventListener } from '../events.ts'
-import { checkFence } from '../fencing/check.ts'
+import { pollAndEnforceFence } from '../fencing/check.ts'
 import { fencedError } from '../fencing/fence.ts'
 import { syncFenceState } from '../fencing/state.ts'
 import type { Platform } from '../platform.ts'
@@ -65,7 +65,7 @@ export async function syncMember (platform: Platform): Promise<SyncResult> {
     throw new JoinError('MemberNotFound', `cannot sync: no active member found in ${dataDir}`)
   }
   // This is how a member without a server learns that it was superseded. A failure must not prevent the renewal.
-  const decision = await checkFence(dataDir, member).catch(() => undefined)
+  const decision = await pollAndEnforceFence(dataDir, member).catch(() => undefined)
   if (decision?.kind === 'stop') {
     await scheduleSync(dataDir, SYNC_INTERVAL_MS)
     throw await fencedError(platform, member, decision.fence.notice)

@@ -26,7 +26,7 @@ import type { LocalMember } from '../../storage/local-member.ts'
 import { isRegistered } from '../address-change.ts'
 import type { JoinContext } from '../context.ts'
 import { explainUnsupportedFlags, findInheritanceWarning } from '../preflight/compatibility.ts'
-import { pollCluster } from './resume.ts'
+import { syncWithPeers } from './resume.ts'
 
 /**
  * Reconstructs a member's state from its etcd data.
@@ -62,7 +62,7 @@ export async function adoptMember (context: JoinContext, binary: EtcdBinary): Pr
   context.onEvent({ kind: 'adopted', node: stored.name, memberId: stored.id, peerUrl })
   const standalone = cluster.standalone ?? (await readClusterCache(dataDir)).standalone
   const tls = { ...config.peerTls, ca: config.clientTls.ca }
-  await pollCluster(platform, { ...member, standalone }, tls, stored)
+  await syncWithPeers(platform, { ...member, standalone }, tls, stored)
   const etcd = cluster.etcd?.flags ? cluster.etcd : await fetchFromOthers(tls, stored)
   return inherit(context, member, { ...cluster, etcd }, standalone)
 }

@@ -34,7 +34,7 @@ export type EmptyLocalState = Extract<LocalState, { kind: 'request' }>
  * @throws EtcdDataError if data that would be adopted is unreadable
  * @throws JoinError if a restore was interrupted
  */
-export async function inspectMemberDir (context: JoinContext): Promise<LocalState> {
+export async function prepareMemberDir (context: JoinContext): Promise<LocalState> {
   const { dataDir, platform, runner } = context
   await checkRestoreComplete(dataDir)
   const previous = await readMemberFile(dataDir)
@@ -47,7 +47,7 @@ export async function inspectMemberDir (context: JoinContext): Promise<LocalStat
   if (step.kind === 'adopt') await verifyData(etcdDataDir)
   if (step.kind === 'start' && await runner.shouldDiscardData(step.member)) {
     await moveEtcdDataAside(context)
-    return inspectMemberDir(context)
+    return prepareMemberDir(context)
   }
   const dataVersion = await readDataVersion(etcdDataDir).catch(ignoreUnreadableData)
   return { ...step, previous, binary: await selectBinary(context.etcdBinary, dataVersion) }

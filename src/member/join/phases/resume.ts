@@ -51,7 +51,7 @@ export async function resumeMember (context: JoinContext, previous: AdmittedMemb
   // The data outranks the state file, for example after an operator has replaced it with `etcdutl snapshot restore`.
   if (stored !== undefined && member.phase === 'joined') member = withIds(member, stored)
   await Promise.all([
-    checkNotCopy(context.platform, member, stored), pollCluster(context.platform, member, member.etcd, stored)
+    rejectCopy(context.platform, member, stored), syncWithPeers(context.platform, member, member.etcd, stored)
   ])
   member = { ...member, original: undefined }
   return stored === undefined ? member : reconcileAddress(context, member, stored)
@@ -68,7 +68,7 @@ function withIds (member: AdmittedMember, { id: memberId, clusterId }: LocalMemb
  * not the machine from which a member was moved, because its certificate still has its address.
  * @throws MemberUsageError if the data is a copy
  */
-async function checkNotCopy (
+async function rejectCopy (
   platform: Platform, member: AdmittedMember, stored: LocalMember | undefined
 ): Promise<void> {
   const decision = await assessStart(platform, member, stored, waitUntilIdleFor(POLL_IDLE_MS))
@@ -81,11 +81,11 @@ async function checkNotCopy (
 }
 
 /**
- * Polls the other nodes once: for a fence notice, for their service records, and for the settings. A member that missed
- * a quota increase while it was down would otherwise raise a NOSPACE alarm for the whole cluster.
+ * Polls the other nodes once, and stores their fence notices, service records and settings. A member that missed a
+ * quota increase while it was down would otherwise raise a NOSPACE alarm for the whole cluster.
  * @throws JoinError if the member is fenced
  */
-export async function pollCluster (
+export async function syncWithPeers (
   platform: Platform, member: AdmittedMember, tls: PortTls | undefined, stored: LocalMember | undefined
 ): Promise<void> {
   const { dataDir } = platform

@@ -2,13 +2,13 @@
 import t from 'tap'
 import type { Test } from 'tap'
 import type { FenceReport } from '../../../../src/api/schemas.ts'
-import { checkFence } from '../../../../src/member/fencing/check.ts'
+import { pollAndEnforceFence } from '../../../../src/member/fencing/check.ts'
 import type { EtcdProbes } from '../../../../src/member/fencing/check.ts'
 import { enforceFence, NO_EVIDENCE, observeStopped, pollPeers } from '../../../../src/member/fencing/fence.ts'
 import { fenceMember, readFence, readServedAtMs } from '../../../../src/member/fencing/files.ts'
 import { NEVER } from '../../../../src/member/fencing/rules.ts'
 import { unfenceHost } from '../../../../src/member/fencing/unfence.ts'
-import { pollCluster } from '../../../../src/member/join/phases/resume.ts'
+import { syncWithPeers } from '../../../../src/member/join/phases/resume.ts'
 import { serveReport } from '../../../support/fence-server.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { createMember, joinPlatform, member, notice, NOTICE_MS, served, signed } from '../fixtures.ts'
@@ -26,7 +26,7 @@ async function createBeside (t: Test, report: FenceReport): Promise<string> {
 /** Polls as a starting member does. The timeout for silent peers either never passes, or has passed already. */
 async function start (t: Test, dataDir: string, timeout: 'never' | 'passed' = 'never'): Promise<void> {
   t.intercept(performance, 'eventLoopUtilization', { value: () => ({ idle: timeout === 'never' ? 0 : Infinity }) })
-  return pollCluster(joinPlatform(dataDir), member, {}, undefined)
+  return syncWithPeers(joinPlatform(dataDir), member, {}, undefined)
 }
 
 t.test('a member does not start if a peer has a notice, nor later without that peer', async t => {
@@ -44,8 +44,8 @@ t.test('a fenced member waits for a slow peer, whose service record lets it star
 
 t.test('a sync fences a member that is not serving, but never one of an attached cluster', async t => {
   const dataDir = await createBeside(t, { notices: [notice] })
-  t.same(await checkFence(dataDir, { ...active, standalone: false }), { kind: 'run' })
-  t.same(await checkFence(dataDir, active), { kind: 'stop', fence })
+  t.same(await pollAndEnforceFence(dataDir, { ...active, standalone: false }), { kind: 'run' })
+  t.same(await pollAndEnforceFence(dataDir, active), { kind: 'stop', fence })
 })
 
 function runningForAnHour (hasQuorum: boolean): EtcdProbes {
@@ -54,15 +54,15 @@ function runningForAnHour (hasQuorum: boolean): EtcdProbes {
 
 t.test('without a server, a sync records that the cluster is serving, and stops a member without quorum', async t => {
   const serving = await createBeside(t, { notices: [notice] })
-  t.same(await checkFence(serving, active, runningForAnHour(true)), { kind: 'run' })
+  t.same(await pollAndEnforceFence(serving, active, runningForAnHour(true)), { kind: 'run' })
   t.ok(await readServedAtMs(serving, member) > NOTICE_MS)
   const leaderless = await createBeside(t, { notices: [notice] })
-  t.same(await checkFence(leaderless, active, runningForAnHour(false)), { kind: 'stop', fence })
+  t.same(await pollAndEnforceFence(leaderless, active, runningForAnHour(false)), { kind: 'stop', fence })
 })
 
 t.test('beside a server, a sync does not take the uptime of etcd for service', async t => {
   const dataDir = await createBeside(t, { notices: [], nonce: 'from the local server' })
-  await checkFence(dataDir, { ...active, peerUrl: 'https://127.0.0.1:2380' }, runningForAnHour(true))
+  await pollAndEnforceFence(dataDir, { ...active, peerUrl: 'https://127.0.0.1:2380' }, runningForAnHour(true))
   t.equal(await readServedAtMs(dataDir, member), NEVER)
 })
 
@@ -89,7 +89,7 @@ t.test('after an unfence, no earlier notice stops the member, even one from the 
   await fenceMember(dataDir, member, { notice: signed('a', 'c', 4e12), cause: 'command' })
   t.ok(await unfenceHost(joinPlatform(dataDir), member, true))
   t.ok(await readServedAtMs(dataDir, member) > 4e12)
-  t.same(await checkFence(dataDir, active), { kind: 'run' })
+  t.same(await pollAndEnforceFence(dataDir, active), { kind: 'run' })
   t.notOk(await unfenceHost(joinPlatform(dataDir), member, true), 'a repeat does nothing')
 })
 
