@@ -12,7 +12,7 @@ import { parseExtraFlags } from '../etcd/config.ts'
 import { findEtcdutl } from '../etcd/etcdutl.ts'
 import { checkVoter } from '../etcd/local-status.ts'
 import { PEER_PORT } from '../etcd/urls.ts'
-import { applyStep, verifyStep } from '../plan/transaction.ts'
+import { applyStep } from '../plan/transaction.ts'
 import type { RestoreClaim, RestoreHost, RestoreTools } from '../restore/host.ts'
 import { canTakeClaim } from '../restore/rules.ts'
 import { stageRestore } from '../restore/stage.ts'
@@ -50,17 +50,13 @@ export function openPodHost (pod: Pod): RestoreHost {
     dataDir,
     flags: { name: pod.name, peerUrl: podUrl(pod, PEER_PORT) },
     etcdFlags,
-    endDrillCommand: '`helm uninstall`, and delete the release\'s volumes',
-    addNodesHint: 'The other pods rejoin by themselves, or log what keeps them from it.',
-    yieldHint: 'This pod joins the other cluster by itself, and keeps its data under another name',
-    peerDomain: pod.peerDomain,
-    async check () { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
-    claim,
-    async listForeignData () {
-      // Without its state file, the data of another pod is no different from that of another chart.
-      const isMisplaced = await findOtherOwner(pod, dataDir) !== undefined
-      return isMisplaced ? [findEtcdDataDir(dataDir)] : findForeignEtcdDirs(dirname(dataDir))
+    wording: {
+      endDrill: 'run `helm uninstall`, and delete the release\'s volumes',
+      addNodes: 'The other pods rejoin by themselves, or log what keeps them from it.',
+      afterYield: 'This pod joins the other cluster by itself, and keeps its data under another name'
     },
+    release: { peerDomain: pod.peerDomain, claim, listForeignData: async () => listForeignData(pod, dataDir) },
+    async check () { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
     async hasMember () {
       const { claimedId, readyPods } = await claim.read()
       return claimedId !== undefined || readyPods > 0
@@ -73,17 +69,22 @@ export function openPodHost (pod: Pod): RestoreHost {
       await waitUntil(async () => (releaseHold = await tryLock(volumeDir, HOLD_LOCK)) !== undefined, signal)
       await waitUntil(async () => !await isLocked(volumeDir, POD_LOCK), signal)
     })],
-    planStart: async record => ({
-      steps: [verifyStep('wait until the member serves', async ({ signal }) => {
-        await forgetServer(dataDir)
-        await removeVolumeId(dataDir)
-        await markClaimed(dataDir)
-        releaseHold?.()
-        await waitUntil(async () => (await checkVoter(platform, parseExtraFlags(etcdFlags))).ok, signal)
-      })],
-      summarize: async () => `${pod.name} serves cluster ${record.clusterId}.`
-    })
+    async start ({ clusterId }, { signal, onEvent }) {
+      onEvent({ kind: 'step', phase: 'verify', message: 'wait until the member serves' })
+      await forgetServer(dataDir)
+      await removeVolumeId(dataDir)
+      await markClaimed(dataDir)
+      releaseHold?.()
+      await waitUntil(async () => (await checkVoter(platform, parseExtraFlags(etcdFlags))).ok, signal)
+      return { summarize: async () => `${pod.name} serves cluster ${clusterId}.` }
+    }
   }
+}
+
+async function listForeignData (pod: Pod, dataDir: string): Promise<string[]> {
+  // Without its state file, the data of another pod is no different from that of another chart.
+  const isMisplaced = await findOtherOwner(pod, dataDir) !== undefined
+  return isMisplaced ? [findEtcdDataDir(dataDir)] : findForeignEtcdDirs(dirname(dataDir))
 }
 
 /** Returns the claim of a pod's release, as a restore uses it. */

@@ -48,9 +48,12 @@ export function verifyStep (description: string, run: Step['run']): Step {
 
 /** Creates a step that plans its changes only when it runs, because they depend on the outcome of earlier steps. */
 export function deferredStep (description: string, plan: (context: PlanContext) => Promise<readonly Step[]>): Step {
-  return applyStep(description, async transaction => {
-    for (const step of await plan(transaction)) await runStep(step, transaction)
-  })
+  return applyStep(description, async transaction => runSteps(await plan(transaction), transaction))
+}
+
+/** Runs steps as part of the current step. */
+export async function runSteps (steps: readonly Step[], transaction: Transaction): Promise<void> {
+  for (const step of steps) await runStep(step, transaction)
 }
 
 async function runStep ({ phase, description, run }: Step, transaction: Transaction): Promise<void> {

@@ -12,7 +12,7 @@ import type { KnownCluster } from './survey.ts'
 export type SourceCluster = Pick<RestoreSource, 'format' | 'clusterId' | 'cas' | 'members' | 'peerUrls'>
 
 export interface RestoreSubject {
-  readonly host: Pick<RestoreHost, 'claim'>
+  readonly host: RestoreHost
   readonly source: SourceCluster
   /** The member that the restore replaces. */
   readonly local: LocalCluster | undefined
@@ -29,7 +29,7 @@ export function listSnapshotPeerUrls ({ clusterId, peerUrls }: SourceCluster): r
 export async function gatherFacts (
   known: readonly KnownCluster[], { host, source, local, peerUrl }: RestoreSubject
 ): Promise<RestoreFacts> {
-  const release = await host.claim?.read()
+  const release = await host.release?.claim.read()
   const localHost = local === undefined ? undefined : urlHost(local.member.peerUrl)
   const clusters = await surveyClusters(known, { localHost, notices: release?.notices })
   const snapshotMembers = source.clusterId === undefined ? source.members : []

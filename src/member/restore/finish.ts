@@ -1,124 +1,140 @@
 /** The idempotent steps that follow the commit of a restore. They end with one cluster: this one, or another. */
+import assert from 'node:assert'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { FenceNotice } from '../../api/schemas.ts'
 import { errorMessage, LockkeeperError, RefusedError } from '../../lib/errors.ts'
-import { urlHost } from '../../lib/net.ts'
 import { backUpNow } from '../backup/schedule.ts'
 import { JoinError } from '../errors.ts'
-import { fenceMember, saveRecords } from '../fencing/files.ts'
+import { fenceMember } from '../fencing/files.ts'
 import { describeNotice } from '../fencing/messages.ts'
 import { signNotice, UNKNOWN_CLUSTER_ID } from '../fencing/notice.ts'
-import { listFencedHosts, orderStop, sendNotice, supersede } from '../fencing/orders.ts'
-import type { Successor } from '../fencing/orders.ts'
+import { supersede } from '../fencing/orders.ts'
 import { readRestoreRecord, removeRestoreRecord } from '../fencing/restore-record.ts'
-import type { RestoreRecord } from '../fencing/restore-record.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
-import { applyStep, deferredStep, verifyStep } from '../plan/transaction.ts'
+import { applyStep, verifyStep } from '../plan/transaction.ts'
 import type { Step, Transaction } from '../plan/transaction.ts'
 import { asMemberOwner } from '../state/member-file.ts'
 import { completeRestore } from './commit.ts'
-import type { RestoreClaim, RestoreHost } from './host.ts'
+import type { RestoreClaim, RestoreHost, StartedMember } from './host.ts'
+import { fenceOldMembers, surveyOthers, warnOfUnfenced } from './old-members.ts'
+import type { FinishOptions, Restored } from './old-members.ts'
 import { decideFinish, findRivals } from './rules.ts'
-import type { Rival, Survey } from './rules.ts'
+import type { FinishDecision, Rival, Survey } from './rules.ts'
 import { readLocalCluster } from './source.ts'
-import type { LocalCluster } from './source.ts'
-import { findUnverifiedMembers, selectOwnUrls, surveyClusters } from './survey.ts'
-import type { KnownCluster } from './survey.ts'
 
 export const RERUN_HINT = 'The data was restored, which cannot be rolled back. Run the same command again to finish'
 
 const POLL_INTERVAL_MS = 1_000
 
-export interface FinishOptions {
-  readonly dataDir: string
-  readonly host: RestoreHost
-  readonly isDrill: boolean
-  readonly isForced: boolean
-  readonly hasNewCa: boolean
-  readonly isResumed: boolean
-  /** The clusters that the restore supersedes. */
-  readonly known: readonly KnownCluster[]
-  /** The members that a plain snapshot lists. */
-  readonly snapshotPeerUrls: readonly string[]
-}
-
-/** The restored member, once its files are in place. */
-interface Restored {
-  readonly record: RestoreRecord
-  readonly local: LocalCluster
-  readonly successor: Successor
-  /** In a pod, the time of the notices in the claim, in milliseconds since the epoch. */
-  readonly claimedAtMs?: number
-}
-
 /** Plans the steps after the commit. Reachable old members are stopped before the new member serves. */
 export function planFinish (options: FinishOptions): Plan {
-  const { dataDir, host, isDrill } = options
-  const { claim } = host
-  let restored: Restored
-  let installed: Plan
-  const steps: Step[] = [applyStep('move the restored data into place', async transaction => {
-    transaction.checkpoint(RERUN_HINT)
-    restored = await asMemberOwner(dataDir, async () => moveIntoPlace(dataDir, transaction))
-  })]
-  if (claim !== undefined) {
-    steps.push(applyStep('record the new cluster in the claim', async ({ checkpoint, signal }) => {
-      restored = { ...restored, claimedAtMs: await takeClaim(claim, restored, signal) }
+  const { host, isDrill, isForced, isResumed } = options
+  const finish = new FinishSteps(options)
+  const summarize = async (): Promise<string> => finish.summarize()
+  const claim = host.release === undefined ? [] : [finish.takeClaim(host.release.claim)]
+  if (isDrill) return { steps: [finish.moveIntoPlace(), ...claim, finish.start(), finish.endDrill()], summarize }
+
+  // Since the interruption, the old cluster may have recovered, or another restore may have replaced it. In a pod, the
+  // claim settles that.
+  const mayBeOutdated = isResumed && !isForced && host.release === undefined
+  const steps = [
+    finish.moveIntoPlace(),
+    ...claim,
+    ...mayBeOutdated ? [finish.recheck()] : [],
+    finish.fence(),
+    finish.start(),
+    finish.confirm(),
+    applyStep('back up the restored cluster', async context => backUp(host.dataDir, context))
+  ]
+  return { steps, summarize }
+}
+
+/** Creates the steps, and carries the results of the earlier ones to the later ones. */
+class FinishSteps {
+  readonly #options: FinishOptions
+  #restored: Restored | undefined
+  #started: StartedMember | undefined
+
+  constructor (options: FinishOptions) {
+    this.#options = options
+  }
+
+  moveIntoPlace (): Step {
+    const { dataDir } = this.#options.host
+    return applyStep('move the restored data into place', async transaction => {
+      transaction.checkpoint(RERUN_HINT)
+      this.#restored = await asMemberOwner(dataDir, async () => moveIntoPlace(this.#options, transaction))
+    })
+  }
+
+  takeClaim (claim: RestoreClaim): Step {
+    return applyStep('record the new cluster in the claim', async ({ checkpoint, signal }) => {
+      const restored = this.#getRestored()
+      this.#restored = { ...restored, claimedAtMs: await takeClaim(claim, restored, signal) }
       checkpoint('This pod starts the restored member by itself; do not repeat the restore')
-    }))
-  } else if (options.isResumed && !isDrill && !options.isForced) {
-    // Since the interruption, the old cluster may have recovered, or another restore may have replaced it.
-    steps.push(verifyStep('check again that no other cluster has quorum', async transaction => {
-      const [rival] = findRivals(await surveyOthers(options, restored), restored.record.clusterId, false)
-      if (rival !== undefined) await yieldTo(rival, host, restored, transaction)
-    }))
+    })
   }
-  if (!isDrill) {
-    steps.push(applyStep('fence the old members', async ({ onEvent }) => {
-      for (const address of await fenceOldMembers(options, restored)) {
-        onEvent({ kind: 'progress', message: `fenced the member at ${address}` })
-      }
-    }))
+
+  recheck (): Step {
+    return verifyStep('check again that no other cluster has quorum', async transaction => {
+      const restored = this.#getRestored()
+      const [rival] = findRivals(await surveyOthers(restored), restored.record.clusterId, false)
+      if (rival !== undefined) await yieldTo(rival, restored, transaction)
+    })
   }
-  steps.push(deferredStep('start the restored member', async () => {
-    installed = await host.planStart(restored.record)
-    return installed.steps
-  }))
-  if (isDrill) {
-    steps.push(verifyStep('finish the drill', async transaction => {
+
+  fence (): Step {
+    return applyStep('fence the old members', async ({ onEvent }) => {
+      const fencedHosts = await fenceOldMembers(this.#getRestored())
+      for (const host of fencedHosts) onEvent({ kind: 'progress', message: `fenced the member at ${host}` })
+    })
+  }
+
+  start (): Step {
+    return applyStep('start the restored member', async transaction => {
+      const { host, record } = this.#getRestored()
+      this.#started = await host.start(record, transaction)
+    })
+  }
+
+  confirm (): Step {
+    return verifyStep('confirm that no other cluster has quorum', async transaction => {
       transaction.checkpoint(RERUN_HINT)
-      await markFinished(dataDir, transaction)
-    }))
-  } else {
-    steps.push(verifyStep('confirm that no other cluster has quorum', async transaction => {
-      transaction.checkpoint(RERUN_HINT)
-      await ensureSoleCluster(options, restored, transaction)
-      await markFinished(dataDir, transaction)
-    }))
-    steps.push(applyStep('back up the restored cluster', async context => backUp(dataDir, context)))
+      await ensureSoleCluster(this.#getRestored(), transaction)
+    })
   }
-  const nextSteps = isDrill ? `To end the drill, run ${host.endDrillCommand}.` : host.addNodesHint
-  return {
-    steps,
-    summarize: async () => `Restored revision ${restored.record.revision}. ${await installed.summarize()} ${nextSteps}`
+
+  endDrill (): Step {
+    return verifyStep('finish the drill', async transaction => {
+      transaction.checkpoint(RERUN_HINT)
+      await markFinished(this.#options.host, transaction)
+    })
+  }
+
+  async summarize (): Promise<string> {
+    const { host: { wording }, isDrill, record } = this.#getRestored()
+    assert(this.#started !== undefined)
+    const nextSteps = isDrill ? `To end the drill, ${wording.endDrill}.` : wording.addNodes
+    return `Restored revision ${record.revision}. ${await this.#started.summarize()} ${nextSteps}`
+  }
+
+  #getRestored (): Restored {
+    assert(this.#restored !== undefined)
+    return this.#restored
   }
 }
 
-async function moveIntoPlace (dataDir: string, { onEvent }: PlanContext): Promise<Restored> {
+async function moveIntoPlace (options: FinishOptions, { onEvent }: PlanContext): Promise<Restored> {
+  const { dataDir } = options.host
   for (const path of await completeRestore(dataDir)) onEvent({ kind: 'progress', message: `kept ${path}` })
   const record = await readRestoreRecord(dataDir)
   const local = await readLocalCluster(dataDir)
-  if (record !== undefined && local?.ca.key !== undefined) {
-    const successor = { clusterId: record.clusterId, peerUrl: local.member.peerUrl, caKey: local.ca.key }
-    return { record, local, successor }
+  if (record === undefined || local?.ca.key === undefined) {
+    throw new JoinError('RestoreIncomplete', `the restored files are missing from ${dataDir}`)
   }
-  throw new JoinError('RestoreIncomplete', `the restored files are missing from ${dataDir}`)
-}
-
-async function markFinished (dataDir: string, { checkpoint }: Transaction): Promise<void> {
-  await asMemberOwner(dataDir, async () => removeRestoreRecord(dataDir))
-  checkpoint('The restored cluster is running; do not repeat the restore')
+  const successor = { clusterId: record.clusterId, peerUrl: local.member.peerUrl, caKey: local.ca.key }
+  return { ...options, record, local, successor }
 }
 
 /** Retries until the outcome is known, because the claim decides whether this restore has happened. */
@@ -132,82 +148,56 @@ async function takeClaim (claim: RestoreClaim, { record, successor }: Restored, 
   }
 }
 
-/** Contacts the old members' servers once, and returns the hosts that confirmed that their member is stopped. */
-async function fenceOldMembers ({ dataDir, isForced }: FinishOptions, restored: Restored): Promise<string[]> {
-  const { record, local, successor, claimedAtMs } = restored
-  // A cluster that is stopped by force has served since the data was staged, which would refute that notice.
-  const atMs = claimedAtMs ?? (isForced ? Date.now() : record.issuedAtMs)
-  const isOrder = isForced || claimedAtMs !== undefined
-  const fences = record.targets.map(target => ({ target, signed: supersede(target, successor, atMs) }))
-  await asMemberOwner(dataDir, async () => saveRecords(dataDir, local.member, fences.map(({ signed }) => signed)))
-  const deliveries = await Promise.all(fences.map(async ({ target, signed: { notice } }) => {
-    return isOrder ? orderStop(target, notice) : sendNotice(target, notice)
-  }))
-  return listFencedHosts(deliveries.flat())
-}
-
-async function surveyOthers ({ known, snapshotPeerUrls }: FinishOptions, { local }: Restored): Promise<Survey> {
-  // Another restore of the same data is probably on the host of an old member, and may have the same CA as this one.
-  const peerUrls = [...snapshotPeerUrls, ...known.flatMap(cluster => cluster.peerUrls)]
-  const clusters = await surveyClusters([...known, { clusterId: undefined, ca: local.ca, peerUrls, servers: [] }])
-  const unverifiedUrls = await findUnverifiedMembers(await omitOwnUrls(snapshotPeerUrls, local), clusters)
-  return { clusters: clusters.filter(({ clusterId }) => clusterId !== local.clusterId), unverifiedUrls }
-}
-
-async function omitOwnUrls (urls: readonly string[], { member }: LocalCluster): Promise<string[]> {
-  const ownUrls = await selectOwnUrls(urls, member.peerUrl)
-  return urls.filter(url => !ownUrls.includes(url))
-}
-
 /**
  * Waits for the other clusters to stop, or stops this one. Every restore is running before it gets here, so of two that
  * can reach each other, at least one sees the other.
  * @throws RefusedError if this member was stopped
+ * @throws LockkeeperError if both clusters keep running
  */
-async function ensureSoleCluster (options: FinishOptions, restored: Restored, transaction: Transaction): Promise<void> {
-  const { dataDir, host, isForced, hasNewCa } = options
-  const { record: { clusterId, targets }, local } = restored
-  const facts = {
-    ownPeerUrl: local.member.peerUrl,
-    fencedIds: targets.map(target => target.clusterId),
-    isForced,
-    hasNewCa,
-    hasClaim: host.claim !== undefined
-  }
-  const checkNotFenced = async (): Promise<void> => {
-    const notice = (await asMemberOwner(dataDir, async () => readLocalCluster(dataDir)))?.notice
-    if (notice !== undefined) throw lost(describeNotice(notice), host, transaction)
-  }
+async function ensureSoleCluster (restored: Restored, transaction: Transaction): Promise<void> {
   const startedAtMs = performance.now()
   for (;;) {
     // A cluster that has lost must not stop another.
-    await checkNotFenced()
+    await requireNotFenced(restored.host, transaction)
     // Delivery is idempotent, and a host may have returned since the previous attempt.
-    const fencedHosts = await fenceOldMembers(options, restored)
-    const survey = await surveyOthers(options, restored)
-    await checkNotFenced()
+    const fencedHosts = await fenceOldMembers(restored)
+    const survey = await surveyOthers(restored)
+    await requireNotFenced(restored.host, transaction)
+
     const waitedMs = transaction.signal.aborted ? Infinity : performance.now() - startedAtMs
-    const decision = decideFinish({ ...facts, rivals: findRivals(survey, clusterId, isForced), waitedMs })
-    switch (decision.kind) {
-      case 'finish':
-        return warnOfUnfenced(options, survey, local, fencedHosts, transaction)
-      case 'yield':
-        return yieldTo(decision.rival, host, restored, transaction)
-      case 'report':
-        await warnOfUnfenced(options, survey, local, fencedHosts, transaction)
-        await markFinished(dataDir, transaction)
-        throw new LockkeeperError(`${describeRival(decision.rival)}, so there are two clusters, and each may get ` +
-          'writes that the other lacks. Stop etcd on its remaining members', { code: 'SplitBrain' })
-      case 'wait':
-        await sleep(POLL_INTERVAL_MS)
+    const decision = assessSurvey(restored, survey, waitedMs)
+    if (decision.kind === 'wait') {
+      await sleep(POLL_INTERVAL_MS)
+      continue
     }
+    if (decision.kind === 'yield') return yieldTo(decision.rival, restored, transaction)
+    await warnOfUnfenced(restored, survey, fencedHosts, transaction)
+    await markFinished(restored.host, transaction)
+    if (decision.kind === 'report') throw splitBrainError(decision.rival)
+    return
   }
 }
 
+function assessSurvey (restored: Restored, survey: Survey, waitedMs: number): FinishDecision {
+  const { host, record, local, isForced, hasNewCa } = restored
+  return decideFinish({
+    rivals: findRivals(survey, record.clusterId, isForced),
+    ownPeerUrl: local.member.peerUrl,
+    fencedIds: record.targets.map(({ clusterId }) => clusterId),
+    waitedMs,
+    isForced,
+    hasNewCa,
+    hasClaim: host.release !== undefined
+  })
+}
+
+async function requireNotFenced (host: RestoreHost, transaction: Transaction): Promise<void> {
+  const local = await asMemberOwner(host.dataDir, async () => readLocalCluster(host.dataDir))
+  if (local?.notice !== undefined) failAsStopped(describeNotice(local.notice), host, transaction)
+}
+
 /** Fences the restored member, so that it also stays stopped after a reboot. */
-async function yieldTo (
-  rival: Rival, host: RestoreHost, { local, successor }: Restored, transaction: Transaction
-): Promise<never> {
+async function yieldTo (rival: Rival, { host, local, successor }: Restored, transaction: Transaction): Promise<never> {
   const { dataDir } = host
   const supersededBy = rival.clusterId ?? UNKNOWN_CLUSTER_ID
   const statement = { clusterId: local.clusterId, supersededBy, peerUrl: rival.url, issuedAt: new Date().toISOString() }
@@ -216,46 +206,35 @@ async function yieldTo (
     await fenceMember(dataDir, local.member, { notice, cause: 'command' })
     await removeRestoreRecord(dataDir)
   })
-  throw lost(`${describeRival(rival)}, and may have newer data`, host, transaction)
+  failAsStopped(`${describeRival(rival)}, and may have newer data`, host, transaction)
+}
+
+function failAsStopped (reason: string, { wording }: RestoreHost, { checkpoint }: Transaction): never {
+  checkpoint(`The restored member was stopped, to prevent a split brain. ${wording.afterYield}`)
+  throw new RefusedError(reason, { code: 'ClusterHasQuorum' })
+}
+
+function splitBrainError (rival: Rival): LockkeeperError {
+  return new LockkeeperError(`${describeRival(rival)}, so there are two clusters, and each may get writes that the ` +
+    'other lacks. Stop etcd on its remaining members', { code: 'SplitBrain' })
 }
 
 function describeRival ({ clusterId, url }: Rival): string {
   return `${clusterId === undefined ? 'another cluster' : `cluster ${clusterId}`} is serving at ${url}`
 }
 
-function lost (reason: string, { yieldHint }: RestoreHost, { checkpoint }: Transaction): RefusedError {
-  checkpoint(`The restored member was stopped, to prevent a split brain. ${yieldHint}`)
-  return new RefusedError(reason, { code: 'ClusterHasQuorum' })
-}
-
-async function warnOfUnfenced (
-  { known, snapshotPeerUrls, host: { peerDomain } }: FinishOptions,
-  { clusters }: Survey,
-  local: LocalCluster,
-  fencedHosts: readonly string[],
-  { onEvent }: PlanContext
-): Promise<void> {
-  const superseded = clusters.filter(({ clusterId }) => known.some(cluster => cluster.clusterId === clusterId))
-  const fenceable = superseded.filter(({ ca }) => ca.key !== undefined).flatMap(({ peerUrls }) => peerUrls)
-  const others = [...superseded.flatMap(({ peerUrls }) => peerUrls), ...snapshotPeerUrls]
-    .filter(url => !fenceable.includes(url))
-  const isFenced = (host: string): boolean =>
-    fencedHosts.includes(host) || (peerDomain !== undefined && host.endsWith(`.${peerDomain}`))
-  const warn = async (peerUrls: readonly string[], outlook: string): Promise<void> => {
-    const hosts = new Set((await omitOwnUrls(peerUrls, local)).map(urlHost).filter(host => !isFenced(host)))
-    const message = `the old members on these hosts are not fenced: ${[...hosts].join(', ')}. ${outlook}`
-    if (hosts.size > 0) onEvent({ kind: 'warning', code: 'MembersNotFenced', message })
-  }
-  await warn(fenceable, 'Keep etcd stopped there until they rejoin. Those that run a server stop when they can ' +
-  'reach the new cluster, unless a majority of them serves first. That would be a split brain')
-  await warn(others, 'They cannot be fenced without their cluster\'s ID and CA key. Keep them from starting')
+async function markFinished ({ dataDir }: RestoreHost, { checkpoint }: Transaction): Promise<void> {
+  await asMemberOwner(dataDir, async () => removeRestoreRecord(dataDir))
+  checkpoint('The restored cluster is running; do not repeat the restore')
 }
 
 /** The earlier backups name the old cluster, so restoring one of those would not reliably fence this one. */
 async function backUp (dataDir: string, { signal, onEvent }: PlanContext): Promise<void> {
   await import('../backup/create.ts') // The service's user may not be allowed to load this module.
-  await asMemberOwner(dataDir, async () => backUpNow(dataDir, signal)).then(
-    path => { onEvent({ kind: 'progress', message: `saved ${path ?? 'a backup'}; copy it to another host` }) },
-    (error: unknown) => { onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) }) }
-  )
+  try {
+    const path = await asMemberOwner(dataDir, async () => backUpNow(dataDir, signal))
+    onEvent({ kind: 'progress', message: `saved ${path ?? 'a backup'}; copy it to another host` })
+  } catch (error) {
+    onEvent({ kind: 'warning', code: 'BackupFailed', message: errorMessage(error) })
+  }
 }

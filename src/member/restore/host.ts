@@ -5,7 +5,7 @@ import type { JoinFlags } from '../../config/options.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
-import type { Step } from '../plan/transaction.ts'
+import type { Step, Transaction } from '../plan/transaction.ts'
 import type { ReleaseFacts } from './rules.ts'
 import type { RestoreSpec } from './stage.ts'
 
@@ -15,28 +15,40 @@ export interface RestoreHost {
   readonly flags: Pick<JoinFlags, 'name' | 'peerUrl'>
   /** The member's own etcd flags. */
   readonly etcdFlags: readonly string[]
-  /** A command, in backticks. */
-  readonly endDrillCommand: string
-  /** A sentence on how the restored cluster gets more members. */
-  readonly addNodesHint: string
-  /** What to do once the restored member has yielded to another cluster. */
-  readonly yieldHint: string
-  /** In a pod, the DNS domain of the release's pods. They read the fence notices from the {@link claim}. */
-  readonly peerDomain?: string
+  readonly wording: RestoreWording
+  /** Only a pod has one. */
+  readonly release?: RestoreRelease
   /** Throws unless this host can run a member, whatever its data. */
   check: () => Promise<void>
-  /** Only a pod has one. */
-  readonly claim?: RestoreClaim
-  /** Lists the data directories of another etcd that `--from-local-data` imports if this host has no member. */
-  listForeignData: () => Promise<string[]>
   hasMember: () => Promise<boolean>
   isStopped: () => Promise<boolean>
   /** @param etcdVersion the minor version that wrote the data, if known */
   planTools: (etcdVersion: string | undefined, context: PlanContext) => Promise<RestoreTools>
   /** The steps start the member again if they are rolled back. */
   planStop: () => Promise<Step[]>
-  /** Plans to run the restored member, whose files are in place, and to wait until it serves. */
-  planStart: (record: RestoreRecord) => Promise<Plan>
+  /** Runs the restored member, whose files are in place, and waits until it serves. */
+  start: (record: RestoreRecord, transaction: Transaction) => Promise<StartedMember>
+}
+
+export type StartedMember = Pick<Plan, 'summarize'>
+
+/** What a restore tells the operator to do next. */
+export interface RestoreWording {
+  /** Completes the sentence "To end the drill, …". */
+  readonly endDrill: string
+  /** A sentence on how the restored cluster gets more members. */
+  readonly addNodes: string
+  /** What to do once the restored member has yielded to another cluster. */
+  readonly afterYield: string
+}
+
+/** The Helm release of a pod. */
+export interface RestoreRelease {
+  /** The DNS domain of its pods. They read the fence notices from the claim. */
+  readonly peerDomain: string
+  readonly claim: RestoreClaim
+  /** Lists the data directories of another etcd that `--from-local-data` imports if this pod has no member. */
+  listForeignData: () => Promise<string[]>
 }
 
 /** Names the only cluster that may serve in a release. */

@@ -3,7 +3,7 @@ import { isInDomain, urlHost } from '../../lib/net.ts'
 import { describeNotice } from '../fencing/messages.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
-import type { SurveyedCluster } from './survey.ts'
+import type { KnownCluster, SurveyedCluster } from './survey.ts'
 
 export const REJOIN = '`lockkeeper install member --rejoin --token-file -`'
 /** The time for a superseded cluster to obey its notice. */
@@ -244,6 +244,39 @@ export function canTakeClaim (
 ): boolean {
   if (claimedId === undefined || claimedId === clusterId || claimedId === predecessorId) return true
   return targets.some(target => target.clusterId === claimedId)
+}
+
+export interface DeliveryFacts {
+  readonly isForced: boolean
+  /** When the restore took the claim. Like the times below, it is in milliseconds since the epoch. */
+  readonly claimedAtMs: number | undefined
+  readonly stagedAtMs: number
+  readonly nowMs: number
+}
+
+/** An order stops even a member that is serving. A notice does not. `atMs` is the time that either states. */
+export interface Delivery {
+  readonly kind: 'order' | 'notice'
+  readonly atMs: number
+}
+
+/** Decides how the old members are told to stop. */
+export function chooseDelivery ({ isForced, claimedAtMs, stagedAtMs, nowMs }: DeliveryFacts): Delivery {
+  if (claimedAtMs !== undefined) return { kind: 'order', atMs: claimedAtMs }
+  // A cluster that is stopped by force has served since the data was staged, which would refute that notice.
+  if (isForced) return { kind: 'order', atMs: nowMs }
+  return { kind: 'notice', atMs: stagedAtMs }
+}
+
+/** Divides the peer URLs of the superseded members by whether the restore can sign a notice against them. */
+export function classifyOldMembers (
+  { clusters }: Survey, known: readonly KnownCluster[], snapshotPeerUrls: readonly string[]
+): { readonly fenceableUrls: readonly string[], readonly unfenceableUrls: readonly string[] } {
+  const knownIds = known.map(({ clusterId }) => clusterId)
+  const superseded = clusters.filter(({ clusterId }) => knownIds.includes(clusterId))
+  const fenceableUrls = superseded.filter(({ ca }) => ca.key !== undefined).flatMap(({ peerUrls }) => peerUrls)
+  const allUrls = [...superseded.flatMap(({ peerUrls }) => peerUrls), ...snapshotPeerUrls]
+  return { fenceableUrls, unfenceableUrls: allUrls.filter(url => !fenceableUrls.includes(url)) }
 }
 
 /** Another cluster that serves the same data as a restored member. */

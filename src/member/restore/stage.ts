@@ -108,39 +108,53 @@ async function runTrial (
   spec: RestoreSpec, stagingDir: string, issuedAtMs: number, signal: AbortSignal
 ): Promise<StagingEtcd['ids']> {
   const { identity: { peerUrl }, pki: { etcdCa }, settings, targets, isIndependent } = spec
-  const ownFlags = [...parseFlags(spec.etcdFlags)].filter(([name]) => !ADDRESS_OR_TLS_FLAG.test(name))
-  const sharedFlags = selectSharedFlags({ standalone: true }, settings, Object.fromEntries(ownFlags))
-  const args = formatFlags(new Map([...Object.entries(sharedFlags), ...ownFlags]))
   // A repeated attempt must not read these again, because the first one may have deleted them.
-  let inherited: readonly FenceRecord[] | undefined
-  if (isIndependent) inherited = []
-  return withStagingEtcd(stagingOptions(spec, stagingDir, signal, args), async etcd => {
-    const { store, ids } = etcd
-    if (spec.hasNewCa) {
-      // The host that is being locked out may have set root's password.
-      const unlocked = await disableAuth(etcd.endpoint, etcdCa)
-      if (!unlocked.ok) return unlocked
-    }
-    const provisioned = await provisionMemberUser(etcd.endpoint, etcdCa)
-    if (!provisioned.ok) return provisioned
-    const disarmed = await disarmAlarms(etcd.client)
-    if (!disarmed.ok) return disarmed
-    if (inherited === undefined) {
-      // A client could make this read fail by planting huge values, which must not prevent the restore.
-      const read = await readFenceState(store, ids.clusterId, etcdCa.cert)
-      inherited = read.ok ? read.value.records : []
-    }
-    const successor = { clusterId: ids.clusterId, peerUrl, caKey: etcdCa.key }
+  let inherited: readonly FenceRecord[] | undefined = isIndependent ? [] : undefined
+  return withStagingEtcd(stagingOptions(spec, stagingDir, signal, listTrialFlags(spec)), async etcd => {
+    const writable = await makeWritable(etcd, spec)
+    if (!writable.ok) return writable
+    inherited ??= await readEarlierFences(etcd, etcdCa.cert)
+    const successor = { clusterId: etcd.ids.clusterId, peerUrl, caKey: etcdCa.key }
     const fences = targets.map(target => supersede(target, successor, issuedAtMs))
-    const cleared = await deleteOwnKeys(etcd.client)
-    if (!cleared.ok) return cleared
-    for (const record of [...inherited, ...fences]) {
-      const stored = await putFenceRecord(store, record)
-      if (!stored.ok) return stored
-    }
-    const updated = await updateSettings(store, () => settings)
-    return updated.ok ? ok(ids) : updated
+    const replaced = await replaceOwnKeys(etcd, [...inherited, ...fences], settings)
+    return replaced.ok ? ok(etcd.ids) : replaced
   })
+}
+
+function listTrialFlags ({ etcdFlags, settings }: RestoreSpec): string[] {
+  const ownFlags = [...parseFlags(etcdFlags)].filter(([name]) => !ADDRESS_OR_TLS_FLAG.test(name))
+  const sharedFlags = selectSharedFlags({ standalone: true }, settings, Object.fromEntries(ownFlags))
+  return formatFlags(new Map([...Object.entries(sharedFlags), ...ownFlags]))
+}
+
+/** Removes whatever in the restored data would reject the member's writes. */
+async function makeWritable (etcd: StagingEtcd, { pki, hasNewCa }: RestoreSpec): Promise<EtcdResult<unknown>> {
+  if (hasNewCa) {
+    // The host that is being locked out may have set root's password.
+    const unlocked = await disableAuth(etcd.endpoint, pki.etcdCa)
+    if (!unlocked.ok) return unlocked
+  }
+  const provisioned = await provisionMemberUser(etcd.endpoint, pki.etcdCa)
+  if (!provisioned.ok) return provisioned
+  return disarmAlarms(etcd.client)
+}
+
+/** A client could make this read fail by planting huge values, which must not prevent the restore. */
+async function readEarlierFences ({ store, ids }: StagingEtcd, caCert: string): Promise<readonly FenceRecord[]> {
+  const read = await readFenceState(store, ids.clusterId, caCert)
+  return read.ok ? read.value.records : []
+}
+
+async function replaceOwnKeys (
+  { client, store }: StagingEtcd, fences: readonly FenceRecord[], settings: Settings
+): Promise<EtcdResult<unknown>> {
+  const cleared = await deleteOwnKeys(client)
+  if (!cleared.ok) return cleared
+  for (const record of fences) {
+    const stored = await putFenceRecord(store, record)
+    if (!stored.ok) return stored
+  }
+  return updateSettings(store, () => settings)
 }
 
 async function extractSnapshot (format: BackupFormat, directory: string, options: StageOptions): Promise<string> {

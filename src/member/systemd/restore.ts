@@ -1,6 +1,5 @@
 /** Restores onto a host with systemd, and installs its services. */
-import type { Plan } from '../plan/plan.ts'
-import { deferredStep } from '../plan/transaction.ts'
+import { runSteps } from '../plan/transaction.ts'
 import type { Step } from '../plan/transaction.ts'
 import type { RestoreHost, RestoreTools } from '../restore/host.ts'
 import { REJOIN } from '../restore/rules.ts'
@@ -26,14 +25,15 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
     dataDir,
     flags: member.flags,
     etcdFlags: member.etcdFlags,
-    endDrillCommand: '`lockkeeper uninstall member --force`',
-    addNodesHint: 'To add nodes, run `lockkeeper token create`, then ' +
-      '`lockkeeper install member --rejoin --token-file -` on each host.',
-    yieldHint: `To join the other cluster, run ${REJOIN}. To replace it instead, stop its members and restore again ` +
-      'with --force',
+    wording: {
+      endDrill: 'run `lockkeeper uninstall member --force`',
+      addNodes: 'To add nodes, run `lockkeeper token create`, then ' +
+        '`lockkeeper install member --rejoin --token-file -` on each host.',
+      afterYield: `To join the other cluster, run ${REJOIN}. To replace it instead, stop its members and restore ` +
+        'again with --force'
+    },
     check: async () =>
       runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)]),
-    listForeignData: async () => [],
     hasMember: async () => isInstalled('member'),
     isStopped: async () => (await readServiceState(SERVICES.member.name)).status === 'stopped',
     async planTools (etcdVersion, context) {
@@ -57,17 +57,14 @@ export async function openSystemdHost (member: MemberRequest & { server: ServerR
       }
       return steps
     },
-    async planStart () {
-      let installed: Plan
-      const steps = [
-        // The token is no longer valid, and it would override the member's CA and server list.
-        ...await ensureAbsent(TOKEN_FILE),
-        deferredStep('set up the services', async context => {
-          installed = await planMemberInstall(member, context)
-          return installed.steps
-        })
-      ]
-      return { steps, summarize: async () => installed.summarize() }
+    async start (_record, transaction) {
+      // The token is no longer valid, and it would override the member's CA and server list.
+      await runSteps(await ensureAbsent(TOKEN_FILE), transaction)
+      transaction.signal.throwIfAborted()
+      transaction.onEvent({ kind: 'step', phase: 'apply', message: 'set up the services' })
+      const install = await planMemberInstall(member, transaction)
+      await runSteps(install.steps, transaction)
+      return install
     }
   }
 }

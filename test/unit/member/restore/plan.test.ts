@@ -8,7 +8,7 @@ import type { PlanContext } from '../../../../src/member/plan/context.ts'
 import type { Plan } from '../../../../src/member/plan/plan.ts'
 import { applyStep, runTransaction } from '../../../../src/member/plan/transaction.ts'
 import type { RestoreClaim, RestoreHost, RestoreTools } from '../../../../src/member/restore/host.ts'
-import type { RestoreRequest } from '../../../../src/member/restore/plan.ts'
+import type { RestoreRequest } from '../../../../src/member/restore/request.ts'
 import type { RestoreSpec } from '../../../../src/member/restore/stage.ts'
 import type { KnownCluster, SurveyedCluster } from '../../../../src/member/restore/survey.ts'
 import { writeClusterCache } from '../../../../src/member/state/cluster-cache.ts'
@@ -65,14 +65,14 @@ class Site {
       const record = { request, targets, predecessorId, clusterId: 'b', revision: 1, issuedAtMs: 0 }
       await writeRestoreRecord(stagingPath(dataDir), record)
     }
-    const start = applyStep('start', async () => {
+    const start = async (): Promise<void> => {
       actions.push('start')
       await this.onStart()
-    })
+    }
     const host = {
       dataDir,
-      claim,
-      peerDomain,
+      release: claim && { claim, peerDomain },
+      wording: {},
       flags: { peerUrl: M1 },
       etcdFlags: [],
       check: async () => undefined,
@@ -80,7 +80,7 @@ class Site {
       isStopped: async () => false,
       planTools: async () => ({ steps: [], etcd: {}, stage }),
       planStop: async () => [applyStep('stop', async () => { actions.push('stop') })],
-      planStart: async () => ({ steps: [start] })
+      start
     } as unknown as RestoreHost
     const defaults = { newCa: false, pkiDir: undefined, isDrill: false, isForced: false, onSilence: 'refuse' } as const
     return planner!.planRestore({ ...defaults, file: 'backup', host, ...request }, CONTEXT)

@@ -1,6 +1,7 @@
 import t from 'tap'
 import {
-  canTakeClaim, compareSurvivors, decideFinish, decideRestore, describeSilence, findRivals, isCopyFromOtherRelease
+  canTakeClaim, chooseDelivery, classifyOldMembers, compareSurvivors, decideFinish, decideRestore, describeSilence,
+  findRivals, isCopyFromOtherRelease
 } from '../../../../src/member/restore/rules.ts'
 import type {
   FinishDecision, FinishFacts, ReleaseFacts, RestoreBlocker, RestoreConsent, RestoreDecision, RestoreFacts, Rival
@@ -229,4 +230,21 @@ t.test('a restore on a copy needs evidence about the original, even if the peer 
   const { silentUrls: others } = { silentUrls: [], ...decide({}, ASSUME_LOST) }
   t.equal(toCode(decide(silent, { isForced: false, assumedLost: others })), 'MembersSilent')
   t.equal(toCode(decide(silent, ASSUME_LOST)), 'proceed')
+})
+
+t.test('only force or the claim turns a notice into an order', async t => {
+  const facts = { isForced: false, claimedAtMs: undefined, stagedAtMs: 1, nowMs: 3 }
+  t.same(chooseDelivery(facts), { kind: 'notice', atMs: 1 })
+  t.same(chooseDelivery({ ...facts, isForced: true }), { kind: 'order', atMs: 3 })
+  t.same(chooseDelivery({ ...facts, claimedAtMs: 2 }), { kind: 'order', atMs: 2 })
+  t.same(chooseDelivery({ ...facts, claimedAtMs: 2, isForced: true }), { kind: 'order', atMs: 2 })
+})
+
+t.test('an old member can be fenced only with the ID and the CA key of its cluster', async t => {
+  const withKey = cluster({ peerUrls: [M1] })
+  const withoutKey = cluster({ clusterId: 'b', ca: { ...CA, key: undefined }, peerUrls: [M2] })
+  const notSuperseded = cluster({ clusterId: 'c', peerUrls: [M3] })
+  const survey = { clusters: [withKey, withoutKey, notSuperseded], unverifiedUrls: [] }
+  const classified = classifyOldMembers(survey, [withKey, withoutKey], [M1, M4])
+  t.same(classified, { fenceableUrls: [M1], unfenceableUrls: [M2, M4] })
 })

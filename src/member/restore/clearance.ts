@@ -1,0 +1,79 @@
+/** Checks, before a restore has any effect, that the clusters that it would supersede have no quorum. */
+import { formatUrl, urlHost, urlPort } from '../../lib/net.ts'
+import type { ClusterPki } from '../../pki/cluster-pki.ts'
+import { listenForFormerPeers } from '../etcd/former-peers.ts'
+import { listApiUrls } from '../fencing/fence.ts'
+import type { PlanContext } from '../plan/context.ts'
+import { verifyStep } from '../plan/transaction.ts'
+import type { Step } from '../plan/transaction.ts'
+import { gatherFacts, requireProceed } from './facts.ts'
+import type { RestoreSubject } from './facts.ts'
+import type { Restore, RestoreRequest } from './request.ts'
+import { describeSilence } from './rules.ts'
+import type { RestoreFacts } from './rules.ts'
+import type { KnownCluster } from './survey.ts'
+
+/** The permission to restore. */
+export interface Clearance {
+  readonly facts: RestoreFacts
+  /** The question with which to confirm the plan, if that declares members lost. */
+  readonly question?: string | undefined
+  /** Repeat the check, because the prompt and the staging can take long enough for the old members to return. */
+  readonly recheckSteps: readonly Step[]
+}
+
+/** Lists the clusters that the restore would supersede, with every address from which they could get the notice. */
+export async function listKnownClusters (
+  { source, local }: Restore, pki: ClusterPki, peerUrl: string, signal: AbortSignal
+): Promise<KnownCluster[]> {
+  const { clusterId, members, peerUrls, servers, cas: { ca = pki.etcdCa } } = source
+  const known: KnownCluster[] = [{ clusterId, ca, memberLists: [members], peerUrls, servers }]
+  if (local === undefined) {
+    // Members that joined after the backup may still expect this host, and would poll it for a notice.
+    const addresses = await listenForFormerPeers(peerUrl, signal).catch(() => []) // The port may be behind NAT.
+    const formerPeers = addresses.map(address => formatUrl('https', address, urlPort(peerUrl)))
+    known.push({ clusterId: undefined, ca, peerUrls: formerPeers, servers: [] })
+  } else if (local.member.phase !== 'left' || local.clusterId === clusterId) {
+    known.push(local)
+  } else {
+    // A cluster that this host has left counts only if its notices show that it succeeded the source.
+    known.push({ clusterId: undefined, ca, peerUrls: [], servers: listApiUrls(local) })
+  }
+  return known
+}
+
+/** A drill supersedes nothing, and never contacts the original cluster. */
+export function clearDrill ({ source, local }: RestoreSubject): Clearance {
+  const facts = { source, local, clusters: [], unverifiedUrls: [], snapshotMembers: [], ownUrls: [], release: undefined }
+  return { facts, recheckSteps: [] }
+}
+
+/**
+ * Surveys the clusters that the restore would supersede, and warns of whatever the operator has overridden.
+ * @throws RefusedError if the restore may not proceed
+ */
+export async function checkOldClusters (
+  { isForced, onSilence }: RestoreRequest, known: readonly KnownCluster[], subject: RestoreSubject,
+  { onEvent }: PlanContext
+): Promise<Clearance> {
+  onEvent({ kind: 'step', phase: 'preflight', message: 'check whether the old cluster is running' })
+  const facts = await gatherFacts(known, subject)
+  const consent = { isForced, assumedLost: onSilence === 'refuse' ? [] : 'all' } as const
+  const { overridden, silentUrls } = requireProceed(facts, consent)
+  for (const blocker of overridden) onEvent({ kind: 'warning', ...blocker })
+  if (silentUrls.length > 0) onEvent({ kind: 'warning', code: 'MembersSilent', message: describeSilence(silentUrls) })
+
+  const isPrompted = onSilence === 'prompt'
+  // The answer covers only the members that the prompt names.
+  const confirmedConsent = isPrompted ? { isForced, assumedLost: silentUrls } : consent
+  const recheck = verifyStep('check again that no other cluster has quorum', async () => {
+    requireProceed(await gatherFacts(facts.clusters, subject), confirmedConsent)
+  })
+  return { facts, question: isPrompted ? formatQuestion(silentUrls) : undefined, recheckSteps: [recheck] }
+}
+
+function formatQuestion (silentUrls: readonly string[]): string | undefined {
+  if (silentUrls.length === 0) return undefined
+  const hosts = [...new Set(silentUrls.map(urlHost))].join(', ')
+  return `Are the members on ${hosts} down, and will they stay down?`
+}

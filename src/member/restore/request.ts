@@ -1,0 +1,26 @@
+/** What the operator has asked for, and what a restore starts from. */
+import type { RestoreHost } from './host.ts'
+import type { LocalCluster, RestoreSource } from './source.ts'
+
+export interface RestoreRequest {
+  /** The path of the backup, `-` for stdin, or undefined to restore from the local data. */
+  readonly file: string | undefined
+  readonly newCa: boolean
+  /** A directory with the CAs to use. */
+  readonly pkiDir: string | undefined
+  readonly isDrill: boolean
+  readonly isForced: boolean
+  /** What to do if silent members could have quorum: take them for lost, name them at the prompt, or refuse. */
+  readonly onSilence: 'assume-lost' | 'prompt' | 'refuse'
+  readonly host: RestoreHost
+}
+
+/** A restore whose source has been opened. */
+export interface Restore {
+  readonly request: RestoreRequest
+  /** Identifies the source and the options, so that a rerun resumes only the same restore. */
+  readonly id: string
+  readonly source: RestoreSource
+  /** The member that the restore replaces. */
+  readonly local: LocalCluster | undefined
+}
