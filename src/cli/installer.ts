@@ -37,9 +37,15 @@ export function addInstallerOptions (
     .option('-y, --yes', yesDescription)
 }
 
+export interface InstallerScope {
+  readonly needsSystemd?: boolean
+  /** Where the lock is that excludes other installers. */
+  readonly lockDir?: string
+}
+
 /** Plans and applies changes to this host, and prints the progress. A signal or the timeout causes a rollback. */
 export async function runInstaller (
-  flags: InstallerFlags, planner: Planner, { needsSystemd = true, lockDir = HOST_LOCK_DIR } = {}
+  flags: InstallerFlags, planner: Planner, { needsSystemd = true, lockDir = HOST_LOCK_DIR }: InstallerScope = {}
 ): Promise<void> {
   const { dryRun = false, json = false, yes = false, timeout } = flags
   const controller = new AbortController()

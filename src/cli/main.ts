@@ -37,7 +37,7 @@ async function main (): Promise<void> {
       if (currentPod !== undefined && !COMMANDS_FOR_ANY_VOLUME.includes(command.name())) {
         await (await import('../member/kubernetes/other-data.ts')).requireOwnVolume(currentPod)
       }
-      // The installer needs root throughout, and resolves the service's options itself.
+      // These resolve the options of the node themselves. To install services, they need root throughout.
       if (command.parent?.name() === 'install' || command.name() === 'restore') return
       await applyConfigFile(command, loadProgram)
       await applyK0sDefaults(command)

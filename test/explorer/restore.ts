@@ -80,7 +80,8 @@ function gatherFacts (world: World, rules: Rules, node: Node, source: Source, kn
     local: local && { ...toTarget(local), ca: CA },
     snapshotMembers: source.foreignMembers ?? [],
     ownUrls: [toUrl(node.name)],
-    release: world.platform === 'pods' ? readRelease(world, rules) : undefined
+    release: world.platform === 'pods' ? readRelease(world, rules) : undefined,
+    rejoinRemedy: 'rejoin'
   }
 }
 

@@ -98,7 +98,7 @@ function formatRunCommand (command: Command): string {
 }
 
 /** Repeats the options that `run` needs too, quoted for a shell. The member's directory and etcd hold the others. */
-function listRunOptions (command: Command): string[] {
+export function listRunOptions (command: Command): string[] {
   const { config, dataDir, listen } = command.opts<InitFlags & { config?: string }>()
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli'
   const host = listen.host?.includes(':') === true ? `[${listen.host}]` : listen.host ?? ''

@@ -1,45 +1,76 @@
 /** The `lockkeeper restore` command. */
 import { Command, Option } from 'commander'
-import type { ConfigValues } from '../../config/file.ts'
 import { joinOptions } from '../../config/options.ts'
 import { minorVersion, path } from '../../config/parse.ts'
-import { readK0sUnit } from '../../k0s/unit.ts'
 import { UsageError } from '../../lib/errors.ts'
-import { openPodHost } from '../../member/kubernetes/restore.ts'
-import { podVolumeDir } from '../../member/kubernetes/volume.ts'
-import type { RestoreHost } from '../../member/restore/host.ts'
 import { planRestore } from '../../member/restore/plan.ts'
 import type { RestoreRequest } from '../../member/restore/request.ts'
-import { notStandalone } from '../../member/restore/source.ts'
-import { openSystemdHost } from '../../member/systemd/restore.ts'
-import { mergeConfig, readServiceConfig } from '../../member/systemd/service-config.ts'
-import { currentPod } from '../current-pod.ts'
 import { addInstallerOptions, runInstaller } from '../installer.ts'
 import type { InstallerFlags } from '../installer.ts'
+import { listTrailingArgs } from '../operands.ts'
+import { chooseRestoreTarget } from '../restore-target.ts'
+import type { TargetFlags } from '../restore-target.ts'
 import { addServiceOptions } from '../service-options.ts'
-import { parseMemberConfig, readMemberServerOptions } from './install.ts'
 
-interface RestoreFlags extends InstallerFlags {
+interface RestoreFlags extends InstallerFlags, TargetFlags {
   readonly fromLocalData?: true
   readonly newCa?: true
   readonly pkiDir?: string
   readonly fence: boolean
   readonly assumeLost?: true
   readonly force?: true
-  readonly dataDir?: string
-  readonly etcdVersion?: string
 }
 
-/** Creates the `lockkeeper restore` command. */
-export function restoreCommand (): Command {
-  const command = new Command('restore')
+const HELP = `
+Where the member goes:
+  In a pod of the Helm chart                  that pod
+  If --data-dir has a node of \`run\`           that node, whether or not it is running
+  As root on a host with systemd              the services, which are installed if necessary
+  Otherwise, or with --no-systemd             --data-dir, for \`lockkeeper run\`
+
+The environment and the --config file of \`lockkeeper run\` also work here.
+
+Examples:
+  lockkeeper restore backup.tar.gz
+  lockkeeper restore --from-local-data
+  lockkeeper restore --no-systemd --data-dir /srv/lockkeeper backup.tar.gz
+  lockkeeper restore --pki-dir /etc/kubernetes/pki snapshot.db
+  age --decrypt --identity key backup.age | lockkeeper restore --yes --assume-lost -
+  lockkeeper restore --no-fence --yes backup.tar.gz
+  kubectl exec --stdin etcd-0 -- lockkeeper restore --yes - < backup.tar.gz
+`
+
+/**
+ * Creates the `lockkeeper restore` command.
+ * @param loadProgram returns the program with all its commands, whose options a config file may have
+ */
+export function restoreCommand (loadProgram: () => Promise<Command>): Command {
+  const command = describeCommand()
+  const identityOptions = joinOptions().filter(option => ['name', 'peer-url'].includes(option.name()))
+  const getServiceOptions = addServiceOptions(command, identityOptions)
+  addInstallerOptions(command, '1h', 'do not ask for confirmation; this does not imply --assume-lost')
+
+  return command.action(async (_file: unknown, flags: RestoreFlags) => {
+    const { newCa = false, pkiDir, fence, force: isForced = false } = flags
+    const { file, etcdFlags } = parseSource(command, flags.fromLocalData === true)
+    const { scope, openHost, openedFile } =
+      await chooseRestoreTarget({ flags, etcdFlags, file, getServiceOptions, loadProgram })
+    const request = { file, openedFile, newCa, pkiDir, isDrill: !fence, isForced, onSilence: chooseOnSilence(flags) }
+    await runInstaller(flags, async context => planRestore({ ...request, host: await openHost() }, context), scope)
+  })
+}
+
+function describeCommand (): Command {
+  return new Command('restore')
     .summary('start a new one-member cluster from a backup or a survivor, and fence the old one')
-    .description('Restores a standalone cluster on this host, which may be a former node or a new machine, and ' +
-      'installs its services. The members of the old cluster are fenced: they stop, and can rejoin ' +
-      'with `lockkeeper install member --rejoin --token-file -`. Prints a plan and asks first. Existing data is ' +
-      'renamed, not deleted. If the command is interrupted, run it again. On k0s, use `k0s restore` instead.')
+    .description('Restores a standalone cluster on this host, which may be a former node or a new machine. The ' +
+      'members of the old cluster are fenced: they stop, and say how they can rejoin. Prints a plan and asks first. ' +
+      'Existing data is renamed, not deleted. If the command is interrupted, run it again. On k0s, use ' +
+      '`k0s restore` instead.')
+    .usage('[options] [file] [-- etcd flags]')
     .argument('[file]', 'a file from `lockkeeper backup` or `etcdctl snapshot save`, a copy of etcd\'s db file, ' +
     'or - for stdin')
+    .allowExcessArguments()
     .option('--from-local-data', 'use the data of the member on this host, after quorum is permanently lost; in a ' +
     'pod, also a copied volume, or the data of another etcd chart')
     .option('--new-ca', 'replace the CAs, which locks out all existing members and clients')
@@ -49,28 +80,26 @@ export function restoreCommand (): Command {
       .conflicts('fromLocalData'))
     .option('--assume-lost', 'declare that the members that do not respond are down, and will stay down')
     .option('--force', 'restore even if a safety check fails, and stop the reachable members even if they are serving')
-    .option('--data-dir <dir>', 'store the data in this directory, and make /var/lib/etcd a symlink to it', path)
-    .option('--etcd-version <minor>', 'run the data on this minor version of etcd, such as 3.6', minorVersion)
-    .addHelpText('after', `
-Examples:
-  lockkeeper restore backup.tar.gz
-  lockkeeper restore --from-local-data
-  lockkeeper restore --pki-dir /etc/kubernetes/pki snapshot.db
-  age --decrypt --identity key backup.age | lockkeeper restore --yes --assume-lost -
-  lockkeeper restore --no-fence --yes backup.tar.gz
-  kubectl exec --stdin etcd-0 -- lockkeeper restore --yes - < backup.tar.gz
-`)
-  const getGivenOptions = addServiceOptions(command, joinOptions().filter(({ long }) =>
-    long === '--name' || long === '--peer-url'))
-  addInstallerOptions(command, '1h', 'do not ask for confirmation; this does not imply --assume-lost')
-  const pod = currentPod
-  return command.action(async (file: string | undefined, flags: RestoreFlags) => runInstaller(flags, async context => {
-    const { fromLocalData = false, newCa = false, pkiDir, fence, force = false } = flags
-    if ((file === undefined) !== fromLocalData) throw new UsageError('specify either a backup or --from-local-data')
-    const host = pod === undefined ? await openInstalledHost(flags, getGivenOptions()) : openPodHost(pod)
-    const onSilence = chooseOnSilence(flags)
-    return planRestore({ file, newCa, pkiDir, isDrill: !fence, isForced: force, onSilence, host }, context)
-  }, pod === undefined ? {} : { needsSystemd: false, lockDir: podVolumeDir() }))
+    .option('--no-systemd', 'restore for `lockkeeper run`, even as root on a host with systemd')
+    .option('--data-dir <dir>', 'the directory of `run`; for the services, store the data in this directory, and ' +
+    'make /var/lib/etcd a symlink to it', path)
+    .option('--config <file>', 'the config file of `run`')
+    .option('--listen <host:port>', 'the address on which `run` serves the HTTPS API')
+    .option('--etcd-version <minor>', 'for the services, run the data on this minor version of etcd, such as 3.6',
+      minorVersion)
+    .addHelpText('after', HELP)
+}
+
+/** Splits the positional arguments into the backup and the etcd flags. */
+function parseSource (
+  { args }: Command, isFromLocalData: boolean
+): { readonly file: string | undefined, readonly etcdFlags: readonly string[] } {
+  const etcdFlags = listTrailingArgs()
+  const [file, ...excess] = args.slice(0, args.length - etcdFlags.length)
+  if (excess.length > 0) throw new UsageError('too many arguments: expected one backup. Put etcd flags after --')
+  const hasBackup = file !== undefined
+  if (hasBackup === isFromLocalData) throw new UsageError('specify either a backup or --from-local-data')
+  return { file, etcdFlags }
 }
 
 /** Returns what the options say about silent members. `--yes` says nothing. */
@@ -79,13 +108,4 @@ export function chooseOnSilence (
 ): RestoreRequest['onSilence'] {
   if (assumeLost === true || force === true) return 'assume-lost'
   return yes !== true && process.stdin.isTTY ? 'prompt' : 'refuse'
-}
-
-async function openInstalledHost ({ dataDir, etcdVersion }: RestoreFlags, given: ConfigValues): Promise<RestoreHost> {
-  const server = await readMemberServerOptions()
-  if (server === undefined || await readK0sUnit() !== undefined) throw notStandalone('this host is part of')
-  // The restored member issues its own certificates.
-  const config = mergeConfig(await readServiceConfig('member'), { ...given, 'cert-dir': undefined })
-  const options = { ...await parseMemberConfig(config), dataDir, etcdVersion, server }
-  return openSystemdHost({ ...options, token: undefined, init: undefined, rejoin: false, dryRun: false })
 }

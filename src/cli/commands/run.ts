@@ -64,11 +64,11 @@ async function run (flags: RunFlags, signal: AbortSignal): Promise<void> {
 }
 
 async function runProcess (flags: RunFlags, logger: FastifyBaseLogger, signal: AbortSignal): Promise<void> {
-  const { runNode } = await import('../../member/node/node.ts')
+  const { runNodeProcess } = await import('../../member/process/run.ts')
   // etcd's log is useful in a service's journal, but on a terminal it would bury the banner.
   const isInteractive = flags.dev === true || process.stderr.isTTY
   const etcdLogger = logger.child({ from: 'etcd' })
-  await runNode({
+  await runNodeProcess({
     platform: processPlatform(serverMemberDir(flags.dataDir), 'run'),
     flags,
     logger,

@@ -79,8 +79,8 @@ export async function checkRestoreComplete (dataDir: string): Promise<void> {
 /** Reports whether a restore is unfinished, and its command is still running. */
 export async function isRestoreRunning (dataDir: string): Promise<boolean> {
   if (await readRestoreRecord(dataDir) === undefined) return false
-  const podVolume = dirname(dataDir)
-  return await isLocked(HOST_LOCK_DIR, INSTALLER_LOCK) || await isLocked(podVolume, INSTALLER_LOCK)
+  const nodeDir = dirname(dataDir)
+  return await isLocked(HOST_LOCK_DIR, INSTALLER_LOCK) || await isLocked(nodeDir, INSTALLER_LOCK)
 }
 
 /** Reports whether a restore was committed, but its files are not all in place. */

@@ -7,6 +7,7 @@ import { redact } from '../../lib/redact.ts'
 import type { TransientCode } from '../errors.ts'
 import type { NodeOptions } from '../node/node.ts'
 import type { Platform } from '../platform.ts'
+import type { NodeLocks } from '../process/hold.ts'
 import type { ActiveMember } from '../state/member-file.ts'
 import type { PodErrorCode } from './errors.ts'
 import type { ReleaseObjects } from './objects.ts'
@@ -32,11 +33,7 @@ const QUORUM_REASONS: ReadonlySet<string> = new Set<KnownReason>([
 ])
 
 /** What a pod needs from its container and from etcd. */
-export interface PodDeps {
-  readonly clock: Clock
-  /** See src/lib/directory-lock.ts. */
-  readonly tryLock: (name: string) => Promise<(() => void) | undefined>
-  readonly isLocked: (name: string) => Promise<boolean>
+export interface PodDeps extends NodeLocks {
   readonly runNode: (options: NodeOptions) => Promise<void>
   /**
    * Returns the cluster of a verified server that has quorum, and would take this pod.

@@ -6,16 +6,15 @@ import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { backoffMs, repeatEvery } from '../../lib/poll.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import type { JoinEvent } from '../events.ts'
+import { tryUseNode } from '../process/hold.ts'
 import type { PodContext } from './context.ts'
 import { checkClaim } from './notices.ts'
 import { readToken } from './offer.ts'
 import { PasswordPort } from './passwords.ts'
-import { HOLD_LOCK, POD_LOCK } from './pod.ts'
 import { leaveIfSurplus } from './reconcile.ts'
 import { prepareStart } from './start.ts'
 import type { NextAction } from './start.ts'
 
-const HOLD_POLL_MS = 500
 const MAX_RETRY_MS = 4_000
 /** Bounds how long a superseded member keeps serving, if the restore cannot reach it. */
 const CLAIM_INTERVAL_MS = 3_000
@@ -47,10 +46,13 @@ type Outcome = Extract<NextAction, { kind: 'wait' | 'decide-again' }>
 
 /** Takes one step, or runs the node until it fails, a restore needs the volume, or the pod is stopped. */
 async function runAttempt (podContext: PodContext): Promise<Outcome> {
-  const { deps: { clock, tryLock, isLocked }, logger, signal: podSignal } = podContext
-  // A restore first takes its own lock, and then waits for this one. So one of the two always sees the other.
-  const unlock = await tryLock(POD_LOCK)
+  const { deps, logger, signal: podSignal } = podContext
   const stop = new AbortController()
+  const release = await tryUseNode(deps, () => { stop.abort() })
+  if (release === undefined) {
+    const error = new LockkeeperError('`lockkeeper restore` has stopped the member', { code: 'Restoring' })
+    return { kind: 'wait', error }
+  }
   const context = { ...podContext, signal: stop.signal }
   const onPodStop = (): void => {
     void leaveIfSurplus(context)
@@ -59,12 +61,7 @@ async function runAttempt (podContext: PodContext): Promise<Outcome> {
   }
   podSignal.addEventListener('abort', onPodStop)
   try {
-    if (unlock === undefined || await isLocked(HOLD_LOCK)) {
-      const error = new LockkeeperError('`lockkeeper restore` has stopped the member', { code: 'Restoring' })
-      return { kind: 'wait', error }
-    }
     if (podSignal.aborted) return { kind: 'decide-again' }
-    void repeatEvery(HOLD_POLL_MS, stop.signal, async () => { if (await isLocked(HOLD_LOCK)) stop.abort() }, clock)
     const action = await prepareStart(context)
     if (action.kind === 'wait' || action.kind === 'decide-again') return action
     await runMember(context, action)
@@ -73,7 +70,7 @@ async function runAttempt (podContext: PodContext): Promise<Outcome> {
   } finally {
     podSignal.removeEventListener('abort', onPodStop)
     stop.abort()
-    unlock?.()
+    release()
   }
   return { kind: 'decide-again' }
 }

@@ -5,11 +5,6 @@ import { formatUrl } from '../../lib/net.ts'
 export const RECOVERY_HINT = 'If you have lowered `replicas`, raise it again. ' +
   'If most volumes are lost, see "Recover from lost quorum" in docs/kubernetes.md'
 
-/** A restore holds this lock for as long as the main process must keep the member stopped. */
-export const HOLD_LOCK = 'hold'
-/** The main process holds this lock while it uses the volume. */
-export const POD_LOCK = 'pod'
-
 export interface Pod {
   readonly name: string
   readonly uid: string

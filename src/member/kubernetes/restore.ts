@@ -1,21 +1,18 @@
 /** Lets `kubectl exec POD -- lockkeeper restore` replace the member that the pod's main process runs. */
-import { createReadStream } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { systemClock } from '../../lib/clock.ts'
 import type { Clock } from '../../lib/clock.ts'
-import { isLocked, tryLock } from '../../lib/directory-lock.ts'
-import { errorCode, RefusedError, UsageError } from '../../lib/errors.ts'
-import { pollUntil } from '../../lib/poll.ts'
-import { selectBinary } from '../etcd/binary.ts'
+import { errorCode, RefusedError } from '../../lib/errors.ts'
 import { parseExtraFlags } from '../etcd/config.ts'
-import { findEtcdutl } from '../etcd/etcdutl.ts'
 import { checkVoter } from '../etcd/local-status.ts'
 import { PEER_PORT } from '../etcd/urls.ts'
 import { applyStep } from '../plan/transaction.ts'
-import type { RestoreClaim, RestoreHost, RestoreTools } from '../restore/host.ts'
+import { waitUntil } from '../plan/wait.ts'
+import { Hold } from '../process/hold.ts'
+import { findTools } from '../process/tools.ts'
+import type { RestoreClaim, RestoreHost } from '../restore/host.ts'
 import { canTakeClaim } from '../restore/rules.ts'
-import { stageRestore } from '../restore/stage.ts'
 import { findEtcdDataDir } from '../state/directory.ts'
 import { findForeignEtcdDirs } from '../state/foreign-data.ts'
 import type { Claim } from './claim.ts'
@@ -24,36 +21,31 @@ import { ReleaseObjects } from './objects.ts'
 import type { SecretName } from './objects.ts'
 import { listClientFlags } from './passwords.ts'
 import { podPlatform } from './platform.ts'
-import { HOLD_LOCK, listPodNames, POD_LOCK, podUrl } from './pod.ts'
+import { listPodNames, podUrl } from './pod.ts'
 import type { Pod } from './pod.ts'
 import { findSupersedingNotice, listNotices } from './rules.ts'
 import { findOtherOwner, forgetServer, markClaimed, podMemberDir, podVolumeDir, removeVolumeId } from './volume.ts'
 
-const POLL_INTERVAL_MS = 200
 /** A pod tries every server before it reads the claim again. */
 const RESTATE_TIMEOUT_MS = 30_000
 const RESTATE_POLL_MS = 500
 
 /** Returns this pod as the host of a restore. */
 export function openPodHost (pod: Pod): RestoreHost {
-  const volumeDir = podVolumeDir()
   const dataDir = podMemberDir()
   const platform = podPlatform(dataDir, pod)
   const claim = openClaim(pod, new ReleaseObjects(pod))
   const etcdFlags = listClientFlags(pod)
-  let releaseHold: (() => void) | undefined
-  const waitUntil = async (isMet: () => Promise<boolean>, signal: AbortSignal): Promise<void> => {
-    await pollUntil(isMet, { intervalMs: POLL_INTERVAL_MS, signal })
-    signal.throwIfAborted()
-  }
+  const hold = new Hold(podVolumeDir())
   return {
-    dataDir,
+    ...platform,
     flags: { name: pod.name, peerUrl: podUrl(pod, PEER_PORT) },
     etcdFlags,
+    spoolDir: podVolumeDir(),
     wording: {
-      endDrill: 'run `helm uninstall`, and delete the release\'s volumes',
-      addNodes: 'The other pods rejoin by themselves, or log what keeps them from it.',
-      afterYield: 'This pod joins the other cluster by itself, and keeps its data under another name'
+      destination: 'Run it in this pod.',
+      restart: 'restarting the pod',
+      endDrill: 'run `helm uninstall`, and delete the release\'s volumes'
     },
     release: { peerDomain: pod.peerDomain, claim, listForeignData: async () => listForeignData(pod, dataDir) },
     async check () { await mkdir(dataDir, { recursive: true, mode: 0o700 }) },
@@ -65,17 +57,16 @@ export function openPodHost (pod: Pod): RestoreHost {
     isStopped: async () => false,
     planTools: findTools,
     planStop: async () => [applyStep('stop the member', async ({ onRollback, signal }) => {
-      onRollback('start the member', async () => releaseHold?.())
-      await waitUntil(async () => (releaseHold = await tryLock(volumeDir, HOLD_LOCK)) !== undefined, signal)
-      await waitUntil(async () => !await isLocked(volumeDir, POD_LOCK), signal)
+      onRollback('start the member', async () => { hold.release() })
+      await hold.take(signal)
     })],
-    async start ({ clusterId }, { signal, onEvent }) {
-      onEvent({ kind: 'step', phase: 'verify', message: 'wait until the member serves' })
+    async start ({ clusterId }, transaction) {
+      transaction.onEvent({ kind: 'step', phase: 'verify', message: 'wait until the member serves' })
       await forgetServer(dataDir)
       await removeVolumeId(dataDir)
       await markClaimed(dataDir)
-      releaseHold?.()
-      await waitUntil(async () => (await checkVoter(platform, parseExtraFlags(etcdFlags))).ok, signal)
+      hold.release()
+      await waitUntil(async () => checkVoter(platform, parseExtraFlags(etcdFlags)), transaction)
       return { summarize: async () => `${pod.name} serves cluster ${clusterId}.` }
     }
   }
@@ -148,14 +139,4 @@ async function listIdleNames (objects: ReleaseObjects, claim: Claim | undefined)
 function ignoreUnavailable (error: unknown): undefined {
   if (errorCode(error) !== 'KubernetesUnavailable') throw error
   return undefined
-}
-
-async function findTools (etcdVersion: string | undefined): Promise<RestoreTools> {
-  const { path } = await selectBinary(undefined, etcdVersion)
-  const etcdutl = await findEtcdutl(path)
-  if (etcdutl === undefined) throw new UsageError('cannot restore: the image has no etcdutl', { code: 'EtcdNotFound' })
-  const stage: RestoreTools['stage'] = async (spec, backup, context) => stageRestore(spec, {
-    ...context, openBackup: () => createReadStream('', { fd: backup?.fd, autoClose: false, start: 0 })
-  })
-  return { steps: [], etcd: { path, sourcePath: path }, etcdutl, stage }
 }

@@ -1,8 +1,7 @@
 /** Runs `lockkeeper run` as the main process of a pod. */
-import { systemClock } from '../../lib/clock.ts'
-import { isLocked, tryLockDirectory } from '../../lib/directory-lock.ts'
 import { PEER_PORT } from '../etcd/urls.ts'
 import { runNode } from '../node/node.ts'
+import { openNodeLocks } from '../process/hold.ts'
 import { serverMemberDir } from '../state/discovery.ts'
 import { createReporter } from './context.ts'
 import type { PodContext, PodDeps } from './context.ts'
@@ -19,15 +18,7 @@ export async function runPod (options: Pick<PodContext, 'pod' | 'flags' | 'logge
   const { pod, logger } = options
   const etcdFlags = [...listClientFlags(pod), ...options.flags.etcdFlags]
   const flags = { ...options.flags, name: pod.name, peerUrl: podUrl(pod, PEER_PORT), etcdFlags }
-  const deps: PodDeps = {
-    clock: systemClock,
-    tryLock: async name => tryLockDirectory(flags.dataDir, name),
-    isLocked: async name => isLocked(flags.dataDir, name),
-    runNode,
-    requestOffer,
-    hasQuorum,
-    reconcile
-  }
+  const deps: PodDeps = { ...openNodeLocks(flags.dataDir), runNode, requestOffer, hasQuorum, reconcile }
   const objects = new ReleaseObjects(pod)
   const report = createReporter(objects, logger, deps.clock)
   const dataDir = serverMemberDir(flags.dataDir)

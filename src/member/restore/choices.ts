@@ -46,6 +46,8 @@ export function chooseSettings (
 export interface RestoreChoices {
   readonly node: string
   readonly peerUrl: string
+  /** What runs the member. */
+  readonly destination: string
   readonly settings: Settings
   readonly hasNewCa: boolean
   readonly isDrill: boolean
@@ -65,7 +67,7 @@ export function describeRestore (facts: DescribedFacts, choices: RestoreChoices)
     if (revision !== undefined && ownRevision !== undefined) continue
     lines.push(`The member at ${url} is running too, and may have newer data. The revisions are unknown.`)
   }
-  lines.push(`Start a new cluster with ${choices.node} at ${choices.peerUrl} as its only member.`)
+  lines.push(`Start a new cluster with ${choices.node} at ${choices.peerUrl} as its only member.`, choices.destination)
   if (local !== undefined) lines.push('Stop the member on this host. Its data is renamed, not deleted.')
   lines.push(...describeFencing(facts, choices))
   if (choices.hasNewCa) {

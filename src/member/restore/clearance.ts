@@ -44,8 +44,8 @@ export async function listKnownClusters (
 
 /** A drill supersedes nothing, and never contacts the original cluster. */
 export function clearDrill ({ source, local }: RestoreSubject): Clearance {
-  const facts = { source, local, clusters: [], unverifiedUrls: [], snapshotMembers: [], ownUrls: [], release: undefined }
-  return { facts, recheckSteps: [] }
+  const unsurveyed = { clusters: [], unverifiedUrls: [], snapshotMembers: [], ownUrls: [], release: undefined }
+  return { facts: { ...unsurveyed, source, local, rejoinRemedy: '' }, recheckSteps: [] }
 }
 
 /**

@@ -42,7 +42,8 @@ export async function gatherFacts (
     snapshotMembers,
     ownUrls: await selectOwnUrls([...new Set(listed)], peerUrl),
     original: await probeOriginal(local?.member.original?.url),
-    release
+    release,
+    rejoinRemedy: host.remedies.replace(local?.member.memberId)
   }
 }
 

@@ -113,9 +113,9 @@ class FinishSteps {
   }
 
   async summarize (): Promise<string> {
-    const { host: { wording }, isDrill, record } = this.#getRestored()
+    const { host: { wording, remedies }, isDrill, record } = this.#getRestored()
     assert(this.#started !== undefined)
-    const nextSteps = isDrill ? `To end the drill, ${wording.endDrill}.` : wording.addNodes
+    const nextSteps = isDrill ? `To end the drill, ${wording.endDrill}.` : `To add nodes, ${remedies.addFencedNodes}.`
     return `Restored revision ${record.revision}. ${await this.#started.summarize()} ${nextSteps}`
   }
 
@@ -158,11 +158,11 @@ async function ensureSoleCluster (restored: Restored, transaction: Transaction):
   const startedAtMs = performance.now()
   for (;;) {
     // A cluster that has lost must not stop another.
-    await requireNotFenced(restored.host, transaction)
+    await requireNotFenced(restored, transaction)
     // Delivery is idempotent, and a host may have returned since the previous attempt.
     const fencedHosts = await fenceOldMembers(restored)
     const survey = await surveyOthers(restored)
-    await requireNotFenced(restored.host, transaction)
+    await requireNotFenced(restored, transaction)
 
     const waitedMs = transaction.signal.aborted ? Infinity : performance.now() - startedAtMs
     const decision = assessSurvey(restored, survey, waitedMs)
@@ -191,14 +191,15 @@ function assessSurvey (restored: Restored, survey: Survey, waitedMs: number): Fi
   })
 }
 
-async function requireNotFenced (host: RestoreHost, transaction: Transaction): Promise<void> {
-  const local = await asMemberOwner(host.dataDir, async () => readLocalCluster(host.dataDir))
-  if (local?.notice !== undefined) failAsStopped(describeNotice(local.notice), host, transaction)
+async function requireNotFenced (restored: Restored, transaction: Transaction): Promise<void> {
+  const { dataDir } = restored.host
+  const current = await asMemberOwner(dataDir, async () => readLocalCluster(dataDir))
+  if (current?.notice !== undefined) failAsStopped(describeNotice(current.notice), restored, transaction)
 }
 
 /** Fences the restored member, so that it also stays stopped after a reboot. */
-async function yieldTo (rival: Rival, { host, local, successor }: Restored, transaction: Transaction): Promise<never> {
-  const { dataDir } = host
+async function yieldTo (rival: Rival, restored: Restored, transaction: Transaction): Promise<never> {
+  const { host: { dataDir }, local, successor } = restored
   const supersededBy = rival.clusterId ?? UNKNOWN_CLUSTER_ID
   const statement = { clusterId: local.clusterId, supersededBy, peerUrl: rival.url, issuedAt: new Date().toISOString() }
   const notice = signNotice(statement, successor.caKey)
@@ -206,11 +207,15 @@ async function yieldTo (rival: Rival, { host, local, successor }: Restored, tran
     await fenceMember(dataDir, local.member, { notice, cause: 'command' })
     await removeRestoreRecord(dataDir)
   })
-  failAsStopped(`${describeRival(rival)}, and may have newer data`, host, transaction)
+  failAsStopped(`${describeRival(rival)}, and may have newer data`, restored, transaction)
 }
 
-function failAsStopped (reason: string, { wording }: RestoreHost, { checkpoint }: Transaction): never {
-  checkpoint(`The restored member was stopped, to prevent a split brain. ${wording.afterYield}`)
+function failAsStopped (reason: string, { host, local }: Restored, { checkpoint }: Transaction): never {
+  const outcome = 'The restored member was stopped, to prevent a split brain. To join the other cluster, ' +
+    host.remedies.rejoin(local.member.memberId)
+  // In a release, the claim has already chosen the cluster.
+  const alternative = 'To replace it instead, stop its members and restore again with --force'
+  checkpoint(host.release === undefined ? `${outcome}. ${alternative}` : outcome)
   throw new RefusedError(reason, { code: 'ClusterHasQuorum' })
 }
 
@@ -225,7 +230,7 @@ function describeRival ({ clusterId, url }: Rival): string {
 
 async function markFinished ({ dataDir }: RestoreHost, { checkpoint }: Transaction): Promise<void> {
   await asMemberOwner(dataDir, async () => removeRestoreRecord(dataDir))
-  checkpoint('The restored cluster is running; do not repeat the restore')
+  checkpoint('The restored cluster was kept; do not repeat the restore')
 }
 
 /** The earlier backups name the old cluster, so restoring one of those would not reliably fence this one. */

@@ -37,18 +37,29 @@ const OTHER_FORMATS: ReadonlyArray<readonly [pattern: RegExp, description: strin
   [/^SQLite format 3/, 'it is an SQLite database, which etcd cannot read']
 ]
 
+export interface BackupInput {
+  /** A file, or `-` for stdin. */
+  readonly path: string
+  /** That file, if this process may not be allowed to open it again. */
+  readonly openedFile: FileHandle | undefined
+  /** Where to put a temporary copy, unless TMPDIR is set. */
+  readonly spoolDir: string
+}
+
 /**
- * Opens a backup for repeated reading. Stdin (`-`) or a pipe is first copied to a temporary file that has no name.
+ * Opens a backup for repeated reading. What can be read only once is first copied to a file that has no name.
  * @throws UsageError with the code `FileUnreadable`
  */
-export async function openBackupFile (path: string, signal: AbortSignal): Promise<FileHandle> {
+export async function openBackupFile (input: BackupInput, signal: AbortSignal): Promise<FileHandle> {
+  const { path, openedFile, spoolDir } = input
   try {
+    if (openedFile !== undefined) return await spool(openedFile.createReadStream(), spoolDir, signal)
     if (path === '-') {
       if (process.stdin.isTTY) throw new Error('it is a terminal. Pipe a backup into this command')
-      return await spool(process.stdin, signal)
+      return await spool(process.stdin, spoolDir, signal)
     }
     const stats = await stat(path)
-    if (stats.isFIFO()) return await spool(createReadStream(path), signal)
+    if (stats.isFIFO()) return await spool(createReadStream(path), spoolDir, signal)
     if (stats.isDirectory()) throw new Error('it is a directory. If it is etcd\'s, restore its file member/snap/db')
     if (!stats.isFile()) throw new Error('it is not a regular file')
     return await open(path)
@@ -58,9 +69,8 @@ export async function openBackupFile (path: string, signal: AbortSignal): Promis
   }
 }
 
-async function spool (source: Readable, signal: AbortSignal): Promise<FileHandle> {
-  // /tmp is often in memory.
-  const path = join(process.env['TMPDIR'] ?? '/var/tmp', `lockkeeper-${randomUUID()}`)
+async function spool (source: Readable, spoolDir: string, signal: AbortSignal): Promise<FileHandle> {
+  const path = join(process.env['TMPDIR'] ?? spoolDir, `lockkeeper-${randomUUID()}`)
   const file = await open(path, 'wx+', 0o600)
   await rm(path)
   await pipeline(source, createWriteStream('', { fd: file.fd, autoClose: false }), { signal })

@@ -1,20 +1,21 @@
 /** What a restore needs from the system that runs the member. */
 import type { FileHandle } from 'node:fs/promises'
 import type { FenceNotice } from '../../api/schemas.ts'
-import type { JoinFlags } from '../../config/options.ts'
+import type { NodeFlags } from '../../config/options.ts'
 import type { RestoreRecord } from '../fencing/restore-record.ts'
 import type { PlanContext } from '../plan/context.ts'
 import type { Plan } from '../plan/plan.ts'
 import type { Step, Transaction } from '../plan/transaction.ts'
+import type { Platform } from '../platform.ts'
 import type { ReleaseFacts } from './rules.ts'
 import type { RestoreSpec } from './stage.ts'
 
-export interface RestoreHost {
-  /** The member directory. */
-  readonly dataDir: string
-  readonly flags: Pick<JoinFlags, 'name' | 'peerUrl'>
+export interface RestoreHost extends Platform {
+  readonly flags: Partial<Pick<NodeFlags, 'name' | 'peerUrl' | 'listen'>>
   /** The member's own etcd flags. */
   readonly etcdFlags: readonly string[]
+  /** Where a backup from a pipe is stored, unless TMPDIR is set. */
+  readonly spoolDir: string
   readonly wording: RestoreWording
   /** Only a pod has one. */
   readonly release?: RestoreRelease
@@ -32,14 +33,14 @@ export interface RestoreHost {
 
 export type StartedMember = Pick<Plan, 'summarize'>
 
-/** What a restore tells the operator to do next. */
+/** What a restore says about the platform, besides its remedies. */
 export interface RestoreWording {
+  /** Sentences for the plan, on what runs the restored member. */
+  readonly destination: string
+  /** A noun phrase for restarting the member without waiting for quorum. */
+  readonly restart: string
   /** Completes the sentence "To end the drill, …". */
   readonly endDrill: string
-  /** A sentence on how the restored cluster gets more members. */
-  readonly addNodes: string
-  /** What to do once the restored member has yielded to another cluster. */
-  readonly afterYield: string
 }
 
 /** The Helm release of a pod. */

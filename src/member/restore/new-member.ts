@@ -48,7 +48,7 @@ export async function chooseIdentity ({ request, source, local }: Restore): Prom
   const { dataDir, flags, etcdFlags } = request.host
   const isReusable = local !== undefined && isLocalPeerUrl(local.member, parseExtraFlags(etcdFlags))
   const previous = isReusable ? local.member : undefined
-  const peerUrl = flags.peerUrl ?? previous?.peerUrl ?? await choosePeerUrl(source.peerUrls, dataDir)
+  const peerUrl = flags.peerUrl ?? previous?.peerUrl ?? await choosePeerUrl(source.peerUrls, request.host)
   // A joiner that still waits for admission has also recorded a client port, and keeps it reserved.
   const recorded = await asMemberOwner(dataDir, async () => readMemberFile(dataDir))
   const isSameHost = recorded !== undefined && urlHost(recorded.peerUrl) === urlHost(peerUrl)
@@ -57,7 +57,8 @@ export async function chooseIdentity ({ request, source, local }: Restore): Prom
 }
 
 /** Prefers this host's address on the old members' network, because their replacements are likely to be there too. */
-async function choosePeerUrl (oldPeerUrls: readonly string[], dataDir: string): Promise<string> {
+async function choosePeerUrl (oldPeerUrls: readonly string[], { dataDir, flags }: RestoreHost): Promise<string> {
+  if (flags.listen?.host !== undefined) return chooseFirstPeerUrl(flags.listen.host, dataDir) // As `init` does.
   const [routed] = await listCandidatePeerUrls(oldPeerUrls.filter(url => !isLoopback(urlHost(url)))).catch(() => [])
   const listen = { host: undefined, port: 0 }
   return chooseFirstPeerUrl(routed === undefined ? await chooseAdvertiseHost({ listen }) : urlHost(routed), dataDir)

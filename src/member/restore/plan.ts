@@ -24,7 +24,8 @@ import { checkDiskSpace, checkMemberConfig, chooseIdentity, choosePki } from './
 import type { Restore, RestoreRequest } from './request.ts'
 import { isCopyFromOtherRelease } from './rules.ts'
 import {
-  findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openCopy, openForeignData, openLocalData, readLocalCluster
+  findUnfinishedRestore, LOCAL_DATA_ID, openBackup, openCopy, openForeignData, openLocalData, readLocalCluster,
+  rejectLocalData
 } from './source.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { RestoreSpec } from './stage.ts'
@@ -57,9 +58,9 @@ const NO_SOURCE: SourceCluster = {
  * @throws LockkeeperError if a preflight check fails
  */
 export async function planRestore (request: RestoreRequest, context: PlanContext): Promise<Plan> {
-  const { file, newCa, pkiDir, isDrill, isForced, host } = request
-  const { dataDir } = host
-  const backup = file === undefined ? undefined : await openBackup(file, context)
+  const { file, openedFile, newCa, pkiDir, isDrill, isForced, host } = request
+  const { dataDir, spoolDir } = host
+  const backup = file === undefined ? undefined : await openBackup({ path: file, openedFile, spoolDir }, context)
   await host.check()
   const stored = await asMemberOwner(dataDir, async () => readStoredMember(host))
 
@@ -98,14 +99,14 @@ async function requireSpareHost (host: RestoreHost): Promise<void> {
     `host. If that member is from a drill, ${host.wording.endDrill}`, { code: 'DataExists' })
 }
 
-async function openLocalSource ({ dataDir, release }: RestoreHost, stored: StoredMember): Promise<RestoreSource> {
-  const { local, copy } = stored
+async function openLocalSource (host: RestoreHost, { local, copy }: StoredMember): Promise<RestoreSource> {
+  const { dataDir, release, wording } = host
   if (copy !== undefined) return openCopy(dataDir, copy)
   // A member that has lost its data never falls back to another etcd's, which is from before the migration.
-  if (local !== undefined || release === undefined) return openLocalData(dataDir, local)
-  const [foreignDir, ...otherDirs] = await release.listForeignData()
-  if (foreignDir === undefined) return openLocalData(dataDir, local)
-  return openForeignData([foreignDir, ...otherDirs], release.peerDomain)
+  if (local !== undefined) return openLocalData(dataDir, local)
+  const [foreignDir, ...otherDirs] = await release?.listForeignData() ?? []
+  if (foreignDir === undefined) return rejectLocalData(dataDir, wording.restart)
+  return openForeignData([foreignDir, ...otherDirs], release?.peerDomain)
 }
 
 async function runPreflight (restore: Restore, context: PlanContext): Promise<Preflight> {
@@ -145,7 +146,8 @@ async function planNewRestore (restore: Restore, preflight: Preflight): Promise<
     commitStep(host.dataDir),
     ...finish.steps
   ]
-  const preview = describeRestore({ ...facts, source }, { ...identity, settings, hasNewCa, isDrill, isForced })
+  const choices = { ...identity, settings, hasNewCa, isDrill, isForced, destination: host.wording.destination }
+  const preview = describeRestore({ ...facts, source }, choices)
   return { preview, question, steps, summarize: finish.summarize }
 }
 
@@ -157,7 +159,7 @@ async function planResume (
   const { peerUrl } = host.flags
   const known = record.targets.map(target => ({ ...target, memberLists: [target.peerUrls] }))
   const snapshotPeerUrls = listSnapshotPeerUrls(source)
-  const preview = [`Finish the interrupted restore of cluster ${record.clusterId}.`]
+  const preview = [`Finish the interrupted restore of cluster ${record.clusterId}.`, host.wording.destination]
   const finish = planFinish({ host, isDrill, isForced, hasNewCa, known, snapshotPeerUrls, isResumed: true })
 
   // In a pod, the restore has had no effect until it has the claim, so it needs its evidence again.

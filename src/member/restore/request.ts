@@ -1,10 +1,13 @@
 /** What the operator has asked for, and what a restore starts from. */
+import type { FileHandle } from 'node:fs/promises'
 import type { RestoreHost } from './host.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 
 export interface RestoreRequest {
   /** The path of the backup, `-` for stdin, or undefined to restore from the local data. */
   readonly file: string | undefined
+  /** That file, if it was opened with privileges that this process no longer has. */
+  readonly openedFile?: FileHandle | undefined
   readonly newCa: boolean
   /** A directory with the CAs to use. */
   readonly pkiDir: string | undefined

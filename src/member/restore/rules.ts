@@ -5,7 +5,6 @@ import type { RestoreRecord } from '../fencing/restore-record.ts'
 import type { LocalCluster, RestoreSource } from './source.ts'
 import type { KnownCluster, SurveyedCluster } from './survey.ts'
 
-export const REJOIN = '`lockkeeper install member --rejoin --token-file -`'
 /** The time for a superseded cluster to obey its notice. */
 const FENCE_TIMEOUT_MS = 10_000
 /** The time for a concurrent restore on another host to notice this one, and to yield. */
@@ -45,6 +44,8 @@ export interface RestoreFacts extends Survey {
   readonly original?: { readonly url: string, readonly isResponding: boolean } | undefined
   /** Undefined outside Kubernetes. */
   readonly release: ReleaseFacts | undefined
+  /** The instruction with which this host joins a working cluster instead. */
+  readonly rejoinRemedy: string
 }
 
 /** What the operator has allowed. */
@@ -149,7 +150,7 @@ function findOriginal ({ original }: RestoreFacts): RestoreBlocker[] {
 }
 
 /** Lists the clusters that are working, or may be. Restoring would discard their latest writes. */
-function findQuorumBlockers ({ clusters, unverifiedUrls, release }: RestoreFacts): RestoreBlocker[] {
+function findQuorumBlockers ({ clusters, unverifiedUrls, release, rejoinRemedy }: RestoreFacts): RestoreBlocker[] {
   const blockers: RestoreBlocker[] = []
   for (const { clusterId, quorum, running } of clusters) {
     if (quorum === 'unknown') {
@@ -157,7 +158,7 @@ function findQuorumBlockers ({ clusters, unverifiedUrls, release }: RestoreFacts
       blockers.push({ code: 'QuorumUnknown', message })
     } else if (quorum !== 'not-found') {
       const message = `cluster ${clusterId} has quorum (running: ${running.map(({ url }) => url).join(', ')}), so it ` +
-        `has the newest data. To replace a failed member, or to add this host, run ${REJOIN}`
+        `has the newest data. To replace a failed member, or to add this host, ${rejoinRemedy}`
       blockers.push({ code: 'ClusterHasQuorum', message })
     }
   }

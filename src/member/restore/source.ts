@@ -31,7 +31,7 @@ import { EtcdDataError } from '../storage/data-file.ts'
 import { readDatabaseSize } from '../storage/database.ts'
 import { databasePath, readDataVersion, readSnapshotCluster } from '../storage/local-member.ts'
 import { describePath, detectFormat, invalidBackup, openBackupFile } from './formats.ts'
-import type { BackupFormat } from './formats.ts'
+import type { BackupFormat, BackupInput } from './formats.ts'
 import { withRestoreUrls } from './survey.ts'
 import type { KnownCluster } from './survey.ts'
 
@@ -71,12 +71,11 @@ export const LOCAL_DATA_ID = 'local data'
 
 /**
  * Verifies a whole backup.
- * @param path a file, or `-` for stdin
  * @throws UsageError if it is unreadable, damaged, in an unknown format, or an archive of an attached cluster
  */
-export async function openBackup (path: string, { signal, onEvent }: PlanContext): Promise<RestoreSource> {
-  onEvent({ kind: 'step', phase: 'preflight', message: `verify ${describePath(path)}` })
-  const file = await openBackupFile(path, signal)
+export async function openBackup (input: BackupInput, { signal, onEvent }: PlanContext): Promise<RestoreSource> {
+  onEvent({ kind: 'step', phase: 'preflight', message: `verify ${describePath(input.path)}` })
+  const file = await openBackupFile(input, signal)
   const format = await detectFormat(file)
   const progress = reportPercent(message => { onEvent({ kind: 'progress', message }) })
   const options: ReadOptions = { signal, onProgress: (...counts) => progress('verifying', ...counts) }
@@ -142,14 +141,8 @@ async function openSnapshot (file: FileHandle, format: BackupFormat, options: Re
  * Describes the data of the local member as a source.
  * @throws UsageError if there is none
  */
-export async function openLocalData (dataDir: string, local: LocalCluster | undefined): Promise<RestoreSource> {
-  const etcdDir = findEtcdDataDir(dataDir)
-  const data = await inspectEtcdDir(etcdDir)
-  if (local === undefined) {
-    throw new UsageError(`cannot restore from local data: member.json or pki/ca.crt is missing from ${dataDir}. ` +
-      '`systemctl restart --no-block etcd` recreates the former; copy the latter from another node or a backup',
-    { code: 'DataUnidentified' })
-  }
+export async function openLocalData (dataDir: string, local: LocalCluster): Promise<RestoreSource> {
+  const data = await inspectEtcdDir(findEtcdDataDir(dataDir))
   const { member: { node }, clusterId, peerUrls, servers, cas } = local
   return {
     ...data,
@@ -163,6 +156,17 @@ export async function openLocalData (dataDir: string, local: LocalCluster | unde
     cas,
     settings: (await readClusterCache(dataDir)).settings
   }
+}
+
+/**
+ * Explains why a directory without a member cannot be restored from.
+ * @param restart a noun phrase for restarting the member
+ * @throws UsageError always
+ */
+export async function rejectLocalData (dataDir: string, restart: string): Promise<never> {
+  await inspectEtcdDir(findEtcdDataDir(dataDir)) // Without a database, that is the error to report.
+  throw new UsageError(`cannot restore from local data: member.json or pki/ca.crt is missing from ${dataDir}. The ` +
+    `former is recreated by ${restart}; copy the latter from another node or a backup`, { code: 'DataUnidentified' })
 }
 
 /**

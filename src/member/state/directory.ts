@@ -14,7 +14,7 @@ import { discardLastGood } from './env-file.ts'
 
 /** The name of the lock that `install`, `uninstall` and `restore` hold while they run. */
 export const INSTALLER_LOCK = 'installer'
-/** Holds that lock on a host. Only root can write to it, and the services can read it. A pod uses its volume. */
+/** Holds that lock for the services, which can read it. Only root can write to it. `run` has it in its directory. */
 export const HOST_LOCK_DIR = '/run'
 
 export interface MemberDirOptions {

@@ -2,9 +2,9 @@
 import { runSteps } from '../plan/transaction.ts'
 import type { Step } from '../plan/transaction.ts'
 import type { RestoreHost, RestoreTools } from '../restore/host.ts'
-import { REJOIN } from '../restore/rules.ts'
 import { listHostChecks, planMemberInstall } from './member.ts'
 import type { MemberRequest } from './member.ts'
+import { systemdPlatform } from './platform.ts'
 import { runChecks } from './preflight/checks.ts'
 import { checkMemberServer } from './server.ts'
 import type { ServerRequest } from './server.ts'
@@ -22,15 +22,15 @@ import { isInstalled, SERVICE_USER, SERVICES, TOKEN_FILE } from './units.ts'
 export async function openSystemdHost (member: MemberRequest & { server: ServerRequest }): Promise<RestoreHost> {
   const dataDir = await resolveDataDir('member', member.dataDir, SERVICE_USER)
   return {
-    dataDir,
+    ...systemdPlatform(dataDir),
     flags: member.flags,
     etcdFlags: member.etcdFlags,
+    // /tmp is often in memory.
+    spoolDir: '/var/tmp',
     wording: {
-      endDrill: 'run `lockkeeper uninstall member --force`',
-      addNodes: 'To add nodes, run `lockkeeper token create`, then ' +
-        '`lockkeeper install member --rejoin --token-file -` on each host.',
-      afterYield: `To join the other cluster, run ${REJOIN}. To replace it instead, stop its members and restore ` +
-        'again with --force'
+      destination: 'Run it as systemd services. To restore for `lockkeeper run` instead, use --no-systemd.',
+      restart: '`systemctl restart --no-block etcd`',
+      endDrill: 'run `lockkeeper uninstall member --force`'
     },
     check: async () =>
       runChecks([...await listHostChecks(dataDir, member), async () => checkMemberServer(member.server)]),

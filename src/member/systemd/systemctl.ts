@@ -34,12 +34,17 @@ export function unitFilePath (name: string): string {
   return `${UNIT_DIR}/${name}.service`
 }
 
+/** Reports whether this host runs systemd. See sd_booted(3). */
+export function hasSystemd (): boolean {
+  return existsSync('/run/systemd/system')
+}
+
 /**
  * Checks that this process can manage systemd services.
  * @throws UsageError if systemd is not running, or the user is not root
  */
 export function requireSystemd (): void {
-  if (!existsSync('/run/systemd/system')) {
+  if (!hasSystemd()) {
     throw new UsageError('cannot manage services: this host does not run systemd. ' +
       'Configure your service manager to run `lockkeeper run` instead')
   }

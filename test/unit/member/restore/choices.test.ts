@@ -35,9 +35,10 @@ t.test('the restored cluster keeps the settings that are safe to keep', async t 
 
 t.test('the plan states each consequence only where it applies', async t => {
   const described = { description: '', dataLoss: '', settings: SETTINGS }
+  const member = { node: 'm1', peerUrl: M1, destination: '' }
   const describe = (facts: Partial<RestoreFacts>, choices: Partial<RestoreChoices>): string => describeRestore(
     { ...FACTS, ...facts, source: { ...FACTS.source, ...facts.source, ...described } },
-    { node: 'm1', peerUrl: M1, settings: SETTINGS, hasNewCa: false, isDrill: false, isForced: false, ...choices }
+    { ...member, settings: SETTINGS, hasNewCa: false, isDrill: false, isForced: false, ...choices }
   ).join('\n')
   const cases: Record<string, [Partial<RestoreFacts>, Partial<RestoreChoices>, RegExp]> = {
     'a survivor whose revision is unknown': [{ clusters: [cluster({ running: [responding(M2)] })] }, {}, /m2.*newer/],

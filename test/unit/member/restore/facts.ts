@@ -26,7 +26,8 @@ export const FACTS: RestoreFacts = {
   unverifiedUrls: [],
   snapshotMembers: [],
   ownUrls: [M1],
-  release: undefined
+  release: undefined,
+  rejoinRemedy: 'rejoin'
 }
 
 /** Three pods, whose claim names cluster `a`. */

@@ -13,6 +13,7 @@ import type { RestoreSpec } from '../../../../src/member/restore/stage.ts'
 import type { KnownCluster, SurveyedCluster } from '../../../../src/member/restore/survey.ts'
 import { writeClusterCache } from '../../../../src/member/state/cluster-cache.ts'
 import { readMemberFile } from '../../../../src/member/state/member-file.ts'
+import { SYSTEMD_REMEDIES } from '../../../../src/member/systemd/platform.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { ca, createMember, member, signed, writeData } from '../fixtures.ts'
 import { cluster, M1, M2, M3, RELEASE, responding } from './facts.ts'
@@ -73,6 +74,7 @@ class Site {
       dataDir,
       release: claim && { claim, peerDomain },
       wording: {},
+      remedies: SYSTEMD_REMEDIES,
       flags: { peerUrl: M1 },
       etcdFlags: [],
       check: async () => undefined,

@@ -1,0 +1,183 @@
+/** Chooses the platform that `lockkeeper restore` restores onto, and gives up root where that platform needs none. */
+import { existsSync } from 'node:fs'
+import { mkdir, open } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
+import { Command } from 'commander'
+import type { ConfigValues } from '../config/file.ts'
+import { defaultDataDir, runOptions } from '../config/options.ts'
+import type { RunFlags } from '../config/options.ts'
+import { readK0sUnit } from '../k0s/unit.ts'
+import { isLocked } from '../lib/directory-lock.ts'
+import { UsageError } from '../lib/errors.ts'
+import { findPathOwner } from '../lib/path-owner.ts'
+import { dropPrivilegesFor, isRoot } from '../lib/privileges.ts'
+import { commandName } from '../lib/program.ts'
+import { quoteShellArg } from '../lib/sanitize.ts'
+import type { Pod } from '../member/kubernetes/pod.ts'
+import { openPodHost } from '../member/kubernetes/restore.ts'
+import { podVolumeDir } from '../member/kubernetes/volume.ts'
+import { RUN_LOCK } from '../member/process/hold.ts'
+import { processPlatform } from '../member/process/platform.ts'
+import type { RestoreHost } from '../member/restore/host.ts'
+import { notStandalone } from '../member/restore/source.ts'
+import { ignoreInaccessible, serverMemberDir } from '../member/state/discovery.ts'
+import { isMemberDirReserved } from '../member/state/member-file.ts'
+import { openSystemdHost } from '../member/systemd/restore.ts'
+import { mergeConfig, readServiceConfig } from '../member/systemd/service-config.ts'
+import { hasSystemd } from '../member/systemd/systemctl.ts'
+import { isInstalled } from '../member/systemd/units.ts'
+import { serverFilePath } from '../server/server-file.ts'
+import { listRunOptions } from './commands/init.ts'
+import { parseMemberConfig, readMemberServerOptions } from './commands/install.ts'
+import { applyConfigFile } from './config-file.ts'
+import { currentPod } from './current-pod.ts'
+import type { InstallerScope } from './installer.ts'
+import { withOptions } from './options.ts'
+
+/** The options of `restore` that say where the member goes. */
+export interface TargetFlags {
+  /** False with --no-systemd. */
+  readonly systemd: boolean
+  readonly dataDir?: string
+  readonly config?: string
+  readonly listen?: string
+  readonly name?: string
+  readonly peerUrl?: string
+  readonly etcdVersion?: string
+}
+
+export interface TargetRequest {
+  readonly flags: TargetFlags
+  /** The arguments after `--`. */
+  readonly etcdFlags: readonly string[]
+  /** The path of the backup, `-` for stdin, or undefined for the local data. */
+  readonly file: string | undefined
+  /** Returns the options for the config file of etcd.service. */
+  readonly getServiceOptions: () => ConfigValues
+  readonly loadProgram: () => Promise<Command>
+}
+
+export interface RestoreTarget {
+  readonly scope: InstallerScope
+  /** Call it only once the installer's lock is held. */
+  readonly openHost: () => Promise<RestoreHost>
+  /** The backup, if it was opened before this process gave up root. */
+  readonly openedFile?: FileHandle | undefined
+}
+
+/** What decides between the services and `lockkeeper run`, outside a pod. */
+export interface HostFacts {
+  readonly isSystemdDeclined: boolean
+  /** True if the directory that `run` would use has its node. */
+  readonly hasRunNode: boolean
+  readonly isDefaultDir: boolean
+  readonly hasMemberService: boolean
+  readonly canInstallServices: boolean
+}
+
+/** Decides whether a restore installs the services, or restores the node of `lockkeeper run`. */
+export function decideHostPlatform (facts: HostFacts): 'systemd' | 'process' {
+  if (facts.isSystemdDeclined || facts.hasRunNode) return 'process'
+  if (facts.canInstallServices) return 'systemd'
+  // An operator who has forgotten sudo should be told so, and not find the cluster in a home directory.
+  const meansTheService = facts.hasMemberService && facts.isDefaultDir
+  return meansTheService ? 'systemd' : 'process'
+}
+
+/**
+ * Returns where to restore. For `lockkeeper run`, permanently switches to the user who owns its directory.
+ * @throws UsageError if an option does not apply there
+ */
+export async function chooseRestoreTarget (request: TargetRequest): Promise<RestoreTarget> {
+  if (currentPod !== undefined) return podTarget(request, currentPod)
+  const run = await parseRunOptions(request)
+  const facts = await gatherHostFacts(request.flags, run.opts<RunFlags>().dataDir)
+  return decideHostPlatform(facts) === 'systemd' ? systemdTarget(request, facts) : processTarget(request, run)
+}
+
+/** Returns a command with the options that `lockkeeper run` would have, given the same environment and config file. */
+async function parseRunOptions ({ flags, loadProgram }: TargetRequest): Promise<Command> {
+  const { config, dataDir, listen, name, peerUrl } = flags
+  const given = Object.entries({ config, 'data-dir': dataDir, listen, name, 'peer-url': peerUrl })
+  const args = given.flatMap(([option, value]) => value === undefined ? [] : [`--${option}=${value}`])
+  const run = withOptions(new Command(), runOptions()).exitOverride().parse(args, { from: 'user' })
+  await applyConfigFile(run, loadProgram)
+  return run
+}
+
+async function gatherHostFacts ({ systemd }: TargetFlags, nodeDir: string): Promise<HostFacts> {
+  // A node that is still waiting to join may have written nothing yet.
+  const isRunAlive = await isLocked(nodeDir, RUN_LOCK).catch(ignoreInaccessible) === true
+  return {
+    isSystemdDeclined: !systemd,
+    hasRunNode: isRunAlive || isMemberDirReserved(serverMemberDir(nodeDir)),
+    isDefaultDir: nodeDir === defaultDataDir(process.env),
+    hasMemberService: hasSystemd() && await isInstalled('member').catch(ignoreInaccessible) === true,
+    canInstallServices: hasSystemd() && isRoot()
+  }
+}
+
+function findRunOption ({ flags, etcdFlags }: TargetRequest): string | undefined {
+  if (flags.config !== undefined) return '--config'
+  if (flags.listen !== undefined) return '--listen'
+  return etcdFlags[0]
+}
+
+function podTarget (request: TargetRequest, pod: Pod): RestoreTarget {
+  const runOption = findRunOption(request)
+  if (runOption !== undefined) throw new UsageError(`cannot use ${runOption} in a pod: the chart configures the node`)
+  return { scope: { needsSystemd: false, lockDir: podVolumeDir() }, openHost: async () => openPodHost(pod) }
+}
+
+function systemdTarget (request: TargetRequest, { isDefaultDir }: HostFacts): RestoreTarget {
+  const isDirInherited = !isDefaultDir && request.flags.dataDir === undefined
+  const runOption = findRunOption(request) ?? (isDirInherited ? 'LOCKKEEPER_DATA_DIR or LOCKKEEPER_CONFIG' : undefined)
+  if (runOption !== undefined) {
+    throw new UsageError(`cannot use ${runOption}: on this host, a restore installs the services, which would ignore ` +
+      'it. To restore for `lockkeeper run` instead, add --no-systemd')
+  }
+  return { scope: {}, openHost: async () => openInstalledHost(request) }
+}
+
+async function openInstalledHost ({ flags, getServiceOptions }: TargetRequest): Promise<RestoreHost> {
+  const { dataDir, etcdVersion } = flags
+  const given = getServiceOptions()
+  const server = await readMemberServerOptions()
+  if (server === undefined || await readK0sUnit() !== undefined) throw notStandalone('this host is part of')
+  // The restored member issues its own certificates.
+  const config = mergeConfig(await readServiceConfig('member'), { ...given, 'cert-dir': undefined })
+  const options = { ...await parseMemberConfig(config), dataDir, etcdVersion, server }
+  return openSystemdHost({ ...options, token: undefined, init: undefined, rejoin: false, dryRun: false })
+}
+
+async function processTarget (request: TargetRequest, run: Command): Promise<RestoreTarget> {
+  if (request.flags.etcdVersion !== undefined) {
+    throw new UsageError('cannot use --etcd-version for `lockkeeper run`. Set LOCKKEEPER_ETCD_BINARY for both commands')
+  }
+  // Import lazily, so that the help appears without first loading Fastify.
+  const { openProcessHost } = await import('../member/process/restore.ts')
+  const configured = run.opts<Omit<RunFlags, 'etcdFlags'> & Partial<Pick<RunFlags, 'etcdFlags'>>>()
+  const flags = { ...configured, etcdFlags: [...configured.etcdFlags ?? [], ...request.etcdFlags] }
+  const openedFile = await becomeOwner(flags.dataDir, request.file)
+  await mkdir(flags.dataDir, { recursive: true, mode: 0o700 })
+
+  const options = listRunOptions(run)
+  const platform = processPlatform(serverMemberDir(flags.dataDir), 'run', options)
+  const trailingArgs = request.etcdFlags.length > 0 ? ['--', ...request.etcdFlags.map(quoteShellArg)] : []
+  const runCommand = [commandName(), 'run', ...options, ...trailingArgs].join(' ')
+  return {
+    scope: { needsSystemd: false, lockDir: flags.dataDir },
+    openHost: async () => openProcessHost({ platform, flags, runCommand }),
+    openedFile
+  }
+}
+
+/** Switches to the owner of a node's directory, as `run` does. First opens the backup, which may be private to root. */
+async function becomeOwner (nodeDir: string, file: string | undefined): Promise<FileHandle | undefined> {
+  const stateFile = serverFilePath(nodeDir)
+  const hasOtherOwner = isRoot() && findPathOwner(stateFile).kind === 'user'
+  const needsOpening = hasOtherOwner && file !== undefined && file !== '-' && existsSync(file)
+  const openedFile = needsOpening ? await open(file) : undefined
+  dropPrivilegesFor(stateFile)
+  return openedFile
+}
