@@ -1,0 +1,25 @@
+/** Restores a node of `lockkeeper run`. test/long/restore/process.test.ts does so in a cluster. */
+import t from 'tap'
+import { findEtcdutl } from '../../src/member/etcd/etcdutl.ts'
+import { findTestEtcd } from '../support/etcd.ts'
+import { RunNode } from '../support/run-node.ts'
+
+const skip = await findEtcdutl(await findTestEtcd()) === undefined && 'this machine has no etcdutl 3.5.10 or newer'
+
+t.test('a backup is restored while `run` is stopped, and while it is running', { skip }, async t => {
+  const node = await RunNode.create(t, 'a')
+  await node.run(['--dev'])
+  await node.write('saved')
+  const backup = await node.backUp()
+  await node.write('later')
+  await node.stop()
+
+  t.match(await node.restore(backup), { code: 0, stdout: `run --data-dir ${node.dataDir} --listen` })
+  const running = await node.run()
+  t.equal(await node.read(), 'saved', '`run` needs no token')
+
+  await node.write('later')
+  t.match(await node.restore('--force', backup), { code: 0, stdout: '`lockkeeper run` serves cluster' })
+  t.equal(await node.read(), 'saved')
+  t.equal(await running.stop(), 0, 'the same process has served the restored data')
+})
