@@ -1,11 +1,35 @@
 import t from 'tap'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { parse } from 'yaml'
 import { PAGES, updateTables } from '../../scripts/docs.ts'
 import { VERSION } from '../../src/lib/version.ts'
 
 const ROOT = join(import.meta.dirname, '..', '..')
+const GUIDES = readdirSync(join(ROOT, 'docs')).filter(name => name.endsWith('.md')).map(name => `docs/${name}`)
+const ALL_PAGES = ['README.md', 'CONTRIBUTING.md', 'CHANGELOG.md', ...GUIDES]
+
+function readText (path: string): string {
+  return readFileSync(join(ROOT, path), 'utf8')
+}
+
+/** Returns the first group of every match. */
+function findAll (text: string, pattern: RegExp): string[] {
+  return [...text.matchAll(pattern)].map(([, group = '']) => group)
+}
+
+/** Returns the anchors that GitHub gives a page's headings. */
+function listAnchors (page: string): string[] {
+  const prose = readText(page).replace(/^```[^]*?^```$/gm, '')
+  return findAll(prose, /^#+ (.*)$/gm).map(heading => heading.toLowerCase().replace(/[^\w -]/g, '').replace(/ /g, '-'))
+}
+
+function isLinkValid (page: string, link: string): boolean {
+  const [path = '', anchor] = link.split('#')
+  const target = path === '' ? page : join(dirname(page), path)
+  if (!existsSync(join(ROOT, target))) return false
+  return anchor === undefined || listAnchors(target).includes(anchor)
+}
 
 t.test('the generated tables are up to date (run `npm run docs`)', async t => {
   for (const page of PAGES) {
@@ -25,13 +49,31 @@ t.test('the alert rules and dashboard reference only existing metrics', async t 
 })
 
 t.test('the documentation refers only to source files that exist', async t => {
-  const guides = readdirSync(join(ROOT, 'docs')).filter(name => name.endsWith('.md'))
-  const pages = ['README.md', 'CONTRIBUTING.md', ...guides.map(name => `docs/${name}`)]
-  const paths = pages.flatMap(page => {
-    return readFileSync(join(ROOT, page), 'utf8').match(/(?<=`|\.\.\/)(src|routes|scripts|test)\/[\w./-]+/g) ?? []
-  })
+  const paths = ALL_PAGES.flatMap(page => findAll(readText(page), /`((?:src|routes|scripts|test)\/[\w./-]+)/g))
   t.ok(paths.length > 0)
   t.same(paths.filter(path => !existsSync(join(ROOT, path))), [])
+})
+
+t.test('the protocol\'s table of evidence, whose paths start in src/, refers only to files that exist', async t => {
+  const [, section = ''] = readText('docs/protocol.md').split('\n## Evidence\n')
+  const paths = findAll(section, /`(\w+\/[\w./-]+)`/g)
+  t.ok(paths.length > 0)
+  t.same(paths.filter(path => !existsSync(join(ROOT, 'src', path))), [])
+})
+
+t.test('the architecture names only functions that are in the files that it gives', async t => {
+  const rows = [...readText('docs/architecture.md').matchAll(/\| `(\w+)` \| `(src\/[\w./-]+)` \|/g)]
+  const missing = rows.filter(([, name = '', path = '']) => !readText(path).includes(`function ${name} (`))
+  t.ok(rows.length > 0)
+  t.same(missing.map(([row]) => row), [])
+})
+
+t.test('every relative link leads to a file, and to a heading if it has an anchor', async t => {
+  const links = ALL_PAGES.flatMap(page => {
+    return findAll(readText(page), /\]\((?!https?:)([^)]+)\)/g).map(link => ({ page, link }))
+  })
+  t.ok(links.length > 0)
+  t.same(links.filter(({ page, link }) => !isLinkValid(page, link)), [])
 })
 
 t.test('the Helm chart has the version and the alerts of this release', async t => {
