@@ -13,7 +13,7 @@ import { decodeJoinToken } from '../../src/tokens/join-token.ts'
 import { createPlan } from '../soak/plan.ts'
 import { runPlan } from '../soak/run.ts'
 import { Testbed } from '../soak/testbed.ts'
-import { drawTimeline, formatTimeline } from '../soak/timeline.ts'
+import { drawTimeline, formatEvent, formatTimeline } from '../soak/timeline.ts'
 import { buildWorkload, checkLinearizability, falsifyRead } from '../soak/workload.ts'
 import { buildExecutable, EXECUTABLE, REPO_ROOT } from '../support/executable.ts'
 import type { Machine } from '../support/machines.ts'
@@ -40,11 +40,17 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed++) {
     await testbed.bootstrap(t)
     await runPlan(testbed, plan)
 
+    t.comment(`checks that could not be made: ${testbed.unchecked.length}`)
+    for (const event of testbed.unchecked) t.comment(formatEvent(event))
     t.same(testbed.violations.map(({ name, detail }) => `${name}: ${detail}`), [], 'no promise is broken')
     t.not(checkLinearizability(falsifyRead(history.operations)).length, 0, 'the checker rejects a falsified read')
-    const secrets = [...testbed.tokens.flatMap(extractTokenSecrets), ...machines.flatMap(readHostSecrets)]
+
+    const hostSecrets = machines.flatMap(readHostSecrets)
+    t.not(hostSecrets.length, 0, 'the hosts have secrets to look for')
+    t.same(machines.filter(host => readJournal(host) === '').map(({ name }) => name), [], 'every host has a journal')
     const journals = machines.map(readJournal).join('\n')
-    t.match(journals, 'Lockkeeper', 'the hosts have journals')
+    t.match(journals, 'Lockkeeper', 'the journals include the services')
+    const secrets = [...testbed.tokens.flatMap(extractTokenSecrets), ...hostSecrets]
     t.notOk(secrets.some(secret => journals.includes(secret)), 'the journals contain no secrets')
   })
 }

@@ -1,6 +1,7 @@
 /** What the operator does during a soak run. The host is chosen blindly, so many of these are mistakes. */
 import { copyFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { errorMessage } from '../../src/lib/errors.ts'
 import type { Machine } from '../support/machines.ts'
 import { nowMs } from './history.ts'
 import { isInstalled } from './observe.ts'
@@ -68,15 +69,22 @@ export const COMMANDS = {
   },
 
   async backUp (operator, host) {
-    const { backups, directory } = operator.testbed
+    const { testbed } = operator
     const name = `backup-${Math.round(nowMs())}`
-    const isMarked = (await host.run(`${ETCDCTL} put /soak/${name} ''`)).code === 0
-    const { code, output } = await operator.run(host, `lockkeeper backup ${name}.tgz`)
-    if (code !== 0) return
-    const path = join(directory, `${name}.tgz`)
-    const marker = isMarked && !output.includes('quorum') ? `/soak/${name}` : undefined
-    // A fault may have wiped the disk by now.
-    await copyFile(join(host.diskDir, 'root', `${name}.tgz`), path).then(() => backups.push({ path, marker }), () => {})
+    const put = await host.run(`${ETCDCTL} put /soak/${name} ''`)
+    const backup = await operator.run(host, `lockkeeper backup --json ${name}.tgz`)
+    if (backup.code !== 0) return
+    // Without quorum, a backup may lack what was acknowledged, and says so.
+    const mustHaveMarker = put.code === 0 && !backup.output.includes('"NoQuorum"')
+    const path = join(testbed.directory, `${name}.tgz`)
+    const startMs = nowMs()
+    try {
+      await copyFile(join(host.diskDir, 'root', `${name}.tgz`), path)
+      testbed.backups.push({ path, marker: mustHaveMarker ? `/soak/${name}` : undefined })
+    } catch (error) {
+      // A fault may have wiped the disk by now.
+      testbed.reportFailedStep('durability', host, `its backup is gone: ${errorMessage(error)}`, startMs)
+    }
   },
 
   async restore (operator, host, random) {
@@ -102,8 +110,13 @@ function chooseConsent (random: Random): string {
 /** Reruns the installer on every member, in turn or all at once. */
 async function reinstallAll (operator: Operator, random: Random, flags = ''): Promise<void> {
   const members = operator.testbed.hosts.filter(host => isInstalled(host, 'etcd'))
-  const reinstall = async (host: Machine): Promise<number> =>
-    (await operator.run(host, `lockkeeper install member ${flags} ${INSTALLER_TIMEOUT}`)).code
-  if (random.oneIn(2)) await Promise.all(members.map(reinstall))
-  else for (const host of members) if (await reinstall(host) !== 0) break
+  const command = `lockkeeper install member ${flags} ${INSTALLER_TIMEOUT}`
+  if (random.oneIn(2)) {
+    await Promise.all(members.map(async host => operator.run(host, command)))
+    return
+  }
+  for (const host of members) {
+    const { code } = await operator.run(host, command)
+    if (code !== 0) return
+  }
 }

@@ -22,14 +22,13 @@ type Fault = (host: Machine, random: Random, testbed: Testbed) => Promise<Inject
 export const FAULTS = {
   async kill (host, random) {
     const unit = random.pick(['etcd', 'lockkeeper'])
-    await host.run(`systemctl kill --signal=KILL ${unit}`)
-    return { detail: unit }
+    return { detail: await attempt(host, `systemctl kill --signal=KILL ${unit}`, unit) }
   },
 
   async freeze (host, random) {
     const units = random.pick(['etcd', 'lockkeeper', 'etcd lockkeeper'])
-    await host.run(`systemctl kill --signal=STOP ${units}`)
-    return { detail: units, heal: async () => host.run('kill -CONT -1') }
+    const detail = await attempt(host, `systemctl kill --signal=STOP ${units}`, units)
+    return { detail, heal: async () => host.mustRun('kill -CONT -1') }
   },
 
   async powerCut (host) {
@@ -93,18 +92,24 @@ export const FAULTS = {
 
   /** The host reboots after a failed upgrade. Only {@link repairExecutable} undoes the damage. */
   async damagedExecutable (host, random) {
-    const [detail, command] = random.pick([
+    const [damage, source] = random.pick([
       ['truncated', 'head -c 50000000 lockkeeper'],
       ['empty', 'true'],
       ['hanging', 'printf "#!/bin/sh\\nexec sleep 1000\\n"']
     ] as const)
-    await host.run(`rm ${PROGRAM} && ${command} > ${PROGRAM} && chmod 755 ${PROGRAM}`)
+    const detail = await attempt(host, `rm ${PROGRAM} && ${source} > ${PROGRAM} && chmod 755 ${PROGRAM}`, damage)
     await host.reboot()
     return { detail }
   }
 } satisfies Record<string, Fault>
 
 export type FaultName = keyof typeof FAULTS
+
+/** Injects a fault that misses if the host lacks its target. Returns `detail`, with the error if it missed. */
+async function attempt (host: Machine, command: string, detail: string): Promise<string> {
+  const { code, output } = await host.run(command)
+  return code === 0 ? detail : `${detail} (missed: ${output.trim()})`
+}
 
 /** Silently drops the incoming packets that match a selector of `ip rule`. Returns a function that ends that. */
 async function dropPackets (host: Machine, selectors: readonly string[]): Promise<() => Promise<unknown>> {
@@ -116,8 +121,10 @@ async function dropPackets (host: Machine, selectors: readonly string[]): Promis
 
 /** Replaces a damaged executable, and restarts the services that ran it. Returns false if it was intact. */
 export async function repairExecutable (host: Machine): Promise<boolean> {
-  const { code } = await host.run(`test -e ${PROGRAM} && ! cmp -s lockkeeper ${PROGRAM} && rm ${PROGRAM} &&
-    cp lockkeeper ${PROGRAM} && { systemctl try-restart --no-block lockkeeper lockkeeper-sync
-    pkill -x sleep; true; }`)
-  return code === 0
+  const isDamaged = await host.check(`test -e ${PROGRAM} && ! cmp -s lockkeeper ${PROGRAM}`)
+  if (!isDamaged) return false
+  await host.mustRun(`rm ${PROGRAM} && cp lockkeeper ${PROGRAM}`)
+  // Either may find nothing to act on: not every host has both services, and not every damage hangs.
+  await host.run('systemctl try-restart --no-block lockkeeper lockkeeper-sync; pkill -x sleep')
+  return true
 }

@@ -30,10 +30,17 @@ export interface Interval {
 
 /** Something that the test did or found. */
 export interface Event extends Interval {
-  readonly type: 'fault' | 'command' | 'remedy' | 'violation'
+  /** `unchecked` is a check that could not be made. */
+  readonly type: 'fault' | 'command' | 'remedy' | 'violation' | 'unchecked'
   readonly name: string
   /** The names of the hosts that it acted on. */
   readonly hosts: readonly string[]
+  readonly detail: string
+}
+
+/** A step of the test itself that failed on a host, such as reading a key or copying a backup. */
+export interface FailedStep extends Interval {
+  readonly host: string
   readonly detail: string
 }
 

@@ -1,5 +1,6 @@
 /** An operator who does what `doctor` prints, and follows the runbooks only where it refers to them. */
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { FindingCode } from '../../src/api/finding-codes.ts'
 import type { Machine } from '../support/machines.ts'
 import { checkDoctor, formatDiagnosis } from './doctor.ts'
 import type { Diagnosis, Finding } from './doctor.ts'
@@ -15,8 +16,10 @@ const MAX_ATTEMPTS = 2
 const WAIT_MS = 10_000
 
 interface Remedy {
-  /** Matches a finding's remediation. */
-  readonly pattern: RegExp
+  /** The findings that it applies to. Default: all */
+  readonly codes?: readonly FindingCode[]
+  /** Matches the instruction in a finding's remediation, because the printed command is what is being tested. */
+  readonly pattern?: RegExp
   /** Default: always. `argument` is the pattern's first group, as in `apply`. */
   readonly isWanted?: (testbed: Testbed, argument: string) => boolean
   readonly apply: (operator: Operator, finding: Finding, argument: string) => Promise<unknown>
@@ -30,7 +33,7 @@ const REMEDIES: readonly Remedy[] = [
   {
     pattern: /To keep cluster (\w+), run `lockkeeper member unfence`/,
     // The operator keeps the cluster that serves. A member of any other rejoins.
-    isWanted: (testbed, clusterId) => testbed.listServing().has(clusterId),
+    isWanted: (testbed, clusterId) => testbed.listServingNames().has(clusterId),
     apply: async (operator, { host }) => unfence(operator, host)
   },
   { pattern: /`etcdctl (downgrade cancel)`/, apply: async (it, { host }, args) => it.run(host, `${ETCDCTL} ${args}`) },
@@ -49,7 +52,9 @@ const REMEDIES: readonly Remedy[] = [
     pattern: /`systemctl restart etcd`/,
     apply: async (operator, { host }) => operator.run(host, 'systemctl restart --no-block etcd')
   },
-  { pattern: /No action is needed|will be evicted|Other joins wait/, apply: async () => sleep(WAIT_MS) }
+  // The server promotes or evicts a learner by itself.
+  { codes: ['LearnerSlow', 'LearnerStuck'], apply: async () => sleep(WAIT_MS) },
+  { codes: ['MemberDown'], pattern: /No action is needed/, apply: async () => sleep(WAIT_MS) }
 ]
 
 /** Applies remedies until the cluster is whole and has at least three members. Returns false if that fails. */
@@ -83,11 +88,8 @@ function chooseAction (testbed: Testbed, diagnosis: Diagnosis, canTry: (key: str
     return canTry('restore') ? { key: 'restore', run: async () => recoverQuorum(operator) } : undefined
   }
   if (isHealthy(diagnosis) && servingCount >= MIN_MEMBERS) return undefined
-  const actions = REMEDIES.flatMap(({ pattern, isWanted, apply }) => diagnosis.findings.flatMap((finding): Action[] => {
-    const [text, argument = ''] = pattern.exec(finding.remediation) ?? []
-    if (text === undefined || isWanted?.(testbed, argument) === false) return []
-    return [{ key: `${finding.host.name} ${text}`, run: async () => apply(operator, finding, argument) }]
-  }))
+  const actions = REMEDIES.flatMap(remedy => diagnosis.findings.flatMap(finding =>
+    toAction(operator, remedy, finding) ?? []))
   if (isHealthy(diagnosis)) {
     const spares = testbed.hosts.filter(host => !isInstalled(host, 'etcd')).slice(0, MIN_MEMBERS - servingCount)
     const run = async (): Promise<unknown> => Promise.all(spares.map(async host => addMember(operator, host)))
@@ -96,12 +98,23 @@ function chooseAction (testbed: Testbed, diagnosis: Diagnosis, canTry: (key: str
   return actions.find(({ key }) => canTry(key))
 }
 
-function isHealthy ({ defects, failed }: Diagnosis): boolean {
-  return defects.length === 0 && failed.length === 0
+/** Returns the action that applies a remedy to a finding, or undefined if the remedy is not for that finding. */
+function toAction (operator: Operator, remedy: Remedy, finding: Finding): Action | undefined {
+  const { codes, pattern, isWanted, apply } = remedy
+  if (codes !== undefined && !codes.includes(finding.code)) return undefined
+  const match = pattern?.exec(finding.remediation)
+  if (match === null) return undefined
+  const [instruction = finding.code, argument = ''] = match ?? []
+  if (isWanted?.(operator.testbed, argument) === false) return undefined
+  return { key: `${finding.host.name} ${instruction}`, run: async () => apply(operator, finding, argument) }
+}
+
+function isHealthy ({ defects, hasPassed }: Diagnosis): boolean {
+  return defects.length === 0 && hasPassed
 }
 
 function countServing (testbed: Testbed): number {
-  return [...testbed.listServing().values()].flat().length
+  return testbed.listServingHosts().length
 }
 
 /** `--rejoin` also works on a host without a past. */
@@ -112,13 +125,15 @@ async function addMember (operator: Operator, host: Machine): Promise<void> {
 /** "Start the member. If it is permanently lost, remove it and add a replacement." */
 async function startOrRemove (operator: Operator, host: Machine, memberId: string): Promise<void> {
   const { testbed } = operator
-  const replica = (await listReplicas(testbed)).find(replica => replica.memberId === memberId)
+  const replicas = await listReplicas(testbed)
+  const replica = replicas.find(replica => replica.memberId === memberId)
   if (replica !== undefined) {
     await operator.run(replica.host, 'systemctl start --no-block etcd')
     await sleep(WAIT_MS)
     return
   }
-  const members = [...testbed.listServing().keys()].flatMap(id => findMembers(testbed.history.operations, id))
+  const servingIds = [...testbed.listServingNames().keys()]
+  const members = servingIds.flatMap(id => findMembers(testbed.history.operations, id))
   await operator.run(host, `lockkeeper member remove --yes ${memberId}`)
   const member = members.find(({ id }) => id === memberId)
   const replacement = member && findHost(testbed, member)
@@ -127,12 +142,13 @@ async function startOrRemove (operator: Operator, host: Machine, memberId: strin
 
 /** "etcd.service retries every few seconds." */
 async function unfence (operator: Operator, host: Machine): Promise<void> {
-  if ((await operator.run(host, 'lockkeeper member unfence')).code === 0) await sleep(WAIT_MS)
+  const { code } = await operator.run(host, 'lockkeeper member unfence')
+  if (code === 0) await sleep(WAIT_MS)
 }
 
 /** "Restart these members one at a time." */
 async function reinstallAll (operator: Operator): Promise<void> {
-  for (const host of [...operator.testbed.listServing().values()].flat()) {
+  for (const host of operator.testbed.listServingHosts()) {
     await operator.run(host, `lockkeeper install member --yes ${INSTALLER_TIMEOUT}`)
   }
 }
@@ -147,13 +163,15 @@ async function defragment (operator: Operator, host: Machine): Promise<void> {
 async function recoverQuorum (operator: Operator): Promise<void> {
   const { testbed } = operator
   const { hosts, backups } = testbed
-  const survivors = (await listReplicas(testbed)).map(({ host }) => host)
+  const survivors = await listReplicas(testbed)
   // A restore is refused if members are silent, or if newer data may exist. This operator knows that both are gone.
   for (const flags of ['--assume-lost', '--force']) {
-    for (const host of survivors) {
+    for (const { host } of survivors) {
       const command = `lockkeeper restore --yes --from-local-data ${flags} ${INSTALLER_TIMEOUT}`
-      if ((await operator.run(host, command)).code === 0 || countServing(testbed) > 0) return
+      const { code } = await operator.run(host, command)
+      if (code === 0 || countServing(testbed) > 0) return
     }
-    if ((await operator.restore(hosts[0]!, backups.at(-1)!, flags)).code === 0) return
+    const isRestored = await operator.restore(hosts[0]!, backups.at(-1)!, flags)
+    if (isRestored) return
   }
 }

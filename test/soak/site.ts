@@ -25,7 +25,7 @@ export const SITE_EVENTS = {
     const operator = new Operator(testbed, 'command', 'forgetSpare')
     const flags = random.pick(['--assume-lost', '--force'])
     // Only the backup of a host with a server has the CA keys.
-    const source = [...testbed.listServing().values()].flat().find(host => isInstalled(host, 'lockkeeper'))
+    const source = testbed.listServingHosts().find(host => isInstalled(host, 'lockkeeper'))
     if (source !== undefined) await COMMANDS.backUp(operator, source)
     const startMs = nowMs()
     const { heal } = await FAULTS.partition(spare)
@@ -34,8 +34,11 @@ export const SITE_EVENTS = {
     await heal()
     testbed.record('fault', 'partition', [spare], 'then switched off', startMs)
     // Until the cluster has served since the notice, the spare may rightly stop it.
-    await pollUntil(() => listServiceWitnesses(testbed.history).size > 0,
+    const hasWitness = await pollUntil(() => listServiceWitnesses(testbed.history).size > 0,
       { intervalMs: 1_000, timeoutMs: FORGET_TIMEOUT_MS })
+    if (!hasWitness) {
+      testbed.reportUnchecked('a stale notice keeps no cluster down', 'no cluster has served since the spare\'s notice')
+    }
   },
 
   async bootSpare (testbed) {

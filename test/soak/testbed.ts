@@ -1,13 +1,14 @@
 /** The hosts of a soak run, and the means to act on them. Requires root, systemd, iproute2 and Go. */
 import { cp } from 'node:fs/promises'
 import { join } from 'node:path'
+import { errorMessage } from '../../src/lib/errors.ts'
 import { buildEtcd, buildEtcdTools } from '../support/etcd-releases.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { bootMachines } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { temporaryDirectory } from '../support/server.ts'
 import { listServing, nowMs } from './history.ts'
-import type { Event, History } from './history.ts'
+import type { Event, FailedStep, History } from './history.ts'
 import type { Plan } from './plan.ts'
 import { formatEvent } from './timeline.ts'
 import { startClient, WORKLOAD } from './workload.ts'
@@ -35,6 +36,7 @@ export interface Backup {
 
 export class Testbed {
   readonly history: History = { operations: [], events: [] }
+  readonly failedSteps: FailedStep[] = []
   readonly backups: Backup[] = []
   readonly tokens: string[] = []
   /** The hosts, and the spare if there is one. */
@@ -115,14 +117,34 @@ export class Testbed {
     this.record('violation', rule, [], detail)
   }
 
+  /** Records that a promise could not be checked. The run counts these, and does not take them for kept. */
+  reportUnchecked (rule: string, detail: string): void {
+    this.record('unchecked', rule, [], detail)
+  }
+
+  /** Like {@link reportUnchecked}, but the run fails unless a fault or a command explains it. */
+  reportFailedStep (rule: string, { name }: Machine, detail: string, startMs: number): void {
+    this.failedSteps.push({ host: name, detail, startMs, endMs: nowMs() })
+    this.reportUnchecked(rule, `${name}: ${detail}`)
+  }
+
   get violations (): Event[] {
     return this.history.events.filter(({ type }) => type === 'violation')
   }
 
-  /** Returns the clusters that are serving now, with the hosts that serve each. */
-  listServing (sinceMs = nowMs() - RECENT_MS): Map<string, Machine[]> {
-    const serving = [...listServing(this.history.operations, sinceMs)]
-    return new Map(serving.map(([clusterId, names]) => [clusterId, this.hosts.filter(({ name }) => names.has(name))]))
+  get unchecked (): Event[] {
+    return this.history.events.filter(({ type }) => type === 'unchecked')
+  }
+
+  /** Returns the clusters that are serving now, with the names of the hosts that serve each. */
+  listServingNames (sinceMs = nowMs() - RECENT_MS): Map<string, Set<string>> {
+    return listServing(this.history.operations, sinceMs)
+  }
+
+  /** Returns the hosts that are serving any cluster now. */
+  listServingHosts (): Machine[] {
+    const clusters = [...this.listServingNames().values()]
+    return clusters.flatMap(names => this.hosts.filter(({ name }) => names.has(name)))
   }
 }
 
@@ -163,7 +185,7 @@ export class Operator {
    */
   async join (
     host: Machine,
-    { flags = '', tokenFlags = '', issuers = [...this.testbed.listServing().values()].flat() } = {}
+    { flags = '', tokenFlags = '', issuers = this.testbed.listServingHosts() } = {}
   ): Promise<void> {
     for (const issuer of issuers) {
       const { code, output } = await issuer.run(`./lockkeeper token create ${tokenFlags} 2> /dev/null`)
@@ -175,14 +197,32 @@ export class Operator {
     this.testbed.record(this.#type, this.#name, [], `no host can create a token for ${host.name}`)
   }
 
-  /** Restores a backup, and checks that the new cluster has what was acknowledged before the backup. */
-  async restore (host: Machine, { path, marker }: Backup, flags = ''): Promise<Result> {
-    // If the host is off or full, the command fails too.
-    await host.copy(path, '/root/restore.tgz').catch(() => {})
-    const result = await this.run(host, `lockkeeper restore --yes ${flags} ${INSTALLER_TIMEOUT} restore.tgz`)
-    if (result.code !== 0 || marker === undefined) return result
-    const { code, output } = await host.run(`${ETCDCTL} get ${marker}`)
-    if (code === 0 && output === '') this.testbed.reportViolation('durability', `the backup has lost ${marker}`)
-    return result
+  /**
+   * Restores a backup, and checks that the new cluster has what was acknowledged before the backup.
+   * @returns whether the restore succeeded
+   */
+  async restore (host: Machine, { path, marker }: Backup, flags = ''): Promise<boolean> {
+    const startMs = nowMs()
+    try {
+      await host.copy(path, '/root/restore.tgz')
+    } catch (error) {
+      this.testbed.reportFailedStep('durability', host, `it got no backup to restore: ${errorMessage(error)}`, startMs)
+      return false
+    }
+    const { code } = await this.run(host, `lockkeeper restore --yes ${flags} ${INSTALLER_TIMEOUT} restore.tgz`)
+    if (code !== 0) return false
+    await checkMarker(this.testbed, host, marker)
+    return true
   }
+}
+
+async function checkMarker (testbed: Testbed, host: Machine, marker: string | undefined): Promise<void> {
+  if (marker === undefined) {
+    testbed.reportUnchecked('durability', `the backup that ${host.name} restored has no marker`)
+    return
+  }
+  const startMs = nowMs()
+  const { code, output } = await host.run(`${ETCDCTL} get ${marker}`)
+  if (code !== 0) testbed.reportFailedStep('durability', host, `reading ${marker} failed: ${output.trim()}`, startMs)
+  else if (!output.includes(marker)) testbed.reportViolation('durability', `the backup has lost ${marker}`)
 }

@@ -5,6 +5,8 @@ import { once } from 'node:events'
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import type { FindingCode } from '../../src/api/finding-codes.ts'
+import type { Finding } from '../../src/status/findings.ts'
 import { findTestEtcd } from './etcd.ts'
 import type { Teardown } from './etcd.ts'
 import { EXECUTABLE, REPO_ROOT } from './executable.ts'
@@ -21,6 +23,8 @@ export interface Machine
   run: (command: string) => Promise<{ readonly code: number, readonly output: string }>
   /** Like {@link run}, but throws if the command fails. */
   mustRun: (command: string) => Promise<string>
+  /** Runs a test such as `pgrep`, which exits with 0 for yes and 1 for no. Throws if it gives neither answer. */
+  check: (command: string) => Promise<boolean>
   /** Copies a local file to the machine. */
   copy: (source: string, destination: string) => Promise<void>
   /** Kills all processes without a clean shutdown. Commands fail until the next {@link boot}. */
@@ -107,6 +111,11 @@ async function bootMachine (t: Teardown, host: Host): Promise<Machine> {
       if (code !== 0) throw new Error(`\`${command}\` exited with code ${code} on ${name}:\n${output}`)
       return output
     },
+    async check (command) {
+      const { code, output } = await run(command)
+      if (code !== 0 && code !== 1) throw new Error(`\`${command}\` exited with code ${code} on ${name}:\n${output}`)
+      return code === 0
+    },
     async copy (source, destination) {
       if (systemdPid === undefined) throw new Error(`${name} is off`)
       await promisify(execFile)('cp', [source, `/proc/${systemdPid}/root${destination}`])
@@ -138,6 +147,19 @@ export async function copyBinaries (machine: Machine): Promise<void> {
 /** Runs `lockkeeper status --json` on the machine. Throws if etcd is unreachable or has no quorum. */
 export async function readMachineStatus (machine: Machine): Promise<StatusOutput> {
   return JSON.parse(await machine.mustRun('lockkeeper status --json 2> /dev/null')) as StatusOutput
+}
+
+/** Runs `lockkeeper doctor --json` on the machine, whatever its verdict. Throws if it prints no report. */
+export async function readFindings (machine: Machine, program = 'lockkeeper'): Promise<Finding[]> {
+  const { code, output } = await machine.run(`${program} doctor --json 2> /dev/null`)
+  if (output === '') throw new Error(`doctor exited with code ${code} on ${machine.name}, and printed no report`)
+  return (JSON.parse(output) as { findings: Finding[] }).findings
+}
+
+/** Like {@link readFindings}, but reports only whether there is a finding with this code. */
+export async function hasFinding (machine: Machine, code: FindingCode, program?: string): Promise<boolean> {
+  const findings = await readFindings(machine, program)
+  return findings.some(finding => finding.code === code)
 }
 
 /** Returns the number of voters in the machine's cluster. Throws unless a quorum of them is ready. */

@@ -33,8 +33,9 @@ const (
 type client struct {
 	name  string
 	count int
-	// members is the last list that was printed.
-	members []member
+	// members is the last list that was printed, and clusterID is the cluster that it came from.
+	members   []member
+	clusterID string
 }
 
 func run(endpoint, certDir, name string) error {
@@ -91,10 +92,11 @@ func (c *client) step(conn *grpc.ClientConn) bool {
 		op.ClusterID, op.Revision = strconv.FormatUint(header.ClusterId, 16), header.Revision
 	}
 	if op.Kind == "members" {
-		if err != nil || slices.Equal(op.Members, c.members) {
+		isUnchanged := op.ClusterID == c.clusterID && slices.Equal(op.Members, c.members)
+		if err != nil || isUnchanged {
 			return err == nil
 		}
-		c.members = op.Members
+		c.members, c.clusterID = op.Members, op.ClusterID
 	}
 	_ = json.NewEncoder(os.Stdout).Encode(op)
 	return err == nil

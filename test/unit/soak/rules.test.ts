@@ -2,7 +2,8 @@ import t from 'tap'
 import type { Event, Member, Operation } from '../../soak/history.ts'
 import { createPlan } from '../../soak/plan.ts'
 import {
-  canFormQuorum, checkPendingMembers, checkRestores, checkRevisions, listServiceWitnesses
+  canFormQuorum, checkClients, checkFailedSteps, checkPendingMembers, checkRestores, checkRevisions,
+  listServiceWitnesses
 } from '../../soak/rules.ts'
 
 const HOSTS = ['a', 'b', 'c']
@@ -66,6 +67,25 @@ t.test('a host is a witness once it has had time to record that its cluster serv
   t.equal(list([restore, event('d', 120, 'lockkeeper fence old --yes')]), undefined)
   t.equal(list([restore], serve('old', HOSTS, 0, 110)), undefined, 'it stopped right after the notice')
   t.equal(list([restore], serve('old', HOSTS, 70, 130)), undefined, 'it has not served for a minute')
+})
+
+t.test('a step of the test may fail only during a fault on its host, or during a command', async t => {
+  const step = { host: 'a', detail: 'the read failed', startMs: 100_000, endMs: 101_000 }
+  const fault = (host: string, atSeconds: number): Event => ({ ...event(host, atSeconds, ''), type: 'fault' })
+  const check = (...events: Event[]): string[] => checkFailedSteps([step], events)
+  t.same(check(), ['a was left alone, but the read failed'])
+  t.same(check(fault('a', 98)), [])
+  t.same(check(fault('a', 92)), [], 'the host is still recovering')
+  t.same(check(event('b', 98, 'lockkeeper fence new --yes')), [])
+  t.equal(check(fault('b', 98)).length, 1, 'a fault on another host is no excuse')
+  t.equal(check(fault('a', 80)).length, 1, 'a fault that is over is no excuse')
+  t.equal(check(event('a', 94.9, 'lockkeeper restore --yes b.tgz')).length, 1, 'nor is the restore that it checks')
+})
+
+t.test('a client whose calls fail is working, but one without calls is not', async t => {
+  const failed = call(95_000, { client: 'b', error: 'connection refused' })
+  const operations = [call(10_000, { client: 'c' }), call(95_000), failed]
+  t.same(checkClients(operations, HOSTS, 100_000), ['the client on c has stopped'])
 })
 
 t.test('a quorum must not depend on whether a learner was promoted', async t => {
