@@ -33,6 +33,15 @@ export const NO_API =
   { containers: [{ name: 'etcd', env: [{ name: 'KUBERNETES_SERVICE_HOST', value: BLACK_HOLE }] }] }
 const MAX_REPLICAS = 5
 const POLL_INTERVAL_MS = 2_000
+/** How long a cluster may take to become whole. The chart and the baseline get the same time. */
+export const RECOVERY_TIMEOUT_MS = 240_000
+/** Matches the reasons of pods that the Kubernetes cluster cannot run, whatever etcd would do. */
+const CANNOT_RUN = /Unschedulable|ErrImage|ImagePullBackOff|InvalidImageName/
+
+/** The cluster did not become whole in time, although the test was able to observe it. */
+export class NotWholeError extends Error {
+  override readonly name = 'NotWholeError'
+}
 
 export type Values = Readonly<Record<string, string | number | boolean>>
 
@@ -56,8 +65,6 @@ export abstract class Release {
   readonly namespace: string
   readonly peerDomain: string
   readonly operations: Operation[] = []
-  /** How long the cluster may take to become whole. */
-  abstract readonly timeoutMs: number
 
   constructor (namespace = `lockkeeper-${randomBytes(3).toString('hex')}`) {
     this.namespace = namespace
@@ -111,20 +118,46 @@ export abstract class Release {
     }
   }
 
-  /** Waits until the pods are ready, accept writes and are the only members, all voters. Returns their cluster's ID. */
+  /**
+   * Waits until the pods are ready, accept writes and are the only members, all voters. Returns their cluster's ID.
+   * @throws NotWholeError if they do not. Any other error is one of the test itself.
+   */
   async waitUntilWhole (replicas = 3): Promise<string> {
     const pods = listPods(replicas)
-    await this.kubectl(`rollout status statefulset/etcd --timeout=${this.timeoutMs}ms`)
+    const startMs = performance.now()
+    try {
+      await this.kubectl(`rollout status statefulset/etcd --timeout=${RECOVERY_TIMEOUT_MS}ms`)
+      const firstIndex = this.operations.length
+      return await until(`${pods.join(', ')} are the voters, and accept writes`,
+        () => this.#requireWhole(pods, firstIndex), RECOVERY_TIMEOUT_MS)
+    } catch (error) {
+      const hasTimedOut = performance.now() - startMs >= RECOVERY_TIMEOUT_MS
+      if (!hasTimedOut) throw error
+      await this.#requireWorkingTestbed(pods)
+      throw new NotWholeError(errorMessage(error), { cause: error })
+    }
+  }
+
+  /** Returns the cluster's ID if the calls from `firstIndex` on show that it is whole, or else throws. */
+  #requireWhole (pods: readonly string[], firstIndex: number): string {
+    const writes = this.operations.slice(firstIndex).filter(({ kind }) => kind === 'put')
+    const latest = pods.map(pod => writes.findLast(({ client }) => client === pod))
+    const [clusterId, ...others] = new Set(latest.map(write => write?.clusterId))
+    if (clusterId === undefined || others.length > 0) throw new Error(`the last writes are ${JSON.stringify(latest)}`)
+    const names = findMembers(this.operations, clusterId).map(({ name, isLearner }) => isLearner ? 'learner' : name)
+    if (names.sort().join() !== pods.join()) throw new Error(`the members are ${names.join(', ')}`)
+    return clusterId
+  }
+
+  /** Throws unless the Kubernetes API responds, the pods can be run, and their clients still record calls. */
+  async #requireWorkingTestbed (pods: readonly string[]): Promise<void> {
+    const reasons = await this.kubectl('get pods --output=jsonpath={..reason}')
+    if (CANNOT_RUN.test(reasons)) throw new Error(`Kubernetes cannot run a pod: ${reasons}`)
     const firstIndex = this.operations.length
-    return until(`${pods.join(', ')} are the voters, and accept writes`, () => {
-      const writes = this.operations.slice(firstIndex).filter(({ kind }) => kind === 'put')
-      const latest = pods.map(pod => writes.findLast(({ client }) => client === pod))
-      const [clusterId, ...others] = new Set(latest.map(write => write?.clusterId))
-      if (clusterId === undefined || others.length > 0) throw new Error(`the last writes are ${JSON.stringify(latest)}`)
-      const names = findMembers(this.operations, clusterId).map(({ name, isLearner }) => isLearner ? 'learner' : name)
-      if (names.sort().join() !== pods.join()) throw new Error(`the members are ${names.join(', ')}`)
-      return clusterId
-    }, this.timeoutMs)
+    await until('every client has made a call', () => {
+      const clients = this.operations.slice(firstIndex).map(({ client }) => client)
+      return pods.every(pod => clients.includes(pod))
+    })
   }
 
   /** Returns the IDs of all clusters that have served a client. */
@@ -175,7 +208,6 @@ export function listPods (replicas: number): string[] {
 }
 
 export class ChartRelease extends Release {
-  readonly timeoutMs = 240_000
   protected readonly isSecure = true
   values: Values = {}
 
@@ -216,7 +248,7 @@ export class ChartRelease extends Release {
       await until(`${pod} has stated that it is idle`, async () => {
         const podUid = await this.readUid(`pod/${pod}`)
         return (await this.readClaim())?.idlePods.some(({ uid }) => uid === podUid)
-      }, this.timeoutMs)
+      }, RECOVERY_TIMEOUT_MS)
     }
   }
 
@@ -232,20 +264,21 @@ export class ChartRelease extends Release {
       const log = await this.kubectl(`logs ${pod} --container=etcd`)
       const [, logged] = new RegExp(`"event":"pod-waiting","reason":"(${reason})"`).exec(log) ?? []
       return logged !== undefined && (!hasEvent || events.includes(logged))
-    }, this.timeoutMs)
+    }, RECOVERY_TIMEOUT_MS)
   }
 }
 
 export class StaticRelease extends Release {
-  readonly timeoutMs = 60_000
   protected readonly isSecure = false
 
   async apply ({ replicas = 3, image = IMAGE, snapshotCount = 10_000 }: ApplyOptions = {}): Promise<void> {
+    // A release without pods keeps its members, for when it is scaled up again.
+    const members = listPods(replicas === 0 ? 3 : replicas)
     const variables: Values = {
       IMAGE: image,
       DOMAIN: this.peerDomain,
       REPLICAS: replicas,
-      MEMBERS: listPods(replicas).map(name => `${name}=http://${name}.${this.peerDomain}:2380`).join(),
+      MEMBERS: members.map(name => `${name}=http://${name}.${this.peerDomain}:2380`).join(),
       SNAPSHOT_COUNT: snapshotCount
     }
     const template = await readFile(join(import.meta.dirname, 'static.yaml'), 'utf8')

@@ -3,7 +3,9 @@ import t from 'tap'
 import { errorMessage } from '../../../src/lib/errors.ts'
 import { buildWorkload } from '../../soak/workload.ts'
 import { until } from '../../support/until.ts'
-import { BLACK_HOLE, ChartRelease, install, listPods, NO_API, OLD_IMAGE, ON_DELETE, StaticRelease } from './release.ts'
+import {
+  BLACK_HOLE, ChartRelease, install, listPods, NO_API, NotWholeError, OLD_IMAGE, ON_DELETE, StaticRelease
+} from './release.ts'
 import type { Release } from './release.ts'
 
 const NO_DNS = { dnsPolicy: 'None', dnsConfig: { nameservers: [BLACK_HOLE] } }
@@ -20,8 +22,10 @@ async function startEmpty (release: Release, spec: object, reason: string): Prom
 
 const BEFORE_UPGRADE = { image: OLD_IMAGE, snapshotCount: 20_000 }
 
+type Scenario = (release: Release) => Promise<unknown>
+
 /** Each starts and ends with three pods. */
-const SCENARIOS: Record<string, (release: Release) => Promise<unknown>> = {
+const SCENARIOS: Record<string, Scenario> = {
   'rolling upgrade': async release => release.apply(),
   'delete one pod': async release => release.kubectl('delete pod etcd-1'),
   'delete all pods': async release => release.kubectl('delete pod', listPods(3)),
@@ -68,49 +72,73 @@ const SCENARIOS: Record<string, (release: Release) => Promise<unknown>> = {
   }
 }
 
-const results = new Map(Object.keys(SCENARIOS).map(name => [name, { chart: 'not run', static: 'not run' }]))
+type Outcome =
+  | { readonly kind: 'recovers', readonly seconds: number }
+  | { readonly kind: 'does not recover' | 'second cluster' | 'inconsistent history', readonly detail: string }
 
-/** Returns the time until the cluster was whole again, or throws. */
-async function measure (release: Release, name: string): Promise<string> {
+/** Runs a scenario, and judges the release by what its clients saw. Throws only for an error of the test itself. */
+async function measure (release: Release, scenario: Scenario): Promise<Outcome> {
   const startMs = performance.now()
-  await SCENARIOS[name]?.(release)
-  await release.waitUntilWhole()
+  let notWhole: NotWholeError | undefined
+  try {
+    await scenario(release)
+    await release.waitUntilWhole()
+  } catch (error) {
+    if (!(error instanceof NotWholeError)) throw error
+    notWhole = error
+  }
   const seconds = Math.round((performance.now() - startMs) / 1_000)
-  if (release.listClusterIds().length > 1) throw new Error('a second cluster served clients')
+
+  const clusterIds = release.listClusterIds()
+  if (clusterIds.length > 1) return { kind: 'second cluster', detail: `${clusterIds.join(' and ')} served clients` }
   const [violation] = release.checkHistory()
-  if (violation !== undefined) throw new Error(violation)
-  return `${seconds} s`
+  if (violation !== undefined) return { kind: 'inconsistent history', detail: violation }
+  if (notWhole !== undefined) return { kind: 'does not recover', detail: notWhole.message }
+  return { kind: 'recovers', seconds }
 }
+
+function formatOutcome (outcome: Outcome): string {
+  return outcome.kind === 'recovers' ? `${outcome.seconds} s` : outcome.kind
+}
+
+/** A row of the printed table. A scenario that threw has no outcome, and remains "not measured". */
+const rows = Object.entries(SCENARIOS)
+  .map(([name, scenario]) => ({ name, scenario, chart: 'not measured', static: 'not measured' }))
 
 buildWorkload()
 
 t.test('the chart keeps one cluster and every acknowledged write, without an operator', async t => {
   const release = await install(t, new ChartRelease(), BEFORE_UPGRADE)
-  for (const [name, result] of results) {
-    await t.test(name, async t => {
-      result.chart = 'failed'
-      result.chart = await measure(release, name)
-      t.pass(result.chart)
+  for (const row of rows) {
+    await t.test(row.name, async t => {
+      const outcome = await measure(release, row.scenario)
+      row.chart = formatOutcome(outcome)
+      t.has(outcome, { kind: 'recovers' }, JSON.stringify(outcome))
     })
-    if (result.chart === 'failed') break
+    if (!t.passing()) break
   }
 })
 
 t.test('the baseline', async t => {
   let release: Release | undefined = await install(t, new StaticRelease(), BEFORE_UPGRADE)
-  for (const [name, result] of results) {
+  for (const row of rows) {
     const current: Release = release ??= await install(t, new StaticRelease())
-    result.static = await measure(current, name).catch(async (error: unknown) => {
-      t.comment(`${name}: ${errorMessage(error)}\n${await current.kubectl('get pods')}`)
-      await current.kubectl('delete statefulset/etcd pod/client --wait=false')
-      release = undefined
-      return current.listClusterIds().length > 1 ? 'second cluster' : 'does not recover'
+    // Any outcome is a result. An error fails the test, but the other scenarios are still measured.
+    const outcome = await measure(current, row.scenario).catch((error: unknown) => {
+      t.fail(`${row.name}: ${errorMessage(error)}`)
+      return undefined
     })
+    if (outcome !== undefined) row.static = formatOutcome(outcome)
+    if (row.name === 'delete one pod') t.equal(outcome?.kind, 'recovers', 'it is a fair baseline')
+    if (outcome?.kind === 'recovers') continue
+
+    t.comment(`${row.name}: ${JSON.stringify(outcome)}\n${await current.kubectl('get pods')}`)
+    await current.kubectl('delete statefulset/etcd pod/client --ignore-not-found --wait=false')
+    release = undefined
   }
-  t.not(results.get('delete one pod')?.static, 'does not recover', 'it is a fair baseline')
 })
 
 t.teardown(() => {
-  const rows = [...results].map(([name, result]) => `| ${name} | ${result.chart} | ${result.static} |`)
-  console.error(['| Scenario | Chart | Static StatefulSet |', '|---|---|---|', ...rows].join('\n'))
+  const lines = rows.map(row => `| ${row.name} | ${row.chart} | ${row.static} |`)
+  console.error(['| Scenario | Chart | Static StatefulSet |', '|---|---|---|', ...lines].join('\n'))
 })

@@ -2,7 +2,9 @@
 import t from 'tap'
 import { buildWorkload } from '../../soak/workload.ts'
 import { until } from '../../support/until.ts'
-import { BUSYBOX, ChartRelease, etcdctl, install, listPods, RESTRICTED_CONTAINER, StaticRelease } from './release.ts'
+import {
+  BUSYBOX, ChartRelease, etcdctl, install, listPods, RECOVERY_TIMEOUT_MS, RESTRICTED_CONTAINER, StaticRelease
+} from './release.ts'
 import type { Release } from './release.ts'
 
 const PODS = listPods(3)
@@ -117,7 +119,7 @@ t.test('the data of another chart is imported in place', async t => {
   const former = new StaticRelease()
   await former.createNamespace(t)
   await former.apply()
-  await until('the other chart serves', async () => etcdctl(former, 'etcd-0', 'put k migrated'), former.timeoutMs)
+  await until('the other chart serves', async () => etcdctl(former, 'etcd-0', 'put k migrated'), RECOVERY_TIMEOUT_MS)
   await etcdctl(former, 'etcd-0', 'user add root:secret')
   await etcdctl(former, 'etcd-0', 'auth enable')
   await former.kubectl('rollout status statefulset/etcd --timeout=3m')
