@@ -115,7 +115,6 @@ t.test('a founder that is killed during the bootstrap creates one cluster', asyn
 
 t.test('a running release', async t => {
   const release = await install(t, new ChartRelease())
-  let backup = Buffer.of()
 
   await t.test('passes helm test, and runs the commands through kubectl exec', async t => {
     t.match(await release.helm('test', 'etcd'), 'Succeeded')
@@ -146,40 +145,11 @@ t.test('a running release', async t => {
       await release.apply()
     })
     await release.waitUntilWhole()
-    await t.resolves(until('another pod has logged the removal', async () =>
-      /a surplus member/.test(await release.kubectl('logs --selector=app.kubernetes.io/instance=etcd --tail=-1'))))
+    await t.resolves(until('another pod has logged the removal', async () => {
+      const logs = await release.kubectl('logs --selector=app.kubernetes.io/instance=etcd --tail=-1')
+      return logs.includes('"event":"scaled-down"')
+    }))
     await release.kubectl('delete pvc/data-etcd-3')
-  })
-
-  await t.test('after losing two volumes', async t => {
-    const restore = async (): Promise<string> =>
-      String(await release.lockkeeper('etcd-1', 'restore --yes --json --from-local-data'))
-    await etcdctl(release, 'etcd-1', 'put k survived')
-    await release.loseVolumes('etcd-0', 'etcd-2')
-    await waitForOutage(release)
-    await release.waitUntilIdle('etcd-0', 'etcd-2')
-    t.match(await release.lockkeeper('etcd-0', 'doctor').then(String, String), 'Recover from lost quorum')
-
-    await t.test('refuses a restore while the pods are silent, although their predecessors were empty', async t => {
-      await release.withPodSpec(UNSCHEDULABLE, async () => {
-        await release.kubectl('delete pod etcd-0 etcd-2')
-        await until('the pods exist', async () => release.kubectl('get pod etcd-0 etcd-2'))
-        const claim = await release.readClaim()
-        const refusal = await restore().catch(String)
-        t.match(refusal, errorEvent('MembersSilent'))
-        t.match(refusal, /etcd-0\..*--assume-lost/)
-        t.notMatch(refusal, '--force')
-        t.same(await release.readClaim(), claim)
-      })
-      await release.kubectl('delete pod --ignore-not-found etcd-0 etcd-2')
-    })
-
-    await t.test('is restored from the survivor without a flag, once the pods state that they are empty', async t => {
-      await release.waitUntilIdle('etcd-0', 'etcd-2')
-      t.notMatch(await restore(), /MembersNotFenced|MembersSilent/)
-      await release.waitUntilWhole()
-      t.equal(await etcdctl(release, 'etcd-0', 'get k --print-value-only'), 'survived')
-    })
   })
 
   await t.test('reports a claim for another cluster that its CA has not signed, and stops no member', async t => {
@@ -202,11 +172,52 @@ t.test('a running release', async t => {
     t.has(await until('the claim is recreated', async () => release.readClaim()), { clusterId })
   })
 
+  t.equal(release.listClusterIds().length, 1)
+  t.same(release.checkHistory(), [], 'it has lost no write')
+})
+
+t.test('a release that has lost two volumes', async t => {
+  const release = await install(t, new ChartRelease())
+  const restore = async (): Promise<string> =>
+    String(await release.lockkeeper('etcd-1', 'restore --yes --json --from-local-data'))
+  await etcdctl(release, 'etcd-1', 'put k survived')
+  await release.loseVolumes('etcd-0', 'etcd-2')
+  await waitForOutage(release)
+  await release.waitUntilIdle('etcd-0', 'etcd-2')
+  t.match(await release.lockkeeper('etcd-0', 'doctor').then(String, String), 'Recover from lost quorum')
+
+  await t.test('refuses a restore while the pods are silent, although their predecessors were empty', async t => {
+    await release.withPodSpec(UNSCHEDULABLE, async () => {
+      await release.kubectl('delete pod etcd-0 etcd-2')
+      await until('the pods exist', async () => release.kubectl('get pod etcd-0 etcd-2'))
+      const claim = await release.readClaim()
+      const refusal = await restore().catch(String)
+      t.match(refusal, errorEvent('MembersSilent'))
+      t.match(refusal, /etcd-0\..*--assume-lost/)
+      t.notMatch(refusal, '--force')
+      t.same(await release.readClaim(), claim)
+    })
+    await release.kubectl('delete pod --ignore-not-found etcd-0 etcd-2')
+  })
+
+  await t.test('is restored from the survivor without a flag, once the pods state that they are empty', async t => {
+    await release.waitUntilIdle('etcd-0', 'etcd-2')
+    t.notMatch(await restore(), /MembersNotFenced|MembersSilent/)
+    await release.waitUntilWhole()
+    t.equal(await etcdctl(release, 'etcd-0', 'get k --print-value-only'), 'survived')
+  })
+
+  t.same(release.checkHistory(), [], 'it has lost no write')
+})
+
+t.test('a release with a backup', async t => {
+  const release = await install(t, new ChartRelease())
+  await etcdctl(release, 'etcd-0', 'put k backed-up')
+  const backup = await release.lockkeeper('etcd-0', 'backup -')
+  await etcdctl(release, 'etcd-0', 'put k lost')
+
   await t.test('refuses a restore while it has quorum', async t => {
-    await etcdctl(release, 'etcd-0', 'put k backed-up')
-    backup = Buffer.from(await release.lockkeeper('etcd-0', 'backup -'))
-    await etcdctl(release, 'etcd-0', 'put k lost')
-    await t.rejects(release.lockkeeper('etcd-0', 'restore --yes -', backup), /has quorum/)
+    await t.rejects(release.lockkeeper('etcd-0', 'restore --yes --json -', backup), errorEvent('ClusterHasQuorum'))
   })
 
   await t.test('refuses a restore or a drill on an empty pod that cannot reach the others', async t => {
@@ -229,42 +240,44 @@ t.test('a running release', async t => {
     await release.lockkeeper('etcd-0', 'restore --yes -', backup)
     await release.waitUntilWhole()
     t.equal(await etcdctl(release, 'etcd-2', 'get k --print-value-only'), 'backed-up')
-    t.equal(release.listClusterIds().length, 3, 'only the restores created clusters')
+    t.equal(release.listClusterIds().length, 2, 'only the restore created a cluster')
     t.same(release.checkHistory(), [])
   })
+})
 
-  await t.test('pods that were down during two restores rejoin, instead of reviving their cluster', async t => {
-    for (const replicas of [0, 1]) {
-      await release.apply({ replicas })
-      await release.kubectl(`wait --for=delete pod ${listPods(3).slice(replicas).join(' ')} --timeout=2m`)
-    }
-    await release.waitForReason('etcd-0', 'NoLeader')
-    await t.rejects(release.lockkeeper('etcd-0', 'restore --yes --json --from-local-data'), errorEvent('MembersSilent'))
-    await release.lockkeeper('etcd-0', 'restore --yes --assume-lost --from-local-data')
-    await release.lockkeeper('etcd-0', 'restore --yes --force --from-local-data')
-    const firstIndex = release.operations.length
-    await release.apply()
-    const clusterId = await release.waitUntilWhole()
-    const served = release.operations.slice(firstIndex).flatMap(operation => operation.clusterId ?? [])
-    t.same([...new Set(served)], [clusterId])
-  })
+t.test('pods that were down during two restores rejoin, instead of reviving their cluster', async t => {
+  const release = await install(t, new ChartRelease())
+  for (const replicas of [0, 1]) {
+    await release.apply({ replicas })
+    await release.kubectl(`wait --for=delete pod ${listPods(3).slice(replicas).join(' ')} --timeout=2m`)
+  }
+  await release.waitForReason('etcd-0', 'NoLeader')
+  await t.rejects(release.lockkeeper('etcd-0', 'restore --yes --json --from-local-data'), errorEvent('MembersSilent'))
+  await release.lockkeeper('etcd-0', 'restore --yes --assume-lost --from-local-data')
+  await release.lockkeeper('etcd-0', 'restore --yes --force --from-local-data')
+  const firstIndex = release.operations.length
+  await release.apply()
+  const clusterId = await release.waitUntilWhole()
+  const served = release.operations.slice(firstIndex).flatMap(operation => operation.clusterId ?? [])
+  t.same([...new Set(served)], [clusterId])
+})
 
-  await t.test('does not start over after losing all volumes, until it is reinstalled', async t => {
-    await release.loseVolumes(...listPods(3))
-    // A pod that starts before the claim is garbage collected keeps it, and waits for the old members instead.
-    await release.waitForReason('etcd-0', 'PreviousClusterFound|ServerUnreachable')
-    await release.waitUntilIdle(...listPods(3))
-    await release.kubectl('delete configmap/etcd-claim')
-    await release.kubectl('delete pod', listPods(3))
-    await release.waitUntilIdle(...listPods(3))
-    for (const pod of listPods(3)) await release.waitForReason(pod, 'PreviousClusterFound')
-    const claimUid = await release.readUid('configmap/etcd-claim')
-    await release.uninstall()
-    await release.kubectl('delete pvc --selector=app.kubernetes.io/instance=etcd')
-    await release.apply()
-    await t.resolves(release.kubectl('rollout status statefulset/etcd --timeout=4m'))
-    t.not(await release.readUid('configmap/etcd-claim'), claimUid, 'the claim was collected with the volumes')
-  })
+t.test('a release that has lost all volumes does not start over, until it is reinstalled', async t => {
+  const release = await install(t, new ChartRelease())
+  await release.loseVolumes(...listPods(3))
+  // A pod that starts before the claim is garbage collected keeps it, and waits for the old members instead.
+  await release.waitForReason('etcd-0', 'PreviousClusterFound|ServerUnreachable')
+  await release.waitUntilIdle(...listPods(3))
+  await release.kubectl('delete configmap/etcd-claim')
+  await release.kubectl('delete pod', listPods(3))
+  await release.waitUntilIdle(...listPods(3))
+  for (const pod of listPods(3)) await release.waitForReason(pod, 'PreviousClusterFound')
+  const claimUid = await release.readUid('configmap/etcd-claim')
+  await release.uninstall()
+  await release.kubectl('delete pvc --selector=app.kubernetes.io/instance=etcd')
+  await release.apply()
+  await t.resolves(release.kubectl('rollout status statefulset/etcd --timeout=4m'))
+  t.not(await release.readUid('configmap/etcd-claim'), claimUid, 'the claim was collected with the volumes')
 })
 
 t.test('a cluster that a forced restore has fenced', async t => {
