@@ -3,7 +3,7 @@ import type { AdmissionStatus } from '../../src/api/schemas.ts'
 import { startCluster } from '../support/etcd.ts'
 import { createViewerToken } from '../support/server.ts'
 import { repeatInBackground } from '../support/until.ts'
-import { median, round, withTeardown } from './benchmark.ts'
+import { median, percentile, round, withTeardown } from './benchmark.ts'
 import type { Benchmark } from './benchmark.ts'
 import { attachServer, prepareJoiners, timeJoins } from './joins.ts'
 
@@ -43,7 +43,7 @@ export const estimates: Benchmark<EstimateRow> = {
         withoutEstimate: group.length - errors.length,
         realSeconds: round(median(group.map(sample => sample.realSeconds)), 1),
         medianErrorSeconds: round(median(errors), 1),
-        worstErrorSeconds: round(Math.max(...errors), 1)
+        worstErrorSeconds: round(percentile(errors, 100), 1)
       }
     })
   }

@@ -32,7 +32,10 @@ export const restart: Benchmark<{ peers: string, plainSeconds: number, totalSeco
         if (code !== 0) throw new Error(stderr)
       }
       const etcd = await startEtcdFromEnvFile(scope, envFile)
-      while (!await isListening(peerUrl)) await sleep(POLL_INTERVAL_MS)
+      while (!await isListening(peerUrl)) {
+        if (etcd.exitCode !== null) throw new Error(`etcd exited with code ${etcd.exitCode} before it listened`)
+        await sleep(POLL_INTERVAL_MS)
+      }
       const elapsedMs = performance.now() - startMs
       etcd.kill('SIGKILL')
       await once(etcd, 'exit')

@@ -92,6 +92,9 @@ async function measureLoad (
 /** Returns the number of gRPC messages that all members have received, according to their own metrics. */
 async function countEtcdCalls ({ endpoints }: TestCluster): Promise<number> {
   const metrics = await Promise.all(endpoints.map(async url => (await fetch(`${url}/metrics`)).text()))
-  const samples = metrics.join('').matchAll(/^grpc_server_msg_received_total\{.*\} (\S+)$/gm)
-  return sum([...samples].map(([, value]) => Number(value)))
+  return sum(metrics.map(text => {
+    const samples = [...text.matchAll(/^grpc_server_msg_received_total\{.*\} (\S+)$/gm)]
+    if (samples.length === 0) throw new Error('a member does not report grpc_server_msg_received_total')
+    return sum(samples.map(([, value]) => Number(value)))
+  }))
 }

@@ -2,7 +2,9 @@
 import t from 'tap'
 import { buildEtcd } from '../support/etcd-releases.ts'
 import { buildExecutable } from '../support/executable.ts'
-import { bootMachines, copyBinaries, readMachineStatus, waitForVoters } from '../support/machines.ts'
+import {
+  bootMachines, copyBinaries, hasFinding, readFindings, readMachineStatus, waitForVoters
+} from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { until } from '../support/until.ts'
 import { install, writeDropIn } from './install/helpers.ts'
@@ -82,7 +84,7 @@ t.test('a cluster of three', async t => {
 
     await first.mustRun('lockkeeper settings unset quota-backend-bytes')
     await third.mustRun('rm -r /etc/systemd/system/etcd.service.d/override.conf; lockkeeper install member')
-    t.notMatch(await third.run('lockkeeper doctor --json'), { output: 'SettingsFailed' })
+    t.notOk(await hasFinding(third, 'SettingsFailed'))
   })
 
   await t.test('a member falls back after a mistake in its config file', async t => {
@@ -164,9 +166,12 @@ t.test('etcd is upgraded and downgraded by its own procedure, or with --etcd-ver
   t.match(await third.run('lockkeeper install member --etcd-version 3.5'), { code: 2, output: 'downgrade enable' })
   await first.mustRun(`${ETCDCTL} downgrade enable 3.5`)
   await waitForStorageVersion('3.5')
-  t.match(await third.run('lockkeeper doctor --json'), { output: 'DowngradeInProgress' })
+  t.ok(await hasFinding(third, 'DowngradeInProgress'))
   await changeVersion('3.5.33', '3.5')
-  await until('the downgrade has ended', async () =>
-    !(await third.run('lockkeeper doctor --json')).output.includes('DowngradeInProgress'))
+  await until('the downgrade has ended', async () => {
+    // Without etcd, doctor cannot know of a downgrade.
+    const codes = (await readFindings(third)).map(({ code }) => code)
+    return !codes.includes('DowngradeInProgress') && !codes.includes('EtcdUnavailable')
+  })
   t.equal(await readKey(third), 'saved')
 })

@@ -48,7 +48,8 @@ await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
   const sync = async (): Promise<CommandResult> => lockkeeper('member', 'sync', '--backup', `--data-dir=${memberDir}`)
   const doctor = async (): Promise<{ backups: BackupStatus, warnings: Finding[] }> => {
     const report = JSON.parse((await run('doctor', '--json')).stdout) as { backups: BackupStatus, findings: Finding[] }
-    return { ...report, warnings: report.findings.filter(({ message }) => message.includes('backup')) }
+    const warnings = report.findings.filter(({ code }) => code === 'BackupFailed' || code === 'BackupOverdue')
+    return { ...report, warnings }
   }
   const oldName = (day: number, id = clusterId): string => `2020010${day}T000000Z-${id}.tar.gz`
   /** Backdates the newest backup, so that the next one is due. */
@@ -143,7 +144,7 @@ await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
     t.same(warningCodes(await run('backup', join(out, 'stale.tgz'), '--json')), ['NoQuorum'])
     t.match(await sync(), { code: 1, stderr: 'no quorum' })
     t.same(readdirSync(backupDir).slice(1), [oldName(1, 'abc'), oldName(2), oldName(3), oldName(4), 'last-error'])
-    t.match((await doctor()).warnings, [{ severity: 'warning', message: 'no quorum' }])
+    t.match((await doctor()).warnings, [{ code: 'BackupFailed', severity: 'warning', message: 'no quorum' }])
   })
 })
 

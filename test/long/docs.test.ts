@@ -2,10 +2,12 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { buildEtcd, buildEtcdTools } from '../support/etcd-releases.ts'
 import type { Teardown } from '../support/etcd.ts'
+import { buildEtcd, buildEtcdTools } from '../support/etcd-releases.ts'
 import { buildExecutable, REPO_ROOT } from '../support/executable.ts'
-import { bootMachines, copyBinaries, installFakeK0s, readMachineStatus, waitForVoters } from '../support/machines.ts'
+import {
+  bootMachines, copyBinaries, hasFinding, installFakeK0s, readMachineStatus, waitForVoters
+} from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { until } from '../support/until.ts'
 
@@ -119,8 +121,8 @@ t.test('the recovery runbooks each end with three voters that survive a reboot',
     await third.cutPower()
     await runCodeBlocks('runbooks.md', machines, 'A member is permanently lost')
     await third.boot()
-    await until('the host explains how to rejoin', async () =>
-      (await third.run('lockkeeper status')).output.includes('install member --rejoin --token-file -'))
+    await until('the host knows of its removal', async () => hasFinding(third, 'MemberRemoved'))
+    t.match(await third.run('lockkeeper status'), { output: 'install member --rejoin' }, 'it explains how to rejoin')
     await runCodeBlocks('runbooks.md', machines, 'A member was fenced or removed')
   })
   await checkRunbook('a backup is restored', async () => {

@@ -3,7 +3,7 @@ import t from 'tap'
 import type { FindingCode } from '../../src/api/finding-codes.ts'
 import type { Finding } from '../../src/status/findings.ts'
 import { buildExecutable } from '../support/executable.ts'
-import { bootMachines, copyBinaries } from '../support/machines.ts'
+import { bootMachines, copyBinaries, readFindings } from '../support/machines.ts'
 import type { Machine } from '../support/machines.ts'
 import { until } from '../support/until.ts'
 
@@ -19,13 +19,14 @@ await second.mustRun(`echo ${token} | ./lockkeeper install member --token-file -
 await third.mustRun(`echo ${token} | ./lockkeeper install member --token-file - --data-dir /srv/etcd`)
 
 async function diagnose (machine: Machine): Promise<Finding[]> {
-  const { output } = await machine.run('./lockkeeper doctor --json 2> /dev/null')
-  return (JSON.parse(output) as { findings: Finding[] }).findings
+  return readFindings(machine, './lockkeeper')
 }
 
 async function waitForError (machine: Machine, code: FindingCode, pattern = /./): Promise<Finding> {
-  return until(`doctor reports ${code}`, async () => (await diagnose(machine))
-    .find(finding => finding.code === code && finding.severity === 'error' && pattern.test(finding.message)))
+  return until(`doctor reports ${code}`, async () => {
+    const errors = (await diagnose(machine)).filter(({ severity }) => severity === 'error')
+    return errors.find(error => error.code === code && pattern.test(error.message))
+  })
 }
 
 async function waitUntilHealthy (machine: Machine): Promise<void> {

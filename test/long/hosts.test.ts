@@ -7,6 +7,7 @@ import { basename, join } from 'node:path'
 import t from 'tap'
 import { isLockFile } from '../../src/lib/directory-lock.ts'
 import { subjectAltNames } from '../../src/pki/certificates.ts'
+import { capture } from '../support/capture.ts'
 import type { Teardown } from '../support/etcd.ts'
 import { createHosts } from '../support/hosts.ts'
 import type { Host } from '../support/hosts.ts'
@@ -94,7 +95,8 @@ t.test('status reports a partition between two followers', async t => {
   // etcd relies on TCP keep-alive, which takes a minute or two to detect the broken connection.
   await until('a finding names both members', async () => {
     const { findings } = (await readHostStatus(first)).admission
-    return findings.some(({ message }) => [second.name, third.name, 'connect'].every(part => message.includes(part)))
+    const finding = findings.find(({ code }) => code === 'PeersDisconnected')
+    return finding !== undefined && finding.message.includes(second.name) && finding.message.includes(third.name)
   }, 5 * 60_000)
 })
 
@@ -232,7 +234,8 @@ for (const tokenOptions of [[], ['--no-ca-keys']]) {
     t.same(clone.events('voter'), [])
     await clone.stop()
 
-    const [, dataDir = '', id = ''] = /--data-dir (\S+) --move-aside (\w+)/.exec(warning.message) ?? []
+    const dataDir = capture(/--data-dir (\S+) --move-aside/, warning.message)
+    const id = capture(/--move-aside (\w+)/, warning.message)
     const rejoin = ['--data-dir', dataDir, '--move-aside', id, cloneToken]
     const impostor = fourth.startJoiner([...rejoin, '--name', 'host-3', '--peer-url', 'https://host-3:2380'])
     t.has(await impostor.waitForEvent('requesting'), { dataLost: undefined }, 'does not report the original as lost')

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
 import { findFreePort } from '../../src/lib/free-port.ts'
+import { capture } from '../support/capture.ts'
 import { createBearerToken, startServer, temporaryDirectory } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
@@ -126,7 +127,7 @@ t.test('the scrape configuration in docs/metrics.md works, and every dashboard q
   const port = await findFreePort()
   await writeFile(join(directory, 'lockkeeper.token'), await createBearerToken(server, '--role=viewer'))
   const page = await readFile(join(DEPLOY_DIR, '..', 'docs', 'metrics.md'), 'utf8')
-  const [, documentedConfig = ''] = /```yaml\n([^]*?)```/.exec(page) ?? []
+  const documentedConfig = capture(/```yaml\n([^]*?)```/, page)
   const { caFile } = JSON.parse(await readFile(join(server.dataDir, 'server.json'), 'utf8')) as { caFile: string }
   const config = documentedConfig
     .replace(/targets: \[.*?\]/, `targets: ['127.0.0.1:${server.port}']`)

@@ -42,7 +42,7 @@ t.test('certificates renew unattended, although most members have no CA keys', a
   await first.mustRun('./lockkeeper install member --init --cert-ttl 60s')
   const token = await createToken(first, '--no-ca-keys')
   await Promise.all([second, third].map(async machine => machine.mustRun(`./lockkeeper install member ${token}`)))
-  t.not((await third.run('systemctl cat lockkeeper')).code, 0, 'a member without the keys runs no join API')
+  t.notOk(await third.check('systemctl cat lockkeeper'), 'a member without the keys runs no join API')
 
   await t.test('commands work on such a member, even if root left a server directory behind', async t => {
     await second.mustRun('mkdir -p -m 700 /var/lib/lockkeeper /var/lib/lockkeeper/members')
@@ -102,7 +102,7 @@ t.test('the cluster does not depend on the host that bootstrapped it', async t =
     const keylessToken = await createToken(second, '--no-ca-keys')
     await fourth.mustRun('systemctl stop etcd; rm -r /var/lib/etcd/*')
     await fourth.mustRun(`lockkeeper install member ${keylessToken}`)
-    t.not((await fourth.run('systemctl cat lockkeeper')).code, 0)
+    t.notOk(await fourth.check('systemctl cat lockkeeper'))
     t.match(await fourth.run('lockkeeper install server'), { code: 1, output: 'does not have the CA keys' })
     await waitUntilHealthy(fourth)
   })
@@ -200,5 +200,6 @@ t.test('members of an attached cluster inherit flags that etcd does not expose',
 
   await first.mustRun('lockkeeper settings unset heartbeat-interval election-timeout')
   t.match(await third.mustRun(`./lockkeeper install member ${token}`), /cannot read .*heartbeat-interval/)
-  t.match(await first.run('lockkeeper doctor'), { code: 1, output: /different values of --heartbeat-interval/ })
+  t.match(await first.run('lockkeeper doctor --json'),
+    { code: 1, output: /"SettingDrift".*different values of --heartbeat-interval/s })
 })

@@ -8,7 +8,7 @@ import type { Teardown } from '../support/etcd.ts'
 import { createHosts } from '../support/hosts.ts'
 import type { Host } from '../support/hosts.ts'
 import { MEMBERS_PATH } from '../support/server.ts'
-import type { Command } from '../support/server.ts'
+import type { Command, StatusOutput } from '../support/server.ts'
 import { until } from '../support/until.ts'
 
 const REJOIN_TARGET_MS = 45_000
@@ -89,7 +89,10 @@ t.test('a k0s request replaces a voter only from its address, and only if its po
   const stopEtcd = await startK0sEtcd(t, third, JSON.parse(await requestFrom(third, 25)) as JoinResponse)
   await server.waitForLog({ step: 'promoted', node: third.name })
   await third.blockPort(first, 2380)
-  await until('the voter is unreachable', async () => (await first.mustRun('status')).includes('is not responding'))
+  await until('the voter is unreachable', async () => {
+    const { admission } = JSON.parse(await first.mustRun('status', '--json')) as StatusOutput
+    return admission.findings.some(({ code }) => code === 'MemberDown')
+  })
   t.match(await requestFrom(third, 30), /ReplacementDelayed.*--replace-after/, 'while it is partitioned')
   await stopEtcd()
   await third.unblockAll()

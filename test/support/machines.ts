@@ -157,8 +157,8 @@ export async function readFindings (machine: Machine, program = 'lockkeeper'): P
 }
 
 /** Like {@link readFindings}, but reports only whether there is a finding with this code. */
-export async function hasFinding (machine: Machine, code: FindingCode, program?: string): Promise<boolean> {
-  const findings = await readFindings(machine, program)
+export async function hasFinding (machine: Machine, code: FindingCode): Promise<boolean> {
+  const findings = await readFindings(machine)
   return findings.some(finding => finding.code === code)
 }
 

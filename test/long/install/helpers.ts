@@ -76,7 +76,7 @@ END`)
  * of the cached server list.
  */
 export async function snapshotHost (machine: Machine): Promise<string> {
-  return machine.mustRun(`
+  const snapshot = await machine.mustRun(`
     find /etc/systemd/system /etc/lockkeeper /usr/local/bin /usr/local/lib/lockkeeper \\
       /var/lib/etcd* /var/lib/lockkeeper* /srv \\
       -path '*/member/*/*' -prune -o -name '.lock-*' -o -printf '%p %y %U:%G %m %l\\n' \\
@@ -84,6 +84,9 @@ export async function snapshotHost (machine: Machine): Promise<string> {
       \\( -name cluster.json -exec sed 's/,$//' {} \\; -o -exec cksum {} + \\) 2> /dev/null | sort
     cksum /etc/passwd /etc/group
     systemctl show --property=Id,LoadState,ActiveState,UnitFileState,NeedDaemonReload ${SERVICES} k0scontroller`)
+  // Some of the paths may be missing, so find's errors are hidden.
+  if (!snapshot.includes('/etc/systemd/system d ')) throw new Error(`cannot list the files of ${machine.name}`)
+  return snapshot
 }
 
 /** Turns off scheduled backups, so that none appears between two calls of {@link snapshotHost}. */

@@ -5,6 +5,7 @@ import t from 'tap'
 import { deliverFenceNotice } from '../../../src/member/fencing/client.ts'
 import { signNotice } from '../../../src/member/fencing/notice.ts'
 import { readMemberFile } from '../../../src/member/state/member-file.ts'
+import { capture } from '../../support/capture.ts'
 import { startCluster, startMember } from '../../support/etcd.ts'
 import type { TestMember } from '../../support/etcd.ts'
 import { createRawClient } from '../../support/raw-client.ts'
@@ -44,7 +45,8 @@ t.test('--move-aside replaces the data of a different cluster, and never matches
   await first.stop()
   const token = await createJoinToken(await startServer(t))
   const dataDirFlag = `--data-dir=${first.dataDir}`
-  const [, oldId = ''] = /--move-aside (\w+) --token-file -/.exec((await runJoin(dataDirFlag, token)).stderr) ?? []
+  const { stderr } = await runJoin(dataDirFlag, token)
+  const oldId = capture(/--move-aside (\w+)/, stderr)
   const args = [dataDirFlag, `--move-aside=${oldId}`, token]
   const joiner = startJoiner(t, '--name=m9', ...args)
   t.has(await joiner.waitForEvent('voter'), { node: 'm9', members: 2 })

@@ -6,6 +6,7 @@ import t from 'tap'
 import { fallbackPeerPort } from '../../../src/member/etcd/urls.ts'
 import { serverMemberDir } from '../../../src/member/state/discovery.ts'
 import { zeroRootPage } from '../../support/bbolt.ts'
+import { capture } from '../../support/capture.ts'
 import { startEtcdFromEnvFile } from '../../support/etcd.ts'
 import type { Teardown } from '../../support/etcd.ts'
 import { freeUrl } from '../../support/free-url.ts'
@@ -47,7 +48,7 @@ t.test('a voter with a corrupt WAL rejoins with the suggested --move-aside flag,
 
   const { code, stderr } = await runJoin(...args)
   t.not(code, 0)
-  const [, oldId = ''] = /--move-aside (\w+) --token-file -/.exec(stderr) ?? []
+  const oldId = capture(/--move-aside (\w+)/, stderr)
   const replacement = await startVoter(t, ...args, `--move-aside=${oldId}`)
   const voterIds = await waitForVoterIds()
 
@@ -95,7 +96,7 @@ t.test('a node does not modify a corrupt database, and the suggested recovery wo
   t.match(result, { code: 1, stderr: `${database}: page` })
   t.ok(before.equals(await readFile(database)))
 
-  const [, options = ''] = /join (--data-dir \S+ --move-aside \w+) --token-file -`/.exec(result.stderr) ?? []
+  const options = capture(/(--data-dir \S+ --move-aside \w+)/, result.stderr)
   const standby = await startServer(t, { command: 'serve', dataDir: standbyDir })
   await startVoter(t, ...options.split(' '), await createJoinToken(standby, '--node=lockkeeper'))
   const restarted = await startServer(t, { command: 'serve', dataDir })

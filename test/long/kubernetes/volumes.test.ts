@@ -1,6 +1,7 @@
 /** Checks the chart on volumes that have a past: copies, those of another pod, and those of another chart. */
 import t from 'tap'
 import { buildWorkload } from '../../soak/workload.ts'
+import { capture } from '../../support/capture.ts'
 import { until } from '../../support/until.ts'
 import {
   BUSYBOX, ChartRelease, etcdctl, install, listPods, RECOVERY_TIMEOUT_MS, RESTRICTED_CONTAINER, StaticRelease
@@ -52,8 +53,7 @@ async function followEvent (release: ChartRelease, pod: string, reason: string):
   await release.waitForReason(pod, reason)
   const selector = `involvedObject.uid=${await release.readUid(`pod/${pod}`)},reason=${reason}`
   const message = await release.kubectl(`get events --field-selector=${selector} --output=jsonpath={..message}`)
-  const [, command = ''] = /`kubectl (--namespace \S+ exec [^`]+)`/.exec(message) ?? []
-  return release.kubectl(command)
+  return release.kubectl(capture(/`kubectl (--namespace \S+ exec [^`]+)`/, message))
 }
 
 async function readValue (release: Release, pod: string): Promise<string> {

@@ -77,7 +77,7 @@ t.test('a restore on a former node', async t => {
     const output = await second.mustRun('lockkeeper restore --force --yes --json backup.tgz')
     await t.resolves(until('the open watch fails', async () => (await readWatcher()).includes(COMPACTED)))
     t.notMatch(output, '"MembersNotFenced"')
-    for (const machine of [first, third]) t.not((await machine.run('pgrep -x etcd')).code, 0, machine.name)
+    for (const machine of [first, third]) t.notOk(await machine.check('pgrep -x etcd'), machine.name)
     t.equal(await readKey(second), 'saved')
     t.ok(await writeKey(second, 'other', 'x') > lastRevision)
     await t.resolves(third.mustRun('lockkeeper uninstall member'), 'a fenced member has no cluster to leave')
@@ -112,7 +112,7 @@ t.test('a restore on a new host', async t => {
       'ip rule add prohibit to $host ipproto tcp dport 9443; done')
     await Promise.all([second.boot(), third.boot()])
     await until('the old cluster is back', async () => await readKey(second) === 'later')
-    t.match(await spare.run('lockkeeper doctor'), { code: 1, output: 'split brain' })
+    t.match(await spare.run('lockkeeper doctor --json'), { code: 1, output: '"SplitBrain"' })
 
     await spare.mustRun(`ip rule del prohibit to ${second.address} ipproto tcp dport 9443`)
     await waitUntilFenced(second)

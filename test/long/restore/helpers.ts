@@ -63,7 +63,7 @@ export async function writeKey (machine: Machine, key: string, value: string): P
 /** Waits until the machine has stored a notice, and runs no etcd. */
 export async function waitUntilFenced (machine: Machine): Promise<void> {
   await until(`${machine.name} is fenced`, async () =>
-    (await machine.run('test -e /var/lib/etcd/fenced.json && ! pgrep -x etcd')).code === 0)
+    await machine.check('test -e /var/lib/etcd/fenced.json') && !await machine.check('pgrep -x etcd'))
 }
 
 /** Rejoins the machines to the cluster of `node`, and waits until it has three voters. */

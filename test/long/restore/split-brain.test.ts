@@ -54,7 +54,7 @@ async function waitUntilRefuses (machine: Machine, notice: FenceNotice): Promise
 }
 
 async function isFenced (machine: Machine): Promise<boolean> {
-  return (await machine.run('test -e /var/lib/etcd/fenced.json')).code === 0
+  return machine.check('test -e /var/lib/etcd/fenced.json')
 }
 
 /** Turns all machines off, and then boots them at once. */
@@ -116,7 +116,7 @@ t.test('a restore that could not reach a serving cluster', async t => {
     t.match(await second.run(`lockkeeper fence --yes ${productionId}`), { code: 2, output: 'it is this cluster' })
     t.match(await second.run('lockkeeper fence --yes abc'), { code: 2, output: 'no such cluster' })
     await second.mustRun(`lockkeeper fence --yes ${copyId}`)
-    t.not((await spare.run('pgrep -x etcd')).code, 0)
+    t.notOk(await spare.check('pgrep -x etcd'))
     await waitForMetric(third, 0)
     t.match(await post(first, FENCES_PATH, notice), 'FenceRefused')
     await t.resolves(first.mustRun('lockkeeper doctor'), 'a replay of the loser\'s notice reopens nothing')
@@ -229,7 +229,7 @@ t.test('the same backup is restored more than once', async t => {
     t.same(results.map(({ code }) => code).sort(), [0, 3, 3], results.map(({ output }) => output.slice(-300)).join())
     const winner = members[results.findIndex(({ code }) => code === 0)]!
     const losers = members.filter(machine => machine !== winner)
-    for (const machine of losers) t.not((await machine.run('pgrep -x etcd')).code, 0, machine.name)
+    for (const machine of losers) t.notOk(await machine.check('pgrep -x etcd'), machine.name)
     t.match(await winner.mustRun('ls /var/lib/etcd/backups'), await readClusterId(winner), 'it has a backup')
     await rejoin(winner, losers)
   })

@@ -17,7 +17,7 @@ t.test('--from-local-data keeps writes that are only in the log, and --new-ca lo
   await second.mustRun('systemctl disable etcd')
   await Promise.all([first, second, third].map(async machine => machine.cutPower()))
   await second.boot()
-  t.not((await second.run('grep -q unflushed /var/lib/etcd/etcd/member/snap/db')).code, 0, 'the database lacks it')
+  t.notOk(await second.check('grep -q unflushed /var/lib/etcd/etcd/member/snap/db'), 'the database lacks it')
 
   t.match(await second.run('lockkeeper restore --from-local-data --yes --json'), { output: '"CaKeysMissing"' })
   const output = await second.mustRun('lockkeeper restore --from-local-data --new-ca --assume-lost --yes --json')
