@@ -18,9 +18,11 @@ export const restart: Benchmark<{ peers: string, plainSeconds: number, totalSeco
   run: async ({ runs }) => withTeardown(async scope => {
     const server = await startServer(scope)
     const token = await createJoinToken(server)
-    const [peerDir, dataDir] = [await temporaryDirectory(scope), await temporaryDirectory(scope)]
+    const peerDir = await temporaryDirectory(scope)
+    const dataDir = await temporaryDirectory(scope)
     await startVoter(scope, token, '--name=peer', `--data-dir=${peerDir}`)
-    await (await startVoter(scope, token, '--name=measured', `--data-dir=${dataDir}`)).stop()
+    const measured = await startVoter(scope, token, '--name=measured', `--data-dir=${dataDir}`)
+    await measured.stop()
     const { peerUrl } = (await readMemberFile(dataDir))!
     const envFile = join(dataDir, 'start.env')
 
@@ -42,7 +44,8 @@ export const restart: Benchmark<{ peers: string, plainSeconds: number, totalSeco
       return elapsedMs
     }
     async function measure (peers: string) {
-      const [total, plain]: [number[], number[]] = [[], []]
+      const total: number[] = []
+      const plain: number[] = []
       for (let run = 0; run < runs; run++) {
         total.push(await timeStart(true))
         plain.push(await timeStart(false))
@@ -53,7 +56,8 @@ export const restart: Benchmark<{ peers: string, plainSeconds: number, totalSeco
 
     const up = await measure('up')
     // Like a host that is off, a suspended process lets every request time out.
-    const pids = [server.pid, ...await Promise.all([join(server.dataDir, 'member'), peerDir].map(readEtcdPid))]
+    const etcdPids = await Promise.all([join(server.dataDir, 'member'), peerDir].map(readEtcdPid))
+    const pids = [server.pid, ...etcdPids]
     for (const pid of pids) process.kill(pid, 'SIGSTOP')
     try {
       return [up, await measure('down')]

@@ -34,7 +34,8 @@ function warningCodes ({ stdout }: CommandResult): string[] {
 await t.test('a standalone cluster, in which m3 has no CA keys', async t => {
   const server = await startServer(t)
   const out = await temporaryDirectory(t)
-  const [secondDir, thirdDir] = [await temporaryDirectory(t), await temporaryDirectory(t)]
+  const secondDir = await temporaryDirectory(t)
+  const thirdDir = await temporaryDirectory(t)
   const joiners = [
     await startVoter(t, `--data-dir=${secondDir}`, '--name=m2', await createJoinToken(server)),
     await startVoter(t, `--data-dir=${thirdDir}`, '--name=m3', await createJoinToken(server, '--no-ca-keys'))

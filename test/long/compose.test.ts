@@ -108,7 +108,10 @@ t.test('grows from three voters to five despite crashes and restarts', { timeout
     ])
     const reports = [status, api].map(json => JSON.parse(json) as MembershipStatus)
     t.same(await listVoterNames(), voterNames)
-    return /^lockkeeper_failure_tolerance 2$/m.test(metrics) && reports.every(({ members, failureTolerance }) =>
-      failureTolerance === 2 && members.map(({ name }) => name).sort().join() === voterNames.join())
+    const isCurrent = ({ members, failureTolerance }: MembershipStatus): boolean => {
+      const names = members.map(({ name }) => name).sort()
+      return failureTolerance === 2 && names.join() === voterNames.join()
+    }
+    return /^lockkeeper_failure_tolerance 2$/m.test(metrics) && reports.every(isCurrent)
   })
 })

@@ -175,7 +175,8 @@ t.test('evicts a learner whose node was wiped and bootstrapped a separate cluste
 for (const hasStatus of [true, false]) {
   const variant = hasStatus ? 'with Status' : 'without Status, as under k0s'
   t.test(`promotes a partitioned learner only after the partition heals (${variant})`, async t => {
-    const [first, second] = [await startProxy(t, await freeUrl()), await startProxy(t, await freeUrl())]
+    const first = await startProxy(t, await freeUrl())
+    const second = await startProxy(t, await freeUrl())
     const voter = await startMember(t, { name: 'm1', peerUrl: first.url, listenPeerUrl: first.target })
     await voter.ready()
     const etcd = createRawClient(t, voter.clientUrl)

@@ -55,7 +55,8 @@ t.test('excludes a process in another network and PID namespace', async t => {
 
 t.test('a user who cannot write to the directory sees the lock, but cannot hold it', async t => {
   const directory = createDirectory(t, 0o755)
-  const [root, other] = [startContender(t), await startAs(t, OTHER_UID)]
+  const root = startContender(t)
+  const other = await startAs(t, OTHER_UID)
   await other.run('lockIfPossible', directory)
   t.ok(await root.run('lock', directory))
   t.ok(await other.run('isLocked', directory))
@@ -71,7 +72,8 @@ t.test('another user\'s socket in a shared directory blocks neither root nor the
 
 t.test('root\'s lock excludes the owner of the directory only while root is running', async t => {
   const directory = createDirectory(t, 0o700, SERVICE_UID)
-  const [root, service] = [startContender(t), await startAs(t, SERVICE_UID)]
+  const root = startContender(t)
+  const service = await startAs(t, SERVICE_UID)
   t.ok(await root.run('lock', directory))
   t.notOk(await service.run('lock', directory))
   await root.kill()

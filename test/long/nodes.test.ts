@@ -32,7 +32,8 @@ async function waitUntilHealthy (machine: Machine, expiringAfterMs = Date.now())
     const { members } = await readMachineStatus(machine)
     const expiries = members.filter(({ role, health }) => role === 'voter' && health === 'healthy')
       .map(({ certificateExpiresAt }) => Date.parse(certificateExpiresAt ?? ''))
-    return members.length === 3 && expiries.filter(ms => ms > expiringAfterMs).length === 3 && expiries
+    const current = expiries.filter(ms => ms > expiringAfterMs)
+    return members.length === 3 && current.length === 3 ? expiries : undefined
   }, RENEWAL_TIMEOUT_MS)
 }
 

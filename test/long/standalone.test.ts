@@ -22,7 +22,8 @@ import { until } from '../support/until.ts'
 const suite = t
 const QUOTA = '4294967296'
 const first = await startServer(t, { flags: ['--max-members=5', '--', `--quota-backend-bytes=${QUOTA}`] })
-const [secondDir, thirdDir] = [await temporaryDirectory(t), await temporaryDirectory(t)]
+const secondDir = await temporaryDirectory(t)
+const thirdDir = await temporaryDirectory(t)
 const secondMemberDir = join(secondDir, 'members', 'm2')
 const [, third] = await Promise.all([
   startVoter(t, `--data-dir=${secondMemberDir}`, '--name=m2', await createJoinToken(first)),
@@ -41,7 +42,9 @@ async function issueCertificate (...args: string[]): Promise<ClientBundle> {
 async function findDriftingMembers (setting: string): Promise<string[]> {
   const settings = JSON.parse((await onSecond('settings', 'show', '--json')).stdout) as
     Array<{ name: string, drift: { members: Array<{ name: string }> } | null }>
-  return settings.find(({ name }) => name === setting)?.drift?.members.map(({ name }) => name).sort() ?? []
+  const entry = settings.find(({ name }) => name === setting)
+  if (entry === undefined) throw new Error(`\`settings show\` does not list ${setting}`)
+  return entry.drift === null ? [] : entry.drift.members.map(({ name }) => name).sort()
 }
 
 t.test('the settings from the bootstrap reach every node', async t => {
@@ -78,7 +81,8 @@ t.test('a name in etcd-san reaches every member without a restart', async t => {
 })
 
 t.test('with authentication enabled, Lockkeeper keeps working and a client stays confined', async t => {
-  const [root, app] = [await issueCertificate('root'), await issueCertificate('app', '--no-common-name')]
+  const root = await issueCertificate('root')
+  const app = await issueCertificate('app', '--no-common-name')
   const { client } = createRawClient(t, root.endpoints[0] ?? '', root)
   await client.auth.userAdd({ name: 'root', password: 'secret' })
   await client.auth.userGrantRole({ user: 'root', role: 'root' })

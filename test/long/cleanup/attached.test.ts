@@ -26,7 +26,8 @@ async function waitForVacancy (server: TestServer): Promise<void> {
 t.test('removes a hung voter down to --min-voters, and a dead one only for a joiner', async t => {
   const { members: [first, second, third, fourth], endpoints } = await startCluster(t, { size: 4 })
   const server = await startServer(t, { flags: [`--etcd-endpoints=${endpoints.join()}`, '--dead-member-timeout=10s'] })
-  const [viewerToken, token] = [await createViewerToken(server), await createBearerToken(server)]
+  const viewerToken = await createViewerToken(server)
+  const token = await createBearerToken(server)
 
   await fourth!.freeze()
   await server.waitForLog({ step: 'pruned', node: fourth!.name })

@@ -80,7 +80,8 @@ t.test('replaces all three hosts under continuous writes', async t => {
   await t.test('removed hosts that return together disturb nothing', async t => {
     const readTerm = async (): Promise<string> =>
       (await callEtcd<{ raftTerm: string }>(new1, 'maintenance/status', {})).raftTerm
-    const [term, earlierFailures] = [await readTerm(), failures]
+    const term = await readTerm()
+    const earlierFailures = failures
     await Promise.all([old1, old2, old3].map(async machine => {
       await machine.boot()
       await until(`${machine.name} has learned of its removal`, async () =>

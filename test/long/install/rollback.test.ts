@@ -47,9 +47,11 @@ t.test('in a standalone cluster', async t => {
     return (await readMachineStatus(first)).members.map(({ id }) => id).sort().join()
   }
   async function expectUnchanged (t: Test, machine: Machine, action: () => Promise<unknown>): Promise<void> {
-    const before = [await snapshotHost(machine), await listMembers()]
+    const host = await snapshotHost(machine)
+    const members = await listMembers()
     await action()
-    t.same([await snapshotHost(machine), await listMembers()], before)
+    t.equal(await snapshotHost(machine), host)
+    t.equal(await listMembers(), members)
   }
 
   await t.test('a new cluster is discarded if its join API crashes', async t => {

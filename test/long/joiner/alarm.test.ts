@@ -28,7 +28,8 @@ t.test('a learner reports the alarm that blocks its promotion, and is promoted a
   const { first } = await startCluster(t, { size: 3 })
   const { client: { maintenance } } = createRawClient(t, first.clientUrl)
   const server = await startServer(t, { flags: [`--etcd-endpoints=${first.clientUrl}`] })
-  const [dataDir, gateFile] = [await temporaryDirectory(t), join(await temporaryDirectory(t), 'gate')]
+  const dataDir = await temporaryDirectory(t)
+  const gateFile = join(await temporaryDirectory(t), 'gate')
   const args = ['join', '--json', `--data-dir=${dataDir}`, '--name=m4', await createJoinToken(server)]
   const joiner = asJoiner(startCommand(t, args, { LOCKKEEPER_ETCD_BINARY: await writeGatedEtcd(dataDir, gateFile) }))
   await joiner.waitForEvent('admitted')

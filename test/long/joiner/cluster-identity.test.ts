@@ -77,7 +77,8 @@ t.test('a member whose peers were restored from a backup runs, and reports that 
 t.test('a fence notice stops child processes whose cluster has not yet served for a minute', async t => {
   const server = await startServer(t)
   const token = await createJoinToken(server)
-  const [secondDir, thirdDir] = [await temporaryDirectory(t), await temporaryDirectory(t)]
+  const secondDir = await temporaryDirectory(t)
+  const thirdDir = await temporaryDirectory(t)
   await startVoter(t, `--data-dir=${secondDir}`, '--name=m2', token)
   const third = await startVoter(t, `--data-dir=${thirdDir}`, '--name=m3', token)
   const { clusterId = '' } = await readMemberFile(thirdDir) ?? {}

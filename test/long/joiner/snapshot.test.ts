@@ -47,7 +47,8 @@ t.test('reports the bytes and percentage of a snapshot while it arrives', async 
   const { first } = await startCluster(t, { size: 3, extraArgs: ['--snapshot-count=50'] })
   await fillDatabase(first.clientUrl)
   const server = await startServer(t, { flags: [`--etcd-endpoints=${first.clientUrl}`] })
-  const [dataDir, listenUrl] = [await temporaryDirectory(t), await freeUrl()]
+  const dataDir = await temporaryDirectory(t)
+  const listenUrl = await freeUrl()
   const etcdFlags = [`--listen-peer-urls=${listenUrl}`]
   const args = [`--data-dir=${dataDir}`, '--name=far', `--peer-url=${await startSlowLink(t, listenUrl)}`]
   const joiner = startJoiner(t, ...args, await createJoinToken(server), '--', ...etcdFlags)

@@ -22,7 +22,8 @@ export interface ClusterOptions {
 export async function bootCluster (
   t: Teardown, { etcdVersion, spares = 0, initOptions = '', afterInit = '', tokenOptions = '' }: ClusterOptions
 ): Promise<[Machine, Machine, Machine, ...Machine[]]> {
-  const [etcd, tools] = [await buildEtcd(etcdVersion), await buildEtcdTools()]
+  const etcd = await buildEtcd(etcdVersion)
+  const tools = await buildEtcdTools()
   const machines = await bootMachines(t, 3 + spares) as [Machine, Machine, Machine]
   for (const machine of machines) {
     await copyBinaries(machine)
