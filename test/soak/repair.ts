@@ -47,7 +47,8 @@ const REMEDIES: readonly Remedy[] = [
     pattern: /`lockkeeper member remove (\w+)`/,
     apply: async (operator, { host }, memberId) => startOrRemove(operator, host, memberId)
   },
-  { pattern: /`lockkeeper install member`/, apply: async operator => reinstallAll(operator) },
+  { codes: ['SettingDrift'], pattern: /`lockkeeper install member`/, apply: async operator => reinstallAll(operator) },
+  { pattern: /`lockkeeper install member`/, apply: async (operator, { host }) => reinstall(operator, host) },
   {
     pattern: /`systemctl restart etcd`/,
     apply: async (operator, { host }) => operator.run(host, 'systemctl restart --no-block etcd')
@@ -148,9 +149,11 @@ async function unfence (operator: Operator, host: Machine): Promise<void> {
 
 /** "Restart these members one at a time." */
 async function reinstallAll (operator: Operator): Promise<void> {
-  for (const host of operator.testbed.listServingHosts()) {
-    await operator.run(host, `lockkeeper install member --yes ${INSTALLER_TIMEOUT}`)
-  }
+  for (const host of operator.testbed.listServingHosts()) await reinstall(operator, host)
+}
+
+async function reinstall (operator: Operator, host: Machine): Promise<void> {
+  await operator.run(host, `lockkeeper install member --yes ${INSTALLER_TIMEOUT}`)
 }
 
 /** "The database is full", in docs/runbooks.md. The workload would soon fill the smallest quota again. */
