@@ -96,10 +96,13 @@ t.test('a node does not modify a corrupt database, and the suggested recovery wo
   t.match(result, { code: 1, stderr: `${database}: page` })
   t.ok(before.equals(await readFile(database)))
 
-  const options = capture(/(--data-dir \S+ --move-aside \w+)/, result.stderr)
+  const moveAside = capture(/ --move-aside (\w+)/, result.stderr)
+  t.match(result.stderr, `lockkeeper run --data-dir ${dataDir} --move-aside ${moveAside} --token-file -`)
   const standby = await startServer(t, { command: 'serve', dataDir: standbyDir })
-  await startVoter(t, ...options.split(' '), await createJoinToken(standby, '--node=lockkeeper'))
-  const restarted = await startServer(t, { command: 'serve', dataDir })
+  const tokenFile = join(await temporaryDirectory(t), 'token')
+  await writeFile(tokenFile, await createJoinToken(standby, '--node=lockkeeper'), { mode: 0o600 })
+  const flags = [`--move-aside=${moveAside}`, `--token-file=${tokenFile}`]
+  const restarted = await startServer(t, { command: 'run', dataDir, flags })
   await waitForHealthyVoters(restarted, await createViewerToken(restarted), 3)
 })
 
