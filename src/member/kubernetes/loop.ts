@@ -2,13 +2,14 @@
  * The main loop of a pod. It retries every failure itself: a container that exits is restarted after up to five
  * minutes, and meanwhile allows no `kubectl exec`, with which an operator would diagnose or restore it.
  */
-import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
+import { errorCode, errorMessage } from '../../lib/errors.ts'
 import { backoffMs, repeatEvery } from '../../lib/poll.ts'
 import type { JoinToken } from '../../tokens/join-token.ts'
 import type { JoinEvent } from '../events.ts'
 import { tryUseNode } from '../process/hold.ts'
 import type { PodContext } from './context.ts'
-import { checkClaim } from './notices.ts'
+import { PodError } from './errors.ts'
+import { enforceClaim } from './notices.ts'
 import { readToken } from './offer.ts'
 import { PasswordPort } from './passwords.ts'
 import { leaveIfSurplus } from './reconcile.ts'
@@ -50,7 +51,7 @@ async function runAttempt (podContext: PodContext): Promise<Outcome> {
   const stop = new AbortController()
   const release = await tryUseNode(deps, () => { stop.abort() })
   if (release === undefined) {
-    const error = new LockkeeperError('`lockkeeper restore` has stopped the member', { code: 'Restoring' })
+    const error = new PodError('Restoring', '`lockkeeper restore` has stopped the member')
     return { kind: 'wait', error }
   }
   const context = { ...podContext, signal: stop.signal }
@@ -85,7 +86,7 @@ async function runMember (context: PodContext, action: Exclude<NextAction, Outco
   let upkeep: Promise<void> | undefined
   // A restart must not wait for Kubernetes. If the member turns out to need a token, the next attempt joins.
   const token = async (): Promise<JoinToken> => {
-    if (isRestart) throw new LockkeeperError('this member has to join again', { code: 'WaitingForToken' })
+    if (isRestart) throw new PodError('WaitingForToken', 'this member has to join again')
     return readToken(context)
   }
   const onEvent = (event: JoinEvent): void => {
@@ -103,8 +104,9 @@ async function runMember (context: PodContext, action: Exclude<NextAction, Outco
 }
 
 async function watchClaim (context: PodContext): Promise<void> {
-  const check = async (): Promise<void> => checkClaim(context).catch((error: unknown) => reportError(context, error))
-  await repeatEvery(CLAIM_INTERVAL_MS, context.signal, check, context.deps.clock)
+  const enforce = async (): Promise<void> =>
+    enforceClaim(context).catch((error: unknown) => reportError(context, error))
+  await repeatEvery(CLAIM_INTERVAL_MS, context.signal, enforce, context.deps.clock)
 }
 
 /** Reconciles until the context's signal aborts. Neither task depends on the other. */

@@ -49,7 +49,7 @@ export async function updateFence (dataDir: string, member: AdmittedMember, clai
  * Compares a running member with the claim once, and applies {@link decideRunningPod}.
  * @throws LockkeeperError if the claim cannot be read or written. The member keeps running.
  */
-export async function checkClaim (context: PodContext): Promise<void> {
+export async function enforceClaim (context: PodContext): Promise<void> {
   const { pod, dataDir, objects, deps, logger, report } = context
   const { value: claim, write } = await objects.readClaim()
   const member = await readMemberFile(dataDir)

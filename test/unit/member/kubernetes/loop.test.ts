@@ -14,7 +14,7 @@ import type { Claim, IdlePod } from '../../../../src/member/kubernetes/claim.ts'
 import { createReporter } from '../../../../src/member/kubernetes/context.ts'
 import type { PodContext, PodDeps } from '../../../../src/member/kubernetes/context.ts'
 import { runPodLoop } from '../../../../src/member/kubernetes/loop.ts'
-import { checkClaim } from '../../../../src/member/kubernetes/notices.ts'
+import { enforceClaim } from '../../../../src/member/kubernetes/notices.ts'
 import { requestOffer } from '../../../../src/member/kubernetes/offer.ts'
 import { explainOtherData } from '../../../../src/member/kubernetes/other-data.ts'
 import { leaveIfSurplus, reconcile } from '../../../../src/member/kubernetes/reconcile.ts'
@@ -264,10 +264,10 @@ t.test('only a member with quorum publishes its notices', async t => {
   const { api, pod } = await createPod(t, closed('e'), { hasQuorum: async () => hasQuorum })
   const issued = signed('e', 'a', NOTICE_MS)
   await saveRecords(pod.dataDir, member, [signRecord(issued, { peerUrls: [], servers: [] }, ca.key)])
-  await checkClaim(pod)
+  await enforceClaim(pod)
   t.same(api.claim, closed('e'))
   hasQuorum = true
-  await checkClaim(pod)
+  await enforceClaim(pod)
   t.same(api.claim, closed('a', issued))
 })
 
