@@ -7,6 +7,7 @@ import type { InitOutput } from '../../src/cli/commands/init.ts'
 import { findFreePort } from '../../src/lib/free-port.ts'
 import { VOLUME_ID_FILE } from '../../src/member/kubernetes/volume.ts'
 import { readDataIds } from '../../src/member/state/directory.ts'
+import { serverMemberDir } from '../../src/member/state/discovery.ts'
 import { reserveMemberDir } from '../../src/member/state/member-file.ts'
 import { FakeKubernetes, step } from '../support/fake-kubernetes.ts'
 import { freeUrl } from '../support/free-url.ts'
@@ -57,9 +58,9 @@ t.test('`run` and `serve` leave an empty node empty, and say what to do', async 
   t.equal(await readDataIds(join(dataDir, 'member')), undefined)
 })
 
-t.test('doctor tells a host that has lost its data how to rejoin', async t => {
+t.test('doctor tells a node of `run` that has lost its data how to rejoin', async t => {
   const dataDir = await temporaryDirectory(t)
-  await reserveMemberDir(dataDir)
+  await reserveMemberDir(serverMemberDir(dataDir))
   const { code, stdout } = await lockkeeper('doctor', '--json', `--data-dir=${dataDir}`)
   t.equal(code, 1)
   t.match(JSON.parse(stdout), { findings: [{ code: 'MemberMissing', remediation: '`lockkeeper run --data-dir' }] })

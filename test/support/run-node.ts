@@ -78,7 +78,7 @@ export class RunNode {
   /** Returns what {@link write} has stored, by a read that needs quorum. */
   async read (): Promise<string | undefined> {
     const { responses } = await this.#runTxn({ request_range: { key: KEY } })
-    return responses[0]?.response_range?.kvs[0]?.value.toString()
+    return responses[0]?.response_range.kvs[0]?.value.toString()
   }
 
   async #runTxn (operation: IRequestOp): Promise<ITxnResponse> {
