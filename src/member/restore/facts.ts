@@ -1,6 +1,6 @@
 /** Gathers the facts for {@link decideRestore}, and applies a refusal. */
 import { RefusedError } from '../../lib/errors.ts'
-import { urlHost } from '../../lib/net.ts'
+import { urlHost, urlPort } from '../../lib/net.ts'
 import type { RestoreHost } from './host.ts'
 import { decideRestore } from './rules.ts'
 import type { RestoreConsent, RestoreDecision, RestoreFacts } from './rules.ts'
@@ -40,11 +40,22 @@ export async function gatherFacts (
     clusters,
     unverifiedUrls: await findUnverifiedMembers(listSnapshotPeerUrls(source), clusters),
     snapshotMembers,
-    ownUrls: await selectOwnUrls([...new Set(listed)], peerUrl),
+    ownUrls: await selectReplacedUrls([...new Set(listed)], peerUrl, local?.member.peerUrl),
     original: await probeOriginal(local?.member.original?.url),
     release,
     rejoinRemedy: host.remedies.replace(local?.member.memberId)
   }
+}
+
+/**
+ * Selects the peer URLs of the member that the restore replaces. A member on another port of this host is not one of
+ * them: nothing here stops it, so its silence is no evidence (I13).
+ * @param previousUrl the peer URL of the member that is in the directory, if there is one
+ */
+async function selectReplacedUrls (urls: readonly string[], peerUrl: string, previousUrl = peerUrl): Promise<string[]> {
+  const ports = [urlPort(peerUrl), urlPort(previousUrl)]
+  const urlsOnThisHost = await selectOwnUrls(urls, peerUrl)
+  return urlsOnThisHost.filter(url => ports.includes(urlPort(url)))
 }
 
 async function probeOriginal (url: string | undefined): Promise<RestoreFacts['original']> {

@@ -38,7 +38,7 @@ export interface RestoreFacts extends Survey {
   readonly local: Pick<LocalCluster, 'clusterId' | 'ca' | 'peerUrls'> | undefined
   /** The members that a plain snapshot lists. */
   readonly snapshotMembers: readonly string[]
-  /** The peer URLs that lead to this host. The restore replaces whatever member is there. */
+  /** The peer URLs that lead to this member's port on this host. The restore replaces whatever member is there. */
   readonly ownUrls: readonly string[]
   /** Set if the member on this host is a copy. Its peer URL may lead here, but the original is at this client URL. */
   readonly original?: { readonly url: string, readonly isResponding: boolean } | undefined

@@ -77,12 +77,17 @@ t.test('a survivor is restored under a running `run`', async t => {
     t.same(first.process!.logs({ event: 'restoring' }), [])
   })
 
-  await t.test('once it has lost quorum', async t => {
+  await t.test('nor because the other nodes on this host are silent', async t => {
     await second.stop()
     await third.stop()
     await waitUntilLeaderless(first)
+    t.match(await first.restore('--from-local-data'), { code: 3, stderr: '--assume-lost' })
+  })
+
+  await t.test('once they are declared lost', async t => {
     // The directory alone selects the platform, and the member keeps its name and URLs.
-    const restore = await lockkeeper('restore', '--yes', '--from-local-data', `--data-dir=${first.dataDir}`)
+    const options = ['--yes', '--assume-lost', '--from-local-data', `--data-dir=${first.dataDir}`]
+    const restore = await lockkeeper('restore', ...options)
     t.match(restore, { code: 0, stdout: '`lockkeeper run` serves cluster' })
     t.not((await first.readMember()).clusterId, clusterId)
     t.equal(await first.read(), 'saved')
@@ -118,7 +123,8 @@ t.test('a backup is restored into an empty directory', async t => {
     await first.stop()
     await second.stop()
     await waitUntilLeaderless(third)
-    t.match(await spare.restore(backup), { code: 0, stdout: /fenced the member at.*is stopped now/s })
+    const restore = await spare.restore('--assume-lost', backup)
+    t.match(restore, { code: 0, stdout: /fenced the member at.*is stopped now/s })
     await t.rejects(spare.read(), 'the command leaves no etcd behind')
     await spare.run()
     t.equal(await spare.read(), 'saved')
@@ -186,7 +192,8 @@ t.test('the environment and the config file of `run` apply, to a backup from std
   await writeFile(config, node.flags.slice(1).map(flag => flag.replace(/^--(.*?)=/, '$1: ')).join('\n'))
   const env = { LOCKKEEPER_DATA_DIR: node.dataDir, TMPDIR: undefined }
   const fromStdin = ['sh', '-c', `exec "$@" < ${backup}`, 'sh']
-  const restore = startCommand(t, ['restore', '--yes', '--no-systemd', `--config=${config}`, '-'], env, fromStdin)
+  const options = ['--yes', '--assume-lost', '--no-systemd', `--config=${config}`]
+  const restore = startCommand(t, ['restore', ...options, '-'], env, fromStdin)
   t.equal(await restore.exited, 0, 'it succeeds', { output: restore.output() })
   t.match(restore.stdout(), `run --config ${config}\``)
   t.has(await node.readMember(), { node: 'configured' })
@@ -198,7 +205,7 @@ t.test('root restores as the directory\'s owner', { skip: process.getuid?.() !==
   const node = await RunNode.create(t, 'a')
   await chown(node.dataDir, UNPRIVILEGED_UID, UNPRIVILEGED_UID)
   const env = { LOCKKEEPER_ETCD_BINARY: await copyEtcdForAllUsers(t) }
-  const restore = startCommand(t, ['restore', '--yes', '--no-systemd', ...node.flags, backup], env)
+  const restore = startCommand(t, ['restore', '--yes', '--assume-lost', '--no-systemd', ...node.flags, backup], env)
   t.equal(await restore.exited, 0, 'it succeeds', { output: restore.output() })
   t.match(restore.stdout(), 'copy it to another host')
   t.ok(existsSync(join(node.dataDir, 'server.json')))
