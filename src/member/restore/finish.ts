@@ -23,6 +23,10 @@ import { decideFinish, findRivals } from './rules.ts'
 import type { FinishDecision, Rival, Survey } from './rules.ts'
 import { readLocalCluster } from './source.ts'
 
+/** The restored member may have started by itself, and served clients, long before the command was repeated. */
+export const RESUME_NOTE = 'The data is from the interrupted run, with any writes since. To discard those, restore ' +
+  'once more after this has finished.'
+
 export const RERUN_HINT = 'The data was restored, which cannot be rolled back. Run the same command again to finish'
 
 const POLL_INTERVAL_MS = 1_000
@@ -113,10 +117,11 @@ class FinishSteps {
   }
 
   async summarize (): Promise<string> {
-    const { host: { wording, remedies }, isDrill, record } = this.#getRestored()
+    const { host: { wording, remedies }, isDrill, isResumed, record } = this.#getRestored()
     assert(this.#started !== undefined)
     const nextSteps = isDrill ? `To end the drill, ${wording.endDrill}.` : `To add nodes, ${remedies.addFencedNodes}.`
-    return `Restored revision ${record.revision}. ${await this.#started.summarize()} ${nextSteps}`
+    const outcome = `Restored revision ${record.revision}.${isResumed ? ` ${RESUME_NOTE}` : ''}`
+    return `${outcome} ${await this.#started.summarize()} ${nextSteps}`
   }
 
   #getRestored (): Restored {

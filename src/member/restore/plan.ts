@@ -18,7 +18,7 @@ import type { Clearance } from './clearance.ts'
 import { commitRestore, completeRestore } from './commit.ts'
 import { listSnapshotPeerUrls } from './facts.ts'
 import type { SourceCluster } from './facts.ts'
-import { planFinish, RERUN_HINT } from './finish.ts'
+import { planFinish, RERUN_HINT, RESUME_NOTE } from './finish.ts'
 import type { RestoreHost, RestoreTools } from './host.ts'
 import { checkDiskSpace, checkMemberConfig, chooseIdentity, choosePki } from './new-member.ts'
 import type { Restore, RestoreRequest } from './request.ts'
@@ -159,7 +159,8 @@ async function planResume (
   const { peerUrl } = host.flags
   const known = record.targets.map(target => ({ ...target, memberLists: [target.peerUrls] }))
   const snapshotPeerUrls = listSnapshotPeerUrls(source)
-  const preview = [`Finish the interrupted restore of cluster ${record.clusterId}.`, host.wording.destination]
+  const action = `Finish the interrupted restore of cluster ${record.clusterId}.`
+  const preview = [action, RESUME_NOTE, host.wording.destination]
   const finish = planFinish({ host, isDrill, isForced, hasNewCa, known, snapshotPeerUrls, isResumed: true })
 
   // In a pod, the restore has had no effect until it has the claim, so it needs its evidence again.
