@@ -64,7 +64,7 @@ function createRemedies (dataDir: string, command: ProcessCommand, options: read
     replace,
     restartMembers: `restart \`lockkeeper ${command}\` on each host, one at a time`,
     stopNodes: 'stop `lockkeeper` there, and whatever restarts it',
-    addFencedNodes: `run \`lockkeeper token create\`, then \`lockkeeper ${command} --move-aside ID --token-file -\` ` +
-      'on each, with the member ID that it has logged'
+    addFencedNodes: `run \`lockkeeper token create ${formatDataDirOption(dataDir, command)}\`. Then run ` +
+      `\`lockkeeper ${command} --move-aside ID --token-file -\` on each, with its usual options and the ID that it logs`
   }
 }

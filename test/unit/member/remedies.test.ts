@@ -24,11 +24,11 @@ const CASES: Readonly<Record<string, Case>> = {
   },
   run: {
     remedies: processPlatform('/srv/node/member', 'run').remedies,
-    allowed: /^lockkeeper($| run| member unfence --data-dir \/srv\/node\/member$| token create)/
+    allowed: /^lockkeeper($| run| member unfence --data-dir \/srv\/node\/member$| token create --data-dir)/
   },
   join: {
     remedies: processPlatform('/srv/m2', 'join').remedies,
-    allowed: /^lockkeeper($| join| serve$| member unfence --data-dir \/srv\/m2$| token create)/
+    allowed: /^lockkeeper($| join| serve$| member unfence --data-dir \/srv\/m2$| token create --data-dir)/
   },
   pod: {
     remedies: podPlatform('/data/member', POD).remedies,
