@@ -7,6 +7,7 @@
 import { systemClock } from '../../lib/clock.ts'
 import type { Clock } from '../../lib/clock.ts'
 import { isLocked, tryLock, tryLockDirectory } from '../../lib/directory-lock.ts'
+import { errorCode, errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { pollUntil, repeatEvery } from '../../lib/poll.ts'
 
 /** `restore` has this lock for as long as the node must stay stopped. */
@@ -80,7 +81,10 @@ export class Hold {
       if (this.#unlock === undefined) return false
       return !await isLocked(this.#nodeDir, NODE_LOCK)
     }, { intervalMs: STOP_POLL_MS, signal })
-    signal.throwIfAborted()
+    if (!signal.aborted) return
+    const cause: unknown = signal.reason
+    throw new LockkeeperError(`${errorMessage(cause)} while waiting for \`lockkeeper run\` to stop its node. If that ` +
+      'process is paused or hangs, end it', { code: errorCode(cause), cause })
   }
 
   /** Lets `run` start the node again. Idempotent. */

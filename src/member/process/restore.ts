@@ -3,6 +3,7 @@
  * the restored one. Otherwise the restore runs the node itself, for as long as it takes to verify the outcome.
  */
 import type { NodeFlags } from '../../config/options.ts'
+import { formatFlags } from '../../etcd/flags.ts'
 import { isLocked } from '../../lib/directory-lock.ts'
 import { LockkeeperError, UsageError } from '../../lib/errors.ts'
 import { createLogger } from '../../lib/logger.ts'
@@ -20,6 +21,7 @@ import type { Platform } from '../platform.ts'
 import { RERUN_HINT } from '../restore/finish.ts'
 import type { RestoreHost } from '../restore/host.ts'
 import { etcdPidPath, findEtcdDataDir, isMemberDirLocked } from '../state/directory.ts'
+import { lastGoodPath, readEnvFile } from '../state/env-file.ts'
 import { isMemberDirReserved } from '../state/member-file.ts'
 import { hasWal } from '../storage/data-dir.ts'
 import { Hold, RUN_LOCK } from './hold.ts'
@@ -103,8 +105,11 @@ function stopStep ({ platform, hold }: ProcessNode): Step {
   })
 }
 
+/** `run` may have other flags than this command. It records them once its member has a leader. */
 async function checkServing ({ platform, flags }: ProcessNode): Promise<Result> {
-  return checkVoter(platform, parseExtraFlags(flags.etcdFlags))
+  const running = await readEnvFile(lastGoodPath(platform.dataDir))
+  if (running === undefined) return checkVoter(platform, parseExtraFlags(flags.etcdFlags))
+  return checkVoter(platform, { args: formatFlags(running), values: running })
 }
 
 async function handBackToRun (node: ProcessNode, transaction: Transaction): Promise<void> {
