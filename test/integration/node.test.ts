@@ -1,6 +1,6 @@
 /** Checks `lockkeeper init` and `run`, and the bootstrap of a pod against an in-memory Kubernetes API. */
 import { existsSync } from 'node:fs'
-import { readdir, rm, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import type { InitOutput } from '../../src/cli/commands/init.ts'
@@ -60,6 +60,7 @@ t.test('`run` and `serve` leave an empty node empty, and say what to do', async 
 
 t.test('doctor tells a node of `run` that has lost its data how to rejoin', async t => {
   const dataDir = await temporaryDirectory(t)
+  await mkdir(serverMemberDir(dataDir))
   await reserveMemberDir(serverMemberDir(dataDir))
   const { code, stdout } = await lockkeeper('doctor', '--json', `--data-dir=${dataDir}`)
   t.equal(code, 1)
