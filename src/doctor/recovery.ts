@@ -37,7 +37,8 @@ export async function diagnoseOutage (cluster: DoctorContext, platform: Platform
 export async function diagnoseMissingMember ({ dataDir, remedies }: Platform): Promise<Finding> {
   const hint = rejoinHint(await readMoveAsideId(dataDir), remedies)
   return errorFinding('MemberMissing',
-    `The member in ${dataDir} has not joined yet, has left, or has lost its data.`, `${hint}.`)
+    `The member in ${dataDir} has not joined yet, has left, or has lost its data.`,
+    `${hint}. If the cluster has permanently lost its quorum, ${remedies.recoverQuorum}.`)
 }
 
 /** Reports a pod that runs no member, because the data on its volume is not its own. */

@@ -34,6 +34,8 @@ export interface Remedies {
 
   // The following are for other nodes too, which are assumed to run on the same platform.
 
+  /** Brings back a cluster that has lost its quorum. */
+  readonly recoverQuorum: string
   /** Restarts the members one at a time, which applies new etcd flags. */
   readonly restartMembers: string
   /** Stops nodes, and keeps them from starting again. */

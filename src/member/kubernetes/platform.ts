@@ -44,6 +44,8 @@ function createRemedies (pod: Pod): Remedies {
     join: () => awaitJoin,
     rejoin: () => awaitJoin,
     replace: () => `run ${formatReplacePod(pod)} (this deletes its data)`,
+    recoverQuorum: 'raise the replica count if you have lowered it, or see "Recover from lost quorum" in ' +
+      'docs/kubernetes.md',
     restartMembers: `run ${kubectl(`rollout restart statefulset/${pod.statefulSet}`)}`,
     stopNodes: `let those pods reach the Kubernetes API, or run ${kubectl('delete pod POD')} for each`,
     addFencedNodes: 'wait: pods rejoin by themselves'

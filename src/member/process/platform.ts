@@ -62,6 +62,7 @@ function createRemedies (dataDir: string, command: ProcessCommand, options: read
     join: more => more === undefined ? runWith('--token-file -') : runWith(more, '--token-file -'),
     rejoin: replace,
     replace,
+    recoverQuorum: 'restore it (docs/backup.md)',
     restartMembers: `restart \`lockkeeper ${command}\` on each host, one at a time`,
     stopNodes: 'stop `lockkeeper` there, and whatever restarts it',
     addFencedNodes: `run \`lockkeeper token create ${formatDataDirOption(dataDir, command)}\`. Then run ` +

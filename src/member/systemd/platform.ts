@@ -21,6 +21,7 @@ export const SYSTEMD_REMEDIES: Remedies = {
   join: options => `run \`lockkeeper install member ${options === undefined ? '' : `${options} `}--token-file -\``,
   rejoin: () => REPLACE,
   replace: () => REPLACE,
+  recoverQuorum: 'restore it (docs/backup.md)',
   restartMembers: 'run `lockkeeper install member` on each host, one at a time',
   stopNodes: 'run `systemctl disable --now etcd lockkeeper` there',
   addFencedNodes: 'run `lockkeeper token create`, then `lockkeeper install member --rejoin --token-file -` on each'
