@@ -45,7 +45,7 @@ export type TransientCode =
 /** Any other failure that the joiner detects. The CLI exits with status 1. */
 export type JoinErrorCode =
   | TransientCode
-  | 'Timeout' // The joiner was not admitted within --timeout.
+  | 'Timeout' // The joiner was not admitted within --timeout, or one of etcd's programs did not respond.
   | 'Interrupted' // The join was aborted before it completed.
   | 'DataDirLocked' // Another joiner is using the data directory.
   | 'EtcdNotFound' // No supported etcd binary is installed.

@@ -10,10 +10,8 @@ import {
 import type { EtcdVersion } from '../../etcd/version.ts'
 import { JoinError } from '../errors.ts'
 import { ETCD_BINARY_VARIABLE } from '../state/env-file.ts'
+import { QUERY_TIMEOUT_MS, queryTimeoutError } from './query-timeout.ts'
 import { etcdEnvironment } from './spawn.ts'
-
-/** `etcd --version` normally returns within milliseconds. A timeout indicates the wrong binary or a hung disk. */
-const VERSION_TIMEOUT_MS = 5000
 
 export interface EtcdBinary {
   /** An absolute path. */
@@ -43,8 +41,9 @@ export interface FindEtcdOptions {
 
 /**
  * Finds etcd 3.4 or newer. If LOCKKEEPER_ETCD_BINARY is set, only that binary is considered. Otherwise searches PATH
- * and then the cache (newest version first). Never rejects.
+ * and then the cache (newest version first).
  * @returns the binary, or an error message that lists the operator's options
+ * @throws JoinError with the code `Timeout`
  */
 export async function findEtcd (options: FindEtcdOptions = {}): Promise<FindEtcdResult> {
   const { env = process.env, readVersion = readBinaryVersion, preferredVersion, preferredPath } = options
@@ -150,18 +149,22 @@ async function isExecutable (path: string): Promise<boolean> {
   }
 }
 
-/** Runs a binary with `--version`. Returns undefined if it is not etcd or cannot run on this machine. */
-export function readBinaryVersion (path: string): Promise<EtcdVersion | undefined> {
-  return new Promise(resolve => {
-    execFile(path, ['--version'], { timeout: VERSION_TIMEOUT_MS, env: etcdEnvironment() }, (error, stdout) => {
-      resolve(error === null ? parseVersionOutput(stdout) : undefined)
+/**
+ * Runs a binary with `--version`. Returns undefined if it is not etcd or cannot run on this machine.
+ * @throws JoinError with the code `Timeout`
+ */
+export function readBinaryVersion (path: string, timeoutMs = QUERY_TIMEOUT_MS): Promise<EtcdVersion | undefined> {
+  return new Promise((resolve, reject) => {
+    execFile(path, ['--version'], { timeout: timeoutMs, env: etcdEnvironment() }, (error, stdout) => {
+      if (error?.killed === true) reject(queryTimeoutError(path, timeoutMs))
+      else resolve(error === null ? parseVersionOutput(stdout) : undefined)
     })
   })
 }
 
 /**
  * Finds an etcd binary, preferably of the minor version `dataVersion`. Only etcd judges whether it fits the data.
- * @throws JoinError with the code `EtcdNotFound`
+ * @throws JoinError with the code `EtcdNotFound` or `Timeout`
  */
 export async function selectBinary (path: string | undefined, dataVersion?: string): Promise<EtcdBinary> {
   const result = await findEtcd({ path, preferredVersion: dataVersion })

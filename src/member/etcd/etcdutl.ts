@@ -7,9 +7,9 @@ import { errorMessage, LockkeeperError } from '../../lib/errors.ts'
 import { jsonParser, NUMBER } from '../../lib/json.ts'
 import { etcdCacheDir, listPathDirectories } from './binary.ts'
 import { PINNED_RELEASE } from './download.ts'
+import { QUERY_TIMEOUT_MS, queryTimeoutError } from './query-timeout.ts'
 import { etcdEnvironment } from './spawn.ts'
 
-const HELP_TIMEOUT_MS = 15_000
 /** The increment that etcd's recovery guide suggests. */
 const MIN_REVISION_BUMP = 1_000_000_000
 
@@ -25,14 +25,19 @@ export interface SnapshotRestore {
   readonly peerUrl: string
 }
 
-/** Finds an etcdutl that can bump the revision (3.5.10 or newer): next to etcd, on PATH, or in the cache. */
+/**
+ * Finds an etcdutl that can bump the revision (3.5.10 or newer): next to etcd, on PATH, or in the cache.
+ * @throws JoinError with the code `Timeout`
+ */
 export async function findEtcdutl (etcdBinary: string): Promise<string | undefined> {
   const onPath = listPathDirectories(process.env)
   for (const directory of [dirname(etcdBinary), ...onPath, join(etcdCacheDir(), PINNED_RELEASE.version)]) {
     const path = resolve(directory, 'etcdutl')
-    const help = await run(path, ['snapshot', 'restore', '--help'], AbortSignal.timeout(HELP_TIMEOUT_MS))
+    const timeout = AbortSignal.timeout(QUERY_TIMEOUT_MS)
+    const help = await run(path, ['snapshot', 'restore', '--help'], timeout)
       .catch(() => '') // The candidate is missing, or cannot run on this machine.
     if (help.includes('--bump-revision')) return path
+    if (timeout.aborted) throw queryTimeoutError(path)
   }
   return undefined
 }

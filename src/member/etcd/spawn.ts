@@ -7,10 +7,11 @@ import { once } from 'node:events'
 import { closeSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { constants, tmpdir } from 'node:os'
 import { dirname } from 'node:path'
-import { LockkeeperError } from '../../lib/errors.ts'
+import { hasErrorCode, LockkeeperError } from '../../lib/errors.ts'
 import { pollUntil } from '../../lib/poll.ts'
 import { readStateFile } from '../../lib/state-file.ts'
 import { followSpool, openSpool } from './log-spool.ts'
+import { QUERY_TIMEOUT_MS, queryTimeoutError } from './query-timeout.ts'
 
 export interface EtcdProcess {
   readonly pid: number
@@ -44,8 +45,6 @@ export interface SpawnEtcdOptions {
 const RETAINED_LINES = 100
 /** The number of lines to show if the log contains no fatal message. */
 const DISPLAYED_LINES = 12
-/** `etcd --version` normally returns within milliseconds, but a disk may have to spin up first. */
-const VALIDATE_TIMEOUT_MS = 15_000
 /** After SIGTERM, etcd first transfers leadership, which can take as long as its request timeout (7 s). */
 const SIGTERM_GRACE_MS = 10_000
 const POLL_INTERVAL_MS = 50
@@ -145,14 +144,18 @@ function parseFatalLine (line: string): string | undefined {
   }
 }
 
-/** Checks arguments without starting a member. Returns etcd's error message, or undefined if they are valid. */
+/**
+ * Checks arguments without starting a member. Returns etcd's error message, or undefined if they are valid.
+ * @throws JoinError with the code `Timeout`
+ */
 export function validateEtcdArgs (binary: string, args: readonly string[]): string | undefined {
   // etcd checks all flags before it prints its version (3.4 to 3.6).
   const { status, stdout, stderr, error } = spawnSync(binary, [...args, '--version'], {
     env: etcdEnvironment(),
     encoding: 'utf8',
-    timeout: VALIDATE_TIMEOUT_MS
+    timeout: QUERY_TIMEOUT_MS
   })
+  if (hasErrorCode(error, 'ETIMEDOUT')) throw queryTimeoutError(binary)
   if (status === 0) return undefined
   const lines = `${stderr}${stdout}`.split('\n').filter(line => line.trim() !== '')
   const loggedError = /"error":"([^"]*)"/.exec(lines.at(-1) ?? '')?.[1]

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path'
 import t from 'tap'
 import { formatVersion } from '../../../../src/etcd/version.ts'
 import type { EtcdVersion } from '../../../../src/etcd/version.ts'
-import { cacheRoot, etcdCacheDir, findEtcd } from '../../../../src/member/etcd/binary.ts'
+import { cacheRoot, etcdCacheDir, findEtcd, readBinaryVersion } from '../../../../src/member/etcd/binary.ts'
 
 /** Writes a script that imitates `etcd --version`. */
 async function writeFakeEtcd (path: string, version: string): Promise<string> {
@@ -110,4 +110,12 @@ t.test('prefers the minor version of existing data, but never refuses another', 
   t.match(await findEtcd({ env: override, preferredVersion: '3.5' }), { etcd: { path: onPath } })
   t.match(await findEtcd({ env, preferredVersion: '3.4' }), { etcd: { path: onPath } })
   t.match(await findEtcd({ env, preferredVersion: '3.7' }), { etcd: { path: onPath } })
+})
+
+t.test('a slow binary is reported as a timeout, and is not passed over for another version', async t => {
+  const dir = t.testdir({ bin: {} })
+  await writeFile(join(dir, 'bin', 'etcd'), '#!/bin/sh\nexec sleep 600\n', { mode: 0o755 })
+  await writeFakeEtcd(join(dir, 'cache', 'lockkeeper', 'etcd', '3.6.1', 'etcd'), '3.6.1')
+  const env = { PATH: join(dir, 'bin'), XDG_CACHE_HOME: join(dir, 'cache') }
+  await t.rejects(findEtcd({ env, readVersion: async path => readBinaryVersion(path, 10) }), { code: 'Timeout' })
 })
